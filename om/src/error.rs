@@ -1,5 +1,6 @@
 //! The OM's errors and their status codes.
 
+use ozone_kv::KvError;
 use ozone_proto::om::Status;
 
 /// Result of an operation.
@@ -40,6 +41,15 @@ pub enum OmError {
     /// The OM cannot start with this configuration or data.
     #[error("{0}")]
     Start(String),
+}
+
+impl From<KvError> for OmError {
+    fn from(error: KvError) -> Self {
+        match error {
+            KvError::NotInMemory => Self::NotInMemory,
+            error => Self::Storage(error.to_string()),
+        }
+    }
 }
 
 impl OmError {

@@ -50,6 +50,7 @@ pub mod address;
 pub mod bucket;
 mod commit;
 pub mod fsck;
+pub mod ids;
 mod lock;
 pub mod native_acl;
 mod quota;

@@ -184,11 +184,6 @@ impl InodeShare {
 }
 
 impl BucketRow {
-    /// Returns the object id.
-    pub fn id(&self) -> u64 {
-        self.inode.as_ref().map_or(0, |inode| inode.object_id)
-    }
-
     /// Returns the usage of the whole bucket.
     pub fn usage(&self) -> Usage {
         let signed = |count| i64::try_from(count).unwrap_or(i64::MAX);

@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ozone_common::request::carry;
-use ozone_proto::bucket::is_gdpr;
 use ozone_proto::namespace::{
     AllocateBlocksRequest, BlockLocation, BlockSource, DirRef, Replication, Secret,
 };
@@ -86,7 +85,11 @@ impl BlockPool {
 
     /// Draws the secret for a new writer, if the bucket enforces GDPR.
     pub(super) fn new_secret(&self) -> Option<Secret> {
-        is_gdpr(self.key.bucket.bucket_id).then(|| Secret::generate(|| self.env.config.rng.u64()))
+        self.key
+            .bucket
+            .bucket()
+            .is_gdpr()
+            .then(|| Secret::generate(|| self.env.config.rng.u64()))
     }
 
     /// Returns a block to write to. Its pipeline may be excluded if the OM has no other.

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use ozone_kv::{Batch, BlockCache, Db, DbOptions, KvError, Raw, Table};
+use ozone_kv::{Batch, BlockCache, Db, DbOptions, Keys, KvError, Raw, Table};
 use ozone_proto::hdds::{Pipeline, PipelineState};
 use uuid::Uuid;
 
@@ -74,7 +74,7 @@ impl PipelineStore {
         POSITIONS.delete(&mut batch, &id.to_owned());
         POSITIONS.delete(&mut batch, &first(id));
         FLUSHES.delete(&mut batch, &id.to_owned());
-        let created = CONTAINERS.scan(&self.db, format!("{id}/").as_bytes(), b"", usize::MAX);
+        let created = CONTAINERS.scan(&self.db, &Keys::with_prefix(format!("{id}/")), usize::MAX);
         for (key, _) in created.map_err(|error| self.failed(&error))? {
             CONTAINERS.delete(&mut batch, &key);
         }
@@ -105,7 +105,7 @@ impl PipelineStore {
 
     /// Returns the containers that this datanode has created for the open pipeline `id`. Blocking.
     pub(crate) fn created(&self, id: &str) -> OpResult<Vec<i64>> {
-        let rows = CONTAINERS.scan(&self.db, format!("{id}/").as_bytes(), b"", usize::MAX);
+        let rows = CONTAINERS.scan(&self.db, &Keys::with_prefix(format!("{id}/")), usize::MAX);
         let rows = rows.map_err(|error| self.failed(&error))?;
         Ok(rows
             .iter()
@@ -130,7 +130,7 @@ impl PipelineStore {
 
     /// Returns the pipelines to reopen at startup.
     pub(crate) fn open_pipelines(&self) -> OpResult<Vec<Pipeline>> {
-        let all = PIPELINES.scan(&self.db, b"", b"", usize::MAX);
+        let all = PIPELINES.scan(&self.db, &Keys::all(), usize::MAX);
         let all = all.map_err(|error| self.failed(&error))?;
         let open = all.into_iter().map(|(_, info)| info);
         Ok(open

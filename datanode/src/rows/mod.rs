@@ -11,7 +11,8 @@ use std::sync::OnceLock;
 
 use bytes::Bytes;
 use ozone_kv::{
-    Batch, BlockCache, CorruptionAlarm, Db, DbOptions, KeyRange, KvError, Raw, ReadView, Table,
+    Batch, BlockCache, CorruptionAlarm, Db, DbOptions, KeyRange, Keys, KvError, Raw, ReadView,
+    Table,
 };
 use uuid::Uuid;
 
@@ -184,7 +185,7 @@ impl BlockDb {
 
     /// Returns the pipelines of which the datanode is a member according to this volume.
     pub fn pipelines(&self) -> OpResult<Vec<Uuid>> {
-        let rows = METADATA.scan(&self.db, FLUSH_PREFIX, b"", usize::MAX);
+        let rows = METADATA.scan(&self.db, &Keys::with_prefix(FLUSH_PREFIX), usize::MAX);
         let rows = rows.map_err(|error| self.failed(&error))?;
         let id = |key: &[u8]| Uuid::from_slice(key.strip_prefix(FLUSH_PREFIX)?).ok();
         Ok(rows.iter().filter_map(|(key, _)| id(key)).collect())
@@ -209,7 +210,12 @@ impl BlockDb {
         limit: usize,
     ) -> OpResult<Vec<(i64, BlockRow)>> {
         let from = block_key(container, start);
-        let rows = BLOCK_DATA.scan(&self.db, &prefix(container), &from, limit);
+        let rows = BLOCK_DATA.scan_range(
+            &self.db,
+            &KeyRange::prefix(&prefix(container)).from(&from),
+            false,
+            limit,
+        );
         let rows = rows.map_err(|error| self.failed(&error))?;
         Ok(rows
             .into_iter()
@@ -290,7 +296,7 @@ impl BlockDb {
 
     /// Returns the local id and first missing offset of each incomplete block.
     pub fn missing(&self, container: i64) -> OpResult<Vec<(i64, u64)>> {
-        let rows = MISSING.scan(&self.db, &prefix(container), b"", usize::MAX);
+        let rows = MISSING.scan(&self.db, &Keys::with_prefix(prefix(container)), usize::MAX);
         let rows = rows.map_err(|error| self.failed(&error))?;
         Ok(rows
             .into_iter()
@@ -300,7 +306,7 @@ impl BlockDb {
 
     /// Returns the transaction id and local ids of each deletion whose files may still exist.
     pub fn deletions(&self, container: i64) -> OpResult<Vec<(i64, Vec<i64>)>> {
-        let rows = DELETE_TXNS.scan(&self.db, &prefix(container), b"", usize::MAX);
+        let rows = DELETE_TXNS.scan(&self.db, &Keys::with_prefix(prefix(container)), usize::MAX);
         let rows = rows.map_err(|error| self.failed(&error))?;
         let locals = |raw: Raw| {
             let ids = raw.0.chunks_exact(8);

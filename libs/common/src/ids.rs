@@ -115,11 +115,6 @@ macro_rules! uuid_id {
 }
 
 number_id!(
-    /// A volume, bucket, directory, file, symlink or key: from one replicated counter, below 2^48,
-    /// never reused.
-    ObjectId
-);
-number_id!(
     /// A container: a set of blocks, and the unit of replication.
     ContainerId
 );
@@ -204,7 +199,7 @@ mod tests {
         assert_eq!(block.to_string().parse::<BlockId>().unwrap(), block);
         let node = DatanodeId(Uuid::from_u128(42));
         assert_eq!(node.to_string().parse::<DatanodeId>().unwrap(), node);
-        assert_eq!("12".parse::<ObjectId>().unwrap(), ObjectId(12));
+        assert_eq!("12".parse::<LocalId>().unwrap(), LocalId(12));
     }
 
     #[test]
@@ -217,7 +212,7 @@ mod tests {
 
     #[test]
     fn json_holds_the_bare_value() {
-        assert_eq!(serde_json::to_string(&ObjectId(5)).unwrap(), "5");
+        assert_eq!(serde_json::to_string(&LocalId(5)).unwrap(), "5");
         let json = serde_json::to_string(&ClientId(Uuid::nil())).unwrap();
         assert_eq!(json, "\"00000000-0000-0000-0000-000000000000\"");
     }

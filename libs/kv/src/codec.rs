@@ -3,8 +3,11 @@
 //! Key encodings preserve order: numbers are big-endian, text is UTF-8. Values are protobuf messages, so that fields
 //! can be added without rewriting rows; [`Raw`] stores plain bytes.
 
+use std::borrow::Cow;
+use std::marker::PhantomData;
+
 use ozone_common::ids::{
-    ContainerId, DatanodeId, LocalId, ObjectId, PipelineId, SessionId, TransactionIndex,
+    ContainerId, DatanodeId, LocalId, PipelineId, SessionId, TransactionIndex,
 };
 
 /// A key or value that cannot be decoded.
@@ -42,11 +45,29 @@ pub trait EncodeKey {
         self.encode_to(&mut out);
         out
     }
+
+    /// Like [`encode`](Self::encode), without a copy if the key holds its bytes.
+    fn encoded(&self) -> Cow<'_, [u8]> {
+        self.encode().into()
+    }
 }
 
-/// A key type. Encoded keys must sort in the same order as the keys.
+/// A key type. Scans return keys in the order of their bytes.
 pub trait KeyCodec: EncodeKey + Sized {
+    /// The start of all keys of this type. It separates tables that share a column family.
+    const TAG: &'static [u8] = b"";
+
     fn decode(bytes: &[u8]) -> Result<Self, CodecError>;
+
+    /// Like [`decode`](Self::decode), but may keep the buffer.
+    fn decode_owned(bytes: Vec<u8>) -> Result<Self, CodecError> {
+        Self::decode(&bytes)
+    }
+
+    /// Whether the key belongs to another table whose rows lie between those of this one. Scans skip such keys.
+    fn is_foreign(_bytes: &[u8]) -> bool {
+        false
+    }
 }
 
 /// A value type.
@@ -54,7 +75,24 @@ pub trait ValueCodec: Sized {
     fn encode(&self) -> Vec<u8>;
 
     fn decode(bytes: &[u8]) -> Result<Self, CodecError>;
+
+    /// Like [`encode`](Self::encode), but may reuse a buffer of the value.
+    fn encode_owned(self) -> Vec<u8> {
+        self.encode()
+    }
+
+    /// Like [`decode`](Self::decode), but may keep the buffer.
+    fn decode_owned(bytes: Vec<u8>) -> Result<Self, CodecError> {
+        Self::decode(&bytes)
+    }
 }
+
+/// Some fields of `V`, which decode from its bytes at a lower cost.
+pub trait Projection<V>: ValueCodec {}
+
+/// A value that [`Table::decode`](crate::Table::decode) decodes on demand.
+#[derive(Debug)]
+pub struct Encoded<V>(pub(crate) Vec<u8>, pub(crate) PhantomData<fn() -> V>);
 
 impl<M: prost::Message + Default> ValueCodec for M {
     fn encode(&self) -> Vec<u8> {
@@ -77,6 +115,14 @@ impl ValueCodec for Raw {
 
     fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
         Ok(Self(bytes.to_vec()))
+    }
+
+    fn encode_owned(self) -> Vec<u8> {
+        self.0
+    }
+
+    fn decode_owned(bytes: Vec<u8>) -> Result<Self, CodecError> {
+        Ok(Self(bytes))
     }
 }
 
@@ -159,7 +205,7 @@ macro_rules! id_key {
     )*};
 }
 
-id_key!(u64: ContainerId, LocalId, ObjectId, SessionId, TransactionIndex);
+id_key!(u64: ContainerId, LocalId, SessionId, TransactionIndex);
 id_key!(uuid::Uuid: DatanodeId, PipelineId);
 
 #[cfg(test)]

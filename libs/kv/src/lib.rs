@@ -2,7 +2,7 @@
 //!
 //! A [`Db`] is a set of named tables (column families). Rows are read through a [`ReadView`]: the live database, a
 //! [`Snapshot`] of it, a checkpoint opened read-only, or an [`Overlay`] that shows changes before they are written. A
-//! [`Batch`] changes rows atomically. [`Table`] adds key and value types.
+//! [`Batch`] changes rows atomically. [`Table`] adds key and value types, and reads from any [`RowSource`].
 //!
 //! All functions block; async code goes through [`blocking`].
 
@@ -12,12 +12,14 @@ mod codec;
 mod corruption;
 mod db;
 mod error;
+mod keys;
 mod lock;
 mod options;
 mod overlay;
 mod range;
 mod read_cache;
 mod row_cache;
+mod source;
 mod swap;
 mod table;
 #[cfg(test)]
@@ -26,15 +28,17 @@ mod view;
 
 pub use batch::{Batch, Op, WriteTarget};
 pub use blocking::{BlockingError, blocking};
-pub use codec::{CodecError, EncodeKey, KeyCodec, Raw, ValueCodec};
+pub use codec::{CodecError, EncodeKey, Encoded, KeyCodec, Projection, Raw, ValueCodec};
 pub use corruption::CorruptionAlarm;
 pub use db::{Db, Snapshot, Verifier};
 pub use error::KvError;
+pub use keys::Keys;
 pub use options::{BlockCache, DbOptions, TableKind, TableSpec};
 pub use overlay::Overlay;
 pub use range::{KeyRange, key_after, prefix_end};
 pub use read_cache::ReadCache;
 pub use row_cache::{Generation, RowCache};
+pub use source::RowSource;
 pub use swap::{discard_previous, finish_swap, swap_in};
 pub use table::Table;
 pub use view::{ReadView, Row};

@@ -7,7 +7,10 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use crate::{Batch, Db, DbOptions, KeyRange, KvError, Overlay, Raw, ReadView, Table, WriteTarget};
+use crate::{
+    Batch, CodecError, Db, DbOptions, EncodeKey, KeyCodec, KeyRange, Keys, KvError, Overlay, Raw,
+    ReadView, Table, WriteTarget,
+};
 
 const NAMES: Table<String, String> = Table::new("names");
 const COUNTS: Table<u64, u64> = Table::new("counts");
@@ -81,7 +84,7 @@ fn a_batch_applies_all_changes_in_order() {
     NAMES.put(&mut batch, "c", &"back".to_owned());
     NAMES.delete(&mut batch, "a");
     db.write(&batch, true).unwrap();
-    let rows = NAMES.scan(&db, b"", b"", 10).unwrap();
+    let rows = NAMES.scan(&db, &Keys::all(), 10).unwrap();
     let want = [("c", "back"), ("d", "x")].map(|(k, v)| (k.to_owned(), v.to_owned()));
     assert_eq!(rows, want);
 }
@@ -228,7 +231,7 @@ fn tables_newer_than_a_checkpoint_read_as_empty_in_it() {
     let old = Db::open_read_only(&copy, &tables, DbOptions::default()).unwrap();
     assert!(NAMES.contains(&old, "a").unwrap());
     assert_eq!(COUNTS.get(&old, &1).unwrap(), None);
-    assert!(COUNTS.scan(&old, b"", b"", 5).unwrap().is_empty());
+    assert!(COUNTS.scan(&old, &Keys::all(), 5).unwrap().is_empty());
     assert_eq!(COUNTS.multi_get(&old, &[1, 2]).unwrap(), [None, None]);
 }
 
@@ -247,7 +250,13 @@ fn scans_are_bounded_ordered_and_go_both_ways() {
     }
     let keys =
         |rows: Vec<(String, String)>| rows.into_iter().map(|(key, _)| key).collect::<Vec<_>>();
-    let scan = |from: &[u8], limit| keys(NAMES.scan(&db, b"a/", from, limit).unwrap());
+    let scan = |from: &[u8], limit| {
+        keys(
+            NAMES
+                .scan_range(&db, &KeyRange::prefix(b"a/").from(from), false, limit)
+                .unwrap(),
+        )
+    };
     assert_eq!(scan(b"", 10), ["a/1", "a/2", "a/3"]);
     assert_eq!(scan(b"", 2), ["a/1", "a/2"]);
     assert_eq!(scan(b"a/2", 10), ["a/2", "a/3"]);
@@ -273,13 +282,13 @@ fn an_overlay_over_a_database_becomes_one_batch() {
     NAMES.delete(&mut overlay, "b");
     NAMES.put(&mut overlay, "bb", &"new".to_owned());
     assert!(!NAMES.contains(&overlay, "b").unwrap());
-    let seen = NAMES.scan(&overlay, b"", b"", 10).unwrap();
+    let seen = NAMES.scan(&overlay, &Keys::all(), 10).unwrap();
     let keys: Vec<_> = seen.iter().map(|(key, _)| key.as_str()).collect();
     assert_eq!(keys, ["a", "bb", "c"]);
     assert!(NAMES.contains(&db, "b").unwrap());
     let batch = overlay.into_batch();
     db.write(&batch, false).unwrap();
-    assert_eq!(NAMES.scan(&db, b"", b"", 10).unwrap(), seen);
+    assert_eq!(NAMES.scan(&db, &Keys::all(), 10).unwrap(), seen);
 }
 
 #[test]
@@ -294,7 +303,7 @@ fn a_snapshot_ignores_later_writes() {
         NAMES.get(&snapshot, "a").unwrap().as_deref(),
         Some("before")
     );
-    assert_eq!(NAMES.scan(&snapshot, b"", b"", 10).unwrap().len(), 1);
+    assert_eq!(NAMES.scan(&snapshot, &Keys::all(), 10).unwrap().len(), 1);
 }
 
 #[test]
@@ -346,9 +355,49 @@ fn lock_conflicts_unknown_tables_and_bad_rows_are_reported() {
     let mut batch = Batch::new();
     batch.put(COUNTS.name(), b"short".to_vec(), vec![]);
     db.write(&batch, false).unwrap();
-    let error = COUNTS.scan(&db, b"", b"", 1).unwrap_err();
+    let error = COUNTS.scan(&db, &Keys::all(), 1).unwrap_err();
     assert!(
         matches!(error, KvError::Codec { .. }) && error.to_string().contains("counts"),
         "{error}"
     );
+}
+
+/// Shares a column family with the other numbers.
+struct Tenth(u64);
+
+impl EncodeKey for Tenth {
+    fn encode_to(&self, out: &mut Vec<u8>) {
+        self.0.encode_to(out);
+    }
+}
+
+impl KeyCodec for Tenth {
+    fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
+        u64::decode(bytes).map(Self)
+    }
+
+    fn is_foreign(bytes: &[u8]) -> bool {
+        !u64::decode(bytes).unwrap().is_multiple_of(10)
+    }
+}
+
+#[test]
+fn a_scan_fills_its_pages_between_the_rows_of_another_table() {
+    const TENTHS: Table<Tenth, u64> = Table::new(COUNTS.name());
+    let dir = tempfile::tempdir().unwrap();
+    let db = open(dir.path(), DbOptions::default());
+    let mut batch = Batch::new();
+    (0..6000).for_each(|n| COUNTS.put(&mut batch, &n, &n));
+    db.write(&batch, false).unwrap();
+    let page = TENTHS
+        .scan_keys(&db, &Keys::all().after(&Tenth(10)), 3)
+        .unwrap();
+    assert!(page.iter().map(|key| key.0).eq([20, 30, 40]));
+    let mut seen = Vec::new();
+    let collect = |_, row| {
+        seen.push(row);
+        Ok(())
+    };
+    TENTHS.for_each(&db, Keys::all(), collect).unwrap();
+    assert!(seen.into_iter().eq((0..6000).step_by(10)));
 }

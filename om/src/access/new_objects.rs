@@ -159,7 +159,7 @@ pub(crate) fn inherit(
     (dir, key): (&DirRef, &str),
     requested: u32,
 ) -> Result<()> {
-    let bucket = namespace::bucket_by_id(apply, dir.volume_id, dir.bucket_id)?;
+    let bucket = namespace::bucket_by_id(apply, dir.volume(), dir.bucket())?;
     let bucket = bucket.ok_or_else(|| refuse::no_directory(dir.bucket_id))?;
     let rules = rules::of(apply, &bucket)?;
     let parent = match dir.parent_id == dir.bucket_id {

@@ -1,9 +1,11 @@
 //! Resolves the target of a request to the inodes that decide about it: the target, and all directories above it.
 
+use ozone_proto::ids::ObjectId;
 use ozone_proto::namespace::{
-    BucketRow, BucketRules, DirRef, InodeRef, InodeRow, LocateRequest, OrphanRow, VolumeRow,
+    BucketRow, BucketRules, DirRef, InodeRef, InodeRow, LocateRequest, VolumeRow,
 };
 use ozone_proto::om::Status;
+use ozone_tables::{BucketKey, InodeKey, VolumeKey};
 
 use super::rules;
 use crate::access::rights::Right;
@@ -135,7 +137,7 @@ impl Place {
     }
 
     fn volume_named(rows: &impl Rows, name: &str) -> Result<Self> {
-        let found: Option<VolumeRow> = rows.get(tables::VOLUME, &tables::volume_key(name))?;
+        let found = tables::VOLUME.get(rows, &VolumeKey::new(name))?;
         Ok(Self::of_volume(found.unwrap_or_else(|| VolumeRow {
             name: name.to_owned(),
             ..Default::default()
@@ -158,8 +160,7 @@ impl Place {
 
     /// Does not follow a link. The bucket need not exist.
     fn bucket_entry(rows: &impl Rows, volume: VolumeRow, name: &str) -> Result<Self> {
-        let found: Option<BucketRow> =
-            rows.get(tables::BUCKET, &tables::bucket_key(&volume.name, name))?;
+        let found = tables::BUCKET.get(rows, &BucketKey::new(&volume.name, name))?;
         let missing = || BucketRow {
             name: name.to_owned(),
             ..Default::default()
@@ -240,11 +241,11 @@ impl Place {
             });
         }
         let gone = || refuse::no_directory(namespace::id_of(dir));
-        let volume = namespace::volume_by_id(rows, dir.volume_id)?.ok_or_else(gone)?;
+        let volume = namespace::volume_by_id(rows, dir.volume())?.ok_or_else(gone)?;
         if dir.bucket_id == 0 {
             return Ok(Self::of_volume(volume));
         }
-        let bucket = namespace::bucket_by_id(rows, dir.volume_id, dir.bucket_id)?;
+        let bucket = namespace::bucket_by_id(rows, dir.volume(), dir.bucket())?;
         let mut place = Self::of_bucket(
             rows,
             volume,
@@ -257,13 +258,14 @@ impl Place {
             if upwards.len() == limits::MAX_DEPTH {
                 return Err(namespace::too_deep());
             }
-            let location = namespace::directory_location(rows, dir.volume_id, dir.bucket_id, id)?
-                .ok_or_else(gone)?;
+            let location =
+                namespace::directory_location(rows, dir.volume(), dir.bucket(), ObjectId(id))?
+                    .ok_or_else(gone)?;
             id = location.parent_id;
-            let key = tables::child_key(dir.volume_id, dir.bucket_id, id, &location.name);
+            let key = InodeKey::of(dir, ObjectId(id)).child(&location.name);
             upwards.push((
                 location.name,
-                rows.get(tables::DIRECTORY, &key)?.ok_or_else(gone)?,
+                tables::DIRECTORY.get(rows, &key)?.ok_or_else(gone)?,
             ));
         }
         for (name, row) in upwards.into_iter().rev() {
@@ -279,7 +281,7 @@ impl Place {
             Level::Root => Self::volume_named(rows, &text(name)),
             Level::Volume(id) => {
                 let volume =
-                    namespace::volume_by_id(rows, id)?.ok_or_else(|| refuse::no_directory(id))?;
+                    namespace::volume_by_id(rows, id)?.ok_or_else(|| refuse::no_directory(id.0))?;
                 Self::bucket_entry(rows, volume, &text(name))
             }
             Level::Bucket { .. } if dir.snapshot == snapshots::LIST => {
@@ -312,29 +314,31 @@ impl Place {
         }
         let found = namespace::find(rows, inode)?;
         let stale = || refuse::stale(inode.object_id);
-        let (parent_id, name) = match &found.slot {
+        let (parent, name) = match &found.slot {
             Slot::Root => return Self::of_directory(rows, &DirRef::default()),
             Slot::Volume(name) => return Self::volume_named(rows, name),
             Slot::Bucket { volume, bucket } => {
                 return Self::bucket_entry(rows, namespace::volume(rows, volume)?, bucket);
             }
-            Slot::Key { name, .. } => (dir.bucket_id, name.clone()),
+            Slot::Key { name, .. } => (dir.bucket().root(), name.clone()),
             Slot::Orphan(_)
-                if unlink::session_orphans(rows, session, found.row.object_id)?.is_empty() =>
+                if unlink::session_orphans(rows, session, found.row.id())?.is_empty() =>
             {
                 return Err(stale());
             }
             Slot::Orphan(key) => return Self::of_orphan(rows, dir, key, found.row),
-            Slot::Row { .. } => links::current_name(rows, inode, &found)?.ok_or_else(stale)?,
+            Slot::Directory(_) | Slot::File(_) | Slot::Inode(_) => {
+                links::current_name(rows, inode, &found)?.ok_or_else(stale)?
+            }
         };
-        Self::in_directory(rows, &DirRef { parent_id, ..*dir }, &name, Some(found.row))
+        Self::in_directory(rows, &dir.with_parent(parent), &name, Some(found.row))
     }
 }
 
 impl Place {
     /// An unlinked file is checked under its last name, because any session can claim to have it open.
-    fn of_orphan(rows: &impl Rows, dir: &DirRef, key: &[u8], row: InodeRow) -> Result<Self> {
-        let orphan: OrphanRow = rows.get(tables::ORPHAN, key)?.unwrap_or_default();
+    fn of_orphan(rows: &impl Rows, dir: &DirRef, key: &InodeKey, row: InodeRow) -> Result<Self> {
+        let orphan = tables::ORPHAN.get(rows, key)?.unwrap_or_default();
         let parent = DirRef {
             parent_id: orphan.last_parent,
             ..*dir

@@ -2,6 +2,7 @@
 
 use ozone_proto::namespace::{AclEntry, BucketRow, BucketRules};
 use ozone_proto::om::Status;
+use ozone_tables::RulesKey;
 use prost::Message;
 
 use crate::error::{OmError, Result};
@@ -17,7 +18,7 @@ pub(crate) fn of(rows: &impl Rows, bucket: &BucketRow) -> Result<BucketRules> {
     if !bucket.has_rules {
         return Ok(BucketRules::default());
     }
-    let found = rows.get(tables::META, &tables::rules_key(bucket.id()))?;
+    let found = tables::RULES.get(rows, &RulesKey(bucket.id()))?;
     Ok(found.unwrap_or_default())
 }
 
@@ -34,11 +35,11 @@ pub(crate) fn store(
         );
         return Err(OmError::refused(Status::NoSpace, message));
     }
-    let key = tables::rules_key(bucket.id());
+    let key = RulesKey(bucket.id());
     bucket.has_rules = rules.policy.is_some() || !rules.prefixes.is_empty();
     match bucket.has_rules {
-        true => apply.put(tables::META, &key, &rules),
-        false => apply.delete(tables::META, &key),
+        true => apply.put(tables::RULES, &key, &rules),
+        false => apply.delete(tables::RULES, &key),
     }
     apply.put_bucket(&bucket);
     Ok(())

@@ -3,20 +3,23 @@
 use std::cell::RefCell;
 use std::collections::HashMap;
 
-use ozone_proto::namespace::{DirRef, InodeRow};
+use ozone_kv::{KeyCodec, Row, RowSource, TableSpec};
+use ozone_proto::ids::ObjectId;
+use ozone_proto::namespace::DirRef;
+use ozone_tables::ChildKey;
 use prost::Message;
 
 use super::Filter;
-use crate::error::Result;
+use crate::error::{OmError, Result};
 use crate::state::namespace::{self, Slot, StoredInode};
 use crate::state::principal::Principal;
-use crate::store::rows::{Row, Rows, decode};
-use crate::tables::{self, Table};
+use crate::store::rows::Rows;
+use crate::tables;
 
 /// Remembers the first few names that the check of a request resolves, because its read resolves them again.
 pub(crate) struct Remembered<'a> {
     rows: &'a dyn Rows,
-    names: RefCell<Vec<(Table, Vec<u8>, Found)>>,
+    names: RefCell<Vec<(TableSpec, Vec<u8>, Found)>>,
 }
 
 type Found = Option<Vec<u8>>;
@@ -32,9 +35,17 @@ impl<'a> Remembered<'a> {
     }
 }
 
-impl Rows for Remembered<'_> {
-    fn get_raw(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>> {
-        if ![tables::FILE, tables::DIRECTORY, tables::KEY].contains(&table) {
+impl RowSource for Remembered<'_> {
+    type Error = OmError;
+
+    fn get_raw(&self, table: TableSpec, key: &[u8]) -> Result<Option<Vec<u8>>> {
+        if ![
+            tables::FILE.spec(),
+            tables::DIRECTORY.spec(),
+            tables::KEY.spec(),
+        ]
+        .contains(&table)
+        {
             return self.rows.get_raw(table, key);
         }
         let mut names = self.names.borrow_mut();
@@ -48,20 +59,28 @@ impl Rows for Remembered<'_> {
         Ok(value)
     }
 
-    fn scan(
+    fn scan_raw(
         &self,
-        table: Table,
+        table: TableSpec,
         prefix: &[u8],
         after: Option<&[u8]>,
         limit: usize,
     ) -> Result<Vec<Row>> {
-        self.rows.scan(table, prefix, after, limit)
+        self.rows.scan_raw(table, prefix, after, limit)
     }
 
-    fn scan_back(&self, table: Table, prefix: &[u8], at: &[u8], limit: usize) -> Result<Vec<Row>> {
-        self.rows.scan_back(table, prefix, at, limit)
+    fn scan_back_raw(
+        &self,
+        table: TableSpec,
+        prefix: &[u8],
+        at: &[u8],
+        limit: usize,
+    ) -> Result<Vec<Row>> {
+        self.rows.scan_back_raw(table, prefix, at, limit)
     }
+}
 
+impl Rows for Remembered<'_> {
     fn snapshot(&self) -> u64 {
         self.rows.snapshot()
     }
@@ -73,7 +92,7 @@ pub(crate) struct Visible<'a> {
     /// `None` hides nothing.
     filter: Option<(&'a Principal, Filter)>,
     /// By directory id.
-    decided: RefCell<HashMap<u64, bool>>,
+    decided: RefCell<HashMap<ObjectId, bool>>,
 }
 
 impl<'a> Visible<'a> {
@@ -85,14 +104,20 @@ impl<'a> Visible<'a> {
         }
     }
 
-    fn redact(&self, table: Table, value: &mut Vec<u8>) -> Result<()> {
+    fn redact(&self, table: TableSpec, value: &mut Vec<u8>) -> Result<()> {
         if self
             .filter
             .as_ref()
             .is_some_and(|(_, filter)| filter.hides_tags)
-            && [tables::FILE, tables::DIRECTORY, tables::KEY, tables::INODE].contains(&table)
+            && [
+                tables::FILE.spec(),
+                tables::DIRECTORY.spec(),
+                tables::KEY.spec(),
+                tables::INODE.spec(),
+            ]
+            .contains(&table)
         {
-            let mut row: InodeRow = decode(table, value)?;
+            let mut row = tables::INODE.decode_value(value)?;
             if !std::mem::take(&mut row.tags).is_empty() {
                 *value = row.encode_to_vec();
             }
@@ -100,14 +125,14 @@ impl<'a> Visible<'a> {
         Ok(())
     }
 
-    fn redact_all(&self, table: Table, mut rows: Vec<Row>) -> Result<Vec<Row>> {
+    fn redact_all(&self, table: TableSpec, mut rows: Vec<Row>) -> Result<Vec<Row>> {
         for (_, value) in &mut rows {
             self.redact(table, value)?;
         }
         Ok(rows)
     }
 
-    fn hides(&self, table: Table, prefix: &[u8]) -> Result<bool> {
+    fn hides(&self, table: TableSpec, prefix: &[u8]) -> Result<bool> {
         let Some((
             principal,
             Filter {
@@ -118,36 +143,39 @@ impl<'a> Visible<'a> {
         else {
             return Ok(false);
         };
-        let entries = tables::parse_child_key(prefix)
-            .filter(|_| table == tables::FILE || table == tables::DIRECTORY);
-        let Some(entries) = entries.filter(|entries| !listing.start.contains(&entries.parent))
+        let entries = ChildKey::decode(prefix)
+            .ok()
+            .filter(|_| table == tables::FILE.spec() || table == tables::DIRECTORY.spec());
+        let Some(entries) = entries.filter(|entries| !listing.start.contains(&entries.parent().0))
         else {
             return Ok(false);
         };
-        if let Some(hidden) = self.decided.borrow().get(&entries.parent) {
+        if let Some(hidden) = self.decided.borrow().get(&entries.parent()) {
             return Ok(*hidden);
         }
         let dir = DirRef {
             volume_id: listing.start.first().copied().unwrap_or_default(),
-            bucket_id: entries.bucket,
-            parent_id: entries.parent,
+            bucket_id: entries.bucket().0,
+            parent_id: entries.parent().0,
             snapshot: 0,
         };
         let StoredInode { slot, row } = namespace::directory(&self.rows, &dir)?;
         let location = match &slot {
-            Slot::Row { key, .. } => tables::parse_child_key(key),
+            Slot::Directory(key) => Some(key),
             _ => None,
         };
-        let in_trash = location.filter(|it| Some(it.parent) == listing.trash);
+        let in_trash = location.filter(|it| Some(it.parent().0) == listing.trash);
         let hidden = (listing.follows_acls && !principal.may_descend(&row))
-            || in_trash.is_some_and(|it| !principal.owns_trash(it.name, Some(&row)));
-        self.decided.borrow_mut().insert(entries.parent, hidden);
+            || in_trash.is_some_and(|it| !principal.owns_trash(it.name(), Some(&row)));
+        self.decided.borrow_mut().insert(entries.parent(), hidden);
         Ok(hidden)
     }
 }
 
-impl Rows for Visible<'_> {
-    fn get_raw(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>> {
+impl RowSource for Visible<'_> {
+    type Error = OmError;
+
+    fn get_raw(&self, table: TableSpec, key: &[u8]) -> Result<Option<Vec<u8>>> {
         let mut found = self.rows.get_raw(table, key)?;
         if let Some(value) = &mut found {
             self.redact(table, value)?;
@@ -155,9 +183,9 @@ impl Rows for Visible<'_> {
         Ok(found)
     }
 
-    fn scan(
+    fn scan_raw(
         &self,
-        table: Table,
+        table: TableSpec,
         prefix: &[u8],
         after: Option<&[u8]>,
         limit: usize,
@@ -165,13 +193,21 @@ impl Rows for Visible<'_> {
         if self.hides(table, prefix)? {
             return Ok(Vec::new());
         }
-        self.redact_all(table, self.rows.scan(table, prefix, after, limit)?)
+        self.redact_all(table, self.rows.scan_raw(table, prefix, after, limit)?)
     }
 
-    fn scan_back(&self, table: Table, prefix: &[u8], at: &[u8], limit: usize) -> Result<Vec<Row>> {
-        self.redact_all(table, self.rows.scan_back(table, prefix, at, limit)?)
+    fn scan_back_raw(
+        &self,
+        table: TableSpec,
+        prefix: &[u8],
+        at: &[u8],
+        limit: usize,
+    ) -> Result<Vec<Row>> {
+        self.redact_all(table, self.rows.scan_back_raw(table, prefix, at, limit)?)
     }
+}
 
+impl Rows for Visible<'_> {
     fn snapshot(&self) -> u64 {
         self.rows.snapshot()
     }
@@ -185,37 +221,51 @@ pub(crate) struct AsOf<'a> {
 }
 
 impl AsOf<'_> {
-    fn source(&self, table: Table) -> &dyn Rows {
-        match table {
-            tables::META
-            | tables::VOLUME
-            | tables::VOLUME_ID
-            | tables::BUCKET
-            | tables::BUCKET_ID => self.live,
-            _ => self.snapshot,
+    fn source(&self, table: TableSpec) -> &dyn Rows {
+        const LIVE: [TableSpec; 5] = [
+            tables::META,
+            tables::VOLUME.spec(),
+            tables::VOLUME_ID.spec(),
+            tables::BUCKET.spec(),
+            tables::BUCKET_ID.spec(),
+        ];
+        if LIVE.contains(&table) {
+            self.live
+        } else {
+            self.snapshot
         }
     }
 }
 
-impl Rows for AsOf<'_> {
-    fn get_raw(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>> {
+impl RowSource for AsOf<'_> {
+    type Error = OmError;
+
+    fn get_raw(&self, table: TableSpec, key: &[u8]) -> Result<Option<Vec<u8>>> {
         self.source(table).get_raw(table, key)
     }
 
-    fn scan(
+    fn scan_raw(
         &self,
-        table: Table,
+        table: TableSpec,
         prefix: &[u8],
         after: Option<&[u8]>,
         limit: usize,
     ) -> Result<Vec<Row>> {
-        self.source(table).scan(table, prefix, after, limit)
+        self.source(table).scan_raw(table, prefix, after, limit)
     }
 
-    fn scan_back(&self, table: Table, prefix: &[u8], at: &[u8], limit: usize) -> Result<Vec<Row>> {
-        self.source(table).scan_back(table, prefix, at, limit)
+    fn scan_back_raw(
+        &self,
+        table: TableSpec,
+        prefix: &[u8],
+        at: &[u8],
+        limit: usize,
+    ) -> Result<Vec<Row>> {
+        self.source(table).scan_back_raw(table, prefix, at, limit)
     }
+}
 
+impl Rows for AsOf<'_> {
     fn snapshot(&self) -> u64 {
         self.snapshot.snapshot()
     }

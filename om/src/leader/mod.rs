@@ -12,6 +12,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ozone_kv::Keys;
 use ozone_proto::namespace::{DirRef, InodeRef, OpenHolders, Replication, SessionRow};
 use ozone_proto::om::KeyArgs;
 use ozone_raft::Tenure;
@@ -27,7 +28,6 @@ use crate::leader::waits::Waits;
 use crate::leader::write_delegation::Delegations;
 use crate::replica::Replica;
 use crate::state::namespace::{self, key_path};
-use crate::store::rows::{self, Rows};
 use crate::tables;
 
 /// The OM during one tenure as the leader. All fields are soft state, which ends with the tenure.
@@ -64,10 +64,8 @@ impl Leader {
     /// again.
     pub async fn take_over(replica: Arc<Replica>, tenure: Tenure, since: Duration) -> Result<Self> {
         let sessions = replica.read(|rows| {
-            let rows = rows.scan(tables::SESSION, &[], None, usize::MAX)?;
-            rows.iter()
-                .map(|(_, value)| rows::decode(tables::SESSION, value))
-                .collect()
+            let rows = tables::SESSION.scan(rows, &Keys::all(), usize::MAX)?;
+            Ok(rows.into_iter().map(|(_, row)| row).collect())
         });
         let sessions: Vec<SessionRow> = sessions.await?;
         let leader = Self {
@@ -138,7 +136,7 @@ impl Leader {
     /// Returns the effective replication of a bucket, or `None` if the bucket does not exist.
     pub async fn bucket_replication(&self, dir: DirRef) -> Result<Option<Replication>> {
         let bucket = self
-            .read_cached(move |rows| namespace::bucket_by_id(rows, dir.volume_id, dir.bucket_id))
+            .read_cached(move |rows| namespace::bucket_by_id(rows, dir.volume(), dir.bucket()))
             .await?;
         Ok(bucket.map(|bucket| bucket.replication.unwrap_or(self.default_replication)))
     }

@@ -5,15 +5,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ozone_kv::{BlockCache, CorruptionAlarm, DbOptions};
-use ozone_proto::namespace::SnapshotRow;
 use ozone_proto::om::OmRequest;
+use ozone_tables::LastSnapshotKey;
 use parking_lot::{Mutex, MutexGuard, RwLock};
 
 use crate::error::{OmError, Result};
 use crate::state::message::call_of;
 use crate::state::retry_cache::RetryCache;
 use crate::store::checkpoints::{self, Checkpoints};
-use crate::store::rows::Rows;
 use crate::store::{self, Store};
 use crate::tables;
 
@@ -134,7 +133,7 @@ impl OmState {
 
 /// Creates the checkpoint of the last snapshot, if it is missing and no command was applied since.
 pub(crate) fn complete_last_snapshot(store: &Store, checkpoints: &Checkpoints) -> Result<()> {
-    let last = store.get::<SnapshotRow>(tables::META, tables::LAST_SNAPSHOT_KEY)?;
+    let last = tables::LAST_SNAPSHOT.get(store, &LastSnapshotKey)?;
     let Some(row) = last else { return Ok(()) };
     if store::last_command(&store.db)? != Some(row.index) || checkpoints.exists(&row)? {
         return Ok(());

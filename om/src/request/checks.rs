@@ -1,7 +1,7 @@
 //! Checks that the leader makes before it prepares a request.
 
 use ozone_proto::GDPR_CLIENT_VERSION;
-use ozone_proto::bucket::is_gdpr;
+use ozone_proto::ids::BucketId;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::{OmRequest, Status};
 
@@ -41,7 +41,7 @@ pub(crate) async fn check_old_client(body: &Body, leader: &Leader) -> Result<()>
         .by_name
         .retain(|name| matches!(name, ByName::Bucket(..)));
     let buckets = targets::buckets::ids(named, leader).await?;
-    if body.is_heartbeat() || !buckets.into_iter().any(is_gdpr) {
+    if body.is_heartbeat() || !buckets.into_iter().any(|id| BucketId(id).is_gdpr()) {
         return Ok(());
     }
     let message = format!(

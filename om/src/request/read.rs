@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use ozone_proto::ids::BucketId;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
 
@@ -110,7 +111,9 @@ async fn read_checkpoint(
                 SnapshotTarget::List => {
                     return check(&live).and_then(|_| original.read_snapshot_dir(&live));
                 }
-                SnapshotTarget::Ids(bucket, index) => snapshots::at(store, bucket, index)?,
+                SnapshotTarget::Ids(bucket, index) => {
+                    snapshots::at(store, BucketId(bucket), index)?
+                }
                 SnapshotTarget::Names(volume, bucket, name) => {
                     snapshots::find(store, &volume, &bucket, &name)?
                 }

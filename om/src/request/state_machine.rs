@@ -9,13 +9,14 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use ozone_common::caller::NOBODY;
 use ozone_common::checksum::crc32c;
-use ozone_kv::{Verifier, WriteTarget};
-use ozone_proto::bucket::{GDPR, OBJECT_STORE};
+use ozone_kv::{Raw, Verifier};
+use ozone_proto::ids::ObjectId;
 use ozone_proto::namespace::Change;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
 use ozone_proto::om::{OmRequest, OmResponse, Status};
 use ozone_raft::{ApplyBatch, Command, StateMachine, StateMachineError, TableChecksum};
+use ozone_tables::{Counter, LastCommandKey, PositionKey};
 use prost::Message;
 
 use crate::error::{OmError, Result, refuse};
@@ -41,15 +42,9 @@ fn apply_all(state: &OmState, commands: &[Command], position: &[u8]) -> Result<V
         .iter()
         .map(|command| apply_one(state, command, &mut rows))
         .collect::<Result<Vec<_>>>()?;
-    rows.put(
-        tables::TRANSACTION_INFO.0,
-        tables::POSITION_KEY.to_vec(),
-        position.to_vec(),
-    );
+    tables::POSITION.put_owned(&mut rows, &PositionKey, Raw(position.to_vec()));
     if let Some(last) = commands.last() {
-        let index = last.index.to_be_bytes().to_vec();
-        let key = tables::LAST_COMMAND_KEY.to_vec();
-        rows.put(tables::TRANSACTION_INFO.0, key, index);
+        tables::LAST_COMMAND.put(&mut rows, &LastCommandKey, &Counter(last.index));
     }
     store.write_commands(rows, commands.last().map(|last| last.index))?;
     match commands.last().and_then(snapshot_step) {
@@ -84,13 +79,7 @@ fn apply_one(state: &OmState, command: &Command, rows: &mut BatchOverlay) -> Res
     }
     let mut cache = state.retry_cache();
     if let Some(call) = call_of(&request) {
-        let changes = cache.insert(&call, command.index, encoded.clone());
-        for (key, value) in changes.put {
-            rows.put(tables::REPLY.0, key, value);
-        }
-        for key in changes.delete {
-            rows.delete(tables::REPLY.0, key);
-        }
+        rows.apply(cache.insert(&call, command.index, encoded.clone()));
     }
     if let (Some(body), Some(reply)) = (&request.body, &response.body) {
         body.update_retry_cache(reply, client_of(&request), &mut cache);
@@ -225,7 +214,8 @@ fn fault(error: OmError) -> StateMachineError {
 impl StateMachine for OmState {
     fn load(&self) -> Result<Option<Vec<u8>>, StateMachineError> {
         let store = self.store().map_err(fault)?;
-        store::get(&*store.db, tables::TRANSACTION_INFO, tables::POSITION_KEY).map_err(fault)
+        let position = tables::POSITION.get(&store, &PositionKey).map_err(fault)?;
+        Ok(position.map(|Raw(bytes)| bytes))
     }
 
     fn apply(&self, batch: ApplyBatch<'_>) -> Result<Vec<Bytes>, StateMachineError> {
@@ -282,8 +272,7 @@ impl StateMachine for OmState {
         dir: &Path,
         pace: &mut dyn FnMut(u64) -> bool,
     ) -> Result<Option<String>, StateMachineError> {
-        let tables = store::specs();
-        let mut verifier = Verifier::new(&tables, pace);
+        let mut verifier = Verifier::new(tables::ALL, pace);
         let outcome = checkpoints::verify(&dir.join(store::NAME), &mut verifier);
         verifier.finish(outcome).map_err(fault)
     }
@@ -297,7 +286,7 @@ impl StateMachine for OmState {
 pub(crate) fn contradicted(changes: &[Change], first_new: u64) -> Vec<Change> {
     let old = changes
         .iter()
-        .filter(|change| change.object_id & !(OBJECT_STORE | GDPR) < first_new);
+        .filter(|change| ObjectId(change.object_id).sequence() < first_new);
     let keys: BTreeSet<_> = old.map(|c| (c.object_id, c.name.clone())).collect();
     let change = |(object_id, name)| Change {
         object_id,
@@ -369,7 +358,7 @@ mod tests {
         let [a, b] = ["secret-a", "secret-b"].map(|secret| replica(&[set_secret(1, secret)], 1));
         let changed = a.iter().filter(|table| !b.contains(table));
         let changed: Vec<_> = changed.map(|table| (&*table.name, table.rows)).collect();
-        assert_eq!(changed, [(tables::S3_SECRET.0, 1)]);
+        assert_eq!(changed, [(tables::S3_SECRET.name(), 1)]);
     }
 
     #[test]

@@ -6,25 +6,23 @@
 use std::cell::Cell;
 use std::collections::HashSet;
 
-use ozone_kv::{Overlay, WriteTarget};
-use ozone_proto::bucket::ID_LIMIT;
-use ozone_proto::namespace::{
-    BucketRow, Change, DirRef, Inode, InodeRow, OrphanRow, Replication, VolumeRow,
-};
+use ozone_kv::{EncodeKey, Overlay, Row, RowSource, Table, TableSpec, ValueCodec};
+use ozone_proto::ids::{BucketId, ObjectId};
+use ozone_proto::namespace::{BucketRow, Change, DirRef, Inode, InodeRow, Replication, VolumeRow};
 use ozone_proto::om::Status;
-use prost::Message;
+use ozone_tables::{BucketKey, ChangeLogEntry, Counter, NextIdKey, RootKey, VolumeKey};
 
 use crate::error::{OmError, Result, refuse};
 use crate::state::limits::MAX_DEPTH;
 use crate::state::namespace::{self, Level, ROW_VERSION, Slot, StoredInode, bucket_layout};
 use crate::state::principal::Principal;
 use crate::state::retry_cache::ClientId;
-use crate::state::snapshots::change_log::{self, ChangeLogEntry};
+use crate::state::snapshots::change_log;
 use crate::state::usage::{self, PendingUsage};
 use crate::store::BatchOverlay;
 use crate::store::layout_version::LayoutVersion;
-use crate::store::rows::{Row, Rows};
-use crate::tables::{self, Table};
+use crate::store::rows::Rows;
+use crate::tables;
 
 /// The index of a trial apply, above that of every real command.
 pub(crate) const TRIAL_INDEX: u64 = 1 << 62;
@@ -124,36 +122,46 @@ pub struct Apply<'a> {
     /// Number of inline values that the command has stored so far, and thus the number of the next value.
     pub inline_values: u64,
     /// Directories that the command has verified to be reachable from the bucket's root.
-    pub reachable_dirs: HashSet<u64>,
+    pub reachable_dirs: HashSet<ObjectId>,
     /// Log index at which removed inodes left the tree; later snapshots do not contain them. This is the command's own
     /// index, except while it purges a directory that was deleted earlier.
     pub removal_index: u64,
     /// Invalidations for the caches of sessions.
     pub changes: Vec<Change>,
     /// Entries for the snapshot change log, each with its bucket id.
-    pub changed: Vec<(u64, ChangeLogEntry)>,
+    pub changed: Vec<(BucketId, ChangeLogEntry)>,
     pub usage: PendingUsage,
 }
 
-impl Rows for Apply<'_> {
-    fn get_raw(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>> {
-        crate::store::get(&self.rows, table, key)
+impl RowSource for Apply<'_> {
+    type Error = OmError;
+
+    fn get_raw(&self, table: TableSpec, key: &[u8]) -> Result<Option<Vec<u8>>> {
+        Ok(self.rows.get_raw(table, key)?)
     }
 
-    fn scan(
+    fn scan_raw(
         &self,
-        table: Table,
+        table: TableSpec,
         prefix: &[u8],
         after: Option<&[u8]>,
         limit: usize,
     ) -> Result<Vec<Row>> {
-        crate::store::scan(&self.rows, table, prefix, after, limit)
+        Ok(self.rows.scan_raw(table, prefix, after, limit)?)
     }
 
-    fn scan_back(&self, table: Table, prefix: &[u8], at: &[u8], limit: usize) -> Result<Vec<Row>> {
-        crate::store::scan_back(&self.rows, table, prefix, at, limit)
+    fn scan_back_raw(
+        &self,
+        table: TableSpec,
+        prefix: &[u8],
+        at: &[u8],
+        limit: usize,
+    ) -> Result<Vec<Row>> {
+        Ok(self.rows.scan_back_raw(table, prefix, at, limit)?)
     }
 }
+
+impl Rows for Apply<'_> {}
 
 impl Apply<'_> {
     /// Returns the log time in ms since the epoch. The OM's own deadlines count from it.
@@ -196,16 +204,14 @@ impl Apply<'_> {
         checked
     }
 
-    pub fn put(&mut self, table: Table, key: &[u8], row: &impl Message) {
-        self.put_raw(table, key, row.encode_to_vec());
+    /// Sets a row.
+    pub fn put<K: EncodeKey, V: ValueCodec>(&mut self, table: Table<K, V>, key: &K, row: &V) {
+        table.put(&mut self.rows, key, row);
     }
 
-    pub fn put_raw(&mut self, table: Table, key: &[u8], value: Vec<u8>) {
-        self.rows.put(table.0, key.to_vec(), value);
-    }
-
-    pub fn delete(&mut self, table: Table, key: &[u8]) {
-        self.rows.delete(table.0, key.to_vec());
+    /// Removes a row if it exists.
+    pub fn delete<K: EncodeKey, V: ValueCodec>(&mut self, table: Table<K, V>, key: &K) {
+        table.delete(&mut self.rows, key);
     }
 
     /// Allocates an object id. Ids start at 2, are never reused, and stay below the flag bits of bucket ids.
@@ -216,17 +222,13 @@ impl Apply<'_> {
     /// Allocates `count` consecutive object ids and returns the first. Fails with `NO_SPACE` if the ids are exhausted.
     pub fn next_ids(&mut self, count: u64) -> Result<u64> {
         let next = first_unused_id(self)?;
-        if next.saturating_add(count) > ID_LIMIT {
+        if next.saturating_add(count) > ObjectId::LIMIT {
             let message = format!(
                 "cannot allocate {count} object ids from {next}: the id space is exhausted"
             );
             return Err(OmError::refused(Status::NoSpace, message));
         }
-        self.put_raw(
-            tables::META,
-            tables::NEXT_ID_KEY,
-            (next + count).to_be_bytes().to_vec(),
-        );
+        self.put(tables::NEXT_ID, &NextIdKey, &Counter(next + count));
         Ok(next)
     }
 
@@ -260,7 +262,7 @@ impl Apply<'_> {
     }
 
     /// Records a changed entry for snapshot diffs. Ignores the entries of a directory that was deleted earlier.
-    pub fn log_entry_change(&mut self, bucket: u64, directory: u64, name: &[u8]) {
+    pub fn log_entry_change(&mut self, bucket: BucketId, directory: ObjectId, name: &[u8]) {
         if self.removal_index == self.index {
             let name = name.to_vec();
             self.changed
@@ -271,23 +273,15 @@ impl Apply<'_> {
     /// Writes an inode's row to its slot, and records the change for leases and snapshot diffs.
     pub fn store(&mut self, slot: &Slot, row: &InodeRow) -> Result<()> {
         self.inode_changed(row.object_id);
-        if let Slot::Key { dir, name } = slot {
-            self.log_entry_change(dir.bucket_id, dir.parent_id, name);
-        }
-        if let Slot::Row { table, key } = slot {
-            match *table {
-                tables::INODE => {
-                    if let Some(bucket) = tables::bucket_of_id_key(key) {
-                        self.changed
-                            .push((bucket, ChangeLogEntry::Inode(row.object_id)));
-                    }
-                }
-                _ => {
-                    if let Some(location) = tables::parse_child_key(key) {
-                        self.log_entry_change(location.bucket, location.parent, location.name);
-                    }
-                }
+        match slot {
+            Slot::Key { dir, name } => self.log_entry_change(dir.bucket(), dir.parent(), name),
+            Slot::Directory(key) | Slot::File(key) => {
+                self.log_entry_change(key.bucket(), key.parent(), key.name());
             }
+            Slot::Inode(key) => self
+                .changed
+                .push((key.bucket, ChangeLogEntry::Inode(row.id()))),
+            Slot::Root | Slot::Volume(_) | Slot::Bucket { .. } | Slot::Orphan(_) => {}
         }
         let row = InodeRow {
             version: ROW_VERSION,
@@ -300,7 +294,7 @@ impl Apply<'_> {
     /// Like [`store`](Self::store), but records no change.
     pub fn store_unchanged(&mut self, slot: &Slot, row: InodeRow) -> Result<()> {
         match slot {
-            Slot::Root => self.put(tables::META, tables::ROOT_KEY, &row),
+            Slot::Root => self.put(tables::ROOT, &RootKey, &row),
             Slot::Volume(name) => {
                 let mut volume = namespace::volume(self, name)?;
                 volume.inode = Some(row);
@@ -311,14 +305,16 @@ impl Apply<'_> {
                 bucket.inode = Some(row);
                 self.put_bucket(&bucket);
             }
-            Slot::Row { table, key } => self.put(*table, key, &row),
+            Slot::Directory(key) => self.put(tables::DIRECTORY, key, &row),
+            Slot::File(key) => self.put(tables::FILE, key, &row),
+            Slot::Inode(key) => self.put(tables::INODE, key, &row),
             Slot::Key { dir, name } => {
-                let (table, key) = bucket_layout::of(dir).row_key(self, dir, name)?;
-                self.put(table, &key, &row);
+                let key = bucket_layout::of(dir).row_key(self, dir, name)?;
+                key.put(&mut self.rows, &row);
             }
             Slot::Orphan(key) => {
-                let mut orphan: OrphanRow = self
-                    .get(tables::ORPHAN, key)?
+                let mut orphan = tables::ORPHAN
+                    .get(self, key)?
                     .ok_or_else(|| refuse::stale(row.object_id))?;
                 orphan.inode = Some(row);
                 self.put(tables::ORPHAN, key, &orphan);
@@ -328,15 +324,11 @@ impl Apply<'_> {
     }
 
     pub fn put_volume(&mut self, volume: &VolumeRow) {
-        self.put(tables::VOLUME, &tables::volume_key(&volume.name), volume);
+        self.put(tables::VOLUME, &VolumeKey::new(&volume.name), volume);
     }
 
     pub fn put_bucket(&mut self, bucket: &BucketRow) {
-        self.put(
-            tables::BUCKET,
-            &tables::bucket_key(&bucket.volume, &bucket.name),
-            bucket,
-        );
+        self.put(tables::BUCKET, &BucketKey::of_row(bucket), bucket);
     }
 
     /// Updates the times of `dir` after a change of its entries, and adds `subdirectories` to its link count. Returns
@@ -356,11 +348,9 @@ impl Apply<'_> {
 
 /// Returns the object id that is allocated next.
 pub fn first_unused_id(rows: &impl Rows) -> Result<u64> {
-    let Some(bytes) = rows.get_raw(tables::META, tables::NEXT_ID_KEY)? else {
-        return Ok(2);
-    };
-    let id = bytes.try_into().map(u64::from_be_bytes);
-    id.map_err(|_| OmError::Storage("metaTable: bad id counter".into()))
+    Ok(tables::NEXT_ID
+        .get(rows, &NextIdKey)?
+        .map_or(2, |next| next.0))
 }
 
 /// Wraps the row of a parent directory for a reply. The location is omitted.

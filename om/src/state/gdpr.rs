@@ -1,6 +1,6 @@
 //! The rules of GDPR buckets (docs/security.md). A block extent has a secret if and only if its bucket enforces GDPR.
 
-use ozone_proto::bucket::is_gdpr;
+use ozone_proto::ids::BucketId;
 use ozone_proto::namespace::BlockSource;
 use ozone_proto::om::Status;
 
@@ -10,10 +10,10 @@ use crate::store::layout_version::{Feature, LayoutVersion};
 /// Returns `block` as a file in the bucket stores it. A client answers the refusal of a copy by copying the data.
 pub(crate) fn admit(
     block: &BlockSource,
-    bucket_id: u64,
+    bucket: BucketId,
     layout: LayoutVersion,
 ) -> Result<BlockSource> {
-    let message = match (is_gdpr(bucket_id), block.secret.is_some()) {
+    let message = match (bucket.is_gdpr(), block.secret.is_some()) {
         (true, true) | (false, false) => return Ok(*block),
         // An older OM in the group drops the unknown field.
         (false, true) if !layout.has(Feature::Gdpr) => {

@@ -1,26 +1,25 @@
 //! Reads of the durable lock table, and the replies to lock requests.
 
-use ozone_proto::namespace::{BucketLocksRow, FileLock, FileLocksRow, LockOutcome, LockResponse};
+use ozone_proto::ids::{BucketId, ObjectId};
+use ozone_proto::namespace::{BucketLocksRow, FileLock, LockOutcome, LockResponse};
+use ozone_tables::{BucketLocksKey, FileId, FileLocksKey};
 
 use crate::error::{Result, refuse};
 use crate::store::rows::Rows;
-use crate::tables::{self, number_key};
-
-/// Stands for the bucket itself where a key has a file id.
-pub(crate) const WHOLE_BUCKET: u64 = 0;
+use crate::tables;
 
 /// The locks of all sessions on a file. They are out of date while the bucket is delegated.
-pub fn file_locks(rows: &impl Rows, bucket: u64, file: u64) -> Result<Vec<FileLock>> {
-    if file == WHOLE_BUCKET {
+pub fn file_locks(rows: &impl Rows, bucket: BucketId, file: ObjectId) -> Result<Vec<FileLock>> {
+    if file == BucketLocksKey::OBJECT {
         return Err(refuse::invalid("a lock request must name a file"));
     }
-    let row: Option<FileLocksRow> = rows.get(tables::LOCK, &number_key(&[bucket, file]))?;
+    let row = tables::LOCK.get(rows, &FileLocksKey::new(FileId::new(bucket, file)))?;
     Ok(row.unwrap_or_default().locks)
 }
 
 /// The delegate of a bucket, and the sessions that hold locks in it.
-pub fn bucket_locks(rows: &impl Rows, bucket: u64) -> Result<BucketLocksRow> {
-    let row = rows.get(tables::LOCK, &number_key(&[bucket, WHOLE_BUCKET]))?;
+pub fn bucket_locks(rows: &impl Rows, bucket: BucketId) -> Result<BucketLocksRow> {
+    let row = tables::BUCKET_LOCK.get(rows, &BucketLocksKey(bucket))?;
     Ok(row.unwrap_or_default())
 }
 

@@ -3,7 +3,10 @@
 //! Locks and blocks end with a session. Its reserved object ids and its open files pass to a successor, which waits in
 //! `retainedSessionTable` until the same client resumes it or `ozone.om.session.retention` has passed.
 
-use ozone_proto::namespace::{OrphanRow, SessionRow};
+use ozone_common::ids::SessionId;
+use ozone_proto::ids::ObjectId;
+use ozone_proto::namespace::SessionRow;
+use ozone_tables::SessionOrphanKey;
 
 use crate::error::Result;
 use crate::state::apply::Apply;
@@ -28,19 +31,17 @@ pub(crate) fn first_id(session: u64) -> u64 {
 
 /// Whether the session is active or retained.
 pub(crate) fn exists(rows: &impl Rows, session: u64) -> Result<bool> {
-    let key = tables::number_key(&[session]);
-    Ok(rows.get_raw(tables::SESSION, &key)?.is_some() || is_retained(rows, session)?)
+    Ok(tables::SESSION.contains(rows, &SessionId(session))? || is_retained(rows, session)?)
 }
 
 /// Whether the session waits to be resumed.
 pub(crate) fn is_retained(rows: &impl Rows, session: u64) -> Result<bool> {
-    let key = tables::number_key(&[session]);
-    Ok(rows.get_raw(tables::RETAINED_SESSION, &key)?.is_some())
+    tables::RETAINED_SESSION.contains(rows, &SessionId(session))
 }
 
 /// Creates the successor of a session that is about to end, as a holder of the unlinked files `orphans`.
 pub(crate) fn retain(apply: &mut Apply<'_>, session: u64, orphans: &[u64]) -> Result<()> {
-    let row: Option<SessionRow> = apply.get(tables::SESSION, &tables::number_key(&[session]))?;
+    let row = tables::SESSION.get(apply, &SessionId(session))?;
     let (Some(row), Some(id)) = (row, successor(session)) else {
         return Ok(());
     };
@@ -50,20 +51,20 @@ pub(crate) fn retain(apply: &mut Apply<'_>, session: u64, orphans: &[u64]) -> Re
         locks: 0,
         ..row
     };
-    apply.put(tables::RETAINED_SESSION, &tables::number_key(&[id]), &row);
+    apply.put(tables::RETAINED_SESSION, &SessionId(id), &row);
     let mut files = Vec::new();
     for object in orphans {
-        files.extend(unlink::session_orphans(apply, session, *object)?);
+        files.extend(unlink::session_orphans(apply, session, ObjectId(*object))?);
     }
     for file in files {
-        let held = unlink::session_orphan_key(session, file);
-        if let Some(key) = apply.get_raw(tables::SESSION_ORPHAN, &held)?
-            && let Some(mut orphan) = apply.get::<OrphanRow>(tables::ORPHAN, &key)?
+        let held = SessionOrphanKey::of(SessionId(session), file);
+        if let Some(key) = tables::SESSION_ORPHAN.get(apply, &held)?
+            && let Some(mut orphan) = tables::ORPHAN.get(apply, &key)?
         {
             orphan.sessions.push(id);
             apply.put(tables::ORPHAN, &key, &orphan);
-            let held = unlink::session_orphan_key(id, file);
-            apply.put_raw(tables::SESSION_ORPHAN, &held, key);
+            let held = SessionOrphanKey::of(SessionId(id), file);
+            apply.put(tables::SESSION_ORPHAN, &held, &key);
         }
     }
     Ok(())
@@ -78,8 +79,8 @@ pub(crate) fn resume(
     let Some(id) = successor(expired) else {
         return Ok(None);
     };
-    let key = tables::number_key(&[id]);
-    let row = apply.get::<SessionRow>(tables::RETAINED_SESSION, &key)?;
+    let key = SessionId(id);
+    let row = tables::RETAINED_SESSION.get(apply, &key)?;
     let row = row.filter(|row| row.client_id == client);
     if row.is_some() {
         apply.delete(tables::RETAINED_SESSION, &key);

@@ -7,16 +7,17 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use ozone_common::disk::{RealDisk, create_dir_durably};
-use ozone_kv::{BlockCache, CorruptionAlarm, Db, DbOptions, Verifier};
+use ozone_common::disk::{Disk, RealDisk, create_dir_durably};
+use ozone_kv::{
+    BlockCache, CorruptionAlarm, Db, DbOptions, Keys, Row, RowSource, TableSpec, Verifier,
+};
 use ozone_proto::namespace::SnapshotRow;
 use parking_lot::Mutex;
 use uuid::Uuid;
 
 use crate::error::{OmError, Result};
-use crate::store;
-use crate::store::rows::{Row, Rows, decode};
-use crate::tables::{self, Table};
+use crate::store::rows::Rows;
+use crate::tables;
 
 /// Subdirectory of the database that holds the checkpoints.
 const NAME: &str = "snapshots";
@@ -101,7 +102,7 @@ impl Checkpoints {
             ..DbOptions::without_wal()
         };
         let path = self.path(id);
-        let db = Db::open_read_only(&path, &store::specs(), options).map_err(|error| {
+        let db = Db::open_read_only(&path, tables::ALL, options).map_err(|error| {
             fault(format!(
                 "the checkpoint of snapshot {} in {} cannot be read: {error}",
                 row.name,
@@ -229,25 +230,35 @@ pub struct Checkpoint {
     index: u64,
 }
 
-impl Rows for Checkpoint {
-    fn get_raw(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>> {
-        store::get(&*self.db, table, key)
+impl RowSource for Checkpoint {
+    type Error = OmError;
+
+    fn get_raw(&self, table: TableSpec, key: &[u8]) -> Result<Option<Vec<u8>>> {
+        Ok(self.db.get_raw(table, key)?)
     }
 
-    fn scan(
+    fn scan_raw(
         &self,
-        table: Table,
+        table: TableSpec,
         prefix: &[u8],
         after: Option<&[u8]>,
         limit: usize,
     ) -> Result<Vec<Row>> {
-        store::scan(&*self.db, table, prefix, after, limit)
+        Ok(self.db.scan_raw(table, prefix, after, limit)?)
     }
 
-    fn scan_back(&self, table: Table, prefix: &[u8], at: &[u8], limit: usize) -> Result<Vec<Row>> {
-        store::scan_back(&*self.db, table, prefix, at, limit)
+    fn scan_back_raw(
+        &self,
+        table: TableSpec,
+        prefix: &[u8],
+        at: &[u8],
+        limit: usize,
+    ) -> Result<Vec<Row>> {
+        Ok(self.db.scan_back_raw(table, prefix, at, limit)?)
     }
+}
 
+impl Rows for Checkpoint {
     fn snapshot(&self) -> u64 {
         self.index
     }
@@ -260,13 +271,13 @@ pub fn id(row: &SnapshotRow) -> Uuid {
 
 /// The ids of all snapshots whose checkpoints are needed.
 pub fn needed_checkpoints(rows: &impl Rows) -> Result<HashSet<Uuid>> {
-    let mut kept = HashSet::new();
-    for table in [tables::SNAPSHOT_INFO, tables::SNAPSHOT_DELETED] {
-        for (_, value) in rows.scan(table, &[], None, usize::MAX)? {
-            kept.insert(id(&decode(table, &value)?));
-        }
-    }
-    Ok(kept)
+    let live = tables::SNAPSHOT_INFO.scan(rows, &Keys::all(), usize::MAX)?;
+    let deleted = tables::SNAPSHOT_DELETED.scan(rows, &Keys::all(), usize::MAX)?;
+    let kept = live
+        .iter()
+        .map(|(_, row)| row)
+        .chain(deleted.iter().map(|(_, row)| row));
+    Ok(kept.map(id).collect())
 }
 
 #[cfg(test)]

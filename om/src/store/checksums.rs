@@ -1,10 +1,12 @@
 //! The CRC-32C of every table. Replicas that have applied the same commands agree.
 
+use ozone_kv::{EncodeKey, TableSpec};
 use ozone_raft::TableChecksum;
+use ozone_tables::PositionKey;
 
 use crate::error::Result;
 use crate::store::View;
-use crate::tables::{self, Table};
+use crate::tables;
 
 /// Reads the whole database. Blocks.
 pub(crate) fn of_tables(view: &View<'_>) -> Result<Vec<TableChecksum>> {
@@ -14,11 +16,11 @@ pub(crate) fn of_tables(view: &View<'_>) -> Result<Vec<TableChecksum>> {
         .collect()
 }
 
-fn table_checksum(view: &View<'_>, table: Table) -> Result<TableChecksum> {
-    TableChecksum::of(table.0, |add| {
+fn table_checksum(view: &View<'_>, table: TableSpec) -> Result<TableChecksum> {
+    TableChecksum::of(table.name, |add| {
         view.for_each(table, |key, value| {
             // The Raft position also advances without a command, for example after an election.
-            if table != tables::TRANSACTION_INFO || key != tables::POSITION_KEY {
+            if table != tables::TRANSACTION_INFO || key != &*PositionKey.encoded() {
                 add(key, value);
             }
         })

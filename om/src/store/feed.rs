@@ -78,7 +78,7 @@ impl Feed {
             let (table, key, _) = parts(op);
             OBSERVED
                 .iter()
-                .any(|(observed, prefix)| observed.0 == table && key.starts_with(prefix))
+                .any(|(observed, prefix)| observed.name == table && key.starts_with(prefix))
         };
         let mut changes: Vec<_> = batch.into_iter().filter(is_observed).collect();
         changes.shrink_to_fit();
@@ -175,7 +175,7 @@ fn copy_pages(rows: &impl Rows, response: &mut FollowResponse) -> Result<()> {
         let Some((table, prefix)) = OBSERVED.get(cursor.table as usize) else {
             break;
         };
-        let page = rows.scan(*table, prefix, cursor.after.as_deref(), PAGE_ROWS)?;
+        let page = rows.scan_raw(*table, prefix, cursor.after.as_deref(), PAGE_ROWS)?;
         let after = page
             .last()
             .filter(|_| page.len() == PAGE_ROWS)
@@ -186,7 +186,9 @@ fn copy_pages(rows: &impl Rows, response: &mut FollowResponse) -> Result<()> {
         });
         for (key, value) in page {
             bytes += key.len() + value.len();
-            response.changes.push(row_change(table.0, key, Some(value)));
+            response
+                .changes
+                .push(row_change(table.name, key, Some(value)));
         }
     }
     Ok(())
@@ -194,11 +196,13 @@ fn copy_pages(rows: &impl Rows, response: &mut FollowResponse) -> Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use ozone_kv::{DbOptions, WriteTarget};
+    use ozone_kv::{DbOptions, EncodeKey, RowSource, TableSpec, WriteTarget};
+    use ozone_proto::ids::BucketId;
+    use ozone_tables::{OwnerKey, TokenKey};
     use rand::{Rng, SeedableRng};
 
     use super::*;
-    use crate::tables::{self, Table};
+    use crate::tables;
 
     #[derive(Default)]
     struct Reader {
@@ -229,13 +233,13 @@ mod tests {
     fn write(
         store: &Store,
         index: u64,
-        changes: impl IntoIterator<Item = (Table, Vec<u8>, Option<Vec<u8>>)>,
+        changes: impl IntoIterator<Item = (TableSpec, Vec<u8>, Option<Vec<u8>>)>,
     ) {
         let mut rows = store.overlay();
         for (table, key, value) in changes {
             match value {
-                Some(value) => rows.put(table.0, key, value),
-                None => rows.delete(table.0, key),
+                Some(value) => rows.put(table.name, key, value),
+                None => rows.delete(table.name, key),
             }
         }
         store.write_commands(rows, Some(index)).unwrap();
@@ -252,7 +256,7 @@ mod tests {
             let random = |_| {
                 let key = rng.random_range(0..3000u32).to_be_bytes().to_vec();
                 (
-                    tables::FILE,
+                    tables::FILE.spec(),
                     key,
                     rng.random_ratio(4, 5).then(|| vec![rng.random(); 16 << 10]),
                 )
@@ -268,7 +272,7 @@ mod tests {
         assert!(steps >= 3, "the copy took one reply");
         let stored = || {
             store
-                .scan(tables::FILE, &[], None, usize::MAX)
+                .scan_raw(tables::FILE.spec(), &[], None, usize::MAX)
                 .unwrap()
                 .into_iter()
         };
@@ -310,10 +314,10 @@ mod tests {
             };
             let (file, part) = (file.encode_to_vec(), part.encode_to_vec());
             [
-                (tables::FILE, file.clone()),
-                (tables::INODE, file.clone()),
-                (tables::KEY, file),
-                (tables::MULTIPART_PARTS, part),
+                (tables::FILE.spec(), file.clone()),
+                (tables::INODE.spec(), file.clone()),
+                (tables::KEY.spec(), file),
+                (tables::MULTIPART_PARTS.spec(), part),
             ]
         };
         let dir = tempfile::tempdir().unwrap();
@@ -344,11 +348,14 @@ mod tests {
         let (mut early, mut late) = (Reader::default(), Reader::default());
         early.step(&store);
         let keys = [
-            (tables::S3_SECRET, b"ann".to_vec()),
-            (tables::INLINE, vec![1]),
-            (tables::REPLY, vec![1]),
-            (tables::META, tables::token_key(1)),
-            (tables::META, tables::owner_key(1, "ann", 1)),
+            (tables::S3_SECRET.spec(), b"ann".to_vec()),
+            (tables::INLINE.spec(), vec![1]),
+            (tables::REPLY.spec(), vec![1]),
+            (tables::TOKEN.spec(), TokenKey::new(1).encode()),
+            (
+                tables::OWNER_USAGE.spec(),
+                OwnerKey::new(BucketId(1), "ann", 1).encode(),
+            ),
         ];
         write(
             &store,
@@ -358,7 +365,7 @@ mod tests {
         for reader in [&mut early, &mut late] {
             reader.step(&store);
             let keys: Vec<_> = reader.rows.keys().map(|(_, key)| key.clone()).collect();
-            assert_eq!(keys, [tables::owner_key(1, "ann", 1)]);
+            assert_eq!(keys, [OwnerKey::new(BucketId(1), "ann", 1).encode()]);
         }
     }
 }

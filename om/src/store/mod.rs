@@ -14,38 +14,27 @@ use std::time::Duration;
 
 use ozone_common::disk::RealDisk;
 use ozone_kv::{
-    Batch, Db, DbOptions, Generation, KeyRange, KvError, Overlay, ReadCache, ReadView, RowCache,
-    Snapshot, TableSpec, finish_swap, key_after,
+    Batch, Db, DbOptions, Generation, Overlay, ReadCache, Row, RowCache, RowSource, Snapshot,
+    TableSpec, finish_swap,
 };
+use ozone_tables::LastCommandKey;
 use parking_lot::Mutex;
 
 use crate::error::{OmError, Result};
 use crate::store::feed::Feed;
-use crate::store::rows::{Row, Rows};
-use crate::tables::{self, Table};
+use crate::store::rows::Rows;
+use crate::tables;
 
 /// Directory of the database.
 pub(crate) const NAME: &str = "om.db";
 
-/// Tables whose rows are written, read in order and deleted.
-const QUEUES: &[Table] = &[
-    tables::DELETED,
-    tables::DELETED_DIRECTORY,
-    tables::FREED_BLOCK,
-    tables::REPLY,
-    tables::SESSION_LOCK,
-    tables::PACKING_QUEUE,
-    tables::SNAPSHOT_BLOCK,
-    tables::CHANGE_LOG,
-];
-
 /// Tables of which nearly every request reads a row.
-const CACHED: [Table; 5] = [
-    tables::DIRECTORY,
-    tables::VOLUME,
-    tables::VOLUME_ID,
-    tables::BUCKET,
-    tables::BUCKET_ID,
+const CACHED: [&str; 5] = [
+    tables::DIRECTORY.name(),
+    tables::VOLUME.name(),
+    tables::VOLUME_ID.name(),
+    tables::BUCKET.name(),
+    tables::BUCKET_ID.name(),
 ];
 
 /// Unflushed bytes above which the write time dominates the fixed cost of a flush.
@@ -64,33 +53,17 @@ pub struct Store {
     pub(crate) feed: Feed,
 }
 
-/// Returns each table with its access pattern.
-pub(crate) fn specs() -> Vec<TableSpec> {
-    let spec = |t: &Table| match QUEUES.contains(t) {
-        true => TableSpec::queue(t.0),
-        false => TableSpec::lookup(t.0),
-    };
-    tables::ALL.iter().map(spec).collect()
-}
-
-pub(crate) fn fault(error: KvError) -> OmError {
-    match error {
-        KvError::NotInMemory => OmError::NotInMemory,
-        error => OmError::Storage(error.to_string()),
-    }
-}
-
 impl Store {
     /// Opens or creates `<dir>/om.db`, with a change feed of `feed_bytes`.
     pub(crate) fn open(dir: &Path, options: DbOptions, feed_bytes: usize) -> Result<Self> {
         let path = dir.join(NAME);
-        finish_swap(&RealDisk, &path).map_err(fault)?;
-        let db = Db::open(&path, &specs(), options).map_err(fault)?;
+        finish_swap(&RealDisk, &path)?;
+        let db = Db::open(&path, tables::ALL, options)?;
         Ok(Self {
             feed: Feed::new(last_command(&db)?.unwrap_or(0), feed_bytes),
             db: Arc::new(db),
             recent: Mutex::default(),
-            cache: RowCache::new(CACHED.map(|table| table.0)),
+            cache: RowCache::new(CACHED),
         })
     }
 
@@ -144,7 +117,7 @@ impl Store {
 
     fn write_batch(&self, batch: &Batch) -> Result<()> {
         let written = self.cache.write(batch, || self.db.write(batch, false));
-        written.map_err(fault)
+        written.map_err(OmError::from)
     }
 
     /// Returns a view that later writes do not affect.
@@ -168,12 +141,12 @@ impl Store {
 
     /// Everything written so far is on disk when this returns.
     pub fn flush(&self) -> Result<()> {
-        self.db.flush().map_err(fault)
+        self.db.flush().map_err(OmError::from)
     }
 
     /// Flushes if at least [`FLUSH_THRESHOLD`] bytes are unflushed.
     pub fn flush_if_large(&self) -> Result<()> {
-        match self.db.unflushed().map_err(fault)? {
+        match self.db.unflushed()? {
             FLUSH_THRESHOLD.. => self.flush(),
             _ => Ok(()),
         }
@@ -181,7 +154,7 @@ impl Store {
 
     /// Creates a hard-linked copy at `path`.
     pub fn checkpoint(&self, path: &Path) -> Result<()> {
-        self.db.checkpoint(path).map_err(fault)
+        self.db.checkpoint(path).map_err(OmError::from)
     }
 }
 
@@ -194,95 +167,86 @@ pub struct View<'a> {
 
 impl View<'_> {
     /// Calls `visit` with every key and value of `table`, in key order, without filling the block cache.
-    pub fn for_each(&self, table: Table, visit: impl FnMut(&[u8], &[u8])) -> Result<()> {
-        self.snapshot.for_each(table.0, visit).map_err(fault)
+    pub fn for_each(&self, table: TableSpec, visit: impl FnMut(&[u8], &[u8])) -> Result<()> {
+        self.snapshot
+            .for_each(table.name, visit)
+            .map_err(OmError::from)
     }
 }
 
-impl Rows for View<'_> {
-    fn get_raw(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>> {
+impl RowSource for View<'_> {
+    type Error = OmError;
+
+    fn get_raw(&self, table: TableSpec, key: &[u8]) -> Result<Option<Vec<u8>>> {
         self.cache
-            .get((&self.snapshot, self.generation), table.0, key)
-            .map_err(fault)
+            .get((&self.snapshot, self.generation), table.name, key)
+            .map_err(OmError::from)
     }
 
-    fn scan(
+    fn scan_raw(
         &self,
-        table: Table,
+        table: TableSpec,
         prefix: &[u8],
         after: Option<&[u8]>,
         limit: usize,
     ) -> Result<Vec<Row>> {
-        scan(&self.snapshot, table, prefix, after, limit)
+        Ok(self.snapshot.scan_raw(table, prefix, after, limit)?)
     }
 
-    fn scan_back(&self, table: Table, prefix: &[u8], at: &[u8], limit: usize) -> Result<Vec<Row>> {
-        scan_back(&self.snapshot, table, prefix, at, limit)
+    fn scan_back_raw(
+        &self,
+        table: TableSpec,
+        prefix: &[u8],
+        at: &[u8],
+        limit: usize,
+    ) -> Result<Vec<Row>> {
+        Ok(self.snapshot.scan_back_raw(table, prefix, at, limit)?)
     }
 }
 
-impl Rows for Store {
-    fn get_raw(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>> {
-        get(&*self.db, table, key)
+impl Rows for View<'_> {}
+
+impl RowSource for Store {
+    type Error = OmError;
+
+    fn get_raw(&self, table: TableSpec, key: &[u8]) -> Result<Option<Vec<u8>>> {
+        Ok(self.db.get_raw(table, key)?)
     }
 
-    fn scan(
+    fn scan_raw(
         &self,
-        table: Table,
+        table: TableSpec,
         prefix: &[u8],
         after: Option<&[u8]>,
         limit: usize,
     ) -> Result<Vec<Row>> {
-        scan(&*self.db, table, prefix, after, limit)
+        Ok(self.db.scan_raw(table, prefix, after, limit)?)
     }
 
-    fn scan_back(&self, table: Table, prefix: &[u8], at: &[u8], limit: usize) -> Result<Vec<Row>> {
-        scan_back(&*self.db, table, prefix, at, limit)
+    fn scan_back_raw(
+        &self,
+        table: TableSpec,
+        prefix: &[u8],
+        at: &[u8],
+        limit: usize,
+    ) -> Result<Vec<Row>> {
+        Ok(self.db.scan_back_raw(table, prefix, at, limit)?)
     }
 }
+
+impl Rows for Store {}
 
 /// Replaces the closed database `<dir>/om.db` with `new`. After a crash, the next start completes the swap or
 /// rolls it back.
 pub fn swap_in(dir: &Path, new: &Path) -> Result<()> {
-    ozone_kv::swap_in(&RealDisk, &dir.join(NAME), new).map_err(fault)
+    ozone_kv::swap_in(&RealDisk, &dir.join(NAME), new).map_err(OmError::from)
 }
 
 /// Returns the log index of the last command that was applied.
 pub(crate) fn last_command(db: &Db) -> Result<Option<u64>> {
-    let last = get(db, tables::TRANSACTION_INFO, tables::LAST_COMMAND_KEY)?;
-    Ok(last
-        .as_deref()
-        .and_then(tables::parse_number_key)
-        .map(|[index]| index))
-}
-
-/// Implements [`Rows::get_raw`] for any view.
-pub fn get(view: &impl ReadView, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>> {
-    view.get(table.0, key).map_err(fault)
-}
-
-/// Implements [`Rows::scan`] for any view.
-pub fn scan(
-    view: &impl ReadView,
-    table: Table,
-    prefix: &[u8],
-    after: Option<&[u8]>,
-    limit: usize,
-) -> Result<Vec<Row>> {
-    let from = after.map(key_after).unwrap_or_default();
-    view.scan(table.0, prefix, &from, limit).map_err(fault)
-}
-
-/// Implements [`Rows::scan_back`] for any view.
-pub fn scan_back(
-    view: &impl ReadView,
-    table: Table,
-    prefix: &[u8],
-    at: &[u8],
-    limit: usize,
-) -> Result<Vec<Row>> {
-    let range = KeyRange::prefix(prefix).before(&key_after(at));
-    view.scan_range(table.0, &range, true, limit).map_err(fault)
+    Ok(tables::LAST_COMMAND
+        .get(db, &LastCommandKey)?
+        .map(|last| last.0))
 }
 
 /// The rows that a batch of commands has changed so far.

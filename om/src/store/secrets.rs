@@ -25,9 +25,15 @@ pub(crate) fn without_secrets(table: &str, value: Vec<u8>) -> Vec<u8> {
             _ => value,
         }
     }
-    if [tables::FILE.0, tables::KEY.0, tables::INODE.0].contains(&table) {
+    if [
+        tables::FILE.name(),
+        tables::KEY.name(),
+        tables::INODE.name(),
+    ]
+    .contains(&table)
+    {
         strip(value, drop_secrets)
-    } else if table == tables::MULTIPART_PARTS.0 {
+    } else if table == tables::MULTIPART_PARTS.name() {
         strip(value, |part: &mut PartRow| {
             part.inode.as_mut().is_some_and(drop_secrets)
         })

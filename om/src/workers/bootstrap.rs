@@ -2,16 +2,16 @@
 //! and create the first volume.
 
 use ozone_common::caller::Caller;
-use ozone_proto::namespace::{DirRef, InodeRef, InodeRow, SetAttrRequest};
+use ozone_proto::namespace::{DirRef, InodeRef, SetAttrRequest};
 use ozone_proto::om::Type;
 use ozone_proto::om::om_request::Body;
+use ozone_tables::RootKey;
 
 use crate::error::Result;
 use crate::ops::operation::Proposer;
 use crate::request::runner::Runner;
 use crate::state::message::internal_request;
 use crate::state::namespace::ROOT_ID;
-use crate::store::rows::Rows;
 use crate::tables;
 
 /// Makes the user of this process the owner of `/`, unless `/` was ever modified.
@@ -23,7 +23,7 @@ pub(crate) async fn assign_root_owner(runner: &Runner) -> Result<()> {
     }
     let changed = runner
         .leader
-        .read(|store| store.get::<InodeRow>(tables::META, tables::ROOT_KEY));
+        .read(|store| tables::ROOT.get(store, &RootKey));
     if changed.await?.is_some() {
         return Ok(());
     }

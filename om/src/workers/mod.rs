@@ -19,11 +19,11 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use ozone_common::worker::{Next, WorkError, Worker};
-use ozone_proto::namespace::{
-    CloseSessionRequest, DeletedRow, FreedBlockRow, InodeRow, OpenHolders, PurgeRequest,
-};
+use ozone_kv::{EncodeKey, Keys, Table};
+use ozone_proto::namespace::{CloseSessionRequest, DeletedRow, OpenHolders, PurgeRequest};
 use ozone_proto::om::Type;
 use ozone_proto::om::om_request::Body;
+use ozone_tables::{FreedBlockKey, InodeKey};
 use tokio_util::sync::CancellationToken;
 
 use crate::error::Result;
@@ -31,8 +31,8 @@ use crate::ops::operation::Proposer;
 use crate::ops::session;
 use crate::request::runner::Runner;
 use crate::state::message::internal_request;
-use crate::store::rows::{Rows, decode};
-use crate::tables::{self, Table};
+use crate::store::rows::Rows;
+use crate::tables;
 
 pub use open_keys::OpenKeyCleanup;
 pub use retained_sessions::RetainedSessions;
@@ -117,8 +117,8 @@ impl Reclaim {
         }
         let all_holders = self.open_files(deleted_dirs.clone()).await?;
         let request = PurgeRequest {
-            deleted_rows: deleted_rows.into_iter().map(Into::into).collect(),
-            deleted_dirs: deleted_dirs.into_iter().map(Into::into).collect(),
+            deleted_rows: deleted_rows.iter().map(|key| key.encode().into()).collect(),
+            deleted_dirs: deleted_dirs.iter().map(|key| key.encode().into()).collect(),
             limit: MAX_ROWS,
             holders: all_holders,
             ..Default::default()
@@ -130,17 +130,14 @@ impl Reclaim {
     }
 
     /// Returns the open files in deleted directories, with their sessions.
-    async fn open_files(&self, deleted_dirs: Vec<Vec<u8>>) -> Result<Vec<OpenHolders>> {
+    async fn open_files(&self, deleted_dirs: Vec<InodeKey>) -> Result<Vec<OpenHolders>> {
         let files = self.runner.leader.read(move |rows| {
             let mut files = Vec::new();
             for key in deleted_dirs {
-                let Some(deleted) = rows.get::<DeletedRow>(tables::DELETED_DIRECTORY, &key)? else {
+                if !tables::DELETED_DIRECTORY.contains(rows, &key)? {
                     continue;
-                };
-                let id = deleted.inode.map_or(0, |inode| inode.object_id);
-                let prefix = tables::children_prefix(deleted.volume_id, deleted.bucket_id, id);
-                for (_, value) in rows.scan(tables::FILE, &prefix, None, MAX_ROWS as usize)? {
-                    let row: InodeRow = decode(tables::FILE, &value)?;
+                }
+                for (_, row) in tables::FILE.scan(rows, &key.children(), MAX_ROWS as usize)? {
                     files.push(row.object_id);
                 }
             }
@@ -157,14 +154,8 @@ impl Reclaim {
             .collect())
     }
 
-    async fn keys(&self, table: Table) -> Result<Vec<Vec<u8>>> {
-        let scan = move |rows: &crate::store::Store| {
-            Ok(rows
-                .scan(table, &[], None, MAX_KEYS)?
-                .into_iter()
-                .map(|(key, _)| key)
-                .collect())
-        };
+    async fn keys(&self, table: Table<InodeKey, DeletedRow>) -> Result<Vec<InodeKey>> {
+        let scan = move |rows: &crate::store::Store| table.scan_keys(rows, &Keys::all(), MAX_KEYS);
         self.runner.leader.read(scan).await
     }
 
@@ -181,14 +172,14 @@ impl Reclaim {
         let keys = self.runner.leader.read(scan).await?;
         let blocks: Vec<_> = keys
             .iter()
-            .filter_map(|key| tables::block_of_freed_key(key))
+            .map(|key| [key.block.container.0, key.block.local.0])
             .collect();
         if blocks.is_empty() {
             return Ok(false);
         }
         self.runner.leader.blocks.delete(&blocks).await?;
         let request = PurgeRequest {
-            sent_blocks: keys.into_iter().map(Into::into).collect(),
+            sent_blocks: keys.iter().map(|key| key.encode().into()).collect(),
             limit: MAX_ROWS,
             ..Default::default()
         };
@@ -219,10 +210,13 @@ impl Reclaim {
 }
 
 /// Returns the keys of up to `limit` blocks that were freed no later than `cutoff_ms` (ms since the epoch), oldest first.
-pub fn deletable_blocks(rows: &impl Rows, cutoff_ms: i64, limit: usize) -> Result<Vec<Vec<u8>>> {
+pub fn deletable_blocks(
+    rows: &impl Rows,
+    cutoff_ms: i64,
+    limit: usize,
+) -> Result<Vec<FreedBlockKey>> {
     let mut found = Vec::new();
-    for (key, value) in rows.scan(tables::FREED_BLOCK, &[], None, limit)? {
-        let row: FreedBlockRow = decode(tables::FREED_BLOCK, &value)?;
+    for (key, row) in tables::FREED_BLOCK.scan(rows, &Keys::all(), limit)? {
         if row.freed_ms > cutoff_ms {
             break;
         }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use ozone_common::worker::{Next, WorkError, Worker};
+use ozone_kv::EncodeKey;
 use ozone_proto::namespace::{OpenKeyRow, PurgeRequest};
 use ozone_proto::om::Type;
 use ozone_proto::om::om_request::Body;
@@ -40,7 +41,7 @@ impl Worker for OpenKeyCleanup {
         while let Some(keys) = old.next(gate).await? {
             tracing::info!(keys = keys.len(), "removing abandoned open keys");
             let request = PurgeRequest {
-                open_keys: keys.into_iter().map(Into::into).collect(),
+                open_keys: keys.iter().map(|key| key.encode().into()).collect(),
                 ..Default::default()
             };
             let request = internal_request(Type::Purge, Body::Purge(request));

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use ozone_common::ids::SessionId;
 use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_proto::namespace::{CloseSessionRequest, SessionRow};
 use ozone_proto::om::Type;
@@ -37,10 +38,7 @@ impl Worker for RetainedSessions {
         let expired = |row: &SessionRow| row.created_ms;
         let mut old = ExpiredRows::new(leader, tables::RETAINED_SESSION, self.retention, expired);
         while let Some(keys) = old.next(gate).await? {
-            for key in keys {
-                let Some([session]) = tables::parse_number_key::<1>(&key) else {
-                    continue;
-                };
+            for SessionId(session) in keys {
                 let body = Body::CloseSession(CloseSessionRequest {
                     session,
                     expired: true,

@@ -8,17 +8,15 @@ use std::time::Duration;
 use async_trait::async_trait;
 use ozone_common::disk::{Disk, replace_file};
 use ozone_common::worker::{Next, WorkError, Worker};
-use ozone_proto::namespace::BucketRow;
+use ozone_kv::Keys;
 use tokio_util::sync::CancellationToken;
 
 use crate::error::{OmError, Result};
 use crate::replica::state::OmState;
-use crate::store::rows::{Rows, decode};
+use crate::store::rows::Rows;
 use crate::tables;
 
 pub const NAME: &str = "omMetrics";
-/// Buckets read at a time.
-const PAGE: usize = 1024;
 
 /// Writes the file periodically.
 #[derive(Clone)]
@@ -60,18 +58,12 @@ impl SavedMetrics {
 
 /// Returns the number of names in all buckets. As in Apache Ozone, directories count as keys.
 pub fn count_keys(rows: &impl Rows) -> Result<u64> {
-    let (mut keys, mut after) = (0u64, None);
-    loop {
-        let page = rows.scan(tables::BUCKET, &[], after.as_deref(), PAGE)?;
-        for (_, value) in &page {
-            let bucket: BucketRow = decode(tables::BUCKET, value)?;
-            keys = keys.saturating_add(bucket.used_namespace);
-        }
-        match page.into_iter().next_back() {
-            Some((last, _)) => after = Some(last),
-            None => return Ok(keys),
-        }
-    }
+    let mut keys = 0u64;
+    tables::BUCKET.for_each(rows, Keys::all(), |_, bucket| {
+        keys = keys.saturating_add(bucket.used_namespace);
+        Ok(())
+    })?;
+    Ok(keys)
 }
 
 #[async_trait]
@@ -89,8 +81,8 @@ impl Worker for SavedMetrics {
 #[cfg(test)]
 mod tests {
     use ozone_common::disk::RealDisk;
-    use ozone_kv::WriteTarget;
-    use prost::Message;
+    use ozone_proto::namespace::BucketRow;
+    use ozone_tables::BucketKey;
 
     use super::*;
 
@@ -100,14 +92,13 @@ mod tests {
         let state = Arc::new(OmState::open(dir.path(), 1).unwrap());
         let store = state.store().unwrap();
         let mut rows = store.overlay();
-        for (key, used_namespace) in [("/v/a", 3), ("/v/b", 4)] {
+        for (name, used_namespace) in [("a", 3), ("b", 4)] {
             let bucket = BucketRow {
                 version: 1,
                 used_namespace,
                 ..Default::default()
             };
-            let key = key.as_bytes().to_vec();
-            rows.put(tables::BUCKET.0, key, bucket.encode_to_vec());
+            tables::BUCKET.put(&mut rows, &BucketKey::new("v", name), &bucket);
         }
         store.write(rows).unwrap();
         let disk: Arc<dyn Disk> = Arc::new(RealDisk);

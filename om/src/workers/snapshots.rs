@@ -5,10 +5,13 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use ozone_common::worker::{Next, WorkError, Worker};
+use ozone_kv::Keys;
+use ozone_proto::ids::BucketId;
 use ozone_proto::namespace::ReclaimSnapshotRequest;
 use ozone_proto::om::Type;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
+use ozone_tables::DeletedSnapshotKey;
 use tokio_util::sync::CancellationToken;
 
 use super::MAX_ROWS;
@@ -16,7 +19,6 @@ use crate::error::Result;
 use crate::ops::operation::Proposer;
 use crate::request::runner::Runner;
 use crate::state::message::internal_request;
-use crate::store::rows::Rows;
 use crate::tables;
 
 /// Maximum number of deleted snapshots in one round.
@@ -36,29 +38,26 @@ impl Worker for ReclaimSnapshots {
     }
 
     async fn work(&mut self, gate: &CancellationToken) -> Result<Next, WorkError> {
-        for [bucket_id, index] in self.deleted().await? {
-            while !gate.is_cancelled() && !self.reclaim(bucket_id, index).await? {}
+        for DeletedSnapshotKey { bucket, index } in self.deleted().await? {
+            while !gate.is_cancelled() && !self.reclaim(bucket, index).await? {}
         }
         Ok(Next::After(self.interval))
     }
 }
 
 impl ReclaimSnapshots {
-    async fn deleted(&self) -> Result<Vec<[u64; 2]>> {
+    async fn deleted(&self) -> Result<Vec<DeletedSnapshotKey>> {
         let found = self
             .runner
             .leader
-            .read(|rows| rows.scan(tables::SNAPSHOT_DELETED, &[], None, MAX_SNAPSHOTS));
-        let keys = found.await?.into_iter().map(|(key, _)| key);
-        Ok(keys
-            .filter_map(|key| tables::parse_number_key::<2>(&key))
-            .collect())
+            .read(|rows| tables::SNAPSHOT_DELETED.scan_keys(rows, &Keys::all(), MAX_SNAPSHOTS));
+        found.await
     }
 
     /// Proposes one bounded command. Returns false while the snapshot has more to reclaim.
-    async fn reclaim(&self, bucket_id: u64, index: u64) -> Result<bool> {
+    async fn reclaim(&self, bucket: BucketId, index: u64) -> Result<bool> {
         let request = ReclaimSnapshotRequest {
-            bucket_id,
+            bucket_id: bucket.0,
             index,
             limit: MAX_ROWS,
         };

@@ -8,9 +8,11 @@ use async_trait::async_trait;
 use ozone_common::config::{Config, ConfigError};
 use ozone_common::trash::{self, CURRENT, TRASH, checkpoint_name, checkpoint_time};
 use ozone_common::worker::{Next, WorkError, Worker};
+use ozone_kv::Keys;
 use ozone_proto::namespace::{BucketRow, DirRef};
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::{DeleteKeyRequest, KeyArgs, RenameKeyRequest, Status, Type};
+use ozone_tables::BucketKey;
 use time::OffsetDateTime;
 use tokio_util::sync::CancellationToken;
 
@@ -19,7 +21,7 @@ use crate::request::runner::Runner;
 use crate::state::message::internal_request;
 use crate::state::namespace;
 use crate::state::reads::listing::children;
-use crate::store::rows::{Rows, decode};
+use crate::store::rows::Rows;
 use crate::tables;
 
 /// Buckets per scan.
@@ -60,25 +62,24 @@ impl EmptyTrash {
         }))
     }
 
-    /// Plans the actions for one page of buckets after the key `after`. Also returns the last key if more may follow.
-    async fn steps(&self, after: Vec<u8>) -> Result<(Steps, Option<Vec<u8>>)> {
+    /// Plans the actions for the first page of `buckets`. Also returns the rest if more may follow.
+    async fn steps(&self, buckets: Keys<BucketKey>) -> Result<(Steps, Option<Keys<BucketKey>>)> {
         let now_ns = i128::from(self.runner.leader.clock.wall_ns());
         let now = OffsetDateTime::from_unix_timestamp_nanos(now_ns)
             .map_err(|error| OmError::Storage(format!("the OM's clock is wrong: {error}")))?;
         let oldest = now - self.keep;
         let scan = move |rows: &crate::store::Store| {
             let view = rows.view();
-            let start = (!after.is_empty()).then_some(after.as_slice());
-            let page = view.scan(tables::BUCKET, &[], start, BUCKET_PAGE)?;
-            let last = page.last().filter(|_| page.len() == BUCKET_PAGE);
-            let last = last.map(|(key, _)| key.clone());
+            let page = tables::BUCKET.scan(&view, &buckets, BUCKET_PAGE)?;
+            let rest = page
+                .get(BUCKET_PAGE - 1)
+                .map(|(last, _)| buckets.after(last));
             let mut steps = Vec::new();
-            for (_, value) in page {
-                let bucket: BucketRow = decode(tables::BUCKET, &value)?;
+            for (_, bucket) in page {
                 let found = in_bucket(&bucket, &view, oldest, &checkpoint_name(now))?;
                 steps.extend(found.into_iter().map(|step| (args_of(&bucket), step)));
             }
-            Ok((steps, last))
+            Ok((steps, rest))
         };
         self.runner.leader.read(scan).await
     }
@@ -192,15 +193,15 @@ impl Worker for EmptyTrash {
     }
 
     async fn work(&mut self, gate: &CancellationToken) -> Result<Next, WorkError> {
-        let mut after = Some(Vec::new());
-        while let Some(from) = after.take()
+        let mut next = Some(Keys::all());
+        while let Some(buckets) = next.take()
             && !gate.is_cancelled()
         {
-            let (steps, last) = self.steps(from).await?;
+            let (steps, rest) = self.steps(buckets).await?;
             for step in steps {
                 self.run(step).await;
             }
-            after = last;
+            next = rest;
         }
         Ok(Next::After(self.interval))
     }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use ozone_common::worker::{Next, WorkError, Worker};
+use ozone_kv::EncodeKey;
 use ozone_proto::namespace::{MultipartRow, PurgeRequest};
 use ozone_proto::om::Type;
 use ozone_proto::om::om_request::Body;
@@ -41,7 +42,7 @@ impl Worker for UploadCleanup {
                 tracing::info!("aborting an abandoned multipart upload");
                 // An upload can have thousands of parts, so each upload gets its own command.
                 let request = PurgeRequest {
-                    uploads: vec![upload.into()],
+                    uploads: vec![upload.encode().into()],
                     ..Default::default()
                 };
                 let request = internal_request(Type::Purge, Body::Purge(request));

@@ -3,7 +3,6 @@
 use bytes::Bytes;
 use ozone_om::state::content::file_map;
 use ozone_om::state::namespace;
-use ozone_om::state::namespace::file_id::FileId;
 use ozone_om::tables;
 use ozone_proto::namespace::batch_part::Change;
 use ozone_proto::namespace::extent::Source;
@@ -11,6 +10,7 @@ use ozone_proto::namespace::*;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
 use ozone_proto::om::{CallContext, OmRequest, Status};
+use ozone_tables::FileId;
 
 use crate::support::{Om, id, inline};
 
@@ -107,7 +107,7 @@ fn content(om: &Om, inode: &InodeRef) -> Vec<u8> {
 
 fn bucket(om: &Om, dir: DirRef) -> BucketRow {
     let store = om.state.store().unwrap();
-    let row = namespace::bucket_by_id(&*store, dir.volume_id, dir.bucket_id);
+    let row = namespace::bucket_by_id(&*store, dir.volume(), dir.bucket());
     row.unwrap().unwrap()
 }
 
@@ -244,8 +244,8 @@ fn resending_a_batch_as_a_new_call_is_idempotent() {
     assert_eq!(again.body, first_response.body);
     assert!(again.invalidations.is_empty());
     let mut after = om.dump();
-    for table in [tables::TRANSACTION_INFO, tables::REPLY] {
-        after.insert(table.0, state[table.0].clone());
+    for table in [tables::TRANSACTION_INFO, tables::REPLY.spec()] {
+        after.insert(table.name, state[table.name].clone());
     }
     assert_eq!(after, state);
 

@@ -5,7 +5,6 @@ use ozone_om::ops::{self, session};
 use ozone_om::state::content::file_map;
 use ozone_om::state::limits::MAX_DEPTH;
 use ozone_om::state::{namespace, reads};
-use ozone_om::store::rows::Rows;
 use ozone_om::tables;
 use ozone_om::workers::deletable_blocks;
 use ozone_proto::namespace::*;
@@ -332,8 +331,7 @@ fn freed_blocks_are_returned_oldest_first() {
     let store = om.state.store().unwrap();
     let found = |cutoff_ms, limit| -> Vec<u64> {
         let keys = deletable_blocks(&*store, cutoff_ms, limit).unwrap();
-        let blocks = keys.iter().map(|key| tables::block_of_freed_key(key));
-        blocks.map(|block| block.unwrap()[1]).collect()
+        keys.iter().map(|key| key.block.local.0).collect()
     };
     assert_eq!(found(cutoff_ms, 3), [9, 8]);
     assert_eq!(found(i64::MAX, 3), [9, 8, 1]);
@@ -401,22 +399,17 @@ fn a_large_deleted_directory_does_not_starve_the_purge_of_files() {
         ..Default::default()
     };
     assert_eq!(om.call(Body::DeleteKeyRequest(delete)).status(), Status::Ok);
-    let store = om.state.store().unwrap();
-    let keys = |table| -> Vec<Bytes> {
-        let rows = store.scan(table, &[], None, usize::MAX).unwrap();
-        rows.into_iter().map(|(key, _)| key.into()).collect()
-    };
     let request = PurgeRequest {
-        deleted_rows: keys(tables::DELETED),
-        deleted_dirs: keys(tables::DELETED_DIRECTORY),
+        deleted_rows: om.keys(tables::DELETED),
+        deleted_dirs: om.keys(tables::DELETED_DIRECTORY),
         limit: 8,
         ..Default::default()
     };
     let file = request.deleted_rows[0].clone();
-    drop(store);
     om.call(Body::Purge(request));
     let store = om.state.store().unwrap();
-    assert_eq!(store.get_raw(tables::DELETED, &file).unwrap(), None);
+    let file = tables::DELETED.decode_key(&file).unwrap();
+    assert_eq!(tables::DELETED.get(&store, &file).unwrap(), None);
 }
 
 #[test]

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use ozone_kv::WriteTarget;
+use ozone_kv::Row;
 use ozone_om::state::{namespace, reads};
-use ozone_om::store::rows::Row;
 use ozone_om::tables;
 use ozone_proto::namespace::extent::Source;
 use ozone_proto::namespace::*;
 use ozone_proto::om::Status;
 use ozone_proto::om::om_request::Body;
+use ozone_tables::{Counter, NextIdKey};
 
 use crate::support::{Om, extent, id, inline, unlink};
 
@@ -33,8 +33,7 @@ fn two_buckets(om: &mut Om) -> ([DirRef; 2], u64) {
 fn create(om: &mut Om, root: DirRef, session: u64, data: &[u8]) -> Inode {
     let store = om.state.store().unwrap();
     let mut rows = store.overlay();
-    let next = OBJECT.to_be_bytes().to_vec();
-    rows.put(tables::META.0, tables::NEXT_ID_KEY.to_vec(), next);
+    tables::NEXT_ID.put(&mut rows, &NextIdKey, &Counter(OBJECT));
     store.write(rows).unwrap();
     let file = om.create(root, "a", InodeKind::File);
     assert_eq!(id(&file), OBJECT);
@@ -77,8 +76,12 @@ fn inline_data(om: &Om, file: &Inode) -> ozone_om::Result<Vec<u8>> {
 /// Returns all tables except those with counters and times.
 fn file_rows(om: &Om) -> BTreeMap<&'static str, Vec<Row>> {
     let mut rows = om.dump();
-    for table in [tables::META, tables::TRANSACTION_INFO, tables::BUCKET] {
-        rows.remove(table.0);
+    for table in [
+        tables::META,
+        tables::TRANSACTION_INFO,
+        tables::BUCKET.spec(),
+    ] {
+        rows.remove(table.name);
     }
     rows
 }
@@ -128,13 +131,19 @@ fn a_session_holds_and_releases_orphans_with_the_same_object_id() {
         create(&mut om, root, session, b"data");
         remove(&mut om, root, &[session]);
     }
-    let counted = [tables::SESSION_ORPHAN, tables::ORPHAN, tables::DELETED];
-    assert_eq!(counted.map(|table| om.rows(table)), [2, 2, 0]);
+    let counts = |om: &Om| {
+        [
+            om.rows(tables::SESSION_ORPHAN),
+            om.rows(tables::ORPHAN),
+            om.rows(tables::DELETED),
+        ]
+    };
+    assert_eq!(counts(&om), [2, 2, 0]);
     om.call(Body::DropOrphans(DropOrphansRequest {
         session,
         object_ids: vec![OBJECT],
     }));
-    assert_eq!(counted.map(|table| om.rows(table)), [0, 0, 2]);
+    assert_eq!(counts(&om), [0, 0, 2]);
 }
 
 #[test]

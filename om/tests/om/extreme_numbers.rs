@@ -5,15 +5,17 @@ use std::collections::HashSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::{Duration, Instant};
 
+use ozone_kv::Keys;
 use ozone_om::replica::state::OmState;
 use ozone_om::state::content::file_map;
 use ozone_om::state::namespace;
-use ozone_om::store::rows::Rows;
 use ozone_om::{ops, tables};
+use ozone_proto::ids::ObjectId;
 use ozone_proto::namespace::*;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::*;
 use ozone_raft::StateMachine;
+use ozone_tables::{Counter, NextIdKey};
 use prost::Message;
 
 use crate::fixture::{Fixture, fixture};
@@ -113,7 +115,7 @@ fn no_number_in_a_write_crashes_the_om() {
     drop(fixture);
     let again = OmState::open(dir.path(), 4).unwrap();
     let store = again.store().unwrap();
-    assert!(store.any(tables::VOLUME, b"/").unwrap());
+    assert!(tables::VOLUME.any(&store, &Keys::all()).unwrap());
     assert!(log.len() > 1000, "{} requests", log.len());
 }
 
@@ -177,14 +179,12 @@ fn file_and_block_size_limits_are_enforced() {
 
 #[test]
 fn exhausted_object_ids_cause_a_refusal() {
-    use ozone_kv::WriteTarget;
     let dir = tempfile::tempdir().unwrap();
     let mut om = Om::open(dir.path());
     let (root, session) = om.bucket();
     let store = om.state.store().unwrap();
     let mut rows = store.overlay();
-    let last = (ozone_proto::bucket::ID_LIMIT - 1).to_be_bytes();
-    rows.put(tables::META.0, tables::NEXT_ID_KEY.to_vec(), last.to_vec());
+    tables::NEXT_ID.put(&mut rows, &NextIdKey, &Counter(ObjectId::LIMIT - 1));
     store.write(rows).unwrap();
     drop(store);
     om.create(root, "last", InodeKind::File);

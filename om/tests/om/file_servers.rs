@@ -48,7 +48,11 @@ fn an_unnamed_file_ends_with_its_session_unless_it_has_a_name_by_then() {
         ..Default::default()
     }));
     om.purge();
-    let rows = [tables::ORPHAN, tables::FILE, tables::INLINE].map(|table| om.rows(table));
+    let rows = [
+        om.rows(tables::ORPHAN),
+        om.rows(tables::FILE),
+        om.rows(tables::INLINE),
+    ];
     assert_eq!(rows, [0, 1, 1]);
     assert_eq!(om.rows(tables::LOCATION), 2, "the bucket and one file");
 }

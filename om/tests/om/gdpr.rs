@@ -2,7 +2,7 @@
 
 use ozone_om::state::namespace;
 use ozone_om::store::layout_version::Feature;
-use ozone_proto::bucket::{gdpr_flag, is_gdpr};
+use ozone_proto::bucket::gdpr_flag;
 use ozone_proto::namespace::extent::Source;
 use ozone_proto::namespace::{DirRef, Extent, InodeKind, OpenHolders, Secret};
 use ozone_proto::om::om_request::Body;
@@ -87,7 +87,7 @@ fn a_command_of_an_older_layout_ignores_the_flag_and_the_secret() {
     om.layout = Some(Feature::Gdpr.layout().0 - 1);
     let (_, session) = om.bucket();
     let root = create_gdpr_bucket(&mut om);
-    assert!(!is_gdpr(root.bucket_id));
+    assert!(!root.bucket().is_gdpr());
     om.block(session, 1);
     let file = om.create(root, "file", InodeKind::File);
     let committed = om.commit(&file, session, vec![encrypted(0, 0)]);

@@ -4,7 +4,6 @@ use bytes::Bytes;
 use ozone_om::state::content::{file_map, packing_queue};
 use ozone_om::state::namespace;
 use ozone_om::tables;
-use ozone_om::workers::inline_packing;
 use ozone_om::workers::inline_packing::batch::{Batch, QueueScan, collect_due};
 use ozone_proto::hdds::{ReplicationFactor, ReplicationType};
 use ozone_proto::namespace::extent::Source;
@@ -64,7 +63,7 @@ fn content(om: &Om, file: &Inode, blocks: &Blocks) -> Vec<u8> {
 fn pieces(om: &Om, file: &Inode, data: &mut Vec<u8>) -> PackedFile {
     let store = om.state.store().unwrap();
     let mut pack = PackedFile {
-        bucket_id: file_id(file).bucket,
+        bucket_id: file_id(file).bucket.0,
         object_id: id(file),
         ..Default::default()
     };
@@ -235,7 +234,7 @@ fn a_file_with_many_small_appends_is_due_at_once_and_ends_as_one_extent() {
     let log = file(&mut om, root, "log");
     let due = |om: &Om| {
         let due = packing_queue::due(&*om.state.store().unwrap(), 1, (None, 10)).unwrap();
-        due.into_iter().map(|(_, file)| file).collect::<Vec<_>>()
+        due.into_iter().map(|key| key.file).collect::<Vec<_>>()
     };
     let mut expected = Vec::new();
     for n in 0..200u8 {

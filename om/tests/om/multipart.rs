@@ -1,9 +1,8 @@
 //! Multipart uploads and copies, which share reference-counted blocks.
 
+use ozone_kv::Keys;
 use ozone_om::state::content::{etag, file_map};
 use ozone_om::state::namespace;
-use ozone_om::state::namespace::file_id::FileId;
-use ozone_om::store::rows::{Rows, decode};
 use ozone_om::{ops, tables};
 use ozone_proto::hdds::KeyValue;
 use ozone_proto::namespace::extent::Source;
@@ -11,6 +10,7 @@ use ozone_proto::namespace::*;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
 use ozone_proto::om::*;
+use ozone_tables::FileId;
 
 use crate::support::{Om, extent, inline};
 
@@ -251,8 +251,7 @@ fn an_aborted_or_expired_upload_leaves_no_rows() {
     let abort = Body::AbortMultiPartUploadRequest(MultipartUploadAbortRequest { key_args });
     assert_eq!(om.call(abort.clone()).status(), Status::Ok);
     assert_eq!(om.call(abort).status(), Status::NoSuchMultipartUploadError);
-    let left = om.dump().remove(tables::MULTIPART_INFO.0).unwrap();
-    let uploads = left.into_iter().map(|(key, _)| key.into()).collect();
+    let uploads = om.keys(tables::MULTIPART_INFO);
     om.call(Body::Purge(PurgeRequest {
         uploads,
         ..Default::default()
@@ -310,9 +309,8 @@ fn a_copy_shares_blocks_and_has_inline_bytes_of_its_own() {
     delete(&mut om, "source");
     assert_eq!(freed(&mut om, session, &[1]), 0);
     let store = om.state.store().unwrap();
-    for (key, _) in store.scan(tables::INLINE, &[], None, 10).unwrap() {
-        let [_, object, _] = tables::parse_number_key::<3>(&key).unwrap();
-        assert_eq!(object, copied.object_id);
+    for key in tables::INLINE.scan_keys(&store, &Keys::all(), 10).unwrap() {
+        assert_eq!(key.file.object, copied.id());
     }
     drop(store);
     delete(&mut om, "copy");
@@ -431,8 +429,8 @@ fn uploads_and_their_parts_are_listed_by_pages() {
     assert_eq!(found.len(), 5);
     found.dedup();
     assert!(found.iter().all(|(_, id)| ids.contains(id)));
-    let rows = om.dump().remove(tables::MULTIPART_PARTS.0).unwrap();
-    let first: PartRow = decode(tables::MULTIPART_PARTS, &rows[0].1).unwrap();
+    let rows = om.dump().remove(tables::MULTIPART_PARTS.name()).unwrap();
+    let first = tables::MULTIPART_PARTS.decode_value(&rows[0].1).unwrap();
     assert_eq!(first.number, 1);
 }
 

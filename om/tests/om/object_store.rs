@@ -550,7 +550,7 @@ fn a_snapshot_preserves_keys_and_the_diff_lists_their_changes() {
     let mut report = ReportStore::new(scratch.path()).unwrap().begin().unwrap();
     let comparison = Comparison {
         backwards: false,
-        changes: Changes::between(&*store, model.root.bucket_id, first, second),
+        changes: Changes::between(&*store, model.root.bucket(), first, second),
         from: &from,
         to: &to,
         root: model.root,

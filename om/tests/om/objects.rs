@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 
 use ozone_om::state::content::etag;
 use ozone_om::state::{namespace, reads};
-use ozone_om::store::rows::Rows;
 use ozone_om::{ops, tables};
 use ozone_proto::hdds::{KeyValue, ReplicationFactor, ReplicationType};
 use ozone_proto::namespace::*;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
 use ozone_proto::om::*;
+use ozone_tables::AccessId;
 
 use crate::support::{Om, inline, unlink};
 
@@ -361,11 +361,8 @@ fn a_secret_is_generated_once_and_can_be_set_and_revoked() {
         .status()
     };
     let stored = |om: &Om| {
-        let row: Option<S3SecretRow> = om
-            .state
-            .store()
-            .unwrap()
-            .get(tables::S3_SECRET, b"bilbo")
+        let row = tables::S3_SECRET
+            .get(&om.state.store().unwrap(), &AccessId::new("bilbo"))
             .unwrap();
         row.map(|row| row.secret)
     };

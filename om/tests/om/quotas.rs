@@ -128,7 +128,7 @@ fn assert_counted(om: &Om, root: DirRef) {
         );
     }
     for (top, .., row) in all.iter().filter(|(.., row)| namespace::is_dir(row)) {
-        let below = usage::below(&*om.state.store().unwrap(), &root, row.object_id);
+        let below = usage::below(&*om.state.store().unwrap(), &root, row.id());
         assert_eq!(
             below.unwrap().link_balance != 0,
             has_outside_links(&all, top),
@@ -373,7 +373,7 @@ fn commands_of_the_previous_layout_keep_its_rules_for_links_and_implicit_directo
         name: "link".into(),
     };
     assert_eq!(om.call(Body::Link(link)).status(), Status::Ok);
-    let below = usage::below(&*om.state.store().unwrap(), &root, home.parent_id);
+    let below = usage::below(&*om.state.store().unwrap(), &root, home.parent());
     assert_eq!(below.unwrap().link_balance, 0);
     assert_eq!(delete(&mut om, "home/key"), Status::Ok);
     assert_eq!(om.rows(ozone_om::tables::DIRECTORY), 0);
@@ -442,6 +442,11 @@ fn a_command_of_the_older_layout_enforces_nothing_and_writes_no_new_field() {
         .unwrap()
         .row
         .object_id;
-    let row = namespace::directory_location(&*store, root.volume_id, root.bucket_id, directory);
+    let row = namespace::directory_location(
+        &*store,
+        root.volume(),
+        root.bucket(),
+        ozone_proto::ids::ObjectId(directory),
+    );
     assert_eq!(row.unwrap().unwrap().usage, None);
 }

@@ -2,7 +2,6 @@
 
 use bytes::Bytes;
 use ozone_om::state::namespace;
-use ozone_om::store::rows::Rows;
 use ozone_om::tables;
 use ozone_proto::hdds::{BlockId, ContainerBlockId, KeyValue};
 use ozone_proto::namespace::batch_part::Change as Part;
@@ -229,16 +228,11 @@ impl Fixture {
     pub(crate) fn destructive_writes(&self) -> Vec<Body> {
         let names = ("vol".to_owned(), "bucket".to_owned());
         let rename = crate::support::rename(self.dir, "many", self.inside, "moved");
-        let keys = |table| {
-            let store = self.om.state.store().unwrap();
-            let rows = store.scan(table, &[], None, usize::MAX).unwrap();
-            rows.into_iter().map(|(key, _)| Bytes::from(key)).collect()
-        };
         let purge = PurgeRequest {
-            deleted_rows: keys(tables::DELETED),
-            deleted_dirs: keys(tables::DELETED_DIRECTORY),
-            uploads: keys(tables::MULTIPART_INFO),
-            open_keys: keys(tables::OPEN_KEY),
+            deleted_rows: self.om.keys(tables::DELETED),
+            deleted_dirs: self.om.keys(tables::DELETED_DIRECTORY),
+            uploads: self.om.keys(tables::MULTIPART_INFO),
+            open_keys: self.om.keys(tables::OPEN_KEY),
             limit: 10,
             ..Default::default()
         };

@@ -4,17 +4,17 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use bytes::Bytes;
+use ozone_kv::{KeyCodec, Keys, Row, RowSource, Table};
 use ozone_om::replica::state::OmState;
 use ozone_om::state::namespace;
-use ozone_om::state::namespace::file_id::FileId;
-use ozone_om::store::rows::{Row, Rows};
-use ozone_om::tables::{self, Table};
+use ozone_om::tables;
 use ozone_proto::namespace::extent::Source;
 use ozone_proto::namespace::*;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
 use ozone_proto::om::{CallContext, LeaderContext, OmRequest, OmResponse, Status};
 use ozone_raft::{ApplyBatch, Command, StateMachine, StateMachineError};
+use ozone_tables::FileId;
 use prost::Message;
 
 pub(crate) const ROOT: DirRef = DirRef {
@@ -227,30 +227,35 @@ impl Om {
         self.call(Body::Commit(request))
     }
 
-    pub(crate) fn rows(&self, table: Table) -> usize {
+    /// Counts all rows in the column family of `table`.
+    pub(crate) fn rows<K, V>(&self, table: Table<K, V>) -> usize {
         self.state
             .store()
             .unwrap()
-            .scan(table, &[], None, usize::MAX)
+            .scan_raw(table.spec(), &[], None, usize::MAX)
             .unwrap()
             .len()
     }
 
+    /// Returns the keys of a table, as a request names them.
+    pub(crate) fn keys<K: KeyCodec, V: ozone_kv::ValueCodec>(
+        &self,
+        table: Table<K, V>,
+    ) -> Vec<Bytes> {
+        let keys = table.scan_keys(&self.state.store().unwrap(), &Keys::all(), usize::MAX);
+        keys.unwrap()
+            .iter()
+            .map(|key| key.encode().into())
+            .collect()
+    }
+
     pub(crate) fn purge(&mut self) {
-        let store = self.state.store().unwrap();
-        let keys = |table| {
-            let rows = store.scan(table, &[], None, usize::MAX).unwrap();
-            rows.into_iter()
-                .map(|(key, _)| Bytes::from(key))
-                .collect::<Vec<_>>()
-        };
         let request = PurgeRequest {
-            deleted_rows: keys(tables::DELETED),
-            deleted_dirs: keys(tables::DELETED_DIRECTORY),
+            deleted_rows: self.keys(tables::DELETED),
+            deleted_dirs: self.keys(tables::DELETED_DIRECTORY),
             limit: 1000,
             ..Default::default()
         };
-        drop(store);
         self.call(Body::Purge(request));
     }
 
@@ -259,7 +264,7 @@ impl Om {
         let store = self.state.store().unwrap();
         tables::ALL
             .iter()
-            .map(|t| (t.0, store.scan(*t, &[], None, usize::MAX).unwrap()))
+            .map(|t| (t.name, store.scan_raw(*t, &[], None, usize::MAX).unwrap()))
             .collect()
     }
 }

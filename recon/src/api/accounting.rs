@@ -45,10 +45,10 @@ async fn of_path(call: &Call, path: String) -> Result<PartSpace> {
         let mut sums = [Usage::default(); 2];
         for bucket in view.buckets(&node)? {
             sums[0] += view.total(Total::Snapshots {
-                bucket: bucket.id(),
+                bucket: bucket.id().0,
             })?;
             sums[1] += view.total(Total::Deleted {
-                bucket: bucket.id(),
+                bucket: bucket.id().0,
             })?;
         }
         if matches!(node, Node::Volume(_) | Node::Bucket(_)) {

@@ -2,13 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ozone_common::ids::ContainerId;
+use ozone_kv::EncodeKey;
 use ozone_proto::hdds::{ContainerInfoProto, LifeCycleState};
-use ozone_proto::namespace::BlockRefRow;
 use ozone_proto::scm::{
     DescribeContainersRequest, DescribeContainersResponse, GetContainerResponse,
     ListContainersRequest, ReplicaInfo, ReplicaState,
 };
-use ozone_tables as tables;
+use ozone_tables::{self as tables, BlockRefKey};
 
 use super::replies::containers::{
     Block, BlocksByVersion, Container, ContainerKey, ContainerKeys, ContainerPage, Containers,
@@ -280,22 +281,18 @@ pub(super) async fn keys(call: Call) -> Result<ContainerKeys> {
         .split_terminator('-')
         .map(str::parse)
         .collect();
-    let after = tables::number_key(
-        &after.map_err(|_| ApiError::invalid("prevKey must be the lastKey of a reply"))?,
-    );
+    let after = after.map_err(|_| ApiError::invalid("prevKey must be the lastKey of a reply"))?;
+    let cursor: Vec<u8> = after.into_iter().flat_map(u64::to_be_bytes).collect();
+    let rest = BlockRefKey::in_container(ContainerId(container)).after_cursor(cursor);
     call.read(move |view| {
-        let references = view.scan::<BlockRefRow>(
-            tables::BLOCK_REF,
-            &tables::number_key(&[container]),
-            &after,
-            limit,
-        )?;
-        let live = references
-            .iter()
-            .filter_map(|(key, _)| tables::parse_number_key(key));
+        let references = tables::BLOCK_REF.scan_keys(view, &rest, limit)?;
+        let live = references.iter().filter(|key| key.birth.is_none());
         let mut blocks = BTreeMap::<u64, BTreeSet<u64>>::new();
-        for [_, local, _, object] in live {
-            blocks.entry(object).or_default().insert(local);
+        for key in live {
+            blocks
+                .entry(key.file.object.0)
+                .or_default()
+                .insert(key.block.local.0);
         }
         let mut keys = Vec::new();
         for (object, locals) in blocks {
@@ -327,7 +324,9 @@ pub(super) async fn keys(call: Call) -> Result<ContainerKeys> {
                 .map(|bytes| u64::from_be_bytes(*bytes).to_string())
                 .collect::<Vec<_>>()
         };
-        let last = references.last().map(|(key, _)| numbers(key).join("-"));
+        let last = references
+            .last()
+            .map(|key| numbers(&key.encode()).join("-"));
         Ok(ContainerKeys {
             total_count: view.total(Total::Referenced { container })?.names,
             last_key: last,

@@ -1,7 +1,8 @@
 //! Keys that are open, and keys and directories that wait to be purged.
 
-use ozone_proto::namespace::{DeletedRow, InodeRow, OpenKeyRow, Usage};
-use ozone_tables::{self as tables, Table};
+use ozone_kv::{EncodeKey, Keys, Table};
+use ozone_proto::namespace::{DeletedRow, InodeRow, Usage};
+use ozone_tables::{self as tables, InodeKey, OpenKey};
 
 use super::replies::keys::{
     DeletedDirectories, DeletedDirectoriesSummary, DeletedKey, DeletedKeys, DeletedSummary,
@@ -10,15 +11,15 @@ use super::replies::keys::{
 use super::{Call, Result};
 use crate::mirror::Total;
 
-fn text(key: &[u8]) -> String {
-    String::from_utf8_lossy(key).into_owned()
+fn text(key: &impl EncodeKey) -> String {
+    String::from_utf8_lossy(&key.encoded()).into_owned()
 }
 
 fn usage_of(inode: Option<&InodeRow>) -> Usage {
     inode.map(InodeRow::content_usage).unwrap_or_default()
 }
 
-fn entry(key: &[u8], path: &str, since_ms: i64, inode: Option<&InodeRow>) -> PendingKey {
+fn entry(key: &impl EncodeKey, path: &str, since_ms: i64, inode: Option<&InodeRow>) -> PendingKey {
     let (usage, replication) = (
         usage_of(inode),
         inode
@@ -38,7 +39,7 @@ fn entry(key: &[u8], path: &str, since_ms: i64, inode: Option<&InodeRow>) -> Pen
     }
 }
 
-fn listing(last: Option<&[u8]>, sum: Usage) -> KeyPage {
+fn listing(last: Option<&impl EncodeKey>, sum: Usage) -> KeyPage {
     KeyPage {
         status: "OK",
         last_key: last.map(text).unwrap_or_default(),
@@ -66,7 +67,11 @@ pub(super) async fn open(call: Call) -> Result<OpenKeys> {
     ];
     let rows = call
         .read(move |view| {
-            view.scan::<OpenKeyRow>(tables::OPEN_KEY, prefix.as_bytes(), after.as_bytes(), limit)
+            tables::OPEN_KEY.scan(
+                view,
+                &OpenKey::with_path(&prefix).after_cursor(after),
+                limit,
+            )
         })
         .await?;
     let (mut lists, mut sum) = ([Vec::new(), Vec::new()], Usage::default());
@@ -77,7 +82,7 @@ pub(super) async fn open(call: Call) -> Result<OpenKeys> {
             lists[layout].push(entry(key, &row.key_name, row.opened_ms, row.inode.as_ref()));
         }
     }
-    let page = listing(rows.last().map(|(key, _)| &**key), sum);
+    let page = listing(rows.last().map(|(key, _)| key), sum);
     let [fso, non_fso] = lists;
     Ok(OpenKeys { page, fso, non_fso })
 }
@@ -105,7 +110,10 @@ pub(super) async fn uploads_summary(call: Call) -> Result<UploadsSummary> {
 }
 
 /// A deleted inode has no name, so its path is its bucket, `#` and its id.
-async fn deleted_rows(call: &Call, table: Table) -> Result<(KeyPage, Vec<PendingKey>)> {
+async fn deleted_rows(
+    call: &Call,
+    table: Table<InodeKey, DeletedRow>,
+) -> Result<(KeyPage, Vec<PendingKey>)> {
     let (prefix, after, limit) = (
         call.text("startPrefix").to_owned(),
         call.text("prevKey").to_owned(),
@@ -113,13 +121,13 @@ async fn deleted_rows(call: &Call, table: Table) -> Result<(KeyPage, Vec<Pending
     );
     call.read(move |view| {
         let (rows, mut entries, mut sum) = (
-            view.scan::<DeletedRow>(table, b"", after.as_bytes(), limit)?,
+            table.scan(view, &Keys::all().after_cursor(after), limit)?,
             Vec::new(),
             Usage::default(),
         );
         for (key, row) in &rows {
             let bucket = view
-                .bucket_path(row.volume_id, row.bucket_id)?
+                .bucket_path(key.volume, key.bucket)?
                 .unwrap_or_default();
             let path = format!(
                 "{bucket}/#{}",
@@ -130,7 +138,7 @@ async fn deleted_rows(call: &Call, table: Table) -> Result<(KeyPage, Vec<Pending
                 entries.push(entry(key, &path, row.deleted_ms, row.inode.as_ref()));
             }
         }
-        Ok((listing(rows.last().map(|(key, _)| &**key), sum), entries))
+        Ok((listing(rows.last().map(|(key, _)| key), sum), entries))
     })
     .await
 }

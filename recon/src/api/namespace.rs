@@ -198,7 +198,7 @@ pub(super) async fn quota(call: Call) -> Result<OfPath<QuotaUsage>> {
             Node::Volume(volume) => Quota::from_signed(volume.quota_bytes, 0).to_signed().0,
             Node::Bucket(bucket) => bucket.quota().to_signed().0,
             Node::Directory(bucket, row) => {
-                view.location(bucket, row.object_id)?
+                view.location(bucket, row.id())?
                     .quota
                     .unwrap_or_default()
                     .to_signed()

@@ -1,10 +1,10 @@
 //! The numbers of files by size.
 
 use ozone_common::size_bins::{BINS, bin_of};
+use ozone_proto::ids::ObjectId;
 use ozone_proto::namespace::{BucketRow, InodeKind, InodeRow};
-use ozone_tables as tables;
+use ozone_tables::{self as tables, BucketIdKey, BucketKey};
 
-use super::tree::rows_prefix;
 use super::{Node, Result, View};
 
 /// The rows that one walk of a tree reads at most.
@@ -22,12 +22,12 @@ impl View<'_> {
         };
         let is_complete = match node {
             Node::Key(row) => count(row.clone())?,
-            Node::Prefix(bucket, prefix) => self.visit(
-                tables::KEY,
-                &[&rows_prefix(bucket), prefix.as_bytes()].concat(),
+            Node::Prefix(bucket, prefix) => tables::KEY.visit(
+                self,
+                BucketKey::of_row(bucket).objects(prefix.as_bytes()),
                 |_, row| count(row),
             )?,
-            Node::Directory(bucket, top) => self.walk(bucket, top.object_id, &mut count)?,
+            Node::Directory(bucket, top) => self.walk(bucket, top.id(), &mut count)?,
             above => {
                 for bucket in self.buckets(above)? {
                     bins.iter_mut()
@@ -43,18 +43,18 @@ impl View<'_> {
     fn walk(
         &self,
         bucket: &BucketRow,
-        top: u64,
+        top: ObjectId,
         visit: &mut dyn FnMut(InodeRow) -> Result<bool>,
     ) -> Result<bool> {
         let mut pending = vec![top];
         while let Some(id) = pending.pop() {
-            let prefix = tables::children_prefix(bucket.volume_id, bucket.id(), id);
-            let descend = |_: &[u8], row: InodeRow| {
-                pending.push(row.object_id);
+            let directory = BucketIdKey::of_row(bucket).inode(id);
+            let descend = |_, row: InodeRow| {
+                pending.push(row.id());
                 visit(row)
             };
-            if !(self.visit(tables::DIRECTORY, &prefix, descend)?
-                && self.visit(tables::FILE, &prefix, |_, row| {
+            if !(tables::DIRECTORY.visit(self, directory.children(), descend)?
+                && tables::FILE.visit(self, directory.children(), |_, row| {
                     visit(self.inode(bucket, row)?)
                 })?)
             {

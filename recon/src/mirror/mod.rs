@@ -11,11 +11,11 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use ozone_kv::{
-    Batch, Db, DbOptions, KvError, ReadView, Snapshot, TableSpec, WriteTarget, key_after,
+    Batch, Db, DbOptions, KvError, ReadView, RowSource, Snapshot, TableSpec, WriteTarget, key_after,
 };
 use ozone_proto::monitor::{FollowRequest, FollowResponse, RowChange};
 use ozone_proto::namespace::Usage;
-use ozone_tables::{OBSERVED, Table};
+use ozone_tables::OBSERVED;
 use prost::Message;
 
 pub(crate) use self::totals::Total;
@@ -52,18 +52,18 @@ pub(crate) struct Mirror {
 fn stored_key(table: &str, key: &[u8]) -> Option<Vec<u8>> {
     let position = OBSERVED
         .iter()
-        .position(|(observed, _)| observed.0 == table)?;
+        .position(|(observed, _)| observed.name == table)?;
     Some([&[u8::try_from(position).ok()?], key].concat())
 }
 
-fn key_in(table: Table, key: &[u8]) -> Vec<u8> {
-    let stored = stored_key(table.0, key);
+fn key_in(table: TableSpec, key: &[u8]) -> Vec<u8> {
+    let stored = stored_key(table.name, key);
     debug_assert!(stored.is_some(), "{table:?} is not observed");
     stored.unwrap_or_default()
 }
 
 fn format() -> Vec<u8> {
-    let tables: Vec<_> = OBSERVED.iter().map(|(table, _)| table.0).collect();
+    let tables: Vec<_> = OBSERVED.iter().map(|(table, _)| table.name).collect();
     format!("{FORMAT_VERSION} {}", tables.join(" ")).into_bytes()
 }
 
@@ -190,10 +190,57 @@ fn file_key(object_id: u64) -> Vec<u8> {
 }
 
 /// Keys without their first byte, and decoded rows.
-pub(crate) type Rows<M> = Vec<(Vec<u8>, M)>;
+type Rows<M> = Vec<(Vec<u8>, M)>;
 
 /// The copy at one moment.
 pub(crate) struct View<'a>(Snapshot<'a>);
+
+impl RowSource for View<'_> {
+    type Error = MirrorError;
+
+    fn get_raw(&self, table: TableSpec, key: &[u8]) -> Result<Option<Vec<u8>>> {
+        Ok(self.0.get(ROWS, &key_in(table, key))?)
+    }
+
+    fn scan_raw(
+        &self,
+        table: TableSpec,
+        prefix: &[u8],
+        after: Option<&[u8]>,
+        limit: usize,
+    ) -> Result<Vec<ozone_kv::Row>> {
+        let after = after.map(|after| key_in(table, after));
+        let rows = self.0.scan_raw(
+            TableSpec::lookup(ROWS),
+            &key_in(table, prefix),
+            after.as_deref(),
+            limit,
+        )?;
+        Ok(with_original_keys(rows))
+    }
+
+    fn scan_back_raw(
+        &self,
+        table: TableSpec,
+        prefix: &[u8],
+        at: &[u8],
+        limit: usize,
+    ) -> Result<Vec<ozone_kv::Row>> {
+        let (prefix, at) = (key_in(table, prefix), key_in(table, at));
+        let rows = self
+            .0
+            .scan_back_raw(TableSpec::lookup(ROWS), &prefix, &at, limit)?;
+        Ok(with_original_keys(rows))
+    }
+}
+
+/// Reverses [`key_in`].
+fn with_original_keys(mut rows: Vec<ozone_kv::Row>) -> Vec<ozone_kv::Row> {
+    for (key, _) in &mut rows {
+        key.remove(0);
+    }
+    rows
+}
 
 impl View<'_> {
     fn decoded<M: Message + Default>(&self, key: &[u8]) -> Result<Option<M>> {
@@ -202,10 +249,6 @@ impl View<'_> {
             .get(ROWS, key)?
             .map(|row| M::decode(&*row))
             .transpose()?)
-    }
-
-    pub(crate) fn get<M: Message + Default>(&self, table: Table, key: &[u8]) -> Result<Option<M>> {
-        self.decoded(&key_in(table, key))
     }
 
     fn page<M: Message + Default>(
@@ -219,31 +262,7 @@ impl View<'_> {
             .collect()
     }
 
-    /// Returns up to `limit` rows whose keys begin with `prefix` and follow `after`.
-    pub(crate) fn scan<M: Message + Default>(
-        &self,
-        table: Table,
-        prefix: &[u8],
-        after: &[u8],
-        limit: usize,
-    ) -> Result<Rows<M>> {
-        self.page(
-            &key_in(table, prefix),
-            &key_after(&key_in(table, after)),
-            limit,
-        )
-    }
-
-    /// Visits the rows whose keys begin with `prefix`, until `visit` returns false. Returns whether it has seen all.
-    pub(crate) fn visit<M: Message + Default>(
-        &self,
-        table: Table,
-        prefix: &[u8],
-        visit: impl FnMut(&[u8], M) -> Result<bool>,
-    ) -> Result<bool> {
-        self.visit_stored(&key_in(table, prefix), visit)
-    }
-
+    /// Visits the derived rows under `prefix`, until `visit` returns false. Returns whether it has seen all.
     fn visit_stored<M: Message + Default>(
         &self,
         prefix: &[u8],

@@ -1,12 +1,10 @@
 //! Sums that the OM does not keep. Each follows from single rows, so a change of a row updates it exactly.
 
 use ozone_common::size_bins::{BINS, bin_of};
+use ozone_kv::TableSpec;
 use ozone_proto::namespace::extent::Source;
-use ozone_proto::namespace::{
-    BlockRefRow, BucketRow, DeletedRow, InodeKind, InodeRow, OpenKeyRow, PartRow, Usage,
-};
-use ozone_tables::{self as tables, Table};
-use prost::Message;
+use ozone_proto::namespace::{BlockRefRow, BucketRow, InodeKind, InodeRow, Usage};
+use ozone_tables as tables;
 
 use super::{Result, TOTALS, View};
 
@@ -82,16 +80,16 @@ impl Total<'_> {
 }
 
 /// Whether [`derive`] finds anything in the rows of `table`.
-pub(super) fn depend_on(table: Table) -> bool {
+pub(super) fn depend_on(table: TableSpec) -> bool {
     use tables::{BUCKET, BUCKET_ID, DIRECTORY, DIRECTORY_ID, META, SNAPSHOT_INFO, VOLUME};
     ![
-        VOLUME,
-        BUCKET,
-        BUCKET_ID,
+        VOLUME.spec(),
+        BUCKET.spec(),
+        BUCKET_ID.spec(),
         META,
-        SNAPSHOT_INFO,
-        DIRECTORY,
-        DIRECTORY_ID,
+        SNAPSHOT_INFO.spec(),
+        DIRECTORY.spec(),
+        DIRECTORY_ID.spec(),
     ]
     .contains(&table)
 }
@@ -103,60 +101,61 @@ fn one(inode: Option<&InodeRow>) -> Usage {
     }
 }
 
-fn reference(row: &[u8]) -> Result<Usage> {
-    Ok(Usage {
+fn reference(row: &BlockRefRow) -> Usage {
+    Usage {
         names: 1,
-        size: BlockRefRow::decode(row)?.bytes.cast_signed(),
+        size: row.bytes.cast_signed(),
         ..Usage::default()
-    })
+    }
 }
 
 /// Passes the share of one row in each sum to `add`. Returns the object id if the row is a file with blocks.
 pub(super) fn derive(
-    table: Table,
+    table: TableSpec,
     key: &[u8],
     row: &[u8],
     add: &mut dyn FnMut(Total<'_>, Usage),
 ) -> Result<Option<u64>> {
-    match table {
-        tables::FILE | tables::KEY | tables::INODE => {
-            return Ok(of_inode(
-                table == tables::KEY,
-                key,
-                &InodeRow::decode(row)?,
-                add,
-            ));
-        }
-        // The longer keys are those of snapshots, which the next table has too.
-        tables::BLOCK_REF => {
-            if let Some([container, _, _, _]) = tables::parse_number_key(key) {
-                add(Total::Referenced { container }, reference(row)?);
-            }
-        }
-        tables::SNAPSHOT_BLOCK => {
-            if let Some([bucket, _, _, container, _, _]) = tables::parse_number_key(key) {
-                add(Total::Retained { container }, reference(row)?);
-                add(Total::Snapshots { bucket }, reference(row)?);
-            }
-        }
-        tables::DELETED => {
-            let row = DeletedRow::decode(row)?;
+    if table == tables::FILE.spec() {
+        return Ok(of_inode(false, key, &tables::FILE.decode_value(row)?, add));
+    } else if table == tables::INODE.spec() {
+        return Ok(of_inode(false, key, &tables::INODE.decode_value(row)?, add));
+    } else if table == tables::KEY.spec() {
+        return Ok(of_inode(true, key, &tables::KEY.decode_value(row)?, add));
+    } else if table == tables::BLOCK_REF.spec() {
+        let key = tables::BLOCK_REF.decode_key(key)?;
+        // The next table has the references of snapshots too.
+        if key.birth.is_none() {
+            let container = key.block.container.0;
             add(
-                Total::Deleted {
-                    bucket: row.bucket_id,
-                },
-                one(row.inode.as_ref()),
+                Total::Referenced { container },
+                reference(&tables::BLOCK_REF.decode_value(row)?),
             );
         }
-        tables::DELETED_DIRECTORY => add(Total::DeletedDirectories, one(None)),
-        tables::FREED_BLOCK => add(Total::FreedBlocks, one(None)),
-        tables::OPEN_KEY => add(
-            Total::OpenKeys,
-            one(OpenKeyRow::decode(row)?.inode.as_ref()),
-        ),
-        tables::MULTIPART_INFO => add(Total::Uploads, one(None)),
-        tables::MULTIPART_PARTS => add(Total::Parts, one(PartRow::decode(row)?.inode.as_ref())),
-        _ => debug_assert!(!depend_on(table), "{table:?} has no sums"),
+    } else if table == tables::SNAPSHOT_BLOCK.spec() {
+        let key = tables::SNAPSHOT_BLOCK.decode_key(key)?;
+        let (container, bucket) = (key.block.container.0, key.bucket.0);
+        let usage = reference(&tables::SNAPSHOT_BLOCK.decode_value(row)?);
+        add(Total::Retained { container }, usage);
+        add(Total::Snapshots { bucket }, usage);
+    } else if table == tables::DELETED.spec() {
+        let row = tables::DELETED.decode_value(row)?;
+        let bucket = row.bucket_id;
+        add(Total::Deleted { bucket }, one(row.inode.as_ref()));
+    } else if table == tables::DELETED_DIRECTORY.spec() {
+        add(Total::DeletedDirectories, one(None));
+    } else if table == tables::FREED_BLOCK.spec() {
+        add(Total::FreedBlocks, one(None));
+    } else if table == tables::OPEN_KEY.spec() {
+        let row = tables::OPEN_KEY.decode_value(row)?;
+        add(Total::OpenKeys, one(row.inode.as_ref()));
+    } else if table == tables::MULTIPART_INFO.spec() {
+        add(Total::Uploads, one(None));
+    } else if table == tables::MULTIPART_PARTS.spec() {
+        let row = tables::MULTIPART_PARTS.decode_value(row)?;
+        add(Total::Parts, one(row.inode.as_ref()));
+    } else {
+        debug_assert!(!depend_on(table), "{table:?} has no sums");
     }
     Ok(None)
 }
@@ -211,7 +210,10 @@ impl View<'_> {
     pub(crate) fn totals(&self, kind: impl Fn(u64) -> Total<'static>) -> Result<Vec<(u64, Usage)>> {
         let mut all = Vec::new();
         self.visit_stored(&kind(0).key()[..2], |key, usage| {
-            all.extend(tables::parse_number_key(&key[1..]).map(|[number]| (number, usage)));
+            all.extend(
+                key.last_chunk()
+                    .map(|number| (u64::from_be_bytes(*number), usage)),
+            );
             Ok(true)
         })?;
         Ok(all)

@@ -1,13 +1,13 @@
 //! Paths in the copy of the namespace, and their usage.
 
-use ozone_kv::{ReadView, key_after};
-use ozone_proto::bucket::OBJECT_STORE;
+use ozone_kv::{Keys, ReadView};
+use ozone_proto::ids::{BucketId, ObjectId, VolumeId};
 use ozone_proto::namespace::{
     BucketRow, InodeKind, InodeRow, LocationRow, OwnerUsage, Usage, VolumeRow,
 };
-use ozone_tables::{self as tables, OBSERVED};
+use ozone_tables::{self as tables, BucketIdKey, BucketKey, InodeKey, OBSERVED, VolumeKey};
 
-use super::{ROWS, Result, Total, View, file_key, key_in};
+use super::{ROWS, Result, Total, View, file_key};
 
 /// The subdirectories, and likewise the files, that one listing reads at most.
 const MAX_CHILDREN: usize = 10_000;
@@ -34,14 +34,15 @@ pub(crate) struct Child {
 }
 
 pub(super) fn is_flat(bucket: &BucketRow) -> bool {
-    bucket.id() & OBJECT_STORE != 0
+    bucket.id().is_object_store()
 }
 
 /// Returns the start of the keys of a bucket's files.
 pub(super) fn rows_prefix(bucket: &BucketRow) -> Vec<u8> {
-    match is_flat(bucket) {
-        true => tables::multipart_prefix(&bucket.volume, &bucket.name),
-        false => tables::inodes_prefix(bucket.volume_id, bucket.id()),
+    if is_flat(bucket) {
+        BucketKey::of_row(bucket).objects(b"").prefix().to_vec()
+    } else {
+        BucketIdKey::of_row(bucket).entries().prefix().to_vec()
     }
 }
 
@@ -67,12 +68,12 @@ impl View<'_> {
         if bucket.is_empty() {
             return match volume {
                 "" => Ok(Some(Node::Root)),
-                _ => Ok(self
-                    .get(tables::VOLUME, &tables::volume_key(volume))?
+                _ => Ok(tables::VOLUME
+                    .get(self, &VolumeKey::new(volume))?
                     .map(Node::Volume)),
             };
         }
-        match self.get::<BucketRow>(tables::BUCKET, &tables::bucket_key(volume, bucket))? {
+        match tables::BUCKET.get(self, &BucketKey::new(volume, bucket))? {
             None => Ok(None),
             Some(bucket) if key.is_empty() => Ok(Some(Node::Bucket(bucket))),
             Some(bucket) if is_flat(&bucket) => self.resolve_flat(bucket, key),
@@ -81,9 +82,9 @@ impl View<'_> {
     }
 
     fn resolve_flat(&self, bucket: BucketRow, key: &str) -> Result<Option<Node>> {
-        let full = [&rows_prefix(&bucket), key.as_bytes()].concat();
-        if let Some(row) = self
-            .get(tables::KEY, &full)?
+        let full = BucketKey::of_row(&bucket).object(key.as_bytes());
+        if let Some(row) = tables::KEY
+            .get(self, &full)?
             .filter(|_| !key.ends_with('/'))
         {
             return Ok(Some(Node::Key(row)));
@@ -98,12 +99,14 @@ impl View<'_> {
             key.split('/').filter(|name| !name.is_empty()).peekable(),
         );
         while let Some(name) = names.next() {
-            let parent = found.map_or(bucket.id(), |row| row.object_id);
-            let key = tables::child_key(bucket.volume_id, bucket.id(), parent, name.as_bytes());
-            found = self.get(tables::DIRECTORY, &key)?;
+            let parent = found.map_or(bucket.id().root(), |row| row.id());
+            let key = BucketIdKey::of_row(&bucket)
+                .inode(parent)
+                .child(name.as_bytes());
+            found = tables::DIRECTORY.get(self, &key)?;
             if found.is_none() {
-                let file = self
-                    .get(tables::FILE, &key)?
+                let file = tables::FILE
+                    .get(self, &key)?
                     .filter(|_| names.peek().is_none());
                 return Ok(file
                     .map(|row| self.inode(&bucket, row))
@@ -120,11 +123,8 @@ impl View<'_> {
     /// Follows the name of a file that has several.
     pub(super) fn inode(&self, bucket: &BucketRow, row: InodeRow) -> Result<InodeRow> {
         match row.kind() {
-            InodeKind::HardLink => Ok(self
-                .get(
-                    tables::INODE,
-                    &tables::id_key(bucket.volume_id, bucket.id(), row.object_id),
-                )?
+            InodeKind::HardLink => Ok(tables::INODE
+                .get(self, &BucketIdKey::of_row(bucket).inode(row.id()))?
                 .unwrap_or(row)),
             _ => Ok(row),
         }
@@ -132,40 +132,36 @@ impl View<'_> {
 
     /// Returns the buckets at or below a node that is above directories.
     pub(crate) fn buckets(&self, node: &Node) -> Result<Vec<BucketRow>> {
-        let prefix = match node {
-            Node::Root => Vec::new(),
-            Node::Volume(volume) => tables::bucket_key(&volume.name, ""),
+        let keys = match node {
+            Node::Root => Keys::all(),
+            Node::Volume(volume) => BucketKey::in_volume(&volume.name),
             Node::Bucket(bucket) => return Ok(vec![bucket.clone()]),
             _ => return Ok(Vec::new()),
         };
-        let rows = self.scan(tables::BUCKET, &prefix, b"", usize::MAX)?;
+        let rows = tables::BUCKET.scan(self, &keys, usize::MAX)?;
         Ok(rows.into_iter().map(|(_, bucket)| bucket).collect())
     }
 
     pub(crate) fn volumes(&self) -> Result<Vec<VolumeRow>> {
-        Ok(self
-            .scan(tables::VOLUME, b"", b"", usize::MAX)?
+        Ok(tables::VOLUME
+            .scan(self, &Keys::all(), usize::MAX)?
             .into_iter()
             .map(|(_, volume)| volume)
             .collect())
     }
 
-    pub(crate) fn location(&self, bucket: &BucketRow, directory: u64) -> Result<LocationRow> {
-        Ok(self
-            .get(
-                tables::DIRECTORY_ID,
-                &tables::id_key(bucket.volume_id, bucket.id(), directory),
-            )?
+    pub(crate) fn location(&self, bucket: &BucketRow, directory: ObjectId) -> Result<LocationRow> {
+        Ok(tables::DIRECTORY_ID
+            .get(self, &BucketIdKey::of_row(bucket).inode(directory))?
             .unwrap_or_default())
     }
 
     /// Returns the usage of all that lies below a node. Reads one row, or one for each bucket.
     pub(crate) fn usage(&self, node: &Node) -> Result<Usage> {
         match node {
-            Node::Directory(bucket, row) => Ok(self
-                .location(bucket, row.object_id)?
-                .usage
-                .unwrap_or_default()),
+            Node::Directory(bucket, row) => {
+                Ok(self.location(bucket, row.id())?.usage.unwrap_or_default())
+            }
             Node::Prefix(bucket, prefix) => {
                 let full = [&rows_prefix(bucket), &prefix.as_bytes()[..prefix.len() - 1]].concat();
                 let (parent, name) = full.split_at(
@@ -214,14 +210,13 @@ impl View<'_> {
                 true,
             ),
             Node::Bucket(bucket) if is_flat(bucket) => {
-                self.below_prefix(&rows_prefix(bucket), with_files)?
+                self.below_prefix(bucket, b"", with_files)?
             }
-            Node::Prefix(bucket, prefix) => self.below_prefix(
-                &[&rows_prefix(bucket), prefix.as_bytes()].concat(),
-                with_files,
-            )?,
-            Node::Bucket(bucket) => self.in_directory(bucket, bucket.id(), with_files)?,
-            Node::Directory(bucket, row) => self.in_directory(bucket, row.object_id, with_files)?,
+            Node::Prefix(bucket, prefix) => {
+                self.below_prefix(bucket, prefix.as_bytes(), with_files)?
+            }
+            Node::Bucket(bucket) => self.in_directory(bucket, bucket.id().root(), with_files)?,
+            Node::Directory(bucket, row) => self.in_directory(bucket, row.id(), with_files)?,
             Node::Key(_) => (Vec::new(), true),
         };
         children.sort_by_key(|child| std::cmp::Reverse(child.usage.size));
@@ -231,26 +226,20 @@ impl View<'_> {
     fn in_directory(
         &self,
         bucket: &BucketRow,
-        id: u64,
+        id: ObjectId,
         with_files: bool,
     ) -> Result<(Vec<Child>, bool)> {
-        let (prefix, mut directories, mut files) = (
-            tables::children_prefix(bucket.volume_id, bucket.id(), id),
-            Vec::new(),
-            Vec::new(),
-        );
-        let mut is_complete = self.visit(tables::DIRECTORY, &prefix, |key, row: InodeRow| {
-            let usage = self
-                .location(bucket, row.object_id)?
-                .usage
-                .unwrap_or_default();
-            collect(&mut directories, (&key[prefix.len()..], false), usage)
+        let directory = BucketIdKey::of_row(bucket).inode(id);
+        let (mut directories, mut files) = (Vec::new(), Vec::new());
+        let mut is_complete = tables::DIRECTORY.visit(self, directory.children(), |key, row| {
+            let usage = self.location(bucket, row.id())?.usage.unwrap_or_default();
+            collect(&mut directories, (key.name(), false), usage)
         })?;
         if with_files {
-            is_complete &= self.visit(tables::FILE, &prefix, |key, row| {
+            is_complete &= tables::FILE.visit(self, directory.children(), |key, row| {
                 collect(
                     &mut files,
-                    (&key[prefix.len()..], true),
+                    (key.name(), true),
                     self.usage(&Node::Key(self.inode(bucket, row)?))?,
                 )
             })?;
@@ -259,7 +248,14 @@ impl View<'_> {
         Ok((directories, is_complete))
     }
 
-    fn below_prefix(&self, parent: &[u8], with_files: bool) -> Result<(Vec<Child>, bool)> {
+    fn below_prefix(
+        &self,
+        bucket: &BucketRow,
+        prefix: &[u8],
+        with_files: bool,
+    ) -> Result<(Vec<Child>, bool)> {
+        let mut rest = BucketKey::of_row(bucket).objects(prefix);
+        let parent = rest.prefix();
         let (first, mut prefixes, mut files) = (
             Total::Prefix { parent, name: b"" }.key(),
             Vec::new(),
@@ -268,17 +264,17 @@ impl View<'_> {
         let is_complete = self.visit_stored(&first, |key, usage| {
             collect(&mut prefixes, (&key[first.len() - 1..], false), usage)
         })?;
-        let (stored, mut from) = (key_in(tables::KEY, parent), Vec::new());
         // Single rows, so that each prefix is skipped with one seek.
         for _ in 0..if with_files { MAX_CHILDREN } else { 0 } {
-            let Some((key, row)) = self.page::<InodeRow>(&stored, &from, 1)?.pop() else {
+            let Some((key, row)) = tables::KEY.scan(self, &rest, 1)?.pop() else {
                 prefixes.append(&mut files);
                 return Ok((prefixes, is_complete));
             };
-            let name = &key[parent.len()..];
-            from = match name.iter().position(|byte| *byte == b'/') {
-                Some(slash) => [&stored, &name[..slash], b"0"].concat(),
-                None => key_after(&[&stored, name].concat()),
+            let name = &key.name()[prefix.len()..];
+            rest = match name.iter().position(|byte| *byte == b'/') {
+                // Keys are UTF-8, which never has this byte.
+                Some(slash) => rest.after_name(&[&name[..=slash], &[0xff]].concat()),
+                None => rest.after(&key),
             };
             if !name.is_empty() && !name.contains(&b'/') {
                 collect(&mut files, (name, true), self.usage(&Node::Key(row))?)?;
@@ -290,22 +286,17 @@ impl View<'_> {
 
     /// Returns the usage of each pair of user and group in each bucket.
     pub(crate) fn owners(&self) -> Result<Vec<OwnerUsage>> {
-        Ok(self
-            .scan(tables::META, tables::OWNER_PREFIX, b"", usize::MAX)?
+        Ok(tables::OWNER_USAGE
+            .scan(self, &Keys::all(), usize::MAX)?
             .into_iter()
             .map(|(_, row)| row)
             .collect())
     }
 
     /// Returns `/volume/bucket`, or `None` if the bucket is gone.
-    pub(crate) fn bucket_path(&self, volume: u64, bucket: u64) -> Result<Option<String>> {
-        Ok(self
-            .0
-            .get(
-                ROWS,
-                &key_in(tables::BUCKET_ID, &tables::bucket_id_key(volume, bucket)),
-            )?
-            .map(|path| text(&path)))
+    pub(crate) fn bucket_path(&self, volume: VolumeId, bucket: BucketId) -> Result<Option<String>> {
+        let key = tables::BUCKET_ID.get(self, &BucketIdKey { volume, bucket })?;
+        Ok(key.map(|key| key.to_string()))
     }
 
     /// Returns the path and the row of a file that has blocks. A file with several names is called `#` and its id.
@@ -318,36 +309,39 @@ impl View<'_> {
             &stored[1..],
             self.decoded(&stored)?.unwrap_or_default(),
         );
-        if table == tables::KEY {
+        if table == tables::KEY.spec() {
             return Ok(Some((text(key), row)));
         }
-        let ids: Vec<u64> = text(key)
-            .split('/')
-            .skip(1)
-            .take(2)
-            .filter_map(|id| id.parse().ok())
-            .collect();
-        let [volume, bucket] = ids[..] else {
-            return Ok(None);
-        };
-        let (mut below, mut parent) = match tables::parse_child_key(key) {
-            Some(entry) => (format!("/{}", text(entry.name)), entry.parent),
-            None => (format!("/#{object_id}"), bucket),
+        let (
+            mut below,
+            InodeKey {
+                volume,
+                bucket,
+                object: mut parent,
+            },
+        ) = if table == tables::FILE.spec() {
+            let entry = tables::FILE.decode_key(key)?;
+            (format!("/{}", text(entry.name())), entry.directory())
+        } else {
+            let inode = tables::INODE.decode_key(key)?;
+            let object = inode.bucket.root();
+            (format!("/#{object_id}"), InodeKey { object, ..inode })
         };
         for _ in 0..MAX_DEPTH {
-            if parent == bucket {
+            if parent == bucket.root() {
                 return Ok(self
                     .bucket_path(volume, bucket)?
                     .map(|path| (path + &below, row)));
             }
-            let Some(above) = self.get::<LocationRow>(
-                tables::DIRECTORY_ID,
-                &tables::id_key(volume, bucket, parent),
-            )?
+            let Some(above) =
+                tables::DIRECTORY_ID.get(self, &InodeKey::new(volume, bucket, parent))?
             else {
                 break;
             };
-            (below, parent) = (format!("/{}{below}", text(&above.name)), above.parent_id);
+            (below, parent) = (
+                format!("/{}{below}", text(&above.name)),
+                ObjectId(above.parent_id),
+            );
         }
         Ok(None)
     }

@@ -11,7 +11,8 @@ const ANYTHING: &[&str] = &["ozone", "tests-wire", "simulation"];
 /// Crates of this workspace that `name` may depend on; `None` when any.
 fn allowed(name: &str) -> Option<&'static [&'static str]> {
     match name {
-        "workspace-hack" | "proto" | "common" | "tables" | "lease-model" => Some(&[]),
+        "workspace-hack" | "proto" | "common" | "lease-model" => Some(&[]),
+        "tables" => Some(&["proto", "common", "kv"]),
         "kv" => Some(&["common"]),
         "rpc" => Some(&["proto", "common"]),
         "raft" => Some(&["proto", "common", "rpc"]),

@@ -8,6 +8,7 @@ mod expiring;
 
 use std::time::Duration;
 
+use ozone_proto::ids::{BucketId, ObjectId};
 use ozone_proto::namespace::{
     DelegateLocksRequest, FileLock, LockOutcome, LockQuery, LockResponse, QueryLockRequest,
     SetLocksRequest,
@@ -239,9 +240,13 @@ async fn blockers(request: QueryLockRequest, leader: &Leader) -> Result<Blockers
     let wanted = wanted(&request);
     leader
         .read_cached(
-            move |rows| match bucket_locks(rows, request.bucket_id)?.delegate {
+            move |rows| match bucket_locks(rows, BucketId(request.bucket_id))?.delegate {
                 0 => {
-                    let mut locks = file_locks(rows, request.bucket_id, request.object_id)?;
+                    let mut locks = file_locks(
+                        rows,
+                        BucketId(request.bucket_id),
+                        ObjectId(request.object_id),
+                    )?;
                     locks.retain(|lock| lock.conflicts_with(&wanted));
                     Ok(Blockers::Locks(locks))
                 }

@@ -1,8 +1,10 @@
 //! ListOpenFiles: the keys that are not committed yet, and then the files that sessions have open.
 
+use ozone_kv::Keys;
 use ozone_proto::hdds::KeyValue;
-use ozone_proto::namespace::{InodeRow, LocateRequest, OpenKeyRow};
+use ozone_proto::namespace::{InodeRow, LocateRequest};
 use ozone_proto::om::{KeyInfo, ListOpenFilesRequest, ListOpenFilesResponse};
+use ozone_tables::OpenKey;
 
 use crate::access::rights::Access;
 use crate::error::{Result, refuse};
@@ -11,7 +13,7 @@ use crate::state::namespace::{self, locations};
 use crate::state::reads::key_info::{self, Names};
 use crate::state::reads::paths;
 use crate::state::target::Target;
-use crate::store::rows::{Rows, decode};
+use crate::store::rows::Rows;
 use crate::tables;
 
 /// Maximum number of entries in a reply.
@@ -61,7 +63,9 @@ impl LeaderOperation for ListOpenFilesRequest {
                 page.add_keys(rows, &token)?;
             }
             page.add_files(rows, &opens)?;
-            let keys = rows.scan(tables::OPEN_KEY, &[], None, MAX_VISITED)?.len();
+            let keys = tables::OPEN_KEY
+                .scan_keys(rows, &Keys::all(), MAX_VISITED)?
+                .len();
             let has_more = page.reply.has_more();
             Ok(ListOpenFilesResponse {
                 total_open_key_count: Some((keys + total) as u64),
@@ -105,15 +109,9 @@ impl Page {
     }
 
     fn add_keys(&mut self, rows: &impl Rows, token: &str) -> Result<()> {
-        let after = Some(token.as_bytes()).filter(|token| *token >= self.prefix.as_bytes());
-        for (key, value) in rows.scan(
-            tables::OPEN_KEY,
-            self.prefix.as_bytes(),
-            after,
-            self.limit + 1,
-        )? {
-            let row: OpenKeyRow = decode(tables::OPEN_KEY, &value)?;
-            let token = String::from_utf8_lossy(&key).into_owned();
+        let keys = OpenKey::with_path(&self.prefix).after_cursor(token);
+        for (key, row) in tables::OPEN_KEY.scan(rows, &keys, self.limit + 1)? {
+            let token = key.to_string();
             let path = token.rsplit_once('/').unwrap_or_default().0;
             if self.add(row.client_id, describe(path, row.inode.unwrap_or_default())) {
                 self.reply.continuation_token = Some(token);

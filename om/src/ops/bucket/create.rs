@@ -1,11 +1,13 @@
 //! CreateBucket: a bucket, or a link to one.
 
 use ozone_common::names;
-use ozone_proto::bucket::{GDPR, OBJECT_STORE, gdpr_flag};
+use ozone_proto::bucket::gdpr_flag;
+use ozone_proto::ids::BucketId;
 use ozone_proto::namespace::{Accounting, BucketRow, InodeKind, InodeRow, Replication, VolumeRow};
 use ozone_proto::om::{
     BucketLayoutProto, CreateBucketRequest, CreateBucketResponse, OzoneAclInfo, Status,
 };
+use ozone_tables::{BucketIdKey, BucketKey};
 
 use crate::access::new_objects;
 use crate::access::privileged_attributes::Owner;
@@ -19,7 +21,6 @@ use crate::state::namespace::{self, ROW_VERSION, Slot};
 use crate::state::target::Target;
 use crate::state::usage::limits as quotas;
 use crate::store::layout_version::{Feature, LayoutVersion};
-use crate::store::rows::Rows;
 use crate::tables;
 
 /// The properties of a new bucket.
@@ -157,10 +158,10 @@ pub fn create(apply: &mut Apply<'_>, volume: VolumeRow, new: NewBucket) -> Resul
     check_name(apply, &volume, &new.name)?;
     let mut row = container_inode(apply)?;
     if new.layout == BucketLayoutProto::ObjectStore {
-        row.object_id |= OBJECT_STORE;
+        row.object_id = BucketId(row.object_id).with_object_store().0;
     }
     if new.gdpr {
-        row.object_id |= GDPR;
+        row.object_id = BucketId(row.object_id).with_gdpr().0;
     }
     let volume_id = volume.inode.as_ref().map_or(0, |i| i.object_id);
     let bucket = BucketRow {
@@ -234,8 +235,8 @@ fn link(
 fn check_name(apply: &Apply<'_>, volume: &VolumeRow, name: &str) -> Result<()> {
     names::validate_bucket_name(name, true)
         .map_err(|e| OmError::refused(Status::InvalidBucketName, e.to_string()))?;
-    let key = tables::bucket_key(&volume.name, name);
-    match apply.get_raw(tables::BUCKET, &key)? {
+    let key = BucketKey::new(&volume.name, name);
+    match tables::BUCKET.get(apply, &key)? {
         None => Ok(()),
         Some(_) => Err(OmError::refused(
             Status::BucketAlreadyExists,
@@ -248,13 +249,13 @@ fn check_name(apply: &Apply<'_>, volume: &VolumeRow, name: &str) -> Result<()> {
 fn insert(apply: &mut Apply<'_>, volume: VolumeRow, bucket: &BucketRow) -> Result<()> {
     quotas::check_volume_names(apply, &volume)?;
     apply.put_bucket(bucket);
-    apply.put_raw(
+    apply.put(
         tables::BUCKET_ID,
-        &tables::bucket_id_key(bucket.volume_id, bucket.id()),
-        tables::bucket_key(&bucket.volume, &bucket.name),
+        &BucketIdKey::of_row(bucket),
+        &BucketKey::of_row(bucket),
     );
     let dir = namespace::inside_volume(bucket.volume_id);
-    namespace::locations::set(apply, bucket.id(), &dir, bucket.name.as_bytes());
+    namespace::locations::set(apply, bucket.id().root(), &dir, bucket.name.as_bytes());
     apply.name_changed(&dir, bucket.name.as_bytes());
     adjust_bucket_count(apply, volume, bucket, 1)
 }

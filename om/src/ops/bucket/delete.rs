@@ -1,7 +1,9 @@
 //! DeleteBucket. Deleting a link does not affect its source.
 
+use ozone_proto::ids::ObjectId;
 use ozone_proto::namespace::{BucketRow, DirRef};
 use ozone_proto::om::{DeleteBucketRequest, DeleteBucketResponse, Status};
+use ozone_tables::{BucketIdKey, BucketKey, RulesKey};
 
 use super::create::adjust_bucket_count;
 use crate::access::rights::{Access, Right};
@@ -13,7 +15,6 @@ use crate::state::namespace::{self, bucket_layout, implied};
 use crate::state::snapshots;
 use crate::state::target::Target;
 use crate::store::layout_version::Feature;
-use crate::store::rows::Rows;
 use crate::tables;
 
 /// The most emptied directories that are deleted with their bucket.
@@ -61,7 +62,6 @@ pub fn apply(request: &DeleteBucketRequest, apply: &mut Apply<'_>) -> Result<Del
 /// Removes the directories that have outlasted their keys only for their settings, if the bucket has nothing else.
 fn remove_emptied(apply: &mut Apply<'_>, bucket: &BucketRow) -> Result<()> {
     let root = namespace::bucket_root(bucket);
-    let (volume_id, bucket_id) = (root.volume_id, root.bucket_id);
     let (mut pending, mut emptied) = (vec![root], Vec::new());
     while let Some(dir) = pending.pop() {
         let children = bucket_layout::of(&dir).children(
@@ -73,7 +73,7 @@ fn remove_emptied(apply: &mut Apply<'_>, bucket: &BucketRow) -> Result<()> {
         if children.is_empty()
             && dir != root
             && let Some(location) =
-                namespace::directory_location(apply, volume_id, bucket_id, dir.parent_id)?
+                namespace::directory_location(apply, dir.volume(), dir.bucket(), dir.parent())?
             && !implied::has_settings(apply, &dir, &location)?
         {
             return Ok(());
@@ -88,7 +88,7 @@ fn remove_emptied(apply: &mut Apply<'_>, bucket: &BucketRow) -> Result<()> {
         }
     }
     for (dir, name, id) in emptied.into_iter().rev() {
-        detach_directory(apply, &dir, &name, volume_id, bucket_id, id)?;
+        detach_directory(apply, &dir, &name, ObjectId(id))?;
     }
     Ok(())
 }
@@ -101,17 +101,14 @@ pub fn delete(apply: &mut Apply<'_>, volume_name: &str, name: &str) -> Result<()
     }
     let id = bucket.id();
     if bucket.has_rules {
-        apply.delete(tables::META, &tables::rules_key(id));
+        apply.delete(tables::RULES, &RulesKey(id));
     }
-    apply.delete(tables::BUCKET, &tables::bucket_key(volume_name, name));
-    apply.delete(
-        tables::BUCKET_ID,
-        &tables::bucket_id_key(bucket.volume_id, id),
-    );
+    apply.delete(tables::BUCKET, &BucketKey::new(volume_name, name));
+    apply.delete(tables::BUCKET_ID, &BucketIdKey::of_row(&bucket));
     let dir = namespace::inside_volume(bucket.volume_id);
-    namespace::locations::remove(apply, id, &dir);
+    namespace::locations::remove(apply, id.root(), &dir);
     apply.name_changed(&dir, name.as_bytes());
-    apply.inode_changed(id);
+    apply.inode_changed(id.0);
     let volume = namespace::volume(apply, volume_name)?;
     adjust_bucket_count(apply, volume, &bucket, -1)
 }
@@ -125,10 +122,7 @@ fn check_empty(apply: &Apply<'_>, bucket: &BucketRow) -> Result<()> {
             format!("Bucket {name} is not empty"),
         ));
     }
-    if apply.any(
-        tables::MULTIPART_INFO,
-        &tables::multipart_prefix(volume_name, name),
-    )? {
+    if tables::MULTIPART_INFO.any(apply, &BucketKey::new(volume_name, name).uploads(""))? {
         let message = format!("Bucket {name} has multipart uploads that are not completed");
         return Err(OmError::refused(Status::BucketNotEmpty, message));
     }

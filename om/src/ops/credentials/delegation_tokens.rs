@@ -2,12 +2,14 @@
 //!
 //! A job authenticates with a certificate that names a token. The token's row decides whether that is still valid.
 
+use ozone_kv::Keys;
 use ozone_proto::namespace::{
     CancelDelegationTokenRequest, DelegationToken, DelegationTokenResponse,
     GetDelegationTokenRequest, RenewDelegationTokenRequest,
 };
 use ozone_proto::om::{OmRequest, Status};
 use ozone_security::identity::Subject;
+use ozone_tables::TokenKey;
 
 use crate::access::rights::Access;
 use crate::error::{OmError, Result, refuse};
@@ -16,7 +18,7 @@ use crate::ops::operation::{Operation, Prepare, RowBound, Space, Visitor, WriteO
 use crate::state::apply::Apply;
 use crate::state::limits;
 use crate::store::layout_version::{Feature, LayoutVersion};
-use crate::store::rows::{Rows, decode};
+use crate::store::rows::Rows;
 use crate::tables;
 
 /// Ended tokens that each new token removes.
@@ -32,7 +34,7 @@ fn refused(message: String) -> OmError {
 
 /// Returns a token that is neither cancelled nor expired.
 fn find(rows: &impl Rows, id: u64, now_ms: i64) -> Result<DelegationToken> {
-    let found: Option<DelegationToken> = rows.get(tables::META, &tables::token_key(id))?;
+    let found = tables::TOKEN.get(rows, &TokenKey::new(id))?;
     found.filter(|token| now_ms < token.expires_ms).ok_or_else(|| {
         refused(format!(
             "delegation token {id} has expired or was cancelled: get a new one with `ozone sh token get`"
@@ -74,7 +76,7 @@ fn store(apply: &mut Apply<'_>, mut token: DelegationToken) -> DelegationTokenRe
         .time_ms()
         .saturating_add(token.renewal_ms)
         .min(token.max_ms);
-    apply.put(tables::META, &tables::token_key(token.id), &token);
+    apply.put(tables::TOKEN, &TokenKey::new(token.id), &token);
     DelegationTokenResponse { token: Some(token) }
 }
 
@@ -124,15 +126,12 @@ impl WriteOperation for GetDelegationTokenRequest {
     }
 
     fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
-        for (key, row) in apply.scan(tables::META, tables::TOKEN_PREFIX, None, ENDED_PER_TOKEN)? {
-            if decode::<DelegationToken>(tables::META, &row)?.max_ms <= apply.time_ms() {
-                apply.delete(tables::META, &key);
+        for (key, token) in tables::TOKEN.scan(apply, &Keys::all(), ENDED_PER_TOKEN)? {
+            if token.max_ms <= apply.time_ms() {
+                apply.delete(tables::TOKEN, &key);
             }
         }
-        if apply
-            .get_raw(tables::META, &tables::token_key(self.id))?
-            .is_some()
-        {
+        if tables::TOKEN.contains(apply, &TokenKey::new(self.id))? {
             return Err(refuse::invalid(
                 "the new token's id is taken: repeat the command",
             ));
@@ -192,7 +191,7 @@ impl WriteOperation for CancelDelegationTokenRequest {
                 "{user} is not authorized to cancel token {id}: only its owner, its renewer and administrators are"
             )));
         }
-        apply.delete(tables::META, &tables::token_key(self.id));
+        apply.delete(tables::TOKEN, &TokenKey::new(self.id));
         Ok(DelegationTokenResponse { token: Some(token) })
     }
 }

@@ -1,11 +1,13 @@
 //! CreateS3Key, ListS3Keys and DeleteS3Key: the further keys of a user, and the temporary ones that AssumeRole issues.
 //! They are rows of the table of secrets. `metaTable` indexes the former by user, and the latter by their expiry.
 
+use ozone_kv::{EncodeKey, Keys};
 use ozone_proto::namespace::S3SecretRow;
 use ozone_proto::om::{
     CreateS3KeyRequest, CreateS3KeyResponse, DeleteS3KeyRequest, DeleteS3KeyResponse,
     ListS3KeysRequest, ListS3KeysResponse, S3Key,
 };
+use ozone_tables::{AccessId, S3ExpiryKey, S3UserKey};
 
 use super::s3_secret::{check_id, find, not_found, random_hex};
 use crate::access::policy_document;
@@ -19,7 +21,7 @@ use crate::state::namespace::ROW_VERSION;
 use crate::state::target::Target;
 use crate::store::layout_version::{Feature, LayoutVersion};
 use crate::store::rows::Rows;
-use crate::tables::{self, S3_EXPIRY_PREFIX};
+use crate::tables;
 
 /// Maximum number of further keys of one user.
 const MAX_KEYS: usize = 100;
@@ -102,18 +104,24 @@ impl WriteOperation for CreateS3KeyRequest {
         key.expires_ms = self
             .lifetime_seconds
             .map(|seconds| key.created_ms().saturating_add(i64::from(seconds) * 1000));
-        let index = match key.expires_ms {
+        let id = AccessId::new(&key.access_id);
+        match key.expires_ms {
             Some(expires_ms) => {
                 remove_expired(apply)?;
-                tables::s3_expiry_key(expires_ms, &key.access_id)
+                let index = S3ExpiryKey::new(expires_ms.cast_unsigned(), id.encode());
+                apply.put(tables::S3_EXPIRY, &index, &id);
             }
             None if access_ids(apply, &self.user)?.len() >= MAX_KEYS => {
                 return Err(refuse::invalid(format!(
                     "a user may have {MAX_KEYS} keys: delete one"
                 )));
             }
-            None => tables::s3_user_key(&self.user, &key.access_id),
-        };
+            None => apply.put(
+                tables::S3_USER,
+                &S3UserKey::new(&self.user, &key.access_id),
+                &id,
+            ),
+        }
         let row = S3SecretRow {
             version: ROW_VERSION,
             secret: key.secret().to_owned(),
@@ -127,28 +135,27 @@ impl WriteOperation for CreateS3KeyRequest {
                 .secret,
             policy: self.policy.clone(),
         };
-        apply.put(tables::S3_SECRET, key.access_id.as_bytes(), &row);
-        apply.put_raw(tables::META, &index, key.access_id.clone().into_bytes());
+        apply.put(tables::S3_SECRET, &id, &row);
         Ok(CreateS3KeyResponse { key })
     }
 }
 
 fn remove_expired(apply: &mut Apply<'_>) -> Result<()> {
-    let now = tables::s3_expiry_key(apply.time_ms(), "");
-    let oldest = apply.scan(tables::META, S3_EXPIRY_PREFIX, None, EXPIRED_PER_KEY)?;
-    for (index, access_id) in oldest.into_iter().filter(|(index, _)| *index < now) {
-        apply.delete(tables::META, &index);
+    let now = apply.time_ms().cast_unsigned();
+    let oldest = tables::S3_EXPIRY.scan(apply, &Keys::all(), EXPIRED_PER_KEY)?;
+    for (index, access_id) in oldest
+        .into_iter()
+        .filter(|(index, _)| index.expires_ms < now)
+    {
+        apply.delete(tables::S3_EXPIRY, &index);
         apply.delete(tables::S3_SECRET, &access_id);
     }
     Ok(())
 }
 
 fn access_ids(rows: &impl Rows, user: &str) -> Result<Vec<String>> {
-    let found = rows.scan(tables::META, &tables::s3_user_key(user, ""), None, MAX_KEYS)?;
-    Ok(found
-        .iter()
-        .map(|(_, id)| String::from_utf8_lossy(id).into_owned())
-        .collect())
+    let found = tables::S3_USER.scan(rows, &S3UserKey::of_user(user), MAX_KEYS)?;
+    Ok(found.iter().map(|(_, id)| id.to_string()).collect())
 }
 
 impl Operation for ListS3KeysRequest {
@@ -214,8 +221,8 @@ impl WriteOperation for DeleteS3KeyRequest {
         {
             return Err(not_found(id));
         }
-        apply.delete(tables::S3_SECRET, id.as_bytes());
-        apply.delete(tables::META, &tables::s3_user_key(&self.user, id));
+        apply.delete(tables::S3_SECRET, &AccessId::new(id));
+        apply.delete(tables::S3_USER, &S3UserKey::new(&self.user, id));
         Ok(DeleteS3KeyResponse {})
     }
 }

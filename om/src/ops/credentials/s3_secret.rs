@@ -7,6 +7,7 @@ use ozone_proto::om::{
     RevokeS3SecretRequest, RevokeS3SecretResponse, S3Secret, SetS3SecretRequest,
     SetS3SecretResponse, Status,
 };
+use ozone_tables::AccessId;
 
 use crate::access::rights::Access;
 use crate::error::{OmError, Result, refuse};
@@ -196,7 +197,7 @@ pub fn revoke(
     if find(apply, id)?.is_none() {
         return Err(not_found(id));
     }
-    apply.delete(tables::S3_SECRET, id.as_bytes());
+    apply.delete(tables::S3_SECRET, &AccessId::new(id));
     Ok(RevokeS3SecretResponse {})
 }
 
@@ -234,7 +235,7 @@ fn has_valid_parent(rows: &impl Rows, key: &S3SecretRow) -> Result<bool> {
 }
 
 pub(super) fn find(rows: &impl Rows, id: &str) -> Result<Option<S3SecretRow>> {
-    rows.get(tables::S3_SECRET, id.as_bytes())
+    tables::S3_SECRET.get(rows, &AccessId::new(id))
 }
 
 fn store(apply: &mut Apply<'_>, id: &str, secret: &str) {
@@ -243,7 +244,7 @@ fn store(apply: &mut Apply<'_>, id: &str, secret: &str) {
         secret: secret.to_owned(),
         ..Default::default()
     };
-    apply.put(tables::S3_SECRET, id.as_bytes(), &row);
+    apply.put(tables::S3_SECRET, &AccessId::new(id), &row);
 }
 
 pub(super) fn check_id(id: &str) -> Result<()> {

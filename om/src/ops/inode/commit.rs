@@ -4,9 +4,12 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 use ozone_common::checksum::crc32c;
+use ozone_common::ids::{BlockId, SessionId};
+use ozone_kv::Raw;
 use ozone_proto::namespace::extent::Source;
 use ozone_proto::namespace::{CommitRequest, CommitResponse, Extent, InodeKind, WriteMode};
 use ozone_proto::om::Status;
+use ozone_tables::{FileId, InlineKey};
 
 use crate::access::rights::{Access, Right};
 use crate::error::{OmError, Result, refuse};
@@ -19,11 +22,9 @@ use crate::ops::operation::{
 use crate::state::apply::Apply;
 use crate::state::content::file_map::{self, Change};
 use crate::state::content::{block_refs, extents, fencing, packing_queue};
-use crate::state::namespace::file_id::FileId;
 use crate::state::namespace::{self, bucket_layout, unlink};
 use crate::state::target::Target;
 use crate::state::{gdpr, limits};
-use crate::store::rows::Rows;
 use crate::tables;
 
 /// Bytes that a key or a part may carry inline.
@@ -183,11 +184,7 @@ fn positioned(request: &CommitRequest, size: u64) -> Cow<'_, [Extent]> {
 
 /// Refuses a session that has ended, because it has lost its locks and blocks. Accepts 0.
 pub fn check_session(apply: &Apply<'_>, session: u64) -> Result<()> {
-    if session == 0
-        || apply
-            .get_raw(tables::SESSION, &tables::number_key(&[session]))?
-            .is_some()
-    {
+    if session == 0 || tables::SESSION.contains(apply, &SessionId(session))? {
         return Ok(());
     }
     Err(refuse::session(session))
@@ -240,11 +237,12 @@ fn store_with_limit(
                             && block_refs::is_open_for(
                                 apply,
                                 session,
-                                block.container,
-                                block.local,
+                                BlockId::new(block.container, block.local),
                             )?
                     }
-                    None => block_refs::may_refer(apply, block.container, block.local)?,
+                    None => {
+                        block_refs::may_refer(apply, BlockId::new(block.container, block.local))?
+                    }
                 };
                 if !allowed {
                     return Err(refuse::block(block));
@@ -305,8 +303,11 @@ impl InlineWriter {
                 let from = std::mem::take(&mut inline.offset) as usize;
                 inline.id = apply.index << 16 | apply.inline_values;
                 let value = data[from..from + piece.length as usize].to_vec();
-                let key = file.key(inline.id);
-                apply.put_raw(tables::INLINE, &key, value);
+                tables::INLINE.put_owned(
+                    &mut apply.rows,
+                    &InlineKey::new(file, inline.id),
+                    Raw(value),
+                );
             }
             apply.inline_values += 1;
             stored.push(piece);

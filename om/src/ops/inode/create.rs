@@ -5,6 +5,7 @@ use ozone_proto::namespace::{
     CreateRequest, CreateResponse, DirRef, Inode, InodeKind, InodeRow, LocationRow, Replication,
 };
 use ozone_proto::om::{BucketLayoutProto, Status};
+use ozone_tables::{ChildKey, InodeKey};
 
 use super::tmpfile;
 use crate::access::new_objects;
@@ -161,7 +162,7 @@ fn create_volume(request: &CreateRequest, apply: &mut Apply<'_>) -> Result<Inode
 
 fn create_bucket(request: &CreateRequest, apply: &mut Apply<'_>, dir: &DirRef) -> Result<InodeRow> {
     let name = directory_only(request, "bucket")?;
-    let volume = namespace::volume_by_id(apply, dir.volume_id)?
+    let volume = namespace::volume_by_id(apply, dir.volume())?
         .ok_or_else(|| refuse::no_directory(dir.volume_id))?;
     let new = bucket::create::NewBucket {
         name: name.clone(),
@@ -239,7 +240,7 @@ pub(super) fn new_row(
         apply.command.caller.check_new(request.kind())?;
     }
     apply.check_reachable(dir)?;
-    let bucket = namespace::bucket_by_id(apply, dir.volume_id, dir.bucket_id)?
+    let bucket = namespace::bucket_by_id(apply, dir.volume(), dir.bucket())?
         .ok_or_else(|| refuse::no_directory(dir.bucket_id))?;
     let attributes = Attributes {
         object_id: session::lifecycle::assign_id(apply, request.object_id)?,
@@ -332,7 +333,7 @@ pub fn insert_entry(
 ) -> Result<InodeRow> {
     let directory = namespace::is_dir(row);
     if directory {
-        let key = tables::child_key(dir.volume_id, dir.bucket_id, dir.parent_id, name);
+        let key = ChildKey::of(dir, name);
         apply.put(tables::DIRECTORY, &key, row);
         let location = LocationRow {
             version: ROW_VERSION,
@@ -342,14 +343,14 @@ pub fn insert_entry(
         };
         apply.put(
             tables::DIRECTORY_ID,
-            &tables::id_key(dir.volume_id, dir.bucket_id, row.object_id),
+            &InodeKey::of(dir, row.id()),
             &location,
         );
     } else {
-        let (table, key) = bucket_layout::of(dir).row_key(apply, dir, name)?;
-        apply.put(table, &key, row);
+        let key = bucket_layout::of(dir).row_key(apply, dir, name)?;
+        key.put(&mut apply.rows, row);
     }
-    namespace::locations::set(apply, row.object_id, dir, name);
+    namespace::locations::set(apply, row.id(), dir, name);
     apply.name_changed(dir, name);
     apply.account(dir, usage::of_name(directory) + row.content_usage());
     apply.touch_directory(dir, i32::from(directory))

@@ -8,6 +8,7 @@
 use ozone_proto::namespace::{ByteRange, CommitRequest, InodeRef, InodeRow, SetAttrRequest};
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::{CallContext, OmRequest, Type};
+use ozone_tables::FileId;
 
 use crate::error::Result;
 use crate::leader::Leader;
@@ -15,7 +16,6 @@ use crate::ops::operation::{Proposer, WriteOperation};
 use crate::state::content::file_map;
 use crate::state::message::internal_request;
 use crate::state::namespace;
-use crate::state::namespace::file_id::FileId;
 use crate::store::rows::Rows;
 
 /// Maximum number of extent rows that one step removes.

@@ -1,14 +1,14 @@
 //! Link: adds a hard link. With its second name, an inode moves permanently from `fileTable` to `inodeTable`.
 
-use ozone_proto::namespace::{DirRef, InodeKind, InodeRow, LinkRequest, LinkResponse};
+use ozone_proto::namespace::{InodeKind, InodeRow, LinkRequest, LinkResponse};
 use ozone_proto::om::Status;
+use ozone_tables::{ChildKey, FileId, InodeKey};
 
 use crate::access::rights::{Access, NeedVisitor, Right};
 use crate::error::{OmError, Result, refuse};
 use crate::leader::leases::Leasable;
 use crate::ops::operation::{LeaseEffects, Operation, RowBound, Space, Visitor, WriteOperation};
 use crate::state::apply::{Apply, without_location};
-use crate::state::namespace::file_id::FileId;
 use crate::state::namespace::{self, ROW_VERSION, Slot, bucket_layout, implied, links};
 use crate::state::target::Target;
 use crate::state::usage;
@@ -106,39 +106,21 @@ pub fn apply(request: &LinkRequest, apply: &mut Apply<'_>) -> Result<LinkRespons
     row.nlink += 1;
     row.ctime_ns = apply.time_ns;
     row.update_id = apply.index;
-    let shared = tables::id_key(dir.volume_id, dir.bucket_id, row.object_id);
+    let shared = InodeKey::of(&dir, row.id());
     match &found.slot {
-        Slot::Row {
-            table: tables::FILE,
-            key,
-        } => {
+        Slot::File(key) => {
             apply.put(tables::FILE, key, &name_row);
-            if let Some(first) = tables::parse_child_key(key) {
-                let parent = DirRef {
-                    parent_id: first.parent,
-                    ..dir
-                };
-                links::add(apply, file, &parent, first.name)?;
-                links::account_nlink(apply, file, &dir, 1)?;
-                // Log the first name now: purging its directory later would remove it without a change log entry.
-                apply.log_entry_change(first.bucket, first.parent, first.name);
-            }
+            links::add(apply, file, &dir.with_parent(key.parent()), key.name())?;
+            links::account_nlink(apply, file, &dir, 1)?;
+            // Log the first name now: purging its directory later would remove it without a change log entry.
+            apply.log_entry_change(key.bucket(), key.parent(), key.name());
         }
-        Slot::Row {
-            table: tables::INODE,
-            ..
-        } => {}
+        Slot::Inode(_) => {}
         Slot::Orphan(key) => return super::tmpfile::link(apply, key, &dir, &request.name),
         _ => return Err(refuse::not_found(&source.name)),
     }
-    apply.store(
-        &Slot::Row {
-            table: tables::INODE,
-            key: shared,
-        },
-        &row,
-    )?;
-    let key = tables::child_key(dir.volume_id, dir.bucket_id, dir.parent_id, &request.name);
+    apply.store(&Slot::Inode(shared), &row)?;
+    let key = ChildKey::of(&dir, &request.name);
     apply.put(tables::FILE, &key, &name_row);
     links::account_nlink(apply, file, &dir, 1)?;
     links::add(apply, file, &dir, &request.name)?;

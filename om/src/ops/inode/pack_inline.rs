@@ -4,9 +4,12 @@
 //! that was overwritten in the meantime is not affected. Clients see no change: `update_id` and `data_version` stay the
 //! same.
 
+use ozone_common::ids::BlockId;
+use ozone_proto::ids::{BucketId, ObjectId};
 use ozone_proto::namespace::{
     BlockSource, InodeKind, PackInlineRequest, PackInlineResponse, PackedFile,
 };
+use ozone_tables::FileId;
 
 use crate::access::rights::Access;
 use crate::error::{Result, refuse};
@@ -15,9 +18,7 @@ use crate::ops::session;
 use crate::state::apply::Apply;
 use crate::state::content::{block_refs, file_map, packing_queue};
 use crate::state::limits;
-use crate::state::namespace::file_id::FileId;
 use crate::state::namespace::{self, unlink};
-use crate::store::rows::Rows;
 use crate::tables;
 
 impl Operation for PackInlineRequest {
@@ -50,7 +51,7 @@ pub fn apply(request: &PackInlineRequest, apply: &mut Apply<'_>) -> Result<PackI
     };
     let (container, local) = (block.container, block.local);
     super::commit::check_session(apply, request.session)?;
-    if !block_refs::is_open_for(apply, request.session, container, local)? {
+    if !block_refs::is_open_for(apply, request.session, BlockId::new(container, local))? {
         return Err(refuse::block(block));
     }
     let pieces = request.files.iter().flat_map(|file| &file.ranges);
@@ -77,8 +78,8 @@ fn dequeue_empty(request: &PackInlineRequest, apply: &mut Apply<'_>) -> Result<P
 
 fn pack_file(apply: &mut Apply<'_>, block: &BlockSource, file: &PackedFile) -> Result<usize> {
     let id = FileId {
-        bucket: file.bucket_id,
-        object: file.object_id,
+        bucket: BucketId(file.bucket_id),
+        object: ObjectId(file.object_id),
     };
     let Some(queued) = packing_queue::find(apply, id)? else {
         return Ok(0);
@@ -101,7 +102,7 @@ fn pack_file(apply: &mut Apply<'_>, block: &BlockSource, file: &PackedFile) -> R
     if packed > 0 {
         apply.store_unchanged(&found.slot, row)?;
     }
-    if !apply.any(tables::INLINE, &id.prefix())? {
+    if !tables::INLINE.any(apply, &id.inline_values())? {
         packing_queue::remove(apply, id, &queued);
     } else if !file.more {
         packing_queue::requeue(apply, id, &queued);

@@ -2,9 +2,10 @@
 //! extents of deleted files. It also removes abandoned open keys and uploads, and the freed blocks that SCM has
 //! accepted.
 
-use ozone_proto::namespace::{
-    DeletedRow, DirRef, InodeRow, OpenHolders, PurgeRequest, PurgeResponse,
-};
+use ozone_kv::KeyCodec;
+use ozone_proto::ids::BucketId;
+use ozone_proto::namespace::{DeletedRow, DirRef, OpenHolders, PurgeRequest, PurgeResponse};
+use ozone_tables::{ChildKey, FileId, InodeKey};
 
 use crate::access::rights::Access;
 use crate::error::Result;
@@ -13,10 +14,8 @@ use crate::ops::operation::{LeaseEffects, Operation, RowBound, Space, Visitor, W
 use crate::state::apply::Apply;
 use crate::state::content::block_refs::Referrer;
 use crate::state::content::file_map;
-use crate::state::namespace::file_id::FileId;
 use crate::state::namespace::{self, unlink};
 use crate::state::usage;
-use crate::store::rows::{Rows, decode};
 use crate::tables;
 
 impl Operation for PurgeRequest {
@@ -54,14 +53,14 @@ pub fn apply(request: &PurgeRequest, apply: &mut Apply<'_>) -> Result<PurgeRespo
     let mut left = request.limit.max(1) as usize;
     let before = left;
     apply.usage.is_exempt = true;
-    for key in &request.sent_blocks {
-        apply.delete(tables::FREED_BLOCK, key);
+    for key in decoded(&request.sent_blocks) {
+        apply.delete(tables::FREED_BLOCK, &key);
     }
-    for key in &request.open_keys {
-        apply.delete(tables::OPEN_KEY, key);
+    for key in decoded(&request.open_keys) {
+        apply.delete(tables::OPEN_KEY, &key);
     }
-    for key in &request.uploads {
-        multipart::expire(key, apply)?;
+    for key in decoded(&request.uploads) {
+        multipart::expire(&key, apply)?;
     }
     // Reserve half of the budget for files, so that directories cannot starve them.
     let mut for_dirs = match request.deleted_rows.is_empty() {
@@ -69,34 +68,39 @@ pub fn apply(request: &PurgeRequest, apply: &mut Apply<'_>) -> Result<PurgeRespo
         false => left.div_ceil(2),
     };
     left -= for_dirs;
-    for key in &request.deleted_dirs {
+    for key in decoded(&request.deleted_dirs) {
         if for_dirs == 0 {
             break;
         }
-        expand(apply, key, &request.holders, &mut for_dirs)?;
+        expand(apply, &key, &request.holders, &mut for_dirs)?;
     }
     left += for_dirs;
-    for key in &request.deleted_rows {
+    for key in decoded(&request.deleted_rows) {
         if left == 0 {
             break;
         }
-        purge_file(apply, key, &mut left)?;
+        purge_file(apply, &key, &mut left)?;
     }
     let rows = u32::try_from(before - left).unwrap_or(u32::MAX);
     Ok(PurgeResponse { rows })
 }
 
+/// Skips malformed keys, which no row has.
+fn decoded<K: KeyCodec>(keys: &[bytes::Bytes]) -> impl Iterator<Item = K> {
+    keys.iter().filter_map(|key| K::decode(key).ok())
+}
+
 /// Releases the extents of a deleted file, within the row budget `left`.
-fn purge_file(apply: &mut Apply<'_>, key: &[u8], left: &mut usize) -> Result<()> {
-    let Some(mut deleted) = apply.get::<DeletedRow>(tables::DELETED, key)? else {
+fn purge_file(apply: &mut Apply<'_>, key: &InodeKey, left: &mut usize) -> Result<()> {
+    let Some(mut deleted) = tables::DELETED.get(apply, key)? else {
         return Ok(());
     };
     *left = left.saturating_sub(1);
     let mut row = deleted.inode.take().unwrap_or_default();
     let referrer = Referrer {
         file: FileId {
-            bucket: deleted.bucket_id,
-            object: row.object_id,
+            bucket: BucketId(deleted.bucket_id),
+            object: row.id(),
         },
         until: death_of(&deleted, apply),
     };
@@ -121,11 +125,11 @@ fn death_of(deleted: &DeletedRow, apply: &Apply<'_>) -> u64 {
 /// Queues the children of a deleted directory for reclamation, within the row budget `left`.
 fn expand(
     apply: &mut Apply<'_>,
-    key: &[u8],
+    key: &InodeKey,
     all_holders: &[OpenHolders],
     left: &mut usize,
 ) -> Result<()> {
-    let Some(deleted) = apply.get::<DeletedRow>(tables::DELETED_DIRECTORY, key)? else {
+    let Some(deleted) = tables::DELETED_DIRECTORY.get(apply, key)? else {
         return Ok(());
     };
     let id = deleted.inode.as_ref().map_or(0, |i| i.object_id);
@@ -137,19 +141,17 @@ fn expand(
     };
     let death = death_of(&deleted, apply);
     apply.removal_index = death;
-    let prefix = tables::children_prefix(dir.volume_id, dir.bucket_id, id);
-    for (child, value) in apply.scan(tables::DIRECTORY, &prefix, None, *left)? {
-        let row: InodeRow = decode(tables::DIRECTORY, &value)?;
+    let entries = ChildKey::in_directory(&dir);
+    for (child, row) in tables::DIRECTORY.scan(apply, &entries, *left)? {
         apply.delete(tables::DIRECTORY, &child);
-        usage::limits::remove_directory(apply, &dir, row.object_id)?;
-        namespace::locations::remove(apply, row.object_id, &dir);
+        usage::limits::remove_directory(apply, &dir, row.id())?;
+        namespace::locations::remove(apply, row.id(), &dir);
         apply.account(&dir, -usage::of_name(true));
-        unlink::reclaim(apply, dir.volume_id, dir.bucket_id, row, death);
+        unlink::reclaim(apply, dir.volume(), dir.bucket(), row, death);
         *left = left.saturating_sub(1);
     }
-    for (child, _) in apply.scan(tables::FILE, &prefix, None, *left)? {
-        let name = child[prefix.len()..].to_vec();
-        if let Some(found) = namespace::child(apply, &dir, &name)? {
+    for child in tables::FILE.scan_keys(apply, &entries, *left)? {
+        if let Some(found) = namespace::child(apply, &dir, child.name())? {
             let object_id = found.row.object_id;
             let no_sessions = OpenHolders {
                 object_id,
@@ -159,7 +161,7 @@ fn expand(
             unlink::drop_name(
                 apply,
                 &dir,
-                &name,
+                child.name(),
                 found,
                 Some(keep.unwrap_or(&no_sessions)),
             )?;

@@ -1,11 +1,13 @@
 //! Rename: moves an entry within a bucket, replacing the target where POSIX allows it. A directory of any size moves as
 //! one row, because its children are keyed by its id.
 
+use ozone_proto::ids::ObjectId;
 use ozone_proto::namespace::{
     CreateRequest, DirRef, InodeKind, InodeRow, LocationRow, OpenHolders, RenameRequest,
     RenameResponse, Usage,
 };
 use ozone_proto::om::Status;
+use ozone_tables::{ChildKey, EntryKey, FileId, InodeKey};
 
 use crate::access::rights::{Access, NeedVisitor, Right};
 use crate::error::{OmError, Result, refuse};
@@ -16,14 +18,12 @@ use crate::ops::operation::{
 };
 use crate::state::apply::{Apply, without_location};
 use crate::state::content::packing_queue;
-use crate::state::namespace::file_id::FileId;
 use crate::state::namespace::{
     self, ROW_VERSION, StoredInode, bucket_layout, implied, links, unlink,
 };
 use crate::state::target::Target;
 use crate::state::{limits, usage};
-use crate::store::rows::Rows;
-use crate::tables::{self, Table};
+use crate::tables;
 
 impl Operation for RenameRequest {
     type Reply = RenameResponse;
@@ -220,7 +220,7 @@ fn check_loop(apply: &Apply<'_>, to: &DirRef, source: &StoredInode) -> Result<()
             return Ok(());
         }
         apply.command.count_items_read(1);
-        match namespace::directory_location(apply, to.volume_id, to.bucket_id, id)? {
+        match namespace::directory_location(apply, to.volume(), to.bucket(), ObjectId(id))? {
             Some(location) => id = location.parent_id,
             None => return Err(refuse::no_directory(id)),
         }
@@ -262,14 +262,7 @@ fn replace(
                 let message = format!("{} is not empty", String::from_utf8_lossy(moves.to_name));
                 return Err(OmError::refused(Status::DirectoryNotEmpty, message));
             }
-            super::unlink::detach_directory(
-                apply,
-                &moves.to,
-                moves.to_name,
-                moves.to.volume_id,
-                moves.to.bucket_id,
-                id,
-            )?;
+            super::unlink::detach_directory(apply, &moves.to, moves.to_name, ObjectId(id))?;
             0
         }
         (false, false) => unlink::drop_name(apply, &moves.to, moves.to_name, target, keep)?.nlink,
@@ -282,15 +275,9 @@ fn is_link(row: &InodeRow) -> bool {
 }
 
 /// Returns the table and key of an entry.
-fn row_key(
-    apply: &Apply<'_>,
-    dir: &DirRef,
-    name: &[u8],
-    directory: bool,
-) -> Result<(Table, Vec<u8>)> {
+fn row_key(apply: &Apply<'_>, dir: &DirRef, name: &[u8], directory: bool) -> Result<EntryKey> {
     if directory {
-        let key = tables::child_key(dir.volume_id, dir.bucket_id, dir.parent_id, name);
-        return Ok((tables::DIRECTORY, key));
+        return Ok(EntryKey::Directory(ChildKey::of(dir, name)));
     }
     bucket_layout::of(dir).row_key(apply, dir, name)
 }
@@ -298,7 +285,7 @@ fn row_key(
 /// Returns the usage that moves with the row of an entry. [`links`] accounts for the content of a hard link.
 fn usage_of(apply: &Apply<'_>, dir: &DirRef, row: &InodeRow) -> Result<Usage> {
     Ok(match namespace::is_dir(row) {
-        true => usage::of_name(true) + usage::below(apply, dir, row.object_id)?,
+        true => usage::of_name(true) + usage::below(apply, dir, row.id())?,
         false => usage::of_name(false) + row.content_usage(),
     })
 }
@@ -310,11 +297,9 @@ fn detach(
     name: &[u8],
     found: &StoredInode,
 ) -> Result<InodeRow> {
-    let (table, key) = row_key(apply, dir, name, namespace::is_dir(&found.row))?;
-    let row = apply
-        .get(table, &key)?
-        .ok_or_else(|| refuse::not_found(name))?;
-    apply.delete(table, &key);
+    let key = row_key(apply, dir, name, namespace::is_dir(&found.row))?;
+    let row = key.get(apply)?.ok_or_else(|| refuse::not_found(name))?;
+    key.delete(&mut apply.rows);
     if is_link(&row) {
         links::remove(apply, FileId::of(dir, &row), dir, name)?;
     }
@@ -327,12 +312,11 @@ fn detach(
 fn attach(apply: &mut Apply<'_>, dir: &DirRef, name: &[u8], id: u64, row: InodeRow) -> Result<()> {
     apply.name_changed(dir, name);
     let directory = namespace::is_dir(&row);
-    let (table, key) = row_key(apply, dir, name, directory)?;
-    apply.put(table, &key, &row);
-    namespace::locations::set(apply, id, dir, name);
+    row_key(apply, dir, name, directory)?.put(&mut apply.rows, &row);
+    namespace::locations::set(apply, ObjectId(id), dir, name);
     apply.account(dir, usage_of(apply, dir, &row)?);
     if directory {
-        let old = namespace::directory_location(apply, dir.volume_id, dir.bucket_id, id)?;
+        let old = namespace::directory_location(apply, dir.volume(), dir.bucket(), ObjectId(id))?;
         let location = LocationRow {
             version: ROW_VERSION,
             parent_id: dir.parent_id,
@@ -341,7 +325,7 @@ fn attach(apply: &mut Apply<'_>, dir: &DirRef, name: &[u8], id: u64, row: InodeR
         };
         apply.put(
             tables::DIRECTORY_ID,
-            &tables::id_key(dir.volume_id, dir.bucket_id, id),
+            &InodeKey::of(dir, ObjectId(id)),
             &location,
         );
     } else {

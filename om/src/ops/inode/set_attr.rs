@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, HashSet};
 use ozone_proto::acl::{self, Acl};
 use ozone_proto::namespace::{InodeKind, InodeRow, SetAttrRequest, SetAttrResponse, XAttr};
 use ozone_proto::om::Status;
+use ozone_tables::FileId;
 
 use crate::access::rights::{Access, Right};
 use crate::error::{OmError, Result, refuse};
@@ -17,7 +18,6 @@ use crate::state::apply::{Apply, CommandContext};
 use crate::state::content::fencing;
 use crate::state::content::file_map::{self, Change};
 use crate::state::limits;
-use crate::state::namespace::file_id::FileId;
 use crate::state::namespace::{self, Slot, bucket_layout, implied, unlink};
 use crate::state::target::Target;
 

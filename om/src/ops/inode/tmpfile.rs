@@ -1,18 +1,18 @@
 //! Files that are created without a name (`O_TMPFILE`). Such a file is an orphan of its session, and so is reclaimed
 //! when the session releases it or ends, unless Link names it first.
 
+use ozone_common::ids::SessionId;
 use ozone_proto::namespace::{
     CreateRequest, CreateResponse, DirRef, InodeKind, LinkResponse, OrphanRow,
 };
+use ozone_tables::{FileId, InodeKey, SessionOrphanKey};
 
 use super::{commit, create};
 use crate::error::{Result, refuse};
 use crate::state::apply::{Apply, without_location};
 use crate::state::content::packing_queue;
-use crate::state::namespace::file_id::FileId;
-use crate::state::namespace::unlink::{NEVER_LINKED, session_orphan_key};
+use crate::state::namespace::unlink::NEVER_LINKED;
 use crate::state::namespace::{self, ROW_VERSION};
-use crate::store::rows::Rows;
 use crate::tables;
 
 /// Creates the file. It inherits group and ACL from `dir`, which does not change.
@@ -40,10 +40,10 @@ pub(super) fn create(
         linkable: true,
         ..Default::default()
     };
-    let key = tables::id_key(dir.volume_id, dir.bucket_id, row.object_id);
+    let key = InodeKey::of(dir, row.id());
     apply.put(tables::ORPHAN, &key, &orphan);
-    let held = session_orphan_key(request.session, FileId::of(dir, &row));
-    apply.put_raw(tables::SESSION_ORPHAN, &held, key);
+    let held = SessionOrphanKey::of(SessionId(request.session), FileId::of(dir, &row));
+    apply.put(tables::SESSION_ORPHAN, &held, &key);
     Ok(CreateResponse {
         inode: Some(namespace::inode(dir, b"", row)),
         ..Default::default()
@@ -53,11 +53,11 @@ pub(super) fn create(
 /// Gives the orphan at `key` the free name `name`. Refuses a file that had a name before, as linkat(2) does.
 pub(super) fn link(
     apply: &mut Apply<'_>,
-    key: &[u8],
+    key: &InodeKey,
     dir: &DirRef,
     name: &[u8],
 ) -> Result<LinkResponse> {
-    let orphan: Option<OrphanRow> = apply.get(tables::ORPHAN, key)?;
+    let orphan = tables::ORPHAN.get(apply, key)?;
     let Some(orphan) = orphan.filter(|orphan| orphan.linkable) else {
         return Err(refuse::not_found(name));
     };
@@ -66,7 +66,7 @@ pub(super) fn link(
     for session in orphan.sessions {
         apply.delete(
             tables::SESSION_ORPHAN,
-            &session_orphan_key(session, FileId::of(dir, &row)),
+            &SessionOrphanKey::of(SessionId(session), FileId::of(dir, &row)),
         );
     }
     row.nlink = 1;

@@ -1,7 +1,9 @@
 //! Unlink: removes an entry. With `directory`, removes an empty directory, bucket or volume.
 
+use ozone_proto::ids::ObjectId;
 use ozone_proto::namespace::{DirRef, InodeRow, UnlinkRequest, UnlinkResponse};
 use ozone_proto::om::Status;
+use ozone_tables::ChildKey;
 
 use crate::access::rights::{Access, Right};
 use crate::error::{OmError, Result, refuse};
@@ -122,7 +124,7 @@ fn remove_directory(
             bucket::delete::delete(apply, volume, bucket)?;
             Ok(namespace::directory(apply, dir)?.row)
         }
-        (_, Level::Bucket { volume, bucket, .. }) => {
+        (_, Level::Bucket { .. }) => {
             let inside = DirRef {
                 parent_id: found.row.object_id,
                 ..*dir
@@ -131,7 +133,7 @@ fn remove_directory(
                 let message = format!("{} is not empty", String::from_utf8_lossy(name));
                 return Err(OmError::refused(Status::DirectoryNotEmpty, message));
             }
-            detach_directory(apply, dir, name, volume, bucket, found.row.object_id)
+            detach_directory(apply, dir, name, found.row.id())
         }
         _ => Err(refuse::invalid("not a directory that can be removed")),
     }
@@ -142,18 +144,13 @@ pub fn detach_directory(
     apply: &mut Apply<'_>,
     dir: &DirRef,
     name: &[u8],
-    volume: u64,
-    bucket: u64,
-    id: u64,
+    id: ObjectId,
 ) -> Result<InodeRow> {
-    apply.delete(
-        tables::DIRECTORY,
-        &tables::child_key(volume, bucket, dir.parent_id, name),
-    );
+    apply.delete(tables::DIRECTORY, &ChildKey::of(dir, name));
     let below = usage::limits::remove_directory(apply, dir, id)?;
     namespace::locations::remove(apply, id, dir);
     apply.name_changed(dir, name);
-    apply.inode_changed(id);
+    apply.inode_changed(id.0);
     apply.account(dir, -(usage::of_name(true) + below));
     apply.touch_directory(dir, -1)
 }

@@ -3,8 +3,9 @@
 
 use ozone_proto::acl;
 use ozone_proto::namespace::extent::Source;
-use ozone_proto::namespace::{BlockSource, DirRef, Extent, InodeKind, InodeRow, OpenKeyRow};
+use ozone_proto::namespace::{BlockSource, DirRef, Extent, InodeKind, InodeRow};
 use ozone_proto::om::{CommitKeyRequest, CommitKeyResponse, KeyArgs, KeyLocation, Status};
+use ozone_tables::{FileId, OpenKey};
 
 use super::create::check_path;
 use crate::access::new_objects;
@@ -21,11 +22,9 @@ use crate::state::content::block_refs::Referrer;
 use crate::state::content::file_map::{self, Change};
 use crate::state::content::{etag, extents, packing_queue};
 use crate::state::limits;
-use crate::state::namespace::file_id::FileId;
 use crate::state::namespace::{self, key_path, unlink};
 use crate::state::target::Target;
 use crate::store::layout_version::{Feature, LayoutVersion};
-use crate::store::rows::Rows;
 use crate::tables;
 
 impl Operation for CommitKeyRequest {
@@ -86,13 +85,13 @@ pub fn apply(request: &CommitKeyRequest, apply: &mut Apply<'_>) -> Result<Commit
     let args = &request.key_args;
     inode::commit::check_session(apply, args.session.unwrap_or(0))?;
     let bucket = namespace::bucket(apply, &args.volume_name, &args.bucket_name)?;
-    let open = tables::open_key(
+    let open = OpenKey::new(
         &bucket.volume,
         &bucket.name,
         &args.key_name,
         request.client_id,
     );
-    let opened: OpenKeyRow = apply.get(tables::OPEN_KEY, &open)?.ok_or_else(|| {
+    let opened = tables::OPEN_KEY.get(apply, &open)?.ok_or_else(|| {
         OmError::refused(
             Status::KeyNotFound,
             format!("Failed to commit key, as {} was not opened", args.key_name),
@@ -329,7 +328,7 @@ fn create_directory(
     args: &KeyArgs,
 ) -> Result<u64> {
     let parent = namespace::directory(apply, dir)?.row;
-    let bucket = namespace::bucket_by_id(apply, dir.volume_id, dir.bucket_id)?
+    let bucket = namespace::bucket_by_id(apply, dir.volume(), dir.bucket())?
         .ok_or_else(|| refuse::no_directory(dir.bucket_id))?;
     let attributes = Attributes {
         object_id: apply.next_id()?,

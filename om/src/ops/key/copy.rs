@@ -4,6 +4,7 @@
 use ozone_proto::namespace::extent::Source;
 use ozone_proto::namespace::{Extent, InodeKind, InodeRow};
 use ozone_proto::om::{CopyKeyRequest, CopyKeyResponse, KeyArgs, OzoneAclInfo, Status};
+use ozone_tables::FileId;
 
 use super::commit::{put, with_content};
 use super::create::{check_path, new_inode};
@@ -20,7 +21,6 @@ use crate::ops::operation::{
 use crate::state::apply::Apply;
 use crate::state::content::{etag, extents, fencing, file_map};
 use crate::state::limits;
-use crate::state::namespace::file_id::FileId;
 use crate::state::namespace::{self, StoredInode, key_path};
 use crate::state::target::Target;
 use crate::store::layout_version::LayoutVersion;

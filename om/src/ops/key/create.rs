@@ -2,6 +2,7 @@
 
 use ozone_proto::namespace::{BucketRow, DirRef, InodeRow, OpenKeyRow, Replication};
 use ozone_proto::om::{CreateKeyRequest, CreateKeyResponse, KeyArgs, OzoneAclInfo, Status};
+use ozone_tables::OpenKey;
 
 use crate::access::new_objects;
 use crate::access::privileged_attributes::Owner;
@@ -86,7 +87,7 @@ pub fn apply(request: &CreateKeyRequest, apply: &mut Apply<'_>) -> Result<Create
     };
     apply.put(
         tables::OPEN_KEY,
-        &tables::open_key(&bucket.volume, &bucket.name, &args.key_name, client),
+        &OpenKey::new(&bucket.volume, &bucket.name, &args.key_name, client),
         &row,
     );
     let names = key_info::Names {

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use ozone_proto::ids::ObjectId;
 use ozone_proto::namespace::{DirRef, InodeKind, OpenHolders};
 use ozone_proto::om::{DeleteKeyRequest, DeleteKeyResponse, Status};
 
@@ -95,10 +96,10 @@ pub fn apply(request: &DeleteKeyRequest, apply: &mut Apply<'_>) -> Result<Delete
             format!("Directory is not empty. Key:{}", args.key_name),
         ));
     }
-    detach_directory(apply, &dir, name, dir.volume_id, dir.bucket_id, id)?;
+    detach_directory(apply, &dir, name, ObjectId(id))?;
     if !empty {
         let death = apply.index;
-        unlink::reclaim(apply, dir.volume_id, dir.bucket_id, found.row, death);
+        unlink::reclaim(apply, dir.volume(), dir.bucket(), found.row, death);
     }
     Ok(DeleteKeyResponse::default())
 }
@@ -149,18 +150,19 @@ impl<'k> Object<'k> {
 /// Removes the directories `ids` and their ancestors while they are empty, transient and without settings. Goes up
 /// level by level, because each test for emptiness skips all entries that this command has removed there.
 pub(super) fn prune(apply: &mut Apply<'_>, root: &DirRef, mut ids: BTreeSet<u64>) -> Result<()> {
-    let (volume, bucket) = (root.volume_id, root.bucket_id);
+    let (volume, bucket) = (root.volume(), root.bucket());
     let dir = |parent_id| DirRef { parent_id, ..*root };
     while !ids.is_empty() {
         for id in std::mem::take(&mut ids) {
             if id != root.parent_id
-                && let Some(location) = namespace::directory_location(apply, volume, bucket, id)?
+                && let Some(location) =
+                    namespace::directory_location(apply, volume, bucket, ObjectId(id))?
                 && implied::is_transient(&namespace::directory(apply, &dir(id))?.row)
                 && namespace::is_empty(apply, &dir(id))?
                 && !implied::has_settings(apply, &dir(id), &location)?
             {
                 let above = dir(location.parent_id);
-                detach_directory(apply, &above, &location.name, volume, bucket, id)?;
+                detach_directory(apply, &above, &location.name, ObjectId(id))?;
                 ids.insert(location.parent_id);
             }
         }

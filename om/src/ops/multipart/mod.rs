@@ -17,6 +17,7 @@ use ozone_proto::om::{
     MultipartUploadAbortResponse, MultipartUploadCompleteRequest, MultipartUploadCompleteResponse,
     Part, Status,
 };
+use ozone_tables::{FileId, PartKey, UploadKey};
 
 use super::inode::commit::{check_session, store_extents};
 use super::key::commit::{put, with_content};
@@ -25,11 +26,10 @@ use super::key::create::{check_path, new_inode};
 use crate::error::{OmError, Result, refuse};
 use crate::state::apply::Apply;
 use crate::state::content::etag;
-use crate::state::namespace::file_id::FileId;
 use crate::state::namespace::{self, ROW_VERSION, key_path, unlink};
 use crate::state::reads::uploads::find;
 use crate::state::{limits, usage};
-use crate::store::rows::{Rows, decode};
+use crate::store::rows::Rows;
 use crate::tables;
 
 /// Highest number of a part.
@@ -41,7 +41,7 @@ const MAX_ETAG: usize = 128;
 
 /// An upload with its table key and the root of its bucket.
 struct Upload {
-    key: Vec<u8>,
+    key: UploadKey,
     row: MultipartRow,
     root: DirRef,
 }
@@ -67,7 +67,7 @@ pub fn initiate(
         bucket: bucket.name.clone(),
         exact_acl: args.exact_acl(),
     };
-    let key = tables::multipart_key(&bucket.volume, &bucket.name, &args.key_name, &id);
+    let key = UploadKey::new(&bucket.volume, &bucket.name, &args.key_name, &id);
     apply.put(tables::MULTIPART_INFO, &key, &row);
     Ok(MultipartInfoInitiateResponse {
         volume_name: args.volume_name.clone(),
@@ -85,7 +85,7 @@ fn upload(args: &KeyArgs, apply: &Apply<'_>) -> Result<Upload> {
     }
     let (volume, name) = (&bucket.volume, &bucket.name);
     Ok(Upload {
-        key: tables::multipart_key(volume, name, &args.key_name, &row.upload_id),
+        key: UploadKey::new(volume, name, &args.key_name, &row.upload_id),
         row,
         root: namespace::bucket_root(&bucket),
     })
@@ -174,8 +174,8 @@ fn put_part(
     let inode = with_content(args, inode, (size, extents), &upload.root, apply)?;
     let inode = InodeRow { nlink: 0, ..inode };
     apply.account(&upload.root, usage::of_part(&inode));
-    let key = tables::part_key(&upload.row.upload_id, number);
-    if let Some(old) = apply.get::<PartRow>(tables::MULTIPART_PARTS, &key)? {
+    let key = PartKey::new(&upload.row.upload_id, number);
+    if let Some(old) = tables::MULTIPART_PARTS.get(apply, &key)? {
         release_part(upload, old, apply)?;
     }
     let row = PartRow {
@@ -193,7 +193,7 @@ fn put_part(
 fn release_part(upload: &Upload, part: PartRow, apply: &mut Apply<'_>) -> Result<()> {
     let inode = part.inode.unwrap_or_default();
     apply.account(&upload.root, -usage::of_part(&inode));
-    let (volume, bucket) = (upload.root.volume_id, upload.root.bucket_id);
+    let (volume, bucket) = (upload.root.volume(), upload.root.bucket());
     unlink::reclaim(apply, volume, bucket, inode, unlink::NEVER_LINKED);
     Ok(())
 }
@@ -298,8 +298,8 @@ fn load_listed_parts(upload: &Upload, list: &[Part], apply: &Apply<'_>) -> Resul
             let message = "The list of parts was not in ascending order";
             return Err(OmError::refused(Status::InvalidPartOrder, message));
         }
-        let key = tables::part_key(&upload.row.upload_id, number);
-        let part: Option<PartRow> = apply.get(tables::MULTIPART_PARTS, &key)?;
+        let key = PartKey::new(&upload.row.upload_id, number);
+        let part = tables::MULTIPART_PARTS.get(apply, &key)?;
         let part = part.filter(|part| part.etag == wanted.e_tag());
         found.push(part.ok_or_else(|| {
             let message = format!("Part {number} was not uploaded, or has a different ETag");
@@ -337,13 +337,13 @@ pub fn abort(
 }
 
 /// Aborts the abandoned upload with this table key, if it still exists.
-pub fn expire(key: &[u8], apply: &mut Apply<'_>) -> Result<()> {
-    let Some(row) = apply.get::<MultipartRow>(tables::MULTIPART_INFO, key)? else {
+pub fn expire(key: &UploadKey, apply: &mut Apply<'_>) -> Result<()> {
+    let Some(row) = tables::MULTIPART_INFO.get(apply, key)? else {
         return Ok(());
     };
     let bucket = namespace::bucket(apply, &row.volume, &row.bucket)?;
     let upload = Upload {
-        key: key.to_vec(),
+        key: key.clone(),
         row,
         root: namespace::bucket_root(&bucket),
     };
@@ -352,9 +352,8 @@ pub fn expire(key: &[u8], apply: &mut Apply<'_>) -> Result<()> {
 
 /// Removes the upload and releases all its parts.
 fn end(upload: &Upload, apply: &mut Apply<'_>) -> Result<()> {
-    let prefix = tables::parts_prefix(&upload.row.upload_id);
-    for (key, value) in apply.scan(tables::MULTIPART_PARTS, &prefix, None, usize::MAX)? {
-        let part: PartRow = decode(tables::MULTIPART_PARTS, &value)?;
+    let parts = PartKey::of_upload(&upload.row.upload_id);
+    for (key, part) in tables::MULTIPART_PARTS.scan(apply, &parts, usize::MAX)? {
         apply.delete(tables::MULTIPART_PARTS, &key);
         release_part(upload, part, apply)?;
     }

@@ -1,13 +1,14 @@
 //! ListOwnerUsage: the usage of the users and groups in a bucket.
 
 use ozone_proto::namespace::{ListOwnerUsageRequest, ListOwnerUsageResponse};
+use ozone_tables::OwnerKey;
 
 use crate::access::rights::Access;
 use crate::error::Result;
 use crate::ops::operation::{Operation, ReadOperation, RowBound, Visitor};
 use crate::state::target::Target;
 use crate::state::{limits, namespace};
-use crate::store::rows::{Rows, decode};
+use crate::store::rows::Rows;
 use crate::tables;
 
 /// Maximum number of rows in a reply.
@@ -38,19 +39,18 @@ impl ReadOperation for ListOwnerUsageRequest {
         let bucket = namespace::bucket(rows, &self.volume, &self.bucket)?;
         let id = bucket.id();
         limits::check_label(self.user())?;
-        let prefix = match &self.user {
-            Some(user) => tables::owner_prefix(id, user),
-            None => tables::owners_prefix(id),
+        let keys = match &self.user {
+            Some(user) => OwnerKey::of_user(id, user),
+            None => OwnerKey::in_bucket(id),
         };
         let after = self
             .after
             .as_ref()
-            .map(|it| tables::owner_key(id, &it.user, it.gid));
-        let page = rows.scan(tables::META, &prefix, after.as_deref(), PAGE)?;
-        let owners = page.iter().map(|(_, row)| decode(tables::META, row));
+            .map(|it| OwnerKey::new(id, &it.user, it.gid));
+        let page = tables::OWNER_USAGE.scan(rows, &keys.after(&after), PAGE)?;
         Ok(ListOwnerUsageResponse {
-            owners: owners.collect::<Result<_>>()?,
             more: page.len() == PAGE,
+            owners: page.into_iter().map(|(_, row)| row).collect(),
             complete: bucket.accounting.is_some_and(|state| state.owners_counted),
         })
     }

@@ -5,6 +5,7 @@
 
 use std::sync::LazyLock;
 
+use ozone_proto::ids::ObjectId;
 use ozone_proto::namespace::{
     BucketRow, Change, DirRef, LimitBucketRequest, LimitBucketResponse, Quota, QuotaMode,
     Replication, SetDirectoryQuotaRequest, SetDirectoryQuotaResponse, Usage,
@@ -14,6 +15,7 @@ use ozone_proto::om::{
     BucketArgs, SetBucketPropertyRequest, SetBucketPropertyResponse, SetVolumePropertyRequest,
     SetVolumePropertyResponse, Status, Type,
 };
+use ozone_tables::InodeKey;
 
 use crate::access::rights::Access;
 use crate::error::{OmError, Result, refuse};
@@ -317,7 +319,7 @@ impl WriteOperation for SetDirectoryQuotaRequest {
         row.quota = Some(quota).filter(|quota| *quota != Quota::default());
         apply.put(
             tables::DIRECTORY_ID,
-            &tables::id_key(root.volume_id, root.bucket_id, id),
+            &InodeKey::of(&root, ObjectId(id)),
             &row,
         );
         quotas::update_mode(
@@ -420,7 +422,7 @@ impl WriteOperation for LimitBucketRequest {
 
     fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
         let root = namespace::dir_of(self.root.as_ref())?;
-        let bucket = namespace::bucket_by_id(apply, root.volume_id, root.bucket_id)?;
+        let bucket = namespace::bucket_by_id(apply, root.volume(), root.bucket())?;
         let mut bucket = bucket.ok_or_else(|| refuse::no_directory(root.bucket_id))?;
         let mode = bucket.quota_mode().max(self.mode());
         bucket.accounting.get_or_insert_default().set_mode(mode);

@@ -32,7 +32,7 @@ const MAX_RESERVATIONS: usize = 64;
 
 fn bucket_of(rows: &impl Rows, dir: Option<&DirRef>) -> Result<BucketRow> {
     let dir = namespace::dir_of(dir)?;
-    let bucket = namespace::bucket_by_id(rows, dir.volume_id, dir.bucket_id)?;
+    let bucket = namespace::bucket_by_id(rows, dir.volume(), dir.bucket())?;
     let bucket = bucket.filter(|bucket| !namespace::is_link(bucket));
     bucket.ok_or_else(|| refuse::no_directory(dir.bucket_id))
 }
@@ -247,9 +247,9 @@ impl WriteOperation for CorrectUsageRequest {
             apply.account(&dir, correction.change.unwrap_or_default());
         }
         for change in &self.owners {
-            usage::owners::add(apply, root.bucket_id, change.clone())?;
+            usage::owners::add(apply, root.bucket(), change.clone())?;
         }
-        let bucket = namespace::bucket_by_id(apply, root.volume_id, root.bucket_id)?;
+        let bucket = namespace::bucket_by_id(apply, root.volume(), root.bucket())?;
         if let Some((mut bucket, corrected)) = bucket.zip(self.corrected) {
             let state = bucket.accounting.get_or_insert_default();
             (state.counted, state.recount_due, state.corrected) = (true, false, corrected);

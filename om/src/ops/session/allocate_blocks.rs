@@ -1,6 +1,7 @@
 //! AllocateBlocks: allocates blocks from SCM for a session. They are not freed before the session releases them, even
 //! if no file references them.
 
+use ozone_common::ids::BlockId;
 use ozone_proto::namespace::{AllocateBlocksRequest, AllocateBlocksResponse};
 use ozone_proto::om::{AllocateBlockRequest, AllocateBlockResponse};
 
@@ -108,7 +109,11 @@ pub fn apply(
         return Err(refuse::invalid("block allocation requires a session"));
     }
     for block in &request.allocated {
-        block_refs::open_block(apply, request.session, block.container, block.local);
+        block_refs::open_block(
+            apply,
+            request.session,
+            BlockId::new(block.container, block.local),
+        );
     }
     Ok(AllocateBlocksResponse {
         blocks: request.allocated.clone(),

@@ -2,11 +2,15 @@
 //! ends.
 
 use bytes::Bytes;
+use ozone_common::ids::{BlockId, SessionId};
+use ozone_kv::{Table, ValueCodec};
+use ozone_proto::ids::ObjectId;
 use ozone_proto::namespace::{
     BlockSource, CloseSessionRequest, CloseSessionResponse, DropOrphansRequest, OpenSessionRequest,
     OpenSessionResponse, ReleaseBlocksRequest, ReleaseBlocksResponse, ReserveIdsRequest,
     ReserveIdsResponse, SessionRow,
 };
+use ozone_tables::{OpenBlockKey, SessionOrphanKey, SessionScoped};
 
 use crate::access::rights::Access;
 use crate::error::{Result, refuse};
@@ -215,7 +219,7 @@ pub fn open(
         },
     };
     let id = row.id;
-    apply.put(tables::SESSION, &tables::number_key(&[id]), &row);
+    apply.put(tables::SESSION, &SessionId(id), &row);
     Ok(OpenSessionResponse {
         session: id,
         lease_ms: LEASE_MS,
@@ -235,7 +239,7 @@ pub fn reserve_ids(
     let mut row = caller_session(apply)?;
     let first = apply.next_ids(count)?;
     (row.next_id, row.end_id) = (first, first + count);
-    apply.put(tables::SESSION, &tables::number_key(&[row.id]), &row);
+    apply.put(tables::SESSION, &SessionId(row.id), &row);
     Ok(ReserveIdsResponse { first, count })
 }
 
@@ -252,14 +256,14 @@ pub fn assign_id(apply: &mut Apply<'_>, wanted: u64) -> Result<u64> {
         )));
     }
     row.next_id = wanted + 1;
-    apply.put(tables::SESSION, &tables::number_key(&[row.id]), &row);
+    apply.put(tables::SESSION, &SessionId(row.id), &row);
     Ok(wanted)
 }
 
 fn caller_session(apply: &Apply<'_>) -> Result<SessionRow> {
     let session = apply.command.session;
-    apply
-        .get(tables::SESSION, &tables::number_key(&[session]))?
+    tables::SESSION
+        .get(apply, &SessionId(session))?
         .ok_or_else(|| refuse::session(session))
 }
 
@@ -278,10 +282,7 @@ pub fn close(request: &CloseSessionRequest, apply: &mut Apply<'_>) -> Result<Clo
         if !request.expired {
             return Err(refuse::session(request.session));
         }
-        apply.delete(
-            tables::RETAINED_SESSION,
-            &tables::number_key(&[request.session]),
-        );
+        apply.delete(tables::RETAINED_SESSION, &SessionId(request.session));
     }
     if let Some(retained) = &request.resumable {
         retained_sessions::retain(apply, request.session, &retained.orphans)?;
@@ -292,44 +293,40 @@ pub fn close(request: &CloseSessionRequest, apply: &mut Apply<'_>) -> Result<Clo
 
 /// Ends the session and releases one page of its resources. A background worker releases the rest ([`find_incomplete_cleanup`]).
 pub fn end(apply: &mut Apply<'_>, session: u64) -> Result<()> {
-    let prefix = tables::number_key(&[session]);
-    apply.delete(tables::SESSION, &prefix);
+    let id = SessionId(session);
+    apply.delete(tables::SESSION, &id);
     super::lock::end_session(apply, session)?;
-    for (key, _) in apply.scan(tables::SESSION_ORPHAN, &prefix, None, PAGE)? {
-        if let Some(file) = unlink::parse_session_orphan_key(&key) {
-            unlink::release_orphan(apply, session, file)?;
-        }
+    for key in tables::SESSION_ORPHAN.scan_keys(apply, &SessionOrphanKey::of_session(id), PAGE)? {
+        unlink::release_orphan(apply, session, key.file())?;
     }
-    for (key, _) in apply.scan(tables::OPEN_BLOCK, &prefix, None, PAGE)? {
-        if let Some([_, container, local]) = tables::parse_number_key::<3>(&key) {
-            block_refs::close_block(apply, session, container, local)?;
-        }
+    for key in tables::OPEN_BLOCK.scan_keys(apply, &OpenBlockKey::of_session(id), PAGE)? {
+        block_refs::close_block(apply, session, key.block)?;
     }
     Ok(())
 }
 
 /// Returns a session that has ended but still has orphans, blocks or locks.
 pub fn find_incomplete_cleanup(rows: &impl Rows) -> Result<Option<u64>> {
-    for table in [
-        tables::SESSION_ORPHAN,
-        tables::OPEN_BLOCK,
-        tables::SESSION_LOCK,
-    ] {
-        // Skip session 0, under which `openBlockTable` indexes the blocks of all sessions.
-        let mut session = 0;
-        loop {
-            // Above all keys of the session.
-            let after = tables::number_key(&[session, u64::MAX, u64::MAX, 0]);
-            let Some((key, _)) = rows.scan(table, &[], Some(&after), 1)?.pop() else {
-                break;
-            };
-            let Some([next]) = key.get(..8).and_then(tables::parse_number_key::<1>) else {
-                break;
-            };
-            session = next;
-            if !retained_sessions::exists(rows, session)? {
-                return Ok(Some(session));
-            }
+    if let Some(session) = ended_holder(rows, tables::SESSION_ORPHAN)? {
+        return Ok(Some(session));
+    }
+    if let Some(session) = ended_holder(rows, tables::OPEN_BLOCK)? {
+        return Ok(Some(session));
+    }
+    ended_holder(rows, tables::SESSION_LOCK)
+}
+
+/// Returns the first session that has ended but still has rows in `table`.
+fn ended_holder<K: SessionScoped, V: ValueCodec>(
+    rows: &impl Rows,
+    table: Table<K, V>,
+) -> Result<Option<u64>> {
+    // Skip session 0, under which `openBlockTable` indexes the blocks of all sessions.
+    let mut session = SessionId(0);
+    while let Some(key) = table.scan_keys(rows, &K::after_session(session), 1)?.pop() {
+        session = key.session();
+        if !retained_sessions::exists(rows, session.0)? {
+            return Ok(Some(session.0));
         }
     }
     Ok(None)
@@ -341,7 +338,7 @@ pub fn drop_orphans(
     apply: &mut Apply<'_>,
 ) -> Result<CloseSessionResponse> {
     for object in &request.object_ids {
-        for file in unlink::session_orphans(apply, request.session, *object)? {
+        for file in unlink::session_orphans(apply, request.session, ObjectId(*object))? {
             unlink::release_orphan(apply, request.session, file)?;
         }
     }
@@ -358,7 +355,7 @@ pub fn release_blocks(
         container, local, ..
     } in &request.blocks
     {
-        block_refs::close_block(apply, request.session, *container, *local)?;
+        block_refs::close_block(apply, request.session, BlockId::new(*container, *local))?;
     }
     Ok(ReleaseBlocksResponse {})
 }

@@ -4,10 +4,13 @@
 
 use std::collections::HashSet;
 
+use ozone_common::ids::SessionId;
+use ozone_proto::ids::{BucketId, ObjectId};
 use ozone_proto::namespace::{
     DelegateLocksRequest, FileLock, FileLocksRow, LockOutcome, LockResponse, LockingSession,
     QueryLockRequest, SessionRow, SetLocksRequest,
 };
+use ozone_tables::{BucketLocksKey, FileId, FileLocksKey, SessionLockKey, SessionScoped};
 
 use crate::access::rights::{Access, NeedVisitor, Right};
 use crate::error::{Result, refuse};
@@ -16,11 +19,10 @@ use crate::ops::operation::{
     LeaderOperation, Operation, Prepare, RowBound, Serve, Space, Visitor, WriteOperation,
 };
 use crate::state::apply::Apply;
-use crate::state::locks::{WHOLE_BUCKET, bucket_locks, conflict, file_locks, reply};
+use crate::state::locks::{bucket_locks, conflict, file_locks, reply};
 use crate::state::namespace::ROW_VERSION;
 use crate::state::target::Target;
-use crate::store::rows::Rows;
-use crate::tables::{self, number_key};
+use crate::tables;
 
 /// Locks and delegations of one session. While a mount returns a delegation, the table holds old and new locks.
 const MAX_PER_SESSION: u64 = 3 * FileLock::MAX_PER_MOUNT as u64;
@@ -159,7 +161,11 @@ impl LeaderOperation for QueryLockRequest {
 
 /// Applies SetLocks: all locks of the request are stored, or nothing changes.
 pub fn set(request: &SetLocksRequest, apply: &mut Apply<'_>) -> Result<LockResponse> {
-    let (session, bucket, file) = (request.session, request.bucket_id, request.object_id);
+    let (session, bucket, file) = (
+        request.session,
+        BucketId(request.bucket_id),
+        ObjectId(request.object_id),
+    );
     let row = session_row(apply, session)?;
     if request.locks.iter().any(|lock| lock.start > lock.end) {
         return Err(refuse::invalid("a lock ends before its start"));
@@ -190,7 +196,7 @@ pub fn set(request: &SetLocksRequest, apply: &mut Apply<'_>) -> Result<LockRespo
     locks.extend(new);
     store_file(apply, bucket, file, locks);
     if old.is_empty() != request.locks.is_empty() {
-        index(apply, [session, bucket, file], old.is_empty())?;
+        index(apply, session, bucket, file, old.is_empty())?;
     }
     Ok(reply(LockOutcome::Granted))
 }
@@ -199,7 +205,7 @@ pub fn set(request: &SetLocksRequest, apply: &mut Apply<'_>) -> Result<LockRespo
 pub fn delegate(request: &DelegateLocksRequest, apply: &mut Apply<'_>) -> Result<LockResponse> {
     let (session, hold) = (request.session, request.acquire);
     let row = session_row(apply, session)?;
-    let bucket = bucket_locks(apply, request.bucket_id)?;
+    let bucket = bucket_locks(apply, BucketId(request.bucket_id))?;
     if (bucket.delegate == session) == hold {
         return Ok(reply(LockOutcome::Granted));
     }
@@ -214,29 +220,29 @@ pub fn delegate(request: &DelegateLocksRequest, apply: &mut Apply<'_>) -> Result
     if !account(apply, row, usize::from(!hold), usize::from(hold)) {
         return Ok(reply(LockOutcome::TooMany));
     }
-    index(apply, [session, request.bucket_id, WHOLE_BUCKET], hold)?;
+    index(
+        apply,
+        session,
+        BucketId(request.bucket_id),
+        BucketLocksKey::OBJECT,
+        hold,
+    )?;
     Ok(reply(LockOutcome::Granted))
 }
 
 /// Removes one page of the locks and delegations of an ended session.
 pub fn end_session(apply: &mut Apply<'_>, session: u64) -> Result<()> {
     let mut visited = 0;
-    for (key, _) in apply.scan(
-        tables::SESSION_LOCK,
-        &number_key(&[session]),
-        None,
-        PAGE_FILES,
-    )? {
-        let Some([_, bucket, file]) = tables::parse_number_key(&key) else {
-            continue;
-        };
-        if file != WHOLE_BUCKET {
+    let held = SessionLockKey::of_session(SessionId(session));
+    for key in tables::SESSION_LOCK.scan_keys(apply, &held, PAGE_FILES)? {
+        let (bucket, file) = (key.file.bucket, key.file.object);
+        if file != BucketLocksKey::OBJECT {
             let mut locks = file_locks(apply, bucket, file)?;
             visited += locks.len();
             locks.retain(|lock| lock.session != session);
             store_file(apply, bucket, file, locks);
         }
-        index(apply, [session, bucket, file], false)?;
+        index(apply, session, bucket, file, false)?;
         if visited >= PAGE_LOCKS {
             break;
         }
@@ -245,7 +251,7 @@ pub fn end_session(apply: &mut Apply<'_>, session: u64) -> Result<()> {
 }
 
 fn session_row(apply: &Apply<'_>, session: u64) -> Result<SessionRow> {
-    let row = apply.get(tables::SESSION, &number_key(&[session]))?;
+    let row = tables::SESSION.get(apply, &SessionId(session))?;
     row.ok_or_else(|| refuse::session(session))
 }
 
@@ -254,13 +260,13 @@ fn account(apply: &mut Apply<'_>, mut row: SessionRow, removed: usize, added: us
     row.locks = apply.adjust("lock count", row.locks, -(removed as i64)) + added as u64;
     let fits = row.locks <= MAX_PER_SESSION;
     if fits {
-        apply.put(tables::SESSION, &number_key(&[row.id]), &row);
+        apply.put(tables::SESSION, &SessionId(row.id), &row);
     }
     fits
 }
 
-fn store_file(apply: &mut Apply<'_>, bucket: u64, file: u64, locks: Vec<FileLock>) {
-    let (key, version) = (number_key(&[bucket, file]), ROW_VERSION);
+fn store_file(apply: &mut Apply<'_>, bucket: BucketId, file: ObjectId, locks: Vec<FileLock>) {
+    let (key, version) = (FileLocksKey::new(FileId::new(bucket, file)), ROW_VERSION);
     match locks.is_empty() {
         true => apply.delete(tables::LOCK, &key),
         false => apply.put(tables::LOCK, &key, &FileLocksRow { version, locks }),
@@ -268,20 +274,26 @@ fn store_file(apply: &mut Apply<'_>, bucket: u64, file: u64, locks: Vec<FileLock
 }
 
 /// Records that a session begins or ceases to hold locks on a file, or the delegation of a bucket.
-fn index(apply: &mut Apply<'_>, ids: [u64; 3], holds: bool) -> Result<()> {
-    let [session, bucket, file] = ids;
+fn index(
+    apply: &mut Apply<'_>,
+    session: u64,
+    bucket: BucketId,
+    file: ObjectId,
+    holds: bool,
+) -> Result<()> {
+    let held = SessionLockKey::new(SessionId(session), FileId::new(bucket, file));
     let mut row = bucket_locks(apply, bucket)?;
     row.version = ROW_VERSION;
-    if file == WHOLE_BUCKET {
+    if file == BucketLocksKey::OBJECT {
         row.delegate = if holds { session } else { 0 };
     }
     let at = row.sessions.iter().position(|s| s.session == session);
     let before = at.map_or(0, |at| row.sessions.swap_remove(at).rows);
     let rows = if holds {
-        apply.put_raw(tables::SESSION_LOCK, &number_key(&ids), Vec::new());
+        apply.put(tables::SESSION_LOCK, &held, &());
         before + 1
     } else {
-        apply.delete(tables::SESSION_LOCK, &number_key(&ids));
+        apply.delete(tables::SESSION_LOCK, &held);
         apply.adjust("count of locked files", before, -1)
     };
     if rows > 0 {
@@ -293,10 +305,11 @@ fn index(apply: &mut Apply<'_>, ids: [u64; 3], holds: bool) -> Result<()> {
             || row.sessions.iter().map(|s| s.session).eq([row.delegate]),
         "the delegate is not the only session with locks in bucket {bucket}: {row:?}"
     );
-    let key = number_key(&[bucket, WHOLE_BUCKET]);
-    match row.sessions.is_empty() {
-        true => apply.delete(tables::LOCK, &key),
-        false => apply.put(tables::LOCK, &key, &row),
+    let key = BucketLocksKey(bucket);
+    if row.sessions.is_empty() {
+        apply.delete(tables::BUCKET_LOCK, &key);
+    } else {
+        apply.put(tables::BUCKET_LOCK, &key, &row);
     }
     Ok(())
 }

@@ -6,9 +6,12 @@
 //! Two kinds of sessions never release an orphan themselves: those whose cache was reset before the invalidation
 //! arrived, and those recorded only as a precaution. The leader releases it for them.
 
+use ozone_common::ids::SessionId;
+use ozone_proto::ids::ObjectId;
 use ozone_proto::namespace::DropOrphansRequest;
 use ozone_proto::om::Type;
 use ozone_proto::om::om_request::Body;
+use ozone_tables::{SessionOrphanKey, SessionScoped};
 
 use crate::error::Result;
 use crate::leader::Leader;
@@ -16,7 +19,6 @@ use crate::ops::operation::Proposer;
 use crate::state::message::internal_request;
 use crate::state::namespace::unlink;
 use crate::store::Store;
-use crate::store::rows::Rows;
 use crate::tables;
 
 /// Maximum number of files that one command releases.
@@ -37,12 +39,9 @@ impl<'a> Orphans<'a> {
     pub(crate) async fn of_session(&self, session: u64) -> Result<Vec<u64>> {
         self.leader
             .read(move |rows| {
-                let prefix = tables::number_key(&[session]);
-                let rows = rows.scan(tables::SESSION_ORPHAN, &prefix, None, usize::MAX)?;
-                let keys = rows
-                    .iter()
-                    .filter_map(|(key, _)| unlink::parse_session_orphan_key(key));
-                let mut objects: Vec<u64> = keys.map(|file| file.object).collect();
+                let held = SessionOrphanKey::of_session(SessionId(session));
+                let keys = tables::SESSION_ORPHAN.scan_keys(rows, &held, usize::MAX)?;
+                let mut objects: Vec<u64> = keys.iter().map(|key| key.object.0).collect();
                 objects.dedup();
                 Ok(objects)
             })
@@ -104,7 +103,7 @@ impl<'a> Orphans<'a> {
 fn orphaned(rows: &Store, pairs: Vec<(u64, u64)>) -> Result<Vec<(u64, u64)>> {
     let mut orphaned = Vec::new();
     for (session, id) in pairs {
-        if !unlink::session_orphans(rows, session, id)?.is_empty() {
+        if !unlink::session_orphans(rows, session, ObjectId(id))?.is_empty() {
             orphaned.push((session, id));
         }
     }

@@ -1,7 +1,9 @@
 //! CreateSnapshot: writes the snapshot's row. The state machine creates the checkpoint directly after this command.
 
+use ozone_proto::ids::BucketId;
 use ozone_proto::namespace::SnapshotRow;
 use ozone_proto::om::{CreateSnapshotRequest, CreateSnapshotResponse, Status};
+use ozone_tables::{LastSnapshotKey, NewestFirst, SnapshotIndexKey, SnapshotKey};
 use time::OffsetDateTime;
 use time::macros::format_description;
 use uuid::Uuid;
@@ -82,7 +84,7 @@ pub async fn prepare(request: &mut CreateSnapshotRequest, leader: &Leader) -> Re
         .read(move |store| {
             let bucket = namespace::bucket(store, &volume, &bucket)?;
             snapshots::check_name(&name)?;
-            let key = snapshots::info_key(&bucket.volume, &bucket.name, &name);
+            let key = SnapshotKey::new(&bucket.volume, &bucket.name, &name);
             snapshots::check_free(store, &key, &name)?;
             store.flush_if_large()
         })
@@ -114,7 +116,7 @@ pub fn apply(
     let (volume, bucket_name, name) = names(request);
     let bucket = namespace::bucket(apply, &volume, &bucket_name)?;
     snapshots::check_name(&name)?;
-    let key = snapshots::info_key(&bucket.volume, &bucket.name, &name);
+    let key = SnapshotKey::new(&bucket.volume, &bucket.name, &name);
     snapshots::check_free(apply, &key, &name)?;
     let count = snapshots::count(apply)?;
     check_limit(request, count)?;
@@ -130,7 +132,7 @@ pub fn apply(
         volume: bucket.volume.clone(),
         bucket: bucket.name.clone(),
         volume_id: bucket.volume_id,
-        bucket_id: bucket.id(),
+        bucket_id: bucket.id().0,
         index: apply.index,
         created_ms: apply.time_ms(),
         deleted_ms: 0,
@@ -138,9 +140,9 @@ pub fn apply(
         inode: bucket.inode,
     };
     apply.put(tables::SNAPSHOT_INFO, &key, &row);
-    let index = snapshots::index_key(row.bucket_id, row.index);
-    apply.put_raw(tables::SNAPSHOT, &index, key);
-    apply.put(tables::META, tables::LAST_SNAPSHOT_KEY, &row);
+    let index = SnapshotIndexKey::new(BucketId(row.bucket_id), NewestFirst(row.index));
+    apply.put(tables::SNAPSHOT, &index, &key);
+    apply.put(tables::LAST_SNAPSHOT, &LastSnapshotKey, &row);
     snapshots::set_count(apply, count + 1);
     Ok(CreateSnapshotResponse {
         snapshot_info: Some(snapshots::info(&row)),

@@ -1,7 +1,9 @@
 //! DeleteSnapshot: hides the snapshot immediately. [`super::reclaim`] frees its space in the background.
 
+use ozone_proto::ids::BucketId;
 use ozone_proto::namespace::SnapshotRow;
 use ozone_proto::om::{DeleteSnapshotRequest, DeleteSnapshotResponse};
+use ozone_tables::{DeletedSnapshotKey, NewestFirst, SnapshotIndexKey, SnapshotKey};
 
 use crate::access::rights::Access;
 use crate::error::Result;
@@ -59,17 +61,17 @@ pub fn apply(
     snapshots::set_count(apply, left);
     apply.delete(
         tables::SNAPSHOT_INFO,
-        &snapshots::info_key(&row.volume, &row.bucket, name),
+        &SnapshotKey::new(&row.volume, &row.bucket, name),
     );
     apply.delete(
         tables::SNAPSHOT,
-        &snapshots::index_key(row.bucket_id, row.index),
+        &SnapshotIndexKey::new(BucketId(row.bucket_id), NewestFirst(row.index)),
     );
     let deleted = SnapshotRow {
         deleted_ms: apply.time_ms(),
         ..row
     };
-    let key = tables::number_key(&[deleted.bucket_id, deleted.index]);
+    let key = DeletedSnapshotKey::new(BucketId(deleted.bucket_id), deleted.index);
     apply.put(tables::SNAPSHOT_DELETED, &key, &deleted);
     Ok(DeleteSnapshotResponse {})
 }

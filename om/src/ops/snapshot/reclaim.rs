@@ -5,7 +5,9 @@
 //! still holds the reference, the key does not change. The references to free therefore lie between the index of this
 //! snapshot and that of the next newer one.
 
+use ozone_proto::ids::BucketId;
 use ozone_proto::namespace::{ReclaimSnapshotRequest, ReclaimSnapshotResponse};
+use ozone_tables::DeletedSnapshotKey;
 
 use crate::access::rights::Access;
 use crate::error::Result;
@@ -14,7 +16,6 @@ use crate::state::apply::Apply;
 use crate::state::content::block_refs;
 use crate::state::snapshots::change_log;
 use crate::state::snapshots::span::SnapshotSpan;
-use crate::store::rows::Rows;
 use crate::tables;
 
 impl Operation for ReclaimSnapshotRequest {
@@ -49,9 +50,9 @@ pub fn apply(
     request: &ReclaimSnapshotRequest,
     apply: &mut Apply<'_>,
 ) -> Result<ReclaimSnapshotResponse> {
-    let (bucket, index) = (request.bucket_id, request.index);
-    let row = tables::number_key(&[bucket, index]);
-    if apply.get_raw(tables::SNAPSHOT_DELETED, &row)?.is_none() {
+    let (bucket, index) = (BucketId(request.bucket_id), request.index);
+    let row = DeletedSnapshotKey::new(bucket, index);
+    if !tables::SNAPSHOT_DELETED.contains(apply, &row)? {
         return Ok(ReclaimSnapshotResponse { done: true });
     }
     let limit = request.limit.max(1) as usize;

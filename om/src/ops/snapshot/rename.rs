@@ -1,7 +1,9 @@
 //! RenameSnapshot: changes only the name of a snapshot.
 
+use ozone_proto::ids::BucketId;
 use ozone_proto::namespace::SnapshotRow;
 use ozone_proto::om::{RenameSnapshotRequest, RenameSnapshotResponse, Status};
+use ozone_tables::{NewestFirst, SnapshotIndexKey, SnapshotKey};
 
 use crate::access::rights::Access;
 use crate::error::{OmError, Result};
@@ -66,19 +68,19 @@ pub fn apply(
     let (old, new) = (request.snapshot_old_name(), request.snapshot_new_name());
     let row = snapshots::find(apply, volume, bucket, old)?;
     snapshots::check_name(new)?;
-    let key = snapshots::info_key(&row.volume, &row.bucket, new);
+    let key = SnapshotKey::new(&row.volume, &row.bucket, new);
     snapshots::check_free(apply, &key, new)?;
     apply.delete(
         tables::SNAPSHOT_INFO,
-        &snapshots::info_key(&row.volume, &row.bucket, old),
+        &SnapshotKey::new(&row.volume, &row.bucket, old),
     );
     let row = SnapshotRow {
         name: new.to_owned(),
         ..row
     };
     apply.put(tables::SNAPSHOT_INFO, &key, &row);
-    let index = snapshots::index_key(row.bucket_id, row.index);
-    apply.put_raw(tables::SNAPSHOT, &index, key);
+    let index = SnapshotIndexKey::new(BucketId(row.bucket_id), NewestFirst(row.index));
+    apply.put(tables::SNAPSHOT, &index, &key);
     Ok(RenameSnapshotResponse {
         snapshot_info: Some(snapshots::info(&row)),
     })

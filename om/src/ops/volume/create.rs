@@ -1,8 +1,10 @@
 //! CreateVolume.
 
 use ozone_common::names;
+use ozone_proto::ids::VolumeId;
 use ozone_proto::namespace::{DirRef, InodeKind, InodeRow, VolumeRow};
 use ozone_proto::om::{CreateVolumeRequest, CreateVolumeResponse, OzoneAclInfo, Status};
+use ozone_tables::{VolumeIdKey, VolumeKey, VolumeName};
 
 use crate::access::new_objects;
 use crate::access::privileged_attributes::Owner;
@@ -15,7 +17,6 @@ use crate::state::limits;
 use crate::state::namespace::{self, ROW_VERSION, root};
 use crate::state::target::Target;
 use crate::store::layout_version::LayoutVersion;
-use crate::store::rows::Rows;
 use crate::tables;
 
 impl Operation for CreateVolumeRequest {
@@ -89,10 +90,7 @@ pub fn apply(request: &CreateVolumeRequest, apply: &mut Apply<'_>) -> Result<Cre
 pub fn create(apply: &mut Apply<'_>, name: &str, owner: &str, admin: &str) -> Result<InodeRow> {
     names::validate_volume_name(name, true)
         .map_err(|e| OmError::refused(Status::InvalidVolumeName, e.to_string()))?;
-    if apply
-        .get_raw(tables::VOLUME, &tables::volume_key(name))?
-        .is_some()
-    {
+    if tables::VOLUME.contains(apply, &VolumeKey::new(name))? {
         return Err(OmError::refused(
             Status::VolumeAlreadyExists,
             "Volume already exists",
@@ -110,10 +108,10 @@ pub fn create(apply: &mut Apply<'_>, name: &str, owner: &str, admin: &str) -> Re
         used_namespace: 0,
     };
     apply.put_volume(&volume);
-    apply.put_raw(
+    apply.put(
         tables::VOLUME_ID,
-        &tables::volume_id_key(row.object_id),
-        name.as_bytes().to_vec(),
+        &VolumeIdKey(VolumeId(row.object_id)),
+        &VolumeName(name.to_owned()),
     );
     apply.name_changed(&DirRef::default(), name.as_bytes());
     let mut top = root(apply)?;

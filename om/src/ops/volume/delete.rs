@@ -1,7 +1,9 @@
 //! DeleteVolume.
 
+use ozone_proto::ids::VolumeId;
 use ozone_proto::namespace::DirRef;
 use ozone_proto::om::{DeleteVolumeRequest, DeleteVolumeResponse, Status};
+use ozone_tables::{VolumeIdKey, VolumeKey};
 
 use crate::access::rights::{Access, Right};
 use crate::error::{OmError, Result};
@@ -57,8 +59,8 @@ pub fn delete(apply: &mut Apply<'_>, name: &str) -> Result<()> {
         return Err(OmError::refused(Status::VolumeNotEmpty, message));
     }
     let id = volume.inode.map_or(0, |i| i.object_id);
-    apply.delete(tables::VOLUME, &tables::volume_key(name));
-    apply.delete(tables::VOLUME_ID, &tables::volume_id_key(id));
+    apply.delete(tables::VOLUME, &VolumeKey::new(name));
+    apply.delete(tables::VOLUME_ID, &VolumeIdKey(VolumeId(id)));
     apply.name_changed(&DirRef::default(), name.as_bytes());
     apply.inode_changed(id);
     let mut top = namespace::root(apply)?;

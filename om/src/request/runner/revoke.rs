@@ -5,7 +5,7 @@
 //! leader starts again. Commands therefore need no locks, and still share writes of the log.
 
 use ozone_common::metric;
-use ozone_proto::bucket::OBJECT_STORE;
+use ozone_proto::ids::BucketId;
 use ozone_proto::namespace::Change;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::{OmRequest, OmResponse};
@@ -46,7 +46,9 @@ impl Runner {
             return Box::pin(self.revoke_and_log(request, author, effects, buckets)).await;
         }
         // Mounts cache nothing inside object stores.
-        let cached = buckets.iter().filter(|id| *id & OBJECT_STORE == 0);
+        let cached = buckets
+            .iter()
+            .filter(|id| !BucketId(**id).is_object_store());
         let Some(unshared) = self
             .leader
             .leases

@@ -78,7 +78,7 @@ impl RequestTargets {
     fn dir(&mut self, dir: Option<&DirRef>) {
         self.note_snapshot(dir);
         if let Some(Level::Bucket { bucket, .. }) = dir.map(namespace::level) {
-            push_new(&mut self.buckets, bucket);
+            push_new(&mut self.buckets, bucket.0);
         }
     }
 

@@ -1,13 +1,13 @@
 //! The sessions of mounts, with their leases.
 
+use ozone_kv::Keys;
 use ozone_proto::monitor::MountReport;
-use ozone_proto::namespace::SessionRow;
 
 use super::millis;
 use crate::error::Result;
 use crate::leader::Leader;
 use crate::state::reads::paths::Place;
-use crate::store::rows::{Rows, decode};
+use crate::store::rows::Rows;
 use crate::tables;
 
 const MAX_SESSIONS: usize = 10_000;
@@ -15,8 +15,7 @@ const MAX_BUCKETS: usize = 16;
 
 pub(super) fn report(leader: &Leader, rows: &impl Rows) -> Result<Vec<MountReport>> {
     let (mut mounts, now) = (Vec::new(), leader.now());
-    for (_, value) in rows.scan(tables::SESSION, &[], None, MAX_SESSIONS)? {
-        let session: SessionRow = decode(tables::SESSION, &value)?;
+    for (_, session) in tables::SESSION.scan(rows, &Keys::all(), MAX_SESSIONS)? {
         let Some(silence) = leader
             .open_files
             .silence(session.id, now)

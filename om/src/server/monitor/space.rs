@@ -3,13 +3,15 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use ozone_kv::Keys;
+use ozone_proto::ids::BucketId;
 use ozone_proto::monitor::{QuotaReport, SnapshotSpace, StaleUploads};
-use ozone_proto::namespace::{BlockRefRow, BucketRow, MultipartRow, SnapshotRow};
+use ozone_proto::namespace::SnapshotRow;
 
 use super::millis;
 use crate::error::Result;
 use crate::state::namespace;
-use crate::store::rows::{Rows, decode};
+use crate::store::rows::Rows;
 use crate::tables;
 
 /// Rows that one scan reads at most.
@@ -20,8 +22,8 @@ const REPORTED_QUOTA_PERCENT: u128 = 90;
 
 pub(super) fn quotas(rows: &impl Rows) -> Result<Vec<QuotaReport>> {
     let mut reports = Vec::new();
-    for (key, value) in rows.scan(tables::BUCKET, &[], None, MAX_ROWS)? {
-        let bucket: BucketRow = decode(tables::BUCKET, &value)?;
+    for (key, value) in tables::BUCKET.scan_encoded(rows, &Keys::all(), MAX_ROWS)? {
+        let bucket = tables::BUCKET.decode(&value)?;
         let quota = bucket.quota();
         for (of_names, used, limit) in [
             (false, bucket.used_bytes, quota.space),
@@ -30,9 +32,8 @@ pub(super) fn quotas(rows: &impl Rows) -> Result<Vec<QuotaReport>> {
             let limit = limit.filter(|limit| {
                 u128::from(used) * 100 >= u128::from(*limit) * REPORTED_QUOTA_PERCENT
             });
-            let bucket = || String::from_utf8_lossy(&key).into_owned();
             reports.extend(limit.map(|limit| QuotaReport {
-                bucket: bucket(),
+                bucket: key.to_string(),
                 of_names,
                 used,
                 limit,
@@ -48,23 +49,19 @@ type Held = (u64, u64, u64);
 
 /// Counts each byte with the replication of its bucket.
 pub(super) fn snapshots(rows: &impl Rows, default_replication: u32) -> Result<Vec<SnapshotSpace>> {
-    let mut by_bucket = BTreeMap::<u64, Vec<Held>>::new();
-    for (key, value) in rows.scan(tables::SNAPSHOT_BLOCK, &[], None, MAX_ROWS)? {
-        if let Some([bucket, newest, birth, ..]) = tables::parse_number_key::<6>(&key) {
-            let row: BlockRefRow = decode(tables::SNAPSHOT_BLOCK, &value)?;
-            by_bucket
-                .entry(bucket)
-                .or_default()
-                .push((newest, birth, row.bytes));
-        }
+    let mut by_bucket = BTreeMap::<BucketId, Vec<Held>>::new();
+    for (key, row) in tables::SNAPSHOT_BLOCK.scan(rows, &Keys::all(), MAX_ROWS)? {
+        by_bucket
+            .entry(key.bucket)
+            .or_default()
+            .push((key.snapshot, key.birth, row.bytes));
     }
     if by_bucket.is_empty() {
         return Ok(Vec::new());
     }
-    let mut live = BTreeMap::<u64, BTreeMap<u64, SnapshotRow>>::new();
-    for (_, value) in rows.scan(tables::SNAPSHOT_INFO, &[], None, MAX_ROWS)? {
-        let row: SnapshotRow = decode(tables::SNAPSHOT_INFO, &value)?;
-        live.entry(row.bucket_id)
+    let mut live = BTreeMap::<BucketId, BTreeMap<u64, SnapshotRow>>::new();
+    for (_, row) in tables::SNAPSHOT_INFO.scan(rows, &Keys::all(), MAX_ROWS)? {
+        live.entry(BucketId(row.bucket_id))
             .or_default()
             .insert(row.index, row);
     }
@@ -135,8 +132,8 @@ pub(super) fn stale_uploads(
     stale_age: Duration,
 ) -> Result<Vec<StaleUploads>> {
     let mut by_bucket = BTreeMap::<String, (u64, u64)>::new();
-    for (_, value) in rows.scan(tables::MULTIPART_INFO, &[], None, MAX_ROWS)? {
-        let upload: MultipartRow = decode(tables::MULTIPART_INFO, &value)?;
+    for (_, value) in tables::MULTIPART_INFO.scan_encoded(rows, &Keys::all(), MAX_ROWS)? {
+        let upload = tables::MULTIPART_INFO.decode(&value)?;
         let age_ms = now_ms.saturating_sub(upload.created_ms.unsigned_abs());
         if age_ms >= millis(stale_age) {
             let (count, oldest) = by_bucket

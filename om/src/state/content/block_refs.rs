@@ -6,16 +6,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ozone_common::ids::{BlockId, SessionId};
 use ozone_proto::namespace::extent::Source;
 use ozone_proto::namespace::{BlockRefRow, Extent, FreedBlockRow, OpenBlockRow};
+use ozone_tables::{BlockRefKey, FileId, FreedBlockKey, InlineKey, OpenBlockKey, SnapshotBlockKey};
 
 use crate::error::Result;
 use crate::state::apply::Apply;
 use crate::state::namespace::ROW_VERSION;
-use crate::state::namespace::file_id::FileId;
 use crate::state::snapshots;
 use crate::state::snapshots::span::SnapshotSpan;
-use crate::store::rows::{Rows, decode};
+use crate::store::rows::Rows;
 use crate::tables;
 
 /// A file that references blocks, and its visibility in snapshots.
@@ -32,8 +33,8 @@ const PAGE: usize = 256;
 /// The net change of one file's references.
 #[derive(Default)]
 pub(crate) struct RefChange {
-    /// (container, local id) -> bytes. Counts bytes because the number of extents depends on how the map is stored.
-    blocks: BTreeMap<(u64, u64), i64>,
+    /// Counts bytes, because the number of extents depends on how the map is stored.
+    blocks: BTreeMap<BlockId, i64>,
     inline_before: BTreeSet<u64>,
     inline_after: BTreeSet<u64>,
 }
@@ -55,7 +56,7 @@ impl RefChange {
                 Some(Source::Block(block)) => {
                     let change = self
                         .blocks
-                        .entry((block.container, block.local))
+                        .entry(BlockId::new(block.container, block.local))
                         .or_default();
                     let bytes = i64::try_from(extent.length).unwrap_or(i64::MAX);
                     *change = change.saturating_add(sign * bytes);
@@ -77,14 +78,14 @@ impl RefChange {
     pub(crate) fn write(self, apply: &mut Apply<'_>, referrer: Referrer) -> Result<()> {
         let FileId { bucket, object } = referrer.file;
         for id in self.inline_before.difference(&self.inline_after) {
-            apply.delete(tables::INLINE, &referrer.file.key(*id));
+            apply.delete(tables::INLINE, &InlineKey::new(referrer.file, *id));
         }
-        for ((container, local), bytes) in self.blocks {
+        for (block, bytes) in self.blocks {
             if bytes == 0 {
                 continue;
             }
-            let key = tables::number_key(&[container, local, bucket, object]);
-            let old: BlockRefRow = apply.get(tables::BLOCK_REF, &key)?.unwrap_or_default();
+            let key = BlockRefKey::new(block, referrer.file, None);
+            let old = tables::BLOCK_REF.get(apply, &key)?.unwrap_or_default();
             let row = BlockRefRow {
                 version: ROW_VERSION,
                 bytes: apply.adjust("block reference count", old.bytes, bytes),
@@ -99,25 +100,27 @@ impl RefChange {
             }
             apply.delete(tables::BLOCK_REF, &key);
             match snapshots::newest_before(apply, bucket, referrer.until)? {
-                Some(seen_by) if seen_by > old.birth => {
-                    let label = [bucket, seen_by, old.birth, container, local, object];
-                    leave_to_snapshots(apply, label, &old);
+                Some(snapshot) if snapshot > old.birth => {
+                    let key = SnapshotBlockKey {
+                        bucket,
+                        snapshot,
+                        birth: old.birth,
+                        block,
+                        object,
+                    };
+                    leave_to_snapshots(apply, &key, &old);
                 }
-                _ => free_if_unused(apply, container, local)?,
+                _ => free_if_unused(apply, block)?,
             }
         }
         Ok(())
     }
 }
 
-/// Records that only snapshots still hold the reference. `label` is its key in [`tables::SNAPSHOT_BLOCK`].
-fn leave_to_snapshots(apply: &mut Apply<'_>, label: [u64; 6], row: &BlockRefRow) {
-    apply.put(tables::SNAPSHOT_BLOCK, &tables::number_key(&label), row);
-    apply.put_raw(tables::BLOCK_REF, &snapshot_reference(label), Vec::new());
-}
-
-fn snapshot_reference([bucket, _, birth, container, local, object]: [u64; 6]) -> Vec<u8> {
-    tables::number_key(&[container, local, bucket, object, birth])
+/// Records that only snapshots still hold the reference.
+fn leave_to_snapshots(apply: &mut Apply<'_>, key: &SnapshotBlockKey, row: &BlockRefRow) {
+    apply.put(tables::SNAPSHOT_BLOCK, key, row);
+    apply.put(tables::BLOCK_REF, &key.by_block(), &BlockRefRow::default());
 }
 
 /// Releases up to `limit` references that only a deleted snapshot holds, and returns their number.
@@ -127,11 +130,10 @@ pub fn free_exclusive_references(
     limit: usize,
 ) -> Result<usize> {
     let found = exclusive_references(apply, span, limit)?;
-    for (label, _) in &found {
-        apply.delete(tables::SNAPSHOT_BLOCK, &tables::number_key(label));
-        apply.delete(tables::BLOCK_REF, &snapshot_reference(*label));
-        let [_, _, _, container, local, _] = *label;
-        free_if_unused(apply, container, local)?;
+    for (key, _) in &found {
+        apply.delete(tables::SNAPSHOT_BLOCK, key);
+        apply.delete(tables::BLOCK_REF, &key.by_block());
+        free_if_unused(apply, key.block)?;
     }
     Ok(found.len())
 }
@@ -141,31 +143,25 @@ pub fn exclusive_references(
     rows: &impl Rows,
     span: &SnapshotSpan,
     limit: usize,
-) -> Result<Vec<([u64; 6], BlockRefRow)>> {
-    let prefix = tables::number_key(&[span.bucket]);
+) -> Result<Vec<(SnapshotBlockKey, BlockRefRow)>> {
     // The keys of each snapshot are sorted by birth, so skip the references that the next older snapshot holds too.
     let mut label = span.index;
-    let mut after =
-        tables::number_key(&[span.bucket, label, span.older, u64::MAX, u64::MAX, u64::MAX]);
+    let mut keys = SnapshotBlockKey::born_after(span.bucket, label, span.older);
     let mut found = Vec::new();
     while found.len() < limit {
-        let page = rows.scan(tables::SNAPSHOT_BLOCK, &prefix, Some(&after), PAGE)?;
+        let page = tables::SNAPSHOT_BLOCK.scan(rows, &keys, PAGE)?;
         let Some((last, _)) = page.last() else { break };
-        after = last.clone();
-        for (key, value) in &page {
-            let Some(numbers) = tables::parse_number_key::<6>(key) else {
-                continue;
-            };
-            let [_, of, birth, ..] = numbers;
+        keys.advance(last);
+        for (key, row) in page {
+            let of = key.snapshot;
             if span.newer.is_some_and(|newer| of >= newer) || found.len() == limit {
                 return Ok(found);
             }
-            if birth > span.older {
-                found.push((numbers, decode(tables::SNAPSHOT_BLOCK, value)?));
+            if key.birth > span.older {
+                found.push((key, row));
             } else if of != label {
                 label = of;
-                let skip = [span.bucket, of, span.older, u64::MAX, u64::MAX, u64::MAX];
-                after = tables::number_key(&skip);
+                keys = SnapshotBlockKey::born_after(span.bucket, of, span.older);
                 break;
             }
         }
@@ -174,68 +170,67 @@ pub fn exclusive_references(
 }
 
 /// Queues a block to be freed when no file refers to it and no session writes to it.
-fn free_if_unused(apply: &mut Apply<'_>, container: u64, local: u64) -> Result<()> {
-    if is_referenced(apply, container, local)? || is_open(apply, container, local)? {
+fn free_if_unused(apply: &mut Apply<'_>, block: BlockId) -> Result<()> {
+    if is_referenced(apply, block)? || is_open(apply, block)? {
         return Ok(());
     }
     let row = FreedBlockRow {
         version: ROW_VERSION,
         freed_ms: apply.time_ms(),
     };
-    let key = tables::freed_block_key(row.freed_ms, [container, local]);
+    let key = FreedBlockKey::new(u64::try_from(row.freed_ms).unwrap_or(0), block);
     apply.put(tables::FREED_BLOCK, &key, &row);
     Ok(())
 }
 
-/// Returns the key that indexes an open block regardless of its session.
-fn open_key(container: u64, local: u64) -> Vec<u8> {
-    tables::number_key(&[0, container, local])
-}
-
 /// Records that `session` writes to the block.
-pub fn open_block(apply: &mut Apply<'_>, session: u64, container: u64, local: u64) {
+pub fn open_block(apply: &mut Apply<'_>, session: u64, block: BlockId) {
     let row = OpenBlockRow {
         version: ROW_VERSION,
         session,
         allocated_ms: apply.time_ms(),
     };
-    apply.put(tables::OPEN_BLOCK, &open_key(container, local), &row);
     apply.put(
         tables::OPEN_BLOCK,
-        &tables::number_key(&[session, container, local]),
+        &OpenBlockKey::of_any_session(block),
+        &row,
+    );
+    apply.put(
+        tables::OPEN_BLOCK,
+        &OpenBlockKey::new(SessionId(session), block),
         &row,
     );
 }
 
 /// Ends the session's hold on the block, and frees the block if it is unreferenced. Idempotent.
-pub fn close_block(apply: &mut Apply<'_>, session: u64, container: u64, local: u64) -> Result<()> {
-    if !is_open_for(apply, session, container, local)? {
+pub fn close_block(apply: &mut Apply<'_>, session: u64, block: BlockId) -> Result<()> {
+    if !is_open_for(apply, session, block)? {
         return Ok(());
     }
-    let mine = tables::number_key(&[session, container, local]);
-    apply.delete(tables::OPEN_BLOCK, &mine);
-    apply.delete(tables::OPEN_BLOCK, &open_key(container, local));
-    free_if_unused(apply, container, local)
+    apply.delete(
+        tables::OPEN_BLOCK,
+        &OpenBlockKey::new(SessionId(session), block),
+    );
+    apply.delete(tables::OPEN_BLOCK, &OpenBlockKey::of_any_session(block));
+    free_if_unused(apply, block)
 }
 
 /// Returns whether a commit may reference the block: it must be open for writing or already referenced.
-pub fn may_refer(apply: &Apply<'_>, container: u64, local: u64) -> Result<bool> {
-    Ok(is_open(apply, container, local)? || is_referenced(apply, container, local)?)
+pub fn may_refer(apply: &Apply<'_>, block: BlockId) -> Result<bool> {
+    Ok(is_open(apply, block)? || is_referenced(apply, block)?)
 }
 
 /// Whether a file or a snapshot refers to the block.
-pub(crate) fn is_referenced(rows: &impl Rows, container: u64, local: u64) -> Result<bool> {
-    rows.any(tables::BLOCK_REF, &tables::number_key(&[container, local]))
+pub(crate) fn is_referenced(rows: &impl Rows, block: BlockId) -> Result<bool> {
+    tables::BLOCK_REF.any(rows, &BlockRefKey::of_block(block))
 }
 
 /// Whether any session writes to the block.
-pub(crate) fn is_open(rows: &impl Rows, container: u64, local: u64) -> Result<bool> {
-    let key = open_key(container, local);
-    Ok(rows.get_raw(tables::OPEN_BLOCK, &key)?.is_some())
+pub(crate) fn is_open(rows: &impl Rows, block: BlockId) -> Result<bool> {
+    tables::OPEN_BLOCK.contains(rows, &OpenBlockKey::of_any_session(block))
 }
 
 /// Whether `session` writes to the block.
-pub fn is_open_for(apply: &Apply<'_>, session: u64, container: u64, local: u64) -> Result<bool> {
-    let mine = tables::number_key(&[session, container, local]);
-    Ok(apply.get_raw(tables::OPEN_BLOCK, &mine)?.is_some())
+pub fn is_open_for(apply: &Apply<'_>, session: u64, block: BlockId) -> Result<bool> {
+    tables::OPEN_BLOCK.contains(apply, &OpenBlockKey::new(SessionId(session), block))
 }

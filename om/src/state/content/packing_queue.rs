@@ -4,13 +4,14 @@
 //! due after a delay, so short-lived data is never packed. A file with many inline extents is due immediately, which
 //! keeps its map short.
 
+use ozone_kv::Keys;
 use ozone_proto::namespace::{DirRef, Extent, InodeRef, InodeRow, PackQueueRow, extent::Source};
+use ozone_tables::{FileId, PackingDueKey, PackingKey};
 
 use crate::error::Result;
 use crate::state::apply::Apply;
 use crate::state::content::extents::end;
 use crate::state::namespace::ROW_VERSION;
-use crate::state::namespace::file_id::FileId;
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -19,36 +20,23 @@ const PACK_DELAY_MS: i64 = 20_000;
 /// Number of inline extents at which a file is due immediately.
 const URGENT_EXTENTS: u32 = 64;
 
-fn due_key(row: &PackQueueRow, file: FileId) -> Vec<u8> {
-    let due = row.due_ms.max(0).cast_unsigned();
-    tables::number_key(&[0, due, file.bucket, file.object])
-}
-
-fn entry_key(file: FileId) -> Vec<u8> {
-    tables::number_key(&[1, file.bucket, file.object])
+fn due_key(row: &PackQueueRow, file: FileId) -> PackingDueKey {
+    PackingDueKey::new(row.due_ms.max(0).cast_unsigned(), file)
 }
 
 /// The entry of a file.
 pub fn find(rows: &impl Rows, file: FileId) -> Result<Option<PackQueueRow>> {
-    rows.get(tables::PACKING_QUEUE, &entry_key(file))
+    tables::PACKING_QUEUE.get(rows, &PackingKey::new(file))
 }
 
-/// Returns up to `limit` files after the key `after` that are due at `now_ms`, earliest first, with their keys.
+/// Returns up to `limit` files after the key `after` that are due at `now_ms`, earliest first.
 pub fn due(
     rows: &impl Rows,
     now_ms: i64,
-    (after, limit): (Option<&[u8]>, usize),
-) -> Result<Vec<(Vec<u8>, FileId)>> {
-    let prefix = tables::number_key(&[0]);
-    let mut found = Vec::new();
-    for (key, _) in rows.scan(tables::PACKING_QUEUE, &prefix, after, limit)? {
-        let Some([_, due, bucket, object]) = tables::parse_number_key::<4>(&key) else {
-            continue;
-        };
-        if i64::try_from(due).is_ok_and(|due| due <= now_ms) {
-            found.push((key, FileId { bucket, object }));
-        }
-    }
+    (after, limit): (Option<&PackingDueKey>, usize),
+) -> Result<Vec<PackingDueKey>> {
+    let mut found = tables::PACKING_DUE.scan_keys(rows, &Keys::all().after(after), limit)?;
+    found.retain(|key| i64::try_from(key.due_ms).is_ok_and(|due| due <= now_ms));
     Ok(found)
 }
 
@@ -79,7 +67,7 @@ pub fn add(
     row.location = Some(InodeRef {
         dir: Some(*dir),
         name: name.to_vec().into(),
-        object_id: file.object,
+        object_id: file.object.0,
     });
     row.extents = row
         .extents
@@ -100,14 +88,14 @@ pub fn add(
 }
 
 fn put(apply: &mut Apply<'_>, file: FileId, old: Option<&PackQueueRow>, row: &PackQueueRow) {
-    apply.put(tables::PACKING_QUEUE, &entry_key(file), row);
+    apply.put(tables::PACKING_QUEUE, &PackingKey::new(file), row);
     if old.is_some_and(|old| old.due_ms == row.due_ms) {
         return;
     }
     if let Some(old) = old {
-        apply.delete(tables::PACKING_QUEUE, &due_key(old, file));
+        apply.delete(tables::PACKING_DUE, &due_key(old, file));
     }
-    apply.put_raw(tables::PACKING_QUEUE, &due_key(row, file), Vec::new());
+    apply.put(tables::PACKING_DUE, &due_key(row, file), &());
 }
 
 /// Updates the location in the file's entry, if it has one.
@@ -128,7 +116,7 @@ pub fn update_location(
             name: name.to_vec().into(),
             object_id: row.object_id,
         });
-        apply.put(tables::PACKING_QUEUE, &entry_key(file), &queued);
+        apply.put(tables::PACKING_QUEUE, &PackingKey::new(file), &queued);
     }
     Ok(())
 }
@@ -145,6 +133,6 @@ pub fn requeue(apply: &mut Apply<'_>, file: FileId, old: &PackQueueRow) {
 
 /// Removes the file from the queue.
 pub fn remove(apply: &mut Apply<'_>, file: FileId, old: &PackQueueRow) {
-    apply.delete(tables::PACKING_QUEUE, &entry_key(file));
-    apply.delete(tables::PACKING_QUEUE, &due_key(old, file));
+    apply.delete(tables::PACKING_QUEUE, &PackingKey::new(file));
+    apply.delete(tables::PACKING_DUE, &due_key(old, file));
 }

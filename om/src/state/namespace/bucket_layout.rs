@@ -1,6 +1,7 @@
 //! Bucket layouts. They differ only in how they store names; all code that handles inodes is shared.
 
 use ozone_proto::namespace::DirRef;
+use ozone_tables::EntryKey;
 
 use super::StoredInode;
 use super::flat::Flat;
@@ -8,7 +9,6 @@ use super::tree::Tree;
 use crate::error::Result;
 use crate::state::reads::{keys, objects};
 use crate::store::rows::Rows;
-use crate::tables::Table;
 
 /// The storage of the names in a bucket.
 pub trait Layout: Sync {
@@ -28,7 +28,7 @@ pub trait Layout: Sync {
     fn child(&self, rows: &dyn Rows, dir: &DirRef, name: &[u8]) -> Result<Option<StoredInode>>;
 
     /// Returns the table and key of an entry that is not a directory.
-    fn row_key(&self, rows: &dyn Rows, dir: &DirRef, name: &[u8]) -> Result<(Table, Vec<u8>)>;
+    fn row_key(&self, rows: &dyn Rows, dir: &DirRef, name: &[u8]) -> Result<EntryKey>;
 
     /// Returns whether `dir` has no entries.
     fn is_empty(&self, rows: &dyn Rows, dir: &DirRef) -> Result<bool>;

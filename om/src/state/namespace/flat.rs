@@ -3,28 +3,26 @@
 
 use ozone_proto::namespace::{DirRef, InodeRow};
 use ozone_proto::om::Status;
+use ozone_tables::{BucketIdKey, BucketKey, EntryKey, ObjectKey};
 
 use super::bucket_layout::Layout;
 use super::{Slot, StoredInode, reserved};
 use crate::error::{OmError, Result, refuse};
 use crate::state::reads::{keys, objects};
 use crate::state::snapshots;
-use crate::store::rows::{Rows, decode};
-use crate::tables::{self, Table};
+use crate::store::rows::Rows;
+use crate::tables;
 
 /// Maximum key length in bytes, as in Amazon S3.
 const MAX_KEY: usize = 1024;
 
 pub struct Flat;
 
-/// Returns the prefix of the bucket's rows in `keyTable`.
-pub fn prefix(rows: &dyn Rows, dir: &DirRef) -> Result<Vec<u8>> {
-    let key = tables::bucket_id_key(dir.volume_id, dir.bucket_id);
-    let mut names = rows
-        .get_raw(tables::BUCKET_ID, &key)?
-        .ok_or_else(|| refuse::no_directory(dir.bucket_id))?;
-    names.push(b'/');
-    Ok(names)
+/// Returns the key of the bucket, with which the keys of its objects begin.
+pub fn bucket_key(rows: &dyn Rows, dir: &DirRef) -> Result<BucketKey> {
+    tables::BUCKET_ID
+        .get(rows, &BucketIdKey::of(dir))?
+        .ok_or_else(|| refuse::no_directory(dir.bucket_id))
 }
 
 fn check_key(key: &[u8]) -> Result<()> {
@@ -71,9 +69,7 @@ impl Layout for Flat {
     }
 
     fn child(&self, rows: &dyn Rows, dir: &DirRef, name: &[u8]) -> Result<Option<StoredInode>> {
-        let (table, key) = self.row_key(rows, dir, name)?;
-        let rows = &rows;
-        let row: Option<InodeRow> = rows.get(table, &key)?;
+        let row = self.row_key(rows, dir, name)?.get(rows)?;
         let slot = || Slot::Key {
             dir: *dir,
             name: name.to_vec(),
@@ -81,14 +77,12 @@ impl Layout for Flat {
         Ok(row.map(|row| StoredInode { slot: slot(), row }))
     }
 
-    fn row_key(&self, rows: &dyn Rows, dir: &DirRef, name: &[u8]) -> Result<(Table, Vec<u8>)> {
-        let mut key = prefix(rows, dir)?;
-        key.extend_from_slice(name);
-        Ok((tables::KEY, key))
+    fn row_key(&self, rows: &dyn Rows, dir: &DirRef, name: &[u8]) -> Result<EntryKey> {
+        Ok(EntryKey::Object(bucket_key(rows, dir)?.object(name)))
     }
 
     fn is_empty(&self, rows: &dyn Rows, dir: &DirRef) -> Result<bool> {
-        Ok(!rows.any(tables::KEY, &prefix(rows, dir)?)?)
+        Ok(!tables::KEY.any(rows, &bucket_key(rows, dir)?.objects(b""))?)
     }
 
     fn children(
@@ -98,20 +92,20 @@ impl Layout for Flat {
         after: &[u8],
         limit: usize,
     ) -> Result<Vec<(Vec<u8>, StoredInode)>> {
-        let prefix = prefix(rows, dir)?;
-        let from = [prefix.as_slice(), after].concat();
-        let page = rows.scan(tables::KEY, &prefix, Some(&from), limit)?;
-        page.into_iter()
-            .map(|(key, value)| {
-                let name = key[prefix.len()..].to_vec();
-                let slot = Slot::Key {
-                    dir: *dir,
-                    name: name.clone(),
-                };
-                let row = decode(tables::KEY, &value)?;
-                Ok((name, StoredInode { slot, row }))
-            })
-            .collect()
+        let keys = bucket_key(rows, dir)?.objects(b"").after_name(after);
+        let entry = |(key, row): (ObjectKey, InodeRow)| {
+            let name = key.name().to_vec();
+            let slot = Slot::Key {
+                dir: *dir,
+                name: name.clone(),
+            };
+            (name, StoredInode { slot, row })
+        };
+        Ok(tables::KEY
+            .scan(rows, &keys, limit)?
+            .into_iter()
+            .map(entry)
+            .collect())
     }
 
     fn list_keys(&self, root: &DirRef, listing: &mut keys::PageBuilder<'_>) -> Result<()> {

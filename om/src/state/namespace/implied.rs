@@ -9,7 +9,6 @@ use crate::error::Result;
 use crate::state::apply::Apply;
 use crate::state::namespace::SETGID;
 use crate::store::layout_version::Feature;
-use crate::tables;
 
 /// Returns whether the directory exists only for the keys below it.
 pub(crate) fn is_transient(directory: &InodeRow) -> bool {
@@ -80,25 +79,11 @@ pub(crate) fn keep(apply: &mut Apply<'_>, dir: &DirRef, current: &InodeRow) -> R
 
 /// Like [`keep`], for the directory of the file in `slot`. `dir` may be any directory of the bucket.
 pub(crate) fn keep_parent(apply: &mut Apply<'_>, dir: &DirRef, slot: &Slot) -> Result<()> {
-    let Slot::Row {
-        table: tables::FILE,
-        key,
-    } = slot
-    else {
+    let Slot::File(key) = slot else {
         return Ok(());
     };
-    let Some(key) = tables::parse_child_key(key) else {
-        return Ok(());
-    };
-    match super::directory_by_id(apply, dir.volume_id, dir.bucket_id, key.parent)? {
-        Some(parent) => keep(
-            apply,
-            &DirRef {
-                parent_id: key.parent,
-                ..*dir
-            },
-            &parent.row,
-        ),
+    match super::directory_by_id(apply, dir.volume(), dir.bucket(), key.parent())? {
+        Some(parent) => keep(apply, &dir.with_parent(key.parent()), &parent.row),
         None => Ok(()),
     }
 }

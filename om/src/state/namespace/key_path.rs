@@ -1,5 +1,6 @@
 //! Resolves keys of the object interface to locations in their bucket.
 
+use ozone_proto::ids::ObjectId;
 use ozone_proto::namespace::{DirRef, LocationRow};
 use ozone_proto::om::Status;
 
@@ -43,7 +44,7 @@ pub fn directory(rows: &impl Rows, root: &DirRef, key: &str) -> Result<(u64, Loc
     bucket_layout::of(root).check_filesystem()?;
     let (_, _, found) = resolve(rows, root, key)?.ok_or_else(|| not_found(key))?;
     let id = found.row.object_id;
-    let row = namespace::directory_location(rows, root.volume_id, root.bucket_id, id)?;
+    let row = namespace::directory_location(rows, root.volume(), root.bucket(), ObjectId(id))?;
     let refusal = || OmError::refused(Status::NotADirectory, format!("{key} is not a directory"));
     Ok((id, row.ok_or_else(refusal)?))
 }

@@ -5,7 +5,6 @@
 //! ([`locations`]), unless it is a key of an object store.
 
 pub mod bucket_layout;
-pub mod file_id;
 pub mod flat;
 pub(crate) mod implied;
 pub mod key_path;
@@ -17,16 +16,22 @@ pub mod unlink;
 use std::collections::HashSet;
 
 use ozone_common::names;
+use ozone_kv::Keys;
+use ozone_proto::ids::{BucketId, ObjectId, VolumeId};
 use ozone_proto::namespace::{
-    BucketRow, DirRef, Inode, InodeKind, InodeRef, InodeRow, LocationRow, OrphanRow, VolumeRow,
+    BucketRow, DirRef, Inode, InodeKind, InodeRef, InodeRow, LocationRow, VolumeRow,
 };
 use ozone_proto::om::Status;
+use ozone_tables::{
+    BucketIdKey, BucketIds, BucketKey, ChildKey, InodeId, InodeKey, RootKey, VolumeIdKey,
+    VolumeKey, VolumeName,
+};
 
 use crate::error::{OmError, Result, refuse};
 use crate::state::limits;
 use crate::store::rows::Rows;
 use crate::store::secrets;
-use crate::tables::{self, Table};
+use crate::tables;
 
 /// Object id of `/`.
 pub const ROOT_ID: u64 = 1;
@@ -46,12 +51,16 @@ pub enum Slot {
     Volume(String),
     /// Inside the bucket's row.
     Bucket { volume: String, bucket: String },
-    /// A separate row, keyed by name, or by id for a hard-linked inode.
-    Row { table: Table, key: Vec<u8> },
+    /// A directory inside a bucket.
+    Directory(ChildKey),
+    /// Any other inode with one name.
+    File(ChildKey),
+    /// A hard-linked inode, apart from its names.
+    Inode(InodeKey),
     /// The row of a key of an object-store bucket.
     Key { dir: DirRef, name: Vec<u8> },
     /// Unlinked, kept for the sessions that have it open.
-    Orphan(Vec<u8>),
+    Orphan(InodeKey),
 }
 
 /// An inode's row and its slot.
@@ -67,12 +76,12 @@ pub enum Level {
     /// Children of `/` are volumes.
     Root,
     /// Children of a volume are buckets.
-    Volume(u64),
+    Volume(VolumeId),
     /// Children inside a bucket are directories and files.
     Bucket {
-        volume: u64,
-        bucket: u64,
-        parent: u64,
+        volume: VolumeId,
+        bucket: BucketId,
+        parent: ObjectId,
     },
 }
 
@@ -80,20 +89,20 @@ pub enum Level {
 pub fn id_of(dir: &DirRef) -> u64 {
     match level(dir) {
         Level::Root => ROOT_ID,
-        Level::Volume(id) => id,
-        Level::Bucket { parent, .. } => parent,
+        Level::Volume(id) => id.0,
+        Level::Bucket { parent, .. } => parent.0,
     }
 }
 
 /// Returns the level of the children of `dir`.
 pub fn level(dir: &DirRef) -> Level {
-    match (dir.volume_id, dir.bucket_id) {
-        (0, _) => Level::Root,
-        (volume, 0) => Level::Volume(volume),
+    match (dir.volume(), dir.bucket()) {
+        (VolumeId(0), _) => Level::Root,
+        (volume, BucketId::NONE) => Level::Volume(volume),
         (volume, bucket) => Level::Bucket {
             volume,
             bucket,
-            parent: dir.parent_id,
+            parent: dir.parent(),
         },
     }
 }
@@ -141,14 +150,13 @@ fn fresh_root() -> InodeRow {
 
 /// The row of `/`.
 pub fn root(rows: &impl Rows) -> Result<InodeRow> {
-    Ok(rows
-        .get(tables::META, tables::ROOT_KEY)?
-        .unwrap_or_else(fresh_root))
+    Ok(tables::ROOT.get(rows, &RootKey)?.unwrap_or_else(fresh_root))
 }
 
 /// The row of a volume, by name.
 pub fn volume(rows: &impl Rows, name: &str) -> Result<VolumeRow> {
-    rows.get(tables::VOLUME, &tables::volume_key(name))?
+    tables::VOLUME
+        .get(rows, &VolumeKey::new(name))?
         .ok_or_else(|| {
             OmError::refused(
                 Status::VolumeNotFound,
@@ -173,28 +181,11 @@ pub fn bucket(rows: &impl Rows, volume_name: &str, name: &str) -> Result<BucketR
     Ok(row)
 }
 
-/// The fields of an encoded [`BucketRow`] that locate its content.
-#[derive(prost::Message)]
-struct BucketIds {
-    #[prost(message, optional, tag = "2")]
-    inode: Option<ObjectId>,
-    #[prost(uint64, tag = "5")]
-    volume_id: u64,
-    #[prost(string, tag = "14")]
-    source_bucket: String,
-}
-
-#[derive(prost::Message)]
-struct ObjectId {
-    #[prost(uint64, tag = "2")]
-    id: u64,
-}
-
 /// Returns the [`bucket_root`] of a [`bucket`], without decoding its ACLs.
 pub fn root_of(rows: &impl Rows, volume: &str, name: &str) -> Result<DirRef> {
-    match rows.get(tables::BUCKET, &tables::bucket_key(volume, name))? {
+    match tables::BUCKET.get_as(rows, &BucketKey::new(volume, name))? {
         Some(BucketIds {
-            inode: Some(ObjectId { id }),
+            inode: Some(InodeId { id }),
             volume_id,
             source_bucket,
         }) if source_bucket.is_empty() => Ok(DirRef {
@@ -214,7 +205,7 @@ pub fn is_link(row: &BucketRow) -> bool {
 
 /// Returns the row of a bucket without following links.
 pub fn bucket_entry(rows: &impl Rows, volume_name: &str, name: &str) -> Result<BucketRow> {
-    let found = rows.get(tables::BUCKET, &tables::bucket_key(volume_name, name))?;
+    let found = tables::BUCKET.get(rows, &BucketKey::new(volume_name, name))?;
     if let Some(row) = found {
         return Ok(row);
     }
@@ -226,22 +217,23 @@ pub fn bucket_entry(rows: &impl Rows, volume_name: &str, name: &str) -> Result<B
 }
 
 /// The row of a volume, by id.
-pub fn volume_by_id(rows: &impl Rows, id: u64) -> Result<Option<VolumeRow>> {
-    let Some(name) = rows.get_raw(tables::VOLUME_ID, &tables::volume_id_key(id))? else {
+pub fn volume_by_id(rows: &impl Rows, id: VolumeId) -> Result<Option<VolumeRow>> {
+    let Some(VolumeName(name)) = tables::VOLUME_ID.get(rows, &VolumeIdKey(id))? else {
         return Ok(None);
     };
-    rows.get(
-        tables::VOLUME,
-        &tables::volume_key(&String::from_utf8_lossy(&name)),
-    )
+    tables::VOLUME.get(rows, &VolumeKey::new(name))
 }
 
 /// The row of a bucket, by ids.
-pub fn bucket_by_id(rows: &impl Rows, volume: u64, id: u64) -> Result<Option<BucketRow>> {
-    let Some(key) = rows.get_raw(tables::BUCKET_ID, &tables::bucket_id_key(volume, id))? else {
+pub fn bucket_by_id(
+    rows: &impl Rows,
+    volume: VolumeId,
+    bucket: BucketId,
+) -> Result<Option<BucketRow>> {
+    let Some(key) = tables::BUCKET_ID.get(rows, &BucketIdKey { volume, bucket })? else {
         return Ok(None);
     };
-    rows.get(tables::BUCKET, &key)
+    tables::BUCKET.get(rows, &key)
 }
 
 /// A volume as an inode.
@@ -294,21 +286,21 @@ pub fn directory(rows: &impl Rows, dir: &DirRef) -> Result<StoredInode> {
         }),
         Level::Volume(id) => volume_by_id(rows, id)?
             .map(volume_inode)
-            .ok_or_else(|| refuse::no_directory(id)),
+            .ok_or_else(|| refuse::no_directory(id.0)),
         Level::Bucket {
             volume,
             bucket,
             parent,
-        } if parent == bucket => bucket_by_id(rows, volume, bucket)?
+        } if parent == bucket.root() => bucket_by_id(rows, volume, bucket)?
             .filter(|row| !is_link(row))
             .map(bucket_inode)
-            .ok_or_else(|| refuse::no_directory(parent)),
+            .ok_or_else(|| refuse::no_directory(parent.0)),
         Level::Bucket {
             volume,
             bucket,
             parent,
         } => directory_by_id(rows, volume, bucket, parent)?
-            .ok_or_else(|| refuse::no_directory(parent)),
+            .ok_or_else(|| refuse::no_directory(parent.0)),
     }
 }
 
@@ -319,17 +311,21 @@ pub fn directory(rows: &impl Rows, dir: &DirRef) -> Result<StoredInode> {
 pub fn check_reachable(
     rows: &impl Rows,
     dir: &DirRef,
-    reachable_dirs: &mut HashSet<u64>,
+    reachable_dirs: &mut HashSet<ObjectId>,
 ) -> Result<()> {
-    let mut id = dir.parent_id;
+    let mut id = dir.parent();
     let mut visited = Vec::new();
-    while id != dir.bucket_id && !reachable_dirs.contains(&id) {
+    while id != dir.bucket().root() && !reachable_dirs.contains(&id) {
         if visited.len() == limits::MAX_DEPTH {
             return Err(too_deep());
         }
         visited.push(id);
-        let location = directory_location(rows, dir.volume_id, dir.bucket_id, id)?;
-        id = location.ok_or_else(|| refuse::no_directory(id))?.parent_id;
+        let location = directory_location(rows, dir.volume(), dir.bucket(), id)?;
+        id = ObjectId(
+            location
+                .ok_or_else(|| refuse::no_directory(id.0))?
+                .parent_id,
+        );
     }
     reachable_dirs.extend(visited);
     Ok(())
@@ -344,29 +340,26 @@ pub fn too_deep() -> OmError {
 /// Returns the parent and the name of a directory inside a bucket.
 pub fn directory_location(
     rows: &impl Rows,
-    volume: u64,
-    bucket: u64,
-    id: u64,
+    volume: VolumeId,
+    bucket: BucketId,
+    id: ObjectId,
 ) -> Result<Option<LocationRow>> {
-    rows.get(tables::DIRECTORY_ID, &tables::id_key(volume, bucket, id))
+    tables::DIRECTORY_ID.get(rows, &InodeKey::new(volume, bucket, id))
 }
 
 fn directory_by_id(
     rows: &impl Rows,
-    volume: u64,
-    bucket: u64,
-    id: u64,
+    volume: VolumeId,
+    bucket: BucketId,
+    id: ObjectId,
 ) -> Result<Option<StoredInode>> {
     let Some(location) = directory_location(rows, volume, bucket, id)? else {
         return Ok(None);
     };
-    let key = tables::child_key(volume, bucket, location.parent_id, &location.name);
-    let row = rows.get(tables::DIRECTORY, &key)?;
+    let key = InodeKey::new(volume, bucket, ObjectId(location.parent_id)).child(&location.name);
+    let row = tables::DIRECTORY.get(rows, &key)?;
     Ok(row.map(|row| StoredInode {
-        slot: Slot::Row {
-            table: tables::DIRECTORY,
-            key,
-        },
+        slot: Slot::Directory(key),
         row,
     }))
 }
@@ -377,16 +370,16 @@ pub fn child(rows: &impl Rows, dir: &DirRef, name: &[u8]) -> Result<Option<Store
     match level(dir) {
         Level::Root => {
             let Some(name) = text() else { return Ok(None) };
-            Ok(rows
-                .get(tables::VOLUME, &tables::volume_key(name))?
+            Ok(tables::VOLUME
+                .get(rows, &VolumeKey::new(name))?
                 .map(volume_inode))
         }
         Level::Volume(id) => {
             let (Some(name), Some(volume)) = (text(), volume_by_id(rows, id)?) else {
                 return Ok(None);
             };
-            Ok(rows
-                .get(tables::BUCKET, &tables::bucket_key(&volume.name, name))?
+            Ok(tables::BUCKET
+                .get(rows, &BucketKey::new(&volume.name, name))?
                 .map(bucket_inode))
         }
         Level::Bucket { .. } => bucket_layout::of(dir).child(rows, dir, name),
@@ -395,53 +388,41 @@ pub fn child(rows: &impl Rows, dir: &DirRef, name: &[u8]) -> Result<Option<Store
 
 /// Looks up the directory `name` in `dir`, which is in a bucket. Unlike [`child`], it reads only one table.
 pub fn subdirectory(rows: &impl Rows, dir: &DirRef, name: &[u8]) -> Result<Option<InodeRow>> {
-    subdirectory_as(rows, dir, name)
+    if dir.is_object_store() {
+        return Ok(None);
+    }
+    tables::DIRECTORY.get(rows, &ChildKey::of(dir, name))
 }
 
 /// Returns the object id of a [`subdirectory`], without decoding the rest of its row.
 pub fn subdirectory_id(rows: &impl Rows, dir: &DirRef, name: &[u8]) -> Result<Option<u64>> {
-    Ok(subdirectory_as(rows, dir, name)?.map(|ObjectId { id }| id))
-}
-
-fn subdirectory_as<M: prost::Message + Default>(
-    rows: &impl Rows,
-    dir: &DirRef,
-    name: &[u8],
-) -> Result<Option<M>> {
     if dir.is_object_store() {
         return Ok(None);
     }
-    let key = tables::child_key(dir.volume_id, dir.bucket_id, dir.parent_id, name);
-    rows.get(tables::DIRECTORY, &key)
+    let found = tables::DIRECTORY.get_as(rows, &ChildKey::of(dir, name))?;
+    Ok(found.map(|InodeId { id }| id))
 }
 
-/// Follows a name row to the inode that it names.
-pub fn follow(
-    rows: &impl Rows,
-    volume: u64,
-    bucket: u64,
-    table: Table,
-    key: Vec<u8>,
-    row: InodeRow,
-) -> Result<StoredInode> {
+/// Follows a row of `fileTable` to the inode that it names.
+pub fn follow(rows: &impl Rows, key: ChildKey, row: InodeRow) -> Result<StoredInode> {
     if kind(&row) != InodeKind::HardLink {
         return Ok(StoredInode {
-            slot: Slot::Row { table, key },
+            slot: Slot::File(key),
             row,
         });
     }
-    let key = tables::id_key(volume, bucket, row.object_id);
-    let inode = rows.get(tables::INODE, &key)?.ok_or_else(|| {
+    let key = InodeKey {
+        object: row.id(),
+        ..key.directory()
+    };
+    let inode = tables::INODE.get(rows, &key)?.ok_or_else(|| {
         OmError::Storage(format!(
             "fileTable names inode {} which inodeTable lacks",
             row.object_id
         ))
     })?;
     Ok(StoredInode {
-        slot: Slot::Row {
-            table: tables::INODE,
-            key,
-        },
+        slot: Slot::Inode(key),
         row: inode,
     })
 }
@@ -455,28 +436,30 @@ pub fn find(rows: &impl Rows, inode: &InodeRef) -> Result<StoredInode> {
             slot: Slot::Root,
             row: root(rows)?,
         }),
-        Level::Root => volume_by_id(rows, id)?.map(volume_inode),
-        Level::Volume(volume) => bucket_by_id(rows, volume, id)?.map(bucket_inode),
+        Level::Root => volume_by_id(rows, VolumeId(id))?.map(volume_inode),
+        Level::Volume(volume) => bucket_by_id(rows, volume, BucketId(id))?.map(bucket_inode),
         Level::Bucket { volume, bucket, .. } => match child(rows, dir, &inode.name)? {
             Some(found) if found.row.object_id == id => Some(found),
-            _ => find_by_id(rows, volume, bucket, id)?,
+            _ => find_by_id(rows, volume, bucket, ObjectId(id))?,
         },
     };
     found.ok_or_else(|| refuse::stale(id))
 }
 
-fn find_by_id(rows: &impl Rows, volume: u64, bucket: u64, id: u64) -> Result<Option<StoredInode>> {
-    let key = tables::id_key(volume, bucket, id);
-    if let Some(row) = rows.get(tables::INODE, &key)? {
+fn find_by_id(
+    rows: &impl Rows,
+    volume: VolumeId,
+    bucket: BucketId,
+    id: ObjectId,
+) -> Result<Option<StoredInode>> {
+    let key = InodeKey::new(volume, bucket, id);
+    if let Some(row) = tables::INODE.get(rows, &key)? {
         return Ok(Some(StoredInode {
-            slot: Slot::Row {
-                table: tables::INODE,
-                key,
-            },
+            slot: Slot::Inode(key),
             row,
         }));
     }
-    if let Some(orphan) = rows.get::<OrphanRow>(tables::ORPHAN, &key)? {
+    if let Some(orphan) = tables::ORPHAN.get(rows, &key)? {
         let row = orphan.inode.unwrap_or_default();
         return Ok(Some(StoredInode {
             slot: Slot::Orphan(key),
@@ -492,8 +475,8 @@ fn find_by_id(rows: &impl Rows, volume: u64, bucket: u64, id: u64) -> Result<Opt
 /// Returns whether the directory has no entries.
 pub fn is_empty(rows: &impl Rows, dir: &DirRef) -> Result<bool> {
     match level(dir) {
-        Level::Root => Ok(!rows.any(tables::VOLUME, b"/")?),
-        Level::Volume(id) => Ok(!rows.any(tables::BUCKET_ID, format!("/{id}/").as_bytes())?),
+        Level::Root => Ok(!tables::VOLUME.any(rows, &Keys::all())?),
+        Level::Volume(id) => Ok(!tables::BUCKET_ID.any(rows, &BucketIdKey::in_volume(id))?),
         Level::Bucket { .. } => bucket_layout::of(dir).is_empty(rows, dir),
     }
 }

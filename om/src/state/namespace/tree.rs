@@ -1,15 +1,16 @@
 //! The filesystem-optimized layout. A bucket is a tree, and entries are keyed by their parent's id. Keys of the object
 //! interface are paths in that tree.
 
-use ozone_proto::namespace::{DirRef, InodeRow};
+use ozone_proto::namespace::DirRef;
+use ozone_tables::{ChildKey, EntryKey};
 
 use super::bucket_layout::Layout;
 use super::{Slot, StoredInode, check_name, follow, reserved, too_deep};
 use crate::error::{OmError, Result};
 use crate::state::reads::{keys, objects};
 use crate::state::{limits, snapshots};
-use crate::store::rows::{Row, Rows, decode};
-use crate::tables::{self, Table};
+use crate::store::rows::Rows;
+use crate::tables;
 use ozone_proto::om::Status;
 
 pub struct Tree;
@@ -56,28 +57,24 @@ impl Layout for Tree {
     }
 
     fn child(&self, rows: &dyn Rows, dir: &DirRef, name: &[u8]) -> Result<Option<StoredInode>> {
-        let rows = &rows;
-        let (volume, bucket) = (dir.volume_id, dir.bucket_id);
-        let key = tables::child_key(volume, bucket, dir.parent_id, name);
-        if let Some(row) = rows.get(tables::FILE, &key)? {
-            return follow(rows, volume, bucket, tables::FILE, key, row).map(Some);
+        let key = ChildKey::of(dir, name);
+        if let Some(row) = tables::FILE.get(rows, &key)? {
+            return follow(&rows, key, row).map(Some);
         }
-        let row = rows.get(tables::DIRECTORY, &key)?;
-        let table = tables::DIRECTORY;
+        let row = tables::DIRECTORY.get(rows, &key)?;
         Ok(row.map(|row| StoredInode {
-            slot: Slot::Row { table, key },
+            slot: Slot::Directory(key),
             row,
         }))
     }
 
-    fn row_key(&self, _: &dyn Rows, dir: &DirRef, name: &[u8]) -> Result<(Table, Vec<u8>)> {
-        let key = tables::child_key(dir.volume_id, dir.bucket_id, dir.parent_id, name);
-        Ok((tables::FILE, key))
+    fn row_key(&self, _: &dyn Rows, dir: &DirRef, name: &[u8]) -> Result<EntryKey> {
+        Ok(EntryKey::File(ChildKey::of(dir, name)))
     }
 
     fn is_empty(&self, rows: &dyn Rows, dir: &DirRef) -> Result<bool> {
-        let prefix = tables::children_prefix(dir.volume_id, dir.bucket_id, dir.parent_id);
-        Ok(!rows.any(tables::FILE, &prefix)? && !rows.any(tables::DIRECTORY, &prefix)?)
+        let entries = ChildKey::in_directory(dir);
+        Ok(!tables::FILE.any(rows, &entries)? && !tables::DIRECTORY.any(rows, &entries)?)
     }
 
     /// Merges one page of the directory table with one page of the file table.
@@ -88,24 +85,26 @@ impl Layout for Tree {
         after: &[u8],
         limit: usize,
     ) -> Result<Vec<(Vec<u8>, StoredInode)>> {
-        let prefix = tables::children_prefix(dir.volume_id, dir.bucket_id, dir.parent_id);
-        let from = (!after.is_empty()).then(|| [prefix.as_slice(), after].concat());
-        let page = |table: Table| rows.scan(table, &prefix, from.as_deref(), limit);
-        let directories = page(tables::DIRECTORY)?
-            .into_iter()
-            .map(|row| (tables::DIRECTORY, row));
-        let files = page(tables::FILE)?
-            .into_iter()
-            .map(|row| (tables::FILE, row));
-        let mut found: Vec<(Table, Row)> = directories.chain(files).collect();
-        found.sort_by(|a, b| a.1.0.cmp(&b.1.0));
+        let entries = ChildKey::in_directory(dir).after_name(after);
+        let mut found = Vec::new();
+        for (table, is_file) in [(tables::DIRECTORY, false), (tables::FILE, true)] {
+            let page = table.scan_encoded(rows, &entries, limit)?;
+            found.extend(page.into_iter().map(|(key, value)| (key, value, is_file)));
+        }
+        found.sort_by(|a, b| a.0.name().cmp(b.0.name()));
         found.truncate(limit);
         found
             .into_iter()
-            .map(|(table, (key, value))| {
-                let row: InodeRow = decode(table, &value)?;
-                let name = key[prefix.len()..].to_vec();
-                let found = follow(&rows, dir.volume_id, dir.bucket_id, table, key, row)?;
+            .map(|(key, value, is_file)| {
+                let name = key.name().to_vec();
+                let found = if is_file {
+                    follow(&rows, key, tables::FILE.decode(&value)?)?
+                } else {
+                    StoredInode {
+                        slot: Slot::Directory(key),
+                        row: tables::DIRECTORY.decode(&value)?,
+                    }
+                };
                 Ok((name, found))
             })
             .collect()

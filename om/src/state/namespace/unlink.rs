@@ -1,11 +1,14 @@
 //! Removal of a name from an inode. Shared by unlink, rename over a file, and the overwriting and deletion of keys.
 
+use ozone_common::ids::SessionId;
+use ozone_kv::Keys;
+use ozone_proto::ids::{BucketId, ObjectId, VolumeId};
 use ozone_proto::namespace::{DeletedRow, DirRef, InodeKind, InodeRow, OpenHolders, OrphanRow};
+use ozone_tables::{FileId, InodeKey, SessionOrphanKey};
 
 use crate::error::Result;
 use crate::state::apply::Apply;
 use crate::state::content::block_refs::Referrer;
-use crate::state::namespace::file_id::FileId;
 use crate::state::namespace::{self, Level, ROW_VERSION, Slot, StoredInode, bucket_layout, links};
 use crate::state::{retained_sessions, usage};
 use crate::store::layout_version::Feature;
@@ -28,8 +31,8 @@ pub fn drop_name(
     let Level::Bucket { volume, bucket, .. } = namespace::level(dir) else {
         return Ok(found.row);
     };
-    let (table, row_key) = bucket_layout::of(dir).row_key(apply, dir, name)?;
-    apply.delete(table, &row_key);
+    let key = bucket_layout::of(dir).row_key(apply, dir, name)?;
+    key.delete(&mut apply.rows);
     apply.name_changed(dir, name);
     let mut row = found.row;
     let file = FileId::of(dir, &row);
@@ -51,13 +54,9 @@ pub fn drop_name(
         apply.store(&found.slot, &row)?;
         return Ok(row);
     }
-    namespace::locations::remove(apply, row.object_id, dir);
+    namespace::locations::remove(apply, row.id(), dir);
     let mut death = apply.removal_index;
-    if let Slot::Row {
-        table: tables::INODE,
-        key,
-    } = &found.slot
-    {
+    if let Slot::Inode(key) = &found.slot {
         apply.delete(tables::INODE, key);
         // Another hard link may have been removed after this entry's directory was deleted.
         death = death.max(row.update_id);
@@ -79,20 +78,20 @@ pub fn drop_name(
         last_parent,
         last_name,
         version: ROW_VERSION,
-        volume_id: volume,
-        bucket_id: bucket,
+        volume_id: volume.0,
+        bucket_id: bucket.0,
         inode: Some(row.clone()),
         sessions: keep_for.clone(),
         linkable: false,
         death,
     };
-    let key = tables::id_key(volume, bucket, row.object_id);
+    let key = InodeKey::new(volume, bucket, row.id());
     apply.put(tables::ORPHAN, &key, &orphan);
     for session in keep_for {
-        apply.put_raw(
+        apply.put(
             tables::SESSION_ORPHAN,
-            &session_orphan_key(session, file),
-            key.clone(),
+            &SessionOrphanKey::of(SessionId(session), file),
+            &key,
         );
     }
     Ok(row)
@@ -110,49 +109,27 @@ fn existing_sessions(apply: &Apply<'_>, sessions: &[u64]) -> Result<Vec<u64>> {
 }
 
 fn all_sessions(apply: &Apply<'_>) -> Result<Vec<u64>> {
-    let rows = apply.scan(tables::SESSION, &[], None, usize::MAX)?;
-    let ids = rows
-        .iter()
-        .filter_map(|(key, _)| tables::parse_number_key::<1>(key));
-    Ok(ids.map(|[id]| id).collect())
-}
-
-/// Key by which a session's orphans are found. The bucket comes last, because sessions release files by object id.
-pub fn session_orphan_key(session: u64, file: FileId) -> Vec<u8> {
-    tables::number_key(&[session, file.object, file.bucket])
-}
-
-/// Returns the file of a [`session_orphan_key`].
-pub fn parse_session_orphan_key(key: &[u8]) -> Option<FileId> {
-    tables::parse_number_key(key).map(|[_, object, bucket]| FileId { bucket, object })
+    let ids = tables::SESSION.scan_keys(apply, &Keys::all(), usize::MAX)?;
+    Ok(ids.into_iter().map(SessionId::get).collect())
 }
 
 /// Returns the session's orphans with this object id, at most one for each bucket.
-pub fn session_orphans(rows: &impl Rows, session: u64, object: u64) -> Result<Vec<FileId>> {
-    let prefix = tables::number_key(&[session, object]);
-    let found = rows.scan(tables::SESSION_ORPHAN, &prefix, None, usize::MAX)?;
-    Ok(found
-        .iter()
-        .filter_map(|(key, _)| parse_session_orphan_key(key))
-        .collect())
+pub fn session_orphans(rows: &impl Rows, session: u64, object: ObjectId) -> Result<Vec<FileId>> {
+    let held = SessionOrphanKey::of_object(SessionId(session), object);
+    let found = tables::SESSION_ORPHAN.scan_keys(rows, &held, usize::MAX)?;
+    Ok(found.iter().map(SessionOrphanKey::file).collect())
 }
 
 /// Returns whether the inode is stored in `inodeTable`, apart from its names.
 pub(crate) fn is_shared(slot: &Slot) -> bool {
-    matches!(
-        slot,
-        Slot::Row {
-            table: tables::INODE,
-            ..
-        }
-    )
+    matches!(slot, Slot::Inode(_))
 }
 
 /// Returns the file with the log index up to which snapshots contain it. For an orphan, that is its unlink.
 pub fn referrer(apply: &Apply<'_>, file: FileId, slot: &Slot) -> Result<Referrer> {
     let until = match slot {
         Slot::Orphan(key) => {
-            let orphan: Option<OrphanRow> = apply.get(tables::ORPHAN, key)?;
+            let orphan = tables::ORPHAN.get(apply, key)?;
             orphan.map_or(apply.index, |orphan| orphan.death)
         }
         _ => apply.index,
@@ -164,17 +141,23 @@ pub fn referrer(apply: &Apply<'_>, file: FileId, slot: &Slot) -> Result<Referrer
 pub const NEVER_LINKED: u64 = 1;
 
 /// Queues an unlinked inode for the background purge. Snapshots created after the log index `death` do not contain it.
-pub fn reclaim(apply: &mut Apply<'_>, volume: u64, bucket: u64, mut row: InodeRow, death: u64) {
+pub fn reclaim(
+    apply: &mut Apply<'_>,
+    volume: VolumeId,
+    bucket: BucketId,
+    mut row: InodeRow,
+    death: u64,
+) {
     secrets::drop_secrets(&mut row);
-    let key = tables::id_key(volume, bucket, row.object_id);
+    let key = InodeKey::new(volume, bucket, row.id());
     let table = match namespace::kind(&row) {
         InodeKind::Directory => tables::DELETED_DIRECTORY,
         _ => tables::DELETED,
     };
     let deleted = DeletedRow {
         version: ROW_VERSION,
-        volume_id: volume,
-        bucket_id: bucket,
+        volume_id: volume.0,
+        bucket_id: bucket.0,
         inode: Some(row),
         deleted_ms: apply.time_ms(),
         death,
@@ -184,12 +167,12 @@ pub fn reclaim(apply: &mut Apply<'_>, volume: u64, bucket: u64, mut row: InodeRo
 
 /// Releases the session's hold on an orphan, if any. The last release queues the inode for reclamation.
 pub fn release_orphan(apply: &mut Apply<'_>, session: u64, file: FileId) -> Result<()> {
-    let held = session_orphan_key(session, file);
-    let Some(key) = apply.get_raw(tables::SESSION_ORPHAN, &held)? else {
+    let held = SessionOrphanKey::of(SessionId(session), file);
+    let Some(key) = tables::SESSION_ORPHAN.get(apply, &held)? else {
         return Ok(());
     };
     apply.delete(tables::SESSION_ORPHAN, &held);
-    let Some(mut orphan) = apply.get::<OrphanRow>(tables::ORPHAN, &key)? else {
+    let Some(mut orphan) = tables::ORPHAN.get(apply, &key)? else {
         return Ok(());
     };
     debug_assert!(
@@ -203,7 +186,7 @@ pub fn release_orphan(apply: &mut Apply<'_>, session: u64, file: FileId) -> Resu
     }
     apply.delete(tables::ORPHAN, &key);
     if let Some(row) = orphan.inode {
-        reclaim(apply, orphan.volume_id, orphan.bucket_id, row, orphan.death);
+        reclaim(apply, key.volume, key.bucket, row, orphan.death);
     }
     Ok(())
 }

@@ -1,15 +1,16 @@
 //! Reads by inode: Lookup, GetAttr, Open, GetExtents.
 
 use ozone_common::checksum::crc32c;
+use ozone_proto::ids::ObjectId;
 use ozone_proto::namespace::{
     Extent, GetAttrRequest, GetAttrResponse, GetExtentsRequest, GetExtentsResponse, InodeRow,
     LookupRequest, LookupResponse, OpenRequest, OpenResponse, extent::Source,
 };
+use ozone_tables::FileId;
 
 use super::snapshots;
 use crate::error::{Result, refuse};
 use crate::state::content::file_map;
-use crate::state::namespace::file_id::FileId;
 use crate::state::namespace::{self, Slot, unlink};
 use crate::store::rows::Rows;
 
@@ -102,7 +103,7 @@ pub fn open(request: &OpenRequest, rows: &impl Rows) -> Result<OpenResponse> {
     let found = namespace::find(rows, location)?;
     if matches!(found.slot, Slot::Orphan(_))
         && request.session != 0
-        && unlink::session_orphans(rows, request.session, location.object_id)?.is_empty()
+        && unlink::session_orphans(rows, request.session, ObjectId(location.object_id))?.is_empty()
     {
         return Err(refuse::stale(location.object_id));
     }

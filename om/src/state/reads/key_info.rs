@@ -1,10 +1,11 @@
 //! Converts volumes, buckets and inodes to the messages of Apache Ozone's client protocol.
 
-use ozone_proto::bucket::{GDPR_FLAG, gdpr_flag, is_gdpr};
+use ozone_proto::bucket::{GDPR_FLAG, gdpr_flag};
 use ozone_proto::hdds::{
     BlockId, ContainerBlockId, DefaultReplicationConfig, KeyValue, ReplicationFactor,
     ReplicationType,
 };
+use ozone_proto::ids::BucketId;
 use ozone_proto::namespace::extent::Source;
 use ozone_proto::namespace::{AclType, BucketRow, Extent, Inode, InodeKind, InodeRow, VolumeRow};
 use ozone_proto::om::{
@@ -74,7 +75,7 @@ fn metadata(row: &InodeRow, inode: Option<&Inode>) -> Vec<KeyValue> {
     let mut metadata = etag::metadata(row);
     metadata.retain(|pair| pair.key != GDPR_FLAG);
     let dir = inode.and_then(|inode| inode.r#ref.as_ref()?.dir);
-    if dir.is_some_and(|dir| is_gdpr(dir.bucket_id)) && !namespace::is_dir(row) {
+    if dir.is_some_and(|dir| dir.bucket().is_gdpr()) && !namespace::is_dir(row) {
         metadata.push(gdpr_flag());
     }
     metadata
@@ -126,7 +127,7 @@ pub fn bucket(row: BucketRow) -> BucketInfo {
         volume_name: row.volume,
         bucket_name: row.name,
         is_version_enabled: false,
-        metadata: Vec::from_iter(is_gdpr(inode.object_id).then(gdpr_flag)),
+        metadata: Vec::from_iter(BucketId(inode.object_id).is_gdpr().then(gdpr_flag)),
         storage_type: StorageTypeProto::Disk.into(),
         creation_time: Some(ms(inode.btime_ns)),
         object_id: Some(inode.object_id),

@@ -8,14 +8,14 @@ use ozone_proto::namespace::{BucketRow, DirRef, Inode};
 use ozone_proto::om::{
     KeyArgs, KeyInfo, ListKeysRequest, ListKeysResponse, ReadKeyRequest, ReadKeyResponse,
 };
+use ozone_tables::FileId;
 
 use super::{PAGE_BYTES, listing, reply_size};
 use crate::error::Result;
 use crate::state::content::file_map;
-use crate::state::namespace::file_id::FileId;
 use crate::state::namespace::{self, bucket_layout, flat, key_path};
 use crate::state::reads::key_info::{self, Names};
-use crate::store::rows::{Rows, decode};
+use crate::store::rows::Rows;
 use crate::tables;
 
 /// Maximum number of keys in one reply.
@@ -166,15 +166,13 @@ impl Level {
 impl PageBuilder<'_> {
     /// Lists an object-store bucket.
     pub fn keys(&mut self, root: &DirRef) -> Result<()> {
-        let bucket = flat::prefix(self.rows, root)?;
-        let prefix = [bucket.as_slice(), self.prefix].concat();
-        let after = [bucket.as_slice(), self.start].concat();
-        let page = self
-            .rows
-            .scan(tables::KEY, &prefix, Some(&after), self.limit + 1)?;
-        for (key, value) in page {
-            let name = &key[bucket.len()..];
-            let row = decode(tables::KEY, &value)?;
+        let bucket = flat::bucket_key(self.rows, root)?;
+        let keys = bucket
+            .objects(self.prefix)
+            .after(&bucket.object(self.start));
+        for (key, value) in tables::KEY.scan_encoded(self.rows, &keys, self.limit + 1)? {
+            let name = key.name();
+            let row = tables::KEY.decode(&value)?;
             let inode = namespace::inode(root, name, super::inode::without_map(row));
             self.offer(name, inode);
             if self.truncated {

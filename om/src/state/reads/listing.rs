@@ -1,20 +1,21 @@
 //! Listings of directories, volumes and buckets. All are paged, so memory use is bounded.
 
-use ozone_proto::namespace::{
-    BucketRow, DirRef, Inode, ReadDirRequest, ReadDirResponse, VolumeRow,
-};
+use ozone_kv::Keys;
+use ozone_proto::ids::VolumeId;
+use ozone_proto::namespace::{DirRef, Inode, ReadDirRequest, ReadDirResponse};
 use ozone_proto::om::{
     InfoBucketRequest, InfoBucketResponse, InfoVolumeRequest, InfoVolumeResponse,
     ListBucketsRequest, ListBucketsResponse, ListVolumeRequest, ListVolumeResponse,
     list_volume_request::Scope,
 };
+use ozone_tables::{BucketKey, VolumeKey};
 
 use super::inode::without_map;
 use super::{PAGE_BYTES, reply_size, snapshots};
 use crate::error::{OmError, Result, refuse};
 use crate::state::namespace::{self, Level, StoredInode, bucket_layout};
 use crate::state::reads::key_info;
-use crate::store::rows::{Rows, decode};
+use crate::store::rows::Rows;
 use crate::tables;
 
 /// Maximum number of entries in one reply.
@@ -78,42 +79,31 @@ pub fn read_snapshots(request: &ReadDirRequest, rows: &impl Rows) -> Result<Read
 }
 
 fn volumes(rows: &impl Rows, dir: &DirRef, after: &[u8], limit: usize) -> Result<Vec<Inode>> {
-    let after = [b"/", after].concat();
-    rows.scan(tables::VOLUME, b"/", Some(&after), limit)?
+    let page = tables::VOLUME.scan(rows, &Keys::all().after(&VolumeKey::new(after)), limit)?;
+    let entries = page
         .into_iter()
-        .map(|(key, value)| {
-            let row: VolumeRow = decode(tables::VOLUME, &value)?;
-            Ok(namespace::inode(
-                dir,
-                &key[1..],
-                row.inode.unwrap_or_default(),
-            ))
-        })
-        .collect()
+        .map(|(key, row)| namespace::inode(dir, key.name(), row.inode.unwrap_or_default()));
+    Ok(entries.collect())
 }
 
 fn buckets(
     rows: &impl Rows,
     dir: &DirRef,
-    volume: u64,
+    volume: VolumeId,
     after: &[u8],
     limit: usize,
 ) -> Result<Vec<Inode>> {
     let volume =
-        namespace::volume_by_id(rows, volume)?.ok_or_else(|| refuse::no_directory(volume))?;
-    let prefix = tables::bucket_key(&volume.name, "");
-    let after = [prefix.as_slice(), after].concat();
-    rows.scan(tables::BUCKET, &prefix, Some(&after), limit)?
+        namespace::volume_by_id(rows, volume)?.ok_or_else(|| refuse::no_directory(volume.0))?;
+    let page = tables::BUCKET.scan(
+        rows,
+        &BucketKey::in_volume(&volume.name).after_name(after),
+        limit,
+    )?;
+    let entries = page
         .into_iter()
-        .map(|(key, value)| {
-            let row: BucketRow = decode(tables::BUCKET, &value)?;
-            Ok(namespace::inode(
-                dir,
-                &key[prefix.len()..],
-                row.inode.unwrap_or_default(),
-            ))
-        })
-        .collect()
+        .map(|(key, row)| namespace::inode(dir, key.name(), row.inode.unwrap_or_default()));
+    Ok(entries.collect())
 }
 
 /// Returns up to `limit` entries of a directory inside a bucket, without their extent maps.
@@ -135,12 +125,12 @@ pub fn info_volume(request: &InfoVolumeRequest, rows: &impl Rows) -> Result<Info
 
 /// ListVolume.
 pub fn list_volumes(request: &ListVolumeRequest, rows: &impl Rows) -> Result<ListVolumeResponse> {
-    let prefix = tables::volume_key(request.prefix());
-    let mut after = request
+    let after = request
         .prev_key
         .as_deref()
         .filter(|k| !k.is_empty())
-        .map(tables::volume_key);
+        .map(VolumeKey::new);
+    let mut keys = Keys::starting_with(&VolumeKey::new(request.prefix())).after(&after);
     let owner = match request.scope() {
         Scope::VolumesByCluster => None,
         _ => request.user_name.clone().filter(|u| !u.is_empty()),
@@ -148,13 +138,13 @@ pub fn list_volumes(request: &ListVolumeRequest, rows: &impl Rows) -> Result<Lis
     let limit = page_size(request.max_keys() as usize);
     let mut volume_info = Vec::new();
     loop {
-        let page = rows.scan(tables::VOLUME, &prefix, after.as_deref(), MAX_PAGE)?;
+        let page = tables::VOLUME.scan_encoded(rows, &keys, MAX_PAGE)?;
         let Some((last, _)) = page.last() else {
             return Ok(ListVolumeResponse { volume_info });
         };
-        after = Some(last.clone());
+        keys.advance(last);
         for (_, value) in &page {
-            let row: VolumeRow = decode(tables::VOLUME, value)?;
+            let row = tables::VOLUME.decode(value)?;
             if owner.as_ref().is_some_and(|o| *o != row.owner) {
                 continue;
             }
@@ -197,22 +187,26 @@ pub fn info_bucket(request: &InfoBucketRequest, rows: &impl Rows) -> Result<Info
 /// ListBuckets.
 pub fn list_buckets(request: &ListBucketsRequest, rows: &impl Rows) -> Result<ListBucketsResponse> {
     let volume = namespace::volume(rows, &request.volume_name)?;
-    let prefix = tables::bucket_key(&volume.name, request.prefix());
+    let prefix = BucketKey::new(&volume.name, request.prefix());
     let after = request
         .start_key
         .as_deref()
         .filter(|k| !k.is_empty())
-        .map(|k| tables::bucket_key(&volume.name, k));
+        .map(|k| BucketKey::new(&volume.name, k));
     let limit = usize::try_from(request.count()).map_err(|_| {
         OmError::refused(
             ozone_proto::om::Status::InvalidRequest,
             "the number of buckets to list is negative",
         )
     })?;
-    let bucket_info = rows
-        .scan(tables::BUCKET, &prefix, after.as_deref(), page_size(limit))?
+    let bucket_info = tables::BUCKET
+        .scan(
+            rows,
+            &Keys::starting_with(&prefix).after(&after),
+            page_size(limit),
+        )?
         .into_iter()
-        .map(|(_, value)| Ok(key_info::bucket(decode(tables::BUCKET, &value)?)))
-        .collect::<Result<_>>()?;
+        .map(|(_, row)| key_info::bucket(row))
+        .collect();
     Ok(ListBucketsResponse { bucket_info })
 }

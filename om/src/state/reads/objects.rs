@@ -17,7 +17,7 @@ use super::{PAGE_BYTES, reply_size};
 use crate::error::Result;
 use crate::state::content::etag;
 use crate::state::namespace::{self, bucket_layout, flat, implied};
-use crate::store::rows::{Rows, decode};
+use crate::store::rows::Rows;
 use crate::tables;
 
 /// Maximum number of entries in one reply.
@@ -155,24 +155,22 @@ impl<'r, R: Rows> Level<'r, R> {
 impl PageBuilder<'_> {
     /// Lists an object-store bucket.
     pub fn keys(&mut self, root: &DirRef) -> Result<()> {
-        let bucket = flat::prefix(self.rows, root)?;
-        let prefix = [bucket.as_slice(), self.prefix].concat();
+        let bucket = flat::bucket_key(self.rows, root)?;
         // With a delimiter, most scanned keys may share a common prefix that is already listed.
         let size = match self.delimiter.is_empty() {
             true => self.limit + 1,
             false => DELIMITER_SCAN.min(self.limit + 1),
         };
         loop {
-            let begin = before(&self.from).map(|name| [bucket.as_slice(), &name].concat());
-            let page = self
-                .rows
-                .scan(tables::KEY, &prefix, begin.as_deref(), size)?;
+            let begin = before(&self.from).map(|name| bucket.object(&name));
+            let keys = bucket.objects(self.prefix).after(&begin);
+            let page = tables::KEY.scan_encoded(self.rows, &keys, size)?;
             for (key, value) in &page {
-                let name = &key[bucket.len()..];
+                let name = key.name();
                 if name < self.from.as_slice() {
                     continue;
                 }
-                let row: InodeRow = decode(tables::KEY, value)?;
+                let row = tables::KEY.decode(value)?;
                 if self.offer(name, &row)? == Flow::Stop {
                     return Ok(());
                 }

@@ -1,11 +1,13 @@
 //! The entries of one directory in S3's key order, where a directory sorts as its name followed by a slash.
 
+use ozone_kv::{Encoded, Keys, Table};
 use ozone_proto::namespace::{DirRef, InodeRow};
+use ozone_tables::ChildKey;
 
 use crate::error::Result;
 use crate::state::namespace;
-use crate::store::rows::{Row, Rows, decode};
-use crate::tables::{self, Table};
+use crate::store::rows::Rows;
+use crate::tables;
 
 /// Maximum number of rows per scan.
 const PAGE: usize = 256;
@@ -22,31 +24,35 @@ pub struct Entries<'a, R: Rows> {
     directory: Option<(Vec<u8>, InodeRow)>,
 }
 
+type Entry = (ChildKey, Encoded<InodeRow>);
+
 /// Rows of one table, page by page.
 struct Pages {
-    table: Table,
-    prefix: Vec<u8>,
-    /// Key of the last row that was read; `None` starts at the first row.
-    after: Option<Vec<u8>>,
-    page: std::iter::Peekable<std::vec::IntoIter<Row>>,
+    table: Table<ChildKey, InodeRow>,
+    /// The keys that are not read yet.
+    rest: Keys<ChildKey>,
+    page: std::iter::Peekable<std::vec::IntoIter<Entry>>,
     size: usize,
     done: bool,
 }
 
 impl Pages {
-    fn new(table: Table, dir: &DirRef, after: Option<Vec<u8>>, size: usize) -> Self {
-        let prefix = tables::children_prefix(dir.volume_id, dir.bucket_id, dir.parent_id);
+    fn new(
+        table: Table<ChildKey, InodeRow>,
+        dir: &DirRef,
+        after: Option<Vec<u8>>,
+        size: usize,
+    ) -> Self {
         Self {
             table,
-            after: after.map(|after| [prefix.as_slice(), &after].concat()),
-            prefix,
+            rest: ChildKey::in_directory(dir).after_name(&after.unwrap_or_default()),
             page: Vec::new().into_iter().peekable(),
             size: size.clamp(2, PAGE),
             done: false,
         }
     }
 
-    fn next(&mut self, rows: &impl Rows) -> Result<Option<Row>> {
+    fn next(&mut self, rows: &impl Rows) -> Result<Option<Entry>> {
         self.fill(rows)?;
         Ok(self.page.next())
     }
@@ -55,16 +61,18 @@ impl Pages {
     fn peek(&mut self, rows: &impl Rows) -> Result<Option<&[u8]>> {
         self.fill(rows)?;
         let next = self.page.peek();
-        Ok(next.map(|(key, _)| &key[self.prefix.len()..]))
+        Ok(next.map(|(key, _)| key.name()))
     }
 
     fn fill(&mut self, rows: &impl Rows) -> Result<()> {
         if self.page.peek().is_some() || self.done {
             return Ok(());
         }
-        let page = rows.scan(self.table, &self.prefix, self.after.as_deref(), self.size)?;
+        let page = self.table.scan_encoded(rows, &self.rest, self.size)?;
         self.done = page.len() < self.size;
-        self.after = page.last().map(|(key, _)| key.clone());
+        if let Some((last, _)) = page.last() {
+            self.rest.advance(last);
+        }
         self.page = page.into_iter().peekable();
         Ok(())
     }
@@ -126,9 +134,8 @@ impl<'a, R: Rows> Entries<'a, R> {
             if rest[0] >= b'/' {
                 continue;
             }
-            let (volume, bucket) = (self.dir.volume_id, self.dir.bucket_id);
-            let key = tables::child_key(volume, bucket, self.dir.parent_id, shorter);
-            if let Some(row) = self.rows.get(tables::DIRECTORY, &key)? {
+            let key = ChildKey::of(&self.dir, shorter);
+            if let Some(row) = tables::DIRECTORY.get(self.rows, &key)? {
                 self.deferred.push((shorter.to_vec(), row));
             }
         }
@@ -165,10 +172,9 @@ impl<'a, R: Rows> Entries<'a, R> {
         let Some((key, value)) = self.files.next(self.rows)? else {
             return Ok(None);
         };
-        let row: InodeRow = decode(tables::FILE, &value)?;
-        let name = key[self.files.prefix.len()..].to_vec();
-        let (volume, bucket) = (self.dir.volume_id, self.dir.bucket_id);
-        let found = namespace::follow(self.rows, volume, bucket, tables::FILE, key, row)?;
+        let row = tables::FILE.decode(&value)?;
+        let name = key.name().to_vec();
+        let found = namespace::follow(self.rows, key, row)?;
         Ok(Some((name, found.row)))
     }
 
@@ -189,9 +195,9 @@ impl<'a, R: Rows> Entries<'a, R> {
                 }));
             }
             if let Some((key, value)) = self.directories.next(self.rows)? {
-                let name = key[self.directories.prefix.len()..].to_vec();
+                let name = key.name().to_vec();
                 self.deferred
-                    .push((name, decode(tables::DIRECTORY, &value)?));
+                    .push((name, tables::DIRECTORY.decode(&value)?));
             }
         }
     }

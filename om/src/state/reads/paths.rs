@@ -1,5 +1,6 @@
 //! Paths for people, from the ids that requests carry.
 
+use ozone_proto::ids::ObjectId;
 use ozone_proto::namespace::{DirRef, InodeRef, LocateRequest};
 
 use crate::state::limits::MAX_DEPTH;
@@ -69,17 +70,18 @@ pub(crate) fn directory(rows: &impl Rows, dir: &DirRef) -> Option<String> {
     if dir.bucket_id == 0 {
         return Some(format!(
             "/{}",
-            namespace::volume_by_id(rows, dir.volume_id).ok()??.name
+            namespace::volume_by_id(rows, dir.volume()).ok()??.name
         ));
     }
-    let bucket = namespace::bucket_by_id(rows, dir.volume_id, dir.bucket_id).ok()??;
+    let bucket = namespace::bucket_by_id(rows, dir.volume(), dir.bucket()).ok()??;
     let (mut below, mut id) = (String::new(), dir.parent_id);
     for _ in 0..MAX_DEPTH {
         if id == dir.bucket_id {
             return Some(format!("/{}/{}{below}", bucket.volume, bucket.name));
         }
         let location =
-            namespace::directory_location(rows, dir.volume_id, dir.bucket_id, id).ok()??;
+            namespace::directory_location(rows, dir.volume(), dir.bucket(), ObjectId(id))
+                .ok()??;
         below = format!("/{}{below}", String::from_utf8_lossy(&location.name));
         id = location.parent_id;
     }

@@ -1,17 +1,20 @@
 //! Snapshot metadata: GetSnapshotInfo, ListSnapshot, and the `.snapshot` directory of a bucket.
 
+use ozone_kv::Keys;
+use ozone_proto::ids::BucketId;
 use ozone_proto::namespace::{DirRef, Inode, InodeKind, InodeRow, SnapshotRow};
 use ozone_proto::om::{
     ListSnapshotRequest, ListSnapshotResponse, SnapshotInfo, SnapshotInfoRequest,
     SnapshotInfoResponse,
 };
+use ozone_tables::SnapshotKey;
 
 use crate::error::{Result, refuse};
 use crate::state::content::block_refs;
 use crate::state::namespace::{self, Level, ROW_VERSION};
 use crate::state::snapshots;
 use crate::state::snapshots::span::SnapshotSpan;
-use crate::store::rows::{Rows, decode};
+use crate::store::rows::Rows;
 use crate::tables;
 
 /// Maximum number of snapshots in one reply.
@@ -35,7 +38,7 @@ pub fn info(request: &SnapshotInfoRequest, rows: &impl Rows) -> Result<SnapshotI
 /// Computes the snapshot's exclusive size on demand.
 fn with_sizes(row: &SnapshotRow, rows: &impl Rows) -> Result<SnapshotInfo> {
     let mut info = snapshots::info(row);
-    let span = SnapshotSpan::around(rows, row.bucket_id, row.index)?;
+    let span = SnapshotSpan::around(rows, BucketId(row.bucket_id), row.index)?;
     let references = block_refs::exclusive_references(rows, &span, MAX_COUNTED_REFS)?;
     let bytes = references.iter().map(|(_, reference)| reference.bytes);
     let exclusive = bytes.fold(0, u64::saturating_add);
@@ -53,15 +56,16 @@ pub fn list(request: &ListSnapshotRequest, rows: &impl Rows) -> Result<ListSnaps
         0 => MAX_PAGE,
         requested => requested.min(MAX_PAGE),
     };
-    let prefix = snapshots::info_key(volume, bucket, request.prefix());
+    let prefix = SnapshotKey::new(volume, bucket, request.prefix());
     let after = Some(request.prev_snapshot()).filter(|name| !name.is_empty());
-    let after = after.map(|name| snapshots::info_key(volume, bucket, name));
-    let mut page = rows.scan(tables::SNAPSHOT_INFO, &prefix, after.as_deref(), limit + 1)?;
+    let after = after.map(|name| SnapshotKey::new(volume, bucket, name));
+    let mut page =
+        tables::SNAPSHOT_INFO.scan(rows, &Keys::starting_with(&prefix).after(&after), limit + 1)?;
     let more = page.len() > limit;
     page.truncate(limit);
     let snapshot_info = page
         .iter()
-        .map(|(_, value)| with_sizes(&decode(tables::SNAPSHOT_INFO, value)?, rows))
+        .map(|(_, row)| with_sizes(row, rows))
         .collect::<Result<Vec<_>>>()?;
     let last_snapshot = match more {
         true => snapshot_info.last().and_then(|last| last.name.clone()),
@@ -79,7 +83,7 @@ fn names_of(dir: &DirRef, rows: &impl Rows) -> Result<(String, String)> {
         return Err(refuse::invalid("only buckets have snapshots"));
     };
     let row = namespace::bucket_by_id(rows, volume, bucket)?
-        .ok_or_else(|| refuse::no_directory(bucket))?;
+        .ok_or_else(|| refuse::no_directory(bucket.0))?;
     Ok((row.volume, row.name))
 }
 
@@ -89,20 +93,18 @@ pub fn child(dir: &DirRef, name: &[u8], rows: &impl Rows) -> Result<Option<Inode
     let Ok(name) = std::str::from_utf8(name) else {
         return Ok(None);
     };
-    let key = snapshots::info_key(&volume, &bucket, name);
-    let row = rows.get(tables::SNAPSHOT_INFO, &key)?;
+    let key = SnapshotKey::new(&volume, &bucket, name);
+    let row = tables::SNAPSHOT_INFO.get(rows, &key)?;
     Ok(row.map(|row| root(dir, row)))
 }
 
 /// Returns up to `limit` entries of `.snapshot` after the name `after`, sorted by name.
 pub fn children(dir: &DirRef, after: &[u8], limit: usize, rows: &impl Rows) -> Result<Vec<Inode>> {
     let (volume, bucket) = names_of(dir, rows)?;
-    let prefix = snapshots::info_key(&volume, &bucket, "");
-    let after = [prefix.as_slice(), after].concat();
-    let page = rows.scan(tables::SNAPSHOT_INFO, &prefix, Some(&after), limit)?;
-    page.iter()
-        .map(|(_, value)| Ok(root(dir, decode(tables::SNAPSHOT_INFO, value)?)))
-        .collect()
+    let prefix = SnapshotKey::new(&volume, &bucket, "");
+    let page =
+        tables::SNAPSHOT_INFO.scan(rows, &Keys::starting_with(&prefix).after_name(after), limit)?;
+    Ok(page.into_iter().map(|(_, row)| root(dir, row)).collect())
 }
 
 /// Returns the inode of `.snapshot` itself. It has the bucket's read and search permissions.
@@ -111,7 +113,7 @@ pub fn directory(dir: &DirRef, rows: &impl Rows) -> Result<InodeRow> {
         return Err(refuse::invalid("only buckets have snapshots"));
     };
     let bucket = namespace::bucket_by_id(rows, volume, bucket)?
-        .ok_or_else(|| refuse::no_directory(bucket))?;
+        .ok_or_else(|| refuse::no_directory(bucket.0))?;
     let inode = bucket.inode.unwrap_or_default();
     Ok(InodeRow {
         version: ROW_VERSION,

@@ -1,14 +1,15 @@
 //! Paged listings of unfinished multipart uploads and their parts.
 
-use ozone_proto::namespace::{BucketRow, MultipartRow, PartRow};
+use ozone_proto::namespace::{BucketRow, MultipartRow};
 use ozone_proto::om::{
     KeyArgs, ListMultipartUploadsRequest, ListMultipartUploadsResponse, MultipartUploadInfo,
     MultipartUploadListPartsRequest, MultipartUploadListPartsResponse, PartInfo, Status,
 };
+use ozone_tables::{BucketKey, PartKey, UploadKey};
 
 use crate::error::{OmError, Result};
 use crate::state::namespace;
-use crate::store::rows::{Rows, decode};
+use crate::store::rows::Rows;
 use crate::tables;
 
 /// Maximum number of entries in one reply.
@@ -34,25 +35,22 @@ pub fn parts(
         ..Default::default()
     };
     let upload = find(&args, &bucket, rows)?;
-    let prefix = tables::parts_prefix(&upload.upload_id);
-    let after = tables::part_key(&upload.upload_id, request.part_number_marker());
+    let after = PartKey::new(&upload.upload_id, request.part_number_marker());
+    let keys = PartKey::of_upload(&upload.upload_id).after(&after);
     let limit = page_size(request.max_parts);
-    let mut page = rows.scan(tables::MULTIPART_PARTS, &prefix, Some(&after), limit + 1)?;
+    let mut page = tables::MULTIPART_PARTS.scan(rows, &keys, limit + 1)?;
     let more = page.len() > limit;
     page.truncate(limit);
     let parts: Vec<PartInfo> = page
-        .iter()
-        .map(|(_, value)| {
-            let part: PartRow = decode(tables::MULTIPART_PARTS, value)?;
-            Ok(PartInfo {
-                part_number: part.number,
-                part_name: String::new(),
-                modification_time: u64::try_from(part.modified_ms).unwrap_or_default(),
-                size: part.inode.map_or(0, |inode| inode.size),
-                e_tag: Some(part.etag),
-            })
+        .into_iter()
+        .map(|(_, part)| PartInfo {
+            part_number: part.number,
+            part_name: String::new(),
+            modification_time: u64::try_from(part.modified_ms).unwrap_or_default(),
+            size: part.inode.map_or(0, |inode| inode.size),
+            e_tag: Some(part.etag),
         })
-        .collect::<Result<_>>()?;
+        .collect();
     Ok(MultipartUploadListPartsResponse {
         next_part_number_marker: parts.last().map(|part| part.part_number),
         is_truncated: Some(more),
@@ -68,30 +66,29 @@ pub fn uploads(
     rows: &impl Rows,
 ) -> Result<ListMultipartUploadsResponse> {
     let bucket = namespace::bucket(rows, &request.volume, &request.bucket)?;
-    let bucket = tables::multipart_prefix(&bucket.volume, &bucket.name);
-    let prefix = [bucket.as_slice(), request.prefix.as_bytes()].concat();
-    let (mut after, skip_through) = match (request.key_marker(), request.upload_id_marker()) {
+    let (volume, name) = (&bucket.volume, &bucket.name);
+    let (after, skip_through) = match (request.key_marker(), request.upload_id_marker()) {
         ("", _) => (None, ""),
-        // All greater names follow this table key.
-        (key, "") => (Some([bucket.as_slice(), key.as_bytes()].concat()), key),
-        (key, id) => {
-            let table_key = [bucket.as_slice(), key.as_bytes(), b"/", id.as_bytes()].concat();
-            (Some(table_key), "")
-        }
+        (key, "") => (Some(UploadKey::before(volume, name, key)), key),
+        (key, id) => (Some(UploadKey::new(volume, name, key, id)), ""),
     };
+    let mut keys = BucketKey::new(volume, name)
+        .uploads(&request.prefix)
+        .after(&after);
     let limit = page_size(request.max_uploads);
     let mut uploads_list = Vec::new();
     loop {
-        let page = rows.scan(tables::MULTIPART_INFO, &prefix, after.as_deref(), limit + 1)?;
+        let page = tables::MULTIPART_INFO.scan(rows, &keys, limit + 1)?;
         let ended = page.len() <= limit;
-        for (table_key, value) in page {
-            let row: MultipartRow = decode(tables::MULTIPART_INFO, &value)?;
+        if let Some((last, _)) = page.last() {
+            keys.advance(last);
+        }
+        for (_, row) in page {
             // The rows of `a` also match the prefix `a/`, because their table keys end with `/<upload id>`.
             let inside = row.key_name.starts_with(request.prefix.as_str());
             if inside && (skip_through.is_empty() || row.key_name.as_str() > skip_through) {
                 uploads_list.push(info(row));
             }
-            after = Some(table_key);
         }
         if ended || uploads_list.len() > limit {
             break;
@@ -119,8 +116,8 @@ fn info(row: MultipartRow) -> MultipartUploadInfo {
 /// Finds the upload to `bucket` that a request names.
 pub fn find(args: &KeyArgs, bucket: &BucketRow, rows: &impl Rows) -> Result<MultipartRow> {
     let id = args.multipart_upload_id();
-    let key = tables::multipart_key(&bucket.volume, &bucket.name, &args.key_name, id);
-    let row = rows.get(tables::MULTIPART_INFO, &key)?;
+    let key = UploadKey::new(&bucket.volume, &bucket.name, &args.key_name, id);
+    let row = tables::MULTIPART_INFO.get(rows, &key)?;
     row.filter(|_| !id.is_empty() && !id.contains('/'))
         .ok_or_else(|| {
             let message = format!("No such multipart upload: {id} of {}", args.key_name);

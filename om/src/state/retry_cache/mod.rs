@@ -9,12 +9,13 @@
 use std::collections::{BTreeSet, HashMap, VecDeque};
 
 use bytes::Bytes;
-use ozone_proto::namespace::{RetryCacheClientRow, RetryCacheRow, SessionRow};
-use prost::Message;
+use ozone_kv::{Batch, Keys};
+use ozone_proto::namespace::{RetryCacheClientRow, RetryCacheRow};
+use ozone_tables::{ReplyClientKey, ReplyKey};
 
 use crate::error::{OmError, Result, refuse};
 use crate::state::namespace::ROW_VERSION;
-use crate::store::rows::{Row, Rows, decode};
+use crate::store::rows::Rows;
 use crate::tables;
 
 /// Maximum number of tracked clients without a session. A client with a session is tracked until the session ends.
@@ -27,8 +28,6 @@ const SHARES: usize = 16;
 const OVERHEAD: usize = 128;
 /// Maximum number of rows that one eviction step drops. Bounds the work of a command.
 const MAX_DROPS: usize = 64;
-/// Rows read at a time.
-const PAGE: usize = 10_000;
 
 /// A random id that a client generates at startup.
 pub type ClientId = [u8; 16];
@@ -79,15 +78,6 @@ struct Reply {
     response: Bytes,
 }
 
-/// Changes of `replyTable`.
-#[derive(Debug, Default)]
-pub struct Changes {
-    /// Keys and values.
-    pub put: Vec<Row>,
-    /// Keys.
-    pub delete: Vec<Vec<u8>>,
-}
-
 impl Default for RetryCache {
     fn default() -> Self {
         Self::with_limits(MAX_CLIENTS, MAX_BYTES)
@@ -116,40 +106,24 @@ impl RetryCache {
     }
 
     fn read(&mut self, rows: &impl Rows) -> Result<()> {
-        let mut after: Option<Vec<u8>> = None;
-        loop {
-            let page = rows.scan(tables::REPLY, &[], after.as_deref(), PAGE)?;
-            let Some((last, _)) = page.last() else { break };
-            after = Some(last.clone());
-            for (key, value) in &page {
-                self.read_row(key, value)?;
-            }
-        }
-        for (_, value) in rows.scan(tables::SESSION, &[], None, usize::MAX)? {
-            let row: SessionRow = decode(tables::SESSION, &value)?;
-            self.session_opened(row.id, &row.client_id);
-        }
-        Ok(())
-    }
-
-    /// A client's row comes before those of its replies.
-    fn read_row(&mut self, key: &[u8], value: &[u8]) -> Result<()> {
-        if let Ok(id) = ClientId::try_from(key) {
-            let row: RetryCacheClientRow = decode(tables::REPLY, value)?;
-            let client = self.clients.entry(id).or_default();
+        tables::REPLY_CLIENT.for_each(rows, Keys::all(), |key, row| {
+            let client = self.clients.entry(key.client).or_default();
             (client.mark, client.last) = (row.low_water_mark, row.last_index);
-            self.idle.insert((row.last_index, id));
-        } else if let Some((client, call)) = key.split_last_chunk::<8>()
-            && let Ok(client) = ClientId::try_from(client)
-        {
-            let row: RetryCacheRow = decode(tables::REPLY, value)?;
+            self.idle.insert((row.last_index, key.client));
+            Ok(())
+        })?;
+        tables::REPLY.for_each(rows, Keys::all(), |key, row| {
             debug_assert!(
-                self.clients.contains_key(&client),
+                self.clients.contains_key(&key.client),
                 "a cached reply has no client row"
             );
-            self.add_reply(client, u64::from_be_bytes(*call), row.index, row.response);
-        }
-        Ok(())
+            self.add_reply(key.client, key.call, row.index, row.response);
+            Ok(())
+        })?;
+        tables::SESSION.for_each(rows, Keys::all(), |_, row| {
+            self.session_opened(row.id, &row.client_id);
+            Ok(())
+        })
     }
 
     /// Returns the cached reply, or `None` for a new call. Refuses a call below the client's low-water mark.
@@ -168,8 +142,8 @@ impl RetryCache {
 
     /// Caches the reply to a call that was applied at `index`, and evicts old entries. The caller must write the
     /// returned changes.
-    pub fn insert(&mut self, call: &Call, index: u64, response: Bytes) -> Changes {
-        let mut changes = Changes::default();
+    pub fn insert(&mut self, call: &Call, index: u64, response: Bytes) -> Batch {
+        let mut changes = Batch::new();
         let client = self.clients.entry(call.client).or_default();
         debug_assert!(index > client.last, "log index {index} does not grow");
         self.idle.remove(&(client.last, call.client));
@@ -185,26 +159,27 @@ impl RetryCache {
             index,
             response: response.clone(),
         };
-        let key = tables::reply_key(&call.client, call.id);
-        changes.put.push((key, row.encode_to_vec()));
+        tables::REPLY.put(&mut changes, &ReplyKey::new(call.client, call.id), &row);
         let mut marked = BTreeSet::from([call.client]);
         // Evict first, so that even a very large reply displaces no other.
         self.evict(&mut changes, &mut marked);
         self.add_reply(call.client, call.id, index, response);
         self.evict_idle_clients(&mut changes, &mut marked);
-        let marks = marked.iter().filter_map(|id| self.client_row(id));
-        changes.put.extend(marks);
+        for id in marked {
+            if let Some(row) = self.client_row(&id) {
+                tables::REPLY_CLIENT.put(&mut changes, &ReplyClientKey::new(id), &row);
+            }
+        }
         changes
     }
 
-    fn client_row(&self, id: &ClientId) -> Option<Row> {
+    fn client_row(&self, id: &ClientId) -> Option<RetryCacheClientRow> {
         let client = self.clients.get(id)?;
-        let row = RetryCacheClientRow {
+        Some(RetryCacheClientRow {
             version: ROW_VERSION,
             low_water_mark: client.mark,
             last_index: client.last,
-        };
-        Some((id.to_vec(), row.encode_to_vec()))
+        })
     }
 
     fn add_reply(&mut self, client: ClientId, id: u64, index: u64, response: Bytes) {
@@ -230,7 +205,7 @@ impl RetryCache {
     }
 
     /// Drops replies of a client to calls below `mark`.
-    fn drop_first(&mut self, id: ClientId, mark: u64, changes: &mut Changes) {
+    fn drop_first(&mut self, id: ClientId, mark: u64, changes: &mut Batch) {
         let Some(client) = self.clients.get_mut(&id) else {
             return;
         };
@@ -250,7 +225,7 @@ impl RetryCache {
             if client.bytes > 0 {
                 self.by_size.insert((client.bytes, id));
             }
-            changes.delete.push(tables::reply_key(&id, reply.id));
+            tables::REPLY.delete(changes, &ReplyKey::new(id, reply.id));
         }
     }
 
@@ -265,7 +240,7 @@ impl RetryCache {
     }
 
     /// Evicts replies while the cache exceeds its capacity.
-    fn evict(&mut self, changes: &mut Changes, marked: &mut BTreeSet<ClientId>) {
+    fn evict(&mut self, changes: &mut Batch, marked: &mut BTreeSet<ClientId>) {
         for _ in 0..MAX_DROPS {
             if self.bytes <= self.max_bytes {
                 return;
@@ -282,7 +257,7 @@ impl RetryCache {
     }
 
     /// Evicts the least recently active clients without a session while there are too many.
-    fn evict_idle_clients(&mut self, changes: &mut Changes, marked: &mut BTreeSet<ClientId>) {
+    fn evict_idle_clients(&mut self, changes: &mut Batch, marked: &mut BTreeSet<ClientId>) {
         while self.idle.len() > self.max_clients {
             let Some((last, id)) = self.idle.first().copied() else {
                 return;
@@ -295,7 +270,7 @@ impl RetryCache {
             self.clients.remove(&id);
             self.idle.remove(&(last, id));
             marked.remove(&id);
-            changes.delete.push(id.to_vec());
+            tables::REPLY_CLIENT.delete(changes, &ReplyClientKey::new(id));
         }
     }
 

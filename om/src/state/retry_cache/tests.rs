@@ -2,20 +2,26 @@
 
 use std::collections::BTreeMap;
 
+use ozone_common::ids::SessionId;
+use ozone_kv::{Batch, EncodeKey, Op, Row, RowSource, TableSpec};
+
+use ozone_proto::namespace::SessionRow;
+use prost::Message;
+
 use super::*;
-use crate::tables::Table;
 
 /// `replyTable` and `sessionTable`.
 #[derive(Default)]
-struct Db(BTreeMap<(Table, Vec<u8>), Vec<u8>>);
+struct Db(BTreeMap<(&'static str, Vec<u8>), Vec<u8>>);
 
 impl Db {
-    fn write(&mut self, changes: Changes) {
-        for (key, value) in changes.put {
-            self.0.insert((tables::REPLY, key), value);
-        }
-        for key in changes.delete {
-            self.0.remove(&(tables::REPLY, key));
+    fn write(&mut self, changes: Batch) {
+        for change in changes {
+            match change {
+                Op::Put { table, key, value } => self.0.insert((table, key), value),
+                Op::Delete { table, key } => self.0.remove(&(table, key)),
+                Op::DeleteRange { .. } => panic!("the cache deletes single rows"),
+            };
         }
     }
 
@@ -24,19 +30,21 @@ impl Db {
     }
 }
 
-impl Rows for Db {
-    fn get_raw(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>> {
-        Ok(self.0.get(&(table, key.to_vec())).cloned())
+impl RowSource for Db {
+    type Error = OmError;
+
+    fn get_raw(&self, table: TableSpec, key: &[u8]) -> Result<Option<Vec<u8>>> {
+        Ok(self.0.get(&(table.name, key.to_vec())).cloned())
     }
 
-    fn scan(
+    fn scan_raw(
         &self,
-        table: Table,
+        table: TableSpec,
         prefix: &[u8],
         after: Option<&[u8]>,
         limit: usize,
     ) -> Result<Vec<Row>> {
-        let in_table = self.0.iter().filter(|((of, _), _)| *of == table);
+        let in_table = self.0.iter().filter(|((of, _), _)| *of == table.name);
         let rows = in_table.map(|((_, key), value)| (key.clone(), value.clone()));
         let wanted = rows.filter(|(key, _)| {
             key.starts_with(prefix) && after.is_none_or(|after| key.as_slice() > after)
@@ -44,10 +52,12 @@ impl Rows for Db {
         Ok(wanted.take(limit).collect())
     }
 
-    fn scan_back(&self, _: Table, _: &[u8], _: &[u8], _: usize) -> Result<Vec<Row>> {
+    fn scan_back_raw(&self, _: TableSpec, _: &[u8], _: &[u8], _: usize) -> Result<Vec<Row>> {
         Err(OmError::Storage("the cache reads its rows forwards".into()))
     }
 }
+
+impl Rows for Db {}
 
 fn client(number: u8) -> ClientId {
     [number; 16]
@@ -169,7 +179,7 @@ fn the_least_recently_active_client_without_a_session_is_evicted() {
         client_id: client(1).to_vec().into(),
         ..Default::default()
     };
-    let key = (tables::SESSION, tables::number_key(&[77]));
+    let key = (tables::SESSION.name(), SessionId(77).encode());
     fixture.db.0.insert(key.clone(), session.encode_to_vec());
     fixture.cache.session_opened(77, &client(1));
     for of in [1, 2, 3] {

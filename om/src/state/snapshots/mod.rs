@@ -10,8 +10,11 @@ pub(crate) mod reads;
 pub mod span;
 
 use ozone_common::names;
+use ozone_kv::Keys;
+use ozone_proto::ids::BucketId;
 use ozone_proto::namespace::SnapshotRow;
 use ozone_proto::om::{SnapshotInfo, SnapshotStatusProto, Status};
+use ozone_tables::{Counter, NewestFirst, SnapshotCountKey, SnapshotIndexKey, SnapshotKey};
 
 use crate::error::{OmError, Result};
 use crate::state::apply::Apply;
@@ -39,19 +42,9 @@ pub const DIRECTORY: &str = ".snapshot";
 /// `DirRef.snapshot` of [`DIRECTORY`].
 pub const LIST: u64 = u64::MAX;
 
-/// Key in [`tables::SNAPSHOT_INFO`].
-pub fn info_key(volume: &str, bucket: &str, name: &str) -> Vec<u8> {
-    format!("/{volume}/{bucket}/{name}").into_bytes()
-}
-
-/// Key in [`tables::SNAPSHOT`].
-pub fn index_key(bucket: u64, index: u64) -> Vec<u8> {
-    tables::number_key(&[bucket, u64::MAX - index])
-}
-
 /// Looks up a snapshot by name, following bucket links. Fails with `FILE_NOT_FOUND`.
 pub fn find(rows: &impl Rows, volume: &str, bucket: &str, name: &str) -> Result<SnapshotRow> {
-    let found = rows.get(tables::SNAPSHOT_INFO, &info_key(volume, bucket, name))?;
+    let found = tables::SNAPSHOT_INFO.get(rows, &SnapshotKey::new(volume, bucket, name))?;
     if let Some(row) = found {
         return Ok(row);
     }
@@ -68,55 +61,47 @@ fn no_such(path: &str) -> OmError {
 }
 
 /// Looks up a snapshot by bucket id and index. Fails with `FILE_NOT_FOUND`.
-pub fn at(rows: &impl Rows, bucket: u64, index: u64) -> Result<SnapshotRow> {
-    let key = rows.get_raw(tables::SNAPSHOT, &index_key(bucket, index))?;
+pub fn at(rows: &impl Rows, bucket: BucketId, index: u64) -> Result<SnapshotRow> {
+    let key = tables::SNAPSHOT.get(rows, &SnapshotIndexKey::new(bucket, NewestFirst(index)))?;
     let row = match key {
-        Some(key) => rows.get(tables::SNAPSHOT_INFO, &key)?,
+        Some(key) => tables::SNAPSHOT_INFO.get(rows, &key)?,
         None => None,
     };
     row.ok_or_else(|| no_such(&index.to_string()))
 }
 
 /// Returns the index of the bucket's newest snapshot before the log index `index`.
-pub fn newest_before(rows: &impl Rows, bucket: u64, index: u64) -> Result<Option<u64>> {
-    let prefix = tables::number_key(&[bucket]);
-    let after = index_key(bucket, index);
-    let found = rows.scan(tables::SNAPSHOT, &prefix, Some(&after), 1)?;
-    Ok(found.first().and_then(|(key, _)| index_of(key)))
+pub fn newest_before(rows: &impl Rows, bucket: BucketId, index: u64) -> Result<Option<u64>> {
+    let older = SnapshotIndexKey::in_bucket(bucket)
+        .after(&SnapshotIndexKey::new(bucket, NewestFirst(index)));
+    let found = tables::SNAPSHOT.scan_keys(rows, &older, 1)?;
+    Ok(found.first().map(|key| key.index.0))
 }
 
 /// Returns the index of the bucket's oldest snapshot after the log index `index`. Scans all snapshots of the bucket.
-pub fn oldest_after(rows: &impl Rows, bucket: u64, index: u64) -> Result<Option<u64>> {
-    let prefix = tables::number_key(&[bucket]);
-    let found = rows.scan(tables::SNAPSHOT, &prefix, None, usize::MAX)?;
-    let newer = found.iter().filter_map(|(key, _)| index_of(key));
+pub fn oldest_after(rows: &impl Rows, bucket: BucketId, index: u64) -> Result<Option<u64>> {
+    let found =
+        tables::SNAPSHOT.scan_keys(rows, &SnapshotIndexKey::in_bucket(bucket), usize::MAX)?;
+    let newer = found.iter().map(|key| key.index.0);
     Ok(newer.take_while(|newer| *newer > index).last())
-}
-
-fn index_of(key: &[u8]) -> Option<u64> {
-    tables::parse_number_key::<2>(key).map(|[_, newest_first]| u64::MAX - newest_first)
 }
 
 /// Returns the number of snapshots in all buckets. Counts the rows if the database has no counter yet.
 pub fn count(rows: &impl Rows) -> Result<u64> {
-    match rows.get_raw(tables::META, tables::SNAPSHOTS_KEY)? {
-        Some(number) => number
-            .try_into()
-            .map(u64::from_be_bytes)
-            .map_err(|_| OmError::Storage("metaTable: bad number of snapshots".into())),
-        None => Ok(rows.scan(tables::SNAPSHOT, &[], None, usize::MAX)?.len() as u64),
+    match tables::SNAPSHOT_COUNT.get(rows, &SnapshotCountKey)? {
+        Some(Counter(count)) => Ok(count),
+        None => Ok(tables::SNAPSHOT.scan(rows, &Keys::all(), usize::MAX)?.len() as u64),
     }
 }
 
 /// Stores the number of snapshots.
 pub fn set_count(apply: &mut Apply<'_>, count: u64) {
-    let number = count.to_be_bytes().to_vec();
-    apply.put_raw(tables::META, tables::SNAPSHOTS_KEY, number);
+    apply.put(tables::SNAPSHOT_COUNT, &SnapshotCountKey, &Counter(count));
 }
 
 /// Whether the bucket has any snapshot.
-pub fn any(rows: &impl Rows, bucket: u64) -> Result<bool> {
-    rows.any(tables::SNAPSHOT, &tables::number_key(&[bucket]))
+pub fn any(rows: &impl Rows, bucket: BucketId) -> Result<bool> {
+    tables::SNAPSHOT.any(rows, &SnapshotIndexKey::in_bucket(bucket))
 }
 
 /// Refuses names that a snapshot cannot have.
@@ -128,8 +113,8 @@ pub fn check_name(name: &str) -> Result<()> {
 }
 
 /// Refuses a name that another snapshot of the bucket has.
-pub fn check_free(rows: &impl Rows, key: &[u8], name: &str) -> Result<()> {
-    if rows.get_raw(tables::SNAPSHOT_INFO, key)?.is_none() {
+pub fn check_free(rows: &impl Rows, key: &SnapshotKey, name: &str) -> Result<()> {
+    if !tables::SNAPSHOT_INFO.contains(rows, key)? {
         return Ok(());
     }
     let message =

@@ -1,5 +1,6 @@
 //! Keeps all names of a file below the same space quotas, because its content counts for only one (docs/adr/0022).
 
+use ozone_proto::ids::ObjectId;
 use ozone_proto::namespace::{BucketRow, DirRef, InodeRef, InodeRow, LocationRow, QuotaMode};
 use ozone_proto::om::Status;
 
@@ -21,7 +22,7 @@ pub(crate) fn check_link(
         return Ok(());
     }
     match links::current_name(apply, source, file)? {
-        Some((parent_id, _)) => check_same_quota(apply, &DirRef { parent_id, ..*to }, to),
+        Some((parent, _)) => check_same_quota(apply, &to.with_parent(parent), to),
         None => Ok(()),
     }
 }
@@ -42,7 +43,7 @@ pub(crate) fn check_move(
     };
     if is_directory
         && has_balances(&bucket)
-        && super::below(apply, from, moved.object_id)?.link_balance == 0
+        && super::below(apply, from, ObjectId(moved.object_id))?.link_balance == 0
     {
         return Ok(());
     }
@@ -95,7 +96,7 @@ fn bucket_with_boundaries(apply: &Apply<'_>, dir: &DirRef) -> Result<Option<Buck
     if !apply.command.layout.has(Feature::LinkBalances) {
         return Ok(None);
     }
-    let bucket = namespace::bucket_by_id(apply, dir.volume_id, dir.bucket_id)?;
+    let bucket = namespace::bucket_by_id(apply, dir.volume(), dir.bucket())?;
     Ok(bucket.filter(|bucket| bucket.quota_mode() == QuotaMode::Directories))
 }
 
@@ -116,7 +117,7 @@ fn nearest_boundary(apply: &Apply<'_>, dir: &DirRef) -> Result<(u64, String)> {
     let mut id = dir.parent_id;
     for _ in 0..=MAX_DEPTH {
         apply.command.count_items_read(1);
-        match namespace::directory_location(apply, dir.volume_id, dir.bucket_id, id)? {
+        match namespace::directory_location(apply, dir.volume(), dir.bucket(), ObjectId(id))? {
             // The top of a deleted tree differs from every live directory, so no link leads out of that tree.
             None => return Ok((id, "the bucket".to_owned())),
             Some(row) if is_boundary(&row) => {

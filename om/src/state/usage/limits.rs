@@ -1,16 +1,19 @@
 //! Enforces the quotas of volumes, buckets and directories. The messages begin as Apache Ozone's do.
 
+use ozone_common::ids::SessionId;
+use ozone_proto::ids::ObjectId;
 use ozone_proto::namespace::{
     Amount, BucketRow, DirRef, LocationRow, Quota, QuotaMode, Reservation, Usage, VolumeRow,
 };
 use ozone_proto::om::Status;
+use ozone_tables::{BucketKey, InodeKey};
 
 use crate::error::{OmError, Result, refuse};
 use crate::state::apply::Apply;
 use crate::state::limits::MAX_DEPTH;
 use crate::state::namespace;
 use crate::store::layout_version::Feature;
-use crate::store::rows::{Rows, decode};
+use crate::store::rows::Rows;
 use crate::tables;
 
 /// Maximum number of buckets in a volume with a space quota. Each change of their quotas reads them all.
@@ -120,8 +123,8 @@ pub(crate) fn check_bucket(apply: &Apply<'_>, bucket: &mut BucketRow, change: Us
 pub(crate) fn drop_ended_reservations(rows: &impl Rows, bucket: &mut BucketRow) -> Result<()> {
     let state = bucket.accounting.get_or_insert_default();
     for reservation in std::mem::take(&mut state.reservations) {
-        let key = tables::number_key(&[reservation.session]);
-        if rows.get_raw(tables::SESSION, &key)?.is_some() {
+        let key = SessionId(reservation.session);
+        if tables::SESSION.contains(rows, &key)? {
             state.reservations.push(reservation);
         }
     }
@@ -141,10 +144,10 @@ pub(crate) fn update_mode(bucket: &mut BucketRow, directories: i64) {
 }
 
 /// Removes the row of the directory `id` in the bucket of `dir`, and with it its usage and quota. Returns the usage.
-pub(crate) fn remove_directory(apply: &mut Apply<'_>, dir: &DirRef, id: u64) -> Result<Usage> {
-    let (volume, bucket) = (dir.volume_id, dir.bucket_id);
+pub(crate) fn remove_directory(apply: &mut Apply<'_>, dir: &DirRef, id: ObjectId) -> Result<Usage> {
+    let (volume, bucket) = (dir.volume(), dir.bucket());
     let row = namespace::directory_location(apply, volume, bucket, id)?.unwrap_or_default();
-    apply.delete(tables::DIRECTORY_ID, &tables::id_key(volume, bucket, id));
+    apply.delete(tables::DIRECTORY_ID, &InodeKey::new(volume, bucket, id));
     if row.quota.is_some()
         && let Some(mut bucket) = namespace::bucket_by_id(apply, volume, bucket)?
     {
@@ -156,12 +159,13 @@ pub(crate) fn remove_directory(apply: &mut Apply<'_>, dir: &DirRef, id: u64) -> 
 
 /// Returns the quota and the usage of `dir` and of each ancestor that has a quota, up to the bucket.
 pub(crate) fn above(rows: &impl Rows, dir: &DirRef) -> Result<Vec<(Quota, Usage)>> {
-    let Some(bucket) = namespace::bucket_by_id(rows, dir.volume_id, dir.bucket_id)? else {
+    let Some(bucket) = namespace::bucket_by_id(rows, dir.volume(), dir.bucket())? else {
         return Ok(Vec::new());
     };
     let (mut found, mut id) = (Vec::new(), dir.parent_id);
     for _ in (0..MAX_DEPTH).take_while(|_| bucket.quota_mode() == QuotaMode::Directories) {
-        let Some(row) = namespace::directory_location(rows, dir.volume_id, dir.bucket_id, id)?
+        let Some(row) =
+            namespace::directory_location(rows, dir.volume(), dir.bucket(), ObjectId(id))?
         else {
             break;
         };
@@ -177,21 +181,16 @@ pub(crate) fn above(rows: &impl Rows, dir: &DirRef) -> Result<Vec<(Quota, Usage)
 
 /// Returns the buckets of a volume, without links.
 fn buckets(rows: &impl Rows, volume: &str) -> Result<Vec<BucketRow>> {
-    let found = rows.scan(
-        tables::BUCKET,
-        &tables::bucket_key(volume, ""),
-        None,
-        MAX_BUCKETS + 1,
-    )?;
+    let found = tables::BUCKET.scan(rows, &BucketKey::in_volume(volume), MAX_BUCKETS + 1)?;
     if found.len() > MAX_BUCKETS {
         return Err(refuse::invalid(format!(
             "a volume with a space quota can have at most {MAX_BUCKETS} buckets: use the quotas of buckets alone"
         )));
     }
-    let rows = found.iter().map(|(_, value)| decode(tables::BUCKET, value));
-    let mut buckets: Vec<BucketRow> = rows.collect::<Result<_>>()?;
-    buckets.retain(|bucket| !namespace::is_link(bucket));
-    Ok(buckets)
+    let buckets = found.into_iter().map(|(_, row)| row);
+    Ok(buckets
+        .filter(|bucket| !namespace::is_link(bucket))
+        .collect())
 }
 
 /// Refuses the state unless the space quotas of the volume's buckets fit into its own. `unlimited` is the message for a

@@ -10,12 +10,13 @@ pub mod recount;
 
 use std::collections::BTreeMap;
 
+use ozone_proto::ids::{BucketId, ObjectId, VolumeId};
 use ozone_proto::namespace::{Amount, BucketRow, DirRef, InodeRow, LocationRow, Usage};
+use ozone_tables::{FileId, InodeKey};
 
 use crate::error::Result;
 use crate::state::apply::Apply;
 use crate::state::limits::MAX_DEPTH;
-use crate::state::namespace::file_id::FileId;
 use crate::state::namespace::{self, Slot, links};
 use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
@@ -25,7 +26,7 @@ use crate::tables;
 #[derive(Debug, Default)]
 pub struct PendingUsage {
     /// By volume, bucket and directory id.
-    changes: BTreeMap<(u64, u64), BTreeMap<u64, Usage>>,
+    changes: BTreeMap<(VolumeId, BucketId), BTreeMap<ObjectId, Usage>>,
     /// The operation may exceed quotas, because it removes a name or repairs counters.
     pub(crate) is_exempt: bool,
     /// A mount has acknowledged the change already, and has reserved quota for it.
@@ -52,8 +53,8 @@ pub fn of_part(row: &InodeRow) -> Usage {
 }
 
 /// Returns the usage below the directory `id` in the bucket of `dir`.
-pub fn below(rows: &impl Rows, dir: &DirRef, id: u64) -> Result<Usage> {
-    let location = namespace::directory_location(rows, dir.volume_id, dir.bucket_id, id)?;
+pub fn below(rows: &impl Rows, dir: &DirRef, id: ObjectId) -> Result<Usage> {
+    let location = namespace::directory_location(rows, dir.volume(), dir.bucket(), id)?;
     Ok(location.and_then(|row| row.usage).unwrap_or_default())
 }
 
@@ -61,8 +62,8 @@ impl Apply<'_> {
     /// Adds `change` to the usage of `dir`.
     pub fn account(&mut self, dir: &DirRef, change: Usage) {
         if dir.bucket_id != 0 && change != Usage::default() {
-            let bucket = self.usage.changes.entry((dir.volume_id, dir.bucket_id));
-            *bucket.or_default().entry(dir.parent_id).or_default() += change;
+            let bucket = self.usage.changes.entry((dir.volume(), dir.bucket()));
+            *bucket.or_default().entry(dir.parent()).or_default() += change;
         }
     }
 
@@ -76,18 +77,17 @@ impl Apply<'_> {
         row: &InodeRow,
     ) -> Result<()> {
         let change = row.content_usage() - before;
-        let parent_id = match slot {
+        let parent = match slot {
             _ if change == Usage::default() => None,
-            Slot::Row {
-                table: tables::INODE,
-                ..
-            } => links::first(self, FileId::of(dir, row))?.map(|(directory, _)| directory),
-            Slot::Row { key, .. } => tables::parse_child_key(key).map(|key| key.parent),
-            Slot::Key { dir, .. } => Some(dir.parent_id),
+            Slot::Inode(_) => {
+                links::first(self, FileId::of(dir, row))?.map(|(directory, _)| directory)
+            }
+            Slot::Directory(key) | Slot::File(key) => Some(key.parent()),
+            Slot::Key { dir, .. } => Some(dir.parent()),
             _ => None,
         };
-        if let Some(parent_id) = parent_id {
-            self.account(&DirRef { parent_id, ..*dir }, change);
+        if let Some(parent) = parent {
+            self.account(&dir.with_parent(parent), change);
         }
         Ok(())
     }
@@ -131,11 +131,11 @@ pub(crate) fn settle(apply: &mut Apply<'_>) -> Result<()> {
 fn settle_directories(
     apply: &mut Apply<'_>,
     bucket: &BucketRow,
-    changes: BTreeMap<u64, Usage>,
+    changes: BTreeMap<ObjectId, Usage>,
 ) -> Result<Usage> {
     let root = namespace::bucket_root(bucket);
     let mut total = Usage::default();
-    let mut ancestors: BTreeMap<u64, (LocationRow, Usage)> = BTreeMap::new();
+    let mut ancestors: BTreeMap<ObjectId, (LocationRow, Usage)> = BTreeMap::new();
     for (mut id, change) in changes {
         // A trial has no consistent view, so it may see a cycle.
         let limit = if apply.is_trial() {
@@ -144,27 +144,27 @@ fn settle_directories(
             usize::MAX
         };
         for _ in 0..limit {
-            if id == root.bucket_id {
+            if id == root.bucket().root() {
                 total += change.without_link_balance();
                 break;
             }
             if !ancestors.contains_key(&id) {
                 apply.command.count_items_read(1);
-                let row = namespace::directory_location(apply, root.volume_id, root.bucket_id, id)?;
+                let row = namespace::directory_location(apply, root.volume(), root.bucket(), id)?;
                 ancestors.extend(row.map(|row| (id, (row, Usage::default()))));
             }
             let Some((row, sum)) = ancestors.get_mut(&id) else {
                 break;
             };
             *sum += change;
-            id = row.parent_id;
+            id = ObjectId(row.parent_id);
         }
     }
     for (id, (mut row, change)) in ancestors {
         if change != Usage::default() {
             limits::check_directory(apply, bucket, &row, change)?;
             *row.usage.get_or_insert_default() += change;
-            let key = tables::id_key(root.volume_id, root.bucket_id, id);
+            let key = InodeKey::of(&root, id);
             apply.put(tables::DIRECTORY_ID, &key, &row);
         }
     }

@@ -5,20 +5,17 @@
 
 use std::collections::BTreeMap;
 
-use ozone_kv::ReadView;
-use ozone_proto::namespace::{BucketRow, DirRef, InodeKind, InodeShare, OwnerUsage, Usage};
+use ozone_kv::{KeyCodec, Table};
+use ozone_proto::ids::BucketId;
+use ozone_proto::namespace::{DirRef, InodeKind, InodeRow, InodeShare, OwnerUsage, Usage};
+use ozone_tables::{BucketIdKey, ObjectKey, OwnerKey, OwnerShare};
 
-use super::recount::for_each;
 use crate::error::{OmError, Result};
 use crate::state::apply::Apply;
 use crate::state::namespace::flat;
-use crate::store;
 use crate::store::layout_version::Feature;
-use crate::store::rows::{Rows, decode};
-use crate::tables::{self, Table};
-
-/// The tables that have the inodes of a bucket with directories.
-const TREE: [Table; 3] = [tables::FILE, tables::DIRECTORY, tables::INODE];
+use crate::store::rows::Rows;
+use crate::tables;
 
 /// Usage by user and gid.
 type Sums = BTreeMap<(String, u32), Usage>;
@@ -35,23 +32,14 @@ pub(crate) fn settle(apply: &mut Apply<'_>) -> Result<()> {
     if !apply.command.layout.has(Feature::OwnerUsage) || apply.is_trial() {
         return Ok(());
     }
-    let mut buckets: BTreeMap<u64, Sums> = BTreeMap::new();
-    for table in TREE.into_iter().chain([tables::KEY]) {
-        for (key, new) in apply.rows.changed_rows(table.0) {
-            let old = apply.rows.base().get(table.0, key).map_err(store::fault)?;
-            let share = |row: Option<&[u8]>| row.map(|row| decode(table, row)).transpose();
-            let (old, new): (Option<InodeShare>, _) = (share(old.as_deref())?, share(new)?);
-            if old == new {
-                continue;
-            }
-            let sums = buckets.entry(bucket_of(apply, table, key)?).or_default();
-            let removed = old.map(|inode| (-usage_of(&inode), inode));
-            let added = new.map(|inode| (usage_of(&inode), inode));
-            for (change, inode) in removed.into_iter().chain(added) {
-                *sums.entry((inode.owner, inode.gid)).or_default() += change;
-            }
-        }
+    let mut buckets = BTreeMap::new();
+    for table in [tables::FILE, tables::DIRECTORY] {
+        sum_changes(apply, table, &mut buckets, |key| Ok(key.bucket()))?;
     }
+    sum_changes(apply, tables::INODE, &mut buckets, |key| Ok(key.bucket))?;
+    sum_changes(apply, tables::KEY, &mut buckets, |key| {
+        bucket_of(apply, &key)
+    })?;
     for (bucket, sums) in buckets {
         for change in changes(sums) {
             add(apply, bucket, change)?;
@@ -69,38 +57,47 @@ fn changes(sums: Sums) -> impl Iterator<Item = OwnerUsage> {
     })
 }
 
-/// Returns the id of the bucket that has the inode row `key`.
-fn bucket_of(rows: &impl Rows, table: Table, key: &[u8]) -> Result<u64> {
-    let end = key
-        .iter()
-        .enumerate()
-        .filter(|(_, byte)| **byte == b'/')
-        .nth(2);
-    let bucket_key = &key[..end.map_or(0, |(at, _)| at)];
-    let id = match table {
-        tables::KEY => rows
-            .get::<BucketRow>(tables::BUCKET, bucket_key)?
-            .map(|bucket| bucket.id()),
-        _ => tables::bucket_of_id_key(bucket_key),
-    };
-    id.ok_or_else(|| OmError::Storage(format!("{}: a row has no bucket", table.0)))
+/// Adds the operation's changes of one table to the sums of their buckets.
+fn sum_changes<K: KeyCodec>(
+    apply: &Apply<'_>,
+    table: Table<K, InodeRow>,
+    buckets: &mut BTreeMap<BucketId, Sums>,
+    bucket_of: impl Fn(K) -> Result<BucketId>,
+) -> Result<()> {
+    for (key, new) in apply.rows.changed_rows(table.name()) {
+        let key = table.decode_key(key)?;
+        let old: Option<OwnerShare> = table.get_as(apply.rows.base(), &key)?;
+        let new = new.map(|row| table.decode_value_as(row)).transpose()?;
+        if old == new {
+            continue;
+        }
+        let sums = buckets.entry(bucket_of(key)?).or_default();
+        let removed = old.map(|OwnerShare(inode)| (-usage_of(&inode), inode));
+        let added = new.map(|OwnerShare(inode)| (usage_of(&inode), inode));
+        for (change, inode) in removed.into_iter().chain(added) {
+            *sums.entry((inode.owner, inode.gid)).or_default() += change;
+        }
+    }
+    Ok(())
+}
+
+fn bucket_of(rows: &impl Rows, key: &ObjectKey) -> Result<BucketId> {
+    let id = tables::BUCKET
+        .get(rows, &key.bucket())?
+        .map(|bucket| bucket.id());
+    id.ok_or_else(|| OmError::Storage("keyTable: a row has no bucket".into()))
 }
 
 /// Adds a change to the row of its user and group.
-pub(crate) fn add(apply: &mut Apply<'_>, bucket: u64, change: OwnerUsage) -> Result<()> {
-    let key = tables::owner_key(bucket, &change.user, change.gid);
-    let stored: OwnerUsage = apply.get(tables::META, &key)?.unwrap_or_default();
+pub(crate) fn add(apply: &mut Apply<'_>, bucket: BucketId, change: OwnerUsage) -> Result<()> {
+    let key = OwnerKey::new(bucket, &change.user, change.gid);
+    let stored = tables::OWNER_USAGE.get(apply, &key)?.unwrap_or_default();
     let sum = stored.usage.unwrap_or_default() + change.usage.unwrap_or_default();
-    match sum == Usage::default() {
-        true => apply.delete(tables::META, &key),
-        false => apply.put(
-            tables::META,
-            &key,
-            &OwnerUsage {
-                usage: Some(sum),
-                ..change
-            },
-        ),
+    if sum == Usage::default() {
+        apply.delete(tables::OWNER_USAGE, &key);
+    } else {
+        let usage = Some(sum);
+        apply.put(tables::OWNER_USAGE, &key, &OwnerUsage { usage, ..change });
     }
     Ok(())
 }
@@ -112,22 +109,22 @@ pub fn compare(
     go_on: &dyn Fn() -> Result<()>,
 ) -> Result<Vec<OwnerUsage>> {
     let mut sums = Sums::new();
-    let (sources, prefix) = match root.is_object_store() {
-        true => (&[tables::KEY][..], flat::prefix(rows, root)?),
-        false => (
-            &TREE[..],
-            tables::inodes_prefix(root.volume_id, root.bucket_id),
-        ),
+    let mut count = |OwnerShare(inode)| {
+        let usage = usage_of(&inode);
+        *sums.entry((inode.owner, inode.gid)).or_default() += usage;
+        go_on()
     };
-    for table in sources {
-        for_each(rows, *table, &prefix, |_, inode: InodeShare| {
-            let usage = usage_of(&inode);
-            *sums.entry((inode.owner, inode.gid)).or_default() += usage;
-            go_on()
-        })?;
+    if root.is_object_store() {
+        let objects = flat::bucket_key(rows, root)?.objects(b"");
+        tables::KEY.for_each_as(rows, objects, |_, inode| count(inode))?;
+    } else {
+        let bucket = BucketIdKey::of(root);
+        for table in [tables::FILE, tables::DIRECTORY] {
+            table.for_each_as(rows, bucket.entries(), |_, inode| count(inode))?;
+        }
+        tables::INODE.for_each_as(rows, bucket.inodes(), |_, inode| count(inode))?;
     }
-    let stored = tables::owners_prefix(root.bucket_id);
-    for_each(rows, tables::META, &stored, |_, row: OwnerUsage| {
+    tables::OWNER_USAGE.for_each(rows, OwnerKey::in_bucket(root.bucket()), |_, row| {
         *sums.entry((row.user, row.gid)).or_default() += -row.usage.unwrap_or_default();
         Ok(())
     })?;

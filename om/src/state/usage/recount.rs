@@ -3,23 +3,22 @@
 //! The leader compares each directory's counters with its entries in one view of the database, and proposes the
 //! differences. A difference commutes with all later operations, so none has to wait.
 
-use ozone_proto::namespace::{
-    BucketRow, Correction, DirRef, LocationRow, MultipartRow, PartRow, Usage,
-};
+use ozone_kv::Keys;
+use ozone_proto::namespace::{BucketRow, Correction, DirRef, Usage};
+use ozone_tables::{BucketIdKey, BucketKey, FileId, PartKey};
 
-use crate::error::{OmError, Result};
-use crate::state::namespace::file_id::FileId;
+use crate::error::Result;
 use crate::state::namespace::{self, StoredInode, bucket_layout, links, unlink};
 use crate::state::usage;
-use crate::store::rows::{Rows, decode};
-use crate::tables::{self, Table};
+use crate::store::rows::Rows;
+use crate::tables;
 
 /// Rows read at a time.
 const PAGE: usize = 256;
 
 pub(crate) fn due_buckets(rows: &impl Rows) -> Result<Vec<DirRef>> {
     let mut due = Vec::new();
-    for_each(rows, tables::BUCKET, b"/", |_, bucket: BucketRow| {
+    tables::BUCKET.for_each(rows, Keys::all(), |_, bucket| {
         if bucket.is_recount_due() && !namespace::is_link(&bucket) {
             due.push(namespace::bucket_root(&bucket));
         }
@@ -33,7 +32,7 @@ type Report<'a> = &'a mut dyn FnMut(Option<Correction>) -> Result<()>;
 
 /// Reports each directory of a bucket whose counters differ from the sum of its entries. Blocks.
 pub fn compare(rows: &impl Rows, root: &DirRef, report: Report<'_>) -> Result<()> {
-    let Some(bucket) = namespace::bucket_by_id(rows, root.volume_id, root.bucket_id)? else {
+    let Some(bucket) = namespace::bucket_by_id(rows, root.volume(), root.bucket())? else {
         return Ok(());
     };
     let mut check = |directory, stored: Usage| {
@@ -50,19 +49,9 @@ pub fn compare(rows: &impl Rows, root: &DirRef, report: Report<'_>) -> Result<()
             change: Some(change),
         }))
     };
-    let prefix = tables::inodes_prefix(root.volume_id, root.bucket_id);
-    for_each(
-        rows,
-        tables::DIRECTORY_ID,
-        &prefix,
-        |key, row: LocationRow| {
-            let id = std::str::from_utf8(&key[prefix.len()..])
-                .ok()
-                .and_then(|id| id.parse().ok());
-            let id = id.ok_or_else(|| OmError::Storage("directoryIdTable: bad key".into()))?;
-            check(id, row.usage.unwrap_or_default())
-        },
-    )?;
+    tables::DIRECTORY_ID.for_each(rows, BucketIdKey::of(root).inodes(), |key, row| {
+        check(key.object.0, row.usage.unwrap_or_default())
+    })?;
     check(
         root.bucket_id,
         bucket.usage() - sum_of_parts(rows, &bucket)?,
@@ -89,14 +78,14 @@ fn sum_of_entries(rows: &impl Rows, dir: &DirRef, report: Report<'_>) -> Result<
 fn of_entry(rows: &impl Rows, dir: &DirRef, name: &[u8], found: &StoredInode) -> Result<Usage> {
     let row = &found.row;
     if namespace::is_dir(row) {
-        return Ok(usage::of_name(true) + usage::below(rows, dir, row.object_id)?);
+        return Ok(usage::of_name(true) + usage::below(rows, dir, row.id())?);
     }
     if !unlink::is_shared(&found.slot) {
         return Ok(usage::of_name(false) + row.content_usage());
     }
     let file = FileId::of(dir, row);
     let mut sum = usage::of_name(false) + links::balance(file, 1);
-    if links::first(rows, file)?.is_some_and(|first| first.0 == dir.parent_id && first.1 == name) {
+    if links::first(rows, file)?.is_some_and(|first| first.0 == dir.parent() && first.1 == name) {
         sum += row.content_usage() - links::balance(file, row.nlink.into());
     }
     Ok(sum)
@@ -104,39 +93,13 @@ fn of_entry(rows: &impl Rows, dir: &DirRef, name: &[u8], found: &StoredInode) ->
 
 fn sum_of_parts(rows: &impl Rows, bucket: &BucketRow) -> Result<Usage> {
     let mut sum = Usage::default();
-    let uploads = tables::multipart_prefix(&bucket.volume, &bucket.name);
-    for_each(
-        rows,
-        tables::MULTIPART_INFO,
-        &uploads,
-        |_, upload: MultipartRow| {
-            let parts = tables::parts_prefix(&upload.upload_id);
-            for_each(rows, tables::MULTIPART_PARTS, &parts, |_, part: PartRow| {
-                sum += usage::of_part(&part.inode.unwrap_or_default());
-                Ok(())
-            })
-        },
-    )?;
+    let uploads = BucketKey::of_row(bucket).uploads("");
+    tables::MULTIPART_INFO.for_each(rows, uploads, |_, upload| {
+        let parts = PartKey::of_upload(&upload.upload_id);
+        tables::MULTIPART_PARTS.for_each(rows, parts, |_, part| {
+            sum += usage::of_part(&part.inode.unwrap_or_default());
+            Ok(())
+        })
+    })?;
     Ok(sum)
-}
-
-/// Visits the rows under `prefix`, one page in memory at a time.
-pub(super) fn for_each<M: prost::Message + Default>(
-    rows: &impl Rows,
-    table: Table,
-    prefix: &[u8],
-    mut visit: impl FnMut(&[u8], M) -> Result<()>,
-) -> Result<()> {
-    let mut after = None;
-    loop {
-        let page = rows.scan(table, prefix, after.as_deref(), PAGE)?;
-        let is_last = page.len() < PAGE;
-        for (key, value) in page {
-            visit(&key, decode(table, &value)?)?;
-            after = Some(key);
-        }
-        if is_last {
-            return Ok(());
-        }
-    }
 }

@@ -7,15 +7,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::BytesMut;
 use ozone_common::rng::Rng;
-use ozone_proto::bucket::is_gdpr;
+use ozone_proto::ids::BucketId;
 use ozone_proto::namespace::{
     Extent, InodeRow, PackQueueRow, PackedFile, PackedRange, Replication, Secret, extent::Source,
 };
+use ozone_tables::{FileId, PackingDueKey};
 
 use crate::error::Result;
 use crate::state::content::{extents, file_map, packing_queue};
 use crate::state::namespace;
-use crate::state::namespace::file_id::FileId;
 use crate::store::rows::Rows;
 
 /// Target size of a block. Bounds the space that a single referenced byte can keep allocated.
@@ -31,7 +31,7 @@ pub type ReplicationKey = (i32, i32);
 /// The parameters of one scan of the queue.
 pub struct QueueScan<'a> {
     /// Key of the last processed entry; `None` starts at the head of the queue.
-    pub after: Option<Vec<u8>>,
+    pub after: Option<PackingDueKey>,
     /// Current time in ms since the epoch. Entries that are due later are ignored.
     pub now_ms: i64,
     /// Maximum number of entries to scan.
@@ -61,7 +61,7 @@ pub struct Batch {
     /// Number of files skipped because their replication is unavailable.
     pub skipped: usize,
     /// The `after` key of the next scan; `None` restarts at the head of the queue.
-    pub next: Option<Vec<u8>>,
+    pub next: Option<PackingDueKey>,
     /// Whether a file did not fit into its block. The next scan must start at that file.
     overflowed: bool,
 }
@@ -69,10 +69,10 @@ pub struct Batch {
 /// Collects the inline data of due files.
 pub fn collect_due(rows: &impl Rows, scan: &QueueScan<'_>) -> Result<Batch> {
     let mut batch = Batch::default();
-    let due = packing_queue::due(rows, scan.now_ms, (scan.after.as_deref(), scan.limit))?;
+    let due = packing_queue::due(rows, scan.now_ms, (scan.after.as_ref(), scan.limit))?;
     let reached_end = due.len() < scan.limit;
-    for (key, id) in due {
-        batch.add(rows, scan, id)?;
+    for key in due {
+        batch.add(rows, scan, key.file)?;
         if !batch.overflowed {
             batch.next = Some(key);
         }
@@ -90,8 +90,8 @@ impl Batch {
             return Ok(());
         };
         let gone = PackedFile {
-            bucket_id: id.bucket,
-            object_id: id.object,
+            bucket_id: id.bucket.0,
+            object_id: id.object.0,
             ..Default::default()
         };
         let location = queued.location.clone().unwrap_or_default();
@@ -125,7 +125,11 @@ impl Batch {
 impl BlockContent {
     /// Encrypts the data of each file in a GDPR bucket, with a new secret for each file.
     pub(super) fn encrypt(&mut self, rng: &dyn Rng) {
-        for file in self.files.iter_mut().filter(|file| is_gdpr(file.bucket_id)) {
+        for file in self
+            .files
+            .iter_mut()
+            .filter(|file| BucketId(file.bucket_id).is_gdpr())
+        {
             let secret = file.secret.insert(Secret::generate(|| rng.u64()));
             for range in &file.ranges {
                 let data = &mut self.data[range.block_offset as usize..][..range.length as usize];
@@ -147,8 +151,8 @@ impl BlockContent {
         queued: &PackQueueRow,
     ) -> Result<PackedFile> {
         let mut file = PackedFile {
-            bucket_id: id.bucket,
-            object_id: id.object,
+            bucket_id: id.bucket.0,
+            object_id: id.object.0,
             ..Default::default()
         };
         let mut from = queued.from;

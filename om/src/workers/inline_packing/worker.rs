@@ -19,6 +19,7 @@ use ozone_proto::namespace::{
 use ozone_proto::om::Type;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
+use ozone_tables::PackingDueKey;
 
 use crate::error::{OmError, Result};
 use crate::ops;
@@ -52,7 +53,7 @@ pub struct InlinePacker {
 #[derive(Default)]
 struct Pass {
     /// Key of the last queue entry that was processed.
-    after: Option<Vec<u8>>,
+    after: Option<PackingDueKey>,
     /// Whether the pass skipped files because their replication is unavailable.
     skipped: bool,
     /// Time spent scanning the queue.
@@ -82,7 +83,7 @@ impl Pass {
     }
 
     /// Records where a scan ended, and returns when the next scan is due.
-    fn advance(&mut self, next: Option<Vec<u8>>) -> Next {
+    fn advance(&mut self, next: Option<PackingDueKey>) -> Next {
         self.after = next;
         if self.after.is_some() {
             return Next::Now;
@@ -258,8 +259,14 @@ fn unexpected() -> OmError {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use ozone_proto::ids::{BucketId, ObjectId};
+    use ozone_tables::FileId;
 
     const THREE: ReplicationKey = (1, 3);
+
+    fn key(due_ms: u64) -> PackingDueKey {
+        PackingDueKey::new(due_ms, FileId::new(BucketId(1), ObjectId(2)))
+    }
 
     #[test]
     fn an_unavailable_replication_backs_off_up_to_the_limit() {
@@ -278,8 +285,8 @@ mod tests {
     #[test]
     fn a_pass_scans_the_whole_queue_and_then_pauses() {
         let mut pass = Pass::default();
-        assert_eq!(pass.advance(Some(vec![1])), Next::Now);
-        assert_eq!(pass.after, Some(vec![1]));
+        assert_eq!(pass.advance(Some(key(1))), Next::Now);
+        assert_eq!(pass.after, Some(key(1)));
         assert_eq!(pass.advance(None), Next::After(SCAN_INTERVAL));
         assert_eq!(pass.after, None);
         pass.scan_time = Duration::from_secs(2);

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use ozone_kv::Keys;
 use ozone_om::state::snapshots;
 use ozone_om::state::snapshots::change_log::Changes;
 use ozone_om::state::snapshots::diff::compute::Comparison;
@@ -27,7 +28,7 @@ impl Model {
         let mut report = reports.begin().unwrap();
         let comparison = Comparison {
             backwards: false,
-            changes: Changes::between(&*store, self.root.bucket_id, first, last),
+            changes: Changes::between(&*store, self.root.bucket(), first, last),
             from,
             to,
             root: self.root,
@@ -43,7 +44,7 @@ impl Model {
             .recorded
             .values()
             .map(|(index, recorded)| {
-                let row = snapshots::at(&*store, self.root.bucket_id, *index).unwrap();
+                let row = snapshots::at(&*store, self.root.bucket(), *index).unwrap();
                 let checkpoint = self.om.state.checkpoints.open(&row).unwrap();
                 assert_eq!(
                     tree(&checkpoint, self.root),
@@ -75,13 +76,10 @@ impl Model {
         let mut seen = blocks(&self.live());
         seen.extend(self.recorded.values().flat_map(|(_, tree)| blocks(tree)));
         let store = self.om.state.store().unwrap();
-        let rows = store
-            .scan(tables::FREED_BLOCK, &[], None, usize::MAX)
+        let rows = tables::FREED_BLOCK
+            .scan(&store, &Keys::all(), usize::MAX)
             .unwrap();
-        let freed: BTreeSet<u64> = rows
-            .iter()
-            .map(|(key, _)| tables::block_of_freed_key(key).unwrap()[1])
-            .collect();
+        let freed: BTreeSet<u64> = rows.iter().map(|(key, _)| key.block.local.0).collect();
         let all: BTreeSet<u64> = (1..self.next_block).collect();
         let expected: BTreeSet<u64> = all.difference(&seen).copied().collect();
         assert_eq!(freed, expected);

@@ -2,10 +2,10 @@
 
 use std::cell::Cell;
 
+use ozone_kv::{Row, RowSource, TableSpec};
 use ozone_om::state::snapshots::diff::store::ReportStore;
 use ozone_om::state::{namespace, snapshots};
-use ozone_om::store::rows::{Row, Rows};
-use ozone_om::tables::Table;
+use ozone_om::store::rows::Rows;
 use ozone_proto::namespace::*;
 use ozone_proto::om::om_request::Body;
 
@@ -19,36 +19,40 @@ struct CountingRows<R> {
     rows_read: Cell<usize>,
 }
 
-impl<R: Rows> Rows for CountingRows<R> {
-    fn get_raw(&self, table: Table, key: &[u8]) -> ozone_om::error::Result<Option<Vec<u8>>> {
+impl<R: Rows> RowSource for CountingRows<R> {
+    type Error = ozone_om::OmError;
+
+    fn get_raw(&self, table: TableSpec, key: &[u8]) -> ozone_om::error::Result<Option<Vec<u8>>> {
         self.rows_read.set(self.rows_read.get() + 1);
         self.rows.get_raw(table, key)
     }
 
-    fn scan(
+    fn scan_raw(
         &self,
-        table: Table,
+        table: TableSpec,
         prefix: &[u8],
         after: Option<&[u8]>,
         limit: usize,
     ) -> ozone_om::error::Result<Vec<Row>> {
-        let found = self.rows.scan(table, prefix, after, limit)?;
+        let found = self.rows.scan_raw(table, prefix, after, limit)?;
         self.rows_read.set(self.rows_read.get() + found.len() + 1);
         Ok(found)
     }
 
-    fn scan_back(
+    fn scan_back_raw(
         &self,
-        table: Table,
+        table: TableSpec,
         prefix: &[u8],
         at: &[u8],
         limit: usize,
     ) -> ozone_om::error::Result<Vec<Row>> {
-        let found = self.rows.scan_back(table, prefix, at, limit)?;
+        let found = self.rows.scan_back_raw(table, prefix, at, limit)?;
         self.rows_read.set(self.rows_read.get() + found.len() + 1);
         Ok(found)
     }
 }
+
+impl<R: Rows> Rows for CountingRows<R> {}
 
 /// Returns the rows read and the entries of a diff. The bucket has `names` files, and gets `changes` writes, renames
 /// and deletions each.
@@ -89,7 +93,7 @@ fn diff_cost(names: usize, changes: usize) -> (usize, u64) {
     model.snapshot();
     let store = model.om.state.store().unwrap();
     let opened = model.recorded.values().map(|(index, _)| {
-        let row = snapshots::at(&*store, model.root.bucket_id, *index).unwrap();
+        let row = snapshots::at(&*store, model.root.bucket(), *index).unwrap();
         let rows = CountingRows {
             rows: model.om.state.checkpoints.open(&row).unwrap(),
             rows_read: Cell::new(0),

@@ -38,17 +38,13 @@ fn snapshots_preserve_their_trees_and_retain_exactly_their_blocks() {
         }
         model.check_blocks();
         let left = [
-            tables::BLOCK_REF,
-            tables::SNAPSHOT_BLOCK,
-            tables::SNAPSHOT_DELETED,
-            tables::CHANGE_LOG,
-            tables::LINK,
+            model.om.rows(tables::BLOCK_REF),
+            model.om.rows(tables::SNAPSHOT_BLOCK),
+            model.om.rows(tables::SNAPSHOT_DELETED),
+            model.om.rows(tables::CHANGE_LOG),
+            model.om.rows(tables::LINK),
         ];
-        assert_eq!(
-            left.map(|table| model.om.rows(table)),
-            [0; 5],
-            "seed {seed}"
-        );
+        assert_eq!(left, [0; 5], "seed {seed}");
         let checkpoints = dir.path().join("om.db/snapshots");
         let kept = std::fs::read_dir(checkpoints).map_or(0, Iterator::count);
         assert_eq!(kept, 0, "checkpoints of deleted snapshots");
@@ -84,7 +80,7 @@ fn an_interrupted_checkpoint_is_completed_at_startup() {
     model.om.state.flush().unwrap();
     let log = model.om.log.clone();
     let store = model.om.state.store().unwrap();
-    let row = snapshots::at(&*store, model.root.bucket_id, log.len() as u64).unwrap();
+    let row = snapshots::at(&*store, model.root.bucket(), log.len() as u64).unwrap();
     drop(store);
     model.om = Om::open(tempfile::tempdir().unwrap().path());
     // Simulate a power cut between the flush and the last hard link.

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use ozone_kv::Keys;
 use ozone_om::state::namespace;
-use ozone_om::store::rows::Rows;
 use ozone_om::tables;
 use ozone_proto::namespace::*;
 use ozone_proto::om::om_request::Body;
@@ -172,11 +172,10 @@ impl Model {
             self.om.purge();
         }
         let store = self.om.state.store().unwrap();
-        let deleted = store.scan(tables::SNAPSHOT_DELETED, &[], None, usize::MAX);
+        let deleted = tables::SNAPSHOT_DELETED.scan_keys(&store, &Keys::all(), usize::MAX);
         drop(store);
-        for (key, _) in deleted.unwrap() {
-            let [_, index] = tables::parse_number_key::<2>(&key).unwrap();
-            self.reclaim(index);
+        for key in deleted.unwrap() {
+            self.reclaim(key.index);
         }
     }
 

@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ozone_om::state::content::file_map;
-use ozone_om::state::namespace::file_id::FileId;
 use ozone_om::state::snapshots::diff::entry::DiffEntry;
 use ozone_om::state::{namespace, reads};
 use ozone_om::store::rows::Rows;
 use ozone_proto::namespace::extent::Source;
 use ozone_proto::namespace::*;
+use ozone_tables::FileId;
 
 /// One entry of a tree.
 #[derive(Debug, Clone, PartialEq)]

@@ -26,7 +26,7 @@ fn the_periodic_comparison_finds_an_om_that_differs_and_it_takes_a_new_copy() {
             .store()
             .unwrap();
         let mut rows = store.overlay();
-        rows.put(tables::S3_SECRET.0, b"stray".to_vec(), Vec::new());
+        rows.put(tables::S3_SECRET.name(), b"stray".to_vec(), Vec::new());
         store.write(rows).unwrap();
         store.flush().unwrap();
     }
@@ -36,7 +36,9 @@ fn the_periodic_comparison_finds_an_om_that_differs_and_it_takes_a_new_copy() {
         copied.then_some(()).ok_or("no new copy".to_owned())
     });
     let alarms = [1, 2, 3].map(|om| cluster.log(Daemon::OmNode(om))).concat();
-    assert!(alarms.contains("differs from the majority") && alarms.contains(tables::S3_SECRET.0));
-    let table = |report: &serde_json::Value| report["tables"][tables::S3_SECRET.0].clone();
+    assert!(
+        alarms.contains("differs from the majority") && alarms.contains(tables::S3_SECRET.name())
+    );
+    let table = |report: &serde_json::Value| report["tables"][tables::S3_SECRET.name()].clone();
     assert_eq!(table(&cluster.assert_equal_oms()), table(&correct));
 }

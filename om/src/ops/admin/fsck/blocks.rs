@@ -1,11 +1,14 @@
 //! Queries by block.
 
+use ozone_common::ids::{BlockId, ContainerId};
+use ozone_kv::{EncodeKey, Keys};
 use ozone_proto::fsck::{Block, BlockPage, BlockUse, ListReferenced, MAX_ITEMS};
+use ozone_proto::ids::BucketId;
 use ozone_proto::namespace::{DirRef, InodeRef};
+use ozone_tables::{BlockRefKey, FileId, InodeKey};
 
-use crate::error::{OmError, Result};
+use crate::error::Result;
 use crate::state::content::block_refs;
-use crate::state::namespace::file_id::FileId;
 use crate::state::namespace::{links, locations};
 use crate::state::reads::paths;
 use crate::store::rows::Rows;
@@ -16,42 +19,42 @@ const FREED_PAGE: usize = 20_000;
 
 /// Lists the referenced blocks of a container. The cost does not depend on the number of references to each.
 pub(crate) fn referenced(rows: &impl Rows, list: &ListReferenced) -> Result<BlockPage> {
-    let prefix = tables::number_key(&[list.container]);
+    let rest =
+        |after: &[u8]| BlockRefKey::in_container(ContainerId(list.container)).after_cursor(after);
     let (mut page, mut after) = (BlockPage::default(), list.after.to_vec());
-    while let Some((key, _)) = rows
-        .scan(tables::BLOCK_REF, &prefix, Some(&after), 1)?
-        .pop()
-    {
+    while let Some(key) = tables::BLOCK_REF.scan_keys(rows, &rest(&after), 1)?.pop() {
         if page.blocks.len() == (list.limit as usize).clamp(1, MAX_ITEMS) {
             page.next = Some(after.into());
             break;
         }
-        let ids = key.get(..16).and_then(tables::parse_number_key);
-        let [container, local] =
-            ids.ok_or_else(|| OmError::Storage("blockRefTable: bad key".into()))?;
-        page.blocks.push(Block { container, local });
-        after = tables::number_key(&[container, local, u64::MAX]);
+        page.blocks.push(listed(key.block));
+        after = BlockRefKey::cursor_after(key.block);
     }
     Ok(page)
 }
 
+fn listed(block: BlockId) -> Block {
+    Block {
+        container: block.container.0,
+        local: block.local.0,
+    }
+}
+
 /// Lists the blocks that are freed, and that SCM has not accepted for deletion yet.
 pub(crate) fn freed(rows: &impl Rows, after: &[u8]) -> Result<BlockPage> {
-    let found = rows.scan(tables::FREED_BLOCK, &[], Some(after), FREED_PAGE)?;
-    let blocks = found
-        .iter()
-        .filter_map(|(key, _)| tables::block_of_freed_key(key))
-        .map(|[container, local]| Block { container, local });
+    let found =
+        tables::FREED_BLOCK.scan_keys(rows, &Keys::all().after_cursor(after), FREED_PAGE)?;
     Ok(BlockPage {
-        blocks: blocks.collect(),
-        next: found.get(FREED_PAGE - 1).map(|(key, _)| key.clone().into()),
+        blocks: found.iter().map(|key| listed(key.block)).collect(),
+        next: found.get(FREED_PAGE - 1).map(|key| key.encode().into()),
     })
 }
 
 pub(crate) fn use_of(rows: &impl Rows, Block { container, local }: Block) -> Result<BlockUse> {
-    Ok(if block_refs::is_referenced(rows, container, local)? {
+    let block = BlockId::new(container, local);
+    Ok(if block_refs::is_referenced(rows, block)? {
         BlockUse::Referenced
-    } else if block_refs::is_open(rows, container, local)? {
+    } else if block_refs::is_open(rows, block)? {
         BlockUse::Open
     } else {
         BlockUse::None
@@ -60,11 +63,10 @@ pub(crate) fn use_of(rows: &impl Rows, Block { container, local }: Block) -> Res
 
 /// Returns the path of a file that refers to the block and is not deleted. Tries the first [`MAX_ITEMS`] references.
 pub(crate) fn live_file(rows: &impl Rows, block: Block) -> Result<Option<String>> {
-    let prefix = tables::number_key(&[block.container, block.local]);
-    for (key, _) in rows.scan(tables::BLOCK_REF, &prefix, None, MAX_ITEMS)? {
-        // The references of snapshots have longer keys.
-        if let Some([_, _, bucket, object]) = tables::parse_number_key(&key)
-            && let Some(path) = path_of(rows, FileId { bucket, object })?
+    let references = BlockRefKey::of_block(BlockId::new(block.container, block.local));
+    for key in tables::BLOCK_REF.scan_keys(rows, &references, MAX_ITEMS)? {
+        if key.birth.is_none()
+            && let Some(path) = path_of(rows, key.file)?
         {
             return Ok(Some(path));
         }
@@ -74,21 +76,23 @@ pub(crate) fn live_file(rows: &impl Rows, block: Block) -> Result<Option<String>
 
 /// Keys of object stores, parts and orphans have no index by id, and appear as `#id` in their bucket.
 fn path_of(rows: &impl Rows, file: FileId) -> Result<Option<String>> {
-    let Some(volume) = locations::get(rows, file.bucket, 0)?.and_then(|bucket| bucket.dir) else {
+    let Some(volume) =
+        locations::get(rows, file.bucket.root(), BucketId::NONE)?.and_then(|bucket| bucket.dir)
+    else {
         return Ok(None);
     };
-    let key = tables::id_key(volume.volume_id, file.bucket, file.object);
-    if rows.get_raw(tables::DELETED, &key)?.is_some() {
+    let key = InodeKey::new(volume.volume(), file.bucket, file.object);
+    if tables::DELETED.contains(rows, &key)? {
         return Ok(None);
     }
     let located = locations::get(rows, file.object, file.bucket)?
-        .and_then(|InodeRef { dir, name, .. }| Some((dir?.parent_id, name.to_vec())));
-    let (parent_id, name) = links::first(rows, file)?
+        .and_then(|InodeRef { dir, name, .. }| Some((dir?.parent(), name.to_vec())));
+    let (parent, name) = links::first(rows, file)?
         .or(located)
-        .unwrap_or_else(|| (file.bucket, format!("#{}", file.object).into_bytes()));
+        .unwrap_or_else(|| (file.bucket.root(), format!("#{}", file.object).into_bytes()));
     let dir = DirRef {
-        bucket_id: file.bucket,
-        parent_id,
+        bucket_id: file.bucket.0,
+        parent_id: parent.0,
         ..volume
     };
     let name = String::from_utf8_lossy(&name);

@@ -3,18 +3,19 @@
 //! Names are visited in table order, which the rename of a directory does not change. The rename of a file may move it
 //! behind the cursor, so a second sweep lists the files that have changed since the first page.
 
+use ozone_kv::{EncodeKey, Encoded, KeyCodec, Keys, Table};
 use ozone_proto::fsck::{ExtentCursor, ExtentPage, ListExtents, PartialFile, Scope, Stage};
-use ozone_proto::namespace::{
-    BucketRow, DirRef, InodeKind, InodeRow, MultipartRow, OrphanRow, PartRow,
-};
+use ozone_proto::ids::{BucketId, ObjectId};
+use ozone_proto::namespace::{DirRef, InodeKind, InodeRow};
+use ozone_tables::{BucketIdKey, BucketKey, LastCommandKey, PartKey};
 
 use super::page::Page;
 use super::scope;
 use crate::error::{OmError, Result};
 use crate::state::{limits, namespace, snapshots};
 use crate::store::checkpoints::Checkpoints;
-use crate::store::rows::{Row, Rows, decode};
-use crate::tables::{self, Table};
+use crate::store::rows::Rows;
+use crate::tables;
 
 /// Returns the next page. It may be empty although more follow.
 pub(crate) fn list(
@@ -22,11 +23,9 @@ pub(crate) fn list(
     live: &impl Rows,
     checkpoints: &Checkpoints,
 ) -> Result<ExtentPage> {
-    let last = live.get_raw(tables::TRANSACTION_INFO, tables::LAST_COMMAND_KEY)?;
-    let [index] = last
-        .as_deref()
-        .and_then(tables::parse_number_key)
-        .unwrap_or([0]);
+    let index = tables::LAST_COMMAND
+        .get(live, &LastCommandKey)?
+        .map_or(0, |last| last.0);
     let at = match request.cursor {
         Some(cursor) => cursor,
         None => ExtentCursor {
@@ -68,9 +67,10 @@ struct Walk<'a> {
 struct Tree<'a> {
     rows: &'a dyn Rows,
     root: DirRef,
+    bucket: BucketKey,
     path: String,
     /// The id and the path of the directory that was visited last.
-    directory: Option<(u64, String)>,
+    directory: Option<(ObjectId, String)>,
 }
 
 impl Walk<'_> {
@@ -98,10 +98,12 @@ impl Walk<'_> {
     /// Returns false after the last bucket.
     fn next_bucket(&mut self, live: &impl Rows) -> Result<bool> {
         let wanted = &self.scope.buckets[..];
-        let next = live
-            .scan(tables::BUCKET, wanted, Some(&self.at.bucket), 1)?
-            .pop();
-        let Some((key, _)) = next.filter(|(key, _)| wanted.ends_with(b"/") || key == wanted) else {
+        let rest = Keys::with_prefix(wanted).after_cursor(&self.at.bucket[..]);
+        let next = tables::BUCKET
+            .scan_keys(live, &rest, 1)?
+            .first()
+            .map(EncodeKey::encode);
+        let Some(key) = next.filter(|key| wanted.ends_with(b"/") || key == wanted) else {
             return Ok(false);
         };
         self.at.bucket = key.into();
@@ -122,35 +124,37 @@ impl Walk<'_> {
 
     /// Skips a bucket or a snapshot that was deleted meanwhile.
     fn visit_bucket(&mut self, live: &impl Rows, checkpoints: &Checkpoints) -> Result<()> {
-        let bucket: Option<BucketRow> = live.get(tables::BUCKET, &self.at.bucket)?;
+        let key = tables::BUCKET.decode_key(&self.at.bucket)?;
+        let bucket = tables::BUCKET.get(live, &key)?;
         let Some(bucket) = bucket.filter(|row| !namespace::is_link(row)) else {
             self.enter(Stage::NextBucket);
             return Ok(());
         };
         let tree = Tree {
             rows: live,
+            bucket: key,
             root: namespace::bucket_root(&bucket),
             path: format!("/{}/{}", bucket.volume, bucket.name),
             directory: None,
         };
         if self.at.stage() == Stage::NextSnapshot {
-            return self.next_snapshot(live, tree.root.bucket_id);
+            return self.next_snapshot(live, tree.root.bucket());
         }
         if self.at.snapshot == 0 {
             return self.visit_tree(tree);
         }
-        match snapshots::at(live, tree.root.bucket_id, self.at.snapshot) {
+        match snapshots::at(live, tree.root.bucket(), self.at.snapshot) {
             Ok(row) => self.visit_tree(Tree {
                 rows: &checkpoints.open(&row)?,
                 path: format!("{}/{}/{}", tree.path, snapshots::DIRECTORY, row.name),
                 ..tree
             }),
-            Err(error) if error.is_refusal() => self.next_snapshot(live, tree.root.bucket_id),
+            Err(error) if error.is_refusal() => self.next_snapshot(live, tree.root.bucket()),
             Err(error) => Err(error),
         }
     }
 
-    fn next_snapshot(&mut self, live: &impl Rows, bucket: u64) -> Result<()> {
+    fn next_snapshot(&mut self, live: &impl Rows, bucket: BucketId) -> Result<()> {
         let wants_all = matches!(self.scope.snapshot, None | Some(snapshots::LIST));
         let before = match self.at.snapshot {
             0 | snapshots::LIST => self.at.started.saturating_add(1),
@@ -179,7 +183,7 @@ impl Walk<'_> {
                     extents_in_table: true,
                     ..InodeRow::default()
                 };
-                let file = (tree.root.bucket_id, &row);
+                let file = (tree.root.bucket(), &row);
                 self.at.partial = self.page.add(&tree.rows, file, rest, true)?;
                 continue;
             }
@@ -197,58 +201,61 @@ impl Walk<'_> {
         Ok(())
     }
 
-    fn next_row(&mut self, tree: &Tree<'_>, table: Table, prefix: &[u8]) -> Result<Option<Row>> {
-        let row = tree
-            .rows
-            .scan(table, prefix, Some(&self.at.after), 1)?
+    fn next_row<K: KeyCodec, V: ozone_kv::ValueCodec>(
+        &mut self,
+        tree: &Tree<'_>,
+        table: Table<K, V>,
+        keys: Keys<K>,
+    ) -> Result<Option<(K, Encoded<V>)>> {
+        let row = table
+            .scan_encoded(tree.rows, &keys.after_cursor(&self.at.after[..]), 1)?
             .pop();
-        Ok(row.inspect(|(key, _)| self.at.after = key.clone().into()))
+        Ok(row.inspect(|(key, _)| self.at.after = key.encode().into()))
     }
 
     fn next_key(&mut self, tree: &Tree<'_>) -> Result<bool> {
-        let prefix = [&self.at.bucket[..], b"/", &self.scope.name].concat();
-        let Some((key, value)) = self.next_row(tree, tables::KEY, &prefix)? else {
+        let objects = tree.bucket.objects(&self.scope.name);
+        let Some((key, value)) = self.next_row(tree, tables::KEY, objects)? else {
             return Ok(false);
         };
-        if self.scope.name.is_empty() || matches!(key.get(prefix.len()), None | Some(b'/')) {
-            let below = String::from_utf8_lossy(&key[self.at.bucket.len()..]);
-            let path = format!("{}{below}", tree.path);
-            self.add(tree, path, &decode(tables::KEY, &value)?)?;
+        if self.scope.name.is_empty()
+            || matches!(key.name().get(self.scope.name.len()), None | Some(b'/'))
+        {
+            let path = format!("{}/{}", tree.path, String::from_utf8_lossy(key.name()));
+            self.add(tree, path, &tables::KEY.decode(&value)?)?;
         }
         Ok(true)
     }
 
     fn next_file(&mut self, tree: &mut Tree<'_>) -> Result<bool> {
-        let (volume, bucket) = (tree.root.volume_id, tree.root.bucket_id);
-        let wants_one = !self.scope.name.is_empty();
-        let prefix = if wants_one {
-            tables::child_key(volume, bucket, self.scope.directory, &self.scope.name)
-        } else {
-            tables::inodes_prefix(volume, bucket)
-        };
-        let row = self.next_row(tree, tables::FILE, &prefix)?;
-        let Some((key, value)) = row.filter(|(key, _)| !wants_one || *key == prefix) else {
+        let bucket = BucketIdKey::of(&tree.root);
+        let only = (!self.scope.name.is_empty()).then(|| {
+            bucket
+                .inode(ObjectId(self.scope.directory))
+                .child(&self.scope.name)
+        });
+        let keys = only
+            .as_ref()
+            .map_or_else(|| bucket.entries(), Keys::starting_with);
+        let row = self.next_row(tree, tables::FILE, keys)?;
+        let Some((key, value)) = row.filter(|(key, _)| only.is_none_or(|only| *key == only)) else {
             return Ok(false);
         };
-        let entry = tables::parse_child_key(&key)
-            .ok_or_else(|| OmError::Storage("fileTable: bad key".into()))?;
         if tree
             .directory
             .as_ref()
-            .is_none_or(|(id, _)| *id != entry.parent)
+            .is_none_or(|(id, _)| *id != key.parent())
         {
-            let path = self.directory_path(tree, entry.parent)?;
-            tree.directory = path.map(|path| (entry.parent, path));
+            let path = self.directory_path(tree, key.parent().0)?;
+            tree.directory = path.map(|path| (key.parent(), path));
         }
         let Some((_, above)) = &tree.directory else {
-            // Skips the directory: `0` is the byte after the slash that ends its id.
-            let id = tables::id_key(volume, bucket, entry.parent);
-            self.at.after = [&id[..], b"0"].concat().into();
+            self.at.after = key.directory().cursor_after_children().into();
             return Ok(true);
         };
-        let path = format!("{above}/{}", String::from_utf8_lossy(entry.name));
-        let inode = decode(tables::FILE, &value)
-            .and_then(|row| namespace::follow(&tree.rows, volume, bucket, tables::FILE, key, row));
+        let path = format!("{above}/{}", String::from_utf8_lossy(key.name()));
+        let row = tables::FILE.decode(&value).map_err(OmError::from);
+        let inode = row.and_then(|row| namespace::follow(&tree.rows, key, row));
         match inode {
             Ok(inode) => self.add(tree, path, &inode.row)?,
             Err(error) => self.page.add_fault(path, error.message()),
@@ -258,11 +265,11 @@ impl Walk<'_> {
 
     /// Returns `None` for a directory outside the scope, or below a deleted one.
     fn directory_path(&mut self, tree: &Tree<'_>, mut id: u64) -> Result<Option<String>> {
-        let (volume, bucket) = (tree.root.volume_id, tree.root.bucket_id);
+        let (volume, bucket) = (tree.root.volume(), tree.root.bucket());
         let (mut names, mut is_inside) = (Vec::new(), self.scope.directory == 0);
         loop {
             is_inside |= id == self.scope.directory;
-            if id == bucket {
+            if id == bucket.0 {
                 break;
             }
             if names.len() > limits::MAX_DEPTH {
@@ -272,7 +279,9 @@ impl Walk<'_> {
                 break;
             }
             self.page.charge(1);
-            let Some(row) = namespace::directory_location(&tree.rows, volume, bucket, id)? else {
+            let Some(row) =
+                namespace::directory_location(&tree.rows, volume, bucket, ObjectId(id))?
+            else {
                 return Ok(None);
             };
             names.push(String::from_utf8_lossy(&row.name).into_owned());
@@ -284,11 +293,11 @@ impl Walk<'_> {
     }
 
     fn next_orphan(&mut self, tree: &Tree<'_>) -> Result<bool> {
-        let prefix = tables::inodes_prefix(tree.root.volume_id, tree.root.bucket_id);
-        let Some((_, value)) = self.next_row(tree, tables::ORPHAN, &prefix)? else {
+        let orphans = BucketIdKey::of(&tree.root).inodes();
+        let Some((_, value)) = self.next_row(tree, tables::ORPHAN, orphans)? else {
             return Ok(false);
         };
-        let orphan: OrphanRow = decode(tables::ORPHAN, &value)?;
+        let orphan = tables::ORPHAN.decode(&value)?;
         let mut row = orphan.inode.unwrap_or_default();
         row.update_id = row.update_id.max(orphan.death);
         let path = format!("{}/#{} (unlinked and open)", tree.path, row.object_id);
@@ -298,34 +307,25 @@ impl Walk<'_> {
 
     /// The cursor passes an upload only after its last part.
     fn next_part(&mut self, tree: &Tree<'_>) -> Result<bool> {
-        let prefix = [&self.at.bucket[..], b"/"].concat();
-        let after = Some(&self.at.after[..]);
-        let Some((key, value)) = tree
-            .rows
-            .scan(tables::MULTIPART_INFO, &prefix, after, 1)?
-            .pop()
-        else {
+        let uploads = tree.bucket.uploads("").after_cursor(&self.at.after[..]);
+        let Some((key, upload)) = tables::MULTIPART_INFO.scan(tree.rows, &uploads, 1)?.pop() else {
             return Ok(false);
         };
-        let upload: MultipartRow = decode(tables::MULTIPART_INFO, &value)?;
-        let prefix = tables::parts_prefix(&upload.upload_id);
+        let mut parts = PartKey::of_upload(&upload.upload_id);
         let after = std::mem::take(&mut self.at.after_part);
-        let after = Some(&after[..]).filter(|after| after.starts_with(&prefix));
-        match tree
-            .rows
-            .scan(tables::MULTIPART_PARTS, &prefix, after, 1)?
-            .pop()
-        {
-            Some((key, value)) => {
-                self.at.after_part = key.into();
-                let part: PartRow = decode(tables::MULTIPART_PARTS, &value)?;
+        if after.starts_with(parts.prefix()) {
+            parts = parts.after_cursor(after);
+        }
+        match tables::MULTIPART_PARTS.scan(tree.rows, &parts, 1)?.pop() {
+            Some((key, part)) => {
+                self.at.after_part = key.encode().into();
                 let path = format!(
                     "{}/{} (part {} of upload {})",
                     tree.path, upload.key_name, part.number, upload.upload_id
                 );
                 self.add(tree, path, &part.inode.unwrap_or_default())?;
             }
-            None => self.at.after = key.into(),
+            None => self.at.after = key.encode().into(),
         }
         Ok(true)
     }
@@ -342,7 +342,7 @@ impl Walk<'_> {
             from: 0,
             to: row.size,
         };
-        let file = (tree.root.bucket_id, row);
+        let file = (tree.root.bucket(), row);
         self.at.partial = self.page.add(&tree.rows, file, whole, repeated)?;
         Ok(())
     }

@@ -1,11 +1,13 @@
 //! One page of extents, with the budget that bounds its cost and its size.
 
+use ozone_common::ids::BlockId;
 use ozone_proto::fsck::{Block, BlockExtent, FileExtents, MAX_ITEMS, PartialFile};
+use ozone_proto::ids::{BucketId, ObjectId};
 use ozone_proto::namespace::{Extent, InodeRow, extent::Source};
+use ozone_tables::{BlockRefKey, FileId};
 
 use crate::error::Result;
 use crate::state::content::{extents, file_map};
-use crate::state::namespace::file_id::FileId;
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -45,13 +47,13 @@ impl<'a> Page<'a> {
     pub(super) fn add(
         &mut self,
         tree: &impl Rows,
-        (bucket, row): (u64, &InodeRow),
+        (bucket, row): (BucketId, &InodeRow),
         range: PartialFile,
         repeated: bool,
     ) -> Result<Option<PartialFile>> {
         let file = FileId {
             bucket,
-            object: range.object,
+            object: ObjectId(range.object),
         };
         let limit = self.budget.max(row.extents.len()).max(1);
         let (extents, more) = file_map::read(tree, file, row, range.from, range.to, limit)?;
@@ -91,8 +93,8 @@ impl<'a> Page<'a> {
             Some(Source::Block(source)) => {
                 let (container, local) = (source.container, source.local);
                 let block = Block { container, local };
-                let reference = tables::number_key(&[container, local, file.bucket, file.object]);
-                if !self.live.any(tables::BLOCK_REF, &reference)? {
+                let reference = BlockRefKey::of_file(BlockId::new(container, local), file);
+                if !tables::BLOCK_REF.any(self.live, &reference)? {
                     listed.fault = Some(format!("blockRefTable lacks the reference to {block}"));
                 }
                 listed.extents.push(BlockExtent {

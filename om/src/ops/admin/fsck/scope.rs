@@ -1,7 +1,9 @@
 //! Resolves the path of a check once, so that a later rename of its directory does not matter.
 
+use ozone_kv::EncodeKey;
 use ozone_proto::fsck::Scope;
 use ozone_proto::namespace::DirRef;
+use ozone_tables::BucketKey;
 
 use crate::error::Result;
 use crate::state::namespace::{self, flat, key_path};
@@ -23,11 +25,11 @@ pub(super) fn resolve(path: &str, live: &impl Rows, checkpoints: &Checkpoints) -
     }
     if bucket.is_empty() && key.is_empty() {
         namespace::volume(live, volume)?;
-        return Ok(of_buckets(tables::bucket_key(volume, "")));
+        return Ok(of_buckets(BucketKey::in_volume(volume).prefix().to_vec()));
     }
     let row = namespace::bucket(live, volume, bucket)?;
     let root = namespace::bucket_root(&row);
-    let mut scope = of_buckets(tables::bucket_key(&row.volume, &row.name));
+    let mut scope = of_buckets(BucketKey::of_row(&row).encode());
     if let Some((name, key)) = snapshots::reads::split(key) {
         let snapshot = snapshots::find(live, volume, bucket, name)?;
         narrow(&mut scope, &checkpoints.open(&snapshot)?, &root, key)?;
@@ -55,8 +57,8 @@ fn narrow(scope: &mut Scope, tree: &impl Rows, root: &DirRef, key: &str) -> Resu
             scope.name = name.to_vec().into();
         }
         None => {
-            let below = [&flat::prefix(tree, root)?, key.as_bytes(), b"/"].concat();
-            if !tree.any(tables::KEY, &below)? {
+            let below = flat::bucket_key(tree, root)?.objects(format!("{key}/").as_bytes());
+            if !tables::KEY.any(tree, &below)? {
                 return Err(key_path::not_found(key));
             }
             scope.name = key.to_owned().into();

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use ozone_proto::ids::BucketId;
 use ozone_proto::namespace::SnapshotRow;
 use ozone_proto::om::snapshot_diff_response::JobStatusProto;
 use ozone_proto::om::{
@@ -110,13 +111,13 @@ async fn compute(leader: Arc<Leader>, pair: SnapshotPair, id: String) -> Result<
         let live = live.view();
         let from = state
             .checkpoints
-            .open(&snapshots::at(&live, bucket, first)?)?;
+            .open(&snapshots::at(&live, BucketId(bucket), first)?)?;
         let to = state
             .checkpoints
-            .open(&snapshots::at(&live, bucket, last)?)?;
+            .open(&snapshots::at(&live, BucketId(bucket), last)?)?;
         let (volume, name) = (&pair.from.volume, &pair.from.bucket);
         let comparison = Comparison {
-            changes: Changes::between(&live, bucket, first.min(last), first.max(last)),
+            changes: Changes::between(&live, BucketId(bucket), first.min(last), first.max(last)),
             backwards: first > last,
             root: namespace::bucket_root(&namespace::bucket(&from, volume, name)?),
             from: &from,
@@ -269,7 +270,7 @@ pub(crate) async fn list(
         })?,
     };
     let is_wanted = |job: &Job| request.list_all() || job.outcome.status() == wanted;
-    let jobs = leader.diffs.of_bucket(row.id());
+    let jobs = leader.diffs.of_bucket(row.id().0);
     let mut snapshot_diff_job: Vec<_> = jobs
         .into_iter()
         .filter(is_wanted)

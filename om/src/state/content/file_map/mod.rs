@@ -10,9 +10,11 @@ mod segments;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use bytes::Bytes;
+use ozone_kv::{Encoded, Raw};
 use ozone_proto::namespace::{
     BlockSource, Extent, ExtentSegment, InlineSource, InodeRow, PackedRange, extent::Source,
 };
+use ozone_tables::{ExtentKey, FileId, InlineKey};
 
 use self::segments::{SegmentEditor, row_before};
 use crate::error::{OmError, Result};
@@ -20,8 +22,7 @@ use crate::state::apply::Apply;
 use crate::state::content::block_refs::{RefChange, Referrer};
 use crate::state::content::extents;
 use crate::state::namespace::ROW_VERSION;
-use crate::state::namespace::file_id::FileId;
-use crate::store::rows::{Row, Rows, decode};
+use crate::store::rows::Rows;
 use crate::tables;
 
 /// Maximum number of extents in the inode's row.
@@ -46,14 +47,14 @@ pub fn read(
         found.truncate(limit);
         return Ok((found, more));
     }
-    let prefix = file.prefix();
     let first = from / SEGMENT;
     // The scan excludes its start key, so start at the preceding segment.
-    let mut after = first.checked_sub(1).map(|segment| file.key(segment));
+    let preceding = first.checked_sub(1).map(|segment| file.segment(segment));
+    let mut segments = file.segments().after(&preceding);
     let mut found: Vec<Extent> = Vec::new();
     let mut is_first = true;
     loop {
-        let page = rows.scan(tables::EXTENT, &prefix, after.as_deref(), PAGE)?;
+        let page = tables::EXTENT.scan_encoded(rows, &segments, PAGE)?;
         if std::mem::take(&mut is_first) && !begins_by(&page, from)? {
             let reaching = row_before(rows, file, first)?;
             found = reaching.map_or_else(Vec::new, |(_, map)| extents::slice(&map, from, to));
@@ -65,12 +66,12 @@ pub fn read(
         let Some((last, _)) = page.last() else {
             return Ok((found, false));
         };
-        after = Some(last.clone());
+        segments.advance(last);
         for (key, value) in &page {
-            if segment_of(key)? * SEGMENT >= to {
+            if key.segment * SEGMENT >= to {
                 return Ok((found, false));
             }
-            let segment: ExtentSegment = decode(tables::EXTENT, value)?;
+            let segment = tables::EXTENT.decode(value)?;
             found.extend(extents::slice(&segment.extents, from, to));
             if found.len() > limit {
                 found.truncate(limit);
@@ -81,19 +82,13 @@ pub fn read(
 }
 
 /// Returns whether the page's first extent begins at or before `at`. If so, no earlier row covers `at`.
-fn begins_by(page: &[Row], at: u64) -> Result<bool> {
+fn begins_by(page: &[(ExtentKey, Encoded<ExtentSegment>)], at: u64) -> Result<bool> {
     let Some((_, value)) = page.first() else {
         return Ok(false);
     };
-    let segment: ExtentSegment = decode(tables::EXTENT, value)?;
+    let segment = tables::EXTENT.decode(value)?;
     let first = segment.extents.first();
     Ok(first.is_some_and(|extent| extent.file_offset <= at))
-}
-
-fn segment_of(key: &[u8]) -> Result<u64> {
-    tables::parse_number_key::<3>(key)
-        .map(|[_, _, segment]| segment)
-        .ok_or_else(|| OmError::Storage("extentTable: bad key".into()))
 }
 
 /// The bytes of an inline extent of `length` bytes.
@@ -109,8 +104,8 @@ pub fn inline_bytes(
             inline.id, file.object, file.bucket
         ))
     };
-    let value = rows
-        .get_raw(tables::INLINE, &file.key(inline.id))?
+    let Raw(value) = tables::INLINE
+        .get(rows, &InlineKey::new(file, inline.id))?
         .ok_or_else(|| fault("lacks"))?;
     let value = Bytes::from(value);
     let from = inline.offset as usize;
@@ -208,7 +203,7 @@ fn put_segment(apply: &mut Apply<'_>, file: FileId, segment: u64, extents: Vec<E
         apply.is_trial() || extents.iter().all(|e| e.file_offset / SEGMENT == segment),
         "an extent of {file:?} begins outside of its segment {segment}"
     );
-    let key = file.key(segment);
+    let key = file.segment(segment);
     if extents.is_empty() {
         apply.delete(tables::EXTENT, &key);
     } else {
@@ -235,13 +230,12 @@ pub fn next_truncate_step(
     if !row.extents_in_table {
         return Ok(None);
     }
-    let prefix = file.prefix();
-    let end = file.key(u64::MAX);
-    let page = rows.scan_back(tables::EXTENT, &prefix, &end, max_rows + 1)?;
+    let end = file.segment(u64::MAX);
+    let page = tables::EXTENT.scan_back(rows, &file.segments(), &end, max_rows + 1)?;
     if page.len() <= max_rows {
         return Ok(None);
     }
-    let step_size = segment_of(&page[max_rows - 1].0)? * SEGMENT;
+    let step_size = page[max_rows - 1].0.segment * SEGMENT;
     Ok(Some(step_size).filter(|step_size| *step_size > size))
 }
 
@@ -257,13 +251,12 @@ pub fn next_punch_step(
     if !row.extents_in_table {
         return Ok(None);
     }
-    let prefix = file.prefix();
-    let after = file.key(from / SEGMENT);
-    let page = rows.scan(tables::EXTENT, &prefix, Some(&after), max_rows + 1)?;
+    let later = file.segments().after(&file.segment(from / SEGMENT));
+    let page = tables::EXTENT.scan_keys(rows, &later, max_rows + 1)?;
     if page.len() <= max_rows {
         return Ok(None);
     }
-    let end = segment_of(&page[max_rows].0)? * SEGMENT;
+    let end = page[max_rows].segment * SEGMENT;
     Ok(Some(end).filter(|end| *end < to))
 }
 
@@ -298,8 +291,8 @@ pub fn pack_inline(
     let mut changed = 0;
     if row.extents_in_table {
         for segment in segments_of(pieces) {
-            let key = referrer.file.key(segment);
-            let old: ExtentSegment = apply.get(tables::EXTENT, &key)?.unwrap_or_default();
+            let key = referrer.file.segment(segment);
+            let old = tables::EXTENT.get(apply, &key)?.unwrap_or_default();
             let mut map = old.extents;
             refs.remove(&map);
             changed += extents::replace_sources(&mut map, moved);
@@ -331,11 +324,10 @@ pub fn release(
     row.extents.clear();
     let mut done = true;
     if row.extents_in_table {
-        let prefix = referrer.file.prefix();
-        let page = apply.scan(tables::EXTENT, &prefix, None, limit)?;
+        let page = tables::EXTENT.scan_encoded(apply, &referrer.file.segments(), limit)?;
         done = page.len() < limit;
         for (key, value) in page {
-            let segment: ExtentSegment = decode(tables::EXTENT, &value)?;
+            let segment = tables::EXTENT.decode(&value)?;
             refs.remove(&segment.extents);
             apply.delete(tables::EXTENT, &key);
         }

@@ -7,17 +7,16 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use ozone_kv::{KeyRange, ReadView};
-use ozone_proto::namespace::{Extent, ExtentSegment, InodeRow};
+use ozone_proto::namespace::{Extent, InodeRow};
+use ozone_tables::FileId;
 
-use super::{Change, SEGMENT, put_segment, segment_of};
+use super::{Change, SEGMENT, put_segment};
 use crate::error::{Result, refuse};
 use crate::state::apply::Apply;
 use crate::state::content::block_refs::RefChange;
 use crate::state::content::extents;
 use crate::state::limits::MAX_SCANNED_ROWS;
-use crate::state::namespace::file_id::FileId;
-use crate::store::rows::{Rows, decode};
+use crate::store::rows::Rows;
 use crate::tables;
 
 /// A range of up to this many segments uses point lookups. A longer range uses a scan.
@@ -61,9 +60,9 @@ impl SegmentEditor {
         let (first, last) = (from / SEGMENT, to / SEGMENT);
         if last - first < MAX_POINT_LOOKUPS {
             for segment in first..=last {
-                let key = self.file.key(segment);
+                let key = self.file.segment(segment);
                 if !self.before.contains_key(&segment)
-                    && let Some(row) = apply.get::<ExtentSegment>(tables::EXTENT, &key)?
+                    && let Some(row) = tables::EXTENT.get(apply, &key)?
                 {
                     self.before.insert(segment, row.extents);
                 }
@@ -108,19 +107,11 @@ impl SegmentEditor {
         if segments.is_empty() {
             return Ok(Vec::new());
         }
-        let key = |segment| self.file.key(segment);
-        let range = KeyRange::between(key(segments.start), key(segments.end));
-        let rows = apply
-            .rows
-            .scan_range(tables::EXTENT.0, &range, reverse, limit);
+        let range = self.file.segment(segments.start)..self.file.segment(segments.end);
         let mut found = Vec::new();
-        for (key, value) in rows.map_err(crate::store::fault)? {
-            let (segment, row) = (
-                segment_of(&key)?,
-                decode::<ExtentSegment>(tables::EXTENT, &value)?,
-            );
-            self.before.insert(segment, row.extents);
-            found.push(segment);
+        for (key, row) in tables::EXTENT.scan_between(&apply.rows, range, reverse, limit)? {
+            self.before.insert(key.segment, row.extents);
+            found.push(key.segment);
         }
         Ok(found)
     }
@@ -195,8 +186,8 @@ impl SegmentEditor {
             debug_assert!(
                 apply.is_trial()
                     || !matches!(
-                        apply.get_raw(tables::EXTENT, &self.file.key(segment)),
-                        Ok(Some(_))
+                        tables::EXTENT.contains(apply, &self.file.segment(segment)),
+                        Ok(true)
                     ),
                 "segment {segment} of {:?} is overwritten but was not read",
                 self.file
@@ -218,12 +209,15 @@ pub(super) fn row_before(
     let Some(before) = segment.checked_sub(1) else {
         return Ok(None);
     };
-    let (prefix, at) = (file.prefix(), file.key(before));
-    let Some((key, value)) = rows.scan_back(tables::EXTENT, &prefix, &at, 1)?.pop() else {
+    let at = file.segment(before);
+    let Some((key, value)) = tables::EXTENT
+        .scan_back(rows, &file.segments(), &at, 1)?
+        .pop()
+    else {
         return Ok(None);
     };
-    let row: ExtentSegment = decode(tables::EXTENT, &value)?;
-    Ok(Some((segment_of(&key)?, row.extents)))
+    let row = tables::EXTENT.decode(&value)?;
+    Ok(Some((key.segment, row.extents)))
 }
 
 /// Sorts the ranges, and merges those that overlap or adjoin.

@@ -5,17 +5,19 @@
 
 use std::collections::HashMap;
 
+use ozone_kv::Row;
+use ozone_proto::ids::ObjectId;
 use ozone_proto::namespace::{DirRef, InodeRow};
+use ozone_tables::{ChangeLogEntry, FileId};
 use prost::Message;
 
 use super::entry::DiffEntry;
 use super::store::{ENTRY, LOCATION, MOVED, Report, Writer};
 use crate::error::{OmError, Result};
 use crate::state::namespace;
-use crate::state::namespace::file_id::FileId;
 use crate::state::reads::listing;
-use crate::state::snapshots::change_log::{ChangeLogEntry, Changes};
-use crate::store::rows::{Row, Rows};
+use crate::state::snapshots::change_log::Changes;
+use crate::store::rows::Rows;
 use crate::tables;
 
 /// No path within the kernel's length limit is deeper.
@@ -78,8 +80,7 @@ impl<L: Rows, R: Rows> Comparison<'_, L, R> {
         match change {
             ChangeLogEntry::Name { directory, name } => put_location(writer, directory, &name),
             ChangeLogEntry::Inode(object) => {
-                let bucket = self.root.bucket_id;
-                let file = FileId { bucket, object };
+                let file = FileId::new(self.root.bucket(), object);
                 add_links(self.from, file, writer)?;
                 add_links(self.to, file, writer)
             }
@@ -97,7 +98,7 @@ fn add_deleted_tree<R: Rows>(
         return Ok(());
     };
     let directory_id = |row: &InodeRow| namespace::is_dir(row).then_some(row.object_id);
-    let top = older.lookup(*directory, name)?;
+    let top = older.lookup(directory.0, name)?;
     let mut pending = Vec::from_iter(top.and_then(|top| directory_id(&top.row)));
     while let Some(parent_id) = pending.pop() {
         if newer.path(parent_id)?.is_some() {
@@ -111,7 +112,7 @@ fn add_deleted_tree<R: Rows>(
         while let page @ [_, ..] = &listing::children(older.rows, &dir, &after, PAGE)?[..] {
             for child in page {
                 after = namespace::ref_of(child.r#ref.as_ref())?.0.name.to_vec();
-                put_location(writer, parent_id, &after)?;
+                put_location(writer, ObjectId(parent_id), &after)?;
                 pending.extend(child.row.as_ref().and_then(directory_id));
             }
         }
@@ -120,17 +121,14 @@ fn add_deleted_tree<R: Rows>(
 }
 
 fn add_links(rows: &impl Rows, file: FileId, writer: &mut Writer<'_>) -> Result<()> {
-    let prefix = file.prefix();
-    for (key, _) in rows.scan(tables::LINK, &prefix, None, usize::MAX)? {
-        if let Some((directory, name)) = key[prefix.len()..].split_first_chunk() {
-            put_location(writer, u64::from_be_bytes(*directory), name)?;
-        }
+    for link in tables::LINK.scan_keys(rows, &file.links(), usize::MAX)? {
+        put_location(writer, link.directory, &link.name)?;
     }
     Ok(())
 }
 
-fn put_location(writer: &mut Writer<'_>, directory: u64, name: &[u8]) -> Result<()> {
-    let key = [&directory.to_be_bytes(), name].concat();
+fn put_location(writer: &mut Writer<'_>, directory: ObjectId, name: &[u8]) -> Result<()> {
+    let key = [&directory.0.to_be_bytes(), name].concat();
     writer.put(LOCATION, &key, Vec::new())
 }
 
@@ -324,8 +322,8 @@ impl<'a, R: Rows> Side<'a, R> {
             if let Some(known) = self.paths.get(&id) {
                 break known.clone();
             }
-            let (volume, bucket) = (self.root.volume_id, self.root.bucket_id);
-            match namespace::directory_location(self.rows, volume, bucket, id)? {
+            let (volume, bucket) = (self.root.volume(), self.root.bucket());
+            match namespace::directory_location(self.rows, volume, bucket, ObjectId(id))? {
                 Some(location) if below.len() < MAX_DEPTH => {
                     below.push((id, location.name));
                     id = location.parent_id;

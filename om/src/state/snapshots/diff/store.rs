@@ -8,14 +8,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use ozone_common::disk::{Disk, RealDisk};
 use ozone_kv::{
-    Batch, BlockCache, Db, DbOptions, KeyRange, ReadView, TableSpec, WriteTarget, key_after,
+    Batch, BlockCache, Db, DbOptions, KeyRange, ReadView, Row, TableSpec, WriteTarget, key_after,
     prefix_end,
 };
 use parking_lot::Mutex;
 
 use super::entry::DiffEntry;
 use crate::error::{OmError, Result};
-use crate::store::rows::Row;
 
 /// Directory of the database, relative to the parent of `om.db`.
 const DIR: &str = "db.snapshots/diffState/db.snapdiff";

@@ -1,0 +1,305 @@
+//! Keys of big-endian numbers. The order of the fields is their order on disk (docs/adr/0009).
+
+use ozone_common::ids::{BlockId, ContainerId, SessionId};
+use ozone_kv::{CodecError, EncodeKey, KeyCodec, Keys};
+use ozone_proto::ids::{BucketId, ObjectId};
+use ozone_proto::namespace::{DirRef, InodeRow};
+
+use super::part::{Part, binary_keys, select, tagged};
+
+binary_keys! {
+    /// An inode of one bucket. The object id alone is no key, because a branch shares object ids with its origin.
+    #[derive(Copy)]
+    struct FileId { bucket: BucketId, object: ObjectId }
+
+    /// An inode, or with [`BucketId::NONE`] a bucket. The object id comes first, because a file handle has no bucket.
+    struct LocationKey { object: ObjectId, bucket: BucketId }
+
+    /// One name of an inode that has several.
+    struct LinkKey { file: FileId, directory: ObjectId, name: Vec<u8> }
+
+    /// The extents that begin in one segment of a file.
+    struct ExtentKey { file: FileId, segment: u64 }
+
+    /// An inline value of a file.
+    struct InlineKey { file: FileId, id: u64 }
+
+    /// A file's position in the packing queue.
+    struct PackingDueKey tag(&0u64.to_be_bytes()) { due_ms: u64, file: FileId }
+
+    /// A file in the packing queue.
+    struct PackingKey tag(&1u64.to_be_bytes()) { file: FileId }
+
+    /// The reference of a file to a block.
+    struct BlockRefKey {
+        block: BlockId,
+        file: FileId,
+        /// The log index that created the reference, if only snapshots hold it.
+        birth: Option<u64>,
+    }
+
+    /// A block that a session writes to.
+    struct OpenBlockKey { session: SessionId, block: BlockId }
+
+    /// A block without references.
+    struct FreedBlockKey {
+        /// The log time at which it lost the last one.
+        freed_ms: u64,
+        block: BlockId,
+    }
+
+    /// A snapshot, by the log index of its creation.
+    struct SnapshotIndexKey { bucket: BucketId, index: NewestFirst }
+
+    /// A deleted snapshot, by the log index of its creation.
+    struct DeletedSnapshotKey { bucket: BucketId, index: u64 }
+
+    /// A reference that only snapshots hold.
+    struct SnapshotBlockKey {
+        bucket: BucketId,
+        /// The index of the newest snapshot with the reference.
+        snapshot: u64,
+        /// The log index that created the reference.
+        birth: u64,
+        block: BlockId,
+        object: ObjectId,
+    }
+
+    /// A change by the command `index`.
+    struct ChangeLogKey { bucket: BucketId, index: u64, entry: ChangeLogEntry }
+
+    /// An orphan of a session. The bucket comes last, because sessions release files by object id.
+    struct SessionOrphanKey { session: SessionId, object: ObjectId, bucket: BucketId }
+
+    /// A file on which a session has locks, or with [`BucketLocksKey::OBJECT`] a bucket whose locks it manages.
+    struct SessionLockKey { session: SessionId, file: FileId }
+
+    /// A file with locks.
+    struct FileLocksKey foreign(|key: &[u8]| key.ends_with(&[0; 8])) { file: FileId }
+
+    /// A client in the retry cache.
+    struct ReplyClientKey foreign(|key: &[u8]| key.len() != 16) { client: [u8; 16] }
+
+    /// A call in the retry cache.
+    struct ReplyKey foreign(|key: &[u8]| key.len() != 24) { client: [u8; 16], call: u64 }
+
+    /// A delegation token. Ids sort by the hour of their creation.
+    struct TokenKey tag(b"#TOKEN/") { id: u64 }
+
+    /// A temporary S3 key.
+    struct S3ExpiryKey tag(b"#S3EXPIRY/") { expires_ms: u64, access_id: Vec<u8> }
+}
+
+impl FileId {
+    /// Returns the id of an inode that was found, or is being created, in the bucket of `dir`.
+    pub const fn of(dir: &DirRef, row: &InodeRow) -> Self {
+        Self::new(dir.bucket(), row.id())
+    }
+
+    /// Returns the key of one segment of the file's map.
+    pub const fn segment(self, segment: u64) -> ExtentKey {
+        ExtentKey::new(self, segment)
+    }
+
+    /// Selects all segments of the file's map.
+    pub fn segments(self) -> Keys<ExtentKey> {
+        select(self)
+    }
+
+    /// Selects the file's inline values.
+    pub fn inline_values(self) -> Keys<InlineKey> {
+        select(self)
+    }
+
+    /// Selects the names of a file that has several.
+    pub fn links(self) -> Keys<LinkKey> {
+        select(self)
+    }
+}
+
+impl LocationKey {
+    /// Selects the inodes with this id in all buckets, the oldest bucket first.
+    pub fn of_object(object: ObjectId) -> Keys<Self> {
+        select(object)
+    }
+}
+
+impl BlockRefKey {
+    /// Selects the references to the blocks of a container.
+    pub fn in_container(container: ContainerId) -> Keys<Self> {
+        select(container)
+    }
+
+    /// Selects the references to a block.
+    pub fn of_block(block: BlockId) -> Keys<Self> {
+        select(block)
+    }
+
+    /// Selects the references of one file to a block, including those of snapshots.
+    pub fn of_file(block: BlockId, file: FileId) -> Keys<Self> {
+        select((block, file))
+    }
+
+    /// Returns a cursor that follows all references to a block.
+    pub fn cursor_after(block: BlockId) -> Vec<u8> {
+        tagged(Self::TAG, (block, u64::MAX))
+    }
+}
+
+impl OpenBlockKey {
+    /// Returns the second key of an open block, which finds it without its session.
+    pub const fn of_any_session(block: BlockId) -> Self {
+        Self::new(SessionId(0), block)
+    }
+}
+
+/// A log index that sorts in descending order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct NewestFirst(pub u64);
+
+impl Part for NewestFirst {
+    fn write(&self, out: &mut Vec<u8>) {
+        (u64::MAX - self.0).write(out);
+    }
+
+    fn read(bytes: &mut &[u8]) -> Option<Self> {
+        Some(Self(u64::MAX - u64::read(bytes)?))
+    }
+}
+
+impl SnapshotIndexKey {
+    /// Selects the snapshots of a bucket, the newest first.
+    pub fn in_bucket(bucket: BucketId) -> Keys<Self> {
+        select(bucket)
+    }
+}
+
+impl SnapshotBlockKey {
+    /// Selects a bucket's references, beginning with those of `snapshot` that were created after `birth`.
+    pub fn born_after(bucket: BucketId, snapshot: u64, birth: u64) -> Keys<Self> {
+        let last_block = BlockId::new(u64::MAX, u64::MAX);
+        select(bucket).after(&Self::new(
+            bucket,
+            snapshot,
+            birth,
+            last_block,
+            ObjectId(u64::MAX),
+        ))
+    }
+
+    /// Returns the key that finds the same reference by its block.
+    pub const fn by_block(&self) -> BlockRefKey {
+        BlockRefKey::new(
+            self.block,
+            FileId::new(self.bucket, self.object),
+            Some(self.birth),
+        )
+    }
+}
+
+/// The subject of a change.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum ChangeLogEntry {
+    /// A directory entry, or its inode.
+    Name { directory: ObjectId, name: Vec<u8> },
+    /// An inode that has several names.
+    Inode(ObjectId),
+}
+
+impl ChangeLogEntry {
+    const NAME: [u8; 1] = [0];
+    const INODE: [u8; 1] = [1];
+}
+
+impl Part for ChangeLogEntry {
+    fn write(&self, out: &mut Vec<u8>) {
+        match self {
+            Self::Name { directory, name } => {
+                (Self::NAME, *directory).write(out);
+                name.write(out);
+            }
+            Self::Inode(object) => (Self::INODE, *object).write(out),
+        }
+    }
+
+    fn read(bytes: &mut &[u8]) -> Option<Self> {
+        match <([u8; 1], ObjectId)>::read(bytes)? {
+            (Self::NAME, directory) => Part::read(bytes).map(|name| Self::Name { directory, name }),
+            (Self::INODE, object) => Some(Self::Inode(object)),
+            _ => None,
+        }
+    }
+}
+
+impl ChangeLogKey {
+    /// Selects the changes in a bucket by the command `index` and by later ones.
+    pub fn since(bucket: BucketId, index: u64) -> Keys<Self> {
+        select(bucket).after_name(&index.to_be_bytes())
+    }
+}
+
+/// The key of a resource that a session holds: its id and two more numbers.
+pub trait SessionScoped: KeyCodec {
+    /// The holder.
+    fn session(&self) -> SessionId;
+
+    /// Selects the resources of a session.
+    fn of_session(session: SessionId) -> Keys<Self> {
+        select(session)
+    }
+
+    /// Selects the resources of all sessions with a higher id.
+    fn after_session(session: SessionId) -> Keys<Self> {
+        Keys::all().after_cursor(tagged(Self::TAG, (session, [u8::MAX; 16])))
+    }
+}
+
+impl SessionScoped for OpenBlockKey {
+    fn session(&self) -> SessionId {
+        self.session
+    }
+}
+
+impl SessionScoped for SessionLockKey {
+    fn session(&self) -> SessionId {
+        self.session
+    }
+}
+
+impl SessionScoped for SessionOrphanKey {
+    fn session(&self) -> SessionId {
+        self.session
+    }
+}
+
+impl SessionOrphanKey {
+    /// Returns the key of the session's hold on `file`.
+    pub const fn of(session: SessionId, file: FileId) -> Self {
+        Self::new(session, file.object, file.bucket)
+    }
+
+    /// Selects the session's orphans with this id, at most one for each bucket.
+    pub fn of_object(session: SessionId, object: ObjectId) -> Keys<Self> {
+        select((session, object))
+    }
+
+    /// The orphan.
+    pub const fn file(&self) -> FileId {
+        FileId::new(self.bucket, self.object)
+    }
+}
+
+/// A bucket with locks. It precedes the [`FileLocksKey`]s of the bucket.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct BucketLocksKey(pub BucketId);
+
+impl BucketLocksKey {
+    /// Stands for the whole bucket where a key has an object id.
+    pub const OBJECT: ObjectId = ObjectId(0);
+}
+
+impl EncodeKey for BucketLocksKey {
+    fn encode_to(&self, out: &mut Vec<u8>) {
+        (self.0, Self::OBJECT).write(out);
+    }
+}

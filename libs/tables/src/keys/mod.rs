@@ -1,0 +1,8 @@
+//! The keys of the tables, and the selections that scans use.
+
+pub(crate) mod binary;
+pub(crate) mod decimal;
+pub(crate) mod named;
+mod part;
+#[cfg(test)]
+mod tests;

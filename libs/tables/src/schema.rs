@@ -1,0 +1,190 @@
+//! The tables, and the column families of `om.db` that hold them.
+
+use ozone_common::ids::SessionId;
+use ozone_kv::{KeyCodec, Raw, Table, TableSpec};
+use ozone_proto::namespace::{
+    BlockRefRow, BucketLocksRow, BucketRow, BucketRules, DelegationToken, DeletedRow,
+    ExtentSegment, FileLocksRow, FreedBlockRow, InodeRef, InodeRow, LocationRow, MultipartRow,
+    OpenBlockRow, OpenKeyRow, OrphanRow, OwnerUsage, PackQueueRow, PartRow, RetryCacheClientRow,
+    RetryCacheRow, S3SecretRow, SessionRow, SnapshotRow, VolumeRow,
+};
+
+use crate::keys::binary::*;
+use crate::keys::decimal::*;
+use crate::keys::named::*;
+use crate::values::{Counter, VolumeName};
+
+/// The column family of single values and small tables. The keys of each begin with `#` and a name.
+pub const META: TableSpec = TableSpec::lookup("metaTable");
+/// The column family of [`POSITION`] and [`LAST_COMMAND`].
+pub const TRANSACTION_INFO: TableSpec = TableSpec::lookup("transactionInfoTable");
+
+/// The root directory, once it was changed.
+pub const ROOT: Table<RootKey, InodeRow> = Table::new(META.name);
+/// The object id that is allocated next.
+pub const NEXT_ID: Table<NextIdKey, Counter> = Table::new(META.name);
+/// The most recently created snapshot.
+pub const LAST_SNAPSHOT: Table<LastSnapshotKey, SnapshotRow> = Table::new(META.name);
+/// The number of snapshots.
+pub const SNAPSHOT_COUNT: Table<SnapshotCountKey, Counter> = Table::new(META.name);
+/// The policies and prefix ACLs of buckets.
+pub const RULES: Table<RulesKey, BucketRules> = Table::new(META.name);
+/// The usage of each owner in each bucket.
+pub const OWNER_USAGE: Table<OwnerKey, OwnerUsage> = Table::new(META.name);
+/// Delegation tokens.
+pub const TOKEN: Table<TokenKey, DelegationToken> = Table::new(META.name);
+/// The further S3 keys of each user.
+pub const S3_USER: Table<S3UserKey, AccessId> = Table::new(META.name);
+/// Temporary S3 keys, in the order of their expiry.
+pub const S3_EXPIRY: Table<S3ExpiryKey, AccessId> = Table::new(META.name);
+
+/// The Raft position of everything in the database.
+pub const POSITION: Table<PositionKey, Raw> = Table::new(TRANSACTION_INFO.name);
+/// The log index of the last command.
+pub const LAST_COMMAND: Table<LastCommandKey, Counter> = Table::new(TRANSACTION_INFO.name);
+
+/// Volumes.
+pub const VOLUME: Table<VolumeKey, VolumeRow> = Table::new("volumeTable");
+/// Volumes by id.
+pub const VOLUME_ID: Table<VolumeIdKey, VolumeName> = Table::new("volumeIdTable");
+/// Buckets and links to buckets.
+pub const BUCKET: Table<BucketKey, BucketRow> = Table::new("bucketTable");
+/// Buckets by id.
+pub const BUCKET_ID: Table<BucketIdKey, BucketKey> = Table::new("bucketIdTable");
+/// Directories.
+pub const DIRECTORY: Table<ChildKey, InodeRow> = Table::new("directoryTable");
+/// Directories by id, with their usage and quotas.
+pub const DIRECTORY_ID: Table<InodeKey, LocationRow> = Table::new("directoryIdTable");
+/// The locations of buckets, and of the inodes in buckets with directories.
+pub const LOCATION: Table<LocationKey, InodeRef> = Table::new("locationTable");
+/// The entries that are not directories.
+pub const FILE: Table<ChildKey, InodeRow> = Table::new("fileTable");
+/// The keys of object-store buckets.
+pub const KEY: Table<ObjectKey, InodeRow> = Table::new("keyTable");
+/// Inodes with several names.
+pub const INODE: Table<InodeKey, InodeRow> = Table::new("inodeTable");
+/// The names of the inodes in [`INODE`].
+pub const LINK: Table<LinkKey, ()> = Table::new("linkTable");
+/// Unlinked files that sessions have open.
+pub const ORPHAN: Table<InodeKey, OrphanRow> = Table::new("orphanTable");
+/// Deleted files that await purging.
+pub const DELETED: Table<InodeKey, DeletedRow> = Table::queue("deletedTable");
+/// Deleted directories whose children remain.
+pub const DELETED_DIRECTORY: Table<InodeKey, DeletedRow> = Table::queue("deletedDirectoryTable");
+
+/// The extent maps that are too large for the row of their file.
+pub const EXTENT: Table<ExtentKey, ExtentSegment> = Table::new("extentTable");
+/// The data of inline extents.
+pub const INLINE: Table<InlineKey, Raw> = Table::new("inlineTable");
+/// Files with inline extents.
+pub const PACKING_QUEUE: Table<PackingKey, PackQueueRow> = Table::queue("packingQueueTable");
+/// The same files, the earliest due first.
+pub const PACKING_DUE: Table<PackingDueKey, ()> = Table::queue(PACKING_QUEUE.name());
+/// References to blocks. One that only snapshots hold has an empty row.
+pub const BLOCK_REF: Table<BlockRefKey, BlockRefRow> = Table::new("blockRefTable");
+/// Open blocks, each under its session and under [`OpenBlockKey::of_any_session`].
+pub const OPEN_BLOCK: Table<OpenBlockKey, OpenBlockRow> = Table::new("openBlockTable");
+/// Blocks that await deletion, the oldest first.
+pub const FREED_BLOCK: Table<FreedBlockKey, FreedBlockRow> = Table::queue("freedBlockTable");
+
+/// Snapshots.
+pub const SNAPSHOT_INFO: Table<SnapshotKey, SnapshotRow> = Table::new("snapshotInfoTable");
+/// Snapshots by log index.
+pub const SNAPSHOT: Table<SnapshotIndexKey, SnapshotKey> = Table::new("snapshotIndexTable");
+/// Deleted snapshots that await reclamation.
+pub const SNAPSHOT_DELETED: Table<DeletedSnapshotKey, SnapshotRow> =
+    Table::new("snapshotDeletedTable");
+/// The references that only snapshots hold.
+pub const SNAPSHOT_BLOCK: Table<SnapshotBlockKey, BlockRefRow> = Table::queue("snapshotBlockTable");
+/// The changed names and inodes of buckets with snapshots.
+pub const CHANGE_LOG: Table<ChangeLogKey, ()> = Table::queue("changeLogTable");
+
+/// Keys that are not committed yet.
+pub const OPEN_KEY: Table<OpenKey, OpenKeyRow> = Table::new("openKeyTable");
+/// Unfinished multipart uploads.
+pub const MULTIPART_INFO: Table<UploadKey, MultipartRow> = Table::new("multipartInfoTable");
+/// Their parts.
+pub const MULTIPART_PARTS: Table<PartKey, PartRow> = Table::new("multipartPartsTable");
+/// The secrets of S3 keys.
+pub const S3_SECRET: Table<AccessId, S3SecretRow> = Table::new("s3SecretTable");
+
+/// Active sessions.
+pub const SESSION: Table<SessionId, SessionRow> = Table::new("sessionTable");
+/// The successors of expired sessions.
+pub const RETAINED_SESSION: Table<SessionId, SessionRow> = Table::new("retainedSessionTable");
+/// The rows of [`ORPHAN`] by session.
+pub const SESSION_ORPHAN: Table<SessionOrphanKey, InodeKey> = Table::new("sessionOrphanTable");
+/// The locks on each file.
+pub const LOCK: Table<FileLocksKey, FileLocksRow> = Table::new("lockTable");
+/// The sessions that have locks in each bucket.
+pub const BUCKET_LOCK: Table<BucketLocksKey, BucketLocksRow> = Table::new(LOCK.name());
+/// Locks and their delegations by session.
+pub const SESSION_LOCK: Table<SessionLockKey, ()> = Table::queue("sessionLockTable");
+/// The replies in the retry cache.
+pub const REPLY: Table<ReplyKey, RetryCacheRow> = Table::queue("replyTable");
+/// The clients of the retry cache.
+pub const REPLY_CLIENT: Table<ReplyClientKey, RetryCacheClientRow> = Table::queue(REPLY.name());
+
+/// Every column family, in the order in which the database declares them.
+pub const ALL: &[TableSpec] = &[
+    META,
+    TRANSACTION_INFO,
+    VOLUME.spec(),
+    VOLUME_ID.spec(),
+    BUCKET.spec(),
+    BUCKET_ID.spec(),
+    DIRECTORY.spec(),
+    DIRECTORY_ID.spec(),
+    LOCATION.spec(),
+    FILE.spec(),
+    KEY.spec(),
+    INODE.spec(),
+    ORPHAN.spec(),
+    SESSION_ORPHAN.spec(),
+    EXTENT.spec(),
+    INLINE.spec(),
+    PACKING_QUEUE.spec(),
+    BLOCK_REF.spec(),
+    SNAPSHOT_INFO.spec(),
+    SNAPSHOT.spec(),
+    SNAPSHOT_DELETED.spec(),
+    SNAPSHOT_BLOCK.spec(),
+    CHANGE_LOG.spec(),
+    LINK.spec(),
+    OPEN_BLOCK.spec(),
+    FREED_BLOCK.spec(),
+    DELETED.spec(),
+    DELETED_DIRECTORY.spec(),
+    OPEN_KEY.spec(),
+    MULTIPART_INFO.spec(),
+    MULTIPART_PARTS.spec(),
+    S3_SECRET.spec(),
+    RETAINED_SESSION.spec(),
+    SESSION.spec(),
+    LOCK.spec(),
+    SESSION_LOCK.spec(),
+    REPLY.spec(),
+];
+
+/// The tables that observers may copy, each with the prefix of its visible keys. They hold no secret and no file
+/// content.
+pub const OBSERVED: &[(TableSpec, &[u8])] = &[
+    (VOLUME.spec(), b""),
+    (BUCKET.spec(), b""),
+    (BUCKET_ID.spec(), b""),
+    (META, OwnerKey::TAG),
+    (SNAPSHOT_INFO.spec(), b""),
+    (DIRECTORY_ID.spec(), b""),
+    (DIRECTORY.spec(), b""),
+    (FILE.spec(), b""),
+    (KEY.spec(), b""),
+    (INODE.spec(), b""),
+    (BLOCK_REF.spec(), b""),
+    (SNAPSHOT_BLOCK.spec(), b""),
+    (FREED_BLOCK.spec(), b""),
+    (DELETED.spec(), b""),
+    (DELETED_DIRECTORY.spec(), b""),
+    (OPEN_KEY.spec(), b""),
+    (MULTIPART_INFO.spec(), b""),
+    (MULTIPART_PARTS.spec(), b""),
+];
