@@ -88,7 +88,7 @@ pub enum StartError {
     /// A data directory has lost its filesystem.
     #[error(
         "{} was on a disk at {}, which is not mounted: mount that disk or a new one, or create the file {} to store data without it",
-        dir.display(), mount_point.display(), dir.join(crate::layout::ACCEPT_FILE).display()
+        dir.display(), mount_point.display(), dir.join(crate::storage_dirs::ACCEPT_FILE).display()
     )]
     NotMounted {
         dir: std::path::PathBuf,

@@ -10,8 +10,8 @@ use ozone_common::disk::Disk;
 use ozone_common::worker::{Next, WorkError, Worker};
 use tokio_util::sync::CancellationToken;
 
-use crate::layout::{CHUNKS, HDDS};
 use crate::node::Node;
+use crate::storage_dirs::{CHUNKS, HDDS};
 use crate::volume::Slot;
 
 const MIN_INTERVAL: Duration = Duration::from_secs(2);

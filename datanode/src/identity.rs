@@ -8,7 +8,7 @@ use ozone_common::rng::Rng;
 use uuid::Uuid;
 
 use crate::error::StartError;
-use crate::layout::VolumeVersion;
+use crate::storage_dirs::VolumeVersion;
 
 pub(crate) const FILE_NAME: &str = "datanode.id";
 

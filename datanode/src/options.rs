@@ -13,7 +13,7 @@ use ozone_common::rng::{OsRng, Rng};
 use ozone_security::settings::{SecuritySettings, local_hostname};
 
 use crate::error::StartError;
-use crate::layout::make_private;
+use crate::storage_dirs::make_private;
 
 /// Port of the listener for blocks.
 pub(crate) const CLIENT_KEY: &str = "hdds.container.ipc.port";

@@ -19,9 +19,9 @@ use ozone_security::tls::client_config;
 
 use crate::authority::{Authority, CertificatePolicy};
 use crate::error::StartError;
-use crate::layout::Layout;
 use crate::members::Members;
 use crate::server::ScmOptions;
+use crate::storage_dirs::Layout;
 use crate::transport::OwnCertificate;
 
 /// The recipient of a certificate.

@@ -21,7 +21,6 @@ use crate::container::Container;
 use crate::container::replicas::Replicas;
 use crate::coordinator;
 use crate::deleted_blocks::Deletions;
-use crate::layout::Identity;
 use crate::lock::Mutex;
 use crate::log::Log;
 use crate::node::{NodeView, Nodes, OperationalState};
@@ -31,6 +30,7 @@ use crate::replication::{self, Move};
 use crate::safemode::SafeMode;
 use crate::settings::Settings;
 use crate::state_machine::Store;
+use crate::storage_dirs::Identity;
 
 /// How long a report handler waits for the coordinator, so that its response can carry the resulting commands.
 const PASS_WAIT_TIMEOUT: Duration = Duration::from_secs(1);

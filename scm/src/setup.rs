@@ -26,9 +26,9 @@ use tonic::transport::Channel;
 use crate::authority::{Authority, CertificatePolicy};
 use crate::client::Caller;
 use crate::error::StartError;
-use crate::layout::{Environment, Identity, Layout, NewScm, format, prepare};
 use crate::members::Members;
 use crate::server::{ScmOptions, blocking};
+use crate::storage_dirs::{Environment, Identity, Layout, NewScm, format, prepare};
 
 const BLOCK_KEY: &str = "ozone.scm.block.client.address";
 /// How long `--init` waits for another SCM to show that a cluster exists.

@@ -19,8 +19,8 @@ use tonic::{Request, Status};
 
 use crate::authority::Authority;
 use crate::error::StartError;
-use crate::layout::Identity;
 use crate::scm::Scm;
+use crate::storage_dirs::Identity;
 
 /// Parameters for issuing this SCM's TLS certificate.
 pub(crate) struct OwnCertificate {

@@ -4,7 +4,7 @@ use std::time::SystemTime;
 
 use super::Container;
 use crate::error::OpResult;
-use crate::layout::chunks_dir;
+use crate::storage_dirs::chunks_dir;
 
 /// Blocks per unit of disk work. A unit that takes a second makes the disk look stalled.
 const BATCH: usize = 32;

@@ -15,8 +15,8 @@ use super::repair::ANY_COMMIT;
 use super::{Container, Descriptor, FILE_PER_BLOCK, State};
 use crate::chunk::Chunk;
 use crate::error::{OpError, OpResult};
-use crate::layout::{chunks_dir, descriptor_path};
 use crate::rows::{BlockRow, Change, Counters};
+use crate::storage_dirs::{chunks_dir, descriptor_path};
 use crate::volume::Volume;
 
 /// A container that is being imported. All methods are blocking.

@@ -11,8 +11,8 @@ use parking_lot::Mutex;
 use super::shared_files::SharedFiles;
 use super::{Container, Descriptor, FILE_PER_BLOCK, FilePerBlock, State};
 use crate::error::{OpError, OpResult};
-use crate::layout::{chunks_dir, descriptor_path};
 use crate::rows::{Change, Counters};
+use crate::storage_dirs::{chunks_dir, descriptor_path};
 use crate::volume::Volume;
 
 /// Parameters of a new container.

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use super::repair::ANY_COMMIT;
 use super::{Container, Descriptor, FILE_PER_BLOCK, State};
 use crate::error::{OpResult, StartError};
-use crate::layout::descriptor_path;
 use crate::rows::{Change, Counters};
+use crate::storage_dirs::descriptor_path;
 use crate::volume::Volume;
 
 /// Loads all containers of a volume. A damaged container is loaded as unhealthy and does not affect the others.

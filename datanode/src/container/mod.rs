@@ -7,13 +7,13 @@
 //!
 //! Methods that access files or rows are blocking.
 
+mod block_files;
 mod commit;
 mod delete;
 mod descriptor;
 mod file_check;
 mod import;
 mod inspect;
-mod layout;
 mod lifecycle;
 mod load;
 mod open_block;
@@ -34,11 +34,11 @@ use ozone_proto::hdds::datanode::Result as Code;
 use ozone_proto::scm::{ContainerReplica, ReplicaState};
 use parking_lot::Mutex;
 
+pub use block_files::{ContainerLayout, FilePerBlock, GroupSync};
 pub use commit::{Commit, Committed, DataStatus, ExpectedData};
 pub use delete::ExportGuard;
 pub use descriptor::{Descriptor, DescriptorError, FILE_PER_BLOCK};
 pub use import::ContainerImport;
-pub use layout::{ContainerLayout, FilePerBlock, GroupSync};
 pub use lifecycle::NewContainer;
 pub use load::load_volume;
 pub use open_block::OpenBlock;

@@ -25,8 +25,8 @@ use self::commands::Commands;
 use self::report::StorageReporter;
 use crate::error::StartError;
 use crate::join::Join;
-use crate::layout::LAYOUT_VERSION;
 use crate::node::Node;
+use crate::storage_dirs::LAYOUT_VERSION;
 
 const RPC_TIMEOUT: Duration = Duration::from_secs(10);
 /// Initial backoff after a failed call; doubles with each failure.

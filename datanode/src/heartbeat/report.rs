@@ -112,7 +112,7 @@ pub(super) fn datanode(heartbeats: &Heartbeats, heartbeat_ticket: u64) -> Datano
         started_ms: node.started_ms,
         heartbeat_ticket,
         revision: heartbeats.revision.to_owned(),
-        layout_version: crate::layout::LAYOUT_VERSION,
+        layout_version: crate::storage_dirs::LAYOUT_VERSION,
         stalled: stalled
             .map(|volume| volume.dir().display().to_string())
             .collect(),

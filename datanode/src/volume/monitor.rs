@@ -12,8 +12,8 @@ use tokio_util::sync::CancellationToken;
 use super::mount::Mount;
 use super::{Loaded, Owner, Slot, Volume, VolumeOpener};
 use crate::error::StartError;
-use crate::layout::ACCEPT_FILE;
 use crate::node::Node;
+use crate::storage_dirs::ACCEPT_FILE;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How often a directory without a usable disk is inspected.

@@ -14,9 +14,9 @@ use super::records::{Adoption, Record, Records};
 use super::{Owner, Volume, VolumeSettings, probe};
 use crate::container::{Container, load_volume};
 use crate::error::StartError;
-use crate::layout::{ACCEPT_FILE, VolumeVersion};
 use crate::options::{DatanodeOptions, Settings};
 use crate::stall::StallLimit;
+use crate::storage_dirs::{ACCEPT_FILE, VolumeVersion};
 
 /// The present content of a data directory.
 pub(crate) struct Candidate {

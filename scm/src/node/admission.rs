@@ -3,8 +3,8 @@
 
 use ozone_proto::scm::RegisterRequest;
 
-use crate::layout::{Identity, LAYOUT_VERSION};
 use crate::rows::datanode_id;
+use crate::storage_dirs::{Identity, LAYOUT_VERSION};
 
 /// The reason why a registration is refused.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -103,7 +103,7 @@ fn a_damaged_descriptor_affects_only_its_container() {
         .set
         .create(fixture.volumes.as_ref().unwrap(), &other)
         .unwrap();
-    let path = crate::layout::descriptor_path(&fixture.container().dir, 1);
+    let path = crate::storage_dirs::descriptor_path(&fixture.container().dir, 1);
     std::fs::write(&path, "garbage").unwrap();
     fixture.restart();
     assert_eq!(fixture.set.get(1).unwrap().state(), State::Unhealthy);

@@ -14,7 +14,7 @@ use tokio::sync::watch;
 
 use super::{Container, NewContainer, State};
 use crate::error::{OpError, OpResult};
-use crate::layout::chunks_dir;
+use crate::storage_dirs::chunks_dir;
 use crate::volume::{Volume, VolumeSet};
 
 /// All containers, by id.

@@ -28,9 +28,9 @@ pub(crate) use self::set::{Slot, VolumeSet};
 use crate::error::{OpError, OpResult, StartError};
 use crate::footprint::Footprint;
 use crate::io::{IoLanes, Lane};
-use crate::layout::{HDDS, LAYOUT_VERSION, VolumeLayout, VolumeVersion};
 use crate::rows::BlockDb;
 use crate::stall::{StallLimit, Watchdog};
+use crate::storage_dirs::{HDDS, LAYOUT_VERSION, VolumeLayout, VolumeVersion};
 
 /// Whether an error is `ENOMEM`, `ENFILE` or `EMFILE`, which say nothing about a disk.
 pub(crate) fn is_exhaustion(error: &std::io::Error) -> bool {

@@ -268,5 +268,4 @@ fn table_error(path: &Path, source: TableError) -> StoreError {
 }
 
 #[cfg(test)]
-#[path = "state_machine_test.rs"]
 mod tests;

@@ -263,5 +263,4 @@ pub(crate) fn decide(view: &ContainerView<'_>) -> Vec<Action> {
 }
 
 #[cfg(test)]
-#[path = "transition_test.rs"]
 mod tests;

@@ -33,7 +33,6 @@ use crate::container::replicas::Replicas;
 use crate::coordinator::Coordinator;
 use crate::deleted_blocks::{BlockDeletion, Deletions};
 use crate::error::StartError;
-use crate::layout::{Identity, Layout};
 use crate::leadership;
 use crate::listeners::{BindContext, Listeners, bind, configured};
 use crate::log::Log;
@@ -47,6 +46,7 @@ use crate::scm::{Scm, WorkQueue};
 use crate::service::login;
 use crate::settings::Settings;
 use crate::state_machine::Store;
+use crate::storage_dirs::{Identity, Layout};
 use crate::transport::{CertificateRenewal, OwnCertificate, transport};
 
 /// How long shutdown waits for calls in flight.

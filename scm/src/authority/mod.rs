@@ -17,7 +17,7 @@ use ozone_security::settings::{local_hostname, tls_enabled};
 
 pub(crate) use self::signing::request_der;
 use crate::error::StartError;
-use crate::layout::Identity;
+use crate::storage_dirs::Identity;
 
 /// Serial number of the first SCM's sub-CA.
 const FIRST_SUB_SERIAL: u64 = ozone_security::ca::ROOT_SERIAL + 1;

@@ -377,5 +377,4 @@ impl<'a, E> RetryState<'a, E> {
 }
 
 #[cfg(test)]
-#[path = "failover_test.rs"]
 mod tests;
