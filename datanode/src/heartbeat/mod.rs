@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use ozone_common::backoff::Backoff;
 use ozone_common::metric;
 use ozone_proto::hdds::DatanodeDetailsProto;
 use ozone_proto::scm::scm_datanode_service_client::ScmDatanodeServiceClient;
@@ -30,7 +31,7 @@ use crate::storage_dirs::LAYOUT_VERSION;
 
 const RPC_TIMEOUT: Duration = Duration::from_secs(10);
 /// Initial backoff after a failed call; doubles with each failure.
-const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(200);
 /// Short, because a restarted SCM may become the leader and then needs all registrations.
 const MAX_BACKOFF: Duration = Duration::from_millis(500);
 /// Retry delay after an SCM rejected this datanode.
@@ -93,7 +94,7 @@ impl Heartbeats {
             incarnation: self.node.rng.u64() | 1,
             sent: 0,
         };
-        let mut pause = INITIAL_BACKOFF;
+        let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
         let mut heartbeat_trigger = self.node.heartbeat_trigger.subscribe();
         let mut containers = self.node.containers.watch();
         loop {
@@ -102,7 +103,7 @@ impl Heartbeats {
             let next = match endpoint.run_once().await {
                 Ok(next) => {
                     endpoint.warned_at = None;
-                    pause = INITIAL_BACKOFF;
+                    backoff.reset();
                     next
                 }
                 Err(Failure::Refused(reason)) => {
@@ -112,8 +113,7 @@ impl Heartbeats {
                 }
                 Err(Failure::Unreachable(cause)) => {
                     endpoint.warn_unreachable(&cause);
-                    pause = (pause * 2).min(MAX_BACKOFF);
-                    self.sleep(pause).await;
+                    self.sleep(backoff.next_delay()).await;
                     continue;
                 }
             };

@@ -2,6 +2,7 @@
 //! (clock, disk, network, randomness) that simulations and fault tests replace.
 
 pub mod audit;
+pub mod backoff;
 pub mod caller;
 pub mod checksum;
 pub mod clock;

@@ -14,6 +14,7 @@ use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
+use crate::backoff::Backoff;
 use crate::clock::Clock;
 
 /// Backoff after a failed round. Doubles with each consecutive failure.
@@ -132,7 +133,7 @@ impl Workers {
             clock: self.clock.clone(),
             gate: self.gate.clone(),
             slot,
-            pause: INITIAL_BACKOFF,
+            backoff: Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF),
         };
         let mut tasks = self.tasks.lock();
         tasks.retain(|task| !task.is_finished());
@@ -175,7 +176,7 @@ struct Loop {
     clock: Arc<dyn Clock>,
     gate: CancellationToken,
     slot: Arc<Slot>,
-    pause: Duration,
+    backoff: Backoff,
 }
 
 impl Loop {
@@ -202,7 +203,7 @@ impl Loop {
         match outcome {
             Ok(next) => {
                 status.state = WorkerState::Idle;
-                self.pause = INITIAL_BACKOFF;
+                self.backoff.reset();
                 next
             }
             Err(error) => {
@@ -210,9 +211,7 @@ impl Loop {
                 status.state = WorkerState::Failing;
                 status.failures += 1;
                 status.last_error = Some(error.to_string());
-                let pause = self.pause;
-                self.pause = (pause * 2).min(MAX_BACKOFF);
-                Next::After(pause)
+                Next::After(self.backoff.next_delay())
             }
         }
     }

@@ -12,6 +12,7 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use ozone_common::backoff::Backoff;
 use ozone_common::ids::{ContainerId, DatanodeId};
 use ozone_common::net::Net;
 use ozone_proto::scm::{Survey, SurveyRequest};
@@ -215,10 +216,11 @@ impl<'a> Run<'a> {
     }
 
     async fn await_watermarks(&mut self) {
-        let (deadline, mut pause) = (Instant::now() + CATCH_UP_TIME, FIRST_PAUSE);
+        let mut backoff = Backoff::new(FIRST_PAUSE, CATCH_UP_TIME);
+        let (deadline, mut pause) = (Instant::now() + CATCH_UP_TIME, backoff.next_delay());
         while !self.waiting.is_empty() {
             sleep(pause).await;
-            pause *= 2;
+            pause = backoff.next_delay();
             let behind = std::mem::take(&mut self.behind);
             self.probe(behind).await;
             let may_wait = Instant::now() + pause < deadline;

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use openraft::LinearizerOption;
 use openraft::errors::{LinearizableReadError, RaftError as CoreError};
+use ozone_common::backoff::Backoff;
 use parking_lot::Mutex;
 use tokio::sync::Mutex as AsyncMutex;
 use tonic::{Code, Status};
@@ -49,7 +50,7 @@ impl Barriers {
 impl Group {
     /// Obtains a read index and waits until it is applied.
     pub(super) async fn barrier(&self) -> Result<()> {
-        let mut backoff = Duration::from_millis(1);
+        let mut backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(50));
         loop {
             let read = match self.read_log_id().await? {
                 Some(read) => Some(read),
@@ -60,8 +61,7 @@ impl Group {
                 return Ok(());
             }
             // There is no confirmed leader yet. The caller enforces the timeout.
-            tokio::time::sleep(backoff).await;
-            backoff = (backoff * 2).min(Duration::from_millis(50));
+            tokio::time::sleep(backoff.next_delay()).await;
         }
     }
 

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use ozone_common::backoff::Backoff;
 use ozone_common::disk::{Disk, replace_file};
 use parking_lot::Mutex;
 use tokio::time::sleep;
@@ -142,7 +143,7 @@ impl Group {
 
     /// Takes a new copy whenever this replica is damaged. Never returns.
     pub(super) async fn restore_when_damaged(&self) {
-        let mut pause = CHECK_INTERVAL;
+        let mut backoff = Backoff::new(CHECK_INTERVAL * 2, MAX_PAUSE);
         loop {
             if let Some(cause) = self.adapter.corruption() {
                 self.mark_corrupt(cause).await;
@@ -155,11 +156,11 @@ impl Group {
                     cause = status.message(),
                     "this replica is damaged, and cannot take a new copy yet"
                 );
-                pause = MAX_PAUSE.min(pause * 2);
+                sleep(backoff.next_delay()).await;
             } else {
-                pause = CHECK_INTERVAL;
+                backoff.reset();
+                sleep(CHECK_INTERVAL).await;
             }
-            sleep(pause).await;
         }
     }
 

@@ -25,6 +25,7 @@ use openraft::RaftLogReader;
 use openraft::errors::{ClientWriteError, ForwardReason, ForwardToLeader, RaftError as CoreError};
 use openraft::raft::{ClientWriteResponse, VoteRequest};
 use openraft::storage::RaftStateMachine;
+use ozone_common::backoff::Backoff;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
@@ -132,7 +133,7 @@ impl Group {
 
     async fn propose_when_leading(&self, proposal: Proposal) -> Result<ClientWriteResponse<Types>> {
         let deadline = Instant::now() + self.options.election_max;
-        let mut backoff = Duration::from_millis(1);
+        let mut backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(20));
         loop {
             let refusal = match self.raft.client_write(proposal.clone()).await {
                 Ok(response) => return Ok(response),
@@ -147,8 +148,7 @@ impl Group {
             if !fresh || Instant::now() > deadline {
                 return Err(self.write_error(refusal));
             }
-            tokio::time::sleep(backoff).await;
-            backoff = (backoff * 2).min(Duration::from_millis(20));
+            tokio::time::sleep(backoff.next_delay()).await;
         }
     }
 

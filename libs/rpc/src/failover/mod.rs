@@ -13,6 +13,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ozone_common::backoff::Backoff;
 use ozone_common::clock::Clock;
 use ozone_common::rng::Rng;
 use parking_lot::Mutex;
@@ -290,7 +291,7 @@ struct RetryState<'a, E> {
     tried: usize,
     /// Servers with which TLS failed.
     untrusted: BTreeSet<String>,
-    backoff: Duration,
+    backoff: Backoff,
 }
 
 impl<'a, E> RetryState<'a, E> {
@@ -304,7 +305,7 @@ impl<'a, E> RetryState<'a, E> {
             attempts: 0,
             tried: 0,
             untrusted: BTreeSet::new(),
-            backoff: failover.policy.initial_backoff,
+            backoff: Backoff::new(failover.policy.initial_backoff, failover.policy.max_backoff),
         }
     }
 
@@ -368,11 +369,9 @@ impl<'a, E> RetryState<'a, E> {
     fn next_backoff(&mut self) -> Duration {
         self.tried = 0;
         let limit = (self.waited() / BACKOFF_DIVISOR).max(self.failover.policy.initial_backoff);
-        let half = self.backoff.min(limit) / 2;
+        let half = self.backoff.next_delay().min(limit) / 2;
         let jitter = u64::try_from(half.as_nanos()).unwrap_or(u64::MAX);
-        let backoff = half + Duration::from_nanos(self.failover.rng.below(jitter));
-        self.backoff = (self.backoff * 2).min(self.failover.policy.max_backoff);
-        backoff
+        half + Duration::from_nanos(self.failover.rng.below(jitter))
     }
 }
 
