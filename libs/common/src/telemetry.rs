@@ -5,11 +5,10 @@
 
 use std::fs::OpenOptions;
 use std::path::PathBuf;
-use std::sync::OnceLock;
+use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
-use parking_lot::Mutex;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::writer::BoxMakeWriter;
 
@@ -140,30 +139,7 @@ fn writer(options: &LogOptions) -> Result<BoxMakeWriter, TelemetryError> {
         path: path.clone(),
         source,
     })?;
-    Ok(BoxMakeWriter::new(SharedFile(Mutex::new(file))))
-}
-
-/// A log file that every thread appends whole lines to.
-struct SharedFile(Mutex<std::fs::File>);
-
-impl<'a> tracing_subscriber::fmt::MakeWriter<'a> for SharedFile {
-    type Writer = LockedFile<'a>;
-
-    fn make_writer(&'a self) -> LockedFile<'a> {
-        LockedFile(self.0.lock())
-    }
-}
-
-struct LockedFile<'a>(parking_lot::MutexGuard<'a, std::fs::File>);
-
-impl std::io::Write for LockedFile<'_> {
-    fn write(&mut self, buffer: &[u8]) -> std::io::Result<usize> {
-        self.0.write(buffer)
-    }
-
-    fn flush(&mut self) -> std::io::Result<()> {
-        self.0.flush()
-    }
+    Ok(BoxMakeWriter::new(Mutex::new(file)))
 }
 
 #[cfg(test)]
