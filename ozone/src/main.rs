@@ -8,6 +8,7 @@ mod error;
 mod generate_docs;
 mod mount;
 mod mount_helper;
+mod otlp;
 mod output;
 mod profile;
 mod signals;
@@ -27,7 +28,6 @@ use clap::{CommandFactory, Parser, Subcommand};
 use ozone_cli::{DebugArgs, FreonArgs, FsArgs, RepairArgs, S3Args, ShArgs, TenantArgs};
 use ozone_common::config::{Config, ConfigSources};
 use ozone_common::telemetry::{LogFormat, LogOptions, init_logging};
-use ozone_common::trace;
 
 use crate::error::{FAILED, fail};
 
@@ -244,7 +244,7 @@ async fn run(mut args: Args) -> Result<ExitCode> {
         args.sets.extend(generic.sets);
     }
     let sources = ConfigSources::of_process(args.conf, args.sets);
-    let loaded = Config::load(&sources).and_then(|config| Ok((trace::start(&config)?, config)));
+    let loaded = Config::load(&sources).and_then(|config| Ok((otlp::start(&config)?, config)));
     let (exporter, config) = match loaded {
         Ok(loaded) => loaded,
         Err(error) if matches!(command, Command::Doctor(_)) => return Ok(doctor::unknown(error)),

@@ -127,7 +127,7 @@ pub(super) async fn traces(call: Call) -> Result<Traces> {
     let addresses =
         http_addresses(&call.app.config, &call.seen()).map_err(ApiError::unavailable)?;
     let ask = |address: String| async move {
-        let body = fetch(&format!("http://{address}/spans"), None, SPANS_TIMEOUT)
+        let body = fetch(&format!("http://{address}/spans"), SPANS_TIMEOUT)
             .await
             .ok();
         body.and_then(|body| serde_json::from_slice::<Vec<Span>>(&body).ok())
