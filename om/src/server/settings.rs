@@ -5,10 +5,11 @@ use ozone_proto::hdds::{ReplicationFactor, ReplicationType};
 use ozone_proto::namespace::Replication;
 
 use crate::error::{OmError, Result};
+use crate::server::memory;
 use crate::server::start;
 use crate::state::snapshots;
 
-/// The default cache size is the host's memory divided by this number.
+/// The default cache size is the process's memory limit divided by this number.
 const CACHE_SHARE: u64 = 8;
 /// Lower limit of the default cache size, in bytes.
 const MIN_CACHE_BYTES: u64 = 64 << 20;
@@ -49,23 +50,9 @@ pub(crate) fn namespace_cache(config: &Config) -> Result<usize> {
     let key = "ozone.om.db.cache.size";
     let bytes = match config.get(key).filter(|value| !value.is_empty()) {
         Some(_) => config.get_size(key).map_err(start)?,
-        None => (memory() / CACHE_SHARE).max(MIN_CACHE_BYTES),
+        None => (memory::limit() / CACHE_SHARE).max(MIN_CACHE_BYTES),
     };
     Ok(usize::try_from(bytes).unwrap_or(usize::MAX))
-}
-
-/// Returns the host's memory in bytes, capped by the cgroup limit; 0 if unknown.
-fn memory() -> u64 {
-    let read = |path| std::fs::read_to_string(path).unwrap_or_default();
-    let limit = read("/sys/fs/cgroup/memory.max").trim().parse();
-    total_memory(&read("/proc/meminfo")).min(limit.unwrap_or(u64::MAX))
-}
-
-/// Parses `MemTotal` of `/proc/meminfo`, in bytes.
-fn total_memory(info: &str) -> u64 {
-    let line = info.lines().find_map(|line| line.strip_prefix("MemTotal:"));
-    let kib = line.and_then(|line| line.trim().strip_suffix("kB")?.trim().parse().ok());
-    kib.map_or(0, |kib: u64| kib * 1024)
 }
 
 pub(crate) fn snapshot_settings(config: &Config) -> Result<snapshots::Settings> {
@@ -91,9 +78,6 @@ mod tests {
         };
         assert_eq!(cache(&[("ozone.om.db.cache.size", "1GB")]), 1 << 30);
         assert!(cache(&[]) >= MIN_CACHE_BYTES as usize);
-        assert!(memory() > 0);
-        let info = "MemTotal:       16384 kB\nMemFree:  1 kB\n";
-        assert_eq!(total_memory(info), 16 << 20);
-        assert_eq!(total_memory("nothing"), 0);
+        assert!(memory::limit() > 0);
     }
 }

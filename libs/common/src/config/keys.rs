@@ -138,7 +138,7 @@ pub const KEYS: &[KeySpec] = &[
     KeySpec::dirs("hdds.datanode.container.db.dir", "hdds.datanode.dir", "", "Block metadata of a datanode, if it is not stored on the data disks.").unused(),
 
     // The OM.
-    KeySpec::unset("ozone.om.db.cache.size", Kind::Size, "Block cache of the OM's database; defaults to an eighth of the host's memory."),
+    KeySpec::unset("ozone.om.db.cache.size", Kind::Size, "Block cache of the OM's database; defaults to an eighth of the host's memory or of the cgroup's limit."),
     KeySpec::address("ozone.om.address", "127.0.0.1:9862", 9862, "The OM's address for clients."),
     KeySpec::address("ozone.om.http-address", "127.0.0.1:9874", 9874, "Metrics and health of the OM."),
     KeySpec::new("ozone.om.service.ids", "", Kind::List, "Names of the OM services of this cluster."),
