@@ -249,7 +249,8 @@ impl TableChanges {
 
 #[cfg(test)]
 mod tests {
-    use ozone_common::rng::{Rng, SeededRng};
+    use proptest::collection::vec;
+    use proptest::prelude::*;
 
     use super::*;
 
@@ -293,31 +294,36 @@ mod tests {
         }
     }
 
-    fn key(rng: &SeededRng) -> Vec<u8> {
-        (0..=rng.below(2))
-            .map(|_| b'a' + rng.below(5) as u8)
-            .collect()
+    /// A change, and two keys around which the test then reads.
+    type Step = (Op, [Vec<u8>; 2]);
+
+    fn key() -> impl Strategy<Value = Vec<u8>> {
+        vec(b'a'..=b'e', 1..=2)
     }
 
-    fn random_op(rng: &SeededRng) -> Op {
-        let (table, key, other) = (T, key(rng), key(rng));
-        match rng.below(10) {
-            0..=5 => Op::Put {
-                table,
-                key,
-                value: rng.u64().to_be_bytes().to_vec(),
-            },
-            6..=8 => Op::Delete { table, key },
-            _ => Op::DeleteRange {
-                table,
-                low: key.clone().min(other.clone()),
-                high: key.max(other),
-            },
-        }
+    fn op() -> impl Strategy<Value = Op> {
+        prop_oneof![
+            6 => (key(), vec(any::<u8>(), 0..=8)).prop_map(|(key, value)| Op::Put { table: T, key, value }),
+            3 => key().prop_map(|key| Op::Delete { table: T, key }),
+            1 => (key(), key()).prop_map(|(a, b)| Op::DeleteRange {
+                table: T,
+                low: a.clone().min(b.clone()),
+                high: a.max(b),
+            }),
+        ]
     }
 
-    fn agree(overlay: &impl ReadView, model: &Model, rng: &SeededRng, seed: u64) {
-        let (a, b) = (key(rng), key(rng));
+    fn step() -> impl Strategy<Value = Step> {
+        (op(), [key(), key()])
+    }
+
+    fn apply_and_compare(
+        overlay: &mut (impl ReadView + WriteTarget),
+        model: &mut Model,
+        (op, [a, b]): Step,
+    ) {
+        model.change(op.clone());
+        overlay.change(op);
         let ranges = [
             KeyRange::all(),
             KeyRange::prefix(&a[..1]),
@@ -329,7 +335,7 @@ mod tests {
                 for reverse in [false, true] {
                     let got = overlay.scan_range(T, &range, reverse, limit).unwrap();
                     let want = model.scan_range(T, &range, reverse, limit).unwrap();
-                    assert_eq!(got, want, "seed {seed} {range:?} {reverse} {limit}");
+                    assert_eq!(got, want, "{range:?} {reverse} {limit}");
                 }
             }
         }
@@ -338,25 +344,22 @@ mod tests {
         assert_eq!(got, model.last_at_or_below(T, &a[..1], &a).unwrap());
     }
 
-    #[test]
-    fn an_overlay_reads_as_if_its_changes_were_written() {
-        for seed in 0..300 {
-            let rng = SeededRng::new(seed);
+    proptest! {
+        #[test]
+        fn an_overlay_reads_as_if_its_changes_were_written(
+            stored in vec(op(), 0..30),
+            steps in vec(step(), 0..50),
+            nested_step in step(),
+        ) {
             let mut base = Model::default();
-            (0..rng.below(30)).for_each(|_| base.change(random_op(&rng)));
+            stored.into_iter().for_each(|op| base.change(op));
             let mut model = base.clone();
             let mut overlay = Overlay::new(&base);
-            for _ in 0..20 {
-                let op = random_op(&rng);
-                model.change(op.clone());
-                overlay.change(op);
-                agree(&overlay, &model, &rng, seed);
+            for step in steps {
+                apply_and_compare(&mut overlay, &mut model, step);
             }
             let mut nested = Overlay::new(&overlay);
-            let op = random_op(&rng);
-            model.change(op.clone());
-            nested.change(op);
-            agree(&nested, &model, &rng, seed);
+            apply_and_compare(&mut nested, &mut model, nested_step);
             let inner = nested.into_batch();
             overlay.apply(inner);
             let mut written = base.clone();
@@ -364,7 +367,7 @@ mod tests {
                 .into_batch()
                 .into_iter()
                 .for_each(|op| written.change(op));
-            assert_eq!(written.0, model.0, "seed {seed}");
+            assert_eq!(written.0, model.0);
         }
     }
 

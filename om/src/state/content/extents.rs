@@ -123,6 +123,8 @@ pub fn slice(map: &[Extent], from: u64, to: u64) -> Vec<Extent> {
 mod tests {
     use super::*;
     use ozone_proto::namespace::{BlockSource, InlineSource};
+    use proptest::collection::vec;
+    use proptest::prelude::*;
 
     fn block(file_offset: u64, length: u64, local: u64, offset: u64) -> Extent {
         let source = Source::Block(BlockSource {
@@ -164,48 +166,52 @@ mod tests {
         assert_eq!(map, vec![block(0, 1000, 7, 0)]);
     }
 
-    #[test]
-    fn random_overlays_and_punches_equal_a_byte_array() {
-        for seed in 0..200u64 {
-            let mut state = seed * 2_654_435_761 + 12345;
-            let mut next = |below: u64| {
-                state = state
-                    .wrapping_mul(6_364_136_223_846_793_005)
-                    .wrapping_add(1);
-                (state >> 33) % below
-            };
+    #[derive(Debug, Clone)]
+    enum Content {
+        Hole,
+        Inline,
+        Block { local: u64, offset: u64 },
+    }
+
+    fn content() -> impl Strategy<Value = Content> {
+        prop_oneof![
+            1 => Just(Content::Hole),
+            1 => Just(Content::Inline),
+            2 => (0..3u64, 0..1000u64).prop_map(|(local, offset)| Content::Block { local, offset }),
+        ]
+    }
+
+    proptest! {
+        #[test]
+        fn random_overlays_and_punches_equal_a_byte_array(
+            writes in vec((0..300u64, 1..100u64, content()), 0..100),
+            from in 0..200u64,
+            to in 200..400u64,
+        ) {
             let mut map = Vec::new();
-            let mut model: Vec<Option<(u64, u64)>> = vec![None; 400];
-            for step in 0..60 {
-                let from = next(300);
-                let length = 1 + next(99);
-                let kind = next(4);
-                if kind == 0 {
-                    punch(&mut map, from, from + length);
-                    (from..from + length).for_each(|i| model[i as usize] = None);
-                } else if kind == 1 {
-                    let source = Source::Inline(InlineSource {
-                        id: step,
-                        ..Default::default()
-                    });
-                    overlay(
-                        &mut map,
-                        Extent {
-                            file_offset: from,
-                            length,
-                            source: Some(source),
-                        },
-                    );
-                    (0..length).for_each(|i| model[(from + i) as usize] = Some((step + 1000, i)));
-                } else {
-                    let at = next(1000);
-                    overlay(&mut map, block(from, length, step % 3, at));
-                    (0..length).for_each(|i| model[(from + i) as usize] = Some((step % 3, at + i)));
+            let mut model = vec![None; 400];
+            for (id, (file_offset, length, content)) in (0..).zip(writes) {
+                let first = match content {
+                    Content::Hole => {
+                        punch(&mut map, file_offset, file_offset + length);
+                        None
+                    }
+                    Content::Inline => {
+                        let source = Some(Source::Inline(InlineSource { id, ..Default::default() }));
+                        overlay(&mut map, Extent { file_offset, length, source });
+                        Some((id + 1000, 0))
+                    }
+                    Content::Block { local, offset } => {
+                        overlay(&mut map, block(file_offset, length, local, offset));
+                        Some((local, offset))
+                    }
+                };
+                for i in 0..length {
+                    model[(file_offset + i) as usize] = first.map(|(source, at)| (source, at + i));
                 }
-                assert_eq!(paint(&map, 400), model, "seed {seed} step {step}");
+                assert_eq!(paint(&map, 400), model);
                 assert!(map.windows(2).all(|w| end(&w[0]) <= w[1].file_offset));
             }
-            let (from, to) = (next(200), 200 + next(200));
             let cut = paint(&slice(&map, from, to), 400);
             for (i, byte) in cut.iter().enumerate() {
                 let inside = (from..to).contains(&(i as u64));
