@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use ozone_common::backoff::Backoff;
 use ozone_common::metric;
 use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_proto::namespace::{
@@ -59,14 +60,13 @@ struct Pass {
     /// Time spent scanning the queue.
     scan_time: Duration,
     /// Unavailable replications. Preserved across passes.
-    blocked: BTreeMap<ReplicationKey, Backoff>,
+    blocked: BTreeMap<ReplicationKey, Outage>,
 }
 
 /// The backoff of an unavailable replication.
-#[derive(Clone, Copy)]
-struct Backoff {
+struct Outage {
     until: Duration,
-    pause: Duration,
+    backoff: Backoff,
 }
 
 impl Pass {
@@ -76,10 +76,11 @@ impl Pass {
     }
 
     fn failed(&mut self, kind: ReplicationKey, now: Duration) {
-        let before = self.blocked.get(&kind).map(|before| before.pause * 2);
-        let pause = before.unwrap_or(INITIAL_BACKOFF).min(MAX_BACKOFF);
-        let until = now + pause;
-        self.blocked.insert(kind, Backoff { until, pause });
+        let outage = self.blocked.entry(kind).or_insert_with(|| Outage {
+            until: now,
+            backoff: Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF),
+        });
+        outage.until = now + outage.backoff.next_delay();
     }
 
     /// Records where a scan ended, and returns when the next scan is due.
@@ -279,7 +280,8 @@ mod tests {
             assert!(pass.blocked(until).is_empty());
             now = until;
         }
-        assert_eq!(pass.blocked[&THREE].pause, MAX_BACKOFF);
+        pass.failed(THREE, now);
+        assert_eq!(pass.blocked[&THREE].until - now, MAX_BACKOFF);
     }
 
     #[test]

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use futures::future::try_join_all;
+use ozone_common::backoff::Backoff;
 use ozone_proto::fsck::fsck_request::Query;
 use ozone_proto::fsck::{Block, BlockUse, ListExtents, ListReferenced, MAX_ITEMS};
 use tokio::time::{Instant, sleep};
@@ -227,10 +228,10 @@ impl<'a> Check<'a> {
 
     /// Checks the suspects until they are whole or unreferenced, and reports those that remain after `--settle`.
     async fn settle(&mut self) -> Result<()> {
-        let (started, mut pause) = (Instant::now(), FIRST_RECHECK);
+        let started = Instant::now();
+        let mut backoff = Backoff::new(FIRST_RECHECK, MAX_RECHECK_INTERVAL);
         while !self.suspects.is_empty() {
-            sleep(pause).await;
-            pause = MAX_RECHECK_INTERVAL.min(pause * 2);
+            sleep(backoff.next_delay()).await;
             let suspects = std::mem::take(&mut self.suspects);
             self.rate.acquire(suspects.len() as u64).await;
             let is_last = started.elapsed() >= self.args.settle;
