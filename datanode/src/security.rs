@@ -65,7 +65,7 @@ async fn enrolment(
             rng: options.rng.clone(),
         },
         record: Box::new(move |serial| {
-            record_serial(&*disk, &id_dir, uuid, serial).map_err(|e| e.to_string())
+            record_serial(&*disk, &id_dir, uuid, serial).map_err(Into::into)
         }),
     })
 }

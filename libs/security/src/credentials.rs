@@ -69,6 +69,19 @@ impl CredentialError {
     }
 }
 
+/// Why a text is not a bundle of credentials.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum BundleError {
+    #[error("private key: {0}")]
+    Key(rcgen::Error),
+    #[error("certificate: {0}")]
+    Certificate(rustls::pki_types::pem::Error),
+    #[error("the bundle contains no certificate")]
+    NoCertificate,
+    #[error(transparent)]
+    Credentials(#[from] CredentialError),
+}
+
 /// The kind of owner, which determines the certificate's file name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Owner {
@@ -197,24 +210,24 @@ impl Credentials {
             path: path.to_owned(),
             source,
         })?;
-        Self::from_bundle(&text).map_err(|reason| CredentialError::Malformed {
+        Self::from_bundle(&text).map_err(|error| CredentialError::Malformed {
             path: path.to_owned(),
-            reason,
+            reason: error.to_string(),
         })
     }
 
-    /// Parses the format of [`Self::to_bundle`]. The error is the reason.
-    pub(crate) fn from_bundle(text: &str) -> Result<Self, String> {
-        let key = KeyPair::from_pem(text).map_err(|e| format!("private key: {e}"))?;
+    /// Parses the format of [`Self::to_bundle`].
+    pub(crate) fn from_bundle(text: &str) -> Result<Self, BundleError> {
+        let key = KeyPair::from_pem(text).map_err(BundleError::Key)?;
         let mut certificates = Vec::new();
         for found in CertificateDer::pem_slice_iter(text.as_bytes()) {
-            certificates.push(found.map_err(|e| format!("certificate: {e}"))?);
+            certificates.push(found.map_err(BundleError::Certificate)?);
         }
         if certificates.is_empty() {
-            return Err("the bundle contains no certificate".to_owned());
+            return Err(BundleError::NoCertificate);
         }
         let own = certificates.remove(0);
-        Self::new(key, own, certificates).map_err(|error| error.to_string())
+        Ok(Self::new(key, own, certificates)?)
     }
 
     /// Writes a bundle with mode 0600, atomically and durably. Blocking.

@@ -56,7 +56,7 @@ pub enum EnrolError {
     },
     /// The serial number could not be persisted.
     #[error("cannot record the certificate's serial number: {0}")]
-    RecordSerial(String),
+    RecordSerial(WorkError),
     /// The process is shutting down.
     #[error("the process is shutting down")]
     ShuttingDown,
@@ -70,7 +70,7 @@ impl EnrolError {
 }
 
 /// Callback that persists a certificate's serial number with the server's identity. May block.
-pub type RecordSerial = Box<dyn Fn(&str) -> Result<(), String> + Send + Sync>;
+pub type RecordSerial = Box<dyn Fn(&str) -> Result<(), WorkError> + Send + Sync>;
 
 /// Obtains certificates for one server.
 pub struct Enrolment {

@@ -40,8 +40,7 @@ pub fn enrolment(options: &OmOptions, dirs: &StorageDirs, id: Uuid) -> Result<En
             rng: options.rng.clone(),
         },
         record: Box::new(move |serial| {
-            VersionFile::set_extra(&*disk, &version, SERIAL_PROPERTY, serial)
-                .map_err(|e| e.to_string())
+            VersionFile::set_extra(&*disk, &version, SERIAL_PROPERTY, serial).map_err(Into::into)
         }),
         settings,
     })

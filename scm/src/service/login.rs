@@ -85,17 +85,10 @@ fn exchange(
     scm: &Scm,
     principal: &str,
     request: &LoginRequest,
-) -> Result<(String, LoginResponse), String> {
-    let ticket = Accepted::new(request, principal).map_err(|error| error.to_string())?;
-    let issued = scm
-        .login_credentials(&ticket.user, ticket.lifetime)
-        .map_err(|error| error.to_string())?;
-    Ok((
-        ticket.user.clone(),
-        ticket
-            .reply(&issued.to_bundle())
-            .map_err(|error| error.to_string())?,
-    ))
+) -> anyhow::Result<(String, LoginResponse)> {
+    let ticket = Accepted::new(request, principal)?;
+    let issued = scm.login_credentials(&ticket.user, ticket.lifetime)?;
+    Ok((ticket.user.clone(), ticket.reply(&issued.to_bundle())?))
 }
 
 #[tonic::async_trait]
@@ -128,10 +121,11 @@ impl ScmLoginService for LoginService {
                 params: serde_json::json!({}),
                 failure: None,
             };
-            log.begin(event).finish(outcome.as_ref().err().cloned());
+            log.begin(event)
+                .finish(outcome.as_ref().err().map(ToString::to_string));
         }
         outcome
             .map(|(_, response)| Response::new(response))
-            .map_err(Status::permission_denied)
+            .map_err(|error| Status::permission_denied(error.to_string()))
     }
 }

@@ -142,8 +142,19 @@ pub(super) fn parse(buf: &[u8], at: usize, salt: Salt, offset: u64) -> Option<Fr
     })
 }
 
+/// A frame has a valid checksum, but holds no entry.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum DecodeError {
+    #[error("entry of unknown kind {0}")]
+    UnknownKind(u32),
+    #[error(transparent)]
+    Message(#[from] prost::DecodeError),
+    #[error(transparent)]
+    Membership(#[from] wire::WireError),
+}
+
 /// Decodes the entry of a valid frame.
-pub(super) fn decode(buf: &Bytes, at: usize, frame: &Frame) -> Result<Entry, String> {
+pub(super) fn decode(buf: &Bytes, at: usize, frame: &Frame) -> Result<Entry, DecodeError> {
     let start = at + FRAME_HEADER;
     let body = buf.slice(start..start + frame.body);
     let payload = match frame.kind {
@@ -151,10 +162,10 @@ pub(super) fn decode(buf: &Bytes, at: usize, frame: &Frame) -> Result<Entry, Str
         KIND_COMMAND => EntryPayload::Normal(Proposal::Command(body)),
         KIND_CHECKSUM => EntryPayload::Normal(Proposal::Checksum),
         KIND_MEMBERSHIP => {
-            let message = wire::Membership::decode(body).map_err(|e| e.to_string())?;
-            EntryPayload::Membership(wire::read_membership(message).map_err(|e| e.to_string())?)
+            let message = wire::Membership::decode(body)?;
+            EntryPayload::Membership(wire::read_membership(message)?)
         }
-        other => return Err(format!("entry of unknown kind {other}")),
+        other => return Err(DecodeError::UnknownKind(other)),
     };
     Ok(Entry {
         log_id: log_id(frame.term, frame.index),

@@ -189,6 +189,6 @@ impl Segment {
         let frame = frame::parse(buf, at, self.salt, offset)
             .filter(|frame| frame.index == index)
             .ok_or_else(|| damaged("damaged"))?;
-        frame::decode(buf, at, &frame).map_err(|e| damaged(&e))
+        frame::decode(buf, at, &frame).map_err(|e| damaged(&e.to_string()))
     }
 }
