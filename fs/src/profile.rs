@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{UnixListener, UnixStream};
 
-use crate::mountpoint::mounted_at;
+use crate::mount::mountpoint::mounted_at;
 use crate::vfs::Vfs;
 
 /// Further files count only in the calls.
@@ -86,7 +86,7 @@ impl Profiler {
     pub(crate) fn record(&self, (op, node): (&'static str, u64), took: Duration) {
         let (nanos, ino) = (
             u64::try_from(took.as_nanos()).unwrap_or(0),
-            crate::alias::inode_of(node),
+            crate::cache::alias::inode_of(node),
         );
         let mut counts = self.counts.lock();
         counts.calls.entry(op).or_default().add(nanos);

@@ -10,11 +10,12 @@ use fuser::{FileAttr, FileType, INodeNo, RenameFlags, Request, TimeOrNow};
 use nix::errno::Errno;
 use nix::libc;
 
-use crate::attr::Attr;
+use crate::cache::attr::Attr;
 use crate::errno::Result;
-use crate::vfs::attr::Time;
-use crate::vfs::create::NewNode;
-use crate::vfs::{Caller, Target};
+use crate::vfs::Caller;
+use crate::vfs::live::attributes::Time;
+use crate::vfs::live::create::NewNode;
+use crate::vfs::live::remove::rename::Target;
 use crate::wire::InodeKind;
 
 /// Preferred I/O size (`st_blksize`), in bytes.

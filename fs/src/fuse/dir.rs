@@ -5,9 +5,9 @@ use std::os::unix::ffi::OsStrExt;
 
 use fuser::{FileHandle, INodeNo, ReplyDirectory, ReplyDirectoryPlus, Request};
 
-use super::convert::{caller_of, file_type};
-use super::{Fuse, reply};
-use crate::vfs::dir::DirEntry;
+use crate::fuse::convert::{caller_of, file_type};
+use crate::fuse::{Fuse, reply};
+use crate::vfs::live::dir::DirEntry;
 
 impl Fuse {
     pub(super) fn list(

@@ -4,7 +4,7 @@ use std::io;
 
 use fuser::{InitFlags, KernelConfig};
 
-use super::locks;
+use crate::fuse::locks;
 use crate::vfs::Vfs;
 
 /// Maximum size of a write request, in bytes.

@@ -8,8 +8,9 @@ use std::sync::mpsc;
 use fuser::{INodeNo, Notifier};
 
 use crate::fuse::notify_threads::NotifyThreads;
-use crate::vfs::{KernelCache, Stale};
-use crate::{inner_mounts, mountpoint};
+use crate::host::inner_mounts;
+use crate::kernel::invalidator::{KernelCache, Stale};
+use crate::mount::mountpoint;
 
 /// `FUSE_NOTIFY_INVAL_INODE` of the kernel's fuse.h.
 const INVAL_INODE: i32 = 2;

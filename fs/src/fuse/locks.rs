@@ -8,10 +8,10 @@ use fuser::{
 };
 use nix::libc;
 
-use super::Fuse;
-use super::convert::caller_of;
-use super::reply::done;
-use crate::vfs::locks::OpenFile;
+use crate::fuse::Fuse;
+use crate::fuse::convert::caller_of;
+use crate::fuse::reply::done;
+use crate::locks::OpenFile;
 use crate::wire::FileLock;
 
 /// Applications do not expect EINTR from a non-blocking request. It fails so only if it still waits this long after the
@@ -27,7 +27,7 @@ pub(super) fn enable(config: &mut KernelConfig) -> io::Result<()> {
 
 pub(super) fn open_file(ino: INodeNo, handle: FileHandle) -> OpenFile {
     OpenFile {
-        ino: crate::alias::inode_of(ino.0),
+        ino: crate::cache::alias::inode_of(ino.0),
         handle: handle.0,
     }
 }

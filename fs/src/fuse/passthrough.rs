@@ -5,7 +5,7 @@ use std::os::fd::BorrowedFd;
 
 use fuser::ReplyOpen;
 
-use crate::passthrough::backing_file::{BackingRegistry, Registration};
+use crate::cache::backing_file::{BackingRegistry, Registration};
 
 /// fuser registers a backing file through the reply to an open.
 pub(super) struct ReplyRegistry<'a>(pub(super) &'a ReplyOpen);

@@ -13,12 +13,12 @@ use fuser::{
 };
 use nix::libc;
 
-use crate::attr::AttrReply;
+use crate::cache::attr::AttrReply;
 use crate::errno::FsError;
 use crate::fuse::convert::{file_attr, negative_attr};
-use crate::vfs::dir::DirEntry;
-use crate::vfs::lookup::LookupReply;
-use crate::vfs::open::Opened;
+use crate::vfs::live::dir::DirEntry;
+use crate::vfs::live::lookup::LookupReply;
+use crate::vfs::live::open::Opened;
 use crate::vfs::router::is_persistent;
 use crate::vfs::statfs::{BLOCK, StatFs};
 
@@ -29,7 +29,7 @@ const NAME_MAX: u32 = 255;
 /// the next mount, whose kernel must refuse the handle.
 fn generation(node: u64) -> Generation {
     static MOUNT: LazyLock<u64> = LazyLock::new(|| RandomState::new().hash_one(()) >> 32);
-    let ino = crate::alias::inode_of(node);
+    let ino = crate::cache::alias::inode_of(node);
     Generation(if is_persistent(ino) { 0 } else { *MOUNT })
 }
 

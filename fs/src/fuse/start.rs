@@ -11,14 +11,13 @@ use std::time::Instant;
 
 use fuser::Request;
 use metrics::Histogram;
-use ozone_common::metric;
-use ozone_common::request;
+use ozone_common::{metric, request};
 use tokio::runtime::Handle;
 
-use super::Fuse;
-use super::convert::caller_of;
-use super::reply::{self, Refuse};
 use crate::errno::Result;
+use crate::fuse::Fuse;
+use crate::fuse::convert::caller_of;
+use crate::fuse::reply::{self, Refuse};
 use crate::profile::Profiler;
 
 /// Copying this much takes longer than waking another reader.

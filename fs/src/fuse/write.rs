@@ -5,9 +5,9 @@ use std::time::Instant;
 use bytes::Bytes;
 use fuser::{FileHandle, LockOwner, OpenFlags, ReplyWrite, Request, WriteFlags};
 
-use super::convert::caller_of;
-use super::{Fuse, reply};
-use crate::vfs::write::Write;
+use crate::data::write::Write;
+use crate::fuse::convert::caller_of;
+use crate::fuse::{Fuse, reply};
 
 pub(super) fn decode(
     fh: FileHandle,

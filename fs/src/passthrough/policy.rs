@@ -16,13 +16,14 @@ use nix::libc;
 use ozone_client::ShareOutcome;
 use ozone_common::metric;
 
-use crate::errno::Result;
-use crate::handle::FileHandle;
-use crate::inode::Inode;
-use crate::passthrough::backing_file::{
+use crate::cache::backing_file::{
     self, BackingFile, BackingRegistry, DetachedFile, ExtentMap, Mirror,
 };
-use crate::vfs::{Stale, Vfs};
+use crate::cache::handles::FileHandle;
+use crate::cache::inode::Inode;
+use crate::errno::Result;
+use crate::kernel::invalidator::Stale;
+use crate::vfs::Vfs;
 
 /// Bytes per copy into a backing file.
 const COPY_SIZE: u64 = 1 << 20;

@@ -11,7 +11,7 @@ use nix::libc;
 
 use crate::errno::Result;
 use crate::objects::ObjectPath;
-use crate::vfs::create::wanted_access;
+use crate::vfs::live::create::wanted_access;
 use crate::vfs::{Caller, Vfs};
 use crate::wire::check_access_request::Target;
 use crate::wire::{
@@ -22,7 +22,7 @@ use crate::wire::{
 const ANY_NAME: &[u8] = b".";
 
 /// An inode, as the OM knows it.
-pub(super) enum Resource {
+pub(crate) enum Resource {
     File(InodeRef),
     Directory(DirRef),
     Object(ObjectPath),
@@ -117,7 +117,7 @@ impl Vfs {
     }
 
     /// [`Vfs::authorize`] for the `flags` of open(2).
-    pub(super) async fn authorize_open(
+    pub(crate) async fn authorize_open(
         self: &Arc<Self>,
         caller: &Caller,
         ino: u64,
@@ -162,7 +162,7 @@ impl Vfs {
     }
 
     /// Fails with EACCES for a change of the upload that the user `uid` has begun. The mount makes those without the OM.
-    pub(super) fn check_uploader(&self, caller: &Caller, uid: u32) -> Result<()> {
+    pub(crate) fn check_uploader(&self, caller: &Caller, uid: u32) -> Result<()> {
         match self.asks_om && caller.uid != uid && caller.uid != 0 {
             true => Err(Errno::EACCES.into()),
             false => Ok(()),

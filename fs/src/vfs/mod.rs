@@ -12,52 +12,15 @@
 //!
 //! The kernel checks permission bits (`default_permissions`), unless the OM does ([`access`]).
 
-mod access;
-mod atime;
-pub mod attr;
-mod batches;
-pub mod budget;
-mod callers;
-pub mod create;
-mod delegation;
-pub mod dir;
-pub mod dirty;
-pub(crate) mod end_of_file;
-mod eviction;
-mod export;
-pub mod fallocate;
-pub(crate) mod flush;
-mod invalidate;
-mod leases;
-mod live;
-mod local_opens;
-pub mod locks;
-pub mod lookup;
-mod mmap_writes;
-mod neighbours;
-mod nodes;
-pub(crate) mod objects;
-pub mod open;
-mod overlay;
-mod own_changes;
-mod pages;
-mod quota;
-mod read;
-mod rename;
-mod revoke;
-pub(crate) mod router;
-mod sessions;
-mod snapshots;
-mod stale_retries;
+pub mod access;
+pub mod live;
+pub mod nodes;
+pub mod object;
+pub mod router;
+pub mod snapshot;
+pub mod stale_retries;
 pub mod statfs;
-mod timeouts;
-mod tmpfile;
-mod tree;
-mod unlink;
-pub mod write;
-mod write_back;
-mod write_through;
-pub mod xattr;
+pub mod tree;
 
 use std::num::NonZeroU32;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -71,23 +34,22 @@ use ozone_common::clock::{Clock, SystemClock};
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, RwLock, mpsc, watch};
 
-use crate::attr::AttrReply;
-use crate::boot_clock::BootClock;
+use crate::cache::attr::AttrReply;
+use crate::cache::budget::Budget;
+use crate::cache::handles::HandleTable;
+use crate::cache::inode::table::InodeTable;
+use crate::cache::inode::{Inode, ROOT, ROOT_DIR};
+use crate::cache::leases::Leases;
 use crate::errno::Result;
-use crate::handle::HandleTable;
-use crate::inode::{Inode, InodeTable, ROOT, ROOT_DIR};
-use crate::leases::Leases;
-use crate::locks::Locks;
-use crate::quotas::Quotas;
-use crate::vfs::budget::Budget;
-use crate::vfs::callers::Callers;
-use crate::vfs::sessions::Sessions;
-use crate::vfs::timeouts::Timeouts;
+use crate::host::boot_clock::BootClock;
+use crate::kernel::invalidator::KernelCache;
+use crate::session::callers::Callers;
+use crate::session::lock_table::Locks;
+use crate::session::sessions::Sessions;
+use crate::session::timeouts::Timeouts;
 use crate::wire;
+use crate::write_back::quotas::Quotas;
 use crate::write_back_queue::WriteBackQueue;
-
-pub use invalidate::{KernelCache, Stale};
-pub use rename::{Name, Target};
 
 /// The identity behind a system call, as the kernel reports it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -132,65 +94,65 @@ pub struct VfsOptions {
 
 /// The filesystem of one mount.
 pub struct Vfs {
-    client: Client,
+    pub(crate) client: Client,
     pub(crate) namespace: Namespace,
-    callers: Callers,
-    sessions: Sessions,
+    pub(crate) callers: Callers,
+    pub(crate) sessions: Sessions,
     pub(crate) inodes: InodeTable,
-    tables: router::Tables,
-    handles: HandleTable,
-    locks: Locks,
-    budget: Budget,
-    quotas: Quotas,
+    pub(crate) tables: router::Tables,
+    pub(crate) handles: HandleTable,
+    pub(crate) locks: Locks,
+    pub(crate) budget: Budget,
+    pub(crate) quotas: Quotas,
     pub(crate) stale_retries: Arc<stale_retries::StaleRetries>,
-    timeouts: Timeouts,
+    pub(crate) timeouts: Timeouts,
     /// Files with uncommitted data.
-    dirty: DashMap<u64, Arc<Inode>>,
-    flushing: flush::BackgroundFlushes,
-    recalls: delegation::Recalls,
+    pub(crate) dirty: DashMap<u64, Arc<Inode>>,
+    pub(crate) flushing: crate::data::background::BackgroundFlushes,
+    pub(crate) recalls: crate::write_back::write_delegation::Recalls,
     /// Number of lost changes: in total, and at the first [`Vfs::sync`].
-    losses: AtomicU64,
-    losses_before: OnceLock<u64>,
+    pub(crate) losses: AtomicU64,
+    pub(crate) losses_before: OnceLock<u64>,
     /// The value of `losses` at the last fsync of the mount's root.
-    losses_reported: AtomicU64,
+    pub(crate) losses_reported: AtomicU64,
     /// Wakes the flusher when writers wait for memory.
-    pressure: Notify,
+    pub(crate) pressure: Notify,
     /// Each rename in flight holds a read lock.
-    renaming: RwLock<()>,
-    local_opens: local_opens::LocalOpens,
-    neighbours: neighbours::Neighbours,
+    pub(crate) renaming: RwLock<()>,
+    pub(crate) local_opens: crate::write_back::local_opens::LocalOpens,
+    pub(crate) neighbours: crate::data::neighbours::Neighbours,
     /// Files that were closed, or opened locally.
-    releases: mpsc::UnboundedSender<Arc<Inode>>,
-    stop: watch::Sender<bool>,
-    leases: Arc<Leases>,
+    pub(crate) releases: mpsc::UnboundedSender<Arc<Inode>>,
+    pub(crate) stop: watch::Sender<bool>,
+    pub(crate) leases: Arc<Leases>,
     /// Whether the mount is invalidating all its caches.
-    resetting: AtomicBool,
-    write_back: WriteBackQueue,
+    pub(crate) resetting: AtomicBool,
+    pub(crate) write_back: WriteBackQueue,
     /// Set from a failed upload until datanodes store data again. Meanwhile closes wait for them, and report errors.
-    upload_failed: Arc<AtomicBool>,
+    pub(crate) upload_failed: Arc<AtomicBool>,
     pub(crate) profiler: Arc<crate::profile::Profiler>,
     /// The inodes in passthrough mode.
     pub(crate) passthrough_inodes: DashMap<u64, Arc<Inode>>,
     pub(crate) passthrough_enabled: AtomicBool,
     /// Whether the kernel allows mmap on direct I/O handles.
-    direct_mmap: AtomicBool,
+    pub(crate) direct_mmap: AtomicBool,
     /// The kernel's cache, once the filesystem is mounted.
-    kernel: OnceLock<Arc<dyn KernelCache>>,
-    kernel_names: revoke::KernelNames,
-    own_changes: parking_lot::Mutex<own_changes::OwnChanges>,
-    ttl: Duration,
+    pub(crate) kernel: OnceLock<Arc<dyn KernelCache>>,
+    pub(crate) kernel_names: crate::coherence::revoke::KernelNames,
+    pub(crate) own_changes: parking_lot::Mutex<crate::session::own_changes::OwnChanges>,
+    pub(crate) ttl: Duration,
     /// Whether every change is sent at once.
-    sync: bool,
-    asks_om: bool,
-    relatime: bool,
+    pub(crate) sync: bool,
+    pub(crate) asks_om: bool,
+    pub(crate) relatime: bool,
     /// Limit of the inode table.
-    cached_inodes: usize,
-    positions: dir::Positions,
+    pub(crate) cached_inodes: usize,
+    pub(crate) positions: crate::cache::listing::positions::Positions,
     /// Whether an [`overlay`] was detected.
-    overlaid: AtomicBool,
+    pub(crate) overlaid: AtomicBool,
     pub(crate) clock: Arc<dyn Clock>,
     /// Lets the FUSE threads spawn tasks.
-    runtime: Handle,
+    pub(crate) runtime: Handle,
 }
 
 impl Vfs {
@@ -236,15 +198,15 @@ impl Vfs {
             stale_retries: Default::default(),
             timeouts: Timeouts::new(options.soft, clock.clone()),
             dirty: DashMap::new(),
-            flushing: flush::BackgroundFlushes::default(),
-            recalls: delegation::Recalls::default(),
+            flushing: crate::data::background::BackgroundFlushes::default(),
+            recalls: crate::write_back::write_delegation::Recalls::default(),
             losses: AtomicU64::new(0),
             losses_before: OnceLock::new(),
             losses_reported: AtomicU64::new(0),
             pressure: Notify::new(),
             renaming: RwLock::default(),
-            neighbours: neighbours::Neighbours::default(),
-            local_opens: local_opens::LocalOpens::default(),
+            neighbours: crate::data::neighbours::Neighbours::default(),
+            local_opens: crate::write_back::local_opens::LocalOpens::default(),
             releases,
             stop: watch::Sender::new(false),
             write_back: WriteBackQueue::new(clock.clone(), leases.clone()),
@@ -256,24 +218,43 @@ impl Vfs {
             passthrough_enabled: AtomicBool::new(options.passthrough),
             direct_mmap: AtomicBool::new(false),
             kernel: OnceLock::new(),
-            kernel_names: revoke::KernelNames::default(),
+            kernel_names: crate::coherence::revoke::KernelNames::default(),
             own_changes: parking_lot::Mutex::default(),
             ttl: options.ttl,
             sync: options.sync,
             asks_om: options.asks_om,
             relatime: options.relatime,
             cached_inodes: options.cached_inodes,
-            positions: dir::Positions::default(),
+            positions: crate::cache::listing::positions::Positions::default(),
             overlaid: AtomicBool::new(false),
             clock,
             runtime: Handle::current(),
         });
-        tokio::spawn(flush::flush_loop(vfs.clone(), vfs.stop.subscribe()));
-        tokio::spawn(leases::renewal_loop(vfs.clone(), vfs.stop.subscribe()));
-        tokio::spawn(batches::send_loop(vfs.clone(), vfs.stop.subscribe()));
-        tokio::spawn(open::release_loop(vfs.clone(), queue, vfs.stop.subscribe()));
-        tokio::spawn(eviction::eviction_loop(vfs.clone(), vfs.stop.subscribe()));
-        tokio::spawn(quota::reservation_loop(vfs.clone(), vfs.stop.subscribe()));
+        tokio::spawn(crate::data::background::flush_loop(
+            vfs.clone(),
+            vfs.stop.subscribe(),
+        ));
+        tokio::spawn(crate::coherence::renewal::renewal_loop(
+            vfs.clone(),
+            vfs.stop.subscribe(),
+        ));
+        tokio::spawn(crate::write_back::batches::send_loop(
+            vfs.clone(),
+            vfs.stop.subscribe(),
+        ));
+        tokio::spawn(live::open::release_loop(
+            vfs.clone(),
+            queue,
+            vfs.stop.subscribe(),
+        ));
+        tokio::spawn(crate::kernel::eviction::eviction_loop(
+            vfs.clone(),
+            vfs.stop.subscribe(),
+        ));
+        tokio::spawn(crate::data::reservations::reservation_loop(
+            vfs.clone(),
+            vfs.stop.subscribe(),
+        ));
         Ok(vfs)
     }
 
@@ -305,7 +286,7 @@ impl Vfs {
         }
     }
 
-    async fn commit_all(self: &Arc<Self>) -> Result<()> {
+    pub(crate) async fn commit_all(self: &Arc<Self>) -> Result<()> {
         let inodes: Vec<_> = self
             .passthrough_inodes
             .iter()
@@ -328,7 +309,7 @@ impl Vfs {
 
     /// Sends the write-back queue before a removal that is not queued. Fails with EIO if that loses a change, which may
     /// be the copy of the file that is to be removed.
-    async fn drain_without_loss(&self) -> Result<()> {
+    pub(crate) async fn drain_without_loss(&self) -> Result<()> {
         let losses = self.losses.load(Ordering::Relaxed);
         self.write_back.drain().await?;
         match self.losses.load(Ordering::Relaxed) == losses {
@@ -337,11 +318,11 @@ impl Vfs {
         }
     }
 
-    fn has_lost_changes(&self) -> bool {
+    pub(crate) fn has_lost_changes(&self) -> bool {
         self.losses.load(Ordering::Relaxed) > 0
     }
 
-    fn count_loss(&self) {
+    pub(crate) fn count_loss(&self) {
         self.losses.fetch_add(1, Ordering::Relaxed);
     }
 
@@ -351,7 +332,7 @@ impl Vfs {
 
     /// Returns the attributes for a reply to the kernel. They get no lease while data is buffered and its commit
     /// is not queued, because that commit will change them.
-    fn attr_reply(&self, inode: &Inode) -> AttrReply {
+    pub(crate) fn attr_reply(&self, inode: &Inode) -> AttrReply {
         let dirty = inode.has_unqueued_data();
         inode.mark_size_reported();
         AttrReply {
@@ -361,7 +342,7 @@ impl Vfs {
         }
     }
 
-    fn valid(&self, leased: bool) -> Duration {
+    pub(crate) fn valid(&self, leased: bool) -> Duration {
         if leased {
             self.ttl.max(self.leases.remaining())
         } else {

@@ -1,18 +1,19 @@
-//! Translation between the kernel's node ids and inode numbers. They differ only for an [alias](crate::alias).
+//! Translation between the kernel's node ids and inode numbers. They differ only for an [alias](crate::cache::alias).
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use nix::errno::Errno;
 
-use crate::alias::{self, Entry, KernelView};
-use crate::attr::AttrReply;
+use crate::cache::alias::{self, Entry, KernelView};
+use crate::cache::attr::AttrReply;
+use crate::cache::backing_file::BackingRegistry;
+use crate::cache::inode::Inode;
 use crate::errno::Result;
-use crate::inode::Inode;
-use crate::passthrough::backing_file::BackingRegistry;
-use crate::vfs::lookup::LookupReply;
-use crate::vfs::open::Opened;
-use crate::vfs::{Caller, Name, Vfs};
+use crate::vfs::live::lookup::LookupReply;
+use crate::vfs::live::open::Opened;
+use crate::vfs::live::remove::rename::Name;
+use crate::vfs::{Caller, Vfs};
 use crate::wire::InodeKind;
 
 impl Vfs {
@@ -34,7 +35,7 @@ impl Vfs {
         name: &[u8],
     ) -> Result<LookupReply> {
         if caller.pid.is_none() {
-            crate::processes::note_outside_caller();
+            crate::host::processes::note_outside_caller();
         }
         if !self.asks_om {
             return self.find_node(caller, parent, name).await;
@@ -96,7 +97,7 @@ impl Vfs {
     }
 
     /// Notes a reply that may create the kernel's inode. An invalidation that overtakes it has to be repeated.
-    pub(super) fn offer(&self, inode: &Inode, attrs: AttrReply) -> AttrReply {
+    pub(crate) fn offer(&self, inode: &Inode, attrs: AttrReply) -> AttrReply {
         if attrs.valid <= self.ttl {
             return attrs;
         }
@@ -110,7 +111,7 @@ impl Vfs {
     }
 
     /// Records a rename by this mount, after which the kernel moves its entry to `to`.
-    pub(super) fn entry_moved(&self, ino: u64, to: Name<'_>) {
+    pub(crate) fn entry_moved(&self, ino: u64, to: Name<'_>) {
         if let Some(inode) = self.inodes.peek(ino) {
             let entry = Entry::new(to.parent, to.name, &inode.attr(), None);
             inode.kernel_view.lock().renamed(entry);

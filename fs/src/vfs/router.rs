@@ -8,27 +8,28 @@ use std::sync::Arc;
 use bytes::Bytes;
 use nix::errno::Errno;
 
-use crate::alias::KernelView;
-use crate::attr::AttrReply;
+use crate::cache::alias::KernelView;
+use crate::cache::attr::AttrReply;
+use crate::cache::backing_file::BackingRegistry;
+use crate::cache::inode::Inode;
+use crate::data::write::{AdmittedWrite, Write};
 use crate::errno::Result;
-use crate::inode::Inode;
 use crate::objects::{ObjectPath, Objects};
-use crate::passthrough::backing_file::BackingRegistry;
-use crate::snapshot_inodes::SnapshotInodes;
 use crate::vfs::access::Resource;
-use crate::vfs::attr::Changes;
-use crate::vfs::create::NewNode;
-use crate::vfs::dir::Sink;
-use crate::vfs::fallocate::FileRange;
 use crate::vfs::live::LiveTree;
-use crate::vfs::lookup::{LookupReply, check_name};
-use crate::vfs::objects::ObjectTree;
-use crate::vfs::open::Opened;
-use crate::vfs::snapshots::SnapshotTree;
+use crate::vfs::live::attributes::Changes;
+use crate::vfs::live::attributes::xattr::visible_names;
+use crate::vfs::live::create::NewNode;
+use crate::vfs::live::dir::Sink;
+use crate::vfs::live::io::fallocate::FileRange;
+use crate::vfs::live::lookup::{LookupReply, check_name};
+use crate::vfs::live::open::Opened;
+use crate::vfs::live::remove::rename::{Name, Target};
+use crate::vfs::object::ObjectTree;
+use crate::vfs::snapshot::SnapshotTree;
+use crate::vfs::snapshot::inodes::SnapshotInodes;
 use crate::vfs::tree::Tree;
-use crate::vfs::write::{AdmittedWrite, Write};
-use crate::vfs::xattr::visible_names;
-use crate::vfs::{Caller, Name, Target, Vfs};
+use crate::vfs::{Caller, Vfs};
 use crate::wire::{DirRef, XAttr};
 
 // The first inode number and the first handle of each tree. The live tree has the numbers below these. Bit 63 of a node
@@ -76,14 +77,14 @@ enum Directory {
 
 /// The inodes and handles of all trees except the live one.
 #[derive(Default)]
-pub(super) struct Tables {
+pub(crate) struct Tables {
     snapshots: SnapshotInodes,
     objects: Objects,
 }
 
 impl Tables {
     /// Whether one of these trees holds the object `id` open at the OM.
-    pub(super) fn holds_open(&self, id: u64) -> bool {
+    pub(crate) fn holds_open(&self, id: u64) -> bool {
         self.objects.is_open(id)
     }
 }
@@ -111,7 +112,7 @@ pub(crate) fn is_persistent(ino: u64) -> bool {
 }
 
 /// Fails with EROFS for a name that leads into another tree: it cannot be created, removed or replaced.
-pub(super) fn check_not_reserved(parent: &Inode, name: &[u8]) -> Result<()> {
+pub(crate) fn check_not_reserved(parent: &Inode, name: &[u8]) -> Result<()> {
     match leads_to_snapshots(parent, name) {
         true => Err(Errno::EROFS.into()),
         false => Ok(()),
@@ -138,7 +139,7 @@ impl Vfs {
         }
     }
 
-    pub(super) fn object_tree(&self) -> ObjectTree<'_> {
+    pub(crate) fn object_tree(&self) -> ObjectTree<'_> {
         let objects = &self.tables.objects;
         ObjectTree { vfs: self, objects }
     }
@@ -371,13 +372,13 @@ impl Vfs {
     }
 
     /// Returns the directory whose free space statfs(2) reports for the inode.
-    pub(super) fn statfs_dir(self: &Arc<Self>, ino: u64) -> Result<DirRef> {
+    pub(crate) fn statfs_dir(self: &Arc<Self>, ino: u64) -> Result<DirRef> {
         let kind = TreeKind::of_inode(ino);
         route!(self, kind, |tree| tree.statfs_dir(ino))
     }
 
     /// Returns the resource on which the OM checks rights. The root of an object store has keys, not entries.
-    pub(super) fn resource(self: &Arc<Self>, ino: u64) -> Result<Resource> {
+    pub(crate) fn resource(self: &Arc<Self>, ino: u64) -> Result<Resource> {
         let kind = TreeKind::of_inode(ino);
         match (
             route!(self, kind, |tree| tree.resource(ino))?,
@@ -388,8 +389,8 @@ impl Vfs {
         }
     }
 
-    /// Updates the [alias](crate::alias) state of an inode. Returns `None` if it has none.
-    pub(super) fn kernel_view<T>(
+    /// Updates the [alias](crate::cache::alias) state of an inode. Returns `None` if it has none.
+    pub(crate) fn kernel_view<T>(
         self: &Arc<Self>,
         ino: u64,
         change: impl FnOnce(&mut KernelView) -> T,
@@ -399,7 +400,7 @@ impl Vfs {
     }
 
     /// Opens a file with the `flags` of open(2). `kernel` registers backing files for passthrough.
-    pub(super) async fn open(
+    pub(crate) async fn open(
         self: &Arc<Self>,
         caller: &Caller,
         ino: u64,
@@ -489,7 +490,7 @@ impl Vfs {
     }
 
     /// Returns the bucket under which the OM stores the file's locks; `None` if they are local to the mount.
-    pub(super) fn lock_bucket(self: &Arc<Self>, handle: u64) -> Result<Option<u64>> {
+    pub(crate) fn lock_bucket(self: &Arc<Self>, handle: u64) -> Result<Option<u64>> {
         let kind = TreeKind::of_handle(handle);
         route!(self, kind, |tree| tree.lock_bucket(handle))
     }

@@ -2,7 +2,7 @@
 //!
 //! Another client can replace a name between the kernel's lookup and its use of the file. The kernel then looks the name
 //! up again, but only once. So the second lookup pins the file that it finds, and the second open accepts an
-//! [alias](crate::alias).
+//! [alias](crate::cache::alias).
 
 use std::num::NonZeroU32;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use crate::errno::Result;
-use crate::vfs::lookup::LookupReply;
+use crate::vfs::live::lookup::LookupReply;
 use crate::vfs::{Caller, Vfs};
 use crate::wire::InodeKind;
 
@@ -29,7 +29,7 @@ const PATIENCE: Duration = Duration::from_secs(5);
 type Thread = Option<NonZeroU32>;
 
 /// An expected retry. Dropping it releases its pins.
-pub(super) struct Retry {
+pub(crate) struct Retry {
     thread: Thread,
     since: Instant,
     pins: Vec<oneshot::Sender<()>>,
@@ -78,18 +78,18 @@ impl StaleRetries {
         Some(action(&mut retries, at))
     }
 
-    pub(super) fn needs_pin(&self, thread: Thread) -> bool {
+    pub(crate) fn needs_pin(&self, thread: Thread) -> bool {
         self.with(thread, |retries, at| retries[at].pins.len() < MAX_PINS) == Some(true)
     }
 
-    pub(super) fn take(&self, thread: Thread) -> Option<Retry> {
+    pub(crate) fn take(&self, thread: Thread) -> Option<Retry> {
         self.with(thread, Vec::remove)
     }
 }
 
 impl Vfs {
     /// Like [`Vfs::lookup`], but a file in the result outlives its name until the caller has opened it.
-    pub(super) async fn lookup_and_pin(
+    pub(crate) async fn lookup_and_pin(
         self: &Arc<Self>,
         caller: &Caller,
         parent: u64,

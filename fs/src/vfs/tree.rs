@@ -3,26 +3,27 @@
 use bytes::Bytes;
 use nix::errno::Errno;
 
-use crate::alias::KernelView;
-use crate::attr::AttrReply;
+use crate::cache::alias::KernelView;
+use crate::cache::attr::AttrReply;
+use crate::cache::backing_file::BackingRegistry;
+use crate::data::write::Write;
 use crate::errno::Result;
-use crate::passthrough::backing_file::BackingRegistry;
+use crate::vfs::Caller;
 use crate::vfs::access::Resource;
-use crate::vfs::attr::Changes;
-use crate::vfs::create::NewNode;
-use crate::vfs::dir::Sink;
-use crate::vfs::fallocate::FileRange;
-use crate::vfs::lookup::LookupReply;
-use crate::vfs::open::Opened;
-use crate::vfs::write::Write;
-use crate::vfs::{Caller, Target};
+use crate::vfs::live::attributes::Changes;
+use crate::vfs::live::create::NewNode;
+use crate::vfs::live::dir::Sink;
+use crate::vfs::live::io::fallocate::FileRange;
+use crate::vfs::live::lookup::LookupReply;
+use crate::vfs::live::open::Opened;
+use crate::vfs::live::remove::rename::Target;
 use crate::wire::{DirRef, XAttr};
 
 /// One kind of tree in the mount. It receives only its own inode numbers, directories and handles.
 ///
 /// A method without documentation implements the [`Vfs`](super::Vfs) method of the same name. The defaults describe a
 /// read-only tree with local locks and without an index by inode number.
-pub(super) trait Tree {
+pub(crate) trait Tree {
     /// A directory, as the router has resolved it.
     type Dir;
 
@@ -74,7 +75,7 @@ pub(super) trait Tree {
         self.read(handle, offset, len).await
     }
 
-    /// Finds an inode by its number alone, for [file handles](super::export). Counts one lookup.
+    /// Finds an inode by its number alone, for [file handles](crate::vfs::live::lookup::export). Counts one lookup.
     async fn lookup_self(&self, _ino: u64) -> Result<AttrReply> {
         Err(Errno::ESTALE.into())
     }

@@ -5,14 +5,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::sync::oneshot;
 
-use super::Upload;
+use crate::cache::inode::Inode;
+use crate::cache::leases::{Leases, RequestEpoch};
 use crate::errno::Result;
-use crate::inode::Inode;
-use crate::leases::{Leases, RequestEpoch};
 use crate::vfs::Caller;
 use crate::wire::batch_part::Change;
 use crate::wire::extent::Source;
 use crate::wire::{self, BatchPart};
+use crate::write_back_queue::upload::Upload;
 
 /// Estimated size in bytes of a part without its variable fields, and of an extent.
 const PART_OVERHEAD: usize = 256;

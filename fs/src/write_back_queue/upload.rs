@@ -12,8 +12,8 @@ use ozone_common::request::carry;
 use tokio::runtime::Handle;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::vfs::dirty::Piece;
-use crate::vfs::flush::{WRITE_BACK_AGE, store};
+use crate::cache::write_buffer::dirty_map::Piece;
+use crate::data::flush::{WRITE_BACK_AGE, store};
 use crate::wire::Extent;
 
 /// A change waits this long in the queue anyway, unless a program or another client asks for it.

@@ -22,7 +22,7 @@ fn sources(dir: &Path) -> Vec<(PathBuf, String)> {
         let path = entry.unwrap().path();
         if path.is_dir() {
             files.extend(sources(&path));
-        } else if !path.to_string_lossy().ends_with("_test.rs") {
+        } else if !path.ends_with("tests.rs") {
             let text = fs::read_to_string(&path).unwrap();
             let code = text.split("\nmod tests {").next().unwrap();
             files.push((path, code.to_owned()));

@@ -1,0 +1,106 @@
+//! The table of open files and directories.
+
+pub mod drop_behind;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use dashmap::DashMap;
+use nix::errno::Errno;
+
+use crate::cache::handles::drop_behind::DropBehind;
+use crate::cache::inode::Inode;
+use crate::errno::Result;
+use crate::vfs::live::dir::DirHandle;
+
+/// An open file.
+pub(crate) struct FileHandle {
+    pub(crate) inode: Arc<Inode>,
+    pub(crate) writable: bool,
+    /// Whether writes bypass the page cache.
+    pub(crate) direct: bool,
+    /// Whether it keeps the inode in passthrough mode.
+    pub(crate) passthrough: bool,
+    /// Set if the file becomes eligible for passthrough once it has been read.
+    pub(crate) drop_behind: Option<DropBehind>,
+    /// Whether a descriptor was closed, so that the handle's release probably follows.
+    pub(crate) closing: AtomicBool,
+    /// The file's count of write-back errors when this handle last reported one.
+    pub(crate) failures_seen: AtomicU64,
+    /// The same for close, which reports each failure once by itself.
+    pub(crate) failures_closed: AtomicU64,
+}
+
+impl FileHandle {
+    /// Fails from a loss of written data until fsync has reported it: further writes would leave a gap in the file.
+    pub(crate) fn check_no_loss(&self) -> Result<()> {
+        self.inode
+            .unreported_failure(&self.failures_seen)
+            .map_or(Ok(()), Err)
+    }
+}
+
+#[derive(Clone)]
+enum Handle {
+    File(Arc<FileHandle>),
+    Dir(Arc<DirHandle>),
+}
+
+/// Open files and directories by number; numbers are not reused.
+#[derive(Default)]
+pub(crate) struct HandleTable {
+    next: AtomicU64,
+    handles: DashMap<u64, Handle>,
+}
+
+impl HandleTable {
+    fn add(&self, handle: Handle) -> u64 {
+        let number = self.next.fetch_add(1, Ordering::Relaxed) + 1;
+        self.handles.insert(number, handle);
+        number
+    }
+
+    fn get(&self, number: u64) -> Result<Handle> {
+        self.handles
+            .get(&number)
+            .map(|found| found.value().clone())
+            .ok_or_else(|| Errno::EBADF.into())
+    }
+
+    /// Returns the number of the new handle.
+    pub(crate) fn add_file(&self, handle: FileHandle) -> u64 {
+        self.add(Handle::File(Arc::new(handle)))
+    }
+
+    /// Returns the number of the new handle.
+    pub(crate) fn add_dir(&self, handle: DirHandle) -> u64 {
+        self.add(Handle::Dir(Arc::new(handle)))
+    }
+
+    /// Fails with EBADF unless `number` is an open file.
+    pub(crate) fn file(&self, number: u64) -> Result<Arc<FileHandle>> {
+        match self.get(number)? {
+            Handle::File(file) => Ok(file),
+            Handle::Dir(_) => Err(Errno::EBADF.into()),
+        }
+    }
+
+    /// Fails with EBADF unless `number` is an open directory.
+    pub(crate) fn dir(&self, number: u64) -> Result<Arc<DirHandle>> {
+        match self.get(number)? {
+            Handle::Dir(dir) => Ok(dir),
+            Handle::File(_) => Err(Errno::EBADF.into()),
+        }
+    }
+
+    /// Fails with EBADF unless `number` is an open file.
+    pub(crate) fn remove_file(&self, number: u64) -> Result<Arc<FileHandle>> {
+        let file = self.file(number)?;
+        self.handles.remove(&number);
+        Ok(file)
+    }
+
+    pub(crate) fn remove_dir(&self, number: u64) {
+        self.handles.remove(&number);
+    }
+}

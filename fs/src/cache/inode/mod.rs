@@ -1,0 +1,368 @@
+//! A cached inode of the live tree: its location, its row, and its buffered data.
+
+pub mod failures;
+pub mod open_state;
+pub mod pages;
+pub mod passthrough;
+pub mod row_cache;
+pub mod table;
+pub mod write_delegation;
+
+use std::sync::atomic::{AtomicU32, AtomicU64};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+
+use crate::cache::alias::KernelView;
+use crate::cache::attr::Attr;
+use crate::cache::inode::failures::Failures;
+use crate::cache::inode::pages::CachedPages;
+use crate::cache::inode::passthrough::PassthroughState;
+use crate::cache::leases::Leases;
+use crate::cache::names::NameCache;
+use crate::cache::write_buffer::FileData;
+use crate::errno::{FsError, Result};
+use crate::wire;
+
+/// Inode number, and object id, of `/`.
+pub(crate) const ROOT: u64 = 1;
+
+/// The reference under which the entries of `/` are stored.
+pub(crate) const ROOT_DIR: wire::DirRef = wire::DirRef {
+    volume_id: 0,
+    bucket_id: 0,
+    parent_id: ROOT,
+    snapshot: 0,
+};
+
+/// Returns the reference under which the entries of directory `id`, a child of `dir`, are stored.
+pub(crate) fn children_of(dir: &wire::DirRef, id: u64) -> wire::DirRef {
+    match (dir.volume_id, dir.bucket_id) {
+        _ if id == ROOT => ROOT_DIR,
+        (0, _) => wire::DirRef {
+            volume_id: id,
+            bucket_id: 0,
+            parent_id: id,
+            snapshot: 0,
+        },
+        (volume, 0) => wire::DirRef {
+            volume_id: volume,
+            bucket_id: id,
+            parent_id: id,
+            snapshot: 0,
+        },
+        _ => wire::DirRef {
+            parent_id: id,
+            ..*dir
+        },
+    }
+}
+
+pub(crate) struct Inode {
+    /// Inode number and object id.
+    pub(crate) id: u64,
+    state: Mutex<InodeState>,
+    /// Locked last.
+    pub(crate) kernel_view: Mutex<KernelView>,
+    pub(crate) passthrough: Mutex<PassthroughState>,
+    data: OnceLock<Box<FileData>>,
+    names: OnceLock<Box<Mutex<NameCache>>>,
+    failures: OnceLock<Box<Mutex<Failures>>>,
+    leases: Arc<Leases>,
+    /// Number of changes in progress during which the kernel locks this directory, or a page of this file.
+    pub(crate) changing: AtomicU32,
+    /// Held while an open or a release is sent to the OM.
+    pub(crate) opening: tokio::sync::Mutex<()>,
+}
+
+/// Identifies a state of a file's content and location.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Version {
+    data: u64,
+    size: u64,
+    moved: u64,
+}
+
+/// The mutable state of an inode.
+struct InodeState {
+    dir: wire::DirRef,
+    name: Bytes,
+    row: wire::InodeRow,
+    /// The kernel's reference count, which FORGET decrements.
+    lookups: u64,
+    /// Number of open handles, and whether any handle has used the page cache since that number was last zero.
+    handles: u32,
+    uses_page_cache: bool,
+    /// Whether several handles were open at once since `handles` was last zero.
+    shared: bool,
+    /// Number of handles with a closed descriptor.
+    closing: u32,
+    /// Whether the OM counts the file as open by this mount.
+    open_at_om: bool,
+    /// Whether the last name is gone.
+    unlinked: bool,
+    /// Epochs of this mount's last change of the location, and of the row.
+    moved: u64,
+    changed: u64,
+    /// The version of the kernel's cached pages, if they all have the same.
+    cached: Option<CachedPages>,
+    /// The data version whose size was last reported to the kernel.
+    reported_version: u64,
+    /// When this mount last learned that another client changed the size, on the clock of leases.
+    resized: Option<Duration>,
+    /// Until when the kernel may have old pages of a shared file; `Duration::MAX` until the next open.
+    old_pages_until: Duration,
+    /// The largest size that the kernel may still have after truncations by other clients.
+    size_before_shrink: u64,
+    /// The lease generation under which the row is cached; 0 for none.
+    leased: u64,
+    /// Epoch of the last invalidation. Replies to earlier requests grant no lease.
+    invalidated_at: u64,
+    /// Number of queued changes that the row includes and the OM has not acknowledged.
+    queued_changes: u32,
+    /// Epoch of the last reply to a queued change.
+    settled_at: u64,
+    /// How many of the queued changes are truncations.
+    queued_truncations: u32,
+    /// Epoch of the last request whose reply showed that no other session has a write delegation.
+    unshared_at: u64,
+    /// Whether an open without the OM has begun, and has no handle yet.
+    opening_locally: bool,
+    /// Until when the OM keeps the unlinked file for the kernel's references, on the clock of leases.
+    kept_until: Duration,
+    /// The table's count of inserts when the inode was last looked up.
+    last_used: u64,
+    /// Whether the inode's create has not been sent to the OM yet.
+    create_unsent: bool,
+    /// Whether the inode's create is queued or awaits its reply.
+    create_unanswered: bool,
+    /// Whether a reply was ignored because changes were queued.
+    ignored_reply: bool,
+}
+
+impl InodeState {
+    fn version(&self) -> Version {
+        Version {
+            data: self.row.data_version,
+            size: self.row.size,
+            moved: self.moved,
+        }
+    }
+}
+
+impl Inode {
+    fn new(location: wire::InodeRef, row: wire::InodeRow, leases: Arc<Leases>) -> Self {
+        let id = location.object_id;
+        let state = InodeState {
+            dir: location.dir.unwrap_or(ROOT_DIR),
+            name: location.name,
+            row,
+            lookups: 0,
+            handles: 0,
+            uses_page_cache: false,
+            shared: false,
+            closing: 0,
+            open_at_om: false,
+            unlinked: false,
+            moved: 0,
+            changed: 0,
+            cached: None,
+            reported_version: 0,
+            resized: None,
+            old_pages_until: Duration::ZERO,
+            size_before_shrink: 0,
+            leased: 0,
+            invalidated_at: 0,
+            queued_changes: 0,
+            settled_at: 0,
+            queued_truncations: 0,
+            unshared_at: 0,
+            opening_locally: false,
+            kept_until: Duration::ZERO,
+            last_used: 0,
+            create_unsent: false,
+            create_unanswered: false,
+            ignored_reply: false,
+        };
+        Self {
+            id,
+            state: Mutex::new(state),
+            kernel_view: Mutex::default(),
+            passthrough: Mutex::default(),
+            data: OnceLock::new(),
+            names: OnceLock::new(),
+            failures: OnceLock::new(),
+            leases,
+            changing: AtomicU32::new(0),
+            opening: tokio::sync::Mutex::default(),
+        }
+    }
+
+    /// Returns location and id, as requests carry them.
+    pub(crate) fn reference(&self) -> wire::InodeRef {
+        let state = self.state.lock();
+        wire::InodeRef {
+            dir: Some(state.dir),
+            name: state.name.clone(),
+            object_id: self.id,
+        }
+    }
+
+    pub(crate) fn parent(&self) -> wire::DirRef {
+        self.state.lock().dir
+    }
+
+    /// Returns the reference under which this directory's entries are stored.
+    pub(crate) fn children(&self) -> wire::DirRef {
+        children_of(&self.parent(), self.id)
+    }
+
+    pub(crate) fn is_directory(&self) -> bool {
+        self.with_row(|row| row.kind() == wire::InodeKind::Directory)
+    }
+
+    /// Runs `read` on the cached row, under the inode's lock.
+    pub(crate) fn with_row<T>(&self, read: impl FnOnce(&wire::InodeRow) -> T) -> T {
+        read(&self.state.lock().row)
+    }
+
+    /// Returns location, id and row for the data path, with their version.
+    pub(crate) fn to_wire(&self) -> (wire::Inode, Version) {
+        let state = self.state.lock();
+        let location = wire::InodeRef {
+            dir: Some(state.dir),
+            name: state.name.clone(),
+            object_id: self.id,
+        };
+        let version = state.version();
+        (
+            wire::Inode {
+                r#ref: Some(location),
+                row: Some(state.row.clone()),
+                ..Default::default()
+            },
+            version,
+        )
+    }
+
+    pub(crate) fn version(&self) -> Version {
+        self.state.lock().version()
+    }
+
+    /// Whether `name` in `dir` is the last known location.
+    pub(crate) fn is_at(&self, dir: &wire::DirRef, name: &[u8]) -> bool {
+        let state = self.state.lock();
+        state.dir == *dir && state.name == name && !state.unlinked
+    }
+
+    /// Whether the last name is gone, as far as this mount knows.
+    pub(crate) fn is_unlinked(&self) -> bool {
+        self.state.lock().unlinked
+    }
+
+    /// Returns the name cache of this directory.
+    pub(crate) fn names(&self) -> &Mutex<NameCache> {
+        self.names.get_or_init(Box::default)
+    }
+
+    /// Returns the attributes that applications see, including uncommitted writes.
+    pub(crate) fn attr(&self) -> Attr {
+        // Reads the buffer before the row, so that a concurrent commit is seen twice rather than missed.
+        let buffer = self.data.get().map(|data| {
+            let buffer = data.buffer.lock();
+            (buffer.end(), buffer.times(), buffer.bytes() as u64)
+        });
+        let state = self.state.lock();
+        let mut attr = Attr::of(self.id, &state.row);
+        if state.unlinked {
+            attr.nlink = 0;
+        }
+        if let Some((end, times, bytes)) = buffer {
+            attr.grow(end, times, bytes);
+        }
+        attr
+    }
+
+    /// Returns the data path of this file, and creates it on first use.
+    pub(crate) fn data(&self) -> &FileData {
+        self.data.get_or_init(Box::default)
+    }
+
+    /// Returns the data path if it has been used.
+    pub(crate) fn data_if_any(&self) -> Option<&FileData> {
+        self.data.get().map(|data| &**data)
+    }
+
+    /// Whether the file has uncommitted data that the write-back queue does not hold.
+    pub(crate) fn has_unqueued_data(&self) -> bool {
+        self.data_if_any().is_some_and(|data| {
+            let buffer = data.buffer.lock();
+            !buffer.is_clean() && !buffer.is_queued()
+        })
+    }
+
+    /// Returns the fencing token for a queued change of the content.
+    pub(crate) fn content_token(&self) -> u64 {
+        self.with_row(|row| row.content_stamp.unwrap_or_default().index)
+    }
+
+    /// Records that a change of this inode, or of one of its entries, was lost.
+    pub(crate) fn record_failure(&self, error: FsError) {
+        self.failures.get_or_init(Box::default).lock().add(error);
+    }
+
+    pub(crate) fn failure_count(&self) -> u64 {
+        self.failures
+            .get()
+            .map_or(0, |failures| failures.lock().count())
+    }
+
+    /// See [`Failures::reported`].
+    pub(crate) fn failures_reported(&self) -> u64 {
+        self.failures
+            .get()
+            .map_or(0, |failures| failures.lock().reported())
+    }
+
+    /// See [`Failures::unreported`].
+    pub(crate) fn unreported_failure(&self, seen: &AtomicU64) -> Option<FsError> {
+        let failures = self.failures.get();
+        failures.and_then(|failures| failures.lock().unreported(seen))
+    }
+
+    /// See [`Failures::report`].
+    pub(crate) fn report_failure(&self, seen: &AtomicU64) -> Result<()> {
+        match self.failures.get() {
+            Some(failures) => failures.lock().report(seen),
+            None => Ok(()),
+        }
+    }
+
+    /// Fails with an unreported write-back error of a file that has no handle left to report it.
+    pub(crate) fn report_loss_if_closed(&self) -> Result<()> {
+        match self.is_directory() || (self.is_open() && !self.only_closing()) {
+            true => Ok(()),
+            false => self.report_failure(&AtomicU64::new(self.failures_reported())),
+        }
+    }
+
+    /// Whether the file has neither a name nor an open handle.
+    pub(crate) fn is_abandoned(&self) -> bool {
+        let state = self.state.lock();
+        state.unlinked && state.handles == 0
+    }
+
+    fn unused(&self) -> bool {
+        // Lock order: the buffer before the row.
+        let buffer = self.data_if_any();
+        if buffer.is_some_and(|data| !data.buffer.lock().is_clean()) {
+            return false;
+        }
+        let state = self.state.lock();
+        let referenced =
+            state.lookups > 0 || state.handles > 0 || state.open_at_om || state.queued_changes > 0;
+        !referenced && self.id != ROOT
+    }
+}

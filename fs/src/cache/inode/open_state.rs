@@ -1,0 +1,169 @@
+//! Tracks whether an inode is open, on this mount and at the OM. The OM keeps an unlinked file while it counts as open.
+
+use std::time::Duration;
+
+use crate::cache::inode::Inode;
+use crate::wire::InodeKind;
+
+/// Longest time for which an unlinked file is kept although it is not open. A stale entry can pin it in the kernel.
+const KEEP_TIME: Duration = Duration::from_secs(5);
+
+impl Inode {
+    /// Marks the inode as created in memory, with its create still queued.
+    pub(crate) fn mark_create_queued(&self) {
+        let mut state = self.state.lock();
+        state.queued_changes += 1;
+        (state.create_unsent, state.create_unanswered) = (true, true);
+    }
+
+    /// Marks the create as sent. Returns whether it must also open the file at the OM, which then needs a release. A
+    /// retry keeps the earlier decision, because the first attempt may have arrived.
+    pub(crate) fn mark_create_sent(&self) -> bool {
+        let mut state = self.state.lock();
+        if std::mem::take(&mut state.create_unsent) {
+            state.open_at_om = state.handles > 0 || state.opening_locally;
+        }
+        state.open_at_om
+    }
+
+    pub(crate) fn is_create_unsent(&self) -> bool {
+        self.state.lock().create_unsent
+    }
+
+    /// Records a reply to a queued change. The first one belongs to the create, if that was queued.
+    pub(crate) fn mark_create_answered(&self) {
+        self.state.lock().create_unanswered = false;
+    }
+
+    pub(crate) fn is_create_unanswered(&self) -> bool {
+        self.state.lock().create_unanswered
+    }
+
+    /// Begins an open without the OM, under a bucket delegation that began in the epoch `since`. Returns false unless a
+    /// lease covers the file, and no other session may have buffered writes to it.
+    pub(crate) fn begin_local_open(&self, since: u64) -> bool {
+        let mut state = self.state.lock();
+        state.opening_locally =
+            self.leases.is_valid(state.leased) && state.unshared_at >= since && !state.unlinked;
+        state.opening_locally
+    }
+
+    pub(crate) fn cancel_local_open(&self) {
+        self.state.lock().opening_locally = false;
+    }
+
+    /// Counts a handle, which the OM knows about unless the open was local. Unless it is `direct`, it can fill the page
+    /// cache.
+    pub(crate) fn add_handle(&self, direct: bool) {
+        let mut state = self.state.lock();
+        state.handles += 1;
+        state.uses_page_cache |= !direct;
+        state.shared |= state.handles > 1;
+        state.open_at_om |= !std::mem::take(&mut state.opening_locally);
+    }
+
+    /// Returns the number of remaining handles.
+    pub(crate) fn drop_handle(&self) -> u32 {
+        let mut state = self.state.lock();
+        debug_assert!(
+            state.handles > 0,
+            "inode {} has no open handle to close",
+            self.id
+        );
+        state.handles = state.handles.saturating_sub(1);
+        state.uses_page_cache &= state.handles > 0;
+        state.shared &= state.handles > 0;
+        state.handles
+    }
+
+    pub(crate) fn is_open_once(&self) -> bool {
+        self.state.lock().handles == 1
+    }
+
+    /// Whether the file had several handles at a time since it was opened.
+    pub(crate) fn was_shared(&self) -> bool {
+        self.state.lock().shared
+    }
+
+    /// Whether the kernel may have cached pages since the file was opened.
+    pub(crate) fn uses_page_cache(&self) -> bool {
+        self.state.lock().uses_page_cache
+    }
+
+    pub(crate) fn is_open(&self) -> bool {
+        self.state.lock().handles > 0
+    }
+
+    pub(crate) fn is_open_at_om(&self) -> bool {
+        self.state.lock().open_at_om
+    }
+
+    /// Records that the OM keeps the file for this mount, as if it were open.
+    pub(crate) fn mark_open_at_om(&self) {
+        self.state.lock().open_at_om = true;
+    }
+
+    /// Like [`mark_open_at_om`](Self::mark_open_at_om), if the file is open. Returns whether it is.
+    pub(crate) fn mark_open_at_om_if_open(&self) -> bool {
+        let mut state = self.state.lock();
+        let open = state.handles > 0 || state.opening_locally;
+        state.open_at_om |= open;
+        open
+    }
+
+    /// Returns whether the OM must keep the file when it loses its name, and if so marks it as open there. That is also
+    /// the case while the kernel refers to it: a process has looked up the name, and is about to open the file.
+    pub(crate) fn keep_after_unlink(&self) -> bool {
+        let mut state = self.state.lock();
+        let referenced = state.unlinked && state.lookups > 0 && state.row.kind() == InodeKind::File;
+        if referenced {
+            (state.open_at_om, state.kept_until) = (true, self.leases.now() + KEEP_TIME);
+        }
+        drop(state);
+        self.mark_open_at_om_if_open() || referenced
+    }
+
+    /// Whether the release must wait because of [`keep_after_unlink`](Self::keep_after_unlink).
+    pub(crate) fn may_still_be_opened(&self) -> bool {
+        let state = self.state.lock();
+        state.lookups > 0 && self.leases.now() < state.kept_until
+    }
+
+    /// Whether the OM counts the file as open although no handle is left.
+    pub(crate) fn needs_release(&self) -> bool {
+        let state = self.state.lock();
+        state.open_at_om && state.handles == 0
+    }
+
+    /// Records that the release was sent to the OM.
+    pub(crate) fn released(&self) {
+        self.state.lock().open_at_om = false;
+    }
+
+    /// Counts a handle on the first close of one of its descriptors.
+    pub(crate) fn begin_closing(&self) {
+        self.state.lock().closing += 1;
+    }
+
+    /// Records the release of such a handle.
+    pub(crate) fn end_closing(&self) {
+        let mut state = self.state.lock();
+        state.closing = state.closing.saturating_sub(1);
+    }
+
+    /// Stops expecting releases: other descriptors keep the handles open.
+    pub(crate) fn reset_closing(&self) {
+        self.state.lock().closing = 0;
+    }
+
+    /// Whether the file is open only by handles that are being closed.
+    pub(crate) fn only_closing(&self) -> bool {
+        let state = self.state.lock();
+        state.handles > 0 && state.closing == state.handles
+    }
+
+    /// Whether the kernel has the inode in its cache.
+    pub(crate) fn is_in_kernel(&self) -> bool {
+        self.state.lock().lookups > 0
+    }
+}

@@ -1,0 +1,111 @@
+//! Tracks the data version of a file's pages in the kernel. The pages stay valid until another client changes the file.
+
+use std::time::Duration;
+
+use crate::cache::inode::Inode;
+use crate::cache::leases::RequestEpoch;
+
+/// Invalidations can make the kernel discard a file's new size for this long.
+const RESIZE_WINDOW: Duration = Duration::from_secs(1);
+
+/// Time for a thread to finish an open after the reply.
+const OPEN_WINDOW: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct CachedPages {
+    /// The row's `data_version`.
+    pub(super) version: u64,
+    /// The lease generation when the pages were cached. Within it, the mount receives every invalidation.
+    generation: u64,
+}
+
+impl Inode {
+    /// Sets the version of the cached pages. Returns whether they had that version already.
+    pub(crate) fn cache(&self, version: u64) -> bool {
+        let cached = self.cached_now(version);
+        let before = self.state.lock().cached.replace(cached);
+        before.is_some_and(|before| before.version == version)
+    }
+
+    /// Records a write to a file that other clients write as well.
+    pub(crate) fn note_shared_write(&self) {
+        let mut state = self.state.lock();
+        (state.cached, state.old_pages_until) = (None, Duration::MAX);
+    }
+
+    /// Records an open, and returns whether it may overtake an earlier open that has old pages to drop. The kernel
+    /// drops them in the opening thread, after the reply.
+    pub(crate) fn open_may_find_old_pages(&self) -> bool {
+        let (now, mut state) = (self.leases.now(), self.state.lock());
+        state.old_pages_until = state.old_pages_until.min(now + OPEN_WINDOW);
+        state.handles > 1 && now < state.old_pages_until
+    }
+
+    /// Returns the data version of the cached pages.
+    pub(crate) fn cached(&self) -> Option<u64> {
+        Some(self.state.lock().cached?.version)
+    }
+
+    /// Records that the current attributes are reported to the kernel.
+    pub(crate) fn mark_size_reported(&self) {
+        let mut state = self.state.lock();
+        state.reported_version = state.row.data_version;
+    }
+
+    /// Whether another client has written since the kernel last received the file's size.
+    pub(crate) fn has_unreported_size(&self) -> bool {
+        let state = self.state.lock();
+        let version = state.row.data_version;
+        let foreign = state.cached.is_some_and(|cached| cached.version != version);
+        foreign && state.reported_version != version
+    }
+
+    /// The largest size that the kernel may still have after truncations by other clients.
+    pub(crate) fn size_before_shrink(&self) -> u64 {
+        self.state.lock().size_before_shrink
+    }
+
+    /// Records that the kernel's size of the file is at most `size`.
+    pub(crate) fn kernel_shrank(&self, size: u64) {
+        self.state.lock().size_before_shrink = size;
+    }
+
+    /// Records that another client has resized the file while the kernel assumes `kernel_size`.
+    pub(crate) fn note_resized(&self, kernel_size: u64) {
+        let mut state = self.state.lock();
+        state.resized = Some(self.leases.now());
+        state.size_before_shrink = state.size_before_shrink.max(kernel_size);
+    }
+
+    /// Whether the kernel may have an old size although it was sent the new one.
+    pub(crate) fn recently_resized(&self) -> bool {
+        let resized = self.state.lock().resized;
+        resized.is_some_and(|at| self.leases.now() < at + RESIZE_WINDOW)
+    }
+
+    /// Advances the cached pages to `version` after a commit that was sent at `issued`. If the leases have lapsed since
+    /// the pages were cached, another client may have written too, and their version becomes unknown.
+    pub(crate) fn advance_cached(&self, issued: RequestEpoch, version: Option<u64>) {
+        let lease_valid = self.leases.is_valid(issued.generation);
+        let mut state = self.state.lock();
+        let kept = state
+            .cached
+            .filter(|cached| lease_valid && cached.generation == issued.generation);
+        state.cached = kept
+            .zip(version)
+            .map(|(cached, version)| CachedPages { version, ..cached });
+    }
+
+    /// Sets the data version of the cached pages; `None` if it is mixed or unknown.
+    pub(crate) fn set_cached(&self, version: Option<u64>) {
+        let cached = version.map(|version| self.cached_now(version));
+        self.state.lock().cached = cached;
+    }
+
+    fn cached_now(&self, version: u64) -> CachedPages {
+        CachedPages {
+            version,
+            generation: self.leases.request_epoch().generation,
+        }
+    }
+}

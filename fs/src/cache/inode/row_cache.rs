@@ -1,0 +1,230 @@
+//! Keeps an inode's cached row consistent with replies, invalidations and queued changes, which can arrive in any
+//! order.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use crate::cache::inode::{Inode, InodeState};
+use crate::cache::leases::RequestEpoch;
+use crate::wire;
+
+impl InodeState {
+    fn set_row(&mut self, row: wire::InodeRow) {
+        if row.size < self.row.size {
+            self.size_before_shrink = self.size_before_shrink.max(self.row.size);
+        }
+        self.row = row;
+    }
+
+    /// Whether a reply may replace the row. It may not while changes are queued, because it could undo them.
+    fn accepts_replies(&mut self) -> bool {
+        self.ignored_reply |= self.queued_changes > 0;
+        self.queued_changes == 0
+    }
+
+    /// Takes only the content fields of a reply. Of the queued changes, only truncations modify them in memory.
+    fn take_content(&mut self, row: wire::InodeRow) {
+        if row.update_id >= self.row.update_id && self.queued_truncations == 0 {
+            self.adopt_first_version(row.data_version);
+            self.row.size = row.size;
+            self.row.allocated = row.allocated;
+            self.row.preallocated = row.preallocated;
+            self.row.extents = row.extents;
+            self.row.extents_in_table = row.extents_in_table;
+            self.row.data_version = row.data_version;
+            self.row.content_stamp = row.content_stamp;
+            self.row.update_id = row.update_id;
+        }
+    }
+
+    /// The cached pages of a new file belong to its first data version.
+    fn adopt_first_version(&mut self, version: u64) {
+        if let Some(cached) = self.cached.as_mut().filter(|cached| cached.version == 0) {
+            cached.version = version;
+        }
+    }
+
+    /// Records whether the reply to a request that was sent at `issued` showed the file as unshared.
+    pub(super) fn note_unshared(&mut self, unshared: bool, issued: RequestEpoch) {
+        if unshared {
+            self.unshared_at = self.unshared_at.max(issued.epoch);
+        }
+    }
+
+    /// Marks the row as leased if the reply grants a lease and no invalidation has arrived since the request.
+    pub(super) fn accept_lease(&mut self, leased: bool, issued: RequestEpoch) {
+        if leased && self.invalidated_at <= issued.epoch {
+            self.leased = issued.generation;
+        }
+    }
+}
+
+impl Inode {
+    /// Returns the epoch for a request that is about to be sent.
+    pub(crate) fn request_epoch(&self) -> RequestEpoch {
+        self.leases.request_epoch()
+    }
+
+    /// Whether a valid lease covers the cached row.
+    pub(crate) fn is_leased(&self) -> bool {
+        let leased = self.state.lock().leased;
+        self.leases.is_valid(leased)
+    }
+
+    /// Like [`is_leased`](Self::is_leased), and if true, records that the kernel caches the attributes.
+    pub(crate) fn lease_to_kernel(&self) -> bool {
+        let state = self.state.lock();
+        let leased = self.leases.is_valid(state.leased);
+        self.kernel_view.lock().cached |= leased;
+        leased
+    }
+
+    /// Invalidates the cached row, and the leases in replies that are in flight.
+    pub(crate) fn invalidate(&self) {
+        let mut state = self.state.lock();
+        state.invalidated_at = self.leases.next_epoch();
+        state.leased = 0;
+    }
+
+    /// Caches the reply to a read that was sent at `issued`. Ignores a row that may be older than the cached one.
+    pub(crate) fn update_from_read(&self, found: wire::Inode, issued: RequestEpoch) {
+        let Some(row) = found.row else { return };
+        let mut state = self.state.lock();
+        state.note_unshared(found.unshared, issued);
+        // Under a lease, the cached row is at least as new as the reply.
+        let is_changed = state.queued_changes > 0 || state.settled_at > issued.epoch;
+        let is_current = is_changed && self.leases.is_valid(state.leased);
+        if is_current || !state.accepts_replies() {
+            return;
+        }
+        let cached_id = state.row.update_id;
+        if row.update_id > cached_id
+            || (row.update_id == cached_id && state.changed <= issued.epoch)
+        {
+            if row.data_version != state.row.data_version {
+                state.old_pages_until = Duration::MAX;
+            }
+            if row.size != state.row.size {
+                state.resized = Some(self.leases.now());
+            }
+            state.set_row(row);
+            state.accept_lease(found.leased, issued);
+        }
+    }
+
+    /// Caches the reply to a change that this mount sent at `issued`.
+    pub(crate) fn update_from_change(&self, found: wire::Inode, issued: RequestEpoch) {
+        let Some(row) = found.row else { return };
+        let mut state = self.state.lock();
+        state.changed = self.leases.next_epoch();
+        if !state.accepts_replies() {
+            state.take_content(row);
+        } else if row.update_id >= state.row.update_id {
+            state.set_row(row);
+            state.accept_lease(found.leased, issued);
+        }
+    }
+
+    /// Applies a change to the cached row. The caller queues it for the OM.
+    pub(crate) fn apply_queued_change(&self, change: impl FnOnce(&mut wire::InodeRow)) {
+        let mut state = self.state.lock();
+        change(&mut state.row);
+        state.queued_changes += 1;
+        state.changed = self.leases.next_epoch();
+    }
+
+    /// Like [`apply_queued_change`](Self::apply_queued_change), for a change that joins one in the queue.
+    pub(crate) fn amend_queued_change(&self, change: impl FnOnce(&mut wire::InodeRow)) {
+        let mut state = self.state.lock();
+        change(&mut state.row);
+        state.changed = self.leases.next_epoch();
+    }
+
+    /// Like [`apply_queued_change`](Self::apply_queued_change), for a change of the size.
+    pub(crate) fn apply_queued_truncation(&self, change: impl FnOnce(&mut wire::InodeRow)) {
+        self.state.lock().queued_truncations += 1;
+        self.apply_queued_change(change);
+    }
+
+    /// Whether the OM may still have content that a queued truncation removes.
+    pub(crate) fn has_queued_truncation(&self) -> bool {
+        self.state.lock().queued_truncations > 0
+    }
+
+    /// Precedes [`complete_queued_change`](Self::complete_queued_change) for a truncation.
+    pub(crate) fn complete_queued_truncation(&self) {
+        self.state.lock().queued_truncations -= 1;
+    }
+
+    /// Applies a queued change of this directory's entries, which adds `subdirectories` to its link count.
+    pub(crate) fn apply_queued_entry_change(&self, subdirectories: i32, time_ns: u64) {
+        self.apply_queued_change(|row| {
+            (row.mtime_ns, row.ctime_ns) = (time_ns, time_ns);
+            row.nlink = row.nlink.saturating_add_signed(subdirectories);
+        });
+    }
+
+    /// Applies the queued removal of one name.
+    pub(crate) fn apply_queued_unlink(&self, time_ns: u64) {
+        self.apply_queued_change(|row| row.ctime_ns = time_ns);
+        let mut state = self.state.lock();
+        state.row.nlink = match state.row.kind() {
+            wire::InodeKind::Directory => 0,
+            _ => state.row.nlink.saturating_sub(1),
+        };
+        (state.unlinked, state.moved) = (state.row.nlink == 0, state.changed);
+    }
+
+    /// Reverts [`apply_queued_unlink`](Self::apply_queued_unlink) after a refusal. The OM knows the link count.
+    pub(crate) fn undo_queued_unlink(&self) {
+        self.invalidate();
+        self.state.lock().unlinked = false;
+    }
+
+    /// Applies a queued rename.
+    pub(crate) fn apply_queued_move(&self, dir: wire::DirRef, name: Bytes, time_ns: u64) {
+        self.apply_queued_change(|row| row.ctime_ns = time_ns);
+        let mut state = self.state.lock();
+        (state.dir, state.name, state.moved) = (dir, name, state.changed);
+    }
+
+    /// Whether a change is queued or awaits its reply.
+    pub(crate) fn has_queued_changes(&self) -> bool {
+        self.state.lock().queued_changes > 0
+    }
+
+    /// Completes a queued change that was sent at `issued`. `found` is this inode in the reply; `None` for a parent
+    /// directory or a refused change.
+    pub(crate) fn complete_queued_change(&self, found: Option<wire::Inode>, issued: RequestEpoch) {
+        let mut state = self.state.lock();
+        debug_assert!(
+            state.queued_changes > 0,
+            "inode {} has no queued change",
+            self.id
+        );
+        state.queued_changes = state.queued_changes.saturating_sub(1);
+        // A reply to an earlier read may lack the change, and a directory has no newer `update_id` to show that.
+        state.settled_at = self.leases.next_epoch();
+        state.changed = state.settled_at;
+        state.note_unshared(found.as_ref().is_some_and(|found| found.unshared), issued);
+        if state.queued_changes > 0 {
+            if let Some(row) = found.and_then(|found| found.row) {
+                state.take_content(row);
+            }
+            return;
+        }
+        if std::mem::take(&mut state.ignored_reply) {
+            state.invalidated_at = self.leases.next_epoch();
+            state.leased = 0;
+        }
+        let leased = found.as_ref().is_some_and(|found| found.leased);
+        if let Some(row) = found.and_then(|found| found.row)
+            && row.update_id >= state.row.update_id
+        {
+            state.adopt_first_version(row.data_version);
+            state.row = row;
+            state.accept_lease(leased, issued);
+        }
+    }
+}

@@ -1,0 +1,235 @@
+//! The table of live inodes that the kernel, a handle or a buffered change refers to.
+//!
+//! An inode number is the object id. Requests to the OM name an inode by location and id, so the table updates
+//! locations when this mount renames or unlinks.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use bytes::Bytes;
+use dashmap::DashMap;
+use dashmap::mapref::entry::Entry;
+use nix::errno::Errno;
+
+use crate::cache::alias::KernelView;
+use crate::cache::inode::{Inode, ROOT, ROOT_DIR};
+use crate::cache::leases::{Leases, RequestEpoch};
+use crate::errno::{FsError, Result};
+use crate::wire;
+
+pub(crate) struct InodeTable {
+    inodes: DashMap<u64, Arc<Inode>>,
+    leases: Arc<Leases>,
+    /// Epoch of the last invalidation of any inode, cached or not. An inode that an earlier request adds to the table
+    /// gets no lease.
+    last_invalidation: AtomicU64,
+    /// Number of inodes that were ever added. Serves as the clock for eviction.
+    inserts: AtomicU64,
+}
+
+impl InodeTable {
+    /// Returns a table that contains only `/`.
+    pub(crate) fn new(root: wire::InodeRow, leases: Arc<Leases>) -> Self {
+        let location = wire::InodeRef {
+            dir: Some(ROOT_DIR),
+            name: Bytes::new(),
+            object_id: ROOT,
+        };
+        let inodes = DashMap::new();
+        inodes.insert(ROOT, Arc::new(Inode::new(location, root, leases.clone())));
+        Self {
+            inodes,
+            leases,
+            last_invalidation: AtomicU64::new(0),
+            inserts: AtomicU64::new(0),
+        }
+    }
+
+    /// Fails with ESTALE if the inode is not cached.
+    pub(crate) fn get(&self, ino: u64) -> Result<Arc<Inode>> {
+        self.peek(ino).ok_or_else(|| Errno::ESTALE.into())
+    }
+
+    pub(crate) fn peek(&self, ino: u64) -> Option<Arc<Inode>> {
+        self.inodes.get(&ino).map(|found| found.value().clone())
+    }
+
+    /// Returns the epoch for a request that is about to be sent.
+    pub(crate) fn request_epoch(&self) -> RequestEpoch {
+        self.leases.request_epoch()
+    }
+
+    /// Invalidates an inode, which need not be cached yet.
+    pub(crate) fn invalidate(&self, ino: u64) {
+        // Updates the epoch first: a concurrent insert either sees it or is found below.
+        self.last_invalidation
+            .fetch_max(self.leases.next_epoch(), Ordering::AcqRel);
+        if let Some(inode) = self.peek(ino) {
+            inode.invalidate();
+        }
+    }
+
+    /// Caches the inode in the reply to a request that was sent at `issued`, and counts one kernel lookup.
+    pub(crate) fn insert(&self, found: wire::Inode, issued: RequestEpoch) -> Result<Arc<Inode>> {
+        self.add(found, issued, 1)
+    }
+
+    /// Like [`insert`](Self::insert), for an inode that the kernel does not receive.
+    pub(crate) fn insert_unreferenced(
+        &self,
+        found: wire::Inode,
+        issued: RequestEpoch,
+    ) -> Result<()> {
+        self.add(found, issued, 0).map(drop)
+    }
+
+    fn add(&self, found: wire::Inode, issued: RequestEpoch, lookups: u64) -> Result<Arc<Inode>> {
+        let (leased, unshared) = (found.leased, found.unshared);
+        let (Some(location), Some(row)) = (found.r#ref, found.row) else {
+            return Err(FsError::from(Errno::EPROTO));
+        };
+        let id = location.object_id;
+        match self.inodes.entry(id) {
+            Entry::Vacant(vacant) => {
+                let inode = Arc::new(Inode::new(location, row, self.leases.clone()));
+                let mut state = inode.state.lock();
+                state.lookups = lookups;
+                state.last_used = self.inserts.fetch_add(1, Ordering::Relaxed);
+                state.note_unshared(unshared, issued);
+                state.accept_lease(
+                    leased && self.last_invalidation.load(Ordering::Acquire) <= issued.epoch,
+                    issued,
+                );
+                drop(state);
+                vacant.insert(inode.clone());
+                Ok(inode)
+            }
+            Entry::Occupied(occupied) => {
+                let inode = occupied.get().clone();
+                let update = wire::Inode {
+                    row: Some(row),
+                    leased,
+                    unshared,
+                    ..Default::default()
+                };
+                inode.update_from_read(update, issued);
+                let mut state = inode.state.lock();
+                state.lookups += lookups;
+                state.last_used = self.inserts();
+                if state.moved <= issued.epoch && id != ROOT {
+                    state.dir = location.dir.unwrap_or(ROOT_DIR);
+                    state.name = location.name;
+                    state.unlinked = false;
+                }
+                drop(state);
+                Ok(inode)
+            }
+        }
+    }
+
+    /// Returns the inode and counts one kernel lookup, if the inode is cached under a valid lease.
+    pub(crate) fn lookup_leased(&self, ino: u64) -> Option<Arc<Inode>> {
+        let entry = self.inodes.get(&ino)?;
+        let inode = entry.value().clone();
+        if !inode.is_leased() {
+            return None;
+        }
+        // `entry` locks the map, so the inode cannot be evicted meanwhile.
+        let mut state = inode.state.lock();
+        (state.lookups, state.last_used) = (state.lookups + 1, self.inserts());
+        drop(state);
+        Some(inode)
+    }
+
+    /// Subtracts `count` lookups (FUSE FORGET).
+    pub(crate) fn forget(&self, ino: u64, count: u64) {
+        if let Some(inode) = self.peek(ino) {
+            let mut state = inode.state.lock();
+            // The kernel counts the entries that the mount returns. Only the root has a reference without one.
+            debug_assert!(
+                ino == ROOT || count <= state.lookups,
+                "the mount returned inode {ino} without counting the lookup"
+            );
+            state.lookups = state.lookups.saturating_sub(count);
+            if state.lookups == 0 {
+                *inode.kernel_view.lock() = KernelView::default();
+            }
+        }
+        self.drop_unused(ino);
+    }
+
+    /// Evicts the inode unless it is referenced, open at the OM, or has uncommitted changes.
+    pub(crate) fn drop_unused(&self, ino: u64) {
+        self.inodes.remove_if(&ino, |_, inode| {
+            let unused = inode.unused();
+            if unused {
+                // A reply that is older than this mount's last change must not bring the inode back with a lease.
+                let changed = inode.state.lock().changed;
+                self.last_invalidation.fetch_max(changed, Ordering::AcqRel);
+            }
+            unused
+        });
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.inodes.len()
+    }
+
+    /// Returns the number of inodes that were ever added.
+    pub(crate) fn inserts(&self) -> u64 {
+        self.inserts.load(Ordering::Relaxed)
+    }
+
+    /// Evicts all but the `keep` most recently used inodes. Returns those among them that are still referenced. Scans
+    /// the whole table.
+    pub(crate) fn evict_oldest(&self, keep: usize) -> Vec<u64> {
+        let by_age = self.inodes.iter();
+        let mut by_age: Vec<_> = by_age.map(|i| (i.state.lock().last_used, i.id)).collect();
+        by_age.sort_unstable();
+        by_age.truncate(by_age.len().saturating_sub(keep));
+        let oldest = by_age.into_iter().map(|(_, ino)| ino);
+        let remains = |ino: &u64| {
+            self.drop_unused(*ino);
+            self.inodes.contains_key(ino)
+        };
+        oldest.filter(remains).collect()
+    }
+
+    /// Updates the location after a rename by this mount.
+    pub(crate) fn moved(&self, ino: u64, dir: wire::DirRef, name: Bytes) {
+        let Some(inode) = self.peek(ino) else { return };
+        let mut state = inode.state.lock();
+        (state.dir, state.name, state.moved) = (dir, name, self.leases.next_epoch());
+        (state.invalidated_at, state.leased) = (state.moved, 0);
+    }
+
+    /// Records that a link was removed and `left` links remain.
+    pub(crate) fn record_unlink(&self, ino: u64, left: u32) {
+        let Some(inode) = self.peek(ino) else { return };
+        let mut state = inode.state.lock();
+        state.row.nlink = left;
+        state.unlinked = left == 0;
+        state.moved = self.leases.next_epoch();
+        (state.invalidated_at, state.leased) = (state.moved, 0);
+    }
+
+    /// Finds a cached inode by location. Scans the whole table.
+    pub(crate) fn at(&self, dir: &wire::DirRef, name: &[u8]) -> Option<Arc<Inode>> {
+        self.inodes
+            .iter()
+            .map(|entry| entry.value().clone())
+            .find(|inode| inode.is_at(dir, name))
+    }
+
+    /// Returns the inodes that are open, on this mount or at the OM.
+    pub(crate) fn open(&self) -> Vec<Arc<Inode>> {
+        self.inodes
+            .iter()
+            .map(|entry| entry.value().clone())
+            .filter(|inode| inode.is_open_at_om() || inode.is_open())
+            .collect()
+    }
+}
+
+#[cfg(test)]
+mod tests;

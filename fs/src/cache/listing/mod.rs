@@ -1,0 +1,4 @@
+//! The state of directory listings, for all trees.
+
+pub mod cursor;
+pub mod positions;

@@ -1,0 +1,250 @@
+//! Invalidation of names and attributes, in memory and in the kernel, before the mount acknowledges a notice.
+//!
+//! Nothing here waits for the OM or, without a deadline, for a lock in the kernel: a system call that holds the lock of
+//! a directory may be waiting for this very acknowledgement. The mount removes a name from the kernel by the first of
+//! these that works: `INVAL_ENTRY`, which needs that lock; `INC_EPOCH`, which drops all names; waiting until it
+//! expires. Afterwards the directory is contended: its names get no validity, so further changes need none of the
+//! three.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use bytes::Bytes;
+use dashmap::DashMap;
+use ozone_common::metric;
+use parking_lot::Mutex;
+
+use crate::cache::inode::Inode;
+use crate::cache::names::{NameCache, Validity};
+use crate::kernel::invalidator::Stale;
+use crate::vfs::Vfs;
+use crate::wire::Change;
+
+/// How long a directory or bucket stays contended after a change.
+const CONTENTION_PERIOD: Duration = Duration::from_secs(3);
+/// Longest wait for a kernel lock that no change by this mount holds. Generous, because a new epoch is expensive.
+const KERNEL_LOCK_TIMEOUT: Duration = Duration::from_millis(100);
+/// The kernel counts a validity from when the calling thread runs again, which is assumed to be within this time.
+const SLACK: Duration = Duration::from_millis(250);
+/// Longest wait for a reply in flight to reach the kernel, and the polling interval.
+const IN_FLIGHT_TIMEOUT: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
+/// Invalidating any name waits for the directory's lock, and so for the end of a change in progress.
+const BARRIER: &[u8] = b".ozone-barrier";
+
+/// Mount-wide state of the kernel's cache of names.
+#[derive(Default)]
+pub(crate) struct KernelNames {
+    /// Shared buckets in which this mount changes names, and until when all their directories are contended.
+    contended: DashMap<u64, Duration>,
+    /// When the last epoch began.
+    epoch: Mutex<Duration>,
+}
+
+/// The work in the kernel for one list of notices.
+#[derive(Default)]
+struct Plan {
+    attributes: Vec<Arc<Inode>>,
+    pages: Vec<Arc<Inode>>,
+    names: Vec<(Arc<Inode>, Bytes)>,
+    /// When the last of these names expires.
+    expiry: Duration,
+}
+
+impl Vfs {
+    /// How long the kernel may cache a leased name of `dir`. The caller has checked the lease under the same lock.
+    pub(crate) fn entry_validity(&self, dir: &Inode, names: &mut NameCache) -> Duration {
+        let now = self.now();
+        let bucket = self.kernel_names.contended.get(&dir.children().bucket_id);
+        if self.asks_om || now < names.contended_until || bucket.is_some_and(|until| now < *until) {
+            return self.ttl;
+        }
+        let left = self.leases.remaining();
+        names.validity.extend(Validity {
+            given: now,
+            until: now + left + SLACK,
+        });
+        left.max(self.ttl)
+    }
+
+    /// Like [`Vfs::entry_validity`], for a negative entry.
+    pub(crate) fn absence_validity(&self, dir: &Inode, names: &mut NameCache) -> Duration {
+        match self
+            .kernel
+            .get()
+            .is_some_and(|k| k.invalidates_negative_entries())
+        {
+            true => self.entry_validity(dir, names),
+            false => self.ttl,
+        }
+    }
+
+    /// Ends the contention of buckets that have been quiet or are delegated to this mount.
+    pub(crate) fn end_contention(&self, exclusive: &[u64]) {
+        let now = self.now();
+        let contended = &self.kernel_names.contended;
+        contended.retain(|bucket, until| now < *until && !exclusive.contains(bucket));
+    }
+
+    /// Invalidates the names and attributes that `changes` affect. Can be cancelled and repeated.
+    pub(crate) async fn invalidate(&self, changes: &[Change]) {
+        let mut plan = Plan::default();
+        for change in changes
+            .iter()
+            .filter(|change| !change.recall && !change.unlinked)
+        {
+            if change.joined {
+                self.plan_own_changes(change.object_id, &mut plan);
+            } else if change.name.is_empty() {
+                self.plan_inode(change, &mut plan);
+            } else {
+                self.plan_name(change, &mut plan);
+            }
+        }
+        for inode in &plan.attributes {
+            self.before_invalidation(inode).await;
+        }
+        self.invalidate_attributes(plan.attributes).await;
+        self.invalidate_names(plan.names, plan.expiry).await;
+        for inode in &plan.pages {
+            self.before_invalidation(inode).await;
+        }
+        // Best effort: the kernel can read them again before the change is applied. Another notice follows then.
+        let pages = plan.pages.iter().map(|file| vec![Stale::Inode(file.id)]);
+        self.invalidate_within(pages.collect(), &plan.pages, KERNEL_LOCK_TIMEOUT)
+            .await;
+    }
+
+    fn plan_inode(&self, change: &Change, plan: &mut Plan) {
+        self.inodes.invalidate(change.object_id);
+        let Some(inode) = self.inodes.peek(change.object_id) else {
+            return;
+        };
+        if !change.own {
+            inode.kernel_view.lock().revoke(self.leases.next_epoch());
+            if change.content && inode.uses_page_cache() {
+                plan.pages.push(inode.clone());
+            }
+        }
+        // A needless invalidation does harm: the kernel discards the size in replies that are in flight.
+        let cached = inode.kernel_view.lock().take_cached();
+        if cached || !change.revoke || !self.ttl.is_zero() {
+            plan.attributes.push(inode);
+        }
+    }
+
+    fn plan_name(&self, change: &Change, plan: &mut Plan) {
+        let Some(dir) = self.inodes.peek(change.object_id) else {
+            return;
+        };
+        let now = self.now();
+        if change.own {
+            // Otherwise each new directory would cost an epoch.
+            let contended = &self.kernel_names.contended;
+            contended.insert(dir.children().bucket_id, now + CONTENTION_PERIOD);
+        }
+        let mut names = dir.names().lock();
+        names.invalidate(&change.name, self.leases.next_epoch());
+        let was_quiet =
+            std::mem::replace(&mut names.contended_until, now + CONTENTION_PERIOD) <= now;
+        let expiry = self.expiry(&names);
+        drop(names);
+        // Removing an expired entry lets the kernel free its inode.
+        if expiry.is_some() || (!change.own && (was_quiet || !self.ttl.is_zero())) {
+            plan.expiry = plan.expiry.max(expiry.unwrap_or_default());
+            plan.names.push((dir, change.name.clone()));
+        }
+    }
+
+    /// Plans the invalidations for another client entering `bucket`; see [`crate::session::own_changes`].
+    fn plan_own_changes(&self, bucket: u64, plan: &mut Plan) {
+        let changes = self.own_changes.lock().clone();
+        let ids = changes.in_flight.iter().chain(&changes.recent);
+        let inodes = ids.filter_map(|id| self.inodes.peek(*id));
+        for inode in inodes.filter(|inode| inode.children().bucket_id == bucket) {
+            let in_flight = changes.in_flight.contains(&inode.id);
+            if in_flight {
+                inode.invalidate();
+            }
+            if inode.is_directory() {
+                let mut names = inode.names().lock();
+                if in_flight {
+                    names.invalidate_all(self.leases.next_epoch());
+                }
+                if let Some(expiry) = self.expiry(&names) {
+                    plan.expiry = plan.expiry.max(expiry);
+                    plan.names
+                        .push((inode.clone(), Bytes::from_static(BARRIER)));
+                }
+            }
+            plan.attributes.push(inode);
+        }
+    }
+
+    /// When the kernel's last valid name of a directory expires; `None` if it has none.
+    fn expiry(&self, names: &NameCache) -> Option<Duration> {
+        let Validity { given, until } = names.validity;
+        (given >= *self.kernel_names.epoch.lock() && self.now() < until).then_some(until)
+    }
+
+    async fn invalidate_attributes(&self, mut inodes: Vec<Arc<Inode>>) {
+        let Some(kernel) = self.kernel.get() else {
+            return;
+        };
+        let deadline = self.now() + IN_FLIGHT_TIMEOUT;
+        loop {
+            inodes.retain(|inode| {
+                let found = kernel.invalidate_attributes(inode.id);
+                let awaited = !found && inode.is_in_kernel() && self.now() < deadline;
+                let mut kernel_view = inode.kernel_view.lock();
+                kernel_view.offered &= awaited;
+                kernel_view.offered
+            });
+            if inodes.is_empty() {
+                return;
+            }
+            self.clock.sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    async fn invalidate_names(&self, names: Vec<(Arc<Inode>, Bytes)>, expiry: Duration) {
+        let stale = |(dir, name): (Arc<Inode>, Bytes)| (Stale::Name { dir: dir.id, name }, dir);
+        let (stale, dirs): (Vec<_>, Vec<_>) = names.into_iter().map(stale).unzip();
+        let locked = dirs
+            .iter()
+            .any(|dir| dir.changing.load(Ordering::Acquire) > 0);
+        if dirs.is_empty()
+            || (!locked
+                && self
+                    .invalidate_within(vec![stale], &dirs, KERNEL_LOCK_TIMEOUT)
+                    .await)
+        {
+            return;
+        }
+        if self.now() < expiry && !self.begin_epoch().await {
+            metrics::counter!(metric::FS_DENTRY_EXPIRY_WAITS).increment(1);
+            self.clock.sleep(expiry.saturating_sub(self.now())).await;
+        }
+    }
+
+    /// Invalidates all names in the kernel. False if that is unsupported or unsafe.
+    async fn begin_epoch(&self) -> bool {
+        if self.is_overlaid() {
+            return false;
+        }
+        let Some(kernel) = self.kernel.get().cloned() else {
+            return true;
+        };
+        let now = self.now();
+        let begun = self
+            .runtime
+            .spawn_blocking(move || kernel.invalidate_all_names());
+        let begun = begun.await.unwrap_or(false);
+        if begun {
+            metrics::counter!(metric::FS_DENTRY_CACHE_RESETS).increment(1);
+            *self.kernel_names.epoch.lock() = now;
+        }
+        begun
+    }
+}

@@ -1,0 +1,100 @@
+//! Commits durable data at the OM: through the write-back queue, or by a request of its own.
+
+use nix::errno::Errno;
+
+use crate::cache::inode::Inode;
+use crate::cache::write_buffer::FileData;
+use crate::errno::Result;
+use crate::vfs::Vfs;
+use crate::wire;
+
+/// Maximum number of extents in one commit.
+const MAX_COMMIT_EXTENTS: usize = 4096;
+
+impl Vfs {
+    /// Commits durable extents. A long list, as random writes produce, is split to bound the size of each OM command.
+    /// With `are_all`, they cover all data in flight.
+    pub(crate) async fn commit_extents(
+        &self,
+        inode: &Inode,
+        data: &FileData,
+        extents: Vec<wire::Extent>,
+        are_all: bool,
+    ) -> Result<()> {
+        let times = data.buffer.lock().times();
+        let mtime_ns = times.map_or(0, |times| times.mtime_ns);
+        let is_last = are_all && extents.len() <= MAX_COMMIT_EXTENTS;
+        for part in extents.chunks(MAX_COMMIT_EXTENTS) {
+            let change = wire::CommitRequest {
+                extents: part.to_vec(),
+                mtime_ns,
+                fencing_token: Some(data.buffer.lock().fencing_token),
+                ..Default::default()
+            };
+            let before = inode.cached();
+            self.commit(inode, change, is_last).await?;
+            // If the cached pages still have a known version, no other client has written in between.
+            let base_version = before.filter(|_| inode.cached().is_some());
+            self.mirror_committed(inode, base_version).await;
+        }
+        Ok(())
+    }
+
+    /// Commits `change`, after filling in location and session. `is_last` is that of [`Vfs::queue_commit`].
+    pub(crate) async fn commit(
+        &self,
+        inode: &Inode,
+        mut change: wire::CommitRequest,
+        is_last: bool,
+    ) -> Result<()> {
+        change.session = self.session().await?.id();
+        self.locks.check(inode.id)?;
+        // Unless another client writes in between, the cached pages will match the new version.
+        let (cached, issued) = (inode.cached(), inode.request_epoch());
+        if inode.data().retry.lock().is_some() {
+            change.r#ref = Some(inode.reference());
+            inode.update_from_change(self.namespace.commit(change).await?, issued);
+            inode.set_cached(None);
+            return Ok(());
+        }
+        if let Some(reply) = self.queue_commit(inode, &change, is_last) {
+            let found = reply.await.map_err(|_| Errno::EIO)??;
+            let version = found.row.as_ref().map(|row| row.data_version);
+            // A delayed batch may have been applied after another client's change.
+            inode.advance_cached(issued, cached.and(version));
+            return Ok(());
+        }
+        change.expected_data_version = cached;
+        let mut reply = self.send_commit(inode, &change).await;
+        let foreign =
+            cached.is_some() && reply.as_ref().is_err_and(|error| error.is(Errno::EAGAIN));
+        if foreign {
+            change.expected_data_version = None;
+            reply = self.send_commit(inode, &change).await;
+        }
+        let found = reply?;
+        let version = found.row.as_ref().map(|row| row.data_version);
+        inode.update_from_change(found, issued);
+        inode.set_cached(if cached.is_some() && !foreign {
+            version
+        } else {
+            None
+        });
+        Ok(())
+    }
+
+    pub(crate) async fn send_commit(
+        &self,
+        inode: &Inode,
+        change: &wire::CommitRequest,
+    ) -> Result<wire::Inode> {
+        let call = |location| {
+            self.namespace.commit(wire::CommitRequest {
+                r#ref: Some(location),
+                ..change.clone()
+            })
+        };
+        self.write_back.drain().await?;
+        self.call_with_location(inode, call).await
+    }
+}

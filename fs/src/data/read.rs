@@ -1,0 +1,173 @@
+//! read: overlays the write buffer on the committed data.
+
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+use nix::errno::Errno;
+
+use crate::cache::inode::Inode;
+use crate::cache::write_buffer::Reader;
+use crate::cache::write_buffer::dirty_map::Piece;
+use crate::errno::Result;
+use crate::vfs::Vfs;
+
+/// Bounds the retries when a file changes during a read.
+const MAX_ATTEMPTS: usize = 16;
+
+impl Vfs {
+    /// Reads up to `len` bytes; fewer only at the end of the file.
+    pub(crate) async fn live_read(&self, handle: u64, offset: u64, len: usize) -> Result<Bytes> {
+        let file = self.handles.file(handle)?;
+        if file.passthrough
+            && let Some(data) = self.read_mapped(&file.inode, offset, len).await
+        {
+            return Ok(data);
+        }
+        let data = self.read_inode(&file.inode, offset, len).await?;
+        self.evict_behind(&file, offset..offset + data.len() as u64);
+        Ok(data)
+    }
+
+    /// Like [`Vfs::live_read`], without a handle.
+    pub(crate) async fn read_inode(&self, inode: &Inode, offset: u64, len: usize) -> Result<Bytes> {
+        for _ in 0..MAX_ATTEMPTS {
+            if let Some(data) = self.read_once(inode, offset, len).await? {
+                return Ok(data);
+            }
+        }
+        Err(Errno::EIO.into())
+    }
+
+    /// Returns `None` if a concurrent change made the committed data shorter than expected.
+    async fn read_once(&self, inode: &Inode, offset: u64, len: usize) -> Result<Option<Bytes>> {
+        self.revalidate_unless_outage(inode).await?;
+        if inode.has_queued_truncation() && inode.with_row(|row| offset < row.size) {
+            self.write_back.drain().await?;
+        }
+        // Reads the buffer first, so that a concurrent commit is seen twice rather than missed.
+        let (pieces, buffer_end) = match inode.data_if_any() {
+            Some(data) => {
+                let buffer = data.buffer.lock();
+                (
+                    buffer.overlay(offset, offset.saturating_add(len as u64)),
+                    buffer.end(),
+                )
+            }
+            None => (Vec::new(), 0),
+        };
+        let (committed, version) = inode.with_row(|row| (row.size, row.data_version));
+        let size = committed.max(buffer_end);
+        let len = len.min(distance(offset, size));
+        if len == 0 {
+            return Ok(Some(Bytes::new()));
+        }
+        if let Some(data) = covering(&pieces, offset, len) {
+            return Ok(Some(data));
+        }
+        let wanted = len.min(distance(offset, committed));
+        let fetched = match offset == 0 && wanted > 0 {
+            true => self.read_with_neighbours(inode).await,
+            false => None,
+        };
+        let base = match fetched {
+            Some(content) if content.len() as u64 == committed => content.slice(..wanted),
+            _ if wanted == 0 => Bytes::new(),
+            _ => self.reader(inode).read(offset, wanted).await?,
+        };
+        if base.len() < wanted {
+            self.refresh(inode).await?;
+            let same = inode.with_row(|row| row.data_version == version);
+            return if same {
+                Err(Errno::EIO.into())
+            } else {
+                Ok(None)
+            };
+        }
+        if pieces.is_empty() && base.len() == len {
+            return Ok(Some(base));
+        }
+        Ok(Some(merge(&base, &pieces, offset, len)))
+    }
+
+    /// Returns the file's reader, updated to the cached row.
+    pub(crate) fn reader(&self, inode: &Inode) -> Arc<ozone_client::FileReader> {
+        let mut slot = inode.data().reader.lock();
+        let (found, version) = inode.to_wire();
+        match &mut *slot {
+            Some(cached) if cached.version == version => cached.reader.clone(),
+            Some(cached) => {
+                cached.reader.set_inode(found);
+                cached.version = version;
+                cached.reader.clone()
+            }
+            None => {
+                // Without the session, the OM would take the reader for another client.
+                let data = self.client.data().with(self.namespace.clone());
+                let reader = Arc::new(data.reader(found));
+                *slot = Some(Reader {
+                    reader: reader.clone(),
+                    version,
+                });
+                reader
+            }
+        }
+    }
+}
+
+fn distance(from: u64, to: u64) -> usize {
+    usize::try_from(to.saturating_sub(from)).unwrap_or(usize::MAX)
+}
+
+/// Returns the range without copying if the last piece covers it.
+fn covering(pieces: &[Piece], offset: u64, len: usize) -> Option<Bytes> {
+    let (start, data) = pieces.last()?;
+    (*start == offset && data.len() >= len).then(|| data.slice(..len))
+}
+
+/// Pads `base`, which starts at `offset`, with zeros to `len` bytes and overlays `pieces`.
+fn merge(base: &Bytes, pieces: &[Piece], offset: u64, len: usize) -> Bytes {
+    let mut out = BytesMut::zeroed(len);
+    out[..base.len()].copy_from_slice(base);
+    for (start, data) in pieces {
+        let at = distance(offset, *start);
+        let count = data.len().min(len.saturating_sub(at));
+        if count > 0 {
+            out[at..at + count].copy_from_slice(&data[..count]);
+        }
+    }
+    out.freeze()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn piece(offset: u64, text: &'static str) -> Piece {
+        (offset, Bytes::from_static(text.as_bytes()))
+    }
+
+    #[test]
+    fn later_pieces_win_over_earlier_ones_and_the_base() {
+        let base = Bytes::from_static(b"abcdef");
+        let merged = merge(&base, &[piece(11, "XX"), piece(12, "Y")], 10, 8);
+        assert_eq!(merged, &b"aXYdef\0\0"[..]);
+    }
+
+    #[test]
+    fn pieces_are_clipped_to_the_requested_range() {
+        let merged = merge(&Bytes::new(), &[piece(3, "abcdef"), piece(20, "x")], 3, 4);
+        assert_eq!(merged, &b"abcd"[..]);
+    }
+
+    #[test]
+    fn a_covering_piece_is_not_copied() {
+        let pieces = [piece(5, "hello")];
+        assert_eq!(
+            covering(&pieces, 5, 5).unwrap().as_ptr(),
+            pieces[0].1.as_ptr()
+        );
+        assert!(covering(&pieces, 4, 5).is_none());
+        assert!(covering(&pieces, 5, 6).is_none());
+        assert!(covering(&[], 5, 1).is_none());
+    }
+}

@@ -1,0 +1,594 @@
+//! The FUSE adapter: decodes each kernel request, calls [`Vfs`] and replies. It contains no filesystem logic.
+
+pub(crate) mod busy_poll;
+mod convert;
+mod dir;
+mod init;
+mod interrupts;
+pub(crate) mod kernel;
+mod locks;
+pub(crate) mod notify_threads;
+mod passthrough;
+mod reply;
+mod start;
+mod write;
+
+use std::ffi::OsStr;
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use bytes::Bytes;
+use fuser::{
+    BsdFileFlags, Errno, FileHandle, Filesystem, FopenFlags, INodeNo, IoctlFlags, KernelConfig,
+    LockOwner, OpenFlags, Owner, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory,
+    ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyIoctl, ReplyLock, ReplyLseek, ReplyOpen,
+    ReplyStatfs, ReplyWrite, ReplyXattr, Request, TimeOrNow, WriteFlags,
+};
+use tokio::runtime::Handle;
+
+use crate::fuse::busy_poll::BusyPoll;
+use crate::fuse::convert::{caller_of, node_of, owned, rename_target, time};
+use crate::fuse::passthrough::ReplyRegistry;
+use crate::fuse::reply::{done, xattr};
+use crate::vfs::Vfs;
+use crate::vfs::live::attributes::Changes;
+use crate::vfs::live::create::NewNode;
+use crate::vfs::live::io::fallocate::FileRange;
+use crate::vfs::live::remove::rename::Name;
+use crate::wire::{InodeKind, XAttr};
+
+/// Serves a [`Vfs`] to the kernel.
+pub(crate) struct Fuse {
+    vfs: Arc<Vfs>,
+    runtime: Handle,
+    interrupts: interrupts::Interrupts,
+    busy_poll: Arc<BusyPoll>,
+}
+
+impl Fuse {
+    /// Must be called within the runtime that is to run the requests.
+    pub(crate) fn new(vfs: Arc<Vfs>, busy_poll: Arc<BusyPoll>) -> Self {
+        Self {
+            vfs,
+            busy_poll,
+            runtime: Handle::current(),
+            interrupts: interrupts::Interrupts::default(),
+        }
+    }
+}
+
+impl Filesystem for Fuse {
+    fn init(&mut self, _: &Request, config: &mut KernelConfig) -> io::Result<()> {
+        init::negotiate(&self.vfs, config)
+    }
+
+    fn lookup(&self, req: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
+        let (vfs, caller, name) = (self.vfs.clone(), caller_of(req), owned(name));
+        let work = async move { vfs.lookup_node(&caller, parent.0, &name).await };
+        self.run(req, ("lookup", parent.0), reply, work, reply::lookup);
+    }
+
+    fn forget(&self, _: &Request, ino: INodeNo, nlookup: u64) {
+        self.vfs
+            .forget(crate::cache::alias::inode_of(ino.0), nlookup);
+    }
+
+    fn getattr(&self, req: &Request, ino: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
+        let vfs = self.vfs.clone();
+        let work = async move { vfs.attributes_of(ino.0, |ino| vfs.get_attr(ino)).await };
+        self.run(req, ("getattr", ino.0), reply, work, reply::attr);
+    }
+
+    fn statx(
+        &self,
+        req: &Request,
+        ino: INodeNo,
+        _: Option<FileHandle>,
+        _: u32,
+        _: fuser::StatxMask,
+        reply: fuser::ReplyStatx,
+    ) {
+        let vfs = self.vfs.clone();
+        let work = async move { vfs.attributes_of(ino.0, |ino| vfs.get_attr(ino)).await };
+        self.run(req, ("statx", ino.0), reply, work, reply::statx);
+    }
+
+    fn setattr(
+        &self,
+        req: &Request,
+        ino: INodeNo,
+        mode: Option<u32>,
+        uid: Option<u32>,
+        gid: Option<u32>,
+        size: Option<u64>,
+        atime: Option<TimeOrNow>,
+        mtime: Option<TimeOrNow>,
+        _: Option<SystemTime>,
+        _: Option<FileHandle>,
+        _: Option<SystemTime>,
+        _: Option<SystemTime>,
+        _: Option<SystemTime>,
+        _: Option<BsdFileFlags>,
+        kill_privileges: bool,
+        reply: ReplyAttr,
+    ) {
+        let (vfs, caller) = (self.vfs.clone(), caller_of(req));
+        let mode = mode.map(|mode| mode & 0o7777);
+        let changes = Changes {
+            mode,
+            uid,
+            gid,
+            size,
+            atime: atime.map(time),
+            mtime: mtime.map(time),
+            kill_privileges,
+        };
+        let work = async move {
+            vfs.attributes_of(ino.0, |ino| vfs.set_attr(&caller, ino, changes))
+                .await
+        };
+        self.run(req, ("setattr", ino.0), reply, work, reply::attr);
+    }
+
+    fn readlink(&self, req: &Request, ino: INodeNo, reply: ReplyData) {
+        let vfs = self.vfs.clone();
+        let work = async move { vfs.read_link(vfs.ino(ino.0)).await };
+        self.run(req, ("readlink", ino.0), reply, work, |reply, target| {
+            reply.data(&target)
+        });
+    }
+
+    fn mknod(
+        &self,
+        req: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        mode: u32,
+        umask: u32,
+        rdev: u32,
+        _: Owner,
+        reply: ReplyEntry,
+    ) {
+        let (vfs, caller, name) = (self.vfs.clone(), caller_of(req), owned(name));
+        let work = async move {
+            let node = node_of(mode, rdev)?.with_umask(umask);
+            vfs.create_node(&caller, parent.0, &name, node).await
+        };
+        self.run(req, ("mknod", parent.0), reply, work, reply::entry);
+    }
+
+    fn mkdir(
+        &self,
+        req: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        mode: u32,
+        umask: u32,
+        _: Owner,
+        reply: ReplyEntry,
+    ) {
+        let (vfs, caller, name) = (self.vfs.clone(), caller_of(req), owned(name));
+        let node = NewNode::of(InodeKind::Directory, mode & 0o7777).with_umask(umask);
+        let work = async move { vfs.create_node(&caller, parent.0, &name, node).await };
+        self.run(req, ("mkdir", parent.0), reply, work, reply::entry);
+    }
+
+    fn unlink(&self, req: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
+        let (vfs, caller, name) = (self.vfs.clone(), caller_of(req), owned(name));
+        let work = async move { vfs.unlink(&caller, parent.0, &name).await };
+        self.run(req, ("unlink", parent.0), reply, work, done);
+    }
+
+    fn rmdir(&self, req: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
+        let (vfs, caller, name) = (self.vfs.clone(), caller_of(req), owned(name));
+        let work = async move { vfs.rmdir(&caller, parent.0, &name).await };
+        self.run(req, ("rmdir", parent.0), reply, work, done);
+    }
+
+    fn symlink(
+        &self,
+        req: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        target: &Path,
+        _: Owner,
+        reply: ReplyEntry,
+    ) {
+        let (vfs, caller, name) = (self.vfs.clone(), caller_of(req), owned(name));
+        let node = NewNode {
+            target: owned(target.as_os_str()),
+            ..NewNode::of(InodeKind::Symlink, 0o777)
+        };
+        let work = async move { vfs.create_node(&caller, parent.0, &name, node).await };
+        self.run(req, ("symlink", parent.0), reply, work, reply::entry);
+    }
+
+    fn rename(
+        &self,
+        req: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        newparent: INodeNo,
+        newname: &OsStr,
+        flags: RenameFlags,
+        _: Option<Owner>,
+        reply: ReplyEmpty,
+    ) {
+        let whiteout = flags.contains(RenameFlags::RENAME_WHITEOUT);
+        let Some(target) = rename_target(flags) else {
+            return reply.error(Errno::EINVAL);
+        };
+        let (vfs, caller, name, newname) = (
+            self.vfs.clone(),
+            caller_of(req),
+            owned(name),
+            owned(newname),
+        );
+        let work = async move {
+            let from = Name {
+                parent: parent.0,
+                name: &name,
+            };
+            let to = Name {
+                parent: newparent.0,
+                name: &newname,
+            };
+            vfs.rename(&caller, from, to, target, whiteout).await
+        };
+        self.run(req, ("rename", parent.0), reply, work, done);
+    }
+
+    fn link(
+        &self,
+        req: &Request,
+        ino: INodeNo,
+        newparent: INodeNo,
+        newname: &OsStr,
+        reply: ReplyEntry,
+    ) {
+        let (vfs, caller, name) = (self.vfs.clone(), caller_of(req), owned(newname));
+        let work = async move { vfs.link(&caller, vfs.ino(ino.0), newparent.0, &name).await };
+        self.run(req, ("link", ino.0), reply, work, reply::entry);
+    }
+
+    fn open(&self, req: &Request, ino: INodeNo, flags: OpenFlags, _: bool, reply: ReplyOpen) {
+        let (vfs, caller) = (self.vfs.clone(), caller_of(req));
+        let work = async move {
+            let opened = vfs
+                .open_node(&caller, ino.0, flags.0, &ReplyRegistry(&reply))
+                .await;
+            match opened {
+                Ok(opened) => reply::opened(reply, &opened),
+                Err(error) => reply::refuse("open", reply, &error),
+            }
+        };
+        self.start(req, ("open", ino.0), work);
+    }
+
+    fn create(
+        &self,
+        req: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        mode: u32,
+        umask: u32,
+        flags: i32,
+        _: bool,
+        _: Owner,
+        reply: ReplyCreate,
+    ) {
+        let (vfs, caller, name) = (self.vfs.clone(), caller_of(req), owned(name));
+        let node = NewNode::of(InodeKind::File, mode & 0o7777).with_umask(umask);
+        let work = async move { vfs.create(&caller, parent.0, &name, node, flags).await };
+        self.run(req, ("create", parent.0), reply, work, reply::created);
+    }
+
+    fn tmpfile(
+        &self,
+        req: &Request,
+        parent: INodeNo,
+        mode: u32,
+        umask: u32,
+        flags: i32,
+        _: bool,
+        _: Owner,
+        reply: ReplyCreate,
+    ) {
+        let (vfs, caller) = (self.vfs.clone(), caller_of(req));
+        let node = NewNode::of(InodeKind::File, mode & 0o7777).with_umask(umask);
+        let work = async move { vfs.create_tmpfile(&caller, parent.0, node, flags).await };
+        self.run(req, ("tmpfile", parent.0), reply, work, reply::created);
+    }
+
+    fn read(
+        &self,
+        req: &Request,
+        ino: INodeNo,
+        fh: FileHandle,
+        offset: u64,
+        size: u32,
+        _: OpenFlags,
+        owner: Option<LockOwner>,
+        reply: ReplyData,
+    ) {
+        self.announce_transfer(size as usize);
+        let vfs = self.vfs.clone();
+        let work = async move {
+            // Only direct reads name a lock owner.
+            match owner {
+                Some(_) => vfs.read(fh.0, offset, size as usize).await,
+                None => vfs.read_pages(fh.0, offset, size as usize).await,
+            }
+        };
+        self.run(req, ("read", ino.0), reply, work, |reply, data| {
+            reply.data(&data)
+        });
+    }
+
+    fn write(
+        &self,
+        req: &Request,
+        ino: INodeNo,
+        fh: FileHandle,
+        offset: u64,
+        data: &[u8],
+        write_flags: WriteFlags,
+        flags: OpenFlags,
+        owner: Option<LockOwner>,
+        reply: ReplyWrite,
+    ) {
+        let write = write::decode(fh, offset, data, write_flags, flags, owner);
+        self.write_file(req, (ino, write), data, reply);
+    }
+
+    fn flush(
+        &self,
+        req: &Request,
+        ino: INodeNo,
+        fh: FileHandle,
+        owner: LockOwner,
+        reply: ReplyEmpty,
+    ) {
+        self.flush_file(req, locks::open_file(ino, fh), owner, reply);
+    }
+
+    fn release(
+        &self,
+        req: &Request,
+        ino: INodeNo,
+        fh: FileHandle,
+        _: OpenFlags,
+        _: Option<LockOwner>,
+        _: bool,
+        reply: ReplyEmpty,
+    ) {
+        self.release_file(req, locks::open_file(ino, fh), reply);
+    }
+
+    fn getlk(
+        &self,
+        req: &Request,
+        ino: INodeNo,
+        fh: FileHandle,
+        owner: LockOwner,
+        start: u64,
+        end: u64,
+        kind: i32,
+        pid: u32,
+        reply: ReplyLock,
+    ) {
+        let open = locks::open_file(ino, fh);
+        let arguments = locks::Arguments::new(open, owner, (start, end), kind, pid);
+        self.get_lock(req, arguments, reply);
+    }
+
+    fn setlk(
+        &self,
+        req: &Request,
+        ino: INodeNo,
+        fh: FileHandle,
+        owner: LockOwner,
+        start: u64,
+        end: u64,
+        kind: i32,
+        pid: u32,
+        blocking: bool,
+        reply: ReplyEmpty,
+    ) {
+        let open = locks::open_file(ino, fh);
+        let arguments = locks::Arguments::new(open, owner, (start, end), kind, pid);
+        self.set_lock(req, arguments, blocking, reply);
+    }
+
+    fn flock(
+        &self,
+        req: &Request,
+        ino: INodeNo,
+        fh: FileHandle,
+        owner: LockOwner,
+        kind: i32,
+        pid: u32,
+        blocking: bool,
+        reply: ReplyEmpty,
+    ) {
+        let arguments = locks::Arguments::flock(locks::open_file(ino, fh), owner, kind, pid);
+        self.set_lock(req, arguments, blocking, reply);
+    }
+
+    fn interrupt(&self, _: &Request, request: fuser::RequestId) -> Result<(), Errno> {
+        self.interrupts.interrupt(request);
+        Ok(())
+    }
+
+    fn fsync(&self, req: &Request, ino: INodeNo, fh: FileHandle, _: bool, reply: ReplyEmpty) {
+        let vfs = self.vfs.clone();
+        self.run(
+            req,
+            ("fsync", ino.0),
+            reply,
+            async move { vfs.fsync(fh.0).await },
+            done,
+        );
+    }
+
+    fn opendir(&self, req: &Request, ino: INodeNo, _: OpenFlags, reply: ReplyOpen) {
+        let (vfs, caller) = (self.vfs.clone(), caller_of(req));
+        let opened = async move { vfs.open_dir_for(&caller, ino.0).await };
+        self.run(req, ("opendir", ino.0), reply, opened, |reply, handle| {
+            reply.opened(FileHandle(handle), FopenFlags::empty())
+        });
+    }
+
+    fn readdir(
+        &self,
+        req: &Request,
+        ino: INodeNo,
+        fh: FileHandle,
+        offset: u64,
+        reply: ReplyDirectory,
+    ) {
+        self.list(req, (ino, fh), offset, reply);
+    }
+
+    fn readdirplus(
+        &self,
+        req: &Request,
+        ino: INodeNo,
+        fh: FileHandle,
+        offset: u64,
+        reply: ReplyDirectoryPlus,
+    ) {
+        self.list_plus(req, (ino, fh), offset, reply);
+    }
+
+    fn releasedir(
+        &self,
+        req: &Request,
+        ino: INodeNo,
+        fh: FileHandle,
+        _: OpenFlags,
+        reply: ReplyEmpty,
+    ) {
+        self.vfs.release_dir(fh.0);
+        self.run(
+            req,
+            ("releasedir", ino.0),
+            reply,
+            std::future::ready(Ok(())),
+            done,
+        );
+    }
+
+    fn fsyncdir(&self, req: &Request, ino: INodeNo, fh: FileHandle, _: bool, reply: ReplyEmpty) {
+        let vfs = self.vfs.clone();
+        let work = async move { vfs.fsync_dir(fh.0).await };
+        self.run(req, ("fsyncdir", ino.0), reply, work, done);
+    }
+
+    fn access(&self, req: &Request, ino: INodeNo, mask: fuser::AccessFlags, reply: ReplyEmpty) {
+        let (vfs, caller) = (self.vfs.clone(), caller_of(req));
+        let work = async move { vfs.access(&caller, vfs.ino(ino.0), mask.bits()).await };
+        self.run(req, ("access", ino.0), reply, work, done);
+    }
+
+    fn statfs(&self, req: &Request, ino: INodeNo, reply: ReplyStatfs) {
+        let vfs = self.vfs.clone();
+        let work = async move { vfs.stat_fs(vfs.ino(ino.0)).await };
+        self.run(req, ("statfs", ino.0), reply, work, reply::statfs);
+    }
+
+    fn setxattr(
+        &self,
+        req: &Request,
+        ino: INodeNo,
+        name: &OsStr,
+        value: &[u8],
+        flags: i32,
+        _: u32,
+        reply: ReplyEmpty,
+    ) {
+        let (vfs, caller) = (self.vfs.clone(), caller_of(req));
+        let attribute = XAttr {
+            name: owned(name),
+            value: Bytes::copy_from_slice(value),
+        };
+        let work = async move {
+            vfs.set_xattr(&caller, vfs.ino(ino.0), attribute, flags)
+                .await
+        };
+        self.run(req, ("setxattr", ino.0), reply, work, done);
+    }
+
+    fn getxattr(&self, req: &Request, ino: INodeNo, name: &OsStr, size: u32, reply: ReplyXattr) {
+        let (vfs, caller, name) = (self.vfs.clone(), caller_of(req), owned(name));
+        let work = async move { vfs.get_xattr_for(&caller, vfs.ino(ino.0), &name).await };
+        self.run(req, ("getxattr", ino.0), reply, work, xattr(size));
+    }
+
+    fn listxattr(&self, req: &Request, ino: INodeNo, size: u32, reply: ReplyXattr) {
+        let (vfs, caller) = (self.vfs.clone(), caller_of(req));
+        let work = async move { vfs.list_xattrs(&caller, vfs.ino(ino.0)).await };
+        self.run(req, ("listxattr", ino.0), reply, work, xattr(size));
+    }
+
+    fn removexattr(&self, req: &Request, ino: INodeNo, name: &OsStr, reply: ReplyEmpty) {
+        let (vfs, caller, name) = (self.vfs.clone(), caller_of(req), owned(name));
+        let work = async move { vfs.remove_xattr(&caller, vfs.ino(ino.0), name).await };
+        self.run(req, ("removexattr", ino.0), reply, work, done);
+    }
+
+    fn fallocate(
+        &self,
+        req: &Request,
+        ino: INodeNo,
+        fh: FileHandle,
+        offset: u64,
+        length: u64,
+        mode: i32,
+        reply: ReplyEmpty,
+    ) {
+        let (vfs, caller) = (self.vfs.clone(), caller_of(req));
+        let range = FileRange {
+            handle: fh.0,
+            offset,
+            length,
+        };
+        let work = async move { vfs.fallocate(&caller, range, mode).await };
+        self.run(req, ("fallocate", ino.0), reply, work, done);
+    }
+
+    fn lseek(
+        &self,
+        req: &Request,
+        ino: INodeNo,
+        fh: FileHandle,
+        offset: i64,
+        whence: i32,
+        reply: ReplyLseek,
+    ) {
+        let Ok(from) = u64::try_from(offset) else {
+            return reply.error(Errno::ENXIO);
+        };
+        let vfs = self.vfs.clone();
+        let work = async move { vfs.seek(fh.0, from, whence).await };
+        self.run(req, ("lseek", ino.0), reply, work, |reply, found| {
+            reply.offset(i64::try_from(found).unwrap_or(i64::MAX))
+        });
+    }
+
+    fn ioctl(
+        &self,
+        _: &Request,
+        _: INodeNo,
+        _: FileHandle,
+        _: IoctlFlags,
+        _: u32,
+        _: &[u8],
+        _: u32,
+        reply: ReplyIoctl,
+    ) {
+        reply.error(Errno::ENOTTY);
+    }
+}

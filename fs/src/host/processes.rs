@@ -1,0 +1,98 @@
+//! Facts about calling processes, from `/proc`.
+//!
+//! The kernel numbers a caller in the mount's PID namespace, and gives one outside of it no number. `/proc` may belong
+//! to another namespace, where the same number means another thread.
+
+use std::fs;
+use std::num::NonZeroU32;
+use std::os::fd::AsRawFd;
+use std::sync::LazyLock;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use rustix::process::{Pid, PidfdFlags, pidfd_open};
+
+/// `PIDFD_THREAD`, since Linux 6.9. Without it, only the first thread of a process has a pidfd.
+const ANY_THREAD: PidfdFlags = PidfdFlags::from_bits_retain(nix::libc::O_EXCL.cast_unsigned());
+
+/// `NSpid` has one number for each namespace from that of `/proc` down to that of the process.
+static IS_PROC_OURS: LazyLock<bool> = LazyLock::new(|| {
+    read("/proc/self/status").is_some_and(|status| numbers(&status, "NSpid:").count() <= 1)
+});
+
+static HAS_OUTSIDE_CALLERS: AtomicBool = AtomicBool::new(false);
+
+/// The process of a calling thread.
+pub(crate) struct Process {
+    /// The thread group id, as `/proc` numbers it.
+    pub(crate) id: u32,
+    /// The supplementary groups of the thread.
+    pub(crate) groups: Vec<u32>,
+}
+
+impl Process {
+    /// Returns `None` if the thread has no number, has exited, or is not visible in `/proc`.
+    pub(crate) async fn of(thread: Option<NonZeroU32>) -> Option<Self> {
+        let thread = thread?;
+        let find = move || {
+            let number = if *IS_PROC_OURS {
+                thread.get()
+            } else {
+                number_in_proc(thread)?
+            };
+            // Unlike `stat`, `status` takes no lock that a process holds during exec.
+            let status = read(&format!("/proc/{number}/status"))?;
+            let id = numbers(&status, "Tgid:").next()?;
+            let groups = numbers(&status, "Groups:").collect();
+            Some(Self { id, groups })
+        };
+        tokio::task::spawn_blocking(find).await.ok()?
+    }
+}
+
+/// Records a call from outside of the mount's PID namespace.
+pub(crate) fn note_outside_caller() {
+    HAS_OUTSIDE_CALLERS.store(true, Ordering::Relaxed);
+}
+
+/// Whether `/proc` shows all processes that have used the mount. Blocks.
+pub(crate) fn are_all_visible() -> bool {
+    !HAS_OUTSIDE_CALLERS.load(Ordering::Relaxed) && fs::read_link("/proc/self").is_ok()
+}
+
+/// Translates a thread's number to the namespace of `/proc`.
+fn number_in_proc(thread: NonZeroU32) -> Option<u32> {
+    let pid = Pid::from_raw(thread.get().try_into().ok()?)?;
+    let pidfd = pidfd_open(pid, ANY_THREAD)
+        .or_else(|_| pidfd_open(pid, PidfdFlags::empty()))
+        .ok()?;
+    let info = read(&format!("/proc/thread-self/fdinfo/{}", pidfd.as_raw_fd()))?;
+    numbers(&info, "Pid:").next()
+}
+
+/// The name of a process need not be UTF-8.
+fn read(path: &str) -> Option<String> {
+    Some(String::from_utf8_lossy(&fs::read(path).ok()?).into_owned())
+}
+
+/// Parses the numbers in the line that starts with `label`.
+fn numbers<'t>(text: &'t str, label: &str) -> impl Iterator<Item = u32> + use<'t> {
+    let line = text.lines().find_map(|line| line.strip_prefix(label));
+    line.unwrap_or_default()
+        .split_whitespace()
+        .filter_map(|word| word.parse().ok())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_line_of_the_status_has_any_count_of_numbers() {
+        let groups = |status| Vec::from_iter(numbers(status, "Groups:"));
+        assert_eq!(
+            groups("Name:\tcat\nUid:\t5\nGroups:\t4 24 1000 \nVmPeak:\t1 kB\n"),
+            [4, 24, 1000]
+        );
+        assert!(groups("Name:\tcat\nGroups:\t \n").is_empty() && groups("").is_empty());
+    }
+}

@@ -1,0 +1,109 @@
+//! Keeps the page cache consistent with writes that bypass it (docs/adr/0006).
+//!
+//! Write-only handles use direct I/O, which saves a copy. The kernel drops the affected pages before it sends such a
+//! write, but a concurrent reader can cache the old data again. The mount therefore invalidates the range once more
+//! before it replies. Small files are likely to be read soon, so the mount stores them in the page cache on close.
+
+use std::ops::Range;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use crate::cache::handles::FileHandle;
+use crate::cache::inode::Inode;
+use crate::kernel::invalidator::Stale;
+use crate::vfs::Vfs;
+
+/// Largest file that is stored in the page cache on close, in bytes. Larger files can use passthrough (docs/adr/0004).
+const MAX_POPULATE_SIZE: u64 = 1 << 20;
+
+/// Longest wait for the invalidation of a page that the waiting write itself may have locked.
+const LOCKED_PAGE_TIMEOUT: Duration = Duration::from_millis(50);
+
+impl Vfs {
+    pub(crate) fn count_page_read(&self, handle: u64) {
+        if let Ok(file) = self.handles.file(handle) {
+            let data = file.inode.data();
+            data.page_reads.fetch_add(1, Ordering::Relaxed);
+            data.end.lock().last_read = Some(self.now());
+        }
+    }
+
+    /// Drops the pages of a committed write that came through the page cache. The kernel unlocks a valid page before it
+    /// sends the write, so an invalidation and a read may have replaced it with the old data. The write began at
+    /// `arrived`, with the count `page_reads`.
+    pub(crate) async fn drop_reread_pages(
+        &self,
+        inode: &Inode,
+        bytes: Range<u64>,
+        (arrived, page_reads): (Duration, u64),
+    ) {
+        if !inode.data().end.lock().was_read_around(arrived) {
+            return;
+        }
+        self.before_invalidation(inode).await;
+        let stale = vec![vec![Stale::Bytes(inode.id, bytes)]];
+        // An invalidation in the background would make the kernel discard a new size that the next call requests.
+        if !inode.recently_resized()
+            && inode.data().page_reads.load(Ordering::Relaxed) == page_reads
+        {
+            let running = inode.data().end.lock().background.clone();
+            let done = self.spawn_invalidation(stale);
+            self.runtime.spawn(async move {
+                done.await;
+                drop(running);
+            });
+        } else {
+            self.invalidate_within(stale, &[], LOCKED_PAGE_TIMEOUT)
+                .await;
+        }
+    }
+
+    /// Invalidates a byte range in the page cache, and waits for completion.
+    pub(crate) async fn drop_pages(&self, inode: &Inode, bytes: Range<u64>) {
+        self.await_pages(inode).await;
+        let stale = vec![vec![Stale::Bytes(inode.id, bytes)]];
+        if !self.spawn_invalidation(stale).await {
+            tracing::warn!(
+                inode = inode.id,
+                "cannot invalidate pages after a write: reads may return stale data"
+            );
+        }
+    }
+
+    /// Waits for a running [`Vfs::populate_page_cache`]. A change of the file must not return earlier, or old content
+    /// could overwrite it in the cache.
+    pub(crate) async fn await_pages(&self, inode: &Inode) {
+        if let Some(data) = inode.data_if_any() {
+            drop(data.populating.lock().await);
+        }
+    }
+
+    /// Stores a small, newly written file in the page cache on close. Does so only once until the last release, because
+    /// other descriptors of the handle may keep writing.
+    pub(crate) async fn populate_page_cache(&self, file: &FileHandle) {
+        let (inode, Some(kernel)) = (&file.inode, self.kernel.get()) else {
+            return;
+        };
+        let Some(data) = inode.data_if_any().filter(|_| file.direct) else {
+            return;
+        };
+        let _populating = data.populating.lock().await;
+        if let Some(content) = self.cacheable_content(inode) {
+            // No other handle is open, so no page is locked and the call cannot block.
+            kernel.store_pages(inode.id, &content);
+        }
+    }
+
+    /// Returns the file's content if it is small, fully buffered, and only one handle can change it.
+    fn cacheable_content(&self, inode: &Inode) -> Option<Bytes> {
+        let mut buffer = inode.data().buffer.lock();
+        let sole = inode.is_open_once() && inode.backing_file().is_none();
+        let size = inode.with_row(|row| row.size).max(buffer.end());
+        if !sole || size > MAX_POPULATE_SIZE {
+            return None;
+        }
+        buffer.content_for_cache(size)
+    }
+}

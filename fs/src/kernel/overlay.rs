@@ -1,0 +1,44 @@
+//! Detection of overlays that have a layer on this mount.
+//!
+//! An overlay pins the directory entries of its layers. If one of them fails revalidation, the overlay returns ESTALE
+//! for that name from then on. A new epoch and a [node alias](crate::cache::alias) both have this effect, so the mount avoids
+//! them. The mount table names layers by paths that may be relative or of another namespace. The mount recognises an
+//! overlay by the extended attributes that it reads instead: of the upper layer's root, and of files in all layers.
+
+use std::iter::successors;
+use std::sync::atomic::Ordering;
+
+use crate::cache::inode::ROOT;
+use crate::vfs::Vfs;
+
+const PREFIXES: [&[u8]; 2] = [b"trusted.overlay.", b"user.overlay."];
+/// Bounds the walk: cached locations can form a cycle after renames by other clients.
+const MAX_DEPTH: usize = 4096;
+
+impl Vfs {
+    /// Notes that the attribute `name` of an inode is read.
+    pub(crate) fn detect_overlay(&self, ino: u64, name: &[u8]) {
+        if PREFIXES.iter().any(|prefix| name.starts_with(prefix)) {
+            self.overlaid.store(true, Ordering::Relaxed);
+            if let Some(inode) = self.inodes.peek(ino) {
+                inode.kernel_view.lock().in_layer = true;
+            }
+        }
+    }
+
+    /// Whether an overlay has used this mount since it started.
+    pub(crate) fn is_overlaid(&self) -> bool {
+        self.overlaid.load(Ordering::Relaxed)
+    }
+
+    /// Whether an overlay has used the inode or a directory above it.
+    pub(crate) fn is_in_layer(&self, ino: u64) -> bool {
+        self.is_overlaid()
+            && successors(self.inodes.peek(ino), |inode| {
+                self.inodes.peek(inode.parent().parent_id)
+            })
+            .take(MAX_DEPTH)
+            .take_while(|inode| inode.id != ROOT)
+            .any(|inode| inode.kernel_view.lock().in_layer)
+    }
+}

@@ -1,0 +1,136 @@
+//! Lock delegations: the only mount that uses locks in a bucket grants them in memory.
+//!
+//! The delegation is durable and lasts as long as the session, so a lock in memory is as safe as one in the OM's table.
+
+use std::collections::hash_map::Entry;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::{StreamExt, stream};
+use ozone_client::{ClientError, Session};
+use tokio::sync::Notify;
+
+use crate::session::lock_table::{Delegation, LockedFile};
+use crate::vfs::Vfs;
+use crate::wire::{Change, LockOutcome};
+
+/// An unused delegation is returned after this time: if the mount died, it would delay all locks in the bucket.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Pause before a refused delegation is requested again.
+const BACKOFF: Duration = Duration::from_secs(3);
+/// Pause before a failed request is repeated.
+pub(crate) const RETRY_DELAY: Duration = Duration::from_millis(100);
+/// Files whose locks are sent concurrently.
+const CONCURRENCY: usize = 64;
+
+impl Vfs {
+    /// Starts to return the delegations that the OM recalls with these changes.
+    pub(crate) fn recall_locks(&self, changes: &[Change]) {
+        for change in changes.iter().filter(|change| change.recall_locks) {
+            if let Some(delegation) = self.locks.table.lock().delegations.get(&change.object_id) {
+                delegation.recalled.notify_one();
+            }
+        }
+    }
+
+    /// Requests the delegation of the file's bucket in the background.
+    pub(crate) fn request_delegation(self: &Arc<Self>, file: &LockedFile<'_>) {
+        let Some(bucket) = file.bucket else { return };
+        let recalled = match self.locks.table.lock().delegations.entry(bucket) {
+            Entry::Vacant(entry) => entry.insert(Delegation::default()).recalled.clone(),
+            Entry::Occupied(_) => return,
+        };
+        let vfs = self.clone();
+        self.runtime.spawn(async move {
+            let session = vfs.current_session();
+            if vfs.set_delegation(&session, bucket, true).await {
+                vfs.hold_delegation(&session, bucket, &recalled).await;
+                vfs.hand_over_locks(bucket).await;
+                vfs.set_delegation(&session, bucket, false).await;
+            } else {
+                vfs.clock.sleep(BACKOFF).await;
+            }
+            vfs.locks.table.lock().delegations.remove(&bucket);
+        });
+    }
+
+    /// Takes or returns the delegation. Repeats the request until its outcome is known.
+    async fn set_delegation(&self, session: &Session, bucket: u64, hold: bool) -> bool {
+        while session.check().is_ok() {
+            match self
+                .namespace
+                .delegate_locks(session.id(), bucket, hold)
+                .await
+            {
+                Ok(reply) => return reply.outcome() == LockOutcome::Granted,
+                Err(ClientError::SessionExpired) => break,
+                Err(error) => {
+                    tracing::debug!(bucket, hold, %error, "lock delegation request failed")
+                }
+            }
+            self.clock.sleep(RETRY_DELAY).await;
+        }
+        false
+    }
+
+    /// Grants locks in memory until the delegation is recalled, idle or expired.
+    async fn hold_delegation(&self, session: &Session, bucket: u64, recalled: &Notify) {
+        let extend = |wanted: fn(&Delegation) -> bool| {
+            let mut table = self.locks.table.lock();
+            let current = session.check().is_ok();
+            let delegation = table.delegations.entry(bucket).or_default();
+            delegation.held = current && wanted(delegation);
+            delegation.used = false;
+            delegation.held
+        };
+        let mut held = extend(|_| true);
+        while held {
+            held = tokio::select! {
+                () = recalled.notified() => extend(|_| false),
+                () = self.clock.sleep(IDLE_TIMEOUT) => extend(|delegation| delegation.used),
+            };
+        }
+    }
+
+    /// Sends the bucket's locks to the OM. Buffered data need not follow: the next holder recalls it when it opens or
+    /// revalidates the file.
+    async fn hand_over_locks(&self, bucket: u64) {
+        let files = self.locks.table.lock().files_in(bucket);
+        let send = |id| async move {
+            let file = self.locks.file(id, Some(bucket));
+            self.await_release(&file, file.gate.changed.notified())
+                .await;
+            self.sync_locks(&file).await;
+        };
+        stream::iter(files)
+            .for_each_concurrent(CONCURRENCY, send)
+            .await;
+    }
+
+    /// Corrects the OM's table in the background, after a request failed with an unknown outcome.
+    pub(crate) fn sync_locks_later(self: &Arc<Self>, file: &LockedFile<'_>) {
+        let (vfs, id, bucket) = (self.clone(), file.id, file.bucket);
+        self.runtime
+            .spawn(async move { vfs.sync_locks(&vfs.locks.file(id, bucket)).await });
+    }
+
+    /// Returns when the OM has the file's locks, or the session has expired.
+    async fn sync_locks(&self, file: &LockedFile<'_>) {
+        loop {
+            let turn = file.gate.turn.lock().await;
+            let session = self.current_session();
+            if session.check().is_err()
+                || self.locks.is_lost(file.id)
+                || file.with(|state| state.is_stored())
+            {
+                return;
+            }
+            let locks = file.with(|state| state.locks().to_vec());
+            if let Ok(true) = self.store_locks(file, &session, &locks).await {
+                return;
+            }
+            drop(turn);
+            self.clock.sleep(RETRY_DELAY).await;
+        }
+    }
+}

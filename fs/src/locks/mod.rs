@@ -1,0 +1,220 @@
+//! `flock`, `fcntl` and OFD locks. The mount decides conflicts among its own processes, the OM those between mounts.
+//! A lock lasts as long as the mount's session. See "File locks" in docs/architecture.md.
+
+pub mod lock_delegation;
+pub mod release;
+pub mod wait;
+
+use std::pin::pin;
+use std::sync::Arc;
+
+use nix::errno::Errno;
+use ozone_client::{ClientError, Session};
+
+use crate::errno::Result;
+use crate::kernel::invalidator::Stale;
+use crate::session::lock_table::{LockedFile, Table, ranges};
+use crate::vfs::Vfs;
+use crate::wire::{FileLock, LockOutcome, SetLocksRequest};
+
+/// The open file that a lock request came through.
+#[derive(Debug, Clone, Copy)]
+pub struct OpenFile {
+    /// Inode number.
+    pub ino: u64,
+    /// Number of the handle.
+    pub handle: u64,
+}
+
+impl Vfs {
+    /// Takes or converts a lock. `interrupted` is polled while the request waits for another holder.
+    ///
+    /// Fails with EAGAIN on a conflict unless `blocking`, EINTR once `interrupted` completes, EDEADLK, ENOLCK above
+    /// the limits of [`FileLock`], and EIO while a process relies on a lost lock on the file.
+    pub async fn lock(
+        self: &Arc<Self>,
+        open: OpenFile,
+        lock: FileLock,
+        blocking: bool,
+        interrupted: impl Future<Output = ()>,
+    ) -> Result<()> {
+        let file = self.locked_file(open)?;
+        let mut interrupted = pin!(interrupted);
+        while !self.try_lock(&file, open.handle, lock).await? {
+            let converts = lock.flock && file.with(|state| state.handles.contains_key(&lock.owner));
+            if !blocking || converts {
+                let conflict = tokio::select! {
+                    conflict = self.find_conflict(&file, lock) => conflict?,
+                    () = &mut interrupted => return Err(Errno::EINTR.into()),
+                };
+                if conflict.is_none() {
+                    continue;
+                }
+            }
+            if converts {
+                // flock(2): a conversion that meets a conflict releases the old lock.
+                self.remove_range(&file, lock).await?;
+            }
+            if !blocking {
+                return Err(Errno::EAGAIN.into());
+            }
+            tokio::select! {
+                free = self.wait_until_free(&file, lock) => free?,
+                () = &mut interrupted => return Err(Errno::EINTR.into()),
+            }
+        }
+        Ok(())
+    }
+
+    /// `F_GETLK`: a lock that conflicts with `lock`. Its pid is 0 if another mount holds it.
+    pub async fn test_lock(
+        self: &Arc<Self>,
+        open: OpenFile,
+        lock: FileLock,
+    ) -> Result<Option<FileLock>> {
+        self.find_conflict(&self.locked_file(open)?, lock).await
+    }
+
+    /// The session that holds the locks on the file, 0 if it has none. Fails with EIO if they were lost.
+    pub(crate) async fn locking_session(&self, id: u64) -> Result<u64> {
+        if !self.locks.is_locked(id) {
+            return Ok(0);
+        }
+        let session = self.session().await?;
+        self.locks.check(id).map(|()| session.id())
+    }
+
+    fn locked_file(self: &Arc<Self>, open: OpenFile) -> Result<LockedFile<'_>> {
+        Ok(self.locks.file(open.ino, self.lock_bucket(open.handle)?))
+    }
+
+    /// Whether the mount knows all locks on the file. A live lease proves that the session has not expired.
+    fn can_decide_locally(&self, table: &mut Table, file: &LockedFile<'_>) -> bool {
+        file.bucket
+            .is_none_or(|bucket| table.use_delegation(bucket) && self.leases.alive())
+    }
+
+    /// Tries once to take the lock. Returns false if there may be a conflict.
+    async fn try_lock(
+        self: &Arc<Self>,
+        file: &LockedFile<'_>,
+        handle: u64,
+        lock: FileLock,
+    ) -> Result<bool> {
+        let _turn = file.gate.turn.lock().await;
+        let grant = |table: &mut Table, locks| {
+            table.file(file.id).handles.insert(lock.owner, handle);
+            file.replace(table, locks);
+        };
+        let locks = {
+            let mut table = self.locks.table.lock();
+            if table.file(file.id).conflict(&lock).is_some() {
+                return Ok(false);
+            }
+            self.locks.check(file.id)?;
+            let locks = ranges::with(table.file(file.id).locks(), lock);
+            table.check_limits(file.id, locks.len())?;
+            if self.can_decide_locally(&mut table, file) {
+                grant(&mut table, locks);
+                return Ok(true);
+            }
+            locks
+        };
+        if !lock.exclusive {
+            // A downgrade admits readers.
+            self.commit_locked_data(file).await;
+        }
+        let session = self.session().await?;
+        self.locks.check(file.id)?;
+        let stored = self.store_locks(file, &session, &locks).await;
+        if !stored.inspect_err(|_| self.sync_locks_later(file))? {
+            return Ok(false);
+        }
+        {
+            let mut table = self.locks.table.lock();
+            if session.check().is_err() {
+                return Ok(false);
+            }
+            grant(&mut table, locks);
+        }
+        self.request_delegation(file);
+        self.revalidate_locked_data(file).await;
+        Ok(true)
+    }
+
+    /// Replaces the session's locks on the file at the OM. Returns false on a conflict or if the session has expired.
+    /// The caller holds the file's turn.
+    async fn store_locks(
+        &self,
+        file: &LockedFile<'_>,
+        session: &Session,
+        locks: &[FileLock],
+    ) -> Result<bool> {
+        let request = SetLocksRequest {
+            session: session.id(),
+            bucket_id: file.bucket.unwrap_or_default(),
+            object_id: file.id,
+            locks: locks.to_vec(),
+        };
+        match self
+            .namespace
+            .set_locks(request)
+            .await
+            .map(|reply| reply.outcome())
+        {
+            Ok(LockOutcome::Granted) => {
+                let mut table = self.locks.table.lock();
+                let current = session.check().is_ok();
+                if current {
+                    let state = table.file(file.id);
+                    (state.stored, state.uncertain) = (locks.to_vec(), false);
+                }
+                Ok(current)
+            }
+            Ok(LockOutcome::TooMany) => Err(Errno::ENOLCK.into()),
+            Ok(_) => Ok(false),
+            Err(ClientError::SessionExpired) => {
+                session.probe().await;
+                Ok(false)
+            }
+            Err(error) => {
+                file.with(|state| state.uncertain = true);
+                Err(error.into())
+            }
+        }
+    }
+
+    /// Commits the file's buffered data for the next holder. A failure is reported by fsync and close.
+    async fn commit_locked_data(self: &Arc<Self>, file: &LockedFile<'_>) {
+        let Some(inode) = self.inodes.peek(file.id) else {
+            return;
+        };
+        if let Err(error) = self.collect_mmap_writes(&inode).await {
+            inode.record_failure(error);
+        }
+        self.write_out(&inode).await;
+    }
+
+    /// Drops cached pages that may predate the last holder's writes: a mount whose lease lapsed misses invalidations.
+    async fn revalidate_locked_data(self: &Arc<Self>, file: &LockedFile<'_>) {
+        let Some(inode) = self.inodes.peek(file.id) else {
+            return;
+        };
+        let refreshed = self.revalidate(&inode).await.is_ok();
+        let version = inode.with_row(|row| row.data_version);
+        // Once per version: an invalidation disturbs the reads of processes that share the lock.
+        let checked = inode.data().version_at_last_lock.lock().replace(version);
+        if !refreshed || ![inode.cached(), checked].contains(&Some(version)) {
+            self.sync_backing_file(&inode).await;
+            let began = self.now();
+            self.invalidate_locked_data(file).await;
+            inode.data().end.lock().pages_dropped(began);
+        }
+        self.await_invalidations(&inode).await;
+    }
+
+    async fn invalidate_locked_data(&self, file: &LockedFile<'_>) {
+        self.spawn_invalidation(vec![vec![Stale::Inode(file.id)]])
+            .await;
+    }
+}

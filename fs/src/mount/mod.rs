@@ -1,0 +1,454 @@
+//! Mounts the filesystem, and unmounts it without losing buffered data.
+
+pub mod guard;
+pub mod mountpoint;
+pub mod options;
+
+use std::fs::OpenOptions;
+use std::io;
+use std::os::fd::{AsFd, OwnedFd};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use fuser::{BackgroundSession, Config, MountOption, Session, SessionACL};
+use futures::future::BoxFuture;
+use nix::errno::Errno;
+use nix::libc;
+use nix::mount::{MntFlags, umount2};
+use nix::unistd::Uid;
+use ozone_client::Client;
+use tokio::sync::watch;
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::errno::FsError;
+use crate::fuse::Fuse;
+use crate::fuse::busy_poll::BusyPoll;
+use crate::fuse::kernel::Kernel;
+use crate::fuse::notify_threads::NotifyThreads;
+use crate::mount::guard::Guard;
+use crate::mount::options::MountOptions;
+use crate::profile;
+use crate::vfs::{Vfs, VfsOptions};
+
+/// The error of a mount or an unmount.
+#[derive(Debug, thiserror::Error)]
+pub enum MountError {
+    /// The mount point does not exist.
+    #[error("mount point {} does not exist: create the directory first", .0.display())]
+    Missing(PathBuf),
+    /// The mount point is not a directory.
+    #[error("mount point {} is not a directory", .0.display())]
+    NotADirectory(PathBuf),
+    /// The directory holds files, which the mount would hide.
+    #[error("mount point {} is not empty (it holds {name:?}): use an empty directory, or -o nonempty to hide its content", path.display())]
+    NotEmpty {
+        /// The mount point.
+        path: PathBuf,
+        /// One of its entries.
+        name: String,
+    },
+    /// A filesystem is mounted there already.
+    #[error("a filesystem of type {kind} is already mounted at {}: unmount it first (umount {})", path.display(), path.display())]
+    Mounted {
+        /// The mount point.
+        path: PathBuf,
+        /// Type of the filesystem.
+        kind: String,
+    },
+    /// The process that served a mount at the path has died.
+    #[error("a dead mount is left at {}: remove it with 'umount -l {}'", .0.display(), .0.display())]
+    Dead(PathBuf),
+    /// The filesystem at the mount point does not respond.
+    #[error(
+        "mount point {} does not respond: if its mount is stuck, run 'umount -f {}' (discards uncommitted data)",
+        .0.display(), .0.display()
+    )]
+    Unresponsive(PathBuf),
+    /// The filesystem is unmounted, but some buffered changes were lost.
+    #[error("{} is unmounted, but uncommitted changes were lost", .0.display())]
+    Lost(PathBuf),
+    /// The path cannot be accessed.
+    #[error("mount point {}: {error}", path.display())]
+    Unreadable {
+        /// The mount point.
+        path: PathBuf,
+        /// The system's error.
+        error: io::Error,
+    },
+    /// The kernel has no FUSE.
+    #[error(
+        "/dev/fuse does not exist: load the kernel's fuse module (modprobe fuse), or pass the device into the container (--device /dev/fuse)"
+    )]
+    NoFuse,
+    /// This process may not open `/dev/fuse`.
+    #[error(
+        "/dev/fuse may not be opened: {0}: grant this user access (chmod 666 /dev/fuse), or \
+         run the container with --device /dev/fuse --cap-add SYS_ADMIN"
+    )]
+    FuseForbidden(io::Error),
+    /// The user may not mount.
+    #[error("no permission to mount at {}: {reason}", path.display())]
+    Permission {
+        /// The mount point.
+        path: PathBuf,
+        /// The missing permission or tool.
+        reason: String,
+    },
+    /// The kernel refused.
+    #[error("cannot mount at {}: {error}", path.display())]
+    Kernel {
+        /// The mount point.
+        path: PathBuf,
+        /// The system's error.
+        error: io::Error,
+    },
+    /// An option of `-o` that does not exist or has a bad value.
+    #[error("mount option {option:?} is not understood: expected {expected}")]
+    Option {
+        /// The option as given.
+        option: String,
+        /// The accepted values.
+        expected: &'static str,
+    },
+    /// Applications have files open or a working directory on the mount.
+    #[error("{} is in use: stop the processes that use it ('fuser -vm {}' lists them)", .0.display(), .0.display())]
+    InUse(PathBuf),
+    /// The cluster is unreachable or refused the session.
+    #[error("cannot open a session with the cluster: {0}")]
+    Cluster(#[from] FsError),
+}
+
+/// A mounted filesystem. Dropping this value does not unmount it.
+pub struct MountedFs {
+    path: PathBuf,
+    vfs: Arc<Vfs>,
+    /// Set after the unmount: whether all changes were committed.
+    ended: watch::Receiver<Option<bool>>,
+}
+
+/// Checking a mount point can hang if a stuck filesystem is mounted there.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Checks that `mountpoint` and `/dev/fuse` are usable, and returns the absolute path. Needs no cluster.
+pub fn check<'a>(
+    mountpoint: &'a Path,
+    options: &'a MountOptions,
+) -> BoxFuture<'a, Result<PathBuf, MountError>> {
+    Box::pin(async move {
+        let (path, nonempty) = (mountpoint.to_owned(), options.nonempty);
+        let checked = blocking(move || {
+            let path = mountpoint::check(&path, nonempty)?;
+            check_fuse()?;
+            Ok(path)
+        });
+        let checked = tokio::time::timeout(CHECK_TIMEOUT, checked).await;
+        checked.unwrap_or_else(|_| Err(MountError::Unresponsive(mountpoint.to_owned())))
+    })
+}
+
+/// Mounts the namespace that `client` reaches at `mountpoint`.
+pub fn mount(
+    client: Client,
+    mountpoint: &Path,
+    options: MountOptions,
+) -> BoxFuture<'_, Result<MountedFs, MountError>> {
+    Box::pin(async move {
+        let path = check(mountpoint, &options).await?;
+        let vfs = Vfs::start(client, vfs_options(&path, &options)).await?;
+        let guard = options.guard.clone();
+        let (session, notify_threads) = match start(path.clone(), options, vfs.clone()).await {
+            Ok(started) => started,
+            Err(error) => {
+                vfs.shutdown().await;
+                return Err(error);
+            }
+        };
+        let device = notify_threads.device();
+        let (notifier, at) = (session.notifier(), path.clone());
+        let kernel = blocking(move || Ok(Kernel::new(notifier, notify_threads, &at))).await?;
+        vfs.set_kernel(Arc::new(kernel));
+        let guard = match guard {
+            Some(program) => start_guard(program, device).await,
+            None => None,
+        };
+        let (sender, ended) = watch::channel(None);
+        tokio::spawn(supervise(
+            (session, guard),
+            (vfs.clone(), path.clone()),
+            sender,
+        ));
+        tracing::info!(mountpoint = %path.display(), "mounted");
+        Ok(MountedFs { path, vfs, ended })
+    })
+}
+
+/// A failure is only logged: the guard matters only if the mount is killed.
+async fn start_guard(program: PathBuf, device: io::Result<OwnedFd>) -> Option<Guard> {
+    let started = move || {
+        let guard = device.and_then(|device| Guard::start(&program, device));
+        let warn = |error: &io::Error| {
+            tracing::warn!(%error, program = %program.display(), "mount guard not started: kill -9 may leave a stale mount");
+        };
+        guard.inspect_err(warn).ok()
+    };
+    tokio::task::spawn_blocking(started).await.ok().flatten()
+}
+
+fn vfs_options(path: &Path, options: &MountOptions) -> VfsOptions {
+    let host = nix::unistd::gethostname().unwrap_or_default();
+    let description = format!(
+        "mount {} on {} (pid {})",
+        path.display(),
+        host.display(),
+        std::process::id()
+    );
+    VfsOptions {
+        description,
+        dirty_limit: options.dirty_limit,
+        cached_inodes: options.cached_inodes,
+        ttl: if options.asks_om {
+            Default::default()
+        } else {
+            options.ttl
+        },
+        soft: options.soft,
+        sync: options.sync || options.asks_om,
+        asks_om: options.asks_om,
+        relatime: options.relatime && !options.read_only,
+        passthrough: !options.verify_always,
+    }
+}
+
+/// Checks that this process can open `/dev/fuse`.
+fn check_fuse() -> Result<(), MountError> {
+    let path = || PathBuf::from("/dev/fuse");
+    match OpenOptions::new().read(true).write(true).open(path()) {
+        Ok(_) => Ok(()),
+        Err(error) => match error.raw_os_error() {
+            Some(libc::ENOENT | libc::ENODEV | libc::ENXIO) => Err(MountError::NoFuse),
+            Some(libc::EACCES | libc::EPERM) => Err(MountError::FuseForbidden(error)),
+            _ => Err(MountError::Unreadable {
+                path: path(),
+                error,
+            }),
+        },
+    }
+}
+
+/// Mounts the filesystem and starts to serve requests.
+async fn start(
+    path: PathBuf,
+    options: MountOptions,
+    vfs: Arc<Vfs>,
+) -> Result<(BackgroundSession, NotifyThreads), MountError> {
+    let busy_poll = Arc::new(BusyPoll::new(options.threads, options.busy_poll));
+    let fuse = Fuse::new(vfs, busy_poll.clone());
+    blocking(move || {
+        let session = Session::new(fuse, &path, &config(&options)).and_then(|session| {
+            let notify_threads = NotifyThreads::start(&session)?;
+            if !options.busy_poll.is_zero() {
+                busy_poll.enable(session.as_fd().try_clone_to_owned()?);
+            }
+            Ok((session.spawn()?, notify_threads))
+        });
+        let session = session.map_err(|error| refused(&path, error))?;
+        if let Err(error) = mountpoint::set_read_ahead(&path, options.read_ahead) {
+            tracing::warn!(%error, "cannot set the kernel's read-ahead window: sequential reads are slower");
+        }
+        Ok(session)
+    })
+    .await
+}
+
+fn config(options: &MountOptions) -> Config {
+    let pick = |condition, yes, no| if condition { yes } else { no };
+    let mut config = Config::default();
+    config.mount_options = vec![
+        MountOption::FSName(options.source.clone()),
+        // The type shows as fuse.ozone. (`Subtype` of fuser does not reach the kernel.)
+        MountOption::CUSTOM("subtype=ozone".to_owned()),
+        pick(options.relatime, MountOption::Atime, MountOption::NoAtime),
+        pick(options.read_only, MountOption::RO, MountOption::RW),
+        pick(options.sync, MountOption::Sync, MountOption::Async),
+        pick(options.noexec, MountOption::NoExec, MountOption::Exec),
+        pick(options.nosuid, MountOption::NoSuid, MountOption::Suid),
+        pick(
+            options.nodev || options.asks_om,
+            MountOption::NoDev,
+            MountOption::Dev,
+        ),
+    ];
+    config
+        .mount_options
+        .extend((!options.asks_om).then_some(MountOption::DefaultPermissions));
+    config.acl = if options.allow_other {
+        SessionACL::All
+    } else {
+        SessionACL::Owner
+    };
+    config.n_threads = Some(options.threads);
+    config.clone_fd = true;
+    config
+}
+
+fn refused(path: &Path, error: io::Error) -> MountError {
+    let path = path.to_owned();
+    match error.kind() {
+        io::ErrorKind::NotFound if !Uid::effective().is_root() => MountError::Permission {
+            path,
+            reason: "users other than root need the program fusermount3 (package fuse3)".to_owned(),
+        },
+        io::ErrorKind::PermissionDenied => MountError::Permission {
+            path,
+            reason: error.to_string(),
+        },
+        _ => MountError::Kernel { path, error },
+    }
+}
+
+/// Waits for the FUSE session to end, then commits the remaining changes.
+async fn supervise(
+    (session, guard): (BackgroundSession, Option<Guard>),
+    (vfs, path): (Arc<Vfs>, PathBuf),
+    ended: watch::Sender<Option<bool>>,
+) {
+    let joined = tokio::task::spawn_blocking(move || {
+        let ended = session.join();
+        guard.into_iter().for_each(Guard::end);
+        ended
+    });
+    let profiles = match tokio::task::spawn_blocking(move || profile::listen(&path))
+        .await
+        .map_err(io::Error::other)
+        .flatten()
+    {
+        Ok(listener) => Some(AbortOnDropHandle::new(tokio::spawn(profile::serve(
+            listener,
+            vfs.clone(),
+        )))),
+        Err(error) => {
+            tracing::info!(%error, "`ozone profile` is not available for this mount");
+            None
+        }
+    };
+    let joined = joined.await;
+    drop(profiles);
+    match joined {
+        Ok(Ok(())) => {}
+        Ok(Err(error)) => tracing::error!(%error, "the mount ended with an error"),
+        Err(error) => tracing::error!(%error, "the FUSE session thread panicked"),
+    }
+    let committed = vfs.shutdown().await;
+    ended.send_replace(Some(committed));
+}
+
+impl MountedFs {
+    /// The absolute path of the mount point.
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// Commits all changes and unmounts. Fails with [`MountError::InUse`], and stays mounted, while processes use the
+    /// mount. Otherwise fails like [`MountedFs::wait`].
+    pub fn unmount(&self) -> BoxFuture<'_, Result<(), MountError>> {
+        Box::pin(async move {
+            if self.ended.borrow().is_none() {
+                self.sync().await;
+            }
+            self.unmount_with(MntFlags::empty()).await
+        })
+    }
+
+    /// Unmounts lazily: open files keep working until they are closed. Then returns like [`MountedFs::wait`].
+    pub fn detach(&self) -> BoxFuture<'_, Result<(), MountError>> {
+        Box::pin(async move { self.unmount_with(MntFlags::MNT_DETACH).await })
+    }
+
+    /// Commits all changes; returns false if any could not be committed. The work continues if the future is dropped,
+    /// so that a later flush cannot mistake a partial commit for a complete one.
+    pub fn sync(&self) -> BoxFuture<'_, bool> {
+        Box::pin(async move {
+            let vfs = self.vfs.clone();
+            // The task is cancelled only when the runtime shuts down.
+            let synced = tokio::spawn(async move { vfs.sync().await }).await;
+            synced.unwrap_or(false)
+        })
+    }
+
+    async fn unmount_with(&self, flags: MntFlags) -> Result<(), MountError> {
+        if self.ended.borrow().is_none() {
+            let path = self.path.clone();
+            blocking(move || umount(&path, flags)).await?;
+        }
+        self.wait().await
+    }
+
+    /// Waits until the filesystem is unmounted, by [`MountedFs::unmount`] or umount(8), and all changes are committed.
+    /// Fails with [`MountError::Lost`] if a change was lost since the shutdown began.
+    pub fn wait(&self) -> BoxFuture<'_, Result<(), MountError>> {
+        Box::pin(async move {
+            let mut ended = self.ended.clone();
+            // An error means that the supervising task, and so the mount, has ended.
+            let committed = ended.wait_for(Option::is_some).await.map(|ended| *ended);
+            match committed {
+                Ok(Some(true)) => Ok(()),
+                _ => Err(MountError::Lost(self.path.clone())),
+            }
+        })
+    }
+}
+
+fn umount(path: &Path, flags: MntFlags) -> Result<(), MountError> {
+    match umount2(path, flags) {
+        // EINVAL and ENOENT: already unmounted.
+        Ok(()) | Err(Errno::EINVAL | Errno::ENOENT) => Ok(()),
+        Err(Errno::EBUSY) => Err(MountError::InUse(path.to_owned())),
+        Err(Errno::EPERM) => umount_as_user(path, flags),
+        Err(errno) => Err(MountError::Kernel {
+            path: path.to_owned(),
+            error: errno.into(),
+        }),
+    }
+}
+
+/// Unmounts with `fusermount3`, as users other than root must.
+fn umount_as_user(path: &Path, flags: MntFlags) -> Result<(), MountError> {
+    let mut command = std::process::Command::new("fusermount3");
+    command.arg("-u");
+    if flags.contains(MntFlags::MNT_DETACH) {
+        command.arg("-z");
+    }
+    let output = command.arg("--").arg(path).output();
+    let output = output.map_err(|error| MountError::Kernel {
+        path: path.to_owned(),
+        error,
+    })?;
+    let text = String::from_utf8_lossy(&output.stderr);
+    let gone = || matches!(mountpoint::mounted_at(path), Ok(None));
+    match output.status.success() {
+        true => Ok(()),
+        // Already unmounted.
+        false if gone() => Ok(()),
+        false if text.contains("busy") => Err(MountError::InUse(path.to_owned())),
+        false => Err(MountError::Permission {
+            path: path.to_owned(),
+            reason: text.trim().to_owned(),
+        }),
+    }
+}
+
+/// Runs `work` on the blocking thread pool.
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, MountError> + Send + 'static,
+) -> Result<T, MountError> {
+    tokio::task::spawn_blocking(work)
+        .await
+        .unwrap_or_else(|panic| {
+            let error = io::Error::other(panic.to_string());
+            Err(MountError::Kernel {
+                path: PathBuf::new(),
+                error,
+            })
+        })
+}

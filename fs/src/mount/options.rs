@@ -1,0 +1,317 @@
+//! Mount options (`-o`), named as in mount(8).
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use nix::unistd::Uid;
+
+use crate::mount::MountError;
+
+/// How a namespace is mounted.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct MountOptions {
+    /// The source shown in `/proc/mounts`.
+    pub source: String,
+    /// `ro`: nothing can be changed through the mount.
+    pub read_only: bool,
+    /// `sync`: every change is durable before its system call returns.
+    pub sync: bool,
+    /// `relatime`: reading updates the access time once after each change, and once a day. Default: `noatime`.
+    pub relatime: bool,
+    /// `noexec`.
+    pub noexec: bool,
+    /// `nosuid` (default): suid and sgid bits have no effect.
+    pub nosuid: bool,
+    /// `nodev` (default): device files cannot be opened.
+    pub nodev: bool,
+    /// `allow_other`: all users may access the mount, not only its owner. Permissions are checked either way. Default
+    /// for root.
+    pub allow_other: bool,
+    /// `nonempty`: the mount point may hold files, which the mount hides.
+    pub nonempty: bool,
+    /// `ttl_ms=N`: how long the kernel may cache names and attributes that no lease covers. With 0 (default), changes
+    /// by other clients are visible at once.
+    pub ttl: Duration,
+    /// `soft=SECONDS`: after the cluster has been unavailable for this long, calls fail and buffered data is lost. By
+    /// default (`hard`) they wait indefinitely, as on NFS.
+    pub soft: Option<Duration>,
+    /// `threads=N`: number of threads that read requests from the kernel.
+    pub threads: usize,
+    /// `busy_poll_us=N`: how long a thread polls for the next request while a program calls in a tight loop. With 0, it
+    /// always sleeps.
+    pub busy_poll: Duration,
+    /// `dirty_mb=N`: limit of uncommitted data, here in bytes. Above it, writers wait.
+    pub dirty_limit: usize,
+    /// `cached_inodes=N`: number of cached inodes above which the mount evicts some. Each takes about 1.5 KiB.
+    pub cached_inodes: usize,
+    /// `read_ahead_mb=N`: the kernel's read-ahead window, here in bytes.
+    pub read_ahead: usize,
+    /// `verify=always`: verifies checksums on every read. With `verify=once` (default), a fully verified file on a
+    /// local datanode is read by passthrough.
+    pub verify_always: bool,
+    /// `read=follower`: lookups and listings go to all OMs in turn, and only the leader's replies are cached. With
+    /// `read=leader`, they go to the leader. `None` leaves the choice to `ozone.client.follower.read.enabled`.
+    pub follower_reads: Option<bool>,
+    /// `rights=om`: the OM checks and audits each call, by the rules of all other interfaces. With `rights=kernel`
+    /// (default), the kernel checks modes and POSIX ACLs.
+    pub asks_om: bool,
+    /// `default_permissions`: the kernel must check modes, which excludes `rights=om`.
+    pub default_permissions: bool,
+    /// The executable that runs the [guard](crate::mount::guard). Without a guard, killing this process can leave a hung
+    /// mount.
+    pub guard: Option<PathBuf>,
+}
+
+impl Default for MountOptions {
+    fn default() -> Self {
+        let root = Uid::effective().is_root();
+        Self {
+            source: "ozone".to_owned(),
+            read_only: false,
+            sync: false,
+            relatime: false,
+            noexec: false,
+            nosuid: true,
+            nodev: true,
+            allow_other: root,
+            nonempty: false,
+            ttl: Duration::ZERO,
+            soft: None,
+            threads: 4,
+            busy_poll: Duration::from_micros(100),
+            dirty_limit: 32 << 20,
+            cached_inodes: 160_000,
+            read_ahead: 4 << 20,
+            verify_always: false,
+            follower_reads: None,
+            asks_om: false,
+            default_permissions: false,
+            guard: None,
+        }
+    }
+}
+
+impl MountOptions {
+    /// Returns how long a call to the OM is retried.
+    pub fn om_deadline(&self) -> Duration {
+        self.soft.unwrap_or(FOREVER)
+    }
+
+    /// Applies a comma-separated list of options. Ignores those meant for mount(8), fstab(5) or systemd.
+    pub fn apply(&mut self, list: &str) -> Result<(), MountError> {
+        list.split(',')
+            .map(str::trim)
+            .filter(|option| !option.is_empty())
+            .try_for_each(|option| self.apply_one(option))
+    }
+
+    /// Returns whether the option limits access here or on other filesystems, and so must never be skipped.
+    pub fn is_restriction(option: &str) -> bool {
+        const NAMES: &str = "ro noexec nosuid nodev nosymfollow noallow_other allow_root rights verify sec uid gid \
+                             umask fmask dmask mode subdir idmap context fscontext defcontext rootcontext";
+        let name = option.split('=').next().unwrap_or_default();
+        let name = name.strip_prefix("X-mount.").unwrap_or(name);
+        NAMES.split(' ').any(|known| known == name)
+    }
+
+    fn apply_one(&mut self, option: &str) -> Result<(), MountError> {
+        let (name, value) = option
+            .split_once('=')
+            .map_or((option, None), |(name, value)| (name, Some(value)));
+        match (name, value) {
+            ("ro", None) => self.read_only = true,
+            ("rw", None) => self.read_only = false,
+            ("sync", None) => self.sync = true,
+            ("async", None) => self.sync = false,
+            ("relatime" | "atime", None) => self.relatime = true,
+            ("noatime" | "norelatime", None) => self.relatime = false,
+            ("exec", None) => self.noexec = false,
+            ("noexec", None) => self.noexec = true,
+            ("suid", None) => self.nosuid = false,
+            ("nosuid", None) => self.nosuid = true,
+            ("dev", None) => self.nodev = false,
+            ("nodev", None) => self.nodev = true,
+            ("allow_other", None) => self.allow_other = true,
+            ("noallow_other", None) => self.allow_other = false,
+            ("nonempty", None) => self.nonempty = true,
+            ("fsname", Some(value)) if !value.is_empty() => value.clone_into(&mut self.source),
+            ("ttl_ms", Some(value)) => self.ttl = Duration::from_millis(number(option, value)?),
+            ("hard", None) => self.soft = None,
+            ("soft", Some(value)) => {
+                let seconds = at_least_one(option, value)?;
+                self.soft = Some(Duration::from_secs(seconds as u64));
+            }
+            ("threads", Some(value)) => self.threads = at_least_one(option, value)?,
+            ("busy_poll_us", Some(value)) => self.busy_poll = poll_window(option, value)?,
+            ("dirty_mb", Some(value)) => self.dirty_limit = mebibytes(option, value)?,
+            ("cached_inodes", Some(value)) => self.cached_inodes = at_least_one(option, value)?,
+            ("read_ahead_mb", Some(value)) => self.read_ahead = mebibytes(option, value)?,
+            ("verify", Some("always")) => self.verify_always = true,
+            ("verify", Some("once")) => self.verify_always = false,
+            ("read", Some("follower")) => self.follower_reads = Some(true),
+            ("read", Some("leader")) => self.follower_reads = Some(false),
+            ("rights", Some("om")) => self.asks_om = true,
+            ("rights", Some("kernel")) => self.asks_om = false,
+            ("default_permissions", None) => self.default_permissions = true,
+            // As in mount(8), later options override the implied ones.
+            ("user" | "users", None) => self.apply("noexec,nosuid,nodev")?,
+            ("owner", None) => self.apply("nosuid,nodev")?,
+            (name, _) if is_ignored(name) => {}
+            _ => {
+                return Err(MountError::Option {
+                    option: option.to_owned(),
+                    expected: SUPPORTED_OPTIONS,
+                });
+            }
+        }
+        if self.asks_om && self.default_permissions {
+            return Err(MountError::Option {
+                option: option.to_owned(),
+                expected: "either rights=om or default_permissions",
+            });
+        }
+        Ok(())
+    }
+}
+
+/// Effectively infinite, but small enough to add to a time without overflow.
+const FOREVER: Duration = Duration::from_secs(100 * 365 * 86_400);
+
+/// The mount options, as listed in errors and help texts.
+pub const SUPPORTED_OPTIONS: &str = "ro, rw, sync, async, relatime, noatime, exec, noexec, suid, nosuid, dev, nodev, allow_other, noallow_other, nonempty, \
+                     hard, soft=SECONDS, fsname=NAME, ttl_ms=N, threads=N, busy_poll_us=N, dirty_mb=N, read_ahead_mb=N, \
+                     cached_inodes=N, read=leader, read=follower, rights=kernel, rights=om, verify=always or verify=once";
+
+/// Whether the option is meant for another tool, or is always in effect.
+fn is_ignored(name: &str) -> bool {
+    const NAMES: [&str; 9] = [
+        "defaults",
+        "auto",
+        "noauto",
+        "user",
+        "nouser",
+        "_netdev",
+        "nofail",
+        "nodiratime",
+        "comment",
+    ];
+    let is_for_others = name.starts_with("x-") || name.starts_with("X-");
+    NAMES.contains(&name) || (is_for_others && !MountOptions::is_restriction(name))
+}
+
+fn number<T: std::str::FromStr>(option: &str, value: &str) -> Result<T, MountError> {
+    value.parse().map_err(|_| MountError::Option {
+        option: option.to_owned(),
+        expected: "a whole number after '='",
+    })
+}
+
+fn at_least_one(option: &str, value: &str) -> Result<usize, MountError> {
+    match number(option, value)? {
+        0 => Err(MountError::Option {
+            option: option.to_owned(),
+            expected: "1 or more after '='",
+        }),
+        number => Ok(number),
+    }
+}
+
+fn poll_window(option: &str, value: &str) -> Result<Duration, MountError> {
+    match number(option, value)? {
+        micros @ 0..=1000 => Ok(Duration::from_micros(micros)),
+        _ => Err(MountError::Option {
+            option: option.to_owned(),
+            expected: "0 to 1000 microseconds after '='",
+        }),
+    }
+}
+
+fn mebibytes(option: &str, value: &str) -> Result<usize, MountError> {
+    at_least_one(option, value)?
+        .checked_mul(1 << 20)
+        .ok_or_else(|| MountError::Option {
+            option: option.to_owned(),
+            expected: "fewer MiB than the machine has",
+        })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parsed(list: &str) -> MountOptions {
+        let mut options = MountOptions::default();
+        options.apply(list).unwrap();
+        options
+    }
+
+    #[test]
+    fn mount_options_are_parsed() {
+        let options = parsed("ro,noexec,nosuid,nodev,nonempty,allow_other");
+        assert!(options.read_only && options.noexec && options.nosuid && options.nodev);
+        assert!(options.nonempty && options.allow_other);
+        let options = parsed("ttl_ms=500, threads=2,dirty_mb=64,read_ahead_mb=1,ro,rw");
+        assert_eq!(options.ttl, Duration::from_millis(500));
+        assert_eq!(
+            (options.threads, options.dirty_limit, options.read_ahead),
+            (2, 64 << 20, 1 << 20)
+        );
+        assert!(!options.read_only);
+        assert!(parsed("sync").sync && !parsed("sync,async").sync);
+        assert_eq!(parsed("fsname=om1:9862").source, "om1:9862");
+        assert_eq!(parsed("soft=90").om_deadline(), Duration::from_secs(90));
+        assert_eq!(parsed("soft=90,hard"), MountOptions::default());
+        assert!(parsed("verify=always").verify_always);
+        assert!(!parsed("verify=always,verify=once").verify_always);
+    }
+
+    #[test]
+    fn nosuid_and_nodev_are_the_default() {
+        for list in ["", "defaults", "suid,dev,nosuid,nodev"] {
+            let options = parsed(list);
+            assert!(options.nosuid && options.nodev, "{list}");
+        }
+        let options = parsed("suid,dev");
+        assert!(!options.nosuid && !options.nodev);
+    }
+
+    #[test]
+    fn checks_by_the_kernel_and_by_the_om_exclude_each_other() {
+        assert!(parsed("default_permissions").apply("rights=om").is_err());
+    }
+
+    #[test]
+    fn user_implies_noexec_unless_exec_follows() {
+        assert!(parsed("user").noexec && !parsed("user,exec").noexec);
+    }
+
+    #[test]
+    fn options_for_other_tools_are_ignored() {
+        assert_eq!(
+            parsed("defaults,_netdev,nofail,x-systemd.automount,noatime"),
+            MountOptions::default()
+        );
+        assert_eq!(parsed(""), MountOptions::default());
+    }
+
+    #[test]
+    fn an_unknown_or_bad_option_is_named() {
+        for list in [
+            "colour=red",
+            "X-mount.subdir=vol",
+            "ttl_ms",
+            "ttl_ms=soon",
+            "threads=0",
+            "busy_poll_us=1001",
+            "dirty_mb=-1",
+            "ro=1",
+            "verify=never",
+            "soft",
+            "soft=0",
+            "fsname=",
+        ] {
+            let error = MountOptions::default().apply(list).unwrap_err().to_string();
+            assert!(error.contains(list), "{list}: {error}");
+        }
+    }
+}

@@ -1,0 +1,169 @@
+//! Sends requests to the OM on behalf of the user that made the system call.
+
+use std::future::Future;
+
+use dashmap::DashMap;
+use nix::errno::Errno;
+use ozone_client::{Client, ClientError, Namespace, Objects};
+use ozone_common::caller::{group_name, groups_of, user_name};
+
+use crate::errno::{FsError, Result};
+use crate::host::processes::Process;
+use crate::vfs::{Caller, Vfs};
+
+/// Caches clients by uid and gid, and user names by uid.
+pub(crate) struct Callers {
+    client: Client,
+    namespace: Namespace,
+    cached: DashMap<(u32, u32), Namespace>,
+    objects: DashMap<(u32, u32), Objects>,
+    names: DashMap<u32, String>,
+}
+
+impl Callers {
+    pub(crate) fn new(client: Client, namespace: Namespace) -> Self {
+        Self {
+            client,
+            namespace,
+            cached: DashMap::new(),
+            objects: DashMap::new(),
+            names: DashMap::new(),
+        }
+    }
+
+    /// Returns the user name of `uid`.
+    pub(crate) async fn name(&self, uid: u32) -> String {
+        if let Some(cached) = self.names.get(&uid) {
+            return cached.value().clone();
+        }
+        // The lookup may block on a directory service.
+        let name = tokio::task::spawn_blocking(move || user_name(uid)).await;
+        let name = name.unwrap_or_else(|_| uid.to_string());
+        self.names.insert(uid, name.clone());
+        name
+    }
+
+    /// Returns a namespace client for the caller's user and primary group.
+    pub(crate) async fn namespace(&self, caller: &Caller) -> Namespace {
+        let key = (caller.uid, caller.gid);
+        if let Some(cached) = self.cached.get(&key) {
+            return cached.value().clone();
+        }
+        let namespace = self.namespace_of(caller, vec![caller.gid]).await;
+        self.cached.insert(key, namespace.clone());
+        namespace
+    }
+
+    /// Returns an object client for the caller's user and primary group.
+    pub(crate) async fn objects(&self, caller: &Caller) -> Objects {
+        let key = (caller.uid, caller.gid);
+        if let Some(cached) = self.objects.get(&key) {
+            return cached.value().clone();
+        }
+        let objects = match self.identity(caller, vec![caller.gid]).await {
+            Some(identity) => self.client.as_caller(identity).objects().clone(),
+            None => self.client.objects().clone(),
+        };
+        self.objects.insert(key, objects.clone());
+        objects
+    }
+
+    /// Returns a namespace client with the caller's supplementary groups; `None` if it has none.
+    async fn namespace_with_groups(&self, caller: &Caller) -> Option<Namespace> {
+        let gids = caller.groups().await;
+        if gids.iter().all(|gid| *gid == caller.gid) {
+            return None;
+        }
+        Some(self.namespace_of(caller, gids).await)
+    }
+
+    /// Returns `None` for the mount's own user. With an ordinary user's credentials, all processes are squashed to that one.
+    async fn identity(
+        &self,
+        caller: &Caller,
+        gids: Vec<u32>,
+    ) -> Option<ozone_common::caller::Caller> {
+        let config = self.client.config();
+        match config.is_single_user && caller.uid != config.caller.uid {
+            true => None,
+            false => resolve_identity(caller, gids)
+                .await
+                .filter(|it| !config.is_single_user || it.user == config.caller.user),
+        }
+    }
+
+    async fn namespace_of(&self, caller: &Caller, gids: Vec<u32>) -> Namespace {
+        match self.identity(caller, gids).await {
+            Some(identity) => self.namespace.for_caller(&identity),
+            None => self.namespace.clone(),
+        }
+    }
+}
+
+/// Resolves ids to the user and group names that the cluster uses.
+async fn resolve_identity(caller: &Caller, gids: Vec<u32>) -> Option<ozone_common::caller::Caller> {
+    let Caller { uid, gid, .. } = *caller;
+    // The lookups may block on a directory service.
+    let names = tokio::task::spawn_blocking(move || {
+        let groups = gids.iter().map(|gid| group_name(*gid)).collect();
+        ozone_common::caller::Caller {
+            user: user_name(uid),
+            groups,
+            uid,
+            gid,
+            gids,
+            remote: None,
+        }
+    });
+    names.await.ok()
+}
+
+impl Caller {
+    /// Returns the supplementary groups of the process, or `None` if the mount cannot see it.
+    pub(crate) async fn process_groups(&self) -> Option<Vec<u32>> {
+        Some(Process::of(self.pid).await?.groups)
+    }
+
+    /// Returns the supplementary groups of the process, or else those of its user in the user database.
+    pub(crate) async fn groups(&self) -> Vec<u32> {
+        if let Some(groups) = self.process_groups().await {
+            return groups;
+        }
+        let Self { uid, gid, .. } = *self;
+        // The lookups may block on a directory service.
+        let listed = tokio::task::spawn_blocking(move || groups_of(&user_name(uid), gid));
+        listed.await.unwrap_or_default()
+    }
+}
+
+impl Vfs {
+    /// Drains the write-back queue, then calls the OM like [`Vfs::call_as`].
+    pub(crate) async fn drain_and_call<T, F, Fut>(&self, caller: &Caller, call: F) -> Result<T>
+    where
+        F: Fn(Namespace) -> Fut,
+        Fut: Future<Output = Result<T, ClientError>>,
+    {
+        self.write_back.drain().await?;
+        self.call_as(caller, call).await
+    }
+
+    /// Calls the OM on behalf of `caller`. If access is denied, retries with the supplementary groups, which cost a
+    /// read of `/proc`.
+    pub(crate) async fn call_as<T, F, Fut>(&self, caller: &Caller, call: F) -> Result<T>
+    where
+        F: Fn(Namespace) -> Fut,
+        Fut: Future<Output = Result<T, ClientError>>,
+    {
+        let error = match call(self.callers.namespace(caller).await).await {
+            Ok(reply) => return Ok(reply),
+            Err(error) => FsError::from(error),
+        };
+        if caller.uid == 0 || !(error.is(Errno::EACCES) || error.is(Errno::EPERM)) {
+            return Err(error);
+        }
+        match self.callers.namespace_with_groups(caller).await {
+            Some(namespace) => Ok(call(namespace).await?),
+            None => Err(error),
+        }
+    }
+}

@@ -1,0 +1,232 @@
+//! The mount's table of file locks: the locks of its own processes, and their state at the OM.
+//! [`crate::locks`] makes the requests.
+
+pub mod ranges;
+pub mod waiters;
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use dashmap::DashSet;
+use nix::errno::Errno;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use crate::errno::Result;
+use crate::wire::FileLock;
+
+#[derive(Default)]
+pub(crate) struct Locks {
+    pub(crate) table: Mutex<Table>,
+    /// Files whose locks ended with a session while processes still rely on them. Changed only under `table`.
+    lost: DashSet<u64>,
+}
+
+/// The state of [`Locks`].
+#[derive(Default)]
+pub(crate) struct Table {
+    files: HashMap<u64, FileState>,
+    /// Number of locks on all files.
+    count: usize,
+    /// By lock owner: the files and `fcntl` locks that it waits for.
+    waiters: HashMap<u64, Vec<(u64, FileLock)>>,
+    /// By bucket; an entry belongs to the task that requests and returns the delegation.
+    pub(crate) delegations: HashMap<u64, Delegation>,
+}
+
+/// The right to grant the locks of a bucket in memory.
+#[derive(Default)]
+pub(crate) struct Delegation {
+    pub(crate) held: bool,
+    /// Whether a lock was requested since the last check for idleness.
+    pub(crate) used: bool,
+    pub(crate) recalled: Arc<Notify>,
+}
+
+/// The locks on one file.
+#[derive(Default)]
+pub(crate) struct FileState {
+    bucket: Option<u64>,
+    locks: Vec<FileLock>,
+    /// The locks that the OM confirmed last.
+    pub(crate) stored: Vec<FileLock>,
+    /// Whether a later request may have changed them.
+    pub(crate) uncertain: bool,
+    /// By lock owner: the handle of its last request.
+    pub(crate) handles: HashMap<u64, u64>,
+    /// Until this time, the release of a closed handle with locks may be in flight.
+    pub(crate) closing_until: Duration,
+    gate: Arc<Gate>,
+    /// Number of [`LockedFile`]s.
+    users: usize,
+}
+
+/// Orders the requests for one file.
+#[derive(Default)]
+pub(crate) struct Gate {
+    /// Held during a change of the file's locks, including the call to the OM.
+    pub(crate) turn: tokio::sync::Mutex<()>,
+    pub(crate) changed: Notify,
+}
+
+/// Keeps the entry of a file in the table.
+pub(crate) struct LockedFile<'a> {
+    locks: &'a Locks,
+    pub(crate) id: u64,
+    /// `None` if the file's locks are local to this mount.
+    pub(crate) bucket: Option<u64>,
+    pub(crate) gate: Arc<Gate>,
+}
+
+impl Locks {
+    /// Returns the entry of a file, and creates it if necessary.
+    pub(crate) fn file(&self, id: u64, bucket: Option<u64>) -> LockedFile<'_> {
+        let mut table = self.table.lock();
+        let state = table.file(id);
+        state.bucket = bucket;
+        state.users += 1;
+        LockedFile {
+            locks: self,
+            id,
+            bucket,
+            gate: state.gate.clone(),
+        }
+    }
+
+    /// Whether a process of this mount holds a lock on the file.
+    pub(crate) fn is_locked(&self, id: u64) -> bool {
+        let table = self.table.lock();
+        table
+            .files
+            .get(&id)
+            .is_some_and(|file| !file.locks.is_empty())
+    }
+
+    /// Fails with EIO while a process relies on a lost lock on the file. Call it after choosing the session of a
+    /// change: the OM refuses the expired session, and this check covers the later ones.
+    pub(crate) fn check(&self, id: u64) -> Result<()> {
+        match self.is_lost(id) {
+            true => Err(Errno::EIO.into()),
+            false => Ok(()),
+        }
+    }
+
+    /// Whether [`Locks::check`] fails.
+    pub(crate) fn is_lost(&self, id: u64) -> bool {
+        self.lost.contains(&id)
+    }
+
+    /// Marks all locks as lost. Runs after the session is marked as expired and before the next one is used, so a
+    /// grant is safe if it checks its session under `table`.
+    pub(crate) fn lose(&self) {
+        let mut table = self.table.lock();
+        for delegation in table.delegations.values_mut() {
+            delegation.held = false;
+            delegation.recalled.notify_one();
+        }
+        table.files.retain(|id, file| {
+            (file.stored, file.uncertain) = (Vec::new(), false);
+            if file.bucket.is_some() && !file.locks.is_empty() && self.lost.insert(*id) {
+                tracing::error!(inode = id, "locks expired with the session: writes fail until their holders unlock or close the file");
+            }
+            !file.is_unused()
+        });
+    }
+}
+
+impl Table {
+    /// The state of a file for which the caller has a [`LockedFile`].
+    pub(crate) fn file(&mut self, id: u64) -> &mut FileState {
+        self.files.entry(id).or_default()
+    }
+
+    /// The files of a bucket that have an entry.
+    pub(crate) fn files_in(&self, bucket: u64) -> Vec<u64> {
+        let files = self
+            .files
+            .iter()
+            .filter(|(_, file)| file.bucket == Some(bucket));
+        files.map(|(id, _)| *id).collect()
+    }
+
+    /// Whether the mount holds the delegation of the bucket; counts as a use of it.
+    pub(crate) fn use_delegation(&mut self, bucket: u64) -> bool {
+        self.delegations.get_mut(&bucket).is_some_and(|delegation| {
+            delegation.used = true;
+            delegation.held
+        })
+    }
+
+    /// Fails with ENOLCK if the file cannot have `count` locks.
+    pub(crate) fn check_limits(&mut self, id: u64, count: usize) -> Result<()> {
+        let added = count.saturating_sub(self.file(id).locks.len());
+        let full = count > FileLock::MAX_PER_FILE || self.count + added > FileLock::MAX_PER_MOUNT;
+        match added > 0 && full {
+            true => Err(Errno::ENOLCK.into()),
+            false => Ok(()),
+        }
+    }
+}
+
+impl FileState {
+    /// The locks that processes of this mount hold.
+    pub(crate) fn locks(&self) -> &[FileLock] {
+        &self.locks
+    }
+
+    /// Returns the first local lock that conflicts with `wanted`.
+    pub(crate) fn conflict(&self, wanted: &FileLock) -> Option<FileLock> {
+        self.locks
+            .iter()
+            .find(|lock| lock.conflicts_with(wanted))
+            .copied()
+    }
+
+    /// Whether the OM has exactly these locks.
+    pub(crate) fn is_stored(&self) -> bool {
+        !self.uncertain && self.stored == self.locks
+    }
+
+    fn is_unused(&self) -> bool {
+        self.users == 0 && self.locks.is_empty() && self.is_stored()
+    }
+}
+
+impl LockedFile<'_> {
+    /// Runs `access` under the table's mutex.
+    pub(crate) fn with<T>(&self, access: impl FnOnce(&mut FileState) -> T) -> T {
+        access(self.locks.table.lock().file(self.id))
+    }
+
+    /// Replaces the file's locks and wakes its waiters. The caller holds [`Gate::turn`].
+    pub(crate) fn replace(&self, table: &mut Table, locks: Vec<FileLock>) {
+        debug_assert!(self.gate.turn.try_lock().is_err());
+        debug_assert!(
+            ranges::are_disjoint(&locks),
+            "locks of one owner overlap or are out of order: {locks:?}"
+        );
+        if locks.is_empty() {
+            self.locks.lost.remove(&self.id);
+        }
+        let owners: HashSet<_> = locks.iter().map(|lock| lock.owner).collect();
+        table
+            .file(self.id)
+            .handles
+            .retain(|owner, _| owners.contains(owner));
+        table.count += locks.len();
+        table.count -= std::mem::replace(&mut table.file(self.id).locks, locks).len();
+        self.gate.changed.notify_waiters();
+    }
+}
+
+impl Drop for LockedFile<'_> {
+    fn drop(&mut self) {
+        let mut table = self.locks.table.lock();
+        let state = table.file(self.id);
+        state.users -= 1;
+        if state.is_unused() {
+            table.files.remove(&self.id);
+        }
+    }
+}

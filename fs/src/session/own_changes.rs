@@ -1,0 +1,117 @@
+//! Changes that this mount has sent and its caches do not reflect yet.
+//!
+//! Until the reply arrives, the mount and its kernel serve the old state to other processes. That is correct only while
+//! no other client can see the new state. In a shared bucket the OM therefore revokes this mount's leases too. In other
+//! buckets it notifies the mount when a client enters, and the mount invalidates the inodes that are listed here.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use nix::errno::Errno;
+
+use crate::cache::inode::Inode;
+use crate::cache::names::CachedName;
+use crate::coherence::renewal::ChangeGuard;
+use crate::errno::Result;
+use crate::vfs::Vfs;
+
+/// Number of inodes that stay listed after their change: the kernel processes a reply a moment after it is sent.
+const MAX_RECENT: usize = 32;
+/// Pause before each attempt to settle a change whose outcome is unknown.
+const BARRIER_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The numbers of the affected inodes.
+#[derive(Default, Clone)]
+pub(crate) struct OwnChanges {
+    pub(crate) in_flight: Vec<u64>,
+    pub(crate) recent: VecDeque<u64>,
+}
+
+/// One change, from before the request until the mount's cache shows the reply.
+#[must_use]
+pub(crate) struct OwnChange<'a> {
+    vfs: &'a Vfs,
+    inodes: Vec<u64>,
+    name: Option<(&'a Inode, &'a [u8], ChangeGuard)>,
+}
+
+impl Vfs {
+    /// Begins a change of the attributes of `inode`.
+    pub(crate) fn changing_inode(&self, inode: &Inode) -> OwnChange<'_> {
+        self.own_change(vec![inode.id])
+    }
+
+    /// Begins a change of `name` in `dir`.
+    pub(crate) fn changing_name<'a>(
+        &'a self,
+        dir: &'a Arc<Inode>,
+        name: &'a [u8],
+    ) -> OwnChange<'a> {
+        let cached = dir.names().lock().find(name, &self.leases);
+        let mut change = self.own_change(match cached {
+            CachedName::Inode(child) => vec![dir.id, child],
+            _ => vec![dir.id],
+        });
+        change.name = Some((dir, name, ChangeGuard::new(dir)));
+        change
+    }
+
+    fn own_change(&self, inodes: Vec<u64>) -> OwnChange<'_> {
+        self.own_changes.lock().in_flight.extend(&inodes);
+        OwnChange {
+            vfs: self,
+            inodes,
+            name: None,
+        }
+    }
+
+    /// Disables the cache while a change that has timed out can still be applied. That ends with the next command that
+    /// the OM applies for this client: it raises the low-water mark.
+    fn suspend_cache(&self) {
+        let (leases, namespace) = (self.leases.clone(), self.namespace.clone());
+        let (clock, stop) = (self.clock.clone(), self.stop.subscribe());
+        leases.suspend();
+        self.runtime.spawn(async move {
+            while !*stop.borrow() {
+                clock.sleep(BARRIER_INTERVAL).await;
+                let barrier = namespace.batch(Vec::new()).await;
+                if barrier.is_ok() {
+                    return leases.resume();
+                }
+            }
+        });
+    }
+}
+
+impl OwnChange<'_> {
+    /// Records the outcome of the request.
+    pub(crate) fn record_outcome<T>(&self, outcome: &Result<T>) {
+        let failed = |errno| outcome.as_ref().is_err_and(|error| error.is(errno));
+        if failed(Errno::ETIMEDOUT) {
+            self.vfs.suspend_cache();
+        }
+        let Some((dir, name, _)) = &self.name else {
+            return;
+        };
+        let mut names = dir.names().lock();
+        let epoch = self.vfs.leases.next_epoch();
+        match failed(Errno::EEXIST) {
+            true => names.invalidate(name, epoch),
+            false => names.added(epoch),
+        }
+    }
+}
+
+impl Drop for OwnChange<'_> {
+    fn drop(&mut self) {
+        let mut changes = self.vfs.own_changes.lock();
+        for id in &self.inodes {
+            if let Some(at) = changes.in_flight.iter().position(|other| other == id) {
+                changes.in_flight.swap_remove(at);
+            }
+            changes.recent.push_front(*id);
+        }
+        changes.recent.truncate(MAX_RECENT);
+    }
+}

@@ -1,0 +1,418 @@
+//! create, mkdir, mknod, symlink and link.
+
+pub mod tmpfile;
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use nix::errno::Errno;
+use nix::libc;
+use ozone_client::acl;
+
+use crate::cache::attr::AttrReply;
+use crate::cache::inode::Inode;
+use crate::coherence::renewal::update_parent;
+use crate::errno::Result;
+use crate::vfs::live::attributes::Changes;
+use crate::vfs::live::lookup::check_name;
+use crate::vfs::live::open::Opened;
+use crate::vfs::router::check_not_reserved;
+use crate::vfs::{Caller, Vfs};
+use crate::wire::{CreateRequest, InodeKind, InodeRow, LinkRequest};
+use crate::write_back::metadata::OpenParams;
+
+const SGID: u32 = 0o2000;
+/// Size limit of a symbolic link's target in bytes, including the NUL.
+const PATH_MAX: usize = 4096;
+
+/// The parameters of a new inode.
+#[derive(Debug, Clone)]
+pub struct NewNode {
+    /// File type.
+    pub kind: InodeKind,
+    /// Requested permission bits.
+    pub mode: u32,
+    /// Bits to clear in `mode`, unless the directory has a default ACL.
+    pub umask: u32,
+    /// Device number of a device file, else 0.
+    pub rdev: u32,
+    /// Target of a symbolic link, else empty.
+    pub target: Bytes,
+}
+
+impl NewNode {
+    /// A plain file, directory, pipe or socket.
+    pub fn of(kind: InodeKind, mode: u32) -> Self {
+        Self {
+            kind,
+            mode,
+            umask: 0,
+            rdev: 0,
+            target: Bytes::new(),
+        }
+    }
+
+    /// Sets the caller's umask.
+    pub fn with_umask(self, umask: u32) -> Self {
+        Self { umask, ..self }
+    }
+}
+
+impl Vfs {
+    /// Creates a directory, device, pipe, socket, symbolic link or empty file, and counts one lookup. A directory in
+    /// `/` is a volume, and one in a volume is a bucket. Fails with EEXIST if the name exists.
+    pub(crate) async fn live_create_node(
+        self: &Arc<Self>,
+        caller: &Caller,
+        parent: Arc<Inode>,
+        name: &[u8],
+        node: NewNode,
+    ) -> Result<AttrReply> {
+        let directory = node.kind == InodeKind::Directory;
+        if node.target.len() >= PATH_MAX {
+            return Err(Errno::ENAMETOOLONG.into());
+        }
+        let request = CreateRequest {
+            exclusive: true,
+            ..request(caller, &parent, name, node)?
+        };
+        self.learn_quota_mode(parent.children()).await;
+        self.write_back.wait_for_room().await;
+        if let Some(created) = self.queue_create(caller, &parent, &request, None) {
+            return created.map(|(attrs, _)| attrs);
+        }
+        let change = self.changing_name(&parent, name);
+        let issued = parent.request_epoch();
+        let created = self
+            .drain_and_call(caller, |ns| {
+                let request = request.clone();
+                async move { ns.create(request).await }
+            })
+            .await;
+        change.record_outcome(&created);
+        let created = update_parent(&parent, created, issued, |created| created.parent.take())?;
+        let attrs =
+            self.register_entry(&parent, name, created.inode.unwrap_or_default(), issued)?;
+        if directory && !attrs.valid.is_zero() {
+            self.inodes
+                .get(attrs.attr.ino)?
+                .names()
+                .lock()
+                .init_empty(issued);
+        }
+        Ok(attrs)
+    }
+
+    /// Creates and opens a file, like open(2) with `flags` and O_CREAT.
+    pub(crate) async fn live_create(
+        self: &Arc<Self>,
+        caller: &Caller,
+        parent: Arc<Inode>,
+        name: &[u8],
+        node: NewNode,
+        flags: i32,
+    ) -> Result<(AttrReply, Opened)> {
+        let session = self.session().await?;
+        let request = CreateRequest {
+            exclusive: flags & libc::O_EXCL != 0,
+            session: session.id(),
+            ..request(caller, &parent, name, node)?
+        };
+        let opening = OpenParams {
+            session: &session,
+            flags,
+        };
+        self.learn_quota_mode(parent.children()).await;
+        self.write_back.wait_for_room().await;
+        match self.queue_create(caller, &parent, &request, Some(opening)) {
+            Some(Ok((attrs, Some(opened)))) => return Ok((attrs, opened)),
+            Some(Err(error)) => return Err(error),
+            _ => {}
+        }
+        let change = self.changing_name(&parent, name);
+        let issued = parent.request_epoch();
+        let created = self
+            .drain_and_call(caller, |ns| {
+                let request = request.clone();
+                async move { ns.create(request).await }
+            })
+            .await;
+        change.record_outcome(&created);
+        let created = update_parent(&parent, created, issued, |created| created.parent.take())?;
+        let delegated = created.inode.as_ref().is_some_and(|found| found.delegated);
+        let attrs =
+            self.register_entry(&parent, name, created.inode.unwrap_or_default(), issued)?;
+        let inode = self.inodes.get(attrs.attr.ino)?;
+        if delegated {
+            self.accept_delegation(&inode, issued);
+        }
+        let opened = if created.existed {
+            // Opening can wait for a revocation, which must not wait for this reply.
+            inode.kernel_view.lock().offered = false;
+            self.open_existing(caller, &inode, attrs.attr.ino, flags)
+                .await
+        } else {
+            Ok(self.opened_new(&session, &inode, flags))
+        };
+        match opened {
+            // The open may have truncated the file.
+            Ok(opened) if created.existed => Ok((
+                AttrReply::new(self.attr_reply(&inode).attr, self.ttl),
+                opened,
+            )),
+            Ok(opened) => Ok((attrs, opened)),
+            Err(error) => {
+                // The kernel does not receive this entry, so it sends no FORGET.
+                self.inodes.forget(attrs.attr.ino, 1);
+                Err(error)
+            }
+        }
+    }
+
+    /// Opens a file that another client created between the kernel's lookup and its create. Checks permissions and
+    /// truncates, as the kernel would have.
+    async fn open_existing(
+        self: &Arc<Self>,
+        caller: &Caller,
+        inode: &Arc<Inode>,
+        ino: u64,
+        flags: i32,
+    ) -> Result<Opened> {
+        let (wanted, row) = (wanted_access(flags), inode.with_row(Clone::clone));
+        self.authorize_open(caller, ino, flags).await?;
+        if !self.asks_om {
+            let groups = match caller.process_groups().await {
+                Some(groups) => groups,
+                None if [0, row.uid].contains(&caller.uid) => Vec::new(),
+                // The kernel then looks the name up again, and checks by itself.
+                None => return Err(Errno::ESTALE.into()),
+            };
+            if !may_access(&row, caller, &groups, wanted) {
+                return Err(Errno::EACCES.into());
+            }
+        }
+        let opened = self.live_open(caller, ino, flags, None).await?;
+        if flags & libc::O_TRUNC != 0 {
+            let truncate = Changes {
+                size: Some(0),
+                kill_privileges: caller.uid != 0,
+                ..Default::default()
+            };
+            if let Err(error) = self.live_set_attr(caller, inode.id, truncate).await {
+                self.live_release(opened.handle).await?;
+                return Err(error);
+            }
+        }
+        Ok(opened)
+    }
+
+    /// Creates a hard link within a bucket.
+    pub(crate) async fn live_link(
+        &self,
+        caller: &Caller,
+        ino: u64,
+        parent: Arc<Inode>,
+        name: &[u8],
+    ) -> Result<AttrReply> {
+        let inode = self.inodes.get(ino)?;
+        check_not_reserved(&parent, name)?;
+        inode.report_loss_if_closed()?;
+        self.commit_tmpfile(&inode).await?;
+        let request = LinkRequest {
+            source: Some(inode.reference()),
+            dir: Some(parent.children()),
+            name: Bytes::copy_from_slice(name),
+        };
+        self.learn_quota_mode(parent.children()).await;
+        self.write_back.wait_for_room().await;
+        if let Some(attrs) = self.queue_link(caller, &inode, &parent, &request) {
+            return Ok(attrs);
+        }
+        // A queued commit of the file may be refused.
+        self.drain_inode(&inode).await?;
+        inode.report_loss_if_closed()?;
+        let _links = self.changing_inode(&inode);
+        let change = self.changing_name(&parent, name);
+        let issued = parent.request_epoch();
+        let created = self
+            .drain_and_call(caller, |ns| {
+                let request = request.clone();
+                async move { ns.link(request).await }
+            })
+            .await;
+        change.record_outcome(&created);
+        let created = update_parent(&parent, created, issued, |created| created.parent.take())?;
+        // The new link count is not cached while a background commit is in flight.
+        self.drain_inode(&inode).await?;
+        self.register_entry(&parent, name, created.inode.unwrap_or_default(), issued)
+    }
+}
+
+pub(crate) fn request(
+    caller: &Caller,
+    parent: &Inode,
+    name: &[u8],
+    node: NewNode,
+) -> Result<CreateRequest> {
+    check_not_reserved(parent, name)?;
+    check_name(name)?;
+    let (gid, mode) = parent.with_row(|dir| inherit(dir, caller, &node));
+    Ok(CreateRequest {
+        dir: Some(parent.children()),
+        name: Bytes::copy_from_slice(name),
+        kind: node.kind.into(),
+        mode,
+        uid: caller.uid,
+        gid,
+        umask: node.umask,
+        unnamed: false,
+        as_key: false,
+        rdev: node.rdev,
+        symlink_target: node.target,
+        exclusive: false,
+        session: 0,
+        object_id: 0,
+    })
+}
+
+/// Returns group and mode of a new inode. It inherits the group of an sgid directory, and a subdirectory also inherits
+/// the bit.
+fn inherit(dir: &InodeRow, caller: &Caller, node: &NewNode) -> (u32, u32) {
+    if dir.mode & SGID == 0 {
+        return (caller.gid, node.mode);
+    }
+    let sgid = if node.kind == InodeKind::Directory {
+        SGID
+    } else {
+        0
+    };
+    (dir.gid, node.mode | sgid)
+}
+
+/// Returns the `rwx` bits that an open with `flags` requires.
+pub(crate) fn wanted_access(flags: i32) -> u32 {
+    match flags & libc::O_ACCMODE {
+        libc::O_RDONLY if flags & libc::O_TRUNC == 0 => 4,
+        libc::O_WRONLY => 2,
+        _ => 6,
+    }
+}
+
+/// Whether mode, ACL and owner grant the wanted access to a caller that is also in `groups`.
+fn may_access(row: &InodeRow, caller: &Caller, groups: &[u32], wanted: u32) -> bool {
+    if let Some(acl) = row
+        .acl(acl::ACCESS)
+        .filter(|_| caller.uid != 0 && caller.uid != row.uid)
+    {
+        return acl.allows(
+            row,
+            caller.uid,
+            |gid| gid == caller.gid || groups.contains(&gid),
+            wanted,
+        );
+    }
+    let shift = match () {
+        () if caller.uid == 0 => return true,
+        () if caller.uid == row.uid => 6,
+        () if caller.gid == row.gid || groups.contains(&row.gid) => 3,
+        () => 0,
+    };
+    (row.mode >> shift) & wanted == wanted
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const CALLER: Caller = Caller {
+        uid: 5,
+        gid: 6,
+        pid: None,
+    };
+
+    #[test]
+    fn new_inodes_inherit_the_group_of_an_sgid_directory() {
+        let plain = InodeRow {
+            mode: 0o755,
+            gid: 9,
+            ..Default::default()
+        };
+        let sgid = InodeRow {
+            mode: 0o2755,
+            gid: 9,
+            ..Default::default()
+        };
+        let (file, dir) = (
+            NewNode::of(InodeKind::File, 0o644),
+            NewNode::of(InodeKind::Directory, 0o755),
+        );
+        assert_eq!(inherit(&plain, &CALLER, &file), (6, 0o644));
+        assert_eq!(inherit(&sgid, &CALLER, &file), (9, 0o644));
+        assert_eq!(inherit(&sgid, &CALLER, &dir), (9, 0o2755));
+    }
+
+    #[test]
+    fn access_goes_by_owner_then_group_then_others() {
+        let row = |mode| InodeRow {
+            uid: 5,
+            gid: 6,
+            mode,
+            ..Default::default()
+        };
+        let other = Caller {
+            uid: 7,
+            gid: 7,
+            pid: None,
+        };
+        let group = Caller {
+            uid: 7,
+            gid: 6,
+            pid: None,
+        };
+        assert!(may_access(
+            &row(0o600),
+            &CALLER,
+            &[],
+            wanted_access(libc::O_RDWR)
+        ));
+        assert!(!may_access(
+            &row(0o077),
+            &CALLER,
+            &[],
+            wanted_access(libc::O_RDONLY)
+        ));
+        assert!(may_access(
+            &row(0o640),
+            &group,
+            &[],
+            wanted_access(libc::O_RDONLY)
+        ));
+        assert!(!may_access(
+            &row(0o640),
+            &group,
+            &[],
+            wanted_access(libc::O_WRONLY)
+        ));
+        assert!(!may_access(
+            &row(0o640),
+            &other,
+            &[],
+            wanted_access(libc::O_RDONLY)
+        ));
+        let root = Caller {
+            uid: 0,
+            gid: 0,
+            pid: None,
+        };
+        assert!(may_access(&row(0), &root, &[], 6));
+        let read = wanted_access(libc::O_RDONLY);
+        assert!(may_access(&row(0o640), &other, &[9, 6], read));
+        assert!(!may_access(&row(0o604), &other, &[6], read));
+    }
+
+    #[test]
+    fn truncation_needs_write_access_even_for_a_read_only_open() {
+        let access = wanted_access(libc::O_RDONLY | libc::O_TRUNC);
+        assert_eq!(access, wanted_access(libc::O_RDWR));
+    }
+}

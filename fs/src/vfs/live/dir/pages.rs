@@ -1,0 +1,134 @@
+//! The pages of a listing of the live tree: from the name cache if the directory is complete, or else from the OM.
+
+use bytes::Bytes;
+use ozone_client::Namespace;
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::cache::inode::Inode;
+use crate::cache::leases::RequestEpoch;
+use crate::cache::listing::cursor::Fetched;
+use crate::errno::Result;
+use crate::vfs::live::dir::{DirHandle, PAGE};
+use crate::vfs::{Caller, Vfs};
+use crate::wire::{self, ReadDirResponse};
+
+/// A request for the page that follows the one being read.
+pub(crate) struct NextPage {
+    after: Bytes,
+    issued: RequestEpoch,
+    reply: AbortOnDropHandle<Option<ReadDirResponse>>,
+}
+
+impl Vfs {
+    /// Returns the entries of the directory that follow the name `after`.
+    pub(crate) async fn page(
+        &self,
+        caller: &Caller,
+        handle: &DirHandle,
+        after: Bytes,
+    ) -> Result<Fetched> {
+        let (dir, issued) = (&handle.inode, self.inodes.request_epoch());
+        if let Some((entries, more)) = self.cached_page(dir, &after) {
+            return Ok((entries, more, issued));
+        }
+        let next = handle.next_page.lock().take();
+        let prefetched = match next.filter(|next| next.after == after) {
+            Some(next) => next.reply.await.ok().flatten().zip(Some(next.issued)),
+            None => None,
+        };
+        let (page, issued) = match prefetched {
+            Some(prefetched) => prefetched,
+            None => (self.request_page(caller, dir, &after).await?, issued),
+        };
+        *handle.next_page.lock() = self.prefetch_page(caller, dir, &page).await;
+        // Listings of volumes and buckets are not cached.
+        if page.leased && dir.children().bucket_id != 0 && self.leases.is_valid(issued.generation) {
+            self.cache_page(dir, &after, &page, issued)?;
+        }
+        Ok((page.entries, page.more, issued))
+    }
+
+    async fn request_page(
+        &self,
+        caller: &Caller,
+        dir: &Inode,
+        after: &Bytes,
+    ) -> Result<ReadDirResponse> {
+        self.drain_inode(dir).await?;
+        let location = dir.children();
+        let call = |ns: Namespace| {
+            let after = after.clone();
+            async move { ns.read_page(location, &after, PAGE).await }
+        };
+        self.call_as(caller, call).await
+    }
+
+    /// Requests the page after `page`. The listing repeats a request that fails.
+    async fn prefetch_page(
+        &self,
+        caller: &Caller,
+        dir: &Inode,
+        page: &ReadDirResponse,
+    ) -> Option<NextPage> {
+        let last = page.entries.last().filter(|_| page.more)?;
+        let after = last.r#ref.as_ref()?.name.clone();
+        let namespace = self.callers.namespace(caller).await;
+        let (location, name, issued) = (dir.children(), after.clone(), self.inodes.request_epoch());
+        let read = async move { namespace.read_page(location, &name, PAGE).await.ok() };
+        // The OM's reply would not show queued changes.
+        (!dir.has_queued_changes()).then(|| NextPage {
+            after,
+            issued,
+            reply: AbortOnDropHandle::new(self.runtime.spawn(read)),
+        })
+    }
+
+    /// Returns `None` unless leases cover the directory, all its names, and the inodes of the page.
+    fn cached_page(&self, dir: &Inode, after: &[u8]) -> Option<(Vec<wire::Inode>, bool)> {
+        if !dir.is_leased() {
+            return None;
+        }
+        let (names, more) = dir
+            .names()
+            .lock()
+            .list(after, PAGE as usize, &self.leases)?;
+        let location = dir.children();
+        let entry = |(name, object_id)| {
+            let inode = self.inodes.peek(object_id).filter(|i| i.is_leased())?;
+            Some(wire::Inode {
+                r#ref: Some(wire::InodeRef {
+                    dir: Some(location),
+                    name,
+                    object_id,
+                }),
+                row: Some(inode.with_row(Clone::clone)),
+                ..Default::default()
+            })
+        };
+        Some((names.into_iter().map(entry).collect::<Option<_>>()?, more))
+    }
+
+    fn cache_page(
+        &self,
+        dir: &Inode,
+        after: &[u8],
+        page: &ReadDirResponse,
+        issued: RequestEpoch,
+    ) -> Result<()> {
+        // The rest of a directory that would displace most other inodes is only streamed.
+        if dir.names().lock().len().max(page.entries.len()) > self.cached_inodes / 2 {
+            return Ok(());
+        }
+        let locations = page.entries.iter().filter_map(|e| e.r#ref.as_ref());
+        let names = locations.map(|location| (&location.name[..], location.object_id));
+        if !dir
+            .names()
+            .lock()
+            .insert_page(after, names, page.more, issued)
+        {
+            return Ok(());
+        }
+        let mut entries = page.entries.iter();
+        entries.try_for_each(|entry| self.inodes.insert_unreferenced(entry.clone(), issued))
+    }
+}

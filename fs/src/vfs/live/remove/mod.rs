@@ -1,0 +1,4 @@
+//! The calls that remove a name: unlink, rmdir and rename.
+
+pub mod rename;
+pub mod unlink;

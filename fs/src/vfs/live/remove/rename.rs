@@ -1,0 +1,175 @@
+//! rename, with NOREPLACE, EXCHANGE and WHITEOUT.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::cache::inode::Inode;
+use crate::cache::names::CachedName;
+use crate::coherence::renewal::update_parent;
+use crate::errno::Result;
+use crate::vfs::router::check_not_reserved;
+use crate::vfs::{Caller, Vfs};
+use crate::wire::RenameRequest;
+
+/// A name in a directory.
+#[derive(Debug, Clone, Copy)]
+pub struct Name<'a> {
+    /// Inode number of the directory.
+    pub parent: u64,
+    /// The name.
+    pub name: &'a [u8],
+}
+
+/// How a rename treats an existing target.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Target {
+    /// Replaces the target where POSIX allows it.
+    Replace,
+    /// Fails with EEXIST.
+    NoReplace,
+    /// Swaps the two names. Fails with ENOENT if the target does not exist.
+    Exchange,
+}
+
+impl Vfs {
+    /// Renames atomically for all clients. With `whiteout`, a character device 0:0 takes the old name.
+    pub(crate) async fn live_rename(
+        self: &Arc<Self>,
+        caller: &Caller,
+        (source, from): (Arc<Inode>, &[u8]),
+        (destination, to): (Arc<Inode>, &[u8]),
+        target: Target,
+        whiteout: bool,
+    ) -> Result<()> {
+        let from = Name {
+            parent: source.id,
+            name: from,
+        };
+        let to = Name {
+            parent: destination.id,
+            name: to,
+        };
+        check_not_reserved(&source, from.name)?;
+        check_not_reserved(&destination, to.name)?;
+        let request = RenameRequest {
+            from_dir: Some(source.children()),
+            from_name: Bytes::copy_from_slice(from.name),
+            to_dir: Some(destination.children()),
+            to_name: Bytes::copy_from_slice(to.name),
+            no_replace: target == Target::NoReplace,
+            exchange: target == Target::Exchange,
+            whiteout,
+            holders: None,
+        };
+        self.learn_quota_mode(destination.children()).await;
+        self.write_back.wait_for_room().await;
+        // The new name must show the old or the new content.
+        let replaces = destination.names().lock().find(to.name, &self.leases) != CachedName::Absent;
+        self.publish_at(&source, from.name, replaces).await?;
+        if target == Target::Exchange {
+            self.publish_at(&destination, to.name, true).await?;
+        }
+        if let Some(moved) = self.queue_rename(caller, (&source, &destination), &request) {
+            share_validity(&source, &destination);
+            self.entry_moved(moved.id, to);
+            return Ok(());
+        }
+        // A queued commit of the file may be refused.
+        self.drain_without_loss().await?;
+        self.publish_at(&source, from.name, false).await?;
+        self.send_rename(caller, (&source, from), (&destination, to), request)
+            .await
+    }
+
+    async fn send_rename(
+        &self,
+        caller: &Caller,
+        (source, from): (&Arc<Inode>, Name<'_>),
+        (destination, to): (&Arc<Inode>, Name<'_>),
+        request: RenameRequest,
+    ) -> Result<()> {
+        let _removal = self.begin_removal().await?;
+        let _renaming = self.renaming.read().await;
+        let issued = self.leases.request_epoch();
+        let change = self.changing_name(source, from.name);
+        let _target = self.changing_name(destination, to.name);
+        share_validity(source, destination);
+        let reply = self
+            .drain_and_call(caller, |ns| {
+                let request = request.clone();
+                async move { ns.rename(request).await }
+            })
+            .await;
+        change.record_outcome(&reply);
+        self.invalidate_renamed(source, &from, destination, &to);
+        share_validity(source, destination);
+        let reply = update_parent(source, reply, issued, |reply| reply.from_parent.take());
+        let reply = update_parent(destination, reply, issued, |reply| reply.to_parent.take())?;
+        match request.exchange {
+            true => {
+                self.inodes
+                    .moved(reply.replaced_id, source.children(), request.from_name);
+                self.entry_moved(reply.replaced_id, from);
+            }
+            _ if reply.replaced_id != 0 && reply.replaced_id != reply.object_id => {
+                let left = reply.replaced_nlink;
+                self.inodes.record_unlink(reply.replaced_id, left);
+            }
+            _ => {}
+        }
+        self.inodes
+            .moved(reply.object_id, destination.children(), request.to_name);
+        self.entry_moved(reply.object_id, to);
+        Ok(())
+    }
+
+    /// Prepares the file at `name` for a new name. Fails if it is closed and its content was lost. If it `replaces`
+    /// another file, its buffered data is queued or committed first.
+    async fn publish_at(self: &Arc<Self>, dir: &Inode, name: &[u8], replaces: bool) -> Result<()> {
+        let Some(inode) = self.written_file_at(dir, name) else {
+            return Ok(());
+        };
+        if replaces {
+            self.queue_or_write_out(&inode).await;
+        }
+        inode.report_loss_if_closed()
+    }
+
+    /// Returns the inode at `name`. If the name is not cached, finds only a file with buffered or lost data.
+    fn written_file_at(&self, dir: &Inode, name: &[u8]) -> Option<Arc<Inode>> {
+        let cached = dir.names().lock().find(name, &self.leases);
+        let location = dir.children();
+        match cached {
+            CachedName::Inode(id) => self.inodes.peek(id),
+            CachedName::Absent => None,
+            CachedName::Unknown if self.has_lost_changes() => self.inodes.at(&location, name),
+            CachedName::Unknown => {
+                let mut dirty = self.dirty.iter().map(|entry| entry.value().clone());
+                dirty.find(|inode| inode.is_at(&location, name))
+            }
+        }
+    }
+
+    /// Invalidates both names, even after an error: a rename whose reply was lost may have been applied.
+    fn invalidate_renamed(
+        &self,
+        source: &Inode,
+        from: &Name<'_>,
+        destination: &Inode,
+        to: &Name<'_>,
+    ) {
+        for (dir, name) in [(source, from.name), (destination, to.name)] {
+            let epoch = self.leases.next_epoch();
+            dir.names().lock().invalidate(name, epoch);
+        }
+    }
+}
+
+/// An entry keeps its validity when the kernel moves it between two directories.
+fn share_validity(one: &Inode, other: &Inode) {
+    for (from, to) in [(one, other), (other, one)] {
+        let validity = from.names().lock().validity;
+        to.names().lock().validity.extend(validity);
+    }
+}

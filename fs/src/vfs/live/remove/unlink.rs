@@ -1,0 +1,56 @@
+//! unlink and rmdir. A file that is open on any mount survives until its last close.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::cache::inode::Inode;
+use crate::coherence::renewal::update_parent;
+use crate::errno::Result;
+use crate::vfs::router::check_not_reserved;
+use crate::vfs::{Caller, Vfs};
+use crate::wire::UnlinkRequest;
+
+impl Vfs {
+    /// Removes a name: as rmdir(2) if `directory`, else as unlink(2).
+    pub(crate) async fn live_remove(
+        &self,
+        caller: &Caller,
+        parent: Arc<Inode>,
+        name: &[u8],
+        directory: bool,
+    ) -> Result<()> {
+        check_not_reserved(&parent, name)?;
+        let request = UnlinkRequest {
+            dir: Some(parent.children()),
+            name: Bytes::copy_from_slice(name),
+            object_id: 0,
+            directory,
+            holders: None,
+        };
+        self.write_back.wait_for_room().await;
+        if self.queue_unlink(caller, &parent, &request) {
+            return Ok(());
+        }
+        self.drain_without_loss().await?;
+        let _removal = self.begin_removal().await?;
+        let change = self.changing_name(&parent, name);
+        let issued = parent.request_epoch();
+        let reply = self
+            .drain_and_call(caller, |ns| {
+                let request = request.clone();
+                async move { ns.unlink(request).await }
+            })
+            .await;
+        change.record_outcome(&reply);
+        let epoch = self.leases.next_epoch();
+        match &reply {
+            Ok(_) => parent.names().lock().remove(name, epoch),
+            // The unlink may have been applied although its reply was lost.
+            Err(_) => parent.names().lock().invalidate(name, epoch),
+        }
+        let reply = update_parent(&parent, reply, issued, |reply| reply.parent.take())?;
+        self.inodes.record_unlink(reply.object_id, reply.nlink);
+        Ok(())
+    }
+}

@@ -1,0 +1,246 @@
+//! The snapshot tree: `.snapshot` in a filesystem bucket and everything below it. It is read-only.
+
+pub mod inodes;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use nix::errno::Errno;
+use nix::libc;
+use ozone_client::Namespace;
+use ozone_client::namespace::LookupResult;
+
+use crate::cache::attr::{Attr, AttrReply};
+use crate::cache::backing_file::BackingRegistry;
+use crate::cache::inode::Inode;
+use crate::errno::{FsError, Result};
+use crate::vfs::access::Resource;
+use crate::vfs::live::dir::{DirEntry, PAGE, Sink, emit_dots};
+use crate::vfs::live::lookup::LookupReply;
+use crate::vfs::live::open::Opened;
+use crate::vfs::snapshot::inodes::{Node, SnapshotInodes};
+use crate::vfs::tree::Tree;
+use crate::vfs::{Caller, Vfs};
+use crate::wire::{self, DirRef, XAttr};
+
+/// How long the kernel may cache immutable names and attributes.
+const IMMUTABLE_TTL: Duration = Duration::from_secs(3600);
+
+pub(crate) struct SnapshotTree<'a> {
+    pub(crate) vfs: &'a Vfs,
+    pub(crate) snapshots: &'a SnapshotInodes,
+}
+
+impl SnapshotTree<'_> {
+    /// Returns `.snapshot` of the bucket root `parent`. Counts one lookup.
+    pub(crate) fn enter(&self, parent: &Inode) -> AttrReply {
+        let row = parent.with_row(Clone::clone);
+        let node = self.snapshots.snapshot_dir(&parent.children(), row);
+        self.attr_reply(&node)
+    }
+
+    /// Snapshots can be renamed and deleted, so only their content gets a long validity.
+    fn attr_reply(&self, node: &Node) -> AttrReply {
+        AttrReply::new(
+            node.attr(),
+            match node.is_snapshot_dir() || node.is_root() {
+                true => self.vfs.ttl,
+                false => IMMUTABLE_TTL,
+            },
+        )
+    }
+
+    fn emit(
+        &self,
+        parent: &Arc<Node>,
+        entry: &wire::Inode,
+        next: u64,
+        plus: bool,
+        sink: &mut Sink<'_>,
+    ) -> Result<bool> {
+        let (Some(location), Some(row)) = (&entry.r#ref, &entry.row) else {
+            return Err(FsError::from(Errno::EPROTO));
+        };
+        let attrs = match plus {
+            true => {
+                let node = self.snapshots.insert(parent, entry.clone())?;
+                self.attr_reply(&node)
+            }
+            false => AttrReply::new(
+                Attr::of(self.snapshots.number(parent, entry)?, row),
+                Duration::ZERO,
+            ),
+        };
+        let full = sink(DirEntry {
+            name: &location.name,
+            next,
+            attr: attrs.attr,
+            valid: attrs.valid,
+        });
+        if full && plus {
+            self.snapshots.forget(attrs.attr.ino, 1);
+        }
+        Ok(full)
+    }
+}
+
+impl Tree for SnapshotTree<'_> {
+    type Dir = u64;
+
+    async fn lookup(&self, caller: &Caller, dir: u64, name: &[u8]) -> Result<LookupReply> {
+        let parent = self.snapshots.get(dir)?;
+        let dir = parent.children;
+        let found = self
+            .vfs
+            .call_as(caller, |ns| async move { ns.find(dir, name).await })
+            .await?;
+        match found {
+            LookupResult::Inode(found) => {
+                let node = self.snapshots.insert(&parent, *found)?;
+                Ok(LookupReply::Inode(self.attr_reply(&node)))
+            }
+            LookupResult::Absent { .. } if parent.is_snapshot_dir() => {
+                Ok(LookupReply::Absent(Duration::ZERO))
+            }
+            LookupResult::Absent { .. } => Ok(LookupReply::Absent(IMMUTABLE_TTL)),
+        }
+    }
+
+    fn forget(&self, ino: u64, count: u64) {
+        self.snapshots.forget(ino, count);
+    }
+
+    async fn get_attr(&self, ino: u64) -> Result<AttrReply> {
+        let node = self.snapshots.get(ino)?;
+        Ok(AttrReply::new(node.attr(), IMMUTABLE_TTL))
+    }
+
+    async fn read_link(&self, ino: u64) -> Result<Bytes> {
+        let node = self.snapshots.get(ino)?;
+        match node.row().kind() {
+            wire::InodeKind::Symlink => Ok(node.row().symlink_target.clone()),
+            _ => Err(Errno::EINVAL.into()),
+        }
+    }
+
+    async fn get_xattr(&self, ino: u64, name: &[u8]) -> Result<Bytes> {
+        let node = self.snapshots.get(ino)?;
+        let found = node.row().xattrs.iter().find(|xattr| xattr.name == name);
+        found
+            .map(|xattr| xattr.value.clone())
+            .ok_or_else(|| Errno::ENODATA.into())
+    }
+
+    async fn xattrs(&self, ino: u64) -> Result<Vec<XAttr>> {
+        Ok(self.snapshots.get(ino)?.row().xattrs.clone())
+    }
+
+    fn resource(&self, ino: u64) -> Result<Resource> {
+        let node = self.snapshots.get(ino)?;
+        Ok(match node.is_directory() {
+            true => Resource::Directory(node.children),
+            false => Resource::File(node.found.r#ref.clone().unwrap_or_default()),
+        })
+    }
+
+    fn statfs_dir(&self, ino: u64) -> Result<DirRef> {
+        Ok(self.snapshots.get(ino)?.children)
+    }
+
+    async fn open(
+        &self,
+        _: &Caller,
+        ino: u64,
+        flags: i32,
+        _: &dyn BackingRegistry,
+    ) -> Result<Opened> {
+        if flags & libc::O_ACCMODE != libc::O_RDONLY || flags & libc::O_TRUNC != 0 {
+            return Err(Errno::EROFS.into());
+        }
+        Ok(Opened {
+            handle: self.snapshots.open(self.snapshots.get(ino)?),
+            keep_cache: true,
+            direct: false,
+            backing_file: None,
+        })
+    }
+
+    async fn read(&self, handle: u64, offset: u64, len: usize) -> Result<Bytes> {
+        let handle = self.snapshots.handle(handle)?;
+        let node = &handle.node;
+        let left = node.row().size.saturating_sub(offset);
+        let len = len.min(usize::try_from(left).unwrap_or(usize::MAX));
+        if len == 0 {
+            return Ok(Bytes::new());
+        }
+        let reader = node.reader(|| self.vfs.client.data().reader(node.found.clone()));
+        let data = reader.read(offset, len).await?;
+        // The kernel would pad a short read with zeros.
+        match data.len() == len {
+            true => Ok(data),
+            false => Err(Errno::EIO.into()),
+        }
+    }
+
+    async fn seek(&self, handle: u64, offset: u64, whence: i32) -> Result<u64> {
+        // Holes are not reported: the whole file counts as data.
+        let size = self.snapshots.handle(handle)?.node.row().size;
+        match whence {
+            _ if offset >= size => Err(Errno::ENXIO.into()),
+            libc::SEEK_DATA => Ok(offset),
+            libc::SEEK_HOLE => Ok(size),
+            _ => Err(Errno::EINVAL.into()),
+        }
+    }
+
+    async fn release(&self, handle: u64) -> Result<()> {
+        self.snapshots.close(handle);
+        Ok(())
+    }
+
+    fn open_dir(&self, dir: u64) -> Result<u64> {
+        let node = self.snapshots.get(dir)?;
+        match node.is_directory() {
+            true => Ok(self.snapshots.open(node)),
+            false => Err(Errno::ENOTDIR.into()),
+        }
+    }
+
+    async fn read_dir(
+        &self,
+        caller: &Caller,
+        handle: u64,
+        position: u64,
+        plus: bool,
+        sink: &mut Sink<'_>,
+    ) -> Result<()> {
+        let handle = self.snapshots.handle(handle)?;
+        let node = &handle.node;
+        let mut cursor = handle.cursor.lock().await;
+        if position == 0 {
+            *cursor = Default::default();
+        }
+        if emit_dots(node.attr(), node.parent, position, sink) {
+            return Ok(());
+        }
+        let dir = node.children;
+        let fetch = |after: Bytes| async move {
+            let issued = self.vfs.inodes.request_epoch();
+            let call = |ns: Namespace| {
+                let after = after.clone();
+                async move { ns.read_dir(dir, &after, PAGE).await }
+            };
+            let (entries, more) = self.vfs.call_as(caller, call).await?;
+            Ok((entries, more, issued))
+        };
+        let emit = |entry: &wire::Inode, next, _| self.emit(node, entry, next, plus, sink);
+        cursor
+            .walk(&self.vfs.positions, position, fetch, emit)
+            .await
+    }
+
+    fn release_dir(&self, handle: u64) {
+        self.snapshots.close(handle);
+    }
+}

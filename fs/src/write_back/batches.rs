@@ -1,0 +1,285 @@
+//! Sends the write-back queue to the OM. Only one batch is in flight at a time, which preserves the order of changes.
+//! Changes queued meanwhile form the next batch.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use nix::errno::Errno;
+use ozone_client::wire::om::Status;
+use ozone_client::{ClientError, Session};
+use ozone_common::metric;
+use tokio::sync::{oneshot, watch};
+
+use crate::cache::inode::Inode;
+use crate::cache::leases::RequestEpoch;
+use crate::data::flush::{TICK, WRITE_BACK_AGE};
+use crate::errno::{FsError, Result};
+use crate::kernel::invalidator::Stale;
+use crate::vfs::{Caller, Vfs};
+use crate::wire;
+use crate::wire::batch_part::Change;
+use crate::write_back_queue::part::{EntryName, Part};
+
+/// Number of object ids per reservation.
+const IDS_PER_RESERVATION: u64 = 50_000;
+
+/// The OM's reply to one part of a batch.
+type Outcome = Result<Option<wire::Inode>, ClientError>;
+
+/// Sends due batches and reserves object ids, until `stop`.
+pub(crate) async fn send_loop(vfs: Arc<Vfs>, mut stop: watch::Receiver<bool>) {
+    loop {
+        tokio::select! {
+            () = vfs.write_back.wait_due() => {}
+            () = vfs.clock.sleep(TICK) => vfs.write_back.send_aged(WRITE_BACK_AGE),
+            _ = stop.changed() => return,
+        }
+        while vfs.send_batch().await {}
+        if vfs.write_back.lacks_ids() {
+            vfs.reserve_ids().await;
+        }
+    }
+}
+
+impl Vfs {
+    /// Sends one batch. Returns false if none is due or sending failed.
+    async fn send_batch(&self) -> bool {
+        let (caller, mut parts) = self.write_back.take();
+        if parts.is_empty() {
+            return false;
+        }
+        if parts[0].cancelled {
+            let issued = self.leases.request_epoch();
+            for part in parts {
+                self.apply_outcome(part, Err(Errno::EIO.into()), issued);
+            }
+            self.write_back.complete_batch();
+            return true;
+        }
+        let (mut issued, mut outcomes) = self.send_parts(caller, &mut parts).await;
+        if matches!(outcomes, Err(FsError::Client(ClientError::SessionExpired))) {
+            self.probe_session().await;
+            (issued, outcomes) = self.send_parts(caller, &mut parts).await;
+        }
+        let outcomes = match outcomes {
+            Ok(outcomes) => outcomes,
+            // A healthy OM has refused the whole batch.
+            Err(FsError::Client(error @ ClientError::Om { .. }))
+                if error.om_status() != Some(Status::InternalError) =>
+            {
+                parts.iter().map(|_| Err(error.clone())).collect()
+            }
+            Err(error) => {
+                tracing::warn!(%error, changes = parts.len(), "changes could not be sent and stay queued");
+                self.write_back.requeue_failed(parts, error);
+                return false;
+            }
+        };
+        metrics::histogram!(metric::FS_BATCH_CHANGES).record(outcomes.len() as f64);
+        self.write_back
+            .requeue_rest(parts.split_off(outcomes.len()));
+        let (mut lost, mut retries) = (false, Vec::new());
+        for (part, outcome) in parts.into_iter().zip(outcomes) {
+            if outcome.is_err() && part.completes_flush && part.reply.is_some() {
+                retries.push(self.await_retry(part.inode.clone()));
+            }
+            lost |= self.apply_outcome(part, outcome.map_err(FsError::from), issued);
+        }
+        for committed in retries {
+            lost |= !committed.await;
+        }
+        if lost {
+            self.write_back.cancel_dependent_parts();
+        }
+        self.write_back.complete_batch();
+        true
+    }
+
+    async fn send_parts(
+        &self,
+        caller: Option<Caller>,
+        parts: &mut [Part],
+    ) -> (RequestEpoch, Result<Vec<Outcome>>) {
+        let session = match self.session().await {
+            Ok(session) => session,
+            Err(error) => return (self.leases.request_epoch(), Err(error)),
+        };
+        let mut changes = Vec::with_capacity(parts.len());
+        for part in parts {
+            declare_open(part, &session);
+            changes.push(part.change_to_send(session.id()).await);
+        }
+        let namespace = match caller {
+            Some(caller) => self.callers.namespace(&caller).await,
+            None => self.namespace.clone(),
+        };
+        // The session may have been replaced meanwhile, and the changes refer to its blocks and open files.
+        let namespace = namespace.for_session(Arc::new(session.id().into()));
+        let issued = self.leases.request_epoch();
+        let mut call = pin!(namespace.batch(changes));
+        loop {
+            tokio::select! {
+                biased;
+                outcomes = &mut call => return (issued, outcomes.map_err(FsError::from)),
+                () = self.timeouts.expired() => self.write_back.fail_waiters(Errno::ETIMEDOUT.into()),
+            }
+        }
+    }
+
+    /// Lets the flush of a file repeat its refused commit ahead of the queue, as it must after a session has expired.
+    /// The returned future tells whether the data was committed. Later renames wait for that.
+    fn await_retry(&self, inode: Arc<Inode>) -> impl Future<Output = bool> {
+        tracing::info!(
+            inode = inode.id,
+            "a commit was refused: the queue waits for its retry"
+        );
+        let (sender, committed) = oneshot::channel();
+        let data = inode.data();
+        *data.retry.lock() = Some(sender);
+        // The flush may have timed out already.
+        let is_running = data.buffer.lock().in_flight_bytes() > 0;
+        if !is_running {
+            data.retry.lock().take();
+        }
+        async move {
+            let committed = async { Ok(committed.await) };
+            matches!(self.timeouts.run_bounded(committed).await, Ok(Ok(true)))
+        }
+    }
+
+    /// Applies the outcome of one change to the cache, and passes it to the waiter. Returns whether an acknowledged
+    /// change was lost on which later removals may rely.
+    fn apply_outcome(
+        &self,
+        mut part: Part,
+        outcome: Result<Option<wire::Inode>>,
+        issued: RequestEpoch,
+    ) -> bool {
+        let reply = part.reply.take();
+        let lost = match &outcome {
+            Err(error) if reply.is_none() => self.roll_back(&part, error) && part.saves_data(),
+            Err(_) => {
+                // The cached row has the times of the commit.
+                part.inode.invalidate();
+                false
+            }
+            Ok(_) => false,
+        };
+        let (inode, found) = (&part.inode, outcome.as_ref().ok().and_then(Option::as_ref));
+        if part.is_truncation() {
+            inode.complete_queued_truncation();
+        }
+        inode.complete_queued_change(found.cloned(), issued);
+        if found.is_some_and(|found| found.delegated) {
+            self.accept_delegation(inode, issued);
+        }
+        inode.mark_create_answered();
+        if part.is_truncation() || (part.is_commit() && reply.is_none()) {
+            let version = found.and_then(|found| Some(found.row.as_ref()?.data_version));
+            inode.advance_cached(part.queued_at, version);
+            self.release_queued_buffer(&part);
+        }
+        if let Some(kept) = part.removed().filter(|removed| removed.needs_release()) {
+            // The send fails only at shutdown, when closing the session releases everything.
+            let _ = self.releases.send(kept.clone());
+        }
+        for EntryName { dir, name } in &part.entries {
+            dir.names().lock().complete_queued(name);
+        }
+        let dirs = part.entries.iter().map(|entry| &entry.dir);
+        for other in dirs.chain(&part.replaced) {
+            other.complete_queued_change(None, issued);
+            self.inodes.drop_unused(other.id);
+        }
+        self.inodes.drop_unused(inode.id);
+        if let Some(reply) = reply {
+            // The waiter may have been cancelled at shutdown.
+            let _ = reply.send(outcome.and_then(|found| Ok(found.ok_or(Errno::EPROTO)?)));
+        }
+        lost
+    }
+
+    /// Rolls back a queued change that the OM has refused, as it can after this mount was disconnected and another
+    /// client changed the bucket. Returns false if that client has made the same change.
+    fn roll_back(&self, part: &Part, error: &FsError) -> bool {
+        let inode = &part.inode;
+        let is_unlink = matches!(part.change.change, Some(Change::Unlink(_)));
+        let lost = !(is_unlink && (error.is(Errno::ENOENT) || error.is(Errno::EEXIST)));
+        if lost {
+            tracing::error!(inode = inode.id, %error, "a buffered change was refused and is lost");
+            self.count_loss();
+            // Other queued changes of the inode get their own outcomes.
+            inode.record_failure(error.clone());
+        }
+        inode.invalidate();
+        let mut stale = vec![vec![Stale::Inode(inode.id)]];
+        if let Some(removed) = part.removed() {
+            removed.undo_queued_unlink();
+        }
+        if let Some(Change::Create(_)) = part.change.change {
+            self.inodes.record_unlink(inode.id, 0);
+        }
+        for EntryName { dir, name } in &part.entries {
+            dir.invalidate();
+            if lost {
+                dir.record_failure(error.clone());
+            }
+            dir.names()
+                .lock()
+                .invalidate(name, self.leases.next_epoch());
+            let (dir, name) = (dir.id, name.clone());
+            stale.push(vec![Stale::Name { dir, name }]);
+        }
+        drop(self.spawn_invalidation(stale));
+        lost
+    }
+
+    /// Reserves a new range of object ids. Sends the queue first, because its creates use the previous range.
+    async fn reserve_ids(&self) {
+        let reserved = async {
+            self.send_all().await?;
+            Ok::<_, FsError>(self.namespace.reserve_ids(IDS_PER_RESERVATION).await?)
+        };
+        let session = self.current_session().id();
+        match reserved.await {
+            // The ids belong to a session that has expired meanwhile.
+            Ok(_) if self.current_session().id() != session => {}
+            Ok(ids) => self.write_back.set_ids(ids),
+            Err(error) => {
+                tracing::debug!(%error, "cannot reserve object ids: creates are synchronous")
+            }
+        }
+    }
+
+    async fn send_all(&self) -> Result<()> {
+        self.write_back.send_aged(Duration::ZERO);
+        while self.send_batch().await {}
+        if self.write_back.is_empty() {
+            return Ok(());
+        }
+        Err(Errno::EAGAIN.into())
+    }
+}
+
+/// Notes in a part whether its new or removed file is open. The OM keeps such a file until the mount releases it.
+fn declare_open(part: &mut Part, session: &Session) {
+    let open = part.removed().filter(|inode| inode.keep_after_unlink());
+    if let (Some(id), Some(expected)) = (open.map(|inode| inode.id), &mut part.change.precondition)
+    {
+        session.track_open(id);
+        expected.removed_is_open = true;
+    }
+    let Some(Change::Create(create)) = &mut part.change.change else {
+        return;
+    };
+    let open = part.inode.mark_create_sent();
+    create.session = if open { session.id() } else { 0 };
+    // An open in progress is tracked already, and waits for this batch.
+    let open_guard = part.inode.opening.try_lock();
+    if open {
+        session.track_open(part.inode.id);
+    } else if open_guard.is_ok() {
+        session.track_close(part.inode.id);
+    }
+}

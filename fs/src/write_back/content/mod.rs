@@ -1,0 +1,176 @@
+//! Queued commits and truncations.
+//!
+//! Closing a small file queues its bytes, ahead of any later rename or link: as inline extents, or with an [`Upload`].
+//! They also stay in the write buffer, which serves reads until the OM has replied.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use ozone_client::inline_extents;
+use tokio::sync::oneshot;
+
+use crate::cache::inode::Inode;
+use crate::cache::write_buffer::dirty_map::Piece;
+use crate::errno::Result;
+use crate::vfs::Vfs;
+use crate::wire::batch_part::Change;
+use crate::wire::{self, CommitRequest, InodeKind};
+use crate::write_back_queue::part::Part;
+use crate::write_back_queue::upload::Upload;
+
+/// Most bytes that a close queues: as the first content of a file, and as a later change.
+const MAX_FIRST_BYTES: usize = CommitRequest::MAX_INLINE;
+const MAX_LATER_BYTES: usize = 16 << 10;
+/// More queued bytes than this go to datanodes.
+const MAX_INLINE_BYTES: usize = 64 << 10;
+/// Largest file whose truncation is queued. The OM frees larger ones in several commands, ahead of the batch.
+const MAX_TRUNCATED_BYTES: u64 = 1 << 20;
+
+impl Vfs {
+    /// Queues a commit and sends the queue. Returns `None` if the commit needs its own request. With `is_last`, it
+    /// completes the data in flight.
+    pub(crate) fn queue_commit(
+        &self,
+        inode: &Inode,
+        commit: &CommitRequest,
+        is_last: bool,
+    ) -> Option<oneshot::Receiver<Result<wire::Inode>>> {
+        let inode = self.inodes.peek(inode.id)?;
+        let bucket = inode.parent().bucket_id;
+        self.write_back.defer_content(bucket, |queue| {
+            if inode.is_unlinked() {
+                return None;
+            }
+            let (sender, reply) = oneshot::channel();
+            let mut part = self.commit_part(&inode, commit);
+            let (data, ticket) = (inode.data(), part.queued_at.epoch);
+            part.reply = Some(sender);
+            part.completes_flush = is_last
+                && inode.backing_file().is_none()
+                && data.buffer.lock().queue_in_flight(ticket);
+            if part.completes_flush {
+                data.commit_queued.notify_waiters();
+            }
+            queue.push(part);
+            queue.send();
+            Some(reply)
+        })
+    }
+
+    /// Queues the content of a small write buffer. Returns false if the caller must commit it.
+    pub(crate) fn queue_buffer(&self, inode: &Arc<Inode>) -> bool {
+        let data = inode.data();
+        if self.sync || inode.backing_file().is_some() || self.locks.check(inode.id).is_err() {
+            return false;
+        }
+        // The OM refuses a commit whose lock has ended with its session.
+        let locked = self.locks.is_locked(inode.id);
+        let session = locked.then(|| self.current_session().id());
+        let queued = self.write_back.defer(inode.parent().bucket_id, |queue| {
+            if inode.is_unlinked() {
+                return None;
+            }
+            let is_empty = inode.with_row(|row| row.size == 0);
+            let queued_at = self.leases.change_epoch();
+            let mut buffer = data.buffer.lock();
+            let may_upload = !buffer.was_queued() && !self.upload_failed.load(Ordering::Relaxed);
+            let limit = match (is_empty, may_upload) {
+                (true, true) => MAX_FIRST_BYTES,
+                (true, false) => MAX_INLINE_BYTES,
+                (false, _) => MAX_LATER_BYTES,
+            };
+            let Some(times) = buffer.times().filter(|_| !buffer.is_queued()) else {
+                return Some(());
+            };
+            let pieces = buffer.queue_commit(limit, queued_at.epoch)?;
+            let bytes: usize = pieces.iter().map(|(_, data)| data.len()).sum();
+            let (extents, upload) = match bytes > MAX_INLINE_BYTES {
+                true => (Vec::new(), Some(self.start_upload(inode, pieces))),
+                false => (inline_extents(pieces), None),
+            };
+            let commit = CommitRequest {
+                extents,
+                mtime_ns: times.mtime_ns,
+                fencing_token: Some(buffer.fencing_token),
+                session: session.unwrap_or_default(),
+                ..Default::default()
+            };
+            drop(buffer);
+            let part = self.commit_part(inode, &commit);
+            queue.push(Part {
+                queued_at,
+                bytes: part.bytes + upload.as_ref().map_or(0, |_| bytes),
+                upload,
+                ..part
+            });
+            Some(())
+        });
+        queued.is_some()
+    }
+
+    fn start_upload(&self, inode: &Inode, pieces: Vec<Piece>) -> Upload {
+        let session = self.current_session();
+        let writer = self.client.data().writer(inode.parent(), &session);
+        let failed = self.upload_failed.clone();
+        Upload::start(&self.runtime, (session.id(), writer), pieces, failed)
+    }
+
+    /// Applies the times of a commit to the cached row, and returns the part to queue.
+    fn commit_part(&self, inode: &Arc<Inode>, commit: &CommitRequest) -> Part {
+        let (commit, time_ns) = finalize_commit(commit, inode, self.clock.wall_ns());
+        let mtime_ns = Some(commit.mtime_ns).filter(|ns| *ns != 0);
+        inode.apply_queued_change(|row| {
+            (row.mtime_ns, row.ctime_ns) = (mtime_ns.unwrap_or(time_ns), time_ns);
+        });
+        let change = Change::Commit(commit);
+        Part::new(None, inode.clone(), change, time_ns, &self.leases)
+    }
+
+    /// Frees the buffered bytes of a part of [`Vfs::queue_buffer`], unless the file was written again.
+    pub(crate) fn release_queued_buffer(&self, part: &Part) {
+        let buffer = &part.inode.data().buffer;
+        let freed = buffer.lock().finish_queued_commit(part.queued_at.epoch);
+        self.release_buffer(&part.inode, freed);
+    }
+
+    fn release_buffer(&self, inode: &Inode, freed: usize) {
+        self.budget.release(freed);
+        self.untrack_if_clean(inode);
+    }
+
+    /// Discards the buffered data that a queued truncation to `size` removes. Returns false, without an effect, if the
+    /// truncation must be synchronous.
+    pub(crate) fn prepare_truncation(&self, inode: &Inode, size: u64) -> bool {
+        let is_cheap = |row: &wire::InodeRow| {
+            row.kind() == InodeKind::File && (row.size <= MAX_TRUNCATED_BYTES || size >= row.size)
+        };
+        let may_buffer = inode.is_create_unanswered() || self.is_delegated(inode);
+        if !inode.with_row(is_cheap) || !may_buffer || inode.backing_file().is_some() {
+            return false;
+        }
+        let freed = inode.data().buffer.lock().truncate(size);
+        freed
+            .inspect(|freed| self.release_buffer(inode, *freed))
+            .is_some()
+    }
+}
+
+/// Returns the commit with its current location and mtime, and the time of the change. They are read when the commit is
+/// queued, so that it does not undo an earlier queued utimens.
+fn finalize_commit(commit: &CommitRequest, inode: &Inode, now: u64) -> (CommitRequest, u64) {
+    let buffer = inode
+        .data_if_any()
+        .and_then(|data| data.buffer.lock().times());
+    let times = buffer.filter(|_| commit.mtime_ns != 0);
+    let commit = CommitRequest {
+        r#ref: Some(inode.reference()),
+        expected_data_version: None,
+        mtime_ns: times.map_or(commit.mtime_ns, |times| times.mtime_ns),
+        ..commit.clone()
+    };
+    let time_ns = times.map_or(now, |_| inode.attr().ctime_ns.cast_unsigned());
+    (commit, time_ns)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,145 @@
+//! Queued changes of attributes: mode, owner, times, size and extended attributes other than ACLs.
+
+use std::sync::Arc;
+
+use ozone_client::acl;
+
+use crate::cache::inode::Inode;
+use crate::vfs::{Caller, Vfs};
+use crate::wire::batch_part::Change;
+use crate::wire::{InodeRow, Precondition, SetAttrRequest};
+use crate::write_back_queue::part::Part;
+
+/// The OM decides about extended attributes beyond these totals for one inode.
+const MAX_XATTRS: usize = 64;
+const MAX_XATTR_BYTES: usize = 4 << 10;
+
+impl Vfs {
+    /// Changes attributes in memory and queues the change. Returns false if it must be synchronous.
+    pub(crate) fn queue_set_attr(
+        &self,
+        caller: &Caller,
+        inode: &Arc<Inode>,
+        request: &SetAttrRequest,
+    ) -> bool {
+        let queued = self.defer_change(inode.parent().bucket_id, |queue| {
+            if !inode.is_leased() || inode.is_unlinked() || !has_plain_xattrs(request, inode) {
+                return None;
+            }
+            if request
+                .size
+                .is_some_and(|size| !self.prepare_truncation(inode, size))
+            {
+                return None;
+            }
+            let time_ns = self.clock.wall_ns();
+            let request = with_times(request, inode, time_ns);
+            if let (Some(mtime_ns), Some(data)) = (request.mtime_ns, inode.data_if_any()) {
+                data.buffer.lock().set_mtime(mtime_ns);
+            }
+            let is_last = |last: &&mut Part| {
+                last.inode.id == inode.id && last.caller.is_some_and(|c| c.same_user(caller))
+            };
+            if let Some(last) = queue.last_mut().filter(is_last)
+                && merge(last, &request, time_ns)
+            {
+                inode.amend_queued_change(|row| change(row, &request, time_ns));
+                return Some(());
+            }
+            let precondition = request.size.map(|_| Precondition {
+                content_token: inode.content_token(),
+                ..Default::default()
+            });
+            match request.size {
+                Some(_) => inode.apply_queued_truncation(|row| change(row, &request, time_ns)),
+                None => inode.apply_queued_change(|row| change(row, &request, time_ns)),
+            }
+            let change = Change::SetAttr(request);
+            let mut part = Part::new(Some(*caller), inode.clone(), change, time_ns, &self.leases);
+            part.change.precondition = precondition;
+            queue.push(part);
+            Some(())
+        });
+        queued.is_some()
+    }
+}
+
+/// Adds `request` to the queued change `last` of the same inode, if both set only times, owner and permissions. `tar`
+/// and `cp -p` make three such calls for each file.
+fn merge(last: &mut Part, request: &SetAttrRequest, time_ns: u64) -> bool {
+    let is_simple = |r: &SetAttrRequest| {
+        // The OM's rules for set-user-id and set-group-id depend on the order of chown and chmod.
+        let special = r.mode.is_some_and(|mode| mode & 0o6000 != 0);
+        let xattrs = r.set_xattrs.len() + r.remove_xattrs.len();
+        r.size.is_none() && !r.accessed && xattrs == 0 && !special
+    };
+    let Some(Change::SetAttr(earlier)) = &mut last.change.change else {
+        return false;
+    };
+    if !is_simple(earlier) || !is_simple(request) {
+        return false;
+    }
+    if request.uid.is_some() {
+        (earlier.uid, earlier.owner_name) = (request.uid, request.owner_name.clone());
+    }
+    earlier.mode = request.mode.or(earlier.mode);
+    earlier.gid = request.gid.or(earlier.gid);
+    earlier.atime_ns = request.atime_ns.or(earlier.atime_ns);
+    earlier.mtime_ns = request.mtime_ns.or(earlier.mtime_ns);
+    last.change.time_ns = time_ns;
+    true
+}
+
+/// Whether the OM will accept the request's changes of extended attributes, and store them as they are.
+fn has_plain_xattrs(request: &SetAttrRequest, inode: &Inode) -> bool {
+    let (set, removed) = (&request.set_xattrs, &request.remove_xattrs);
+    let mut names = set.iter().map(|xattr| &xattr.name).chain(removed);
+    !names.any(|name| acl::is_acl(name))
+        && inode.with_row(|row| {
+            let all = || row.xattrs.iter().chain(set);
+            let bytes: usize = all().map(|x| x.name.len() + x.value.len()).sum();
+            let fits = set.is_empty() || (all().count() <= MAX_XATTRS && bytes <= MAX_XATTR_BYTES);
+            let exists = |name| row.xattrs.iter().any(|xattr| xattr.name == name);
+            fits && removed.iter().all(exists)
+        })
+}
+
+/// Fills in location and fencing token, and resolves requests for the current time to `now`.
+fn with_times(request: &SetAttrRequest, inode: &Inode, now: u64) -> SetAttrRequest {
+    SetAttrRequest {
+        r#ref: Some(inode.reference()),
+        atime_ns: request.atime_ns.or(request.atime_now.then_some(now)),
+        mtime_ns: request.mtime_ns.or(request.mtime_now.then_some(now)),
+        fencing_token: Some(inode.with_row(|row| row.attribute_stamp.unwrap_or_default().index)),
+        atime_now: false,
+        mtime_now: false,
+        ..request.clone()
+    }
+}
+
+/// Applies `request` to a row, as the OM will.
+fn change(row: &mut InodeRow, request: &SetAttrRequest, time_ns: u64) {
+    if request.accessed {
+        row.atime_ns = time_ns;
+        return;
+    }
+    if let Some(mode) = request.mode {
+        row.chmod(mode);
+    }
+    row.uid = request.uid.unwrap_or(row.uid);
+    row.gid = request.gid.unwrap_or(row.gid);
+    let is_replaced = |name| request.set_xattrs.iter().any(|xattr| xattr.name == name);
+    row.xattrs
+        .retain(|x| !request.remove_xattrs.contains(&x.name) && !is_replaced(x.name.clone()));
+    row.xattrs.extend(request.set_xattrs.iter().cloned());
+    if let Some(size) = request.size {
+        row.allocated = row.allocated.min(size);
+        if size <= row.size {
+            row.preallocated = row.preallocated.min(size);
+        }
+        (row.size, row.mtime_ns) = (size, time_ns);
+    }
+    row.atime_ns = request.atime_ns.unwrap_or(row.atime_ns);
+    row.mtime_ns = request.mtime_ns.unwrap_or(row.mtime_ns);
+    row.ctime_ns = time_ns;
+}

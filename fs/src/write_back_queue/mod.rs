@@ -1,0 +1,366 @@
+//! The write-back queue: changes that the mount has applied in memory and not yet sent to the OM, in order.
+//!
+//! A change may be queued only under a bucket delegation. The delegation is checked and the change is added under one
+//! lock, so a recall cannot miss a change. The queue is sent on demand, by age, or when it holds a full batch.
+
+pub mod bucket_delegation;
+pub mod part;
+pub mod upload;
+
+use std::collections::{HashMap, VecDeque};
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ozone_common::clock::Clock;
+use parking_lot::Mutex;
+use tokio::sync::{Notify, watch};
+
+use crate::cache::leases::Leases;
+use crate::errno::{FsError, Result};
+use crate::vfs::Caller;
+use crate::write_back_queue::part::Part;
+
+/// Capacity of the queue. Further changes wait for room.
+const MAX_PARTS: usize = 4096;
+const MAX_BYTES: usize = 4 << 20;
+/// Size limits of one batch.
+const BATCH_PARTS: usize = 512;
+const BATCH_BYTES: usize = 1 << 20;
+
+struct QueuedPart {
+    part: Part,
+    number: u64,
+    since: Duration,
+}
+
+/// The state of a bucket delegation.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum DelegationState {
+    /// Changes may be queued. Holds the epoch in which the delegation began.
+    Active(u64),
+    /// The delegation is being returned. Only commits of file content are still queued, and they are sent at once.
+    Returning,
+}
+
+#[derive(Default)]
+struct State {
+    buckets: HashMap<u64, DelegationState>,
+    /// Buckets whose delegation is wanted, with the time of the last change in each.
+    wanted: HashMap<u64, Duration>,
+    /// Likewise for the last open.
+    wanted_for_reading: HashMap<u64, Duration>,
+    /// Reserved object ids for new inodes.
+    ids: Range<u64>,
+    parts: VecDeque<QueuedPart>,
+    bytes: usize,
+    /// Sequence numbers: the last part added, the last part due to be sent, and the end of the acknowledged prefix.
+    added: u64,
+    due: u64,
+    settled: u64,
+    /// Sequence number of the last part that was cancelled.
+    last_cancelled: u64,
+}
+
+impl State {
+    fn is_full(&self) -> bool {
+        self.parts.len() >= MAX_PARTS || self.bytes >= MAX_BYTES
+    }
+
+    /// Invariant: queued parts have consecutive sequence numbers above `settled`, which end at `added`.
+    fn assert_sequence(&self) {
+        let first = self
+            .parts
+            .front()
+            .map_or(self.added + 1, |next| next.number);
+        debug_assert_eq!(
+            first + self.parts.len() as u64,
+            self.added + 1,
+            "gap in the write-back queue"
+        );
+        debug_assert!(self.settled < first, "a settled change is still queued");
+        debug_assert!(
+            (self.settled..=self.added).contains(&self.due),
+            "expected settled <= due <= added"
+        );
+        debug_assert!(
+            !self.parts.is_empty() || self.bytes == 0,
+            "the empty write-back queue counts bytes"
+        );
+    }
+}
+
+#[derive(Debug, Clone, Default)]
+struct Progress {
+    settled: u64,
+    /// Number of batches that could not be sent, and the last error.
+    failures: u64,
+    error: Option<FsError>,
+}
+
+pub(crate) struct WriteBackQueue {
+    clock: Arc<dyn Clock>,
+    leases: Arc<Leases>,
+    state: Mutex<State>,
+    progress: watch::Sender<Progress>,
+    /// Wakes the task that sends batches.
+    due: Notify,
+}
+
+/// Permission to append to the queue, valid while its lock is held.
+pub(crate) struct QueueGuard<'a> {
+    state: &'a mut State,
+    now: Duration,
+}
+
+impl QueueGuard<'_> {
+    /// Takes a reserved object id. Returns `None` if none is left.
+    pub(crate) fn next_id(&mut self) -> Option<u64> {
+        self.state.ids.next()
+    }
+
+    pub(crate) fn push(&mut self, part: Part) {
+        self.state.added += 1;
+        self.state.bytes += part.bytes;
+        self.state.parts.push_back(QueuedPart {
+            part,
+            number: self.state.added,
+            since: self.now,
+        });
+    }
+
+    /// Returns the last queued change, unless it is in flight.
+    pub(crate) fn last_mut(&mut self) -> Option<&mut Part> {
+        self.state.parts.back_mut().map(|queued| &mut queued.part)
+    }
+
+    /// Marks all queued changes as due.
+    pub(crate) fn send(&mut self) {
+        self.state.due = self.state.added;
+    }
+}
+
+impl WriteBackQueue {
+    pub(crate) fn new(clock: Arc<dyn Clock>, leases: Arc<Leases>) -> Self {
+        Self {
+            clock,
+            leases,
+            state: Mutex::default(),
+            progress: watch::Sender::default(),
+            due: Notify::new(),
+        }
+    }
+
+    /// Runs `enqueue` to queue a change. Returns `None` if the bucket is not delegated, the leases have expired, the
+    /// queue is full or has cancelled parts, or `enqueue` declines.
+    pub(crate) fn defer<T>(
+        &self,
+        bucket: u64,
+        enqueue: impl FnOnce(&mut QueueGuard<'_>) -> Option<T>,
+    ) -> Option<T> {
+        self.add(bucket, false, enqueue)
+    }
+
+    /// Like [`defer`](Self::defer), for file content, which is also accepted while the delegation is being returned.
+    pub(crate) fn defer_content<T>(
+        &self,
+        bucket: u64,
+        enqueue: impl FnOnce(&mut QueueGuard<'_>) -> Option<T>,
+    ) -> Option<T> {
+        self.add(bucket, true, enqueue)
+    }
+
+    fn add<T>(
+        &self,
+        bucket: u64,
+        while_returning: bool,
+        enqueue: impl FnOnce(&mut QueueGuard<'_>) -> Option<T>,
+    ) -> Option<T> {
+        if bucket == 0 || !self.leases.alive() {
+            return None;
+        }
+        let mut state = self.state.lock();
+        let returning = *state.buckets.get(&bucket)? == DelegationState::Returning;
+        if (returning && !while_returning)
+            || state.is_full()
+            || state.settled < state.last_cancelled
+        {
+            return None;
+        }
+        let now = self.clock.monotonic();
+        let result = enqueue(&mut QueueGuard {
+            state: &mut state,
+            now,
+        });
+        if state.parts.len() >= BATCH_PARTS || state.bytes >= BATCH_BYTES {
+            state.due = state.added;
+        }
+        state.assert_sequence();
+        let send = state.due > state.settled;
+        drop(state);
+        if send {
+            self.due.notify_one();
+        }
+        result
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.state.lock().parts.is_empty()
+    }
+
+    /// Waits until the OM has replied to all changes queued so far. Fails if a batch cannot be sent.
+    pub(crate) async fn drain(&self) -> Result<()> {
+        let (target, mut progress) = {
+            let mut state = self.state.lock();
+            if state.settled == state.added {
+                return Ok(());
+            }
+            state.due = state.added;
+            (state.added, self.progress.subscribe())
+        };
+        let failures = progress.borrow().failures;
+        self.due.notify_one();
+        let done = progress
+            .wait_for(|p| p.settled >= target || p.failures > failures)
+            .await;
+        match done {
+            Ok(progress) if progress.settled >= target => Ok(()),
+            Ok(progress) => progress.error.clone().map_or(Ok(()), Err),
+            Err(_) => Ok(()),
+        }
+    }
+
+    /// Waits while the queue is full, but not beyond a batch that cannot be sent.
+    pub(crate) async fn wait_for_room(&self) {
+        if !self.state.lock().is_full() {
+            return;
+        }
+        let mut progress = self.progress.subscribe();
+        let failures = progress.borrow().failures;
+        self.send_aged(Duration::ZERO);
+        while progress.borrow_and_update().failures == failures {
+            if !self.state.lock().is_full() || progress.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Cancels the queued removals after an earlier change was lost. Nothing more is queued until they
+    /// are rolled back, because it could build on them.
+    pub(crate) fn cancel_dependent_parts(&self) {
+        let state = &mut *self.state.lock();
+        for QueuedPart { part, number, .. } in &mut state.parts {
+            if part.is_unsafe_after_loss() {
+                (part.cancelled, state.last_cancelled) = (true, *number);
+            }
+        }
+        state.due = state.added;
+    }
+
+    /// Fails the calls that wait for the queue with `error`. The changes stay queued.
+    pub(crate) fn fail_waiters(&self, error: FsError) {
+        self.progress.send_modify(|p| {
+            p.failures += 1;
+            p.error = Some(error);
+        });
+    }
+
+    /// Waits until changes are due or object ids are needed.
+    pub(crate) async fn wait_due(&self) {
+        self.due.notified().await;
+    }
+
+    /// Marks all changes as due if the oldest has been queued for `age`.
+    pub(crate) fn send_aged(&self, age: Duration) {
+        let now = self.clock.monotonic();
+        let mut state = self.state.lock();
+        let front = state.parts.front().map(|queued| queued.since);
+        if front.is_some_and(|since| now.saturating_sub(since) >= age) {
+            state.due = state.added;
+            self.due.notify_one();
+        }
+    }
+
+    /// Removes the next batch of due parts, possibly empty, and returns it with its caller. A batch mixes neither users,
+    /// nor cancelled parts with others.
+    pub(crate) fn take(&self) -> (Option<Caller>, Vec<Part>) {
+        let mut state = self.state.lock();
+        let (mut caller, mut batch, mut bytes) = (None::<Caller>, Vec::new(), 0);
+        while let Some(next) = state.parts.front() {
+            let full = batch.len() == BATCH_PARTS || bytes >= BATCH_BYTES;
+            let author = next.part.caller;
+            let other = caller
+                .is_some_and(|caller| author.is_some_and(|author| !author.same_user(&caller)));
+            let mixed = batch
+                .first()
+                .is_some_and(|first: &Part| first.cancelled != next.part.cancelled);
+            if next.number > state.due || full || other || mixed {
+                break;
+            }
+            caller = caller.or(author);
+            bytes += next.part.bytes;
+            batch.extend(state.parts.pop_front().map(|queued| queued.part));
+        }
+        state.bytes -= bytes;
+        state.assert_sequence();
+        (caller, batch)
+    }
+
+    /// Returns the end of a batch, which the OM did not reach, to the front of the queue. It stays due.
+    pub(crate) fn requeue_rest(&self, rest: Vec<Part>) {
+        let since = self.clock.monotonic();
+        let mut state = self.state.lock();
+        for part in rest.into_iter().rev() {
+            let number = state
+                .parts
+                .front()
+                .map_or(state.added, |next| next.number - 1);
+            state.bytes += part.bytes;
+            state.parts.push_front(QueuedPart {
+                part,
+                number,
+                since,
+            });
+        }
+    }
+
+    /// Records that the OM has replied to the batch in flight.
+    pub(crate) fn complete_batch(&self) {
+        let mut state = self.state.lock();
+        state.settled = match state.parts.front() {
+            Some(next) => next.number - 1,
+            None => state.added,
+        };
+        state.assert_sequence();
+        let settled = state.settled;
+        drop(state);
+        self.progress.send_modify(|p| p.settled = settled);
+    }
+
+    /// Returns a batch that could not be sent to the front of the queue, and reports `error` to its waiters.
+    pub(crate) fn requeue_failed(&self, parts: Vec<Part>, error: FsError) {
+        let now = self.clock.monotonic();
+        let mut state = self.state.lock();
+        let mut number = state.settled + parts.len() as u64;
+        for mut part in parts.into_iter().rev() {
+            if let Some(reply) = part.reply.take() {
+                // The receiver may be gone.
+                let _ = reply.send(Err(error.clone()));
+            }
+            state.bytes += part.bytes;
+            state.parts.push_front(QueuedPart {
+                part,
+                number,
+                since: now,
+            });
+            number -= 1;
+        }
+        state.due = state.settled;
+        state.assert_sequence();
+        drop(state);
+        self.fail_waiters(error);
+    }
+}
+
+#[cfg(test)]
+mod tests;

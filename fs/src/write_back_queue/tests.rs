@@ -1,0 +1,202 @@
+use std::task::Poll;
+
+use futures::poll;
+use nix::errno::Errno;
+use ozone_common::clock::ManualClock;
+use tokio::sync::oneshot;
+
+use super::*;
+use crate::cache::inode::table::InodeTable;
+use crate::cache::inode::{Inode, ROOT};
+use crate::wire;
+
+const BUCKET: u64 = 7;
+const CALLER: Caller = Caller {
+    uid: 1,
+    gid: 1,
+    pid: None,
+};
+
+struct Fixture {
+    clock: Arc<ManualClock>,
+    inode: Arc<Inode>,
+    write_back: WriteBackQueue,
+}
+
+/// Returns a queue that holds the delegation of `BUCKET`, with leases valid for a minute.
+fn fixture() -> Fixture {
+    let clock = Arc::new(ManualClock::new(0));
+    let leases = Arc::new(Leases::new(clock.clone()));
+    leases.renewed(Duration::from_secs(60));
+    let inodes = InodeTable::new(wire::InodeRow::default(), leases.clone());
+    let write_back = WriteBackQueue::new(clock.clone(), leases);
+    write_back.add_delegations(&[BUCKET]);
+    Fixture {
+        clock,
+        inode: inodes.get(ROOT).unwrap(),
+        write_back,
+    }
+}
+
+impl Fixture {
+    fn part(&self, uid: u32) -> Part {
+        let change = wire::batch_part::Change::SetAttr(wire::SetAttrRequest::default());
+        let caller = Some(Caller { uid, ..CALLER });
+        Part {
+            bytes: 100,
+            ..Part::new(
+                caller,
+                self.inode.clone(),
+                change,
+                0,
+                &self.write_back.leases,
+            )
+        }
+    }
+
+    fn add(&self, uid: u32) -> bool {
+        let part = self.part(uid);
+        let added = self.write_back.defer(BUCKET, |queue| {
+            queue.push(part);
+            Some(())
+        });
+        added.is_some()
+    }
+}
+
+#[tokio::test]
+async fn drain_waits_for_all_earlier_changes() {
+    let fixture = fixture();
+    assert!(fixture.write_back.drain().await.is_ok());
+    assert!(fixture.add(1) && fixture.add(1));
+    assert!(
+        fixture.write_back.take().1.is_empty(),
+        "no change is due yet"
+    );
+    let mut settled = Box::pin(fixture.write_back.drain());
+    assert!(poll!(&mut settled).is_pending());
+    assert!(fixture.add(1));
+    assert_eq!(fixture.write_back.take().1.len(), 2);
+    assert!(poll!(&mut settled).is_pending());
+    fixture.write_back.complete_batch();
+    assert!(matches!(poll!(&mut settled), Poll::Ready(Ok(()))));
+    assert!(!fixture.write_back.is_empty());
+}
+
+#[tokio::test]
+async fn the_rest_of_a_batch_is_sent_next_and_is_still_awaited() {
+    let fixture = fixture();
+    assert!(fixture.add(1) && fixture.add(1) && fixture.add(1));
+    let mut settled = Box::pin(fixture.write_back.drain());
+    assert!(poll!(&mut settled).is_pending());
+    let rest = fixture.write_back.take().1.split_off(1);
+    assert!(fixture.add(2));
+    fixture.write_back.requeue_rest(rest);
+    fixture.write_back.complete_batch();
+    assert!(poll!(&mut settled).is_pending());
+    assert_eq!(fixture.write_back.take().1.len(), 2);
+    fixture.write_back.complete_batch();
+    assert!(matches!(poll!(&mut settled), Poll::Ready(Ok(()))));
+}
+
+#[tokio::test]
+async fn a_returning_delegation_accepts_only_content() {
+    let fixture = fixture();
+    fixture.write_back.begin_return(&[BUCKET]);
+    assert!(!fixture.add(1));
+    let content = fixture.write_back.defer_content(BUCKET, |_| Some(()));
+    assert!(content.is_some(), "deferred content is still accepted");
+    fixture.write_back.finish_return(&[BUCKET]);
+    assert!(
+        fixture
+            .write_back
+            .defer_content(BUCKET, |_| Some(()))
+            .is_none()
+    );
+}
+
+#[tokio::test]
+async fn expired_leases_prevent_queueing() {
+    let fixture = fixture();
+    fixture.clock.advance(Duration::from_secs(60));
+    assert!(!fixture.add(1));
+}
+
+#[tokio::test]
+async fn old_changes_become_due_without_a_waiter() {
+    let fixture = fixture();
+    assert!(fixture.add(1));
+    fixture.write_back.send_aged(Duration::from_secs(1));
+    assert!(fixture.write_back.take().1.is_empty());
+    fixture.clock.advance(Duration::from_secs(1));
+    fixture.write_back.send_aged(Duration::from_secs(1));
+    assert_eq!(fixture.write_back.take().1.len(), 1);
+}
+
+#[tokio::test]
+async fn batches_keep_order_and_do_not_mix_users() {
+    let fixture = fixture();
+    for uid in [1, 1, 2, 1] {
+        assert!(fixture.add(uid));
+    }
+    fixture.write_back.send_aged(Duration::ZERO);
+    let taken = || fixture.write_back.take();
+    let counts: Vec<_> = std::iter::repeat_with(taken)
+        .take(3)
+        .map(|(caller, parts)| (caller.unwrap().uid, parts.len()))
+        .collect();
+    assert_eq!(counts, [(1, 2), (2, 1), (1, 1)]);
+}
+
+#[tokio::test]
+async fn a_failed_batch_stays_queued_and_fails_its_waiters() {
+    let fixture = fixture();
+    assert!(fixture.add(1));
+    let (sender, mut reply) = oneshot::channel();
+    let part = Part {
+        reply: Some(sender),
+        ..fixture.part(1)
+    };
+    fixture.write_back.defer(BUCKET, |queue| {
+        queue.push(part);
+        Some(())
+    });
+    let mut settled = Box::pin(fixture.write_back.drain());
+    assert!(poll!(&mut settled).is_pending());
+    let (_, parts) = fixture.write_back.take();
+    assert!(fixture.add(1));
+    fixture.write_back.requeue_failed(parts, Errno::EIO.into());
+    assert!(settled.await.is_err_and(|error| error.is(Errno::EIO)));
+    assert!(reply.try_recv().unwrap().is_err());
+    fixture.write_back.send_aged(Duration::ZERO);
+    assert_eq!(fixture.write_back.take().1.len(), 3);
+    fixture.write_back.complete_batch();
+    assert!(fixture.write_back.drain().await.is_ok());
+}
+
+#[tokio::test]
+async fn memory_is_bounded() {
+    let fixture = fixture();
+    let added = (0..2 * MAX_PARTS).filter(|_| fixture.add(1)).count();
+    assert_eq!(added, MAX_PARTS);
+    assert_eq!(fixture.write_back.take().1.len(), BATCH_PARTS);
+    assert!(fixture.add(1));
+}
+
+#[test]
+fn nothing_is_queued_until_cancelled_parts_are_rolled_back() {
+    let fixture = fixture();
+    let mut dependent = fixture.part(1);
+    dependent.replaced = Some(fixture.inode.clone());
+    let queued = fixture.write_back.defer(BUCKET, |queue| {
+        queue.push(dependent);
+        Some(())
+    });
+    assert!(queued.is_some() && fixture.add(1));
+    fixture.write_back.cancel_dependent_parts();
+    assert!(!fixture.add(1));
+    let (_, batch) = fixture.write_back.take();
+    assert!(matches!(&batch[..], [part] if part.cancelled));
+    fixture.write_back.complete_batch();
+    assert!(fixture.add(1));
+}
