@@ -7,22 +7,26 @@
 // The futures of system calls are deeply nested, and the compiler recurses to lay them out.
 #![recursion_limit = "256"]
 
-pub mod cache;
-pub mod coherence;
-pub mod data;
-pub mod errno;
+mod assembly;
+mod cache;
+mod coherence;
+mod data;
+mod errno;
 mod fuse;
-pub mod host;
-pub mod kernel;
-pub mod locks;
-pub mod mount;
-pub mod objects;
-pub mod passthrough;
+mod host;
+mod kernel;
+mod locks;
+mod mount;
+mod objects;
+mod passthrough;
 pub mod profile;
-pub mod session;
-pub mod vfs;
-pub mod write_back;
-pub mod write_back_queue;
+mod session;
+mod settings;
+#[cfg(test)]
+mod tests;
+mod vfs;
+mod write_back;
+mod write_back_queue;
 
 /// The messages of the OM's namespace protocol.
 pub(crate) use ozone_client::proto as wire;

@@ -18,8 +18,8 @@ use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{UnixListener, UnixStream};
 
-use crate::mount::mountpoint::mounted_at;
-use crate::vfs::Vfs;
+use crate::cache::inode::table::InodeTable;
+use crate::host::mount_table::mounted_at;
 
 /// Further files count only in the calls.
 const MAX_FILES: usize = 100_000;
@@ -64,8 +64,8 @@ struct Counts {
     files: HashMap<u64, ProfileLine>,
 }
 
-#[derive(Default)]
 pub(crate) struct Profiler {
+    inodes: Arc<InodeTable>,
     is_on: AtomicBool,
     counts: Mutex<Counts>,
 }
@@ -79,6 +79,14 @@ impl ProfileLine {
 }
 
 impl Profiler {
+    pub(crate) fn new(inodes: &Arc<InodeTable>) -> Self {
+        Self {
+            inodes: inodes.clone(),
+            is_on: AtomicBool::new(false),
+            counts: Mutex::default(),
+        }
+    }
+
     pub(crate) fn is_on(&self) -> bool {
         self.is_on.load(Ordering::Relaxed)
     }
@@ -109,28 +117,28 @@ pub(crate) fn listen(path: &Path) -> io::Result<UnixListener> {
 }
 
 /// Answers clients until the task is dropped.
-pub(crate) async fn serve(listener: UnixListener, vfs: Arc<Vfs>) {
+pub(crate) async fn serve(listener: UnixListener, profiler: Arc<Profiler>) {
     let mut clients = tokio::task::JoinSet::new();
     while let Ok((stream, _)) = listener.accept().await {
         while clients.try_join_next().is_some() {}
         let may_ask = stream
             .peer_cred()
             .is_ok_and(|peer| [0, nix::unistd::geteuid().as_raw()].contains(&peer.uid()));
-        if may_ask && !vfs.profiler.is_on.swap(true, Ordering::Relaxed) {
-            clients.spawn(answer(stream, vfs.clone()));
+        if may_ask && !profiler.is_on.swap(true, Ordering::Relaxed) {
+            clients.spawn(answer(stream, profiler.clone()));
         }
     }
 }
 
-async fn answer(mut stream: UnixStream, vfs: Arc<Vfs>) -> io::Result<()> {
-    *vfs.profiler.counts.lock() = Counts::default();
+async fn answer(mut stream: UnixStream, profiler: Arc<Profiler>) -> io::Result<()> {
+    *profiler.counts.lock() = Counts::default();
     // An error ends the period too.
     let _ = stream.read(&mut [0]).await;
-    let counts = std::mem::take(&mut *vfs.profiler.counts.lock());
-    vfs.profiler.is_on.store(false, Ordering::Relaxed);
+    let counts = std::mem::take(&mut *profiler.counts.lock());
+    profiler.is_on.store(false, Ordering::Relaxed);
     let profile = Profile {
         calls: largest(counts.calls, str::to_owned),
-        files: largest(counts.files, |ino| path_of(&vfs, ino)),
+        files: largest(counts.files, |ino| path_of(&profiler.inodes, ino)),
     };
     stream.write_all(&serde_json::to_vec(&profile)?).await
 }
@@ -149,10 +157,10 @@ fn largest<K>(lines: HashMap<K, ProfileLine>, name: impl Fn(K) -> String) -> Vec
 }
 
 /// Returns the path in the mount. It begins with an inode number where the mount has forgotten a name.
-fn path_of(vfs: &Vfs, mut ino: u64) -> String {
+fn path_of(inodes: &InodeTable, mut ino: u64) -> String {
     let mut path = String::new();
     for _ in 0..MAX_DEPTH {
-        let Some(place) = vfs.inodes.peek(ino).map(|inode| inode.reference()) else {
+        let Some(place) = inodes.peek(ino).map(|inode| inode.reference()) else {
             break;
         };
         if place.name.is_empty() {

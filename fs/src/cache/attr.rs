@@ -9,49 +9,49 @@ const SECTOR: u64 = 512;
 
 /// Attributes of an inode. Times are nanoseconds since 1970, negative before.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Attr {
+pub(crate) struct Attr {
     /// Inode number.
-    pub ino: u64,
+    pub(crate) ino: u64,
     /// File type.
-    pub kind: InodeKind,
+    pub(crate) kind: InodeKind,
     /// Permission bits with suid, sgid and sticky.
     pub mode: u32,
     /// Number of hard links.
-    pub nlink: u32,
+    pub(crate) nlink: u32,
     /// Owner.
-    pub uid: u32,
+    pub(crate) uid: u32,
     /// Group.
-    pub gid: u32,
+    pub(crate) gid: u32,
     /// Device number of a device file.
-    pub rdev: u32,
+    pub(crate) rdev: u32,
     /// Size in bytes.
-    pub size: u64,
+    pub(crate) size: u64,
     /// Allocated space, in units of 512 bytes.
-    pub blocks: u64,
+    pub(crate) blocks: u64,
     /// Last access.
-    pub atime_ns: i64,
+    pub(crate) atime_ns: i64,
     /// Last change of content.
-    pub mtime_ns: i64,
+    pub(crate) mtime_ns: i64,
     /// Last change of content or metadata.
-    pub ctime_ns: i64,
+    pub(crate) ctime_ns: i64,
     /// Creation.
-    pub btime_ns: i64,
+    pub(crate) btime_ns: i64,
 }
 
 /// Attributes, and how long the kernel may cache them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct AttrReply {
+pub(crate) struct AttrReply {
     /// The attributes.
-    pub attr: Attr,
+    pub(crate) attr: Attr,
     /// How long the kernel may cache them.
-    pub valid: Duration,
+    pub(crate) valid: Duration,
     /// How long the kernel may cache the name that they were requested by.
-    pub entry_valid: Duration,
+    pub(crate) entry_valid: Duration,
 }
 
 impl AttrReply {
     /// Uses the same validity for the attributes and the name.
-    pub fn new(attr: Attr, valid: Duration) -> Self {
+    pub(crate) fn new(attr: Attr, valid: Duration) -> Self {
         Self {
             attr,
             valid,
@@ -62,16 +62,16 @@ impl AttrReply {
 
 /// Timestamps of uncommitted writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct WrittenAt {
+pub(crate) struct WrittenAt {
     /// The time of the last write, unless an application has set the modification time since.
-    pub mtime_ns: u64,
+    pub(crate) mtime_ns: u64,
     /// The time of the last write.
-    pub ctime_ns: u64,
+    pub(crate) ctime_ns: u64,
 }
 
 impl Attr {
     /// Returns the attributes stored in `row`.
-    pub fn of(ino: u64, row: &InodeRow) -> Self {
+    pub(crate) fn of(ino: u64, row: &InodeRow) -> Self {
         Self {
             ino,
             kind: row.kind(),
@@ -90,7 +90,7 @@ impl Attr {
     }
 
     /// Accounts for uncommitted writes that end at offset `end` and allocate up to `bytes` more.
-    pub fn grow(&mut self, end: u64, times: Option<WrittenAt>, bytes: u64) {
+    pub(crate) fn grow(&mut self, end: u64, times: Option<WrittenAt>, bytes: u64) {
         self.size = self.size.max(end);
         let Some(times) = times else {
             return;

@@ -5,7 +5,7 @@ use tokio::sync::Notify;
 
 /// A bounded count of bytes.
 #[derive(Debug)]
-pub struct Budget {
+pub(crate) struct Budget {
     limit: usize,
     used: Mutex<usize>,
     freed: Notify,
@@ -13,7 +13,7 @@ pub struct Budget {
 
 impl Budget {
     /// Returns an unused budget of `limit` bytes.
-    pub fn new(limit: usize) -> Self {
+    pub(crate) fn new(limit: usize) -> Self {
         Self {
             limit,
             used: Mutex::new(0),
@@ -22,18 +22,18 @@ impl Budget {
     }
 
     /// Returns the limit in bytes.
-    pub fn limit(&self) -> usize {
+    pub(crate) fn limit(&self) -> usize {
         self.limit
     }
 
     /// Returns the number of bytes in use.
-    pub fn used(&self) -> usize {
+    pub(crate) fn used(&self) -> usize {
         *self.used.lock()
     }
 
     /// Charges `bytes`, even beyond the limit. Returns false if they do not fit: the caller must then
     /// [wait](Self::wait) before it charges more. Any amount fits into an unused budget.
-    pub fn charge(&self, bytes: usize) -> bool {
+    pub(crate) fn charge(&self, bytes: usize) -> bool {
         let mut used = self.used.lock();
         let fits = *used == 0 || *used + bytes <= self.limit;
         *used += bytes;
@@ -41,7 +41,7 @@ impl Budget {
     }
 
     /// Waits until the usage is within the limit.
-    pub async fn wait(&self) {
+    pub(crate) async fn wait(&self) {
         loop {
             let freed = self.freed.notified();
             tokio::pin!(freed);
@@ -55,7 +55,7 @@ impl Budget {
     }
 
     /// Releases `bytes` and wakes the waiters.
-    pub fn release(&self, bytes: usize) {
+    pub(crate) fn release(&self, bytes: usize) {
         if bytes == 0 {
             return;
         }

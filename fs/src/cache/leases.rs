@@ -2,7 +2,7 @@
 //! it is invalidated or renewals stop.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use ozone_common::clock::Clock;
@@ -34,6 +34,8 @@ pub(crate) struct Leases {
     replies: AtomicU64,
     /// The value of `replies` when the OM was last found unavailable.
     outage_at: AtomicU64,
+    /// Whether the mount is invalidating all its caches.
+    resetting: AtomicBool,
 }
 
 impl Leases {
@@ -47,6 +49,7 @@ impl Leases {
             suspended: AtomicU64::new(0),
             replies: AtomicU64::new(1),
             outage_at: AtomicU64::new(0),
+            resetting: AtomicBool::new(false),
         }
     }
 
@@ -126,6 +129,15 @@ impl Leases {
             self.clock.sleep(OUTAGE_DELAY).await;
             self.outage_at.fetch_max(replies, Ordering::AcqRel);
         }
+    }
+
+    /// Whether a cache reset is in progress.
+    pub(crate) fn is_resetting(&self) -> bool {
+        self.resetting.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn set_resetting(&self, resetting: bool) {
+        self.resetting.store(resetting, Ordering::Release);
     }
 
     /// Voids all leases granted or requested so far.

@@ -2,13 +2,15 @@
 //!
 //! No code here calls the OM or notifies the kernel.
 
-pub mod alias;
-pub mod attr;
-pub mod backing_file;
-pub mod budget;
-pub mod handles;
-pub mod inode;
-pub mod leases;
-pub mod listing;
-pub mod names;
-pub mod write_buffer;
+pub(crate) mod alias;
+pub(crate) mod attr;
+pub(crate) mod backing_file;
+mod budget;
+pub(crate) mod dirty_files;
+pub(crate) mod handles;
+pub(crate) mod inode;
+pub(crate) mod leases;
+pub(crate) mod listing;
+pub(crate) mod names;
+pub(crate) mod numbers;
+pub(crate) mod write_buffer;

@@ -1,4 +1,5 @@
 //! Reacts to other clients: renews the leases, and carries out the OM's revocations and recalls.
 
-pub mod renewal;
-pub mod revoke;
+pub(crate) mod recalls;
+pub(crate) mod renewal;
+pub(crate) mod revoke;

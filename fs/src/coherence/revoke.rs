@@ -11,36 +11,28 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dashmap::DashMap;
+use ozone_common::clock::Clock;
 use ozone_common::metric;
-use parking_lot::Mutex;
 
 use crate::cache::inode::Inode;
-use crate::cache::names::{NameCache, Validity};
-use crate::kernel::invalidator::Stale;
-use crate::vfs::Vfs;
+use crate::cache::inode::table::InodeTable;
+use crate::cache::leases::Leases;
+use crate::kernel::Stale;
+use crate::kernel::entries::Entries;
+use crate::kernel::invalidator::Invalidator;
+use crate::session::own_changes::OwnChanges;
+use crate::settings::Settings;
 use crate::wire::Change;
 
 /// How long a directory or bucket stays contended after a change.
 const CONTENTION_PERIOD: Duration = Duration::from_secs(3);
 /// Longest wait for a kernel lock that no change by this mount holds. Generous, because a new epoch is expensive.
 const KERNEL_LOCK_TIMEOUT: Duration = Duration::from_millis(100);
-/// The kernel counts a validity from when the calling thread runs again, which is assumed to be within this time.
-const SLACK: Duration = Duration::from_millis(250);
 /// Longest wait for a reply in flight to reach the kernel, and the polling interval.
 const IN_FLIGHT_TIMEOUT: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// Invalidating any name waits for the directory's lock, and so for the end of a change in progress.
 const BARRIER: &[u8] = b".ozone-barrier";
-
-/// Mount-wide state of the kernel's cache of names.
-#[derive(Default)]
-pub(crate) struct KernelNames {
-    /// Shared buckets in which this mount changes names, and until when all their directories are contended.
-    contended: DashMap<u64, Duration>,
-    /// When the last epoch began.
-    epoch: Mutex<Duration>,
-}
 
 /// The work in the kernel for one list of notices.
 #[derive(Default)]
@@ -52,39 +44,36 @@ struct Plan {
     expiry: Duration,
 }
 
-impl Vfs {
-    /// How long the kernel may cache a leased name of `dir`. The caller has checked the lease under the same lock.
-    pub(crate) fn entry_validity(&self, dir: &Inode, names: &mut NameCache) -> Duration {
-        let now = self.now();
-        let bucket = self.kernel_names.contended.get(&dir.children().bucket_id);
-        if self.asks_om || now < names.contended_until || bucket.is_some_and(|until| now < *until) {
-            return self.ttl;
-        }
-        let left = self.leases.remaining();
-        names.validity.extend(Validity {
-            given: now,
-            until: now + left + SLACK,
-        });
-        left.max(self.ttl)
-    }
+/// Carries out revocations.
+pub(crate) struct Revoker {
+    ttl: Duration,
+    leases: Arc<Leases>,
+    inodes: Arc<InodeTable>,
+    invalidator: Arc<Invalidator>,
+    entries: Arc<Entries>,
+    own_changes: Arc<OwnChanges>,
+    clock: Arc<dyn Clock>,
+}
 
-    /// Like [`Vfs::entry_validity`], for a negative entry.
-    pub(crate) fn absence_validity(&self, dir: &Inode, names: &mut NameCache) -> Duration {
-        match self
-            .kernel
-            .get()
-            .is_some_and(|k| k.invalidates_negative_entries())
-        {
-            true => self.entry_validity(dir, names),
-            false => self.ttl,
-        }
-    }
-
-    /// Ends the contention of buckets that have been quiet or are delegated to this mount.
-    pub(crate) fn end_contention(&self, exclusive: &[u64]) {
-        let now = self.now();
-        let contended = &self.kernel_names.contended;
-        contended.retain(|bucket, until| now < *until && !exclusive.contains(bucket));
+impl Revoker {
+    pub(crate) fn new(
+        settings: &Settings,
+        leases: &Arc<Leases>,
+        inodes: &Arc<InodeTable>,
+        invalidator: &Arc<Invalidator>,
+        entries: &Arc<Entries>,
+        own_changes: &Arc<OwnChanges>,
+        clock: &Arc<dyn Clock>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            ttl: settings.ttl,
+            leases: leases.clone(),
+            inodes: inodes.clone(),
+            invalidator: invalidator.clone(),
+            entries: entries.clone(),
+            own_changes: own_changes.clone(),
+            clock: clock.clone(),
+        })
     }
 
     /// Invalidates the names and attributes that `changes` affect. Can be cancelled and repeated.
@@ -103,16 +92,17 @@ impl Vfs {
             }
         }
         for inode in &plan.attributes {
-            self.before_invalidation(inode).await;
+            self.invalidator.before_invalidation(inode).await;
         }
         self.invalidate_attributes(plan.attributes).await;
         self.invalidate_names(plan.names, plan.expiry).await;
         for inode in &plan.pages {
-            self.before_invalidation(inode).await;
+            self.invalidator.before_invalidation(inode).await;
         }
         // Best effort: the kernel can read them again before the change is applied. Another notice follows then.
         let pages = plan.pages.iter().map(|file| vec![Stale::Inode(file.id)]);
-        self.invalidate_within(pages.collect(), &plan.pages, KERNEL_LOCK_TIMEOUT)
+        self.invalidator
+            .invalidate_within(pages.collect(), &plan.pages, KERNEL_LOCK_TIMEOUT)
             .await;
     }
 
@@ -138,17 +128,17 @@ impl Vfs {
         let Some(dir) = self.inodes.peek(change.object_id) else {
             return;
         };
-        let now = self.now();
+        let now = self.clock.monotonic();
         if change.own {
             // Otherwise each new directory would cost an epoch.
-            let contended = &self.kernel_names.contended;
-            contended.insert(dir.children().bucket_id, now + CONTENTION_PERIOD);
+            self.entries
+                .contend(dir.children().bucket_id, now + CONTENTION_PERIOD);
         }
         let mut names = dir.names().lock();
         names.invalidate(&change.name, self.leases.next_epoch());
         let was_quiet =
             std::mem::replace(&mut names.contended_until, now + CONTENTION_PERIOD) <= now;
-        let expiry = self.expiry(&names);
+        let expiry = self.entries.expiry(&names);
         drop(names);
         // Removing an expired entry lets the kernel free its inode.
         if expiry.is_some() || (!change.own && (was_quiet || !self.ttl.is_zero())) {
@@ -159,7 +149,7 @@ impl Vfs {
 
     /// Plans the invalidations for another client entering `bucket`; see [`crate::session::own_changes`].
     fn plan_own_changes(&self, bucket: u64, plan: &mut Plan) {
-        let changes = self.own_changes.lock().clone();
+        let changes = self.own_changes.changed_inodes();
         let ids = changes.in_flight.iter().chain(&changes.recent);
         let inodes = ids.filter_map(|id| self.inodes.peek(*id));
         for inode in inodes.filter(|inode| inode.children().bucket_id == bucket) {
@@ -172,7 +162,7 @@ impl Vfs {
                 if in_flight {
                     names.invalidate_all(self.leases.next_epoch());
                 }
-                if let Some(expiry) = self.expiry(&names) {
+                if let Some(expiry) = self.entries.expiry(&names) {
                     plan.expiry = plan.expiry.max(expiry);
                     plan.names
                         .push((inode.clone(), Bytes::from_static(BARRIER)));
@@ -182,21 +172,15 @@ impl Vfs {
         }
     }
 
-    /// When the kernel's last valid name of a directory expires; `None` if it has none.
-    fn expiry(&self, names: &NameCache) -> Option<Duration> {
-        let Validity { given, until } = names.validity;
-        (given >= *self.kernel_names.epoch.lock() && self.now() < until).then_some(until)
-    }
-
     async fn invalidate_attributes(&self, mut inodes: Vec<Arc<Inode>>) {
-        let Some(kernel) = self.kernel.get() else {
+        let Some(kernel) = self.invalidator.kernel() else {
             return;
         };
-        let deadline = self.now() + IN_FLIGHT_TIMEOUT;
+        let deadline = self.clock.monotonic() + IN_FLIGHT_TIMEOUT;
         loop {
             inodes.retain(|inode| {
                 let found = kernel.invalidate_attributes(inode.id);
-                let awaited = !found && inode.is_in_kernel() && self.now() < deadline;
+                let awaited = !found && inode.is_in_kernel() && self.clock.monotonic() < deadline;
                 let mut kernel_view = inode.kernel_view.lock();
                 kernel_view.offered &= awaited;
                 kernel_view.offered
@@ -217,34 +201,17 @@ impl Vfs {
         if dirs.is_empty()
             || (!locked
                 && self
+                    .invalidator
                     .invalidate_within(vec![stale], &dirs, KERNEL_LOCK_TIMEOUT)
                     .await)
         {
             return;
         }
-        if self.now() < expiry && !self.begin_epoch().await {
+        if self.clock.monotonic() < expiry && !self.entries.begin_epoch().await {
             metrics::counter!(metric::FS_DENTRY_EXPIRY_WAITS).increment(1);
-            self.clock.sleep(expiry.saturating_sub(self.now())).await;
+            self.clock
+                .sleep(expiry.saturating_sub(self.clock.monotonic()))
+                .await;
         }
-    }
-
-    /// Invalidates all names in the kernel. False if that is unsupported or unsafe.
-    async fn begin_epoch(&self) -> bool {
-        if self.is_overlaid() {
-            return false;
-        }
-        let Some(kernel) = self.kernel.get().cloned() else {
-            return true;
-        };
-        let now = self.now();
-        let begun = self
-            .runtime
-            .spawn_blocking(move || kernel.invalidate_all_names());
-        let begun = begun.await.unwrap_or(false);
-        if begun {
-            metrics::counter!(metric::FS_DENTRY_CACHE_RESETS).increment(1);
-            *self.kernel_names.epoch.lock() = now;
-        }
-        begun
     }
 }

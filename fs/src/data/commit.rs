@@ -1,20 +1,51 @@
 //! Commits durable data at the OM: through the write-back queue, or by a request of its own.
 
+use std::sync::Arc;
+
 use nix::errno::Errno;
 
 use crate::cache::inode::Inode;
-use crate::cache::write_buffer::FileData;
+use crate::cache::inode::file_data::FileData;
 use crate::errno::Result;
-use crate::vfs::Vfs;
+use crate::session::lock_table::Locks;
+use crate::session::requests::Requests;
+use crate::session::sessions::Sessions;
 use crate::wire;
+use crate::write_back::content::ContentWriteBack;
+use crate::write_back_queue::WriteBackQueue;
 
 /// Maximum number of extents in one commit.
 const MAX_COMMIT_EXTENTS: usize = 4096;
 
-impl Vfs {
+/// Commits extents, and keeps the version of the cached pages.
+pub(crate) struct Committer {
+    queue: Arc<WriteBackQueue>,
+    locks: Arc<Locks>,
+    sessions: Arc<Sessions>,
+    requests: Arc<Requests>,
+    content: Arc<ContentWriteBack>,
+}
+
+impl Committer {
+    pub(crate) fn new(
+        queue: &Arc<WriteBackQueue>,
+        locks: &Arc<Locks>,
+        sessions: &Arc<Sessions>,
+        requests: &Arc<Requests>,
+        content: &Arc<ContentWriteBack>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            queue: queue.clone(),
+            locks: locks.clone(),
+            sessions: sessions.clone(),
+            requests: requests.clone(),
+            content: content.clone(),
+        })
+    }
+
     /// Commits durable extents. A long list, as random writes produce, is split to bound the size of each OM command.
     /// With `are_all`, they cover all data in flight.
-    pub(crate) async fn commit_extents(
+    pub(super) async fn commit_extents(
         &self,
         inode: &Inode,
         data: &FileData,
@@ -35,29 +66,29 @@ impl Vfs {
             self.commit(inode, change, is_last).await?;
             // If the cached pages still have a known version, no other client has written in between.
             let base_version = before.filter(|_| inode.cached().is_some());
-            self.mirror_committed(inode, base_version).await;
+            inode.mirror_committed(base_version).await;
         }
         Ok(())
     }
 
-    /// Commits `change`, after filling in location and session. `is_last` is that of [`Vfs::queue_commit`].
+    /// Commits `change`, after filling in location and session. `is_last` is that of `ContentWriteBack::queue_commit`.
     pub(crate) async fn commit(
         &self,
         inode: &Inode,
         mut change: wire::CommitRequest,
         is_last: bool,
     ) -> Result<()> {
-        change.session = self.session().await?.id();
+        change.session = self.sessions.ensure_open().await?.id();
         self.locks.check(inode.id)?;
         // Unless another client writes in between, the cached pages will match the new version.
         let (cached, issued) = (inode.cached(), inode.request_epoch());
         if inode.data().retry.lock().is_some() {
             change.r#ref = Some(inode.reference());
-            inode.update_from_change(self.namespace.commit(change).await?, issued);
+            inode.update_from_change(self.sessions.namespace().commit(change).await?, issued);
             inode.set_cached(None);
             return Ok(());
         }
-        if let Some(reply) = self.queue_commit(inode, &change, is_last) {
+        if let Some(reply) = self.content.queue_commit(inode, &change, is_last) {
             let found = reply.await.map_err(|_| Errno::EIO)??;
             let version = found.row.as_ref().map(|row| row.data_version);
             // A delayed batch may have been applied after another client's change.
@@ -83,18 +114,18 @@ impl Vfs {
         Ok(())
     }
 
-    pub(crate) async fn send_commit(
+    pub(super) async fn send_commit(
         &self,
         inode: &Inode,
         change: &wire::CommitRequest,
     ) -> Result<wire::Inode> {
         let call = |location| {
-            self.namespace.commit(wire::CommitRequest {
+            self.sessions.namespace().commit(wire::CommitRequest {
                 r#ref: Some(location),
                 ..change.clone()
             })
         };
-        self.write_back.drain().await?;
-        self.call_with_location(inode, call).await
+        self.queue.drain().await?;
+        self.requests.call_with_location(inode, call).await
     }
 }

@@ -1,10 +1,11 @@
 //! The content of live files: reads, writes, flushes and commits.
 
-pub mod background;
-pub mod commit;
-pub mod flush;
-pub mod neighbours;
-pub mod read;
-pub mod reservations;
-pub mod write;
-pub mod write_through;
+pub(crate) mod background;
+pub(crate) mod commit;
+pub(crate) mod flush;
+pub(crate) mod mirrors;
+pub(crate) mod neighbours;
+pub(crate) mod read;
+pub(crate) mod reservations;
+pub(crate) mod write;
+pub(crate) mod write_through;

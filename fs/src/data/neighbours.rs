@@ -2,14 +2,18 @@
 //! `grep -r` and `cp -r` do, finds the next ones already fetched.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use ozone_common::metric;
 use parking_lot::Mutex;
+use tokio::runtime::Handle;
 use tokio_util::task::AbortOnDropHandle;
 
+use crate::cache::inode::table::InodeTable;
 use crate::cache::inode::{Inode, Version};
-use crate::vfs::Vfs;
+use crate::cache::leases::Leases;
+use crate::session::sessions::Sessions;
 use crate::wire::{InodeKind, InodeRow};
 
 /// Largest file that is fetched ahead, in bytes.
@@ -17,10 +21,6 @@ const MAX_FILE_BYTES: u64 = 128 << 10;
 /// Names that are looked at after the file being read, and the most fetched files that wait for a read.
 const WINDOW: usize = 16;
 const CAPACITY: usize = 64;
-
-/// The fetched files of a mount.
-#[derive(Default)]
-pub(crate) struct Neighbours(Mutex<State>);
 
 #[derive(Default)]
 struct State {
@@ -36,17 +36,41 @@ struct Fetch {
     content: AbortOnDropHandle<Option<Bytes>>,
 }
 
-impl Vfs {
+/// The fetched files of a mount.
+pub(crate) struct Neighbours {
+    state: Mutex<State>,
+    leases: Arc<Leases>,
+    inodes: Arc<InodeTable>,
+    sessions: Arc<Sessions>,
+    runtime: Handle,
+}
+
+impl Neighbours {
+    pub(crate) fn new(
+        leases: &Arc<Leases>,
+        inodes: &Arc<InodeTable>,
+        sessions: &Arc<Sessions>,
+        runtime: &Handle,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            state: Mutex::default(),
+            leases: leases.clone(),
+            inodes: inodes.clone(),
+            sessions: sessions.clone(),
+            runtime: runtime.clone(),
+        })
+    }
+
     /// Called for a read of committed data from offset 0. Returns the whole content if it was fetched ahead, and starts
     /// to fetch the following files.
-    pub(crate) async fn read_with_neighbours(&self, inode: &Inode) -> Option<Bytes> {
+    pub(super) async fn read(&self, inode: &Inode) -> Option<Bytes> {
         if !inode.with_row(is_small) {
             return None;
         }
         let (location, version) = (inode.reference(), inode.version());
         let dir = location.dir?.parent_id;
         let (fetch, in_order) = {
-            let mut state = self.neighbours.0.lock();
+            let mut state = self.state.lock();
             let at = state.fetches.iter().position(|fetch| fetch.id == inode.id);
             let last = std::mem::replace(&mut state.last, (dir, location.name.clone()));
             let in_order = last.0 == dir && last.1 < location.name;
@@ -87,12 +111,16 @@ impl Vfs {
             let Some(inode) = self.inodes.peek(id).filter(|inode| is_wanted(inode)) else {
                 continue;
             };
-            let mut state = self.neighbours.0.lock();
+            let mut state = self.state.lock();
             if inode.has_queued_changes() || state.fetches.iter().any(|fetch| fetch.id == id) {
                 continue;
             }
             let (found, version) = inode.to_wire();
-            let data = self.client.data().with(self.namespace.clone());
+            let data = self
+                .sessions
+                .client()
+                .data()
+                .with(self.sessions.namespace().clone());
             let read = async move {
                 data.reader(found)
                     .read(0, MAX_FILE_BYTES as usize)

@@ -6,29 +6,41 @@ use bytes::{Bytes, BytesMut};
 use nix::errno::Errno;
 
 use crate::cache::inode::Inode;
-use crate::cache::write_buffer::Reader;
+use crate::cache::inode::file_data::Reader;
 use crate::cache::write_buffer::dirty_map::Piece;
+use crate::data::neighbours::Neighbours;
 use crate::errno::Result;
-use crate::vfs::Vfs;
+use crate::session::requests::Requests;
+use crate::session::sessions::Sessions;
+use crate::write_back_queue::WriteBackQueue;
 
 /// Bounds the retries when a file changes during a read.
 const MAX_ATTEMPTS: usize = 16;
 
-impl Vfs {
-    /// Reads up to `len` bytes; fewer only at the end of the file.
-    pub(crate) async fn live_read(&self, handle: u64, offset: u64, len: usize) -> Result<Bytes> {
-        let file = self.handles.file(handle)?;
-        if file.passthrough
-            && let Some(data) = self.read_mapped(&file.inode, offset, len).await
-        {
-            return Ok(data);
-        }
-        let data = self.read_inode(&file.inode, offset, len).await?;
-        self.evict_behind(&file, offset..offset + data.len() as u64);
-        Ok(data)
+/// Reads the current content of files.
+pub(crate) struct DataReader {
+    queue: Arc<WriteBackQueue>,
+    sessions: Arc<Sessions>,
+    requests: Arc<Requests>,
+    neighbours: Arc<Neighbours>,
+}
+
+impl DataReader {
+    pub(crate) fn new(
+        queue: &Arc<WriteBackQueue>,
+        sessions: &Arc<Sessions>,
+        requests: &Arc<Requests>,
+        neighbours: &Arc<Neighbours>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            queue: queue.clone(),
+            sessions: sessions.clone(),
+            requests: requests.clone(),
+            neighbours: neighbours.clone(),
+        })
     }
 
-    /// Like [`Vfs::live_read`], without a handle.
+    /// Like `FileIo::read`, without a handle.
     pub(crate) async fn read_inode(&self, inode: &Inode, offset: u64, len: usize) -> Result<Bytes> {
         for _ in 0..MAX_ATTEMPTS {
             if let Some(data) = self.read_once(inode, offset, len).await? {
@@ -40,9 +52,9 @@ impl Vfs {
 
     /// Returns `None` if a concurrent change made the committed data shorter than expected.
     async fn read_once(&self, inode: &Inode, offset: u64, len: usize) -> Result<Option<Bytes>> {
-        self.revalidate_unless_outage(inode).await?;
+        self.requests.revalidate_unless_outage(inode).await?;
         if inode.has_queued_truncation() && inode.with_row(|row| offset < row.size) {
-            self.write_back.drain().await?;
+            self.queue.drain().await?;
         }
         // Reads the buffer first, so that a concurrent commit is seen twice rather than missed.
         let (pieces, buffer_end) = match inode.data_if_any() {
@@ -66,7 +78,7 @@ impl Vfs {
         }
         let wanted = len.min(distance(offset, committed));
         let fetched = match offset == 0 && wanted > 0 {
-            true => self.read_with_neighbours(inode).await,
+            true => self.neighbours.read(inode).await,
             false => None,
         };
         let base = match fetched {
@@ -75,7 +87,7 @@ impl Vfs {
             _ => self.reader(inode).read(offset, wanted).await?,
         };
         if base.len() < wanted {
-            self.refresh(inode).await?;
+            self.requests.refresh(inode).await?;
             let same = inode.with_row(|row| row.data_version == version);
             return if same {
                 Err(Errno::EIO.into())
@@ -102,7 +114,11 @@ impl Vfs {
             }
             None => {
                 // Without the session, the OM would take the reader for another client.
-                let data = self.client.data().with(self.namespace.clone());
+                let data = self
+                    .sessions
+                    .client()
+                    .data()
+                    .with(self.sessions.namespace().clone());
                 let reader = Arc::new(data.reader(found));
                 *slot = Some(Reader {
                     reader: reader.clone(),

@@ -8,58 +8,31 @@ use std::sync::Arc;
 use bytes::Bytes;
 use nix::errno::Errno;
 use ozone_client::wire::UNFENCED;
+use ozone_common::clock::Clock;
 use ozone_common::request::carry;
+use tokio::runtime::Handle;
 
-use crate::cache::handles::FileHandle;
+use crate::cache::dirty_files::DirtyFiles;
+use crate::cache::handles::{FileHandle, HandleTable};
 use crate::cache::inode::Inode;
+use crate::cache::inode::privileges::{has_capabilities, has_privileges};
+use crate::cache::write_buffer::request::Write;
 use crate::cache::write_buffer::{WriteBuffer, Written};
+use crate::data::flush::Flusher;
+use crate::data::write_through::WriteThrough;
 use crate::errno::Result;
-use crate::kernel::invalidator::Stale;
-use crate::vfs::live::attributes::{has_capabilities, has_privileges};
-use crate::vfs::{Caller, Vfs};
+use crate::kernel::Stale;
+use crate::kernel::invalidator::Invalidator;
+use crate::session::lock_table::Locks;
 use crate::wire::WriteMode;
-use crate::write_back::write_delegation::Admission;
+use crate::write_back::quotas::Quotas;
+use crate::write_back::write_delegation::{Admission, WriteDelegations};
 
 /// A write of at least this many bytes may be acknowledged before its data is copied.
 const EARLY_REPLY_SIZE: usize = 256 << 10;
 
-/// The kernel splits a write after 256 pages, the first of which may be partial: a longer part may not be the last.
-const SPLIT_THRESHOLD: usize = 255 << 12;
-
-/// The parameters of a write.
-#[derive(Debug, Clone, Copy)]
-pub struct Write {
-    /// File handle.
-    pub handle: u64,
-    /// File offset in bytes.
-    pub offset: u64,
-    /// Length in bytes.
-    pub length: usize,
-    /// Whether the write appends (O_APPEND). The kernel's `offset` may then be stale.
-    pub append: bool,
-    /// Whether the write clears suid, sgid and capabilities.
-    pub kill_privileges: bool,
-    /// Whether O_DSYNC is set. The mount implements it for direct handles, the kernel for others.
-    pub durable: bool,
-    /// Whether O_DIRECT is set.
-    pub unbuffered: bool,
-    /// Identifies the caller's descriptor table. A write from the page cache has none.
-    pub lock_owner: Option<u64>,
-}
-
-impl Write {
-    /// Returns the commit mode for a write-through.
-    pub(crate) fn mode(self) -> WriteMode {
-        match self.append {
-            false => WriteMode::WriteThrough,
-            true if self.length > SPLIT_THRESHOLD => WriteMode::AppendPart,
-            true => WriteMode::Append,
-        }
-    }
-}
-
 /// A write that can be buffered without waiting.
-pub struct AdmittedWrite<'a> {
+pub(crate) struct AdmittedWrite<'a> {
     file: Arc<FileHandle>,
     write: Write,
     admission: Admission<'a>,
@@ -74,9 +47,50 @@ struct ReplyDelay {
     pages: bool,
 }
 
-impl Vfs {
-    /// Admits a write that needs no asynchronous preparation. Returns `None` if it needs [`Vfs::write`].
-    pub(crate) fn live_admit_write(&self, write: Write) -> Result<Option<AdmittedWrite<'_>>> {
+/// Buffers writes, or passes them to [`WriteThrough`].
+pub(crate) struct DataWriter {
+    handles: Arc<HandleTable>,
+    dirty: Arc<DirtyFiles>,
+    locks: Arc<Locks>,
+    quotas: Arc<Quotas>,
+    invalidator: Arc<Invalidator>,
+    delegations: Arc<WriteDelegations>,
+    flusher: Arc<Flusher>,
+    write_through: Arc<WriteThrough>,
+    clock: Arc<dyn Clock>,
+    runtime: Handle,
+}
+
+impl DataWriter {
+    #[expect(clippy::too_many_arguments, reason = "names each dependency")]
+    pub(crate) fn new(
+        handles: &Arc<HandleTable>,
+        dirty: &Arc<DirtyFiles>,
+        locks: &Arc<Locks>,
+        quotas: &Arc<Quotas>,
+        invalidator: &Arc<Invalidator>,
+        delegations: &Arc<WriteDelegations>,
+        flusher: &Arc<Flusher>,
+        write_through: &Arc<WriteThrough>,
+        clock: &Arc<dyn Clock>,
+        runtime: &Handle,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            handles: handles.clone(),
+            dirty: dirty.clone(),
+            locks: locks.clone(),
+            quotas: quotas.clone(),
+            invalidator: invalidator.clone(),
+            delegations: delegations.clone(),
+            flusher: flusher.clone(),
+            write_through: write_through.clone(),
+            clock: clock.clone(),
+            runtime: runtime.clone(),
+        })
+    }
+
+    /// Admits a write that needs no asynchronous preparation. Returns `None` if it needs `Vfs::write`.
+    pub(crate) fn admit_write(&self, write: Write) -> Result<Option<AdmittedWrite<'_>>> {
         let file = self.writable(write)?;
         if (write.kill_privileges && has_privileges(&file.inode))
             || file.inode.backing_file().is_some()
@@ -84,7 +98,7 @@ impl Vfs {
         {
             return Ok(None);
         }
-        let admission = self.admit(&file.inode, write, false);
+        let admission = self.delegations.admit(&file.inode, write, false);
         Ok(admission.map(|admission| AdmittedWrite {
             file,
             write,
@@ -94,7 +108,7 @@ impl Vfs {
 
     /// Buffers an admitted write and calls `acknowledge` to acknowledge it. That may precede the copy: later reads
     /// still see the data, because they wait for the buffer's lock.
-    pub fn buffer_write(
+    pub(crate) fn buffer_write(
         self: &Arc<Self>,
         to: AdmittedWrite<'_>,
         data: &[u8],
@@ -105,7 +119,7 @@ impl Vfs {
             write,
             admission,
         } = to;
-        let memory = !self.budget.charge(data.len());
+        let memory = !self.dirty.budget().charge(data.len());
         let mut buffer = file.inode.data().buffer.lock();
         let offset = position(&file.inode, &mut buffer, write);
         let delay = ReplyDelay {
@@ -113,7 +127,7 @@ impl Vfs {
             // Checked under the buffer's lock: a handle that is opened later reads the new data.
             pages: leaves_stale_pages(&file, write.unbuffered, buffer.is_cache_populated()),
         };
-        let (wall_ns, now) = (self.clock.wall_ns(), self.now());
+        let (wall_ns, now) = (self.clock.wall_ns(), self.clock.monotonic());
         // The first write must register the file as dirty before it is acknowledged.
         let reply_early = data.len() >= EARLY_REPLY_SIZE && !buffer.is_clean() && !delay.any();
         let mut acknowledge = Some(acknowledge);
@@ -129,9 +143,9 @@ impl Vfs {
             None => {}
             Some(acknowledge) if !delay.any() => acknowledge(),
             Some(acknowledge) => {
-                let (vfs, length) = (self.clone(), data.len() as u64);
+                let (this, length) = (self.clone(), data.len() as u64);
                 self.runtime.spawn(carry(async move {
-                    vfs.before_reply(&file, offset, length, delay).await;
+                    this.before_reply(&file, offset, length, delay).await;
                     acknowledge();
                 }));
             }
@@ -139,44 +153,33 @@ impl Vfs {
     }
 
     /// Buffers a write or writes it through. Waits while the dirty budget is exceeded.
-    pub(crate) async fn live_write(
+    pub(crate) async fn write(
         self: &Arc<Self>,
-        caller: &Caller,
+        file: &FileHandle,
         write: Write,
-        data: Bytes,
+        data: &Bytes,
     ) -> Result<()> {
-        let file = self.writable(write)?;
         let inode = &file.inode;
-        if write.kill_privileges {
-            self.kill_privileges(caller, inode).await?;
-        } else if file.direct {
-            // For cached writes the kernel does this itself.
-            self.kill_capabilities(caller, inode).await?;
-        }
-        self.learn_quota_mode(inode.parent()).await;
         let (offset, memory) = loop {
-            if let Some(buffered) = self.try_buffer(inode, write, &data).await {
-                if write.mode() == WriteMode::Append && !self.may_buffer(inode) {
+            if let Some(buffered) = self.try_buffer(inode, write, data).await {
+                if write.mode() == WriteMode::Append && !self.delegations.may_buffer(inode) {
                     // The last part of a split append to a shared file.
-                    self.write_out(inode).await;
+                    self.flusher.write_out(inode).await;
                     file.check_no_loss()?;
                 }
                 break buffered;
             }
-            if let Some(offset) = Box::pin(self.write_through(&file, write, &data)).await? {
+            if let Some(offset) = Box::pin(self.write_through.write(file, write, data)).await? {
                 break (offset, false);
             }
         };
-        self.correct_offset(&file, write, offset);
+        self.correct_offset(file, write, offset);
         let populated = inode.data().buffer.lock().is_cache_populated();
-        let pages = leaves_stale_pages(&file, write.unbuffered, populated);
+        let pages = leaves_stale_pages(file, write.unbuffered, populated);
         let delay = ReplyDelay { memory, pages };
-        self.before_reply(&file, offset, write.length as u64, delay)
+        self.before_reply(file, offset, write.length as u64, delay)
             .await;
-        match write.durable && file.direct {
-            true => self.live_fsync(write.handle).await,
-            false => Ok(()),
-        }
+        Ok(())
     }
 
     /// Buffers a write if that is allowed. Returns its offset, and whether the buffers are over their limit.
@@ -193,8 +196,8 @@ impl Vfs {
             None => None,
         };
         let (offset, memory) = {
-            let _admission = self.admit(inode, write, true)?;
-            let memory = !self.budget.charge(write.length);
+            let _admission = self.delegations.admit(inode, write, true)?;
+            let memory = !self.dirty.budget().charge(write.length);
             (
                 self.put(inode, data, |buffer| position(inode, buffer, write)),
                 memory,
@@ -217,22 +220,27 @@ impl Vfs {
         file.inode.note_resized(write.offset + write.length as u64);
         if !file.direct {
             // O_APPEND was set by fcntl, so cached pages are wrong too. They stay locked until the reply.
-            drop(self.spawn_invalidation(vec![vec![Stale::Inode(file.inode.id)]]));
+            drop(
+                self.invalidator
+                    .spawn_invalidation(vec![vec![Stale::Inode(file.inode.id)]]),
+            );
         }
     }
 
     /// Applies backpressure and invalidates stale pages before a write is acknowledged.
     async fn before_reply(&self, file: &FileHandle, offset: u64, length: u64, delay: ReplyDelay) {
         if delay.memory {
-            self.pressure.notify_one();
-            self.budget.wait().await;
+            self.dirty.signal_pressure();
+            self.dirty.budget().wait().await;
         }
         if delay.pages {
-            self.drop_pages(&file.inode, offset..offset + length).await;
+            self.invalidator
+                .drop_pages(&file.inode, offset..offset + length)
+                .await;
         }
     }
 
-    fn writable(&self, write: Write) -> Result<Arc<FileHandle>> {
+    pub(crate) fn writable(&self, write: Write) -> Result<Arc<FileHandle>> {
         let file = self.handles.file(write.handle)?;
         if !file.writable {
             return Err(Errno::EBADF.into());
@@ -258,7 +266,7 @@ impl Vfs {
         // A later write may commit these bytes too, and pay for them from the reservation.
         self.quotas.spend(
             inode.parent().bucket_id,
-            crate::data::reservations::write_cost(inode, data.len()),
+            crate::write_back::quotas::write_cost(inode, data.len()),
         );
         self.put(inode, data, |buffer| {
             if buffer.is_clean() {
@@ -275,7 +283,7 @@ impl Vfs {
         data: &[u8],
         position: impl FnOnce(&mut WriteBuffer) -> u64,
     ) -> u64 {
-        let (wall_ns, now) = (self.clock.wall_ns(), self.now());
+        let (wall_ns, now) = (self.clock.wall_ns(), self.clock.monotonic());
         let mut buffer = inode.data().buffer.lock();
         let offset = position(&mut buffer);
         let written = buffer.write((offset, data), wall_ns, now);
@@ -286,13 +294,13 @@ impl Vfs {
 
     fn account_write(self: &Arc<Self>, inode: &Arc<Inode>, written: Written) {
         if written.first {
-            self.dirty.insert(inode.id, inode.clone());
+            self.dirty.track(inode);
         }
-        self.budget.release(written.replaced);
+        self.dirty.budget().release(written.replaced);
         if written.pump {
-            let (vfs, inode) = (self.clone(), inode.clone());
+            let (this, inode) = (self.clone(), inode.clone());
             self.runtime
-                .spawn(carry(async move { vfs.pump(&inode).await }));
+                .spawn(carry(async move { this.flusher.pump(&inode).await }));
         }
     }
 }

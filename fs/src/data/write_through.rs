@@ -1,5 +1,5 @@
-//! Write-through for files that other clients also use, and near a quota: each write is committed before it returns, and the OM chooses
-//! the offset of an append (docs/adr/0007).
+//! Write-through for files that other clients also use, and near a quota: each write is committed before it returns,
+//! and the OM chooses the offset of an append (docs/adr/0007).
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -8,23 +8,71 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use nix::errno::Errno;
 use ozone_client::{ClientError, FileWriter};
+use ozone_common::clock::Clock;
 use ozone_common::metric;
 
 use crate::cache::handles::FileHandle;
 use crate::cache::inode::Inode;
+use crate::cache::inode::change_guard::ChangeGuard;
 use crate::cache::leases::RequestEpoch;
 use crate::cache::write_buffer::Commit;
-use crate::coherence::renewal::ChangeGuard;
-use crate::data::flush::BACKOFF;
-use crate::data::reservations::write_cost;
-use crate::data::write::Write;
+use crate::cache::write_buffer::request::Write;
+use crate::data::commit::Committer;
+use crate::data::flush::{BACKOFF, Flusher};
+use crate::data::mirrors::Mirrors;
 use crate::errno::{FsError, Result};
-use crate::vfs::Vfs;
+use crate::kernel::invalidator::Invalidator;
+use crate::session::lock_table::Locks;
+use crate::session::sessions::Sessions;
+use crate::session::timeouts::Timeouts;
 use crate::wire::{CommitRequest, Extent, WriteMode};
+use crate::write_back::quotas::{Quotas, write_cost};
+use crate::write_back::write_delegation::WriteDelegations;
 
-impl Vfs {
+/// Commits single writes.
+pub(crate) struct WriteThrough {
+    locks: Arc<Locks>,
+    sessions: Arc<Sessions>,
+    timeouts: Arc<Timeouts>,
+    quotas: Arc<Quotas>,
+    invalidator: Arc<Invalidator>,
+    delegations: Arc<WriteDelegations>,
+    committer: Arc<Committer>,
+    flusher: Arc<Flusher>,
+    mirrors: Arc<Mirrors>,
+    clock: Arc<dyn Clock>,
+}
+
+impl WriteThrough {
+    #[expect(clippy::too_many_arguments, reason = "names each dependency")]
+    pub(crate) fn new(
+        locks: &Arc<Locks>,
+        sessions: &Arc<Sessions>,
+        timeouts: &Arc<Timeouts>,
+        quotas: &Arc<Quotas>,
+        invalidator: &Arc<Invalidator>,
+        delegations: &Arc<WriteDelegations>,
+        committer: &Arc<Committer>,
+        flusher: &Arc<Flusher>,
+        mirrors: &Arc<Mirrors>,
+        clock: &Arc<dyn Clock>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            locks: locks.clone(),
+            sessions: sessions.clone(),
+            timeouts: timeouts.clone(),
+            quotas: quotas.clone(),
+            invalidator: invalidator.clone(),
+            delegations: delegations.clone(),
+            committer: committer.clone(),
+            flusher: flusher.clone(),
+            mirrors: mirrors.clone(),
+            clock: clock.clone(),
+        })
+    }
+
     /// Commits one write and returns its offset; `None` if an earlier write has obtained a delegation meanwhile.
-    pub(crate) async fn write_through(
+    pub(super) async fn write(
         &self,
         file: &FileHandle,
         write: Write,
@@ -33,15 +81,19 @@ impl Vfs {
         let (inode, data) = (&file.inode, file.inode.data());
         // The kernel may keep a page locked until the reply to this write.
         let _changing = (!file.direct).then(|| ChangeGuard::new(inode));
-        let start = (self.now(), data.page_reads.load(Ordering::Relaxed));
+        let start = (
+            self.clock.monotonic(),
+            data.page_reads.load(Ordering::Relaxed),
+        );
         let mut writer = data.writer.lock().await;
         let (bucket, cost) = (inode.parent().bucket_id, write_cost(inode, write.length));
-        if self.may_buffer(inode) && self.quotas.can_spend(bucket, cost) {
+        if self.delegations.may_buffer(inode) && self.quotas.can_spend(bucket, cost) {
             return Ok(None);
         }
-        self.revoke_delegation(inode);
-        self.drain_admitted();
-        self.write_out_locked(inode, data, &mut writer, Commit::All)
+        self.delegations.revoke(inode);
+        self.delegations.drain_admitted();
+        self.flusher
+            .write_out_locked(inode, data, &mut writer, Commit::All)
             .await;
         if !write.append {
             file.check_no_loss()?;
@@ -49,11 +101,13 @@ impl Vfs {
         let offset = self.persist_write(inode, &mut writer, write, bytes).await?;
         drop(writer);
         metrics::counter!(metric::FS_WRITE_THROUGH).increment(1);
-        self.sync_backing_file(inode).await;
+        self.mirrors.sync_backing_file(inode).await;
         if !file.direct {
             let end = offset + write.length as u64;
-            self.drop_reread_pages(inode, offset..end, start).await;
-            self.before_partial_page(inode, end).await;
+            self.invalidator
+                .drop_reread_pages(inode, offset..end, start)
+                .await;
+            self.invalidator.before_partial_page(inode, end).await;
         }
         Ok(Some(offset))
     }
@@ -74,6 +128,7 @@ impl Vfs {
             let attempt = async {
                 let offset = if write.append { 0 } else { write.offset };
                 let extents = self
+                    .flusher
                     .send(inode, &mut writer, vec![(offset, bytes.clone())])
                     .await?;
                 match self.commit_write(inode, write, extents).await {
@@ -88,7 +143,7 @@ impl Vfs {
             };
             match outcome {
                 Ok(committed) => return committed.inspect(|_| *slot = writer),
-                Err(error) if error.is_transient() => self.back_off(&mut pause).await,
+                Err(error) if error.is_transient() => self.flusher.back_off(&mut pause).await,
                 Err(error) => return Err(error),
             }
         }
@@ -98,12 +153,12 @@ impl Vfs {
         let change = CommitRequest {
             extents,
             mode: write.mode().into(),
-            session: self.session().await?.id(),
+            session: self.sessions.ensure_open().await?.id(),
             ..Default::default()
         };
         self.locks.check(inode.id)?;
         let issued = inode.request_epoch();
-        let found = self.send_commit(inode, &change).await?;
+        let found = self.committer.send_commit(inode, &change).await?;
         let (delegated, size) = (
             found.delegated,
             found.row.as_ref().map_or(0, |row| row.size),
@@ -115,7 +170,7 @@ impl Vfs {
         inode.update_from_change(found, issued);
         inode.note_shared_write();
         // The commit has ended every other grant at the OM. Recalls of this one wait for the writer's lock.
-        self.revoke_delegation(inode);
+        self.delegations.revoke(inode);
         let mut delegation = inode.data().delegation.lock();
         if delegated {
             delegation.grant(RequestEpoch {
@@ -124,7 +179,7 @@ impl Vfs {
             });
         }
         if write.mode() == WriteMode::AppendPart {
-            delegation.continue_append(self.now());
+            delegation.continue_append(self.clock.monotonic());
         }
         Ok(match write.append {
             true => size.saturating_sub(write.length as u64),

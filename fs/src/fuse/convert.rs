@@ -12,10 +12,8 @@ use nix::libc;
 
 use crate::cache::attr::Attr;
 use crate::errno::Result;
-use crate::vfs::Caller;
-use crate::vfs::live::attributes::Time;
-use crate::vfs::live::create::NewNode;
-use crate::vfs::live::remove::rename::Target;
+use crate::host::caller::Caller;
+use crate::vfs::arguments::{NewNode, Target, Time};
 use crate::wire::InodeKind;
 
 /// Preferred I/O size (`st_blksize`), in bytes.

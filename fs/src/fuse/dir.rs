@@ -7,7 +7,7 @@ use fuser::{FileHandle, INodeNo, ReplyDirectory, ReplyDirectoryPlus, Request};
 
 use crate::fuse::convert::{caller_of, file_type};
 use crate::fuse::{Fuse, reply};
-use crate::vfs::live::dir::DirEntry;
+use crate::vfs::listing::DirEntry;
 
 impl Fuse {
     pub(super) fn list(

@@ -41,13 +41,13 @@ pub(super) fn negotiate(vfs: &Vfs, config: &mut KernelConfig) -> io::Result<()> 
     locks::enable(config)?;
     let direct_mmap = config.add_capabilities(InitFlags::FUSE_DIRECT_IO_ALLOW_MMAP);
     vfs.set_direct_mmap(direct_mmap.is_ok());
-    if !vfs.is_passthrough_enabled()
+    if !vfs.passthrough().is_enabled()
         || config
             .add_capabilities(InitFlags::FUSE_PASSTHROUGH)
             .is_err()
         || config.set_max_stack_depth(1).is_err()
     {
-        vfs.disable_passthrough();
+        vfs.passthrough().disable();
     }
     let sizes = [
         config.set_max_write(MAX_WRITE).is_ok(),

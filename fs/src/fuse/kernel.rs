@@ -9,8 +9,8 @@ use fuser::{INodeNo, Notifier};
 
 use crate::fuse::notify_threads::NotifyThreads;
 use crate::host::inner_mounts;
-use crate::kernel::invalidator::{KernelCache, Stale};
-use crate::mount::mountpoint;
+use crate::host::mount_table::mounted_at;
+use crate::kernel::{KernelCache, Stale};
 
 /// `FUSE_NOTIFY_INVAL_INODE` of the kernel's fuse.h.
 const INVAL_INODE: i32 = 2;
@@ -34,7 +34,7 @@ pub(crate) struct Kernel {
 impl Kernel {
     /// `path` is the mount point. Blocks.
     pub(crate) fn new(notifier: Notifier, notify_threads: NotifyThreads, path: &Path) -> Self {
-        let mounted = mountpoint::mounted_at(path).ok().flatten();
+        let mounted = mounted_at(path).ok().flatten();
         let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
         Self {
             notifier,

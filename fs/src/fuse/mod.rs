@@ -33,10 +33,7 @@ use crate::fuse::convert::{caller_of, node_of, owned, rename_target, time};
 use crate::fuse::passthrough::ReplyRegistry;
 use crate::fuse::reply::{done, xattr};
 use crate::vfs::Vfs;
-use crate::vfs::live::attributes::Changes;
-use crate::vfs::live::create::NewNode;
-use crate::vfs::live::io::fallocate::FileRange;
-use crate::vfs::live::remove::rename::Name;
+use crate::vfs::arguments::{Changes, FileRange, Name, NewNode};
 use crate::wire::{InodeKind, XAttr};
 
 /// Serves a [`Vfs`] to the kernel.

@@ -3,7 +3,8 @@
 //! An invalidation waits for a page lock or a directory lock, whose holder may be a system call that waits for this
 //! mount. If the process is killed then, the thread stays in the kernel until that call ends. Each thread therefore has
 //! a private descriptor table that holds only a clone of the FUSE device, from which no request is read. All other
-//! descriptors close when the other threads exit, which frees ports and locks and wakes the [guard](crate::mount::guard).
+//! descriptors close when the other threads exit, which frees ports and locks and wakes the
+//! [guard](crate::mount::guard).
 
 use std::collections::VecDeque;
 use std::fs::{File, OpenOptions};

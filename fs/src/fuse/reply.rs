@@ -14,11 +14,11 @@ use fuser::{
 use nix::libc;
 
 use crate::cache::attr::AttrReply;
+use crate::cache::handles::open::Opened;
 use crate::errno::FsError;
 use crate::fuse::convert::{file_attr, negative_attr};
-use crate::vfs::live::dir::DirEntry;
-use crate::vfs::live::lookup::LookupReply;
-use crate::vfs::live::open::Opened;
+use crate::kernel::entries::LookupReply;
+use crate::vfs::listing::DirEntry;
 use crate::vfs::router::is_persistent;
 use crate::vfs::statfs::{BLOCK, StatFs};
 

@@ -39,7 +39,7 @@ impl Fuse {
     {
         // The future takes kilobytes. Boxing avoids copying it on each move.
         let work = Box::pin(work);
-        let (retries, thread) = (self.vfs.stale_retries.clone(), caller_of(req).pid);
+        let (retries, thread) = (self.vfs.stale_retries().clone(), caller_of(req).pid);
         let task = async move {
             match work.await {
                 Ok(done) => respond(reply, done),
@@ -72,7 +72,10 @@ impl Fuse {
 
     /// Returns the profiler if it records.
     pub(super) fn profiler(&self) -> Option<Arc<Profiler>> {
-        self.vfs.profiler.is_on().then(|| self.vfs.profiler.clone())
+        self.vfs
+            .profiler()
+            .is_on()
+            .then(|| self.vfs.profiler().clone())
     }
 
     /// Called before a read or write of `bytes`.

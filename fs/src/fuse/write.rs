@@ -5,7 +5,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use fuser::{FileHandle, LockOwner, OpenFlags, ReplyWrite, Request, WriteFlags};
 
-use crate::data::write::Write;
+use crate::cache::write_buffer::request::Write;
 use crate::fuse::convert::caller_of;
 use crate::fuse::{Fuse, reply};
 

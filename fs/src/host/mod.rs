@@ -1,5 +1,7 @@
 //! Facts about this machine: calling processes, mount tables and the clock of leases.
 
-pub mod boot_clock;
-pub mod inner_mounts;
-pub mod processes;
+pub(crate) mod boot_clock;
+pub(crate) mod caller;
+pub(crate) mod inner_mounts;
+pub(crate) mod mount_table;
+pub(crate) mod processes;

@@ -3,37 +3,61 @@
 
 use std::sync::Arc;
 
+use ozone_common::clock::Clock;
 use ozone_common::metric;
 use tokio::sync::watch;
 
-use crate::data::flush::TICK;
-use crate::vfs::Vfs;
+use crate::cache::inode::table::InodeTable;
+use crate::kernel::invalidator::Invalidator;
+use crate::settings::{Settings, TICK};
 
-/// While the inode table exceeds its limit, evicts down to three quarters of that. Runs until `stop`.
-pub(crate) async fn eviction_loop(vfs: Arc<Vfs>, mut stop: watch::Receiver<bool>) {
-    let (limit, mut last_pass) = (vfs.cached_inodes, 0);
-    loop {
-        tokio::select! {
-            () = vfs.clock.sleep(TICK) => {}
-            _ = stop.changed() => return,
-        }
-        let (cached, inserts) = (vfs.inodes.len(), vfs.inodes.inserts());
-        metrics::gauge!(metric::FS_CACHED_INODES).set(cached as f64);
-        // Passes need new inodes in between, which limits their cost while processes hold the old ones.
-        if cached > limit && inserts > last_pass + limit as u64 / 16 {
-            last_pass = inserts;
-            let vfs = vfs.clone();
-            // The task fails only by a panic, which is logged.
-            let _ = tokio::task::spawn_blocking(move || vfs.evict(limit / 4 * 3)).await;
-        }
-    }
+/// Keeps the inode table within its limit.
+pub(crate) struct Evictor {
+    cached_inodes: usize,
+    inodes: Arc<InodeTable>,
+    invalidator: Arc<Invalidator>,
+    clock: Arc<dyn Clock>,
 }
 
-impl Vfs {
+impl Evictor {
+    pub(crate) fn new(
+        settings: &Settings,
+        inodes: &Arc<InodeTable>,
+        invalidator: &Arc<Invalidator>,
+        clock: &Arc<dyn Clock>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            cached_inodes: settings.cached_inodes,
+            inodes: inodes.clone(),
+            invalidator: invalidator.clone(),
+            clock: clock.clone(),
+        })
+    }
+
+    /// While the inode table exceeds its limit, evicts down to three quarters of that. Runs until `stop`.
+    pub(crate) async fn run(self: Arc<Self>, mut stop: watch::Receiver<bool>) {
+        let (limit, mut last_pass) = (self.cached_inodes, 0);
+        loop {
+            tokio::select! {
+                () = self.clock.sleep(TICK) => {}
+                _ = stop.changed() => return,
+            }
+            let (cached, inserts) = (self.inodes.len(), self.inodes.inserts());
+            metrics::gauge!(metric::FS_CACHED_INODES).set(cached as f64);
+            // Passes need new inodes in between, which limits their cost while processes hold the old ones.
+            if cached > limit && inserts > last_pass + limit as u64 / 16 {
+                last_pass = inserts;
+                let this = self.clone();
+                // The task fails only by a panic, which is logged.
+                let _ = tokio::task::spawn_blocking(move || this.evict(limit / 4 * 3)).await;
+            }
+        }
+    }
+
     /// Blocks.
     fn evict(&self, keep: usize) {
         let referenced = self.inodes.evict_oldest(keep);
-        if let Some(kernel) = self.kernel.get() {
+        if let Some(kernel) = self.invalidator.kernel() {
             kernel.prune(&referenced);
         }
     }

@@ -1,23 +1,38 @@
 //! Detection of overlays that have a layer on this mount.
 //!
 //! An overlay pins the directory entries of its layers. If one of them fails revalidation, the overlay returns ESTALE
-//! for that name from then on. A new epoch and a [node alias](crate::cache::alias) both have this effect, so the mount avoids
-//! them. The mount table names layers by paths that may be relative or of another namespace. The mount recognises an
-//! overlay by the extended attributes that it reads instead: of the upper layer's root, and of files in all layers.
+//! for that name from then on. A new epoch and a [node alias](crate::cache::alias) both have this effect, so the mount
+//! avoids them. The mount table names layers by paths that may be relative or of another namespace. The mount
+//! recognises an overlay by the extended attributes that it reads instead: of the upper layer's root, and of files in
+//! all layers.
 
 use std::iter::successors;
-use std::sync::atomic::Ordering;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::cache::inode::ROOT;
-use crate::vfs::Vfs;
+use crate::cache::inode::table::InodeTable;
 
 const PREFIXES: [&[u8]; 2] = [b"trusted.overlay.", b"user.overlay."];
 /// Bounds the walk: cached locations can form a cycle after renames by other clients.
 const MAX_DEPTH: usize = 4096;
 
-impl Vfs {
+/// Knows which inodes an overlay uses.
+pub(crate) struct Overlays {
+    overlaid: AtomicBool,
+    inodes: Arc<InodeTable>,
+}
+
+impl Overlays {
+    pub(crate) fn new(inodes: &Arc<InodeTable>) -> Arc<Self> {
+        Arc::new(Self {
+            overlaid: AtomicBool::default(),
+            inodes: inodes.clone(),
+        })
+    }
+
     /// Notes that the attribute `name` of an inode is read.
-    pub(crate) fn detect_overlay(&self, ino: u64, name: &[u8]) {
+    pub(crate) fn detect(&self, ino: u64, name: &[u8]) {
         if PREFIXES.iter().any(|prefix| name.starts_with(prefix)) {
             self.overlaid.store(true, Ordering::Relaxed);
             if let Some(inode) = self.inodes.peek(ino) {
@@ -27,7 +42,7 @@ impl Vfs {
     }
 
     /// Whether an overlay has used this mount since it started.
-    pub(crate) fn is_overlaid(&self) -> bool {
+    pub(super) fn is_overlaid(&self) -> bool {
         self.overlaid.load(Ordering::Relaxed)
     }
 

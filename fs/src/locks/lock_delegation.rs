@@ -10,8 +10,8 @@ use futures::{StreamExt, stream};
 use ozone_client::{ClientError, Session};
 use tokio::sync::Notify;
 
+use crate::locks::LockManager;
 use crate::session::lock_table::{Delegation, LockedFile};
-use crate::vfs::Vfs;
 use crate::wire::{Change, LockOutcome};
 
 /// An unused delegation is returned after this time: if the mount died, it would delay all locks in the bucket.
@@ -19,13 +19,13 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Pause before a refused delegation is requested again.
 const BACKOFF: Duration = Duration::from_secs(3);
 /// Pause before a failed request is repeated.
-pub(crate) const RETRY_DELAY: Duration = Duration::from_millis(100);
+pub(super) const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// Files whose locks are sent concurrently.
 const CONCURRENCY: usize = 64;
 
-impl Vfs {
+impl LockManager {
     /// Starts to return the delegations that the OM recalls with these changes.
-    pub(crate) fn recall_locks(&self, changes: &[Change]) {
+    pub(crate) fn recall(&self, changes: &[Change]) {
         for change in changes.iter().filter(|change| change.recall_locks) {
             if let Some(delegation) = self.locks.table.lock().delegations.get(&change.object_id) {
                 delegation.recalled.notify_one();
@@ -34,23 +34,23 @@ impl Vfs {
     }
 
     /// Requests the delegation of the file's bucket in the background.
-    pub(crate) fn request_delegation(self: &Arc<Self>, file: &LockedFile<'_>) {
+    pub(super) fn request_delegation(self: &Arc<Self>, file: &LockedFile<'_>) {
         let Some(bucket) = file.bucket else { return };
         let recalled = match self.locks.table.lock().delegations.entry(bucket) {
             Entry::Vacant(entry) => entry.insert(Delegation::default()).recalled.clone(),
             Entry::Occupied(_) => return,
         };
-        let vfs = self.clone();
+        let this = self.clone();
         self.runtime.spawn(async move {
-            let session = vfs.current_session();
-            if vfs.set_delegation(&session, bucket, true).await {
-                vfs.hold_delegation(&session, bucket, &recalled).await;
-                vfs.hand_over_locks(bucket).await;
-                vfs.set_delegation(&session, bucket, false).await;
+            let session = this.sessions.current();
+            if this.set_delegation(&session, bucket, true).await {
+                this.hold_delegation(&session, bucket, &recalled).await;
+                this.hand_over_locks(bucket).await;
+                this.set_delegation(&session, bucket, false).await;
             } else {
-                vfs.clock.sleep(BACKOFF).await;
+                this.clock.sleep(BACKOFF).await;
             }
-            vfs.locks.table.lock().delegations.remove(&bucket);
+            this.locks.table.lock().delegations.remove(&bucket);
         });
     }
 
@@ -58,7 +58,8 @@ impl Vfs {
     async fn set_delegation(&self, session: &Session, bucket: u64, hold: bool) -> bool {
         while session.check().is_ok() {
             match self
-                .namespace
+                .sessions
+                .namespace()
                 .delegate_locks(session.id(), bucket, hold)
                 .await
             {
@@ -108,17 +109,17 @@ impl Vfs {
     }
 
     /// Corrects the OM's table in the background, after a request failed with an unknown outcome.
-    pub(crate) fn sync_locks_later(self: &Arc<Self>, file: &LockedFile<'_>) {
-        let (vfs, id, bucket) = (self.clone(), file.id, file.bucket);
+    pub(super) fn sync_locks_later(self: &Arc<Self>, file: &LockedFile<'_>) {
+        let (this, id, bucket) = (self.clone(), file.id, file.bucket);
         self.runtime
-            .spawn(async move { vfs.sync_locks(&vfs.locks.file(id, bucket)).await });
+            .spawn(async move { this.sync_locks(&this.locks.file(id, bucket)).await });
     }
 
     /// Returns when the OM has the file's locks, or the session has expired.
     async fn sync_locks(&self, file: &LockedFile<'_>) {
         loop {
             let turn = file.gate.turn.lock().await;
-            let session = self.current_session();
+            let session = self.sessions.current();
             if session.check().is_err()
                 || self.locks.is_lost(file.id)
                 || file.with(|state| state.is_stored())

@@ -1,44 +1,102 @@
 //! `flock`, `fcntl` and OFD locks. The mount decides conflicts among its own processes, the OM those between mounts.
 //! A lock lasts as long as the mount's session. See "File locks" in docs/architecture.md.
 
-pub mod lock_delegation;
-pub mod release;
-pub mod wait;
+mod lock_delegation;
+mod release;
+mod wait;
 
 use std::pin::pin;
 use std::sync::Arc;
 
 use nix::errno::Errno;
 use ozone_client::{ClientError, Session};
+use ozone_common::clock::Clock;
+use tokio::runtime::Handle;
+use tokio::sync::watch;
 
+use crate::cache::inode::table::InodeTable;
+use crate::cache::leases::Leases;
+use crate::data::flush::Flusher;
+use crate::data::mirrors::Mirrors;
 use crate::errno::Result;
-use crate::kernel::invalidator::Stale;
-use crate::session::lock_table::{LockedFile, Table, ranges};
-use crate::vfs::Vfs;
+use crate::kernel::Stale;
+use crate::kernel::invalidator::Invalidator;
+use crate::passthrough::Passthrough;
+use crate::session::lock_table::{LockedFile, Locks, Table, ranges};
+use crate::session::requests::Requests;
+use crate::session::sessions::Sessions;
 use crate::wire::{FileLock, LockOutcome, SetLocksRequest};
 
 /// The open file that a lock request came through.
 #[derive(Debug, Clone, Copy)]
-pub struct OpenFile {
+pub(crate) struct OpenFile {
     /// Inode number.
-    pub ino: u64,
+    pub(crate) ino: u64,
     /// Number of the handle.
-    pub handle: u64,
+    pub(crate) handle: u64,
 }
 
-impl Vfs {
+/// Takes and releases file locks, and keeps locked data coherent.
+pub(crate) struct LockManager {
+    leases: Arc<Leases>,
+    inodes: Arc<InodeTable>,
+    locks: Arc<Locks>,
+    sessions: Arc<Sessions>,
+    invalidator: Arc<Invalidator>,
+    requests: Arc<Requests>,
+    flusher: Arc<Flusher>,
+    mirrors: Arc<Mirrors>,
+    passthrough: Arc<Passthrough>,
+    clock: Arc<dyn Clock>,
+    runtime: Handle,
+    stop: watch::Receiver<bool>,
+}
+
+impl LockManager {
+    #[expect(clippy::too_many_arguments, reason = "names each dependency")]
+    pub(crate) fn new(
+        leases: &Arc<Leases>,
+        inodes: &Arc<InodeTable>,
+        locks: &Arc<Locks>,
+        sessions: &Arc<Sessions>,
+        invalidator: &Arc<Invalidator>,
+        requests: &Arc<Requests>,
+        flusher: &Arc<Flusher>,
+        mirrors: &Arc<Mirrors>,
+        passthrough: &Arc<Passthrough>,
+        clock: &Arc<dyn Clock>,
+        runtime: &Handle,
+        stop: &watch::Sender<bool>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            leases: leases.clone(),
+            inodes: inodes.clone(),
+            locks: locks.clone(),
+            sessions: sessions.clone(),
+            invalidator: invalidator.clone(),
+            requests: requests.clone(),
+            flusher: flusher.clone(),
+            mirrors: mirrors.clone(),
+            passthrough: passthrough.clone(),
+            clock: clock.clone(),
+            runtime: runtime.clone(),
+            stop: stop.subscribe(),
+        })
+    }
+
     /// Takes or converts a lock. `interrupted` is polled while the request waits for another holder.
     ///
     /// Fails with EAGAIN on a conflict unless `blocking`, EINTR once `interrupted` completes, EDEADLK, ENOLCK above
     /// the limits of [`FileLock`], and EIO while a process relies on a lost lock on the file.
-    pub async fn lock(
+    pub(crate) async fn lock(
         self: &Arc<Self>,
         open: OpenFile,
+        bucket: Option<u64>,
         lock: FileLock,
         blocking: bool,
         interrupted: impl Future<Output = ()>,
     ) -> Result<()> {
-        let file = self.locked_file(open)?;
+        let file = self.locks.file(open.ino, bucket);
         let mut interrupted = pin!(interrupted);
         while !self.try_lock(&file, open.handle, lock).await? {
             let converts = lock.flock && file.with(|state| state.handles.contains_key(&lock.owner));
@@ -67,12 +125,14 @@ impl Vfs {
     }
 
     /// `F_GETLK`: a lock that conflicts with `lock`. Its pid is 0 if another mount holds it.
-    pub async fn test_lock(
-        self: &Arc<Self>,
+    pub(crate) async fn test_lock(
+        &self,
         open: OpenFile,
+        bucket: Option<u64>,
         lock: FileLock,
     ) -> Result<Option<FileLock>> {
-        self.find_conflict(&self.locked_file(open)?, lock).await
+        self.find_conflict(&self.locks.file(open.ino, bucket), lock)
+            .await
     }
 
     /// The session that holds the locks on the file, 0 if it has none. Fails with EIO if they were lost.
@@ -80,12 +140,8 @@ impl Vfs {
         if !self.locks.is_locked(id) {
             return Ok(0);
         }
-        let session = self.session().await?;
+        let session = self.sessions.ensure_open().await?;
         self.locks.check(id).map(|()| session.id())
-    }
-
-    fn locked_file(self: &Arc<Self>, open: OpenFile) -> Result<LockedFile<'_>> {
-        Ok(self.locks.file(open.ino, self.lock_bucket(open.handle)?))
     }
 
     /// Whether the mount knows all locks on the file. A live lease proves that the session has not expired.
@@ -124,7 +180,7 @@ impl Vfs {
             // A downgrade admits readers.
             self.commit_locked_data(file).await;
         }
-        let session = self.session().await?;
+        let session = self.sessions.ensure_open().await?;
         self.locks.check(file.id)?;
         let stored = self.store_locks(file, &session, &locks).await;
         if !stored.inspect_err(|_| self.sync_locks_later(file))? {
@@ -157,7 +213,8 @@ impl Vfs {
             locks: locks.to_vec(),
         };
         match self
-            .namespace
+            .sessions
+            .namespace()
             .set_locks(request)
             .await
             .map(|reply| reply.outcome())
@@ -185,36 +242,37 @@ impl Vfs {
     }
 
     /// Commits the file's buffered data for the next holder. A failure is reported by fsync and close.
-    async fn commit_locked_data(self: &Arc<Self>, file: &LockedFile<'_>) {
+    async fn commit_locked_data(&self, file: &LockedFile<'_>) {
         let Some(inode) = self.inodes.peek(file.id) else {
             return;
         };
-        if let Err(error) = self.collect_mmap_writes(&inode).await {
+        if let Err(error) = self.passthrough.collect_mmap_writes(&inode).await {
             inode.record_failure(error);
         }
-        self.write_out(&inode).await;
+        self.flusher.write_out(&inode).await;
     }
 
     /// Drops cached pages that may predate the last holder's writes: a mount whose lease lapsed misses invalidations.
-    async fn revalidate_locked_data(self: &Arc<Self>, file: &LockedFile<'_>) {
+    async fn revalidate_locked_data(&self, file: &LockedFile<'_>) {
         let Some(inode) = self.inodes.peek(file.id) else {
             return;
         };
-        let refreshed = self.revalidate(&inode).await.is_ok();
+        let refreshed = self.requests.revalidate(&inode).await.is_ok();
         let version = inode.with_row(|row| row.data_version);
         // Once per version: an invalidation disturbs the reads of processes that share the lock.
         let checked = inode.data().version_at_last_lock.lock().replace(version);
         if !refreshed || ![inode.cached(), checked].contains(&Some(version)) {
-            self.sync_backing_file(&inode).await;
-            let began = self.now();
+            self.mirrors.sync_backing_file(&inode).await;
+            let began = self.clock.monotonic();
             self.invalidate_locked_data(file).await;
             inode.data().end.lock().pages_dropped(began);
         }
-        self.await_invalidations(&inode).await;
+        self.invalidator.await_invalidations(&inode).await;
     }
 
     async fn invalidate_locked_data(&self, file: &LockedFile<'_>) {
-        self.spawn_invalidation(vec![vec![Stale::Inode(file.id)]])
+        self.invalidator
+            .spawn_invalidation(vec![vec![Stale::Inode(file.id)]])
             .await;
     }
 }

@@ -6,24 +6,34 @@ use std::time::Duration;
 use nix::errno::Errno;
 
 use crate::errno::Result;
-use crate::locks::OpenFile;
+use crate::locks::{LockManager, OpenFile};
 use crate::session::lock_table::{FileState, LockedFile, ranges};
-use crate::vfs::Vfs;
 use crate::wire::{FileLock, LockQuery};
 
 /// The kernel releases a handle only after close(2) has returned, and does not say which close is the last. For this
 /// long after a close, a conflicting request waits for the release instead of failing.
 const RELEASE_WINDOW: Duration = Duration::from_millis(250);
 
-impl Vfs {
+impl LockManager {
     /// Unlocks the owner's `range`. Fails with ENOLCK if a split exceeds the limits of [`FileLock`].
-    pub async fn unlock(self: &Arc<Self>, open: OpenFile, range: FileLock) -> Result<()> {
-        self.remove_range(&self.locked_file(open)?, range).await
+    pub(crate) async fn unlock(
+        self: &Arc<Self>,
+        open: OpenFile,
+        bucket: Option<u64>,
+        range: FileLock,
+    ) -> Result<()> {
+        self.remove_range(&self.locks.file(open.ino, bucket), range)
+            .await
     }
 
     /// Ends the `fcntl` locks of a process that closes any descriptor of the file.
-    pub async fn close_locks(self: &Arc<Self>, open: OpenFile, owner: u64) -> Result<()> {
-        let file = self.locked_file(open)?;
+    pub(crate) async fn close_locks(
+        self: &Arc<Self>,
+        open: OpenFile,
+        bucket: Option<u64>,
+        owner: u64,
+    ) -> Result<()> {
+        let file = self.locks.file(open.ino, bucket);
         self.remove_owners(&file, |found, _| found == owner).await?;
         if !file.with(|state| state.handles.values().any(|handle| *handle == open.handle)) {
             return Ok(());
@@ -33,13 +43,17 @@ impl Vfs {
             let hint = Box::pin(self.query_lock(&file, FileLock::default(), LockQuery::Closing));
             let _ = tokio::time::timeout(RELEASE_WINDOW, hint).await;
         }
-        file.with(|state| state.closing_until = self.now() + RELEASE_WINDOW);
+        file.with(|state| state.closing_until = self.clock.monotonic() + RELEASE_WINDOW);
         Ok(())
     }
 
-    /// Ends the locks of a handle, before [`Vfs::release`].
-    pub async fn release_locks(self: &Arc<Self>, open: OpenFile) -> Result<()> {
-        let file = self.locked_file(open)?;
+    /// Ends the locks of a handle, before `Vfs::release`.
+    pub(crate) async fn release_locks(
+        self: &Arc<Self>,
+        open: OpenFile,
+        bucket: Option<u64>,
+    ) -> Result<()> {
+        let file = self.locks.file(open.ino, bucket);
         self.remove_owners(&file, |_, handle| handle == open.handle)
             .await
     }
@@ -69,7 +83,7 @@ impl Vfs {
         Box::pin(self.reduce_locks(file, rest)).await
     }
 
-    pub(crate) async fn remove_range(
+    pub(super) async fn remove_range(
         self: &Arc<Self>,
         file: &LockedFile<'_>,
         range: FileLock,
@@ -99,7 +113,7 @@ impl Vfs {
         };
         // Under a lost lock this discards the data, before the file accepts writes again.
         self.commit_locked_data(file).await;
-        let session = self.current_session();
+        let session = self.sessions.current();
         let mut stored = Ok(true);
         if self.locks.is_lost(file.id) {
             self.invalidate_locked_data(file).await;

@@ -1,23 +1,22 @@
 //! Testing for conflicting locks, and waiting for their end. These futures change no lock and may be dropped.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use nix::errno::Errno;
 use ozone_client::ClientError;
 
 use crate::errno::Result;
+use crate::locks::LockManager;
 use crate::session::lock_table::LockedFile;
-use crate::vfs::Vfs;
 use crate::wire::{FileLock, LockOutcome, LockQuery, LockResponse, QueryLockRequest};
 
 /// How long a process waits for another on this mount before the OM searches for a cycle through other mounts.
 const LOCAL_WAIT: Duration = Duration::from_secs(1);
 
-impl Vfs {
+impl LockManager {
     /// Returns a conflicting lock on any mount. Waits for releases in flight, and for the return of a delegation.
-    pub(crate) async fn find_conflict(
-        self: &Arc<Self>,
+    pub(super) async fn find_conflict(
+        &self,
         file: &LockedFile<'_>,
         lock: FileLock,
     ) -> Result<Option<FileLock>> {
@@ -40,14 +39,14 @@ impl Vfs {
     }
 
     /// Waits for `released` as long as the release of a closed handle may be in flight.
-    pub(crate) async fn await_release(
+    pub(super) async fn await_release(
         &self,
         file: &LockedFile<'_>,
         released: impl Future<Output = ()>,
     ) {
         let left = file
             .with(|state| state.closing_until)
-            .saturating_sub(self.now());
+            .saturating_sub(self.clock.monotonic());
         if !left.is_zero() {
             tokio::select! {
                 () = released => {}
@@ -57,7 +56,7 @@ impl Vfs {
     }
 
     /// Waits until another attempt may succeed. Fails with EDEADLK.
-    pub(crate) async fn wait_until_free(
+    pub(super) async fn wait_until_free(
         &self,
         file: &LockedFile<'_>,
         lock: FileLock,
@@ -102,7 +101,7 @@ impl Vfs {
     }
 
     /// Sends a query, again in the next session if this one has expired.
-    pub(crate) async fn query_lock(
+    pub(super) async fn query_lock(
         &self,
         file: &LockedFile<'_>,
         lock: FileLock,
@@ -110,7 +109,7 @@ impl Vfs {
     ) -> Result<LockResponse> {
         loop {
             // Leaves opening the next session to the renewal task, because that must not be cancelled halfway.
-            let session = self.current_session();
+            let session = self.sessions.current();
             let request = QueryLockRequest {
                 session: session.id(),
                 bucket_id: file.bucket.unwrap_or_default(),
@@ -118,7 +117,7 @@ impl Vfs {
                 lock: Some(lock),
                 query: query.into(),
             };
-            match self.namespace.query_lock(request).await {
+            match self.sessions.namespace().query_lock(request).await {
                 Err(ClientError::SessionExpired) if !*self.stop.borrow() => {}
                 reply => return Ok(reply?),
             }

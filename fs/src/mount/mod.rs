@@ -1,8 +1,8 @@
 //! Mounts the filesystem, and unmounts it without losing buffered data.
 
 pub mod guard;
-pub mod mountpoint;
-pub mod options;
+mod mountpoint;
+pub(crate) mod options;
 
 use std::fs::OpenOptions;
 use std::io;
@@ -26,10 +26,12 @@ use crate::fuse::Fuse;
 use crate::fuse::busy_poll::BusyPoll;
 use crate::fuse::kernel::Kernel;
 use crate::fuse::notify_threads::NotifyThreads;
+use crate::host::mount_table::mounted_at;
 use crate::mount::guard::Guard;
 use crate::mount::options::MountOptions;
 use crate::profile;
-use crate::vfs::{Vfs, VfsOptions};
+use crate::settings::Settings;
+use crate::vfs::Vfs;
 
 /// The error of a mount or an unmount.
 #[derive(Debug, thiserror::Error)]
@@ -155,7 +157,7 @@ pub fn mount(
 ) -> BoxFuture<'_, Result<MountedFs, MountError>> {
     Box::pin(async move {
         let path = check(mountpoint, &options).await?;
-        let vfs = Vfs::start(client, vfs_options(&path, &options)).await?;
+        let vfs = Vfs::start(client, settings(&path, &options)).await?;
         let guard = options.guard.clone();
         let (session, notify_threads) = match start(path.clone(), options, vfs.clone()).await {
             Ok(started) => started,
@@ -195,7 +197,7 @@ async fn start_guard(program: PathBuf, device: io::Result<OwnedFd>) -> Option<Gu
     tokio::task::spawn_blocking(started).await.ok().flatten()
 }
 
-fn vfs_options(path: &Path, options: &MountOptions) -> VfsOptions {
+fn settings(path: &Path, options: &MountOptions) -> Settings {
     let host = nix::unistd::gethostname().unwrap_or_default();
     let description = format!(
         "mount {} on {} (pid {})",
@@ -203,7 +205,7 @@ fn vfs_options(path: &Path, options: &MountOptions) -> VfsOptions {
         host.display(),
         std::process::id()
     );
-    VfsOptions {
+    Settings {
         description,
         dirty_limit: options.dirty_limit,
         cached_inodes: options.cached_inodes,
@@ -325,7 +327,7 @@ async fn supervise(
     {
         Ok(listener) => Some(AbortOnDropHandle::new(tokio::spawn(profile::serve(
             listener,
-            vfs.clone(),
+            vfs.profiler().clone(),
         )))),
         Err(error) => {
             tracing::info!(%error, "`ozone profile` is not available for this mount");
@@ -425,7 +427,7 @@ fn umount_as_user(path: &Path, flags: MntFlags) -> Result<(), MountError> {
         error,
     })?;
     let text = String::from_utf8_lossy(&output.stderr);
-    let gone = || matches!(mountpoint::mounted_at(path), Ok(None));
+    let gone = || matches!(mounted_at(path), Ok(None));
     match output.status.success() {
         true => Ok(()),
         // Already unmounted.

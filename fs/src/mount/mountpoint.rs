@@ -1,7 +1,7 @@
-//! Validates mount points and reads the kernel's mount table.
+//! Validates mount points and sets their read-ahead window.
 
 use std::ffi::OsStr;
-use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
@@ -10,58 +10,8 @@ use nix::libc;
 use nix::mount::{MntFlags, umount2};
 use nix::sys::statvfs::statvfs;
 
+use crate::host::mount_table::{Mounted, mounted_at};
 use crate::mount::MountError;
-
-/// A line of `/proc/self/mountinfo`.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Mounted {
-    /// `major:minor` of the filesystem.
-    pub(crate) device: String,
-    pub(crate) path: PathBuf,
-    /// Filesystem type, such as `fuse.ozone` or `ext4`.
-    pub(crate) kind: String,
-}
-
-/// Returns the topmost mount at `path`, if any.
-pub(crate) fn mounted_at(path: &Path) -> io::Result<Option<Mounted>> {
-    let table = fs::read("/proc/self/mountinfo")?;
-    Ok(table
-        .split(|b| *b == b'\n')
-        .filter_map(parse)
-        .rfind(|mount| mount.path == path))
-}
-
-fn parse(line: &[u8]) -> Option<Mounted> {
-    let fields: Vec<&[u8]> = line.split(|b| *b == b' ').collect();
-    let dash = fields.iter().position(|field| *field == b"-")?;
-    let text = |at: usize| {
-        fields
-            .get(at)
-            .map(|field| String::from_utf8_lossy(field).into_owned())
-    };
-    Some(Mounted {
-        device: text(2)?,
-        path: unescape(fields.get(4)?),
-        kind: text(dash + 1)?,
-    })
-}
-
-/// Decodes octal escapes such as `\040`.
-fn unescape(field: &[u8]) -> PathBuf {
-    let mut out = Vec::with_capacity(field.len());
-    let mut rest = field;
-    while let [first, tail @ ..] = rest {
-        if let (b'\\', [a, b, c, after @ ..]) = (first, tail) {
-            let digit = |d: &u8| u32::from(d.wrapping_sub(b'0'));
-            out.push(u8::try_from(digit(a) * 64 + digit(b) * 8 + digit(c)).unwrap_or(b'?'));
-            rest = after;
-        } else {
-            out.push(*first);
-            rest = tail;
-        }
-    }
-    PathBuf::from(std::ffi::OsString::from_vec(out))
-}
 
 /// Validates a mount point and returns its absolute path.
 pub(crate) fn check(path: &Path, nonempty: bool) -> Result<PathBuf, MountError> {
@@ -135,18 +85,6 @@ pub(crate) fn set_read_ahead(path: &Path, bytes: usize) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn mountinfo_lines_are_parsed() {
-        let line = br"36 35 98:0 /mnt1 /mnt/my\040files\134x rw,noatime shared:1 master:2 - ext3 /dev/root rw";
-        let mount = parse(line).unwrap();
-        assert_eq!(mount.path, Path::new("/mnt/my files\\x"));
-        assert_eq!(
-            (mount.device.as_str(), mount.kind.as_str()),
-            ("98:0", "ext3")
-        );
-        assert_eq!(parse(b"nonsense"), None);
-    }
 
     #[test]
     fn each_invalid_mount_point_has_its_own_error() {

@@ -57,8 +57,8 @@ pub struct MountOptions {
     pub asks_om: bool,
     /// `default_permissions`: the kernel must check modes, which excludes `rights=om`.
     pub default_permissions: bool,
-    /// The executable that runs the [guard](crate::mount::guard). Without a guard, killing this process can leave a hung
-    /// mount.
+    /// The executable that runs the [guard](crate::mount::guard). Without a guard, killing this process can leave a
+    /// hung mount.
     pub guard: Option<PathBuf>,
 }
 

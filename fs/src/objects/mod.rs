@@ -3,8 +3,9 @@
 //! No leases cover these keys, so every lookup goes to the OM. A file's inode number derives from its object id and a
 //! directory's from its path, so the numbers are the same on every mount.
 
-pub mod owners;
-pub mod writer;
+pub(crate) mod owners;
+pub(crate) mod quota;
+pub(crate) mod writer;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -20,9 +21,9 @@ use parking_lot::Mutex;
 use crate::cache::alias::KernelView;
 use crate::cache::attr::Attr;
 use crate::cache::listing::cursor::Cursor;
+use crate::cache::numbers::{OBJECT_HANDLES, OBJECT_INODES, SNAPSHOTS};
 use crate::errno::Result;
 use crate::objects::writer::ObjectWriter;
-use crate::vfs::router::{OBJECT_HANDLES, OBJECT_INODES, SNAPSHOTS};
 use crate::wire::{self, DirRef, InodeRow};
 
 /// Marks an inode number whose lower bits are the hash of a path instead of an object id.
@@ -367,15 +368,10 @@ impl Objects {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::*;
-    use crate::vfs::router::TreeKind;
 
-    fn is_object(ino: u64) -> bool {
-        TreeKind::of_inode(ino) == TreeKind::Objects
-    }
-
-    fn location(path: &str) -> ObjectPath {
+    pub(crate) fn location(path: &str) -> ObjectPath {
         let root = DirRef {
             volume_id: 2,
             bucket_id: 3,
@@ -391,25 +387,6 @@ mod tests {
             bucket: Arc::new(bucket),
             path: path.into(),
         }
-    }
-
-    #[test]
-    fn a_directory_inode_number_derives_from_its_path() {
-        let dir = location("a/b");
-        assert_eq!(
-            dir.directory_ino(),
-            location("a").child("b").directory_ino()
-        );
-        assert_ne!(dir.directory_ino(), location("a/c").directory_ino());
-        assert_eq!(location("").directory_ino(), 3, "the bucket itself");
-        for ino in [
-            dir.directory_ino(),
-            dir.file_ino(9, false),
-            dir.file_ino(9, true),
-        ] {
-            assert!(is_object(ino) && ino < 1 << 63, "{ino:x}");
-        }
-        assert!(!is_object(1 << 47 | 9), "a bucket root is a live inode");
     }
 
     #[test]

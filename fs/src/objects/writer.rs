@@ -7,9 +7,9 @@ use ozone_client::objects::Upload;
 use parking_lot::Mutex;
 
 use crate::errno::FsError;
+use crate::host::caller::Caller;
 use crate::objects::ObjectPath;
 use crate::objects::owners::Owners;
-use crate::vfs::Caller;
 use crate::wire::{self, InodeKind, InodeRow, SetAttrRequest};
 
 pub(crate) enum State {

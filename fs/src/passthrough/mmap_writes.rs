@@ -1,8 +1,8 @@
 //! Collects mmap writes to files in passthrough mode.
 //!
-//! Such writes go straight to the backing file, without a FUSE request ([`crate::cache::backing_file::mmap_tracker`]). On
-//! fsync, on close and every 250 ms, the mount compares a modified backing file with the file's content and buffers the
-//! pages that differ as ordinary writes.
+//! Such writes go straight to the backing file, without a FUSE request ([`crate::cache::backing_file::mmap_tracker`]).
+//! On fsync, on close and every 250 ms, the mount compares a modified backing file with the file's content and buffers
+//! the pages that differ as ordinary writes.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -14,8 +14,8 @@ use bytes::Bytes;
 use crate::cache::backing_file::BackingFile;
 use crate::cache::inode::Inode;
 use crate::errno::Result;
-use crate::kernel::invalidator::Stale;
-use crate::vfs::Vfs;
+use crate::kernel::Stale;
+use crate::passthrough::Passthrough;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// First pause after a writer has closed the file: the kernel closes the backing file a moment later.
@@ -24,9 +24,9 @@ const CLOSE_DELAY: Duration = Duration::from_millis(1);
 const COMPARE_SIZE: usize = 1 << 20;
 const PAGE_SIZE: usize = 4096;
 
-impl Vfs {
+impl Passthrough {
     /// Copies the pages modified through mappings into the write buffer.
-    pub(crate) async fn collect_mmap_writes(self: &Arc<Self>, inode: &Arc<Inode>) -> Result<()> {
+    pub(crate) async fn collect_mmap_writes(&self, inode: &Arc<Inode>) -> Result<()> {
         let Some(backing_file) = inode
             .backing_file()
             .filter(|backing_file| backing_file.mmap_tracker.is_enabled())
@@ -34,7 +34,9 @@ impl Vfs {
             return Ok(());
         };
         let mut mirror = backing_file.mirror.lock().await;
-        let detached = backing_file.take_over(&mut mirror, self.now()).await?;
+        let detached = backing_file
+            .take_over(&mut mirror, self.clock.monotonic())
+            .await?;
         if !detached.collect_mmap_writes().await? {
             return Ok(());
         }
@@ -44,21 +46,20 @@ impl Vfs {
             backing_file.mmap_tracker.mark_dirty();
         }
         // The kernel's cached modification time is now stale.
-        drop(self.spawn_invalidation(vec![vec![Stale::Inode(inode.id)]]));
+        drop(
+            self.invalidator
+                .spawn_invalidation(vec![vec![Stale::Inode(inode.id)]]),
+        );
         taken
     }
 
-    async fn compare(
-        self: &Arc<Self>,
-        inode: &Arc<Inode>,
-        backing_file: &BackingFile,
-    ) -> Result<()> {
+    async fn compare(&self, inode: &Arc<Inode>, backing_file: &BackingFile) -> Result<()> {
         let mut at = 0;
         while let Some(next) = self.compare_piece(inode, backing_file, at).await? {
             at = next;
-            if self.budget.used() > self.budget.limit() {
-                self.pressure.notify_one();
-                self.budget.wait().await;
+            if self.dirty.budget().used() > self.dirty.budget().limit() {
+                self.dirty.signal_pressure();
+                self.dirty.budget().wait().await;
             }
         }
         Ok(())
@@ -66,7 +67,7 @@ impl Vfs {
 
     /// Returns the offset at which to continue; `None` at the end of the file.
     async fn compare_piece(
-        self: &Arc<Self>,
+        &self,
         inode: &Arc<Inode>,
         backing_file: &BackingFile,
         at: u64,
@@ -74,27 +75,29 @@ impl Vfs {
         // With both locks, this mount neither commits nor writes meanwhile.
         let _writer = inode.data().writer.lock().await;
         let mut mirror = backing_file.mirror.lock().await;
-        self.sync_mirror(inode, backing_file, &mut mirror).await?;
+        self.mirrors
+            .sync_mirror(inode, backing_file, &mut mirror)
+            .await?;
         let version = inode.with_row(|row| row.data_version);
         let Some(detached) = mirror.file_at(version) else {
             return Ok(Some(at));
         };
         let mapped = detached.read(at, COMPARE_SIZE).await?;
-        let content = self.read_inode(inode, at, mapped.len()).await?;
+        let content = self.reader.read_inode(inode, at, mapped.len()).await?;
         if inode.with_row(|row| row.data_version) != version {
             // The differences may come from another mount's change, so the piece is compared again.
             return Ok(Some(at));
         }
         for range in differing_pages(&mapped, &content) {
             let start = at + range.start as u64;
-            self.budget.charge(range.len());
-            self.buffer_mmap_write(inode, start, &mapped[range]);
+            self.dirty.budget().charge(range.len());
+            self.writer.buffer_mmap_write(inode, start, &mapped[range]);
         }
         Ok((mapped.len() == COMPARE_SIZE).then_some(at + COMPARE_SIZE as u64))
     }
 
     /// Polls for mmap writes, and keeps the inode in passthrough mode, until the backing file has no writer left.
-    pub(crate) fn watch_mmap_writes(
+    pub(super) fn watch_mmap_writes(
         self: &Arc<Self>,
         inode: &Arc<Inode>,
         backing_file: &Arc<BackingFile>,
@@ -102,32 +105,30 @@ impl Vfs {
         if backing_file.watched.swap(true, Ordering::AcqRel) || inode.join_passthrough().is_none() {
             return;
         }
-        let (vfs, inode, backing_file) = (self.clone(), inode.clone(), backing_file.clone());
+        let (this, inode, backing_file) = (self.clone(), inode.clone(), backing_file.clone());
         tokio::spawn(async move {
             let mut pause = POLL_INTERVAL;
-            while vfs.poll_mmap_writes(&inode, &backing_file).await {
+            while this.poll_mmap_writes(&inode, &backing_file).await {
                 tokio::select! {
-                    () = vfs.clock.sleep(pause) => pause = (pause * 2).min(POLL_INTERVAL),
+                    () = this.clock.sleep(pause) => pause = (pause * 2).min(POLL_INTERVAL),
                     () = backing_file.writer_closed.notified() => {
                         pause = CLOSE_DELAY;
-                        vfs.clock.sleep(pause).await;
+                        this.clock.sleep(pause).await;
                     }
                 }
             }
             drop(backing_file);
-            vfs.release_passthrough(&inode).await;
+            this.release(&inode).await;
         });
     }
 
     /// Collects mmap writes. Returns false if no more can follow.
-    async fn poll_mmap_writes(
-        self: &Arc<Self>,
-        inode: &Arc<Inode>,
-        backing_file: &BackingFile,
-    ) -> bool {
+    async fn poll_mmap_writes(&self, inode: &Arc<Inode>, backing_file: &BackingFile) -> bool {
         let opening = inode.opening.lock().await;
         let mut mirror = backing_file.mirror.lock().await;
-        let written = backing_file.has_writers(&mut mirror, self.now()).await;
+        let written = backing_file
+            .has_writers(&mut mirror, self.clock.monotonic())
+            .await;
         drop(mirror);
         // Fallback if the check fails: a mapping keeps the inode in the kernel's cache.
         let written = written.unwrap_or_else(|_| inode.is_in_kernel());
@@ -136,7 +137,7 @@ impl Vfs {
         let taken = self.collect_mmap_writes(inode).await;
         // msync(2) syncs only the backing file, so the mount commits without delay.
         if backing_file.mmap_tracker.was_written() {
-            self.write_out(inode).await;
+            self.flusher.write_out(inode).await;
         }
         if let Err(error) = &taken {
             tracing::warn!(inode = inode.id, %error, "cannot collect mmap writes: retrying");
@@ -156,9 +157,9 @@ impl Vfs {
         let backing_file = inode
             .backing_file()
             .filter(|backing_file| backing_file.mmap_tracker.is_enabled())?;
-        self.revalidate_unless_outage(inode).await.ok()?;
+        self.requests.revalidate_unless_outage(inode).await.ok()?;
         if self.leases.alive() {
-            self.sync_backing_file(inode).await;
+            self.mirrors.sync_backing_file(inode).await;
         }
         let mirror = backing_file.mirror.lock().await;
         let detached = mirror.file_at(inode.with_row(|row| row.data_version))?;

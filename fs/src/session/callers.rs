@@ -5,11 +5,10 @@ use std::future::Future;
 use dashmap::DashMap;
 use nix::errno::Errno;
 use ozone_client::{Client, ClientError, Namespace, Objects};
-use ozone_common::caller::{group_name, groups_of, user_name};
+use ozone_common::caller::{group_name, user_name};
 
 use crate::errno::{FsError, Result};
-use crate::host::processes::Process;
-use crate::vfs::{Caller, Vfs};
+use crate::host::caller::Caller;
 
 /// Caches clients by uid and gid, and user names by uid.
 pub(crate) struct Callers {
@@ -98,6 +97,26 @@ impl Callers {
             None => self.namespace.clone(),
         }
     }
+
+    /// Calls the OM on behalf of `caller`. If access is denied, retries with the supplementary groups, which cost a
+    /// read of `/proc`.
+    pub(crate) async fn call_as<T, F, Fut>(&self, caller: &Caller, call: F) -> Result<T>
+    where
+        F: Fn(Namespace) -> Fut,
+        Fut: Future<Output = Result<T, ClientError>>,
+    {
+        let error = match call(self.namespace(caller).await).await {
+            Ok(reply) => return Ok(reply),
+            Err(error) => FsError::from(error),
+        };
+        if caller.uid == 0 || !(error.is(Errno::EACCES) || error.is(Errno::EPERM)) {
+            return Err(error);
+        }
+        match self.namespace_with_groups(caller).await {
+            Some(namespace) => Ok(call(namespace).await?),
+            None => Err(error),
+        }
+    }
 }
 
 /// Resolves ids to the user and group names that the cluster uses.
@@ -116,54 +135,4 @@ async fn resolve_identity(caller: &Caller, gids: Vec<u32>) -> Option<ozone_commo
         }
     });
     names.await.ok()
-}
-
-impl Caller {
-    /// Returns the supplementary groups of the process, or `None` if the mount cannot see it.
-    pub(crate) async fn process_groups(&self) -> Option<Vec<u32>> {
-        Some(Process::of(self.pid).await?.groups)
-    }
-
-    /// Returns the supplementary groups of the process, or else those of its user in the user database.
-    pub(crate) async fn groups(&self) -> Vec<u32> {
-        if let Some(groups) = self.process_groups().await {
-            return groups;
-        }
-        let Self { uid, gid, .. } = *self;
-        // The lookups may block on a directory service.
-        let listed = tokio::task::spawn_blocking(move || groups_of(&user_name(uid), gid));
-        listed.await.unwrap_or_default()
-    }
-}
-
-impl Vfs {
-    /// Drains the write-back queue, then calls the OM like [`Vfs::call_as`].
-    pub(crate) async fn drain_and_call<T, F, Fut>(&self, caller: &Caller, call: F) -> Result<T>
-    where
-        F: Fn(Namespace) -> Fut,
-        Fut: Future<Output = Result<T, ClientError>>,
-    {
-        self.write_back.drain().await?;
-        self.call_as(caller, call).await
-    }
-
-    /// Calls the OM on behalf of `caller`. If access is denied, retries with the supplementary groups, which cost a
-    /// read of `/proc`.
-    pub(crate) async fn call_as<T, F, Fut>(&self, caller: &Caller, call: F) -> Result<T>
-    where
-        F: Fn(Namespace) -> Fut,
-        Fut: Future<Output = Result<T, ClientError>>,
-    {
-        let error = match call(self.callers.namespace(caller).await).await {
-            Ok(reply) => return Ok(reply),
-            Err(error) => FsError::from(error),
-        };
-        if caller.uid == 0 || !(error.is(Errno::EACCES) || error.is(Errno::EPERM)) {
-            return Err(error);
-        }
-        match self.callers.namespace_with_groups(caller).await {
-            Some(namespace) => Ok(call(namespace).await?),
-            None => Err(error),
-        }
-    }
 }

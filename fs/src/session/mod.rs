@@ -1,7 +1,10 @@
 //! The session with the OM, the requests that use it, and the state that ends with it.
 
-pub mod callers;
-pub mod lock_table;
-pub mod own_changes;
-pub mod sessions;
-pub mod timeouts;
+pub(crate) mod callers;
+pub(crate) mod lock_table;
+pub(crate) mod losses;
+pub(crate) mod own_changes;
+pub(crate) mod release_queue;
+pub(crate) mod requests;
+pub(crate) mod sessions;
+pub(crate) mod timeouts;

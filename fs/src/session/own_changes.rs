@@ -9,12 +9,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nix::errno::Errno;
+use ozone_common::clock::Clock;
+use parking_lot::Mutex;
+use tokio::runtime::Handle;
+use tokio::sync::watch;
 
 use crate::cache::inode::Inode;
+use crate::cache::inode::change_guard::ChangeGuard;
+use crate::cache::leases::Leases;
 use crate::cache::names::CachedName;
-use crate::coherence::renewal::ChangeGuard;
 use crate::errno::Result;
-use crate::vfs::Vfs;
+use crate::session::sessions::Sessions;
 
 /// Number of inodes that stay listed after their change: the kernel processes a reply a moment after it is sent.
 const MAX_RECENT: usize = 32;
@@ -23,7 +28,7 @@ const BARRIER_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The numbers of the affected inodes.
 #[derive(Default, Clone)]
-pub(crate) struct OwnChanges {
+pub(crate) struct ChangedInodes {
     pub(crate) in_flight: Vec<u64>,
     pub(crate) recent: VecDeque<u64>,
 }
@@ -31,12 +36,39 @@ pub(crate) struct OwnChanges {
 /// One change, from before the request until the mount's cache shows the reply.
 #[must_use]
 pub(crate) struct OwnChange<'a> {
-    vfs: &'a Vfs,
+    all: &'a OwnChanges,
     inodes: Vec<u64>,
     name: Option<(&'a Inode, &'a [u8], ChangeGuard)>,
 }
 
-impl Vfs {
+/// Tracks the changes that await their replies.
+pub(crate) struct OwnChanges {
+    changed: Mutex<ChangedInodes>,
+    leases: Arc<Leases>,
+    sessions: Arc<Sessions>,
+    clock: Arc<dyn Clock>,
+    runtime: Handle,
+    stop: watch::Receiver<bool>,
+}
+
+impl OwnChanges {
+    pub(crate) fn new(
+        leases: &Arc<Leases>,
+        sessions: &Arc<Sessions>,
+        clock: &Arc<dyn Clock>,
+        runtime: &Handle,
+        stop: &watch::Sender<bool>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            changed: Mutex::default(),
+            leases: leases.clone(),
+            sessions: sessions.clone(),
+            clock: clock.clone(),
+            runtime: runtime.clone(),
+            stop: stop.subscribe(),
+        })
+    }
+
     /// Begins a change of the attributes of `inode`.
     pub(crate) fn changing_inode(&self, inode: &Inode) -> OwnChange<'_> {
         self.own_change(vec![inode.id])
@@ -58,9 +90,9 @@ impl Vfs {
     }
 
     fn own_change(&self, inodes: Vec<u64>) -> OwnChange<'_> {
-        self.own_changes.lock().in_flight.extend(&inodes);
+        self.changed.lock().in_flight.extend(&inodes);
         OwnChange {
-            vfs: self,
+            all: self,
             inodes,
             name: None,
         }
@@ -69,8 +101,8 @@ impl Vfs {
     /// Disables the cache while a change that has timed out can still be applied. That ends with the next command that
     /// the OM applies for this client: it raises the low-water mark.
     fn suspend_cache(&self) {
-        let (leases, namespace) = (self.leases.clone(), self.namespace.clone());
-        let (clock, stop) = (self.clock.clone(), self.stop.subscribe());
+        let (leases, namespace) = (self.leases.clone(), self.sessions.namespace().clone());
+        let (clock, stop) = (self.clock.clone(), self.stop.clone());
         leases.suspend();
         self.runtime.spawn(async move {
             while !*stop.borrow() {
@@ -82,6 +114,10 @@ impl Vfs {
             }
         });
     }
+
+    pub(crate) fn changed_inodes(&self) -> ChangedInodes {
+        self.changed.lock().clone()
+    }
 }
 
 impl OwnChange<'_> {
@@ -89,13 +125,13 @@ impl OwnChange<'_> {
     pub(crate) fn record_outcome<T>(&self, outcome: &Result<T>) {
         let failed = |errno| outcome.as_ref().is_err_and(|error| error.is(errno));
         if failed(Errno::ETIMEDOUT) {
-            self.vfs.suspend_cache();
+            self.all.suspend_cache();
         }
         let Some((dir, name, _)) = &self.name else {
             return;
         };
         let mut names = dir.names().lock();
-        let epoch = self.vfs.leases.next_epoch();
+        let epoch = self.all.leases.next_epoch();
         match failed(Errno::EEXIST) {
             true => names.invalidate(name, epoch),
             false => names.added(epoch),
@@ -105,7 +141,7 @@ impl OwnChange<'_> {
 
 impl Drop for OwnChange<'_> {
     fn drop(&mut self) {
-        let mut changes = self.vfs.own_changes.lock();
+        let mut changes = self.all.changed.lock();
         for id in &self.inodes {
             if let Some(at) = changes.in_flight.iter().position(|other| other == id) {
                 changes.in_flight.swap_remove(at);

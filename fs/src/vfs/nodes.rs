@@ -1,6 +1,5 @@
 //! Translation between the kernel's node ids and inode numbers. They differ only for an [alias](crate::cache::alias).
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use nix::errno::Errno;
@@ -8,17 +7,16 @@ use nix::errno::Errno;
 use crate::cache::alias::{self, Entry, KernelView};
 use crate::cache::attr::AttrReply;
 use crate::cache::backing_file::BackingRegistry;
-use crate::cache::inode::Inode;
+use crate::cache::handles::open::Opened;
 use crate::errno::Result;
-use crate::vfs::live::lookup::LookupReply;
-use crate::vfs::live::open::Opened;
-use crate::vfs::live::remove::rename::Name;
-use crate::vfs::{Caller, Vfs};
+use crate::host::caller::Caller;
+use crate::kernel::entries::LookupReply;
+use crate::vfs::Vfs;
 use crate::wire::InodeKind;
 
 impl Vfs {
     /// Returns the inode number for a request that names `node`, and retires the alias if it is one.
-    pub(crate) fn ino(self: &Arc<Self>, node: u64) -> u64 {
+    pub(crate) fn ino(&self, node: u64) -> u64 {
         let ino = alias::inode_of(node);
         if ino != node {
             self.kernel_view(ino, |file| file.used(node));
@@ -29,7 +27,7 @@ impl Vfs {
     /// [`Vfs::lookup`] for the kernel: the inode number in the result is the node id. Applications never see an alias
     /// there, because the kernel has to request the attributes again.
     pub(crate) async fn lookup_node(
-        self: &Arc<Self>,
+        &self,
         caller: &Caller,
         parent: u64,
         name: &[u8],
@@ -60,12 +58,7 @@ impl Vfs {
         }))
     }
 
-    async fn find_node(
-        self: &Arc<Self>,
-        caller: &Caller,
-        parent: u64,
-        name: &[u8],
-    ) -> Result<LookupReply> {
+    async fn find_node(&self, caller: &Caller, parent: u64, name: &[u8]) -> Result<LookupReply> {
         let issued = self.leases.request_epoch();
         let result = match self.stale_retries.needs_pin(caller.pid) {
             true => Box::pin(self.lookup_and_pin(caller, self.ino(parent), name)).await?,
@@ -84,44 +77,24 @@ impl Vfs {
             let entry = Entry::new(parent, name, &attr, leased.then_some(issued));
             let note = |file: &mut KernelView| file.looked_up(entry, &attr, &self.leases);
             let alias = self.kernel_view(attr.ino, note).flatten();
-            alias.filter(|_| !self.is_in_layer(attr.ino))
+            alias.filter(|_| !self.overlays.is_in_layer(attr.ino))
         };
         if let Some(alias) = alias {
             attrs = AttrReply::new(attr, Duration::ZERO);
             attrs.attr.ino = alias;
         } else if let Some(inode) = inode {
-            self.before_reporting_size(&inode, attr.size).await;
-            attrs = self.offer(&inode, attrs);
+            self.invalidator
+                .before_reporting_size(&inode, attr.size)
+                .await;
+            attrs = self.entries.offer(&inode, attrs);
         }
         Ok(LookupReply::Inode(attrs))
-    }
-
-    /// Notes a reply that may create the kernel's inode. An invalidation that overtakes it has to be repeated.
-    pub(crate) fn offer(&self, inode: &Inode, attrs: AttrReply) -> AttrReply {
-        if attrs.valid <= self.ttl {
-            return attrs;
-        }
-        inode.kernel_view.lock().offered = true;
-        // A concurrent revocation may have missed the flag.
-        let current = inode.is_leased() && inode.attr() == attrs.attr;
-        AttrReply {
-            valid: if current { attrs.valid } else { self.ttl },
-            ..attrs
-        }
-    }
-
-    /// Records a rename by this mount, after which the kernel moves its entry to `to`.
-    pub(crate) fn entry_moved(&self, ino: u64, to: Name<'_>) {
-        if let Some(inode) = self.inodes.peek(ino) {
-            let entry = Entry::new(to.parent, to.name, &inode.attr(), None);
-            inode.kernel_view.lock().renamed(entry);
-        }
     }
 
     /// Runs a request that returns the attributes of `node`. The kernel must not cache those of an alias, because
     /// invalidations do not reach it.
     pub(crate) async fn attributes_of<F>(
-        self: &Arc<Self>,
+        &self,
         node: u64,
         request: impl FnOnce(u64) -> F,
     ) -> Result<AttrReply>
@@ -134,7 +107,7 @@ impl Vfs {
             return Ok(attrs);
         }
         // The kernel applies a change to the alias alone.
-        if let Some(kernel) = self.kernel.get() {
+        if let Some(kernel) = self.invalidator.kernel() {
             kernel.invalidate_attributes(ino);
         }
         Ok(AttrReply::new(attrs.attr, Duration::ZERO))
@@ -143,7 +116,7 @@ impl Vfs {
     /// [`Vfs::open`] for the kernel. An alias is opened only if the kernel finds no other node, and bypasses the page
     /// cache then.
     pub(crate) async fn open_node(
-        self: &Arc<Self>,
+        &self,
         caller: &Caller,
         node: u64,
         flags: i32,

@@ -5,7 +5,6 @@
 //! [alias](crate::cache::alias).
 
 use std::num::NonZeroU32;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
@@ -14,8 +13,9 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use crate::errno::Result;
-use crate::vfs::live::lookup::LookupReply;
-use crate::vfs::{Caller, Vfs};
+use crate::host::caller::Caller;
+use crate::kernel::entries::LookupReply;
+use crate::vfs::Vfs;
 use crate::wire::InodeKind;
 
 /// Maximum number of threads that are tracked.
@@ -29,7 +29,7 @@ const PATIENCE: Duration = Duration::from_secs(5);
 type Thread = Option<NonZeroU32>;
 
 /// An expected retry. Dropping it releases its pins.
-pub(crate) struct Retry {
+pub(super) struct Retry {
     thread: Thread,
     since: Instant,
     pins: Vec<oneshot::Sender<()>>,
@@ -78,19 +78,19 @@ impl StaleRetries {
         Some(action(&mut retries, at))
     }
 
-    pub(crate) fn needs_pin(&self, thread: Thread) -> bool {
+    pub(super) fn needs_pin(&self, thread: Thread) -> bool {
         self.with(thread, |retries, at| retries[at].pins.len() < MAX_PINS) == Some(true)
     }
 
-    pub(crate) fn take(&self, thread: Thread) -> Option<Retry> {
+    pub(super) fn take(&self, thread: Thread) -> Option<Retry> {
         self.with(thread, Vec::remove)
     }
 }
 
 impl Vfs {
     /// Like [`Vfs::lookup`], but a file in the result outlives its name until the caller has opened it.
-    pub(crate) async fn lookup_and_pin(
-        self: &Arc<Self>,
+    pub(super) async fn lookup_and_pin(
+        &self,
         caller: &Caller,
         parent: u64,
         name: &[u8],
@@ -107,7 +107,7 @@ impl Vfs {
             let Some(inode) = file else {
                 return Ok(reply);
             };
-            match self.pin(caller, &inode).await {
+            match self.opener.pin(caller, &inode).await {
                 Ok(()) => {}
                 Err(error) if error.is(Errno::ESTALE) && began.elapsed() < PATIENCE => {
                     self.forget(inode.id, 1);
@@ -124,10 +124,10 @@ impl Vfs {
                 .unwrap_or_default();
             pins.push(pin);
             self.stale_retries.insert(caller.pid, pins);
-            let vfs = self.clone();
+            let opener = self.opener.clone();
             tokio::spawn(async move {
                 let _ = tokio::time::timeout(PATIENCE, dropped).await;
-                vfs.drop_reference(&inode, None).await;
+                opener.drop_reference(&inode, None).await;
             });
             return Ok(reply);
         }

@@ -6,24 +6,21 @@ use nix::errno::Errno;
 use crate::cache::alias::KernelView;
 use crate::cache::attr::AttrReply;
 use crate::cache::backing_file::BackingRegistry;
-use crate::data::write::Write;
+use crate::cache::handles::open::Opened;
+use crate::cache::write_buffer::request::Write;
 use crate::errno::Result;
-use crate::vfs::Caller;
-use crate::vfs::access::Resource;
-use crate::vfs::live::attributes::Changes;
-use crate::vfs::live::create::NewNode;
-use crate::vfs::live::dir::Sink;
-use crate::vfs::live::io::fallocate::FileRange;
-use crate::vfs::live::lookup::LookupReply;
-use crate::vfs::live::open::Opened;
-use crate::vfs::live::remove::rename::Target;
+use crate::host::caller::Caller;
+use crate::kernel::entries::LookupReply;
+use crate::vfs::arguments::{Changes, FileRange, NewNode, Target};
+use crate::vfs::listing::Sink;
+use crate::vfs::resource::Resource;
 use crate::wire::{DirRef, XAttr};
 
 /// One kind of tree in the mount. It receives only its own inode numbers, directories and handles.
 ///
 /// A method without documentation implements the [`Vfs`](super::Vfs) method of the same name. The defaults describe a
 /// read-only tree with local locks and without an index by inode number.
-pub(crate) trait Tree {
+pub(super) trait Tree {
     /// A directory, as the router has resolved it.
     type Dir;
 

@@ -8,18 +8,29 @@ use std::time::Duration;
 use nix::errno::Errno;
 use ozone_client::wire::om::Status;
 use ozone_client::{ClientError, Session};
+use ozone_common::clock::Clock;
 use ozone_common::metric;
 use tokio::sync::{oneshot, watch};
 
 use crate::cache::inode::Inode;
-use crate::cache::leases::RequestEpoch;
-use crate::data::flush::{TICK, WRITE_BACK_AGE};
+use crate::cache::inode::table::InodeTable;
+use crate::cache::leases::{Leases, RequestEpoch};
 use crate::errno::{FsError, Result};
-use crate::kernel::invalidator::Stale;
-use crate::vfs::{Caller, Vfs};
+use crate::host::caller::Caller;
+use crate::kernel::Stale;
+use crate::kernel::invalidator::Invalidator;
+use crate::session::callers::Callers;
+use crate::session::losses::Losses;
+use crate::session::release_queue::ReleaseQueue;
+use crate::session::sessions::Sessions;
+use crate::session::timeouts::Timeouts;
+use crate::settings::TICK;
 use crate::wire;
 use crate::wire::batch_part::Change;
+use crate::write_back::content::ContentWriteBack;
+use crate::write_back::write_delegation::WriteDelegations;
 use crate::write_back_queue::part::{EntryName, Part};
+use crate::write_back_queue::{WRITE_BACK_AGE, WriteBackQueue};
 
 /// Number of object ids per reservation.
 const IDS_PER_RESERVATION: u64 = 50_000;
@@ -27,25 +38,72 @@ const IDS_PER_RESERVATION: u64 = 50_000;
 /// The OM's reply to one part of a batch.
 type Outcome = Result<Option<wire::Inode>, ClientError>;
 
-/// Sends due batches and reserves object ids, until `stop`.
-pub(crate) async fn send_loop(vfs: Arc<Vfs>, mut stop: watch::Receiver<bool>) {
-    loop {
-        tokio::select! {
-            () = vfs.write_back.wait_due() => {}
-            () = vfs.clock.sleep(TICK) => vfs.write_back.send_aged(WRITE_BACK_AGE),
-            _ = stop.changed() => return,
-        }
-        while vfs.send_batch().await {}
-        if vfs.write_back.lacks_ids() {
-            vfs.reserve_ids().await;
-        }
-    }
+/// Sends the queue, and applies the OM's replies to the caches.
+pub(crate) struct BatchSender {
+    leases: Arc<Leases>,
+    inodes: Arc<InodeTable>,
+    queue: Arc<WriteBackQueue>,
+    sessions: Arc<Sessions>,
+    callers: Arc<Callers>,
+    timeouts: Arc<Timeouts>,
+    losses: Arc<Losses>,
+    releases: Arc<ReleaseQueue>,
+    invalidator: Arc<Invalidator>,
+    delegations: Arc<WriteDelegations>,
+    content: Arc<ContentWriteBack>,
+    clock: Arc<dyn Clock>,
 }
 
-impl Vfs {
+impl BatchSender {
+    #[expect(clippy::too_many_arguments, reason = "names each dependency")]
+    pub(crate) fn new(
+        leases: &Arc<Leases>,
+        inodes: &Arc<InodeTable>,
+        queue: &Arc<WriteBackQueue>,
+        sessions: &Arc<Sessions>,
+        callers: &Arc<Callers>,
+        timeouts: &Arc<Timeouts>,
+        losses: &Arc<Losses>,
+        releases: &Arc<ReleaseQueue>,
+        invalidator: &Arc<Invalidator>,
+        delegations: &Arc<WriteDelegations>,
+        content: &Arc<ContentWriteBack>,
+        clock: &Arc<dyn Clock>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            leases: leases.clone(),
+            inodes: inodes.clone(),
+            queue: queue.clone(),
+            sessions: sessions.clone(),
+            callers: callers.clone(),
+            timeouts: timeouts.clone(),
+            losses: losses.clone(),
+            releases: releases.clone(),
+            invalidator: invalidator.clone(),
+            delegations: delegations.clone(),
+            content: content.clone(),
+            clock: clock.clone(),
+        })
+    }
+
+    /// Sends due batches and reserves object ids, until `stop`.
+    pub(crate) async fn run(self: Arc<Self>, mut stop: watch::Receiver<bool>) {
+        loop {
+            tokio::select! {
+                () = self.queue.wait_due() => {}
+                () = self.clock.sleep(TICK) => self.queue.send_aged(WRITE_BACK_AGE),
+                _ = stop.changed() => return,
+            }
+            while self.send_batch().await {}
+            if self.queue.lacks_ids() {
+                self.reserve_ids().await;
+            }
+        }
+    }
+
     /// Sends one batch. Returns false if none is due or sending failed.
     async fn send_batch(&self) -> bool {
-        let (caller, mut parts) = self.write_back.take();
+        let (caller, mut parts) = self.queue.take();
         if parts.is_empty() {
             return false;
         }
@@ -54,12 +112,12 @@ impl Vfs {
             for part in parts {
                 self.apply_outcome(part, Err(Errno::EIO.into()), issued);
             }
-            self.write_back.complete_batch();
+            self.queue.complete_batch();
             return true;
         }
         let (mut issued, mut outcomes) = self.send_parts(caller, &mut parts).await;
         if matches!(outcomes, Err(FsError::Client(ClientError::SessionExpired))) {
-            self.probe_session().await;
+            self.sessions.probe().await;
             (issued, outcomes) = self.send_parts(caller, &mut parts).await;
         }
         let outcomes = match outcomes {
@@ -72,13 +130,12 @@ impl Vfs {
             }
             Err(error) => {
                 tracing::warn!(%error, changes = parts.len(), "changes could not be sent and stay queued");
-                self.write_back.requeue_failed(parts, error);
+                self.queue.requeue_failed(parts, error);
                 return false;
             }
         };
         metrics::histogram!(metric::FS_BATCH_CHANGES).record(outcomes.len() as f64);
-        self.write_back
-            .requeue_rest(parts.split_off(outcomes.len()));
+        self.queue.requeue_rest(parts.split_off(outcomes.len()));
         let (mut lost, mut retries) = (false, Vec::new());
         for (part, outcome) in parts.into_iter().zip(outcomes) {
             if outcome.is_err() && part.completes_flush && part.reply.is_some() {
@@ -90,9 +147,9 @@ impl Vfs {
             lost |= !committed.await;
         }
         if lost {
-            self.write_back.cancel_dependent_parts();
+            self.queue.cancel_dependent_parts();
         }
-        self.write_back.complete_batch();
+        self.queue.complete_batch();
         true
     }
 
@@ -101,7 +158,7 @@ impl Vfs {
         caller: Option<Caller>,
         parts: &mut [Part],
     ) -> (RequestEpoch, Result<Vec<Outcome>>) {
-        let session = match self.session().await {
+        let session = match self.sessions.ensure_open().await {
             Ok(session) => session,
             Err(error) => return (self.leases.request_epoch(), Err(error)),
         };
@@ -112,7 +169,7 @@ impl Vfs {
         }
         let namespace = match caller {
             Some(caller) => self.callers.namespace(&caller).await,
-            None => self.namespace.clone(),
+            None => self.sessions.namespace().clone(),
         };
         // The session may have been replaced meanwhile, and the changes refer to its blocks and open files.
         let namespace = namespace.for_session(Arc::new(session.id().into()));
@@ -122,7 +179,7 @@ impl Vfs {
             tokio::select! {
                 biased;
                 outcomes = &mut call => return (issued, outcomes.map_err(FsError::from)),
-                () = self.timeouts.expired() => self.write_back.fail_waiters(Errno::ETIMEDOUT.into()),
+                () = self.timeouts.expired() => self.queue.fail_waiters(Errno::ETIMEDOUT.into()),
             }
         }
     }
@@ -172,17 +229,16 @@ impl Vfs {
         }
         inode.complete_queued_change(found.cloned(), issued);
         if found.is_some_and(|found| found.delegated) {
-            self.accept_delegation(inode, issued);
+            self.delegations.accept(inode, issued);
         }
         inode.mark_create_answered();
         if part.is_truncation() || (part.is_commit() && reply.is_none()) {
             let version = found.and_then(|found| Some(found.row.as_ref()?.data_version));
             inode.advance_cached(part.queued_at, version);
-            self.release_queued_buffer(&part);
+            self.content.release_queued_buffer(&part);
         }
         if let Some(kept) = part.removed().filter(|removed| removed.needs_release()) {
-            // The send fails only at shutdown, when closing the session releases everything.
-            let _ = self.releases.send(kept.clone());
+            self.releases.push(kept.clone());
         }
         for EntryName { dir, name } in &part.entries {
             dir.names().lock().complete_queued(name);
@@ -208,7 +264,7 @@ impl Vfs {
         let lost = !(is_unlink && (error.is(Errno::ENOENT) || error.is(Errno::EEXIST)));
         if lost {
             tracing::error!(inode = inode.id, %error, "a buffered change was refused and is lost");
-            self.count_loss();
+            self.losses.record();
             // Other queued changes of the inode get their own outcomes.
             inode.record_failure(error.clone());
         }
@@ -231,7 +287,7 @@ impl Vfs {
             let (dir, name) = (dir.id, name.clone());
             stale.push(vec![Stale::Name { dir, name }]);
         }
-        drop(self.spawn_invalidation(stale));
+        drop(self.invalidator.spawn_invalidation(stale));
         lost
     }
 
@@ -239,13 +295,18 @@ impl Vfs {
     async fn reserve_ids(&self) {
         let reserved = async {
             self.send_all().await?;
-            Ok::<_, FsError>(self.namespace.reserve_ids(IDS_PER_RESERVATION).await?)
+            Ok::<_, FsError>(
+                self.sessions
+                    .namespace()
+                    .reserve_ids(IDS_PER_RESERVATION)
+                    .await?,
+            )
         };
-        let session = self.current_session().id();
+        let session = self.sessions.current().id();
         match reserved.await {
             // The ids belong to a session that has expired meanwhile.
-            Ok(_) if self.current_session().id() != session => {}
-            Ok(ids) => self.write_back.set_ids(ids),
+            Ok(_) if self.sessions.current().id() != session => {}
+            Ok(ids) => self.queue.set_ids(ids),
             Err(error) => {
                 tracing::debug!(%error, "cannot reserve object ids: creates are synchronous")
             }
@@ -253,9 +314,9 @@ impl Vfs {
     }
 
     async fn send_all(&self) -> Result<()> {
-        self.write_back.send_aged(Duration::ZERO);
+        self.queue.send_aged(Duration::ZERO);
         while self.send_batch().await {}
-        if self.write_back.is_empty() {
+        if self.queue.is_empty() {
             return Ok(());
         }
         Err(Errno::EAGAIN.into())

@@ -11,10 +11,11 @@ use tokio::sync::{Mutex, MutexGuard, RwLock, RwLockReadGuard};
 
 use crate::cache::inode::Inode;
 use crate::errno::Result;
-use crate::vfs::Vfs;
+use crate::session::release_queue::ReleaseQueue;
+use crate::session::sessions::Sessions;
+use crate::write_back_queue::WriteBackQueue;
 
 /// The local opens of a mount.
-#[derive(Default)]
 pub(crate) struct LocalOpens {
     /// Files that were opened since the last report.
     unreported: DashMap<u64, Arc<Inode>>,
@@ -22,44 +23,56 @@ pub(crate) struct LocalOpens {
     sending: Mutex<()>,
     /// Each synchronous unlink or rename holds a read lock.
     removals: RwLock<()>,
+    queue: Arc<WriteBackQueue>,
+    sessions: Arc<Sessions>,
+    releases: Arc<ReleaseQueue>,
 }
 
-impl Vfs {
+impl LocalOpens {
+    pub(crate) fn new(
+        queue: &Arc<WriteBackQueue>,
+        sessions: &Arc<Sessions>,
+        releases: &Arc<ReleaseQueue>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            unreported: DashMap::default(),
+            sending: Mutex::default(),
+            removals: RwLock::default(),
+            queue: queue.clone(),
+            sessions: sessions.clone(),
+            releases: releases.clone(),
+        })
+    }
+
     /// Begins an open without the OM. Returns false if that is not allowed. [`Inode::add_handle`] or
     /// [`Inode::cancel_local_open`] must follow.
-    pub(crate) fn begin_local_open(&self, inode: &Arc<Inode>, writable: bool) -> bool {
+    pub(crate) fn begin(&self, inode: &Arc<Inode>, writable: bool) -> bool {
         let bucket = inode.parent().bucket_id;
-        let begun = self.write_back.while_delegated(bucket, |since| {
-            let _no_removal = self.local_opens.removals.try_write().ok()?;
+        let begun = self.queue.while_delegated(bucket, |since| {
+            let _no_removal = self.removals.try_write().ok()?;
             // A writer needs a write delegation, which the reply to the create brings.
             if (writable && !inode.is_create_unsent()) || !inode.begin_local_open(since) {
                 return None;
             }
-            if self
-                .local_opens
-                .unreported
-                .insert(inode.id, inode.clone())
-                .is_none()
-            {
-                // The send fails only at shutdown.
-                let _ = self.releases.send(inode.clone());
+            if self.unreported.insert(inode.id, inode.clone()).is_none() {
+                self.releases.push(inode.clone());
             }
             Some(())
         });
         if begun.is_none() {
-            self.write_back.want_for_reading(bucket);
+            self.queue.want_for_reading(bucket);
         }
         begun.is_some()
     }
 
     /// Reports the local opens of files that are still open. After a failure, the next call repeats them.
-    pub(crate) async fn report_local_opens(&self) -> Result<()> {
-        let unreported = &self.local_opens.unreported;
+    pub(crate) async fn report(&self) -> Result<()> {
+        let unreported = &self.unreported;
         if unreported.is_empty() {
             return Ok(());
         }
-        let _sending = self.local_opens.sending.lock().await;
-        let session = self.current_session();
+        let _sending = self.sending.lock().await;
+        let session = self.sessions.current();
         let mut open = Vec::new();
         unreported.retain(|id, inode| {
             // A create that is still queued registers the open itself.
@@ -71,20 +84,23 @@ impl Vfs {
             return Ok(());
         }
         open.iter().for_each(|id| session.track_open(*id));
-        self.namespace.report_opens(session.id(), &open).await?;
+        self.sessions
+            .namespace()
+            .report_opens(session.id(), &open)
+            .await?;
         open.iter().for_each(|id| drop(unreported.remove(id)));
         Ok(())
     }
 
     /// Prepares a synchronous unlink or rename: the OM knows all open files until the guard is dropped.
     pub(crate) async fn begin_removal(&self) -> Result<RwLockReadGuard<'_, ()>> {
-        let removal = self.local_opens.removals.read().await;
-        self.report_local_opens().await?;
+        let removal = self.removals.read().await;
+        self.report().await?;
         Ok(removal)
     }
 
     /// Keeps a release from overtaking the report of the open, until the guard is dropped.
-    pub(crate) async fn order_release(&self) -> MutexGuard<'_, ()> {
-        self.local_opens.sending.lock().await
+    pub(super) async fn order_release(&self) -> MutexGuard<'_, ()> {
+        self.sending.lock().await
     }
 }

@@ -1,8 +1,10 @@
 //! Write-back: decides which changes may stay in memory, queues them, and sends them in batches.
 
-pub mod batches;
-pub mod content;
-pub mod local_opens;
-pub mod metadata;
-pub mod quotas;
-pub mod write_delegation;
+pub(crate) mod batches;
+pub(crate) mod content;
+pub(crate) mod local_opens;
+pub(crate) mod metadata;
+pub(crate) mod quota_modes;
+pub(crate) mod quotas;
+pub(crate) mod releases;
+pub(crate) mod write_delegation;

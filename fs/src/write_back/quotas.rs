@@ -8,10 +8,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use dashmap::DashMap;
 use tokio::sync::Notify;
 
+use crate::cache::inode::Inode;
 use crate::wire::{Amount, DirRef, QuotaMode, ReserveQuotaResponse};
 
 /// The cost of a new name.
 pub(crate) const NAME: Amount = Amount { space: 0, names: 1 };
+/// Assumed for a file whose create is still queued.
+const MAX_COPIES: u64 = 3;
 
 #[derive(Debug, Default)]
 pub(crate) struct Quotas {
@@ -155,6 +158,16 @@ impl Bucket {
             Some(QuotaMode::Bucket) => self.credit.covers(cost),
             Some(QuotaMode::Directories) | None => false,
         }
+    }
+}
+
+/// Returns the most that a write of `length` bytes can add to the usage.
+pub(crate) fn write_cost(inode: &Inode, length: usize) -> Amount {
+    let replication = inode.with_row(|row| row.replication);
+    let copies = replication.map_or(MAX_COPIES, |it| it.copies().into());
+    Amount {
+        space: length as u64 * copies,
+        names: 0,
     }
 }
 

@@ -3,9 +3,9 @@
 //! A change may be queued only under a bucket delegation. The delegation is checked and the change is added under one
 //! lock, so a recall cannot miss a change. The queue is sent on demand, by age, or when it holds a full batch.
 
-pub mod bucket_delegation;
-pub mod part;
-pub mod upload;
+mod bucket_delegation;
+pub(crate) mod part;
+pub(crate) mod upload;
 
 use std::collections::{HashMap, VecDeque};
 use std::ops::Range;
@@ -16,9 +16,10 @@ use ozone_common::clock::Clock;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
+use crate::cache::inode::Inode;
 use crate::cache::leases::Leases;
 use crate::errno::{FsError, Result};
-use crate::vfs::Caller;
+use crate::host::caller::Caller;
 use crate::write_back_queue::part::Part;
 
 /// Capacity of the queue. Further changes wait for room.
@@ -27,6 +28,8 @@ const MAX_BYTES: usize = 4 << 20;
 /// Size limits of one batch.
 const BATCH_PARTS: usize = 512;
 const BATCH_BYTES: usize = 1 << 20;
+/// Buffered data and queued changes are written back at about this age.
+pub(crate) const WRITE_BACK_AGE: Duration = Duration::from_secs(1);
 
 struct QueuedPart {
     part: Part,
@@ -359,6 +362,14 @@ impl WriteBackQueue {
         state.assert_sequence();
         drop(state);
         self.fail_waiters(error);
+    }
+
+    /// Waits until the OM has replied to all queued changes of the inode.
+    pub(crate) async fn drain_inode(&self, inode: &Inode) -> Result<()> {
+        if !inode.has_queued_changes() {
+            return Ok(());
+        }
+        self.drain().await
     }
 }
 

@@ -8,7 +8,7 @@ use tokio::sync::oneshot;
 use crate::cache::inode::Inode;
 use crate::cache::leases::{Leases, RequestEpoch};
 use crate::errno::Result;
-use crate::vfs::Caller;
+use crate::host::caller::Caller;
 use crate::wire::batch_part::Change;
 use crate::wire::extent::Source;
 use crate::wire::{self, BatchPart};

@@ -7,14 +7,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use ozone_client::{FileWriter, inline_extents};
+use ozone_client::{ClientError, FileWriter, inline_extents};
 use ozone_common::request::carry;
 use tokio::runtime::Handle;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::cache::write_buffer::dirty_map::Piece;
-use crate::data::flush::{WRITE_BACK_AGE, store};
-use crate::wire::Extent;
+use crate::wire::{self, Extent};
+use crate::write_back_queue::WRITE_BACK_AGE;
 
 /// A change waits this long in the queue anyway, unless a program or another client asks for it.
 const TIMEOUT: Duration = WRITE_BACK_AGE;
@@ -75,4 +75,15 @@ impl Upload {
         }
         inline_extents(self.pieces.clone())
     }
+}
+
+/// Makes `pieces` and all earlier data of `writer` durable, and returns their extents.
+pub(crate) async fn store(
+    writer: &mut FileWriter,
+    pieces: Vec<Piece>,
+) -> std::result::Result<Vec<wire::Extent>, ClientError> {
+    for (offset, bytes) in pieces {
+        writer.write(offset, bytes).await?;
+    }
+    writer.flush().await
 }

@@ -3,7 +3,7 @@
 //! An open handle keeps reading the same backing file even if the content changes. The mount then takes the file over
 //! from the datanode and mirrors each change into it.
 
-pub mod mmap_tracker;
+mod mmap_tracker;
 
 use std::any::Any;
 use std::fs::File;

@@ -1,6 +1,7 @@
 //! The table of open files and directories.
 
-pub mod drop_behind;
+mod drop_behind;
+pub(crate) mod open;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -10,8 +11,8 @@ use nix::errno::Errno;
 
 use crate::cache::handles::drop_behind::DropBehind;
 use crate::cache::inode::Inode;
+use crate::cache::listing::DirHandle;
 use crate::errno::Result;
-use crate::vfs::live::dir::DirHandle;
 
 /// An open file.
 pub(crate) struct FileHandle {
@@ -38,6 +39,11 @@ impl FileHandle {
             .unreported_failure(&self.failures_seen)
             .map_or(Ok(()), Err)
     }
+
+    /// Fails with the write-back error that this handle has not reported yet, if any.
+    pub(crate) fn report_failure(&self) -> Result<()> {
+        self.inode.report_failure(&self.failures_seen)
+    }
 }
 
 #[derive(Clone)]
@@ -50,6 +56,8 @@ enum Handle {
 #[derive(Default)]
 pub(crate) struct HandleTable {
     next: AtomicU64,
+    /// Whether the kernel allows mmap on direct I/O handles.
+    direct_mmap: AtomicBool,
     handles: DashMap<u64, Handle>,
 }
 

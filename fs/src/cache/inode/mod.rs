@@ -1,12 +1,16 @@
 //! A cached inode of the live tree: its location, its row, and its buffered data.
 
-pub mod failures;
-pub mod open_state;
-pub mod pages;
-pub mod passthrough;
-pub mod row_cache;
-pub mod table;
-pub mod write_delegation;
+pub(crate) mod change_guard;
+pub(crate) mod end_of_file;
+mod failures;
+pub(crate) mod file_data;
+mod open_state;
+mod pages;
+mod passthrough;
+pub(crate) mod privileges;
+pub(crate) mod row_cache;
+pub(crate) mod table;
+mod write_delegation;
 
 use std::sync::atomic::{AtomicU32, AtomicU64};
 use std::sync::{Arc, OnceLock};
@@ -18,11 +22,11 @@ use parking_lot::Mutex;
 use crate::cache::alias::KernelView;
 use crate::cache::attr::Attr;
 use crate::cache::inode::failures::Failures;
+use crate::cache::inode::file_data::FileData;
 use crate::cache::inode::pages::CachedPages;
 use crate::cache::inode::passthrough::PassthroughState;
 use crate::cache::leases::Leases;
 use crate::cache::names::NameCache;
-use crate::cache::write_buffer::FileData;
 use crate::errno::{FsError, Result};
 use crate::wire;
 

@@ -108,4 +108,12 @@ impl Inode {
             generation: self.leases.request_epoch().generation,
         }
     }
+
+    /// Waits for a running `Invalidator::populate_page_cache`. A change of the file must not return earlier, or old
+    /// content could overwrite it in the cache.
+    pub(crate) async fn await_pages(&self) {
+        if let Some(data) = self.data_if_any() {
+            drop(data.populating.lock().await);
+        }
+    }
 }

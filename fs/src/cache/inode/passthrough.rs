@@ -46,4 +46,22 @@ impl Inode {
             _ => None,
         }
     }
+
+    /// Advances the backing file's version after a commit of mirrored writes, if it held version `before`.
+    pub(crate) async fn mirror_committed(&self, before: Option<u64>) {
+        let Some(backing_file) = self.backing_file() else {
+            return;
+        };
+        let mut mirror = backing_file.mirror.lock().await;
+        if before.is_some_and(|before| mirror.is_at(before)) {
+            mirror.committed(self.with_row(|row| row.data_version));
+        }
+    }
+
+    /// Marks the backing file as out of date after mirrored writes were lost.
+    pub(crate) async fn mark_mirror_stale(&self) {
+        if let Some(backing_file) = self.backing_file() {
+            backing_file.mirror.lock().await.mark_stale();
+        }
+    }
 }

@@ -7,6 +7,7 @@ use bytes::Bytes;
 
 use crate::cache::inode::{Inode, InodeState};
 use crate::cache::leases::RequestEpoch;
+use crate::errno::Result;
 use crate::wire;
 
 impl InodeState {
@@ -227,4 +228,19 @@ impl Inode {
             state.accept_lease(leased, issued);
         }
     }
+}
+
+/// Updates `dir` from the reply to a change of its entries that was sent at `issued`. Invalidates `dir` if the request
+/// failed or the reply lacks its row.
+pub(crate) fn update_parent<T>(
+    dir: &Inode,
+    mut reply: Result<T>,
+    issued: RequestEpoch,
+    parent: impl FnOnce(&mut T) -> Option<wire::Inode>,
+) -> Result<T> {
+    match reply.as_mut().ok().and_then(parent) {
+        Some(parent) => dir.update_from_change(parent, issued),
+        None => dir.invalidate(),
+    }
+    reply
 }

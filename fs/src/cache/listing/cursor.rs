@@ -6,9 +6,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::cache::leases::RequestEpoch;
+use crate::cache::listing::DOTS;
 use crate::cache::listing::positions::{PageIndex, Positions, position_after};
 use crate::errno::Result;
-use crate::vfs::live::dir::DOTS;
 use crate::wire;
 
 /// Entries in the order of names, whether more follow, and when they were requested.

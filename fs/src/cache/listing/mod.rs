@@ -1,4 +1,36 @@
 //! The state of directory listings, for all trees.
 
-pub mod cursor;
-pub mod positions;
+pub(crate) mod cursor;
+pub(crate) mod positions;
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+
+use bytes::Bytes;
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::cache::inode::Inode;
+use crate::cache::leases::RequestEpoch;
+use crate::cache::listing::cursor::Cursor;
+use crate::wire::ReadDirResponse;
+
+/// Number of entries per request to the OM.
+pub(crate) const PAGE: u32 = 1000;
+/// Positions of `.` and `..`.
+pub(crate) const DOTS: u64 = 2;
+
+/// An open directory.
+pub(crate) struct DirHandle {
+    pub(crate) inode: Arc<Inode>,
+    pub(crate) cursor: tokio::sync::Mutex<Cursor>,
+    pub(crate) next_page: parking_lot::Mutex<Option<NextPage>>,
+    /// The directory's count of write-back errors when this handle last reported one.
+    pub(crate) failures_seen: AtomicU64,
+}
+
+/// A request for the page that follows the one being read.
+pub(crate) struct NextPage {
+    pub(crate) after: Bytes,
+    pub(crate) issued: RequestEpoch,
+    pub(crate) reply: AbortOnDropHandle<Option<ReadDirResponse>>,
+}

@@ -8,13 +8,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::RwLock;
 
-use crate::vfs::live::dir::DOTS;
+use crate::cache::listing::DOTS;
 
 /// Size of the cache in bytes: about 130,000 names of 20 bytes.
 const CAPACITY: usize = 4 << 20;
 
 /// The position after the entry `name`: 62 bits of FNV-1a. NFS clients keep positions, so the function must not change.
-pub(crate) fn position_after(name: &[u8]) -> u64 {
+pub(super) fn position_after(name: &[u8]) -> u64 {
     let step = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
     let hash = name.iter().fold(0xcbf2_9ce4_8422_2325, step);
     (hash & (u64::MAX >> 2)) + DOTS + 1
@@ -22,16 +22,16 @@ pub(crate) fn position_after(name: &[u8]) -> u64 {
 
 /// The names of one page with their positions.
 #[derive(Default)]
-pub(crate) struct PageIndex {
+pub(super) struct PageIndex {
     /// The position after each name.
-    pub(crate) positions: Vec<u64>,
+    pub(super) positions: Vec<u64>,
     /// Offset in `text` at which each name ends.
     ends: Vec<u32>,
     text: Vec<u8>,
 }
 
 impl PageIndex {
-    pub(crate) fn find(&self, position: u64) -> Option<usize> {
+    pub(super) fn find(&self, position: u64) -> Option<usize> {
         self.positions.iter().position(|cached| *cached == position)
     }
 
@@ -57,7 +57,7 @@ struct PageQueue {
 
 impl Positions {
     /// Computes and caches the positions of a page.
-    pub(crate) fn add<'a>(&self, names: impl Iterator<Item = &'a [u8]>) -> Arc<PageIndex> {
+    pub(super) fn add<'a>(&self, names: impl Iterator<Item = &'a [u8]>) -> Arc<PageIndex> {
         let mut page = PageIndex::default();
         for name in names {
             page.positions.push(position_after(name));
@@ -78,7 +78,7 @@ impl Positions {
     }
 
     /// The name before a position, if it is cached. Searches linearly: only a seek needs it.
-    pub(crate) fn name_before(&self, position: u64) -> Option<Bytes> {
+    pub(super) fn name_before(&self, position: u64) -> Option<Bytes> {
         let cached = self.0.read();
         cached
             .pages

@@ -1,27 +1,21 @@
-//! The data path of one file: its write buffer, reader and writer.
+//! The write buffer of one file.
 //!
 //! Bytes move from `dirty` to `in_flight` when they are handed to the writer, and leave `in_flight` once the cached row
 //! includes their commit. Invariant: every written byte is dirty, in flight or committed. A read that checks the two
 //! maps first and the committed data second therefore misses none.
 
-pub mod dirty_map;
-pub mod state;
+pub(crate) mod dirty_map;
+pub(crate) mod request;
+mod state;
 
 use std::ops::Range;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use ozone_client::{FileReader, FileWriter};
-use parking_lot::Mutex;
 
 use crate::cache::attr::WrittenAt;
-use crate::cache::inode::Version;
-use crate::cache::inode::write_delegation::Delegation;
 use crate::cache::write_buffer::dirty_map::{DirtyMap, LONG_PIECE, Piece};
 use crate::cache::write_buffer::state::{InFlight, PageCache, Pump, WriterUse};
-use crate::kernel::invalidator::end_of_file::EndOfFile;
 
 /// Minimum length of a contiguous run that is sent without waiting for a flush, in bytes.
 const MIN_RUN: usize = 1 << 20;
@@ -31,38 +25,6 @@ const LONG_RUN_OFFSET: u64 = 32 << 20;
 const PAGE_SIZE: usize = 4096;
 /// Most pieces in a queued commit. Each becomes an extent.
 const MAX_QUEUED_PIECES: usize = 64;
-
-#[derive(Default)]
-pub(crate) struct FileData {
-    /// The data version when the OM last granted a lock; the kernel has no older pages.
-    pub(crate) version_at_last_lock: Mutex<Option<u64>>,
-    pub(crate) buffer: Mutex<WriteBuffer>,
-    /// The end of the file in the kernel's page cache.
-    pub(crate) end: Mutex<EndOfFile>,
-    /// Counts the starts and ends of reads for the page cache.
-    pub(crate) page_reads: AtomicU64,
-    /// The right to buffer writes.
-    pub(crate) delegation: Mutex<Delegation>,
-    /// Writes to datanodes. Locked for a whole flush, so that flushes are ordered.
-    pub(crate) writer: tokio::sync::Mutex<Option<FileWriter>>,
-    /// Held while the mount populates the kernel's page cache for the file.
-    pub(crate) populating: tokio::sync::Mutex<()>,
-    /// Notified when a flush has put its last commit into the write-back queue.
-    pub(crate) commit_queued: tokio::sync::Notify,
-    /// Set while the write-back queue waits for the flush to repeat a refused commit. Receives whether it succeeded.
-    pub(crate) retry: Mutex<Option<tokio::sync::oneshot::Sender<bool>>>,
-    /// Whether a program has called fsync on the file.
-    pub(crate) was_synced: AtomicBool,
-    /// Reads committed data. Created by the first read.
-    pub(crate) reader: Mutex<Option<Reader>>,
-}
-
-/// A reader, and the file version that its extent map belongs to.
-#[derive(Clone)]
-pub(crate) struct Reader {
-    pub(crate) reader: Arc<FileReader>,
-    pub(crate) version: Version,
-}
 
 /// The uncommitted data of a file. [`state`] describes its states.
 #[derive(Debug, Default)]

@@ -4,18 +4,26 @@
 
 use std::future::Future;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ozone_client::{ClientError, Session};
 use ozone_common::clock::Clock;
 use tokio::sync::watch;
 
-use crate::cache::inode::Inode;
-use crate::cache::leases::RequestEpoch;
-use crate::errno::Result;
-use crate::vfs::Vfs;
+use crate::cache::inode::table::InodeTable;
+use crate::cache::leases::Leases;
+use crate::coherence::recalls::Recalls;
+use crate::coherence::revoke::Revoker;
+use crate::kernel::entries::Entries;
+use crate::kernel::invalidator::Invalidator;
+use crate::locks::LockManager;
+use crate::objects::Objects;
+use crate::passthrough::Passthrough;
+use crate::session::release_queue::ReleaseQueue;
+use crate::session::sessions::Sessions;
 use crate::wire::{self, RenewLeasesResponse};
+use crate::write_back::quotas::Quotas;
+use crate::write_back_queue::WriteBackQueue;
 
 /// Delay before a failed renewal is retried.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -23,42 +31,132 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 const RENEWAL_INTERVAL: Duration = Duration::from_millis(250);
 const MAX_RENEWAL_TIME: Duration = Duration::from_secs(10);
 
-/// Marks a change in progress during which the kernel locks the directory, or a page of the file. Invalidations of that
-/// inode can block until it ends.
-pub(crate) struct ChangeGuard(Arc<Inode>);
-
-impl ChangeGuard {
-    pub(crate) fn new(dir: &Arc<Inode>) -> Self {
-        dir.changing.fetch_add(1, Ordering::AcqRel);
-        Self(dir.clone())
-    }
+/// Renews the leases, and dispatches the notices in the OM's replies.
+pub(crate) struct LeaseRenewer {
+    leases: Arc<Leases>,
+    inodes: Arc<InodeTable>,
+    queue: Arc<WriteBackQueue>,
+    sessions: Arc<Sessions>,
+    releases: Arc<ReleaseQueue>,
+    quotas: Arc<Quotas>,
+    objects: Arc<Objects>,
+    invalidator: Arc<Invalidator>,
+    entries: Arc<Entries>,
+    passthrough: Arc<Passthrough>,
+    lock_manager: Arc<LockManager>,
+    revoker: Arc<Revoker>,
+    recalls: Arc<Recalls>,
+    clock: Arc<dyn Clock>,
 }
 
-impl Drop for ChangeGuard {
-    fn drop(&mut self) {
-        self.0.changing.fetch_sub(1, Ordering::AcqRel);
+impl LeaseRenewer {
+    #[expect(clippy::too_many_arguments, reason = "names each dependency")]
+    pub(crate) fn new(
+        leases: &Arc<Leases>,
+        inodes: &Arc<InodeTable>,
+        queue: &Arc<WriteBackQueue>,
+        sessions: &Arc<Sessions>,
+        releases: &Arc<ReleaseQueue>,
+        quotas: &Arc<Quotas>,
+        objects: &Arc<Objects>,
+        invalidator: &Arc<Invalidator>,
+        entries: &Arc<Entries>,
+        passthrough: &Arc<Passthrough>,
+        lock_manager: &Arc<LockManager>,
+        revoker: &Arc<Revoker>,
+        recalls: &Arc<Recalls>,
+        clock: &Arc<dyn Clock>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            leases: leases.clone(),
+            inodes: inodes.clone(),
+            queue: queue.clone(),
+            sessions: sessions.clone(),
+            releases: releases.clone(),
+            quotas: quotas.clone(),
+            objects: objects.clone(),
+            invalidator: invalidator.clone(),
+            entries: entries.clone(),
+            passthrough: passthrough.clone(),
+            lock_manager: lock_manager.clone(),
+            revoker: revoker.clone(),
+            recalls: recalls.clone(),
+            clock: clock.clone(),
+        })
     }
-}
 
-/// Updates `dir` from the reply to a change of its entries that was sent at `issued`. Invalidates `dir` if the request
-/// failed or the reply lacks its row.
-pub(crate) fn update_parent<T>(
-    dir: &Inode,
-    mut reply: Result<T>,
-    issued: RequestEpoch,
-    parent: impl FnOnce(&mut T) -> Option<wire::Inode>,
-) -> Result<T> {
-    match reply.as_mut().ok().and_then(parent) {
-        Some(parent) => dir.update_from_change(parent, issued),
-        None => dir.invalidate(),
+    /// Renews the mount's leases and handles invalidations, until `stop`.
+    pub(crate) async fn run(self: Arc<Self>, mut stop: watch::Receiver<bool>) {
+        let (mut seen, mut session_id) = (0, 0);
+        // Whether the last reply demanded a cache reset. Pages read during the reset are dropped again: they may come
+        // from a cached row, or exceed the number of reads that the OM tracks.
+        let mut was_reset = false;
+        loop {
+            let session = self.sessions.current();
+            if session.id() != session_id {
+                (seen, session_id) = (0, session.id());
+            }
+            let sent = self.leases.now();
+            let reply = tokio::select! {
+                reply = session.renew_leases(seen, self.queue.wanted()) => reply,
+                _ = stop.changed() => return,
+            };
+            match reply {
+                Ok(renewal) => {
+                    self.leases.replied();
+                    if renewal.invalidate_all {
+                        self.leases.set_resetting(true);
+                    }
+                    self.lock_manager.recall(&renewal.invalidations);
+                    self.recalls
+                        .handle_recalls(&renewal.invalidations, session_id);
+                    let renew = || self.renew_while_busy(&session, seen);
+                    if renewal.invalidate_all {
+                        // A new leader learns of the open files before its grace period ends: they may buffer writes.
+                        with_renewals(&*self.clock, self.sessions.probe(), renew).await;
+                    }
+                    tokio::select! {
+                        biased;
+                        () = self.handle_renewal(&renewal, &session, seen) => {}
+                        () = self.report_lapse(&session, seen, renewal.seq), if renewal.invalidate_all => {}
+                    }
+                    self.leases.renewed(sent + lifetime(&renewal));
+                    if was_reset && !renewal.invalidate_all {
+                        with_renewals(
+                            &*self.clock,
+                            self.invalidator.invalidate_open_files(),
+                            renew,
+                        )
+                        .await;
+                    }
+                    was_reset = renewal.invalidate_all;
+                    self.leases.set_resetting(was_reset);
+                    with_renewals(&*self.clock, self.passthrough.sync_backing_files(), renew).await;
+                    if !renewal.invalidate_all && self.sessions.current().id() == session_id {
+                        self.queue.add_delegations(&renewal.delegated_buckets);
+                    }
+                    seen = renewal.seq;
+                }
+                Err(ClientError::SessionExpired) => {
+                    self.leases.replied();
+                    self.leases.invalidate_all();
+                    seen = 0;
+                    if let Err(error) = self.sessions.ensure_open().await {
+                        tracing::warn!(%error, "cannot open a new session with the OM: retrying");
+                    }
+                    self.clock.sleep(RETRY_DELAY).await;
+                }
+                Err(error) => {
+                    tracing::debug!(%error, "cannot renew leases: caching stops when they expire");
+                    self.clock.sleep(RETRY_DELAY).await;
+                }
+            }
+        }
     }
-    reply
-}
 
-impl Vfs {
     /// Handles the invalidations and bucket recalls in the reply to a renewal that acknowledged changes up to `seen`.
     async fn handle_renewal(&self, renewal: &RenewLeasesResponse, session: &Session, seen: u64) {
-        self.end_contention(&renewal.delegated_buckets);
+        self.entries.end_contention(&renewal.delegated_buckets);
         self.invalidate_renewing(&renewal.invalidations, session, seen)
             .await;
         let kept: &[u64] = if renewal.invalidate_all {
@@ -67,10 +165,12 @@ impl Vfs {
             &renewal.delegated_buckets
         };
         // Must precede the cache reset: only the cache shows the queued changes.
-        let return_delegations = self.return_delegations(self.write_back.delegated_except(kept));
+        let return_delegations = self
+            .recalls
+            .return_delegations(self.queue.delegated_except(kept));
         let renew = || self.renew_while_busy(session, seen);
         with_renewals(&*self.clock, return_delegations, renew).await;
-        let quota_notices = self.handle_quota_notices(&renewal.invalidations);
+        let quota_notices = self.recalls.handle_quota_notices(&renewal.invalidations);
         with_renewals(&*self.clock, quota_notices, renew).await;
         if renewal.invalidate_all {
             self.quotas.forget(None);
@@ -78,7 +178,7 @@ impl Vfs {
             let dropping = async {
                 // Names and attributes in the kernel expire with the leases. Pages do not.
                 self.clock.sleep(self.leases.remaining()).await;
-                self.invalidate_open_files().await;
+                self.invalidator.invalidate_open_files().await;
             };
             // Reads lock their pages, and a new leader holds them until the other mounts have flushed.
             let reporting = async {
@@ -98,7 +198,8 @@ impl Vfs {
         }
         with_renewals(
             &*self.clock,
-            self.invalidate_changed_pages(&renewal.invalidations),
+            self.invalidator
+                .invalidate_changed_pages(&renewal.invalidations),
             renew,
         )
         .await;
@@ -110,8 +211,8 @@ impl Vfs {
         with_renewals(&*self.clock, releasing, renew).await;
     }
 
-    /// Tells a new leader when the old leases have expired, and never returns. The buffered changes of other mounts wait
-    /// for that, while this mount's reset may wait for its own.
+    /// Tells a new leader when the old leases have expired, and never returns. The buffered changes of other mounts
+    /// wait for that, while this mount's reset may wait for its own.
     async fn report_lapse(&self, session: &Session, seen: u64, reset: u64) {
         self.clock.sleep(self.leases.remaining()).await;
         if let Err(error) = session.report_lapsed(seen, reset).await {
@@ -123,7 +224,7 @@ impl Vfs {
     /// Invalidates names and attributes, and renews the leases if that takes long.
     async fn invalidate_renewing(&self, changes: &[wire::Change], session: &Session, seen: u64) {
         let renew = || async { drop(self.extend(session, seen, 0).await) };
-        with_renewals(&*self.clock, self.invalidate(changes), renew).await;
+        with_renewals(&*self.clock, self.revoker.invalidate(changes), renew).await;
     }
 
     /// Renews the leases while the mount works on the changes after `seen`. Carries out revocations meanwhile, because
@@ -165,19 +266,23 @@ impl Vfs {
             match self.inodes.peek(id) {
                 Some(inode) => {
                     inode.mark_open_at_om();
-                    // The send fails only at shutdown, when closing the session releases everything.
-                    let _ = self.releases.send(inode);
+                    self.releases.push(inode);
                 }
                 // Released when it is closed.
-                None if self.tables.holds_open(id) => {}
+                None if self.objects.is_open(id) => {}
                 None => unknown.push(id),
             }
         }
         if unknown.is_empty() {
             return;
         }
-        let session = self.current_session();
-        if let Err(error) = self.namespace.release(session.id(), unknown).await {
+        let session = self.sessions.current();
+        if let Err(error) = self
+            .sessions
+            .namespace()
+            .release(session.id(), unknown)
+            .await
+        {
             tracing::debug!(%error, "removed files are held until the session ends");
         }
     }
@@ -209,68 +314,6 @@ async fn with_renewals<R: Future<Output = ()>>(
         biased;
         () = work => {}
         () = renewing => {}
-    }
-}
-
-/// Renews the mount's leases and handles invalidations, until `stop`.
-pub(crate) async fn renewal_loop(vfs: Arc<Vfs>, mut stop: watch::Receiver<bool>) {
-    let (mut seen, mut session_id) = (0, 0);
-    // Whether the last reply demanded a cache reset. Pages read during the reset are dropped again: they may come from
-    // a cached row, or exceed the number of reads that the OM tracks.
-    let mut was_reset = false;
-    loop {
-        let session = vfs.current_session();
-        if session.id() != session_id {
-            (seen, session_id) = (0, session.id());
-        }
-        let sent = vfs.leases.now();
-        let reply = tokio::select! {
-            reply = session.renew_leases(seen, vfs.write_back.wanted()) => reply,
-            _ = stop.changed() => return,
-        };
-        match reply {
-            Ok(renewal) => {
-                vfs.leases.replied();
-                vfs.resetting
-                    .fetch_or(renewal.invalidate_all, Ordering::AcqRel);
-                vfs.recall_locks(&renewal.invalidations);
-                vfs.handle_recalls(&renewal.invalidations, session_id);
-                let renew = || vfs.renew_while_busy(&session, seen);
-                if renewal.invalidate_all {
-                    // A new leader learns of the open files before its grace period ends: they may buffer writes.
-                    with_renewals(&*vfs.clock, vfs.probe_session(), renew).await;
-                }
-                tokio::select! {
-                    biased;
-                    () = vfs.handle_renewal(&renewal, &session, seen) => {}
-                    () = vfs.report_lapse(&session, seen, renewal.seq), if renewal.invalidate_all => {}
-                }
-                vfs.leases.renewed(sent + lifetime(&renewal));
-                if was_reset && !renewal.invalidate_all {
-                    with_renewals(&*vfs.clock, vfs.invalidate_open_files(), renew).await;
-                }
-                was_reset = renewal.invalidate_all;
-                vfs.resetting.store(was_reset, Ordering::Release);
-                with_renewals(&*vfs.clock, vfs.sync_backing_files(), renew).await;
-                if !renewal.invalidate_all && vfs.current_session().id() == session_id {
-                    vfs.write_back.add_delegations(&renewal.delegated_buckets);
-                }
-                seen = renewal.seq;
-            }
-            Err(ClientError::SessionExpired) => {
-                vfs.leases.replied();
-                vfs.leases.invalidate_all();
-                seen = 0;
-                if let Err(error) = vfs.session().await {
-                    tracing::warn!(%error, "cannot open a new session with the OM: retrying");
-                }
-                vfs.clock.sleep(RETRY_DELAY).await;
-            }
-            Err(error) => {
-                tracing::debug!(%error, "cannot renew leases: caching stops when they expire");
-                vfs.clock.sleep(RETRY_DELAY).await;
-            }
-        }
     }
 }
 

@@ -2,83 +2,91 @@
 //! commits at the OM. fsync flushes synchronously, and so does close unless the commit can be queued. Age and memory
 //! pressure trigger background flushes.
 
-pub mod pump;
+mod pump;
 
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::{StreamExt, stream};
 use nix::errno::Errno;
-use ozone_client::{ClientError, FileWriter};
+use ozone_client::FileWriter;
+use ozone_common::clock::Clock;
 use ozone_common::request::carry;
 
-use crate::cache::handles::FileHandle;
+use crate::cache::dirty_files::DirtyFiles;
 use crate::cache::inode::Inode;
+use crate::cache::inode::file_data::FileData;
+use crate::cache::inode::table::InodeTable;
+use crate::cache::write_buffer::Commit;
 use crate::cache::write_buffer::dirty_map::Piece;
-use crate::cache::write_buffer::{Commit, FileData};
+use crate::data::commit::Committer;
 use crate::errno::Result;
-use crate::kernel::invalidator::Stale;
-use crate::vfs::Vfs;
+use crate::kernel::Stale;
+use crate::kernel::invalidator::Invalidator;
+use crate::session::lock_table::Locks;
+use crate::session::losses::Losses;
+use crate::session::sessions::Sessions;
+use crate::session::timeouts::Timeouts;
+use crate::settings::Settings;
 use crate::wire;
 use crate::wire::extent::Source;
+use crate::write_back::content::ContentWriteBack;
+use crate::write_back_queue::upload::store;
+use crate::write_back_queue::{WRITE_BACK_AGE, WriteBackQueue};
 
-/// Buffered data and queued changes are written back at about this age.
-pub(crate) const WRITE_BACK_AGE: Duration = Duration::from_secs(1);
-/// Interval between age checks.
-pub(crate) const TICK: Duration = Duration::from_millis(250);
 /// Maximum number of concurrent flushes.
 pub(crate) const FLUSH_CONCURRENCY: usize = 8;
-
-/// Makes `pieces` and all earlier data of `writer` durable, and returns their extents.
-pub(crate) async fn store(
-    writer: &mut FileWriter,
-    pieces: Vec<Piece>,
-) -> std::result::Result<Vec<wire::Extent>, ClientError> {
-    for (offset, bytes) in pieces {
-        writer.write(offset, bytes).await?;
-    }
-    writer.flush().await
-}
-
 /// Initial and maximum backoff after a failed flush.
-pub(crate) const BACKOFF: (Duration, Duration) =
+pub(super) const BACKOFF: (Duration, Duration) =
     (Duration::from_millis(10), Duration::from_secs(5));
 
-impl Vfs {
-    /// Makes all earlier writes to the file durable and commits them.
-    pub(crate) async fn live_fsync(self: &Arc<Self>, handle: u64) -> Result<()> {
-        let file = self.handles.file(handle)?;
-        self.collect_mmap_writes(&file.inode).await?;
-        file.inode.data().was_synced.store(true, Ordering::Relaxed);
-        self.write_out(&file.inode).await;
-        self.drain_inode(&file.inode).await?;
-        self.report(&file)
-    }
+/// Empties write buffers.
+pub(crate) struct Flusher {
+    sync: bool,
+    inodes: Arc<InodeTable>,
+    dirty: Arc<DirtyFiles>,
+    queue: Arc<WriteBackQueue>,
+    locks: Arc<Locks>,
+    sessions: Arc<Sessions>,
+    timeouts: Arc<Timeouts>,
+    losses: Arc<Losses>,
+    invalidator: Arc<Invalidator>,
+    content: Arc<ContentWriteBack>,
+    committer: Arc<Committer>,
+    clock: Arc<dyn Clock>,
+}
 
-    /// Handles close(2) of one descriptor. Commits the data, so that other clients see it and errors are reported. In a
-    /// delegated bucket, queues the commit.
-    pub(crate) async fn live_flush(self: &Arc<Self>, handle: u64) -> Result<()> {
-        let file = self.handles.file(handle)?;
-        if !file.closing.swap(true, Ordering::Relaxed) {
-            file.inode.begin_closing();
-        }
-        if !file.writable {
-            return Ok(());
-        }
-        self.collect_mmap_writes(&file.inode).await?;
-        self.populate_page_cache(&file).await;
-        self.queue_or_write_out(&file.inode).await;
-        // A child process may close its copy of the descriptor and ignore the error, so it stays for fsync.
-        let synced = file.failures_seen.load(Ordering::Acquire);
-        file.failures_closed.fetch_max(synced, Ordering::AcqRel);
-        file.inode.report_failure(&file.failures_closed)
-    }
-
-    /// Fails with the write-back error that this handle has not reported yet, if any.
-    pub(crate) fn report(&self, file: &FileHandle) -> Result<()> {
-        file.inode.report_failure(&file.failures_seen)
+impl Flusher {
+    #[expect(clippy::too_many_arguments, reason = "names each dependency")]
+    pub(crate) fn new(
+        settings: &Settings,
+        inodes: &Arc<InodeTable>,
+        dirty: &Arc<DirtyFiles>,
+        queue: &Arc<WriteBackQueue>,
+        locks: &Arc<Locks>,
+        sessions: &Arc<Sessions>,
+        timeouts: &Arc<Timeouts>,
+        losses: &Arc<Losses>,
+        invalidator: &Arc<Invalidator>,
+        content: &Arc<ContentWriteBack>,
+        committer: &Arc<Committer>,
+        clock: &Arc<dyn Clock>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            sync: settings.sync,
+            inodes: inodes.clone(),
+            dirty: dirty.clone(),
+            queue: queue.clone(),
+            locks: locks.clone(),
+            sessions: sessions.clone(),
+            timeouts: timeouts.clone(),
+            losses: losses.clone(),
+            invalidator: invalidator.clone(),
+            content: content.clone(),
+            committer: committer.clone(),
+            clock: clock.clone(),
+        })
     }
 
     /// Commits the file's buffer. An error is recorded in the inode for its handles to report.
@@ -92,18 +100,18 @@ impl Vfs {
         if !inode.has_unqueued_data() {
             return;
         }
-        self.write_back.wait_for_room().await;
-        if self.queue_buffer(inode) {
+        self.queue.wait_for_room().await;
+        if self.content.queue_buffer(inode) {
             return;
         }
         if self.sync
             || self.locks.is_locked(inode.id)
-            || !self.write_back.is_delegated(inode.parent().bucket_id)
+            || !self.queue.is_delegated(inode.parent().bucket_id)
         {
             return Box::pin(self.write_out(inode)).await;
         }
-        let (vfs, file) = (self.clone(), inode.clone());
-        let mut flush = tokio::spawn(carry(async move { vfs.write_out(&file).await }));
+        let (this, file) = (self.clone(), inode.clone());
+        let mut flush = tokio::spawn(carry(async move { this.write_out(&file).await }));
         loop {
             let queued = inode.data().commit_queued.notified();
             if inode.data().buffer.lock().is_queued() {
@@ -117,7 +125,7 @@ impl Vfs {
     }
 
     /// Returns the number of bytes freed.
-    pub(crate) async fn write_out_part(&self, inode: &Inode, scope: Commit) -> usize {
+    pub(super) async fn write_out_part(&self, inode: &Inode, scope: Commit) -> usize {
         let Some(data) = inode.data_if_any() else {
             return 0;
         };
@@ -142,7 +150,7 @@ impl Vfs {
     ) -> usize {
         if data.buffer.lock().is_queued() {
             // After a failure the data is committed again, which handles the error.
-            let _ = self.timeouts.run_bounded(self.write_back.drain()).await;
+            let _ = self.timeouts.run_bounded(self.queue.drain()).await;
             if data.buffer.lock().is_clean() {
                 self.release_idle(inode, writer).await;
                 return 0;
@@ -150,8 +158,8 @@ impl Vfs {
         }
         if inode.is_abandoned() {
             let freed = data.buffer.lock().abandon();
-            self.budget.release(freed);
-            self.dirty.remove(&inode.id);
+            self.dirty.budget().release(freed);
+            self.dirty.untrack(inode);
             self.inodes.drop_unused(inode.id);
             return freed;
         }
@@ -159,13 +167,16 @@ impl Vfs {
         let lost = outcome.is_err();
         if let Err(error) = outcome {
             tracing::error!(inode = inode.id, %error, "written data could not be committed and is lost");
-            self.count_loss();
+            self.losses.record();
             inode.set_cached(None);
             inode.invalidate();
             inode.record_failure(error);
-            self.mark_mirror_stale(inode).await;
+            inode.mark_mirror_stale().await;
         }
-        let mut freed = data.buffer.lock().finish_flush(scope, self.now());
+        let mut freed = data
+            .buffer
+            .lock()
+            .finish_flush(scope, self.clock.monotonic());
         if let Some(queue) = data.retry.lock().take() {
             // The queue may have stopped waiting.
             let _ = queue.send(!lost);
@@ -173,9 +184,12 @@ impl Vfs {
         if lost {
             // Later writes would leave a gap in the file.
             freed += data.buffer.lock().abandon();
-            drop(self.spawn_invalidation(vec![vec![Stale::Inode(inode.id)]]));
+            drop(
+                self.invalidator
+                    .spawn_invalidation(vec![vec![Stale::Inode(inode.id)]]),
+            );
         }
-        self.budget.release(freed);
+        self.dirty.budget().release(freed);
         self.release_idle(inode, writer).await;
         freed
     }
@@ -220,21 +234,15 @@ impl Vfs {
     }
 
     /// Checks whether the session has expired, then sleeps with exponential backoff.
-    pub(crate) async fn back_off(&self, pause: &mut Duration) {
-        self.probe_session().await;
+    pub(super) async fn back_off(&self, pause: &mut Duration) {
+        self.sessions.probe().await;
         self.clock.sleep(*pause).await;
         *pause = (*pause * 2).min(BACKOFF.1);
     }
 
-    /// Removes the file from the dirty files, unless it has buffered data.
-    pub(crate) fn untrack_if_clean(&self, inode: &Inode) {
-        self.dirty
-            .remove_if(&inode.id, |_, inode| inode.data().buffer.lock().is_clean());
-    }
-
     /// Frees the resources that a file no longer needs after a commit. No data may be in flight.
     async fn release_idle(&self, inode: &Inode, writer: &mut Option<FileWriter>) {
-        self.untrack_if_clean(inode);
+        self.dirty.untrack_if_clean(inode);
         if !inode.is_open() {
             if let Some(writer) = writer.take() {
                 writer.close().await;
@@ -266,12 +274,16 @@ impl Vfs {
     ) -> Result<()> {
         let block_offset = writer.as_ref().map_or(0, FileWriter::block_offset);
         let (pieces, replaced) = data.buffer.lock().take(scope, block_offset);
-        self.budget.release(replaced);
+        self.dirty.budget().release(replaced);
         if pieces.is_empty() && data.buffer.lock().in_flight_bytes() == 0 {
             return Ok(());
         }
         let committed = match self.send(inode, writer, pieces).await {
-            Ok(extents) => self.commit_extents(inode, data, extents, true).await,
+            Ok(extents) => {
+                self.committer
+                    .commit_extents(inode, data, extents, true)
+                    .await
+            }
             Err(error) => Err(error),
         };
         if committed.is_err() {
@@ -280,7 +292,7 @@ impl Vfs {
         committed
     }
 
-    pub(crate) async fn send(
+    pub(super) async fn send(
         &self,
         inode: &Inode,
         writer: &mut Option<FileWriter>,
@@ -291,7 +303,7 @@ impl Vfs {
             .iter()
             .any(|e| matches!(e.source, Some(Source::Block(_))))
         {
-            self.upload_failed.store(false, Ordering::Relaxed);
+            self.content.resume_uploads();
         }
         Ok(extents)
     }
@@ -304,8 +316,13 @@ impl Vfs {
         if let Some(writer) = writer {
             return Ok(writer);
         }
-        let session = self.session().await?;
-        Ok(writer.insert(self.client.data().writer(inode.parent(), &session)))
+        let session = self.sessions.ensure_open().await?;
+        Ok(writer.insert(
+            self.sessions
+                .client()
+                .data()
+                .writer(inode.parent(), &session),
+        ))
     }
 
     /// Closes a failed writer. The next writer resends the in-flight data.
@@ -318,16 +335,16 @@ impl Vfs {
 
     /// Commits all buffers, and waits for them.
     pub(crate) async fn flush_all(&self) {
-        let files = self.dirty.iter().map(|entry| entry.value().clone());
+        let files = self.dirty.files();
         let files: Vec<_> = files.collect();
         stream::iter(&files)
             .for_each_concurrent(FLUSH_CONCURRENCY, |inode| self.write_out(inode))
             .await;
     }
 
-    pub(crate) fn is_aged(&self, data: &FileData) -> bool {
+    pub(super) fn is_aged(&self, data: &FileData) -> bool {
         let since = data.buffer.lock().since();
-        since.is_some_and(|since| self.now().saturating_sub(since) >= WRITE_BACK_AGE)
+        since.is_some_and(|since| self.clock.monotonic().saturating_sub(since) >= WRITE_BACK_AGE)
     }
 }
 

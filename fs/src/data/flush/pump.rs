@@ -5,14 +5,14 @@ use std::ops::Range;
 use ozone_client::FileWriter;
 
 use crate::cache::inode::Inode;
+use crate::cache::inode::file_data::FileData;
+use crate::cache::write_buffer::Commit;
 use crate::cache::write_buffer::dirty_map::Piece;
-use crate::cache::write_buffer::{Commit, FileData};
-use crate::data::flush::begin_use;
+use crate::data::flush::{Flusher, begin_use};
 use crate::errno::FsError;
-use crate::vfs::Vfs;
 use crate::wire;
 
-impl Vfs {
+impl Flusher {
     /// Hands long runs to the file's writer until none is left, and commits data as it becomes durable.
     pub(crate) async fn pump(&self, inode: &Inode) {
         let data = inode.data();
@@ -21,7 +21,7 @@ impl Vfs {
             begin_use(data, &mut writer).await;
             let block_offset = writer.as_ref().map_or(0, FileWriter::block_offset);
             let (pieces, replaced) = data.buffer.lock().take_runs(block_offset);
-            self.budget.release(replaced);
+            self.dirty.budget().release(replaced);
             if pieces.is_empty() {
                 data.buffer.lock().end_use();
                 break;
@@ -29,8 +29,8 @@ impl Vfs {
             self.pump_runs(inode, data, &mut writer, pieces).await;
         }
         // Flushes under memory pressure have skipped this file while the pump ran.
-        if self.budget.used() > self.budget.limit() {
-            self.pressure.notify_one();
+        if self.dirty.budget().used() > self.dirty.budget().limit() {
+            self.dirty.signal_pressure();
         }
     }
 
@@ -54,7 +54,8 @@ impl Vfs {
         }
         data.buffer.lock().end_use();
         // In-flight data stays in memory until it is committed.
-        let near_limit = || data.buffer.lock().in_flight_bytes() >= self.budget.limit() / 4 * 3;
+        let near_limit =
+            || data.buffer.lock().in_flight_bytes() >= self.dirty.budget().limit() / 4 * 3;
         if failed || (near_limit() && !self.commit_durable(inode, data, slot).await) {
             self.write_out_locked(inode, data, slot, Commit::Sent).await;
         }
@@ -76,7 +77,9 @@ impl Vfs {
         let committed = async {
             let extents = writer.durable_prefix().await?;
             let ranges: Vec<_> = extents.iter().map(range_of).collect();
-            self.commit_extents(inode, data, extents, false).await?;
+            self.committer
+                .commit_extents(inode, data, extents, false)
+                .await?;
             Ok::<_, FsError>(ranges)
         };
         let committed = self.timeouts.run_bounded(committed).await;
@@ -86,7 +89,7 @@ impl Vfs {
             return false;
         };
         let (freed, all) = data.buffer.lock().commit_ranges(ranges.into_iter());
-        self.budget.release(freed);
+        self.dirty.budget().release(freed);
         if all {
             self.release_idle(inode, slot).await;
         }

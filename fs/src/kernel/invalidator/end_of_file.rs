@@ -9,18 +9,15 @@
 //!   between. The mount therefore drops the page before it reports the new size.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use bytes::Bytes;
 use nix::errno::Errno;
 
 use crate::cache::inode::Inode;
+use crate::cache::inode::end_of_file::MAX_QUEUE_DELAY;
 use crate::errno::Result;
-use crate::vfs::Vfs;
+use crate::kernel::invalidator::Invalidator;
 
-/// A request that arrives this long after an invalidation was made after it.
-const MAX_QUEUE_DELAY: Duration = Duration::from_secs(1);
 /// Time for an invalidation that has begun to reach the kernel, and for older requests to reach the mount.
 const SETTLE_TIME: Duration = Duration::from_millis(50);
 /// Time for a reading thread to take a reply and act on it.
@@ -31,74 +28,17 @@ const INVALIDATION_TIMEOUT: Duration = Duration::from_secs(3);
 const MAX_PAGE_SIZE: u64 = 64 << 10;
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
-/// The end of one file in the kernel's page cache. Times are monotonic.
-#[derive(Debug, Default)]
-pub(crate) struct EndOfFile {
-    /// Where the padding of the last short reply begins, and when its request arrived.
-    padding: Option<(u64, Duration)>,
-    /// When a read for the page cache last began or ended, unless all pages were dropped since.
-    pub(crate) last_read: Option<Duration>,
-    /// Requests that arrive before this time may be older than an invalidation.
-    suspect_until: Duration,
-    /// No invalidation begins before this time.
-    held_until: Duration,
-    /// Each invalidation that runs in the background holds a clone.
-    pub(crate) background: Arc<()>,
-}
-
-impl EndOfFile {
-    /// Called when the last handle is released. The next open drops the pages if the file has changed.
-    pub(crate) fn clear_padding(&mut self) {
-        self.padding = None;
-    }
-
-    /// Records the end of an invalidation of all pages that started at `began`.
-    pub(crate) fn pages_dropped(&mut self, began: Duration) {
-        self.padding.take_if(|(_, arrived)| *arrived <= began);
-        self.last_read.take_if(|read| *read < began);
-    }
-
-    /// Whether a read may have filled a page after the kernel made a request that arrived at `arrived`.
-    pub(crate) fn was_read_around(&self, arrived: Duration) -> bool {
-        self.last_read
-            .is_some_and(|read| arrived < read + MAX_QUEUE_DELAY)
-    }
-}
-
-impl Vfs {
-    /// [`Vfs::read`] for the kernel's page cache. Fails with EINTR to have the read repeated.
-    pub(crate) async fn live_read_pages(
-        &self,
-        handle: u64,
-        offset: u64,
-        len: usize,
-    ) -> Result<Bytes> {
-        let arrived = self.now();
-        loop {
-            self.count_page_read(handle);
-            let data = self.live_read(handle, offset, len).await?;
-            self.count_page_read(handle);
-            let short = (data.len() < len).then(|| self.handles.file(handle).ok());
-            let Some(file) = short.flatten() else {
-                return Ok(data);
-            };
-            let (inode, end) = (&file.inode, offset + data.len() as u64);
-            inode.data().end.lock().padding = Some((end, arrived));
-            if !file.passthrough && inode.attr().size > end {
-                continue;
-            }
-            if inode.size_before_shrink() > end {
-                self.lower_size(inode, end, arrived).await?;
-            }
-            return Ok(data);
-        }
-    }
-
+impl Invalidator {
     /// Succeeds if a short reply will lower the kernel's size to `end`.
-    async fn lower_size(&self, inode: &Inode, end: u64, arrived: Duration) -> Result<()> {
+    pub(crate) async fn lower_size(
+        &self,
+        inode: &Inode,
+        end: u64,
+        arrived: Duration,
+    ) -> Result<()> {
         let suspect = {
             let mut state = inode.data().end.lock();
-            state.held_until = self.now() + SETTLE_TIME + HOLD_TIME;
+            state.held_until = self.clock.monotonic() + SETTLE_TIME + HOLD_TIME;
             arrived < state.suspect_until
         };
         if !suspect {
@@ -114,11 +54,11 @@ impl Vfs {
         let end = &inode.data().end;
         {
             let mut state = end.lock();
-            state.held_until = state.held_until.max(self.now() + SETTLE_TIME);
+            state.held_until = state.held_until.max(self.clock.monotonic() + SETTLE_TIME);
         }
         self.clock.sleep(SETTLE_TIME).await;
         let mut state = end.lock();
-        state.suspect_until = state.suspect_until.min(self.now());
+        state.suspect_until = state.suspect_until.min(self.clock.monotonic());
     }
 
     /// Called before the reply to a cached write that ends at `written`. A partial write leaves an incomplete page, which
@@ -126,7 +66,7 @@ impl Vfs {
     pub(crate) async fn before_partial_page(&self, inode: &Inode, written: u64) {
         let size = inode.attr().size;
         let is_last_page = size.saturating_sub(written) < MAX_PAGE_SIZE;
-        let suspect = self.now() < inode.data().end.lock().suspect_until;
+        let suspect = self.clock.monotonic() < inode.data().end.lock().suspect_until;
         if is_last_page && suspect && inode.size_before_shrink() > size {
             self.settle(inode).await;
         }
@@ -136,7 +76,7 @@ impl Vfs {
     pub(crate) async fn before_invalidation(&self, inode: &Inode) {
         while inode.uses_page_cache() {
             {
-                let (mut state, now) = (inode.data().end.lock(), self.now());
+                let (mut state, now) = (inode.data().end.lock(), self.clock.monotonic());
                 if now >= state.held_until {
                     state.suspect_until = now + MAX_QUEUE_DELAY;
                     return;
@@ -154,11 +94,11 @@ impl Vfs {
         }
         let due = || {
             !self.leases.alive()
-                || self.resetting.load(Ordering::Acquire)
+                || self.leases.is_resetting()
                 || Arc::strong_count(&inode.data().end.lock().background) > 1
         };
-        let deadline = self.now() + INVALIDATION_TIMEOUT;
-        while due() && self.now() < deadline {
+        let deadline = self.clock.monotonic() + INVALIDATION_TIMEOUT;
+        while due() && self.clock.monotonic() < deadline {
             self.clock.sleep(POLL_INTERVAL).await;
         }
     }

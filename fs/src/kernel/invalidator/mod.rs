@@ -1,17 +1,19 @@
 //! Invalidates names, attributes and pages in the kernel's caches.
 
-pub mod end_of_file;
-pub mod pages;
+mod end_of_file;
+mod pages;
 
-use std::ops::Range;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use bytes::Bytes;
+use ozone_common::clock::Clock;
+use tokio::runtime::Handle;
 
 use crate::cache::inode::Inode;
-use crate::vfs::Vfs;
+use crate::cache::inode::table::InodeTable;
+use crate::cache::leases::Leases;
+use crate::kernel::{KernelCache, Stale};
 use crate::wire::Change;
 
 /// How often a blocked invalidation checks whether the kernel is waiting for this mount.
@@ -20,43 +22,34 @@ const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// the timeout, only that file can show stale data.
 const INVALIDATION_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// An item to invalidate in the kernel.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Stale {
-    /// A directory entry.
-    Name {
-        /// Inode number of the directory.
-        dir: u64,
-        /// The name.
-        name: Bytes,
-    },
-    /// The attributes of an inode, and the content if it is a file.
-    Inode(u64),
-    /// A byte range of the file with this inode number.
-    Bytes(u64, Range<u64>),
+/// Invalidates and fills the kernel's caches.
+pub(crate) struct Invalidator {
+    /// Set once the filesystem is mounted.
+    kernel: OnceLock<Arc<dyn KernelCache>>,
+    leases: Arc<Leases>,
+    inodes: Arc<InodeTable>,
+    clock: Arc<dyn Clock>,
+    runtime: Handle,
 }
 
-/// The kernel's cache of one mount.
-pub trait KernelCache: Send + Sync {
-    /// Invalidates the groups concurrently, each in order. Blocks while system calls on the affected directories or
-    /// files wait for this mount.
-    fn invalidate(&self, stale: Vec<Vec<Stale>>);
-    /// Stores a file's content in the page cache. No page of the file may be locked, so that the call does not block.
-    fn store_pages(&self, ino: u64, content: &[u8]);
-    /// Invalidates the attributes of an inode; false if the kernel does not have it. Waits for no request.
-    fn invalidate_attributes(&self, ino: u64) -> bool;
-    /// Invalidates all names; false if that is unsupported or would detach a mount. Blocks, but waits for no request.
-    fn invalidate_all_names(&self) -> bool;
-    /// Asks the kernel to forget those of the inodes that no process uses. Blocks, but waits for no request.
-    fn prune(&self, inodes: &[u64]);
+impl Invalidator {
+    pub(crate) fn new(
+        leases: &Arc<Leases>,
+        inodes: &Arc<InodeTable>,
+        clock: &Arc<dyn Clock>,
+        runtime: &Handle,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            kernel: OnceLock::default(),
+            leases: leases.clone(),
+            inodes: inodes.clone(),
+            clock: clock.clone(),
+            runtime: runtime.clone(),
+        })
+    }
 
-    /// Whether [`Stale::Name`] also removes the entry of a name that does not exist.
-    fn invalidates_negative_entries(&self) -> bool;
-}
-
-impl Vfs {
     /// Connects the kernel's cache after mounting. Later calls have no effect.
-    pub fn set_kernel(&self, kernel: Arc<dyn KernelCache>) {
+    pub(crate) fn set_kernel(&self, kernel: Arc<dyn KernelCache>) {
         let _ = self.kernel.set(kernel);
     }
 
@@ -65,7 +58,7 @@ impl Vfs {
         &self,
         stale: Vec<Vec<Stale>>,
     ) -> impl Future<Output = bool> + use<> {
-        let kernel = self.kernel.get().cloned();
+        let kernel = self.kernel().cloned();
         let invalidation = kernel.map(|kernel| {
             self.runtime
                 .spawn_blocking(move || kernel.invalidate(stale))
@@ -93,11 +86,11 @@ impl Vfs {
         self.invalidate_files(self.inodes.open().into_iter()).await;
     }
 
-    pub(crate) async fn invalidate_files(&self, files: impl Iterator<Item = Arc<Inode>>) {
+    async fn invalidate_files(&self, files: impl Iterator<Item = Arc<Inode>>) {
         let each = files.map(|file| async move {
             let stale = vec![vec![Stale::Inode(file.id)]];
             self.before_invalidation(&file).await;
-            let began = self.now();
+            let began = self.clock.monotonic();
             self.invalidate_within(stale, std::slice::from_ref(&file), INVALIDATION_TIMEOUT)
                 .await;
             if let Some(data) = file.data_if_any() {
@@ -126,13 +119,25 @@ impl Vfs {
         };
         let invalidation = self.spawn_invalidation(stale);
         tokio::pin!(invalidation);
-        let until = self.now() + limit;
+        let until = self.clock.monotonic() + limit;
         loop {
             tokio::select! {
                 biased;
                 done = &mut invalidation => return done,
-                () = self.clock.sleep(POLL_INTERVAL) => if locked() || self.now() > until { return false },
+                () = self.clock.sleep(POLL_INTERVAL) => if locked() || self.clock.monotonic() > until { return false },
             }
+        }
+    }
+
+    /// Returns `None` until the filesystem is mounted.
+    pub(crate) fn kernel(&self) -> Option<&Arc<dyn KernelCache>> {
+        self.kernel.get()
+    }
+
+    /// Invalidates the kernel's attributes of an inode. It waits for no page.
+    pub(crate) fn invalidate_attributes(&self, inode: &Inode) {
+        if let Some(kernel) = self.kernel() {
+            kernel.invalidate_attributes(inode.id);
         }
     }
 }

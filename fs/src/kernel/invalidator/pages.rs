@@ -12,8 +12,8 @@ use bytes::Bytes;
 
 use crate::cache::handles::FileHandle;
 use crate::cache::inode::Inode;
-use crate::kernel::invalidator::Stale;
-use crate::vfs::Vfs;
+use crate::kernel::Stale;
+use crate::kernel::invalidator::Invalidator;
 
 /// Largest file that is stored in the page cache on close, in bytes. Larger files can use passthrough (docs/adr/0004).
 const MAX_POPULATE_SIZE: u64 = 1 << 20;
@@ -21,15 +21,7 @@ const MAX_POPULATE_SIZE: u64 = 1 << 20;
 /// Longest wait for the invalidation of a page that the waiting write itself may have locked.
 const LOCKED_PAGE_TIMEOUT: Duration = Duration::from_millis(50);
 
-impl Vfs {
-    pub(crate) fn count_page_read(&self, handle: u64) {
-        if let Ok(file) = self.handles.file(handle) {
-            let data = file.inode.data();
-            data.page_reads.fetch_add(1, Ordering::Relaxed);
-            data.end.lock().last_read = Some(self.now());
-        }
-    }
-
+impl Invalidator {
     /// Drops the pages of a committed write that came through the page cache. The kernel unlocks a valid page before it
     /// sends the write, so an invalidation and a read may have replaced it with the old data. The write began at
     /// `arrived`, with the count `page_reads`.
@@ -62,7 +54,7 @@ impl Vfs {
 
     /// Invalidates a byte range in the page cache, and waits for completion.
     pub(crate) async fn drop_pages(&self, inode: &Inode, bytes: Range<u64>) {
-        self.await_pages(inode).await;
+        inode.await_pages().await;
         let stale = vec![vec![Stale::Bytes(inode.id, bytes)]];
         if !self.spawn_invalidation(stale).await {
             tracing::warn!(
@@ -72,18 +64,10 @@ impl Vfs {
         }
     }
 
-    /// Waits for a running [`Vfs::populate_page_cache`]. A change of the file must not return earlier, or old content
-    /// could overwrite it in the cache.
-    pub(crate) async fn await_pages(&self, inode: &Inode) {
-        if let Some(data) = inode.data_if_any() {
-            drop(data.populating.lock().await);
-        }
-    }
-
     /// Stores a small, newly written file in the page cache on close. Does so only once until the last release, because
     /// other descriptors of the handle may keep writing.
     pub(crate) async fn populate_page_cache(&self, file: &FileHandle) {
-        let (inode, Some(kernel)) = (&file.inode, self.kernel.get()) else {
+        let (inode, Some(kernel)) = (&file.inode, self.kernel()) else {
             return;
         };
         let Some(data) = inode.data_if_any().filter(|_| file.direct) else {
@@ -105,5 +89,17 @@ impl Vfs {
             return None;
         }
         buffer.content_for_cache(size)
+    }
+
+    /// Records a read, and evicts the pages that a sequential reader has passed.
+    pub(crate) fn evict_behind(&self, file: &FileHandle, read: Range<u64>) {
+        let Some(done) = file
+            .drop_behind
+            .as_ref()
+            .and_then(|drop_behind| drop_behind.read(read))
+        else {
+            return;
+        };
+        drop(self.spawn_invalidation(vec![vec![Stale::Bytes(file.inode.id, done)]]));
     }
 }

@@ -1,8 +1,8 @@
 //! The mount's table of file locks: the locks of its own processes, and their state at the OM.
 //! [`crate::locks`] makes the requests.
 
-pub mod ranges;
-pub mod waiters;
+pub(crate) mod ranges;
+mod waiters;
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;

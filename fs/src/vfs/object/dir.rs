@@ -7,17 +7,18 @@ use ozone_client::objects::{ListRequest, ListedPage, Page};
 use ozone_client::{ClientError, Objects};
 
 use crate::cache::attr::{Attr, AttrReply};
+use crate::cache::listing::PAGE;
+use crate::cache::numbers::SNAPSHOTS;
 use crate::errno::Result;
+use crate::host::caller::Caller;
 use crate::objects::{Handle, ObjectPath};
-use crate::vfs::Caller;
-use crate::vfs::live::dir::{DirEntry, PAGE, Sink};
+use crate::vfs::listing::{DirEntry, Sink};
 use crate::vfs::object::{ObjectTree, bucket_name, file_at, is_valid_name};
-use crate::vfs::router::SNAPSHOTS;
 use crate::wire::{self, InodeKind, InodeRef, InodeRow};
 
-impl ObjectTree<'_> {
+impl ObjectTree {
     /// Implements `Vfs::read_dir`.
-    pub(crate) async fn object_read_dir(
+    pub(super) async fn object_read_dir(
         &self,
         caller: &Caller,
         handle: u64,
@@ -36,18 +37,16 @@ impl ObjectTree<'_> {
         if object_dots(dir, position, sink) {
             return Ok(());
         }
-        let objects = self.vfs.callers.objects(caller).await;
+        let objects = self.callers.objects(caller).await;
         let fetch = |after: Bytes| {
-            let (objects, issued) = (objects.clone(), self.vfs.inodes.request_epoch());
+            let (objects, issued) = (objects.clone(), self.inodes.request_epoch());
             async move {
                 let (entries, more) = page(&objects, dir, &after).await?;
                 Ok((entries, more, issued))
             }
         };
         let emit = |entry: &wire::Inode, next, _| self.emit_entry(dir, entry, next, plus, sink);
-        cursor
-            .walk(&self.vfs.positions, position, fetch, emit)
-            .await
+        cursor.walk(&self.positions, position, fetch, emit).await
     }
 
     fn emit_entry(

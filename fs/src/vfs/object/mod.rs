@@ -6,39 +6,87 @@
 //! than 255 bytes. If both `a` and `a/b` exist, `a` is the directory. Unsupported operations fail: links and devices
 //! with EPERM, directory renames with EXDEV (so that `mv` copies), and non-sequential writes with EOPNOTSUPP.
 
-pub mod dir;
-pub mod names;
-pub mod tree;
-pub mod upload;
+mod dir;
+mod names;
+mod tree;
+mod upload;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use nix::errno::Errno;
 use nix::libc;
 use ozone_client::objects::{BucketName, ListRequest};
 use ozone_client::{ClientError, FileReader};
+use ozone_common::clock::Clock;
 use ozone_common::names::validate_key_component;
 
 use crate::cache::attr::{Attr, AttrReply};
+use crate::cache::handles::open::Opened;
 use crate::cache::inode::Inode;
+use crate::cache::inode::table::InodeTable;
+use crate::cache::listing::positions::Positions;
+use crate::cache::numbers::SNAPSHOTS;
 use crate::errno::{FsError, Result};
+use crate::host::caller::Caller;
+use crate::objects::quota::UploadQuotas;
 use crate::objects::writer::ObjectWriter;
 use crate::objects::{Bucket, Handle, Kind, Node, ObjectPath, Objects};
-use crate::vfs::live::attributes::{Changes, Time};
-use crate::vfs::live::open::Opened;
-use crate::vfs::router::SNAPSHOTS;
-use crate::vfs::{Caller, Vfs};
+use crate::session::callers::Callers;
+use crate::session::losses::Losses;
+use crate::session::requests::Requests;
+use crate::session::sessions::Sessions;
+use crate::settings::Settings;
+use crate::vfs::arguments::{Changes, Time};
 use crate::wire::{self, InodeKind, InodeRow, SetAttrRequest};
 
-pub(crate) struct ObjectTree<'a> {
-    pub(crate) vfs: &'a Vfs,
-    pub(crate) objects: &'a Objects,
+/// The content of all object-store buckets.
+pub(crate) struct ObjectTree {
+    ttl: Duration,
+    asks_om: bool,
+    inodes: Arc<InodeTable>,
+    positions: Arc<Positions>,
+    sessions: Arc<Sessions>,
+    callers: Arc<Callers>,
+    losses: Arc<Losses>,
+    objects: Arc<Objects>,
+    requests: Arc<Requests>,
+    upload_quotas: Arc<UploadQuotas>,
+    clock: Arc<dyn Clock>,
 }
 
-impl ObjectTree<'_> {
+impl ObjectTree {
+    #[expect(clippy::too_many_arguments, reason = "names each dependency")]
+    pub(crate) fn new(
+        settings: &Settings,
+        inodes: &Arc<InodeTable>,
+        positions: &Arc<Positions>,
+        sessions: &Arc<Sessions>,
+        callers: &Arc<Callers>,
+        losses: &Arc<Losses>,
+        objects: &Arc<Objects>,
+        requests: &Arc<Requests>,
+        upload_quotas: &Arc<UploadQuotas>,
+        clock: &Arc<dyn Clock>,
+    ) -> Self {
+        Self {
+            ttl: settings.ttl,
+            asks_om: settings.asks_om,
+            inodes: inodes.clone(),
+            positions: positions.clone(),
+            sessions: sessions.clone(),
+            callers: callers.clone(),
+            losses: losses.clone(),
+            objects: objects.clone(),
+            requests: requests.clone(),
+            upload_quotas: upload_quotas.clone(),
+            clock: clock.clone(),
+        }
+    }
+
     /// Returns the path of a directory below the root of a bucket. Fails with ENOTDIR for a file.
-    pub(crate) fn directory(&self, ino: u64) -> Result<ObjectPath> {
+    pub(super) fn directory(&self, ino: u64) -> Result<ObjectPath> {
         let node = self.objects.get(ino)?;
         match node.is_directory() {
             true => Ok(node.location.clone()),
@@ -47,9 +95,9 @@ impl ObjectTree<'_> {
     }
 
     /// Returns the root path of the bucket that has this live inode.
-    pub(crate) fn enter(&self, inode: &Inode) -> Result<ObjectPath> {
+    pub(super) fn enter(&self, inode: &Inode) -> Result<ObjectPath> {
         let root = inode.children();
-        let volume = self.vfs.inodes.get(root.volume_id)?;
+        let volume = self.inodes.get(root.volume_id)?;
         let name = |inode: &Inode| String::from_utf8_lossy(&inode.reference().name).into_owned();
         let bucket = Bucket {
             volume: name(&volume),
@@ -64,7 +112,7 @@ impl ObjectTree<'_> {
 
     /// Returns the attributes for a reply to the kernel. No lease covers them.
     fn attr_reply(&self, node: &Node) -> AttrReply {
-        AttrReply::new(node.attr(), self.vfs.ttl)
+        AttrReply::new(node.attr(), self.ttl)
     }
 
     /// Returns the upload that is about to become, or to replace, the file.
@@ -96,7 +144,7 @@ impl ObjectTree<'_> {
                 }
             }
         }
-        AttrReply::new(Attr::of(node.ino, &row), self.vfs.ttl)
+        AttrReply::new(Attr::of(node.ino, &row), self.ttl)
     }
 
     /// Resolves a path to an upload in progress, a directory or an object.
@@ -113,7 +161,7 @@ impl ObjectTree<'_> {
         if let Some(found) = self.snapshots_at(caller, location).await? {
             return Ok(found.then(|| self.directory_at(location, None)));
         }
-        let objects = self.vfs.callers.objects(caller).await;
+        let objects = self.callers.objects(caller).await;
         let (volume, bucket) = (&location.bucket.volume, &location.bucket.name);
         let inside = ListRequest {
             prefix: location.prefix(),
@@ -159,7 +207,7 @@ impl ObjectTree<'_> {
         if name.contains('/') {
             return Ok(None);
         }
-        let objects = self.vfs.callers.objects(caller).await;
+        let objects = self.callers.objects(caller).await;
         match objects.info_snapshot(bucket_name(location), name).await {
             Ok(_) => Ok(Some(true)),
             Err(error) if error.is_not_found() => Ok(Some(false)),
@@ -178,7 +226,7 @@ impl ObjectTree<'_> {
     }
 
     fn directory_row(&self, location: &ObjectPath, marker: Option<&InodeRow>) -> InodeRow {
-        let bucket = self.vfs.inodes.get(location.bucket.root.bucket_id);
+        let bucket = self.inodes.get(location.bucket.root.bucket_id);
         let bucket = bucket.map(|inode| inode.with_row(Clone::clone));
         let bucket = bucket.unwrap_or_default();
         let own = marker.cloned().unwrap_or_else(|| bucket.clone());
@@ -206,7 +254,7 @@ impl ObjectTree<'_> {
         let node = self.objects.get(ino)?;
         if let (Kind::File(found), false) = (&node.kind, node.location.is_in_snapshots()) {
             let location = found.r#ref.clone().unwrap_or_default();
-            match self.vfs.namespace.get_attr(location).await {
+            match self.sessions.namespace().get_attr(location).await {
                 Ok(found) => node.set_row(found.row.unwrap_or_default()),
                 // The object was replaced or removed. Open handles keep the old attributes.
                 Err(error) if is_gone(&error) => {}
@@ -232,10 +280,10 @@ impl ObjectTree<'_> {
             return Ok(self.written_attr_reply(&node));
         }
         if let Some(uid) = request.uid {
-            request.owner_name = self.vfs.callers.name(uid).await;
+            request.owner_name = self.callers.name(uid).await;
         }
         if let Some(writer) = self.upload_of_node(&node) {
-            self.vfs.check_uploader(caller, writer.caller.uid)?;
+            self.check_uploader(caller, writer.caller.uid)?;
             if writer.defer_set_attr(&request) {
                 return Ok(self.written_attr_reply(&node));
             }
@@ -251,7 +299,7 @@ impl ObjectTree<'_> {
         };
         request.r#ref = Some(location);
         let found = self
-            .vfs
+            .requests
             .drain_and_call(caller, |ns| {
                 let request = request.clone();
                 async move { ns.set_attr(request).await }
@@ -293,7 +341,7 @@ impl ObjectTree<'_> {
         caller: &Caller,
         location: &ObjectPath,
     ) -> Result<Option<Node>> {
-        let objects = self.vfs.callers.objects(caller).await;
+        let objects = self.callers.objects(caller).await;
         match objects.head_object(location.key()).await {
             Ok(info) => {
                 let found = info.inode.ok_or(Errno::EPROTO)?;
@@ -312,18 +360,19 @@ impl ObjectTree<'_> {
         found: &wire::Inode,
     ) -> Result<Opened> {
         let size = |found: &wire::Inode| found.row.as_ref().map_or(0, |row| row.size);
-        let reader = |found: wire::Inode| -> FileReader { self.vfs.client.data().reader(found) };
+        let reader =
+            |found: wire::Inode| -> FileReader { self.sessions.client().data().reader(found) };
         let location = found.r#ref.clone().unwrap_or_default();
         if node.location.is_in_snapshots() {
             let handle = Handle::Reading(reader(found.clone()), size(found), None);
             return Ok(self.object_opened(handle, true));
         }
-        let (session, id) = (self.vfs.session().await?, location.object_id);
+        let (session, id) = (self.sessions.ensure_open().await?, location.object_id);
         self.objects.add_open(id);
         session.track_open(id);
         let number = session.id();
         let opened = self
-            .vfs
+            .callers
             .call_as(caller, |ns| {
                 let location = location.clone();
                 async move { ns.open(location, number, false).await }
@@ -350,6 +399,14 @@ impl ObjectTree<'_> {
             handle: self.objects.open(handle),
             keep_cache,
             backing_file: None,
+        }
+    }
+
+    /// Fails with EACCES for a change of the upload that the user `uid` has begun. The mount makes those without the OM.
+    fn check_uploader(&self, caller: &Caller, uid: u32) -> Result<()> {
+        match self.asks_om && caller.uid != uid && caller.uid != 0 {
+            true => Err(Errno::EACCES.into()),
+            false => Ok(()),
         }
     }
 }

@@ -9,13 +9,12 @@ use ozone_client::objects::{ListRequest, S3Key};
 
 use crate::cache::alias::KernelView;
 use crate::cache::attr::AttrReply;
+use crate::cache::handles::open::Opened;
 use crate::errno::Result;
+use crate::host::caller::Caller;
 use crate::objects::writer::ObjectWriter;
 use crate::objects::{Kind, Node, ObjectPath};
-use crate::vfs::Caller;
-use crate::vfs::live::create::NewNode;
-use crate::vfs::live::open::Opened;
-use crate::vfs::live::remove::rename::Target;
+use crate::vfs::arguments::{NewNode, Target};
 use crate::vfs::object::upload::EMPTY_DIGEST;
 use crate::vfs::object::{ObjectTree, check_writable, is_valid_name};
 use crate::vfs::tree::Tree;
@@ -40,9 +39,9 @@ fn existing_path(dir: &ObjectPath, name: &[u8]) -> Result<ObjectPath> {
     Ok(location)
 }
 
-impl ObjectTree<'_> {
+impl ObjectTree {
     /// Creates an empty object or a directory marker. Fails with EPERM for other file types.
-    pub(crate) async fn object_create_node(
+    pub(super) async fn object_create_node(
         &self,
         caller: &Caller,
         dir: &ObjectPath,
@@ -58,7 +57,7 @@ impl ObjectTree<'_> {
         if self.object_at(caller, &location).await?.is_some() {
             return Err(Errno::EEXIST.into());
         }
-        let objects = self.vfs.callers.objects(caller).await;
+        let objects = self.callers.objects(caller).await;
         let mut upload = objects.upload(location.named(&key), None);
         upload.set_mode(node.mode);
         let empty = S3Key {
@@ -75,7 +74,7 @@ impl ObjectTree<'_> {
     }
 
     /// Implements `Vfs::create`. A new file appears in the bucket when it is closed.
-    pub(crate) async fn object_create(
+    pub(super) async fn object_create(
         &self,
         caller: &Caller,
         dir: &ObjectPath,
@@ -89,10 +88,12 @@ impl ObjectTree<'_> {
             Some(node) => node,
             None => {
                 let ino = self.objects.unpublished_ino();
-                let objects = self.vfs.callers.objects(caller).await;
+                let objects = self.callers.objects(caller).await;
                 let mut upload = objects.upload(location.key(), None);
                 upload.set_mode(mode);
-                self.reserve(&location, &mut upload, 0).await?;
+                self.upload_quotas
+                    .reserve(&location, &mut upload, 0)
+                    .await?;
                 let writer =
                     ObjectWriter::new(caller, location.clone(), ino, mode, upload, exclusive);
                 writer.owners.add(caller.pid).await;
@@ -111,7 +112,7 @@ impl ObjectTree<'_> {
     }
 
     fn created(&self, writer: Arc<ObjectWriter>) -> (AttrReply, Opened) {
-        writer.record_size(0, self.vfs.clock.wall_ns());
+        writer.record_size(0, self.clock.wall_ns());
         self.objects.begin(&writer);
         let kind = Kind::Unpublished(writer.clone());
         let node = Node::new(writer.location.clone(), kind, writer.row(), writer.ino);
@@ -119,7 +120,7 @@ impl ObjectTree<'_> {
         (self.attr_reply(&node), self.opened_to_write(writer))
     }
 
-    pub(crate) async fn object_unlink(
+    pub(super) async fn object_unlink(
         &self,
         caller: &Caller,
         dir: &ObjectPath,
@@ -128,10 +129,10 @@ impl ObjectTree<'_> {
         let location = existing_path(dir, name)?;
         let writer = self.objects.writer(&location);
         if let Some(writer) = &writer {
-            self.vfs.check_uploader(caller, writer.caller.uid)?;
+            self.check_uploader(caller, writer.caller.uid)?;
             self.unlink_upload(writer).await;
         }
-        let objects = self.vfs.callers.objects(caller).await;
+        let objects = self.callers.objects(caller).await;
         match objects.delete_object(location.key(), None).await {
             // The file was never published.
             Err(error) if error.is_not_found() && writer.is_some() => {}
@@ -142,14 +143,14 @@ impl ObjectTree<'_> {
     }
 
     /// Removes an empty directory. Without a marker, there is no key to delete.
-    pub(crate) async fn object_rmdir(
+    pub(super) async fn object_rmdir(
         &self,
         caller: &Caller,
         dir: &ObjectPath,
         name: &[u8],
     ) -> Result<()> {
         let location = existing_path(dir, name)?;
-        let objects = self.vfs.callers.objects(caller).await;
+        let objects = self.callers.objects(caller).await;
         let inside = ListRequest {
             prefix: location.prefix(),
             limit: 2,
@@ -177,7 +178,7 @@ impl ObjectTree<'_> {
     }
 
     /// Renames a file atomically within its bucket. Fails with EXDEV for a directory, which may consist of many keys.
-    pub(crate) async fn object_rename(
+    pub(super) async fn object_rename(
         &self,
         caller: &Caller,
         (from_dir, from_name): (&ObjectPath, &[u8]),
@@ -199,7 +200,7 @@ impl ObjectTree<'_> {
             return Err(Errno::EBUSY.into());
         }
         if let Some(writer) = self.objects.writer(&to) {
-            self.vfs.check_uploader(caller, writer.caller.uid)?;
+            self.check_uploader(caller, writer.caller.uid)?;
         }
         match self.object_at(caller, &from).await? {
             None => return Err(Errno::ENOENT.into()),
@@ -217,7 +218,7 @@ impl ObjectTree<'_> {
             holders: None,
         };
         let moved = self
-            .vfs
+            .requests
             .drain_and_call(caller, |ns| {
                 let request = request.clone();
                 async move { ns.rename(request).await }

@@ -7,34 +7,31 @@ use nix::libc;
 use crate::cache::alias::KernelView;
 use crate::cache::attr::AttrReply;
 use crate::cache::backing_file::BackingRegistry;
-use crate::data::write::Write;
+use crate::cache::handles::open::Opened;
+use crate::cache::write_buffer::request::Write;
 use crate::errno::Result;
+use crate::host::caller::Caller;
+use crate::kernel::entries::LookupReply;
 use crate::objects::owners::Closer;
 use crate::objects::{Handle, Kind, ObjectPath};
-use crate::vfs::Caller;
-use crate::vfs::access::Resource;
-use crate::vfs::live::attributes::Changes;
-use crate::vfs::live::create::NewNode;
-use crate::vfs::live::dir::Sink;
-use crate::vfs::live::io::fallocate::FileRange;
-use crate::vfs::live::lookup::LookupReply;
-use crate::vfs::live::open::Opened;
-use crate::vfs::live::remove::rename::Target;
+use crate::vfs::arguments::{Changes, FileRange, NewNode, Target};
+use crate::vfs::listing::Sink;
 use crate::vfs::object::{ObjectTree, read};
+use crate::vfs::resource::Resource;
 use crate::vfs::tree::Tree;
 use crate::wire::{DirRef, XAttr};
 
-impl Tree for ObjectTree<'_> {
+impl Tree for ObjectTree {
     type Dir = ObjectPath;
 
     async fn lookup(&self, caller: &Caller, dir: ObjectPath, name: &[u8]) -> Result<LookupReply> {
         // Keys are always UTF-8.
         let Ok(name) = std::str::from_utf8(name) else {
-            return Ok(LookupReply::Absent(self.vfs.ttl));
+            return Ok(LookupReply::Absent(self.ttl));
         };
         Ok(match self.object_at(caller, &dir.child(name)).await? {
             Some(node) => LookupReply::Inode(self.attr_reply(&self.objects.insert(node))),
-            None => LookupReply::Absent(self.vfs.ttl),
+            None => LookupReply::Absent(self.ttl),
         })
     }
 
@@ -92,7 +89,13 @@ impl Tree for ObjectTree<'_> {
             Handle::Writing(writer) => {
                 let found = writer.untouched().await.ok_or(Errno::EOPNOTSUPP)?;
                 let size = found.row.as_ref().map_or(0, |row| row.size);
-                read(&self.vfs.client.data().reader(found), size, offset, len).await
+                read(
+                    &self.sessions.client().data().reader(found),
+                    size,
+                    offset,
+                    len,
+                )
+                .await
             }
             Handle::Directory(..) => Err(Errno::EISDIR.into()),
         }
@@ -120,13 +123,18 @@ impl Tree for ObjectTree<'_> {
             && let Err(error) = self.publish(writer).await
         {
             tracing::warn!(key = writer.location.path, %error, "cannot publish the object: written data is lost");
-            self.vfs.count_loss();
+            self.losses.record();
         }
         if let Some(id) = closed {
-            let session = self.vfs.current_session();
+            let session = self.sessions.current();
             session.track_close(id);
             // If this fails, the next announcement of open files corrects the OM.
-            if let Err(error) = self.vfs.namespace.release(session.id(), vec![id]).await {
+            if let Err(error) = self
+                .sessions
+                .namespace()
+                .release(session.id(), vec![id])
+                .await
+            {
                 tracing::warn!(%error, "a closed object is still held open by the OM");
             }
         }

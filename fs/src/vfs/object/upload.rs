@@ -1,6 +1,7 @@
 //! Files that are open for writing: sequential uploads that replace the object atomically when they are published.
-//! Until then, other clients see the old object. Any close by one of the handle's [owners](crate::objects::owners) publishes the upload,
-//! because the kernel does not report which close is the last. fsync and the release of the handle always publish.
+//! Until then, other clients see the old object. Any close by one of the handle's [owners](crate::objects::owners)
+//! publishes the upload, because the kernel does not report which close is the last. fsync and the release of the
+//! handle always publish.
 //!
 //! Appending to an existing object first copies its content into the upload.
 
@@ -14,22 +15,22 @@ use nix::errno::Errno;
 use nix::libc;
 use ozone_client::objects::{S3Key, Upload};
 
-use crate::data::write::Write;
+use crate::cache::handles::open::Opened;
+use crate::cache::write_buffer::request::Write;
 use crate::errno::{FsError, Result};
+use crate::host::caller::Caller;
 use crate::objects::writer::{ObjectWriter, State};
-use crate::objects::{Handle, Kind, Node, ObjectPath};
-use crate::vfs::Caller;
-use crate::vfs::live::open::Opened;
+use crate::objects::{Handle, Kind, Node};
 use crate::vfs::object::ObjectTree;
-use crate::wire::{self, InodeRow, QuotaMode, SetAttrRequest};
+use crate::wire::{self, InodeRow, SetAttrRequest};
 
 /// Bytes per read when an object is copied.
 const COPY_SIZE: usize = 1 << 20;
 /// The MD5 of empty content.
 pub(crate) const EMPTY_DIGEST: &str = "d41d8cd98f00b204e9800998ecf8427e";
 
-impl ObjectTree<'_> {
-    pub(crate) async fn open_to_write(
+impl ObjectTree {
+    pub(super) async fn open_to_write(
         &self,
         caller: &Caller,
         node: &Node,
@@ -58,7 +59,7 @@ impl ObjectTree<'_> {
         Ok(self.opened_to_write(writer))
     }
 
-    pub(crate) fn opened_to_write(&self, writer: Arc<ObjectWriter>) -> Opened {
+    pub(super) fn opened_to_write(&self, writer: Arc<ObjectWriter>) -> Opened {
         self.object_opened(Handle::Writing(writer), false)
     }
 
@@ -71,64 +72,19 @@ impl ObjectTree<'_> {
             }
             state => *state = State::Uploading(Box::new(self.upload_of(writer).await), Md5::new()),
         }
-        writer.record_size(0, self.vfs.clock.wall_ns());
+        writer.record_size(0, self.clock.wall_ns());
         self.objects.begin(writer);
     }
 
     async fn upload_of(&self, writer: &ObjectWriter) -> Upload {
-        let objects = self.vfs.callers.objects(&writer.caller).await;
+        let objects = self.callers.objects(&writer.caller).await;
         let mut upload = objects.upload(writer.location.key(), None);
         upload.set_mode(writer.row().mode);
         upload
     }
 
-    /// Reserves the quota for an object of `size` bytes, so that this call gets EDQUOT and `close` does not.
-    pub(crate) async fn reserve(
-        &self,
-        location: &ObjectPath,
-        upload: &mut Upload,
-        size: u64,
-    ) -> Result<()> {
-        let (root, quotas) = (location.bucket.root, &self.vfs.quotas);
-        self.vfs.learn_quota_mode(root).await;
-        let generation = quotas.generation();
-        if quotas.mode(root.bucket_id) != Some(QuotaMode::Unlimited)
-            && !Box::pin(upload.reserve(size)).await?
-        {
-            // No notice tells that a quota is gone.
-            quotas.learn(root, QuotaMode::Unlimited, generation);
-        }
-        Ok(())
-    }
-
-    /// Like [`reserve`](Self::reserve), but an unlinked file needs no quota.
-    async fn reserve_for(
-        &self,
-        writer: &ObjectWriter,
-        upload: &mut Upload,
-        size: u64,
-    ) -> Result<()> {
-        if writer.unlinked.load(Ordering::Relaxed) {
-            upload.release().await;
-            return Ok(());
-        }
-        self.reserve(&writer.location, upload, size).await
-    }
-
-    /// Reserves the bytes that uploads have accepted while their bucket had no quota.
-    pub(crate) async fn reserve_uploads(&self, bucket: u64) {
-        let reserve = async |writer: Arc<ObjectWriter>| {
-            if let State::Uploading(upload, _) = &mut *writer.state.lock().await
-                && let Err(error) = self.reserve_for(&writer, upload, upload.size()).await
-            {
-                tracing::warn!(key = writer.location.path, %error, "cannot reserve quota for an upload");
-            }
-        };
-        futures::future::join_all(self.objects.uploads_in(bucket).into_iter().map(reserve)).await;
-    }
-
     /// Prevents publishing, because the name was removed or replaced, and frees the quota.
-    pub(crate) async fn unlink_upload(&self, writer: &Arc<ObjectWriter>) {
+    pub(super) async fn unlink_upload(&self, writer: &Arc<ObjectWriter>) {
         writer.unlinked.store(true, Ordering::Relaxed);
         self.objects.end(writer);
         // Otherwise the next write frees it, or the close.
@@ -146,8 +102,10 @@ impl ObjectTree<'_> {
     ) -> Result<(Upload, Md5)> {
         let size = found.row.as_ref().map_or(0, |row| row.size);
         let (mut upload, mut digest) = (self.upload_of(writer).await, Md5::new());
-        self.reserve_for(writer, &mut upload, end).await?;
-        let reader = self.vfs.client.data().reader(found);
+        self.upload_quotas
+            .reserve_for(writer, &mut upload, end)
+            .await?;
+        let reader = self.sessions.client().data().reader(found);
         while upload.size() < size {
             let data = super::read(&reader, size, upload.size(), COPY_SIZE).await?;
             digest.update(&data);
@@ -156,7 +114,7 @@ impl ObjectTree<'_> {
         Ok((upload, digest))
     }
 
-    pub(crate) async fn object_write(
+    pub(super) async fn object_write(
         &self,
         caller: &Caller,
         write: Write,
@@ -186,7 +144,7 @@ impl ObjectTree<'_> {
         if upload.size() != write.offset {
             return Err(Errno::EOPNOTSUPP.into());
         }
-        self.reserve_for(writer, upload, end).await?;
+        self.upload_quotas.reserve_for(writer, upload, end).await?;
         digest.update(&data);
         if let Err(error) = upload.write(data).await {
             let error = FsError::from(error);
@@ -194,11 +152,12 @@ impl ObjectTree<'_> {
             self.objects.end(writer);
             return Err(error);
         }
-        writer.record_size(upload.size(), self.vfs.clock.wall_ns());
+        writer.record_size(upload.size(), self.clock.wall_ns());
         Ok(())
     }
 
-    /// Starts an append to `found`, or else to the published object. Fails with EOPNOTSUPP unless `range` starts at its end.
+    /// Starts an append to `found`, or else to the published object. Fails with EOPNOTSUPP unless `range` starts at its
+    /// end.
     async fn begin_append(
         &self,
         writer: &ObjectWriter,
@@ -225,12 +184,12 @@ impl ObjectTree<'_> {
     }
 
     /// Commits the upload as the object. Idempotent.
-    pub(crate) async fn publish(&self, writer: &Arc<ObjectWriter>) -> Result<()> {
+    pub(super) async fn publish(&self, writer: &Arc<ObjectWriter>) -> Result<()> {
         self.publish_if(writer, |_| true).await
     }
 
     /// Like [`publish`](Self::publish), if the upload `is_ready`. No write comes between the test and the commit.
-    pub(crate) async fn publish_if(
+    pub(super) async fn publish_if(
         &self,
         writer: &Arc<ObjectWriter>,
         is_ready: fn(&Upload) -> bool,
@@ -250,7 +209,7 @@ impl ObjectTree<'_> {
         }
         let digest = digest.finalize();
         let key = S3Key {
-            etag: Some(digest.iter().map(|byte| format!("{byte:02x}")).collect()),
+            etag: Some(hex::encode(digest)),
             if_absent: writer.exclusive.swap(false, Ordering::Relaxed),
             ..Default::default()
         };
@@ -277,7 +236,7 @@ impl ObjectTree<'_> {
             r#ref: location.and_then(|found| found.r#ref.clone()),
             ..changes
         };
-        self.vfs
+        self.requests
             .drain_and_call(&writer.caller, |ns| {
                 let request = request.clone();
                 async move { ns.set_attr(request).await }
@@ -287,7 +246,7 @@ impl ObjectTree<'_> {
     }
 
     /// Implements truncate(2). Fails with EOPNOTSUPP unless `size` is zero or the current size.
-    pub(crate) async fn object_resize(
+    pub(super) async fn object_resize(
         &self,
         caller: &Caller,
         node: &Node,
@@ -305,13 +264,13 @@ impl ObjectTree<'_> {
         let writers = self.objects.writers(node.ino);
         writers
             .iter()
-            .try_for_each(|writer| self.vfs.check_uploader(caller, writer.caller.uid))?;
+            .try_for_each(|writer| self.check_uploader(caller, writer.caller.uid))?;
         for writer in &writers {
             writer.owners.add(caller.pid).await;
             self.restart_upload(writer).await;
         }
         if writers.is_empty() && node.row().size > 0 {
-            let objects = self.vfs.callers.objects(caller).await;
+            let objects = self.callers.objects(caller).await;
             let empty = S3Key {
                 etag: Some(EMPTY_DIGEST.to_owned()),
                 ..Default::default()

@@ -15,8 +15,8 @@ use parking_lot::Mutex;
 
 use crate::cache::attr::Attr;
 use crate::cache::listing::cursor::Cursor;
+use crate::cache::numbers::{OBJECT_INODES, SNAPSHOT_HANDLES, SNAPSHOT_INODES};
 use crate::errno::{FsError, Result};
-use crate::vfs::router::{OBJECT_INODES, SNAPSHOT_HANDLES, SNAPSHOT_INODES};
 use crate::wire::{self, DirRef, InodeKind, InodeRef, InodeRow};
 
 /// Bit position of the slot in an inode number.

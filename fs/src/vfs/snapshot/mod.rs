@@ -1,6 +1,6 @@
 //! The snapshot tree: `.snapshot` in a filesystem bucket and everything below it. It is read-only.
 
-pub mod inodes;
+mod inodes;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,28 +13,56 @@ use ozone_client::namespace::LookupResult;
 
 use crate::cache::attr::{Attr, AttrReply};
 use crate::cache::backing_file::BackingRegistry;
+use crate::cache::handles::open::Opened;
 use crate::cache::inode::Inode;
+use crate::cache::inode::table::InodeTable;
+use crate::cache::listing::PAGE;
+use crate::cache::listing::positions::Positions;
 use crate::errno::{FsError, Result};
-use crate::vfs::access::Resource;
-use crate::vfs::live::dir::{DirEntry, PAGE, Sink, emit_dots};
-use crate::vfs::live::lookup::LookupReply;
-use crate::vfs::live::open::Opened;
+use crate::host::caller::Caller;
+use crate::kernel::entries::LookupReply;
+use crate::session::callers::Callers;
+use crate::session::sessions::Sessions;
+use crate::settings::Settings;
+use crate::vfs::listing::{DirEntry, Sink, emit_dots};
+use crate::vfs::resource::Resource;
 use crate::vfs::snapshot::inodes::{Node, SnapshotInodes};
 use crate::vfs::tree::Tree;
-use crate::vfs::{Caller, Vfs};
 use crate::wire::{self, DirRef, XAttr};
 
 /// How long the kernel may cache immutable names and attributes.
 const IMMUTABLE_TTL: Duration = Duration::from_secs(3600);
 
-pub(crate) struct SnapshotTree<'a> {
-    pub(crate) vfs: &'a Vfs,
-    pub(crate) snapshots: &'a SnapshotInodes,
+/// The snapshots of all filesystem buckets.
+pub(crate) struct SnapshotTree {
+    snapshots: SnapshotInodes,
+    ttl: Duration,
+    inodes: Arc<InodeTable>,
+    positions: Arc<Positions>,
+    sessions: Arc<Sessions>,
+    callers: Arc<Callers>,
 }
 
-impl SnapshotTree<'_> {
+impl SnapshotTree {
+    pub(crate) fn new(
+        settings: &Settings,
+        inodes: &Arc<InodeTable>,
+        positions: &Arc<Positions>,
+        sessions: &Arc<Sessions>,
+        callers: &Arc<Callers>,
+    ) -> Self {
+        Self {
+            snapshots: SnapshotInodes::default(),
+            ttl: settings.ttl,
+            inodes: inodes.clone(),
+            positions: positions.clone(),
+            sessions: sessions.clone(),
+            callers: callers.clone(),
+        }
+    }
+
     /// Returns `.snapshot` of the bucket root `parent`. Counts one lookup.
-    pub(crate) fn enter(&self, parent: &Inode) -> AttrReply {
+    pub(super) fn enter(&self, parent: &Inode) -> AttrReply {
         let row = parent.with_row(Clone::clone);
         let node = self.snapshots.snapshot_dir(&parent.children(), row);
         self.attr_reply(&node)
@@ -45,7 +73,7 @@ impl SnapshotTree<'_> {
         AttrReply::new(
             node.attr(),
             match node.is_snapshot_dir() || node.is_root() {
-                true => self.vfs.ttl,
+                true => self.ttl,
                 false => IMMUTABLE_TTL,
             },
         )
@@ -85,14 +113,14 @@ impl SnapshotTree<'_> {
     }
 }
 
-impl Tree for SnapshotTree<'_> {
+impl Tree for SnapshotTree {
     type Dir = u64;
 
     async fn lookup(&self, caller: &Caller, dir: u64, name: &[u8]) -> Result<LookupReply> {
         let parent = self.snapshots.get(dir)?;
         let dir = parent.children;
         let found = self
-            .vfs
+            .callers
             .call_as(caller, |ns| async move { ns.find(dir, name).await })
             .await?;
         match found {
@@ -174,7 +202,7 @@ impl Tree for SnapshotTree<'_> {
         if len == 0 {
             return Ok(Bytes::new());
         }
-        let reader = node.reader(|| self.vfs.client.data().reader(node.found.clone()));
+        let reader = node.reader(|| self.sessions.client().data().reader(node.found.clone()));
         let data = reader.read(offset, len).await?;
         // The kernel would pad a short read with zeros.
         match data.len() == len {
@@ -226,18 +254,16 @@ impl Tree for SnapshotTree<'_> {
         }
         let dir = node.children;
         let fetch = |after: Bytes| async move {
-            let issued = self.vfs.inodes.request_epoch();
+            let issued = self.inodes.request_epoch();
             let call = |ns: Namespace| {
                 let after = after.clone();
                 async move { ns.read_dir(dir, &after, PAGE).await }
             };
-            let (entries, more) = self.vfs.call_as(caller, call).await?;
+            let (entries, more) = self.callers.call_as(caller, call).await?;
             Ok((entries, more, issued))
         };
         let emit = |entry: &wire::Inode, next, _| self.emit(node, entry, next, plus, sink);
-        cursor
-            .walk(&self.vfs.positions, position, fetch, emit)
-            .await
+        cursor.walk(&self.positions, position, fetch, emit).await
     }
 
     fn release_dir(&self, handle: u64) {

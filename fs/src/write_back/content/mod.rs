@@ -4,17 +4,26 @@
 //! They also stay in the write buffer, which serves reads until the OM has replied.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use ozone_client::inline_extents;
+use ozone_common::clock::Clock;
+use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
+use crate::cache::dirty_files::DirtyFiles;
 use crate::cache::inode::Inode;
+use crate::cache::inode::table::InodeTable;
+use crate::cache::leases::Leases;
 use crate::cache::write_buffer::dirty_map::Piece;
 use crate::errno::Result;
-use crate::vfs::Vfs;
+use crate::session::lock_table::Locks;
+use crate::session::sessions::Sessions;
+use crate::settings::Settings;
 use crate::wire::batch_part::Change;
 use crate::wire::{self, CommitRequest, InodeKind};
+use crate::write_back::write_delegation::WriteDelegations;
+use crate::write_back_queue::WriteBackQueue;
 use crate::write_back_queue::part::Part;
 use crate::write_back_queue::upload::Upload;
 
@@ -26,7 +35,51 @@ const MAX_INLINE_BYTES: usize = 64 << 10;
 /// Largest file whose truncation is queued. The OM frees larger ones in several commands, ahead of the batch.
 const MAX_TRUNCATED_BYTES: u64 = 1 << 20;
 
-impl Vfs {
+/// Queues changes of file content.
+pub(crate) struct ContentWriteBack {
+    /// Set from a failed upload until datanodes store data again. Meanwhile closes wait for them, and report errors.
+    upload_failed: Arc<AtomicBool>,
+    sync: bool,
+    leases: Arc<Leases>,
+    inodes: Arc<InodeTable>,
+    dirty: Arc<DirtyFiles>,
+    queue: Arc<WriteBackQueue>,
+    locks: Arc<Locks>,
+    sessions: Arc<Sessions>,
+    delegations: Arc<WriteDelegations>,
+    clock: Arc<dyn Clock>,
+    runtime: Handle,
+}
+
+impl ContentWriteBack {
+    #[expect(clippy::too_many_arguments, reason = "names each dependency")]
+    pub(crate) fn new(
+        settings: &Settings,
+        leases: &Arc<Leases>,
+        inodes: &Arc<InodeTable>,
+        dirty: &Arc<DirtyFiles>,
+        queue: &Arc<WriteBackQueue>,
+        locks: &Arc<Locks>,
+        sessions: &Arc<Sessions>,
+        delegations: &Arc<WriteDelegations>,
+        clock: &Arc<dyn Clock>,
+        runtime: &Handle,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            upload_failed: Arc::default(),
+            sync: settings.sync,
+            leases: leases.clone(),
+            inodes: inodes.clone(),
+            dirty: dirty.clone(),
+            queue: queue.clone(),
+            locks: locks.clone(),
+            sessions: sessions.clone(),
+            delegations: delegations.clone(),
+            clock: clock.clone(),
+            runtime: runtime.clone(),
+        })
+    }
+
     /// Queues a commit and sends the queue. Returns `None` if the commit needs its own request. With `is_last`, it
     /// completes the data in flight.
     pub(crate) fn queue_commit(
@@ -37,7 +90,7 @@ impl Vfs {
     ) -> Option<oneshot::Receiver<Result<wire::Inode>>> {
         let inode = self.inodes.peek(inode.id)?;
         let bucket = inode.parent().bucket_id;
-        self.write_back.defer_content(bucket, |queue| {
+        self.queue.defer_content(bucket, |queue| {
             if inode.is_unlinked() {
                 return None;
             }
@@ -65,8 +118,8 @@ impl Vfs {
         }
         // The OM refuses a commit whose lock has ended with its session.
         let locked = self.locks.is_locked(inode.id);
-        let session = locked.then(|| self.current_session().id());
-        let queued = self.write_back.defer(inode.parent().bucket_id, |queue| {
+        let session = locked.then(|| self.sessions.current().id());
+        let queued = self.queue.defer(inode.parent().bucket_id, |queue| {
             if inode.is_unlinked() {
                 return None;
             }
@@ -109,8 +162,12 @@ impl Vfs {
     }
 
     fn start_upload(&self, inode: &Inode, pieces: Vec<Piece>) -> Upload {
-        let session = self.current_session();
-        let writer = self.client.data().writer(inode.parent(), &session);
+        let session = self.sessions.current();
+        let writer = self
+            .sessions
+            .client()
+            .data()
+            .writer(inode.parent(), &session);
         let failed = self.upload_failed.clone();
         Upload::start(&self.runtime, (session.id(), writer), pieces, failed)
     }
@@ -126,25 +183,25 @@ impl Vfs {
         Part::new(None, inode.clone(), change, time_ns, &self.leases)
     }
 
-    /// Frees the buffered bytes of a part of [`Vfs::queue_buffer`], unless the file was written again.
-    pub(crate) fn release_queued_buffer(&self, part: &Part) {
+    /// Frees the buffered bytes of a part of [`Self::queue_buffer`], unless the file was written again.
+    pub(super) fn release_queued_buffer(&self, part: &Part) {
         let buffer = &part.inode.data().buffer;
         let freed = buffer.lock().finish_queued_commit(part.queued_at.epoch);
         self.release_buffer(&part.inode, freed);
     }
 
     fn release_buffer(&self, inode: &Inode, freed: usize) {
-        self.budget.release(freed);
-        self.untrack_if_clean(inode);
+        self.dirty.budget().release(freed);
+        self.dirty.untrack_if_clean(inode);
     }
 
     /// Discards the buffered data that a queued truncation to `size` removes. Returns false, without an effect, if the
     /// truncation must be synchronous.
-    pub(crate) fn prepare_truncation(&self, inode: &Inode, size: u64) -> bool {
+    pub(super) fn prepare_truncation(&self, inode: &Inode, size: u64) -> bool {
         let is_cheap = |row: &wire::InodeRow| {
             row.kind() == InodeKind::File && (row.size <= MAX_TRUNCATED_BYTES || size >= row.size)
         };
-        let may_buffer = inode.is_create_unanswered() || self.is_delegated(inode);
+        let may_buffer = inode.is_create_unanswered() || self.delegations.is_delegated(inode);
         if !inode.with_row(is_cheap) || !may_buffer || inode.backing_file().is_some() {
             return false;
         }
@@ -152,6 +209,11 @@ impl Vfs {
         freed
             .inspect(|freed| self.release_buffer(inode, *freed))
             .is_some()
+    }
+
+    /// Records that datanodes store data again.
+    pub(crate) fn resume_uploads(&self) {
+        self.upload_failed.store(false, Ordering::Relaxed);
     }
 }
 

@@ -5,16 +5,17 @@ use std::sync::Arc;
 use ozone_client::acl;
 
 use crate::cache::inode::Inode;
-use crate::vfs::{Caller, Vfs};
+use crate::host::caller::Caller;
 use crate::wire::batch_part::Change;
 use crate::wire::{InodeRow, Precondition, SetAttrRequest};
+use crate::write_back::metadata::MetadataWriteBack;
 use crate::write_back_queue::part::Part;
 
 /// The OM decides about extended attributes beyond these totals for one inode.
 const MAX_XATTRS: usize = 64;
 const MAX_XATTR_BYTES: usize = 4 << 10;
 
-impl Vfs {
+impl MetadataWriteBack {
     /// Changes attributes in memory and queues the change. Returns false if it must be synchronous.
     pub(crate) fn queue_set_attr(
         &self,
@@ -28,7 +29,7 @@ impl Vfs {
             }
             if request
                 .size
-                .is_some_and(|size| !self.prepare_truncation(inode, size))
+                .is_some_and(|size| !self.content.prepare_truncation(inode, size))
             {
                 return None;
             }

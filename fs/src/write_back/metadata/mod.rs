@@ -3,25 +3,30 @@
 //!
 //! The caches show each queued change. The mount drains the queue before any request that could depend on one.
 
-pub mod attributes;
-pub mod names;
+mod attributes;
+mod names;
 
 use std::sync::Arc;
 
-use futures::{StreamExt, stream};
 use ozone_client::Session;
+use ozone_common::clock::Clock;
 
 use crate::cache::attr::AttrReply;
+use crate::cache::handles::HandleTable;
+use crate::cache::handles::open::Opened;
 use crate::cache::inode::Inode;
-use crate::data::flush::FLUSH_CONCURRENCY;
+use crate::cache::inode::table::InodeTable;
+use crate::cache::leases::Leases;
 use crate::errno::Result;
-use crate::vfs::live::open::Opened;
-use crate::vfs::{Caller, Vfs};
+use crate::host::caller::Caller;
+use crate::kernel::entries::Entries;
+use crate::settings::Settings;
 use crate::wire::batch_part::Change;
 use crate::wire::{self, CreateRequest, InodeKind, InodeRow};
-use crate::write_back::quotas::NAME;
-use crate::write_back_queue::QueueGuard;
+use crate::write_back::content::ContentWriteBack;
+use crate::write_back::quotas::{NAME, Quotas};
 use crate::write_back_queue::part::{EntryName, Part};
+use crate::write_back_queue::{QueueGuard, WriteBackQueue};
 
 /// The parameters for opening a newly created file.
 #[derive(Debug, Clone, Copy)]
@@ -30,7 +35,45 @@ pub(crate) struct OpenParams<'a> {
     pub(crate) flags: i32,
 }
 
-impl Vfs {
+/// Queues changes of names and attributes.
+pub(crate) struct MetadataWriteBack {
+    sync: bool,
+    leases: Arc<Leases>,
+    inodes: Arc<InodeTable>,
+    handles: Arc<HandleTable>,
+    queue: Arc<WriteBackQueue>,
+    quotas: Arc<Quotas>,
+    entries: Arc<Entries>,
+    content: Arc<ContentWriteBack>,
+    clock: Arc<dyn Clock>,
+}
+
+impl MetadataWriteBack {
+    #[expect(clippy::too_many_arguments, reason = "names each dependency")]
+    pub(crate) fn new(
+        settings: &Settings,
+        leases: &Arc<Leases>,
+        inodes: &Arc<InodeTable>,
+        handles: &Arc<HandleTable>,
+        queue: &Arc<WriteBackQueue>,
+        quotas: &Arc<Quotas>,
+        entries: &Arc<Entries>,
+        content: &Arc<ContentWriteBack>,
+        clock: &Arc<dyn Clock>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            sync: settings.sync,
+            leases: leases.clone(),
+            inodes: inodes.clone(),
+            handles: handles.clone(),
+            queue: queue.clone(),
+            quotas: quotas.clone(),
+            entries: entries.clone(),
+            content: content.clone(),
+            clock: clock.clone(),
+        })
+    }
+
     /// Creates an inode in memory and queues the change. Returns `None` if the create must be synchronous.
     pub(crate) fn queue_create(
         &self,
@@ -65,9 +108,9 @@ impl Vfs {
         if self.sync {
             return None;
         }
-        let queued = self.write_back.defer(bucket, enqueue);
+        let queued = self.queue.defer(bucket, enqueue);
         if queued.is_none() {
-            self.write_back.want(bucket);
+            self.queue.want(bucket);
         }
         queued
     }
@@ -95,7 +138,9 @@ impl Vfs {
         };
         let directory = request.kind() == InodeKind::Directory;
         parent.names().lock().added(self.leases.next_epoch());
-        let attrs = self.register_entry(parent, &request.name, found, issued)?;
+        let attrs = self
+            .entries
+            .register_entry(parent, &request.name, found, issued)?;
         let inode = self.inodes.get(request.object_id)?;
         if directory {
             inode.names().lock().init_empty(issued);
@@ -103,7 +148,7 @@ impl Vfs {
         inode.mark_create_queued();
         parent.apply_queued_entry_change(i32::from(directory), time_ns);
         parent.names().lock().mark_queued(&request.name);
-        let opened = opening.map(|how| self.opened_new(how.session, &inode, how.flags));
+        let opened = opening.map(|how| self.handles.opened_new(how.session, &inode, how.flags));
         let entry = EntryName {
             dir: parent.clone(),
             name: request.name.clone(),
@@ -114,46 +159,6 @@ impl Vfs {
             ..Part::new(Some(*caller), inode, change, time_ns, &self.leases)
         });
         Ok((attrs, opened))
-    }
-
-    /// Returns bucket delegations, after sending the queue and all buffered data that depends on them.
-    pub(crate) async fn return_delegations(&self, buckets: Vec<u64>) {
-        if buckets.is_empty() {
-            return;
-        }
-        self.write_back.begin_return(&buckets);
-        self.drain_admitted();
-        let dirty = self.dirty.iter().map(|e| e.value().clone());
-        let dirty: Vec<_> = dirty.filter(|inode| inode.has_unqueued_data()).collect();
-        stream::iter(dirty)
-            .for_each_concurrent(FLUSH_CONCURRENCY, |inode| {
-                let recalled = buckets.contains(&inode.parent().bucket_id);
-                async move {
-                    // The reply to its create may bring a delegation.
-                    if recalled
-                        && self.drain_inode(&inode).await.is_ok()
-                        && !self.is_delegated(&inode)
-                    {
-                        self.empty_buffer(&inode).await;
-                    }
-                }
-            })
-            .await;
-        if let Err(error) = self.write_back.drain().await {
-            tracing::error!(%error, "bucket delegations returned, but not all changes could be sent");
-        }
-        if let Err(error) = self.report_local_opens().await {
-            tracing::warn!(%error, "bucket delegations returned, but open files could not be reported");
-        }
-        self.write_back.finish_return(&buckets);
-    }
-
-    /// Waits until the OM has replied to all queued changes of the inode.
-    pub(crate) async fn drain_inode(&self, inode: &Inode) -> Result<()> {
-        if !inode.has_queued_changes() {
-            return Ok(());
-        }
-        self.write_back.drain().await
     }
 }
 

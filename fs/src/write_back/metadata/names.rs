@@ -9,9 +9,10 @@ use bytes::Bytes;
 use crate::cache::attr::AttrReply;
 use crate::cache::inode::Inode;
 use crate::cache::names::CachedName;
-use crate::vfs::{Caller, Vfs};
+use crate::host::caller::Caller;
 use crate::wire::batch_part::Change;
 use crate::wire::{Amount, LinkRequest, Precondition, RenameRequest, UnlinkRequest};
+use crate::write_back::metadata::MetadataWriteBack;
 use crate::write_back::quotas::NAME;
 use crate::write_back_queue::QueueGuard;
 use crate::write_back_queue::part::{EntryName, Part};
@@ -20,7 +21,7 @@ use crate::write_back_queue::part::{EntryName, Part};
 const MAX_LINKS: u32 = 1000;
 const MAX_DEPTH: usize = 256;
 
-impl Vfs {
+impl MetadataWriteBack {
     /// Removes a name in memory and queues the change. Returns false if it must be synchronous.
     pub(crate) fn queue_unlink(
         &self,
@@ -135,15 +136,20 @@ impl Vfs {
             Some(())
         })?;
         let attrs = AttrReply {
-            entry_valid: self.entry_validity(parent, &mut parent.names().lock()),
-            ..self.attr_reply(inode)
+            entry_valid: self
+                .entries
+                .entry_validity(parent, &mut parent.names().lock()),
+            ..self.entries.attr_reply(inode)
         };
-        Some(self.pass_entry(parent, &request.name, inode, attrs, issued))
+        Some(
+            self.entries
+                .pass_entry(parent, &request.name, inode, attrs, issued),
+        )
     }
 
     /// Returns the inode that `name` refers to, or `Some(None)` if the name is free. Returns `None` unless leases cover
     /// the directory, the name and the inode.
-    pub(crate) fn cached_child(&self, dir: &Inode, name: &[u8]) -> Option<Option<Arc<Inode>>> {
+    pub(super) fn cached_child(&self, dir: &Inode, name: &[u8]) -> Option<Option<Arc<Inode>>> {
         if !dir.is_leased() || dir.is_unlinked() {
             return None;
         }

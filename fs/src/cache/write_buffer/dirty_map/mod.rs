@@ -19,7 +19,7 @@ const STREAM_THRESHOLD: usize = 256 << 10;
 pub(crate) const LONG_PIECE: usize = 4 << 20;
 
 /// A file offset and the bytes at that offset.
-pub type Piece = (u64, Bytes);
+pub(crate) type Piece = (u64, Bytes);
 
 /// Contiguous pieces.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -43,7 +43,7 @@ impl Run {
 
 /// Disjoint pieces of a file, by offset.
 #[derive(Debug, Default)]
-pub struct DirtyMap {
+pub(crate) struct DirtyMap {
     pieces: BTreeMap<u64, Bytes>,
     bytes: usize,
     /// The end offset of the data that was taken last, and the length of its run.
@@ -52,7 +52,7 @@ pub struct DirtyMap {
 
 impl DirtyMap {
     /// Returns an empty map.
-    pub const fn new() -> Self {
+    pub(crate) const fn new() -> Self {
         Self {
             pieces: BTreeMap::new(),
             bytes: 0,
@@ -61,24 +61,24 @@ impl DirtyMap {
     }
 
     /// Returns the total size of the pieces.
-    pub fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
 
     /// Whether the map has no pieces.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.pieces.is_empty()
     }
 
     /// End of the last piece; 0 when there is none.
-    pub fn end(&self) -> u64 {
+    pub(crate) fn end(&self) -> u64 {
         self.pieces
             .last_key_value()
             .map_or(0, |(start, data)| end_of(*start, data))
     }
 
     /// Inserts a copy of `data`. Returns the number of bytes that it replaced.
-    pub fn copy_in(&mut self, offset: u64, data: &[u8]) -> usize {
+    pub(crate) fn copy_in(&mut self, offset: u64, data: &[u8]) -> usize {
         let replaced = self.remove_range(offset, offset + data.len() as u64);
         self.bytes += data.len();
         let joined = self.coalesce(offset, data);
@@ -95,7 +95,7 @@ impl DirtyMap {
     }
 
     /// Inserts `data` without copying. Returns the number of bytes that it replaced.
-    pub fn insert_shared(&mut self, offset: u64, data: Bytes) -> usize {
+    pub(crate) fn insert_shared(&mut self, offset: u64, data: Bytes) -> usize {
         let end = end_of(offset, &data);
         let replaced = self.remove_range(offset, end);
         self.bytes += data.len();
@@ -149,7 +149,7 @@ impl DirtyMap {
     }
 
     /// Removes `[from, to)`. Returns the number of bytes removed.
-    pub fn remove_range(&mut self, from: u64, to: u64) -> usize {
+    pub(crate) fn remove_range(&mut self, from: u64, to: u64) -> usize {
         let before = self.bytes;
         if let Some((start, data)) = self.pieces.range_mut(..from).next_back() {
             let (start, end) = (*start, end_of(*start, data));
@@ -179,7 +179,7 @@ impl DirtyMap {
     }
 
     /// Removes and returns all pieces, in order.
-    pub fn take_all(&mut self) -> Vec<Piece> {
+    pub(crate) fn take_all(&mut self) -> Vec<Piece> {
         self.take(0, |run| run.length)
     }
 
@@ -250,7 +250,7 @@ impl DirtyMap {
     }
 
     /// Length of the contiguous run around `offset`, counted no further than `limit`.
-    pub fn run_at(&self, offset: u64, limit: usize) -> usize {
+    pub(crate) fn run_at(&self, offset: u64, limit: usize) -> usize {
         let Some((start, data)) = self.pieces.range(..=offset).next_back() else {
             return 0;
         };
@@ -274,7 +274,7 @@ impl DirtyMap {
     }
 
     /// Returns the pieces within `[from, to)`, in order.
-    pub fn slices(&self, from: u64, to: u64) -> Vec<Piece> {
+    pub(crate) fn slices(&self, from: u64, to: u64) -> Vec<Piece> {
         let first = self
             .pieces
             .range(..=from)
@@ -294,7 +294,7 @@ impl DirtyMap {
     }
 
     /// Returns all pieces, in order.
-    pub fn all(&self) -> Vec<Piece> {
+    pub(crate) fn all(&self) -> Vec<Piece> {
         self.pieces
             .iter()
             .map(|(start, data)| (*start, data.clone()))

@@ -5,12 +5,13 @@
 
 use nix::libc;
 
-use crate::vfs::{Caller, Vfs};
+use crate::host::caller::Caller;
+use crate::vfs::live::attributes::Attributes;
 use crate::wire::SetAttrRequest;
 
 const DAY_NS: i64 = 86_400 * 1_000_000_000;
 
-impl Vfs {
+impl Attributes {
     /// Records an access with the `flags` of open(2), if the last one is not newer than the last change, or a day old.
     /// A failure does not fail the access.
     pub(crate) async fn record_access(&self, caller: &Caller, ino: u64, flags: i32) {
@@ -30,11 +31,11 @@ impl Vfs {
             accessed: true,
             ..Default::default()
         };
-        if !self.queue_set_attr(caller, &inode, &request)
+        if !self.write_back.queue_set_attr(caller, &inode, &request)
             && let Err(error) = self.apply(caller, &inode, request).await
         {
             tracing::debug!(ino, %error, "access time not updated");
         }
-        self.invalidate_kernel_attributes(&inode);
+        self.invalidator.invalidate_attributes(&inode);
     }
 }

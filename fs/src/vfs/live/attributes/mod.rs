@@ -1,57 +1,90 @@
 //! setattr: chmod, chown, utimens and truncate.
 
-pub mod atime;
-pub mod xattr;
+mod atime;
+pub(crate) mod xattr;
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use nix::errno::Errno;
+use ozone_common::clock::Clock;
 
 use crate::cache::attr::AttrReply;
 use crate::cache::inode::Inode;
+use crate::cache::inode::privileges::{
+    CAPABILITY, SGID, drop_privileges, has_capabilities, has_privileges,
+};
+use crate::cache::inode::table::InodeTable;
+use crate::data::flush::Flusher;
+use crate::data::mirrors::Mirrors;
 use crate::errno::Result;
-use crate::vfs::{Caller, Vfs};
-use crate::wire::{InodeKind, InodeRef, InodeRow, SetAttrRequest};
+use crate::host::caller::Caller;
+use crate::kernel::entries::Entries;
+use crate::kernel::invalidator::Invalidator;
+use crate::locks::LockManager;
+use crate::session::callers::Callers;
+use crate::session::own_changes::OwnChanges;
+use crate::session::requests::Requests;
+use crate::settings::Settings;
+use crate::vfs::arguments::{Changes, Time};
+use crate::wire::{InodeRef, SetAttrRequest};
+use crate::write_back::metadata::MetadataWriteBack;
+use crate::write_back_queue::WriteBackQueue;
 
-const SUID: u32 = 0o4000;
-const SGID: u32 = 0o2000;
-const GROUP_EXEC: u32 = 0o0010;
-/// The extended attribute that gives an executable its capabilities.
-const CAPABILITY: &[u8] = b"security.capability";
-
-/// A time to set.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Time {
-    /// The time at which the change is made.
-    Now,
-    /// Nanoseconds since 1970, negative before.
-    At(i64),
+/// Changes attributes, and serves extended attributes.
+pub(crate) struct Attributes {
+    relatime: bool,
+    inodes: Arc<InodeTable>,
+    queue: Arc<WriteBackQueue>,
+    callers: Arc<Callers>,
+    invalidator: Arc<Invalidator>,
+    entries: Arc<Entries>,
+    requests: Arc<Requests>,
+    own_changes: Arc<OwnChanges>,
+    write_back: Arc<MetadataWriteBack>,
+    flusher: Arc<Flusher>,
+    mirrors: Arc<Mirrors>,
+    lock_manager: Arc<LockManager>,
+    clock: Arc<dyn Clock>,
 }
 
-/// The attributes that setattr changes.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Changes {
-    /// Permission bits.
-    pub mode: Option<u32>,
-    /// Owner.
-    pub uid: Option<u32>,
-    /// Group.
-    pub gid: Option<u32>,
-    /// Size in bytes.
-    pub size: Option<u64>,
-    /// Last access.
-    pub atime: Option<Time>,
-    /// Last change of content.
-    pub mtime: Option<Time>,
-    /// Whether the change clears set-user-id, set-group-id and capabilities (`FATTR_KILL_SUIDGID`).
-    pub kill_privileges: bool,
-}
+impl Attributes {
+    #[expect(clippy::too_many_arguments, reason = "names each dependency")]
+    pub(crate) fn new(
+        settings: &Settings,
+        inodes: &Arc<InodeTable>,
+        queue: &Arc<WriteBackQueue>,
+        callers: &Arc<Callers>,
+        invalidator: &Arc<Invalidator>,
+        entries: &Arc<Entries>,
+        requests: &Arc<Requests>,
+        own_changes: &Arc<OwnChanges>,
+        write_back: &Arc<MetadataWriteBack>,
+        flusher: &Arc<Flusher>,
+        mirrors: &Arc<Mirrors>,
+        lock_manager: &Arc<LockManager>,
+        clock: &Arc<dyn Clock>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            relatime: settings.relatime,
+            inodes: inodes.clone(),
+            queue: queue.clone(),
+            callers: callers.clone(),
+            invalidator: invalidator.clone(),
+            entries: entries.clone(),
+            requests: requests.clone(),
+            own_changes: own_changes.clone(),
+            write_back: write_back.clone(),
+            flusher: flusher.clone(),
+            mirrors: mirrors.clone(),
+            lock_manager: lock_manager.clone(),
+            clock: clock.clone(),
+        })
+    }
 
-impl Vfs {
     /// Changes attributes atomically.
-    pub(crate) async fn live_set_attr(
-        self: &Arc<Self>,
+    pub(super) async fn set_attr(
+        &self,
         caller: &Caller,
         ino: u64,
         changes: Changes,
@@ -63,7 +96,7 @@ impl Vfs {
             || (empty && (caller.uid == 0 || inode.with_row(|row| row.uid == caller.uid)));
         if kills || changes.size.is_some() {
             // The new mode is computed from the cached row, which must be current.
-            self.revalidate(&inode).await?;
+            self.requests.revalidate(&inode).await?;
         }
         let mut request = request(&changes)?;
         if kills && changes.mode.is_none() {
@@ -74,54 +107,49 @@ impl Vfs {
             request.owner_name = self.callers.name(uid).await;
         }
         if changes.size.is_some() {
-            request.locking_session = self.locking_session(inode.id).await?;
+            request.locking_session = self.lock_manager.locking_session(inode.id).await?;
         }
-        self.write_back.wait_for_room().await;
-        if self.queue_set_attr(caller, &inode, &request) {
+        self.queue.wait_for_room().await;
+        if self.write_back.queue_set_attr(caller, &inode, &request) {
             if let Some(size) = changes.size {
                 inode.kernel_shrank(size);
-                self.await_pages(&inode).await;
+                inode.await_pages().await;
             }
-            return Ok(self.attr_reply(&inode));
+            return Ok(self.entries.attr_reply(&inode));
         }
         if changes.size.is_some() || changes.mtime.is_some() {
             // A later commit of buffered data would override this change.
-            self.write_out(&inode).await;
+            self.flusher.write_out(&inode).await;
         }
         let resized = changes.size.is_some();
         if resized {
-            request.locking_session = self.locking_session(inode.id).await?;
-            self.detach_backing_file(&inode).await;
+            request.locking_session = self.lock_manager.locking_session(inode.id).await?;
+            self.mirrors.detach_backing_file(&inode).await;
         }
         self.apply(caller, &inode, request).await?;
         if resized {
-            self.sync_backing_file(&inode).await;
-            self.await_pages(&inode).await;
+            self.mirrors.sync_backing_file(&inode).await;
+            inode.await_pages().await;
         }
-        Ok(self.attr_reply(&inode))
+        Ok(self.entries.attr_reply(&inode))
     }
 
     /// Sends a setattr request for the inode's current location, and caches the reply.
-    pub(crate) async fn apply(
-        &self,
-        caller: &Caller,
-        inode: &Inode,
-        request: SetAttrRequest,
-    ) -> Result<()> {
+    async fn apply(&self, caller: &Caller, inode: &Inode, request: SetAttrRequest) -> Result<()> {
         let resized = request.size;
         let call = |location: InodeRef| {
             let request = SetAttrRequest {
                 r#ref: Some(location),
                 ..request.clone()
             };
-            self.drain_and_call(caller, move |ns| {
+            self.requests.drain_and_call(caller, move |ns| {
                 let request = request.clone();
                 async move { ns.set_attr(request).await }
             })
         };
         let issued = inode.request_epoch();
-        let change = self.changing_inode(inode);
-        let found = self.call_with_location(inode, call).await;
+        let change = self.own_changes.changing_inode(inode);
+        let found = self.requests.call_with_location(inode, call).await;
         change.record_outcome(&found);
         let found = found?;
         let version = found.row.as_ref().map(|row| row.data_version);
@@ -136,27 +164,27 @@ impl Vfs {
             None => {}
         }
         // If a background commit has started meanwhile, the cached row lacks the change until that commit completes.
-        self.drain_inode(inode).await
+        self.queue.drain_inode(inode).await
     }
 
     /// Clears suid, sgid and capabilities before a write.
-    pub(crate) async fn kill_privileges(&self, caller: &Caller, inode: &Inode) -> Result<()> {
+    pub(super) async fn kill_privileges(&self, caller: &Caller, inode: &Inode) -> Result<()> {
         if !has_privileges(inode) {
             return Ok(());
         }
-        self.revalidate(inode).await?;
+        self.requests.revalidate(inode).await?;
         let outsider = self.is_outside_sgid_group(caller, inode).await;
         let mut request = SetAttrRequest::default();
         if inode.with_row(|row| drop_privileges(&mut request, row, outsider)) {
             self.apply(caller, inode, request).await?;
             // After a write, the kernel refreshes size and times, but not the mode.
-            self.invalidate_kernel_attributes(inode);
+            self.invalidator.invalidate_attributes(inode);
         }
         Ok(())
     }
 
     /// Whether the inode has set-group-id, and the caller is neither root nor in its group.
-    pub(crate) async fn is_outside_sgid_group(&self, caller: &Caller, inode: &Inode) -> bool {
+    async fn is_outside_sgid_group(&self, caller: &Caller, inode: &Inode) -> bool {
         let (mode, gid) = inode.with_row(|row| (row.mode, row.gid));
         mode & SGID != 0
             && caller.uid != 0
@@ -164,19 +192,12 @@ impl Vfs {
             && !caller.groups().await.contains(&gid)
     }
 
-    /// Invalidates the kernel's attributes of an inode. It waits for no page.
-    pub(crate) fn invalidate_kernel_attributes(&self, inode: &Inode) {
-        if let Some(kernel) = self.kernel.get() {
-            kernel.invalidate_attributes(inode.id);
-        }
-    }
-
     /// Clears only the capabilities, which any write does, even by root.
-    pub(crate) async fn kill_capabilities(&self, caller: &Caller, inode: &Inode) -> Result<()> {
+    pub(super) async fn kill_capabilities(&self, caller: &Caller, inode: &Inode) -> Result<()> {
         if !has_capabilities(inode) {
             return Ok(());
         }
-        self.revalidate(inode).await?;
+        self.requests.revalidate(inode).await?;
         if !has_capabilities(inode) {
             return Ok(());
         }
@@ -210,78 +231,4 @@ fn request(changes: &Changes) -> Result<SetAttrRequest> {
         mtime_now: changes.mtime == Some(Time::Now),
         ..Default::default()
     })
-}
-
-/// Whether a write by a user other than root may clear privileges of the file.
-pub(crate) fn has_privileges(inode: &Inode) -> bool {
-    inode.with_row(|row| drop_privileges(&mut SetAttrRequest::default(), row, true))
-}
-
-pub(crate) fn has_capabilities(inode: &Inode) -> bool {
-    inode.with_row(|row| row.xattrs.iter().any(|x| x.name == CAPABILITY))
-}
-
-/// Extends `request` to clear the file's privileges, and returns whether it has any. Set-group-id without group
-/// execution is cleared only by an `outsider` to the file's group.
-fn drop_privileges(request: &mut SetAttrRequest, row: &InodeRow, outsider: bool) -> bool {
-    if row.kind() == InodeKind::Directory {
-        return false;
-    }
-    let mut mode = row.mode & !SUID;
-    if mode & GROUP_EXEC != 0 || outsider {
-        mode &= !SGID;
-    }
-    if mode != row.mode {
-        request.mode = Some(mode);
-    }
-    let capable = row.xattrs.iter().find(|x| x.name == CAPABILITY);
-    request
-        .remove_xattrs
-        .extend(capable.map(|x| x.name.clone()));
-    mode != row.mode || capable.is_some()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::wire::XAttr;
-
-    fn dropped(kind: InodeKind, mode: u32) -> Option<u32> {
-        let mut request = SetAttrRequest::default();
-        let row = InodeRow {
-            kind: kind.into(),
-            mode,
-            ..Default::default()
-        };
-        drop_privileges(&mut request, &row, false);
-        request.mode
-    }
-
-    #[test]
-    fn privileges_are_cleared_as_on_ext4() {
-        assert_eq!(dropped(InodeKind::File, 0o6755), Some(0o755));
-        assert_eq!(dropped(InodeKind::File, 0o4644), Some(0o644));
-        // Without group execution sgid meant mandatory locking, and stays.
-        assert_eq!(dropped(InodeKind::File, 0o2644), None);
-        assert_eq!(dropped(InodeKind::File, 0o755), None);
-        assert_eq!(dropped(InodeKind::Fifo, 0o6755), Some(0o755));
-        assert_eq!(dropped(InodeKind::Directory, 0o6755), None);
-    }
-
-    #[test]
-    fn capabilities_are_cleared_with_privileges() {
-        let capability = XAttr {
-            name: Bytes::from_static(CAPABILITY),
-            value: Bytes::from_static(b"x"),
-        };
-        let row = InodeRow {
-            kind: InodeKind::File.into(),
-            xattrs: vec![capability],
-            ..Default::default()
-        };
-        let mut request = SetAttrRequest::default();
-        assert!(drop_privileges(&mut request, &row, false));
-        assert_eq!(request.remove_xattrs, [CAPABILITY]);
-        assert_eq!(request.mode, None);
-    }
 }

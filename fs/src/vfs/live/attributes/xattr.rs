@@ -9,7 +9,8 @@ use ozone_client::acl::{self, Acl};
 
 use crate::cache::inode::Inode;
 use crate::errno::Result;
-use crate::vfs::{Caller, Vfs};
+use crate::host::caller::Caller;
+use crate::vfs::live::attributes::Attributes;
 use crate::wire::{SetAttrRequest, XAttr};
 
 /// The kernel reads an attribute of this namespace before every write.
@@ -19,26 +20,26 @@ const TRUSTED: &[u8] = b"trusted.";
 /// The supported namespaces. In `system.`, only the two POSIX ACLs are supported.
 const NAMESPACES: [&[u8]; 3] = [b"user.", TRUSTED, SECURITY];
 
-impl Vfs {
+impl Attributes {
     /// Fails with ENODATA if the attribute does not exist.
-    pub(crate) async fn live_get_xattr(&self, ino: u64, name: &[u8]) -> Result<Bytes> {
+    pub(crate) async fn get_xattr(&self, ino: u64, name: &[u8]) -> Result<Bytes> {
         let inode = self.inodes.get(ino)?;
         check(name)?;
         // The row of an open file is recent enough for the kernel's check before each write.
         if !(name.starts_with(SECURITY) && inode.is_open()) {
-            self.revalidate(&inode).await?;
+            self.requests.revalidate(&inode).await?;
         }
         value(&inode, name).ok_or_else(|| Errno::ENODATA.into())
     }
 
-    pub(crate) async fn live_xattrs(&self, ino: u64) -> Result<Vec<XAttr>> {
+    pub(crate) async fn xattrs(&self, ino: u64) -> Result<Vec<XAttr>> {
         let inode = self.inodes.get(ino)?;
-        self.revalidate(&inode).await?;
+        self.requests.revalidate(&inode).await?;
         Ok(inode.with_row(|row| row.xattrs.clone()))
     }
 
     /// Sets an attribute; `flags` are those of setxattr(2).
-    pub(crate) async fn live_set_xattr(
+    pub(crate) async fn set_xattr(
         &self,
         caller: &Caller,
         ino: u64,
@@ -51,7 +52,7 @@ impl Vfs {
             return self.set_access_acl(caller, &inode, xattr).await;
         }
         if flags != 0 {
-            self.revalidate(&inode).await?;
+            self.requests.revalidate(&inode).await?;
             match (value(&inode, &xattr.name), flags) {
                 (Some(_), libc::XATTR_CREATE) => return Err(Errno::EEXIST.into()),
                 (None, libc::XATTR_REPLACE) => return Err(Errno::ENODATA.into()),
@@ -71,8 +72,8 @@ impl Vfs {
         inode: &Arc<Inode>,
         request: SetAttrRequest,
     ) -> Result<()> {
-        self.write_back.wait_for_room().await;
-        match self.queue_set_attr(caller, inode, &request) {
+        self.queue.wait_for_room().await;
+        match self.write_back.queue_set_attr(caller, inode, &request) {
             true => Ok(()),
             false => self.apply(caller, inode, request).await,
         }
@@ -86,7 +87,7 @@ impl Vfs {
         xattr: XAttr,
     ) -> Result<()> {
         let parsed = Acl::parse(&xattr.value).ok_or(Errno::EINVAL)?;
-        self.revalidate(inode).await?;
+        self.requests.revalidate(inode).await?;
         let mut special = inode.with_row(|row| row.mode & !0o777);
         // A process that the mount cannot see may have more groups than its user. Only a program loses the bit in doubt.
         let is_program = !inode.is_directory() && parsed.mode() & libc::S_IXGRP != 0;
@@ -101,7 +102,7 @@ impl Vfs {
         };
         // `cp -p` and `mv` set the mode of every file by a minimal ACL: it is buffered like a chmod.
         let is_chmod = parsed.is_minimal() && value(inode, acl::ACCESS).is_none();
-        if is_chmod && self.queue_set_attr(caller, inode, &request) {
+        if is_chmod && self.write_back.queue_set_attr(caller, inode, &request) {
             return Ok(());
         }
         request.set_xattrs.push(xattr);
@@ -109,12 +110,7 @@ impl Vfs {
     }
 
     /// Fails with ENODATA if the attribute does not exist, unless it is an ACL.
-    pub(crate) async fn live_remove_xattr(
-        &self,
-        caller: &Caller,
-        ino: u64,
-        name: Bytes,
-    ) -> Result<()> {
+    pub(crate) async fn remove_xattr(&self, caller: &Caller, ino: u64, name: Bytes) -> Result<()> {
         let inode = self.inodes.get(ino)?;
         check(&name)?;
         if acl::is_acl(&name) && inode.is_leased() && value(&inode, &name).is_none() {

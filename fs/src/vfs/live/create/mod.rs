@@ -1,8 +1,9 @@
 //! create, mkdir, mknod, symlink and link.
 
-pub mod tmpfile;
+mod tmpfile;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use nix::errno::Errno;
@@ -10,59 +11,97 @@ use nix::libc;
 use ozone_client::acl;
 
 use crate::cache::attr::AttrReply;
+use crate::cache::handles::HandleTable;
+use crate::cache::handles::open::Opened;
 use crate::cache::inode::Inode;
-use crate::coherence::renewal::update_parent;
+use crate::cache::inode::row_cache::update_parent;
+use crate::cache::inode::table::InodeTable;
+use crate::data::flush::Flusher;
 use crate::errno::Result;
-use crate::vfs::live::attributes::Changes;
-use crate::vfs::live::lookup::check_name;
-use crate::vfs::live::open::Opened;
-use crate::vfs::router::check_not_reserved;
-use crate::vfs::{Caller, Vfs};
+use crate::host::caller::Caller;
+use crate::kernel::entries::Entries;
+use crate::session::callers::Callers;
+use crate::session::own_changes::OwnChanges;
+use crate::session::requests::Requests;
+use crate::session::sessions::Sessions;
+use crate::settings::Settings;
+use crate::vfs::arguments::{Changes, NewNode, check_name, check_not_reserved, wanted_access};
+use crate::vfs::live::attributes::Attributes;
+use crate::vfs::live::open::Opener;
+use crate::vfs::resource::{ANY_NAME, Resource};
 use crate::wire::{CreateRequest, InodeKind, InodeRow, LinkRequest};
-use crate::write_back::metadata::OpenParams;
+use crate::write_back::metadata::{MetadataWriteBack, OpenParams};
+use crate::write_back::quota_modes::QuotaModes;
+use crate::write_back::write_delegation::WriteDelegations;
+use crate::write_back_queue::WriteBackQueue;
 
 const SGID: u32 = 0o2000;
 /// Size limit of a symbolic link's target in bytes, including the NUL.
 const PATH_MAX: usize = 4096;
 
-/// The parameters of a new inode.
-#[derive(Debug, Clone)]
-pub struct NewNode {
-    /// File type.
-    pub kind: InodeKind,
-    /// Requested permission bits.
-    pub mode: u32,
-    /// Bits to clear in `mode`, unless the directory has a default ACL.
-    pub umask: u32,
-    /// Device number of a device file, else 0.
-    pub rdev: u32,
-    /// Target of a symbolic link, else empty.
-    pub target: Bytes,
+/// Creates inodes and names.
+pub(crate) struct Creator {
+    ttl: Duration,
+    asks_om: bool,
+    inodes: Arc<InodeTable>,
+    handles: Arc<HandleTable>,
+    queue: Arc<WriteBackQueue>,
+    sessions: Arc<Sessions>,
+    callers: Arc<Callers>,
+    entries: Arc<Entries>,
+    requests: Arc<Requests>,
+    own_changes: Arc<OwnChanges>,
+    quota_modes: Arc<QuotaModes>,
+    delegations: Arc<WriteDelegations>,
+    write_back: Arc<MetadataWriteBack>,
+    flusher: Arc<Flusher>,
+    opener: Arc<Opener>,
+    attributes: Arc<Attributes>,
 }
 
-impl NewNode {
-    /// A plain file, directory, pipe or socket.
-    pub fn of(kind: InodeKind, mode: u32) -> Self {
-        Self {
-            kind,
-            mode,
-            umask: 0,
-            rdev: 0,
-            target: Bytes::new(),
-        }
+impl Creator {
+    #[expect(clippy::too_many_arguments, reason = "names each dependency")]
+    pub(crate) fn new(
+        settings: &Settings,
+        inodes: &Arc<InodeTable>,
+        handles: &Arc<HandleTable>,
+        queue: &Arc<WriteBackQueue>,
+        sessions: &Arc<Sessions>,
+        callers: &Arc<Callers>,
+        entries: &Arc<Entries>,
+        requests: &Arc<Requests>,
+        own_changes: &Arc<OwnChanges>,
+        quota_modes: &Arc<QuotaModes>,
+        delegations: &Arc<WriteDelegations>,
+        write_back: &Arc<MetadataWriteBack>,
+        flusher: &Arc<Flusher>,
+        opener: &Arc<Opener>,
+        attributes: &Arc<Attributes>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            ttl: settings.ttl,
+            asks_om: settings.asks_om,
+            inodes: inodes.clone(),
+            handles: handles.clone(),
+            queue: queue.clone(),
+            sessions: sessions.clone(),
+            callers: callers.clone(),
+            entries: entries.clone(),
+            requests: requests.clone(),
+            own_changes: own_changes.clone(),
+            quota_modes: quota_modes.clone(),
+            delegations: delegations.clone(),
+            write_back: write_back.clone(),
+            flusher: flusher.clone(),
+            opener: opener.clone(),
+            attributes: attributes.clone(),
+        })
     }
 
-    /// Sets the caller's umask.
-    pub fn with_umask(self, umask: u32) -> Self {
-        Self { umask, ..self }
-    }
-}
-
-impl Vfs {
     /// Creates a directory, device, pipe, socket, symbolic link or empty file, and counts one lookup. A directory in
     /// `/` is a volume, and one in a volume is a bucket. Fails with EEXIST if the name exists.
-    pub(crate) async fn live_create_node(
-        self: &Arc<Self>,
+    pub(super) async fn create_node(
+        &self,
         caller: &Caller,
         parent: Arc<Inode>,
         name: &[u8],
@@ -76,14 +115,18 @@ impl Vfs {
             exclusive: true,
             ..request(caller, &parent, name, node)?
         };
-        self.learn_quota_mode(parent.children()).await;
-        self.write_back.wait_for_room().await;
-        if let Some(created) = self.queue_create(caller, &parent, &request, None) {
+        self.quota_modes.learn(parent.children()).await;
+        self.queue.wait_for_room().await;
+        if let Some(created) = self
+            .write_back
+            .queue_create(caller, &parent, &request, None)
+        {
             return created.map(|(attrs, _)| attrs);
         }
-        let change = self.changing_name(&parent, name);
+        let change = self.own_changes.changing_name(&parent, name);
         let issued = parent.request_epoch();
         let created = self
+            .requests
             .drain_and_call(caller, |ns| {
                 let request = request.clone();
                 async move { ns.create(request).await }
@@ -91,8 +134,12 @@ impl Vfs {
             .await;
         change.record_outcome(&created);
         let created = update_parent(&parent, created, issued, |created| created.parent.take())?;
-        let attrs =
-            self.register_entry(&parent, name, created.inode.unwrap_or_default(), issued)?;
+        let attrs = self.entries.register_entry(
+            &parent,
+            name,
+            created.inode.unwrap_or_default(),
+            issued,
+        )?;
         if directory && !attrs.valid.is_zero() {
             self.inodes
                 .get(attrs.attr.ino)?
@@ -104,15 +151,15 @@ impl Vfs {
     }
 
     /// Creates and opens a file, like open(2) with `flags` and O_CREAT.
-    pub(crate) async fn live_create(
-        self: &Arc<Self>,
+    pub(super) async fn create(
+        &self,
         caller: &Caller,
         parent: Arc<Inode>,
         name: &[u8],
         node: NewNode,
         flags: i32,
     ) -> Result<(AttrReply, Opened)> {
-        let session = self.session().await?;
+        let session = self.sessions.ensure_open().await?;
         let request = CreateRequest {
             exclusive: flags & libc::O_EXCL != 0,
             session: session.id(),
@@ -122,16 +169,20 @@ impl Vfs {
             session: &session,
             flags,
         };
-        self.learn_quota_mode(parent.children()).await;
-        self.write_back.wait_for_room().await;
-        match self.queue_create(caller, &parent, &request, Some(opening)) {
+        self.quota_modes.learn(parent.children()).await;
+        self.queue.wait_for_room().await;
+        match self
+            .write_back
+            .queue_create(caller, &parent, &request, Some(opening))
+        {
             Some(Ok((attrs, Some(opened)))) => return Ok((attrs, opened)),
             Some(Err(error)) => return Err(error),
             _ => {}
         }
-        let change = self.changing_name(&parent, name);
+        let change = self.own_changes.changing_name(&parent, name);
         let issued = parent.request_epoch();
         let created = self
+            .requests
             .drain_and_call(caller, |ns| {
                 let request = request.clone();
                 async move { ns.create(request).await }
@@ -140,11 +191,15 @@ impl Vfs {
         change.record_outcome(&created);
         let created = update_parent(&parent, created, issued, |created| created.parent.take())?;
         let delegated = created.inode.as_ref().is_some_and(|found| found.delegated);
-        let attrs =
-            self.register_entry(&parent, name, created.inode.unwrap_or_default(), issued)?;
+        let attrs = self.entries.register_entry(
+            &parent,
+            name,
+            created.inode.unwrap_or_default(),
+            issued,
+        )?;
         let inode = self.inodes.get(attrs.attr.ino)?;
         if delegated {
-            self.accept_delegation(&inode, issued);
+            self.delegations.accept(&inode, issued);
         }
         let opened = if created.existed {
             // Opening can wait for a revocation, which must not wait for this reply.
@@ -152,12 +207,12 @@ impl Vfs {
             self.open_existing(caller, &inode, attrs.attr.ino, flags)
                 .await
         } else {
-            Ok(self.opened_new(&session, &inode, flags))
+            Ok(self.handles.opened_new(&session, &inode, flags))
         };
         match opened {
             // The open may have truncated the file.
             Ok(opened) if created.existed => Ok((
-                AttrReply::new(self.attr_reply(&inode).attr, self.ttl),
+                AttrReply::new(self.entries.attr_reply(&inode).attr, self.ttl),
                 opened,
             )),
             Ok(opened) => Ok((attrs, opened)),
@@ -172,15 +227,18 @@ impl Vfs {
     /// Opens a file that another client created between the kernel's lookup and its create. Checks permissions and
     /// truncates, as the kernel would have.
     async fn open_existing(
-        self: &Arc<Self>,
+        &self,
         caller: &Caller,
         inode: &Arc<Inode>,
         ino: u64,
         flags: i32,
     ) -> Result<Opened> {
         let (wanted, row) = (wanted_access(flags), inode.with_row(Clone::clone));
-        self.authorize_open(caller, ino, flags).await?;
-        if !self.asks_om {
+        if self.asks_om {
+            let resource = Resource::of(inode);
+            Box::pin(resource.authorize(&self.callers, caller, wanted.cast_signed(), ANY_NAME))
+                .await?;
+        } else {
             let groups = match caller.process_groups().await {
                 Some(groups) => groups,
                 None if [0, row.uid].contains(&caller.uid) => Vec::new(),
@@ -191,15 +249,15 @@ impl Vfs {
                 return Err(Errno::EACCES.into());
             }
         }
-        let opened = self.live_open(caller, ino, flags, None).await?;
+        let opened = self.opener.open(caller, ino, flags, None).await?;
         if flags & libc::O_TRUNC != 0 {
             let truncate = Changes {
                 size: Some(0),
                 kill_privileges: caller.uid != 0,
                 ..Default::default()
             };
-            if let Err(error) = self.live_set_attr(caller, inode.id, truncate).await {
-                self.live_release(opened.handle).await?;
+            if let Err(error) = self.attributes.set_attr(caller, inode.id, truncate).await {
+                self.opener.release(opened.handle).await?;
                 return Err(error);
             }
         }
@@ -207,7 +265,7 @@ impl Vfs {
     }
 
     /// Creates a hard link within a bucket.
-    pub(crate) async fn live_link(
+    pub(super) async fn link(
         &self,
         caller: &Caller,
         ino: u64,
@@ -223,18 +281,22 @@ impl Vfs {
             dir: Some(parent.children()),
             name: Bytes::copy_from_slice(name),
         };
-        self.learn_quota_mode(parent.children()).await;
-        self.write_back.wait_for_room().await;
-        if let Some(attrs) = self.queue_link(caller, &inode, &parent, &request) {
+        self.quota_modes.learn(parent.children()).await;
+        self.queue.wait_for_room().await;
+        if let Some(attrs) = self
+            .write_back
+            .queue_link(caller, &inode, &parent, &request)
+        {
             return Ok(attrs);
         }
         // A queued commit of the file may be refused.
-        self.drain_inode(&inode).await?;
+        self.queue.drain_inode(&inode).await?;
         inode.report_loss_if_closed()?;
-        let _links = self.changing_inode(&inode);
-        let change = self.changing_name(&parent, name);
+        let _links = self.own_changes.changing_inode(&inode);
+        let change = self.own_changes.changing_name(&parent, name);
         let issued = parent.request_epoch();
         let created = self
+            .requests
             .drain_and_call(caller, |ns| {
                 let request = request.clone();
                 async move { ns.link(request).await }
@@ -243,12 +305,13 @@ impl Vfs {
         change.record_outcome(&created);
         let created = update_parent(&parent, created, issued, |created| created.parent.take())?;
         // The new link count is not cached while a background commit is in flight.
-        self.drain_inode(&inode).await?;
-        self.register_entry(&parent, name, created.inode.unwrap_or_default(), issued)
+        self.queue.drain_inode(&inode).await?;
+        self.entries
+            .register_entry(&parent, name, created.inode.unwrap_or_default(), issued)
     }
 }
 
-pub(crate) fn request(
+pub(super) fn request(
     caller: &Caller,
     parent: &Inode,
     name: &[u8],
@@ -287,15 +350,6 @@ fn inherit(dir: &InodeRow, caller: &Caller, node: &NewNode) -> (u32, u32) {
         0
     };
     (dir.gid, node.mode | sgid)
-}
-
-/// Returns the `rwx` bits that an open with `flags` requires.
-pub(crate) fn wanted_access(flags: i32) -> u32 {
-    match flags & libc::O_ACCMODE {
-        libc::O_RDONLY if flags & libc::O_TRUNC == 0 => 4,
-        libc::O_WRONLY => 2,
-        _ => 6,
-    }
 }
 
 /// Whether mode, ACL and owner grant the wanted access to a caller that is also in `groups`.

@@ -7,18 +7,19 @@ use std::time::Duration;
 use nix::errno::Errno;
 
 use crate::cache::attr::AttrReply;
+use crate::cache::handles::open::Opened;
 use crate::cache::inode::Inode;
 use crate::errno::Result;
-use crate::vfs::live::create::{NewNode, request};
-use crate::vfs::live::open::Opened;
-use crate::vfs::{Caller, Vfs};
+use crate::host::caller::Caller;
+use crate::vfs::arguments::NewNode;
+use crate::vfs::live::create::{Creator, request};
 use crate::wire::CreateRequest;
 
-impl Vfs {
+impl Creator {
     /// Creates and opens a file without a name in the bucket of `parent`; counts one lookup. EOPNOTSUPP outside of
     /// buckets.
-    pub(crate) async fn live_create_tmpfile(
-        self: &Arc<Self>,
+    pub(crate) async fn create_tmpfile(
+        &self,
         caller: &Caller,
         parent: Arc<Inode>,
         node: NewNode,
@@ -27,7 +28,7 @@ impl Vfs {
         if parent.children().bucket_id == 0 {
             return Err(Errno::EOPNOTSUPP.into());
         }
-        let session = self.session().await?;
+        let session = self.sessions.ensure_open().await?;
         let request = CreateRequest {
             unnamed: true,
             session: session.id(),
@@ -35,6 +36,7 @@ impl Vfs {
         };
         let issued = parent.request_epoch();
         let created = self
+            .requests
             .drain_and_call(caller, |ns| {
                 let request = request.clone();
                 async move { ns.create(request).await }
@@ -45,11 +47,11 @@ impl Vfs {
             .inodes
             .insert(created.inode.unwrap_or_default(), issued)?;
         if delegated {
-            self.accept_delegation(&inode, issued);
+            self.delegations.accept(&inode, issued);
         }
         self.inodes.record_unlink(inode.id, 0);
-        let opened = self.opened_new(&session, &inode, flags);
-        let mut attrs = self.attr_reply(&inode);
+        let opened = self.handles.opened_new(&session, &inode, flags);
+        let mut attrs = self.entries.attr_reply(&inode);
         // The kernel subtracts one link from this reply.
         attrs.attr.nlink = 1;
         attrs.valid = Duration::ZERO;
@@ -57,12 +59,12 @@ impl Vfs {
     }
 
     /// Commits a file that is about to get its first name, so that the name never shows partial content.
-    pub(crate) async fn commit_tmpfile(&self, inode: &Inode) -> Result<()> {
+    pub(super) async fn commit_tmpfile(&self, inode: &Inode) -> Result<()> {
         if !inode.is_unlinked() {
             return Ok(());
         }
         let reported = AtomicU64::new(inode.failures_reported());
-        self.write_out(inode).await;
+        self.flusher.write_out(inode).await;
         inode.unreported_failure(&reported).map_or(Ok(()), Err)
     }
 }

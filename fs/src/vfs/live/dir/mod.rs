@@ -1,57 +1,82 @@
 //! opendir, readdir and readdirplus.
 //!
-//! A handle reads its directory in pages, in the order of names ([`cursor`]). A position stands for a name
-//! ([`positions`]), so it stays valid while other names are added and removed, and on other handles.
+//! A handle reads its directory in pages, in the order of names ([`Cursor`]). A position stands for a name
+//! ([`Positions`]), so it stays valid while other names are added and removed, and on other handles.
 
-pub mod pages;
+mod pages;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use nix::errno::Errno;
+use tokio::runtime::Handle;
 
 use crate::cache::attr::{Attr, AttrReply};
+use crate::cache::handles::HandleTable;
+use crate::cache::inode::table::InodeTable;
 use crate::cache::inode::{Inode, ROOT};
-use crate::cache::leases::RequestEpoch;
+use crate::cache::leases::{Leases, RequestEpoch};
+use crate::cache::listing::DirHandle;
 use crate::cache::listing::cursor::Cursor;
+use crate::cache::listing::positions::Positions;
 use crate::errno::{FsError, Result};
-use crate::vfs::live::lookup::LookupReply;
-use crate::vfs::{Caller, Vfs};
+use crate::host::caller::Caller;
+use crate::kernel::entries::{Entries, LookupReply};
+use crate::session::callers::Callers;
+use crate::settings::Settings;
+use crate::vfs::listing::{DirEntry, Sink, emit_dots};
+use crate::vfs::live::attributes::Attributes;
+use crate::vfs::sync::Syncer;
 use crate::wire;
+use crate::write_back_queue::WriteBackQueue;
 
-/// Number of entries per request to the OM.
-pub(crate) const PAGE: u32 = 1000;
-/// Positions of `.` and `..`.
-pub(crate) const DOTS: u64 = 2;
-
-/// An open directory.
-pub struct DirHandle {
-    inode: Arc<Inode>,
-    cursor: tokio::sync::Mutex<Cursor>,
-    next_page: parking_lot::Mutex<Option<pages::NextPage>>,
-    /// The directory's count of write-back errors when this handle last reported one.
-    failures_seen: AtomicU64,
+/// Serves open directories.
+pub(crate) struct Directories {
+    cached_inodes: usize,
+    leases: Arc<Leases>,
+    inodes: Arc<InodeTable>,
+    handles: Arc<HandleTable>,
+    positions: Arc<Positions>,
+    queue: Arc<WriteBackQueue>,
+    callers: Arc<Callers>,
+    entries: Arc<Entries>,
+    syncer: Arc<Syncer>,
+    attributes: Arc<Attributes>,
+    runtime: Handle,
 }
 
-/// One entry of a listing.
-#[derive(Debug, Clone, Copy)]
-pub struct DirEntry<'a> {
-    /// The name.
-    pub name: &'a [u8],
-    /// The position after this entry.
-    pub next: u64,
-    /// Attributes. Only number and kind are valid for `.` and `..`, and in a listing without `plus`.
-    pub attr: Attr,
-    /// How long the kernel may cache name and attributes.
-    pub valid: Duration,
-}
+impl Directories {
+    #[expect(clippy::too_many_arguments, reason = "names each dependency")]
+    pub(crate) fn new(
+        settings: &Settings,
+        leases: &Arc<Leases>,
+        inodes: &Arc<InodeTable>,
+        handles: &Arc<HandleTable>,
+        positions: &Arc<Positions>,
+        queue: &Arc<WriteBackQueue>,
+        callers: &Arc<Callers>,
+        entries: &Arc<Entries>,
+        syncer: &Arc<Syncer>,
+        attributes: &Arc<Attributes>,
+        runtime: &Handle,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            cached_inodes: settings.cached_inodes,
+            leases: leases.clone(),
+            inodes: inodes.clone(),
+            handles: handles.clone(),
+            positions: positions.clone(),
+            queue: queue.clone(),
+            callers: callers.clone(),
+            entries: entries.clone(),
+            syncer: syncer.clone(),
+            attributes: attributes.clone(),
+            runtime: runtime.clone(),
+        })
+    }
 
-/// Receives an entry. Returns true if the entry does not fit.
-pub type Sink<'a> = dyn FnMut(DirEntry<'_>) -> bool + Send + 'a;
-
-impl Vfs {
-    pub(crate) fn live_open_dir(&self, inode: Arc<Inode>) -> Result<u64> {
+    pub(super) fn open_dir(&self, inode: Arc<Inode>) -> Result<u64> {
         if !inode.is_directory() {
             return Err(Errno::ENOTDIR.into());
         }
@@ -65,18 +90,18 @@ impl Vfs {
 
     /// Makes all queued changes durable, and reports lost creates in this directory. On the mount's root, also commits
     /// all buffered data.
-    pub(crate) async fn live_fsync_dir(self: &Arc<Self>, handle: u64) -> Result<()> {
+    pub(super) async fn fsync_dir(&self, handle: u64) -> Result<()> {
         let dir = self.handles.dir(handle)?;
         if dir.inode.id == ROOT {
-            return self.sync_all().await;
+            return self.syncer.sync_all().await;
         }
-        self.write_back.drain().await?;
+        self.queue.drain().await?;
         dir.inode.report_failure(&dir.failures_seen)
     }
 
     /// Passes the entries from `position` on to `sink` until it is full. With `plus`, attributes are complete and each
     /// accepted entry counts as a lookup.
-    pub(crate) async fn live_read_dir(
+    pub(super) async fn read_dir(
         &self,
         caller: &Caller,
         handle: u64,
@@ -89,7 +114,8 @@ impl Vfs {
         if position == 0 {
             *cursor = Cursor::default();
             *handle.next_page.lock() = None;
-            self.record_access(caller, handle.inode.id, nix::libc::O_RDONLY)
+            self.attributes
+                .record_access(caller, handle.inode.id, nix::libc::O_RDONLY)
                 .await;
         }
         let inode = &handle.inode;
@@ -153,28 +179,16 @@ impl Vfs {
         issued: RequestEpoch,
     ) -> Result<Option<AttrReply>> {
         let now = self.leases.request_epoch();
-        Ok(match self.cached_lookup(parent, name) {
+        Ok(match self.entries.cached_lookup(parent, name) {
             Some(LookupReply::Inode(attrs)) => {
                 let inode = self.inodes.get(attrs.attr.ino)?;
-                Some(self.pass_entry(parent, name, &inode, attrs, now))
+                Some(self.entries.pass_entry(parent, name, &inode, attrs, now))
             }
             Some(LookupReply::Absent(_)) => None,
-            None => Some(self.register_entry(parent, name, entry.clone(), issued)?),
+            None => Some(
+                self.entries
+                    .register_entry(parent, name, entry.clone(), issued)?,
+            ),
         })
     }
-}
-
-/// Emits `.` and `..` of the directory with the attributes `own`. Returns true if the sink is full.
-pub(crate) fn emit_dots(own: Attr, parent: u64, position: u64, sink: &mut Sink<'_>) -> bool {
-    let parent = Attr { ino: parent, ..own };
-    let dots: [(&[u8], Attr); 2] = [(b".", own), (b"..", parent)];
-    let mut rest = (0..).zip(dots).skip_while(|(at, _)| *at < position);
-    rest.any(|(at, (name, attr))| {
-        sink(DirEntry {
-            name,
-            next: at + 1,
-            attr,
-            valid: Duration::ZERO,
-        })
-    })
 }

@@ -7,21 +7,15 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::cache::inode::Inode;
 use crate::cache::leases::RequestEpoch;
 use crate::cache::listing::cursor::Fetched;
+use crate::cache::listing::{DirHandle, NextPage, PAGE};
 use crate::errno::Result;
-use crate::vfs::live::dir::{DirHandle, PAGE};
-use crate::vfs::{Caller, Vfs};
+use crate::host::caller::Caller;
+use crate::vfs::live::dir::Directories;
 use crate::wire::{self, ReadDirResponse};
 
-/// A request for the page that follows the one being read.
-pub(crate) struct NextPage {
-    after: Bytes,
-    issued: RequestEpoch,
-    reply: AbortOnDropHandle<Option<ReadDirResponse>>,
-}
-
-impl Vfs {
+impl Directories {
     /// Returns the entries of the directory that follow the name `after`.
-    pub(crate) async fn page(
+    pub(super) async fn page(
         &self,
         caller: &Caller,
         handle: &DirHandle,
@@ -54,13 +48,13 @@ impl Vfs {
         dir: &Inode,
         after: &Bytes,
     ) -> Result<ReadDirResponse> {
-        self.drain_inode(dir).await?;
+        self.queue.drain_inode(dir).await?;
         let location = dir.children();
         let call = |ns: Namespace| {
             let after = after.clone();
             async move { ns.read_page(location, &after, PAGE).await }
         };
-        self.call_as(caller, call).await
+        self.callers.call_as(caller, call).await
     }
 
     /// Requests the page after `page`. The listing repeats a request that fails.

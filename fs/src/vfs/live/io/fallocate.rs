@@ -1,33 +1,22 @@
 //! fallocate, and lseek for data and holes.
 
-use std::sync::Arc;
-
 use nix::errno::Errno;
 use nix::libc;
 
 use crate::cache::inode::Inode;
 use crate::errno::Result;
-use crate::vfs::{Caller, Vfs};
+use crate::host::caller::Caller;
+use crate::vfs::arguments::FileRange;
+use crate::vfs::live::io::FileIo;
 use crate::wire::{ByteRange, CommitRequest, Extent};
 
 /// Number of extents per request to the OM.
 const EXTENTS_PER_REQUEST: u32 = 1000;
 
-/// A byte range of an open file.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct FileRange {
-    /// Handle of the file.
-    pub handle: u64,
-    /// Start in bytes.
-    pub offset: u64,
-    /// Length in bytes.
-    pub length: u64,
-}
-
-impl Vfs {
+impl FileIo {
     /// fallocate(2) with KEEP_SIZE, PUNCH_HOLE and ZERO_RANGE. An allocated range counts in `st_blocks`, but the
     /// datanodes reserve no space for it.
-    pub(crate) async fn live_fallocate(
+    pub(crate) async fn fallocate(
         &self,
         caller: &Caller,
         range: FileRange,
@@ -52,10 +41,10 @@ impl Vfs {
             m if m == libc::FALLOC_FL_ZERO_RANGE | libc::FALLOC_FL_KEEP_SIZE => (true, false),
             _ => return Err(Errno::EOPNOTSUPP.into()),
         };
-        self.write_out(&file.inode).await;
-        self.report(&file)?;
+        self.flusher.write_out(&file.inode).await;
+        file.report_failure()?;
         if caller.uid != 0 {
-            self.kill_privileges(caller, &file.inode).await?;
+            self.attributes.kill_privileges(caller, &file.inode).await?;
         }
         let hole = ByteRange {
             offset: range.offset,
@@ -67,24 +56,19 @@ impl Vfs {
             size: if grows { end } else { 0 },
             ..Default::default()
         };
-        self.commit(&file.inode, change, false).await?;
-        self.sync_backing_file(&file.inode).await;
-        self.await_pages(&file.inode).await;
+        self.committer.commit(&file.inode, change, false).await?;
+        self.mirrors.sync_backing_file(&file.inode).await;
+        file.inode.await_pages().await;
         Ok(())
     }
 
     /// lseek(2) with SEEK_DATA or SEEK_HOLE.
-    pub(crate) async fn live_seek(
-        self: &Arc<Self>,
-        handle: u64,
-        offset: u64,
-        whence: i32,
-    ) -> Result<u64> {
+    pub(crate) async fn seek(&self, handle: u64, offset: u64, whence: i32) -> Result<u64> {
         let file = self.handles.file(handle)?;
-        self.collect_mmap_writes(&file.inode).await?;
-        self.write_out(&file.inode).await;
-        self.report(&file)?;
-        self.revalidate(&file.inode).await?;
+        self.passthrough.collect_mmap_writes(&file.inode).await?;
+        self.flusher.write_out(&file.inode).await;
+        file.report_failure()?;
+        self.requests.revalidate(&file.inode).await?;
         let size = file.inode.attr().size;
         if offset >= size {
             return Err(Errno::ENXIO.into());
@@ -106,9 +90,14 @@ impl Vfs {
         let mut at = offset;
         while at < size {
             let page = self
+                .requests
                 .call_with_location(inode, |location| {
-                    self.namespace
-                        .get_extents(location, at, size - at, EXTENTS_PER_REQUEST)
+                    self.sessions.namespace().get_extents(
+                        location,
+                        at,
+                        size - at,
+                        EXTENTS_PER_REQUEST,
+                    )
                 })
                 .await?;
             let (found, end) = scan(&page.extents, at, data);

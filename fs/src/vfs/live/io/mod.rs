@@ -1,3 +1,173 @@
 //! The calls on an open file: read, write, fsync and close.
 
-pub mod fallocate;
+mod fallocate;
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use ozone_common::clock::Clock;
+
+use crate::cache::handles::HandleTable;
+use crate::cache::write_buffer::request::Write;
+use crate::data::commit::Committer;
+use crate::data::flush::Flusher;
+use crate::data::mirrors::Mirrors;
+use crate::data::read::DataReader;
+use crate::data::write::DataWriter;
+use crate::errno::Result;
+use crate::host::caller::Caller;
+use crate::kernel::invalidator::Invalidator;
+use crate::passthrough::Passthrough;
+use crate::session::requests::Requests;
+use crate::session::sessions::Sessions;
+use crate::vfs::live::attributes::Attributes;
+use crate::write_back::quota_modes::QuotaModes;
+use crate::write_back_queue::WriteBackQueue;
+
+/// Serves open files.
+pub(crate) struct FileIo {
+    handles: Arc<HandleTable>,
+    queue: Arc<WriteBackQueue>,
+    sessions: Arc<Sessions>,
+    invalidator: Arc<Invalidator>,
+    requests: Arc<Requests>,
+    quota_modes: Arc<QuotaModes>,
+    committer: Arc<Committer>,
+    flusher: Arc<Flusher>,
+    reader: Arc<DataReader>,
+    mirrors: Arc<Mirrors>,
+    writer: Arc<DataWriter>,
+    passthrough: Arc<Passthrough>,
+    attributes: Arc<Attributes>,
+    clock: Arc<dyn Clock>,
+}
+
+impl FileIo {
+    #[expect(clippy::too_many_arguments, reason = "names each dependency")]
+    pub(crate) fn new(
+        handles: &Arc<HandleTable>,
+        queue: &Arc<WriteBackQueue>,
+        sessions: &Arc<Sessions>,
+        invalidator: &Arc<Invalidator>,
+        requests: &Arc<Requests>,
+        quota_modes: &Arc<QuotaModes>,
+        committer: &Arc<Committer>,
+        flusher: &Arc<Flusher>,
+        reader: &Arc<DataReader>,
+        mirrors: &Arc<Mirrors>,
+        writer: &Arc<DataWriter>,
+        passthrough: &Arc<Passthrough>,
+        attributes: &Arc<Attributes>,
+        clock: &Arc<dyn Clock>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            handles: handles.clone(),
+            queue: queue.clone(),
+            sessions: sessions.clone(),
+            invalidator: invalidator.clone(),
+            requests: requests.clone(),
+            quota_modes: quota_modes.clone(),
+            committer: committer.clone(),
+            flusher: flusher.clone(),
+            reader: reader.clone(),
+            mirrors: mirrors.clone(),
+            writer: writer.clone(),
+            passthrough: passthrough.clone(),
+            attributes: attributes.clone(),
+            clock: clock.clone(),
+        })
+    }
+
+    /// Reads up to `len` bytes; fewer only at the end of the file.
+    pub(super) async fn read(&self, handle: u64, offset: u64, len: usize) -> Result<Bytes> {
+        let file = self.handles.file(handle)?;
+        if file.passthrough
+            && let Some(data) = self.passthrough.read_mapped(&file.inode, offset, len).await
+        {
+            return Ok(data);
+        }
+        let data = self.reader.read_inode(&file.inode, offset, len).await?;
+        self.invalidator
+            .evict_behind(&file, offset..offset + data.len() as u64);
+        Ok(data)
+    }
+
+    /// `Vfs::read` for the kernel's page cache. Fails with EINTR to have the read repeated.
+    pub(super) async fn read_pages(&self, handle: u64, offset: u64, len: usize) -> Result<Bytes> {
+        let arrived = self.clock.monotonic();
+        loop {
+            self.count_page_read(handle);
+            let data = self.read(handle, offset, len).await?;
+            self.count_page_read(handle);
+            let short = (data.len() < len).then(|| self.handles.file(handle).ok());
+            let Some(file) = short.flatten() else {
+                return Ok(data);
+            };
+            let (inode, end) = (&file.inode, offset + data.len() as u64);
+            inode.data().end.lock().padding = Some((end, arrived));
+            if !file.passthrough && inode.attr().size > end {
+                continue;
+            }
+            if inode.size_before_shrink() > end {
+                self.invalidator.lower_size(inode, end, arrived).await?;
+            }
+            return Ok(data);
+        }
+    }
+
+    fn count_page_read(&self, handle: u64) {
+        if let Ok(file) = self.handles.file(handle) {
+            let data = file.inode.data();
+            data.page_reads.fetch_add(1, Ordering::Relaxed);
+            data.end.lock().last_read = Some(self.clock.monotonic());
+        }
+    }
+
+    /// Clears the file's privileges, writes, and honours O_DSYNC.
+    pub(super) async fn write(&self, caller: &Caller, write: Write, data: Bytes) -> Result<()> {
+        let file = self.writer.writable(write)?;
+        let inode = &file.inode;
+        if write.kill_privileges {
+            self.attributes.kill_privileges(caller, inode).await?;
+        } else if file.direct {
+            // For cached writes the kernel does this itself.
+            self.attributes.kill_capabilities(caller, inode).await?;
+        }
+        self.quota_modes.learn(inode.parent()).await;
+        self.writer.write(&file, write, &data).await?;
+        if write.durable && file.direct {
+            self.fsync(write.handle).await?;
+        }
+        Ok(())
+    }
+
+    /// Makes all earlier writes to the file durable and commits them.
+    pub(super) async fn fsync(&self, handle: u64) -> Result<()> {
+        let file = self.handles.file(handle)?;
+        self.passthrough.collect_mmap_writes(&file.inode).await?;
+        file.inode.data().was_synced.store(true, Ordering::Relaxed);
+        self.flusher.write_out(&file.inode).await;
+        self.queue.drain_inode(&file.inode).await?;
+        file.report_failure()
+    }
+
+    /// Handles close(2) of one descriptor. Commits the data, so that other clients see it and errors are reported. In a
+    /// delegated bucket, queues the commit.
+    pub(super) async fn flush(&self, handle: u64) -> Result<()> {
+        let file = self.handles.file(handle)?;
+        if !file.closing.swap(true, Ordering::Relaxed) {
+            file.inode.begin_closing();
+        }
+        if !file.writable {
+            return Ok(());
+        }
+        self.passthrough.collect_mmap_writes(&file.inode).await?;
+        self.invalidator.populate_page_cache(&file).await;
+        self.flusher.queue_or_write_out(&file.inode).await;
+        // A child process may close its copy of the descriptor and ignore the error, so it stays for fsync.
+        let synced = file.failures_seen.load(Ordering::Acquire);
+        file.failures_closed.fetch_max(synced, Ordering::AcqRel);
+        file.inode.report_failure(&file.failures_closed)
+    }
+}

@@ -5,25 +5,25 @@ use nix::errno::Errno;
 
 use crate::cache::attr::AttrReply;
 use crate::errno::Result;
-use crate::vfs::Vfs;
+use crate::vfs::live::lookup::Lookups;
 
-impl Vfs {
+impl Lookups {
     /// Resolves an inode number, which need not be cached, and counts one lookup. Fails with ESTALE if the inode has no
     /// name.
     pub(crate) async fn lookup_self(&self, ino: u64) -> Result<AttrReply> {
-        self.write_back.drain().await?;
+        self.queue.drain().await?;
         let issued = self.inodes.request_epoch();
-        let location = self.namespace.locate(ino).await?;
+        let location = self.sessions.namespace().locate(ino).await?;
         // Unlike Locate, this request names the bucket: it recalls a bucket delegation, and its reply can be cached.
-        let found = self.namespace.get_attr(location).await?;
+        let found = self.sessions.namespace().get_attr(location).await?;
         let inode = self.inodes.insert(found, issued)?;
-        Ok(self.attr_reply(&inode))
+        Ok(self.entries.attr_reply(&inode))
     }
 
-    /// Like [`Vfs::lookup_self`], for the current parent of a directory.
+    /// Like [`Self::lookup_self`], for the current parent of a directory.
     pub(crate) async fn lookup_parent(&self, ino: u64) -> Result<AttrReply> {
-        self.write_back.drain().await?;
-        let dir = self.namespace.locate(ino).await?.dir;
+        self.queue.drain().await?;
+        let dir = self.sessions.namespace().locate(ino).await?.dir;
         self.lookup_self(dir.ok_or(Errno::EPROTO)?.parent_id).await
     }
 }

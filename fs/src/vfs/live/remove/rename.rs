@@ -4,38 +4,20 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::cache::alias::Entry;
 use crate::cache::inode::Inode;
+use crate::cache::inode::row_cache::update_parent;
 use crate::cache::names::CachedName;
-use crate::coherence::renewal::update_parent;
 use crate::errno::Result;
-use crate::vfs::router::check_not_reserved;
-use crate::vfs::{Caller, Vfs};
+use crate::host::caller::Caller;
+use crate::vfs::arguments::{Name, Target, check_not_reserved};
+use crate::vfs::live::remove::Remover;
 use crate::wire::RenameRequest;
 
-/// A name in a directory.
-#[derive(Debug, Clone, Copy)]
-pub struct Name<'a> {
-    /// Inode number of the directory.
-    pub parent: u64,
-    /// The name.
-    pub name: &'a [u8],
-}
-
-/// How a rename treats an existing target.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Target {
-    /// Replaces the target where POSIX allows it.
-    Replace,
-    /// Fails with EEXIST.
-    NoReplace,
-    /// Swaps the two names. Fails with ENOENT if the target does not exist.
-    Exchange,
-}
-
-impl Vfs {
+impl Remover {
     /// Renames atomically for all clients. With `whiteout`, a character device 0:0 takes the old name.
-    pub(crate) async fn live_rename(
-        self: &Arc<Self>,
+    pub(crate) async fn rename(
+        &self,
         caller: &Caller,
         (source, from): (Arc<Inode>, &[u8]),
         (destination, to): (Arc<Inode>, &[u8]),
@@ -62,15 +44,18 @@ impl Vfs {
             whiteout,
             holders: None,
         };
-        self.learn_quota_mode(destination.children()).await;
-        self.write_back.wait_for_room().await;
+        self.quota_modes.learn(destination.children()).await;
+        self.queue.wait_for_room().await;
         // The new name must show the old or the new content.
         let replaces = destination.names().lock().find(to.name, &self.leases) != CachedName::Absent;
         self.publish_at(&source, from.name, replaces).await?;
         if target == Target::Exchange {
             self.publish_at(&destination, to.name, true).await?;
         }
-        if let Some(moved) = self.queue_rename(caller, (&source, &destination), &request) {
+        if let Some(moved) = self
+            .write_back
+            .queue_rename(caller, (&source, &destination), &request)
+        {
             share_validity(&source, &destination);
             self.entry_moved(moved.id, to);
             return Ok(());
@@ -89,13 +74,14 @@ impl Vfs {
         (destination, to): (&Arc<Inode>, Name<'_>),
         request: RenameRequest,
     ) -> Result<()> {
-        let _removal = self.begin_removal().await?;
-        let _renaming = self.renaming.read().await;
+        let _removal = self.local_opens.begin_removal().await?;
+        let _renaming = self.requests.begin_rename().await;
         let issued = self.leases.request_epoch();
-        let change = self.changing_name(source, from.name);
-        let _target = self.changing_name(destination, to.name);
+        let change = self.own_changes.changing_name(source, from.name);
+        let _target = self.own_changes.changing_name(destination, to.name);
         share_validity(source, destination);
         let reply = self
+            .requests
             .drain_and_call(caller, |ns| {
                 let request = request.clone();
                 async move { ns.rename(request).await }
@@ -126,12 +112,12 @@ impl Vfs {
 
     /// Prepares the file at `name` for a new name. Fails if it is closed and its content was lost. If it `replaces`
     /// another file, its buffered data is queued or committed first.
-    async fn publish_at(self: &Arc<Self>, dir: &Inode, name: &[u8], replaces: bool) -> Result<()> {
+    async fn publish_at(&self, dir: &Inode, name: &[u8], replaces: bool) -> Result<()> {
         let Some(inode) = self.written_file_at(dir, name) else {
             return Ok(());
         };
         if replaces {
-            self.queue_or_write_out(&inode).await;
+            self.flusher.queue_or_write_out(&inode).await;
         }
         inode.report_loss_if_closed()
     }
@@ -143,9 +129,9 @@ impl Vfs {
         match cached {
             CachedName::Inode(id) => self.inodes.peek(id),
             CachedName::Absent => None,
-            CachedName::Unknown if self.has_lost_changes() => self.inodes.at(&location, name),
+            CachedName::Unknown if self.losses.count() > 0 => self.inodes.at(&location, name),
             CachedName::Unknown => {
-                let mut dirty = self.dirty.iter().map(|entry| entry.value().clone());
+                let mut dirty = self.dirty.files();
                 dirty.find(|inode| inode.is_at(&location, name))
             }
         }
@@ -162,6 +148,14 @@ impl Vfs {
         for (dir, name) in [(source, from.name), (destination, to.name)] {
             let epoch = self.leases.next_epoch();
             dir.names().lock().invalidate(name, epoch);
+        }
+    }
+
+    /// Records a rename by this mount, after which the kernel moves its entry to `to`.
+    fn entry_moved(&self, ino: u64, to: Name<'_>) {
+        if let Some(inode) = self.inodes.peek(ino) {
+            let entry = Entry::new(to.parent, to.name, &inode.attr(), None);
+            inode.kernel_view.lock().renamed(entry);
         }
     }
 }

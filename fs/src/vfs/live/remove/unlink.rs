@@ -5,15 +5,16 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::cache::inode::Inode;
-use crate::coherence::renewal::update_parent;
+use crate::cache::inode::row_cache::update_parent;
 use crate::errno::Result;
-use crate::vfs::router::check_not_reserved;
-use crate::vfs::{Caller, Vfs};
+use crate::host::caller::Caller;
+use crate::vfs::arguments::check_not_reserved;
+use crate::vfs::live::remove::Remover;
 use crate::wire::UnlinkRequest;
 
-impl Vfs {
+impl Remover {
     /// Removes a name: as rmdir(2) if `directory`, else as unlink(2).
-    pub(crate) async fn live_remove(
+    pub(crate) async fn remove(
         &self,
         caller: &Caller,
         parent: Arc<Inode>,
@@ -28,15 +29,16 @@ impl Vfs {
             directory,
             holders: None,
         };
-        self.write_back.wait_for_room().await;
-        if self.queue_unlink(caller, &parent, &request) {
+        self.queue.wait_for_room().await;
+        if self.write_back.queue_unlink(caller, &parent, &request) {
             return Ok(());
         }
         self.drain_without_loss().await?;
-        let _removal = self.begin_removal().await?;
-        let change = self.changing_name(&parent, name);
+        let _removal = self.local_opens.begin_removal().await?;
+        let change = self.own_changes.changing_name(&parent, name);
         let issued = parent.request_epoch();
         let reply = self
+            .requests
             .drain_and_call(caller, |ns| {
                 let request = request.clone();
                 async move { ns.unlink(request).await }

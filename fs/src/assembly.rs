@@ -1,0 +1,431 @@
+//! Builds the components below the trees, from the bottom up, and starts their tasks.
+//!
+//! The groups exist only during the start. Each component keeps just the arguments of its constructor.
+
+use std::sync::Arc;
+
+use ozone_client::{Claims, Client};
+use ozone_common::clock::Clock;
+use tokio::runtime::Handle;
+use tokio::sync::watch;
+
+use crate::cache::dirty_files::DirtyFiles;
+use crate::cache::handles::HandleTable;
+use crate::cache::inode::table::InodeTable;
+use crate::cache::inode::{ROOT, ROOT_DIR};
+use crate::cache::leases::Leases;
+use crate::cache::listing::positions::Positions;
+use crate::coherence::recalls::Recalls;
+use crate::coherence::renewal::LeaseRenewer;
+use crate::coherence::revoke::Revoker;
+use crate::data::background::BackgroundFlusher;
+use crate::data::commit::Committer;
+use crate::data::flush::Flusher;
+use crate::data::mirrors::Mirrors;
+use crate::data::neighbours::Neighbours;
+use crate::data::read::DataReader;
+use crate::data::reservations::Reservations;
+use crate::data::write::DataWriter;
+use crate::data::write_through::WriteThrough;
+use crate::errno::Result;
+use crate::kernel::entries::Entries;
+use crate::kernel::eviction::Evictor;
+use crate::kernel::invalidator::Invalidator;
+use crate::kernel::overlay::Overlays;
+use crate::locks::LockManager;
+use crate::objects::Objects;
+use crate::objects::quota::UploadQuotas;
+use crate::passthrough::Passthrough;
+use crate::session::callers::Callers;
+use crate::session::lock_table::Locks;
+use crate::session::losses::Losses;
+use crate::session::own_changes::OwnChanges;
+use crate::session::release_queue::{DueReleases, ReleaseQueue};
+use crate::session::requests::Requests;
+use crate::session::sessions::Sessions;
+use crate::session::timeouts::Timeouts;
+use crate::settings::Settings;
+use crate::wire;
+use crate::write_back::batches::BatchSender;
+use crate::write_back::content::ContentWriteBack;
+use crate::write_back::local_opens::LocalOpens;
+use crate::write_back::metadata::MetadataWriteBack;
+use crate::write_back::quota_modes::QuotaModes;
+use crate::write_back::quotas::Quotas;
+use crate::write_back::releases::Releaser;
+use crate::write_back::write_delegation::WriteDelegations;
+use crate::write_back_queue::WriteBackQueue;
+
+/// The session, and the tables in memory.
+pub(crate) struct Base {
+    pub(crate) settings: Settings,
+    pub(crate) clock: Arc<dyn Clock>,
+    /// Lets the FUSE threads spawn tasks.
+    pub(crate) runtime: Handle,
+    /// Ends the background tasks.
+    pub(crate) stop: watch::Sender<bool>,
+    pub(crate) leases: Arc<Leases>,
+    pub(crate) inodes: Arc<InodeTable>,
+    pub(crate) handles: Arc<HandleTable>,
+    pub(crate) positions: Arc<Positions>,
+    pub(crate) dirty: Arc<DirtyFiles>,
+    pub(crate) queue: Arc<WriteBackQueue>,
+    pub(crate) locks: Arc<Locks>,
+    pub(crate) sessions: Arc<Sessions>,
+    pub(crate) callers: Arc<Callers>,
+    pub(crate) timeouts: Arc<Timeouts>,
+    pub(crate) losses: Arc<Losses>,
+    pub(crate) releases: Arc<ReleaseQueue>,
+    pub(crate) quotas: Arc<Quotas>,
+    pub(crate) objects: Arc<Objects>,
+}
+
+impl Base {
+    /// Opens a session with the OM, and reads the root.
+    pub(crate) async fn connect(
+        client: Client,
+        settings: Settings,
+        clock: Arc<dyn Clock>,
+        lease_clock: Arc<dyn Clock>,
+    ) -> Result<(Self, DueReleases)> {
+        debug_assert!(!settings.asks_om || (settings.sync && settings.ttl.is_zero()));
+        let checked_by_kernel = |kernel_checked| {
+            let claims = Claims {
+                kernel_checked,
+                ..Claims::default()
+            };
+            client.with_claims(client.caller(), claims)
+        };
+        let (client, for_users) = (
+            checked_by_kernel(true),
+            checked_by_kernel(!settings.asks_om),
+        );
+        if settings.asks_om {
+            client.namespace().check_access(Default::default()).await?;
+        }
+        let (leases, locks) = (Arc::new(Leases::new(lease_clock)), Arc::default());
+        let queue = Arc::new(WriteBackQueue::new(clock.clone(), leases.clone()));
+        let description = settings.description.clone();
+        let sessions = Sessions::open(&client, description, &leases, &locks, &queue).await?;
+        let location = wire::InodeRef {
+            dir: Some(ROOT_DIR),
+            name: bytes::Bytes::new(),
+            object_id: ROOT,
+        };
+        let root = sessions.namespace().get_attr(location).await?;
+        let namespace = for_users.namespace().for_session(sessions.number());
+        let (releases, due) = ReleaseQueue::new();
+        let base = Self {
+            runtime: Handle::current(),
+            stop: watch::Sender::new(false),
+            inodes: Arc::new(InodeTable::new(
+                root.row.unwrap_or_default(),
+                leases.clone(),
+            )),
+            handles: Arc::default(),
+            positions: Arc::default(),
+            dirty: Arc::new(DirtyFiles::new(settings.dirty_limit)),
+            sessions: Arc::new(sessions),
+            callers: Arc::new(Callers::new(for_users, namespace)),
+            timeouts: Arc::new(Timeouts::new(settings.soft, clock.clone())),
+            losses: Arc::default(),
+            releases: Arc::new(releases),
+            quotas: Arc::default(),
+            objects: Arc::default(),
+            settings,
+            clock,
+            leases,
+            queue,
+            locks,
+        };
+        Ok((base, due))
+    }
+}
+
+/// The kernel's caches, requests to the OM, and write-back.
+pub(crate) struct Metadata {
+    pub(crate) invalidator: Arc<Invalidator>,
+    pub(crate) overlays: Arc<Overlays>,
+    pub(crate) entries: Arc<Entries>,
+    pub(crate) requests: Arc<Requests>,
+    pub(crate) own_changes: Arc<OwnChanges>,
+    pub(crate) quota_modes: Arc<QuotaModes>,
+    pub(crate) upload_quotas: Arc<UploadQuotas>,
+    pub(crate) delegations: Arc<WriteDelegations>,
+    pub(crate) local_opens: Arc<LocalOpens>,
+    pub(crate) content: Arc<ContentWriteBack>,
+    pub(crate) write_back: Arc<MetadataWriteBack>,
+    pub(crate) batches: Arc<BatchSender>,
+}
+
+impl Metadata {
+    pub(crate) fn new(base: &Base) -> Self {
+        let invalidator = Invalidator::new(&base.leases, &base.inodes, &base.clock, &base.runtime);
+        let overlays = Overlays::new(&base.inodes);
+        let entries = Entries::new(
+            &base.settings,
+            &base.leases,
+            &base.inodes,
+            &invalidator,
+            &overlays,
+            &base.clock,
+            &base.runtime,
+        );
+        let requests = Requests::new(&base.leases, &base.queue, &base.sessions, &base.callers);
+        let own_changes = OwnChanges::new(
+            &base.leases,
+            &base.sessions,
+            &base.clock,
+            &base.runtime,
+            &base.stop,
+        );
+        let quota_modes = QuotaModes::new(&base.leases, &base.sessions, &base.quotas);
+        let upload_quotas = UploadQuotas::new(&base.quotas, &base.objects, &quota_modes);
+        let delegations =
+            WriteDelegations::new(&base.leases, &base.queue, &base.quotas, &base.clock);
+        let local_opens = LocalOpens::new(&base.queue, &base.sessions, &base.releases);
+        let content = ContentWriteBack::new(
+            &base.settings,
+            &base.leases,
+            &base.inodes,
+            &base.dirty,
+            &base.queue,
+            &base.locks,
+            &base.sessions,
+            &delegations,
+            &base.clock,
+            &base.runtime,
+        );
+        let write_back = MetadataWriteBack::new(
+            &base.settings,
+            &base.leases,
+            &base.inodes,
+            &base.handles,
+            &base.queue,
+            &base.quotas,
+            &entries,
+            &content,
+            &base.clock,
+        );
+        let batches = BatchSender::new(
+            &base.leases,
+            &base.inodes,
+            &base.queue,
+            &base.sessions,
+            &base.callers,
+            &base.timeouts,
+            &base.losses,
+            &base.releases,
+            &invalidator,
+            &delegations,
+            &content,
+            &base.clock,
+        );
+        Self {
+            invalidator,
+            overlays,
+            entries,
+            requests,
+            own_changes,
+            quota_modes,
+            upload_quotas,
+            delegations,
+            local_opens,
+            content,
+            write_back,
+            batches,
+        }
+    }
+}
+
+/// Reads, writes and flushes.
+pub(crate) struct DataPath {
+    pub(crate) committer: Arc<Committer>,
+    pub(crate) flusher: Arc<Flusher>,
+    pub(crate) background: Arc<BackgroundFlusher>,
+    pub(crate) reader: Arc<DataReader>,
+    pub(crate) mirrors: Arc<Mirrors>,
+    pub(crate) writer: Arc<DataWriter>,
+}
+
+impl DataPath {
+    pub(crate) fn new(base: &Base, metadata: &Metadata) -> Self {
+        let committer = Committer::new(
+            &base.queue,
+            &base.locks,
+            &base.sessions,
+            &metadata.requests,
+            &metadata.content,
+        );
+        let flusher = Flusher::new(
+            &base.settings,
+            &base.inodes,
+            &base.dirty,
+            &base.queue,
+            &base.locks,
+            &base.sessions,
+            &base.timeouts,
+            &base.losses,
+            &metadata.invalidator,
+            &metadata.content,
+            &committer,
+            &base.clock,
+        );
+        let background = BackgroundFlusher::new(&base.dirty, &base.queue, &flusher, &base.clock);
+        let neighbours = Neighbours::new(&base.leases, &base.inodes, &base.sessions, &base.runtime);
+        let reader = DataReader::new(&base.queue, &base.sessions, &metadata.requests, &neighbours);
+        let mirrors = Mirrors::new(&base.sessions, &metadata.requests, &reader, &base.clock);
+        let write_through = WriteThrough::new(
+            &base.locks,
+            &base.sessions,
+            &base.timeouts,
+            &base.quotas,
+            &metadata.invalidator,
+            &metadata.delegations,
+            &committer,
+            &flusher,
+            &mirrors,
+            &base.clock,
+        );
+        let writer = DataWriter::new(
+            &base.handles,
+            &base.dirty,
+            &base.locks,
+            &base.quotas,
+            &metadata.invalidator,
+            &metadata.delegations,
+            &flusher,
+            &write_through,
+            &base.clock,
+            &base.runtime,
+        );
+        Self {
+            committer,
+            flusher,
+            background,
+            reader,
+            mirrors,
+            writer,
+        }
+    }
+}
+
+/// Passthrough and file locks.
+pub(crate) struct FileServices {
+    pub(crate) passthrough: Arc<Passthrough>,
+    pub(crate) lock_manager: Arc<LockManager>,
+}
+
+impl FileServices {
+    pub(crate) fn new(base: &Base, metadata: &Metadata, data: &DataPath) -> Self {
+        let passthrough = Passthrough::new(
+            &base.settings,
+            &base.leases,
+            &base.dirty,
+            &metadata.invalidator,
+            &metadata.requests,
+            &data.flusher,
+            &data.reader,
+            &data.mirrors,
+            &data.writer,
+            &base.clock,
+        );
+        let lock_manager = LockManager::new(
+            &base.leases,
+            &base.inodes,
+            &base.locks,
+            &base.sessions,
+            &metadata.invalidator,
+            &metadata.requests,
+            &data.flusher,
+            &data.mirrors,
+            &passthrough,
+            &base.clock,
+            &base.runtime,
+            &base.stop,
+        );
+        Self {
+            passthrough,
+            lock_manager,
+        }
+    }
+}
+
+/// Starts the background tasks. They run until [`Base::stop`].
+pub(crate) fn spawn_tasks(
+    base: &Base,
+    metadata: &Metadata,
+    data: &DataPath,
+    files: &FileServices,
+    due: DueReleases,
+) {
+    let evictor = Evictor::new(
+        &base.settings,
+        &base.inodes,
+        &metadata.invalidator,
+        &base.clock,
+    );
+    let releaser = Releaser::new(
+        &base.inodes,
+        &base.queue,
+        &base.sessions,
+        &base.releases,
+        &metadata.delegations,
+        &metadata.local_opens,
+        &base.clock,
+    );
+    let reservations = Reservations::new(
+        &base.dirty,
+        &base.queue,
+        &base.sessions,
+        &base.quotas,
+        &metadata.delegations,
+        &data.flusher,
+        &base.clock,
+    );
+    let revoker = Revoker::new(
+        &base.settings,
+        &base.leases,
+        &base.inodes,
+        &metadata.invalidator,
+        &metadata.entries,
+        &metadata.own_changes,
+        &base.clock,
+    );
+    let recalls = Recalls::new(
+        &base.inodes,
+        &base.dirty,
+        &base.queue,
+        &base.sessions,
+        &base.quotas,
+        &metadata.upload_quotas,
+        &metadata.delegations,
+        &metadata.local_opens,
+        &data.flusher,
+        &reservations,
+        &base.clock,
+    );
+    let renewer = LeaseRenewer::new(
+        &base.leases,
+        &base.inodes,
+        &base.queue,
+        &base.sessions,
+        &base.releases,
+        &base.quotas,
+        &base.objects,
+        &metadata.invalidator,
+        &metadata.entries,
+        &files.passthrough,
+        &files.lock_manager,
+        &revoker,
+        &recalls,
+        &base.clock,
+    );
+    let stop = || base.stop.subscribe();
+    tokio::spawn(data.background.clone().run(stop()));
+    tokio::spawn(renewer.run(stop()));
+    tokio::spawn(metadata.batches.clone().run(stop()));
+    tokio::spawn(releaser.run(due, stop()));
+    tokio::spawn(evictor.run(stop()));
+    tokio::spawn(reservations.run(stop()));
+}

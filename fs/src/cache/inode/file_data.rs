@@ -1,0 +1,44 @@
+//! The state of a file that is read or written.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+
+use ozone_client::{FileReader, FileWriter};
+use parking_lot::Mutex;
+
+use crate::cache::inode::Version;
+use crate::cache::inode::end_of_file::EndOfFile;
+use crate::cache::inode::write_delegation::Delegation;
+use crate::cache::write_buffer::WriteBuffer;
+
+#[derive(Default)]
+pub(crate) struct FileData {
+    /// The data version when the OM last granted a lock; the kernel has no older pages.
+    pub(crate) version_at_last_lock: Mutex<Option<u64>>,
+    pub(crate) buffer: Mutex<WriteBuffer>,
+    /// The end of the file in the kernel's page cache.
+    pub(crate) end: Mutex<EndOfFile>,
+    /// Counts the starts and ends of reads for the page cache.
+    pub(crate) page_reads: AtomicU64,
+    /// The right to buffer writes.
+    pub(crate) delegation: Mutex<Delegation>,
+    /// Writes to datanodes. Locked for a whole flush, so that flushes are ordered.
+    pub(crate) writer: tokio::sync::Mutex<Option<FileWriter>>,
+    /// Held while the mount populates the kernel's page cache for the file.
+    pub(crate) populating: tokio::sync::Mutex<()>,
+    /// Notified when a flush has put its last commit into the write-back queue.
+    pub(crate) commit_queued: tokio::sync::Notify,
+    /// Set while the write-back queue waits for the flush to repeat a refused commit. Receives whether it succeeded.
+    pub(crate) retry: Mutex<Option<tokio::sync::oneshot::Sender<bool>>>,
+    /// Whether a program has called fsync on the file.
+    pub(crate) was_synced: AtomicBool,
+    /// Reads committed data. Created by the first read.
+    pub(crate) reader: Mutex<Option<Reader>>,
+}
+
+/// A reader, and the file version that its extent map belongs to.
+#[derive(Clone)]
+pub(crate) struct Reader {
+    pub(crate) reader: Arc<FileReader>,
+    pub(crate) version: Version,
+}

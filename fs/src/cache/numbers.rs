@@ -1,0 +1,10 @@
+//! The inode numbers, handles and names that are reserved for each tree. Only the router classifies by them.
+
+// The first inode number and the first handle of each tree. The live tree has the numbers below these. Bit 63 of a node
+// id marks an alias.
+pub(crate) const SNAPSHOT_INODES: u64 = 1 << 48;
+pub(crate) const OBJECT_INODES: u64 = 1 << 62;
+pub(crate) const OBJECT_HANDLES: u64 = 1 << 62;
+pub(crate) const SNAPSHOT_HANDLES: u64 = 1 << 63;
+/// Name of the directory in a bucket's root that shows its snapshots.
+pub(crate) const SNAPSHOTS: &str = ".snapshot";

@@ -1,0 +1,171 @@
+//! Gives up the right to buffer changes: for a file, for a bucket, or because of a new quota.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use dashmap::DashSet;
+use futures::{StreamExt, stream};
+use ozone_common::clock::Clock;
+
+use crate::cache::dirty_files::DirtyFiles;
+use crate::cache::inode::Inode;
+use crate::cache::inode::table::InodeTable;
+use crate::cache::write_buffer::Commit;
+use crate::data::flush::{FLUSH_CONCURRENCY, Flusher};
+use crate::data::reservations::Reservations;
+use crate::objects::quota::UploadQuotas;
+use crate::session::sessions::Sessions;
+use crate::wire::Change;
+use crate::write_back::local_opens::LocalOpens;
+use crate::write_back::quotas::Quotas;
+use crate::write_back::write_delegation::WriteDelegations;
+use crate::write_back_queue::WriteBackQueue;
+
+/// Pause between checks for the end of a split append.
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
+/// How long a new quota waits for an upload that is busy with a datanode.
+const UPLOAD_WAIT: Duration = Duration::from_secs(3);
+
+/// Carries out recalls.
+pub(crate) struct Recalls {
+    /// Numbers of the write delegations that are being returned.
+    running: DashSet<u64>,
+    inodes: Arc<InodeTable>,
+    dirty: Arc<DirtyFiles>,
+    queue: Arc<WriteBackQueue>,
+    sessions: Arc<Sessions>,
+    quotas: Arc<Quotas>,
+    upload_quotas: Arc<UploadQuotas>,
+    delegations: Arc<WriteDelegations>,
+    local_opens: Arc<LocalOpens>,
+    flusher: Arc<Flusher>,
+    reservations: Arc<Reservations>,
+    clock: Arc<dyn Clock>,
+}
+
+impl Recalls {
+    #[expect(clippy::too_many_arguments, reason = "names each dependency")]
+    pub(crate) fn new(
+        inodes: &Arc<InodeTable>,
+        dirty: &Arc<DirtyFiles>,
+        queue: &Arc<WriteBackQueue>,
+        sessions: &Arc<Sessions>,
+        quotas: &Arc<Quotas>,
+        upload_quotas: &Arc<UploadQuotas>,
+        delegations: &Arc<WriteDelegations>,
+        local_opens: &Arc<LocalOpens>,
+        flusher: &Arc<Flusher>,
+        reservations: &Arc<Reservations>,
+        clock: &Arc<dyn Clock>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            running: DashSet::default(),
+            inodes: inodes.clone(),
+            dirty: dirty.clone(),
+            queue: queue.clone(),
+            sessions: sessions.clone(),
+            quotas: quotas.clone(),
+            upload_quotas: upload_quotas.clone(),
+            delegations: delegations.clone(),
+            local_opens: local_opens.clone(),
+            flusher: flusher.clone(),
+            reservations: reservations.clone(),
+            clock: clock.clone(),
+        })
+    }
+
+    /// Handles the recalls among `changes` in the background. Their commits wait for other mounts' acknowledgements, so
+    /// this mount's own acknowledgements must not wait for them.
+    pub(super) fn handle_recalls(self: &Arc<Self>, changes: &[Change], session: u64) {
+        for change in changes {
+            let (object, number) = (change.object_id, change.delegation);
+            if number == 0 || !self.running.insert(number) {
+                continue;
+            }
+            self.delegations.note_recall();
+            let this = self.clone();
+            tokio::spawn(async move {
+                if let Some(inode) = this.inodes.peek(object) {
+                    this.empty_buffer(&inode).await;
+                }
+                if let Err(error) = this
+                    .sessions
+                    .namespace()
+                    .return_delegation(session, object, number)
+                    .await
+                {
+                    tracing::debug!(inode = object, %error, "cannot return a delegation: the OM repeats the recall");
+                }
+                this.running.remove(&number);
+            });
+        }
+    }
+
+    /// Ends the delegation of a file and commits its buffer, including the rest of a split append.
+    async fn empty_buffer(&self, inode: &Inode) {
+        let data = inode.data();
+        // First without the lock, which a stream holds most of the time.
+        self.delegations.revoke(inode);
+        loop {
+            let mut writer = data.writer.lock().await;
+            self.delegations.revoke(inode);
+            self.delegations.drain_admitted();
+            if !data.delegation.lock().is_appending(self.clock.monotonic()) {
+                self.delegations.drain_admitted();
+                self.flusher
+                    .write_out_locked(inode, data, &mut writer, Commit::All)
+                    .await;
+                return;
+            }
+            drop(writer);
+            self.clock.sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Returns bucket delegations, after sending the queue and all buffered data that depends on them.
+    pub(super) async fn return_delegations(&self, buckets: Vec<u64>) {
+        if buckets.is_empty() {
+            return;
+        }
+        self.queue.begin_return(&buckets);
+        self.delegations.drain_admitted();
+        let dirty = self.dirty.files();
+        let dirty: Vec<_> = dirty.filter(|inode| inode.has_unqueued_data()).collect();
+        stream::iter(dirty)
+            .for_each_concurrent(FLUSH_CONCURRENCY, |inode| {
+                let recalled = buckets.contains(&inode.parent().bucket_id);
+                async move {
+                    // The reply to its create may bring a delegation.
+                    if recalled
+                        && self.queue.drain_inode(&inode).await.is_ok()
+                        && !self.delegations.is_delegated(&inode)
+                    {
+                        self.empty_buffer(&inode).await;
+                    }
+                }
+            })
+            .await;
+        if let Err(error) = self.queue.drain().await {
+            tracing::error!(%error, "bucket delegations returned, but not all changes could be sent");
+        }
+        if let Err(error) = self.local_opens.report().await {
+            tracing::warn!(%error, "bucket delegations returned, but open files could not be reported");
+        }
+        self.queue.finish_return(&buckets);
+    }
+
+    /// Handles the notices of new quotas among `changes`. The OM sets the limits after their acknowledgement.
+    pub(super) async fn handle_quota_notices(&self, changes: &[Change]) {
+        for notice in changes.iter().filter(|change| change.quota) {
+            self.quotas.forget(Some(notice.object_id));
+            if let Err(error) = self.reservations.flush_bucket(notice.object_id).await {
+                tracing::warn!(%error, "cannot send buffered changes before a quota is set");
+            }
+
+            let reserved = Box::pin(self.upload_quotas.reserve_uploads(notice.object_id));
+            if tokio::time::timeout(UPLOAD_WAIT, reserved).await.is_err() {
+                tracing::warn!("a stalled upload gets no reservation before a quota is set");
+            }
+        }
+    }
+}

@@ -1,0 +1,78 @@
+//! The kernel's mount table. Paths in it need not be UTF-8.
+
+use std::os::unix::ffi::OsStringExt;
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use procfs::process::MountInfo;
+
+/// A line of `/proc/self/mountinfo`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Mounted {
+    /// `major:minor` of the filesystem.
+    pub(crate) device: String,
+    pub(crate) path: PathBuf,
+    /// Filesystem type, such as `fuse.ozone` or `ext4`.
+    pub(crate) kind: String,
+}
+
+/// Returns the topmost mount at `path`, if any.
+pub(crate) fn mounted_at(path: &Path) -> io::Result<Option<Mounted>> {
+    let table = fs::read("/proc/self/mountinfo")?;
+    Ok(table
+        .split(|b| *b == b'\n')
+        .filter_map(parse)
+        .rfind(|mount| mount.path == path))
+}
+
+fn parse(line: &[u8]) -> Option<Mounted> {
+    // procfs takes only text. Latin-1 carries any bytes through it.
+    let line: String = line.iter().copied().map(char::from).collect();
+    let mount = MountInfo::from_line(&line).ok()?;
+    let bytes = |text: &str| Vec::from_iter(text.chars().map(|c| c as u8));
+    Some(Mounted {
+        device: mount.majmin,
+        path: unescape(&bytes(mount.mount_point.to_str()?)),
+        kind: String::from_utf8_lossy(&bytes(&mount.fs_type)).into_owned(),
+    })
+}
+
+/// Decodes octal escapes such as `\040`.
+fn unescape(field: &[u8]) -> PathBuf {
+    let mut out = Vec::with_capacity(field.len());
+    let mut rest = field;
+    while let [first, tail @ ..] = rest {
+        if let (b'\\', [a, b, c, after @ ..]) = (first, tail) {
+            let digit = |d: &u8| u32::from(d.wrapping_sub(b'0'));
+            out.push(u8::try_from(digit(a) * 64 + digit(b) * 8 + digit(c)).unwrap_or(b'?'));
+            rest = after;
+        } else {
+            out.push(*first);
+            rest = tail;
+        }
+    }
+    PathBuf::from(std::ffi::OsString::from_vec(out))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_mount_point_need_not_be_utf8() {
+        let mount = parse(b"36 35 0:9 / /a\xff\xc3\xa0 rw - fuse.ozone  rw").unwrap();
+        assert_eq!(mount.path.into_os_string().into_vec(), b"/a\xff\xc3\xa0");
+    }
+
+    #[test]
+    fn mountinfo_lines_are_parsed() {
+        let line = br"36 35 98:0 /mnt1 /mnt/my\040files\134x rw,noatime shared:1 master:2 - ext3 /dev/root rw";
+        let mount = parse(line).unwrap();
+        assert_eq!(mount.path, Path::new("/mnt/my files\\x"));
+        assert_eq!(
+            (mount.device.as_str(), mount.kind.as_str()),
+            ("98:0", "ext3")
+        );
+        assert_eq!(parse(b"nonsense"), None);
+    }
+}

@@ -1,0 +1,120 @@
+//! Requests to the OM that must not overtake queued changes or renames.
+
+use std::future::Future;
+use std::sync::Arc;
+
+use nix::errno::Errno;
+use ozone_client::{ClientError, Namespace};
+
+use crate::cache::inode::Inode;
+use crate::cache::leases::Leases;
+use crate::errno::{FsError, Result};
+use crate::host::caller::Caller;
+use crate::session::callers::Callers;
+use crate::session::sessions::Sessions;
+use crate::wire::InodeRef;
+use crate::write_back_queue::WriteBackQueue;
+
+/// Orders requests behind this mount's earlier changes.
+pub(crate) struct Requests {
+    /// Each rename in flight holds a read lock.
+    renaming: tokio::sync::RwLock<()>,
+    leases: Arc<Leases>,
+    queue: Arc<WriteBackQueue>,
+    sessions: Arc<Sessions>,
+    callers: Arc<Callers>,
+}
+
+impl Requests {
+    pub(crate) fn new(
+        leases: &Arc<Leases>,
+        queue: &Arc<WriteBackQueue>,
+        sessions: &Arc<Sessions>,
+        callers: &Arc<Callers>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            renaming: tokio::sync::RwLock::default(),
+            leases: leases.clone(),
+            queue: queue.clone(),
+            sessions: sessions.clone(),
+            callers: callers.clone(),
+        })
+    }
+
+    /// Makes requests that fail with ESTALE wait until the guard is dropped.
+    pub(crate) async fn begin_rename(&self) -> tokio::sync::RwLockReadGuard<'_, ()> {
+        self.renaming.read().await
+    }
+
+    /// Drains the write-back queue, then calls the OM like `Callers::call_as`.
+    pub(crate) async fn drain_and_call<T, F, Fut>(&self, caller: &Caller, call: F) -> Result<T>
+    where
+        F: Fn(Namespace) -> Fut,
+        Fut: Future<Output = Result<T, ClientError>>,
+    {
+        self.queue.drain().await?;
+        self.callers.call_as(caller, call).await
+    }
+
+    /// Fetches the inode's row unless a lease covers the cached one.
+    pub(crate) async fn revalidate(&self, inode: &Inode) -> Result<()> {
+        if inode.is_leased() {
+            return Ok(());
+        }
+        self.refresh(inode).await
+    }
+
+    /// Like [`Self::revalidate`], but keeps the cached row while the OM is unavailable, so open files stay readable.
+    pub(crate) async fn revalidate_unless_outage(&self, inode: &Inode) -> Result<()> {
+        if inode.is_leased() {
+            return Ok(());
+        }
+        tokio::select! {
+            biased;
+            () = self.leases.outage() => Ok(()),
+            refreshed = self.refresh(inode) => refreshed,
+        }
+    }
+
+    /// Fetches the inode's row. An unlinked inode that the OM has deleted keeps its cached row.
+    pub(crate) async fn refresh(&self, inode: &Inode) -> Result<()> {
+        let issued = inode.request_epoch();
+        match self
+            .call_with_location(inode, |location| {
+                self.sessions.namespace().get_attr(location)
+            })
+            .await
+        {
+            Ok(found) => inode.update_from_read(found, issued),
+            Err(error)
+                if inode.is_unlinked() && (error.is(Errno::ENOENT) || error.is(Errno::ESTALE)) => {}
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+
+    /// Sends the inode's queued changes, then calls `call` with the inode's location. On ESTALE, waits for this mount's
+    /// renames in flight and retries if the location has changed.
+    pub(crate) async fn call_with_location<T, E, F, Fut>(&self, inode: &Inode, call: F) -> Result<T>
+    where
+        F: Fn(InodeRef) -> Fut,
+        Fut: Future<Output = Result<T, E>>,
+        FsError: From<E>,
+    {
+        self.queue.drain_inode(inode).await?;
+        loop {
+            let location = inode.reference();
+            let error = match call(location.clone()).await {
+                Ok(reply) => return Ok(reply),
+                Err(error) => FsError::from(error),
+            };
+            if !error.is(Errno::ESTALE) {
+                return Err(error);
+            }
+            drop(self.renaming.write().await);
+            if inode.reference() == location {
+                return Err(error);
+            }
+        }
+    }
+}

@@ -1,0 +1,29 @@
+//! The settings of one mount.
+
+use std::time::Duration;
+
+/// Interval between age checks.
+pub(crate) const TICK: Duration = Duration::from_millis(250);
+
+/// The options that the components of a mount read.
+#[derive(Debug, Clone)]
+pub(crate) struct Settings {
+    /// Describes the session to operators, for example by host and mount point.
+    pub(crate) description: String,
+    /// Limit of uncommitted data, in bytes.
+    pub(crate) dirty_limit: usize,
+    /// Number of cached inodes above which some are evicted.
+    pub(crate) cached_inodes: usize,
+    /// How long the kernel may cache names and attributes that no lease covers.
+    pub(crate) ttl: Duration,
+    /// How long to wait for an unavailable cluster; `None` waits indefinitely.
+    pub(crate) soft: Option<Duration>,
+    /// Whether every change is durable before its call returns.
+    pub(crate) sync: bool,
+    /// Whether the OM checks the rights of callers instead of the kernel. Requires `sync`, and a `ttl` of zero.
+    pub(crate) asks_om: bool,
+    /// Whether reading updates access times.
+    pub(crate) relatime: bool,
+    /// Whether verified files may be read by passthrough.
+    pub(crate) passthrough: bool,
+}

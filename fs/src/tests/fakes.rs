@@ -1,0 +1,124 @@
+//! An OM and a kernel that record their calls.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use ozone_client::wire::om::om_request::Body as Request;
+use ozone_client::wire::om::om_response::Body as Response;
+use ozone_client::wire::om::ozone_manager_service_server::OzoneManagerService;
+use ozone_client::wire::om::{OmRequest, OmResponse, Status};
+use parking_lot::Mutex;
+
+use super::file;
+use crate::kernel::{KernelCache, Stale};
+use crate::wire::batch_part::Change;
+use crate::wire::{
+    self, BatchOutcome, BatchPart, BatchResponse, CommitResponse, GetAttrResponse,
+    OpenSessionResponse,
+};
+
+#[derive(Default)]
+pub(super) struct FakeOm {
+    /// The accepted changes, in order.
+    pub(super) changes: Mutex<Vec<Change>>,
+    /// Fails the next change.
+    pub(super) refusal: Mutex<Option<Status>>,
+    sessions: AtomicU64,
+}
+
+impl FakeOm {
+    fn answer(&self, request: Request) -> Result<Response, Status> {
+        Ok(match request {
+            Request::ServiceListRequest(_) => Response::ServiceListResponse(Default::default()),
+            Request::OpenSession(_) => Response::OpenSession(OpenSessionResponse {
+                session: self.sessions.fetch_add(1, Ordering::Relaxed) + 1,
+                lease_ms: 3_600_000,
+            }),
+            Request::KeepAlive(_) => Response::KeepAlive(Default::default()),
+            Request::GetAttr(_) => Response::GetAttr(GetAttrResponse {
+                inode: Some(file()),
+            }),
+            Request::Commit(commit) => Response::Commit(CommitResponse {
+                inode: self.apply(Change::Commit(commit))?,
+            }),
+            Request::Batch(batch) => Response::Batch(self.batch(batch.parts)),
+            _ => return Err(Status::InvalidRequest),
+        })
+    }
+
+    /// Ends a batch after a refused part.
+    fn batch(&self, parts: Vec<BatchPart>) -> BatchResponse {
+        let mut outcomes = Vec::new();
+        for part in parts {
+            let applied = self.apply(part.change.unwrap());
+            let status = applied.as_ref().err().copied().unwrap_or(Status::Ok);
+            outcomes.push(BatchOutcome {
+                status: status as u32,
+                inode: applied.unwrap_or_default(),
+                ..Default::default()
+            });
+            if status != Status::Ok {
+                break;
+            }
+        }
+        BatchResponse { outcomes }
+    }
+
+    fn apply(&self, change: Change) -> Result<Option<wire::Inode>, Status> {
+        self.refusal.lock().take().map_or(Ok(()), Err)?;
+        self.changes.lock().push(change.clone());
+        let Change::Commit(commit) = change else {
+            return Ok(None);
+        };
+        let (mut found, last) = (file(), commit.extents.last().unwrap());
+        let row = found.row.as_mut().unwrap();
+        (row.size, row.extents) = (last.file_offset + last.length, commit.extents.clone());
+        Ok(Some(found))
+    }
+}
+
+#[tonic::async_trait]
+impl OzoneManagerService for FakeOm {
+    async fn submit_request(
+        &self,
+        request: tonic::Request<OmRequest>,
+    ) -> Result<tonic::Response<OmResponse>, tonic::Status> {
+        let answer = self.answer(request.into_inner().body.unwrap());
+        Ok(tonic::Response::new(OmResponse {
+            status: answer.as_ref().err().copied().unwrap_or(Status::Ok).into(),
+            body: answer.ok(),
+            ..Default::default()
+        }))
+    }
+}
+
+#[derive(Default)]
+pub(super) struct FakeKernel {
+    pub(super) invalidated: Mutex<Vec<Stale>>,
+    /// The inodes whose attributes alone were invalidated.
+    pub(super) attributes: Mutex<Vec<u64>>,
+    pub(super) epochs: AtomicU64,
+}
+
+impl KernelCache for FakeKernel {
+    fn invalidate(&self, stale: Vec<Vec<Stale>>) {
+        self.invalidated.lock().extend(stale.concat());
+    }
+
+    fn store_pages(&self, _: u64, _: &[u8]) {}
+
+    fn invalidate_attributes(&self, ino: u64) -> bool {
+        self.attributes.lock().push(ino);
+        true
+    }
+
+    fn invalidate_all_names(&self) -> bool {
+        self.epochs.fetch_add(1, Ordering::Relaxed);
+        true
+    }
+
+    fn prune(&self, _: &[u64]) {}
+
+    fn invalidates_negative_entries(&self) -> bool {
+        true
+    }
+}

@@ -1,0 +1,162 @@
+//! Buffered writes and their flushes. The data is small enough to be inline, so no datanode is needed.
+
+use nix::libc;
+use ozone_client::wire::om::Status;
+use tokio::sync::oneshot;
+
+use super::{DIRTY_LIMIT, FILE_ID, Fixture, until};
+use crate::assembly::DataPath;
+use crate::cache::write_buffer::request::Write;
+use crate::kernel::Stale;
+use crate::write_back_queue::WRITE_BACK_AGE;
+
+/// The file, open for writing under its write delegation.
+struct OpenFile {
+    data: DataPath,
+    handle: u64,
+}
+
+impl OpenFile {
+    fn new(it: &Fixture) -> Self {
+        it.metadata
+            .delegations
+            .accept(&it.file, it.file.request_epoch());
+        let opened =
+            it.base
+                .handles
+                .opened_new(&it.base.sessions.current(), &it.file, libc::O_WRONLY);
+        Self {
+            data: DataPath::new(&it.base, &it.metadata),
+            handle: opened.handle,
+        }
+    }
+
+    fn request(&self, length: usize) -> Write {
+        Write {
+            handle: self.handle,
+            offset: 0,
+            length,
+            append: false,
+            kill_privileges: false,
+            durable: false,
+            unbuffered: false,
+            lock_owner: None,
+        }
+    }
+
+    /// Buffers `bytes`. The result receives the reply to the kernel.
+    fn write(&self, bytes: &[u8]) -> oneshot::Receiver<()> {
+        let (writer, (reply, replied)) = (&self.data.writer, oneshot::channel());
+        let admitted = writer
+            .admit_write(self.request(bytes.len()))
+            .unwrap()
+            .unwrap();
+        writer.buffer_write(admitted, bytes, move || reply.send(()).unwrap());
+        replied
+    }
+
+    fn flush_in_background(&self, it: &Fixture) {
+        tokio::spawn(self.data.background.clone().run(it.base.stop.subscribe()));
+    }
+
+    async fn assert_committed_once(&self, it: &Fixture, content: &[u8]) {
+        assert_eq!(it.om.changes.lock().len(), 1);
+        assert!(is_clean(it) && it.base.losses.count() == 0);
+        assert_eq!(
+            self.data.reader.read_inode(&it.file, 0, 100).await.unwrap(),
+            content
+        );
+    }
+}
+
+fn is_clean(it: &Fixture) -> bool {
+    it.base.dirty.budget().used() == 0 && it.base.dirty.files().count() == 0
+}
+
+#[tokio::test]
+async fn a_flush_commits_the_newest_bytes_and_frees_their_memory() {
+    let it = Fixture::new().await;
+    let open = OpenFile::new(&it);
+    open.write(b"hello").try_recv().unwrap();
+    open.write(b"J").try_recv().unwrap();
+    assert_eq!(it.base.dirty.budget().used(), 5);
+    open.data.flusher.write_out(&it.file).await;
+    open.assert_committed_once(&it, b"Jello").await;
+}
+
+#[tokio::test]
+async fn a_fenced_commit_loses_the_data_and_fails_writes_until_it_is_reported() {
+    let it = Fixture::new().await;
+    let open = OpenFile::new(&it);
+    open.write(b"late");
+    *it.om.refusal.lock() = Some(Status::Fenced);
+    open.data.flusher.write_out(&it.file).await;
+    assert!(is_clean(&it) && it.om.changes.lock().is_empty());
+    assert_eq!(it.base.losses.count(), 1);
+    assert!(open.data.writer.writable(open.request(1)).is_err());
+    let handle = it.base.handles.file(open.handle).unwrap();
+    assert!(handle.report_failure().unwrap_err().is_fenced());
+    assert!(open.data.writer.writable(open.request(1)).is_ok());
+    until(|| {
+        it.kernel
+            .invalidated
+            .lock()
+            .contains(&Stale::Inode(FILE_ID))
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn old_data_is_flushed_in_the_background_despite_a_transient_error() {
+    let it = Fixture::new().await;
+    let open = OpenFile::new(&it);
+    open.write(b"old");
+    *it.om.refusal.lock() = Some(Status::KeyAllocationError);
+    open.flush_in_background(&it);
+    until(|| {
+        it.clock.advance(WRITE_BACK_AGE / 10);
+        is_clean(&it)
+    })
+    .await;
+    open.assert_committed_once(&it, b"old").await;
+}
+
+#[tokio::test]
+async fn a_write_beyond_the_budget_is_answered_after_a_flush() {
+    let it = Fixture::new().await;
+    let open = OpenFile::new(&it);
+    let content = [7; DIRTY_LIMIT + 1];
+    open.write(b"first");
+    let mut replied = open.write(&content);
+    assert!(replied.try_recv().is_err());
+    open.flush_in_background(&it);
+    replied.await.unwrap();
+    open.assert_committed_once(&it, &content).await;
+}
+
+#[tokio::test]
+async fn a_close_in_a_delegated_bucket_keeps_the_bytes_until_the_batch_is_answered() {
+    let it = Fixture::new().await;
+    it.delegate_bucket();
+    let open = OpenFile::new(&it);
+    open.write(b"queued");
+    open.data.flusher.queue_or_write_out(&it.file).await;
+    assert!(!is_clean(&it) && it.om.changes.lock().is_empty());
+    it.base.queue.drain().await.unwrap();
+    open.assert_committed_once(&it, b"queued").await;
+}
+
+#[tokio::test]
+async fn a_write_without_the_delegation_is_committed_before_it_returns() {
+    let it = Fixture::new().await;
+    let open = OpenFile::new(&it);
+    it.metadata.delegations.revoke(&it.file);
+    let (writer, write) = (&open.data.writer, open.request(6));
+    assert!(writer.admit_write(write).unwrap().is_none());
+    let handle = writer.writable(write).unwrap();
+    writer
+        .write(&handle, write, &"shared".into())
+        .await
+        .unwrap();
+    open.assert_committed_once(&it, b"shared").await;
+}

@@ -1,0 +1,121 @@
+//! Builds the components of the live tree.
+
+use std::sync::Arc;
+
+use crate::assembly::{Base, DataPath, FileServices, Metadata};
+use crate::vfs::live::LiveTree;
+use crate::vfs::live::attributes::Attributes;
+use crate::vfs::live::create::Creator;
+use crate::vfs::live::dir::Directories;
+use crate::vfs::live::io::FileIo;
+use crate::vfs::live::lookup::Lookups;
+use crate::vfs::live::open::Opener;
+use crate::vfs::live::remove::Remover;
+use crate::vfs::sync::Syncer;
+
+/// Returns the live tree on top of the given components.
+pub(crate) fn live_tree(
+    base: &Base,
+    metadata: &Metadata,
+    data: &DataPath,
+    files: &FileServices,
+    syncer: &Arc<Syncer>,
+    opener: &Arc<Opener>,
+) -> LiveTree {
+    let lookups = Lookups::new(
+        &base.settings,
+        &base.leases,
+        &base.inodes,
+        &base.queue,
+        &base.sessions,
+        &base.callers,
+        &metadata.invalidator,
+        &metadata.entries,
+        &metadata.requests,
+    );
+    let attributes = Attributes::new(
+        &base.settings,
+        &base.inodes,
+        &base.queue,
+        &base.callers,
+        &metadata.invalidator,
+        &metadata.entries,
+        &metadata.requests,
+        &metadata.own_changes,
+        &metadata.write_back,
+        &data.flusher,
+        &data.mirrors,
+        &files.lock_manager,
+        &base.clock,
+    );
+    let directories = Directories::new(
+        &base.settings,
+        &base.leases,
+        &base.inodes,
+        &base.handles,
+        &base.positions,
+        &base.queue,
+        &base.callers,
+        &metadata.entries,
+        syncer,
+        &attributes,
+        &base.runtime,
+    );
+    let io = FileIo::new(
+        &base.handles,
+        &base.queue,
+        &base.sessions,
+        &metadata.invalidator,
+        &metadata.requests,
+        &metadata.quota_modes,
+        &data.committer,
+        &data.flusher,
+        &data.reader,
+        &data.mirrors,
+        &data.writer,
+        &files.passthrough,
+        &attributes,
+        &base.clock,
+    );
+    let creator = Creator::new(
+        &base.settings,
+        &base.inodes,
+        &base.handles,
+        &base.queue,
+        &base.sessions,
+        &base.callers,
+        &metadata.entries,
+        &metadata.requests,
+        &metadata.own_changes,
+        &metadata.quota_modes,
+        &metadata.delegations,
+        &metadata.write_back,
+        &data.flusher,
+        opener,
+        &attributes,
+    );
+    let remover = Remover::new(
+        &base.leases,
+        &base.inodes,
+        &base.dirty,
+        &base.queue,
+        &base.losses,
+        &metadata.requests,
+        &metadata.own_changes,
+        &metadata.quota_modes,
+        &metadata.local_opens,
+        &metadata.write_back,
+        &data.flusher,
+    );
+    LiveTree::new(
+        &base.inodes,
+        &base.handles,
+        opener,
+        &lookups,
+        &attributes,
+        &directories,
+        &io,
+        &creator,
+        &remover,
+    )
+}

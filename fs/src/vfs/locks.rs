@@ -1,0 +1,52 @@
+//! Passes lock requests on, with the bucket that the router finds for the handle.
+
+use std::future::Future;
+
+use crate::errno::Result;
+use crate::locks::OpenFile;
+use crate::vfs::Vfs;
+use crate::wire::FileLock;
+
+impl Vfs {
+    /// See [`crate::locks::LockManager::lock`].
+    pub(crate) async fn lock(
+        &self,
+        open: OpenFile,
+        lock: FileLock,
+        blocking: bool,
+        interrupted: impl Future<Output = ()>,
+    ) -> Result<()> {
+        let bucket = self.lock_bucket(open.handle)?;
+        self.lock_manager
+            .lock(open, bucket, lock, blocking, interrupted)
+            .await
+    }
+
+    /// See [`crate::locks::LockManager::test_lock`].
+    pub(crate) async fn test_lock(
+        &self,
+        open: OpenFile,
+        lock: FileLock,
+    ) -> Result<Option<FileLock>> {
+        let bucket = self.lock_bucket(open.handle)?;
+        self.lock_manager.test_lock(open, bucket, lock).await
+    }
+
+    /// See [`crate::locks::LockManager::unlock`].
+    pub(crate) async fn unlock(&self, open: OpenFile, range: FileLock) -> Result<()> {
+        let bucket = self.lock_bucket(open.handle)?;
+        self.lock_manager.unlock(open, bucket, range).await
+    }
+
+    /// See [`crate::locks::LockManager::close_locks`].
+    pub(crate) async fn close_locks(&self, open: OpenFile, owner: u64) -> Result<()> {
+        let bucket = self.lock_bucket(open.handle)?;
+        self.lock_manager.close_locks(open, bucket, owner).await
+    }
+
+    /// See [`crate::locks::LockManager::release_locks`].
+    pub(crate) async fn release_locks(&self, open: OpenFile) -> Result<()> {
+        let bucket = self.lock_bucket(open.handle)?;
+        self.lock_manager.release_locks(open, bucket).await
+    }
+}

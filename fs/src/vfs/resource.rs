@@ -1,0 +1,106 @@
+//! The resources on which the OM checks rights.
+
+use bytes::Bytes;
+use nix::libc;
+
+use crate::cache::inode::Inode;
+use crate::errno::Result;
+use crate::host::caller::Caller;
+use crate::objects::ObjectPath;
+use crate::session::callers::Callers;
+use crate::wire::check_access_request::Target;
+use crate::wire::{
+    CheckAccessRequest, CheckedRight, DirRef, InodeRef, KeyRef, LookupRequest, ReadDirRequest,
+};
+
+/// No entry has this name, so a right on it depends only on its directory.
+pub(super) const ANY_NAME: &[u8] = b".";
+
+/// An inode, as the OM knows it.
+pub(super) enum Resource {
+    File(InodeRef),
+    Directory(DirRef),
+    Object(ObjectPath),
+    /// A directory in an object store.
+    Prefix(ObjectPath),
+}
+
+impl Resource {
+    /// Returns the resource of a live inode.
+    pub(super) fn of(inode: &Inode) -> Self {
+        if inode.is_directory() {
+            Self::Directory(inode.children())
+        } else {
+            Self::File(inode.reference())
+        }
+    }
+
+    /// Fails with EACCES unless the OM grants the caller all rights in `mask`.
+    pub(super) async fn authorize(
+        &self,
+        callers: &Callers,
+        caller: &Caller,
+        mask: i32,
+        name: &[u8],
+    ) -> Result<()> {
+        for bit in [libc::R_OK, libc::W_OK, libc::X_OK]
+            .into_iter()
+            .filter(|bit| mask & bit != 0)
+        {
+            let (right, target) = self.need(bit, name);
+            let request = CheckAccessRequest {
+                right: right.into(),
+                target: Some(target),
+            };
+            callers
+                .namespace(caller)
+                .await
+                .check_access(request)
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the right that one bit of access(2) stands for. `name` is the entry of a directory that it concerns.
+    fn need(&self, bit: i32, name: &[u8]) -> (CheckedRight, Target) {
+        use CheckedRight::{Create, List, Put, Read, Stat, Write};
+        match (self, bit) {
+            (Self::File(file), libc::W_OK) => (Write, Target::Inode(file.clone())),
+            (Self::File(file), _) => (Read, Target::Inode(file.clone())),
+            (Self::Directory(dir), libc::R_OK) => {
+                let page = ReadDirRequest {
+                    dir: Some(*dir),
+                    ..Default::default()
+                };
+                (List, Target::Listing(page))
+            }
+            (Self::Directory(dir), libc::W_OK) => (Create, entry(*dir, name)),
+            (Self::Directory(dir), _) => (Stat, entry(*dir, name)),
+            (Self::Object(path), libc::W_OK) => (Put, key(path, path.path.clone())),
+            (Self::Object(path), _) => (Read, key(path, path.path.clone())),
+            (Self::Prefix(path), libc::R_OK) => (List, key(path, path.prefix())),
+            (Self::Prefix(path), libc::W_OK) => (
+                Put,
+                key(path, path.child(&String::from_utf8_lossy(name)).path),
+            ),
+            // Nothing in an object store but its bucket can refuse a search.
+            (Self::Prefix(path), _) => (Stat, entry(path.bucket.root, name)),
+        }
+    }
+}
+
+fn entry(dir: DirRef, name: &[u8]) -> Target {
+    Target::Entry(LookupRequest {
+        dir: Some(dir),
+        name: Bytes::copy_from_slice(name),
+        ..Default::default()
+    })
+}
+
+fn key(path: &ObjectPath, key: String) -> Target {
+    Target::Key(KeyRef {
+        volume: path.bucket.volume.clone(),
+        bucket: path.bucket.name.clone(),
+        key,
+    })
+}

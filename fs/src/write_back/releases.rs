@@ -1,0 +1,138 @@
+//! Releases closed files at the OM, delayed and in batches.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::{StreamExt, stream};
+use ozone_common::clock::Clock;
+use tokio::sync::watch;
+
+use crate::cache::inode::Inode;
+use crate::cache::inode::table::InodeTable;
+use crate::session::release_queue::{DueReleases, ReleaseQueue};
+use crate::session::sessions::Sessions;
+use crate::write_back::local_opens::LocalOpens;
+use crate::write_back::write_delegation::WriteDelegations;
+use crate::write_back_queue::WriteBackQueue;
+
+/// How long releases are collected into a batch.
+const RELEASE_DELAY: Duration = Duration::from_millis(100);
+/// Maximum number of writers that are closed concurrently.
+const CLOSE_CONCURRENCY: usize = 16;
+
+/// Empties the [`ReleaseQueue`].
+pub(crate) struct Releaser {
+    inodes: Arc<InodeTable>,
+    queue: Arc<WriteBackQueue>,
+    sessions: Arc<Sessions>,
+    releases: Arc<ReleaseQueue>,
+    delegations: Arc<WriteDelegations>,
+    local_opens: Arc<LocalOpens>,
+    clock: Arc<dyn Clock>,
+}
+
+impl Releaser {
+    pub(crate) fn new(
+        inodes: &Arc<InodeTable>,
+        queue: &Arc<WriteBackQueue>,
+        sessions: &Arc<Sessions>,
+        releases: &Arc<ReleaseQueue>,
+        delegations: &Arc<WriteDelegations>,
+        local_opens: &Arc<LocalOpens>,
+        clock: &Arc<dyn Clock>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            inodes: inodes.clone(),
+            queue: queue.clone(),
+            sessions: sessions.clone(),
+            releases: releases.clone(),
+            delegations: delegations.clone(),
+            local_opens: local_opens.clone(),
+            clock: clock.clone(),
+        })
+    }
+
+    /// Reports local opens and releases closed files at the OM in batches, until `stop`.
+    pub(crate) async fn run(
+        self: Arc<Self>,
+        mut queue: DueReleases,
+        mut stop: watch::Receiver<bool>,
+    ) {
+        loop {
+            let first = tokio::select! {
+                first = queue.recv() => first,
+                _ = stop.changed() => return,
+            };
+            let Some(first) = first else { return };
+            self.clock.sleep(RELEASE_DELAY).await;
+            let mut batch = vec![first];
+            while let Ok(next) = queue.try_recv() {
+                batch.push(next);
+            }
+            self.release_all(batch).await;
+        }
+    }
+
+    async fn release_all(&self, mut batch: Vec<Arc<Inode>>) {
+        batch.sort_by_key(|inode| inode.id);
+        batch.dedup_by_key(|inode| inode.id);
+        if let Err(error) = self.local_opens.report().await {
+            tracing::warn!(%error, "cannot report open files to the OM");
+        }
+        let session = self.sessions.current();
+        let is_due = |inode: &Inode| inode.needs_release() && !inode.is_create_unsent();
+        if batch.iter().any(|i| is_due(i) && i.has_queued_changes()) {
+            // A queued change may open the file at the OM, which must precede the release.
+            let _ = self.queue.drain().await;
+        }
+        let (mut ids, mut locked) = (Vec::new(), Vec::new());
+        for inode in &batch {
+            let opening = inode.opening.lock().await;
+            if !is_due(inode) {
+                if !inode.is_open() {
+                    free_reader(inode);
+                }
+            } else if inode.has_queued_changes() || inode.may_still_be_opened() {
+                self.releases.push(inode.clone());
+            } else {
+                session.track_close(inode.id);
+                self.delegations.revoke(inode);
+                ids.push(inode.id);
+                locked.push((inode, opening));
+            }
+        }
+        stream::iter(&locked)
+            .for_each_concurrent(CLOSE_CONCURRENCY, |(inode, _)| close_data(inode))
+            .await;
+        if !ids.is_empty() {
+            let _ordered = self.local_opens.order_release().await;
+            // If this fails, the next announcement of open files corrects the OM.
+            if let Err(error) = self.sessions.namespace().release(session.id(), ids).await {
+                tracing::warn!(%error, "closed files are still held open by the OM");
+            }
+        }
+        for (inode, opening) in locked {
+            inode.released();
+            drop(opening);
+            self.inodes.drop_unused(inode.id);
+        }
+    }
+}
+
+/// Frees the file's reader and writer.
+async fn close_data(inode: &Inode) {
+    let Some(data) = inode.data_if_any() else {
+        return;
+    };
+    free_reader(inode);
+    let writer = data.writer.lock().await.take();
+    if let Some(writer) = writer {
+        writer.close().await;
+    }
+}
+
+fn free_reader(inode: &Inode) {
+    if let Some(data) = inode.data_if_any() {
+        *data.reader.lock() = None;
+    }
+}
