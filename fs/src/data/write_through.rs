@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use nix::errno::Errno;
 use ozone_client::{ClientError, FileWriter};
+use ozone_common::backoff::Backoff;
 use ozone_common::clock::Clock;
 use ozone_common::metric;
 
@@ -121,7 +122,7 @@ impl WriteThrough {
         bytes: &Bytes,
     ) -> Result<u64> {
         let mut expired = pin!(self.timeouts.expired());
-        let mut pause = BACKOFF.0;
+        let mut backoff = Backoff::new(BACKOFF.0, BACKOFF.1);
         loop {
             // Only a writer that has succeeded is used again.
             let mut writer = slot.take();
@@ -143,7 +144,7 @@ impl WriteThrough {
             };
             match outcome {
                 Ok(committed) => return committed.inspect(|_| *slot = writer),
-                Err(error) if error.is_transient() => self.flusher.back_off(&mut pause).await,
+                Err(error) if error.is_transient() => self.flusher.back_off(&mut backoff).await,
                 Err(error) => return Err(error),
             }
         }

@@ -19,6 +19,7 @@ use bytes::{Bytes, BytesMut};
 use nix::errno::Errno;
 use nix::sys::statvfs::fstatvfs;
 use ozone_client::{MIN_PASSTHROUGH_SIZE, SharedBlockFile};
+use ozone_common::backoff::Backoff;
 use tokio::sync::Notify;
 
 use crate::cache::backing_file::mmap_tracker::MmapTracker;
@@ -64,7 +65,7 @@ pub(crate) struct Mirror {
     detached: Option<Arc<DetachedFile>>,
     /// After a failed takeover: the earliest time for a retry, and the current backoff.
     retry_at: Duration,
-    backoff: Duration,
+    backoff: Backoff,
 }
 
 /// A backing file that the mount has taken over and may modify.
@@ -115,7 +116,7 @@ impl BackingFile {
                 stale: false,
                 detached: None,
                 retry_at: Duration::ZERO,
-                backoff: Duration::ZERO,
+                backoff: Backoff::new(TAKE_OVER_BACKOFF.0, TAKE_OVER_BACKOFF.1),
             }),
         })
     }
@@ -152,9 +153,7 @@ impl BackingFile {
                 Ok(mirror.detached.insert(detached).clone())
             }
             Err(error) => {
-                mirror.backoff =
-                    (mirror.backoff * 2).clamp(TAKE_OVER_BACKOFF.0, TAKE_OVER_BACKOFF.1);
-                mirror.retry_at = now + mirror.backoff;
+                mirror.retry_at = now + mirror.backoff.next_delay();
                 Err(error.into())
             }
         }

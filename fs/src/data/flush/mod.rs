@@ -11,6 +11,7 @@ use std::time::Duration;
 use futures::{StreamExt, stream};
 use nix::errno::Errno;
 use ozone_client::FileWriter;
+use ozone_common::backoff::Backoff;
 use ozone_common::clock::Clock;
 use ozone_common::request::carry;
 
@@ -203,7 +204,7 @@ impl Flusher {
         scope: Commit,
     ) -> Result<()> {
         let mut expired = pin!(self.timeouts.expired());
-        let mut pause = BACKOFF.0;
+        let mut backoff = Backoff::new(BACKOFF.0, BACKOFF.1);
         for attempt in 1_u64.. {
             let sent = tokio::select! {
                 biased;
@@ -226,7 +227,7 @@ impl Flusher {
                 tracing::warn!(inode = inode.id, attempt, %error, "flush failed: retrying");
             }
             tokio::select! {
-                () = self.back_off(&mut pause) => {}
+                () = self.back_off(&mut backoff) => {}
                 () = &mut expired => return Err(error),
             }
         }
@@ -234,10 +235,9 @@ impl Flusher {
     }
 
     /// Checks whether the session has expired, then sleeps with exponential backoff.
-    pub(super) async fn back_off(&self, pause: &mut Duration) {
+    pub(super) async fn back_off(&self, backoff: &mut Backoff) {
         self.sessions.probe().await;
-        self.clock.sleep(*pause).await;
-        *pause = (*pause * 2).min(BACKOFF.1);
+        self.clock.sleep(backoff.next_delay()).await;
     }
 
     /// Frees the resources that a file no longer needs after a commit. No data may be in flight.
