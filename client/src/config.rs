@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ozone_blockio::BlockConfig;
 use ozone_common::caller::Caller;
 use ozone_common::clock::{Clock, SystemClock};
 use ozone_common::config::{Config, om_nodes};
@@ -45,14 +46,8 @@ pub struct ClientConfig {
     pub inline_limit: usize,
     /// Free space that the allocation of a block requires, in bytes.
     pub block_size: u64,
-    /// Maximum block length in bytes. A sequential write stays in one block up to this length.
-    pub max_block_size: u64,
-    /// Maximum chunk length in bytes.
-    pub chunk_size: usize,
-    /// Bytes that one checksum covers.
-    pub bytes_per_checksum: u32,
-    /// Maximum bytes per writer that are not durable yet. Above this limit, writes wait (backpressure).
-    pub write_window: usize,
+    /// Sizes and timeouts of block reads and writes.
+    pub blocks: BlockConfig,
     /// Maximum bytes that one reader prefetches.
     pub read_ahead: usize,
     /// Total time for an OM call, including retries and failover.
@@ -61,16 +56,6 @@ pub struct ClientConfig {
     pub first_deadline: Duration,
     /// Timeout for establishing a connection.
     pub connect_timeout: Duration,
-    /// Timeout for a read from one replica.
-    pub read_timeout: Duration,
-    /// Delay after which a read is also sent to the next replica.
-    pub hedge_after: Duration,
-    /// Timeout for a datanode to acknowledge a write.
-    pub write_timeout: Duration,
-    /// Maximum consecutive retries without progress before a flush fails.
-    pub write_attempts: u32,
-    /// Time that a failed datanode, pipeline or container stays on the exclude list.
-    pub exclude_ttl: Duration,
     /// Opens connections to servers.
     pub net: Arc<dyn Net>,
     /// Credentials for mutual authentication with servers.
@@ -92,20 +77,11 @@ impl ClientConfig {
             is_single_user: false,
             inline_limit: 16 << 10,
             block_size: 256 << 20,
-            max_block_size: MAX_BLOCK_GROWTH * (256 << 20),
-            chunk_size: 4 << 20,
-            bytes_per_checksum: 16 << 10,
-            write_window: 32 << 20,
+            blocks: BlockConfig::default(),
             read_ahead: 16 << 20,
             om_deadline: Duration::from_secs(60),
             first_deadline: Duration::from_secs(60),
             connect_timeout: Duration::from_secs(5),
-            read_timeout: Duration::from_secs(30),
-            // A read can meet a paused datanode twice, and still has to end within a second.
-            hedge_after: Duration::from_millis(400),
-            write_timeout: Duration::from_secs(30),
-            write_attempts: 8,
-            exclude_ttl: Duration::from_secs(30),
             net: TcpNet::shared(),
             identity: ClientIdentity::Plaintext,
             clock: Arc::new(SystemClock::new()),
@@ -119,13 +95,13 @@ impl ClientConfig {
         let mut client = Self::new(om.iter().map(|node| node.address.to_string()).collect());
         client.follower_reads = config.get_bool("ozone.client.follower.read.enabled")?;
         client.block_size = config.get_size("ozone.scm.block.size")?;
-        client.max_block_size = MAX_BLOCK_GROWTH.saturating_mul(client.block_size);
-        client.chunk_size = as_usize(config.get_size("ozone.scm.chunk.size")?);
+        client.blocks.max_block_size = MAX_BLOCK_GROWTH.saturating_mul(client.block_size);
+        client.blocks.chunk_size = as_usize(config.get_size("ozone.scm.chunk.size")?);
         let window = config.get_size("ozone.client.bytes.per.checksum")?;
-        client.bytes_per_checksum = u32::try_from(window).unwrap_or(u32::MAX);
+        client.blocks.bytes_per_checksum = u32::try_from(window).unwrap_or(u32::MAX);
         client.connect_timeout = config.get_duration("ozone.client.connection.timeout")?;
-        client.read_timeout = config.get_duration("ozone.client.read.timeout")?;
-        client.write_timeout = config.get_duration("ozone.client.write.timeout")?;
+        client.blocks.read_timeout = config.get_duration("ozone.client.read.timeout")?;
+        client.blocks.write_timeout = config.get_duration("ozone.client.write.timeout")?;
         let (identity, user) =
             client_identity(config).map_err(|e| ClientError::Config(e.to_string()))?;
         client.identity = identity;
@@ -160,6 +136,6 @@ mod tests {
         let client = ClientConfig::from_config(&config).unwrap();
         assert_eq!(client.om, ["h1:9862", "h2:9999"]);
         assert_eq!(client.block_size, 64 << 20);
-        assert_eq!(client.bytes_per_checksum, 16 << 10);
+        assert_eq!(client.blocks.bytes_per_checksum, 16 << 10);
     }
 }

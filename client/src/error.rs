@@ -1,5 +1,6 @@
 //! Typed client errors, which each interface translates to an errno, an S3 error code or a message.
 
+use ozone_blockio::BlockError;
 use ozone_common::config::ConfigError;
 use ozone_common::names::NameError;
 use ozone_proto::hdds::datanode;
@@ -144,5 +145,44 @@ impl ClientError {
 impl From<ConfigError> for ClientError {
     fn from(error: ConfigError) -> Self {
         Self::Config(error.to_string())
+    }
+}
+
+impl From<BlockError> for ClientError {
+    fn from(error: BlockError) -> Self {
+        match error {
+            BlockError::Datanode {
+                result,
+                message,
+                node,
+            } => Self::Datanode {
+                result,
+                message,
+                node,
+            },
+            BlockError::Unavailable { what, reason } => Self::Unavailable { what, reason },
+            BlockError::Timeout {
+                what,
+                after_ms,
+                reason,
+            } => Self::Timeout {
+                what,
+                after_ms,
+                reason,
+            },
+            BlockError::ChecksumMismatch { block, replicas } => {
+                Self::ChecksumMismatch { block, replicas }
+            }
+            BlockError::ReplicasLagging {
+                block,
+                replicas,
+                replaying,
+            } => Self::ReplicasLagging {
+                block,
+                replicas,
+                replaying,
+            },
+            BlockError::Protocol { from, what } => Self::Protocol { from, what },
+        }
     }
 }

@@ -2,6 +2,7 @@
 
 use nix::errno::Errno;
 use ozone_client::ClientError;
+use ozone_client::data::BlockError;
 use ozone_client::wire::om::Status;
 
 /// Result of a filesystem operation.
@@ -16,6 +17,12 @@ pub enum FsError {
     /// The mount itself refused the operation.
     #[error("{}", .0.desc())]
     Posix(#[from] Errno),
+}
+
+impl From<BlockError> for FsError {
+    fn from(error: BlockError) -> Self {
+        ClientError::from(error).into()
+    }
 }
 
 impl FsError {

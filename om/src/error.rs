@@ -33,8 +33,8 @@ pub enum OmError {
     #[error("SCM: {0}")]
     Scm(String),
     /// A write by the OM to a datanode failed.
-    #[error("datanode: {0}")]
-    Datanode(String),
+    #[error(transparent)]
+    Datanode(#[from] ozone_blockio::BlockError),
     /// The Raft group failed.
     #[error(transparent)]
     Raft(#[from] ozone_raft::RaftError),

@@ -5,12 +5,11 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ozone_blockio::extents::{end_of, part};
+use ozone_blockio::{BlockRange, LocatedBlock};
 use ozone_common::checksum::crc32c;
-use ozone_proto::namespace::{Extent, GetExtentsResponse, Secret, extent::Source};
+use ozone_proto::namespace::{Extent, GetExtentsResponse, extent::Source};
 
-use super::block_location::LocatedBlock;
-use super::chunk_builder::apply_secret;
-use super::overlay::{end_of, part};
 use crate::{ClientError, Result};
 
 /// Above this many extents, the next page replaces the cache, unless the current read needs both.
@@ -23,31 +22,6 @@ pub(super) enum Piece {
     Hole(u64),
     Inline(Bytes),
     Block(BlockRange),
-}
-
-/// A byte range of a block.
-#[derive(Debug, Clone)]
-pub(super) struct BlockRange {
-    pub(super) location: Arc<LocatedBlock>,
-    pub(super) offset: u64,
-    pub(super) length: u64,
-    /// Minimum block commit sequence id that a replica needs to serve the read.
-    pub(super) bcsid: u64,
-    pub(super) secret: Option<Secret>,
-}
-
-impl BlockRange {
-    /// Converts the stored bytes of the whole range to the content of the file.
-    pub(super) fn decrypt(&self, mut pieces: Vec<Bytes>) -> Vec<Bytes> {
-        if let Some(secret) = &self.secret {
-            let mut offset = self.offset;
-            for piece in &mut pieces {
-                *piece = apply_secret(secret, offset, std::mem::take(piece));
-                offset += piece.len() as u64;
-            }
-        }
-        pieces
-    }
 }
 
 /// Extents of one data version, complete within `cached`.

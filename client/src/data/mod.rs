@@ -1,28 +1,16 @@
-//! The data path: writes to pipelines and reads from replicas.
-//!
-//! Integrity is checked end to end. The client computes checksums once, when it builds a chunk, and verifies every byte
-//! that it reads against them.
+//! The data of files: joins the extent maps and block allocations of the OM with the block I/O of [`ozone_blockio`].
 
-mod block;
-mod block_location;
-mod chunk_builder;
-mod container_replica;
-mod exclude_list;
 mod extent_map;
-mod inspect;
-mod node;
-mod overlay;
 mod pool;
 mod read_ahead;
 mod reader;
-mod replica;
-mod short_circuit;
-mod verified;
 mod writer;
 
 use std::sync::Arc;
 
-use ozone_proto::namespace::{DirRef, GetExtentsResponse, Inode, Replication};
+use ozone_blockio::{Datanodes, block_replicas};
+use ozone_proto::hdds::DatanodeDetailsProto;
+use ozone_proto::namespace::{BlockLocation, DirRef, GetExtentsResponse, Inode, Replication};
 use ozone_rpc::channel::Channels;
 use tokio::sync::Semaphore;
 
@@ -30,66 +18,25 @@ use crate::Result;
 use crate::config::ClientConfig;
 use crate::namespace::Namespace;
 use crate::session::Session;
-use block_location::Member;
-use exclude_list::ExcludeList;
-use node::Datanodes;
-use short_circuit::LocalDatanodes;
-use verified::VerifiedRanges;
 
-pub use container_replica::ContainerReplica;
-pub use inspect::BlockReplica;
+pub use ozone_blockio::{
+    BlockError, BlockReplica, ContainerReplica, MIN_PASSTHROUGH_SIZE, ShareOutcome,
+    SharedBlockFile, inline_extents,
+};
 pub use reader::FileReader;
-pub use short_circuit::passthrough::{MIN_PASSTHROUGH_SIZE, ShareOutcome, SharedBlockFile};
-pub use writer::FileWriter;
+pub use writer::{FileWriter, SessionAllocator};
 
-pub use chunk_builder::inline_extents;
 pub(crate) use pool::{BlockPool, PoolKey};
 
 /// Prefetch budget of all readers of a client, in KiB.
 const READ_AHEAD_KIB: usize = 256 << 10;
 
-/// Maximum block files that a client has open for short-circuit reads.
-const OPEN_FILES: usize = 128;
-
 /// State shared by all readers and writers of a client.
 #[derive(Debug)]
 pub(crate) struct DataEnv {
     config: ClientConfig,
-    nodes: Datanodes,
-    local_datanodes: LocalDatanodes,
-    verified: VerifiedRanges,
-    exclude_list: ExcludeList,
+    datanodes: Arc<Datanodes>,
     read_ahead_budget: Arc<Semaphore>,
-    /// One permit per block file that is open for short-circuit reads.
-    files: Arc<Semaphore>,
-}
-
-impl DataEnv {
-    /// Probes a datanode whose reply is late, and excludes it while it is stalled.
-    fn suspect_datanode(&self, member: &Member) {
-        if let Some(liveness) = self.nodes.liveness(member) {
-            liveness.check();
-            self.exclude_list
-                .add_datanode_while_stalled(&member.uuid, liveness);
-        }
-    }
-
-    /// Excludes a failed datanode: until it resumes if it is stalled, otherwise for the configured time.
-    fn exclude_datanode(self: &Arc<Self>, member: &Member) {
-        self.exclude_list.add_datanode(&member.uuid);
-        let Some(liveness) = self.nodes.liveness(member) else {
-            return;
-        };
-        let (env, uuid) = (self.clone(), member.uuid.clone());
-        env.exclude_list
-            .add_datanode_while_stalled(&uuid, liveness.clone());
-        tokio::spawn(async move {
-            // An unreachable datanode stays excluded for the full time, because no probe reports its return.
-            if !liveness.responds().await && liveness.is_unresponsive() {
-                env.exclude_list.remove_datanode(&uuid);
-            }
-        });
-    }
 }
 
 /// Access to block data. Cheap to clone.
@@ -102,11 +49,7 @@ pub struct Data {
 impl Data {
     pub(crate) fn new(namespace: Namespace, config: ClientConfig, channels: Arc<Channels>) -> Self {
         let env = DataEnv {
-            nodes: Datanodes::new(channels),
-            local_datanodes: LocalDatanodes::default(),
-            verified: VerifiedRanges::default(),
-            files: Arc::new(Semaphore::new(OPEN_FILES)),
-            exclude_list: ExcludeList::new(config.exclude_ttl),
+            datanodes: Datanodes::new(config.blocks.clone(), channels),
             read_ahead_budget: Arc::new(Semaphore::new(READ_AHEAD_KIB)),
             config,
         };
@@ -139,10 +82,13 @@ impl Data {
         replication: Option<Replication>,
     ) -> FileWriter {
         let key = PoolKey::new(bucket, replication);
+        let pool = session.pool(key, &self.env);
+        let (secret, session) = (pool.new_secret(), session.clone());
         FileWriter::new(
-            self.env.clone(),
-            session.clone(),
-            session.pool(key, &self.env),
+            self.env.datanodes.clone(),
+            SessionAllocator { session, pool },
+            secret,
+            self.env.config.inline_limit,
         )
     }
 
@@ -159,6 +105,21 @@ impl Data {
 
     /// Creates a reader for one file.
     pub fn reader(&self, inode: Inode) -> FileReader {
-        FileReader::new(self.env.clone(), self.namespace.clone(), inode)
+        FileReader::new(&self.env, self.namespace.clone(), inode)
+    }
+
+    /// Asks all datanodes of a block for its chunks, however far their replicas lag.
+    pub async fn block_replicas(&self, location: &BlockLocation) -> Result<Vec<BlockReplica>> {
+        Ok(block_replicas(&self.env.datanodes, location).await?)
+    }
+
+    /// Returns a handle of a replica. `token` must grant reads of the whole container.
+    pub fn container_replica(
+        &self,
+        datanode: DatanodeDetailsProto,
+        container: u64,
+        token: &str,
+    ) -> ContainerReplica {
+        ContainerReplica::new(self.env.datanodes.clone(), datanode, container, token)
     }
 }

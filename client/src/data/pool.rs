@@ -7,6 +7,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ozone_blockio::{ExcludeList, LocatedBlock};
 use ozone_common::request::carry;
 use ozone_proto::namespace::{
     AllocateBlocksRequest, BlockLocation, BlockSource, DirRef, Replication, Secret,
@@ -15,7 +16,6 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::DataEnv;
-use super::block_location::LocatedBlock;
 use crate::namespace::Namespace;
 use crate::{ClientError, Result};
 
@@ -105,7 +105,7 @@ impl BlockPool {
         let mut locations = self.allocate(&mut batch).await?;
         let healthy = locations
             .iter()
-            .position(|location| !self.env.exclude_list.has(location));
+            .position(|location| !self.exclude_list().has(location));
         let first = locations.remove(healthy.unwrap_or(0));
         self.keep(locations);
         Ok(first)
@@ -117,11 +117,15 @@ impl BlockPool {
             return None;
         }
         let location = self.take().await.ok()?;
-        if !self.env.exclude_list.has(&location) {
+        if !self.exclude_list().has(&location) {
             return Some(location);
         }
         self.put_back(location);
         None
+    }
+
+    fn exclude_list(&self) -> &ExcludeList {
+        self.env.datanodes.exclude_list()
     }
 
     fn accepts_degraded(&self) -> bool {
@@ -132,8 +136,8 @@ impl BlockPool {
 
     /// Whether to write to the block. A degraded pipeline is acceptable when no healthy one exists.
     fn is_usable(&self, location: &LocatedBlock) -> bool {
-        !self.env.exclude_list.has(location)
-            || (self.accepts_degraded() && !self.env.exclude_list.has_pipeline(location))
+        !self.exclude_list().has(location)
+            || (self.accepts_degraded() && !self.exclude_list().has_pipeline(location))
     }
 
     /// Returns an unused block to the pool.
@@ -221,8 +225,8 @@ impl BlockPool {
             session: self.session,
             count: *batch,
             size: self.env.config.block_size,
-            max_size: self.env.config.max_block_size,
-            exclude: self.env.exclude_list.list(),
+            max_size: self.env.config.blocks.max_block_size,
+            exclude: self.exclude_list().list(),
             replication: self.key.replication,
             allocated: Vec::new(),
         };
@@ -233,7 +237,7 @@ impl BlockPool {
         let locations = response?.iter().map(locate).collect::<Result<Vec<_>>>()?;
         let healthy = locations
             .iter()
-            .any(|location| !self.env.exclude_list.has(location));
+            .any(|location| !self.exclude_list().has(location));
         *self.degraded_until.lock() = (!healthy).then(|| Instant::now() + DEGRADED_PERIOD);
         *batch = (*batch * 2).min(BATCH_SIZE.1);
         Ok(locations)
@@ -241,5 +245,5 @@ impl BlockPool {
 }
 
 fn locate(location: &BlockLocation) -> Result<Arc<LocatedBlock>> {
-    LocatedBlock::new(location).map(Arc::new)
+    Ok(Arc::new(LocatedBlock::new(location)?))
 }

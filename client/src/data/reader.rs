@@ -9,17 +9,15 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt};
+use ozone_blockio::{BlockReader, ShareOutcome, join};
 use ozone_proto::namespace::{GetExtentsRequest, GetExtentsResponse, Inode, InodeRef};
 use ozone_proto::om::Status;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::DataEnv;
-use super::chunk_builder::join;
 use super::extent_map::{ExtentMap, Piece};
 use super::read_ahead::{self, Part, ReadAhead};
-use super::replica;
-use super::short_circuit::read::LocalFileCache;
 use crate::namespace::{Namespace, location_of};
 use crate::{ClientError, Result};
 
@@ -47,11 +45,10 @@ pub struct FileReader {
 
 #[derive(Debug)]
 struct Shared {
-    env: Arc<DataEnv>,
+    blocks: BlockReader,
     namespace: Namespace,
     state: Mutex<State>,
     read_ahead: Mutex<ReadAhead>,
-    local_files: LocalFileCache,
     /// Prevents concurrent reads from fetching the same part of the map.
     fetch_lock: tokio::sync::Mutex<()>,
 }
@@ -110,7 +107,7 @@ impl MapQuery {
 }
 
 impl FileReader {
-    pub(super) fn new(env: Arc<DataEnv>, namespace: Namespace, inode: Inode) -> Self {
+    pub(super) fn new(env: &DataEnv, namespace: Namespace, inode: Inode) -> Self {
         let read_ahead = ReadAhead::new(env.config.read_ahead, env.read_ahead_budget.clone());
         let state = State {
             inode,
@@ -120,11 +117,10 @@ impl FileReader {
             previous_map: None,
         };
         let shared = Shared {
-            env,
+            blocks: BlockReader::new(env.datanodes.clone()),
             namespace,
             state: Mutex::new(state),
             read_ahead: Mutex::new(read_ahead),
-            local_files: LocalFileCache::default(),
             fetch_lock: tokio::sync::Mutex::default(),
         };
         Self {
@@ -185,14 +181,16 @@ impl FileReader {
         }
     }
 
-    /// Returns the pieces of the whole file.
-    pub(super) async fn all_pieces(&self) -> Result<Vec<Piece>> {
-        let size = self.shared.file_size().await?;
-        Ok(self.shared.pieces(0..size).await?.0)
-    }
-
-    pub(super) fn env(&self) -> &Arc<DataEnv> {
-        &self.shared.env
+    /// Requests a backing file. The file must consist of one unencrypted block with a replica on this host.
+    pub fn backing_file(&self) -> BoxFuture<'_, Result<ShareOutcome>> {
+        Box::pin(async move {
+            let size = self.shared.file_size().await?;
+            let (pieces, _) = self.shared.pieces(0..size).await?;
+            match pieces.as_slice() {
+                [Piece::Block(range)] => Ok(self.shared.blocks.backing_file(range.clone()).await?),
+                _ => Ok(ShareOutcome::Unavailable),
+            }
+        })
     }
 
     async fn part(&self, part: Part) -> Result<Vec<Bytes>> {
@@ -253,10 +251,7 @@ impl Shared {
         match piece {
             Piece::Hole(length) => Ok(zeros(length)),
             Piece::Inline(data) => Ok(vec![data]),
-            Piece::Block(range) => {
-                let stored = replica::fetch(&self.env, &self.local_files, &range).await?;
-                Ok(range.decrypt(stored))
-            }
+            Piece::Block(range) => Ok(self.blocks.read(&range).await?),
         }
     }
 
@@ -360,7 +355,7 @@ impl Shared {
         state.previous_map = None;
         state.generation += 1;
         self.read_ahead.lock().clear();
-        self.local_files.close();
+        self.blocks.close_files();
     }
 }
 

@@ -54,7 +54,7 @@ impl Cluster {
         }
         let mut config = ClientConfig::new(vec![om.address.clone()]);
         config.block_size = 64 * MIB;
-        config.write_attempts = 3;
+        config.blocks.write_attempts = 3;
         config.om_deadline = Duration::from_secs(10);
         tune(&mut config);
         let client = Client::connect(config).await.unwrap();

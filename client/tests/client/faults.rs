@@ -24,7 +24,10 @@ async fn write_pieces(cluster: &Cluster) -> Bytes {
 
 #[tokio::test]
 async fn a_container_that_closes_mid_write_loses_nothing() {
-    let cluster = Cluster::with(&[1, 1], |config| config.write_window = 4 * MIB as usize).await;
+    let cluster = Cluster::with(&[1, 1], |config| {
+        config.blocks.write_window = 4 * MIB as usize
+    })
+    .await;
     cluster.nodes[0].closes_after.store(7, SeqCst);
     let content = write_pieces(&cluster).await;
     assert!(
@@ -64,7 +67,10 @@ async fn a_write_continues_with_a_quorum() {
 
 #[tokio::test]
 async fn a_follower_that_is_dead_does_not_stop_a_write() {
-    let cluster = Cluster::with(&[3, 3], |config| config.write_window = 2 * MIB as usize).await;
+    let cluster = Cluster::with(&[3, 3], |config| {
+        config.blocks.write_window = 2 * MIB as usize
+    })
+    .await;
     cluster.nodes[2].die();
     let content = write_pieces(&cluster).await;
     assert!(
@@ -160,7 +166,10 @@ async fn order_of_writes_survives_a_rewrite() {
 #[tokio::test]
 async fn the_durable_prefix_has_no_gaps_after_the_oldest_block_fails() {
     const PIECES: u64 = 15;
-    let cluster = Cluster::with(&[3, 1], |config| config.write_window = 16 * MIB as usize).await;
+    let cluster = Cluster::with(&[3, 1], |config| {
+        config.blocks.write_window = 16 * MIB as usize
+    })
+    .await;
     // The first block continues with two members, and a second block gets the later chunks. Neither can commit yet.
     let (old, new) = (&cluster.nodes[..2], &cluster.nodes[3]);
     cluster.nodes[2].die();

@@ -102,7 +102,7 @@ async fn concurrent_retries_share_map_refreshes() {
 #[tokio::test]
 async fn a_hedged_read_bypasses_a_stalled_replica() {
     let hedge = Duration::from_millis(20);
-    let cluster = Cluster::with(&[3], |config| config.hedge_after = hedge).await;
+    let cluster = Cluster::with(&[3], |config| config.blocks.hedge_after = hedge).await;
     let content = data(MIB);
     cluster.store(&content).await;
     cluster.nodes[0].silent.store(true, SeqCst);
@@ -185,7 +185,7 @@ async fn the_map_is_fetched_once_per_data_version() {
 
 #[tokio::test]
 async fn sequential_and_random_reads_give_the_same_bytes() {
-    let cluster = Cluster::with(&[3], |config| config.max_block_size = 5 * MIB).await;
+    let cluster = Cluster::with(&[3], |config| config.blocks.max_block_size = 5 * MIB).await;
     let content = data(24 * MIB);
     cluster.store(&content).await;
     let reader = cluster.reader();
@@ -225,7 +225,7 @@ async fn concurrent_reads_return_their_own_ranges() {
 
 #[tokio::test]
 async fn a_missing_block_fails_only_reads_of_its_range() {
-    let cluster = Cluster::with(&[1], |config| config.max_block_size = MIB).await;
+    let cluster = Cluster::with(&[1], |config| config.blocks.max_block_size = MIB).await;
     let content = data(3 * MIB);
     cluster.store(&content).await;
     let lost = match &cluster.om.file.lock().extents[1].source {

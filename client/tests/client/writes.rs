@@ -62,7 +62,7 @@ async fn large_writes_are_split_at_the_chunk_size() {
 
 #[tokio::test]
 async fn full_blocks_are_followed_by_new_ones() {
-    let cluster = Cluster::with(&[3], |config| config.max_block_size = 3 * MIB).await;
+    let cluster = Cluster::with(&[3], |config| config.blocks.max_block_size = 3 * MIB).await;
     let content = data(10 * MIB);
     cluster.store(&content).await;
     let extents = cluster.om.file.lock().extents.clone();
@@ -76,7 +76,7 @@ async fn full_blocks_are_followed_by_new_ones() {
 #[tokio::test]
 async fn more_than_the_window_is_written_with_bounded_memory() {
     let window = 4 * MIB as usize;
-    let cluster = Cluster::with(&[1], |config| config.write_window = window).await;
+    let cluster = Cluster::with(&[1], |config| config.blocks.write_window = window).await;
     let content = data(24 * MIB);
     let mut writer = cluster.writer().await;
     for n in 0..24 {
@@ -115,7 +115,7 @@ async fn writes_continue_in_the_same_block_after_a_flush() {
 
 #[tokio::test]
 async fn the_last_write_to_a_byte_wins() {
-    let cluster = Cluster::with(&[1], |config| config.max_block_size = MIB).await;
+    let cluster = Cluster::with(&[1], |config| config.blocks.max_block_size = MIB).await;
     let mut writer = cluster.writer().await;
     let mut want = data(3 * MIB).to_vec();
     writer.write(0, Bytes::from(want.clone())).await.unwrap();

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dashmap::DashMap;
+use ozone_blockio::fetch_from_peer;
 use ozone_common::clock::Clock;
 use ozone_common::metric;
 use ozone_proto::hdds::DatanodeDetailsProto;
@@ -162,29 +163,10 @@ impl Peers {
             offset: chunk.offset,
             length: u64::from(chunk.len),
         };
-        let failed = |status: tonic::Status| OpError::internal(format!("{address}: {status}"));
-        let mut client = self.client(address)?;
-        let fetching = async {
-            let mut parts = client
-                .fetch_block(self.request(block, request))
-                .await
-                .map_err(failed)?
-                .into_inner();
-            let mut data = Vec::with_capacity(chunk.len as usize);
-            while let Some(part) = parts.message().await.map_err(failed)? {
-                if data.len() + part.data.len() > chunk.len as usize {
-                    return Err(OpError::internal(format!(
-                        "{address} sent more data than requested"
-                    )));
-                }
-                data.extend_from_slice(&part.data);
-            }
-            Ok(data)
-        };
-        let late = |_| OpError::internal(format!("{address}: no response within {RPC_TIMEOUT:?}"));
-        tokio::time::timeout(RPC_TIMEOUT, fetching)
+        let request = self.request(block, request);
+        fetch_from_peer(&self.channels, address, request, RPC_TIMEOUT)
             .await
-            .map_err(late)?
+            .map_err(|error| OpError::internal(error.to_string()))
     }
 
     /// Fetches a page of the commits of a closed replica from the datanode at `address`.

@@ -16,7 +16,6 @@ use crate::request::activity::Activity;
 use crate::request::runner::Runner;
 use crate::request::serving::Serving;
 use crate::server::start;
-use crate::workers::block_writer::BlockWriter;
 use crate::workers::inline_packing::worker::InlinePacker;
 use crate::workers::recount::Recount;
 use crate::workers::{
@@ -102,7 +101,7 @@ impl Tenures {
             retention: duration("ozone.om.session.retention")?,
         });
         let channels = self.channels.clone();
-        workers.spawn(InlinePacker::new(runner.clone(), BlockWriter { channels }));
+        workers.spawn(InlinePacker::new(runner.clone(), channels));
         workers.spawn(Reclaim {
             runner: runner.clone(),
             interval: duration("ozone.block.deleting.service.interval")?,

@@ -1,7 +1,6 @@
 //! The leader's background workers. They expire sessions, purge deleted files and snapshots, and hand freed blocks to
 //! SCM. Each bounded unit of work goes through the Raft log like a client request.
 
-pub mod block_writer;
 pub(crate) mod bootstrap;
 mod expired_rows;
 pub mod inline_packing;

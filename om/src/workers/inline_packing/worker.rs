@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use ozone_blockio::{BlockConfig, Datanodes, write_block};
 use ozone_common::backoff::Backoff;
 use ozone_common::metric;
 use ozone_common::worker::{Next, WorkError, Worker};
@@ -20,6 +21,7 @@ use ozone_proto::namespace::{
 use ozone_proto::om::Type;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
+use ozone_rpc::channel::Channels;
 use ozone_tables::PackingDueKey;
 
 use crate::error::{OmError, Result};
@@ -27,7 +29,6 @@ use crate::ops;
 use crate::ops::operation::Proposer;
 use crate::request::runner::Runner;
 use crate::state::message::internal_request;
-use crate::workers::block_writer::BlockWriter;
 use crate::workers::inline_packing::batch::{
     Batch, BlockContent, QueueScan, ReplicationKey, collect_due,
 };
@@ -42,11 +43,15 @@ const INITIAL_BACKOFF: Duration = Duration::from_millis(200);
 const MAX_BACKOFF: Duration = Duration::from_secs(60);
 /// A pass that skipped files is followed by a pause of this many times its scan time.
 const PAUSE_FACTOR: u32 = 10;
+/// Timeout of one request to a datanode.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(20);
+/// Small, because these blocks are read in small pieces.
+const BYTES_PER_CHECKSUM: u32 = 4 << 10;
 
 /// Packs inline extents into blocks.
 pub struct InlinePacker {
     runner: Arc<Runner>,
-    writer: BlockWriter,
+    datanodes: Arc<Datanodes>,
     pass: Pass,
 }
 
@@ -112,11 +117,16 @@ impl Worker for InlinePacker {
 }
 
 impl InlinePacker {
-    /// Creates a worker that proposes commands through `runner` and writes blocks with `writer`.
-    pub fn new(runner: Arc<Runner>, writer: BlockWriter) -> Self {
+    /// Creates a worker that proposes commands through `runner` and writes blocks over `channels`.
+    pub fn new(runner: Arc<Runner>, channels: Arc<Channels>) -> Self {
+        let config = BlockConfig {
+            bytes_per_checksum: BYTES_PER_CHECKSUM,
+            write_timeout: WRITE_TIMEOUT,
+            ..BlockConfig::default()
+        };
         Self {
             runner,
-            writer,
+            datanodes: Datanodes::new(config, channels),
             pass: Pass::default(),
         }
     }
@@ -194,7 +204,7 @@ impl InlinePacker {
         let data: Bytes = group.data.freeze();
         let (bytes, files) = (data.len(), group.files.len());
         let location = self.block(session, replication, bytes).await?;
-        let block = self.writer.write(&location, data).await?;
+        let block = write_block(&self.datanodes, &location, data).await?;
         let extents = self
             .send(PackInlineRequest {
                 session,

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use anyhow::Result;
 use futures::{StreamExt, stream};
-use ozone_client::ClientError;
+use ozone_client::data::BlockError;
 use ozone_proto::fsck::{Block, BlockPage, BlockUse, ListQueued};
 use ozone_proto::hdds::datanode::Result as Code;
 
@@ -128,7 +128,7 @@ impl<'a> Candidates<'a> {
                 if !has_surplus
                     && !matches!(
                         error,
-                        ClientError::Datanode {
+                        BlockError::Datanode {
                             result: Code::ContainerNotFound,
                             ..
                         }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use anyhow::Result;
 use futures::{StreamExt, stream};
-use ozone_client::ClientError;
+use ozone_client::data::BlockError;
 use ozone_client::data::ContainerReplica;
 use ozone_proto::fsck::{
     Block, BlockCheck, BlockState, MAX_ITEMS, MAX_VERIFIED_BLOCKS, MAX_VERIFIED_BYTES,
@@ -78,10 +78,10 @@ impl Verdict {
         }
     }
 
-    fn count_failure(&mut self, error: &ClientError) {
+    fn count_failure(&mut self, error: &BlockError) {
         self.is_refused |= matches!(
             error,
-            ClientError::Datanode {
+            BlockError::Datanode {
                 result: Code::UnsupportedRequest | Code::BlockTokenVerificationFailed,
                 ..
             }
@@ -154,11 +154,7 @@ impl<'a> Verifier<'a> {
         Ok(needs.iter().map(verdict).collect())
     }
 
-    async fn ask(
-        &self,
-        replica: &ContainerReplica,
-        wanted: &Wanted,
-    ) -> Result<States, ClientError> {
+    async fn ask(&self, replica: &ContainerReplica, wanted: &Wanted) -> Result<States, BlockError> {
         let mut states = States::new();
         let shallow = wanted.keys().map(|&local| BlockCheck {
             local,
@@ -207,7 +203,7 @@ impl<'a> Verifier<'a> {
 fn judge(
     need: &Need,
     container: Option<&Container>,
-    replies: &[(&ContainerReplica, Result<States, ClientError>)],
+    replies: &[(&ContainerReplica, Result<States, BlockError>)],
 ) -> Verdict {
     let mut verdict = Verdict {
         factor: container.map_or(0, |it| it.factor),

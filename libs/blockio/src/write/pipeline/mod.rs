@@ -17,17 +17,17 @@ use ozone_proto::hdds::datanode::{ContainerCommandResponseProto as Response, Res
 use ozone_proto::namespace::Extent;
 use ozone_rpc::liveness::Liveness;
 
-use super::DataEnv;
-use super::block_location::{LocatedBlock, Member};
-use super::chunk_builder::Chunk;
-use super::node::PendingCall;
-use super::short_circuit::write::{LocalWrite, ShortCircuit};
-use crate::{ClientError, Result};
+use crate::datanodes::Datanodes;
+use crate::datanodes::streams::PendingCall;
+use crate::error::{BlockError, Result};
+use crate::location::{LocatedBlock, Member};
+use crate::write::chunk_builder::Chunk;
+use crate::write::short_circuit::{LocalWrite, ShortCircuit};
 use put::{Put, PutState};
 
 #[derive(Debug)]
-pub(super) struct OpenBlock {
-    env: Arc<DataEnv>,
+pub(super) struct PipelineWriter {
+    datanodes: Arc<Datanodes>,
     location: Arc<LocatedBlock>,
     /// Members that failed, by index.
     dead: Vec<bool>,
@@ -70,7 +70,7 @@ pub(super) enum Progress {
     /// These bytes are durable.
     Durable(Vec<DurableExtent>),
     /// The block has failed and accepts no more writes.
-    Failed(ClientError),
+    Failed(BlockError),
 }
 
 /// One durable run of a chunk, ready to be committed to the OM.
@@ -87,17 +87,21 @@ enum Reply {
     Retry,
 }
 
-impl OpenBlock {
-    pub(super) fn new(env: Arc<DataEnv>, location: Arc<LocatedBlock>) -> Self {
-        let excluded = |member: &Member| env.exclude_list.has_datanode(&member.uuid);
+impl PipelineWriter {
+    pub(super) fn new(datanodes: Arc<Datanodes>, location: Arc<LocatedBlock>) -> Self {
+        let excluded = |member: &Member| datanodes.exclude_list.has_datanode(&member.uuid);
         let excluded: Vec<bool> = location.members.iter().map(excluded).collect();
         let degraded = excluded.contains(&true);
         let liveness = location.members.iter();
-        let liveness = liveness.map(|member| env.nodes.liveness(member));
+        let liveness = liveness.map(|member| datanodes.streams.liveness(member));
         let liveness: Vec<_> = liveness.collect::<Option<_>>().unwrap_or_default();
         let responsive = || {
             let all = (0..liveness.len()).filter(|index| !liveness[*index].is_unresponsive());
-            all.min_by_key(|index| env.exclude_list.expiry_of(&location.members[*index].uuid))
+            all.min_by_key(|index| {
+                datanodes
+                    .exclude_list
+                    .expiry_of(&location.members[*index].uuid)
+            })
         };
         let first = excluded.iter().position(|excluded| !excluded);
         let first = first.or_else(responsive).unwrap_or(0);
@@ -112,7 +116,7 @@ impl OpenBlock {
             full: false,
             degraded,
             short_circuit: ShortCircuit::new(&location),
-            env,
+            datanodes,
             location,
         }
     }
@@ -131,7 +135,7 @@ impl OpenBlock {
     }
 
     pub(super) fn has_capacity(&self, bytes: usize) -> bool {
-        !self.full && self.length + bytes as u64 <= self.env.config.max_block_size
+        !self.full && self.length + bytes as u64 <= self.datanodes.config.max_block_size
     }
 
     /// Stops accepting chunks.
@@ -148,7 +152,8 @@ impl OpenBlock {
     pub(super) fn take_degraded(&mut self) -> bool {
         let members = self.location.members.iter().zip(&self.dead);
         let mut dead = members.filter(|(_, dead)| **dead);
-        let is_back = dead.any(|(member, _)| !self.env.exclude_list.has_datanode(&member.uuid));
+        let is_back =
+            dead.any(|(member, _)| !self.datanodes.exclude_list.has_datanode(&member.uuid));
         std::mem::take(&mut self.degraded) || is_back
     }
 
@@ -163,7 +168,7 @@ impl OpenBlock {
     /// Must be called before each [`send`](Self::send). Cancel safe.
     pub(super) async fn prepare(&mut self) {
         self.short_circuit
-            .prepare(&self.env, &self.location, self.length)
+            .prepare(&self.datanodes, &self.location, self.length)
             .await;
     }
 
@@ -271,7 +276,7 @@ impl OpenBlock {
         for (index, sent) in self.uncommitted.iter_mut().enumerate() {
             match &mut sent.state {
                 ChunkState::LocalWrite(write) => {
-                    let timeout = self.env.config.write_timeout;
+                    let timeout = self.datanodes.config.write_timeout;
                     return Reply::LocalWrite(index, await_local_write(write, timeout).await);
                 }
                 ChunkState::Sending(pending) => {
@@ -304,16 +309,16 @@ impl OpenBlock {
         for index in missing.iter().filter_map(|uuid| self.location.index(uuid)) {
             // Do not extend the exclusion of a member that was skipped: it is tried again when its entry expires.
             if !std::mem::replace(&mut self.dead[index], true) {
-                self.env.exclude_datanode(&members[index]);
+                self.datanodes.exclude_datanode(&members[index]);
                 self.degraded = true;
             }
         }
         if !enough {
             // The receiver may be the one that is cut off. As the latest failure, it is tried last for the next block.
-            self.env
+            self.datanodes
                 .exclude_list
                 .add_datanode(&members[self.writer].uuid);
-            return Progress::Failed(ClientError::unavailable(self.description(), reason));
+            return Progress::Failed(BlockError::unavailable(self.description(), reason));
         }
         self.uncommitted[index].state = ChunkState::Stored;
         // Bypass a member that forwards chunks without storing them, as soon as this cannot reorder chunks.
@@ -323,7 +328,7 @@ impl OpenBlock {
         Progress::Stored
     }
 
-    fn chunk_failed(&mut self, error: ClientError) -> Progress {
+    fn chunk_failed(&mut self, error: BlockError) -> Progress {
         if !self.fail_over(self.writer, &error) {
             return Progress::Failed(error);
         }
@@ -356,24 +361,28 @@ impl OpenBlock {
     }
 
     /// Handles the failure of a member. Returns whether the write can continue through the others.
-    fn fail_over(&mut self, member: usize, error: &ClientError) -> bool {
+    fn fail_over(&mut self, member: usize, error: &BlockError) -> bool {
         let failed = &self.location.members[member];
-        if let ClientError::Datanode { result, .. } = error {
+        if let BlockError::Datanode { result, .. } = error {
             match result {
-                Code::PipelineNotFound => {
-                    self.env.exclude_list.add_pipeline(&self.location.pipeline)
-                }
+                Code::PipelineNotFound => self
+                    .datanodes
+                    .exclude_list
+                    .add_pipeline(&self.location.pipeline),
                 // The leader found no quorum, which is not its own failure.
                 Code::IoException if (0..self.dead.len()).any(|index| self.is_silent(index)) => {}
                 // The next block comes with a new token.
                 Code::BlockTokenVerificationFailed => {}
-                Code::DiskOutOfSpace | Code::IoException => self.env.exclude_datanode(failed),
-                _ => self.env.exclude_list.add_container(self.location.container),
+                Code::DiskOutOfSpace | Code::IoException => self.datanodes.exclude_datanode(failed),
+                _ => self
+                    .datanodes
+                    .exclude_list
+                    .add_container(self.location.container),
             }
             return false;
         }
         tracing::warn!(block = self.location.name(), node = %failed.address, %error, "datanode failed");
-        self.env.exclude_datanode(failed);
+        self.datanodes.exclude_datanode(failed);
         self.dead[member] = true;
         self.degraded = true;
         let live = self.dead.iter().filter(|dead| !**dead).count();
@@ -403,14 +412,14 @@ impl OpenBlock {
         )
     }
 
-    fn protocol(&self, what: &str) -> ClientError {
-        ClientError::protocol(self.description(), what)
+    fn protocol(&self, what: &str) -> BlockError {
+        BlockError::protocol(self.description(), what)
     }
 }
 
 /// Waits for a short-circuit write. Cancel safe.
 async fn await_local_write(write: &mut LocalWrite, timeout: Duration) -> Result<()> {
-    let failed = |reason: String| ClientError::unavailable("local disk", reason);
+    let failed = |reason: String| BlockError::unavailable("local disk", reason);
     match tokio::time::timeout(timeout, write).await {
         Ok(Ok(done)) => done.map_err(|error| failed(error.to_string())),
         Ok(Err(error)) => Err(failed(error.to_string())),

@@ -2,13 +2,14 @@
 //!
 //! A chunk is contiguous in its block, not in the file. It can hold writes at any file offsets, which its runs record.
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use ozone_common::checksum::Checksums;
 use ozone_common::checksum::crc32c;
 use ozone_proto::hdds::datanode::{ChecksumData, ChecksumType};
 use ozone_proto::namespace::{Extent, InlineSource, Secret, extent::Source};
 
-use super::overlay::Overlay;
+use crate::buffers::{apply_secret, join};
+use crate::extents::Overlay;
 
 /// A contiguous byte range of the file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -145,28 +146,6 @@ fn runs(parts: &[(u64, Bytes)]) -> Vec<Run> {
         }
     }
     runs
-}
-
-/// Concatenates parts of `length` bytes in total. A single part is not copied.
-pub(super) fn join(parts: impl IntoIterator<Item = Bytes>, length: usize) -> Bytes {
-    let mut parts = parts.into_iter();
-    let Some(first) = parts.next() else {
-        return Bytes::new();
-    };
-    if first.len() == length {
-        return first;
-    }
-    let mut whole = BytesMut::with_capacity(length);
-    whole.extend_from_slice(&first);
-    parts.for_each(|part| whole.extend_from_slice(&part));
-    whole.freeze()
-}
-
-/// Encrypts or decrypts `data` at `offset` of its block. A shared buffer is copied first.
-pub(super) fn apply_secret(secret: &Secret, offset: u64, data: Bytes) -> Bytes {
-    let mut data = BytesMut::from(data);
-    secret.apply(offset, &mut data);
-    data.freeze()
 }
 
 fn checksum_data(data: &[u8], bytes_per_checksum: u32) -> ChecksumData {

@@ -17,12 +17,12 @@ use ozone_proto::hdds::datanode::{
     ReadBlockResponseProto, Result as Code, Type,
 };
 
-use super::DataEnv;
-use super::block_location::Member;
-use super::extent_map::BlockRange;
-use super::node::{Lane, PendingCall};
-use super::short_circuit::read::{LocalFileCache, ReplicaFile};
-use crate::{ClientError, Result};
+use crate::datanodes::Datanodes;
+use crate::datanodes::streams::{Lane, PendingCall};
+use crate::error::{BlockError, Result};
+use crate::location::BlockRange;
+use crate::location::Member;
+use crate::read::short_circuit::{LocalFileCache, ReplicaFile};
 
 /// Data bytes per response message.
 const MESSAGE_BYTES: u32 = 1 << 20;
@@ -38,22 +38,22 @@ enum Failure {
     Corrupt(String),
     /// The datanode refused the request or was unreachable.
     #[error("{0}")]
-    Error(ClientError),
+    Error(BlockError),
 }
 
 /// Reads all of `range`.
 pub(super) async fn fetch(
-    env: &Arc<DataEnv>,
+    datanodes: &Arc<Datanodes>,
     local_files: &LocalFileCache,
     range: &BlockRange,
 ) -> Result<Vec<Bytes>> {
-    let file = local_files.file(env, range).await;
-    let mut order = order(env, range);
+    let file = local_files.file(datanodes, range).await;
+    let mut order = order(datanodes, range);
     if let Some(file) = &file {
         // Prefer the local replica, unless it failed recently.
         order.sort_by_key(|member| {
             (
-                env.exclude_list.has_datanode(&member.uuid),
+                datanodes.exclude_list.has_datanode(&member.uuid),
                 !file.belongs_to(member),
             )
         });
@@ -61,7 +61,13 @@ pub(super) async fn fetch(
     let file = file.as_ref();
     let read_replica = |member| async move {
         let file = file.filter(|file| file.belongs_to(member));
-        let response = read_replica(env, range, member, file.map(|file| (file, local_files))).await;
+        let response = read_replica(
+            datanodes,
+            range,
+            member,
+            file.map(|file| (file, local_files)),
+        )
+        .await;
         (member, response)
     };
     let mut waiting = order.iter().copied();
@@ -73,17 +79,17 @@ pub(super) async fn fetch(
         tokio::select! {
             Some((member, response)) = running.next() => match response {
                 Ok(data) => {
-                    env.exclude_list.remove_datanode(&member.uuid);
-                    env.verified.record(&member.uuid, range);
+                    datanodes.exclude_list.remove_datanode(&member.uuid);
+                    datanodes.verified.record(&member.uuid, range);
                     return Ok(data);
                 }
                 Err(failure) => {
-                    record_failure(env, range, member, &failure);
+                    record_failure(datanodes, range, member, &failure);
                     failures.push((member, failure));
                 }
             },
-            () = tokio::time::sleep(env.config.hedge_after), if more => {
-                order[..order.len() - waiting.len()].iter().for_each(|late| env.suspect_datanode(late));
+            () = tokio::time::sleep(datanodes.config.hedge_after), if more => {
+                order[..order.len() - waiting.len()].iter().for_each(|late| datanodes.suspect_datanode(late));
             }
             else => return Err(all_failed(range, failures)),
         }
@@ -92,29 +98,29 @@ pub(super) async fn fetch(
 }
 
 /// Returns the replicas in read order: rotated by block id to spread the load, with excluded ones last.
-pub(super) fn order<'a>(env: &DataEnv, range: &'a BlockRange) -> Vec<&'a Member> {
+pub(super) fn order<'a>(datanodes: &Datanodes, range: &'a BlockRange) -> Vec<&'a Member> {
     let members = &range.location.members;
     let first = (range.location.local % members.len() as u64) as usize;
     let mut order: Vec<_> = members[first..].iter().chain(&members[..first]).collect();
-    order.sort_by_key(|member| env.exclude_list.has_datanode(&member.uuid));
+    order.sort_by_key(|member| datanodes.exclude_list.has_datanode(&member.uuid));
     order
 }
 
 /// Reads from one replica, through `file` if given and over the network otherwise.
 async fn read_replica(
-    env: &DataEnv,
+    datanodes: &Datanodes,
     range: &BlockRange,
     member: &Member,
     file: Option<(&Arc<ReplicaFile>, &LocalFileCache)>,
 ) -> Result<Vec<Bytes>, Failure> {
     if let Some((file, local_files)) = file {
-        let pending = start(env, range, member, true);
-        match collect(pending, (env, range), Some(file)).await {
+        let pending = start(datanodes, range, member, true);
+        match collect(pending, (datanodes, range), Some(file)).await {
             Ok(data) => return Ok(data),
             Err(Failure::Error(error)) => {
                 tracing::debug!(block = range.location.name(), %error, "short-circuit read failed");
                 local_files.back_off(range);
-                if matches!(error, ClientError::Timeout { .. }) {
+                if matches!(error, BlockError::Timeout { .. }) {
                     return Err(Failure::Error(error));
                 }
             }
@@ -129,10 +135,20 @@ async fn read_replica(
             }
         }
     }
-    collect(start(env, range, member, false), (env, range), None).await
+    collect(
+        start(datanodes, range, member, false),
+        (datanodes, range),
+        None,
+    )
+    .await
 }
 
-fn start(env: &DataEnv, range: &BlockRange, member: &Member, in_place: bool) -> PendingCall {
+fn start(
+    datanodes: &Datanodes,
+    range: &BlockRange,
+    member: &Member,
+    in_place: bool,
+) -> PendingCall {
     let location = &range.location;
     let body = ReadBlockRequestProto {
         short_circuit: in_place.then_some(true),
@@ -149,14 +165,15 @@ fn start(env: &DataEnv, range: &BlockRange, member: &Member, in_place: bool) -> 
         body: Some(Body::ReadBlock(body)),
         ..Default::default()
     };
-    env.nodes
-        .start(member, Lane::Read, request, env.config.read_timeout)
+    datanodes
+        .streams
+        .start(member, Lane::Read, request, datanodes.config.read_timeout)
 }
 
 /// Receives messages until they cover the range. For a message without data, reads the data from `file`.
 async fn collect(
     mut pending: PendingCall,
-    (env, range): (&DataEnv, &BlockRange),
+    (datanodes, range): (&Datanodes, &BlockRange),
     file: Option<&Arc<ReplicaFile>>,
 ) -> Result<Vec<Bytes>, Failure> {
     let end = range.offset + range.length;
@@ -173,7 +190,7 @@ async fn collect(
         match (file, part.short_circuit_length) {
             (Some(file), Some(length)) => {
                 let read = read_in_place(file, part, length);
-                let timeout = env.config.read_timeout;
+                let timeout = datanodes.config.read_timeout;
                 part = tokio::time::timeout(timeout, read).await.map_err(|_| {
                     protocol_failure(&pending, "read of the local block file timed out")
                 })??;
@@ -214,7 +231,7 @@ async fn read_in_place(
         Ok(part)
     });
     let failed = |panic: tokio::task::JoinError| {
-        Failure::Error(ClientError::unavailable(
+        Failure::Error(BlockError::unavailable(
             "client worker thread",
             panic.to_string(),
         ))
@@ -241,7 +258,7 @@ fn verify(part: &ReadBlockResponseProto) -> Result<(), Failure> {
                 "checksums of type {}, which cannot be verified",
                 other.as_str_name()
             );
-            return Err(Failure::Error(ClientError::protocol("datanode", what)));
+            return Err(Failure::Error(BlockError::protocol("datanode", what)));
         }
     }
     let checksums =
@@ -265,30 +282,35 @@ fn parse(checksum_data: &ChecksumData) -> Option<Checksums> {
 
 fn protocol_failure(pending: &PendingCall, what: &str) -> Failure {
     let from = format!("datanode {}", pending.address());
-    Failure::Error(ClientError::protocol(from, what))
+    Failure::Error(BlockError::protocol(from, what))
 }
 
 /// Logs a failure, excludes an unreachable datanode, and marks a corrupt replica as unverified.
-fn record_failure(env: &Arc<DataEnv>, range: &BlockRange, member: &Member, failure: &Failure) {
+fn record_failure(
+    datanodes: &Arc<Datanodes>,
+    range: &BlockRange,
+    member: &Member,
+    failure: &Failure,
+) {
     let block = range.location.name();
     match failure {
         Failure::Corrupt(reason) => {
             tracing::error!(block, node = %member.address, reason, "corrupt replica");
-            env.verified.invalidate(&member.uuid, range);
+            datanodes.verified.invalidate(&member.uuid, range);
         }
         Failure::Error(error) => {
             tracing::debug!(block, node = %member.address, %error, "replica read failed");
             if matches!(
                 error,
-                ClientError::Unavailable { .. } | ClientError::Timeout { .. }
+                BlockError::Unavailable { .. } | BlockError::Timeout { .. }
             ) {
-                env.exclude_datanode(member);
+                datanodes.exclude_datanode(member);
             }
         }
     }
 }
 
-fn all_failed(range: &BlockRange, failures: Vec<(&Member, Failure)>) -> ClientError {
+fn all_failed(range: &BlockRange, failures: Vec<(&Member, Failure)>) -> BlockError {
     let corrupt = failures
         .iter()
         .any(|(_, failure)| matches!(failure, Failure::Corrupt(_)));
@@ -307,19 +329,19 @@ fn all_failed(range: &BlockRange, failures: Vec<(&Member, Failure)>) -> ClientEr
     let replicas: Vec<String> = failures.iter().map(describe).collect();
     let block = range.location.name();
     match (behind, corrupt) {
-        (true, _) => ClientError::ReplicasLagging {
+        (true, _) => BlockError::ReplicasLagging {
             block,
             replicas,
             replaying,
         },
-        (false, true) => ClientError::ChecksumMismatch { block, replicas },
-        (false, false) => ClientError::unavailable(format!("block {block}"), replicas.join("; ")),
+        (false, true) => BlockError::ChecksumMismatch { block, replicas },
+        (false, false) => BlockError::unavailable(format!("block {block}"), replicas.join("; ")),
     }
 }
 
 fn refusal(failure: &Failure) -> Option<Code> {
     match failure {
-        Failure::Error(ClientError::Datanode { result, .. }) => Some(*result),
+        Failure::Error(BlockError::Datanode { result, .. }) => Some(*result),
         _ => None,
     }
 }

@@ -11,11 +11,11 @@ use ozone_rpc::liveness::Liveness;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::block_location::LocatedBlock;
+use crate::location::LocatedBlock;
 
 /// Shared by all readers and writers of a client.
 #[derive(Debug)]
-pub(super) struct ExcludeList {
+pub struct ExcludeList {
     ttl: Duration,
     lists: Mutex<Lists>,
 }
@@ -38,57 +38,57 @@ impl Lists {
 }
 
 impl ExcludeList {
-    pub(super) fn new(ttl: Duration) -> Self {
+    pub(crate) fn new(ttl: Duration) -> Self {
         Self {
             ttl,
             lists: Mutex::default(),
         }
     }
 
-    pub(super) fn add_datanode(&self, uuid: &str) {
+    pub(crate) fn add_datanode(&self, uuid: &str) {
         let until = Instant::now() + self.ttl;
         self.lists.lock().datanodes.insert(uuid.to_owned(), until);
     }
 
     /// Excludes a datanode whenever it fails its liveness probe.
-    pub(super) fn add_datanode_while_stalled(&self, uuid: &str, liveness: Arc<Liveness>) {
+    pub(crate) fn add_datanode_while_stalled(&self, uuid: &str, liveness: Arc<Liveness>) {
         self.lists.lock().late.insert(uuid.to_owned(), liveness);
     }
 
-    pub(super) fn add_pipeline(&self, id: &str) {
+    pub(crate) fn add_pipeline(&self, id: &str) {
         let until = Instant::now() + self.ttl;
         self.lists.lock().pipelines.insert(id.to_owned(), until);
     }
 
-    pub(super) fn add_container(&self, id: u64) {
+    pub(crate) fn add_container(&self, id: u64) {
         let until = Instant::now() + self.ttl;
         self.lists.lock().containers.insert(id, until);
     }
 
     /// Clears a datanode's failure. It stays excluded while it is stalled.
-    pub(super) fn remove_datanode(&self, uuid: &str) {
+    pub(crate) fn remove_datanode(&self, uuid: &str) {
         let mut lists = self.lists.lock();
         if !lists.datanodes.is_empty() {
             lists.datanodes.remove(uuid);
         }
     }
 
-    pub(super) fn has_datanode(&self, uuid: &str) -> bool {
+    pub(crate) fn has_datanode(&self, uuid: &str) -> bool {
         self.lists.lock().has_datanode(uuid)
     }
 
     /// Returns when the datanode's last failure expires.
-    pub(super) fn expiry_of(&self, uuid: &str) -> Option<Instant> {
+    pub(crate) fn expiry_of(&self, uuid: &str) -> Option<Instant> {
         self.lists.lock().datanodes.get(uuid).copied()
     }
 
     /// Whether a write to the block is likely to fail or to be under-replicated.
-    pub(super) fn has(&self, location: &LocatedBlock) -> bool {
+    pub fn has(&self, location: &LocatedBlock) -> bool {
         self.has_pipeline(location) || self.has_member(location)
     }
 
     /// Whether the block's container or pipeline is excluded, regardless of its datanodes.
-    pub(super) fn has_pipeline(&self, location: &LocatedBlock) -> bool {
+    pub fn has_pipeline(&self, location: &LocatedBlock) -> bool {
         let lists = self.lists.lock();
         is_unexpired(lists.containers.get(&location.container))
             || is_unexpired(lists.pipelines.get(&location.pipeline))
@@ -101,7 +101,7 @@ impl ExcludeList {
     }
 
     /// Returns the list for an allocation request, or `None` if it is empty.
-    pub(super) fn list(&self) -> Option<ExcludeListProto> {
+    pub fn list(&self) -> Option<ExcludeListProto> {
         let mut lists = self.lists.lock();
         let mut datanodes = current(&mut lists.datanodes);
         let silent = lists.late.iter().filter(|(_, late)| late.is_unresponsive());

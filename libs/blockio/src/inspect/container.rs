@@ -11,38 +11,36 @@ use ozone_proto::hdds::datanode::container_command_response_proto::Body as Reply
 use ozone_proto::hdds::datanode::{ContainerCommandRequestProto as Request, Type};
 use tokio::time::Instant;
 
-use super::block_location::Member;
-use super::node::Lane;
-use super::{Data, DataEnv};
-use crate::{ClientError, Result};
+use crate::datanodes::Datanodes;
+use crate::datanodes::streams::Lane;
+use crate::error::{BlockError, Result};
+use crate::location::Member;
 
 /// A container on one datanode. Calls fail at once while the datanode is stalled.
 #[derive(Debug)]
 pub struct ContainerReplica {
-    env: Arc<DataEnv>,
+    datanodes: Arc<Datanodes>,
     datanode: DatanodeDetailsProto,
     container: u64,
     token: String,
 }
 
-impl Data {
+impl ContainerReplica {
     /// Returns a handle of a replica. `token` must grant reads of the whole container.
-    pub fn container_replica(
-        &self,
+    pub fn new(
+        datanodes: Arc<Datanodes>,
         datanode: DatanodeDetailsProto,
         container: u64,
         token: &str,
-    ) -> ContainerReplica {
-        ContainerReplica {
-            env: self.env.clone(),
+    ) -> Self {
+        Self {
+            datanodes,
             datanode,
             container,
             token: token.to_owned(),
         }
     }
-}
 
-impl ContainerReplica {
     /// Returns the datanode that is asked.
     pub fn datanode(&self) -> &DatanodeDetailsProto {
         &self.datanode
@@ -82,8 +80,8 @@ impl ContainerReplica {
     }
 
     async fn call(&self, kind: Type, body: Body) -> Result<Option<Reply>> {
-        let (nodes, member) = (&self.env.nodes, &Member::new(&self.datanode)?);
-        let unavailable = |reason: &str| ClientError::unavailable(self.to_string(), reason);
+        let (nodes, member) = (&self.datanodes.streams, &Member::new(&self.datanode)?);
+        let unavailable = |reason: &str| BlockError::unavailable(self.to_string(), reason);
         let liveness = nodes
             .liveness(member)
             .ok_or_else(|| unavailable("invalid address"))?;
@@ -94,7 +92,7 @@ impl ContainerReplica {
             body: Some(body),
             ..Default::default()
         };
-        let timeout = self.env.config.read_timeout;
+        let timeout = self.datanodes.config.read_timeout;
         // Lazy, so that no requests pile up for a stalled datanode.
         let send = async {
             nodes
@@ -109,8 +107,8 @@ impl ContainerReplica {
         }
     }
 
-    fn mismatch(&self) -> ClientError {
-        ClientError::protocol(self.to_string(), "the reply does not match the request")
+    fn mismatch(&self) -> BlockError {
+        BlockError::protocol(self.to_string(), "the reply does not match the request")
     }
 }
 

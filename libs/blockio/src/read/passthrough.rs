@@ -15,12 +15,11 @@ use futures::future::BoxFuture;
 use ozone_proto::local::{Detach, LocalRequest, Release, Share, local_request::Body};
 use ozone_proto::namespace::{BlockSource, Extent, extent::Source};
 
-use super::{LocalDatanode, LocalReply, SHARE_TIMEOUT};
-use crate::data::DataEnv;
-use crate::data::extent_map::{BlockRange, Piece};
-use crate::data::reader::FileReader;
-use crate::data::replica;
-use crate::{ClientError, Result};
+use super::replicas;
+use crate::datanodes::Datanodes;
+use crate::datanodes::local::{LocalDatanode, LocalReply, SHARE_TIMEOUT};
+use crate::error::{BlockError, Result};
+use crate::location::BlockRange;
 
 /// Minimum file size for passthrough, in bytes.
 pub const MIN_PASSTHROUGH_SIZE: u64 = 1 << 20;
@@ -50,40 +49,26 @@ pub enum ShareOutcome {
     Unavailable,
 }
 
-impl FileReader {
-    /// Requests a backing file. The file must consist of one unencrypted block with a replica on this host.
-    pub fn backing_file(&self) -> BoxFuture<'_, Result<ShareOutcome>> {
-        Box::pin(async move {
-            let Some(range) = whole_block(self.all_pieces().await?) else {
-                return Ok(ShareOutcome::Unavailable);
-            };
-            let env = self.env().clone();
-            let outcome = blocking(move || Ok(request_backing_file(&env, &range)));
-            // After the timeout, the caller falls back to ordinary reads.
-            let in_time = tokio::time::timeout(FALLBACK_TIMEOUT, outcome).await;
-            in_time.unwrap_or(Ok(ShareOutcome::Unavailable))
-        })
+/// Requests a backing file, and gives up in time for the caller to fall back to ordinary reads.
+pub(super) async fn share(datanodes: Arc<Datanodes>, range: BlockRange) -> Result<ShareOutcome> {
+    if range.offset != 0 || range.secret.is_some() {
+        return Ok(ShareOutcome::Unavailable);
     }
-}
-
-/// Returns the block range if a block starts with exactly the content of the file.
-fn whole_block(mut pieces: Vec<Piece>) -> Option<BlockRange> {
-    let (Some(Piece::Block(range)), true) = (pieces.pop(), pieces.is_empty()) else {
-        return None;
-    };
-    (range.offset == 0 && range.secret.is_none()).then_some(range)
+    let outcome = blocking(move || Ok(request_backing_file(&datanodes, &range)));
+    let in_time = tokio::time::timeout(FALLBACK_TIMEOUT, outcome).await;
+    in_time.unwrap_or(Ok(ShareOutcome::Unavailable))
 }
 
 /// Tries the block's datanodes in the same order as reads do.
-fn request_backing_file(env: &DataEnv, range: &BlockRange) -> ShareOutcome {
+fn request_backing_file(datanodes: &Datanodes, range: &BlockRange) -> ShareOutcome {
     let location = &range.location;
     let mut outcome = ShareOutcome::Unavailable;
-    for member in replica::order(env, range) {
-        let datanode = env.local_datanodes.get(&member.uuid);
+    for member in replicas::order(datanodes, range) {
+        let datanode = datanodes.local.get(&member.uuid);
         let share = Share {
             length: range.length,
             bcsid: range.bcsid,
-            verified: env.verified.has_all(&member.uuid, range),
+            verified: datanodes.verified.has_all(&member.uuid, range),
         };
         let request = location.local_request(Body::Share(share));
         match datanode.call_if_idle(&request, SHARE_TIMEOUT) {
@@ -155,7 +140,7 @@ impl SharedBlockFile {
 
     fn detach_blocking(&self) -> Result<File> {
         let failed =
-            |error: io::Error| ClientError::unavailable(self.description(), error.to_string());
+            |error: io::Error| BlockError::unavailable(self.description(), error.to_string());
         // An unlinked file no longer belongs to the datanode.
         if self.file.metadata().map_err(failed)?.nlink() > 0 {
             self.move_block()?;
@@ -168,7 +153,7 @@ impl SharedBlockFile {
     /// Makes the datanode move the block to a new file.
     fn move_block(&self) -> Result<()> {
         let failed =
-            |error: io::Error| ClientError::unavailable(self.description(), error.to_string());
+            |error: io::Error| BlockError::unavailable(self.description(), error.to_string());
         let detach = self.request_with(Body::Detach(Detach {}));
         if let Ok(LocalReply::Done(_)) = self.datanode.call(&detach, DETACH_TIMEOUT) {
             return Ok(());
@@ -182,7 +167,7 @@ impl SharedBlockFile {
         {
             LocalReply::Done(_) => Ok(()),
             LocalReply::Refused { reason, .. } => {
-                Err(ClientError::unavailable(self.description(), reason))
+                Err(BlockError::unavailable(self.description(), reason))
             }
         }
     }
@@ -190,7 +175,7 @@ impl SharedBlockFile {
     /// Requests the file again, and checks that it is the same one.
     fn renew(&self) -> Result<()> {
         let failed =
-            |error: io::Error| ClientError::unavailable(self.description(), error.to_string());
+            |error: io::Error| BlockError::unavailable(self.description(), error.to_string());
         let mut request = self.request.clone();
         if let Some(Body::Share(share)) = &mut request.body {
             share.verified = true;
@@ -202,19 +187,19 @@ impl SharedBlockFile {
         {
             LocalReply::Done(Some(file)) => file,
             LocalReply::Done(None) => {
-                return Err(ClientError::protocol(
+                return Err(BlockError::protocol(
                     self.description(),
                     "no file descriptor received",
                 ));
             }
             LocalReply::Refused { reason, .. } => {
-                return Err(ClientError::unavailable(self.description(), reason));
+                return Err(BlockError::unavailable(self.description(), reason));
             }
         };
         let identity = |file: &File| file.metadata().map(|m| (m.dev(), m.ino()));
         match identity(&file).map_err(failed)? == identity(&self.file).map_err(failed)? {
             true => Ok(()),
-            false => Err(ClientError::unavailable(
+            false => Err(BlockError::unavailable(
                 self.description(),
                 "the block has moved to another file",
             )),
@@ -233,7 +218,7 @@ impl SharedBlockFile {
         let (container, local) = (self.request.container, self.request.local);
         format!(
             "file of block {container}:{local} of datanode {}",
-            self.datanode.uuid
+            self.datanode.uuid()
         )
     }
 }
@@ -261,7 +246,7 @@ impl SharedBlockFile {
         );
         move || {
             // A closed connection has released the file already.
-            if datanode.client.lock().is_some()
+            if datanode.is_connected()
                 && let Err(error) = datanode.call(&request, SHARE_TIMEOUT)
             {
                 tracing::debug!(%error, "cannot release a backing file");
@@ -288,7 +273,7 @@ async fn blocking<T: Send + 'static>(
 ) -> Result<T> {
     let done = tokio::task::spawn_blocking(work).await;
     done.unwrap_or_else(|error| {
-        Err(ClientError::unavailable(
+        Err(BlockError::unavailable(
             "client worker thread",
             error.to_string(),
         ))

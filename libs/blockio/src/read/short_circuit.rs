@@ -16,10 +16,10 @@ use rustix::buffer::spare_capacity;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
-use super::LocalReply;
-use crate::data::DataEnv;
-use crate::data::block_location::{LocatedBlock, Member};
-use crate::data::extent_map::BlockRange;
+use crate::datanodes::Datanodes;
+use crate::datanodes::local::LocalReply;
+use crate::location::BlockRange;
+use crate::location::{LocatedBlock, Member};
 
 /// Shorter ranges are read over the network, which is cheaper than requesting the file.
 const MIN_READ_BYTES: u64 = 256 << 10;
@@ -35,7 +35,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// A reader's cache of local block files.
 #[derive(Debug, Default)]
-pub(in crate::data) struct LocalFileCache {
+pub(super) struct LocalFileCache {
     cached: Mutex<VecDeque<CacheEntry>>,
     /// Prevents concurrent reads from requesting the same file.
     fetch_lock: tokio::sync::Mutex<()>,
@@ -58,7 +58,7 @@ enum LocalReplica {
 
 /// An open block file.
 #[derive(Debug)]
-pub(in crate::data) struct ReplicaFile {
+pub(super) struct ReplicaFile {
     /// The datanode that owns the file.
     uuid: String,
     file: File,
@@ -67,9 +67,9 @@ pub(in crate::data) struct ReplicaFile {
 
 impl LocalFileCache {
     /// Returns the block file if this host has a replica and the range is long enough.
-    pub(in crate::data) async fn file(
+    pub(super) async fn file(
         &self,
-        env: &Arc<DataEnv>,
+        datanodes: &Arc<Datanodes>,
         range: &BlockRange,
     ) -> Option<Arc<ReplicaFile>> {
         if range.length < MIN_READ_BYTES {
@@ -78,7 +78,7 @@ impl LocalFileCache {
         if let Some(replica) = self.cached(&range.location) {
             return replica.file();
         }
-        match tokio::time::timeout(FALLBACK_TIMEOUT, self.find(env, range)).await {
+        match tokio::time::timeout(FALLBACK_TIMEOUT, self.find(datanodes, range)).await {
             Ok(replica) => replica.file(),
             Err(_) => {
                 self.back_off(range);
@@ -87,25 +87,25 @@ impl LocalFileCache {
         }
     }
 
-    async fn find(&self, env: &Arc<DataEnv>, range: &BlockRange) -> LocalReplica {
+    async fn find(&self, datanodes: &Arc<Datanodes>, range: &BlockRange) -> LocalReplica {
         let _guard = self.fetch_lock.lock().await;
         if let Some(replica) = self.cached(&range.location) {
             return replica;
         }
-        let (env, wanted) = (env.clone(), range.clone());
-        let replica = tokio::task::spawn_blocking(move || open(&env, &wanted)).await;
+        let (datanodes, wanted) = (datanodes.clone(), range.clone());
+        let replica = tokio::task::spawn_blocking(move || open(&datanodes, &wanted)).await;
         let replica = replica.unwrap_or(LocalReplica::Unavailable);
         self.insert(&range.location, replica.clone());
         replica
     }
 
     /// Stops using a block file that failed verification.
-    pub(in crate::data) fn disable(&self, range: &BlockRange) {
+    pub(super) fn disable(&self, range: &BlockRange) {
         self.insert(&range.location, LocalReplica::Unavailable);
     }
 
     /// Stops using a block file for [`RETRY_DELAY`], because its datanode failed or is slow.
-    pub(in crate::data) fn back_off(&self, range: &BlockRange) {
+    pub(super) fn back_off(&self, range: &BlockRange) {
         self.insert(
             &range.location,
             LocalReplica::RetryAt(Instant::now() + RETRY_DELAY),
@@ -113,7 +113,7 @@ impl LocalFileCache {
     }
 
     /// Closes the files.
-    pub(in crate::data) fn close(&self) {
+    pub(super) fn close(&self) {
         self.cached.lock().clear();
     }
 
@@ -152,20 +152,20 @@ fn block(location: &LocatedBlock) -> (u64, u64) {
 }
 
 /// Requests the file from each datanode of the block. Blocks the thread.
-fn open(env: &DataEnv, range: &BlockRange) -> LocalReplica {
+fn open(datanodes: &Datanodes, range: &BlockRange) -> LocalReplica {
     let location = &range.location;
     let mut replica = LocalReplica::Unavailable;
     for member in &location.members {
-        if env.exclude_list.has_datanode(&member.uuid) {
+        if datanodes.exclude_list.has_datanode(&member.uuid) {
             replica = LocalReplica::RetryAt(Instant::now() + RETRY_DELAY);
             continue;
         }
-        let Ok(permit) = env.files.clone().try_acquire_owned() else {
+        let Ok(permit) = datanodes.files.clone().try_acquire_owned() else {
             return LocalReplica::RetryAt(Instant::now() + RETRY_DELAY);
         };
         let request = location.local_request(Body::OpenForRead(OpenForRead {}));
-        match env
-            .local_datanodes
+        match datanodes
+            .local
             .get(&member.uuid)
             .request_file(&request, OPEN_TIMEOUT)
         {
@@ -193,12 +193,12 @@ fn open(env: &DataEnv, range: &BlockRange) -> LocalReplica {
 }
 
 impl ReplicaFile {
-    pub(in crate::data) fn belongs_to(&self, member: &Member) -> bool {
+    pub(super) fn belongs_to(&self, member: &Member) -> bool {
         self.uuid == member.uuid
     }
 
     /// Reads exactly `length` bytes.
-    pub(in crate::data) fn read(&self, offset: u64, length: usize) -> io::Result<Bytes> {
+    pub(super) fn read(&self, offset: u64, length: usize) -> io::Result<Bytes> {
         let mut data: Vec<u8> = Vec::with_capacity(length);
         while data.len() < length {
             let at = offset + data.len() as u64;

@@ -7,12 +7,12 @@ use ozone_proto::hdds::datanode::{
 };
 use ozone_proto::namespace::{BlockSource, Extent, extent::Source};
 
-use super::{DurableExtent, OpenBlock, SentChunk};
-use crate::data::block_location::LocatedBlock;
-use crate::data::chunk_builder::Chunk;
-use crate::data::node::{Lane, PendingCall};
+use super::{DurableExtent, PipelineWriter, SentChunk};
+use crate::datanodes::streams::{Lane, PendingCall};
+use crate::location::LocatedBlock;
+use crate::write::chunk_builder::Chunk;
 
-impl OpenBlock {
+impl PipelineWriter {
     /// Sends a `WriteChunk`, to be forwarded to all other live members.
     pub(super) fn start_chunk(&self, chunk: &Chunk, offset: u64) -> PendingCall {
         let live =
@@ -77,9 +77,9 @@ impl OpenBlock {
             ..Default::default()
         };
         let member = &self.location.members[member];
-        self.env
-            .nodes
-            .start(member, lane, request, self.env.config.write_timeout)
+        self.datanodes
+            .streams
+            .start(member, lane, request, self.datanodes.config.write_timeout)
     }
 
     fn chunk_info(&self, chunk: &Chunk, offset: u64) -> ChunkInfo {

@@ -27,8 +27,8 @@ use tokio::time::Instant;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::transport::Channel;
 
-use super::block_location::Member;
-use crate::{ClientError, Result};
+use crate::error::{BlockError, Result};
+use crate::location::Member;
 
 /// Interval between probes for a live quorum.
 const QUORUM_PROBE_INTERVAL: Duration = Duration::from_millis(500);
@@ -38,7 +38,7 @@ type ResponseSender = UnboundedSender<Result<Response, String>>;
 
 /// The kind of traffic on a stream.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Lane {
+pub(crate) enum Lane {
     /// `WriteChunk`.
     Write = 0,
     /// Commands without data.
@@ -49,7 +49,7 @@ pub(super) enum Lane {
 
 /// Connections to all datanodes that this client has used.
 #[derive(Debug)]
-pub(super) struct Datanodes {
+pub(crate) struct Streams {
     nodes: DashMap<Arc<str>, Arc<Node>>,
     last_call: AtomicU64,
     client_id: Bytes,
@@ -76,7 +76,7 @@ struct PendingCalls(Mutex<Option<HashMap<u64, ResponseSender>>>);
 
 /// An in-flight request. Dropping it discards further responses.
 #[derive(Debug)]
-pub(super) struct PendingCall {
+pub(crate) struct PendingCall {
     responses: UnboundedReceiver<Result<Response, String>>,
     waiting: Option<(Arc<PendingCalls>, u64)>,
     /// `None` if there is no connection.
@@ -86,8 +86,8 @@ pub(super) struct PendingCall {
     timeout: Duration,
 }
 
-impl Datanodes {
-    pub(super) fn new(channels: Arc<Channels>) -> Self {
+impl Streams {
+    pub(crate) fn new(channels: Arc<Channels>) -> Self {
         Self {
             nodes: DashMap::new(),
             last_call: AtomicU64::new(0),
@@ -97,7 +97,7 @@ impl Datanodes {
     }
 
     /// Sends a request. The returned handle reports all errors, including those of the connection.
-    pub(super) fn start(
+    pub(crate) fn start(
         &self,
         to: &Member,
         lane: Lane,
@@ -130,7 +130,7 @@ impl Datanodes {
     }
 
     /// Returns the datanode's liveness probe, or `None` if its address is invalid.
-    pub(super) fn liveness(&self, member: &Member) -> Option<Arc<Liveness>> {
+    pub(crate) fn liveness(&self, member: &Member) -> Option<Arc<Liveness>> {
         let node = self.node(&member.address).ok()?;
         Some(node.liveness.clone())
     }
@@ -140,7 +140,7 @@ impl Datanodes {
             return Ok(node.clone());
         }
         let bad =
-            |error: ChannelError| ClientError::unavailable(address.to_string(), error.to_string());
+            |error: ChannelError| BlockError::unavailable(address.to_string(), error.to_string());
         let channel = self.channels.get(address).map_err(bad)?;
         let liveness = self.channels.liveness(address).map_err(bad)?;
         let stub = Stub::new(channel)
@@ -240,22 +240,18 @@ impl PendingCalls {
 
 impl PendingCall {
     /// Returns the next response without checking its result code. Cancel safe.
-    pub(super) async fn next(&mut self) -> Result<Response> {
+    pub(crate) async fn next(&mut self) -> Result<Response> {
         match tokio::time::timeout_at(self.deadline, self.responses.recv()).await {
             Ok(Some(Ok(response))) => Ok(response),
             Ok(Some(Err(reason))) => Err(self.broken(reason)),
             Ok(None) => Err(self.broken("the stream was closed".into())),
-            Err(_) => Err(ClientError::Timeout {
-                what: format!("datanode {}", self.address),
-                after_ms: u64::try_from(self.timeout.as_millis()).unwrap_or(u64::MAX),
-                reason: "no response".into(),
-            }),
+            Err(_) => Err(BlockError::no_response(&self.address, self.timeout)),
         }
     }
 
     /// Like [`next`](Self::next), but fails early if the datanode is stalled while a quorum of `members` is live.
     /// Cancel safe.
-    pub(super) async fn next_unless_stalled(
+    pub(crate) async fn next_unless_stalled(
         &mut self,
         members: &[Arc<Liveness>],
     ) -> Result<Response> {
@@ -284,16 +280,16 @@ impl PendingCall {
     }
 
     /// Returns the next response, and fails unless its result code is `SUCCESS`.
-    pub(super) async fn next_ok(&mut self) -> Result<Response> {
+    pub(crate) async fn next_ok(&mut self) -> Result<Response> {
         let response = self.next().await?;
         self.check_result(response)
     }
 
     /// Converts a result code other than `SUCCESS` to an error.
-    pub(super) fn check_result(&self, response: Response) -> Result<Response> {
+    pub(crate) fn check_result(&self, response: Response) -> Result<Response> {
         match response.result() {
             Code::Success => Ok(response),
-            result => Err(ClientError::Datanode {
+            result => Err(BlockError::Datanode {
                 result,
                 message: response.message.unwrap_or_default(),
                 node: self.address.to_string(),
@@ -301,12 +297,12 @@ impl PendingCall {
         }
     }
 
-    pub(super) fn address(&self) -> &str {
+    pub(crate) fn address(&self) -> &str {
         &self.address
     }
 
-    fn broken(&self, reason: String) -> ClientError {
-        ClientError::unavailable(format!("datanode {}", self.address), reason)
+    fn broken(&self, reason: String) -> BlockError {
+        BlockError::unavailable(format!("datanode {}", self.address), reason)
     }
 }
 

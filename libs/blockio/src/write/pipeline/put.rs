@@ -5,9 +5,9 @@ use ozone_proto::hdds::datanode::{ContainerCommandResponseProto as Response, Res
 use std::time::Duration;
 use tokio::time::Instant;
 
-use super::{ChunkState, OpenBlock, Progress, requests};
-use crate::ClientError;
-use crate::data::node::PendingCall;
+use super::{ChunkState, PipelineWriter, Progress, requests};
+use crate::datanodes::streams::PendingCall;
+use crate::error::BlockError;
 
 /// Stored but uncommitted bytes that trigger a `PutBlock` without a flush.
 const PUT_THRESHOLD: usize = 16 << 20;
@@ -33,9 +33,9 @@ pub(super) enum PutState {
     RetryAt(Instant),
 }
 
-impl OpenBlock {
+impl PipelineWriter {
     /// Sends a `PutBlock` once enough bytes are stored. With `all`, also once every chunk is stored.
-    pub(in crate::data) fn put_if_due(&mut self, all: bool) {
+    pub(crate) fn put_if_due(&mut self, all: bool) {
         if self.put.is_some() {
             return;
         }
@@ -47,7 +47,7 @@ impl OpenBlock {
             stored.fold((0, 0), |(n, b), sent| (n + 1, b + sent.chunk.data.len()));
         let complete = chunks == self.uncommitted.len() && (all || self.full);
         if chunks == 0
-            || !(complete || bytes >= PUT_THRESHOLD.min(self.env.config.write_window / 2))
+            || !(complete || bytes >= PUT_THRESHOLD.min(self.datanodes.config.write_window / 2))
         {
             return;
         }
@@ -84,7 +84,7 @@ impl OpenBlock {
             .block_id
             .block_commit_sequence_id();
         let member = &self.location.members[self.leader];
-        self.env.exclude_list.remove_datanode(&member.uuid);
+        self.datanodes.exclude_list.remove_datanode(&member.uuid);
         let location = self.location.clone();
         let durable = self.uncommitted.drain(..put.chunks);
         Progress::Durable(
@@ -94,9 +94,9 @@ impl OpenBlock {
         )
     }
 
-    pub(super) fn put_failed(&mut self, error: ClientError) -> Progress {
+    pub(super) fn put_failed(&mut self, error: BlockError) -> Progress {
         // The datanode may have reopened the block file.
-        if let ClientError::Datanode { result, .. } = &error
+        if let BlockError::Datanode { result, .. } = &error
             && *result == Code::ChunkFileInconsistency
             && self.fall_back_to_network()
         {
@@ -118,10 +118,12 @@ impl OpenBlock {
         let Some(put) = &mut self.put else {
             return Progress::Stored;
         };
-        if put.since.elapsed() > self.env.config.write_timeout {
-            self.env.exclude_list.add_pipeline(&self.location.pipeline);
+        if put.since.elapsed() > self.datanodes.config.write_timeout {
+            self.datanodes
+                .exclude_list
+                .add_pipeline(&self.location.pipeline);
             let reason = "the pipeline has no leader";
-            return Progress::Failed(ClientError::unavailable(self.description(), reason));
+            return Progress::Failed(BlockError::unavailable(self.description(), reason));
         }
         let known =
             suggested.filter(|index| *index != self.leader && put.redirects < self.dead.len());

@@ -6,8 +6,8 @@ use std::collections::HashMap;
 use ozone_common::coverage::Coverage;
 use parking_lot::Mutex;
 
-use super::block_location::LocatedBlock;
-use super::extent_map::BlockRange;
+use crate::location::BlockRange;
+use crate::location::LocatedBlock;
 
 /// Maximum tracked replicas. One more evicts all entries.
 const MAX_REPLICAS: usize = 256;
@@ -16,11 +16,11 @@ const MAX_REPLICAS: usize = 256;
 type Replica = (String, u64, u64);
 
 #[derive(Debug, Default)]
-pub(super) struct VerifiedRanges(Mutex<HashMap<Replica, Coverage>>);
+pub(crate) struct VerifiedRanges(Mutex<HashMap<Replica, Coverage>>);
 
 impl VerifiedRanges {
     /// Records that a range from the datanode `uuid` matched its checksums.
-    pub(super) fn record(&self, uuid: &str, range: &BlockRange) {
+    pub(crate) fn record(&self, uuid: &str, range: &BlockRange) {
         let (mut replicas, replica) = (self.0.lock(), replica(uuid, &range.location));
         if replicas.len() >= MAX_REPLICAS && !replicas.contains_key(&replica) {
             replicas.clear();
@@ -30,12 +30,12 @@ impl VerifiedRanges {
     }
 
     /// Removes the entry of a corrupt replica.
-    pub(super) fn invalidate(&self, uuid: &str, range: &BlockRange) {
+    pub(crate) fn invalidate(&self, uuid: &str, range: &BlockRange) {
         self.0.lock().remove(&replica(uuid, &range.location));
     }
 
     /// Whether all of a block was verified on that datanode.
-    pub(super) fn has_all(&self, uuid: &str, block: &BlockRange) -> bool {
+    pub(crate) fn has_all(&self, uuid: &str, block: &BlockRange) -> bool {
         let replicas = self.0.lock();
         let coverage = replicas.get(&replica(uuid, &block.location));
         coverage.is_some_and(|coverage| coverage.covers(block.length))

@@ -13,13 +13,13 @@ use ozone_proto::local::{LocalRequest, OpenForWrite, local_request::Body};
 use tokio::sync::Semaphore;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{LocalDatanode, LocalReply, SHARE_TIMEOUT};
-use crate::data::DataEnv;
-use crate::data::block_location::LocatedBlock;
+use crate::datanodes::Datanodes;
+use crate::datanodes::local::{LocalDatanode, LocalReply, SHARE_TIMEOUT};
+use crate::location::LocatedBlock;
 
 /// How the next chunks of a block are written.
 #[derive(Debug)]
-pub(in crate::data) enum ShortCircuit {
+pub(super) enum ShortCircuit {
     /// Over the network. The block file may be requested later.
     NotRequested,
     Requested(AbortOnDropHandle<io::Result<Arc<WritableBlockFile>>>),
@@ -31,17 +31,17 @@ pub(in crate::data) enum ShortCircuit {
 
 /// A block file that this client may write to.
 #[derive(Debug)]
-pub(in crate::data) struct WritableBlockFile {
+pub(super) struct WritableBlockFile {
     file: Arc<dyn DiskFile>,
     /// Serializes the writes.
     write_lock: Arc<Semaphore>,
 }
 
 /// A running short-circuit write of one chunk.
-pub(in crate::data) type LocalWrite = AbortOnDropHandle<io::Result<()>>;
+pub(super) type LocalWrite = AbortOnDropHandle<io::Result<()>>;
 
 impl ShortCircuit {
-    pub(in crate::data) fn new(location: &LocatedBlock) -> Self {
+    pub(super) fn new(location: &LocatedBlock) -> Self {
         match location.members.len() {
             1 => Self::NotRequested,
             _ => Self::Never,
@@ -49,21 +49,21 @@ impl ShortCircuit {
     }
 
     /// Whether to request the file now that the block has `length` bytes.
-    pub(in crate::data) fn is_due(&self, length: u64) -> bool {
+    pub(super) fn is_due(&self, length: u64) -> bool {
         matches!(self, Self::NotRequested)
             && length >= UNCACHED_WRITE_OFFSET
             && is_direct_io_aligned(length, 0)
     }
 
     /// Requests the block file if that is due, and waits for the reply. Cancel safe.
-    pub(in crate::data) async fn prepare(
+    pub(super) async fn prepare(
         &mut self,
-        env: &DataEnv,
+        datanodes: &Datanodes,
         location: &LocatedBlock,
         length: u64,
     ) {
         if self.is_due(length) {
-            *self = Self::start_request(env, location);
+            *self = Self::start_request(datanodes, location);
         }
         if let Self::Requested(task) = self {
             *self = match task.await {
@@ -81,8 +81,8 @@ impl ShortCircuit {
         }
     }
 
-    fn start_request(env: &DataEnv, location: &LocatedBlock) -> Self {
-        let datanode = env.local_datanodes.get(&location.members[0].uuid);
+    fn start_request(datanodes: &Datanodes, location: &LocatedBlock) -> Self {
+        let datanode = datanodes.local.get(&location.members[0].uuid);
         let request = location.local_request(Body::OpenForWrite(OpenForWrite {}));
         let task =
             tokio::task::spawn_blocking(move || WritableBlockFile::open(&datanode, &request));
@@ -90,7 +90,7 @@ impl ShortCircuit {
     }
 
     /// Returns the file for the next chunk, if the short circuit is active.
-    pub(in crate::data) fn file(&self) -> Option<&Arc<WritableBlockFile>> {
+    pub(super) fn file(&self) -> Option<&Arc<WritableBlockFile>> {
         match self {
             Self::InPlace(file) => Some(file),
             _ => None,
@@ -98,7 +98,7 @@ impl ShortCircuit {
     }
 
     /// Releases the file, so that the datanode may close it.
-    pub(in crate::data) fn end(&mut self) {
+    pub(super) fn end(&mut self) {
         if !matches!(self, Self::Never) {
             *self = Self::NotRequested;
         }
@@ -118,7 +118,7 @@ impl WritableBlockFile {
     }
 
     /// Starts to write a chunk. The write fails with `Interrupted` if the file is released first.
-    pub(in crate::data) fn start_write(self: &Arc<Self>, data: Bytes, offset: u64) -> LocalWrite {
+    pub(super) fn start_write(self: &Arc<Self>, data: Bytes, offset: u64) -> LocalWrite {
         let (file, write_lock) = (Arc::downgrade(self), self.write_lock.clone());
         AbortOnDropHandle::new(tokio::spawn(async move {
             let permit = write_lock.acquire_owned().await.map_err(io::Error::other)?;

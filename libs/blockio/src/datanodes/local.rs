@@ -1,10 +1,6 @@
 //! Direct access to block files on this host. A datanode passes their descriptors over its short-circuit socket
 //! (docs/adr/0005).
 
-pub(super) mod passthrough;
-pub(super) mod read;
-pub(super) mod write;
-
 use std::fs::File;
 use std::io;
 use std::sync::Arc;
@@ -16,16 +12,16 @@ use ozone_rpc::local::LocalClient;
 use parking_lot::Mutex;
 
 /// Timeout for a datanode to share or release a block file.
-const SHARE_TIMEOUT: Duration = Duration::from_secs(2);
+pub(crate) const SHARE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum wait for a connection that another request is using.
 const BUSY_TIMEOUT: Duration = Duration::from_millis(10);
 
 /// Short-circuit connections by datanode UUID. Each is opened on first use.
 #[derive(Debug, Default)]
-pub(super) struct LocalDatanodes(DashMap<String, Arc<LocalDatanode>>);
+pub(crate) struct LocalDatanodes(DashMap<String, Arc<LocalDatanode>>);
 
 #[derive(Debug)]
-pub(super) struct LocalDatanode {
+pub(crate) struct LocalDatanode {
     uuid: String,
     client: Mutex<Option<LocalClient>>,
     /// A second connection for files that the datanode does not track, so that its failure releases no backing file.
@@ -34,13 +30,13 @@ pub(super) struct LocalDatanode {
 
 /// A datanode's reply on the short-circuit socket.
 #[derive(Debug)]
-pub(super) enum LocalReply {
+pub(crate) enum LocalReply {
     Done(Option<File>),
     Refused { reason: String, unverified: bool },
 }
 
 impl LocalDatanodes {
-    pub(super) fn get(&self, uuid: &str) -> Arc<LocalDatanode> {
+    pub(crate) fn get(&self, uuid: &str) -> Arc<LocalDatanode> {
         let datanode = self.0.entry(uuid.to_owned()).or_insert_with(|| {
             Arc::new(LocalDatanode {
                 uuid: uuid.to_owned(),
@@ -53,18 +49,31 @@ impl LocalDatanodes {
 }
 
 impl LocalDatanode {
+    pub(crate) fn uuid(&self) -> &str {
+        &self.uuid
+    }
+
+    /// Whether the connection for backing files is open. Blocks while it is in use.
+    pub(crate) fn is_connected(&self) -> bool {
+        self.client.lock().is_some()
+    }
+
     /// Sends a request and blocks until the reply. Fails if the datanode is not running on this host.
-    fn call(&self, request: &LocalRequest, timeout: Duration) -> io::Result<LocalReply> {
+    pub(crate) fn call(&self, request: &LocalRequest, timeout: Duration) -> io::Result<LocalReply> {
         call(&mut self.client.lock(), &self.uuid, request, timeout)
     }
 
     /// Like [`call`](Self::call), but fails with `ResourceBusy` while the connection is in use.
-    fn call_if_idle(&self, request: &LocalRequest, timeout: Duration) -> io::Result<LocalReply> {
+    pub(crate) fn call_if_idle(
+        &self,
+        request: &LocalRequest,
+        timeout: Duration,
+    ) -> io::Result<LocalReply> {
         self.try_call(&self.client, request, timeout)
     }
 
     /// Requests a file that the datanode does not track. Fails with `ResourceBusy` during another such request.
-    pub(super) fn request_file(
+    pub(crate) fn request_file(
         &self,
         request: &LocalRequest,
         timeout: Duration,

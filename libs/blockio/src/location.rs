@@ -2,38 +2,41 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use ozone_proto::address::CLIENT_PORT;
 use ozone_proto::hdds::DatanodeDetailsProto;
 use ozone_proto::hdds::datanode::DatanodeBlockId;
 use ozone_proto::local::{LocalRequest, local_request::Body};
-use ozone_proto::namespace::{BlockLocation, BlockSource};
+use ozone_proto::namespace::{BlockLocation, BlockSource, Secret};
 
-use crate::{ClientError, Result};
+use crate::buffers::apply_secret;
+use crate::error::{BlockError, Result};
 
 /// A datanode of a pipeline.
 #[derive(Debug, Clone)]
-pub(super) struct Member {
-    pub(super) uuid: String,
+pub(crate) struct Member {
+    pub(crate) uuid: String,
     /// `host:port` of its block service.
-    pub(super) address: Arc<str>,
-    pub(super) details: DatanodeDetailsProto,
+    pub(crate) address: Arc<str>,
+    pub(crate) details: DatanodeDetailsProto,
 }
 
 /// A block and its pipeline. Members are in the order in which writes try them, leader first.
 #[derive(Debug)]
-pub(super) struct LocatedBlock {
-    pub(super) container: u64,
-    pub(super) local: u64,
-    pub(super) pipeline: String,
-    pub(super) token: String,
-    pub(super) members: Vec<Member>,
+pub struct LocatedBlock {
+    pub(crate) container: u64,
+    pub(crate) local: u64,
+    pub(crate) pipeline: String,
+    pub(crate) token: String,
+    pub(crate) members: Vec<Member>,
 }
 
 impl LocatedBlock {
-    pub(super) fn new(location: &BlockLocation) -> Result<Self> {
+    /// Fails unless the location has a pipeline whose members all have an address.
+    pub fn new(location: &BlockLocation) -> Result<Self> {
         let block = format!("{}:{}", location.container, location.local);
         let Some(pipeline) = &location.pipeline else {
-            return Err(ClientError::protocol(
+            return Err(BlockError::protocol(
                 "OM",
                 format!("block {block} has no pipeline"),
             ));
@@ -44,7 +47,7 @@ impl LocatedBlock {
             .map(Member::new)
             .collect::<Result<Vec<_>>>()?;
         if members.is_empty() {
-            return Err(ClientError::unavailable(
+            return Err(BlockError::unavailable(
                 format!("block {block}"),
                 "no replica is known",
             ));
@@ -62,7 +65,7 @@ impl LocatedBlock {
     }
 
     /// Builds a request about this block for the short-circuit socket.
-    pub(super) fn local_request(&self, body: Body) -> LocalRequest {
+    pub(crate) fn local_request(&self, body: Body) -> LocalRequest {
         LocalRequest {
             container: self.container as i64,
             local: self.local as i64,
@@ -72,15 +75,15 @@ impl LocatedBlock {
     }
 
     /// Returns the quorum size.
-    pub(super) fn quorum(&self) -> usize {
+    pub(crate) fn quorum(&self) -> usize {
         self.members.len() / 2 + 1
     }
 
-    pub(super) fn index(&self, uuid: &str) -> Option<usize> {
+    pub(crate) fn index(&self, uuid: &str) -> Option<usize> {
         self.members.iter().position(|member| member.uuid == uuid)
     }
 
-    pub(super) fn id(&self, bcsid: u64) -> DatanodeBlockId {
+    pub(crate) fn id(&self, bcsid: u64) -> DatanodeBlockId {
         DatanodeBlockId {
             container_id: self.container as i64,
             local_id: self.local as i64,
@@ -89,7 +92,8 @@ impl LocatedBlock {
         }
     }
 
-    pub(super) fn source(&self) -> BlockSource {
+    /// Returns a reference to the start of the block.
+    pub fn source(&self) -> BlockSource {
         BlockSource {
             container: self.container,
             local: self.local,
@@ -98,21 +102,50 @@ impl LocatedBlock {
     }
 
     /// `container:local`.
-    pub(super) fn name(&self) -> String {
+    pub(crate) fn name(&self) -> String {
         format!("{}:{}", self.container, self.local)
     }
 }
 
 impl Member {
-    pub(super) fn new(details: &DatanodeDetailsProto) -> Result<Self> {
+    pub(crate) fn new(details: &DatanodeDetailsProto) -> Result<Self> {
         let address = details.address(CLIENT_PORT).ok_or_else(|| {
             let what = format!("datanode {} has no {CLIENT_PORT} port", details.host_name);
-            ClientError::protocol("OM", what)
+            BlockError::protocol("OM", what)
         })?;
         Ok(Self {
             uuid: details.uuid_text(),
             address: address.into(),
             details: details.clone(),
         })
+    }
+}
+
+/// A byte range of a block.
+#[derive(Debug, Clone)]
+pub struct BlockRange {
+    /// The block.
+    pub location: Arc<LocatedBlock>,
+    /// Offset in the block, in bytes.
+    pub offset: u64,
+    /// Length in bytes.
+    pub length: u64,
+    /// Minimum block commit sequence id that a replica needs to serve the read.
+    pub bcsid: u64,
+    /// Decrypts the block, if it is encrypted.
+    pub secret: Option<Secret>,
+}
+
+impl BlockRange {
+    /// Converts the stored bytes of the whole range to the content of the file.
+    pub(crate) fn decrypt(&self, mut pieces: Vec<Bytes>) -> Vec<Bytes> {
+        if let Some(secret) = &self.secret {
+            let mut offset = self.offset;
+            for piece in &mut pieces {
+                *piece = apply_secret(secret, offset, std::mem::take(piece));
+                offset += piece.len() as u64;
+            }
+        }
+        pieces
     }
 }

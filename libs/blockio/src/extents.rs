@@ -6,13 +6,13 @@ use ozone_proto::namespace::{Extent, extent::Source};
 
 /// Disjoint extents by file offset.
 #[derive(Debug, Default)]
-pub(super) struct Overlay {
+pub(crate) struct Overlay {
     extents: BTreeMap<u64, Extent>,
 }
 
 impl Overlay {
     /// Inserts an extent, replacing the ranges that it overlaps.
-    pub(super) fn put(&mut self, extent: Extent) {
+    pub(crate) fn put(&mut self, extent: Extent) {
         if extent.length == 0 {
             return;
         }
@@ -33,7 +33,7 @@ impl Overlay {
     }
 
     /// Returns the extents in file order.
-    pub(super) fn into_extents(self) -> Vec<Extent> {
+    pub(crate) fn into_extents(self) -> Vec<Extent> {
         debug_assert!(
             self.extents
                 .values()
@@ -61,12 +61,13 @@ impl Overlay {
     }
 }
 
-pub(super) fn end_of(extent: &Extent) -> u64 {
+/// Returns the file offset after the last byte.
+pub fn end_of(extent: &Extent) -> u64 {
     extent.file_offset.saturating_add(extent.length)
 }
 
 /// Clips an extent to the file range `from..to`.
-pub(super) fn part(extent: &Extent, from: u64, to: u64) -> Option<Extent> {
+pub fn part(extent: &Extent, from: u64, to: u64) -> Option<Extent> {
     let start = extent.file_offset.max(from);
     let end = end_of(extent).min(to);
     if start >= end {

@@ -1,0 +1,43 @@
+//! Sizes and timeouts.
+
+use std::time::Duration;
+
+/// Sizes and timeouts of block reads and writes.
+#[derive(Debug, Clone)]
+pub struct BlockConfig {
+    /// Maximum block length in bytes. A sequential write stays in one block up to this length.
+    pub max_block_size: u64,
+    /// Maximum chunk length in bytes.
+    pub chunk_size: usize,
+    /// Bytes that one checksum covers.
+    pub bytes_per_checksum: u32,
+    /// Maximum bytes per writer that are not durable yet. Above this limit, writes wait (backpressure).
+    pub write_window: usize,
+    /// Timeout for a read from one replica.
+    pub read_timeout: Duration,
+    /// Delay after which a read is also sent to the next replica.
+    pub hedge_after: Duration,
+    /// Timeout for a datanode to acknowledge a write.
+    pub write_timeout: Duration,
+    /// Maximum consecutive retries without progress before a flush fails.
+    pub write_attempts: u32,
+    /// Time that a failed datanode, pipeline or container stays on the exclude list.
+    pub exclude_ttl: Duration,
+}
+
+impl Default for BlockConfig {
+    fn default() -> Self {
+        Self {
+            max_block_size: 1 << 30,
+            chunk_size: 4 << 20,
+            bytes_per_checksum: 16 << 10,
+            write_window: 32 << 20,
+            read_timeout: Duration::from_secs(30),
+            // A read can meet a paused datanode twice, and still has to end within a second.
+            hedge_after: Duration::from_millis(400),
+            write_timeout: Duration::from_secs(30),
+            write_attempts: 8,
+            exclude_ttl: Duration::from_secs(30),
+        }
+    }
+}

@@ -1,0 +1,80 @@
+//! Connections to datanodes, and their recent failures.
+
+mod exclude_list;
+pub(crate) mod local;
+pub(crate) mod streams;
+mod verified;
+
+use std::sync::Arc;
+
+use ozone_rpc::channel::Channels;
+use tokio::sync::Semaphore;
+
+use crate::config::BlockConfig;
+use crate::location::Member;
+use local::LocalDatanodes;
+use streams::Streams;
+use verified::VerifiedRanges;
+
+pub use exclude_list::ExcludeList;
+
+/// Maximum block files that are open for short-circuit reads.
+const OPEN_FILES: usize = 128;
+
+/// The datanodes as one client or server sees them. All its readers and writers share this state.
+#[derive(Debug)]
+pub struct Datanodes {
+    pub(crate) config: BlockConfig,
+    pub(crate) streams: Streams,
+    pub(crate) local: LocalDatanodes,
+    pub(crate) verified: VerifiedRanges,
+    pub(crate) exclude_list: ExcludeList,
+    /// One permit per block file that is open for short-circuit reads.
+    pub(crate) files: Arc<Semaphore>,
+}
+
+impl Datanodes {
+    /// Creates the shared state. Connections open on first use.
+    pub fn new(config: BlockConfig, channels: Arc<Channels>) -> Arc<Self> {
+        Arc::new(Self {
+            streams: Streams::new(channels),
+            local: LocalDatanodes::default(),
+            verified: VerifiedRanges::default(),
+            exclude_list: ExcludeList::new(config.exclude_ttl),
+            files: Arc::new(Semaphore::new(OPEN_FILES)),
+            config,
+        })
+    }
+
+    /// Returns the recent failures, which an allocator should avoid.
+    pub fn exclude_list(&self) -> &ExcludeList {
+        &self.exclude_list
+    }
+
+    /// Probes a datanode whose reply is late, and excludes it while it is stalled.
+    pub(crate) fn suspect_datanode(&self, member: &Member) {
+        if let Some(liveness) = self.streams.liveness(member) {
+            liveness.check();
+            self.exclude_list
+                .add_datanode_while_stalled(&member.uuid, liveness);
+        }
+    }
+
+    /// Excludes a failed datanode: until it resumes if it is stalled, otherwise for the configured time.
+    pub(crate) fn exclude_datanode(self: &Arc<Self>, member: &Member) {
+        self.exclude_list.add_datanode(&member.uuid);
+        let Some(liveness) = self.streams.liveness(member) else {
+            return;
+        };
+        let (datanodes, uuid) = (self.clone(), member.uuid.clone());
+        datanodes
+            .exclude_list
+            .add_datanode_while_stalled(&uuid, liveness.clone());
+        tokio::spawn(async move {
+            // An unreachable datanode stays excluded for the full time, because no probe reports its return.
+            if !liveness.responds().await && liveness.is_unresponsive() {
+                datanodes.exclude_list.remove_datanode(&uuid);
+            }
+        });
+    }
+}

@@ -1,0 +1,24 @@
+//! Block I/O: writes to pipelines and reads from replicas. This crate calls only datanodes, so clients and servers
+//! can both use it. The caller allocates and locates the blocks.
+//!
+//! Integrity is checked end to end. A writer computes checksums once, when it builds a chunk, and a reader verifies
+//! every byte against them.
+
+mod buffers;
+mod config;
+mod datanodes;
+mod error;
+pub mod extents;
+mod inspect;
+mod location;
+mod read;
+mod write;
+
+pub use buffers::join;
+pub use config::BlockConfig;
+pub use datanodes::{Datanodes, ExcludeList};
+pub use error::BlockError;
+pub use inspect::{BlockReplica, ContainerReplica, block_replicas};
+pub use location::{BlockRange, LocatedBlock};
+pub use read::{BlockReader, MIN_PASSTHROUGH_SIZE, ShareOutcome, SharedBlockFile, fetch_from_peer};
+pub use write::{BlockAllocator, BlockWriter, inline_extents, write_block};

@@ -1,0 +1,35 @@
+//! The source of a writer's blocks.
+
+use std::sync::Arc;
+
+use ozone_proto::namespace::BlockSource;
+
+use crate::error::BlockError;
+use crate::location::LocatedBlock;
+
+/// Supplies empty blocks of one redundancy, and keeps them allocated until the writer has finished them.
+pub trait BlockAllocator: Send + Sync {
+    /// The error of an allocation, and of the writer.
+    type Error: From<BlockError> + Send;
+
+    /// Fails if the blocks are no longer reserved, so that further writes would be lost.
+    fn check(&self) -> Result<(), Self::Error>;
+
+    /// Whether no later allocation can succeed after `error`.
+    fn is_fatal(error: &Self::Error) -> bool;
+
+    /// Returns a block to write to. Its pipeline may be excluded if there is no other.
+    fn take(&self) -> impl Future<Output = Result<Arc<LocatedBlock>, Self::Error>> + Send;
+
+    /// Returns a block that the exclude list does not affect, if one is available.
+    fn take_healthy(&self) -> impl Future<Output = Option<Arc<LocatedBlock>>> + Send;
+
+    /// Takes back an unused block.
+    fn put_back(&self, block: Arc<LocatedBlock>);
+
+    /// Releases all preallocated blocks, so that the next one comes from a container that is open now.
+    fn discard(&self);
+
+    /// Releases blocks that receive no more writes.
+    fn finished(&self, blocks: Vec<BlockSource>);
+}

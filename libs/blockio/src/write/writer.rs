@@ -1,0 +1,421 @@
+//! Log-structured file writer: data is appended to blocks in write order, regardless of its file offset, and becomes
+//! durable with `flush`.
+//!
+//! The writer keeps data in memory until its pipeline has committed it. When a pipeline fails, the uncommitted chunks
+//! are written to a new block.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use ozone_proto::namespace::{BlockSource, Extent, Secret};
+use tokio::time::Instant;
+
+use crate::datanodes::Datanodes;
+use crate::error::BlockError;
+use crate::extents::Overlay;
+use crate::location::LocatedBlock;
+use crate::write::allocator::BlockAllocator;
+use crate::write::chunk_builder::{Chunk, ChunkBuilder};
+use crate::write::pipeline::{DurableExtent, PipelineWriter, Progress};
+
+/// Buffered bytes at which a chunk is built.
+const CHUNK_MIN: usize = 1 << 20;
+/// Initial and maximum retry backoff.
+const BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(2));
+/// Maximum wait for stalled datanodes, as a multiple of the write timeout.
+const STALL_LIMIT: u32 = 3;
+
+/// Writes new data for one file. The data becomes part of the file when the caller commits the extents from
+/// [`flush`](Self::flush) to the OM.
+#[derive(Debug)]
+pub struct BlockWriter<A: BlockAllocator> {
+    datanodes: Arc<Datanodes>,
+    allocator: A,
+    inline_limit: usize,
+    builder: ChunkBuilder,
+    /// Chunks to send, oldest first.
+    queue: VecDeque<Chunk>,
+    /// Open blocks, oldest first. New chunks go to the last one.
+    blocks: VecDeque<PipelineWriter>,
+    /// Full or failed blocks, which are released when the writer is dropped.
+    used: Vec<BlockSource>,
+    durable: Vec<DurableExtent>,
+    /// Bytes in chunks that no pipeline has committed yet.
+    uncommitted: usize,
+    last_seq: u64,
+    /// Failures since the last successful `PutBlock`, and the time of the first.
+    failures: u32,
+    failing_since: Option<Instant>,
+}
+
+impl<A: BlockAllocator> BlockWriter<A> {
+    /// Creates a writer that encrypts its blocks with `secret`, if any. A flush of up to `inline_limit` bytes needs no
+    /// block.
+    pub fn new(
+        datanodes: Arc<Datanodes>,
+        allocator: A,
+        secret: Option<Secret>,
+        inline_limit: usize,
+    ) -> Self {
+        Self {
+            builder: ChunkBuilder::new(secret),
+            datanodes,
+            allocator,
+            inline_limit,
+            queue: VecDeque::new(),
+            blocks: VecDeque::new(),
+            used: Vec::new(),
+            durable: Vec::new(),
+            uncommitted: 0,
+            last_seq: 0,
+            failures: 0,
+            failing_since: None,
+        }
+    }
+
+    /// Writes `data` at `file_offset`. Waits while the write window is full. After an error, earlier writes stay
+    /// buffered and the next `flush` retries them.
+    pub fn write(
+        &mut self,
+        file_offset: u64,
+        mut data: Bytes,
+    ) -> BoxFuture<'_, Result<(), A::Error>> {
+        Box::pin(async move {
+            let mut at = file_offset;
+            while !data.is_empty() {
+                self.allocator.check()?;
+                self.wait_for_window().await?;
+                let piece = data.split_to(self.piece(data.len()));
+                let length = piece.len();
+                self.builder.push(at, piece);
+                at += length as u64;
+                if self.builder.len() >= self.chunk_min() {
+                    self.seal_chunk();
+                    self.advance(false).await?;
+                }
+            }
+            Ok(())
+        })
+    }
+
+    /// Makes the next flush write a block, however little data is buffered.
+    pub fn avoid_inline(&mut self) {
+        self.seal_chunk();
+    }
+
+    /// Makes all written data durable on a quorum of datanodes, and returns the new extents to commit. A small flush
+    /// returns inline extents instead. After an error, the data stays buffered and the next flush retries it.
+    pub fn flush(&mut self) -> BoxFuture<'_, Result<Vec<Extent>, A::Error>> {
+        Box::pin(async move {
+            self.allocator.check()?;
+            let sent_before = self.uncommitted > 0 || !self.durable.is_empty();
+            if !sent_before && self.builder.len() <= self.inline_limit {
+                return Ok(self.builder.take_inline());
+            }
+            self.seal_chunk();
+            while self.uncommitted > 0 {
+                self.advance(true).await?;
+                self.wait().await?;
+            }
+            Ok(self.take_durable())
+        })
+    }
+
+    /// Waits until the oldest chunk is durable, and returns the extents of the durable prefix in write order. Unlike
+    /// [`flush`](Self::flush), it leaves later chunks in flight.
+    pub fn durable_prefix(&mut self) -> BoxFuture<'_, Result<Vec<Extent>, A::Error>> {
+        Box::pin(async move {
+            self.allocator.check()?;
+            while self.uncommitted > 0 && !self.has_durable() {
+                self.advance(false).await?;
+                self.wait().await?;
+            }
+            // Keep the pipeline busy while the caller commits these extents.
+            self.advance(false).await?;
+            Ok(self.take_durable())
+        })
+    }
+
+    /// Returns the sequence number below which all chunks are durable.
+    fn first_uncommitted(&self) -> u64 {
+        let sent = self
+            .blocks
+            .iter()
+            .filter_map(PipelineWriter::first_uncommitted);
+        let waiting = self.queue.front().map(|chunk| chunk.seq);
+        sent.chain(waiting).min().unwrap_or(u64::MAX)
+    }
+
+    fn has_durable(&self) -> bool {
+        let first = self.first_uncommitted();
+        self.durable.iter().any(|durable| durable.seq < first)
+    }
+
+    fn take_durable(&mut self) -> Vec<Extent> {
+        self.assert_invariants();
+        let first = self.first_uncommitted();
+        self.durable.sort_by_key(|durable| durable.seq);
+        let count = self.durable.partition_point(|durable| durable.seq < first);
+        let mut overlay = Overlay::default();
+        self.durable
+            .drain(..count)
+            .for_each(|durable| overlay.put(durable.extent));
+        overlay.into_extents()
+    }
+
+    /// Returns the number of written bytes that are not durable yet.
+    pub fn pending(&self) -> usize {
+        self.builder.len() + self.uncommitted
+    }
+
+    /// Returns the block offset of the next written byte, assuming that it fits in the current block. A stream that
+    /// keeps this offset page-aligned bypasses the page cache.
+    pub fn block_offset(&self) -> u64 {
+        let queued: usize = self.queue.iter().map(|chunk| chunk.data.len()).sum();
+        let block = self.blocks.back().map_or(0, PipelineWriter::length);
+        block + (queued + self.builder.len()) as u64
+    }
+
+    /// Releases the blocks and discards unflushed data, like dropping the writer. Call it only after committing or
+    /// abandoning the extents: the OM frees released blocks that no file refers to.
+    pub async fn close(self) {
+        drop(self);
+    }
+
+    fn assert_invariants(&self) {
+        let queued = self.queue.iter().map(|chunk| chunk.data.len());
+        let sent = self.blocks.iter().map(PipelineWriter::uncommitted_bytes);
+        debug_assert_eq!(
+            queued.chain(sent).sum::<usize>(),
+            self.uncommitted,
+            "every uncommitted chunk must be in the queue or in exactly one block"
+        );
+        debug_assert!(
+            self.queue.iter().is_sorted_by(|a, b| a.seq < b.seq),
+            "queued chunks are out of order"
+        );
+    }
+
+    fn chunk_max(&self) -> usize {
+        let block = usize::try_from(self.datanodes.config.max_block_size).unwrap_or(usize::MAX);
+        self.datanodes.config.chunk_size.min(block).max(1)
+    }
+
+    fn chunk_min(&self) -> usize {
+        CHUNK_MIN.min(self.chunk_max())
+    }
+
+    /// Returns how many of `length` bytes go into the current chunk. A large write becomes a chunk without a copy.
+    fn piece(&self, length: usize) -> usize {
+        let free = match self.builder.is_empty() {
+            true if length >= self.chunk_min() => self.chunk_max(),
+            _ => self.chunk_min() - self.builder.len(),
+        };
+        length.min(free)
+    }
+
+    fn seal_chunk(&mut self) {
+        if self.builder.is_empty() {
+            return;
+        }
+        self.uncommitted += self.builder.len();
+        self.last_seq += 1;
+        let chunk = self
+            .builder
+            .build(self.last_seq, self.datanodes.config.bytes_per_checksum);
+        self.queue.push_back(chunk);
+        self.assert_invariants();
+    }
+
+    async fn wait_for_window(&mut self) -> Result<(), A::Error> {
+        while self.uncommitted >= self.datanodes.config.write_window {
+            self.advance(false).await?;
+            self.wait().await?;
+        }
+        Ok(())
+    }
+
+    /// Handles available replies, sends the queued chunks, and starts each `PutBlock` that is due.
+    async fn advance(&mut self, all: bool) -> Result<(), A::Error> {
+        self.poll_blocks()?;
+        while let Some(length) = self.queue.front().map(|chunk| chunk.data.len()) {
+            if self
+                .blocks
+                .back()
+                .is_some_and(PipelineWriter::is_closing_file)
+            {
+                self.wait().await?;
+                continue;
+            }
+            if self.is_probing() {
+                self.put(true);
+                self.wait().await?;
+                continue;
+            }
+            self.ensure_block(length).await?;
+            if let Some(block) = self.blocks.back_mut() {
+                block.prepare().await;
+            }
+            if let (Some(block), Some(chunk)) = (self.blocks.back_mut(), self.queue.pop_front()) {
+                block.send(chunk);
+            }
+        }
+        self.assert_invariants();
+        self.put(all);
+        Ok(())
+    }
+
+    /// After a failure, the new block must commit one chunk before it receives the rest of the queue.
+    fn is_probing(&self) -> bool {
+        self.failures > 0
+            && self
+                .blocks
+                .back()
+                .is_some_and(PipelineWriter::has_uncommitted)
+    }
+
+    fn put(&mut self, all: bool) {
+        self.blocks
+            .iter_mut()
+            .for_each(|block| block.put_if_due(all));
+    }
+
+    fn poll_blocks(&mut self) -> Result<(), A::Error> {
+        let mut index = 0;
+        while index < self.blocks.len() {
+            match self.blocks[index].progress().now_or_never() {
+                Some(progress) => self.handle_progress(index, progress)?,
+                None => index += 1,
+            }
+        }
+        self.retire();
+        Ok(())
+    }
+
+    /// Waits for a reply for the oldest block that has a request in flight.
+    async fn wait(&mut self) -> Result<(), A::Error> {
+        let Some(index) = self.blocks.iter().position(PipelineWriter::is_waiting) else {
+            // No request is in flight: every chunk is stored or still queued.
+            self.put(true);
+            return Ok(());
+        };
+        let progress = self.blocks[index].progress().await;
+        self.handle_progress(index, progress)?;
+        self.retire();
+        Ok(())
+    }
+
+    fn handle_progress(&mut self, index: usize, progress: Progress) -> Result<(), A::Error> {
+        match progress {
+            Progress::Stored => Ok(()),
+            Progress::Durable(durable) => {
+                let bytes: u64 = durable.iter().map(|durable| durable.extent.length).sum();
+                self.uncommitted -= bytes as usize;
+                self.durable.extend(durable);
+                (self.failures, self.failing_since) = (0, None);
+                Ok(())
+            }
+            Progress::Failed(error) => self.abandon_block(index, error),
+        }
+    }
+
+    /// Moves finished blocks to `used`.
+    fn retire(&mut self) {
+        let used = &mut self.used;
+        self.blocks.retain(|block| {
+            if block.is_finished() {
+                used.push(block.location().source());
+            }
+            !block.is_finished()
+        });
+    }
+
+    /// Abandons a failed block and requeues its uncommitted chunks.
+    fn abandon_block(&mut self, index: usize, error: BlockError) -> Result<(), A::Error> {
+        let mut stalled = false;
+        if let Some(block) = self.blocks.remove(index) {
+            stalled = block.is_stalled();
+            tracing::warn!(block = block.location().name(), %error, "block write failed: retrying on a new block");
+            self.used.push(block.location().source());
+            self.queue.extend(block.into_uncommitted());
+            self.queue.make_contiguous().sort_by_key(|chunk| chunk.seq);
+        }
+        // Containers often close together, and trying each of them would use up the attempts.
+        if self.failures > 0 && matches!(error, BlockError::Datanode { .. }) {
+            self.allocator.discard();
+        }
+        self.record_failure(error.into(), stalled)
+    }
+
+    /// Counts a failure, and returns `error` once the retries are exhausted. If the datanodes are `stalled`, retries
+    /// continue until [`STALL_LIMIT`].
+    fn record_failure(&mut self, error: A::Error, stalled: bool) -> Result<(), A::Error> {
+        self.failures += 1;
+        let since = *self.failing_since.get_or_insert_with(Instant::now);
+        let waits = stalled && since.elapsed() < self.datanodes.config.write_timeout * STALL_LIMIT;
+        if self.failures > self.datanodes.config.write_attempts && !waits {
+            (self.failures, self.failing_since) = (0, None);
+            return Err(error);
+        }
+        Ok(())
+    }
+
+    /// Ensures that the last block can accept a chunk of `length` bytes.
+    async fn ensure_block(&mut self, length: usize) -> Result<(), A::Error> {
+        if let Some(block) = self.blocks.back_mut()
+            && block.has_capacity(length)
+        {
+            if !block.take_degraded() {
+                return Ok(());
+            }
+            // Switch to a healthy pipeline if one is available.
+            let Some(location) = self.allocator.take_healthy().await else {
+                return Ok(());
+            };
+            self.start_block(location);
+            return Ok(());
+        }
+        loop {
+            if self.failures > 0 {
+                let pause = BACKOFF.0 * 2_u32.pow((self.failures - 1).min(10));
+                tokio::time::sleep(pause.min(BACKOFF.1)).await;
+            }
+            match self.allocator.take().await {
+                Ok(location) => {
+                    self.start_block(location);
+                    return Ok(());
+                }
+                Err(error) if self.failures == 0 || A::is_fatal(&error) => {
+                    return Err(error);
+                }
+                Err(error) => self.record_failure(error, false)?,
+            }
+        }
+    }
+
+    fn start_block(&mut self, location: Arc<LocatedBlock>) {
+        if let Some(block) = self.blocks.back_mut() {
+            block.seal();
+            self.retire();
+        }
+        self.blocks
+            .push_back(PipelineWriter::new(self.datanodes.clone(), location));
+    }
+}
+
+impl<A: BlockAllocator> Drop for BlockWriter<A> {
+    fn drop(&mut self) {
+        let mut used = std::mem::take(&mut self.used);
+        for block in self.blocks.drain(..) {
+            match block.is_untouched() {
+                true => self.allocator.put_back(block.location().clone()),
+                false => used.push(block.location().source()),
+            }
+        }
+        self.allocator.finished(used);
+    }
+}
