@@ -121,7 +121,13 @@ pub enum StartError {
         /// The error of the first failed volume.
         first: String,
     },
-    /// A database cannot be opened or used.
+    /// A database cannot be opened.
+    #[error("{}: {error}", path.display())]
+    OpenDatabase {
+        path: std::path::PathBuf,
+        error: ozone_kv::KvError,
+    },
+    /// A database is missing or cannot be read.
     #[error("{}: {reason}", path.display())]
     Database {
         path: std::path::PathBuf,

@@ -47,10 +47,7 @@ impl PipelineStore {
         let path = path.to_path_buf();
         match db {
             Ok(db) => Ok(Self { db, path }),
-            Err(error) => Err(StartError::Database {
-                path,
-                reason: error.to_string(),
-            }),
+            Err(error) => Err(StartError::OpenDatabase { path, error }),
         }
     }
 

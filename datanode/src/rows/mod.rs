@@ -329,10 +329,9 @@ impl BlockDb {
 
     fn write_batch(&self, batch: &Batch, durable: bool) -> OpResult<()> {
         self.db.write(batch, durable).map_err(|error| {
-            let reason = error.to_string();
-            // RocksDB recovers from a full disk by itself. Its binding has no error code for that.
-            if !reason.contains("No space left on device") {
-                self.write_failure.get_or_init(|| reason);
+            // RocksDB recovers from a full disk by itself.
+            if !error.is_storage_full() {
+                self.write_failure.get_or_init(|| error.to_string());
             }
             self.failed(&error)
         })

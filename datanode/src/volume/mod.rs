@@ -168,11 +168,12 @@ impl Volume {
         for dir in [tmp, layout.current(), layout.db()] {
             create_dir_durably(&**disk, &dir).map_err(StartError::io("create", &dir))?;
         }
-        let db =
-            BlockDb::open(&layout.db(), &settings.cache).map_err(|error| StartError::Database {
+        let db = BlockDb::open(&layout.db(), &settings.cache).map_err(|error| {
+            StartError::OpenDatabase {
                 path: layout.db(),
-                reason: error.to_string(),
-            })?;
+                error,
+            }
+        })?;
         let fence = FencedDisk::new(disk.clone(), dir.join(HDDS), layout.db());
         let fence = Arc::new(fence.map_err(StartError::io("stat", &layout.db()))?);
         Ok(Self {

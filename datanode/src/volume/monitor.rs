@@ -171,8 +171,8 @@ impl VolumeMonitor {
         let (opener, slot, owner) = (self.opener.clone(), self.slot.clone(), self.owner.clone());
         match blocking(move || opener.open(slot.dir(), &owner)).await? {
             // Each further attempt would read the whole write-ahead log again.
-            Err(StartError::Database { reason, .. }) if reason.contains("Corruption") => {
-                self.quarantine(disk, &reason);
+            Err(StartError::OpenDatabase { error, .. }) if error.is_corruption() => {
+                self.quarantine(disk, &error.to_string());
                 Ok(None)
             }
             opened => Ok(Some(opened?)),

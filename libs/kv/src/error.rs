@@ -44,3 +44,20 @@ pub enum KvError {
         source: CodecError,
     },
 }
+
+impl KvError {
+    /// Whether RocksDB has found damaged data.
+    pub fn is_corruption(&self) -> bool {
+        matches!(self, Self::Engine { source, .. } if source.kind() == rocksdb::ErrorKind::Corruption)
+    }
+
+    /// Whether the disk is full.
+    pub fn is_storage_full(&self) -> bool {
+        match self {
+            // RocksDB reports the error number only as text.
+            Self::Engine { source, .. } => source.as_ref().contains("No space left on device"),
+            Self::Io { source, .. } => source.kind() == std::io::ErrorKind::StorageFull,
+            _ => false,
+        }
+    }
+}

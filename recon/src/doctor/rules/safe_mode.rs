@@ -5,9 +5,6 @@ use crate::cluster::Observation;
 use crate::doctor::Finding;
 use crate::doctor::Severity::Critical;
 
-/// The reason names this command if an administrator has entered safe mode.
-const EXIT: &str = "ozone admin safemode exit";
-
 pub(super) fn check(seen: &Observation) -> Vec<Finding> {
     let waiting = seen.status().filter(|status| status.safe_mode);
     let finding = waiting.map(|status| {
@@ -15,11 +12,12 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
             .cause(&status.safe_mode_reason)
             .effect("writes that need new blocks wait or fail, and lost copies are not replaced");
         // A forced exit does not bring back the datanodes that SCM waits for.
-        match status.safe_mode_reason.contains(EXIT) {
-            true => finding
-                .command(EXIT)
-                .action("Leave safe mode", Action::LeaveSafeMode {}),
-            false => finding.command("ozone admin datanode list   # start those that are missing"),
+        if status.safe_mode_manual {
+            finding
+                .command("ozone admin safemode exit")
+                .action("Leave safe mode", Action::LeaveSafeMode {})
+        } else {
+            finding.command("ozone admin datanode list   # start those that are missing")
         }
     });
     finding.into_iter().collect()
