@@ -3,6 +3,7 @@
 use ozone_blockio::BlockError;
 use ozone_common::config::ConfigError;
 use ozone_common::names::NameError;
+use ozone_model::native_acl::MISSING_RIGHT;
 use ozone_proto::hdds::datanode;
 use ozone_proto::om::Status;
 
@@ -114,6 +115,11 @@ impl ClientError {
             Self::Om { status, .. } => Some(*status),
             _ => None,
         }
+    }
+
+    /// Whether an ACL or a policy has refused the request, rather than a rule for owners or administrators.
+    pub fn is_missing_right(&self) -> bool {
+        matches!(self, Self::Om { status: Status::PermissionDenied, message } if message.contains(MISSING_RIGHT))
     }
 
     /// Whether the error maps to `ENOENT`.

@@ -34,10 +34,12 @@ pub use om::Claims;
 /// The request and response types of [`Namespace`].
 pub use ozone_proto::namespace as proto;
 
+/// The rules for ACLs, quotas, locks and redundancy.
+pub use ozone_model as model;
 /// POSIX ACLs of inodes.
-pub use ozone_proto::acl;
+pub use ozone_model::acl;
 /// Ozone's own ACLs.
-pub use ozone_proto::native_acl;
+pub use ozone_model::native_acl;
 pub use session::{Session, WantedBuckets};
 
 /// The protocol types for volumes, buckets and keys.

@@ -65,11 +65,9 @@ impl FsError {
         matches!(self, Self::Client(error) if error.om_status() == Some(Status::Fenced))
     }
 
-    /// Whether an ACL or a policy has refused the request. As in Apache Ozone, only the message tells that from other
-    /// refusals, which are EPERM.
+    /// Whether an ACL or a policy has refused the request. Other refusals are EPERM.
     pub(crate) fn is_missing_right(&self) -> bool {
-        matches!(self, Self::Client(ClientError::Om { status: Status::PermissionDenied, message })
-            if message.contains(" permission to access "))
+        matches!(self, Self::Client(error) if error.is_missing_right())
     }
 
     /// Whether this error maps to `errno`.

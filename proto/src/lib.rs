@@ -45,14 +45,12 @@ mod generated {
     }
 }
 
-pub mod acl;
+pub mod acl_entry;
 pub mod address;
 pub mod bucket;
 mod commit;
 pub mod fsck;
 pub mod ids;
-mod lock;
-pub mod native_acl;
 mod quota;
 mod secret;
 pub mod space;

@@ -3,10 +3,7 @@
 use std::iter::Sum;
 use std::ops::{Add, AddAssign, Neg, Sub};
 
-use crate::namespace::{
-    Amount, BucketRow, InodeKind, InodeRow, InodeShare, Quota, QuotaMode, Replication, Reservation,
-    Usage,
-};
+use crate::namespace::{Amount, BucketRow, Quota, Reservation, Usage};
 
 impl Add for Usage {
     type Output = Self;
@@ -147,42 +144,6 @@ impl Quota {
     }
 }
 
-impl Replication {
-    /// Returns how many times a byte counts against a quota.
-    pub fn copies(self) -> u32 {
-        self.factor.max(1).unsigned_abs()
-    }
-}
-
-impl InodeRow {
-    /// See [`InodeShare::content_usage`].
-    pub fn content_usage(&self) -> Usage {
-        let share = InodeShare {
-            kind: self.kind,
-            size: self.size,
-            allocated: self.allocated,
-            replication: self.replication,
-            ..InodeShare::default()
-        };
-        share.content_usage()
-    }
-}
-
-impl InodeShare {
-    /// Returns the usage of a file's content. Holes take no space.
-    pub fn content_usage(&self) -> Usage {
-        if self.kind() != InodeKind::File {
-            return Usage::default();
-        }
-        let copies = self.replication.map_or(1, Replication::copies);
-        Usage {
-            size: self.size.cast_signed(),
-            space: self.allocated.cast_signed().saturating_mul(copies.into()),
-            ..Usage::default()
-        }
-    }
-}
-
 impl BucketRow {
     /// Returns the usage of the whole bucket.
     pub fn usage(&self) -> Usage {
@@ -201,46 +162,18 @@ impl BucketRow {
         Quota::from_signed(self.quota_bytes, self.quota_namespace)
     }
 
-    /// Returns the mode that mounts must follow. A quota from an older layout has none stored.
-    pub fn quota_mode(&self) -> QuotaMode {
-        let own = match self.quota() == Quota::default() {
-            true => QuotaMode::Unlimited,
-            false => QuotaMode::Bucket,
-        };
-        own.max(self.accounting.as_ref().map_or(own, |state| state.mode()))
-    }
-
     /// Whether the counters are complete. Quotas are enforced only then.
     pub fn is_counted(&self) -> bool {
         self.accounting.as_ref().is_some_and(|state| state.counted)
     }
 
-    pub fn is_recount_due(&self) -> bool {
-        let state = self.accounting.as_ref();
-        state.is_none_or(|state| {
-            state.recount_due || !state.counted || !state.owners_counted || !state.links_counted
-        })
-    }
-
-    fn reservations(&self) -> impl Iterator<Item = &Reservation> {
+    /// Returns the reservations of uploads and of buffered changes.
+    pub fn reservations(&self) -> impl Iterator<Item = &Reservation> {
         self.accounting.iter().flat_map(|state| &state.reservations)
     }
 
     /// Returns the reservations of uploads, without those for buffered changes.
     pub fn uploads(&self) -> impl Iterator<Item = &Reservation> {
         self.reservations().filter(|it| it.upload != 0)
-    }
-
-    /// Returns the usage with the reservations of uploads, which no mount returns on request.
-    pub fn usage_with_uploads(&self) -> Usage {
-        let amounts = self.uploads().filter_map(|it| it.amount);
-        self.usage() + amounts.map(Usage::from).sum()
-    }
-
-    /// Returns the sum of all reservations.
-    pub fn reserved(&self) -> Amount {
-        self.reservations()
-            .filter_map(|it| it.amount)
-            .fold(Amount::default(), Add::add)
     }
 }

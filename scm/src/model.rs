@@ -8,11 +8,12 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use ozone_common::ids::{ContainerId, DatanodeId, PipelineId};
+use ozone_model::Redundancy;
 use ozone_security::secret_keys::SecretKey;
 
 use crate::container::lifecycle::{Step, step};
 use crate::container::{Container, LifeCycleState};
-use crate::pipeline::{Pipeline, PipelineState, Replication};
+use crate::pipeline::{Pipeline, PipelineState};
 use crate::rows::{
     CertificateRow, Datanode, DeletedBlocksRow, DeletedBlocksSummary, SafeModeRow, SequenceRow,
     ServicesRow,
@@ -66,7 +67,7 @@ pub(crate) struct Model {
     /// Derived: ids of open containers by pipeline.
     open_containers: HashMap<PipelineId, BTreeSet<ContainerId>>,
     /// Derived: ids of open pipelines by replication.
-    open_pipelines: BTreeMap<Replication, Vec<PipelineId>>,
+    open_pipelines: BTreeMap<Redundancy, Vec<PipelineId>>,
     /// Derived: ids of closing, quasi-closed and deleting containers.
     in_transition: BTreeSet<ContainerId>,
 }
@@ -80,7 +81,7 @@ impl Model {
         self.pipelines.values()
     }
 
-    pub(crate) fn open_pipelines(&self, replication: Replication) -> &[PipelineId] {
+    pub(crate) fn open_pipelines(&self, replication: Redundancy) -> &[PipelineId] {
         self.open_pipelines
             .get(&replication)
             .map_or(&[], Vec::as_slice)

@@ -3,6 +3,7 @@
 //! Decoding refuses a row with a newer version, because unknown fields may change its meaning.
 
 use ozone_common::ids::{ContainerId, DatanodeId, PipelineId};
+use ozone_model::Redundancy;
 use ozone_proto::hdds::{DatanodeDetailsProto, LifeCycleState, PipelineState, ReplicationType};
 use ozone_proto::scm::BalancerRun;
 use ozone_security::secret_keys::SecretKey;
@@ -11,7 +12,7 @@ use uuid::Uuid;
 
 use crate::container::Container;
 use crate::node::{Absence, OperationalState};
-use crate::pipeline::{Pipeline, Replication};
+use crate::pipeline::Pipeline;
 
 /// The version of the rows that this software writes.
 pub(crate) const ROW_VERSION: u32 = 1;
@@ -285,7 +286,7 @@ impl Row for Pipeline {
     fn from_message(row: PipelineRow) -> Result<Self, &'static str> {
         Ok(Self {
             id: uuid_from::<PipelineId>(&row.id).ok_or("id")?,
-            replication: Replication::from_proto(row.replication_type, row.factor)
+            replication: Redundancy::from_proto(row.replication_type, row.factor)
                 .ok_or("replication")?,
             state: PipelineState::try_from(row.state).map_err(|_| "state")?,
             members: uuids_from(&row.members).ok_or("members")?,
@@ -327,7 +328,7 @@ impl Row for Container {
             id: ContainerId(row.id),
             state: LifeCycleState::try_from(row.state).map_err(|_| "state")?,
             pipeline: uuid_from(&row.pipeline).ok_or("pipeline")?,
-            replication: Replication::from_proto(row.replication_type, row.factor)
+            replication: Redundancy::from_proto(row.replication_type, row.factor)
                 .ok_or("replication")?,
             owner: row.owner,
             used_bytes: row.used_bytes,
@@ -443,7 +444,7 @@ mod tests {
     fn rows_round_trip() {
         let pipeline = Pipeline {
             id: PipelineId(Uuid::from_u128(1)),
-            replication: Replication::Three,
+            replication: Redundancy::THREE,
             state: PipelineState::PipelineOpen,
             members: (2..5).map(|n| DatanodeId(Uuid::from_u128(n))).collect(),
             suggested_leader: Some(DatanodeId(Uuid::from_u128(2))),
@@ -457,7 +458,7 @@ mod tests {
             id: ContainerId(7),
             state: LifeCycleState::Closing,
             pipeline: pipeline.id,
-            replication: Replication::One,
+            replication: Redundancy::ONE,
             owner: "om".to_owned(),
             used_bytes: 1,
             blocks: 2,

@@ -5,7 +5,7 @@ use std::ffi::OsStr;
 use clap::builder::{PossibleValue, TypedValueParser};
 use clap::error::ErrorKind;
 use clap::{Arg, Command, ValueEnum};
-use ozone_client::proto::Replication;
+use ozone_client::model::Redundancy;
 use ozone_client::wire::hdds::{ReplicationFactor, ReplicationType};
 use ozone_common::config::Config;
 use serde::Serialize;
@@ -79,7 +79,7 @@ impl ReplicationOptions {
     }
 
     /// Returns the replication given on the command line, if any.
-    pub(crate) fn explicit(&self) -> Result<Option<Replication>> {
+    pub(crate) fn explicit(&self) -> Result<Option<Redundancy>> {
         if self.kind.is_none() && self.replication.is_none() {
             return Ok(None);
         }
@@ -88,7 +88,7 @@ impl ReplicationOptions {
     }
 
     /// Like `explicit`, but falls back to `ozone.replication` and `ozone.replication.type`.
-    pub(crate) fn or_configured(&self, config: &Config) -> Result<Option<Replication>> {
+    pub(crate) fn or_configured(&self, config: &Config) -> Result<Option<Redundancy>> {
         if self.kind.is_some() {
             return self.explicit();
         }
@@ -111,22 +111,17 @@ impl ReplicationOptions {
     }
 }
 
-fn replication(kind: Kind, replicas: &str) -> Result<Replication> {
+fn replication(kind: Kind, replicas: &str) -> Result<Redundancy> {
     let invalid = |why: &str| CliError::Argument(format!("Invalid replication {replicas}: {why}"));
     if kind != Kind::Ratis {
         return Err(invalid(
             "only RATIS with ONE or THREE replicas is supported",
         ));
     }
-    let factor = match replicas.to_ascii_uppercase().as_str() {
-        "ONE" | "1" => ReplicationFactor::One,
-        "THREE" | "3" => ReplicationFactor::Three,
-        _ => return Err(invalid("RATIS requires ONE or THREE replicas")),
-    };
-    Ok(Replication {
-        r#type: ReplicationType::Ratis.into(),
-        factor: factor.into(),
-    })
+    replicas
+        .to_ascii_uppercase()
+        .parse()
+        .map_err(|_| invalid("RATIS requires ONE or THREE replicas"))
 }
 
 /// `replicationConfig` of a bucket or key.

@@ -1,6 +1,7 @@
 //! `-getfacl`: the mode and the POSIX ACLs that a mount shows.
 
 use ozone_client::acl::{ACCESS, Acl, DEFAULT, Tag};
+use ozone_client::model::PosixAcl;
 use ozone_client::ofs::FileStatus;
 use ozone_common::caller::{group_name, user_name};
 

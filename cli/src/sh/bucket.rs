@@ -3,7 +3,6 @@
 use clap::builder::EnumValueParser;
 use clap::{Subcommand, ValueEnum};
 use ozone_client::objects::{BucketName, Page};
-use ozone_client::proto::Replication;
 use ozone_client::wire::bucket::gdpr_flag;
 use ozone_client::wire::hdds::DefaultReplicationConfig;
 use ozone_client::wire::om::ozone_obj::ObjectType;
@@ -181,7 +180,7 @@ impl Create {
             owner: Some(self.user.unwrap_or_else(|| user.clone())),
             quota_in_bytes: Some(space.unwrap_or(-1)),
             quota_in_namespace: Some(namespace.unwrap_or(-1)),
-            default_replication_config: replication.map(replication_config),
+            default_replication_config: replication.map(Into::into),
             ..Default::default()
         };
         client.objects().create_bucket_with(info).await?;
@@ -209,14 +208,6 @@ impl Link {
             ..Default::default()
         };
         Ok(client.objects().create_bucket_with(info).await?)
-    }
-}
-
-fn replication_config(replication: Replication) -> DefaultReplicationConfig {
-    DefaultReplicationConfig {
-        r#type: replication.r#type,
-        factor: Some(replication.factor),
-        ec_replication_config: None,
     }
 }
 
@@ -256,7 +247,7 @@ impl Target {
         let missing =
             || CliError::Argument("Replication type and config must be specified.".to_owned());
         let args = BucketArgs {
-            default_replication_config: Some(replication_config(
+            default_replication_config: Some(DefaultReplicationConfig::from(
                 options.explicit()?.ok_or_else(missing)?,
             )),
             ..Default::default()

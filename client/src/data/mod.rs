@@ -9,8 +9,9 @@ mod writer;
 use std::sync::Arc;
 
 use ozone_blockio::{Datanodes, block_replicas};
+use ozone_model::Redundancy;
 use ozone_proto::hdds::DatanodeDetailsProto;
-use ozone_proto::namespace::{BlockLocation, DirRef, GetExtentsResponse, Inode, Replication};
+use ozone_proto::namespace::{BlockLocation, DirRef, GetExtentsResponse, Inode};
 use ozone_rpc::channel::Channels;
 use tokio::sync::Semaphore;
 
@@ -79,7 +80,7 @@ impl Data {
         &self,
         bucket: DirRef,
         session: &Arc<Session>,
-        replication: Option<Replication>,
+        replication: Option<Redundancy>,
     ) -> FileWriter {
         let key = PoolKey::new(bucket, replication);
         let pool = session.pool(key, &self.env);

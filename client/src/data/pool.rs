@@ -9,9 +9,8 @@ use std::time::Duration;
 
 use ozone_blockio::{ExcludeList, LocatedBlock};
 use ozone_common::request::carry;
-use ozone_proto::namespace::{
-    AllocateBlocksRequest, BlockLocation, BlockSource, DirRef, Replication, Secret,
-};
+use ozone_model::Redundancy;
+use ozone_proto::namespace::{AllocateBlocksRequest, BlockLocation, BlockSource, DirRef, Secret};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -31,12 +30,12 @@ const RELEASE_BATCH: usize = 1000;
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) struct PoolKey {
     bucket: DirRef,
-    replication: Option<Replication>,
+    replication: Option<Redundancy>,
 }
 
 impl PoolKey {
     /// `dir` may be any directory in the bucket.
-    pub(crate) fn new(dir: DirRef, replication: Option<Replication>) -> Self {
+    pub(crate) fn new(dir: DirRef, replication: Option<Redundancy>) -> Self {
         let parent_id = dir.bucket_id;
         let bucket = DirRef { parent_id, ..dir };
         Self {
@@ -227,7 +226,7 @@ impl BlockPool {
             size: self.env.config.block_size,
             max_size: self.env.config.blocks.max_block_size,
             exclude: self.exclude_list().list(),
-            replication: self.key.replication,
+            replication: self.key.replication.map(Into::into),
             allocated: Vec::new(),
         };
         let mut response = self.namespace.allocate_blocks(request.clone()).await;

@@ -1,8 +1,8 @@
 //! Buckets.
 
+use ozone_model::Redundancy;
 use ozone_proto::bucket::gdpr_flag;
-use ozone_proto::hdds::DefaultReplicationConfig;
-use ozone_proto::namespace::{AclEntry, Replication};
+use ozone_proto::namespace::AclEntry;
 use ozone_proto::om::om_request::Body as Request;
 use ozone_proto::om::om_response::Body as Response;
 use ozone_proto::om::{
@@ -22,7 +22,7 @@ pub struct NewBucket {
     /// Filesystem or object-store layout.
     pub layout: Option<BucketLayoutProto>,
     /// Default replication of its keys.
-    pub replication: Option<Replication>,
+    pub replication: Option<Redundancy>,
     /// Defaults to the caller.
     pub owner: Option<String>,
     /// The whole ACL besides the owner, instead of the default one.
@@ -43,13 +43,7 @@ impl Objects {
             owner: Some(owner),
             exact_acl: new.acls.is_some().then_some(true),
             acls: new.acls.into_iter().flatten().map(Into::into).collect(),
-            default_replication_config: new.replication.map(|replication| {
-                DefaultReplicationConfig {
-                    r#type: replication.r#type,
-                    factor: Some(replication.factor),
-                    ec_replication_config: None,
-                }
-            }),
+            default_replication_config: new.replication.map(Into::into),
             ..Default::default()
         };
         self.create_bucket_with(info).await

@@ -1,8 +1,9 @@
 //! Keys. A key is written as a whole and becomes visible atomically.
 
 use bytes::Bytes;
+use ozone_model::Redundancy;
 use ozone_proto::hdds::KeyValue;
-use ozone_proto::namespace::{Extent, Replication};
+use ozone_proto::namespace::Extent;
 use ozone_proto::om::om_request::Body as Request;
 use ozone_proto::om::om_response::Body as Response;
 use ozone_proto::om::{
@@ -33,7 +34,7 @@ pub struct KeyName<'a> {
 #[derive(Debug, Clone, Default)]
 pub struct NewKey {
     /// Defaults to the bucket's replication.
-    pub replication: Option<Replication>,
+    pub replication: Option<Redundancy>,
     /// Permission bits, or `None` for the server's default.
     pub mode: Option<u32>,
     /// User-defined metadata.

@@ -13,7 +13,8 @@ mod upload;
 mod volumes;
 
 use bytes::Bytes;
-use ozone_proto::namespace::{DirRef, Replication};
+use ozone_model::Redundancy;
+use ozone_proto::namespace::DirRef;
 use ozone_proto::om::om_request::Body as Request;
 use ozone_proto::om::om_response::Body as Response;
 use ozone_proto::om::{InfoBucketRequest, ServiceInfo, ServiceListRequest};
@@ -189,9 +190,12 @@ impl Objects {
 }
 
 /// Returns the `type` and `factor` fields of Ozone's messages.
-fn replication_fields(replication: Option<Replication>) -> (Option<i32>, Option<i32>) {
+fn replication_fields(replication: Option<Redundancy>) -> (Option<i32>, Option<i32>) {
     match replication {
-        Some(replication) => (Some(replication.r#type), Some(replication.factor)),
+        Some(replication) => (
+            Some(replication.kind().into()),
+            Some(replication.factor().into()),
+        ),
         None => (None, None),
     }
 }

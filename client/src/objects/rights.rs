@@ -1,7 +1,7 @@
 //! Native ACLs, bucket policies, and the further S3 keys of a user.
 
+use ozone_model::native_acl::{AclEdit, CREATE, DELETE, LIST, READ, WRITE};
 use ozone_proto::namespace::{AclEntry, AclType};
-use ozone_proto::native_acl::{AclEdit, CREATE, DELETE, LIST, READ, WRITE};
 use ozone_proto::om::om_request::Body as Request;
 use ozone_proto::om::om_response::Body as Response;
 use ozone_proto::om::ozone_obj::{ObjectType, StoreType};

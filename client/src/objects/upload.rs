@@ -3,7 +3,8 @@
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use ozone_proto::namespace::{Extent, Replication};
+use ozone_model::Redundancy;
+use ozone_proto::namespace::Extent;
 use ozone_proto::om::KeyArgs;
 
 use super::reservation::Reservation;
@@ -16,7 +17,7 @@ use crate::{ClientError, Result, own_session};
 pub struct Upload {
     objects: Objects,
     args: KeyArgs,
-    replication: Option<Replication>,
+    replication: Option<Redundancy>,
     /// Data that is buffered while the key still fits the inline limit.
     inline_parts: Vec<(u64, Bytes)>,
     size: u64,
@@ -38,7 +39,7 @@ pub(super) struct FlushedUpload {
 
 impl Objects {
     /// Starts the upload of a key.
-    pub fn upload(&self, name: KeyName<'_>, replication: Option<Replication>) -> Upload {
+    pub fn upload(&self, name: KeyName<'_>, replication: Option<Redundancy>) -> Upload {
         let (r#type, factor) = replication_fields(replication);
         Upload {
             objects: self.clone(),

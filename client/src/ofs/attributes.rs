@@ -1,8 +1,8 @@
 //! Modes, owners and times.
 
 use ozone_common::caller::{group_id, user_id};
+use ozone_model::native_acl::UNMAPPED;
 use ozone_proto::namespace::SetAttrRequest;
-use ozone_proto::native_acl::UNMAPPED;
 
 use super::Ofs;
 use super::error::{OfsError, Result};

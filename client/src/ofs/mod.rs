@@ -18,10 +18,10 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use md5::{Digest, Md5};
+use ozone_model::native_acl::UNMAPPED;
 use ozone_proto::namespace::{
     CreateRequest, DirRef, Inode, InodeKind, InodeRef, InodeRow, RenameRequest, UnlinkRequest,
 };
-use ozone_proto::native_acl::UNMAPPED;
 use ozone_proto::om::BucketLayoutProto;
 use ozone_proto::om::Status;
 use parking_lot::Mutex;

@@ -5,9 +5,9 @@ use std::hash::Hash;
 use std::sync::Arc;
 
 use ozone_common::caller::{group_name, user_name};
-use ozone_proto::hdds::ReplicationFactor;
+use ozone_model::Redundancy;
+use ozone_model::native_acl::UNMAPPED;
 use ozone_proto::namespace::{Inode, InodeKind, InodeRow};
-use ozone_proto::native_acl::UNMAPPED;
 use parking_lot::Mutex;
 
 use super::error::Result;
@@ -109,7 +109,7 @@ impl StatusBuilder {
         status.name = name;
         let parent = location_of(&inode)?.dir.unwrap_or_default();
         if parent.volume_id != 0 {
-            status.replication = replication_factor(row);
+            status.replication = Redundancy::of_row(row.replication).nodes() as u32;
         }
         if parent.bucket_id != 0 {
             status.block_size = self.block_size;
@@ -143,12 +143,5 @@ impl StatusBuilder {
             group: self.names.group(row.gid).await,
             inode: None,
         }
-    }
-}
-
-fn replication_factor(row: &InodeRow) -> u32 {
-    match row.replication.map(|replication| replication.factor()) {
-        Some(ReplicationFactor::Three) => 3,
-        _ => 1,
     }
 }

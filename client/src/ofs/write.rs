@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ozone_proto::namespace::{CommitRequest, Inode, Replication, WriteMode};
+use ozone_model::Redundancy;
+use ozone_proto::namespace::{CommitRequest, Inode, WriteMode};
 use tokio::io::AsyncRead;
 
 use super::error::{OfsError, Result};
@@ -19,7 +20,7 @@ pub struct NewFile {
     /// Whether to replace an existing file.
     pub overwrite: bool,
     /// Defaults to the bucket's replication.
-    pub replication: Option<Replication>,
+    pub replication: Option<Redundancy>,
 }
 
 /// Appends to a file. The data is invisible until `close`.

@@ -6,6 +6,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use dashmap::DashMap;
+use ozone_client::model::Redundancy;
 use tokio::sync::Notify;
 
 use crate::cache::inode::Inode;
@@ -14,7 +15,7 @@ use crate::wire::{Amount, DirRef, QuotaMode, ReserveQuotaResponse};
 /// The cost of a new name.
 pub(crate) const NAME: Amount = Amount { space: 0, names: 1 };
 /// Assumed for a file whose create is still queued.
-const MAX_COPIES: u64 = 3;
+const MAX_REDUNDANCY: Redundancy = Redundancy::THREE;
 
 #[derive(Debug, Default)]
 pub(crate) struct Quotas {
@@ -164,9 +165,9 @@ impl Bucket {
 /// Returns the most that a write of `length` bytes can add to the usage.
 pub(crate) fn write_cost(inode: &Inode, length: usize) -> Amount {
     let replication = inode.with_row(|row| row.replication);
-    let copies = replication.map_or(MAX_COPIES, |it| it.copies().into());
+    let redundancy = replication.map_or(MAX_REDUNDANCY, |it| Redundancy::of_row(Some(it)));
     Amount {
-        space: length as u64 * copies,
+        space: redundancy.stored_bytes(length as u64),
         names: 0,
     }
 }

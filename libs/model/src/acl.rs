@@ -4,7 +4,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::namespace::{InodeKind, InodeRow, XAttr};
+use ozone_proto::namespace::{InodeKind, InodeRow, XAttr};
+
+use crate::native_acl::{NativeAcl, trim_native_acl};
 
 /// Attribute with the ACL that access is checked against.
 pub const ACCESS: &[u8] = b"system.posix_acl_access";
@@ -219,14 +221,27 @@ impl Acl {
     }
 }
 
-impl InodeRow {
+/// The mode and the POSIX ACLs of an inode.
+pub trait PosixAcl {
     /// The ACL in the attribute [`ACCESS`] or [`DEFAULT`].
-    pub fn acl(&self, name: &[u8]) -> Option<Acl> {
+    fn acl(&self, name: &[u8]) -> Option<Acl>;
+
+    /// Sets the access ACL and the permission bits that correspond to it. A minimal ACL is not stored.
+    fn set_access_acl(&mut self, acl: &Acl);
+
+    /// Sets the mode and the entries of the access ACL that correspond to it. The native ACL loses the same rights as the mode.
+    fn chmod(&mut self, mode: u32);
+
+    /// Restricts the mode of a new inode by the default ACL of its directory, which it inherits, or else by `umask`.
+    fn inherit_permissions(&mut self, directory: &Self, umask: u32);
+}
+
+impl PosixAcl for InodeRow {
+    fn acl(&self, name: &[u8]) -> Option<Acl> {
         Acl::parse(&self.xattrs.iter().find(|x| x.name == name)?.value)
     }
 
-    /// Sets the access ACL and the permission bits that correspond to it. A minimal ACL is not stored.
-    pub fn set_access_acl(&mut self, acl: &Acl) {
+    fn set_access_acl(&mut self, acl: &Acl) {
         self.mode = (self.mode & !0o777) | acl.mode();
         self.xattrs.retain(|x| x.name != ACCESS);
         if !acl.is_minimal() {
@@ -234,17 +249,15 @@ impl InodeRow {
         }
     }
 
-    /// Sets the mode and the entries of the access ACL that correspond to it. The native ACL loses the same rights as the mode.
-    pub fn chmod(&mut self, mode: u32) {
-        self.trim_native_acl(mode);
+    fn chmod(&mut self, mode: u32) {
+        trim_native_acl(self, mode);
         self.mode = mode & 0o7777;
         if let Some(acl) = self.acl(ACCESS) {
             self.set_access_acl(&acl.with_mode(mode));
         }
     }
 
-    /// Restricts the mode of a new inode by the default ACL of its directory, which it inherits, or else by `umask`.
-    pub fn inherit_permissions(&mut self, directory: &Self, umask: u32) {
+    fn inherit_permissions(&mut self, directory: &Self, umask: u32) {
         if self.kind() == InodeKind::Symlink {
             return;
         }

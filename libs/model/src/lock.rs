@@ -1,20 +1,27 @@
 //! The conflict rule of file locks, shared by the OM and the mount.
 
-use crate::namespace::FileLock;
+use ozone_proto::namespace::FileLock;
 
-impl FileLock {
+/// The limits and conflicts of file locks.
+pub trait LockRules {
     /// Maximum number of locks on one file, of all sessions together.
-    pub const MAX_PER_FILE: usize = 4096;
+    const MAX_PER_FILE: usize = 4096;
     /// Maximum number of locks held through one mount.
-    pub const MAX_PER_MOUNT: usize = 50_000;
+    const MAX_PER_MOUNT: usize = 50_000;
 
     /// Whether both locks have one owner and one kind, so that the later one replaces the earlier.
-    pub fn same_owner(&self, other: &Self) -> bool {
+    fn same_owner(&self, other: &Self) -> bool;
+
+    /// Whether the two locks exclude each other. As on Linux, `flock` and `fcntl` locks never do.
+    fn conflicts_with(&self, other: &Self) -> bool;
+}
+
+impl LockRules for FileLock {
+    fn same_owner(&self, other: &Self) -> bool {
         (self.session, self.owner, self.flock) == (other.session, other.owner, other.flock)
     }
 
-    /// Whether the two locks exclude each other. As on Linux, `flock` and `fcntl` locks never do.
-    pub fn conflicts_with(&self, other: &Self) -> bool {
+    fn conflicts_with(&self, other: &Self) -> bool {
         self.start <= other.end
             && other.start <= self.end
             && self.flock == other.flock

@@ -1,7 +1,10 @@
 //! The rules by which a right is granted or refused, in the order of docs/rights.md.
 
+use ozone_model::NativeAcl;
+use ozone_model::native_acl::{
+    CREATE, DELETE, LIST, MISSING_RIGHT, READ, READ_ACL, WRITE, WRITE_ACL,
+};
 use ozone_proto::namespace::{AclType, InodeRow};
-use ozone_proto::native_acl::{CREATE, DELETE, LIST, READ, READ_ACL, WRITE, WRITE_ACL};
 use ozone_proto::om::{Standing, Status};
 
 use super::place::{Depth, Place};
@@ -115,7 +118,7 @@ impl Principal {
             .collect();
         let (user, Refusal { right, rule, .. }) = (&self.identity.user, refusal);
         let message =
-            format!("User {user} doesn't have {right} permission to access {kind}{names} ({rule})");
+            format!("User {user} doesn't have {right}{MISSING_RIGHT}{kind}{names} ({rule})");
         OmError::refused(Status::PermissionDenied, message)
     }
 

@@ -1,8 +1,9 @@
 //! The first rights of the volumes, buckets, directories and keys that the object interface creates.
 
-use ozone_proto::acl;
+use ozone_model::acl;
+use ozone_model::native_acl::AclEdit;
+use ozone_model::{NativeAcl, PosixAcl};
 use ozone_proto::namespace::{AclEntry, AclType, BucketRow, DirRef, InodeRow};
-use ozone_proto::native_acl::AclEdit;
 use ozone_proto::om::{KeyArgs, OzoneAclInfo};
 
 use super::{actions, rules};

@@ -2,8 +2,8 @@
 
 use std::borrow::Cow;
 
+use ozone_model::native_acl::{Identity, is_in_network, network};
 use ozone_proto::namespace::{Condition, ConditionKey, Policy, Statement};
-use ozone_proto::native_acl::{Identity, is_in_network, network};
 
 use super::actions;
 

@@ -1,7 +1,7 @@
 //! Finds the parts of a well-formed statement that could never take effect.
 
+use ozone_model::native_acl::Identity;
 use ozone_proto::namespace::{ConditionKey, Statement};
-use ozone_proto::native_acl::Identity;
 
 use super::actions::{self, Scope};
 use super::policy::{covers, matches};

@@ -1,7 +1,7 @@
 //! Parses the JSON form of S3 policies. Whatever the OM would not enforce is refused, never ignored.
 
+use ozone_model::native_acl::network;
 use ozone_proto::namespace::{Condition, ConditionKey, Policy, Statement};
-use ozone_proto::native_acl::network;
 use ozone_proto::om::Status;
 use serde_json::{Map, Value};
 

@@ -4,6 +4,7 @@
 //! ACL opens a trash to other users, and a `Deny` for the former name of the key still holds.
 
 use ozone_common::trash::TRASH;
+use ozone_model::NativeAcl;
 use ozone_proto::namespace::{DirRef, InodeRow};
 use ozone_proto::om::Status;
 

@@ -138,7 +138,11 @@ impl Leader {
         let bucket = self
             .read_cached(move |rows| namespace::bucket_by_id(rows, dir.volume(), dir.bucket()))
             .await?;
-        Ok(bucket.map(|bucket| bucket.replication.unwrap_or(self.default_replication)))
+        Ok(bucket.map(|bucket| {
+            bucket
+                .replication
+                .unwrap_or(self.default_replication.into())
+        }))
     }
 
     /// Begins an unlink by the session `by`, and returns the sessions for which the inode must be kept. Opens of the

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use ozone_common::clock::Clock;
 use ozone_common::rng::Rng;
-use ozone_proto::namespace::Replication;
+use ozone_model::Redundancy;
 use ozone_raft::Group;
 
 use crate::access::admins::Admins;
@@ -33,7 +33,7 @@ pub struct Replica {
     /// The client of SCM, which also signs block tokens.
     pub blocks: Blocks,
     /// Used if neither the bucket nor the key sets a replication.
-    pub default_replication: Replication,
+    pub default_replication: Redundancy,
     pub snapshots: snapshots::Settings,
     /// Snapshot diff jobs.
     pub diffs: Jobs,

@@ -8,6 +8,7 @@ use std::time::Duration;
 use ozone_common::clock::Clock;
 use ozone_common::request::current_context;
 use ozone_common::rng::Rng;
+use ozone_model::Redundancy;
 use ozone_proto::hdds::block::scm_block_location_protocol_service_client::ScmBlockLocationProtocolServiceClient;
 use ozone_proto::hdds::block::scm_block_location_request::Body;
 use ozone_proto::hdds::block::scm_block_location_response::Body as Reply;
@@ -19,7 +20,7 @@ use ozone_proto::hdds::block::{
 };
 use ozone_proto::hdds::{BlockId, ContainerBlockId, ExcludeListProto, Pipeline};
 use ozone_proto::namespace::extent::Source;
-use ozone_proto::namespace::{BlockLocation, Extent, Replication, StatFsResponse};
+use ozone_proto::namespace::{BlockLocation, Extent, StatFsResponse};
 use ozone_proto::om::KeyLocation;
 use ozone_rpc::channel::{ChannelError, Channels};
 use ozone_rpc::failover::{Classify, Failover, FailoverError, Verdict};
@@ -255,14 +256,14 @@ impl Blocks {
         &self,
         count: u32,
         (size, longest): (u64, u64),
-        replication: Replication,
+        replication: Redundancy,
         exclude: Option<ExcludeListProto>,
     ) -> Result<Vec<BlockLocation>> {
         let request = AllocateScmBlockRequestProto {
             size,
             num_blocks: count,
-            r#type: replication.r#type,
-            factor: Some(replication.factor),
+            r#type: replication.kind().into(),
+            factor: Some(replication.factor().into()),
             owner: self.owner.clone(),
             exclude_list: exclude,
             ec_replication_config: None,

@@ -1,8 +1,7 @@
 //! Settings that the OM validates or derives from its configuration.
 
 use ozone_common::config::Config;
-use ozone_proto::hdds::{ReplicationFactor, ReplicationType};
-use ozone_proto::namespace::Replication;
+use ozone_model::Redundancy;
 
 use crate::error::{OmError, Result};
 use crate::server::memory;
@@ -15,22 +14,14 @@ const CACHE_SHARE: u64 = 8;
 const MIN_CACHE_BYTES: u64 = 64 << 20;
 
 /// Returns the replication to use if neither the bucket nor the key sets one.
-pub(crate) fn default_replication(config: &Config) -> Result<Replication> {
+pub(crate) fn default_replication(config: &Config) -> Result<Redundancy> {
     let text = config
         .get_str("ozone.server.default.replication")
         .map_err(start)?;
-    let factor = match text {
-        "1" | "ONE" => ReplicationFactor::One,
-        "3" | "THREE" => ReplicationFactor::Three,
-        other => {
-            let message =
-                format!("ozone.server.default.replication is {other:?}: expected ONE or THREE");
-            return Err(OmError::Start(message));
-        }
-    };
-    Ok(Replication {
-        r#type: ReplicationType::Ratis.into(),
-        factor: factor.into(),
+    text.parse().map_err(|_| {
+        OmError::Start(format!(
+            "ozone.server.default.replication is {text:?}: expected ONE or THREE"
+        ))
     })
 }
 

@@ -1,7 +1,7 @@
 //! The identity against which [`crate::access`] checks rights.
 
+use ozone_model::native_acl::{Identity, UNMAPPED};
 use ozone_proto::namespace::Policy;
-use ozone_proto::native_acl::{Identity, UNMAPPED};
 use ozone_proto::om::{OmRequest, Standing};
 use prost::Message;
 

@@ -1,11 +1,11 @@
 //! Inline packing preserves file content and leaks no rows or blocks.
 
 use bytes::Bytes;
+use ozone_model::Redundancy;
 use ozone_om::state::content::{file_map, packing_queue};
 use ozone_om::state::namespace;
 use ozone_om::tables;
 use ozone_om::workers::inline_packing::batch::{Batch, QueueScan, collect_due};
-use ozone_proto::hdds::{ReplicationFactor, ReplicationType};
 use ozone_proto::namespace::extent::Source;
 use ozone_proto::namespace::{
     BlockSource, CloseSessionRequest, DirRef, Extent, Inode, InodeKind, InodeRow,
@@ -296,10 +296,7 @@ fn inline_data_across_segments_survives_a_partial_overwrite() {
 fn a_new_file_keeps_the_default_replication_and_is_accounted_by_it() {
     let dir = tempfile::tempdir().unwrap();
     let mut om = Om::open(dir.path());
-    let three = Replication {
-        r#type: ReplicationType::Ratis.into(),
-        factor: ReplicationFactor::Three.into(),
-    };
+    let three = Replication::from(Redundancy::THREE);
     om.default_replication = Some(three);
     let (root, session) = om.bucket();
     let f = file(&mut om, root, "f");
@@ -318,16 +315,8 @@ fn a_new_file_keeps_the_default_replication_and_is_accounted_by_it() {
     assert_eq!(used(&om), 0);
 }
 
-fn ratis(factor: ReplicationFactor) -> Replication {
-    Replication {
-        r#type: ReplicationType::Ratis.into(),
-        factor: factor.into(),
-    }
-}
-
 /// Returns the batch's files that have this replication factor.
-fn found(batch: &Batch, factor: ReplicationFactor) -> Vec<u64> {
-    let kind = (ReplicationType::Ratis.into(), factor.into());
+fn found(batch: &Batch, kind: Redundancy) -> Vec<u64> {
     let files = batch.groups.get(&kind).map(|group| &group.files);
     let ids = files.into_iter().flatten().map(|file| file.object_id);
     ids.collect()
@@ -338,17 +327,17 @@ fn an_unavailable_replication_does_not_block_other_files() {
     let dir = tempfile::tempdir().unwrap();
     let mut om = Om::open(dir.path());
     let (root, session) = om.bucket();
-    let mut create = |name: String, factor| {
-        om.default_replication = Some(ratis(factor));
+    let mut create = |name: String, kind: Redundancy| {
+        om.default_replication = Some(kind.into());
         let f = file(&mut om, root, &name);
         om.commit(&f, session, vec![inline(0, &[1; 100])]);
         id(&f)
     };
     let stuck: Vec<u64> = (0..10)
-        .map(|n| create(format!("three{n}"), ReplicationFactor::Three))
+        .map(|n| create(format!("three{n}"), Redundancy::THREE))
         .collect();
-    let fine = create("one".to_owned(), ReplicationFactor::One);
-    let three = ratis(ReplicationFactor::Three);
+    let fine = create("one".to_owned(), Redundancy::ONE);
+    let three = Redundancy::THREE;
     let (store, mut blocked) = (om.state.store().unwrap(), Default::default());
     let scan = |after, blocked: &_| {
         let scan = QueueScan {
@@ -361,17 +350,17 @@ fn an_unavailable_replication_does_not_block_other_files() {
         collect_due(&*store, &scan).unwrap()
     };
     let first = scan(None, &blocked);
-    assert_eq!(found(&first, ReplicationFactor::Three), stuck[..4]);
-    blocked.insert((three.r#type, three.factor));
+    assert_eq!(found(&first, Redundancy::THREE), stuck[..4]);
+    blocked.insert(three);
     let second = scan(first.next, &blocked);
     assert!(second.groups.is_empty());
     assert_eq!(second.skipped, 4);
     let third = scan(second.next, &blocked);
-    assert_eq!(found(&third, ReplicationFactor::One), [fine]);
+    assert_eq!(found(&third, Redundancy::ONE), [fine]);
     assert_eq!(third.next, None);
     // The next pass restarts at the head of the queue.
     let again = scan(third.next, &Default::default());
-    assert_eq!(found(&again, ReplicationFactor::Three), stuck[..4]);
+    assert_eq!(found(&again, Redundancy::THREE), stuck[..4]);
 }
 
 #[test]
@@ -391,7 +380,7 @@ fn files_that_do_not_fit_go_into_the_next_block() {
         })
         .collect();
     let (store, blocked) = (om.state.store().unwrap(), Default::default());
-    let one = ratis(ReplicationFactor::One);
+    let one = Redundancy::ONE;
     let scan = |after| {
         let scan = QueueScan {
             after,
@@ -403,9 +392,9 @@ fn files_that_do_not_fit_go_into_the_next_block() {
         collect_due(&*store, &scan).unwrap()
     };
     let first = scan(None);
-    assert_eq!(found(&first, ReplicationFactor::One), files[..4]);
+    assert_eq!(found(&first, Redundancy::ONE), files[..4]);
     let second = scan(first.next);
-    assert_eq!(found(&second, ReplicationFactor::One), files[4..]);
+    assert_eq!(found(&second, Redundancy::ONE), files[4..]);
     assert_eq!(second.next, None);
 }
 

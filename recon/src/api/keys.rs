@@ -1,6 +1,7 @@
 //! Keys that are open, and keys and directories that wait to be purged.
 
 use ozone_kv::{EncodeKey, Keys, Table};
+use ozone_model::ContentUsage;
 use ozone_proto::namespace::{DeletedRow, InodeRow, Usage};
 use ozone_tables::{self as tables, InodeKey, OpenKey};
 

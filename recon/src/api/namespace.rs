@@ -1,6 +1,7 @@
 //! Summaries, usage, quotas and sizes of paths, and the lists of volumes and buckets, as in Apache Ozone's Recon.
 
 use ozone_common::size_bins::end_of;
+use ozone_model::NativeAcl;
 use ozone_proto::namespace::{BucketRow, InodeRow, Quota, VolumeRow};
 use ozone_proto::om::BucketLayoutProto;
 

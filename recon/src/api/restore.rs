@@ -4,8 +4,8 @@ use ozone_client::namespace::location_of;
 use ozone_client::objects::{AclTarget, KeyName, NewKey};
 use ozone_client::ofs::OfsPath;
 use ozone_client::{Client, ClientError, Ofs};
+use ozone_model::native_acl::AclEdit;
 use ozone_proto::namespace::{InodeKind, InodeRow, SetAttrRequest};
-use ozone_proto::native_acl::AclEdit;
 use ozone_proto::om::ozone_obj::ObjectType;
 use tokio_util::io::StreamReader;
 

@@ -2,6 +2,7 @@
 
 use ozone_common::size_bins::{BINS, bin_of};
 use ozone_kv::TableSpec;
+use ozone_model::ContentUsage;
 use ozone_proto::namespace::extent::Source;
 use ozone_proto::namespace::{BlockRefRow, BucketRow, InodeKind, InodeRow, Usage};
 use ozone_tables as tables;

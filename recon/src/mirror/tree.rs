@@ -1,6 +1,7 @@
 //! Paths in the copy of the namespace, and their usage.
 
 use ozone_kv::{Keys, ReadView};
+use ozone_model::ContentUsage;
 use ozone_proto::ids::{BucketId, ObjectId, VolumeId};
 use ozone_proto::namespace::{
     BucketRow, InodeKind, InodeRow, LocationRow, OwnerUsage, Usage, VolumeRow,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ozone_common::ids::{DatanodeId, PipelineId};
+use ozone_model::Redundancy;
 use ozone_proto::hdds::{self, ReplicationType};
 use ozone_proto::scm as wire;
 
@@ -14,7 +15,7 @@ use crate::error::ScmError;
 use crate::node::NodeView;
 use crate::ops::{ClosePipeline, Command, DeactivatePipeline, OpenPipeline};
 use crate::pipeline::create::Limits;
-use crate::pipeline::{Pipeline, PipelineState, Replication};
+use crate::pipeline::{Pipeline, PipelineState};
 use crate::replication::drain::{SAMPLE_SIZE, add_to_sample};
 use crate::replication::{ReplicationView, detailed_health_of, health_of};
 use crate::rows::{uuid_bytes, uuid_from};
@@ -25,8 +26,8 @@ const MAX_OWNER: usize = 255;
 /// A heartbeat is overdue this long after it was due.
 const HEARTBEAT_GRACE: Duration = Duration::from_millis(1500);
 
-fn replication(factor: i32) -> Result<Replication, ScmError> {
-    Replication::from_proto(ReplicationType::Ratis.into(), factor).ok_or_else(|| {
+fn replication(factor: i32) -> Result<Redundancy, ScmError> {
+    Redundancy::from_proto(ReplicationType::Ratis.into(), factor).ok_or_else(|| {
         ScmError::Unsupported {
             requested: format!("factor {factor}"),
         }

@@ -153,8 +153,8 @@ impl Scm {
                     && (container.state == LifeCycleState::Open
                         || self.replicas.of(container).iter().any(|it| it.node == *id))
             };
-            if container.replication.replicas() > needed && leaving.iter().any(is_held) {
-                needed = container.replication.replicas();
+            if container.replication.nodes() > needed && leaving.iter().any(is_held) {
+                needed = container.replication.nodes();
             }
         })
         .await;

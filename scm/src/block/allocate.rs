@@ -6,6 +6,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use ozone_common::ids::{BlockId, ContainerId, LocalId, PipelineId};
+use ozone_model::Redundancy;
 use ozone_proto::space::Room;
 
 use super::choose::{self, ExcludeList};
@@ -13,7 +14,7 @@ use crate::container::{Container, LifeCycleState};
 use crate::error::ScmError;
 use crate::lock::Mutex;
 use crate::ops::{AddContainer, Command, SequenceRange, sequence};
-use crate::pipeline::{Pipeline, Replication};
+use crate::pipeline::Pipeline;
 use crate::rows::uuid_bytes;
 use crate::scm::Scm;
 
@@ -30,7 +31,7 @@ pub(crate) struct BlockRequest {
     /// Size of each block in bytes.
     pub(crate) size: u64,
     pub(crate) count: u64,
-    pub(crate) replication: Replication,
+    pub(crate) replication: Redundancy,
     /// The requesting service.
     pub(crate) owner: String,
     pub(crate) excluded: ExcludeList,
@@ -143,7 +144,7 @@ impl Scm {
             }
             let left = deadline.saturating_sub(self.clock.monotonic());
             let usable = self.writable_nodes().len();
-            let needed = request.replication.replicas();
+            let needed = request.replication.nodes();
             if usable < needed || left.is_zero() {
                 return Err(ScmError::NoPipeline {
                     replication: request.replication.to_string(),
@@ -169,7 +170,7 @@ impl Scm {
         free.min().unwrap_or(0)
     }
 
-    pub(crate) fn open_pipelines(&self, replication: Replication) -> Vec<Arc<Pipeline>> {
+    pub(crate) fn open_pipelines(&self, replication: Redundancy) -> Vec<Arc<Pipeline>> {
         let model = self.store.model();
         let open = model.open_pipelines(replication).iter();
         open.filter_map(|id| model.pipeline(*id).cloned()).collect()

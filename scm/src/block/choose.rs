@@ -101,16 +101,17 @@ pub(crate) fn container(
 mod tests {
     use std::sync::Arc;
 
+    use ozone_model::Redundancy;
     use ozone_proto::hdds::PipelineState;
 
     use super::*;
     use crate::ops::testing::{node_id, pipeline_id};
-    use crate::pipeline::{Replication, wire};
+    use crate::pipeline::wire;
 
     fn pipeline(id: u128, members: &[u128]) -> Arc<Pipeline> {
         Arc::new(Pipeline {
             id: pipeline_id(id),
-            replication: Replication::Three,
+            replication: Redundancy::THREE,
             state: PipelineState::PipelineOpen,
             members: members.iter().map(|n| node_id(*n)).collect(),
             suggested_leader: None,

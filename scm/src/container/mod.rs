@@ -8,10 +8,9 @@ pub(crate) mod replicas;
 pub(crate) mod transition;
 
 use ozone_common::ids::{ContainerId, DatanodeId, PipelineId};
+use ozone_model::Redundancy;
 pub(crate) use ozone_proto::hdds::LifeCycleState;
 use ozone_proto::hdds::{self, ReplicationType};
-
-use crate::pipeline::Replication;
 
 /// The replicated record of a container. Sizes and counts date from the last state change; reports have current values.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -21,7 +20,7 @@ pub(crate) struct Container {
     pub(crate) state: LifeCycleState,
     /// The pipeline that writes the container while it is open.
     pub(crate) pipeline: PipelineId,
-    pub(crate) replication: Replication,
+    pub(crate) replication: Redundancy,
     /// The service that the container was created for.
     pub(crate) owner: String,
     /// Bytes of block data.

@@ -213,17 +213,18 @@ fn parse(node: DatanodeId, entry: &ContainerReplica) -> Option<Replica> {
 
 #[cfg(test)]
 mod tests {
+    use ozone_model::Redundancy;
+
     use super::*;
     use crate::container::LifeCycleState;
     use crate::ops::testing::{node_id, pipeline_id};
-    use crate::pipeline::Replication;
 
     fn container(id: u64, members: &[u128]) -> Container {
         Container {
             id: ContainerId(id),
             state: LifeCycleState::Open,
             pipeline: pipeline_id(9),
-            replication: Replication::Three,
+            replication: Redundancy::THREE,
             owner: "om".to_owned(),
             used_bytes: 0,
             blocks: 0,

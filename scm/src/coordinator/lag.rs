@@ -8,11 +8,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ozone_common::ids::{ContainerId, DatanodeId};
+use ozone_model::Redundancy;
 use ozone_proto::space::Room;
 
 use crate::container::Container;
 use crate::container::replicas::Replica;
-use crate::pipeline::Replication;
 use crate::scm::Scm;
 
 /// The time that a member gets to catch up, unless six heartbeats take longer.
@@ -90,7 +90,7 @@ fn open_containers(scm: &Scm) -> Vec<Arc<Container>> {
     let model = scm.store.model();
     let replicated = model
         .pipelines()
-        .filter(|it| it.replication == Replication::Three);
+        .filter(|it| it.replication == Redundancy::THREE);
     let open = replicated.flat_map(|pipeline| model.open_containers(pipeline.id));
     open.filter_map(|id| model.container(id).cloned()).collect()
 }

@@ -229,7 +229,7 @@ impl Coordinator {
             ..ReportCounts::default()
         };
         for pipeline in self.pipelines().iter().filter(|p| p.is_open()) {
-            let three = usize::from(pipeline.replication.replicas() > 1);
+            let three = usize::from(pipeline.replication.nodes() > 1);
             if self.scm.reports.is_reported(pipeline) {
                 counts.pipelines_reported += 1;
                 counts.threes_reported += three;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ozone_common::ids::{DatanodeId, PipelineId};
+use ozone_model::Redundancy;
 use ozone_proto::scm::{self as wire, command::Body};
 
 use super::Coordinator;
@@ -14,10 +15,10 @@ use crate::container::replicas::Replica;
 use crate::error::ScmError;
 use crate::node::{CommandKey, Health, NodeCommand, is_maintenance};
 use crate::ops::{AddPipeline, ClosePipeline, Command, OpenPipeline, RemovePipeline};
+use crate::pipeline::Pipeline;
 use crate::pipeline::create::{Candidates, Limits, NewPipeline, plan, to_replace};
 use crate::pipeline::reports::{CloseRequest, MemberReport};
 use crate::pipeline::transition::{Decision, MemberStatus, PipelineView, decide};
-use crate::pipeline::{Pipeline, Replication};
 use crate::rows::uuid_bytes;
 use crate::scm::Scm;
 
@@ -72,7 +73,7 @@ impl Coordinator {
             return MemberStatus::Lost;
         }
         let is_settled =
-            pipeline.replication == Replication::Three && self.scm.reports.is_settled(member);
+            pipeline.replication == Redundancy::THREE && self.scm.reports.is_settled(member);
         if let Some(report) = self.scm.reports.report(pipeline.id, member) {
             return MemberStatus::Serving {
                 leader: report.leader.is_some(),
@@ -108,7 +109,7 @@ impl Coordinator {
                 pipeline: &pipeline,
                 members: &self.member_statuses(&pipeline, now),
                 close_request: close_request.as_ref(),
-                replaceable: usable >= pipeline.replication.replicas(),
+                replaceable: usable >= pipeline.replication.nodes(),
                 busy: busy.contains(&pipeline.id),
                 now_ms: at_ms,
             });

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use ozone_common::ids::DatanodeId;
+use ozone_model::Redundancy;
 use ozone_proto::space::Room;
 
 use super::Coordinator;
@@ -10,7 +11,7 @@ use crate::node::Health;
 use crate::pipeline::create::Candidates;
 use crate::pipeline::reports::CloseRequest;
 use crate::pipeline::transition::MemberStatus;
-use crate::pipeline::{Pipeline, PipelineState, Replication};
+use crate::pipeline::{Pipeline, PipelineState};
 use crate::scm::Scm;
 
 impl Coordinator {
@@ -21,7 +22,7 @@ impl Coordinator {
         candidates: &Candidates,
         now: Duration,
     ) -> Option<CloseRequest> {
-        if pipeline.replication == Replication::One || !pipeline.is_alive() {
+        if pipeline.replication == Redundancy::ONE || !pipeline.is_alive() {
             return None;
         }
         let nodes = &self.scm.nodes;
@@ -54,7 +55,7 @@ impl Coordinator {
             Duration::from_millis(self.scm.clock.wall_ms().abs_diff(pipeline.changed_ms));
         self.scm.nodes.age(member, now).is_some_and(|age| {
             pipeline.state == PipelineState::PipelineAllocated
-                || pipeline.replication == Replication::One
+                || pipeline.replication == Redundancy::ONE
                 || age >= pipeline_age
         })
     }

@@ -175,7 +175,7 @@ impl BlockDeletion {
         };
         let nodes: BTreeSet<_> = replicas.iter().map(|replica| replica.node).collect();
         Some(Holders {
-            needed: container.replication.replicas() + nodes.iter().filter(is_replaced).count(),
+            needed: container.replication.nodes() + nodes.iter().filter(is_replaced).count(),
             nodes,
         })
     }

@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 
 use ozone_common::ids::DatanodeId;
+use ozone_model::Redundancy;
 use ozone_proto::hdds::{PipelineState, ReplicationType};
 
 use super::{Op, Outcome, Refusal};
 use crate::model::{Change, QueueError, View};
-use crate::pipeline::{Pipeline, Replication};
+use crate::pipeline::Pipeline;
 use crate::rows::{uuid_from, uuids_from};
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -27,9 +28,9 @@ pub(crate) struct AddPipeline {
 impl AddPipeline {
     fn pipeline(&self) -> Option<Pipeline> {
         let members: Vec<DatanodeId> = uuids_from(&self.members)?;
-        let replication = Replication::from_proto(ReplicationType::Ratis as i32, self.factor)?;
+        let replication = Redundancy::from_proto(ReplicationType::Ratis as i32, self.factor)?;
         let distinct = members.iter().collect::<BTreeSet<_>>().len();
-        if distinct != replication.replicas() || members.len() != distinct {
+        if distinct != replication.nodes() || members.len() != distinct {
             return None;
         }
         Some(Pipeline {
@@ -68,7 +69,7 @@ impl Op for AddPipeline {
             return Err(Refusal::not_found("datanode", member));
         }
         // Two successive leaders may both propose a single-node pipeline for the same datanode.
-        let alone = pipeline.replication == Replication::One;
+        let alone = pipeline.replication == Redundancy::ONE;
         let duplicate = view
             .model
             .pipelines()
@@ -100,7 +101,7 @@ mod tests {
         fixture.run(&add_pipeline(9, &[1, 2, 3])).unwrap();
         let created = fixture.model.pipeline(pipeline_id(9)).unwrap();
         assert_eq!(created.state, PipelineState::PipelineAllocated);
-        assert!(fixture.model.open_pipelines(Replication::Three).is_empty());
+        assert!(fixture.model.open_pipelines(Redundancy::THREE).is_empty());
     }
 
     #[test]

@@ -61,10 +61,10 @@ impl Op for ClosePipeline {
 #[cfg(test)]
 mod tests {
     use ozone_common::ids::ContainerId;
+    use ozone_model::Redundancy;
 
     use super::super::testing::Fixture;
     use super::*;
-    use crate::pipeline::Replication;
     use crate::rows::uuid_bytes;
 
     #[test]
@@ -78,7 +78,7 @@ mod tests {
         };
         fixture.run(&close).unwrap();
         fixture.run(&close).unwrap();
-        assert!(fixture.model.open_pipelines(Replication::One).is_empty());
+        assert!(fixture.model.open_pipelines(Redundancy::ONE).is_empty());
         assert_eq!(fixture.model.open_containers(id).count(), 0);
         for container in containers {
             let container = fixture.model.container(ContainerId(container)).unwrap();

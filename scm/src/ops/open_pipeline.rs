@@ -43,17 +43,18 @@ impl Op for OpenPipeline {
 
 #[cfg(test)]
 mod tests {
+    use ozone_model::Redundancy;
+
     use super::super::testing::Fixture;
     use super::super::{ClosePipeline, OpenPipeline};
     use super::*;
-    use crate::pipeline::Replication;
     use crate::rows::uuid_bytes;
 
     #[test]
     fn an_opened_pipeline_can_be_chosen_and_a_closed_one_stays_closed() {
         let mut fixture = Fixture::with_datanodes(1);
         let id = fixture.open_pipeline(9, &[1]);
-        assert_eq!(fixture.model.open_pipelines(Replication::One), [id]);
+        assert_eq!(fixture.model.open_pipelines(Redundancy::ONE), [id]);
         let open = OpenPipeline { id: uuid_bytes(id) };
         fixture.run(&open).unwrap();
         let close = ClosePipeline {

@@ -5,12 +5,12 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 use ozone_common::ids::{DatanodeId, PipelineId};
+use ozone_model::Redundancy;
 use ozone_proto::hdds::DatanodeDetailsProto;
 use uuid::Uuid;
 
 use super::{AddContainer, AddDatanode, AddPipeline, Op, OpenPipeline, Outcome, Refusal};
 use crate::model::{Change, DeletedQueue, Model, QueueError, View};
-use crate::pipeline::Replication;
 use crate::rows::{DeletedBlocksRow, uuid_bytes};
 
 /// A model and an in-memory deletion queue.
@@ -114,8 +114,8 @@ pub(crate) fn add_datanode(n: u128) -> AddDatanode {
 
 pub(crate) fn add_pipeline(id: u128, members: &[u128]) -> AddPipeline {
     let replication = match members.len() {
-        1 => Replication::One,
-        _ => Replication::Three,
+        1 => Redundancy::ONE,
+        _ => Redundancy::THREE,
     };
     AddPipeline {
         id: uuid_bytes(pipeline_id(id)),

@@ -3,8 +3,9 @@
 use std::collections::{HashMap, HashSet};
 
 use ozone_common::ids::{DatanodeId, PipelineId};
+use ozone_model::Redundancy;
 
-use super::{Pipeline, PipelineState, Replication};
+use super::{Pipeline, PipelineState};
 
 /// Limits on pipeline creation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,15 +38,12 @@ impl Candidates {
 
     /// Whether a three-way pipeline can consist of fit datanodes.
     pub(crate) fn has_fit_pipeline(&self) -> bool {
-        self.fit >= Replication::Three.replicas()
+        self.fit >= Redundancy::THREE.nodes()
     }
 
     /// Returns the fit datanodes, and as many others as one pipeline needs: two members can still acknowledge writes.
     fn for_threes(&self) -> &[DatanodeId] {
-        &self.all[..self
-            .fit
-            .max(Replication::Three.replicas())
-            .min(self.all.len())]
+        &self.all[..self.fit.max(Redundancy::THREE.nodes()).min(self.all.len())]
     }
 }
 
@@ -53,7 +51,7 @@ impl Candidates {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct NewPipeline {
     pub(crate) members: Vec<DatanodeId>,
-    pub(crate) replication: Replication,
+    pub(crate) replication: Redundancy,
     /// The suggested leader.
     pub(crate) leader: DatanodeId,
 }
@@ -74,12 +72,12 @@ pub(crate) fn plan<'a>(
             .filter(|node| !load.ones.contains_key(node));
         plans.extend(alone.map(|node| NewPipeline {
             members: vec![*node],
-            replication: Replication::One,
+            replication: Redundancy::ONE,
             leader: *node,
         }));
     }
     while let Some(three) = next_three(candidates.for_threes(), &load, limits.three_per_node) {
-        load.add(Replication::Three, &three.members, Some(three.leader));
+        load.add(Redundancy::THREE, &three.members, Some(three.leader));
         plans.push(three);
     }
     plans
@@ -94,7 +92,7 @@ pub(crate) fn to_replace<'a>(
     limits: Limits,
 ) -> Option<PipelineId> {
     let threes: Vec<_> = alive
-        .filter(|it| it.replication == Replication::Three)
+        .filter(|it| it.replication == Redundancy::THREE)
         .collect();
     let (load, fit) = (
         Load::of(threes.iter().copied()),
@@ -148,15 +146,15 @@ impl Load {
         load
     }
 
-    fn add(&mut self, kind: Replication, members: &[DatanodeId], leader: Option<DatanodeId>) {
+    fn add(&mut self, kind: Redundancy, members: &[DatanodeId], leader: Option<DatanodeId>) {
         let count = match kind {
-            Replication::One => &mut self.ones,
-            Replication::Three => &mut self.threes,
+            Redundancy::ONE => &mut self.ones,
+            Redundancy::THREE => &mut self.threes,
         };
         for member in members {
             *count.entry(*member).or_default() += 1;
         }
-        if kind == Replication::One {
+        if kind == Redundancy::ONE {
             return;
         }
         if let Some(leader) = leader {
@@ -183,7 +181,7 @@ fn count(map: &HashMap<DatanodeId, usize>, node: DatanodeId) -> usize {
 /// then to the earlier one.
 fn next_three(usable: &[DatanodeId], load: &Load, limit: usize) -> Option<NewPipeline> {
     let mut members: Vec<DatanodeId> = Vec::new();
-    for _ in 0..Replication::Three.replicas() {
+    for _ in 0..Redundancy::THREE.nodes() {
         let free = usable.iter().copied();
         let free = free.filter(|n| !members.contains(n) && count(&load.threes, *n) < limit);
         let best = free.min_by_key(|n| (count(&load.threes, *n), load.together(*n, &members)));
@@ -195,7 +193,7 @@ fn next_three(usable: &[DatanodeId], load: &Load, limit: usize) -> Option<NewPip
         .min_by_key(|n| (count(&load.leads, *n), *n))?;
     Some(NewPipeline {
         members,
-        replication: Replication::Three,
+        replication: Redundancy::THREE,
         leader,
     })
 }
@@ -229,7 +227,7 @@ mod tests {
     }
 
     fn threes(plans: &[NewPipeline]) -> Vec<&NewPipeline> {
-        let three = |p: &&NewPipeline| p.replication == Replication::Three;
+        let three = |p: &&NewPipeline| p.replication == Redundancy::THREE;
         plans.iter().filter(three).collect()
     }
 
@@ -319,6 +317,6 @@ mod tests {
         };
         let plans = plan(&nodes(1..=3), std::iter::empty(), limits);
         assert_eq!(plans.len(), 1);
-        assert_eq!(plans[0].replication, Replication::Three);
+        assert_eq!(plans[0].replication, Redundancy::THREE);
     }
 }

@@ -209,14 +209,16 @@ fn leader_of(node: DatanodeId, report: &PipelineReport) -> Option<DatanodeId> {
 
 #[cfg(test)]
 mod tests {
+    use ozone_model::Redundancy;
+
     use super::*;
     use crate::ops::testing::{node_id, pipeline_id};
-    use crate::pipeline::{PipelineState, Replication};
+    use crate::pipeline::PipelineState;
 
     fn pipeline(id: u128, members: &[u128]) -> Pipeline {
         Pipeline {
             id: pipeline_id(id),
-            replication: Replication::Three,
+            replication: Redundancy::THREE,
             state: PipelineState::PipelineOpen,
             members: members.iter().map(|n| node_id(*n)).collect(),
             suggested_leader: None,

@@ -1,9 +1,10 @@
 //! Pure function from a pipeline's state and member reports to its next transition.
 
+use ozone_model::Redundancy;
 use ozone_proto::hdds::PipelineState;
 
+use super::Pipeline;
 use super::reports::CloseRequest;
-use super::{Pipeline, Replication};
 
 /// A pipeline that has not opened within this time is closed.
 pub(crate) const CREATION_TIMEOUT_MS: u64 = 300_000;
@@ -93,8 +94,8 @@ impl PipelineView<'_> {
             .members
             .contains(&MemberStatus::Serving { leader: true });
         let ready = match self.pipeline.replication {
-            Replication::One => self.serving() == 1,
-            Replication::Three => led && self.serving() >= self.required_members(),
+            Redundancy::ONE => self.serving() == 1,
+            Redundancy::THREE => led && self.serving() >= self.required_members(),
         };
         match ready {
             true => Decision::Open,
@@ -105,14 +106,14 @@ impl PipelineView<'_> {
     /// Returns how many members must report a three-way pipeline before it opens.
     fn required_members(&self) -> usize {
         match self.age_ms() < LAST_MEMBER_WAIT_MS {
-            true => Replication::Three.replicas(),
-            false => Replication::Three.quorum(),
+            true => Redundancy::THREE.nodes(),
+            false => Redundancy::THREE.quorum(),
         }
     }
 
     fn decide_open(&self) -> Decision {
         let (gone, replication) = (self.gone(), self.pipeline.replication);
-        if gone > replication.replicas() - replication.quorum() {
+        if gone > replication.nodes() - replication.quorum() {
             return Decision::Close(format!("{gone} of {} members are lost", self.members.len()));
         }
         // A degraded pipeline with a quorum stays open until it can be replaced.
@@ -161,8 +162,8 @@ mod tests {
 
     fn pipeline(state: PipelineState, members: &[MemberStatus]) -> Pipeline {
         let replication = match members.len() {
-            1 => Replication::One,
-            _ => Replication::Three,
+            1 => Redundancy::ONE,
+            _ => Redundancy::THREE,
         };
         Pipeline {
             id: pipeline_id(9),

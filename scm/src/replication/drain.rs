@@ -91,7 +91,7 @@ fn is_spared(pipeline: &Pipeline, node: DatanodeId, nodes: &[NodeView]) -> bool 
     let writable = nodes.iter().filter(|node| node.is_writable());
     is(node, |node| is_maintenance(node.state))
         && others.count() >= pipeline.replication.quorum()
-        && writable.count() < pipeline.replication.replicas()
+        && writable.count() < pipeline.replication.nodes()
 }
 
 fn is_drained(progress: &DrainProgress) -> bool {

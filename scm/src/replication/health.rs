@@ -54,7 +54,7 @@ pub(crate) fn health_of(view: &ReplicationView<'_>, watermark: u64) -> &'static 
             .complete(watermark)
             .filter(|it| view.in_service(it.node));
         has_data
-            && view.complete(watermark).count() < container.replication.replicas()
+            && view.complete(watermark).count() < container.replication.nodes()
             && !view.suffices(staying.count())
     };
     match container.state {
@@ -74,7 +74,7 @@ pub(crate) fn health_of(view: &ReplicationView<'_>, watermark: u64) -> &'static 
         _ if has_data && replicas.iter().all(is_damaged) => "UNHEALTHY",
         LifeCycleState::QuasiClosed if view.is_stuck() => "QUASI_CLOSED_STUCK",
         LifeCycleState::Closed if view.is_under_replicated() => "UNDER_REPLICATED",
-        LifeCycleState::Closed if view.safe().count() > container.replication.replicas() => {
+        LifeCycleState::Closed if view.safe().count() > container.replication.nodes() => {
             "OVER_REPLICATED"
         }
         LifeCycleState::Closing
@@ -89,7 +89,7 @@ pub(crate) fn health_of(view: &ReplicationView<'_>, watermark: u64) -> &'static 
 
 /// Like [`health_of`], but with Ozone's combined states, which also tell whether the number of replicas is right.
 pub(crate) fn detailed_health_of(view: &ReplicationView<'_>, watermark: u64) -> &'static str {
-    let wanted = view.container.replication.replicas();
+    let wanted = view.container.replication.nodes();
     let staying = || view.replicas.iter().filter(|it| view.in_service(it.node));
     match health_of(view, watermark) {
         "MISSING" if view.container.state == LifeCycleState::QuasiClosed => {

@@ -100,7 +100,7 @@ impl ReplicationView<'_> {
     /// Whether `in_service` replicas and those in maintenance are enough. A datanode that is down reports nothing, so
     /// it is assumed to have the replica that it was once given.
     fn suffices(&self, in_service: usize) -> bool {
-        let wanted = self.container.replication.replicas();
+        let wanted = self.container.replication.nodes();
         let has_replica = |node: &&NodeView| {
             let is_down = !node.registered || node.health == Health::Dead;
             is_maintenance(node.state)
@@ -176,7 +176,7 @@ impl ReplicationView<'_> {
             .filter(|replica| self.in_service(replica.node));
         let newest = whole.map(|replica| replica.sequence_id).max();
         staying.filter(|it| Some(it.sequence_id) == newest).count()
-            >= self.container.replication.replicas()
+            >= self.container.replication.nodes()
     }
 
     /// Whether these replicas form a quorum of the members. Copies do not vote: they only repeat their source.
@@ -256,7 +256,7 @@ fn decide(
         replicas,
         nodes,
     };
-    let wanted = container.replication.replicas();
+    let wanted = container.replication.nodes();
     let task = match container.state {
         LifeCycleState::Closed | LifeCycleState::QuasiClosed if view.awaits_reports() => None,
         LifeCycleState::QuasiClosed => view.restore_quasi_closed(&busy),

@@ -47,7 +47,7 @@ fn surplus(view: &ReplicationView<'_>) -> Option<usize> {
     let is_settled = view.container.state == LifeCycleState::Closed
         && in_service.count() == safe
         && !view.awaits_reports();
-    safe.checked_sub(view.container.replication.replicas())
+    safe.checked_sub(view.container.replication.nodes())
         .filter(|_| is_settled)
 }
 

@@ -125,7 +125,7 @@ impl ReplicationView<'_> {
         }
         let readable = || self.replicas.iter().filter(|it| has_rows(it));
         let staying = readable().filter(|it| self.in_service(it.node));
-        if staying.count() >= self.container.replication.replicas() {
+        if staying.count() >= self.container.replication.nodes() {
             return None;
         }
         let newest = readable().map(|it| it.sequence_id).max()?;

@@ -134,7 +134,7 @@ impl InFlight {
         let model = scm.store.model();
         let is_replicated = model
             .container(id)
-            .is_some_and(|it| it.replication.replicas() > 1);
+            .is_some_and(|it| it.replication.nodes() > 1);
         let is_absent = model.datanode(node).is_some_and(|it| it.absence.is_some());
         let is_dead = scm
             .nodes

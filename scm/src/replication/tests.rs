@@ -1,17 +1,17 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use ozone_common::ids::ContainerId;
+use ozone_model::Redundancy;
 
 use super::*;
 use crate::ops::testing::{node_id, pipeline_id};
-use crate::pipeline::Replication;
 
 fn closed() -> Container {
     Container {
         id: ContainerId(1),
         state: LifeCycleState::Closed,
         pipeline: pipeline_id(9),
-        replication: Replication::Three,
+        replication: Redundancy::THREE,
         owner: "om".to_owned(),
         used_bytes: 50,
         blocks: 1,
@@ -86,7 +86,7 @@ fn healthy_open_and_single_containers_are_left_alone() {
     };
     assert_eq!(decide(&open, &replicas[..1], &nodes, |_| 0), None);
     let single = Container {
-        replication: Replication::One,
+        replication: Redundancy::ONE,
         ..closed()
     };
     assert_eq!(decide(&single, &[], &nodes, |_| 0), None);
@@ -284,7 +284,7 @@ fn the_last_quasi_closed_replica_is_copied_once_the_others_are_lost() {
 #[test]
 fn returning_replica_with_more_commits_is_kept() {
     let single = Container {
-        replication: Replication::One,
+        replication: Redundancy::ONE,
         sequence_id: 0,
         blocks: 0,
         ..closed()
@@ -355,7 +355,7 @@ fn one_replica_in_maintenance_counts_while_its_datanode_is_down_but_not_two() {
 #[test]
 fn the_only_replica_is_copied_before_a_maintenance() {
     let single = Container {
-        replication: Replication::One,
+        replication: Redundancy::ONE,
         ..closed()
     };
     let nodes = [
@@ -394,7 +394,7 @@ fn a_move_deletes_its_source_only_while_all_other_replicas_are_safe() {
 #[test]
 fn the_next_leader_deletes_the_source_of_a_move_and_never_its_target() {
     let moved = Container {
-        replication: Replication::One,
+        replication: Redundancy::ONE,
         condemned: vec![node_id(1)],
         ..closed()
     };

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use ozone_common::ids::ContainerId;
 use ozone_common::metric;
 use ozone_common::request::proceed;
+use ozone_model::Redundancy;
 use ozone_proto::hdds::block::scm_block_location_protocol_service_server::ScmBlockLocationProtocolService;
 use ozone_proto::hdds::block::{
     AllocateBlockResponse, AllocateScmBlockRequestProto, AllocateScmBlockResponseProto,
@@ -24,7 +25,7 @@ use crate::block::choose::ExcludeList;
 use crate::container::{Container, id_from_wire, id_to_wire};
 use crate::error::ScmError;
 use crate::node::is_decommission;
-use crate::pipeline::{Replication, wire};
+use crate::pipeline::wire;
 use crate::scm::Scm;
 use crate::transport::require;
 
@@ -133,7 +134,7 @@ impl BlockService {
         body: AllocateScmBlockRequestProto,
     ) -> Result<AllocateScmBlockResponseProto, ScmError> {
         let factor = body.factor.unwrap_or_default();
-        let replication = Replication::from_proto(body.r#type, factor);
+        let replication = Redundancy::from_proto(body.r#type, factor);
         let replication = replication.ok_or_else(|| ScmError::Unsupported {
             requested: format!("type {} factor {factor}", body.r#type),
         })?;

@@ -54,7 +54,7 @@ impl Evidence {
         watermark: u64,
     ) -> Vec<DatanodeId> {
         let (container, copies) = (view.container, self.copies(view, watermark));
-        if copies.len() >= container.replication.replicas() {
+        if copies.len() >= container.replication.nodes() {
             return Vec::new();
         }
         let is_behind = |node: &DatanodeId| {
@@ -135,7 +135,7 @@ impl Count {
                 .unwrap_or(u32::MAX)
                 .min(copies.len() as u32),
         );
-        let wanted = container.replication.replicas();
+        let wanted = container.replication.nodes();
         if copies.len() >= wanted {
             return;
         }
@@ -202,6 +202,7 @@ impl Count {
 
 #[cfg(test)]
 mod tests {
+    use ozone_model::Redundancy;
     use ozone_proto::scm::{ContainerReplica, ReplicaState};
 
     use super::super::probe::ProbeError;
@@ -209,7 +210,6 @@ mod tests {
     use crate::container::replicas::Replicas;
     use crate::container::{Container, LifeCycleState};
     use crate::ops::testing::{node_id, pipeline_id};
-    use crate::pipeline::Replication;
 
     const WATERMARK: u64 = 7;
 
@@ -231,7 +231,7 @@ mod tests {
             id: ContainerId(1),
             state: LifeCycleState::Open,
             pipeline: pipeline_id(9),
-            replication: Replication::Three,
+            replication: Redundancy::THREE,
             owner: String::new(),
             used_bytes: 0,
             blocks: 0,

@@ -8,6 +8,7 @@ use std::process::ExitCode;
 use clap::{Args, Subcommand};
 use futures::future::LocalBoxFuture;
 use ozone_client::Client;
+use ozone_client::model::ContentUsage;
 use ozone_client::namespace::{ROOT, dir_of};
 use ozone_client::objects::KeyName;
 use ozone_client::proto::{DirRef, InodeKind, InodeRow, Quota, Usage};

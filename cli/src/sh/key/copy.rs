@@ -96,7 +96,7 @@ impl Rewrite {
         let client = shell.client(&address).await?;
         let content = Content::open(client, key, self.target.uri.clone()).await?;
         let info = &content.info;
-        if info.factor == Some(replication.factor) {
+        if info.factor() == replication.factor() {
             print_stderr(&format!(
                 "Replication unchanged: RATIS/{}",
                 info.factor().as_str_name()

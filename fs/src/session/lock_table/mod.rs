@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use dashmap::DashSet;
 use nix::errno::Errno;
+use ozone_client::model::LockRules;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 

@@ -2,6 +2,8 @@
 
 use std::collections::HashMap;
 
+use ozone_client::model::LockRules;
+
 use crate::wire::FileLock;
 
 /// The locks that remain after the owner of `range` has unlocked it.

@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 
 use nix::errno::Errno;
+use ozone_client::model::LockRules;
 
 use crate::errno::Result;
 use crate::session::lock_table::{Locks, Table};

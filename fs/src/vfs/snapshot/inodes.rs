@@ -11,6 +11,7 @@ use bytes::Bytes;
 use dashmap::DashMap;
 use nix::errno::Errno;
 use ozone_client::FileReader;
+use ozone_client::model::PosixAcl;
 use parking_lot::Mutex;
 
 use crate::cache::attr::Attr;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use ozone_client::acl;
+use ozone_client::model::PosixAcl;
 
 use crate::cache::inode::Inode;
 use crate::host::caller::Caller;

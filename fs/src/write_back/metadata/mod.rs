@@ -9,6 +9,7 @@ mod names;
 use std::sync::Arc;
 
 use ozone_client::Session;
+use ozone_client::model::PosixAcl;
 use ozone_common::clock::Clock;
 
 use crate::cache::attr::AttrReply;

@@ -1,58 +1,26 @@
-//! Apache Ozone's access control lists (docs/rights.md): their entries, text form and wire form.
+//! Apache Ozone's access control lists (docs/rights.md): the rights that they grant, and their changes.
 //!
 //! An inode has one set of rights. Its native entries are shown in its mode and POSIX ACL as far as these can express
 //! them, and what only these grant is shown as native entries (`posix.rs`).
 
 mod posix;
 
-use std::fmt;
 use std::net::IpAddr;
-use std::str::FromStr;
 
-use ipnet::IpNet;
+use ozone_proto::namespace::{AclEntry, AclType};
 
-use crate::namespace::{AclEntry, AclType};
-use crate::om::OzoneAclInfo;
-use crate::om::ozone_acl_info::OzoneAclScope;
-
-pub const READ: u32 = 1;
-pub const WRITE: u32 = 1 << 1;
-pub const CREATE: u32 = 1 << 2;
-pub const LIST: u32 = 1 << 3;
-pub const DELETE: u32 = 1 << 4;
-pub const READ_ACL: u32 = 1 << 5;
-pub const WRITE_ACL: u32 = 1 << 6;
-/// Stands for [`EVERY`].
-pub const ALL: u32 = 1 << 7;
-/// Voids its entry.
-pub const NONE: u32 = 1 << 8;
-/// The seven rights.
-pub const EVERY: u32 = ALL - 1;
-
-/// The letter and the name of each bit.
-const RIGHTS: [(char, &str); 9] = [
-    ('r', "READ"),
-    ('w', "WRITE"),
-    ('c', "CREATE"),
-    ('l', "LIST"),
-    ('d', "DELETE"),
-    ('x', "READ_ACL"),
-    ('y', "WRITE_ACL"),
-    ('a', "ALL"),
-    ('n', "NONE"),
-];
-const TYPES: [(AclType, &str); 5] = [
-    (AclType::User, "user"),
-    (AclType::Group, "group"),
-    (AclType::World, "world"),
-    (AclType::Anonymous, "anonymous"),
-    (AclType::ClientIp, "ip"),
-];
-/// Maximum length of a name in bytes.
-const MAX_NAME: usize = 255;
+pub use ozone_proto::acl_entry::{
+    ALL, CREATE, DELETE, EVERY, LIST, NONE, READ, READ_ACL, WRITE, WRITE_ACL, network,
+};
+pub use posix::NativeAcl;
+pub(crate) use posix::trim_native_acl;
 
 /// The uid and gid of users that the OM's host does not know. It matches no caller: such users count by name.
 pub const UNMAPPED: u32 = u32::MAX - 1;
+
+/// Marks the message of a `PERMISSION_DENIED` from an ACL or a policy, as in Apache Ozone. It is part of the protocol:
+/// the OMs store and compare their replies, so a field in its place needs a new layout version.
+pub const MISSING_RIGHT: &str = " permission to access ";
 
 /// The caller whose rights are computed.
 #[derive(Debug, Clone, Default)]
@@ -92,12 +60,6 @@ impl Identity {
     }
 }
 
-/// Parses an address, or a network in CIDR notation.
-pub fn network(text: &str) -> Option<IpNet> {
-    let single = || text.parse::<IpAddr>().ok().map(IpNet::from);
-    text.parse().ok().or_else(single)
-}
-
 /// Returns whether the [`network`] `text` contains `address`.
 pub fn is_in_network(address: Option<IpAddr>, text: &str) -> bool {
     let both = address.zip(network(text));
@@ -116,13 +78,13 @@ impl AclEdit<'_> {
     /// Applies the change to a list, in which each grantee has one entry for each scope.
     pub fn apply(self, list: &mut Vec<AclEntry>) {
         match self {
-            Self::Add(new) => match list.iter_mut().find(|old| old.has_same_grantee(new)) {
+            Self::Add(new) => match list.iter_mut().find(|old| has_same_grantee(old, new)) {
                 Some(old) => old.rights |= new.rights,
                 None => list.push(new.clone()),
             },
             Self::Remove(gone) => {
-                for old in list.iter_mut().filter(|old| old.has_same_grantee(gone)) {
-                    old.remove_rights(gone.rights);
+                for old in list.iter_mut().filter(|old| has_same_grantee(old, gone)) {
+                    remove_rights(old, gone.rights);
                 }
                 list.retain(|entry| entry.rights != 0);
             }
@@ -136,161 +98,22 @@ impl AclEdit<'_> {
     }
 }
 
-impl AclEntry {
-    /// Creates an ACCESS entry.
-    pub fn new(kind: AclType, name: &str, rights: u32) -> Self {
-        let name = match kind {
-            AclType::World => "WORLD",
-            AclType::Anonymous => "ANONYMOUS",
-            _ => name,
-        };
-        Self {
-            r#type: kind.into(),
-            name: name.to_owned(),
-            rights,
-            ..Self::default()
-        }
+fn remove_rights(entry: &mut AclEntry, gone: u32) {
+    if gone & ALL != 0 {
+        entry.rights = 0;
+    } else if entry.rights & ALL != 0 && gone & EVERY != 0 {
+        entry.rights = entry.rights & NONE | EVERY;
     }
-
-    /// Returns the rights, with [`ALL`] and [`NONE`] resolved.
-    pub fn grants(&self) -> u32 {
-        match self.rights {
-            rights if rights & NONE != 0 => 0,
-            rights if rights & ALL != 0 => EVERY,
-            rights => rights,
-        }
-    }
-
-    fn remove_rights(&mut self, gone: u32) {
-        if gone & ALL != 0 {
-            self.rights = 0;
-        } else if self.rights & ALL != 0 && gone & EVERY != 0 {
-            self.rights = self.rights & NONE | EVERY;
-        }
-        self.rights &= !gone;
-    }
-
-    /// An entry that stems from a POSIX ACL has an id, but no name.
-    fn has_same_grantee(&self, other: &Self) -> bool {
-        let is_same = match self.name.is_empty() || other.name.is_empty() {
-            true => self.id == other.id,
-            false => self.name == other.name,
-        };
-        is_same && (self.r#type, self.is_default) == (other.r#type, other.is_default)
-    }
-
-    fn listed(&self) -> impl Iterator<Item = (char, &'static str)> {
-        let bits = RIGHTS.into_iter().enumerate();
-        bits.filter_map(|(bit, right)| (self.rights >> bit & 1 == 1).then_some(right))
-    }
-
-    /// Returns the names of the rights, in Ozone's order.
-    pub fn right_names(&self) -> Vec<&'static str> {
-        self.listed().map(|(_, name)| name).collect()
-    }
-
-    /// Checks an entry from a client. The error names the fault.
-    pub fn validate(&self) -> Result<(), String> {
-        let is_name =
-            (1..=MAX_NAME).contains(&self.name.len()) && !self.name.contains(char::is_control);
-        match self.r#type() {
-            AclType::Unknown => {
-                Err("the type must be user, group, world, anonymous or ip".to_owned())
-            }
-            _ if !is_name => Err(format!(
-                "the name must have 1 to {MAX_NAME} bytes, and no control character"
-            )),
-            AclType::ClientIp if network(&self.name).is_none() => Err(format!(
-                "{:?} is no address or network, such as 10.0.0.0/8",
-                self.name
-            )),
-            _ if self.rights == 0 => {
-                Err("the entry has no right: add letters of rwcldxyan".to_owned())
-            }
-            _ => Ok(()),
-        }
-    }
+    entry.rights &= !gone;
 }
 
-/// `type:name:rights[SCOPE]`. The alternate form leaves out `[ACCESS]`.
-impl fmt::Display for AclEntry {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let kind = TYPES.iter().find(|(kind, _)| *kind == self.r#type());
-        let name = match self.r#type() {
-            AclType::World | AclType::Anonymous => "",
-            _ => &self.name,
-        };
-        let letters: String = self.listed().map(|(letter, _)| letter).collect();
-        let scope = match (self.is_default, f.alternate()) {
-            (true, _) => "[DEFAULT]",
-            (false, true) => "",
-            (false, false) => "[ACCESS]",
-        };
-        write!(
-            f,
-            "{}:{name}:{letters}{scope}",
-            kind.map_or("?", |(_, text)| text)
-        )
-    }
-}
-
-impl FromStr for AclEntry {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        let malformed = || {
-            "ACLs are not in expected format: use TYPE:NAME:RIGHTS[SCOPE], such as user:bilbo:rw"
-                .to_owned()
-        };
-        let (kind, rest) = text.trim().split_once(':').ok_or_else(malformed)?;
-        let (name, rights) = rest.rsplit_once(':').ok_or_else(malformed)?;
-        let (letters, is_default) = match rights.split_once('[') {
-            None => (rights, false),
-            Some((letters, "ACCESS]")) => (letters, false),
-            Some((letters, "DEFAULT]")) => (letters, true),
-            Some(_) => return Err("the scope must be [ACCESS] or [DEFAULT]".to_owned()),
-        };
-        let kind = TYPES
-            .iter()
-            .find(|(_, text)| text.eq_ignore_ascii_case(kind));
-        let mut entry = Self::new(kind.map_or(AclType::Unknown, |(kind, _)| *kind), name, 0);
-        if !name.is_empty() && !name.eq_ignore_ascii_case(&entry.name) {
-            return Err(format!("the name of this type must be empty, not {name:?}"));
-        }
-        for letter in letters.chars() {
-            let bit = RIGHTS.iter().position(|(known, _)| *known == letter);
-            entry.rights |= 1
-                << bit
-                    .ok_or_else(|| format!("{letter:?} is no right: use letters of rwcldxyan"))?;
-        }
-        entry.is_default = is_default;
-        entry.validate().map(|()| entry)
-    }
-}
-
-impl From<&OzoneAclInfo> for AclEntry {
-    fn from(info: &OzoneAclInfo) -> Self {
-        let byte = |at: usize| u32::from(info.rights.get(at).copied().unwrap_or_default());
-        let kind = AclType::try_from(info.r#type).unwrap_or_default();
-        Self {
-            is_default: info.acl_scope() == OzoneAclScope::Default,
-            id: info.id,
-            ..Self::new(kind, &info.name, byte(0) | (byte(1) & 1) << 8)
-        }
-    }
-}
-
-impl From<AclEntry> for OzoneAclInfo {
-    fn from(entry: AclEntry) -> Self {
-        let length = if entry.rights & NONE == 0 { 1 } else { 2 };
-        Self {
-            r#type: entry.r#type,
-            rights: entry.rights.to_le_bytes()[..length].to_vec().into(),
-            acl_scope: i32::from(entry.is_default),
-            id: entry.id,
-            name: entry.name,
-        }
-    }
+/// An entry that stems from a POSIX ACL has an id, but no name.
+fn has_same_grantee(entry: &AclEntry, other: &AclEntry) -> bool {
+    let is_same = match entry.name.is_empty() || other.name.is_empty() {
+        true => entry.id == other.id,
+        false => entry.name == other.name,
+    };
+    is_same && (entry.r#type, entry.is_default) == (other.r#type, other.is_default)
 }
 
 #[cfg(test)]

@@ -1,6 +1,8 @@
+use ozone_proto::namespace::{InodeKind, InodeRow};
+use ozone_proto::om::OzoneAclInfo;
+
 use super::*;
-use crate::acl;
-use crate::namespace::{InodeKind, InodeRow};
+use crate::acl::{self, PosixAcl};
 
 /// Parses an entry. The users and groups `n1`, `n2` and so on have that id, and all others are unknown.
 fn entry(text: &str) -> AclEntry {

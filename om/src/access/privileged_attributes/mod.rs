@@ -5,7 +5,7 @@
 //! permissions themselves. These are root's certificate, administrators, and this host while security is off.
 
 use ozone_common::caller::NOBODY;
-use ozone_proto::acl::is_acl;
+use ozone_model::acl::is_acl;
 use ozone_proto::namespace::{CreateRequest, InodeKind, InodeRow, SetAttrRequest};
 use ozone_proto::om::{CallContext, KeyArgs, Status};
 

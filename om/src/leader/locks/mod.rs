@@ -8,6 +8,7 @@ mod expiring;
 
 use std::time::Duration;
 
+use ozone_model::LockRules;
 use ozone_proto::ids::{BucketId, ObjectId};
 use ozone_proto::namespace::{
     DelegateLocksRequest, FileLock, LockOutcome, LockQuery, LockResponse, QueryLockRequest,

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use ozone_common::checksum::crc32c;
 use ozone_common::ids::{BlockId, SessionId};
 use ozone_kv::Raw;
+use ozone_model::ContentUsage;
 use ozone_proto::namespace::extent::Source;
 use ozone_proto::namespace::{CommitRequest, CommitResponse, Extent, InodeKind, WriteMode};
 use ozone_proto::om::Status;

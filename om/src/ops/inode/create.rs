@@ -1,6 +1,7 @@
 //! Create: adds a file, directory, symbolic link or special file to a directory. A new directory in `/` is a volume,
 //! and a new directory in a volume is a bucket.
 
+use ozone_model::{ContentUsage, PosixAcl};
 use ozone_proto::namespace::{
     CreateRequest, CreateResponse, DirRef, Inode, InodeKind, InodeRow, LocationRow, Replication,
 };

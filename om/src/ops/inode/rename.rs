@@ -1,6 +1,7 @@
 //! Rename: moves an entry within a bucket, replacing the target where POSIX allows it. A directory of any size moves as
 //! one row, because its children are keyed by its id.
 
+use ozone_model::ContentUsage;
 use ozone_proto::ids::ObjectId;
 use ozone_proto::namespace::{
     CreateRequest, DirRef, InodeKind, InodeRow, LocationRow, OpenHolders, RenameRequest,

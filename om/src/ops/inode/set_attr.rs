@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use ozone_proto::acl::{self, Acl};
+use ozone_model::acl::{self, Acl};
+use ozone_model::{ContentUsage, NativeAcl, PosixAcl};
 use ozone_proto::namespace::{InodeKind, InodeRow, SetAttrRequest, SetAttrResponse, XAttr};
 use ozone_proto::om::Status;
 use ozone_tables::FileId;

@@ -1,7 +1,7 @@
 //! CommitKey: atomically publishes a key that CreateKey opened, replacing any existing key. Creates missing parent
 //! directories.
 
-use ozone_proto::acl;
+use ozone_model::{PosixAcl, acl};
 use ozone_proto::namespace::extent::Source;
 use ozone_proto::namespace::{BlockSource, DirRef, Extent, InodeKind, InodeRow};
 use ozone_proto::om::{CommitKeyRequest, CommitKeyResponse, KeyArgs, KeyLocation, Status};

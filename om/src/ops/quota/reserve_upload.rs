@@ -1,7 +1,9 @@
 //! ReserveUpload: sets quota aside for a key that a mount is still writing, so that its PutKey cannot exceed the quota
 //! (docs/quotas.md).
 
-use ozone_proto::namespace::{Amount, BucketRow, QuotaMode, Replication, Reservation, Usage};
+use ozone_model::Redundancy;
+use ozone_model::{BucketQuota, ContentUsage};
+use ozone_proto::namespace::{Amount, BucketRow, QuotaMode, Reservation, Usage};
 use ozone_proto::om::{KeyArgs, ReserveUploadRequest, ReserveUploadResponse};
 
 use crate::access::rights::{Access, NeedVisitor, Right};
@@ -109,15 +111,14 @@ fn reserve(
     apply: &mut Apply<'_>,
 ) -> Result<u64> {
     inode::commit::check_session(apply, args.session())?;
-    let replication = replication_of(args, bucket, apply)?;
-    let copies = u64::from(replication.map_or(1, Replication::copies));
+    let redundancy = Redundancy::of_row(replication_of(args, bucket, apply)?);
     let replaced = key_path::resolve(apply, &namespace::bucket_root(bucket), &args.key_name)?;
     let freed = replaced.map_or_else(Amount::default, |(_, _, old)| Amount {
         space: old.row.content_usage().amount().space,
         names: 1,
     });
     let growth = |size: u64| {
-        let space = size.saturating_mul(copies);
+        let space = redundancy.stored_bytes(size);
         Amount { space, names: 1 } - freed
     };
     quotas::check_bucket(apply, bucket, Usage::from(growth(size)))?;
@@ -127,7 +128,7 @@ fn reserve(
     if bucket.uploads().count() >= MAX_UPLOADS {
         return Ok(size);
     }
-    let spare = super::usage::share(bucket, growth(size)).space / copies;
+    let spare = redundancy.usable_bytes(super::usage::share(bucket, growth(size)).space);
     let room = size + size.clamp(MIN_ADVANCE, MAX_ADVANCE).min(spare);
     let amount = growth(room);
     if amount != Amount::default() {

@@ -5,6 +5,7 @@
 
 use std::sync::LazyLock;
 
+use ozone_model::BucketQuota;
 use ozone_proto::ids::ObjectId;
 use ozone_proto::namespace::{
     BucketRow, Change, DirRef, LimitBucketRequest, LimitBucketResponse, Quota, QuotaMode,

@@ -1,5 +1,6 @@
 //! StatFs: the capacity and free space of the cluster, or of a quota.
 
+use ozone_model::Redundancy;
 use ozone_proto::namespace::{StatFsRequest, StatFsResponse};
 
 use crate::access::rights::Access;
@@ -43,11 +44,10 @@ impl LeaderOperation for StatFsRequest {
             .filter_map(|(quota, used, free)| quota.names.map(|_| (free.names, used.names)));
         let names = names.min();
         let replication = leader.bucket_replication(dir).await?;
-        let copies = replication
-            .unwrap_or(leader.default_replication)
-            .factor
-            .max(1);
-        let usable = |bytes: u64| bytes / u64::from(copies.unsigned_abs());
+        let redundancy = replication.map_or(leader.default_replication, |it| {
+            Redundancy::of_row(Some(it))
+        });
+        let usable = |bytes| redundancy.usable_bytes(bytes);
         Ok(StatFsResponse {
             capacity: usable(raw.capacity),
             used: usable(raw.used),

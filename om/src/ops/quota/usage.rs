@@ -1,5 +1,6 @@
 //! GetUsage, ReserveQuota, RepairQuota and CorrectUsage (docs/quotas.md).
 
+use ozone_model::BucketQuota;
 use ozone_proto::namespace::{
     Amount, BucketRow, CorrectUsageRequest, CorrectUsageResponse, DirRef, GetUsageRequest,
     GetUsageResponse, QuotaMode, RepairQuotaRequest, RepairQuotaResponse, Reservation,

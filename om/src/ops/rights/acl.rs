@@ -1,7 +1,8 @@
 //! GetAcl, AddAcl, RemoveAcl and SetAcl: the native ACLs of volumes, buckets, keys and prefixes.
 
+use ozone_model::NativeAcl;
+use ozone_model::native_acl::{AclEdit, READ, WRITE};
 use ozone_proto::namespace::{AclEntry, AclType, InodeRow, PrefixAcl};
-use ozone_proto::native_acl::{AclEdit, READ, WRITE};
 use ozone_proto::om::ozone_obj::ObjectType;
 use ozone_proto::om::{
     AddAclRequest, AddAclResponse, GetAclRequest, GetAclResponse, OzoneAclInfo, OzoneObj,

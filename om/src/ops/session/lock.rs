@@ -5,6 +5,7 @@
 use std::collections::HashSet;
 
 use ozone_common::ids::SessionId;
+use ozone_model::LockRules;
 use ozone_proto::ids::{BucketId, ObjectId};
 use ozone_proto::namespace::{
     DelegateLocksRequest, FileLock, FileLocksRow, LockOutcome, LockResponse, LockingSession,

@@ -3,7 +3,7 @@
 //! root's certificate, or any while security is off, which all come from this host.
 
 use ozone_common::caller::{Caller, NOBODY};
-use ozone_proto::native_acl::UNMAPPED;
+use ozone_model::native_acl::UNMAPPED;
 use ozone_proto::om::{CallContext, LeaderContext, OmRequest, Standing, Status};
 
 use crate::access::admins::Admins;

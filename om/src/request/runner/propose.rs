@@ -83,7 +83,7 @@ impl Runner {
         let decided = request.leader_context.unwrap_or_default();
         request.leader_context = Some(LeaderContext {
             time_ns: Some(self.leader.clock.wall_ns()),
-            replication: Some(self.leader.default_replication),
+            replication: Some(self.leader.default_replication.into()),
             layout_version: Some(layout.0),
             private: self.leader.admins.enforces_acls.then_some(true),
             ..decided

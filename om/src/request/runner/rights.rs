@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ozone_proto::native_acl::UNMAPPED;
+use ozone_model::native_acl::UNMAPPED;
 use ozone_proto::om::OmRequest;
 use ozone_proto::om::om_request::Body;
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ozone_kv::Keys;
+use ozone_model::Redundancy;
 use ozone_proto::ids::BucketId;
 use ozone_proto::monitor::{QuotaReport, SnapshotSpace, StaleUploads};
 use ozone_proto::namespace::SnapshotRow;
@@ -48,7 +49,7 @@ pub(super) fn quotas(rows: &impl Rows) -> Result<Vec<QuotaReport>> {
 type Held = (u64, u64, u64);
 
 /// Counts each byte with the replication of its bucket.
-pub(super) fn snapshots(rows: &impl Rows, default_replication: u32) -> Result<Vec<SnapshotSpace>> {
+pub(super) fn snapshots(rows: &impl Rows, default: Redundancy) -> Result<Vec<SnapshotSpace>> {
     let mut by_bucket = BTreeMap::<BucketId, Vec<Held>>::new();
     for (key, row) in tables::SNAPSHOT_BLOCK.scan(rows, &Keys::all(), MAX_ROWS)? {
         by_bucket
@@ -75,19 +76,17 @@ pub(super) fn snapshots(rows: &impl Rows, default_replication: u32) -> Result<Ve
         };
         let bucket = namespace::bucket_entry(rows, &largest.volume, &largest.bucket)?;
         debug_assert_eq!(bucket.id(), id);
-        let copies = u64::from(
-            bucket
-                .replication
-                .map_or(default_replication, |it| it.factor.cast_unsigned()),
-        );
+        let redundancy = bucket
+            .replication
+            .map_or(default, |it| Redundancy::of_row(Some(it)));
         let bytes = held
             .iter()
             .fold(0, |sum: u64, (.., bytes)| sum.saturating_add(*bytes));
         reports.push(SnapshotSpace {
             bucket: format!("/{}/{}", largest.volume, largest.bucket),
-            bytes: bytes.saturating_mul(copies),
+            bytes: redundancy.stored_bytes(bytes),
             largest: largest.name.clone(),
-            largest_bytes: exclusive.saturating_mul(copies),
+            largest_bytes: redundancy.stored_bytes(exclusive),
         });
     }
     reports.sort_by_key(|report| std::cmp::Reverse(report.bytes));

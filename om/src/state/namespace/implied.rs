@@ -1,7 +1,8 @@
 //! Implicit directories, which an upload has created as the parents of its key. S3 does not list them, and removes them
 //! with their last key, until they are configured or used as directories.
 
-use ozone_proto::acl;
+use ozone_model::PosixAcl;
+use ozone_model::acl;
 use ozone_proto::namespace::{DirRef, InodeRow, LocationRow};
 
 use super::Slot;

@@ -4,6 +4,7 @@
 //! Each name adds a hash of the inode to the link balance of its directory, and the first name subtracts it once for
 //! every name. The balance of a subtree is thus 0 unless an inode has names inside and outside (docs/adr/0022).
 
+use ozone_model::ContentUsage;
 use ozone_proto::ids::ObjectId;
 use ozone_proto::namespace::{DirRef, InodeRef, Usage};
 use ozone_tables::{FileId, InodeKey, LinkKey};

@@ -2,6 +2,7 @@
 
 use ozone_common::ids::SessionId;
 use ozone_kv::Keys;
+use ozone_model::ContentUsage;
 use ozone_proto::ids::{BucketId, ObjectId, VolumeId};
 use ozone_proto::namespace::{DeletedRow, DirRef, InodeKind, InodeRow, OpenHolders, OrphanRow};
 use ozone_tables::{FileId, InodeKey, SessionOrphanKey};

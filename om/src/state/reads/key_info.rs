@@ -1,9 +1,9 @@
 //! Converts volumes, buckets and inodes to the messages of Apache Ozone's client protocol.
 
+use ozone_model::{NativeAcl, Redundancy};
 use ozone_proto::bucket::{GDPR_FLAG, gdpr_flag};
 use ozone_proto::hdds::{
-    BlockId, ContainerBlockId, DefaultReplicationConfig, KeyValue, ReplicationFactor,
-    ReplicationType,
+    BlockId, ContainerBlockId, DefaultReplicationConfig, KeyValue, ReplicationType,
 };
 use ozone_proto::ids::BucketId;
 use ozone_proto::namespace::extent::Source;
@@ -45,11 +45,7 @@ pub fn of(names: Names<'_>, row: InodeRow, inode_ref: Option<Inode>) -> KeyInfo 
             ReplicationType::NoneType => ReplicationType::Ratis.into(),
             _ => replication.r#type,
         },
-        factor: Some(if replication.factor == 0 {
-            ReplicationFactor::One.into()
-        } else {
-            replication.factor
-        }),
+        factor: Some(Redundancy::of_row(row.replication).factor().into()),
         key_location_list: vec![KeyLocationList {
             version: Some(0),
             key_locations: row.extents.iter().filter_map(location).collect(),

@@ -1,5 +1,6 @@
 //! Keeps all names of a file below the same space quotas, because its content counts for only one (docs/adr/0022).
 
+use ozone_model::BucketQuota;
 use ozone_proto::ids::ObjectId;
 use ozone_proto::namespace::{BucketRow, DirRef, InodeRef, InodeRow, LocationRow, QuotaMode};
 use ozone_proto::om::Status;

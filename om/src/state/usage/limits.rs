@@ -1,6 +1,7 @@
 //! Enforces the quotas of volumes, buckets and directories. The messages begin as Apache Ozone's do.
 
 use ozone_common::ids::SessionId;
+use ozone_model::BucketQuota;
 use ozone_proto::ids::ObjectId;
 use ozone_proto::namespace::{
     Amount, BucketRow, DirRef, LocationRow, Quota, QuotaMode, Reservation, Usage, VolumeRow,

@@ -10,6 +10,7 @@ pub mod recount;
 
 use std::collections::BTreeMap;
 
+use ozone_model::ContentUsage;
 use ozone_proto::ids::{BucketId, ObjectId, VolumeId};
 use ozone_proto::namespace::{Amount, BucketRow, DirRef, InodeRow, LocationRow, Usage};
 use ozone_tables::{FileId, InodeKey};

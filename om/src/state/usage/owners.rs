@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use ozone_kv::{KeyCodec, Table};
+use ozone_model::ContentUsage;
 use ozone_proto::ids::BucketId;
 use ozone_proto::namespace::{DirRef, InodeKind, InodeRow, InodeShare, OwnerUsage, Usage};
 use ozone_tables::{BucketIdKey, ObjectKey, OwnerKey, OwnerShare};

@@ -4,6 +4,7 @@
 //! differences. A difference commutes with all later operations, so none has to wait.
 
 use ozone_kv::Keys;
+use ozone_model::{BucketQuota, ContentUsage};
 use ozone_proto::namespace::{BucketRow, Correction, DirRef, Usage};
 use ozone_tables::{BucketIdKey, BucketKey, FileId, PartKey};
 

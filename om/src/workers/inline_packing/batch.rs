@@ -7,9 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::BytesMut;
 use ozone_common::rng::Rng;
+use ozone_model::Redundancy;
 use ozone_proto::ids::BucketId;
 use ozone_proto::namespace::{
-    Extent, InodeRow, PackQueueRow, PackedFile, PackedRange, Replication, Secret, extent::Source,
+    Extent, InodeRow, PackQueueRow, PackedFile, PackedRange, Secret, extent::Source,
 };
 use ozone_tables::{FileId, PackingDueKey};
 
@@ -25,9 +26,6 @@ const MAX_PIECES: usize = 4096;
 /// Extents read at a time.
 const PAGE: usize = 1024;
 
-/// Type and factor of a replication.
-pub type ReplicationKey = (i32, i32);
-
 /// The parameters of one scan of the queue.
 pub struct QueueScan<'a> {
     /// Key of the last processed entry; `None` starts at the head of the queue.
@@ -37,9 +35,9 @@ pub struct QueueScan<'a> {
     /// Maximum number of entries to scan.
     pub limit: usize,
     /// Replication of files that have none set.
-    pub default: Replication,
+    pub default: Redundancy,
     /// Replications that are currently unavailable.
-    pub blocked: &'a BTreeSet<ReplicationKey>,
+    pub blocked: &'a BTreeSet<Redundancy>,
 }
 
 /// The content of one block.
@@ -55,10 +53,10 @@ pub struct BlockContent {
 #[derive(Default)]
 pub struct Batch {
     /// By replication.
-    pub groups: BTreeMap<ReplicationKey, BlockContent>,
+    pub groups: BTreeMap<Redundancy, BlockContent>,
     /// Queued files that were deleted or have no inline data left.
     pub gone: Vec<PackedFile>,
-    /// Number of files skipped because their replication is unavailable.
+    /// Number of files skipped because their replication is unavailable or unsupported.
     pub skipped: usize,
     /// The `after` key of the next scan; `None` restarts at the head of the queue.
     pub next: Option<PackingDueKey>,
@@ -103,12 +101,13 @@ impl Batch {
                 return Ok(());
             }
         };
-        let replication = row.replication.unwrap_or(scan.default);
-        let kind = (replication.r#type, replication.factor);
-        if scan.blocked.contains(&kind) {
+        let kind = row
+            .replication
+            .map_or(Ok(scan.default), Redundancy::try_from);
+        let Some(kind) = kind.ok().filter(|kind| !scan.blocked.contains(kind)) else {
             self.skipped += 1;
             return Ok(());
-        }
+        };
         let group = self.groups.entry(kind).or_default();
         if group.is_full() {
             self.overflowed = true;

@@ -14,9 +14,10 @@ use ozone_blockio::{BlockConfig, Datanodes, write_block};
 use ozone_common::backoff::Backoff;
 use ozone_common::metric;
 use ozone_common::worker::{Next, WorkError, Worker};
+use ozone_model::Redundancy;
 use ozone_proto::namespace::{
     AllocateBlocksRequest, BlockLocation, CloseSessionRequest, OpenSessionRequest,
-    PackInlineRequest, Replication,
+    PackInlineRequest,
 };
 use ozone_proto::om::Type;
 use ozone_proto::om::om_request::Body;
@@ -29,9 +30,7 @@ use crate::ops;
 use crate::ops::operation::Proposer;
 use crate::request::runner::Runner;
 use crate::state::message::internal_request;
-use crate::workers::inline_packing::batch::{
-    Batch, BlockContent, QueueScan, ReplicationKey, collect_due,
-};
+use crate::workers::inline_packing::batch::{Batch, BlockContent, QueueScan, collect_due};
 
 /// Maximum number of files in one round.
 const MAX_FILES: usize = 1024;
@@ -65,7 +64,7 @@ struct Pass {
     /// Time spent scanning the queue.
     scan_time: Duration,
     /// Unavailable replications. Preserved across passes.
-    blocked: BTreeMap<ReplicationKey, Outage>,
+    blocked: BTreeMap<Redundancy, Outage>,
 }
 
 /// The backoff of an unavailable replication.
@@ -75,12 +74,12 @@ struct Outage {
 }
 
 impl Pass {
-    fn blocked(&self, now: Duration) -> BTreeSet<ReplicationKey> {
+    fn blocked(&self, now: Duration) -> BTreeSet<Redundancy> {
         let blocked = self.blocked.iter().filter(|(_, kind)| now < kind.until);
         blocked.map(|(kind, _)| *kind).collect()
     }
 
-    fn failed(&mut self, kind: ReplicationKey, now: Duration) {
+    fn failed(&mut self, kind: Redundancy, now: Duration) {
         let outage = self.blocked.entry(kind).or_insert_with(|| Outage {
             until: now,
             backoff: Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF),
@@ -142,12 +141,11 @@ impl InlinePacker {
             .await?;
         }
         for (kind, group) in batch.groups {
-            let (r#type, factor) = kind;
-            match self.pack(Replication { r#type, factor }, group).await {
+            match self.pack(kind, group).await {
                 Ok(()) => drop(self.pass.blocked.remove(&kind)),
                 Err(error) => {
                     metrics::counter!(metric::OM_INLINE_PACKING_FAILURES).increment(1);
-                    tracing::warn!(%error, r#type, factor, "cannot pack inline extents: will retry");
+                    tracing::warn!(%error, replication = %kind, "cannot pack inline extents: will retry");
                     self.pass.failed(kind, self.runner.leader.now());
                     self.pass.skipped = true;
                 }
@@ -179,7 +177,7 @@ impl InlinePacker {
         Ok(batch)
     }
 
-    async fn pack(&self, replication: Replication, group: BlockContent) -> Result<()> {
+    async fn pack(&self, replication: Redundancy, group: BlockContent) -> Result<()> {
         let session = self.open_session().await?;
         let packed = self.pack_in_session(session, replication, group).await;
         if packed.is_err() {
@@ -197,7 +195,7 @@ impl InlinePacker {
     async fn pack_in_session(
         &self,
         session: u64,
-        replication: Replication,
+        replication: Redundancy,
         mut group: BlockContent,
     ) -> Result<()> {
         group.encrypt(&*self.runner.leader.rng);
@@ -234,14 +232,14 @@ impl InlinePacker {
     async fn block(
         &self,
         session: u64,
-        replication: Replication,
+        replication: Redundancy,
         bytes: usize,
     ) -> Result<BlockLocation> {
         let mut request = AllocateBlocksRequest {
             session,
             count: 1,
             size: bytes as u64,
-            replication: Some(replication),
+            replication: Some(replication.into()),
             ..Default::default()
         };
         ops::session::allocate_blocks::prepare(&mut request, &self.runner.leader).await?;
@@ -273,7 +271,7 @@ mod tests {
     use ozone_proto::ids::{BucketId, ObjectId};
     use ozone_tables::FileId;
 
-    const THREE: ReplicationKey = (1, 3);
+    const THREE: Redundancy = Redundancy::THREE;
 
     fn key(due_ms: u64) -> PackingDueKey {
         PackingDueKey::new(due_ms, FileId::new(BucketId(1), ObjectId(2)))

@@ -190,7 +190,7 @@ impl ContainerView<'_> {
         let replication = self.container.replication;
         let needed = match self.no_more_will_close() {
             true => replication.quorum(),
-            false => replication.replicas(),
+            false => replication.nodes(),
         };
         // Copies do not count toward the quorum: they only repeat their source.
         let wrote = |replica: &&Replica| !self.container.copies.contains(&replica.node);
@@ -210,7 +210,7 @@ impl ContainerView<'_> {
 
     fn decide_closed(&self) -> Vec<Action> {
         let closed = || self.in_state(ReplicaState::ReplicaClosed);
-        let complete = closed().count() >= self.container.replication.replicas();
+        let complete = closed().count() >= self.container.replication.nodes();
         if complete && self.is_empty() {
             return vec![Self::to(LifeCycleState::Deleting, closed())];
         }

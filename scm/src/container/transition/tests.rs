@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use ozone_common::ids::ContainerId;
+use ozone_model::Redundancy;
 use ozone_proto::scm::ReplicaState::{
     ReplicaClosed as Closed, ReplicaClosing as Closing, ReplicaOpen as Open,
     ReplicaQuasiClosed as Quasi,
@@ -9,7 +10,6 @@ use ozone_proto::scm::ReplicaState::{
 
 use super::*;
 use crate::ops::testing::{node_id, pipeline_id};
-use crate::pipeline::Replication;
 
 const LIMIT: u64 = 1000;
 const OPEN: PipelineStatus = PipelineStatus::Open;
@@ -26,7 +26,7 @@ const LOST: PipelineStatus = PipelineStatus::Closed {
     member_lost: true,
 };
 
-fn container(state: LifeCycleState, replication: Replication) -> Container {
+fn container(state: LifeCycleState, replication: Redundancy) -> Container {
     Container {
         id: ContainerId(1),
         state,
@@ -63,7 +63,7 @@ fn decide_three(
     pipeline: PipelineStatus,
 ) -> Vec<Action> {
     decide(&ContainerView {
-        container: &container(state, Replication::Three),
+        container: &container(state, Redundancy::THREE),
         replicas,
         pipeline,
         members: Some(&[node_id(1), node_id(2), node_id(3)]),
@@ -126,7 +126,7 @@ fn container_closes_when_full_unhealthy_requested_or_without_pipeline() {
         closing
     );
     let requested = decide(&ContainerView {
-        container: &container(LifeCycleState::Open, Replication::One),
+        container: &container(LifeCycleState::Open, Redundancy::ONE),
         replicas: &[],
         pipeline: OPEN,
         members: Some(&[node_id(1)]),
@@ -201,7 +201,7 @@ fn a_majority_closes_when_a_live_member_has_lost_its_replica() {
 fn copies_do_not_count_toward_the_quorum() {
     let copied = Container {
         copies: vec![node_id(4)],
-        ..container(LifeCycleState::QuasiClosed, Replication::Three)
+        ..container(LifeCycleState::QuasiClosed, Redundancy::THREE)
     };
     let decide = |replicas: &[Replica]| {
         decide(&ContainerView {
@@ -293,7 +293,7 @@ fn container_is_empty_only_after_all_members_report() {
         moves_to(&actions)
     };
     let deleting = Some(LifeCycleState::Deleting);
-    let one = |replicas: &[Replica], members| decide(Replication::One, replicas, members);
+    let one = |replicas: &[Replica], members| decide(Redundancy::ONE, replicas, members);
     let member: Option<&[DatanodeId]> = Some(&[node_id(1)]);
     assert_eq!(one(&[empty(1)], member), deleting);
     assert_eq!(
@@ -307,7 +307,7 @@ fn container_is_empty_only_after_all_members_report() {
     assert_eq!(one(&back, member), None, "the member has data");
     let members = [node_id(1), node_id(2), node_id(3)];
     let copied = [empty(1), empty(2), empty(4)];
-    let three = |replicas: &[Replica]| decide(Replication::Three, replicas, Some(&members));
+    let three = |replicas: &[Replica]| decide(Redundancy::THREE, replicas, Some(&members));
     assert_eq!(three(&copied), None);
     assert_eq!(three(&[copied[0], copied[1], empty(3)]), deleting);
 }
@@ -318,7 +318,7 @@ fn a_container_that_loses_its_last_replica_closes_and_is_not_taken_for_unwritten
         decide(&ContainerView {
             container: &Container {
                 blocks,
-                ..container(state, Replication::One)
+                ..container(state, Redundancy::ONE)
             },
             replicas: &[],
             lost,

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use nix::errno::Errno;
 use nix::libc;
 use ozone_client::acl;
+use ozone_client::model::PosixAcl;
 
 use crate::cache::attr::AttrReply;
 use crate::cache::handles::HandleTable;

@@ -1,0 +1,15 @@
+//! The rules that servers and clients must apply alike: ACLs, quotas, file locks and redundancy. They do no I/O.
+//!
+//! The rules about a message of [`ozone_proto`] are the methods of a trait.
+
+pub mod acl;
+mod lock;
+pub mod native_acl;
+mod quota;
+mod redundancy;
+
+pub use acl::PosixAcl;
+pub use lock::LockRules;
+pub use native_acl::NativeAcl;
+pub use quota::{BucketQuota, ContentUsage};
+pub use redundancy::{Copies, Redundancy, UnsupportedRedundancy};
