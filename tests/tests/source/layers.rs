@@ -5,7 +5,9 @@ use std::process::Command;
 
 use serde_json::Value;
 
-const FOUNDATIONS: &[&str] = &["proto", "common", "kv", "rpc", "raft", "security", "tables"];
+const FOUNDATIONS: &[&str] = &[
+    "proto", "common", "kv", "rpc", "raft", "security", "tables", "model", "blockio",
+];
 const ANYTHING: &[&str] = &["ozone", "tests-wire", "simulation"];
 
 /// Crates of this workspace that `name` may depend on; `None` when any.
@@ -13,17 +15,19 @@ fn allowed(name: &str) -> Option<&'static [&'static str]> {
     match name {
         "workspace-hack" | "proto" | "common" | "lease-model" => Some(&[]),
         "tables" => Some(&["proto", "common", "kv"]),
+        "model" => Some(&["proto"]),
+        "blockio" => Some(&["proto", "common", "rpc"]),
         "kv" => Some(&["common"]),
         "rpc" => Some(&["proto", "common"]),
         "raft" => Some(&["proto", "common", "rpc"]),
 
         "security" => Some(&["proto", "common", "rpc"]),
         "om" | "scm" | "datanode" => Some(FOUNDATIONS),
-        "client" => Some(&["proto", "common", "rpc", "security"]),
+        "client" => Some(&["proto", "common", "rpc", "security", "model", "blockio"]),
         "fs" | "cli" | "s3" => Some(&["client", "common"]),
         // Reads the rows of the OM, but none of its code.
         "recon" => Some(&[
-            "client", "proto", "common", "kv", "rpc", "security", "tables",
+            "client", "proto", "common", "kv", "rpc", "security", "tables", "model",
         ]),
         // The end-to-end tests are slow to compile, so changes to other crates must not rebuild them.
         "tests" => Some(&[]),
@@ -121,6 +125,8 @@ fn a_dependency_past_its_layer_is_found() {
     assert_eq!(found("fs", "ozone-proto"), 1);
     assert_eq!(found("client", "ozone-kv"), 1);
     assert_eq!(found("kv", "ozone-raft"), 1);
+    assert_eq!(found("blockio", "ozone-client"), 1);
+    assert_eq!(found("model", "ozone-kv"), 1);
     assert_eq!(found("raft", "ozone-kv"), 1);
     assert_eq!(found("om", "rocksdb"), 1);
     assert_eq!(found("om", "ozone-kv"), 0);
