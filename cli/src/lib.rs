@@ -21,7 +21,7 @@ pub use admin::om::{AdminOmCommand, run_admin_om};
 pub use admin::repair::{RepairArgs, run_repair};
 pub use admin::replicas::{ReplicaReport, ReplicaSummary, TableSummary};
 pub use admin::table::format_table;
-pub use args::replication::ReplicationView;
+pub use args::replication::{ReplicationView, redundancy_parser};
 pub use args::single_dash::expand_options;
 pub use error::ComparisonError;
 pub use freon::{FreonArgs, run_freon};

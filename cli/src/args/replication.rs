@@ -2,7 +2,7 @@
 
 use std::ffi::OsStr;
 
-use clap::builder::{PossibleValue, TypedValueParser};
+use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use clap::error::ErrorKind;
 use clap::{Arg, Command, ValueEnum};
 use ozone_client::model::Redundancy;
@@ -50,6 +50,20 @@ impl TypedValueParser for KindParser {
 
 fn unknown_kind(value: &str, origin: &str) -> String {
     format!("Invalid value '{value}' for {origin}. Supported values are: RATIS, EC.")
+}
+
+/// Returns the parser of an option that takes only a number of replicas.
+pub fn redundancy_parser() -> impl TypedValueParser<Value = Redundancy> {
+    let values = [
+        PossibleValue::new("ONE")
+            .aliases(["1", "one"])
+            .help("One replica"),
+        PossibleValue::new("THREE")
+            .aliases(["3", "three"])
+            .help("Three replicas, on different datanodes"),
+    ];
+    PossibleValuesParser::new(values)
+        .try_map(|text| text.to_ascii_uppercase().parse::<Redundancy>())
 }
 
 /// Replication options.

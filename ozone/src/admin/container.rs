@@ -3,6 +3,7 @@
 use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
 use ozone_cli::json::Instant;
+use ozone_model::Redundancy;
 use ozone_proto::hdds::{ContainerInfoProto, LifeCycleState};
 use ozone_proto::scm::{
     AbandonContainerRequest, CloseContainerRequest, ContainerSample, CreateContainerRequest,
@@ -143,15 +144,15 @@ pub(super) async fn run(command: Command, admin: &Admin) -> Result<()> {
             ))
         }
         Command::Create { owner, replication } => {
-            let factor = replication.factor();
+            let redundancy = replication.redundancy();
             let new = call!(admin.create_container(CreateContainerRequest {
-                factor: factor.into(),
+                factor: redundancy.factor().into(),
                 owner
             }))?;
             let id = new.container.as_ref().map_or(0, |it| it.container_id);
             let line = format!(
                 "Container {id} is created with replication config RATIS/{}.",
-                factor.as_str_name()
+                redundancy.name()
             );
             admin.print(info_json(&new), [line])
         }
@@ -163,7 +164,7 @@ fn to_json(container: &ContainerInfoProto) -> Value {
     json!({
         "state": state.as_str_name(),
         "stateEnterTime": Instant(container.state_enter_time().unsigned_abs()),
-        "replicationConfig": replication_json(container.replication_factor()),
+        "replicationConfig": replication_json(Redundancy::of_container(container)),
         "usedBytes": container.used_bytes,
         "numberOfKeys": container.number_of_keys,
         "lastUsed": Instant(container.last_used()),
@@ -181,7 +182,7 @@ async fn list(args: ListArgs, admin: &Admin) -> Result<()> {
     let (mut start, mut found) = (args.start, Vec::new());
     let limit = if args.all { usize::MAX } else { args.count };
     let matches = |it: &&ContainerInfoProto| {
-        args.replication.matches(it.replication_factor())
+        args.replication.matches(Redundancy::of_container(it))
             && args
                 .state
                 .as_ref()

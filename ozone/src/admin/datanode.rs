@@ -3,6 +3,7 @@
 use anyhow::Result;
 use clap::{Args, Subcommand};
 use ozone_common::config::Config;
+use ozone_model::Redundancy;
 use ozone_proto::hdds::{DatanodeDetailsProto, NodeOperationalState as State, Pipeline};
 use ozone_proto::scm::{DatanodeUsage, StatusResponse};
 use serde_json::{Value, json};
@@ -223,8 +224,8 @@ impl Node {
             } else {
                 "Follower"
             };
-            let (factor, state) = (pipeline.factor().as_str_name(), pipeline_state(pipeline));
-            format!("{}/RATIS/{factor}/RATIS/{state}/{role}", pipeline.id.text())
+            let (redundancy, state) = (Redundancy::of_pipeline(pipeline), pipeline_state(pipeline));
+            format!("{}/{redundancy}/RATIS/{state}/{role}", pipeline.id.text())
         }));
         if self.pipelines.is_empty() {
             lines.push("No related pipelines or the node is not in Healthy state.".to_owned());

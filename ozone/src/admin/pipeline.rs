@@ -2,6 +2,7 @@
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
+use ozone_model::Redundancy;
 use ozone_proto::hdds::{Pipeline, PipelineState};
 use ozone_proto::scm::{CreatePipelineRequest, SetPipelineStateRequest};
 
@@ -49,7 +50,7 @@ pub(super) struct Filter {
 impl Filter {
     async fn pipelines(&self, admin: &Admin) -> Result<Vec<Pipeline>> {
         let mut all = admin.status().await?.pipelines;
-        all.retain(|it| self.replication.matches(it.factor()));
+        all.retain(|it| self.replication.matches(Redundancy::of_pipeline(it)));
         all.retain(|it| {
             self.state
                 .as_ref()
@@ -74,7 +75,7 @@ pub(super) async fn run(command: Command, admin: &Admin) -> Result<()> {
             )
         }
         Command::Create(replication) => {
-            let factor = replication.factor().into();
+            let factor = replication.redundancy().factor().into();
             let new = call!(admin.create_pipeline(CreatePipelineRequest { factor }))?;
             admin.print(
                 pipeline_json(&new),

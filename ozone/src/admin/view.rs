@@ -1,34 +1,15 @@
 //! Datanodes, pipelines and sizes as Apache Ozone's `admin` commands print them.
 
-use clap::ValueEnum;
-use ozone_cli::ReplicationView;
 use ozone_cli::json::Instant;
-use ozone_proto::hdds::{DatanodeDetailsProto, Pipeline, ReplicationFactor, ReplicationType};
+use ozone_cli::{ReplicationView, redundancy_parser};
+use ozone_model::Redundancy;
+use ozone_proto::hdds::{DatanodeDetailsProto, Pipeline};
 use serde_json::{Value, json};
 
 use super::node_json::{NodeJson, id_json};
 
 /// The location of every datanode: there are no racks yet.
 pub(super) const RACK: &str = "/default-rack";
-
-/// A number of replicas on the command line.
-#[derive(Clone, Copy, ValueEnum)]
-#[value(rename_all = "UPPER")]
-pub(super) enum Factor {
-    #[value(alias = "1")]
-    One,
-    #[value(alias = "3")]
-    Three,
-}
-
-impl From<Factor> for ReplicationFactor {
-    fn from(factor: Factor) -> Self {
-        match factor {
-            Factor::One => Self::One,
-            Factor::Three => Self::Three,
-        }
-    }
-}
 
 /// The options that select a replication.
 #[derive(clap::Args)]
@@ -37,24 +18,23 @@ pub(super) struct ReplicationArgs {
     #[arg(short = 't', long = "type", alias = "replication-type", ignore_case = true, value_parser = ["RATIS"])]
     kind: Option<String>,
     /// Number of replicas.
-    #[arg(short, long, short_alias = 'f', aliases = ["factor", "filter-by-factor", "replication-factor"], ignore_case = true)]
-    replication: Option<Factor>,
+    #[arg(short, long, short_alias = 'f', aliases = ["factor", "filter-by-factor", "replication-factor"], ignore_case = true, value_parser = redundancy_parser())]
+    replication: Option<Redundancy>,
 }
 
 impl ReplicationArgs {
-    pub(super) fn matches(&self, factor: ReplicationFactor) -> bool {
-        self.replication
-            .is_none_or(|wanted| factor == wanted.into())
+    pub(super) fn matches(&self, redundancy: Redundancy) -> bool {
+        self.replication.is_none_or(|wanted| redundancy == wanted)
     }
 
-    /// Returns the factor of something new.
-    pub(super) fn factor(&self) -> ReplicationFactor {
-        self.replication.unwrap_or(Factor::One).into()
+    /// Returns the redundancy of something new.
+    pub(super) fn redundancy(&self) -> Redundancy {
+        self.replication.unwrap_or(Redundancy::ONE)
     }
 }
 
-pub(super) fn replication_json(factor: ReplicationFactor) -> Value {
-    json!(ReplicationView::new(ReplicationType::Ratis, factor))
+pub(super) fn replication_json(redundancy: Redundancy) -> Value {
+    json!(ReplicationView::new(redundancy.kind(), redundancy.factor()))
 }
 
 /// Formats a size as `251.97 GB`, or as `1 GB` if it is exact.
@@ -102,7 +82,7 @@ pub(super) fn pipeline_line(pipeline: &Pipeline) -> String {
         "Pipeline{{ Id: {}, Nodes: [{}], ReplicationConfig: RATIS/{}, State:{}, leaderId:{}, CreationTimestamp{}[Etc/UTC]}}",
         pipeline.id.text(),
         pipeline.members.iter().map(member).collect::<String>(),
-        pipeline.factor().as_str_name(),
+        Redundancy::of_pipeline(pipeline).name(),
         pipeline_state(pipeline),
         pipeline.leader_id(),
         Instant(pipeline.creation_time_stamp()),
@@ -116,7 +96,7 @@ pub(super) fn pipeline_json(pipeline: &Pipeline) -> Value {
     let changed = Instant(pipeline.creation_time_stamp());
     json!({
         "id": { "id": pipeline.id.text() },
-        "replicationConfig": replication_json(pipeline.factor()),
+        "replicationConfig": replication_json(Redundancy::of_pipeline(pipeline)),
         "replicaIndexes": members.iter().map(|node| (node_name(node), 0)).collect::<Value>(),
         "nodesInOrder": nodes,
         "leaderId": pipeline.leader_id.as_deref().map(id_json),

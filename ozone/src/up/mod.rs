@@ -12,12 +12,13 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use anyhow::{Error, Result, anyhow, bail};
-use clap::{Args, ValueEnum};
+use clap::Args;
 use ozone_client::Client;
 use ozone_common::config::Config;
 use ozone_common::telemetry::TelemetryError;
 use ozone_datanode::DatanodeServer;
 use ozone_fs::{MountOptions, MountedFs};
+use ozone_model::Redundancy;
 use ozone_recon::ReconServer;
 use ozone_s3::S3Server;
 
@@ -26,16 +27,6 @@ use self::probe::Readiness;
 use crate::daemon::blocking;
 use crate::error::describe;
 use crate::{output, signals};
-
-#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub(crate) enum ReplicationFactor {
-    /// One replica.
-    #[value(name = "ONE", alias = "1", alias = "one")]
-    One,
-    /// Three replicas, on different datanodes.
-    #[value(name = "THREE", alias = "3", alias = "three")]
-    Three,
-}
 
 /// Arguments of `ozone up`.
 #[derive(Args, Clone)]
@@ -58,8 +49,8 @@ pub(crate) struct UpArgs {
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=5))]
     scms: Option<u16>,
     /// Default replication factor. If omitted, THREE with at least three datanodes, otherwise ONE.
-    #[arg(long)]
-    replication: Option<ReplicationFactor>,
+    #[arg(long, value_parser = ozone_cli::redundancy_parser())]
+    replication: Option<Redundancy>,
     /// Picks free ports instead of the default ones. An existing cluster keeps its ports unless they are in use.
     #[arg(long)]
     auto_ports: bool,

@@ -8,9 +8,10 @@ use anyhow::{Context, Result, anyhow, bail};
 use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};
 use ozone_common::config::Config;
+use ozone_model::Redundancy;
 
 use super::ports::{self, Counts, Ports};
-use super::{ReplicationFactor, UpArgs, start};
+use super::{UpArgs, start};
 
 /// Default number of datanodes in a new cluster.
 const DEFAULT_DATANODES: u16 = 3;
@@ -138,20 +139,20 @@ fn lock(dir: &Path) -> Result<Flock<File>> {
 }
 
 pub(super) fn shared_config(args: &UpArgs, config: &Config, plan: &Plan) -> Result<Config> {
-    if args.replication == Some(ReplicationFactor::Three) && plan.counts.datanodes < 3 {
+    if args.replication == Some(Redundancy::THREE) && plan.counts.datanodes < 3 {
         bail!("--replication THREE needs --datanodes 3 or more");
     }
     let replication = args.replication.unwrap_or(match plan.counts.datanodes {
-        ..3 => ReplicationFactor::One,
-        _ => ReplicationFactor::Three,
+        ..3 => Redundancy::ONE,
+        _ => Redundancy::THREE,
     });
-    let factor = match replication {
-        ReplicationFactor::One => "ONE",
-        ReplicationFactor::Three => "THREE",
-    };
+
     let mut pairs = ports::shared(&plan.ports);
     let set = [
-        ("ozone.server.default.replication", factor.to_owned()),
+        (
+            "ozone.server.default.replication",
+            replication.name().to_owned(),
+        ),
         (
             "hdds.scm.safemode.min.datanode",
             plan.counts.datanodes.to_string(),

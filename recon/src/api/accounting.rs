@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use ozone_model::Redundancy;
 use ozone_proto::hdds::ContainerInfoProto;
 use ozone_proto::namespace::Usage;
 
@@ -71,7 +72,7 @@ fn shares(known: &BTreeMap<u64, ContainerInfoProto>, sums: [Vec<(u64, Usage)>; 2
             let left = left.get_mut(&id)?;
             let bytes = sum.size.unsigned_abs().min(*left);
             *left -= bytes;
-            Some(bytes * known.get(&id)?.replication_factor() as u64)
+            Some(Redundancy::of_container(known.get(&id)?).stored_bytes(bytes))
         };
         sums.into_iter().filter_map(share).sum()
     })

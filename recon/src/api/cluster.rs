@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 
+use ozone_model::Redundancy;
 use ozone_proto::hdds::{DatanodeDetailsProto, Pipeline, PipelineState};
 use ozone_proto::scm::StatusResponse;
 
@@ -118,7 +119,7 @@ fn datanode(seen: &Observation, pipelines: &[&Pipeline], node: Datanode<'_>) -> 
     let pipeline = |pipeline: &Pipeline| DatanodePipeline {
         pipeline_id: pipeline.id.text(),
         replication_type: pipeline.r#type().as_str_name(),
-        replication_factor: pipeline.factor().as_str_name(),
+        replication_factor: Redundancy::of_pipeline(pipeline).name(),
         leader_node: leader_host(pipeline).map(str::to_owned),
     };
     let disk = |disk: &ozone_proto::scm::StorageReport| Disk {
@@ -198,7 +199,7 @@ pub(super) async fn pipelines(call: Call) -> Result<Pipelines> {
             .at_ms
             .saturating_sub(pipeline.creation_time_stamp()),
         replication_type: pipeline.r#type().as_str_name(),
-        replication_factor: pipeline.factor().as_str_name(),
+        replication_factor: Redundancy::of_pipeline(pipeline).name(),
         containers: open_containers(&seen, pipeline),
     };
     let all: Vec<_> = status(&seen)?.pipelines.iter().map(pipeline).collect();

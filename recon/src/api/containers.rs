@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ozone_common::ids::ContainerId;
 use ozone_kv::EncodeKey;
+use ozone_model::Redundancy;
 use ozone_proto::hdds::{ContainerInfoProto, LifeCycleState};
 use ozone_proto::scm::{
     DescribeContainersRequest, DescribeContainersResponse, GetContainerResponse,
@@ -79,7 +80,7 @@ pub(super) async fn list(call: Call) -> Result<Containers> {
         number_of_keys: keys,
         state: info.state().as_str_name(),
         used_bytes: info.used_bytes,
-        expected_replica_count: info.replication_factor() as i64,
+        expected_replica_count: Redundancy::of_container(info).nodes() as i64,
         actual_replica_count: info.copies,
     };
     let containers: Vec<_> = page.iter().zip(counts).map(container).collect();
@@ -139,7 +140,7 @@ async fn search(call: &Call, health: &[&str]) -> Result<(Vec<UnhealthyContainer>
                 .is_some_and(|it| it.state() != ReplicaState::ReplicaUnhealthy)
         };
         let (expected, actual) = (
-            info.replication_factor() as i64,
+            Redundancy::of_container(&info).nodes() as i64,
             info.copies.map_or_else(
                 || found.replicas.iter().filter(is_intact).count() as i64,
                 i64::from,

@@ -7,6 +7,7 @@ use anyhow::{Error, Result, bail};
 use ozone_client::data::ContainerReplica;
 use ozone_client::{Client, ClientConfig};
 use ozone_common::config::Config;
+use ozone_model::Redundancy;
 use ozone_proto::fsck::fsck_request::Query;
 use ozone_proto::fsck::{
     Block, BlockList, BlockPage, BlockUse, ContainerList, DeleteLeakedBlocksRequest, ExtentPage,
@@ -31,7 +32,7 @@ pub(super) struct Cluster {
 /// A container, as SCM knows it.
 pub(super) struct Container {
     /// The number of replicas that it should have.
-    pub(super) factor: usize,
+    pub(super) redundancy: Redundancy,
     /// The reported replicas, and those on its pipeline while it is written: their reports may be under way.
     pub(super) replicas: Vec<ContainerReplica>,
     /// Whether SCM is going to delete whole replicas.
@@ -170,7 +171,7 @@ impl Cluster {
     ) -> Option<(u64, Container)> {
         let info = described.container?;
         let id = info.container_id.cast_unsigned();
-        let (token, factor) = (tokens.get(&id)?, info.replication_factor() as usize);
+        let (token, redundancy) = (tokens.get(&id)?, Redundancy::of_container(&info));
         let is_deleted = matches!(
             info.state(),
             LifeCycleState::Deleting | LifeCycleState::Deleted
@@ -190,9 +191,9 @@ impl Cluster {
             .map(|datanode| self.client.data().container_replica(datanode, id, token))
             .collect();
         let container = Container {
-            factor,
+            redundancy,
             is_closed,
-            has_surplus: is_deleted || replicas.len() > factor,
+            has_surplus: is_deleted || replicas.len() > redundancy.nodes(),
             replicas,
         };
         Some((id, container))

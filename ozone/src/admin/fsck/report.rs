@@ -253,7 +253,7 @@ impl Report {
                 "state": state.name(),
                 "block": it.block.map(|block| block.to_string()),
                 "replicas": it.verdict.replicas,
-                "replicationFactor": it.verdict.factor,
+                "replicationFactor": it.verdict.expected_replicas,
                 "faults": it.verdict.faults,
             })
         });
@@ -300,7 +300,7 @@ impl fmt::Display for Report {
                 writeln!(
                     f,
                     "  block {block} has {} of {} replicas",
-                    verdict.replicas, verdict.factor
+                    verdict.replicas, verdict.expected_replicas
                 )?;
             }
             for fault in &verdict.faults {

@@ -158,7 +158,8 @@ impl<'a> Candidates<'a> {
         self.rate.acquire(listed_blocks).await;
         for ((id, _), it) in &mut found {
             let (container, lacking) = (&containers[id], listed_replicas[id] - it.datanodes.len());
-            it.is_deletable = it.is_leaked && container.is_closed && lacking > container.factor / 2;
+            it.is_deletable =
+                it.is_leaked && container.is_closed && lacking >= container.redundancy.quorum();
         }
         Ok(found.into_values().collect())
     }

@@ -37,7 +37,7 @@ pub(super) struct Need {
 pub(super) struct Verdict {
     /// Good replicas, except those on decommissioned datanodes.
     pub(super) replicas: usize,
-    pub(super) factor: usize,
+    pub(super) expected_replicas: usize,
     pub(super) is_readable: bool,
     /// Whether a datanode has refused the check itself.
     pub(super) is_refused: bool,
@@ -54,7 +54,7 @@ pub(super) struct Damage {
 
 impl Verdict {
     pub(super) fn is_whole(&self) -> bool {
-        self.is_readable && self.replicas >= self.factor
+        self.is_readable && self.replicas >= self.expected_replicas
     }
 
     fn count(&mut self, need: &Need, replica: &ContainerReplica, state: &BlockState) {
@@ -206,7 +206,7 @@ fn judge(
     replies: &[(&ContainerReplica, Result<States, BlockError>)],
 ) -> Verdict {
     let mut verdict = Verdict {
-        factor: container.map_or(0, |it| it.factor),
+        expected_replicas: container.map_or(0, |it| it.redundancy.nodes()),
         ..Verdict::default()
     };
     for (replica, reply) in replies {
@@ -219,7 +219,7 @@ fn judge(
         verdict
             .faults
             .push("SCM does not know the container".to_owned());
-    } else if replies.len() < verdict.factor {
+    } else if replies.len() < verdict.expected_replicas {
         let known = replies.len();
         verdict
             .faults

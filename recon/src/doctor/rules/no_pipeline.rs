@@ -1,5 +1,6 @@
 //! No pipeline takes data with the default replication.
 
+use ozone_model::Redundancy;
 use ozone_proto::hdds::{NodeOperationalState, Pipeline, PipelineState};
 
 use super::counted;
@@ -31,7 +32,9 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
             pipeline.state(),
             PipelineState::PipelineOpen | PipelineState::PipelineAllocated
         );
-        is_open && pipeline.factor() as u32 == copies && has_quorum(seen, pipeline)
+        is_open
+            && Redundancy::of_pipeline(pipeline).nodes() as u32 == copies
+            && has_quorum(seen, pipeline)
     };
     if status.pipelines.iter().any(takes_data) {
         return Vec::new();
