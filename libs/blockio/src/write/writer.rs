@@ -11,6 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use ozone_common::backoff::Backoff;
 use ozone_proto::namespace::{BlockSource, Extent, Secret};
 use tokio::time::Instant;
 
@@ -50,6 +51,9 @@ pub struct BlockWriter<A: BlockAllocator> {
     /// Failures since the last successful `PutBlock`, and the time of the first.
     failures: u32,
     failing_since: Option<Instant>,
+    backoff: Backoff,
+    /// The pause before a new block, after the latest failure.
+    retry_delay: Duration,
 }
 
 impl<A: BlockAllocator> BlockWriter<A> {
@@ -74,6 +78,8 @@ impl<A: BlockAllocator> BlockWriter<A> {
             last_seq: 0,
             failures: 0,
             failing_since: None,
+            backoff: Backoff::new(BACKOFF.0, BACKOFF.1),
+            retry_delay: Duration::ZERO,
         }
     }
 
@@ -354,7 +360,11 @@ impl<A: BlockAllocator> BlockWriter<A> {
     /// Counts a failure, and returns `error` once the retries are exhausted. If the datanodes are `stalled`, retries
     /// continue until [`STALL_LIMIT`].
     fn record_failure(&mut self, error: A::Error, stalled: bool) -> Result<(), A::Error> {
+        if self.failures == 0 {
+            self.backoff.reset();
+        }
         self.failures += 1;
+        self.retry_delay = self.backoff.next_delay();
         let since = *self.failing_since.get_or_insert_with(Instant::now);
         let waits = stalled && since.elapsed() < self.datanodes.config.write_timeout * STALL_LIMIT;
         if self.failures > self.datanodes.config.write_attempts && !waits {
@@ -381,8 +391,7 @@ impl<A: BlockAllocator> BlockWriter<A> {
         }
         loop {
             if self.failures > 0 {
-                let pause = BACKOFF.0 * 2_u32.pow((self.failures - 1).min(10));
-                tokio::time::sleep(pause.min(BACKOFF.1)).await;
+                tokio::time::sleep(self.retry_delay).await;
             }
             match self.allocator.take().await {
                 Ok(location) => {
