@@ -19,7 +19,7 @@ await mkdir(outdir, { recursive: true });
 await build({
   absWorkingDir: root,
   entryPoints: [
-    { in: 'src/main.jsx', out: 'app' },
+    { in: 'src/main.tsx', out: 'app' },
     { in: 'src/styles/index.css', out: 'app' },
   ],
   outdir,

@@ -1,4 +1,5 @@
-//! The web console in headless Chromium, and its committed bundle. The steps in the browser are in `recon/console/test`.
+//! The web console in headless Chromium, its types and its committed bundle.
+//! The steps in the browser are in `recon/console/test`.
 //!
 //! The screenshots stay in `target/tmp/console`.
 
@@ -11,10 +12,11 @@ use std::process::Command;
 use ozone_tests::{Cluster, ClusterOptions};
 use tempfile::TempDir;
 
-const SOURCES: [&str; 6] = [
+const SOURCES: [&str; 7] = [
     ".npmrc",
     "package.json",
     "package-lock.json",
+    "tsconfig.json",
     "build.js",
     "src",
     "test",
@@ -129,4 +131,40 @@ fn the_committed_bundle_is_small_and_equals_a_fresh_build() {
         (1..MAX_COMPRESSED_BYTES).contains(&compressed),
         "{compressed} bytes"
     );
+}
+
+#[test]
+fn the_console_fits_the_types_of_the_api_and_a_misspelt_name_does_not() {
+    // A field of a reply, a parameter, a path and a field of an action.
+    let typos = [
+        ("live.tsx", "mount.leases", "mount.leeses", "leeses"),
+        ("home.tsx", "{ span }", "{ spann: span }", "spann"),
+        ("cluster.tsx", "'pipelines'", "'pipelins'", "pipelins"),
+        ("people.tsx", "names: Number", "naems: Number", "naems"),
+    ];
+    let copy = install();
+    let tool = |name: &str| {
+        let mut command = Command::new(copy.path().join("node_modules/.bin").join(name));
+        command.current_dir(&copy);
+        command
+    };
+    output(
+        tool("openapi-typescript")
+            .arg(console().join("../openapi.json"))
+            .args(["--output", "src/openapi.d.ts"]),
+    );
+    output(&mut tool("tsc"));
+
+    for (page, right, wrong, _) in typos {
+        let path = copy.path().join("src/pages").join(page);
+        let text = fs::read_to_string(&path).unwrap();
+        assert!(text.contains(right), "{page} lacks {right}");
+        fs::write(&path, text.replace(right, wrong)).unwrap();
+    }
+    let checked = tool("tsc").output().unwrap();
+    let errors = String::from_utf8_lossy(&checked.stdout);
+    assert!(!checked.status.success());
+    for (.., name) in typos {
+        assert!(errors.contains(name), "{name} is accepted:\n{errors}");
+    }
 }

@@ -1,34 +1,42 @@
-import { link } from '../../route.js';
+import { link } from '../../route.ts';
 
 const TRASH = '.Trash';
 
 /** A position in the namespace: the root, a volume, a bucket or a directory, now or in a snapshot. */
 export class Place {
-  constructor(path, snapshot) {
+  readonly parts: string[];
+  readonly path: string;
+  readonly isInBucket: boolean;
+  /** `/volume/bucket`, or empty above buckets. */
+  readonly bucket: string;
+  readonly snapshot: string;
+  /** The kind of the entries that can be opened. */
+  readonly childKind: 'volume' | 'bucket' | 'directory';
+
+  constructor(path: string, snapshot: string) {
     this.parts = path.split('/').filter(Boolean);
     this.path = `/${this.parts.join('/')}`;
     this.isInBucket = this.parts.length >= 2;
-    this.bucket = this.isInBucket ? `/${this.parts.slice(0, 2).join('/')}` : null;
+    this.bucket = this.isInBucket ? `/${this.parts.slice(0, 2).join('/')}` : '';
     this.snapshot = this.isInBucket ? snapshot : '';
-    /** The kind of the entries that can be opened. */
-    this.childKind = ['volume', 'bucket'][this.parts.length] ?? 'directory';
+    this.childKind = (['volume', 'bucket'] as const)[this.parts.length] ?? 'directory';
   }
 
-  child(name) {
+  child(name: string) {
     return `/${[...this.parts, name].join('/')}`;
   }
 
   /** The path of an entry within its bucket. */
-  key(name) {
+  key(name: string) {
     return [...this.parts.slice(2), name].join('/');
   }
 
-  isTrash(name) {
+  isTrash(name: string) {
     return this.key(name).split('/')[0] === TRASH;
   }
 
   /** The address that opens a directory, or the preview of a file. */
-  linkTo({ name, isDirectory }, after) {
+  linkTo({ name, isDirectory }: { name: string; isDirectory?: boolean }, after?: string) {
     const target = isDirectory ? { path: this.child(name) } : { path: this.path, file: name, after };
     return link('browse', { ...target, snapshot: this.snapshot });
   }

@@ -1,11 +1,11 @@
 import { useLayoutEffect, useState } from 'preact/hooks';
 
 /** A value outside the component tree. `use` is a hook that renders its component again after each `set`. */
-export function createStore(value) {
-  const listeners = new Set();
+export function createStore<T>(value: T) {
+  const listeners = new Set<(value: T) => void>();
   return {
     get: () => value,
-    set(next) {
+    set(next: T) {
       value = next;
       listeners.forEach((listener) => listener(next));
     },

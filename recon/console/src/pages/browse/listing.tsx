@@ -1,20 +1,26 @@
-import { address, usePoll } from '../../api.js';
-import { moment, size } from '../../format.js';
-import { amend } from '../../route.js';
-import { Icon } from '../../ui/icons.jsx';
-import { Badge, Button, IconButton, Table } from '../../ui/parts.jsx';
-import { deleteForGood, rename, restore, trash } from './actions.js';
+import { type Poll, address, usePoll } from '../../api.ts';
+import { moment, size } from '../../format.ts';
+import { amend } from '../../route.ts';
+import type { Reply, Schema } from '../../types.ts';
+import { Icon } from '../../ui/icons.tsx';
+import { Badge, Button, type Column, IconButton, Table } from '../../ui/parts.tsx';
+import { deleteForGood, rename, restore, trash } from './actions.ts';
+import type { Place } from './place.ts';
+
+type Entry = Schema<'Entry'>;
+type Row = { place: Place; entry: Entry; fate: ReturnType<typeof fateOf> };
+type ListingProps = { place: Place; page: Reply<'browse'>; after?: string; tiles?: Schema<'Tile'>[] };
 
 /** Compares an entry of a snapshot with the current listing. A partial listing cannot prove a deletion. */
-function fateOf(entry, now) {
+function fateOf(entry: Entry, now: Poll<Reply<'browse'>>) {
   if (now.error?.status === 404) return 'deleted';
   const current = now.data?.entries.find((it) => it.name === entry.name && it.isDirectory === entry.isDirectory);
   if (!current) return now.data && !now.data.next ? 'deleted' : null;
   return current.size !== entry.size || current.modified !== entry.modified ? 'changed' : null;
 }
 
-function Name({ place, entry, after, fate }) {
-  const icon = entry.isDirectory ? (place.isInBucket ? 'folder' : place.childKind) : 'file';
+function Name({ place, entry, after, fate }: Row & { after?: string }) {
+  const icon = entry.isDirectory ? (place.childKind === 'directory' ? 'folder' : place.childKind) : 'file';
   return (
     <div class="entry">
       <a href={place.linkTo(entry, after)}><Icon name={icon} />{entry.name}</a>
@@ -24,7 +30,7 @@ function Name({ place, entry, after, fate }) {
   );
 }
 
-function Actions({ place, entry, fate, isObjectStore }) {
+function Actions({ place, entry, fate, isObjectStore }: Row & { isObjectStore?: boolean }) {
   const { name, isDirectory } = entry;
   // A directory of an object store is only a common prefix of keys.
   const isChangeable = !place.snapshot && !(isObjectStore && isDirectory);
@@ -40,16 +46,16 @@ function Actions({ place, entry, fate, isObjectStore }) {
   );
 }
 
-function emptyText(place) {
+function emptyText(place: Place) {
   if (place.snapshot) return 'Nothing was here at that moment.';
   return place.isInBucket ? 'Nothing is here yet. Drop files on this page to upload them.' : `There is no ${place.childKind} yet.`;
 }
 
 /** `tiles` have the sizes of the largest directories. */
-export function Listing({ place, page: { entries, next, isObjectStore }, after, tiles = [] }) {
+export function Listing({ place, page: { entries, next, isObjectStore }, after, tiles = [] }: ListingProps) {
   const now = usePoll(place.snapshot && 'browse', { path: place.path, after }, 5000);
-  const sizeOf = (entry) => entry.size ?? tiles.find((tile) => tile.isDirectory && tile.name === entry.name)?.size;
-  const columns = [
+  const sizeOf = (entry: Entry) => entry.size ?? tiles.find((tile) => tile.isDirectory && tile.name === entry.name)?.size;
+  const columns: Column<Entry>[] = [
     ['Name', (entry) => <Name place={place} entry={entry} after={after} fate={fateOf(entry, now)} />],
     ['Size', (entry) => size(sizeOf(entry)), 'number'],
     ['Owner', (entry) => entry.owner || '–', 'minor'],

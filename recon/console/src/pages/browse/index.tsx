@@ -1,23 +1,24 @@
 // Volumes, buckets, directories and files, now or in a snapshot.
 
+import type { TargetedEvent } from 'preact';
 import { useRef } from 'preact/hooks';
-import { usePoll } from '../../api.js';
-import { counted, size } from '../../format.js';
-import { link } from '../../route.js';
-import { Button, Card, Loaded } from '../../ui/parts.jsx';
-import { create } from './actions.js';
-import { Listing } from './listing.jsx';
-import { Place } from './place.js';
-import { Preview } from './preview.jsx';
-import { Timeline } from './timeline.jsx';
-import { Treemap } from './treemap.jsx';
-import { DropTarget, enqueue } from './uploads.jsx';
+import { usePoll } from '../../api.ts';
+import { counted, size } from '../../format.ts';
+import { link } from '../../route.ts';
+import { Button, Card, Loaded } from '../../ui/parts.tsx';
+import { create } from './actions.ts';
+import { Listing } from './listing.tsx';
+import { Place } from './place.ts';
+import { Preview } from './preview.tsx';
+import { Timeline } from './timeline.tsx';
+import { Treemap } from './treemap.tsx';
+import { DropTarget, enqueue } from './uploads.tsx';
 
 const POLL_MS = 3000;
 
-function Trail({ place: { parts, snapshot } }) {
+function Trail({ place: { parts, snapshot } }: { place: Place }) {
   const names = ['All volumes', ...parts];
-  const step = (name, depth) => {
+  const step = (name: string, depth: number) => {
     const target = { path: `/${parts.slice(0, depth).join('/')}`, snapshot: depth >= 2 && snapshot };
     return <li><a href={link('browse', target)}>{name}</a></li>;
   };
@@ -29,10 +30,10 @@ function Trail({ place: { parts, snapshot } }) {
   );
 }
 
-function Tools({ place, isObjectStore }) {
-  const picker = useRef(null);
-  const chosen = ({ target }) => {
-    enqueue(place, [...target.files].map((file) => [file.name, file]));
+function Tools({ place, isObjectStore }: { place: Place; isObjectStore?: boolean }) {
+  const picker = useRef<HTMLInputElement>(null);
+  const chosen = ({ currentTarget: target }: TargetedEvent<HTMLInputElement>) => {
+    enqueue(place, [...target.files ?? []].map((file) => [file.name, file]));
     target.value = '';
   };
   return (
@@ -40,7 +41,7 @@ function Tools({ place, isObjectStore }) {
       {!isObjectStore && <Button icon="plus" kind={place.isInBucket ? '' : 'primary'} onClick={() => create(place)}>New {place.childKind}</Button>}
       {place.isInBucket && (
         <>
-          <Button icon="upload" kind="primary" onClick={() => picker.current.click()}>Upload</Button>
+          <Button icon="upload" kind="primary" onClick={() => picker.current?.click()}>Upload</Button>
           <input ref={picker} type="file" multiple hidden onChange={chosen} />
           <DropTarget place={place} />
         </>
@@ -49,7 +50,7 @@ function Tools({ place, isObjectStore }) {
   );
 }
 
-export function Browse({ path = '/', snapshot = '', compare, file, after }) {
+export function Browse({ path = '/', snapshot = '', compare, file, after }: Partial<Record<string, string>>) {
   const place = new Place(path, snapshot);
   const page = usePoll('browse', { path: place.path, snapshot: place.snapshot, after }, POLL_MS);
   // A poll of its own keeps the slider in place while the listing of another moment loads, or fails.
@@ -64,14 +65,14 @@ export function Browse({ path = '/', snapshot = '', compare, file, after }) {
         {!place.snapshot && <Tools place={place} isObjectStore={page.data?.isObjectStore} />}
       </div>
       {snapshots && <Timeline place={place} snapshots={snapshots} compare={compare} />}
-      {sizes?.size > 0 && (
+      {sizes && sizes.size > 0 && (
         <Card title="Sizes" note={`${size(sizes.size)} in ${counted(sizes.files, 'file')} · ${size(sizes.withCopies)} with copies`}>
           <Treemap place={place} tiles={sizes.tiles} total={sizes.size} />
           {!sizes.complete && <p class="muted">This directory is very large: the tiles are the largest of its first entries.</p>}
         </Card>
       )}
       <Card title={place.snapshot ? `Content in ${place.snapshot}` : 'Content'} note={place.snapshot && 'Read-only'}>
-        <Loaded of={isAbsent ? { data: { entries: [] } } : page}>{(data) => <Listing place={place} page={data} after={after} tiles={sizes?.tiles} />}</Loaded>
+        <Loaded of={isAbsent ? { data: { entries: [], snapshots: [] } } : page}>{(data) => <Listing place={place} page={data} after={after} tiles={sizes?.tiles} />}</Loaded>
       </Card>
       {file && <Preview key={`${place.child(file)} ${place.snapshot}`} place={place} name={file} entry={entry} />}
     </>

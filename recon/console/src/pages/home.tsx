@@ -1,15 +1,18 @@
 // The state in one sentence, the findings of `ozone doctor`, the use of space, and the history.
 
 import { useState } from 'preact/hooks';
-import { act, usePoll } from '../api.js';
-import { capitalized, counted, latency, size, throughput } from '../format.js';
-import { Chart } from '../ui/chart.jsx';
-import { ask } from '../ui/dialogs.jsx';
-import { Icon } from '../ui/icons.jsx';
-import { Badge, Button, Card, Choice, Command, Failure, Loaded, Prose } from '../ui/parts.jsx';
+import { type Poll, act, usePoll } from '../api.ts';
+import { capitalized, counted, latency, size, throughput } from '../format.ts';
+import type { Reply, Schema } from '../types.ts';
+import { Chart, type ChartSpec } from '../ui/chart.tsx';
+import { ask } from '../ui/dialogs.tsx';
+import { Icon } from '../ui/icons.tsx';
+import { Badge, Button, Card, Choice, Command, Failure, Loaded, type Option, Prose } from '../ui/parts.tsx';
 
-const SPANS = [['', '30 minutes'], ['week', '7 days']];
-const CHARTS = [
+type Share = [field: keyof Schema<'UsedSpace'>, label: string, tone: string];
+
+const SPANS: Option[] = [['', '30 minutes'], ['week', '7 days']];
+const CHARTS: ChartSpec[] = [
   {
     title: 'Capacity',
     format: size,
@@ -28,7 +31,7 @@ const CHARTS = [
   },
   { title: 'Latency', format: latency, series: [{ field: 'meanLatencyMs', label: 'Mean of OM requests', tone: 'amber' }] },
 ];
-const SHARES = [
+const SHARES: Share[] = [
   ['files', 'Files and copies', 'blue'],
   ['snapshots', 'Snapshots', 'violet'],
   ['pendingDeletion', 'Pending deletion', 'rose'],
@@ -36,7 +39,7 @@ const SHARES = [
   ['logs', 'Logs', 'amber'],
 ];
 
-function State({ findings: { data, error }, totals }) {
+function State({ findings: { data, error }, totals }: { findings: Poll<Reply<'findings'>>; totals?: Reply<'clusterState'> }) {
   const state = error || !data ? 'unknown' : data.state;
   const summary = error ? 'The state of the cluster is unknown.' : data?.summary ?? 'Examining the cluster…';
   const isFine = state === 'healthy' || state === 'notice';
@@ -54,8 +57,8 @@ function State({ findings: { data, error }, totals }) {
   );
 }
 
-function Finding({ severity, problem, cause, effect, command, action }) {
-  const confirm = () => ask({
+function Finding({ severity, problem, cause, effect, command, action }: Schema<'Finding'>) {
+  const confirm = () => action && ask({
     title: action.label,
     text: `${problem} ${cause}`,
     command: () => command,
@@ -79,9 +82,9 @@ function Finding({ severity, problem, cause, effect, command, action }) {
   );
 }
 
-function Space({ used, usedTotal, reserved, otherFiles, free, capacity, content }) {
-  const share = ([field, , tone]) => used[field] > 0 && <span class={tone} style={{ flexGrow: used[field] / usedTotal }} />;
-  const figure = ([field, label, tone]) => <div><dt><i class={`swatch ${tone}`} />{label}</dt><dd>{size(used[field])}</dd></div>;
+function Space({ used, usedTotal, reserved, otherFiles, free, capacity, content }: Schema<'ClusterSpace'>) {
+  const share = ([field, , tone]: Share) => used[field] > 0 && <span class={tone} style={{ flexGrow: used[field] / usedTotal }} />;
+  const figure = ([field, label, tone]: Share) => <div><dt><i class={`swatch ${tone}`} />{label}</dt><dd>{size(used[field])}</dd></div>;
   return (
     <>
       <div class="shares" aria-hidden="true">{SHARES.map(share)}</div>
@@ -110,10 +113,10 @@ export function Home() {
   return (
     <>
       <State findings={findings} totals={totals.data} />
-      {findings.error?.status > 0 && <Failure error={findings.error} />}
+      {findings.error && findings.error.status > 0 && <Failure error={findings.error} />}
       {findings.data?.findings.map((finding, at) => <Finding key={`${finding.rule} ${at}`} {...finding} />)}
       <History />
-      <Card title="Use of space"><Loaded of={space}>{(report) => <Space {...report} />}</Loaded></Card>
+      <Card title="Use of space"><Loaded of={space}>{(report) => 'used' in report && <Space {...report} />}</Loaded></Card>
     </>
   );
 }

@@ -1,35 +1,42 @@
 import { useLayoutEffect, useRef, useState } from 'preact/hooks';
 import uPlot from 'uplot';
-import { clock, moment } from '../format.js';
+import { type Format, clock, moment } from '../format.ts';
+import type { Reply } from '../types.ts';
+
+type Point = Reply<'history'>[number];
+type Figure = { field: keyof Point; label: string; tone?: string };
+/** `extra` is a figure that is not drawn. */
+export type ChartSpec = { title: string; series: Required<Figure>[]; extra?: Figure; format: Format; isBytes?: boolean };
 
 const HEIGHT = 150;
 const FONT = '11px Inter, system-ui, sans-serif';
+const NO_POINT = -1;
 const DAY_SECONDS = 86_400;
 const BINARY_STEPS = Array.from({ length: 60 }, (_, power) => 2 ** power);
 
 /** Returns a ref for an element, and the element's width. */
 export function useWidth() {
-  const [element, [width, setWidth]] = [useRef(null), useState(0)];
+  const [element, [width, setWidth]] = [useRef<HTMLDivElement>(null), useState(0)];
   useLayoutEffect(() => {
     const observer = new ResizeObserver(([entry]) => setWidth(Math.floor(entry.contentRect.width)));
-    observer.observe(element.current);
+    observer.observe(element.current!);
     return () => observer.disconnect();
   }, []);
-  return [element, width];
+  return [element, width] as const;
 }
 
 /** A function, so that the next drawing follows a switch to dark mode. */
-const colour = (name, alpha = '') => () => getComputedStyle(document.documentElement).getPropertyValue(`--${name}`).trim() + alpha;
+const colour = (name: string, alpha = '') => () => getComputedStyle(document.documentElement).getPropertyValue(`--${name}`).trim() + alpha;
 
-function timeLabels(_plot, ticks, _axis, _space, step) {
-  const day = (ms) => new Date(ms).toLocaleDateString([], { month: 'short', day: 'numeric' });
-  const time = (ms) => new Date(ms).toLocaleTimeString([], { hourCycle: 'h23', timeStyle: step < 60 ? 'medium' : 'short' });
+function timeLabels(_plot: uPlot, ticks: number[], _axis: number, _space: number, step: number) {
+  const day = (ms: number) => new Date(ms).toLocaleDateString([], { month: 'short', day: 'numeric' });
+  const time = (ms: number) => new Date(ms).toLocaleTimeString([], { hourCycle: 'h23', timeStyle: step < 60 ? 'medium' : 'short' });
   return ticks.map((seconds) => (step < DAY_SECONDS ? time : day)(seconds * 1000));
 }
 
-function options({ series, format, isBytes }, onHover) {
+function options({ series, format, isBytes }: ChartSpec, onHover: (index: number) => void): uPlot.Options {
   const axis = { stroke: colour('muted'), font: FONT, ticks: { show: false } };
-  const line = ({ tone }) => ({ stroke: colour(tone), fill: colour(tone, '1f'), width: 1.75, points: { size: 4, fill: colour(tone) } });
+  const line = ({ tone }: Required<Figure>) => ({ stroke: colour(tone), fill: colour(tone, '1f'), width: 1.75, points: { size: 4, fill: colour(tone) } });
   return {
     width: 0,
     height: HEIGHT,
@@ -49,31 +56,31 @@ function options({ series, format, isBytes }, onHover) {
       },
     ],
     series: [{}, ...series.map(line)],
-    hooks: { setCursor: [(plot) => onHover(plot.cursor.idx)] },
+    hooks: { setCursor: [(plot) => onHover(plot.cursor.idx ?? NO_POINT)] },
   };
 }
 
-/** `series`: each has the `field` of a point, a `label` and a `tone`. `extra` is one more that is not drawn. */
-export function Chart(props) {
+export function Chart(props: ChartSpec & { points: Point[] }) {
   const { title, points, series, extra, format } = props;
-  const [[box, width], plot, [hovered, setHovered]] = [useWidth(), useRef(null), useState(null)];
+  const [[box, width], plot, [hovered, setHovered]] = [useWidth(), useRef<uPlot>(null), useState(NO_POINT)];
   useLayoutEffect(() => {
-    plot.current = new uPlot(options(props, setHovered), [[], ...series.map(() => [])], box.current);
-    return () => plot.current.destroy();
+    plot.current = new uPlot(options(props, setHovered), [[], ...series.map(() => [])], box.current!);
+    return () => plot.current?.destroy();
   }, []);
   useLayoutEffect(() => {
-    plot.current.setSize({ width, height: HEIGHT });
-    plot.current.setData([points.map((it) => it.atMs / 1000), ...series.map(({ field }) => points.map((it) => it[field]))]);
+    plot.current?.setSize({ width, height: HEIGHT });
+    plot.current?.setData([points.map((it) => it.atMs / 1000), ...series.map(({ field }) => points.map((it) => it[field]))]);
   }, [points, width]);
   const shown = points[hovered] ?? points.at(-1);
   const when = points[hovered] && (Date.now() - shown.atMs < DAY_SECONDS * 1000 ? clock : moment)(shown.atMs);
-  const figure = ({ field, label, tone }) => <div><dt>{tone && <i class={`swatch ${tone}`} />}{label}</dt><dd>{format(shown?.[field])}</dd></div>;
+  const figure = ({ field, label, tone }: Figure) => <div><dt>{tone && <i class={`swatch ${tone}`} />}{label}</dt><dd>{format(shown?.[field])}</dd></div>;
   const peak = Math.max(0, ...series.flatMap(({ field }) => points.map((it) => it[field] ?? 0)));
   return (
     <div class="card chart">
       <div class="card-head"><h3>{title}</h3><span class="muted">{when}</span></div>
       <dl class="figures">
-        {series.concat(extra ?? []).map(figure)}
+        {series.map(figure)}
+        {extra && figure(extra)}
       </dl>
       <div ref={box} class="plot" role="img" aria-label={`${title} over time. The peak is ${format(peak)}.`} />
       {points.length < 2 && <p class="empty">Recon has too few samples yet.</p>}

@@ -1,16 +1,19 @@
 // Servers, disks, pipelines, containers and long tasks.
 
 import { useState } from 'preact/hooks';
-import { act, usePoll } from '../api.js';
-import { counted, duration, number, sentence, shell, size, words } from '../format.js';
-import { ask, show } from '../ui/dialogs.jsx';
-import { Badge, Button, Card, Choice, Command, Figures, FromLeader, Loaded, Meter, PageHead, Table } from '../ui/parts.jsx';
+import { act, usePoll } from '../api.ts';
+import { counted, duration, number, sentence, shell, size, words } from '../format.ts';
+import type { Schema } from '../types.ts';
+import { ask, show } from '../ui/dialogs.tsx';
+import { Badge, Button, Card, Choice, type Column, Command, Figures, FromLeader, Loaded, Meter, PageHead, Table } from '../ui/parts.tsx';
+
+type Node = Schema<'DatanodeInfo'>;
 
 const CONTAINERS_PER_PAGE = 20;
-const TONES = { HEALTHY: 'healthy', STALE: 'warning', DEAD: 'critical', LEADER: 'healthy', DOWN: 'critical', OPEN: 'healthy', MISSING: 'critical' };
-const State = ({ of, otherwise }) => <Badge tone={TONES[of] ?? otherwise}>{words(of)}</Badge>;
+const TONES: Record<string, string> = { HEALTHY: 'healthy', STALE: 'warning', DEAD: 'critical', LEADER: 'healthy', DOWN: 'critical', OPEN: 'healthy', MISSING: 'critical' };
+const State = ({ of, otherwise }: { of: string; otherwise?: string }) => <Badge tone={TONES[of] ?? otherwise}>{words(of)}</Badge>;
 
-const drain = ({ uuid, address }) => ask({
+const drain = ({ uuid, address }: Node) => ask({
   title: `Drain ${address}`,
   text: 'The cluster copies the containers of this datanode to others. Once it is decommissioned, you can remove it for good.',
   command: () => shell`ozone admin datanode decommission ${uuid}`,
@@ -19,7 +22,7 @@ const drain = ({ uuid, address }) => ask({
   run: () => act({ action: 'decommission', datanode: uuid }).then(() => `Draining ${address}.`),
 });
 
-const maintain = ({ uuid, address }) => ask({
+const maintain = ({ uuid, address }: Node) => ask({
   title: `Maintain ${address}`,
   text: 'Once it is in maintenance, you can stop this datanode for a while. The cluster does not replace its copies.',
   fields: [{ name: 'hours', label: 'Hours', type: 'number', min: 1, optional: true, hint: 'It returns to service after this time. Empty for no end.' }],
@@ -28,7 +31,7 @@ const maintain = ({ uuid, address }) => ask({
   run: ({ hours }) => act({ action: 'maintain', datanode: uuid, hours: Number(hours) || null }).then(() => `${address} enters maintenance.`),
 });
 
-const recommission = ({ uuid, address }) => ask({
+const recommission = ({ uuid, address }: Node) => ask({
   title: `Return ${address} to service`,
   text: 'The datanode takes new data again.',
   command: () => shell`ozone admin datanode recommission ${uuid}`,
@@ -36,7 +39,7 @@ const recommission = ({ uuid, address }) => ask({
   run: () => act({ action: 'recommission', datanode: uuid }).then(() => `${address} is in service.`),
 });
 
-const explainAdding = (count) => show({
+const explainAdding = (count: number) => show({
   title: 'Add a datanode',
   text: (
     <>
@@ -51,7 +54,7 @@ const explainAdding = (count) => show({
   ),
 });
 
-function Disk({ location, failure, stalled, storage: { capacity, free, blocks } }) {
+function Disk({ location, failure, stalled, storage: { capacity, free, blocks } }: Schema<'Disk'>) {
   return (
     <div class="disk">
       <code>{location}</code>
@@ -63,9 +66,9 @@ function Disk({ location, failure, stalled, storage: { capacity, free, blocks } 
   );
 }
 
-function Datanode({ node }) {
+function Datanode({ node }: { node: Node }) {
   const doubt = node.silent ? 'Silent' : node.probeFailure && 'Unreachable';
-  const button = (label, open) => <Button kind="small" aria-label={`${label}: ${node.address}`} onClick={() => open(node)}>{label}</Button>;
+  const button = (label: string, open: (node: Node) => void) => <Button kind="small" aria-label={`${label}: ${node.address}`} onClick={() => open(node)}>{label}</Button>;
   return (
     <article class="card node">
       <div class="card-head">
@@ -88,60 +91,63 @@ function Datanode({ node }) {
   );
 }
 
-const amount = (value, unit) => (unit === 'bytes' ? size(value) : `${number(value)} ${unit}`);
-const TASKS = [
+const amount = (value: number, unit: string) => (unit === 'bytes' ? size(value) : `${number(value)} ${unit}`);
+const TASKS: Column<Schema<'Task'>>[] = [
   ['Task', (task) => <strong>{task.name}</strong>],
   ['Remaining', (task) => amount(task.remaining, task.unit), 'number'],
   ['Rate', (task) => (task.perSecond == null ? '–' : `${amount(task.perSecond, task.unit)}/s`), 'number'],
   ['Expected end', (task) => (task.secondsLeft == null ? 'Unknown' : `in ${duration(task.secondsLeft * 1000)}`), 'number'],
   ['Obstacle', (task) => (task.obstacle ? <span class="obstacle">{sentence(task.obstacle)}</span> : 'None')],
 ];
-const MEMBERS = [
+const MEMBERS: Column<Schema<'Server'>>[] = [
   ['Server', (member) => <strong>{member.service} {member.name !== member.address && member.name}</strong>],
   ['Address', (member) => member.address],
   ['Role', (member) => <State of={member.role} />],
 ];
-const PIPELINES = [
+const PIPELINES: Column<Schema<'PipelineInfo'>>[] = [
   ['Pipeline', (pipeline) => <code title={pipeline.pipelineId}>{pipeline.pipelineId.slice(0, 8)}</code>],
   ['State', (pipeline) => <State of={pipeline.status} />],
   ['Datanodes', (pipeline) => pipeline.datanodes.map((node) => node.address ?? node.hostName).join(', ')],
   ['Open containers', (pipeline) => number(pipeline.containers), 'number'],
   ['Age', (pipeline) => duration(pipeline.duration), 'number'],
 ];
-function copies({ actualReplicaCount: actual, expectedReplicaCount: expected }) {
+function copies({ actualReplicaCount: actual, expectedReplicaCount: expected }: Schema<'Container' | 'UnhealthyContainer'>) {
   if (actual == null) return 'No data';
   const text = `${actual} of ${expected}`;
   return actual < expected ? <Badge tone={actual ? 'warning' : 'critical'}>{text}</Badge> : text;
 }
-const CONTAINERS = [
+const CONTAINERS: Column<Schema<'Container'>>[] = [
   ['Container', (container) => <strong>#{container.ContainerID}</strong>],
   ['State', (container) => <State of={container.state} />],
   ['Copies', copies, 'number'],
   ['Blocks of files', (container) => number(container.NumberOfKeys), 'number'],
   ['Size', (container) => size(container.usedBytes), 'number'],
 ];
-const UNHEALTHY = [
+const UNHEALTHY: Column<Schema<'UnhealthyContainer'>>[] = [
   ['Container', (container) => <strong>#{container.containerID}</strong>],
-  ['Health', (container) => [container.containerState].flat().map((state) => <State of={state} otherwise="warning" />)],
+  ['Health', (container) => <State of={container.containerState} otherwise="warning" />],
   ['Copies', copies, 'number'],
   ['Blocks of files', (container) => number(container.keys), 'number'],
 ];
 
 function Containers() {
-  const [[filter, setFilter], [starts, setStarts]] = [useState(''), useState([])];
+  const [[filter, setFilter], [starts, setStarts]] = [useState(''), useState<number[]>([])];
   const [limit, after] = [CONTAINERS_PER_PAGE, starts.at(-1)];
-  const page = usePoll(`containers${filter}`, filter ? { limit, minContainerId: after } : { limit, prevKey: after }, 5000);
+  const unhealthy = usePoll(filter !== '' && 'containers/unhealthy', { limit, minContainerId: after }, 5000);
+  const all = usePoll(filter === '' && 'containers', { limit, prevKey: after }, 5000);
   const totals = usePoll('clusterState', {}, 5000).data;
-  const rows = (filter ? page.data : page.data?.data)?.containers;
-  const next = filter ? page.data?.lastKey : rows?.length === limit && page.data.data.prevKey;
-  const choose = (chosen) => {
+  const page = all.data?.data;
+  const next = filter ? unhealthy.data?.lastKey : page?.containers.length === limit && page.prevKey;
+  const choose = (chosen: string) => {
     setFilter(chosen);
     setStarts([]);
   };
   return (
-    <Card title="Containers" tools={<Choice label="Containers to list" options={[['', 'All'], ['/unhealthy', 'Unhealthy']]} value={filter} onChange={choose} />}>
+    <Card title="Containers" tools={<Choice label="Containers to list" options={[['', 'All'], ['unhealthy', 'Unhealthy']]} value={filter} onChange={choose} />}>
       <Figures items={[['In all', number(totals?.containers)], ['Open', number(totals?.openContainers)], ['Missing', number(totals?.missingContainers)]]} />
-      <Loaded of={page}>{() => <Table compact columns={filter ? UNHEALTHY : CONTAINERS} rows={rows} empty={filter ? 'No unhealthy containers.' : 'No containers.'} />}</Loaded>
+      {filter
+        ? <Loaded of={unhealthy}>{({ containers }) => <Table compact columns={UNHEALTHY} rows={containers} empty="No unhealthy containers." />}</Loaded>
+        : <Loaded of={all}>{({ data }) => <Table compact columns={CONTAINERS} rows={data.containers} empty="No containers." />}</Loaded>}
       <div class="buttons pages">
         {after && <Button kind="small" onClick={() => setStarts(starts.slice(0, -1))}>Previous page</Button>}
         {next && <Button kind="small" onClick={() => setStarts([...starts, next])}>Next page</Button>}
@@ -152,7 +158,7 @@ function Containers() {
 
 export function Cluster() {
   const [nodes, live, pipelines] = [usePoll('datanodes'), usePoll('live'), usePoll('pipelines', {}, 5000)];
-  const sorted = (all) => all.toSorted((a, b) => a.address.localeCompare(b.address, 'en', { numeric: true }));
+  const sorted = (all: Node[]) => all.toSorted((a, b) => a.address.localeCompare(b.address, 'en', { numeric: true }));
   return (
     <>
       <PageHead title="Cluster" note="The servers, their disks, and the work that they do in the background.">

@@ -1,17 +1,20 @@
 // The current load, the mounts, and single requests on their way through the servers.
 
 import { useState } from 'preact/hooks';
-import { usePoll } from '../api.js';
-import { capitalized, clock, duration, latency, number, throughput } from '../format.js';
-import { Badge, Button, Card, Empty, Figures, FromLeader, Loaded, Meter, PageHead, Table } from '../ui/parts.jsx';
+import { usePoll } from '../api.ts';
+import { capitalized, clock, duration, latency, number, throughput } from '../format.ts';
+import type { Reply, Schema } from '../types.ts';
+import { Badge, Button, Card, type Column, Empty, Figures, FromLeader, Loaded, Meter, PageHead, Table } from '../ui/parts.tsx';
+
+type Span = Schema<'Step'>;
 
 /** A mount renews its leases more often than this. */
 const SILENT_MS = 3000;
-const SERVICE_TONES = { om: 'blue', scm: 'amber', datanode: 'teal' };
-const named = (name) => (['s3', 'om', 'scm'].includes(name) ? name.toUpperCase() : capitalized(name));
+const SERVICE_TONES: Record<string, string> = { om: 'blue', scm: 'amber', datanode: 'teal' };
+const named = (name: string) => (['s3', 'om', 'scm'].includes(name) ? name.toUpperCase() : capitalized(name));
 
-function Interfaces({ interfaces, total }) {
-  const columns = [
+function Interfaces({ interfaces, total }: Schema<'Rates'>) {
+  const columns: Column<Schema<'InterfaceRate'>>[] = [
     ['Interface', (row) => <strong>{named(row.name)}</strong>],
     ['Share', (row) => <Meter value={row.requestsPerSecond} most={total.requestsPerSecond} />, 'minor share'],
     ['Requests/s', (row) => number(row.requestsPerSecond), 'number'],
@@ -21,7 +24,7 @@ function Interfaces({ interfaces, total }) {
   return <Table compact columns={columns} rows={interfaces} empty="No OM answers." />;
 }
 
-const SLOWEST = [
+const SLOWEST: Column<Schema<'SlowRequest'>>[] = [
   ['Path', (row) => <code title={`Request ${row.requestId}`}>{row.path || '–'}</code>],
   ['Operation', (row) => row.op],
   ['User', (row) => row.user],
@@ -29,10 +32,10 @@ const SLOWEST = [
   ['Time', (row) => latency(row.ms), 'number'],
 ];
 
-const waiter = ({ client, path, forLock, ms }) => (
+const waiter = ({ client, path, forLock, ms }: Schema<'Waiter'>) => (
   <p class="obstacle">{client} has waited {duration(ms)} for the {forLock ? 'lock' : 'lease'} on <code>{path}</code></p>
 );
-const MOUNTS = [
+const MOUNTS: Column<Schema<'Mount'>>[] = [
   ['Mount', (mount) => <strong>{mount.description || `Session ${mount.session}`}</strong>],
   ['State', ({ silentMs }) => (silentMs > SILENT_MS ? <Badge tone="warning">Silent for {duration(silentMs)}</Badge> : <Badge tone="healthy">Active</Badge>)],
   ['Leases', (mount) => number(mount.leases), 'number'],
@@ -41,15 +44,15 @@ const MOUNTS = [
   ['Waiting for it', (mount) => (mount.waiters.length ? <div>{mount.waiters.map(waiter)}</div> : 'None')],
 ];
 
-const endOf = (spans) => Math.max(...spans.map((span) => span.startUs + span.durationUs));
-const lengthOf = (spans) => endOf(spans) - spans[0].startUs;
-const servicesOf = (spans) => [...new Set(spans.map((span) => named(span.service)))];
+const endOf = (spans: Span[]) => Math.max(...spans.map((span) => span.startUs + span.durationUs));
+const lengthOf = (spans: Span[]) => endOf(spans) - spans[0].startUs;
+const servicesOf = (spans: Span[]) => [...new Set(spans.map((span) => named(span.service)))];
 
 /** `spans` are sorted by their start. */
-function Waterfall({ spans }) {
-  const percent = (us) => `${(100 * us) / Math.max(lengthOf(spans), 1)}%`;
-  const bar = (span) => ({ marginLeft: percent(span.startUs - spans[0].startUs), width: percent(span.durationUs) });
-  const step = (span) => (
+function Waterfall({ spans }: { spans: Span[] }) {
+  const percent = (us: number) => `${(100 * us) / Math.max(lengthOf(spans), 1)}%`;
+  const bar = (span: Span) => ({ marginLeft: percent(span.startUs - spans[0].startUs), width: percent(span.durationUs) });
+  const step = (span: Span) => (
     <li key={span.id}>
       <span><strong>{named(span.service)}</strong> {span.op}</span>
       <span class="lane" aria-hidden="true"><span class={SERVICE_TONES[span.service] ?? 'violet'} style={bar(span)} /></span>
@@ -59,17 +62,17 @@ function Waterfall({ spans }) {
   return (
     <div class="waterfall">
       <p class="muted">Request <code>{spans[0].requestId}</code></p>
-      <ol tabindex="0" aria-label="Steps of the request">{spans.map(step)}</ol>
+      <ol tabindex={0} aria-label="Steps of the request">{spans.map(step)}</ol>
     </div>
   );
 }
 
-function TraceList({ traces, unreachable }) {
+function TraceList({ traces, unreachable }: Reply<'traces'>) {
   // The chosen trace is kept whole, because newer ones push it out of the list.
-  const [chosen, choose] = useState(null);
+  const [chosen, choose] = useState<Span[] | null>(null);
   const farthest = traces.reduce((best, spans) => (servicesOf(spans).length > servicesOf(best).length ? spans : best), traces[0]);
   const shown = chosen ?? farthest;
-  const entry = (spans) => (
+  const entry = (spans: Span[]) => (
     <li key={spans[0].requestId}>
       <button type="button" aria-pressed={spans[0].requestId === shown[0].requestId} onClick={() => choose(spans)}>
         <strong>{spans[0].op}</strong>
@@ -88,7 +91,7 @@ function TraceList({ traces, unreachable }) {
   );
 }
 
-function Traces({ isPaused }) {
+function Traces({ isPaused }: { isPaused: boolean }) {
   const traces = usePoll('traces', {}, isPaused ? 0 : 5000);
   return <Card title="Follow a request" note="A sample of recent requests"><Loaded of={traces}>{(data) => <TraceList {...data} />}</Loaded></Card>;
 }
@@ -97,7 +100,7 @@ export function Live() {
   const [isPaused, setPaused] = useState(false);
   const live = usePoll('live', {}, isPaused ? 0 : 1000);
   const rates = live.data?.rates;
-  const load = [
+  const load: [string, string][] = [
     ['Requests/s', number(rates?.total.requestsPerSecond)],
     ['Mean latency', latency(rates?.total.meanLatencyMs)],
     ['Read', throughput(rates?.readBytesPerSecond)],
@@ -110,7 +113,7 @@ export function Live() {
       </PageHead>
       <Card title="Requests by interface">
         <Figures items={load} />
-        <Loaded of={live}>{() => <Interfaces {...rates} />}</Loaded>
+        <Loaded of={live}>{(data) => <Interfaces {...data.rates} />}</Loaded>
       </Card>
       <Traces isPaused={isPaused} />
       <Card title="Mounts">

@@ -1,15 +1,17 @@
 // The dialogs of the Browse page.
 
-import { act } from '../../api.js';
-import { shell } from '../../format.js';
-import { amend } from '../../route.js';
-import { ask } from '../../ui/dialogs.jsx';
+import { type ApiError, act } from '../../api.ts';
+import { shell } from '../../format.ts';
+import { amend } from '../../route.ts';
+import type { Schema } from '../../types.ts';
+import { ask } from '../../ui/dialogs.tsx';
+import type { Place } from './place.ts';
 
 const CONFLICT = 409;
 const NO_SPACE = 507;
-const nameField = (value) => ({ name: 'name', label: 'Name', value, pattern: '[^\\/]+', title: 'A name without a slash' });
+const nameField = (value: string) => ({ name: 'name', label: 'Name', value, pattern: '[^\\/]+', title: 'A name without a slash' });
 
-export const create = (place) => ask({
+export const create = (place: Place) => ask({
   title: `New ${place.childKind}`,
   fields: [{ ...nameField(''), hint: place.isInBucket ? undefined : '3 to 63 lower-case letters, digits, dots and hyphens.' }],
   command: ({ name }) => (place.isInBucket ? shell`ozone fs -mkdir ${place.child(name)}` : shell`ozone sh ${place.childKind} create ${place.child(name)}`),
@@ -17,7 +19,7 @@ export const create = (place) => ask({
   run: ({ name }) => act({ action: 'create', path: place.child(name) }).then(() => `Created ${name}.`),
 });
 
-export const rename = (place, old) => ask({
+export const rename = (place: Place, old: string) => ask({
   title: `Rename ${old}`,
   fields: [nameField(old)],
   command: ({ name }) => shell`ozone sh key rename ${place.bucket} ${place.key(old)} ${place.key(name)}`,
@@ -25,18 +27,18 @@ export const rename = (place, old) => ask({
   run: ({ name }) => act({ action: 'rename', path: place.child(old), to: place.key(name) }).then(() => `Renamed ${old} to ${name}.`),
 });
 
-export const trash = (place, name) => ask({
+export const trash = (place: Place, name: string) => ask({
   title: `Delete ${name}`,
   text: 'It moves to the directory .Trash of its bucket.',
   confirm: 'Move to trash',
   danger: true,
-  run: () => act({ action: 'trash', path: place.child(name) }).then(({ path }) => `Moved to ${path}.`, (error) => {
+  run: () => act({ action: 'trash', path: place.child(name) }).then(({ path }) => `Moved to ${path}.`, (error: ApiError) => {
     if (error.status !== NO_SPACE) throw error;
-    deleteForGood(place, { name }, 'The quota leaves no room for the trash. ');
+    deleteForGood(place, { name, isDirectory: false }, 'The quota leaves no room for the trash. ');
   }),
 });
 
-export const deleteForGood = (place, { name, isDirectory }, reason = '') => ask({
+export const deleteForGood = (place: Place, { name, isDirectory }: Schema<'Entry'>, reason = '') => ask({
   title: `Delete ${name} for good`,
   text: isDirectory ? `The ${place.childKind} must be empty.` : `${reason}It does not go to the trash. Only a snapshot can bring it back.`,
   confirm: 'Delete for good',
@@ -44,13 +46,13 @@ export const deleteForGood = (place, { name, isDirectory }, reason = '') => ask(
   run: () => act({ action: 'delete', path: place.child(name) }).then(() => `Deleted ${name}.`),
 });
 
-export function restore(place, name, replace = false) {
+export function restore(place: Place, name: string, replace = false) {
   const run = async () => {
     try {
       await act({ action: 'restore', path: place.child(name), snapshot: place.snapshot, replace });
       return `Restored ${name}.`;
     } catch (error) {
-      if (replace || error.status !== CONFLICT) throw error;
+      if (replace || (error as ApiError).status !== CONFLICT) throw error;
       return restore(place, name, true);
     }
   };
@@ -65,7 +67,7 @@ export function restore(place, name, replace = false) {
   });
 }
 
-export const takeSnapshot = ({ bucket }) => ask({
+export const takeSnapshot = ({ bucket }: Place) => ask({
   title: 'Take a snapshot',
   text: `A snapshot keeps all of ${bucket} as it is now. It takes space only for files that change later.`,
   fields: [nameField(`s${new Date().toISOString().slice(0, 19).replace(/[-:]/g, '').replace('T', '-')}`)],
@@ -74,7 +76,7 @@ export const takeSnapshot = ({ bucket }) => ask({
   run: ({ name }) => act({ action: 'createSnapshot', path: bucket, name }).then(() => `Took the snapshot ${name}.`),
 });
 
-export const deleteSnapshot = ({ bucket, snapshot }) => ask({
+export const deleteSnapshot = ({ bucket, snapshot }: Place) => ask({
   title: `Delete the snapshot ${snapshot}`,
   text: 'Files that only this snapshot has are lost for good.',
   command: () => shell`ozone sh snapshot delete ${bucket} ${snapshot}`,

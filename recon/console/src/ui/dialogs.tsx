@@ -1,27 +1,51 @@
 // Modal dialogs, and the forms behind all changes.
 
+import type { ComponentChildren, TargetedEvent } from 'preact';
 import { useId, useLayoutEffect, useRef, useState } from 'preact/hooks';
-import { session, signIn } from '../api.js';
-import { createStore } from '../store.js';
-import { notify } from './notices.jsx';
-import { Button, Command, Failure, IconButton } from './parts.jsx';
+import { session, signIn } from '../api.ts';
+import { createStore } from '../store.ts';
+import { notify } from './notices.tsx';
+import { Button, Command, Failure, IconButton, type Parent } from './parts.tsx';
+
+type Values = Record<string, string>;
+type Edit = TargetedEvent<HTMLInputElement | HTMLTextAreaElement>;
+type FieldProps = {
+  name: string;
+  label: string;
+  value?: string;
+  hint?: string;
+  optional?: boolean;
+  rows?: number;
+  type?: 'number' | 'password';
+  min?: number;
+  autocomplete?: string;
+};
+type FormProps = {
+  text?: ComponentChildren;
+  fields?: FieldProps[];
+  command?: (values: Values) => string;
+  confirm?: string;
+  danger?: boolean;
+  run?: (values: Values) => Promise<string | void>;
+};
+type Dialog = FormProps & { title: string; wide?: boolean };
 
 /** The open form, or `null`. */
-const current = createStore(null);
+const current = createStore<(Dialog & { id: number }) | null>(null);
 let opened = 0;
 
-export function Modal({ title, wide, onClose, children }) {
-  const [dialog, id] = [useRef(null), useId()];
+export function Modal({ title, wide, onClose, children }: Parent & { title: string; wide?: boolean; onClose: () => void }) {
+  const [dialog, id] = [useRef<HTMLDialogElement>(null), useId()];
   useLayoutEffect(() => {
-    const [element, opener] = [dialog.current, document.activeElement];
+    const [element, opener] = [dialog.current!, document.activeElement as HTMLElement | null];
     element.showModal();
-    element.querySelector('input, textarea, [type=submit]')?.focus();
+    element.querySelector<HTMLElement>('input, textarea, [type=submit]')?.focus();
     return () => {
       element.close();
       opener?.focus();
     };
   }, []);
-  const cancel = (event) => {
+  const cancel = (event: Event) => {
     event.preventDefault();
     onClose();
   };
@@ -36,9 +60,11 @@ export function Modal({ title, wide, onClose, children }) {
   );
 }
 
-function Field({ label, hint, optional, rows, ...input }) {
-  const [Tag, id] = [rows ? 'textarea' : 'input', useId()];
-  const plain = { autocomplete: 'off', autocapitalize: 'off', spellcheck: false };
+function Field({ label, hint, optional, rows, ...input }: FieldProps & { onInput: (event: Edit) => void }) {
+  const id = useId();
+  // Preact's types of `input` do not accept a variable `type`.
+  const Tag = (rows ? 'textarea' : 'input') as 'textarea';
+  const plain = { autocomplete: 'off', autocapitalize: 'off', spellcheck: false } as const;
   return (
     <div class="field">
       <label for={id}>{label}</label>
@@ -52,10 +78,10 @@ function Field({ label, hint, optional, rows, ...input }) {
  * `run(values)` makes the change and may return a confirmation. If it fails, the form stays and shows the error.
  * `command(values)` is the same change for a shell. A form without `run` only informs.
  */
-export function Form({ text, fields = [], command, confirm, danger, run, onClose }) {
+export function Form({ text, fields = [], command, confirm, danger, run, onClose }: FormProps & { onClose?: () => void }) {
   const [values, setValues] = useState(Object.fromEntries(fields.map(({ name, value = '' }) => [name, value])));
-  const [{ isBusy, error }, setState] = useState({});
-  const submit = async (event) => {
+  const [{ isBusy, error }, setState] = useState<{ isBusy?: boolean; error?: Error }>({});
+  const submit = async (event: Event) => {
     event.preventDefault();
     if (isBusy) return;
     setState({ isBusy: true });
@@ -64,10 +90,10 @@ export function Form({ text, fields = [], command, confirm, danger, run, onClose
       if (confirmation) notify(confirmation);
       onClose?.();
     } catch (failure) {
-      setState({ error: failure });
+      setState({ error: failure as Error });
     }
   };
-  const edit = ({ target }) => setValues((old) => ({ ...old, [target.name]: target.value }));
+  const edit = ({ currentTarget: target }: Edit) => setValues((old) => ({ ...old, [target.name]: target.value }));
   return (
     <form onSubmit={submit}>
       {typeof text === 'string' ? <p>{text}</p> : text}
@@ -91,19 +117,19 @@ export const SIGN_IN = {
   ],
   confirm: 'Sign in',
   run: ({ accessKey, secret }) => signIn({ accessKey: accessKey.trim(), secret: secret.trim() }),
-};
+} satisfies Dialog;
 
-/** Opens a dialog with a `title` and the properties of a `Form`. It replaces the open one. */
-export const show = (form) => current.set({ ...form, id: ++opened });
+/** Opens a dialog. It replaces the open one. */
+export const show = (form: Dialog) => current.set({ ...form, id: ++opened });
 
 /** Calls `proceed` at once, or after the visitor has signed in. */
-export function whenSignedIn(proceed) {
-  if (session.get().user) proceed();
+export function whenSignedIn(proceed: () => void) {
+  if (session.get()?.user) proceed();
   else show({ ...SIGN_IN, title: 'Sign in to make changes', run: (key) => SIGN_IN.run(key).then(() => void proceed()) });
 }
 
 /** Like `show`, for a change. */
-export const ask = (form) => whenSignedIn(() => show(form));
+export const ask = (form: Dialog) => whenSignedIn(() => show(form));
 
 export function Dialogs() {
   const form = current.use();

@@ -1,20 +1,28 @@
 // The time slider over the snapshots of a bucket, and the comparison of two of them.
 
-import { usePoll } from '../../api.js';
-import { counted, moment } from '../../format.js';
-import { amend, link } from '../../route.js';
-import { Badge, Button, Card, Loaded, Table } from '../../ui/parts.jsx';
-import { deleteSnapshot, takeSnapshot } from './actions.js';
+import type { TargetedEvent } from 'preact';
+import { usePoll } from '../../api.ts';
+import { counted, moment } from '../../format.ts';
+import { amend, link } from '../../route.ts';
+import type { Schema } from '../../types.ts';
+import { Badge, Button, Card, type Column, Loaded, Table } from '../../ui/parts.tsx';
+import { deleteSnapshot, takeSnapshot } from './actions.ts';
+import type { Place } from './place.ts';
 
 /** With more stops, only the first and the last have a label. */
 const LABELLED_STOPS = 6;
-const KINDS = { CREATE: ['Created', 'healthy'], MODIFY: ['Changed', 'warning'], DELETE: ['Deleted', 'critical'], RENAME: ['Renamed', 'notice'] };
+const KINDS: Record<string, [label: string, tone: string]> = {
+  CREATE: ['Created', 'healthy'],
+  MODIFY: ['Changed', 'warning'],
+  DELETE: ['Deleted', 'critical'],
+  RENAME: ['Renamed', 'notice'],
+};
 
-function Slider({ snapshots, at, description }) {
+function Slider({ snapshots, at, description }: { snapshots: Schema<'Snapshot'>[]; at: number; description: string }) {
   const stops = [...snapshots.map((it) => it.name), 'Now'];
-  const move = ({ target }) => amend({ snapshot: snapshots[target.value]?.name, after: '' });
+  const move = ({ currentTarget }: TargetedEvent<HTMLInputElement>) => amend({ snapshot: snapshots[currentTarget.valueAsNumber]?.name, after: '' });
   const [gap, isCrowded] = [100 / snapshots.length, stops.length > LABELLED_STOPS];
-  const stop = (name, own) => {
+  const stop = (name: string, own: number) => {
     // The labels at the ends are not centred, so they have less room.
     const isEnd = own === 0 || own === snapshots.length;
     const style = { left: `${own * gap}%`, maxWidth: `${isCrowded ? 45 : gap * (isEnd ? 0.56 : 0.8)}%` };
@@ -28,15 +36,15 @@ function Slider({ snapshots, at, description }) {
   );
 }
 
-function Changes({ bucket, from, to }) {
+function Changes({ bucket, from, to }: { bucket: string; from: string; to: string }) {
   const diff = usePoll('browse/diff', { path: bucket, from, to }, 0);
-  const plain = (path) => path.replace(/^\.?\//, '');
+  const plain = (path: string) => path.replace(/^\.?\//, '');
   // A created file exists only in the later snapshot. For the others, the earlier version is the one to restore.
-  const version = ({ kind, path }) => {
+  const version = ({ kind, path }: Schema<'Change'>) => {
     const parts = plain(path).split('/');
     return link('browse', { path: [bucket, ...parts.slice(0, -1)].join('/'), snapshot: kind === 'CREATE' ? to : from });
   };
-  const columns = [
+  const columns: Column<Schema<'Change'>>[] = [
     ['Change', ({ kind }) => <Badge tone={KINDS[kind][1]}>{KINDS[kind][0]}</Badge>, 'narrow'],
     ['Path', (change) => <><a class="underlined" href={version(change)}>{plain(change.path)}</a>{change.target && ` → ${plain(change.target)}`}</>],
   ];
@@ -49,7 +57,7 @@ function Changes({ bucket, from, to }) {
 }
 
 /** `snapshots` are sorted by age. `compare` names the one to compare the place's snapshot with. */
-export function Timeline({ place, snapshots, compare }) {
+export function Timeline({ place, snapshots, compare }: { place: Place; snapshots: Schema<'Snapshot'>[]; compare?: string }) {
   const shown = snapshots.find((it) => it.name === place.snapshot);
   const others = snapshots.filter((it) => it !== shown);
   const pair = shown && snapshots.filter((it) => it === shown || it.name === compare);
@@ -58,7 +66,7 @@ export function Timeline({ place, snapshots, compare }) {
     <>
       <label class="inline">
         Compare with
-        <select value={pair.length === 2 ? compare : ''} onChange={({ target }) => amend({ compare: target.value })}>
+        <select value={pair?.length === 2 ? compare : ''} onChange={({ currentTarget }) => amend({ compare: currentTarget.value })}>
           <option value="">Now</option>
           {others.map(({ name }) => <option value={name}>{name}</option>)}
         </select>

@@ -1,11 +1,13 @@
 // Values as text. An absent value is a dash.
 
+export type Format = (value: number | null | undefined) => string;
+
 const UNITS = ['B', 'KiB', 'MiB', 'GiB', 'TiB', 'PiB', 'EiB'];
-const orDash = (format) => (value) => (value == null ? '–' : format(value));
-const digits = (value, most) => value.toLocaleString('en', { maximumFractionDigits: most });
+const orDash = (format: (value: number) => string): Format => (value) => (value == null ? '–' : format(value));
+const digits = (value: number, most: number) => value.toLocaleString('en', { maximumFractionDigits: most });
 
 export const number = orDash((value) => digits(value, value < 10 ? 1 : 0));
-export const counted = (count, noun) => `${number(count)} ${noun}${count === 1 ? '' : 's'}`;
+export const counted = (count: number, noun: string) => `${number(count)} ${noun}${count === 1 ? '' : 's'}`;
 
 export const size = orDash((bytes) => {
   const unit = Math.min(Math.floor(Math.log2(Math.max(bytes, 1)) / 10), UNITS.length - 1);
@@ -23,30 +25,30 @@ export const duration = orDash((ms) => {
   return seconds < 172_800 ? `${Math.floor(seconds / 3600)}\u00a0h` : `${Math.floor(seconds / 86_400)}\u00a0days`;
 });
 
-export const moment = (ms) => (ms ? new Date(ms).toLocaleString([], { dateStyle: 'medium', timeStyle: 'short' }) : '–');
-export const clock = (ms) => new Date(ms).toLocaleTimeString([], { hourCycle: 'h23' });
+export const moment = (ms?: number | null) => (ms ? new Date(ms).toLocaleString([], { dateStyle: 'medium', timeStyle: 'short' }) : '–');
+export const clock = (ms: number) => new Date(ms).toLocaleTimeString([], { hourCycle: 'h23' });
 
-export const capitalized = (text) => text.charAt(0).toUpperCase() + text.slice(1);
-export const sentence = (text) => capitalized(text) + (/[.?!]$/.test(text) ? '' : '.');
+export const capitalized = (text: string) => text.charAt(0).toUpperCase() + text.slice(1);
+export const sentence = (text: string) => capitalized(text) + (/[.?!]$/.test(text) ? '' : '.');
 
 /** `IN_SERVICE` becomes `In service`. */
-export const words = (constant) => capitalized(constant.toLowerCase().replaceAll('_', ' '));
+export const words = (constant: string) => capitalized(constant.toLowerCase().replaceAll('_', ' '));
 
 /** Quotes a word for a shell. */
-export const quoted = (word) => (/^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`);
+export const quoted = (word: string) => (/^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`);
 
 /** A template tag that quotes each value. */
-export const shell = (parts, ...values) => parts.reduce((line, part, at) => line + quoted(String(values[at - 1])) + part);
+export const shell = (parts: TemplateStringsArray, ...values: unknown[]) => parts.reduce((line, part, at) => line + quoted(String(values[at - 1])) + part);
 
 /** Units are powers of 1024, as in the commands. */
-export function parseSize(text) {
+export function parseSize(text: string) {
   const [, amount, prefix] = text.trim().match(/^(\d+(?:\.\d+)?)\s*(?:([kmgtp])i?)?b?$/i) ?? [];
   if (!amount) throw new Error(`"${text}" is not a size: write one such as 500 MiB or 2 TiB`);
-  return Math.round(amount * 1024 ** (prefix ? 'kmgtp'.indexOf(prefix.toLowerCase()) + 1 : 0));
+  return Math.round(Number(amount) * 1024 ** (prefix ? 'kmgtp'.indexOf(prefix.toLowerCase()) + 1 : 0));
 }
 
 /** The inverse of `parseSize`, without rounding. */
-export function exactSize(bytes) {
+export function exactSize(bytes: number) {
   const unit = UNITS.findLastIndex((_, at) => at < 6 && bytes % 1024 ** at === 0);
   return `${bytes / 1024 ** unit} ${UNITS[unit]}`;
 }

@@ -1,23 +1,27 @@
 // The queue of uploads. It outlives the page, and sends one file at a time.
 
 import { useEffect, useState } from 'preact/hooks';
-import { refresh, upload } from '../../api.js';
-import { counted, sentence, size } from '../../format.js';
-import { createStore } from '../../store.js';
-import { whenSignedIn } from '../../ui/dialogs.jsx';
-import { notify } from '../../ui/notices.jsx';
-import { Button, IconButton, Meter } from '../../ui/parts.jsx';
+import { type ApiError, refresh, upload } from '../../api.ts';
+import { counted, sentence, size } from '../../format.ts';
+import { createStore } from '../../store.ts';
+import { whenSignedIn } from '../../ui/dialogs.tsx';
+import { notify } from '../../ui/notices.tsx';
+import { Button, IconButton, Meter } from '../../ui/parts.tsx';
+import type { Place } from './place.ts';
+
+type Upload = { path: string; file: File; sent: number; replace?: boolean; error?: ApiError | null; controller?: AbortController };
+type NamedFile = [path: string, file: File];
 
 const CONFLICT = 409;
 const LISTED = 5;
-/** Each job has a `path` and a `file`, and later the bytes `sent`, or an `error`. A finished job is removed. */
-const jobs = createStore([]);
+/** A finished job is removed. */
+const jobs = createStore<Upload[]>([]);
 let isRunning = false;
 
-const remove = (job) => jobs.set(jobs.get().filter((other) => other !== job));
+const remove = (job: Upload) => jobs.set(jobs.get().filter((other) => other !== job));
 const nextJob = () => jobs.get().find((job) => !job.error);
 
-function update(job, changes) {
+function update(job: Upload, changes: Partial<Upload>) {
   Object.assign(job, changes);
   jobs.set([...jobs.get()]);
 }
@@ -33,7 +37,7 @@ async function run() {
       remove(job);
       done += 1;
     } catch (error) {
-      update(job, { error });
+      update(job, { error: error as ApiError });
     }
   }
   isRunning = false;
@@ -41,36 +45,37 @@ async function run() {
   if (done) notify(`Uploaded ${counted(done, 'file')}.`);
 }
 
-/** `files`: pairs of a path below `place` and a `File`. */
-export function enqueue(place, files) {
+/** The paths of `files` are below `place`. */
+export function enqueue(place: Place, files: NamedFile[]) {
   whenSignedIn(() => {
     jobs.set([...jobs.get(), ...files.map(([name, file]) => ({ path: place.child(name), file, sent: 0 }))]);
     run();
   });
 }
 
-async function filesBelow(entry) {
-  if (entry.isFile) return [[entry.fullPath.slice(1), await new Promise((...settle) => entry.file(...settle))]];
-  const [reader, files] = [entry.createReader(), []];
+async function filesBelow(entry: FileSystemEntry): Promise<NamedFile[]> {
+  if (entry.isFile) return [[entry.fullPath.slice(1), await new Promise<File>((...settle) => (entry as FileSystemFileEntry).file(...settle))]];
+  const reader = (entry as FileSystemDirectoryEntry).createReader();
+  const files: NamedFile[] = [];
   for (;;) {
-    const batch = await new Promise((...settle) => reader.readEntries(...settle));
+    const batch = await new Promise<FileSystemEntry[]>((...settle) => reader.readEntries(...settle));
     if (!batch.length) return files;
     files.push(...(await Promise.all(batch.map(filesBelow))).flat());
   }
 }
 
-function droppedFiles(item) {
-  const [entry, file] = [item.webkitGetAsEntry(), item.getAsFile()];
+function droppedFiles(item: DataTransferItem): NamedFile[] | Promise<NamedFile[]> {
+  const [entry, file] = [item.webkitGetAsEntry(), item.getAsFile()!];
   return entry?.isDirectory ? filesBelow(entry) : [[file.name, file]];
 }
 
 /** Uploads the files and directories that are dropped anywhere in the window. */
-export function DropTarget({ place }) {
+export function DropTarget({ place }: { place: Place }) {
   const [isOver, setOver] = useState(false);
   useEffect(() => {
     const listening = new AbortController();
-    const on = (type, handle) => addEventListener(type, (event) => {
-      if (!event.dataTransfer.types.includes('Files')) return;
+    const on = (type: 'dragover' | 'dragleave' | 'drop', handle?: (items: DataTransferItem[]) => void) => addEventListener(type, (event) => {
+      if (!event.dataTransfer?.types.includes('Files')) return;
       event.preventDefault();
       setOver(type === 'dragover' || (type === 'dragleave' && event.relatedTarget !== null));
       handle?.([...event.dataTransfer.items].filter((item) => item.kind === 'file'));
@@ -86,7 +91,7 @@ export function DropTarget({ place }) {
   return isOver && <div class="drop"><p>Drop to upload to {place.path}</p></div>;
 }
 
-function Job({ job }) {
+function Job({ job }: { job: Upload }) {
   const { path, file, sent, error } = job;
   const exists = error?.status === CONFLICT;
   const retry = () => whenSignedIn(() => {

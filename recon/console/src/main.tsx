@@ -1,23 +1,27 @@
 // The frame of the console: navigation, the session, and the current page.
 
-import { render } from 'preact';
+import { type ComponentType, render } from 'preact';
 import { useErrorBoundary, useLayoutEffect, useRef } from 'preact/hooks';
-import { isReachable, session, signOut, usePoll } from './api.js';
-import { sentence } from './format.js';
-import { Browse } from './pages/browse/index.jsx';
-import { Uploads } from './pages/browse/uploads.jsx';
-import { Cluster } from './pages/cluster.jsx';
-import { Home } from './pages/home.jsx';
-import { Live } from './pages/live.jsx';
-import { People } from './pages/people.jsx';
-import { link, route } from './route.js';
-import { Dialogs, Form, SIGN_IN, show } from './ui/dialogs.jsx';
-import { Icon } from './ui/icons.jsx';
-import { Notices, notify } from './ui/notices.jsx';
-import { Button, Failure } from './ui/parts.jsx';
+import { isReachable, session, signOut, usePoll } from './api.ts';
+import { sentence } from './format.ts';
+import { Browse } from './pages/browse/index.tsx';
+import { Uploads } from './pages/browse/uploads.tsx';
+import { Cluster } from './pages/cluster.tsx';
+import { Home } from './pages/home.tsx';
+import { Live } from './pages/live.tsx';
+import { People } from './pages/people.tsx';
+import { link, route } from './route.ts';
+import type { Reply } from './types.ts';
+import { Dialogs, Form, SIGN_IN, show } from './ui/dialogs.tsx';
+import { Icon, type IconName } from './ui/icons.tsx';
+import { Notices, notify } from './ui/notices.tsx';
+import { Button, Failure } from './ui/parts.tsx';
+
+type View = ComponentType<Record<string, string>>;
+type Destination = { name: string; title: string; icon: IconName; View: View; isAboutCluster?: boolean };
 
 const SESSION_POLL_MS = 5000;
-const PAGES = [
+const PAGES: Destination[] = [
   { name: '', title: 'Home', icon: 'home', View: Home, isAboutCluster: true },
   { name: 'browse', title: 'Browse', icon: 'folder', View: Browse },
   { name: 'cluster', title: 'Cluster', icon: 'server', View: Cluster, isAboutCluster: true },
@@ -25,7 +29,7 @@ const PAGES = [
   { name: 'live', title: 'Live', icon: 'pulse', View: Live, isAboutCluster: true },
 ];
 
-function Account({ visitor }) {
+function Account({ visitor }: { visitor: Reply<'session'> }) {
   const leave = () => signOut().catch((error) => notify(`You are still signed in. ${sentence(error.message)}`));
   return (
     <div class="account">
@@ -35,23 +39,23 @@ function Account({ visitor }) {
   );
 }
 
-function Header({ visitor, pages, current }) {
-  const entry = (page) => (
+function Header({ visitor, pages, current }: { visitor: Reply<'session'> | null; pages: Destination[]; current?: Destination }) {
+  const entry = (page: Destination) => (
     <a href={link(page.name)} aria-current={page === current ? 'page' : undefined}><Icon name={page.icon} />{page.title}</a>
   );
   return (
     <header class="top">
       <div class="bar">
-        <button type="button" class="button skip" onClick={() => document.querySelector('main').focus()}>Skip to the content</button>
+        <button type="button" class="button skip" onClick={() => document.querySelector('main')?.focus()}>Skip to the content</button>
         <span class="brand"><img src="icon.svg" alt="" width="26" height="26" />Ozone</span>
         {current && <nav aria-label="Pages">{pages.map(entry)}</nav>}
-        {current && <Account visitor={visitor} />}
+        {current && visitor && <Account visitor={visitor} />}
       </div>
     </header>
   );
 }
 
-function Page({ View, parameters }) {
+function Page({ View, parameters }: { View: View; parameters: Record<string, string> }) {
   const [error] = useErrorBoundary(reportError);
   return error ? <Failure error={new Error(`this page failed, so reload it: ${error.message}`)} /> : <View {...parameters} />;
 }
@@ -66,29 +70,29 @@ const Outage = () => (
 function useSession() {
   const { data, error } = usePoll('session', {}, SESSION_POLL_MS);
   useLayoutEffect(() => void (data && session.set(data)), [data]);
-  return [session.use(), error];
+  return [session.use(), error] as const;
 }
 
 function App() {
-  const [[visitor, error], { page, parameters }, main] = [useSession(), route.use(), useRef(null)];
+  const [[visitor, error], { page, parameters }, main] = [useSession(), route.use(), useRef<HTMLElement>(null)];
   const pages = PAGES.filter((it) => (it.isAboutCluster ? visitor?.seesCluster : visitor?.seesAnything));
   const current = pages.find((it) => it.name === page) ?? pages[0];
-  const place = useRef(null);
+  const place = useRef<Destination>(null);
   useLayoutEffect(() => {
     document.title = current ? `${current.title} · Ozone` : 'Ozone';
     // The link that had the focus may be gone, and a screen reader must begin at the new content.
-    if (place.current) main.current.focus({ preventScroll: true });
+    if (place.current) main.current?.focus({ preventScroll: true });
     place.current = current;
     scrollTo(0, 0);
   }, [current, parameters.path]);
   return (
     <>
       <Header visitor={visitor} pages={pages} current={current} />
-      <main ref={main} tabindex="-1">
+      <main ref={main} tabindex={-1}>
         {!isReachable.use() && <Outage />}
-        {!visitor && error?.status > 0 && <Failure error={error} />}
+        {!visitor && error && error.status > 0 && <Failure error={error} />}
         {visitor && !current && <div class="card gate"><h1>Sign in</h1><Form {...SIGN_IN} /></div>}
-        {current && <Page key={`${current.name} ${visitor.user}`} View={current.View} parameters={parameters} />}
+        {current && <Page key={`${current.name} ${visitor?.user}`} View={current.View} parameters={parameters} />}
         {current && <Uploads />}
       </main>
       <Dialogs />
@@ -97,6 +101,6 @@ function App() {
   );
 }
 
-const root = document.getElementById('app');
+const root = document.getElementById('app')!;
 root.replaceChildren();
 render(<App />, root);

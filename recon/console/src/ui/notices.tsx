@@ -1,11 +1,11 @@
-import { createStore } from '../store.js';
+import { createStore } from '../store.ts';
 
 const SHOWN_MS = 5000;
 const notice = createStore('');
-let timer;
+let timer: number;
 
 /** Confirms a change for a few seconds. Screen readers announce it. */
-export function notify(text) {
+export function notify(text: string) {
   clearTimeout(timer);
   notice.set(text);
   timer = setTimeout(() => notice.set(''), SHOWN_MS);

@@ -1,28 +1,31 @@
 // Users, groups, S3 keys, and the quotas and policies of buckets.
 
 import { useState } from 'preact/hooks';
-import { act, read, session, usePoll } from '../api.js';
-import { exactSize, moment, number, parseSize, quoted, sentence, shell, size } from '../format.js';
-import { link } from '../route.js';
-import { ask, show, whenSignedIn } from '../ui/dialogs.jsx';
-import { notify } from '../ui/notices.jsx';
-import { Button, Card, Command, Empty, Loaded, Meter, PageHead, Table } from '../ui/parts.jsx';
+import { act, read, session, usePoll } from '../api.ts';
+import { type Format, exactSize, moment, number, parseSize, quoted, sentence, shell, size } from '../format.ts';
+import { link } from '../route.ts';
+import type { Reply, Schema } from '../types.ts';
+import { ask, show, whenSignedIn } from '../ui/dialogs.tsx';
+import { notify } from '../ui/notices.tsx';
+import { Button, Card, type Column, Command, Empty, Loaded, Meter, PageHead, Table } from '../ui/parts.tsx';
+
+type Limits = Reply<'people/buckets'>[number];
 
 const NO_LIMIT = -1;
-const isBucket = (path) => path.lastIndexOf('/') > 0;
+const isBucket = (path: string) => path.lastIndexOf('/') > 0;
 
-const showSecret = (user, { accessKey, secret }) => show({
+const showSecret = (user: string, { accessKey, secret }: Schema<'CreatedKey'>) => show({
   title: `New key of ${user}`,
   text: (
     <>
       <p>Copy the secret now. It is shown only once.</p>
       <div class="field"><small class="muted">Access key</small><Command text={accessKey} label="Copy the access key" /></div>
-      <div class="field"><small class="muted">Secret</small><Command text={secret} label="Copy the secret" /></div>
+      <div class="field"><small class="muted">Secret</small><Command text={secret ?? ''} label="Copy the secret" /></div>
     </>
   ),
 });
 
-const createKey = (owner, onCreated) => ask({
+const createKey = (owner: string, onCreated: (user: string) => void) => ask({
   title: 'Create a key',
   text: 'A key gives the rights of its user to S3 clients, and to this console.',
   fields: [{ name: 'user', label: 'User', value: owner }],
@@ -34,7 +37,7 @@ const createKey = (owner, onCreated) => ask({
   },
 });
 
-const deleteKey = (user, key) => ask({
+const deleteKey = (user: string, key: string) => ask({
   title: 'Delete the key',
   text: `Clients and console sessions that use ${key} lose their access.`,
   command: () => shell`ozone s3 deletekey -u ${user} ${key}`,
@@ -44,7 +47,7 @@ const deleteKey = (user, key) => ask({
 });
 
 /** The commands take only whole numbers. */
-function asArgument(space) {
+function asArgument(space: string) {
   try {
     return exactSize(parseSize(space)).replace(/[ i]/g, '');
   } catch {
@@ -53,17 +56,17 @@ function asArgument(space) {
   }
 }
 
-function quotaCommands(path, { space, names }) {
+function quotaCommands(path: string, { space, names }: Record<string, string>) {
   const start = `ozone sh ${isBucket(path) ? 'bucket' : 'volume'}`;
-  const line = (option, value) => `${start} ${value ? shell`setquota ${option} ${value}` : `clrquota ${option}`} ${quoted(path)}`;
+  const line = (option: string, value: string) => `${start} ${value ? shell`setquota ${option} ${value}` : `clrquota ${option}`} ${quoted(path)}`;
   return `${line('--space-quota', asArgument(space))}\n${line('--namespace-quota', names)}`;
 }
 
-const editQuota = ({ path, spaceQuota, namesQuota }) => ask({
+const editQuota = ({ path, spaceQuota, namesQuota }: Limits) => ask({
   title: `Quota of ${path}`,
   fields: [
     { name: 'space', label: 'Space', value: spaceQuota ? exactSize(spaceQuota) : '', optional: true, hint: 'Such as 500 GiB. Every copy counts. Empty for no limit.' },
-    { name: 'names', label: isBucket(path) ? 'Files and directories' : 'Buckets', value: namesQuota ?? '', type: 'number', min: 1, optional: true, hint: 'Empty for no limit.' },
+    { name: 'names', label: isBucket(path) ? 'Files and directories' : 'Buckets', value: namesQuota?.toString(), type: 'number', min: 1, optional: true, hint: 'Empty for no limit.' },
   ],
   command: (values) => quotaCommands(path, values),
   confirm: 'Save',
@@ -73,7 +76,7 @@ const editQuota = ({ path, spaceQuota, namesQuota }) => ask({
   },
 });
 
-async function editPolicy({ path }) {
+async function editPolicy({ path }: Limits) {
   const policy = await read('people/policy', { path }).catch((error) => notify(sentence(error.message)));
   if (!policy) return;
   show({
@@ -86,12 +89,12 @@ async function editPolicy({ path }) {
   });
 }
 
-function Limit({ used, limit, format }) {
+function Limit({ used, limit, format }: { used: number; limit?: number | null; format: Format }) {
   if (limit == null) return <span>{format(used)} <span class="muted">· no limit</span></span>;
   return <div class="limit">{format(used)} of {format(limit)}<Meter value={used} most={limit} warns /></div>;
 }
 
-const BUCKETS = [
+const BUCKETS: Column<Limits>[] = [
   ['Volume or bucket', ({ path }) => <a class={isBucket(path) ? 'nested' : 'strong'} href={link('browse', { path })}>{path}</a>],
   ['Owner', (row) => row.owner],
   ['Space', (row) => <Limit used={row.space} limit={row.spaceQuota} format={size} />],
@@ -103,33 +106,33 @@ const BUCKETS = [
     </div>
   ), 'actions'],
 ];
-const USAGE = [
+const USAGE: Column<Schema<'Owner'>>[] = [
   ['Files', (row) => number(row.files), 'number'],
   ['Size', (row) => size(row.logical), 'number'],
   ['With copies', (row) => size(row.withCopies), 'number minor'],
 ];
-const USERS = [['User', (row) => <strong>{row.name}</strong>], ['Groups', (row) => row.groups.join(', ') || '–', 'minor'], ...USAGE];
-const GROUPS = [['Group', (row) => <strong>{row.name}</strong>], ...USAGE];
+const USERS: Column<Schema<'User'>>[] = [['User', (row) => <strong>{row.name}</strong>], ['Groups', (row) => row.groups.join(', ') || '–', 'minor'], ...USAGE];
+const GROUPS: Column<Schema<'Owner'>>[] = [['Group', (row) => <strong>{row.name}</strong>], ...USAGE];
 
-function Keys({ users }) {
+function Keys({ users }: { users: Schema<'User'>[] }) {
   const visitor = session.use();
-  const [user, setUser] = useState(visitor.user ?? '');
+  const [user, setUser] = useState(visitor?.user ?? '');
   const keys = usePoll(user && 'people/keys', { user }, 10_000);
-  const columns = [
+  const columns: Column<Reply<'people/keys'>[number]>[] = [
     ['Access key', (key) => <code>{key.accessKey}</code>],
     ['Created', (key) => moment(key.created)],
     ['Actions', ({ accessKey }) => <Button kind="small" aria-label={`Delete ${accessKey}`} onClick={() => deleteKey(user, accessKey)}>Delete</Button>, 'actions'],
   ];
   const tools = (
     <>
-      {visitor.administrator && <label class="inline">User <input list="users" size="12" defaultValue={user} key={user} onChange={({ target }) => setUser(target.value.trim())} /></label>}
+      {visitor?.administrator && <label class="inline">User <input list="users" size={12} defaultValue={user} key={user} onChange={({ currentTarget }) => setUser(currentTarget.value.trim())} /></label>}
       <datalist id="users">{users.map(({ name }) => <option value={name} />)}</datalist>
       <Button icon="plus" kind="small" onClick={() => createKey(user, setUser)}>Create a key</Button>
     </>
   );
   return (
     <Card title="S3 keys" tools={tools}>
-      {!user && <Empty>{visitor.user ? 'Enter a user.' : 'Sign in to see keys.'}</Empty>}
+      {!user && <Empty>{visitor?.user ? 'Enter a user.' : 'Sign in to see keys.'}</Empty>}
       {user && <Loaded of={keys}>{(rows) => <Table columns={columns} rows={rows} rowKey={(key) => key.accessKey} empty={`${user} has no keys.`} />}</Loaded>}
     </Card>
   );
@@ -137,7 +140,7 @@ function Keys({ users }) {
 
 export function People() {
   const [people, buckets] = [usePoll('people', {}, 5000), usePoll('people/buckets', {}, 10_000)];
-  const largestFirst = (rows) => rows.toSorted((a, b) => b.logical - a.logical);
+  const largestFirst = <Row extends Schema<'Owner'>>(rows: Row[]) => rows.toSorted((a, b) => b.logical - a.logical);
   return (
     <>
       <PageHead title="People" note="The owners of files, their keys, and the limits and rights of their buckets." />
