@@ -5,6 +5,7 @@
 mod config_keys;
 mod docs;
 mod features;
+mod folders;
 mod layers;
 mod metrics;
 mod mount_router;
