@@ -10,11 +10,34 @@ use ozone_tests::corrupt::find;
 use crate::root;
 
 /// Each crate with its top modules, the highest first.
-const ORDERS: &[(&str, &[&str])] = &[("om", OM)];
+const ORDERS: &[(&str, &[&str])] = &[("om", OM), ("fs", FS)];
 
 const OM: &[&str] = &[
     "server", "workers", "request", "ops", "leader", "replica", "access", "state", "store",
     "error", "tables",
+];
+
+const FS: &[&str] = &[
+    "tests",
+    "mount",
+    "fuse",
+    "vfs",
+    "profile",
+    "assembly",
+    "coherence",
+    "locks",
+    "passthrough",
+    "data",
+    "objects",
+    "write_back",
+    "kernel",
+    "session",
+    "write_back_queue",
+    "cache",
+    "host",
+    "settings",
+    "errno",
+    "wire",
 ];
 
 /// Returns the length of the comment, string or character literal at the start of `text`.
