@@ -1,7 +1,7 @@
 //! The OM's operations, and the registry: the only place that switches on the type of a request.
 //!
-//! To add a verb, declare its messages in `OmClientProtocol.proto`, implement the traits of `crate::ops::operation` in a new
-//! module here, and add one line to the table below.
+//! To add a verb, declare its messages in `OmClientProtocol.proto`, implement the traits of `crate::ops::operation` in
+//! a new module here, and add one line to the table below.
 
 pub mod admin;
 pub mod bucket;

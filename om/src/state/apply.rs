@@ -34,7 +34,8 @@ pub struct Caller {
     pub uid: u32,
     pub gid: u32,
     pub gids: Vec<u32>,
-    /// Whether the caller is unprivileged and may not act for other users; see [`crate::access::privileged_attributes`].
+    /// Whether the caller is unprivileged and may not act for other users; see
+    /// [`crate::access::privileged_attributes`].
     pub ordinary: bool,
 }
 

@@ -1,9 +1,9 @@
 //! Leases: the leader's soft state about the caches of sessions (docs/leases.md).
 //!
 //! A read that carries a session id also grants that session a lease on the result. Before the leader proposes a
-//! change, it revokes the conflicting leases ([`crate::request::runner::revoke`]): it sends invalidations to the holders, and waits
-//! until they acknowledge or have been silent for [`LEASE_DURATION`]. No client therefore sees a change while a mount still
-//! shows the old state.
+//! change, it revokes the conflicting leases ([`crate::request::runner::revoke`]): it sends invalidations to the
+//! holders, and waits until they acknowledge or have been silent for [`LEASE_DURATION`]. No client therefore sees a
+//! change while a mount still shows the old state.
 //!
 //! Leases are keyed by object id. They cover a file's attributes and content, and also a directory's entries. A session
 //! stays registered as a holder after an invalidation, until it resets its whole cache.

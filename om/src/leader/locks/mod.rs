@@ -1,7 +1,7 @@
 //! The leader's soft state about file locks: waiting requests, their order, and recalls of delegations.
 //!
-//! Mutual exclusion depends on the durable table alone ([`crate::ops::session::lock`]). A mount repeats a waiting request
-//! every [`POLL_TIMEOUT`], so a new leader needs nothing from the old one.
+//! Mutual exclusion depends on the durable table alone ([`crate::ops::session::lock`]). A mount repeats a waiting
+//! request every [`POLL_TIMEOUT`], so a new leader needs nothing from the old one.
 
 mod deadlock;
 mod expiring;

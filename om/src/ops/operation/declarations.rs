@@ -31,7 +31,8 @@ pub(crate) enum RowBound {
     Few,
     /// The operation enforces its own limit, such as a page size. Such a read runs on a blocking thread.
     Limited,
-    /// A few rows for each of this many items in a write. [`crate::request::checks::check_size`] refuses too many items.
+    /// A few rows for each of this many items in a write. [`crate::request::checks::check_size`] refuses too many
+    /// items.
     PerItem(usize),
     /// The work grows with the database, so the operation runs it as a background job.
     Background,

@@ -1,8 +1,8 @@
 //! Snapshots of buckets. One command creates a snapshot, as a hard-linked checkpoint of the whole database.
 //!
 //! The log index of that command identifies the snapshot, which contains the effects of all earlier commands. The live
-//! database tracks the blocks that only snapshots still reference ([`crate::state::content::block_refs`]), and the changes since each
-//! snapshot ([`change_log`]).
+//! database tracks the blocks that only snapshots still reference ([`crate::state::content::block_refs`]), and the
+//! changes since each snapshot ([`change_log`]).
 
 pub mod change_log;
 pub mod diff;

@@ -1,4 +1,5 @@
-//! Collects inline data from the files of [`crate::state::content::packing_queue`], in queue order, up to one block for each replication.
+//! Collects inline data from the files of [`crate::state::content::packing_queue`], in queue order, up to one block for
+//! each replication.
 //!
 //! Each scan resumes where the previous one ended, and skips files whose replication is unavailable. Any number of such
 //! files therefore cannot block the others.

@@ -1,5 +1,5 @@
-//! The background worker that packs the files of [`crate::state::content::packing_queue`]. It writes the inline data of many files to one block
-//! for each replication, then proposes a command that redirects their extents to that block.
+//! The background worker that packs the files of [`crate::state::content::packing_queue`]. It writes the inline data of
+//! many files to one block for each replication, then proposes a command that redirects their extents to that block.
 //!
 //! Until then the block belongs to a dedicated session. A failed or interrupted attempt therefore leaks nothing: the
 //! block is freed when the session is closed or expires.
