@@ -107,7 +107,7 @@ fn health(group: &Group) -> Health {
     let index = |position: Option<LogPosition>| position.map(|position| position.index);
     let leads = group.has_quorum();
     Health {
-        healthy: group.is_in_quorum() && !group.is_damaged(),
+        healthy: group.is_in_quorum() && group.has_joined() && !group.is_damaged(),
         details: serde_json::json!({
             "role": if leads { "LEADER" } else { "FOLLOWER" },
             "leader": leader.map(|peer| peer.address),

@@ -58,7 +58,17 @@ fn replaces(new: &MemberInfo, old: &MemberInfo) -> bool {
     new.address == old.address || (!new.name.is_empty() && new.name == old.name)
 }
 
+/// Whether the vote of `id` can replace another. During a joint consensus, the old voters still need their own majority.
+fn has_joined(configs: &[BTreeSet<MemberId>], id: MemberId) -> bool {
+    configs.first().is_some_and(|old| old.contains(&id))
+}
+
 impl Group {
+    /// Returns whether this member has finished joining, so that another one may be stopped.
+    pub fn has_joined(&self) -> bool {
+        has_joined(self.membership().membership().get_joint_config(), self.me)
+    }
+
     pub(super) fn membership(&self) -> std::sync::Arc<StoredMembership> {
         self.raft
             .server_metrics()
@@ -78,10 +88,12 @@ impl Group {
         let member = |(id, info): (&MemberId, &MemberInfo)| Member {
             id: id.0,
             info: info.clone(),
-            role: match stored.voter_ids().any(|voter| voter == *id) {
-                true if leader == Some(id.0) => MemberRole::Leader,
-                true => MemberRole::Follower,
-                false => MemberRole::Learner,
+            role: if leader == Some(id.0) {
+                MemberRole::Leader
+            } else if has_joined(stored.membership().get_joint_config(), *id) {
+                MemberRole::Follower
+            } else {
+                MemberRole::Learner
             },
         };
         let mut members: Vec<_> = stored.nodes().map(member).collect();
@@ -229,5 +241,19 @@ impl Group {
             Ok(changed) => changed.map(drop).map_err(|error| self.write_error(error)),
             Err(_) => Err(RaftError::Timeout(limit)),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_voter_has_joined_only_after_the_joint_consensus() {
+        let voters = |count: u64| (1..=count).map(MemberId::from).collect();
+        assert!(!has_joined(&[voters(2)], 3.into()));
+        assert!(!has_joined(&[voters(2), voters(3)], 3.into()));
+        assert!(has_joined(&[voters(2), voters(3)], 2.into()));
+        assert!(has_joined(&[voters(3)], 3.into()));
     }
 }
