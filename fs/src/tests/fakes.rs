@@ -23,6 +23,8 @@ pub(super) struct FakeOm {
     /// Fails the next change.
     pub(super) refusal: Mutex<Option<Status>>,
     sessions: AtomicU64,
+    /// The file after its last commit.
+    content: Mutex<wire::GetExtentsResponse>,
 }
 
 impl FakeOm {
@@ -40,6 +42,7 @@ impl FakeOm {
             Request::Commit(commit) => Response::Commit(CommitResponse {
                 inode: self.apply(Change::Commit(commit))?,
             }),
+            Request::GetExtents(_) => Response::GetExtents(self.content.lock().clone()),
             Request::Batch(batch) => Response::Batch(self.batch(batch.parts)),
             _ => return Err(Status::InvalidRequest),
         })
@@ -72,6 +75,11 @@ impl FakeOm {
         let (mut found, last) = (file(), commit.extents.last().unwrap());
         let row = found.row.as_mut().unwrap();
         (row.size, row.extents) = (last.file_offset + last.length, commit.extents.clone());
+        *self.content.lock() = wire::GetExtentsResponse {
+            inode: Some(found.clone()),
+            extents: commit.extents,
+            ..Default::default()
+        };
         Ok(Some(found))
     }
 }
