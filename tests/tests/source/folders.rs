@@ -10,7 +10,26 @@ use ozone_tests::corrupt::find;
 use crate::root;
 
 /// Each crate with its top modules, the highest first.
-const ORDERS: &[(&str, &[&str])] = &[("om", OM), ("fs", FS)];
+const ORDERS: &[(&str, &[&str])] = &[("om", OM), ("fs", FS), ("cli", CLI), ("s3", S3)];
+
+const CLI: &[&str] = &[
+    "admin", "freon", "fs", "s3", "sh", "content", "shell", "args", "output", "error",
+];
+
+const S3: &[&str] = &[
+    "server",
+    "sts",
+    "subresource",
+    "multipart",
+    "bucket",
+    "object",
+    "gateway",
+    "auth",
+    "body",
+    "http",
+    "memory",
+    "error",
+];
 
 const OM: &[&str] = &[
     "server", "workers", "request", "ops", "leader", "replica", "access", "state", "store",
