@@ -215,7 +215,8 @@ impl Cluster {
 
     /// Ends a test that has destroyed the only copy of some data. The final fsck must report that.
     pub fn end_with_lost_data(&mut self) {
-        let fsck = self.ozone(&["admin", "fsck", "--deep", "--settle", "0s"]);
+        let site = self.dir.join("conf/ozone-site.xml").display().to_string();
+        let fsck = self.ozone(&["--conf", &site, "admin", "fsck", "--deep", "--settle", "0s"]);
         assert_eq!(fsck.status.code(), Some(2), "{fsck:?}");
         self.kill9();
     }
