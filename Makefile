@@ -1,6 +1,6 @@
 # Builds, runs and tests Ozone. `make help` lists the targets.
 #
-# See docs/building.md for build times.
+# See docs/internals/building.md for build times.
 SHELL := /bin/bash
 DIR ?= $(HOME)/ozone
 MOUNT ?= $(DIR)/mnt
@@ -34,7 +34,7 @@ help:
 	@echo '             RATE=1000   maximum requests per second of the fuzzer, which runs for MINUTES (default there: 60)'
 	@echo '             SEEDS=5000  runs of the simulation'
 	@echo '             SEED=       seed of a run to reproduce; by default, each test picks a new seed and prints it'
-	@echo 'make docs    regenerate docs/metrics.md'
+	@echo 'make docs    regenerate docs/reference/metrics.md'
 	@echo 'make dist    build a binary tarball and a Debian package in dist/out'
 	@echo 'make bench   benchmark the mount, Raft, snapshots and S3   (ARGS="--quick --minio FILE")'
 

@@ -1,4 +1,4 @@
-# Alerts for the findings of `ozone doctor`, which Recon exports (docs/monitoring.md). A new rule of the doctor needs no
+# Alerts for the findings of `ozone doctor`, which Recon exports (docs/operations/monitoring.md). A new rule of the doctor needs no
 # change here. Add this file to `rule_files`, and scrape `/prom` of Recon and of each server.
 groups:
   - name: ozone

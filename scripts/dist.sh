@@ -34,7 +34,7 @@ fill() {
   install -D -m 644 "$work/docs/ozone.bash" "$prefix/share/bash-completion/completions/ozone"
   install -D -m 644 "$work/docs/ozone.fish" "$prefix/share/fish/vendor_completions.d/ozone.fish"
   install -D -m 644 -t "$prefix/share/ozone" deploy/*
-  install -D -m 644 docs/packaging.md "$prefix/share/doc/ozone/packaging.md"
+  install -D -m 644 docs/operations/packaging.md "$prefix/share/doc/ozone/packaging.md"
 }
 
 tarball() {

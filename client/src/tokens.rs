@@ -1,4 +1,4 @@
-//! Delegation tokens: credentials for jobs, which their owner can cancel (docs/security.md).
+//! Delegation tokens: credentials for jobs, which their owner can cancel (docs/operations/security.md).
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;

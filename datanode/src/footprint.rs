@@ -1,4 +1,4 @@
-//! Measures the disk space that a datanode takes beyond its block data, for accounting (docs/monitoring.md).
+//! Measures the disk space that a datanode takes beyond its block data, for accounting (docs/operations/monitoring.md).
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The cipher of GDPR buckets: AES-256 in counter mode (docs/security.md).
+//! The cipher of GDPR buckets: AES-256 in counter mode (docs/operations/security.md).
 //!
 //! The counter starts at zero, because each writer has its own random key and uses each position of its keystream once.
 //! The ciphertext does not depend on the block, so a writer resends a chunk to another block unchanged.

@@ -1,4 +1,4 @@
-//! Recon: watches a cluster, explains its problems, and serves the REST API and the console (docs/monitoring.md).
+//! Recon: watches a cluster, explains its problems, and serves the REST API and the console (docs/operations/monitoring.md).
 //!
 //! [`cluster`] asks the servers for their reports, and [`doctor`] turns these into findings. Both also run without a
 //! Recon, in `ozone doctor` and `ozone top`. [`ReconServer`] adds a copy of the namespace, a history and HTTP.

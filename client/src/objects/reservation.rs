@@ -1,4 +1,4 @@
-//! The quota that the OM has set aside for an upload (docs/quotas.md).
+//! The quota that the OM has set aside for an upload (docs/guide/quotas.md).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

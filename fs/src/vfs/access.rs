@@ -1,4 +1,4 @@
-//! `-o rights=om`: the OM decides about each call instead of the kernel (docs/rights.md).
+//! `-o rights=om`: the OM decides about each call instead of the kernel (docs/guide/rights.md).
 //!
 //! A change goes to the OM at once, under its caller's name, and is checked there. A call that the mount could serve from
 //! its cache asks first. The kernel caches no name, so that it cannot walk a path for one user with the rights of another.

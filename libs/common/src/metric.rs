@@ -1,4 +1,4 @@
-//! The table of all metrics. It provides the names for call sites, the help texts of `/prom`, and `docs/metrics.md`.
+//! The table of all metrics. It provides the names for call sites, the help texts of `/prom`, and `docs/reference/metrics.md`.
 
 /// Prometheus metric type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -156,7 +156,10 @@ pub(crate) fn describe() {
 mod tests {
     use super::*;
 
-    const DOCUMENT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/metrics.md");
+    const DOCUMENT: &str = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../../docs/reference/metrics.md"
+    );
     /// The generated rows follow this line.
     const RULE: &str = "|---|---|---|---|---|\n";
 
@@ -176,7 +179,7 @@ mod tests {
         } else {
             assert!(
                 actual == expected,
-                "docs/metrics.md is out of date: run `make docs`"
+                "docs/reference/metrics.md is out of date: run `make docs`"
             );
         }
     }

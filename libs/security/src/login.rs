@@ -1,4 +1,4 @@
-//! Exchanges a Kerberos ticket for a client certificate, and repeats that before the certificate expires (docs/security.md).
+//! Exchanges a Kerberos ticket for a client certificate, and repeats that before the certificate expires (docs/operations/security.md).
 
 use std::sync::{Arc, Weak, mpsc};
 use std::time::Duration;

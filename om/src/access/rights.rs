@@ -2,7 +2,7 @@
 
 use crate::state::target::Target;
 
-/// A right on a volume, a bucket or a key. [`crate::access`] checks it by the rules of docs/rights.md.
+/// A right on a volume, a bucket or a key. [`crate::access`] checks it by the rules of docs/guide/rights.md.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Right {
     /// To see the attributes.

@@ -1,4 +1,4 @@
-//! The rules of GDPR buckets (docs/security.md). A block extent has a secret if and only if its bucket enforces GDPR.
+//! The rules of GDPR buckets (docs/operations/security.md). A block extent has a secret if and only if its bucket enforces GDPR.
 
 use ozone_proto::ids::BucketId;
 use ozone_proto::namespace::BlockSource;

@@ -1,4 +1,4 @@
-//! Removes the secrets of GDPR blocks from rows (docs/security.md).
+//! Removes the secrets of GDPR blocks from rows (docs/operations/security.md).
 
 use ozone_proto::namespace::extent::Source;
 use ozone_proto::namespace::{InodeRow, PartRow};

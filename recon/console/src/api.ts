@@ -1,4 +1,4 @@
-// Requests to Recon (docs/monitoring.md).
+// Requests to Recon (docs/operations/monitoring.md).
 
 import { useEffect, useState } from 'preact/hooks';
 import { withQuery } from './route.ts';

@@ -1,4 +1,4 @@
-//! Where the space goes: for the cluster and its disks, for a path, or for a user (docs/monitoring.md).
+//! Where the space goes: for the cluster and its disks, for a path, or for a user (docs/operations/monitoring.md).
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! The REST API under `/api/v1`: Apache Ozone's paths, and those of the console (docs/monitoring.md).
+//! The REST API under `/api/v1`: Apache Ozone's paths, and those of the console (docs/operations/monitoring.md).
 
 mod accounting;
 mod actions;

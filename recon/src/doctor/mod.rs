@@ -1,6 +1,6 @@
 //! Turns an observation into findings. Each rule is a pure function in a file of `rules/`.
 //!
-//! A rule also needs a test in `tests/tests/doctor/` that injects its fault, and a line in docs/monitoring.md.
+//! A rule also needs a test in `tests/tests/doctor/` that injects its fault, and a line in docs/operations/monitoring.md.
 
 mod rules;
 mod tolerance;

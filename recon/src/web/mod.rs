@@ -94,7 +94,7 @@ pub(crate) fn router(app: App, monitoring: Router) -> Router {
     let unknown = || async {
         ApiError::new(
             StatusCode::NOT_FOUND,
-            "no such page: docs/monitoring.md lists the API",
+            "no such page: docs/operations/monitoring.md lists the API",
         )
     };
     let routes = router

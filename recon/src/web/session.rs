@@ -1,4 +1,4 @@
-//! Sign-in with an S3 key (docs/monitoring.md).
+//! Sign-in with an S3 key (docs/operations/monitoring.md).
 //!
 //! A browser gets a session cookie, and a token that each change must repeat in a header. A tool sends the key with each
 //! request, by basic authentication.

@@ -1,4 +1,4 @@
-//! The sender of a request, and its rights (docs/monitoring.md).
+//! The sender of a request, and its rights (docs/operations/monitoring.md).
 
 use axum::http::{HeaderMap, StatusCode};
 use ozone_client::Client;

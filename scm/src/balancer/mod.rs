@@ -1,4 +1,4 @@
-//! The container balancer evens out the utilization of datanodes (docs/operations.md).
+//! The container balancer evens out the utilization of datanodes (docs/operations/datanodes.md).
 //!
 //! It only plans moves ([`plan`]) and waits for them. The replication worker executes them within its own limits, after
 //! any repairs. A run is replicated, its moves are not: the next leader plans anew.

@@ -87,7 +87,7 @@ fn the_page_section_on_several_users_runs_verbatim() {
             "-euo",
             "pipefail",
             "-c",
-            &commands_under("docs/getting-started.md", "Several users"),
+            &commands_under("docs/guide/getting-started.md", "Several users"),
         ])
         .current_dir(cluster.scratch())
         .env("PATH", path)

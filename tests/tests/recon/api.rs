@@ -240,7 +240,7 @@ fn bad_parameters_are_refused_with_their_names() {
         ("containers/first/keys", 400, "id"),
         ("containers/unhealthy/BROKEN", 400, "MISSING"),
         ("accounting?path=/absent", 404, "/absent"),
-        ("absent", 404, "docs/monitoring.md"),
+        ("absent", 404, "docs/operations/monitoring.md"),
     ] {
         let response = api.send("GET", path, "");
         let message = json(&response)["message"].to_string();

@@ -1,4 +1,4 @@
-//! Recon's API, the terminal commands and the interfaces for monitoring tools (docs/monitoring.md).
+//! Recon's API, the terminal commands and the interfaces for monitoring tools (docs/operations/monitoring.md).
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 

@@ -4,8 +4,8 @@
 use super::Config;
 use super::error::{ConfigError, Source};
 
-const USE_ACLS: &str = "use ACLs or a bucket policy (docs/rights.md)";
-const USE_PROXY: &str = "put a proxy in front of the HTTP ports (docs/security.md)";
+const USE_ACLS: &str = "use ACLs or a bucket policy (docs/guide/rights.md)";
+const USE_PROXY: &str = "put a proxy in front of the HTTP ports (docs/operations/security.md)";
 const USE_ADDRESS: &str = "name the host in the address of the server";
 const USE_DISKS: &str = "encrypt the disks of the servers";
 const NATIVE_AUTHORIZERS: &[&str] = &[
@@ -28,7 +28,7 @@ const RESTRICTIONS: &[(&str, &[&str], &str)] = &[
     ("hadoop.security.auth_to_local", &["DEFAULT"], "put the rules into krb5.conf on the hosts of SCM"),
     ("hadoop.security.key.provider.path", &[], USE_DISKS),
     ("ozone.secret.s3.store.provider", &["org.apache.hadoop.ozone.om.s3.LocalS3StoreProvider"], USE_DISKS),
-    ("ozone.security.crypto.compliance.mode", &["unrestricted"], "check the algorithms in docs/security.md"),
+    ("ozone.security.crypto.compliance.mode", &["unrestricted"], "check the algorithms in docs/operations/security.md"),
     (".permissions", &["755", "775", "777"], "set the mode of the directory with chmod"),
     ("ozone.http.policy", &["HTTP_ONLY", "HTTP_AND_HTTPS"], USE_PROXY),
     ("ozone.http.filter.initializers", &[], USE_PROXY),

@@ -1,4 +1,4 @@
-//! The routes that every daemon serves: `/prom`, `/health`, `/jmx`, `/conf` and `/spans` (docs/metrics.md).
+//! The routes that every daemon serves: `/prom`, `/health`, `/jmx`, `/conf` and `/spans` (docs/reference/metrics.md).
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The grace period of a new leader (docs/leases.md, rule 14): sessions may still cache under the leases of an earlier
+//! The grace period of a new leader (docs/internals/leases.md, rule 14): sessions may still cache under the leases of an earlier
 //! leader, and hold changes that they buffered under its delegations.
 
 use std::collections::HashSet;

@@ -1,4 +1,4 @@
-//! Leases: the leader's soft state about the caches of sessions (docs/leases.md).
+//! Leases: the leader's soft state about the caches of sessions (docs/internals/leases.md).
 //!
 //! A read that carries a session id also grants that session a lease on the result. Before the leader proposes a
 //! change, it revokes the conflicting leases ([`crate::request::runner::revoke`]): it sends invalidations to the

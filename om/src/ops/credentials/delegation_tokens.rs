@@ -1,4 +1,4 @@
-//! GetDelegationToken, RenewDelegationToken and CancelDelegationToken (docs/security.md).
+//! GetDelegationToken, RenewDelegationToken and CancelDelegationToken (docs/operations/security.md).
 //!
 //! A job authenticates with a certificate that names a token. The token's row decides whether that is still valid.
 

@@ -1,5 +1,5 @@
 //! ReserveUpload: sets quota aside for a key that a mount is still writing, so that its PutKey cannot exceed the quota
-//! (docs/quotas.md).
+//! (docs/guide/quotas.md).
 
 use ozone_model::Redundancy;
 use ozone_model::{BucketQuota, ContentUsage};

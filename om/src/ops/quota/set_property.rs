@@ -1,7 +1,7 @@
 //! SetVolumeProperty, SetBucketProperty and SetDirectoryQuota: owners, quotas and the default replication.
 //!
 //! A new quota takes two commands. LimitBucket makes mounts stop buffering without a reservation. After they have sent
-//! their buffers, the request itself sets the limits, so no acknowledged write is refused (docs/quotas.md).
+//! their buffers, the request itself sets the limits, so no acknowledged write is refused (docs/guide/quotas.md).
 
 use std::sync::LazyLock;
 

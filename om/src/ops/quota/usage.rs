@@ -1,4 +1,4 @@
-//! GetUsage, ReserveQuota, RepairQuota and CorrectUsage (docs/quotas.md).
+//! GetUsage, ReserveQuota, RepairQuota and CorrectUsage (docs/guide/quotas.md).
 
 use ozone_model::BucketQuota;
 use ozone_proto::namespace::{

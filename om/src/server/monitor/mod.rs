@@ -1,4 +1,4 @@
-//! The reports of an OM for Recon and `ozone doctor` (docs/monitoring.md). Nothing here recalls a delegation, writes the log or
+//! The reports of an OM for Recon and `ozone doctor` (docs/operations/monitoring.md). Nothing here recalls a delegation, writes the log or
 //! waits for a mount.
 
 mod mounts;

@@ -45,7 +45,7 @@ const explainAdding = (count: number) => show({
     <>
       <p>
         On the new host, install the package and copy <code>ozone-site.xml</code> from another datanode. With security on, the host also
-        needs <code>join.pem</code> (docs/packaging.md). The datanode appears here once it runs:
+        needs <code>join.pem</code> (docs/operations/packaging.md). The datanode appears here once it runs:
       </p>
       <Command text="systemctl enable --now ozone-datanode" />
       <p>For a cluster of <code>ozone up</code>, stop it and start it again with this option:</p>

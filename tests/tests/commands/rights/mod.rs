@@ -1,4 +1,4 @@
-//! The rights of docs/rights.md, on a cluster with security on.
+//! The rights of docs/guide/rights.md, on a cluster with security on.
 
 mod acls;
 mod checked_mount;

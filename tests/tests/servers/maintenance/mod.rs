@@ -1,7 +1,7 @@
 //! The maintenance drill: an operator changes disks and datanodes under load, and goes on as soon as the doctor says
 //! "healthy". At that moment the disks must hold three good copies of all data from before the step.
 //!
-//! docs/maintenance-drill.md has the options.
+//! docs/internals/maintenance-drill.md has the options.
 
 mod disk;
 mod fleet;

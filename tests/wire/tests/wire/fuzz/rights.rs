@@ -1,4 +1,4 @@
-//! The rights of an ordinary user (docs/security.md), checked against every reply. They hold with and without ACLs;
+//! The rights of an ordinary user (docs/operations/security.md), checked against every reply. They hold with and without ACLs;
 //! [`super::victim`] has what ACLs add.
 
 use std::collections::HashMap;
