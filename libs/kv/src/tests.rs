@@ -324,11 +324,12 @@ fn memory_only_reads_never_touch_the_disk() {
     assert!(matches!(cold, Err(KvError::NotInMemory)), "{cold:?}");
     let cold = db.snapshot_in_memory().scan("names", b"", b"", 9);
     assert!(matches!(cold, Err(KvError::NotInMemory)), "{cold:?}");
-    assert_eq!(value(NAMES.get(&db.snapshot(), "a")), Some("1".to_owned()));
-    assert_eq!(
-        value(NAMES.get(&db.snapshot_in_memory(), "a")),
-        Some("1".to_owned())
-    );
+    // A compaction may replace the file once, between the two reads.
+    let warm = (0..2).find_map(|_| {
+        assert_eq!(value(NAMES.get(&db.snapshot(), "a")), Some("1".to_owned()));
+        NAMES.get(&db.snapshot_in_memory(), "a").ok()
+    });
+    assert_eq!(warm, Some(Some("1".to_owned())));
 }
 
 #[test]
