@@ -104,11 +104,11 @@ impl Batch {
         };
         let kind = row
             .replication
-            .map_or(Ok(scan.default), Redundancy::try_from);
-        let Some(kind) = kind.ok().filter(|kind| !scan.blocked.contains(kind)) else {
+            .map_or(scan.default, |own| Redundancy::of_row(Some(own)));
+        if scan.blocked.contains(&kind) {
             self.skipped += 1;
             return Ok(());
-        };
+        }
         let group = self.groups.entry(kind).or_default();
         if group.is_full() {
             self.overflowed = true;
