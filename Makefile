@@ -34,7 +34,7 @@ help:
 	@echo '             RATE=1000   maximum requests per second of the fuzzer, which runs for MINUTES (default there: 60)'
 	@echo '             SEEDS=5000  runs of the simulation'
 	@echo '             SEED=       seed of a run to reproduce; by default, each test picks a new seed and prints it'
-	@echo 'make docs    regenerate docs/reference/metrics.md'
+	@echo 'make docs    regenerate docs/reference/metrics.md and recon/openapi.json'
 	@echo 'make dist    build a binary tarball and a Debian package in dist/out'
 	@echo 'make bench   benchmark the mount, Raft, snapshots and S3   (ARGS="--quick --minio FILE")'
 

@@ -48,7 +48,7 @@ install_from_conda() (
 
 command -v cargo >/dev/null || fail "a Rust toolchain is needed: install rustup, then run this again"
 [[ -e /dev/fuse ]] ||
-  fail "/dev/fuse is missing: load the fuse module (modprobe fuse), or run the container with --device /dev/fuse"
+  echo "setup: mounts need /dev/fuse: load the module (modprobe fuse), or run the container with --device /dev/fuse" >&2
 [[ $(uname -m) != x86_64 ]] || grep -qw avx2 /proc/cpuinfo ||
   fail "this processor lacks AVX2: in a virtual machine, choose the CPU type 'host' or 'x86-64-v3'"
 install g++ libclang-dev libkrb5-dev pkgconf mold fuse3
@@ -69,7 +69,7 @@ done
 # The console's tests. Chromium draws no text without a font.
 install chromium fonts-dejavu-core
 command -v npm >/dev/null || install nodejs npm
-(($(node -p 'parseInt(process.versions.node)') >= 20)) || fail "the console's tests need Node.js 20 or later, not $(node -v)"
+(($(node -p 'parseInt(process.versions.node)') >= 20)) || fail "the console's tests need Node.js 20 or later, not $(node -v): install a newer one, or run 'make check'"
 cargo deny --version >/dev/null 2>&1 || install_crates cargo-deny@0.20.2
 # This also fails if the installed version is older than the one in .config/nextest.toml.
 if ! cargo nextest show-config version >/dev/null 2>&1; then

@@ -176,6 +176,16 @@ impl Daemons {
         }
     }
 
+    /// Checks one path, for a test that damages others.
+    pub fn assert_fsck_passes(&self, path: &str) {
+        let fsck = self
+            .command_as_root()
+            .args(["admin", "fsck", "--deep", "--settle", "60s", path])
+            .output()
+            .expect("the binary starts");
+        assert!(fsck.status.success(), "{fsck:?}");
+    }
+
     /// Returns an `ozone` command, with a new certificate if the site needs one and names none.
     fn command_as_root(&self) -> Command {
         const CERTIFICATE: &str = "ozone.security.client.certificate.file";

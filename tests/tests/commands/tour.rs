@@ -80,7 +80,6 @@ fn the_page_section_on_several_users_runs_verbatim() {
         sets: vec!["ozone.acl.enabled=true".into()],
         ..ClusterOptions::default()
     });
-    fs::write(cluster.scratch().join("README.md"), "the plan\n").unwrap();
     let path = format!("{}:/usr/bin:/bin", binary().parent().unwrap().display());
     let output = Command::new("bash")
         .args([
