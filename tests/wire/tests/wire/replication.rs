@@ -6,9 +6,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use bytes::Bytes;
+use ozone_client::model::Redundancy;
 use ozone_client::objects::{KeyName, NewBucket, NewKey};
-use ozone_client::proto::Replication;
-use ozone_client::wire::hdds::{ReplicationFactor, ReplicationType};
 use ozone_client::{Client, ClientConfig, ClientError};
 use ozone_common::clock::SystemClock;
 use ozone_common::config::Config;
@@ -145,10 +144,6 @@ impl Cluster {
     }
 
     async fn put(&self, content: &[u8]) {
-        let three = Replication {
-            r#type: ReplicationType::Ratis.into(),
-            factor: ReplicationFactor::Three.into(),
-        };
         let objects = self.client.objects();
         objects.create_volume("vol", None).await.unwrap();
         objects
@@ -156,7 +151,7 @@ impl Cluster {
             .await
             .unwrap();
         let new = NewKey {
-            replication: Some(three),
+            replication: Some(Redundancy::THREE),
             ..NewKey::default()
         };
         // SCM rejects allocations until the three-member pipeline is open.
