@@ -37,6 +37,8 @@ pub(crate) enum BenchError {
     #[error("a worker panicked")]
     Panicked,
     #[error(transparent)]
+    Proc(#[from] procfs::ProcError),
+    #[error(transparent)]
     Raft(#[from] ozone_raft::RaftError),
 }
 

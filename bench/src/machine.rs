@@ -1,11 +1,11 @@
 //! Describes the machine and measures its disk, for the report header.
 
-use std::fs;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use nix::sys::utsname::uname;
 use ozone_common::disk::{Disk, OpenMode, RealDisk};
+use procfs::{CpuInfo, Current, Meminfo};
 
 use crate::args::{RunArgs, Sizes};
 use crate::error::{Result, io_error};
@@ -39,28 +39,17 @@ pub(crate) fn fdatasync_rate(dir: &Path, time: Duration) -> Result<f64> {
     rate().map_err(io_error("measure fdatasync with", &path))
 }
 
-/// Returns a field of /proc/meminfo in KiB.
-pub(crate) fn memory_field(name: &str) -> Result<u64> {
-    let text = field("/proc/meminfo", name)?;
-    let number = text
-        .split_whitespace()
-        .next()
-        .and_then(|kib| kib.parse().ok());
-    let unknown = || std::io::Error::other(format!("no number in {name}"));
-    number.ok_or_else(|| io_error("read memory from", Path::new("/proc/meminfo"))(unknown()))
-}
-
 /// Builds the report header.
 pub(crate) fn header(dir: &Path, args: &RunArgs, sizes: &Sizes) -> Result<String> {
     let rate = fdatasync_rate(dir, SYNC_TIME)?;
     let kernel = uname().map_err(|e| io_error("get the kernel version for", dir)(e.into()))?;
     let (filesystem, device) = filesystem_of(dir)?;
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    let gib = memory_field("MemTotal")? as f64 / f64::from(1 << 20);
+    let gib = Meminfo::current()?.mem_total as f64 / f64::from(1 << 30);
     Ok([
         format!(
             "machine      {}, {cores} cores, {gib:.1} GiB of memory, Linux {}",
-            field("/proc/cpuinfo", "model name")?,
+            CpuInfo::current()?.model_name(0).unwrap_or("unknown"),
             kernel.release().display()
         ),
         format!("disk         {filesystem} on {device}: {rate:.0} fdatasync/s"),
@@ -90,30 +79,15 @@ pub(crate) fn header(dir: &Path, args: &RunArgs, sizes: &Sizes) -> Result<String
     .join("\n"))
 }
 
-/// Returns the value of the first line that starts with `name`.
-fn field(path: &str, name: &str) -> Result<String> {
-    let path = Path::new(path);
-    let text = fs::read_to_string(path).map_err(io_error("read", path))?;
-    let line = text.lines().find(|line| line.starts_with(name));
-    let value = line.and_then(|line| line.split_once(':'));
-    Ok(value
-        .map_or("unknown", |(_, value)| value.trim())
-        .to_owned())
-}
-
 /// Returns the type and device of the filesystem that contains `dir`.
 fn filesystem_of(dir: &Path) -> Result<(String, String)> {
     let dir = dir.canonicalize().map_err(io_error("find", dir))?;
-    let table = Path::new("/proc/self/mounts");
-    let text = fs::read_to_string(table).map_err(io_error("read", table))?;
-    let holds = |line: &&str| {
-        let mounted = line.split(' ').nth(1);
-        mounted.is_some_and(|path| dir.starts_with(path))
-    };
-    let length = |line: &&str| line.split(' ').nth(1).map_or(0, str::len);
+    let holders = procfs::mounts()?
+        .into_iter()
+        .filter(|mount| dir.starts_with(&mount.fs_file));
     // If mounts are stacked on one path, the last is visible. `max_by_key` returns the last of equal elements.
-    let line = text.lines().filter(holds).max_by_key(length);
-    let mut words = line.unwrap_or_default().split(' ');
-    let device = words.next().unwrap_or_default().to_owned();
-    Ok((words.nth(1).unwrap_or("unknown").to_owned(), device))
+    let visible = holders.max_by_key(|mount| mount.fs_file.len());
+    Ok(visible
+        .map(|mount| (mount.fs_vfstype, mount.fs_spec))
+        .unwrap_or_default())
 }

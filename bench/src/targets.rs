@@ -10,10 +10,10 @@ use std::process::{Child, Command, Stdio};
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 use nix::unistd::syncfs;
 use ozone_tests::{Cluster, ClusterOptions};
+use procfs::{Current, Meminfo};
 
 use crate::args::RunArgs;
 use crate::error::{BenchError, Result, io_error};
-use crate::machine::memory_field;
 use crate::measure::Requests;
 
 /// Writing 3 evicts clean pages, dentries and inodes.
@@ -147,7 +147,7 @@ fn drop_caches(paths: &[&Path]) -> Result<()> {
 /// seconds, so the result would otherwise depend on the preceding idle time.
 fn touch_memory(file: &Path) -> Result<()> {
     let length = fs::metadata(file).map_err(io_error("stat", file))?.len();
-    let free = memory_field("MemAvailable")? << 10;
+    let free = Meminfo::current()?.mem_available.unwrap_or(0);
     let bytes = usize::try_from((3 * length).min(free / 2)).unwrap_or(usize::MAX);
     std::hint::black_box(vec![1_u8; bytes]);
     Ok(())
