@@ -25,8 +25,8 @@ unsafe extern "C" {
 #[derive(Debug, thiserror::Error)]
 pub enum KerberosError {
     /// The library's own message.
-    #[error("{}", .0.to_string().split_whitespace().collect::<Vec<_>>().join(" "))]
-    Library(#[from] libgssapi::error::Error),
+    #[error("{0}")]
+    Library(String),
     /// The peer has not completed mutual authentication in one round trip.
     #[error("the peer has not completed Kerberos authentication")]
     Incomplete,
@@ -40,6 +40,14 @@ pub enum KerberosError {
         "the principal {0} maps to no user: add an auth_to_local rule to krb5.conf on the hosts of SCM"
     )]
     NoUser(String),
+}
+
+/// The library keeps the details of an error only on the thread that had it, so the message is built at once.
+impl From<libgssapi::error::Error> for KerberosError {
+    fn from(error: libgssapi::error::Error) -> Self {
+        let message = error.to_string();
+        Self::Library(message.split_whitespace().collect::<Vec<_>>().join(" "))
+    }
 }
 
 /// Makes this process accept tickets for the principals in `keytab`, or else in the default keytab. Fails if it has no keys.
