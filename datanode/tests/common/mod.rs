@@ -81,7 +81,10 @@ pub async fn start_with(mut options: DatanodeOptions) -> DatanodeServer {
         loop {
             match DatanodeServer::start(options.clone()).await {
                 Ok(server) => return server,
-                Err(StartError::Database { .. }) => tokio::task::yield_now().await,
+                Err(StartError::OpenDatabase {
+                    error: ozone_kv::KvError::InUse { .. },
+                    ..
+                }) => tokio::task::yield_now().await,
                 Err(error) => panic!("{error}"),
             }
         }

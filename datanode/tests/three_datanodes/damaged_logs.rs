@@ -141,7 +141,10 @@ async fn a_log_in_an_older_format_stops_the_datanode_from_starting() {
     let error = until(
         "the database lock is released",
         async || match DatanodeServer::start(options.clone()).await {
-            Err(StartError::Database { .. }) => None,
+            Err(StartError::OpenDatabase {
+                error: ozone_kv::KvError::InUse { .. },
+                ..
+            }) => None,
             Err(error) => Some(error.to_string()),
             Ok(_) => panic!("the datanode started"),
         },
