@@ -72,6 +72,7 @@ pub(super) async fn assert_intact(cluster: &Daemons, root: &User) {
         let output = cluster.ozone(&["sh", "key", "cat", key]);
         let error = String::from_utf8_lossy(&output.stderr);
         assert!(output.stdout == bytes(1, DATA_BYTES), "{key}: {error}");
+        cluster.assert_fsck_passes(&format!("/{key}"));
     }
 }
 
