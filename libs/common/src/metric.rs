@@ -93,6 +93,12 @@ table! {
         "Latency of FUSE requests.";
     FS_WRITE_THROUGH = Counter("fs_write_through_total", "writes", []):
         "Writes committed one by one because the mount had no delegation for the file.";
+    OM_COMPACTION_FAILURES = Counter("om_compaction_failures_total", "attempts", []):
+        "Failed attempts to copy live data into a new block. The OM retries them.";
+    OM_COMPACTION_REWRITTEN_BYTES = Counter("om_compaction_rewritten_bytes_total", "bytes", []):
+        "Live data copied out of sparse blocks and fragmented files.";
+    OM_COMPACTION_TRIMMED_BYTES = Counter("om_compaction_trimmed_bytes_total", "bytes", []):
+        "Dead ranges of blocks handed to SCM for deletion.";
     OM_INLINE_PACKING_FAILURES = Counter("om_inline_packing_failures_total", "attempts", []):
         "Failed attempts to move inline data into a block. The OM retries them.";
     OM_INLINE_PACKED_BYTES = Counter("om_inline_packed_bytes_total", "bytes", []):

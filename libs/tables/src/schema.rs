@@ -3,10 +3,11 @@
 use ozone_common::ids::SessionId;
 use ozone_kv::{KeyCodec, Raw, Table, TableSpec};
 use ozone_proto::namespace::{
-    BlockRefRow, BucketLocksRow, BucketRow, BucketRules, DelegationToken, DeletedRow,
-    ExtentSegment, FileLocksRow, FreedBlockRow, InodeRef, InodeRow, LocationRow, MultipartRow,
-    OpenBlockRow, OpenKeyRow, OrphanRow, OwnerUsage, PackQueueRow, PartRow, RetryCacheClientRow,
-    RetryCacheRow, S3SecretRow, SessionRow, SnapshotRow, VolumeRow,
+    BackfillRow, BlockRefRow, BlockRow, BucketLocksRow, BucketRow, BucketRules, DelegationToken,
+    DeletedRow, ExtentSegment, FileLocksRow, FragmentedRow, FreedBlockRow, GarbageTotals, InodeRef,
+    InodeRow, LocationRow, MultipartRow, OpenBlockRow, OpenKeyRow, OrphanRow, OwnerUsage,
+    PackQueueRow, PartRow, RetryCacheClientRow, RetryCacheRow, S3SecretRow, SessionRow,
+    SnapshotRow, TrimRow, VolumeRow,
 };
 
 use crate::keys::binary::*;
@@ -55,7 +56,7 @@ pub const BUCKET_ID: Table<BucketIdKey, BucketKey> = Table::new("bucketIdTable")
 pub const DIRECTORY: Table<ChildKey, InodeRow> = Table::new("directoryTable");
 /// Directories by id, with their usage and quotas.
 pub const DIRECTORY_ID: Table<InodeKey, LocationRow> = Table::new("directoryIdTable");
-/// The locations of buckets, and of the inodes in buckets with directories.
+/// The locations of buckets, of the inodes in buckets with directories, and of other keys that have blocks.
 pub const LOCATION: Table<LocationKey, InodeRef> = Table::new("locationTable");
 /// The entries that are not directories.
 pub const FILE: Table<ChildKey, InodeRow> = Table::new("fileTable");
@@ -80,12 +81,31 @@ pub const INLINE: Table<InlineKey, Raw> = Table::new("inlineTable");
 pub const PACKING_QUEUE: Table<PackingKey, PackQueueRow> = Table::queue("packingQueueTable");
 /// The same files, the earliest due first.
 pub const PACKING_DUE: Table<PackingDueKey, ()> = Table::queue(PACKING_QUEUE.name());
-/// References to blocks. One that only snapshots hold has an empty row.
+/// References to blocks. One that only snapshots hold counts no bytes.
 pub const BLOCK_REF: Table<BlockRefKey, BlockRefRow> = Table::new("blockRefTable");
 /// Open blocks, each under its session and under [`OpenBlockKey::of_any_session`].
 pub const OPEN_BLOCK: Table<OpenBlockKey, OpenBlockRow> = Table::new("openBlockTable");
 /// Blocks that await deletion, the oldest first.
 pub const FREED_BLOCK: Table<FreedBlockKey, FreedBlockRow> = Table::queue("freedBlockTable");
+
+/// The use of each block.
+pub const BLOCK: Table<BlockKey, BlockRow> = Table::new(META.name);
+/// The sums of [`BLOCK`].
+pub const GARBAGE: Table<GarbageKey, GarbageTotals> = Table::new(META.name);
+/// The position up to which the blocks of older layouts are in [`BLOCK`].
+pub const BACKFILL: Table<BackfillKey, BackfillRow> = Table::new(META.name);
+/// All trimmed ranges of each block.
+pub const TRIMMED: Table<TrimmedKey, TrimRow> = Table::new(META.name);
+/// Trimmed ranges that await deletion, the oldest first.
+pub const FREED_RANGES: Table<FreedRangesKey, TrimRow> = Table::queue(PACKING_QUEUE.name());
+/// Blocks that await a survey.
+pub const SPARSE_BLOCK: Table<SparseBlockKey, ()> = Table::queue(PACKING_QUEUE.name());
+/// Blocks that get another survey after the deletion of a snapshot.
+pub const PINNED_BLOCK: Table<PinnedBlockKey, ()> = Table::queue(PACKING_QUEUE.name());
+/// Files that await defragmentation.
+pub const FRAGMENTED: Table<FragmentedKey, FragmentedRow> = Table::queue(PACKING_QUEUE.name());
+/// The same files, in the order of their queues.
+pub const FRAGMENTED_DUE: Table<FragmentedDueKey, ()> = Table::queue(PACKING_QUEUE.name());
 
 /// Snapshots.
 pub const SNAPSHOT_INFO: Table<SnapshotKey, SnapshotRow> = Table::new("snapshotInfoTable");

@@ -10,7 +10,7 @@ impl LayoutVersion {
     /// The oldest layout that this software can open. It added bucket ids to keys (docs/adr/0009).
     pub const FIRST: Self = Self(2);
     /// The layout that this software writes: that of the newest [`Feature`].
-    pub const CURRENT: Self = Self(8);
+    pub const CURRENT: Self = Self(9);
 
     /// Returns whether commands of this layout follow the rules of `feature`.
     pub const fn has(self, feature: Feature) -> bool {
@@ -59,6 +59,8 @@ pub enum Feature {
     PosixInheritance,
     /// Only its settings keep an empty implicit directory from removal.
     DirectorySettings,
+    /// Blocks count their garbage, and are trimmed and rewritten.
+    Compaction,
 }
 
 impl Feature {
@@ -76,6 +78,7 @@ impl Feature {
             | Self::LinkBalances
             | Self::PosixInheritance
             | Self::DirectorySettings => 8,
+            Self::Compaction => 9,
         })
     }
 }

@@ -178,6 +178,9 @@ pub const KEYS: &[KeySpec] = &[
     KeySpec::new("ozone.path.deleting.limit.per.task", "20000", Kind::Int, "Maximum number of deleted directories and files handled in one round.").unused(),
     KeySpec::new("ozone.block.deleting.service.interval", "1m", Kind::Duration, "How often freed blocks are handed to the datanodes and deleted there.").above_zero(),
     KeySpec::new("ozone.om.freed.block.grace", "60s", Kind::Duration, "How long a freed block is kept for readers that have cached its location."),
+    KeySpec::new("ozone.om.compaction.enabled", "true", Kind::Bool, "Whether the OM compacts sparse blocks and fragmented files without a request."),
+    KeySpec::new("ozone.om.compaction.delay", "15s", Kind::Duration, "How long a sparse block or a fragmented file waits for compaction, unless space is short."),
+    KeySpec::new("ozone.om.compaction.rate", "64MB", Kind::Size, "Bytes that compaction copies in a second, unless space is short.").above_zero(),
     KeySpec::new("ozone.directory.deleting.service.interval", "1m", Kind::Duration, "How often deleted directories are purged.").unused(),
     KeySpec::new("ozone.snapshot.deleting.service.interval", "30s", Kind::Duration, "How often deleted snapshots are reclaimed.").above_zero(),
 

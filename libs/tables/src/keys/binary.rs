@@ -3,13 +3,13 @@
 use ozone_common::ids::{BlockId, ContainerId, SessionId};
 use ozone_kv::{CodecError, EncodeKey, KeyCodec, Keys};
 use ozone_proto::ids::{BucketId, ObjectId};
-use ozone_proto::namespace::{DirRef, InodeRow};
+use ozone_proto::namespace::{DirRef, InodeRow, Urgency};
 
 use super::part::{Part, binary_keys, select, tagged};
 
 binary_keys! {
     /// An inode of one bucket. The object id alone is no key, because a branch shares object ids with its origin.
-    #[derive(Copy)]
+    #[derive(Copy, PartialOrd, Ord)]
     struct FileId { bucket: BucketId, object: ObjectId }
 
     /// An inode, or with [`BucketId::NONE`] a bucket. The object id comes first, because a file handle has no bucket.
@@ -29,6 +29,27 @@ binary_keys! {
 
     /// A file in the packing queue.
     struct PackingKey tag(&1u64.to_be_bytes()) { file: FileId }
+
+    /// A block's position in the queues of compaction.
+    struct SparseBlockKey tag(&2u64.to_be_bytes()) { urgency: Urgency, queued_ms: u64, block: BlockId }
+
+    /// A file's position in the queues of compaction.
+    struct FragmentedDueKey tag(&3u64.to_be_bytes()) { urgency: Urgency, queued_ms: u64, file: FileId }
+
+    /// A file in the queues of compaction.
+    struct FragmentedKey tag(&4u64.to_be_bytes()) { file: FileId }
+
+    /// A block whose compaction waits for the deletion of a snapshot.
+    struct PinnedBlockKey tag(&5u64.to_be_bytes()) { bucket: BucketId, snapshot: u64, block: BlockId }
+
+    /// The ranges of a block that the command `index` has trimmed.
+    struct FreedRangesKey tag(&6u64.to_be_bytes()) { freed_ms: u64, index: u64, block: BlockId }
+
+    /// A block that is open or referenced.
+    struct BlockKey tag(b"#BLOCK/") { block: BlockId }
+
+    /// A block with trimmed ranges.
+    struct TrimmedKey tag(b"#TRIMMED/") { block: BlockId }
 
     /// The reference of a file to a block.
     struct BlockRefKey {
@@ -143,6 +164,38 @@ impl BlockRefKey {
     /// Returns a cursor that follows all references to a block.
     pub fn cursor_after(block: BlockId) -> Vec<u8> {
         tagged(Self::TAG, (block, u64::MAX))
+    }
+}
+
+impl Part for Urgency {
+    fn write(&self, out: &mut Vec<u8>) {
+        out.push(*self as u8);
+    }
+
+    fn read(bytes: &mut &[u8]) -> Option<Self> {
+        let [number] = <[u8; 1]>::read(bytes)?;
+        Self::try_from(i32::from(number)).ok()
+    }
+}
+
+impl SparseBlockKey {
+    /// Selects one queue, the oldest entry first.
+    pub fn in_queue(urgency: Urgency) -> Keys<Self> {
+        select(urgency)
+    }
+}
+
+impl FragmentedDueKey {
+    /// Selects one queue, the oldest entry first.
+    pub fn in_queue(urgency: Urgency) -> Keys<Self> {
+        select(urgency)
+    }
+}
+
+impl PinnedBlockKey {
+    /// Selects the blocks that wait for a snapshot.
+    pub fn of_snapshot(bucket: BucketId, snapshot: u64) -> Keys<Self> {
+        select((bucket, snapshot))
     }
 }
 

@@ -247,6 +247,8 @@ single_keys! {
     NextIdKey = "#NEXTOBJECTID";
     LastSnapshotKey = "#LASTSNAPSHOT";
     SnapshotCountKey = "#SNAPSHOTS";
+    GarbageKey = "#GARBAGE";
+    BackfillKey = "#BACKFILL";
     PositionKey = "#TRANSACTIONINFO";
     LastCommandKey = "#LASTCOMMAND";
 }
