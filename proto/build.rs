@@ -32,6 +32,9 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     )?;
     tonic_prost_build::configure()
         .bytes(".") // bulk data is shared, never copied
+        // Every request is as large as the largest body.
+        .boxed(".hadoop.ozone.CopyKeyPageRequest.page")
+        .boxed(".ozone.namespace.CopyRangeRequest.page")
         .skip_debug([".ozone.namespace.Secret"])
         .compile_fds(descriptors)?;
     Ok(())

@@ -109,6 +109,16 @@ pub enum ClientError {
 pub type Result<T, E = ClientError> = std::result::Result<T, E>;
 
 impl ClientError {
+    /// Whether the OM has refused to share extents, so that the caller must copy the data. That includes an older OM, and
+    /// a source that changes between the pages of a copy.
+    pub fn cannot_share(&self) -> bool {
+        match self.om_status() {
+            Some(Status::NotSupportedOperation | Status::AtomicWriteConflict) => true,
+            Some(Status::InvalidRequest) => self.to_string().contains("by this version"),
+            _ => false,
+        }
+    }
+
     /// Returns the status if the OM rejected the request.
     pub fn om_status(&self) -> Option<Status> {
         match self {

@@ -10,11 +10,11 @@ use std::sync::atomic::AtomicU64;
 use ozone_common::caller::Caller;
 use ozone_proto::namespace::{
     AllocateBlocksRequest, BatchOutcome, BatchPart, BatchRequest, BlockLocation, BlockSource,
-    CommitRequest, CreateRequest, CreateResponse, DirRef, GetAttrRequest, GetExtentsRequest,
-    GetExtentsResponse, Inode, InodeRef, LinkRequest, LinkResponse, LookupRequest, OpenRequest,
-    ReadDirRequest, ReleaseBlocksRequest, ReleaseRequest, RenameRequest, RenameResponse,
-    ReserveIdsRequest, ReturnDelegationRequest, SetAttrRequest, StatFsRequest, StatFsResponse,
-    UnlinkRequest, UnlinkResponse,
+    CommitRequest, CopyRangeRequest, CopyRangeResponse, CreateRequest, CreateResponse, DirRef,
+    GetAttrRequest, GetExtentsRequest, GetExtentsResponse, Inode, InodeRef, LinkRequest,
+    LinkResponse, LookupRequest, OpenRequest, ReadDirRequest, ReleaseBlocksRequest, ReleaseRequest,
+    RenameRequest, RenameResponse, ReserveIdsRequest, ReturnDelegationRequest, SetAttrRequest,
+    StatFsRequest, StatFsResponse, UnlinkRequest, UnlinkResponse,
 };
 use ozone_proto::namespace::{
     DelegateLocksRequest, GetUsageRequest, LockResponse, QueryLockRequest, QuotaMode,
@@ -322,6 +322,11 @@ impl Namespace {
     /// Adds written extents to a file and returns the updated inode.
     pub async fn commit(&self, request: CommitRequest) -> Result<Inode> {
         complete_inode(call!(self.om, Commit, request)?.inode)
+    }
+
+    /// Shares one page of a file's extents with another file. The reply may count fewer bytes than requested.
+    pub async fn copy_range(&self, request: CopyRangeRequest) -> Result<CopyRangeResponse> {
+        call!(self.om, CopyRange, request)
     }
 
     /// Applies several changes in order, as one command, and returns a separate outcome for each. The OM stops when its

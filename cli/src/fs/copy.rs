@@ -264,18 +264,18 @@ impl Copy {
     async fn file(&self, from: &Item, target: &Item, root: &str) -> Result<()> {
         let source = from.system.read(&from.path, 0).await;
         let source = source.map_err(|error| error.at(&from.text))?;
-        self.write(source, target).await?;
+        let origin = (&*from.system, from.path.as_str());
+        let shared = target.system.share(&target.path, origin, self.overwrite);
+        if !shared.await.map_err(|error| write_error(error, target))? {
+            self.write(source, target).await?;
+        }
         self.finish(from, target, root).await
     }
 
     async fn write(&self, source: Source, target: &Item) -> Result<()> {
         let system = &target.system;
-        match system.write(&target.path, source, self.overwrite).await {
-            Ok(()) => Ok(()),
-            // A file never replaces a directory, even with `-f`.
-            Err(error) if error.is_already_exists() => Err(FsError::exists(&target.text)),
-            Err(error) => Err(error.at(&target.text)),
-        }
+        let written = system.write(&target.path, source, self.overwrite).await;
+        written.map_err(|error| write_error(error, target))
     }
 
     /// Completes a copy: preserves the attributes and removes the source, if requested. `root` is the path of the source
@@ -325,6 +325,15 @@ impl Copy {
         }
         let renamed = from.system.rename(&from.path, &target.path).await;
         renamed.map_err(|error| error.at(&from.text))
+    }
+}
+
+fn write_error(error: BackendError, target: &Item) -> FsError {
+    // A file never replaces a directory, even with `-f`.
+    if error.is_already_exists() {
+        FsError::exists(&target.text)
+    } else {
+        error.at(&target.text)
     }
 }
 

@@ -148,6 +148,27 @@ impl FileSystem {
         }
     }
 
+    /// Like [`write`](Self::write), with the extents of a file in the same cluster. Returns false if the data must be copied.
+    pub(super) async fn share(
+        &self,
+        path: &str,
+        (system, from): (&Self, &str),
+        overwrite: bool,
+    ) -> Outcome<bool> {
+        let (Self::Cluster(source), Self::Cluster(target)) = (system, self) else {
+            return Ok(false);
+        };
+        if source.ofs.client().config().om != target.ofs.client().config().om {
+            return Ok(false);
+        }
+        let new = NewFile {
+            overwrite,
+            replication: None,
+        };
+        let (from, to) = (source.path(from)?, target.path(path)?);
+        Ok(target.ofs.share(&from, &to, new).await?)
+    }
+
     /// Creates a directory and any missing ancestors.
     pub(super) async fn mkdirs(&self, path: &str) -> Outcome<()> {
         match self {

@@ -166,6 +166,11 @@ impl FileReader {
         })
     }
 
+    /// Returns the location of the file.
+    pub fn location(&self) -> Result<InodeRef> {
+        location_of(&self.shared.state.lock().inode).cloned()
+    }
+
     /// Returns the cached file size in bytes.
     pub fn size(&self) -> u64 {
         self.shared.state.lock().size().unwrap_or(0)

@@ -1,10 +1,10 @@
-//! Copies that read and write the data. The OM shares no blocks between a GDPR bucket and an ordinary one.
+//! Copies that read and write the data, where the OM [cannot share](ClientError::cannot_share) the blocks.
 
 use std::ops::Range;
 
 use ozone_proto::bucket::GDPR_FLAG;
 use ozone_proto::hdds::KeyValue;
-use ozone_proto::om::{KeyInfo, Status};
+use ozone_proto::om::KeyInfo;
 
 use super::multipart::CopyFrom;
 use super::s3::{ETAG, S3Key};
@@ -14,11 +14,6 @@ use crate::{ClientError, Result};
 
 /// Bytes per read of the source.
 const STEP: u64 = 4 << 20;
-
-/// Whether the OM has refused `CopyKey` because the destination cannot share the blocks.
-pub(super) fn cannot_share(error: &ClientError) -> bool {
-    error.om_status() == Some(Status::NotSupportedOperation)
-}
 
 impl Objects {
     /// Like [`copy_object`](Self::copy_object), with new blocks.

@@ -11,7 +11,6 @@ use ozone_proto::om::{
     MultipartUploadListPartsResponse, Part, PutObjectTaggingRequest, Status,
 };
 
-use super::data_copy::cannot_share;
 use super::s3::{S3Key, pairs};
 use super::upload::Upload;
 use super::{KeyName, Objects, call, call_until_resolved};
@@ -111,7 +110,7 @@ impl Objects {
         };
         match self.copy_key(request).await {
             Ok(copied) => Ok((copied.modification_time(), copied.etag().to_owned())),
-            Err(error) if cannot_share(&error) => Box::pin(self.copy_data(from, to, key)).await,
+            Err(error) if error.cannot_share() => Box::pin(self.copy_data(from, to, key)).await,
             Err(error) => Err(error),
         }
     }
@@ -133,14 +132,26 @@ impl Objects {
         };
         match self.copy_key(request).await {
             Ok(copied) => Ok(copied.modification_time()),
-            Err(error) if cannot_share(&error) => {
+            Err(error) if error.cannot_share() => {
                 Box::pin(self.copy_part_data((from, range), to, part)).await
             }
             Err(error) => Err(error),
         }
     }
 
+    /// Prefers a single command, which a writer of the source cannot disturb.
     async fn copy_key(&self, request: CopyKeyRequest) -> Result<CopyKeyResponse> {
+        if !request.source.key_name.starts_with(".snapshot/") {
+            match self.copy_at_once(request.clone()).await {
+                // The source may be too fragmented. Any other cause recurs below.
+                Err(error) if error.om_status() == Some(Status::InvalidRequest) => {}
+                outcome => return outcome,
+            }
+        }
+        Box::pin(self.copy_by_pages(request)).await
+    }
+
+    async fn copy_at_once(&self, request: CopyKeyRequest) -> Result<CopyKeyResponse> {
         call_until_resolved!(self, CopyKey, CopyKey, request)
     }
 

@@ -11,7 +11,7 @@ use super::error::{OfsError, Result};
 use super::path::{Level, OfsPath};
 use super::{Ofs, key_name};
 use crate::namespace::{dir_of, location_of};
-use crate::objects::NewKey;
+use crate::objects::{NewCopy, NewKey};
 use crate::{FileWriter, Session};
 
 /// Options for a new file.
@@ -43,6 +43,34 @@ impl Ofs {
         source: impl AsyncRead + Unpin,
         new: NewFile,
     ) -> Result<u64> {
+        self.check_target(path, &new).await?;
+        let key = path.key();
+        let options = NewKey {
+            replication: new.replication,
+            if_absent: !new.overwrite,
+            ..Default::default()
+        };
+        let objects = self.client.objects();
+        Ok(objects
+            .put_key(key_name(path, &key), source, options)
+            .await?)
+    }
+
+    /// Like [`create`](Self::create), with the extents of the file `from`. Returns false, and changes nothing, if the
+    /// caller has to read and write the data instead.
+    pub async fn share(&self, from: &OfsPath, to: &OfsPath, new: NewFile) -> Result<bool> {
+        self.check_target(to, &new).await?;
+        let options = NewCopy {
+            replication: new.replication,
+            if_absent: !new.overwrite,
+            with_metadata: false,
+        };
+        let (source, target) = (from.key(), to.key());
+        let (from, to) = (key_name(from, &source), key_name(to, &target));
+        Ok(self.client.objects().share_key(from, to, options).await?)
+    }
+
+    async fn check_target(&self, path: &OfsPath, new: &NewFile) -> Result<()> {
         if path.level() != Level::Key {
             return Err(OfsError::Refused(
                 "Cannot create file under root or volume.",
@@ -58,16 +86,7 @@ impl Ofs {
                 false => {}
             }
         }
-        let key = path.key();
-        let options = NewKey {
-            replication: new.replication,
-            if_absent: !new.overwrite,
-            ..Default::default()
-        };
-        let objects = self.client.objects();
-        Ok(objects
-            .put_key(key_name(path, &key), source, options)
-            .await?)
+        Ok(())
     }
 
     /// Opens a file for appending.

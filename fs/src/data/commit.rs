@@ -114,6 +114,34 @@ impl Committer {
         Ok(())
     }
 
+    /// Commits the first page of a copy into `inode`, and returns its length in bytes.
+    pub(crate) async fn copy_page(
+        &self,
+        inode: &Inode,
+        copy: &wire::CopyRangeRequest,
+    ) -> Result<u64> {
+        self.queue.drain().await?;
+        let session = self.sessions.ensure_open().await?.id();
+        self.locks.check(inode.id)?;
+        let issued = inode.request_epoch();
+        let call = |location| {
+            self.sessions
+                .namespace()
+                .copy_range(wire::CopyRangeRequest {
+                    target: Some(location),
+                    session,
+                    ..copy.clone()
+                })
+        };
+        let reply = self.requests.call_with_location(inode, call).await?;
+        if let Some(found) = reply.inode {
+            inode.update_from_change(found, issued);
+            // Another client may have written too.
+            inode.set_cached(None);
+        }
+        Ok(reply.copied)
+    }
+
     pub(super) async fn send_commit(
         &self,
         inode: &Inode,

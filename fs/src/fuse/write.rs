@@ -1,4 +1,4 @@
-//! Decodes WRITE, and chooses between the synchronous path and a task.
+//! Decodes WRITE, and chooses between the synchronous path and a task. Also serves COPY_FILE_RANGE.
 
 use std::time::Instant;
 
@@ -8,6 +8,10 @@ use fuser::{FileHandle, LockOwner, OpenFlags, ReplyWrite, Request, WriteFlags};
 use crate::cache::write_buffer::request::Write;
 use crate::fuse::convert::caller_of;
 use crate::fuse::{Fuse, reply};
+use crate::vfs::arguments::FileRange;
+
+/// Longest copy of one request, in bytes. The reply counts them in 32 bits.
+const MAX_COPY: u64 = 1 << 31;
 
 pub(super) fn decode(
     fh: FileHandle,
@@ -31,6 +35,26 @@ pub(super) fn decode(
 }
 
 impl Fuse {
+    /// Copies from a handle and an offset.
+    pub(super) fn copy_range(
+        &self,
+        req: &Request,
+        from: (u64, u64),
+        (ino, mut to): (fuser::INodeNo, FileRange),
+        reply: ReplyWrite,
+    ) {
+        to.length = to.length.min(MAX_COPY);
+        let (vfs, caller) = (self.vfs.clone(), caller_of(req));
+        let work = async move { vfs.copy_range(&caller, from, to).await };
+        self.run(
+            req,
+            ("copy_file_range", ino.0),
+            reply,
+            work,
+            |reply, copied| reply.written(u32::try_from(copied).unwrap_or(u32::MAX)),
+        );
+    }
+
     /// Buffers `data` on this thread if possible. Only a write that has to wait is copied for a task.
     pub(super) fn write_file(
         &self,

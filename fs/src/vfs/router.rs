@@ -34,6 +34,9 @@ use crate::vfs::snapshot::SnapshotTree;
 use crate::vfs::tree::Tree;
 use crate::wire::{DirRef, XAttr};
 
+/// Shortest copy that shares extents, in bytes. Sharing waits for the OM, while write-back buffers a small file.
+const MIN_SHARED_COPY: u64 = 1 << 20;
+
 /// The owner of an inode number or a handle.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum TreeKind {
@@ -423,6 +426,22 @@ impl Vfs {
     ) -> Result<()> {
         let kind = TreeKind::of_handle(range.handle);
         route!(self, kind, |tree| tree.fallocate(caller, range, mode).await)
+    }
+
+    /// Shares the extents of the file `handle` from `offset` on with the range `to`, and returns the number of bytes. After
+    /// EOPNOTSUPP the kernel copies the data, as an upload to an object store needs for its digest.
+    pub(crate) async fn copy_range(
+        &self,
+        caller: &Caller,
+        (handle, offset): (u64, u64),
+        to: FileRange,
+    ) -> Result<u64> {
+        if to.length < MIN_SHARED_COPY || TreeKind::of_handle(to.handle) != TreeKind::Live {
+            return Err(Errno::EOPNOTSUPP.into());
+        }
+        let kind = TreeKind::of_handle(handle);
+        let source = route!(self, kind, |tree| Box::pin(tree.copy_source(handle)).await)?;
+        Box::pin(self.trees.live.copy_range(caller, (source, offset), to)).await
     }
 
     /// Returns the offset for lseek(2) with SEEK_DATA or SEEK_HOLE.

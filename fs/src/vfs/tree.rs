@@ -14,7 +14,7 @@ use crate::kernel::entries::LookupReply;
 use crate::vfs::arguments::{Changes, FileRange, NewNode, Target};
 use crate::vfs::listing::Sink;
 use crate::vfs::resource::Resource;
-use crate::wire::{DirRef, XAttr};
+use crate::wire::{DirRef, InodeRef, XAttr};
 
 /// One kind of tree in the mount. It receives only its own inode numbers, directories and handles.
 ///
@@ -52,6 +52,9 @@ pub(super) trait Tree {
     async fn read(&self, handle: u64, offset: u64, len: usize) -> Result<Bytes>;
 
     async fn seek(&self, handle: u64, offset: u64, whence: i32) -> Result<u64>;
+
+    /// Returns the location at which the OM has, or is about to get from the write-back queue, all content of the file.
+    async fn copy_source(&self, handle: u64) -> Result<InodeRef>;
 
     async fn release(&self, handle: u64) -> Result<()>;
 

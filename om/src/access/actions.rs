@@ -22,7 +22,7 @@ const ON_BUCKETS: &str = "\
     putbucketwebsite putencryptionconfiguration putintelligenttieringconfiguration putinventoryconfiguration \
     putlifecycleconfiguration putmetricsconfiguration putreplicationconfiguration";
 
-pub(super) const READ_TAGS: &str = "getobjecttagging";
+pub(crate) const READ_TAGS: &str = "getobjecttagging";
 pub(super) const WRITE_TAGS: &str = "putobjecttagging";
 
 /// The kind of resource to which an action applies.

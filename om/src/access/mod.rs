@@ -22,6 +22,7 @@ mod views;
 use ozone_proto::namespace::BucketRow;
 use ozone_proto::om::Status;
 
+pub(crate) use self::actions::READ_TAGS;
 use self::decision::Ground;
 use self::place::Place;
 pub(crate) use self::views::{AsOf, Remembered, Visible};

@@ -5,6 +5,7 @@
 
 pub mod admin;
 pub mod bucket;
+mod copy;
 pub mod credentials;
 pub mod inode;
 pub mod key;
@@ -41,6 +42,8 @@ registry! {
         CommitMultiPartUploadRequest => CommitMultiPartUploadResponse,
         CompleteMultiPartUploadRequest => CompleteMultiPartUploadResponse,
         CopyKey => CopyKey,
+        CopyKeyPage => CopyKeyPage,
+        CopyRange => CopyRange,
         CorrectUsage => CorrectUsage,
         Create => Create,
         CreateBucketRequest => CreateBucketResponse,

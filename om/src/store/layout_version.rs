@@ -59,6 +59,8 @@ pub enum Feature {
     PosixInheritance,
     /// Only its settings keep an empty implicit directory from removal.
     DirectorySettings,
+    /// Copies share extents by pages and out of snapshots, and have the redundancy of their target.
+    SharedCopies,
     /// Blocks count their garbage, and are trimmed and rewritten.
     Compaction,
 }
@@ -78,7 +80,7 @@ impl Feature {
             | Self::LinkBalances
             | Self::PosixInheritance
             | Self::DirectorySettings => 8,
-            Self::Compaction => 9,
+            Self::Compaction | Self::SharedCopies => 9,
         })
     }
 }

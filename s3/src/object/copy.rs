@@ -1,4 +1,4 @@
-//! CopyObject. The OM makes both keys refer to the same blocks, so no data is copied.
+//! CopyObject. The OM makes both keys refer to the same blocks where it can.
 
 use http::header::{IF_MATCH, IF_NONE_MATCH};
 use ozone_client::Objects;
@@ -35,7 +35,7 @@ macro_rules! source_conditions {
 }
 pub(crate) use source_conditions;
 
-/// Returns the bucket and key of a copy source. Rejects versions, snapshots and access points.
+/// Returns the bucket and key of a copy source. Rejects versions and access points.
 pub(crate) fn source(source: &CopySource) -> S3Result<(&str, &str)> {
     match source {
         CopySource::Bucket {
@@ -44,13 +44,7 @@ pub(crate) fn source(source: &CopySource) -> S3Result<(&str, &str)> {
             version_id,
         } => {
             reject_versions(version_id.as_deref().map(str::to_owned).as_ref())?;
-            match key.starts_with(names::SNAPSHOT_PREFIX) {
-                false => Ok((bucket, key)),
-                true => Err(s3_error!(
-                    NotImplemented,
-                    "copying from a snapshot is not implemented: download the object and upload it again"
-                )),
-            }
+            Ok((bucket, key))
         }
         _ => Err(s3_error!(
             NotImplemented,

@@ -1,10 +1,10 @@
-//! `ozone sh key cp` and `rewrite`, which read a whole key.
+//! `ozone sh key cp`, which shares the blocks of a key where it can, and `rewrite`.
 
 use std::io;
 
 use futures::{StreamExt, TryStreamExt, stream};
 use ozone_client::Client;
-use ozone_client::objects::{KeyName, NewKey};
+use ozone_client::objects::{KeyName, NewCopy, NewKey};
 use tokio_util::io::StreamReader;
 
 use super::Target;
@@ -20,7 +20,7 @@ pub(crate) struct Cp {
     /// [o3://HOST[:PORT]/]VOLUME/BUCKET
     #[arg(value_name = "URI")]
     uri: String,
-    /// The key to copy
+    /// The key to copy, or .snapshot/NAME/KEY
     from: String,
     /// The new key
     to: String,
@@ -73,13 +73,16 @@ impl Cp {
             ..NewKey::default()
         };
         let client = shell.client(&address).await?;
-        store(
-            client,
-            Content::open(client, from, self.from.clone()).await?,
-            to,
-            new,
-        )
-        .await
+        let content = Content::open(client, from, self.from.clone()).await?;
+        let copy = NewCopy {
+            replication: new.replication,
+            if_absent: false,
+            with_metadata: true,
+        };
+        if client.objects().share_key(from, to, copy).await? {
+            return Ok(());
+        }
+        store(client, content, to, new).await
     }
 }
 

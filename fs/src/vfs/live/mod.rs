@@ -37,7 +37,7 @@ use crate::vfs::live::open::Opener;
 use crate::vfs::live::remove::Remover;
 use crate::vfs::resource::Resource;
 use crate::vfs::tree::Tree;
-use crate::wire::{DirRef, XAttr};
+use crate::wire::{DirRef, InodeRef, XAttr};
 
 /// Passes each call to the component that serves it.
 pub(crate) struct LiveTree {
@@ -76,6 +76,18 @@ impl LiveTree {
             creator: creator.clone(),
             remover: remover.clone(),
         }
+    }
+}
+
+impl LiveTree {
+    /// Replaces the range `to` by the content of a file in any tree, from the given offset. Returns the number of bytes.
+    pub(super) async fn copy_range(
+        &self,
+        caller: &Caller,
+        from: (InodeRef, u64),
+        to: FileRange,
+    ) -> Result<u64> {
+        self.io.copy_range(caller, from, to).await
     }
 }
 
@@ -260,6 +272,10 @@ impl Tree for LiveTree {
 
     async fn write(&self, caller: &Caller, write: Write, data: Bytes) -> Result<()> {
         self.io.write(caller, write, data).await
+    }
+
+    async fn copy_source(&self, handle: u64) -> Result<InodeRef> {
+        self.io.copy_source(handle).await
     }
 
     async fn fallocate(&self, caller: &Caller, range: FileRange, mode: i32) -> Result<()> {

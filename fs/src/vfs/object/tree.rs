@@ -19,7 +19,7 @@ use crate::vfs::listing::Sink;
 use crate::vfs::object::{ObjectTree, read};
 use crate::vfs::resource::Resource;
 use crate::vfs::tree::Tree;
-use crate::wire::{DirRef, XAttr};
+use crate::wire::{DirRef, InodeRef, XAttr};
 
 impl Tree for ObjectTree {
     type Dir = ObjectPath;
@@ -112,6 +112,13 @@ impl Tree for ObjectTree {
             libc::SEEK_DATA => Ok(offset),
             libc::SEEK_HOLE => Ok(size),
             _ => Err(Errno::EINVAL.into()),
+        }
+    }
+
+    async fn copy_source(&self, handle: u64) -> Result<InodeRef> {
+        match &*self.objects.handle(handle)? {
+            Handle::Reading(reader, ..) => Ok(reader.location()?),
+            Handle::Writing(_) | Handle::Directory(..) => Err(Errno::EOPNOTSUPP.into()),
         }
     }
 

@@ -222,6 +222,13 @@ impl Tree for SnapshotTree {
         }
     }
 
+    async fn copy_source(&self, handle: u64) -> Result<wire::InodeRef> {
+        match self.resource(self.snapshots.handle(handle)?.node.attr().ino)? {
+            Resource::File(location) => Ok(location),
+            _ => Err(Errno::EISDIR.into()),
+        }
+    }
+
     async fn release(&self, handle: u64) -> Result<()> {
         self.snapshots.close(handle);
         Ok(())

@@ -107,6 +107,18 @@ pub(super) fn item_count(request: &CommitRequest) -> usize {
 }
 
 pub fn apply(request: &CommitRequest, apply: &mut Apply<'_>) -> Result<CommitResponse> {
+    write(request, apply, |apply, file, extents| {
+        let writer = Some(request.session);
+        store_with_limit(apply, file, extents, CommitRequest::MAX_INLINE, writer)
+    })
+}
+
+/// Changes the file as the request says. `store` admits the extents, like [`store_extents`].
+pub(crate) fn write(
+    request: &CommitRequest,
+    apply: &mut Apply<'_>,
+    store: impl FnOnce(&mut Apply<'_>, FileId, &[Extent]) -> Result<Vec<Extent>>,
+) -> Result<CommitResponse> {
     let (location, dir) = namespace::ref_of(request.r#ref.as_ref())?;
     bucket_layout::of(dir).check_filesystem()?;
     check_session(apply, request.session)?;
@@ -135,13 +147,7 @@ pub fn apply(request: &CommitRequest, apply: &mut Apply<'_>) -> Result<CommitRes
     let size = limits::file_size(request.size)?;
     let file = FileId::of(dir, &row);
     let extents = positioned(request, row.size);
-    let extents = store_with_limit(
-        apply,
-        file,
-        &extents,
-        CommitRequest::MAX_INLINE,
-        Some(request.session),
-    )?;
+    let extents = store(apply, file, &extents)?;
     let reach = extents.iter().map(extents::end).max().unwrap_or(0);
     packing_queue::add(apply, dir, &location.name, &row, &extents)?;
     let holes = request

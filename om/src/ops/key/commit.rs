@@ -140,9 +140,25 @@ pub fn put(
     args: &KeyArgs,
     root: &DirRef,
     path: &[&[u8]],
-    mut row: InodeRow,
+    row: InodeRow,
     apply: &mut Apply<'_>,
 ) -> Result<()> {
+    let (dir, row) = publish(args, root, path, row, apply)?;
+    let name = path[path.len() - 1];
+    // This command has written the whole map, so its own limits bound the read.
+    let file = FileId::of(&dir, &row);
+    let (extents, _) = file_map::read(apply, file, &row, 0, u64::MAX, usize::MAX)?;
+    packing_queue::add(apply, &dir, name, &row, &extents)
+}
+
+/// Like [`put`], but does not queue the file for packing. Returns its directory and its final row.
+pub(crate) fn publish(
+    args: &KeyArgs,
+    root: &DirRef,
+    path: &[&[u8]],
+    mut row: InodeRow,
+    apply: &mut Apply<'_>,
+) -> Result<(DirRef, InodeRow)> {
     let dir = create_parents(apply, root, path, args)?;
     let name = path[path.len() - 1];
     let old = namespace::child(apply, &dir, name)?;
@@ -200,10 +216,7 @@ pub fn put(
         unlink::drop_name(apply, &dir, name, old, args.holders.as_ref())?;
     }
     insert_entry(apply, &dir, name, &row)?;
-    // This command has written the whole map, so its own limits bound the read.
-    let file = FileId::of(&dir, &row);
-    let (extents, _) = file_map::read(apply, file, &row, 0, u64::MAX, usize::MAX)?;
-    packing_queue::add(apply, &dir, name, &row, &extents)
+    Ok((dir, row))
 }
 
 /// Keeps the rights of an overwritten key, except set-uid and set-gid, which were granted to the old content.

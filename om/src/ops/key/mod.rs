@@ -1,7 +1,6 @@
 //! Operations of the object interface, which names a file by its key.
 
 pub mod commit;
-pub mod copy;
 pub mod create;
 pub mod delete;
 pub(crate) mod delete_many;

@@ -9,19 +9,19 @@ pub(crate) mod write;
 
 use ozone_proto::hdds::KeyValue;
 use ozone_proto::namespace::{
-    DirRef, InodeKind, InodeRow, MultipartRow, PartRow, PartRun, UploadedParts,
+    DirRef, Extent, InodeKind, InodeRow, MultipartRow, PartRow, PartRun, UploadedParts,
 };
 use ozone_proto::om::{
-    KeyArgs, MultipartCommitUploadPartRequest, MultipartCommitUploadPartResponse,
+    CopyKeyRequest, KeyArgs, MultipartCommitUploadPartRequest, MultipartCommitUploadPartResponse,
     MultipartInfoInitiateRequest, MultipartInfoInitiateResponse, MultipartUploadAbortRequest,
     MultipartUploadAbortResponse, MultipartUploadCompleteRequest, MultipartUploadCompleteResponse,
     Part, Status,
 };
 use ozone_tables::{FileId, PartKey, UploadKey};
 
+use super::copy::page::{self, MAX_EXTENTS};
 use super::inode::commit::{check_session, store_extents};
 use super::key::commit::{put, with_content};
-use super::key::copy::{MAX_EXTENTS, share_extents};
 use super::key::create::{check_path, new_inode};
 use crate::error::{OmError, Result, refuse};
 use crate::state::apply::Apply;
@@ -29,6 +29,7 @@ use crate::state::content::etag;
 use crate::state::namespace::{self, ROW_VERSION, key_path, unlink};
 use crate::state::reads::uploads::find;
 use crate::state::{limits, usage};
+use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -38,6 +39,10 @@ pub const MAX_PARTS: u32 = 10_000;
 pub const MIN_PART: u64 = 5 << 20;
 /// Maximum bytes of a part's ETag. The end of an upload reads the rows of all its parts.
 const MAX_ETAG: usize = 128;
+/// The weight, in extents and inline KiB, up to which a copied part is no more fragmented than an uploaded one.
+const LIGHT_PART: u64 = 2;
+/// Maximum weight of all heavier copied parts of an upload. One command must be able to complete it.
+const MAX_COPIED_WEIGHT: u64 = MAX_EXTENTS as u64 / 2;
 
 /// An upload with its table key and the root of its bucket.
 struct Upload {
@@ -66,6 +71,7 @@ pub fn initiate(
         volume: bucket.volume.clone(),
         bucket: bucket.name.clone(),
         exact_acl: args.exact_acl(),
+        copied_weight: 0,
     };
     let key = UploadKey::new(&bucket.volume, &bucket.name, &args.key_name, &id);
     apply.put(tables::MULTIPART_INFO, &key, &row);
@@ -113,23 +119,40 @@ pub fn commit_part(
     })
 }
 
-/// Stores a range of a file as a part. Without a length, the range extends to the end of the file.
-pub fn put_copy(
-    args: &KeyArgs,
-    (file, source): (FileId, &InodeRow),
-    (from, length): (u64, Option<u64>),
+/// Stores a range of `source` as a part. Without a length, the range extends to the end of the file. `share` returns the
+/// stored extents of the range for the part.
+pub(crate) fn put_copy(
+    request: &CopyKeyRequest,
+    source: &InodeRow,
     apply: &mut Apply<'_>,
+    share: impl FnOnce(&mut Apply<'_>, (u64, u64), FileId) -> Result<Vec<Extent>>,
 ) -> Result<()> {
-    let upload = upload(args, apply)?;
+    let (args, from, length) = (&request.key_args, request.offset(), request.length);
+    let mut upload = upload(args, apply)?;
     let to = length.map_or(source.size, |length| from.saturating_add(length));
     if from > to || to > source.size {
         return Err(refuse::invalid("the range is not within the source"));
     }
     let mut inode = part_inode(&upload, apply)?;
-    inode.replication = source.replication;
-    let target = FileId::of(&upload.root, &inode);
-    let extents = share_extents(apply, (file, source), (from, to), (target, 0))?;
+    let extents = share(apply, (from, to), FileId::of(&upload.root, &inode))?;
+    page::match_redundancy(apply, source, &mut inode, &extents)?;
+    add_weight(&mut upload, &extents, apply)?;
     put_part(&upload, args, (inode, to - from, extents), apply)
+}
+
+/// Refuses to share the extents of a part if the upload could then not be completed.
+fn add_weight(upload: &mut Upload, extents: &[Extent], apply: &mut Apply<'_>) -> Result<()> {
+    let inline: u64 = extents.iter().map(page::inline_length).sum();
+    let weight = extents.len() as u64 + inline.div_ceil(1024);
+    if weight <= LIGHT_PART || !apply.command.layout.has(Feature::SharedCopies) {
+        return Ok(());
+    }
+    upload.row.copied_weight += weight;
+    if upload.row.copied_weight > MAX_COPIED_WEIGHT {
+        return Err(page::cannot_share("the upload has too many extents"));
+    }
+    apply.put(tables::MULTIPART_INFO, &upload.key, &upload.row);
+    Ok(())
 }
 
 fn part_inode(upload: &Upload, apply: &mut Apply<'_>) -> Result<InodeRow> {
@@ -158,7 +181,7 @@ fn stored_digest(metadata: &[KeyValue]) -> String {
 fn put_part(
     upload: &Upload,
     args: &KeyArgs,
-    (inode, size, extents): (InodeRow, u64, Vec<ozone_proto::namespace::Extent>),
+    (inode, size, extents): (InodeRow, u64, Vec<Extent>),
     apply: &mut Apply<'_>,
 ) -> Result<()> {
     let number = args.multipart_number();
@@ -224,9 +247,9 @@ pub fn complete(
     let (mut size, mut extents) = (0u64, Vec::new());
     for part in &parts {
         let inode = part.inode.clone().unwrap_or_default();
-        // Copied parts have the replication of their source.
+        // Parts that were copied under an older layout have the replication of their source.
         new.replication = inode.replication;
-        extents.extend(share_extents(
+        extents.extend(page::share_all(
             apply,
             (FileId::of(&upload.root, &inode), &inode),
             (0, inode.size),

@@ -9,6 +9,7 @@ use ozone_proto::om::{OmRequest, OmResponse};
 use crate::error::{OmError, Result};
 use crate::leader::Leader;
 use crate::leader::pending_unlinks::PendingUnlink;
+use crate::state::principal::Principal;
 
 /// Appends the OM's own commands to the Raft log. All methods that propose fail once the tenure has ended.
 #[async_trait]
@@ -45,19 +46,31 @@ pub(crate) struct Serve<'a> {
 pub(crate) struct Prepare<'a> {
     pub(crate) leader: &'a Leader,
     pub(crate) proposer: &'a dyn Proposer,
+    request: &'a OmRequest,
     session: u64,
     pending_unlinks: Vec<PendingUnlink<'a>>,
 }
 
 impl<'a> Prepare<'a> {
     /// `session` is the caller's session, or 0.
-    pub(crate) fn new(leader: &'a Leader, proposer: &'a dyn Proposer, session: u64) -> Self {
+    pub(crate) fn new(
+        leader: &'a Leader,
+        proposer: &'a dyn Proposer,
+        request: &'a OmRequest,
+        session: u64,
+    ) -> Self {
         Self {
             leader,
             proposer,
+            request,
             session,
             pending_unlinks: Vec::new(),
         }
+    }
+
+    /// Returns the caller, or `None` if its rights are not checked.
+    pub(crate) fn principal(&self) -> Option<Principal> {
+        Principal::of(self.request)
     }
 
     /// Records that the caller's session has the inode open, unless the session has ended.

@@ -264,9 +264,9 @@ impl Runner {
             self.send_invalidations(&mut response, session, &[]).await;
             return Ok(response);
         }
+        let mut preparation = Prepare::new(&self.leader, self, request, session);
         let mut request = request.clone();
         self.resolve_names(&mut request).await?;
-        let mut preparation = Prepare::new(&self.leader, self, session);
         if let Some(body) = &mut request.body {
             disk_space::check(self.leader.group.is_out_of_space(), body)?;
             checks::check_size(body)?;

@@ -84,6 +84,7 @@ pub fn drop_name(
         inode: Some(row.clone()),
         sessions: keep_for.clone(),
         linkable: false,
+        copy_of: None,
         death,
     };
     let key = InodeKey::new(volume, bucket, row.id());

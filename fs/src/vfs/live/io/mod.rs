@@ -1,5 +1,6 @@
 //! The calls on an open file: read, write, fsync and close.
 
+mod copy;
 mod fallocate;
 
 use std::sync::Arc;

@@ -1,35 +1,28 @@
-//! CopyKey: creates a key that shares the source's blocks. Only inline data is copied. A copy onto itself keeps the
-//! content and updates the metadata.
+//! CopyKey: copies a live key in one command. A copy onto itself keeps the content and updates the metadata.
 
-use ozone_proto::namespace::extent::Source;
-use ozone_proto::namespace::{Extent, InodeKind, InodeRow};
-use ozone_proto::om::{CopyKeyRequest, CopyKeyResponse, KeyArgs, OzoneAclInfo, Status};
+use ozone_proto::namespace::{DirRef, InodeRow};
+use ozone_proto::om::{CopyKeyRequest, CopyKeyResponse, KeyArgs, OzoneAclInfo};
 use ozone_tables::FileId;
 
-use super::commit::{put, with_content};
-use super::create::{check_path, new_inode};
+use super::page;
 use crate::access::new_objects;
 use crate::access::privileged_attributes::Owner;
 use crate::access::rights::{Access, NeedVisitor, Right};
-use crate::error::{OmError, Result, refuse};
-use crate::ops::inode::commit::store_copied_extents;
+use crate::error::Result;
+use crate::ops::key::commit::{put, with_content};
+use crate::ops::key::create::{check_path, new_inode};
 use crate::ops::multipart;
 use crate::ops::operation::{
     ContentAccess, LeaseEffects, Operation, Prepare, RowBound, Space, Visitor, WriteOperation,
     visit_key,
 };
 use crate::state::apply::Apply;
-use crate::state::content::{etag, extents, fencing, file_map};
-use crate::state::limits;
+use crate::state::content::{etag, fencing};
 use crate::state::namespace::{self, StoredInode, key_path};
 use crate::state::target::Target;
+use crate::state::{limits, snapshots};
 use crate::store::layout_version::LayoutVersion;
 use crate::store::rows::Rows;
-
-/// Maximum number of extents that one command copies.
-pub const MAX_EXTENTS: usize = 50_000;
-/// Maximum inline bytes that one command copies. Packing soon moves a file's inline data to blocks.
-const MAX_COPIED: usize = 64 << 20;
 
 impl Operation for CopyKeyRequest {
     type Reply = CopyKeyResponse;
@@ -98,17 +91,14 @@ impl WriteOperation for CopyKeyRequest {
     }
 }
 
-pub fn apply(request: &CopyKeyRequest, apply: &mut Apply<'_>) -> Result<CopyKeyResponse> {
+fn apply(request: &CopyKeyRequest, apply: &mut Apply<'_>) -> Result<CopyKeyResponse> {
     let (from, to) = (&request.source, &request.key_args);
     let (file, source) = source(from, apply)?;
-    let modification_time = u64::try_from(apply.time_ms()).ok();
     if to.multipart_upload_id.is_some() {
-        let range = (request.offset(), request.length);
-        multipart::put_copy(to, (file, &source.row), range, apply)?;
-        return Ok(CopyKeyResponse {
-            modification_time,
-            etag: None,
-        });
+        multipart::put_copy(request, &source.row, apply, |apply, range, part| {
+            page::share_all(apply, (file, &source.row), range, (part, 0))
+        })?;
+        return Ok(reply(None, apply));
     }
     // An ACL for another user's key makes the copy a new key of the caller.
     let takes_over =
@@ -118,10 +108,20 @@ pub fn apply(request: &CopyKeyRequest, apply: &mut Apply<'_>) -> Result<CopyKeyR
     } else {
         copy(request, (file, &source.row), apply)?
     };
-    Ok(CopyKeyResponse {
-        modification_time,
-        etag: Some(etag),
-    })
+    Ok(reply(Some(etag), apply))
+}
+
+/// Returns the reply for a complete copy. A part has no `etag`.
+pub(super) fn reply(etag: Option<String>, apply: &Apply<'_>) -> CopyKeyResponse {
+    CopyKeyResponse {
+        modification_time: u64::try_from(apply.time_ms()).ok(),
+        etag,
+    }
+}
+
+/// Whether the source is a key below `.snapshot`. [`super::snapshot`] checks the rights on such a key.
+pub(super) fn is_from_snapshot(request: &CopyKeyRequest) -> bool {
+    snapshots::reads::split(&request.source.key_name).is_some()
 }
 
 fn is_same(a: &KeyArgs, b: &KeyArgs, rows: &impl Rows) -> Result<bool> {
@@ -133,15 +133,12 @@ fn is_same(a: &KeyArgs, b: &KeyArgs, rows: &impl Rows) -> Result<bool> {
 }
 
 /// Resolves the source file and checks its preconditions.
-fn source(args: &KeyArgs, rows: &Apply<'_>) -> Result<(FileId, StoredInode)> {
+pub(super) fn source(args: &KeyArgs, rows: &Apply<'_>) -> Result<(FileId, StoredInode)> {
     let bucket = namespace::bucket(rows, &args.volume_name, &args.bucket_name)?;
     let root = namespace::bucket_root(&bucket);
     let found = key_path::resolve(rows, &root, &args.key_name)?;
     let (_, _, found) = found.ok_or_else(|| key_path::not_found(&args.key_name))?;
-    if namespace::kind(&found.row) != InodeKind::File {
-        let message = "only a file can be copied";
-        return Err(OmError::refused(Status::NotAFile, message));
-    }
+    page::check_file(&found.row)?;
     etag::check_conditions(args, Some(&found.row))?;
     Ok((FileId::of(&root, &found.row), found))
 }
@@ -190,64 +187,41 @@ fn update_metadata(
     Ok(etag::of(&row))
 }
 
+/// Returns the root of the target's bucket, and the inode of the copy without content.
+pub(super) fn new_key(
+    request: &CopyKeyRequest,
+    source: &InodeRow,
+    apply: &mut Apply<'_>,
+) -> Result<(DirRef, InodeRow)> {
+    let args = &request.key_args;
+    let bucket = namespace::bucket(apply, &args.volume_name, &args.bucket_name)?;
+    let root = namespace::bucket_root(&bucket);
+    check_path(apply, &root, &key_path::split(&root, &args.key_name)?)?;
+    if !request.replace_tags() && !source.tags.is_empty() {
+        if !is_from_snapshot(request) {
+            new_objects::check_tag_source(apply, &request.source)?;
+        }
+        new_objects::check_tagging(apply, args)?;
+    }
+    let mut new = new_inode(args, &bucket, apply)?;
+    attributes(request, source, &mut new);
+    new.uploaded = etag::parts(source);
+    Ok((root, new))
+}
+
 fn copy(
     request: &CopyKeyRequest,
     (file, source): (FileId, &InodeRow),
     apply: &mut Apply<'_>,
 ) -> Result<String> {
     let args = &request.key_args;
-    let bucket = namespace::bucket(apply, &args.volume_name, &args.bucket_name)?;
-    let root = namespace::bucket_root(&bucket);
-    let path = key_path::split(&root, &args.key_name)?;
-    check_path(apply, &root, &path)?;
-    if !request.replace_tags() && !source.tags.is_empty() {
-        new_objects::check_tag_source(apply, &request.source)?;
-        new_objects::check_tagging(apply, args)?;
-    }
-    let mut new = new_inode(args, &bucket, apply)?;
-    // Shared blocks keep their replication.
-    new.replication = source.replication;
-    attributes(request, source, &mut new);
-    new.uploaded = etag::parts(source);
+    let (root, mut new) = new_key(request, source, apply)?;
     let target = FileId::of(&root, &new);
-    let extents = share_extents(apply, (file, source), (0, source.size), (target, 0))?;
+    let extents = page::share_all(apply, (file, source), (0, source.size), (target, 0))?;
+    page::match_redundancy(apply, source, &mut new, &extents)?;
     let row = with_content(args, new, (source.size, extents), &root, apply)?;
     let etag = etag::of(&row);
+    let path = key_path::split(&root, &args.key_name)?;
     put(args, &root, &path, row, apply)?;
     Ok(etag)
-}
-
-/// Returns the source's extents in `[from, to)`, shifted to offset `at`. Copies their inline data to `target`.
-pub fn share_extents(
-    apply: &mut Apply<'_>,
-    (file, source): (FileId, &InodeRow),
-    (from, to): (u64, u64),
-    (target, at): (FileId, u64),
-) -> Result<Vec<Extent>> {
-    let (found, more) = file_map::read(apply, file, source, from, to, MAX_EXTENTS)?;
-    if more {
-        let message = format!("cannot copy a key with more than {MAX_EXTENTS} extents");
-        return Err(refuse::invalid(message));
-    }
-    let mut copied = Vec::with_capacity(found.len());
-    for extent in &found {
-        let Some(mut extent) = extents::clip(extent, from, to) else {
-            continue;
-        };
-        let length = usize::try_from(extent.length).unwrap_or(usize::MAX);
-        if let Some(Source::Inline(inline)) = &mut extent.source {
-            let total = &apply.command.copied_bytes;
-            total.update(|bytes| bytes.saturating_add(length));
-            if total.get() > MAX_COPIED {
-                return Err(refuse::invalid(format!(
-                    "cannot copy over {MAX_COPIED} bytes of inline data: store the data in blocks, or retry after packing"
-                )));
-            }
-            inline.data = file_map::inline_bytes(&*apply, file, inline, length)?;
-            inline.offset = 0;
-        }
-        extent.file_offset = (extent.file_offset - from).saturating_add(at);
-        copied.push(extent);
-    }
-    store_copied_extents(apply, target, &copied)
 }

@@ -1,0 +1,247 @@
+//! CopyKeyPage: copies a key of any fragmentation, also out of a snapshot, with one command for each page.
+//!
+//! The last page publishes the key. Until then the copy is *staged*: it is an orphan of the caller's session, and is
+//! reclaimed when the session releases it or ends.
+
+use ozone_common::ids::SessionId;
+use ozone_proto::ids::ObjectId;
+use ozone_proto::namespace::{DirRef, InodeRow, OrphanRow, SourcePage, SourceVersion};
+use ozone_proto::om::{
+    CopyKeyPageRequest, CopyKeyPageResponse, CopyKeyRequest, OzoneAclInfo, Status,
+};
+use ozone_tables::{FileId, InodeKey, SessionOrphanKey};
+
+use super::key::{self, is_from_snapshot};
+use super::{page, snapshot};
+use crate::access::new_objects;
+use crate::access::privileged_attributes::Owner;
+use crate::access::rights::{Access, NeedVisitor};
+use crate::error::{OmError, Result, refuse};
+use crate::leader::Leader;
+use crate::ops::inode::commit::{check_session, store_copied_extents};
+use crate::ops::key::commit::{publish, with_content};
+use crate::ops::multipart;
+use crate::ops::operation::{
+    ContentAccess, LeaseEffects, Operation, Prepare, RowBound, Space, Visitor, WriteOperation,
+};
+use crate::state::apply::Apply;
+use crate::state::content::{etag, packing_queue};
+use crate::state::namespace::unlink::NEVER_LINKED;
+use crate::state::namespace::{ROW_VERSION, key_path};
+use crate::store::layout_version::{Feature, LayoutVersion};
+use crate::tables;
+
+impl Operation for CopyKeyPageRequest {
+    type Reply = CopyKeyPageResponse;
+
+    fn access(&self) -> Access<'_> {
+        self.copy.access()
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        self.copy.targets(visit);
+    }
+
+    fn needs(&self, visit: NeedVisitor<'_>) {
+        if is_from_snapshot(&self.copy) {
+            new_objects::key_needs(&self.copy.key_args, visit);
+        } else {
+            self.copy.needs(visit);
+        }
+    }
+
+    fn row_bound(&self) -> RowBound {
+        self.copy.row_bound()
+    }
+
+    fn content_access(&self) -> Option<ContentAccess<'_>> {
+        if is_from_snapshot(&self.copy) {
+            ContentAccess::of_condition(&self.copy.key_args)
+        } else {
+            self.copy.content_access()
+        }
+    }
+}
+
+impl WriteOperation for CopyKeyPageRequest {
+    fn space(&self) -> Space {
+        Space::Takes
+    }
+
+    fn acls_mut(&mut self) -> &mut [OzoneAclInfo] {
+        self.copy.acls_mut()
+    }
+
+    fn since_layout(&self) -> LayoutVersion {
+        Feature::SharedCopies.layout()
+    }
+
+    fn restrict(&mut self, owner: &Owner<'_>) -> Result<()> {
+        self.copy.restrict(owner)
+    }
+
+    fn validate(&self) -> Result<()> {
+        self.copy.validate()
+    }
+
+    async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
+        self.page = None;
+        if is_from_snapshot(&self.copy) {
+            let page = snapshot::page_of_key(ctx, &self.copy, source_range(&self.copy));
+            self.page = Some(Box::pin(page).await?.into());
+        }
+        self.copy.prepare(ctx).await
+    }
+
+    fn lease_effects(&self) -> LeaseEffects {
+        LeaseEffects::METADATA
+    }
+
+    fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
+        let copy = &self.copy;
+        let mut page = if is_from_snapshot(copy) {
+            snapshot::still_pinned(self.page.as_deref(), ctx)?
+        } else {
+            let (file, found) = key::source(&copy.source, ctx)?;
+            page::read(ctx, (file, &found.row), source_range(copy))?
+        };
+        let source = page.inode.take().unwrap_or_default();
+        if copy.key_args.multipart_upload_id.is_some() {
+            put_part(copy, (&page, &source), ctx)
+        } else {
+            append(self, (&page, &source), ctx)
+        }
+    }
+
+    fn register_opens(&self, reply: &Self::Reply, leader: &Leader) {
+        if let Some(staged) = reply.staged {
+            let session = self.copy.key_args.session();
+            leader.open_files.opened(session, staged);
+        }
+    }
+}
+
+fn source_range(copy: &CopyKeyRequest) -> (u64, u64) {
+    let from = copy.offset();
+    (from, from.saturating_add(copy.length.unwrap_or(u64::MAX)))
+}
+
+fn done(etag: Option<String>, apply: &Apply<'_>) -> CopyKeyPageResponse {
+    CopyKeyPageResponse {
+        done: Some(key::reply(etag, apply)),
+        ..Default::default()
+    }
+}
+
+fn put_part(
+    copy: &CopyKeyRequest,
+    (page, source): (&SourcePage, &InodeRow),
+    apply: &mut Apply<'_>,
+) -> Result<CopyKeyPageResponse> {
+    multipart::put_copy(copy, source, apply, |apply, range, part| {
+        if page.end < range.1 {
+            return Err(page::cannot_share("the part has too many extents"));
+        }
+        let shared = page::extents_for(page, range, (part.bucket, 0))?;
+        store_copied_extents(apply, part, &shared)
+    })?;
+    Ok(done(None, apply))
+}
+
+/// Adds the page to the copy, and then stages or publishes it.
+fn append(
+    request: &CopyKeyPageRequest,
+    (page, source): (&SourcePage, &InodeRow),
+    apply: &mut Apply<'_>,
+) -> Result<CopyKeyPageResponse> {
+    let (args, from) = (&request.copy.key_args, request.copy.offset());
+    let version = SourceVersion {
+        bucket_id: page.bucket_id,
+        object_id: source.object_id,
+        data_version: source.data_version,
+        size: source.size,
+    };
+    let (root, mut new) = key::new_key(&request.copy, source, apply)?;
+    if from > 0 || request.staged.is_some() {
+        resume(request, version, (&root, &mut new), apply)?;
+    }
+    let file = FileId::of(&root, &new);
+    let shared = page::extents_for(page, (from, page.end), (file.bucket, from))?;
+    page::match_redundancy(apply, source, &mut new, &shared)?;
+    let shared = store_copied_extents(apply, file, &shared)?;
+    let row = with_content(args, new, (page.end, shared.clone()), &root, apply)?;
+    let path = key_path::split(&root, &args.key_name)?;
+    let name = path[path.len() - 1];
+    packing_queue::add(apply, &root, name, &row, &shared)?;
+    if page.end < source.size {
+        stage(args.session(), version, (&root, row), apply)?;
+        return Ok(CopyKeyPageResponse {
+            done: None,
+            staged: Some(file.object.0),
+            offset: Some(page.end),
+        });
+    }
+    let (dir, row) = publish(args, &root, &path, row, apply)?;
+    packing_queue::update_location(apply, &dir, name, &row)?;
+    Ok(done(Some(etag::of(&row)), apply))
+}
+
+/// Stores an incomplete copy as an orphan of `session`.
+fn stage(
+    session: u64,
+    version: SourceVersion,
+    (root, row): (&DirRef, InodeRow),
+    apply: &mut Apply<'_>,
+) -> Result<()> {
+    if session == 0 {
+        return Err(refuse::session(session));
+    }
+    check_session(apply, session)?;
+    let key = InodeKey::of(root, row.id());
+    let held = SessionOrphanKey::of(SessionId(session), FileId::of(root, &row));
+    let orphan = OrphanRow {
+        version: ROW_VERSION,
+        volume_id: root.volume_id,
+        bucket_id: root.bucket_id,
+        inode: Some(InodeRow { nlink: 0, ..row }),
+        sessions: vec![session],
+        death: NEVER_LINKED,
+        copy_of: Some(version),
+        ..Default::default()
+    };
+    apply.put(tables::ORPHAN, &key, &orphan);
+    apply.put(tables::SESSION_ORPHAN, &held, &key);
+    Ok(())
+}
+
+/// Moves the id and the map of the staged copy to `new`. Refuses to mix two versions of the source.
+fn resume(
+    request: &CopyKeyPageRequest,
+    version: SourceVersion,
+    (root, new): (&DirRef, &mut InodeRow),
+    apply: &mut Apply<'_>,
+) -> Result<()> {
+    let session = request.copy.key_args.session();
+    check_session(apply, session)?;
+    let key = InodeKey::of(root, ObjectId(request.staged()));
+    let staged = tables::ORPHAN
+        .get(apply, &key)?
+        .filter(|orphan| orphan.sessions == [session] && orphan.copy_of == Some(version))
+        .and_then(|orphan| orphan.inode)
+        // A commit or a truncation leaves a stamp.
+        .filter(|row| row.content_stamp.is_none() && row.size == request.copy.offset())
+        .filter(|row| row.replication == new.replication);
+    let Some(staged) = staged else {
+        let key = &request.copy.source.key_name;
+        let message = format!("{key} or its incomplete copy has changed: start the copy again");
+        return Err(OmError::refused(Status::AtomicWriteConflict, message));
+    };
+    let held = SessionOrphanKey::of(SessionId(session), FileId::of(root, &staged));
+    apply.delete(tables::ORPHAN, &key);
+    apply.delete(tables::SESSION_ORPHAN, &held);
+    new.object_id = staged.object_id;
+    new.extents = staged.extents;
+    new.extents_in_table = staged.extents_in_table;
+    new.allocated = staged.allocated;
+    Ok(())
+}

@@ -1,0 +1,10 @@
+//! Copies that share the extents of their source (docs/adr/0027). Only inline data is stored again.
+//!
+//! Invariant: a command shares only ranges that a live file or an existing snapshot needs when the command is applied.
+//! No such range has been freed.
+
+mod key;
+mod key_page;
+pub(crate) mod page;
+mod range;
+mod snapshot;
