@@ -163,6 +163,9 @@ fn main() -> ExitCode {
     };
     sets.append(&mut args.sets);
     args.sets = sets;
+    if let Err(error) = ozone_common::descriptors::raise_limit() {
+        eprintln!("cannot raise the limit on open files: {error}: set it with `ulimit -n`");
+    }
     let runtime = match tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()

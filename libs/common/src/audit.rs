@@ -3,10 +3,8 @@
 //! A thread writes the lines, so a slow or full disk delays no request. Lines that do not fit into its queue are lost, and
 //! the next line that is written says how many.
 
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, Write};
+use std::io;
 use std::net::IpAddr;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -17,6 +15,7 @@ use time::OffsetDateTime;
 
 use crate::config::{Config, ConfigError};
 use crate::metric;
+use crate::rotating_file::RotatingFile;
 
 const DIR_KEY: &str = "ozone.audit.dir";
 /// Lines that wait for the disk.
@@ -119,12 +118,11 @@ impl AuditLog {
         let path = config
             .get_dir(DIR_KEY)?
             .join(format!("{service}-audit-{port}.log"));
-        let mut files = Files {
-            path: path.clone(),
-            max_bytes: config.get_size("ozone.audit.file.size")?,
-            count: config.get_int("ozone.audit.file.count")?,
-            current: None,
-        };
+        let mut files = RotatingFile::new(
+            path.clone(),
+            config.get_size("ozone.audit.file.size")?,
+            config.get_int("ozone.audit.file.count")?,
+        );
         let json = config
             .get_str("ozone.audit.format")?
             .eq_ignore_ascii_case("JSON");
@@ -191,7 +189,12 @@ fn count_lost(lost: &AtomicU64, lines: u64) {
     metrics::counter!(metric::AUDIT_LOST_LINES).increment(lines);
 }
 
-fn write_lines(mut files: Files, queue: &Receiver<String>, format: Format, lost: &AtomicU64) {
+fn write_lines(
+    mut files: RotatingFile,
+    queue: &Receiver<String>,
+    format: Format,
+    lost: &AtomicU64,
+) {
     let mut is_failing = false;
     while let Ok(first) = queue.recv() {
         let lines: Vec<_> = [first]
@@ -213,65 +216,16 @@ fn write_lines(mut files: Files, queue: &Receiver<String>, format: Format, lost:
             Err(_) => count_lost(lost, lines.len() as u64),
         }
         if let (Err(error), false) = (&written, is_failing) {
-            tracing::error!(%error, path = %files.path.display(), "cannot write the audit log: its lines are lost");
+            tracing::error!(%error, path = %files.path().display(), "cannot write the audit log: its lines are lost");
         }
         is_failing = written.is_err();
     }
 }
 
-/// The file `path`, and its predecessors `path.1`, `path.2`, … from new to old.
-struct Files {
-    path: PathBuf,
-    max_bytes: u64,
-    /// The number of files, with the current one.
-    count: u64,
-    /// The open file and its length. `None` after a failure.
-    current: Option<(File, u64)>,
-}
-
-impl Files {
-    fn open(&self) -> io::Result<(File, u64)> {
-        self.path.parent().map(fs::create_dir_all).transpose()?;
-        let file = OpenOptions::new()
-            .create(true)
-            .append(true)
-            .mode(0o600)
-            .open(&self.path)?;
-        let length = file.metadata()?.len();
-        Ok((file, length))
-    }
-
-    fn rotate(&self) -> io::Result<()> {
-        let name = |age: u64| match age {
-            0 => self.path.clone(),
-            _ => self.path.with_extension(format!("log.{age}")),
-        };
-        let free = (1..self.count).find(|age| !name(*age).exists());
-        match free.unwrap_or(self.count.saturating_sub(1)) {
-            0 => fs::remove_file(&self.path),
-            oldest => (1..=oldest)
-                .rev()
-                .try_for_each(|age| fs::rename(name(age - 1), name(age))),
-        }
-    }
-
-    fn append(&mut self, text: &str) -> io::Result<()> {
-        let (mut file, mut length) = self.current.take().map_or_else(|| self.open(), Ok)?;
-        if length >= self.max_bytes {
-            self.rotate()?;
-            (file, length) = self.open()?;
-        }
-        if let Err(error) = file.write_all(text.as_bytes()) {
-            // Half a line would spoil the next one.
-            return file.set_len(length).and(Err(error));
-        }
-        self.current = Some((file, length + text.len() as u64));
-        Ok(())
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     const FORMAT: Format = Format {
@@ -279,13 +233,8 @@ mod tests {
         json: false,
     };
 
-    fn files(dir: &std::path::Path) -> Files {
-        Files {
-            path: dir.join("om.log"),
-            max_bytes: 2,
-            count: 3,
-            current: None,
-        }
+    fn files(dir: &std::path::Path) -> RotatingFile {
+        RotatingFile::new(dir.join("om.log"), 2, 3)
     }
 
     #[test]

@@ -68,6 +68,8 @@ impl NetListener for TcpListener {
     async fn accept(&self) -> io::Result<(BoxStream, SocketAddr)> {
         let (stream, peer) = TcpListener::accept(self).await?;
         stream.set_nodelay(true)?;
+        // Otherwise the idle connection of a host that has vanished keeps its descriptor forever.
+        rustix::net::sockopt::set_socket_keepalive(&stream, true)?;
         Ok((Box::new(stream), peer))
     }
 

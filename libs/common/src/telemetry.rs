@@ -12,6 +12,12 @@ use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::writer::BoxMakeWriter;
 
+use crate::rotating_file::RotatingFile;
+
+/// The size at which a log file is rotated, and the number of files that are kept.
+const LOG_FILE_BYTES: u64 = 16 << 20;
+const LOG_FILE_COUNT: u64 = 4;
+
 /// The environment variable that sets the log level (`INFO`), or levels per module
 /// (`info,ozone_om=debug`).
 pub const LOG_LEVEL_ENV: &str = "OZONE_LOGLEVEL";
@@ -39,7 +45,7 @@ pub enum LogFormat {
 #[derive(Debug, Clone, Default)]
 pub struct LogOptions {
     pub format: LogFormat,
-    /// File to append to; `None` for standard error.
+    /// File to append to and rotate; `None` for standard error.
     pub file: Option<PathBuf>,
     /// Used if the environment sets no level. Defaults to [`DEFAULT_LEVEL`].
     pub level: Option<String>,
@@ -135,10 +141,11 @@ fn writer(options: &LogOptions) -> Result<BoxMakeWriter, TelemetryError> {
         return Ok(BoxMakeWriter::new(std::io::stderr));
     };
     let opened = OpenOptions::new().create(true).append(true).open(path);
-    let file = opened.map_err(|source| TelemetryError::LogFile {
+    opened.map_err(|source| TelemetryError::LogFile {
         path: path.clone(),
         source,
     })?;
+    let file = RotatingFile::new(path.clone(), LOG_FILE_BYTES, LOG_FILE_COUNT);
     Ok(BoxMakeWriter::new(Mutex::new(file)))
 }
 
@@ -162,6 +169,32 @@ mod tests {
         assert_eq!(line["message"], "slow");
         assert_eq!(line["span"]["request_id"], "r-17");
         assert!(init_logging(&options).is_err());
+    }
+
+    #[test]
+    fn a_full_log_file_is_rotated() {
+        use std::io::Write;
+
+        use tracing_subscriber::fmt::MakeWriter;
+
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("om.log");
+        std::fs::File::create(&path)
+            .unwrap()
+            .set_len(LOG_FILE_BYTES)
+            .unwrap();
+        let options = LogOptions {
+            format: LogFormat::Text,
+            file: Some(path.clone()),
+            level: None,
+        };
+        writer(&options)
+            .unwrap()
+            .make_writer()
+            .write_all(b"new")
+            .unwrap();
+        assert_eq!(std::fs::metadata(path).unwrap().len(), 3);
+        assert!(dir.path().join("om.log.1").exists());
     }
 
     #[test]
