@@ -120,12 +120,14 @@ pub struct RaftOptions {
     pub propose_timeout: Duration,
     /// Size of a log segment. Segments are preallocated.
     pub segment_bytes: u64,
-    /// Number of applied entries between flushes of the state machine. A flush allows the log to be purged; `None`
-    /// keeps the whole log.
+    /// Number of applied entries between flushes of the state machine. A flush allows the log to be purged.
     pub flush_after_entries: Option<u64>,
     /// Number of flushed entries to retain, so that a briefly absent member catches up from the log instead of a
     /// snapshot.
     pub retain_entries: u64,
+    /// Size at which the state machine is flushed and the log purged, however few entries it has. `None` never purges,
+    /// for a state machine without checkpoints.
+    pub max_log_bytes: Option<u64>,
     /// Size of the cache of recent entries, used for replication and apply.
     pub cache_bytes: usize,
     /// Whether the leader sends entries again that a member has acknowledged and lost, as after a restore of a backup.
@@ -161,6 +163,7 @@ impl Default for RaftOptions {
             segment_bytes: 8 << 20,
             flush_after_entries: Some(50_000),
             retain_entries: 20_000,
+            max_log_bytes: Some(256 << 20),
             cache_bytes: 4 << 20,
             resend_lost_entries: false,
             disk: Arc::new(RealDisk),

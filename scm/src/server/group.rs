@@ -40,6 +40,7 @@ pub(super) async fn open(
         options: RaftOptions {
             disk: options.disk.clone(),
             segment_bytes: options.config.get_size("ozone.scm.ha.ratis.segment.size")?,
+            max_log_bytes: Some(options.config.get_size("ozone.scm.ha.ratis.log.max.size")?),
             ..RaftOptions::service(options.config.get_int("ozone.scm.ha.ratis.log.purge.gap")?)
         },
     };

@@ -15,7 +15,7 @@ use openraft::storage::{ApplyResponder, EntryResponder, RaftSnapshotBuilder, Raf
 use openraft::{EntryPayload, OptionalSend};
 use parking_lot::Mutex;
 use prost::Message;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 pub(crate) use self::checksums::Scan;
 use self::checksums::Scans;
@@ -107,6 +107,7 @@ struct Shared {
     rebuilding: AtomicBool,
     /// How often the state was replaced.
     generation: AtomicU64,
+    flush_done: Notify,
 }
 
 /// Implements openraft's state machine traits on top of a [`StateMachine`].
@@ -156,6 +157,7 @@ impl Adapter {
             files,
             rebuilding: AtomicBool::new(false),
             generation: AtomicU64::new(0),
+            flush_done: Notify::new(),
         })))
     }
 
@@ -202,6 +204,12 @@ impl Adapter {
             Ok(shared.durable_position())
         })
         .await
+    }
+
+    /// Waits for a flush since the last call, and returns the last durable entry. Supports one caller.
+    pub(crate) async fn next_flush(&self) -> Option<LogId> {
+        self.0.flush_done.notified().await;
+        self.0.durable_position().applied
     }
 
     /// Runs `call` on the apply thread.
@@ -293,6 +301,7 @@ impl Shared {
             files.save(FLUSHED, &position);
         }
         self.progress.lock().flushed = Some(position);
+        self.flush_done.notify_one();
     }
 
     fn apply(

@@ -18,6 +18,7 @@ const INTERVAL: Duration = Duration::from_millis(500);
 #[derive(Default)]
 pub(super) struct DiskSpace {
     dirs: Vec<PathBuf>,
+    available: parking_lot::Mutex<Option<u64>>,
     full: AtomicBool,
     impaired: AtomicBool,
     /// Whether this leader has no quorum without the followers whose disks are full.
@@ -38,7 +39,13 @@ impl DiskSpace {
         self.impaired.load(Ordering::SeqCst)
     }
 
+    /// Returns the free bytes of the fullest disk. `None` before the first check, and outside of a service.
+    pub(super) fn available(&self) -> Option<u64> {
+        *self.available.lock()
+    }
+
     fn record(&self, available: u64) {
+        *self.available.lock() = Some(available);
         let full = available < DISK_RESERVE;
         let impaired = full || (self.is_impaired() && available < 2 * DISK_RESERVE);
         self.impaired.store(impaired, Ordering::SeqCst);

@@ -10,6 +10,7 @@ mod handover;
 mod membership;
 mod open;
 mod report;
+mod retention;
 mod scrub;
 mod service;
 mod status;

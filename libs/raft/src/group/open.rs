@@ -13,12 +13,12 @@ use tokio::sync::watch;
 use super::consistency::LogAndState;
 use super::damage::Damage;
 use super::disk_space::DiskSpace;
-use super::{Barriers, Group, Leadership, Raft, VoteHoldoff, fatal, status};
+use super::{Barriers, Group, Leadership, Raft, VoteHoldoff, fatal, retention, status};
 use crate::apply::{Adapter, PositionFiles};
 use crate::checkpoint::CheckpointDir;
 use crate::error::io_error;
 use crate::log::{Flushers, LogOptions, LogStore};
-use crate::net::{Connections, Network};
+use crate::net::{Connections, Network, StreamResets};
 use crate::types::{MemberId, Types};
 use crate::{
     GroupConfig, MemberInfo, RaftError, RaftOptions, Result, StateMachine, StateMachineError,
@@ -56,7 +56,8 @@ fn core_config(group: &GroupConfig) -> Result<Config> {
         // The commit index is not persisted, so a restarted leader must win a new election.
         enable_leader_restore: Some(false),
         snapshot_policy: snapshots.map_or(SnapshotPolicy::Never, SnapshotPolicy::LogsSinceLast),
-        max_in_snapshot_log_to_keep: group.options.retain_entries,
+        // `retention` requests all purges.
+        max_in_snapshot_log_to_keep: u64::MAX,
         replication_lag_threshold: u64::MAX >> 1,
         max_payload_entries: 4096,
         backoff: "20ms 50ms 100ms ...500ms".to_owned(),
@@ -167,7 +168,9 @@ impl Group {
         let pristine = log.is_pristine() && adapter.position().applied.is_none();
         let before = log.vote().filter(|vote| vote.committed);
         let led_by = before.map(|vote| vote.leader_id.voted_for);
+        let resets = StreamResets::default();
         let network = Network {
+            resets: resets.clone(),
             group: config.group_id,
             me,
             connections: connections.clone(),
@@ -219,6 +222,7 @@ impl Group {
             space,
             tasks: tasks.into(),
         });
+        retention::start(&group, resets);
         if sole_voter {
             group.wait_until_leading().await?;
         }

@@ -140,6 +140,11 @@ impl Group {
         last.saturating_sub(reached.min().unwrap_or(last))
     }
 
+    /// Returns the size of this member's log, without preallocated space.
+    pub fn log_bytes(&self) -> u64 {
+        self.log.bytes()
+    }
+
     /// Returns the cause if the group has failed on this member; see [`RaftError::Fatal`].
     pub fn fault(&self) -> Option<String> {
         fault(&self.raft.metrics().borrow_watched())

@@ -130,6 +130,15 @@ impl Segment {
         self.offsets.read().last().copied().unwrap_or(FILE_HEADER)
     }
 
+    /// Returns the index of the entry that contains `offset`, or the first index for an offset in the header.
+    pub(super) fn index_at(&self, offset: u64) -> u64 {
+        let started = self
+            .offsets
+            .read()
+            .partition_point(|start| *start <= offset);
+        self.first + started.saturating_sub(1) as u64
+    }
+
     /// Records the end offsets of newly written entries.
     pub(super) fn extend(&self, ends: &[u64]) {
         let mut offsets = self.offsets.write();

@@ -171,6 +171,28 @@ impl LogStore {
         self.0.state.lock().last
     }
 
+    /// Returns the size of all segments, without preallocated space.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.0
+            .segments
+            .read()
+            .iter()
+            .map(|segment| segment.end())
+            .sum()
+    }
+
+    /// Returns the index of the entry in which the newest `bytes` begin, or 0 if the log is smaller.
+    pub(crate) fn start_of_newest(&self, mut bytes: u64) -> u64 {
+        for segment in self.0.segments.read().iter().rev() {
+            let end = segment.end();
+            if bytes <= end {
+                return segment.index_at(end - bytes);
+            }
+            bytes -= end;
+        }
+        0
+    }
+
     /// Returns whether the log has never stored a vote or an entry.
     pub(crate) fn is_pristine(&self) -> bool {
         let state = self.0.state.lock();

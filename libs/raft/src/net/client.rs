@@ -21,6 +21,7 @@ use parking_lot::Mutex;
 use tonic::transport::Channel;
 use uuid::Uuid;
 
+use super::StreamResets;
 use crate::apply::Snapshot;
 use crate::config::{MemberInfo, Peer};
 use crate::connect::Connect;
@@ -91,6 +92,7 @@ pub(crate) struct Network {
     pub(crate) group: Uuid,
     pub(crate) me: MemberId,
     pub(crate) connections: Arc<Connections>,
+    pub(crate) resets: StreamResets,
 }
 
 impl RaftNetworkFactory<Types> for Network {
@@ -107,6 +109,7 @@ impl RaftNetworkFactory<Types> for Network {
                 address: node.address.clone(),
             },
             connections: self.connections.clone(),
+            resets: self.resets.clone(),
         }
     }
 }
@@ -119,6 +122,7 @@ pub(crate) struct PeerClient {
     target: MemberId,
     peer: Peer,
     connections: Arc<Connections>,
+    resets: StreamResets,
 }
 
 fn unreachable(cause: &(impl std::error::Error + 'static)) -> RpcError {
@@ -190,7 +194,11 @@ impl PeerClient {
         let Some(first) = input.next().await else {
             return Ok(futures::stream::empty().boxed());
         };
-        let input = futures::stream::iter([first]).chain(input);
+        // The transport may poll the requests after the call has failed, when their entries may have been purged.
+        let (calling, call_ended) = tokio::sync::oneshot::channel::<()>();
+        let input = futures::stream::iter([first])
+            .chain(input)
+            .take_until(call_ended);
         let (group, to) = (self.group.clone(), self.to.clone());
         let requests = input.map(move |rpc| append_request(group.clone(), to.clone(), &rpc));
         let mut client = self.client()?;
@@ -202,7 +210,21 @@ impl PeerClient {
                 .map_err(|e| unreachable(&e))
                 .and_then(|r| read_reply(r).map_err(|e| unreachable(&e)))
         });
-        Ok(results.boxed())
+        let reset = Box::pin(self.resets.clone().wait(self.target));
+        let open = (results, reset, calling);
+        let until_reset = futures::stream::unfold(Some(open), |open| async move {
+            let (mut results, mut reset, calling) = open?;
+            let result = tokio::select! {
+                biased;
+                () = &mut reset => {
+                    let cause = std::io::Error::other("the member lags by more than the log retains");
+                    return Some((Err(unreachable(&cause)), None));
+                }
+                result = results.next() => result?,
+            };
+            Some((result, Some((results, reset, calling))))
+        });
+        Ok(until_reset.fuse().boxed())
     }
 }
 

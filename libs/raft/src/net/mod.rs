@@ -1,7 +1,9 @@
 //! The Raft transport. All groups share one service and one connection per peer process.
 
 mod client;
+mod resets;
 mod server;
 
 pub(crate) use client::{Client, Connections, Network};
+pub(crate) use resets::StreamResets;
 pub use server::{RaftService, RaftServiceServer};

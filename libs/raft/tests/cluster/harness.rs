@@ -65,7 +65,7 @@ impl Running {
 pub(crate) struct Member {
     pub(crate) peer: Peer,
     dir: PathBuf,
-    disk: Arc<FaultyDisk>,
+    pub(crate) disk: Arc<FaultyDisk>,
     pub(crate) running: Option<Running>,
 }
 

@@ -5,6 +5,7 @@
 mod harness;
 mod machine;
 mod missing_data;
+mod retention;
 mod service;
 
 use std::sync::Arc;
