@@ -280,6 +280,9 @@ impl Endpoint {
             }
         };
         metrics::counter!(metric::DATANODE_HEARTBEATS).increment(1);
+        if node.containers.has_forgotten_changes(self.seen_changes) {
+            self.full_report_at = None;
+        }
         self.seen_changes = changes;
         self.seen_failures = failures;
         if full_report {

@@ -1,6 +1,7 @@
 //! Sends requests to the OM on behalf of the user that made the system call.
 
 use std::future::Future;
+use std::hash::Hash;
 
 use dashmap::DashMap;
 use nix::errno::Errno;
@@ -9,6 +10,16 @@ use ozone_common::caller::{group_name, user_name};
 
 use crate::errno::{FsError, Result};
 use crate::host::caller::Caller;
+
+/// Maximum number of entries in each cache. Containers with user namespaces bring ever new ids.
+const MAX_CACHED: usize = 10_000;
+
+fn remember<K: Eq + Hash, V>(cache: &DashMap<K, V>, key: K, value: V) {
+    if cache.len() >= MAX_CACHED {
+        cache.clear();
+    }
+    cache.insert(key, value);
+}
 
 /// Caches clients by uid and gid, and user names by uid.
 pub(crate) struct Callers {
@@ -38,7 +49,7 @@ impl Callers {
         // The lookup may block on a directory service.
         let name = tokio::task::spawn_blocking(move || user_name(uid)).await;
         let name = name.unwrap_or_else(|_| uid.to_string());
-        self.names.insert(uid, name.clone());
+        remember(&self.names, uid, name.clone());
         name
     }
 
@@ -49,7 +60,7 @@ impl Callers {
             return cached.value().clone();
         }
         let namespace = self.namespace_of(caller, vec![caller.gid]).await;
-        self.cached.insert(key, namespace.clone());
+        remember(&self.cached, key, namespace.clone());
         namespace
     }
 
@@ -63,7 +74,7 @@ impl Callers {
             Some(identity) => self.client.as_caller(identity).objects().clone(),
             None => self.client.objects().clone(),
         };
-        self.objects.insert(key, objects.clone());
+        remember(&self.objects, key, objects.clone());
         objects
     }
 

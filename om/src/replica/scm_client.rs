@@ -35,6 +35,8 @@ use crate::state::principal::Principal;
 
 /// How long a container's location is cached.
 const LOCATION_TTL: Duration = Duration::from_secs(30);
+/// Number of cached locations at which the older half is evicted.
+const MAX_LOCATIONS: usize = 32_768;
 /// How long to wait for SCM before falling back to expired cache entries.
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(2);
 /// Retry interval while SCM is still collecting container reports.
@@ -300,9 +302,13 @@ impl Blocks {
     }
 
     fn cache_location(&self, container: u64, pipeline: Pipeline) {
-        self.locations
-            .lock()
-            .insert(container, (self.clock.monotonic(), pipeline));
+        let mut locations = self.locations.lock();
+        if locations.len() >= MAX_LOCATIONS {
+            let mut by_age: Vec<_> = locations.iter().map(|(id, (at, _))| (*at, *id)).collect();
+            let median = *by_age.select_nth_unstable(MAX_LOCATIONS / 2).1;
+            locations.retain(|id, (at, _)| (*at, *id) >= median);
+        }
+        locations.insert(container, (self.clock.monotonic(), pipeline));
     }
 
     /// Returns the locations of the blocks of `extents`, with read tokens. `fresh` forces a request to SCM.

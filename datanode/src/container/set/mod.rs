@@ -53,11 +53,16 @@ impl IdLocks {
     }
 }
 
+/// Number of containers whose latest change is remembered.
+const MAX_CHANGES: usize = 16_384;
+
 /// A change counter, and its value at the latest change of each container.
 #[derive(Debug, Default)]
 struct Changes {
     count: u64,
     last: HashMap<i64, u64>,
+    /// The changes up to this value were dropped from `last`.
+    forgotten: u64,
 }
 
 impl ContainerSet {
@@ -220,7 +225,17 @@ impl ContainerSet {
         changes.count += 1;
         let count = changes.count;
         changes.last.insert(id, count);
+        if changes.last.len() > MAX_CHANGES {
+            let forgotten = count - MAX_CHANGES as u64 / 2;
+            changes.last.retain(|_, at| *at > forgotten);
+            changes.forgotten = forgotten;
+        }
         self.wake.send_replace(count);
+    }
+
+    /// Whether [`Self::changes_since`] may omit changes after `seen`, so that SCM needs a full report.
+    pub fn has_forgotten_changes(&self, seen: u64) -> bool {
+        seen < self.changes.lock().forgotten
     }
 
     /// Returns reports of the containers that changed after counter value `seen`, and the current value. A removed

@@ -109,3 +109,12 @@ fn a_transition_that_loses_a_race_with_close_keeps_the_container_closed() {
     fixture.restart();
     assert_eq!(fixture.container().state(), State::Closed);
 }
+
+#[test]
+fn old_changes_give_way_to_a_full_report() {
+    let set = crate::container::ContainerSet::default();
+    (0..20_000).for_each(|id| set.mark_changed(id));
+    assert!(set.changes_since(0).0.len() < 20_000 && set.has_forgotten_changes(0));
+    assert!(!set.has_forgotten_changes(15_000));
+    assert_eq!(set.changes_since(15_000).0.len(), 5_000);
+}
