@@ -83,6 +83,8 @@ pub(crate) struct Settings {
     pub(crate) container_size: u64,
     /// Number of log entries by which a pipeline member may lag.
     pub(crate) max_log_lag: u64,
+    /// Size of a log at which its pipeline is renewed.
+    pub(crate) max_log_bytes: u64,
     pub(crate) heartbeat: Duration,
     pub(crate) fill_rate_window: Duration,
     pub(crate) full_report: Duration,
@@ -134,6 +136,7 @@ impl Settings {
             cache_bytes: usize::try_from(cache).unwrap_or(64 << 20),
             container_size: size("ozone.scm.container.size")?,
             max_log_lag: config.get_int("hdds.container.ratis.log.purge.gap")?,
+            max_log_bytes: size("hdds.container.ratis.log.max.size")?,
             heartbeat: config.get_duration("hdds.heartbeat.interval")?,
             fill_rate_window: config.get_duration("hdds.datanode.fill.rate.window")?,
             full_report: config.get_duration("hdds.container.report.interval")?,

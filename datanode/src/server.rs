@@ -272,6 +272,7 @@ async fn build_node(
             logs,
             options.disk.clone(),
             settings.max_log_lag,
+            settings.max_log_bytes,
         ),
         peers: Peers::new(
             Channels::new(options.net.clone(), transport.client.clone()),
@@ -324,6 +325,7 @@ fn start_workers(
 ) {
     workers.spawn(Repairer { node: node.clone() });
     workers.spawn(crate::peer::Prober(node.clone()));
+    workers.spawn(crate::pipeline::RowExpiry::new(node.clone()));
     workers.spawn(Sweeper {
         containers: node.containers.clone(),
     });

@@ -1,9 +1,10 @@
 //! Pipelines: the Raft groups that this datanode is a member of.
 //!
 //! A pipeline is persisted before it is opened, and reopened at every start until SCM closes it. Its log holds block
-//! commits, never block data.
+//! commits, never block data. The log is never purged: SCM renews a pipeline whose log is full.
 
 mod commit;
+mod expiry;
 mod leader_transfer;
 mod leave;
 mod log_format;
@@ -26,6 +27,7 @@ use parking_lot::Mutex;
 use uuid::Uuid;
 
 pub(crate) use commit::{Proposal, close_in_log, commit_block};
+pub(crate) use expiry::RowExpiry;
 pub(crate) use leave::leave;
 pub(crate) use recovery::{attach_volume, attach_volume_at_start};
 pub(crate) use store::PipelineStore;
@@ -37,8 +39,8 @@ use crate::peer::{PEER_PORT, address};
 
 /// Log entries between flushes; bounds the replay after a crash.
 const FLUSH_AFTER_ENTRIES: u64 = 5_000;
-/// The log is never purged, because pipelines have no snapshots to send to lagging members.
-const RETAIN_ENTRIES: u64 = 1 << 40;
+/// A log is full at this fraction of its disk, unless that is less than a segment.
+const DISK_SHARE: u64 = 128;
 /// Log segments are preallocated and entries are small, so segments are small too.
 const SEGMENT_BYTES: u64 = 4 << 20;
 
@@ -79,6 +81,8 @@ pub(crate) struct Pipeline {
     last_transfer: Mutex<Option<leader_transfer::LeaderTransfer>>,
     /// Monotonic time at which the pipeline was opened.
     opened: Duration,
+    /// Size at which the log is full.
+    log_limit: u64,
 }
 
 impl Pipeline {
@@ -110,6 +114,7 @@ pub(crate) struct Pipelines {
     disk: Arc<dyn Disk>,
     /// Number of entries by which a member may lag before the pipeline should be replaced.
     max_log_lag: u64,
+    max_log_bytes: u64,
     open: DashMap<Uuid, Arc<Pipeline>>,
     /// Pipelines that could not be reopened, until SCM closes them.
     failed: DashMap<Uuid, FailedPipeline>,
@@ -131,6 +136,7 @@ impl Pipelines {
         logs: PathBuf,
         disk: Arc<dyn Disk>,
         max_log_lag: u64,
+        max_log_bytes: u64,
     ) -> Self {
         let lifecycle_lock = tokio::sync::Mutex::default();
         Self {
@@ -139,6 +145,7 @@ impl Pipelines {
             logs,
             disk,
             max_log_lag,
+            max_log_bytes,
             open: DashMap::new(),
             failed: DashMap::new(),
             lifecycle_lock,
@@ -190,6 +197,7 @@ impl Pipelines {
                 pipeline_id: pipeline.id.to_string(),
                 is_leader: pipeline.group.is_leader(),
                 has_leader: leader.is_some(),
+                log_full: pipeline.group.log_bytes() >= pipeline.log_limit,
                 member_addresses: pipeline.addresses.clone(),
                 leader_uuid: leader.map_or_else(String::new, |peer| peer.id.to_string()),
             }
@@ -223,7 +231,8 @@ impl Pipelines {
     /// Returns the pipelines that SCM should close, with the reason:
     /// - the pipeline has stopped on this member;
     /// - it could not be reopened (a log that may be the only copy of a commit is left for the operator to repair);
-    /// - a member lags so far that copying its containers is cheaper than catching up.
+    /// - a member lags so far that copying its containers is cheaper than catching up;
+    /// - the log has twice its limit, because the renewal has failed or SCM is of an older release.
     pub(crate) fn actions(&self) -> Vec<PipelineAction> {
         let action = |pipeline: &Pipeline| {
             let pipeline_id = pipeline.id.to_string();
@@ -235,9 +244,17 @@ impl Pipelines {
                 });
             }
             let lag = pipeline.group.max_follower_lag();
-            (lag > self.max_log_lag).then(|| PipelineAction {
+            let bytes = pipeline.group.log_bytes();
+            let reason = if lag > self.max_log_lag {
+                format!("a member is {lag} log entries behind")
+            } else if bytes / 2 >= pipeline.log_limit {
+                format!("the log has {bytes} bytes")
+            } else {
+                return None;
+            };
+            Some(PipelineAction {
                 pipeline_id,
-                reason: format!("a member is {lag} log entries behind"),
+                reason,
                 can_wait: true,
             })
         };
@@ -287,6 +304,15 @@ impl Pipelines {
         for member in members {
             self.host.relocate(member.peer());
         }
+    }
+
+    async fn log_limit(&self) -> OpResult<u64> {
+        let (disk, dir) = (self.disk.clone(), self.logs.clone());
+        let capacity = move || Ok(disk.space(&dir).map_or(u64::MAX, |space| space.total));
+        let capacity: u64 = crate::node::run_blocking(capacity).await?;
+        Ok(self
+            .max_log_bytes
+            .min((capacity / DISK_SHARE).max(SEGMENT_BYTES)))
     }
 
     async fn has_log(&self, id: Uuid) -> OpResult<bool> {
@@ -369,6 +395,7 @@ pub(crate) async fn create(node: &Arc<Node>, info: hdds::Pipeline) -> OpResult<(
         machine: existing.machine.clone(),
         last_transfer: Mutex::new(existing.last_transfer.lock().clone()),
         opened: existing.opened,
+        log_limit: existing.log_limit,
     };
     pipelines.open.insert(id, Arc::new(moved));
     node.trigger_heartbeat();
@@ -423,6 +450,7 @@ async fn open(node: &Arc<Node>, info: &hdds::Pipeline) -> OpResult<()> {
     let (id, members) = (id_of(info)?, members(info)?);
     pipelines.relocate(&members);
     let is_new = !pipelines.has_log(id).await?;
+    let log_limit = pipelines.log_limit().await?;
     let machine = Arc::new(PipelineStateMachine::new(
         node,
         id,
@@ -436,7 +464,8 @@ async fn open(node: &Arc<Node>, info: &hdds::Pipeline) -> OpResult<()> {
         members: peers.collect(),
         options: RaftOptions {
             flush_after_entries: Some(FLUSH_AFTER_ENTRIES),
-            retain_entries: RETAIN_ENTRIES,
+            // A member that lags, and a database that has lost rows, need the whole log.
+            max_log_bytes: None,
             segment_bytes: SEGMENT_BYTES,
             heartbeat: HEARTBEAT_INTERVAL,
             election_min: ELECTION_TIMEOUT.0,
@@ -458,6 +487,7 @@ async fn open(node: &Arc<Node>, info: &hdds::Pipeline) -> OpResult<()> {
         machine,
         last_transfer: Mutex::default(),
         opened: node.clock.monotonic(),
+        log_limit,
     });
     replay::track(node, &pipeline);
     pipelines.open.insert(id, pipeline);

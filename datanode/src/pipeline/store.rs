@@ -135,6 +135,26 @@ impl PipelineStore {
             .collect())
     }
 
+    /// Returns the ids of the pipelines that this datanode has left. Blocking.
+    pub(super) fn closed_pipelines(&self) -> OpResult<Vec<String>> {
+        let all = PIPELINES.scan(&self.db, &Keys::all(), usize::MAX);
+        let all = all.map_err(|error| self.failed(&error))?.into_iter();
+        let closed = all.filter(|(_, info)| info.state() == PipelineState::PipelineClosed);
+        Ok(closed.map(|(id, _)| id).collect())
+    }
+
+    /// Removes the rows of closed pipelines. Blocking.
+    pub(super) fn forget(&self, ids: &[String]) -> OpResult<()> {
+        if ids.is_empty() {
+            return Ok(());
+        }
+        let mut batch = Batch::new();
+        for id in ids {
+            PIPELINES.delete(&mut batch, id);
+        }
+        self.write(&batch)
+    }
+
     /// Returns the durable applied position of a pipeline.
     pub(crate) fn position(&self, id: &str) -> OpResult<Option<Vec<u8>>> {
         let row = POSITIONS.get(&self.db, &id.to_owned());

@@ -7,6 +7,7 @@
 mod containers;
 mod lag;
 mod pipelines;
+mod renewal;
 mod replacement;
 
 use std::collections::BTreeSet;

@@ -34,8 +34,9 @@ impl Coordinator {
     /// Returns whether any pipeline changed.
     pub(super) async fn reconcile_pipelines(&self, now: Duration) -> Result<bool, ScmError> {
         let candidates = self.scm.pipeline_candidates(|id| self.lag.lags(id));
+        let mut changed = self.renew_pipelines(now).await?;
         let transitions = self.pipeline_transitions(&candidates, now);
-        let mut changed = self.propose_all(transitions).await?;
+        changed += self.propose_all(transitions).await?;
         changed += self
             .propose_all(self.make_room(&candidates).into_iter().collect())
             .await?;

@@ -16,6 +16,8 @@ pub(crate) struct MemberReport {
     pub(crate) leader: Option<DatanodeId>,
     /// The member addresses that this member uses.
     pub(crate) addresses: Vec<String>,
+    /// Whether its log has reached the size limit.
+    pub(crate) log_full: bool,
 }
 
 /// A member's request to close a pipeline.
@@ -72,6 +74,7 @@ impl PipelineReports {
             let report = MemberReport {
                 leader: leader_of(node, report),
                 addresses: report.member_addresses.clone(),
+                log_full: report.log_full,
             };
             let members = &mut all.entry(id).or_default().members;
             if members.get(&node) != Some(&report) {
@@ -233,6 +236,7 @@ mod tests {
             has_leader: leader.is_some(),
             leader_uuid: leader.map(|l| node_id(l).to_string()).unwrap_or_default(),
             member_addresses: Vec::new(),
+            log_full: false,
         }
     }
 

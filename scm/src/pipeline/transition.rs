@@ -84,7 +84,14 @@ impl PipelineView<'_> {
     }
 
     fn decide_allocated(&self) -> Decision {
-        if self.lost() > 0 {
+        let replication = self.pipeline.replication;
+        // The successor of a degraded pipeline begins with a dead member.
+        let tolerated = if self.replaceable {
+            0
+        } else {
+            replication.nodes() - replication.quorum()
+        };
+        if self.lost() > tolerated {
             return Decision::Close("a member died before the pipeline opened".to_owned());
         }
         if !self.is_young() {
@@ -238,7 +245,25 @@ mod tests {
     fn allocated_pipeline_closes_on_timeout_or_member_loss() {
         let state = PipelineState::PipelineAllocated;
         assert!(closes(decision(state, &[LED, Missing, Missing], OLD_MS)));
-        assert!(closes(decision(state, &[LED, LED, Lost], 0)));
+        assert!(closes(decision(state, &[LED, Lost, Lost], 0)));
+        let members = [LED, LED, Lost];
+        assert!(closes(decide(&PipelineView {
+            pipeline: &pipeline(state, &members),
+            members: &members,
+            close_request: None,
+            replaceable: true,
+            busy: false,
+            now_ms: 0
+        })));
+    }
+
+    #[test]
+    fn allocated_pipeline_opens_with_a_dead_member_that_cannot_be_replaced() {
+        let state = PipelineState::PipelineAllocated;
+        assert_eq!(
+            decision(state, &[LED, LED, Lost], LAST_MEMBER_WAIT_MS),
+            Decision::Open
+        );
     }
 
     #[test]

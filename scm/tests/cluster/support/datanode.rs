@@ -209,6 +209,7 @@ impl FakeDatanode {
                     has_leader: true,
                     leader_uuid: leader,
                     member_addresses: places,
+                    log_full: false,
                 };
                 self.pipelines.insert(id, report);
             }
