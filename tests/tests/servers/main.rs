@@ -4,6 +4,7 @@
 
 mod admin;
 mod bad_disks;
+mod bounds;
 mod corrupt_logs;
 mod daemons;
 mod diagnostics;
