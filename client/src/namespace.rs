@@ -274,7 +274,26 @@ impl Namespace {
 
     /// Returns the capacity and usage of the filesystem that contains `dir`.
     pub async fn stat_fs(&self, dir: DirRef) -> Result<StatFsResponse> {
-        call!(self.om, StatFs, StatFsRequest { dir: Some(dir) })
+        call!(
+            self.om,
+            StatFs,
+            StatFsRequest {
+                dir: Some(dir),
+                out_of_space: false
+            }
+        )
+    }
+
+    /// Like [`stat_fs`](Self::stat_fs), and makes the OM collect garbage without delay.
+    pub async fn request_space(&self, dir: DirRef) -> Result<StatFsResponse> {
+        call!(
+            self.om,
+            StatFs,
+            StatFsRequest {
+                dir: Some(dir),
+                out_of_space: true
+            }
+        )
     }
 
     /// Returns the conditions under which a session may buffer growth in the bucket of `root`.

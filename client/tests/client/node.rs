@@ -157,6 +157,7 @@ impl FakeNode {
         let response = WriteChunkResponseProto {
             committed_block_length: None,
             stored,
+            full_members: None,
         };
         (
             Code::Success,

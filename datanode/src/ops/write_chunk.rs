@@ -23,7 +23,7 @@ use crate::container::Container;
 use crate::error::{OpError, OpResult};
 use crate::io::Lane;
 use crate::node::{on_container, run_blocking};
-use crate::peer::Forward;
+use crate::peer::{Forward, Forwarded};
 use crate::pipeline::Pipeline;
 use crate::sequence::Turn;
 use crate::tokens::Access;
@@ -65,12 +65,18 @@ pub(super) async fn run(
     let quorum = pipeline.map_or(usize::MAX, |pipeline| pipeline.quorum());
     let needed = quorum.saturating_sub(upstream as usize);
     let local_write = write(call, block, chunk, data);
-    let (local_write, mut stored) =
-        store(call, local_write, (downstream.stored(), needed), &mut turn).await;
+    let (
+        local_write,
+        Forwarded {
+            mut stored,
+            mut full,
+        },
+    ) = store(call, local_write, (downstream.outcome(), needed), &mut turn).await;
     match local_write {
         Ok(()) => stored.insert(0, call.node.uuid.to_string()),
         Err(error) if stored.is_empty() => return Err(error),
         Err(error) => {
+            full = full.saturating_add(u32::from(error.code == Code::DiskOutOfSpace));
             tracing::warn!(container = call.container, %error, "local chunk write failed, but other members stored the chunk");
         }
     }
@@ -84,6 +90,7 @@ pub(super) async fn run(
     Ok(Response::WriteChunk(WriteChunkResponseProto {
         committed_block_length,
         stored,
+        full_members: (full > 0).then_some(full),
     }))
 }
 
@@ -101,9 +108,9 @@ async fn verified(chunk: Chunk, data: &Bytes) -> OpResult<Chunk> {
 async fn store(
     call: &Call,
     local_write: impl Future<Output = OpResult<()>>,
-    (downstream, needed): (impl Future<Output = Vec<String>>, usize),
+    (downstream, needed): (impl Future<Output = Forwarded>, usize),
     turn: &mut Turn,
-) -> (OpResult<()>, Vec<String>) {
+) -> (OpResult<()>, Forwarded) {
     let mut local_write = pin!(local_write);
     tokio::select! {
         // Never start a write on a disk that is already stalled.
@@ -114,8 +121,8 @@ async fn store(
             return (written, downstream.await);
         }
     }
-    let stored = downstream.await;
-    let written = match stored.len() >= needed {
+    let forwarded = downstream.await;
+    let written = match forwarded.stored.len() >= needed {
         true => {
             metrics::counter!(metric::DATANODE_CHUNKS_SKIPPED).increment(1);
             Err(OpError::new(Code::IoException, "the disk is stalled"))
@@ -123,7 +130,7 @@ async fn store(
         false => local_write.await,
     };
     turn.release();
-    (written, stored)
+    (written, forwarded)
 }
 
 /// Returns the request's pipeline, or `None` if it is not open here. Fails if the container is missing and must not be

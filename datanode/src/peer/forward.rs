@@ -44,6 +44,15 @@ pub(crate) struct PendingForward {
     rest: Vec<DatanodeDetailsProto>,
 }
 
+/// The outcome of a chunk on the downstream members.
+#[derive(Default)]
+pub(crate) struct Forwarded {
+    /// The UUIDs of those that have stored it.
+    pub(crate) stored: Vec<String>,
+    /// The number of those whose disk is full.
+    pub(crate) full: u32,
+}
+
 impl Forward {
     /// Sends the chunk to the first reachable member. Chunks arrive in call order.
     pub(crate) async fn start(self, members: Vec<DatanodeDetailsProto>) -> PendingForward {
@@ -158,8 +167,9 @@ impl Forward {
 }
 
 impl PendingForward {
-    /// Waits for the downstream members and returns the UUIDs of all that stored the chunk.
-    pub(crate) async fn stored(self) -> Vec<String> {
+    /// Waits for the downstream members.
+    pub(crate) async fn outcome(self) -> Forwarded {
+        let mut outcome = Forwarded::default();
         let (mut sent, mut sent_at) = (self, Instant::now());
         while let Some((address, reply)) = sent.to {
             let PendingForward { forward, rest, .. } = sent;
@@ -170,9 +180,14 @@ impl PendingForward {
             };
             match response {
                 Ok(response) => {
-                    if let Some(stored) = stored(&response) {
-                        return stored;
+                    if let (Some(Response::WriteChunk(write)), Code::Success) =
+                        (&response.body, response.result())
+                    {
+                        outcome.stored.clone_from(&write.stored);
+                        outcome.full = outcome.full.saturating_add(write.full_members());
+                        return outcome;
                     }
+                    outcome.full += u32::from(response.result() == Code::DiskOutOfSpace);
                     if is_out_of_order(&forward, &response, sent_at) {
                         tokio::time::sleep(RESEND_DELAY).await;
                         let again = resend(&forward, &address, &rest).await;
@@ -193,14 +208,7 @@ impl PendingForward {
             sent = forward.start(rest).await;
             sent_at = Instant::now();
         }
-        Vec::new()
-    }
-}
-
-fn stored(response: &ContainerCommandResponseProto) -> Option<Vec<String>> {
-    match (&response.body, response.result()) {
-        (Some(Response::WriteChunk(write)), Code::Success) => Some(write.stored.clone()),
-        _ => None,
+        outcome
     }
 }
 

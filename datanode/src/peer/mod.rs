@@ -25,7 +25,7 @@ use tonic::Request;
 use tonic::transport::Channel;
 
 pub(crate) use export::export_container;
-pub(crate) use forward::Forward;
+pub(crate) use forward::{Forward, Forwarded};
 pub(crate) use prober::Prober;
 pub(crate) use service::PeerService;
 

@@ -1,7 +1,7 @@
 //! StatFs: the capacity and free space of the cluster, or of a quota.
 
 use ozone_model::Redundancy;
-use ozone_proto::namespace::{StatFsRequest, StatFsResponse};
+use ozone_proto::namespace::{DiskSpace, StatFsRequest, StatFsResponse};
 
 use crate::access::rights::Access;
 use crate::error::Result;
@@ -37,7 +37,8 @@ impl LeaderOperation for StatFsRequest {
         };
         let spaces =
             limits().filter_map(|(quota, used, free)| Some((free.space, quota.space?, used.space)));
-        if let Some((free, limit, used)) = spaces.min() {
+        let (tightest, disks_available) = (spaces.min(), raw.available);
+        if let Some((free, limit, used)) = tightest {
             (raw.capacity, raw.used, raw.available) = (limit, used, raw.available.min(free));
         }
         let names = limits()
@@ -54,6 +55,11 @@ impl LeaderOperation for StatFsRequest {
             available: usable(raw.available),
             files: names.map_or(raw.files, |(_, used)| used),
             files_free: names.map(|(free, _)| free),
+            disks: Some(DiskSpace {
+                available: usable(disks_available),
+                reclaimable: 0,
+            }),
+            quota_available: tightest.map(|(free, ..)| usable(free)),
         })
     }
 }

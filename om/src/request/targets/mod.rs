@@ -168,7 +168,13 @@ mod tests {
         let bucket = get(inode(Some(VOLUME), 7));
         assert_eq!(ids(&bucket), [7], "the bucket itself");
         assert!(ids(&get(inode(Some(DirRef::default()), 2))).is_empty());
-        assert!(ids(&Body::StatFs(StatFsRequest { dir: dir(5) })).is_empty());
+        assert!(
+            ids(&Body::StatFs(StatFsRequest {
+                dir: dir(5),
+                out_of_space: false
+            }))
+            .is_empty()
+        );
         let part = |bucket| BatchPart {
             change: Some(Part::Commit(CommitRequest {
                 r#ref: inode(dir(bucket), 42),
