@@ -132,6 +132,11 @@ impl ClientError {
         matches!(self, Self::Om { status: Status::PermissionDenied, message } if message.contains(MISSING_RIGHT))
     }
 
+    /// Whether the error maps to `ENOSPC`.
+    pub fn is_out_of_space(&self) -> bool {
+        self.errno() == libc::ENOSPC
+    }
+
     /// Whether the error maps to `ENOENT`.
     pub fn is_not_found(&self) -> bool {
         self.errno() == libc::ENOENT

@@ -117,6 +117,13 @@ pub(crate) fn to_s3_error(error: ClientError) -> S3Error {
     use S3ErrorCode as C;
     use Status as S;
     let message = error.to_string();
+    if error.is_out_of_space() {
+        return custom(
+            "InsufficientStorage",
+            StatusCode::INSUFFICIENT_STORAGE,
+            message,
+        );
+    }
     let ClientError::Om { status, .. } = &error else {
         tracing::warn!(%error, "request to the cluster failed");
         return match error {
@@ -153,13 +160,6 @@ pub(crate) fn to_s3_error(error: ClientError) -> S3Error {
         }
         S::QuotaExceeded | S::QuotaError => {
             return custom("QuotaExceeded", StatusCode::FORBIDDEN, message);
-        }
-        S::NoSpace => {
-            return custom(
-                "InsufficientStorage",
-                StatusCode::INSUFFICIENT_STORAGE,
-                message,
-            );
         }
         S::AccessDenied | S::PermissionDenied => C::AccessDenied,
         S::MalformedPolicy => C::MalformedPolicy,

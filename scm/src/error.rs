@@ -28,9 +28,19 @@ pub enum ScmError {
         replication: String,
         reason: String,
     },
+    /// The cluster is too small for the replication, even if all its datanodes run.
+    #[error(
+        "replication {replication} needs more datanodes than the {known} of this cluster: add some, or use RATIS/ONE"
+    )]
+    TooFewDatanodes {
+        /// The requested replication.
+        replication: String,
+        /// The number of datanodes that have ever registered.
+        known: usize,
+    },
     /// The block size or count is out of range.
     #[error(
-        "cannot allocate {count} blocks of {size} bytes: the size must be 1 to {limit} bytes and the count 1 to {max_count}"
+        "cannot allocate {count} blocks of {size} bytes: the size must be 1 to {limit} bytes and the count 1 to {max_count}; keep the client's ozone.scm.block.size within ozone.scm.container.size"
     )]
     BadSize {
         /// Requested number of blocks.
@@ -100,7 +110,7 @@ impl ScmError {
             Self::SafeMode { .. } => Status::SafeModeException,
             Self::NoPipeline { .. } => Status::FailedToFindActivePipeline,
             Self::BadSize { .. } => Status::InvalidBlockSize,
-            Self::Unsupported { .. } => Status::UnsupportedOperation,
+            Self::Unsupported { .. } | Self::TooFewDatanodes { .. } => Status::UnsupportedOperation,
             Self::NotFound(_) => Status::ContainerNotFound,
             Self::Refused(_) => Status::FailedToAllocateContainer,
             Self::Raft(RaftError::Timeout(_)) => Status::Timeout,
@@ -118,7 +128,9 @@ impl ScmError {
                 tonic::Code::FailedPrecondition
             }
             Self::NotFound(_) => tonic::Code::NotFound,
-            Self::NoPipeline { .. } => tonic::Code::ResourceExhausted,
+            Self::NoPipeline { .. } | Self::TooFewDatanodes { .. } => {
+                tonic::Code::ResourceExhausted
+            }
             Self::BadSize { .. } | Self::BadRequest(_) | Self::Unsupported { .. } => {
                 tonic::Code::InvalidArgument
             }

@@ -68,6 +68,8 @@ enum ScmError {
 enum ScmFailure {
     SafeMode(String),
     OtherCluster,
+    /// No retry can succeed.
+    Invalid(String),
     Other(String),
 }
 
@@ -76,6 +78,7 @@ impl From<ScmFailure> for OmError {
         match refusal {
             ScmFailure::SafeMode(why) => Self::refused(ozone_proto::om::Status::ScmInSafeMode, why),
             ScmFailure::OtherCluster => Self::Scm("SCM belongs to another cluster".to_owned()),
+            ScmFailure::Invalid(why) => Self::refused(ozone_proto::om::Status::InvalidRequest, why),
             ScmFailure::Other(why) => Self::Scm(why),
         }
     }
@@ -208,6 +211,11 @@ impl Blocks {
                 status: Status::ScmNotInitialized,
                 ..
             }) => ScmFailure::OtherCluster,
+            FailoverError::Refused(ScmError::Refused {
+                status: Status::InvalidBlockSize | Status::UnsupportedOperation,
+                message,
+                ..
+            }) => ScmFailure::Invalid(message),
             other => ScmFailure::Other(other.to_string()),
         })
     }

@@ -60,7 +60,8 @@ impl From<ClientError> for ApiError {
             (OfsError::NotFound, ..) => StatusCode::NOT_FOUND,
             (OfsError::Exists | OfsError::NotEmpty, ..) => StatusCode::CONFLICT,
             (.., Some(Status::PermissionDenied | Status::AccessDenied)) => StatusCode::FORBIDDEN,
-            (.., Some(Status::QuotaExceeded | Status::NoSpace)) => StatusCode::INSUFFICIENT_STORAGE,
+            _ if error.is_out_of_space() => StatusCode::INSUFFICIENT_STORAGE,
+            (.., Some(Status::QuotaExceeded)) => StatusCode::INSUFFICIENT_STORAGE,
             (.., Some(Status::InternalError | Status::ScmInSafeMode)) => {
                 StatusCode::SERVICE_UNAVAILABLE
             }

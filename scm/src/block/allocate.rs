@@ -22,6 +22,8 @@ use crate::scm::Scm;
 pub(crate) const MAX_BLOCKS_PER_REQUEST: u64 = 10_000;
 /// How long a request waits for a pipeline to open. Exceeds the time that a new pipeline waits for its third member.
 const PIPELINE_WAIT_TIMEOUT: Duration = Duration::from_secs(10);
+/// For this long after its start, SCM expects the datanodes of a new cluster to join.
+const JOIN_PERIOD: Duration = Duration::from_secs(60);
 /// Once a pipeline has this multiple of its target number of open containers, exclude lists no longer cause new
 /// containers to be created.
 const EXCLUSION_BOUND: usize = 4;
@@ -145,6 +147,13 @@ impl Scm {
             let left = deadline.saturating_sub(self.clock.monotonic());
             let usable = self.writable_nodes().len();
             let needed = request.replication.nodes();
+            let known = self.store.model().datanodes().take(needed).count();
+            if known.max(usable) < needed
+                && self.nodes.uptime(self.clock.monotonic()) >= JOIN_PERIOD
+            {
+                let replication = request.replication.to_string();
+                return Err(ScmError::TooFewDatanodes { replication, known });
+            }
             if usable < needed || left.is_zero() {
                 return Err(ScmError::NoPipeline {
                     replication: request.replication.to_string(),

@@ -4,10 +4,10 @@
 use ozone_common::ids::BlockId;
 use ozone_model::Redundancy;
 use ozone_proto::namespace::{AllocateBlocksRequest, AllocateBlocksResponse};
-use ozone_proto::om::{AllocateBlockRequest, AllocateBlockResponse, Status};
+use ozone_proto::om::{AllocateBlockRequest, AllocateBlockResponse};
 
 use crate::access::rights::{Access, Right};
-use crate::error::{OmError, Result, refuse};
+use crate::error::{Result, refuse};
 use crate::leader::Leader;
 use crate::ops::inode;
 use crate::ops::operation::{Operation, Prepare, RowBound, Space, Visitor, WriteOperation};
@@ -88,8 +88,8 @@ pub async fn prepare(request: &mut AllocateBlocksRequest, leader: &Leader) -> Re
             found.ok_or_else(|| refuse::no_directory(dir.bucket_id))?
         }
     };
-    let redundancy = Redundancy::try_from(replication)
-        .map_err(|error| OmError::refused(Status::KeyAllocationError, error.to_string()))?;
+    let redundancy =
+        Redundancy::try_from(replication).map_err(|error| refuse::invalid(error.to_string()))?;
     let exclude = request.exclude.take();
     request.allocated = leader
         .blocks
