@@ -1,7 +1,7 @@
 //! Sessions and their keepalives. The OM keeps the open files and unfinished blocks of a mount or another long-lived
 //! client for as long as its session lives.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -41,6 +41,8 @@ pub struct Session {
     renewed: Mutex<Instant>,
     /// Object ids of open files. Shared with the session that resumes this one.
     opens: Arc<Mutex<HashSet<u64>>>,
+    /// The number of downloads of each open key. Locked during a release, which must not overtake the next open.
+    readers: tokio::sync::Mutex<HashMap<u64, usize>>,
     keepalive_task: Mutex<Option<AbortHandle>>,
     pools: Mutex<Vec<Arc<BlockPool>>>,
 }
@@ -100,6 +102,7 @@ impl Session {
             expired: AtomicBool::new(false),
             renewed: Mutex::new(sent),
             opens: expired.map(|old| old.opens.clone()).unwrap_or_default(),
+            readers: tokio::sync::Mutex::default(),
             keepalive_task: Mutex::default(),
             pools: Mutex::default(),
         });
@@ -122,6 +125,30 @@ impl Session {
     /// Removes the record of an open file.
     pub fn track_close(&self, object_id: u64) {
         self.opens.lock().remove(&object_id);
+    }
+
+    /// Counts a download of a key. The caller then opens the key at the OM.
+    pub(crate) async fn add_reader(&self, object_id: u64) {
+        let mut readers = self.readers.lock().await;
+        *readers.entry(object_id).or_default() += 1;
+        self.track_open(object_id);
+    }
+
+    /// Ends a download, and releases the key after the last one.
+    pub(crate) async fn remove_reader(&self, object_id: u64) {
+        let mut readers = self.readers.lock().await;
+        if let Some(count @ 2..) = readers.remove(&object_id) {
+            readers.insert(object_id, count - 1);
+            return;
+        }
+        self.track_close(object_id);
+        let namespace = Namespace::new(self.om.clone());
+        // An outage this long ends the session, or a new leader asks for the open files.
+        if self.check().is_ok()
+            && let Err(error) = namespace.release(self.id, vec![object_id]).await
+        {
+            tracing::debug!(object_id, %error, "cannot release a downloaded key");
+        }
     }
 
     /// Whether the session may have expired. Either the OM has reported that, which is final, or no renewal has

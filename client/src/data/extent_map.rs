@@ -24,6 +24,17 @@ pub(super) enum Piece {
     Block(BlockRange),
 }
 
+impl Piece {
+    /// Returns the container, the block and the offset of stored bytes.
+    pub(super) fn address(&self) -> Option<[u64; 3]> {
+        let Self::Block(range) = self else {
+            return None;
+        };
+        let block = range.location.source();
+        Some([block.container, block.local, range.offset])
+    }
+}
+
 /// Extents of one data version, complete within `cached`.
 #[derive(Debug)]
 pub(super) struct ExtentMap {

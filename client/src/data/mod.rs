@@ -1,9 +1,11 @@
 //! The data of files: joins the extent maps and block allocations of the OM with the block I/O of [`ozone_blockio`].
 
 mod extent_map;
+mod key_pin;
 mod pool;
 mod read_ahead;
 mod reader;
+mod space;
 mod writer;
 
 use std::sync::Arc;
@@ -15,10 +17,12 @@ use ozone_proto::namespace::{BlockLocation, DirRef, GetExtentsResponse, Inode};
 use ozone_rpc::channel::Channels;
 use tokio::sync::Semaphore;
 
-use crate::Result;
+use self::key_pin::KeyPin;
+use self::space::Throttle;
 use crate::config::ClientConfig;
 use crate::namespace::Namespace;
 use crate::session::Session;
+use crate::{OwnSession, Result};
 
 pub use ozone_blockio::{
     BlockError, BlockReplica, ContainerReplica, MIN_PASSTHROUGH_SIZE, ShareOutcome,
@@ -38,6 +42,7 @@ pub(crate) struct DataEnv {
     config: ClientConfig,
     datanodes: Arc<Datanodes>,
     read_ahead_budget: Arc<Semaphore>,
+    throttle: Arc<Throttle>,
 }
 
 /// Access to block data. Cheap to clone.
@@ -52,6 +57,7 @@ impl Data {
         let env = DataEnv {
             datanodes: Datanodes::new(config.blocks.clone(), channels),
             read_ahead_budget: Arc::new(Semaphore::new(READ_AHEAD_KIB)),
+            throttle: Throttle::new(),
             config,
         };
         let env = Arc::new(env);
@@ -93,20 +99,29 @@ impl Data {
         )
     }
 
-    /// Creates a reader that starts with the first page of the extent map.
-    pub(crate) fn reader_with_map(
+    /// Whether a writer of this client has just found the disks full.
+    pub fn is_out_of_space(&self) -> bool {
+        self.env.throttle.is_out_of_space()
+    }
+
+    /// Creates a reader for the download of a key, which `session` keeps open. `map` is the first page of its extents.
+    pub(crate) fn key_reader(
         &self,
         inode: Inode,
-        map: GetExtentsResponse,
+        map: Option<GetExtentsResponse>,
+        session: &OwnSession,
     ) -> Result<FileReader> {
-        let reader = self.reader(inode);
-        reader.add_page(map)?;
+        let pin = KeyPin::start(session, &self.namespace, &inode);
+        let reader = FileReader::new(&self.env, self.namespace.clone(), inode, pin);
+        if let Some(map) = map {
+            reader.add_page(map)?;
+        }
         Ok(reader)
     }
 
     /// Creates a reader for one file.
     pub fn reader(&self, inode: Inode) -> FileReader {
-        FileReader::new(&self.env, self.namespace.clone(), inode)
+        FileReader::new(&self.env, self.namespace.clone(), inode, None)
     }
 
     /// Asks all datanodes of a block for its chunks, however far their replicas lag.

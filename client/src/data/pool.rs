@@ -123,6 +123,24 @@ impl BlockPool {
         None
     }
 
+    pub(super) async fn throttle(&self, bytes: usize) {
+        self.env
+            .throttle
+            .admit(&self.namespace, self.key.bucket, bytes)
+            .await;
+    }
+
+    /// Whether garbage collection is about to free space, also in the blocks that this pool has finished.
+    pub(super) async fn expects_space(self: &Arc<Self>) -> Result<bool> {
+        let pool = self.clone();
+        // In its own task, because a cancelled release would forget its blocks.
+        let _ = tokio::spawn(carry(async move { pool.release().await })).await;
+        self.env
+            .throttle
+            .expects_space(&self.namespace, self.key.bucket)
+            .await
+    }
+
     fn exclude_list(&self) -> &ExcludeList {
         self.env.datanodes.exclude_list()
     }

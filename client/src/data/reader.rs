@@ -1,6 +1,9 @@
 //! Reads a file: the extent map from the OM, the data from the datanodes.
 //!
 //! Only holes read as zeros. Unavailable data is an error, and a read is short only at the end of the file.
+//!
+//! Compaction moves data without a new data version and without an invalidation. The bytes at an address never change, so
+//! a stale map gives the right data or an error. After an error, the reader fetches the map again.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -17,6 +20,7 @@ use tokio::time::Instant;
 
 use super::DataEnv;
 use super::extent_map::{ExtentMap, Piece};
+use super::key_pin::KeyPin;
 use super::read_ahead::{self, Part, ReadAhead};
 use crate::namespace::{Namespace, location_of};
 use crate::{ClientError, Result};
@@ -30,6 +34,8 @@ const WHOLE_MAP_MAX_SIZE: u64 = 64 << 20;
 const MAX_CONCURRENT_FETCHES: usize = 16;
 /// Maximum attempts to fetch the map of a file that keeps changing.
 const MAX_CHANGES: u32 = 10;
+/// Maximum attempts to read a range whose data keeps moving.
+const MAX_MOVES: u32 = 32;
 /// How long a read waits for lagging replicas, and for replicas that report a log replay; and its retry interval.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
 const REPLAY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -47,6 +53,8 @@ pub struct FileReader {
 struct Shared {
     blocks: BlockReader,
     namespace: Namespace,
+    /// Set for the download of a key.
+    pin: Option<KeyPin>,
     state: Mutex<State>,
     read_ahead: Mutex<ReadAhead>,
     /// Prevents concurrent reads from fetching the same part of the map.
@@ -63,6 +71,17 @@ struct State {
     stale_locations: bool,
     /// The map from before that read, in case the OM no longer has the file.
     previous_map: Option<ExtentMap>,
+    /// Why that map is in use again.
+    refresh_error: Option<ClientError>,
+}
+
+/// A failed read of a range.
+struct Failure {
+    error: ClientError,
+    /// The generation of the map that it used.
+    generation: u64,
+    /// The container, block and offset of each piece.
+    sources: Vec<[u64; 3]>,
 }
 
 /// A `GetExtents` request for a read at offset `wanted`.
@@ -107,7 +126,12 @@ impl MapQuery {
 }
 
 impl FileReader {
-    pub(super) fn new(env: &DataEnv, namespace: Namespace, inode: Inode) -> Self {
+    pub(super) fn new(
+        env: &DataEnv,
+        namespace: Namespace,
+        inode: Inode,
+        pin: Option<KeyPin>,
+    ) -> Self {
         let read_ahead = ReadAhead::new(env.config.read_ahead, env.read_ahead_budget.clone());
         let state = State {
             inode,
@@ -115,10 +139,12 @@ impl FileReader {
             generation: 0,
             stale_locations: false,
             previous_map: None,
+            refresh_error: None,
         };
         let shared = Shared {
             blocks: BlockReader::new(env.datanodes.clone()),
             namespace,
+            pin,
             state: Mutex::new(state),
             read_ahead: Mutex::new(read_ahead),
             fetch_lock: tokio::sync::Mutex::default(),
@@ -217,46 +243,69 @@ impl Shared {
     /// Reads a range. The result is shorter only if the file was truncated.
     async fn read_range(self: Arc<Self>, range: Range<u64>) -> Result<Vec<Bytes>> {
         let began = Instant::now();
-        let mut refreshed = false;
+        // The sources that have failed, and the newest generation at that time.
+        let mut failed: Option<(Vec<[u64; 3]>, u64)> = None;
+        let mut moves = 0;
         loop {
-            let mut generation = self.state.lock().generation;
-            let error = match self.try_range(&range, &mut generation).await {
-                Ok(pieces) => return Ok(pieces),
-                Err(error) => error,
+            let Failure {
+                error,
+                generation,
+                sources,
+            } = match self.try_range(&range).await {
+                Ok(data) => return Ok(data),
+                Err(failure) => failure,
             };
-            if refreshed && error.om_status() == Some(Status::Stale) {
-                // The file was replaced or removed, but its blocks stay for a grace period.
-                self.restore_map();
-                return self.try_range(&range, &mut generation).await.or(Err(error));
-            }
-            if refreshed {
-                if began.elapsed() >= retry_timeout(&error) {
-                    return Err(error);
+            match &failed {
+                Some((same, newest)) if *same == sources || moves >= MAX_MOVES => {
+                    // Only a map that was fetched after the failure proves that the data has not moved.
+                    if generation > *newest {
+                        if began.elapsed() >= retry_timeout(&error) {
+                            return Err(self.state.lock().refresh_error.clone().unwrap_or(error));
+                        }
+                        tokio::time::sleep(RETRY_INTERVAL).await;
+                    }
                 }
-                tokio::time::sleep(RETRY_INTERVAL).await;
+                // The OM has failed, after retries of its own.
+                Some(_) if sources.is_empty() => return Err(error),
+                _ => {
+                    failed = Some((sources, self.state.lock().generation));
+                    moves += 1;
+                }
             }
-            // The map may be stale: blocks move, and overwritten blocks are freed.
             tracing::debug!(%error, "read failed: refreshing the extent map");
-            refreshed = true;
             self.invalidate_locations(generation);
         }
     }
 
-    /// Makes one attempt, and sets `generation` to that of the map that it used.
-    async fn try_range(&self, range: &Range<u64>, generation: &mut u64) -> Result<Vec<Bytes>> {
-        let (pieces, of) = self.pieces(range.clone()).await?;
-        *generation = of;
-        let fetches = pieces.into_iter().map(|piece| self.fetch(piece));
+    async fn try_range(&self, range: &Range<u64>) -> Result<Vec<Bytes>, Failure> {
+        let generation = self.state.lock().generation;
+        let found = self.pieces(range.clone()).await;
+        let (pieces, generation) = found.map_err(|error| Failure {
+            error,
+            generation,
+            sources: Vec::new(),
+        })?;
+        let fetches = (0..pieces.len()).map(|index| self.fetch(&pieces[index]));
         let fetches = futures::stream::iter(fetches).buffered(MAX_CONCURRENT_FETCHES);
-        let data: Vec<Vec<Bytes>> = fetches.try_collect().await?;
-        Ok(data.into_iter().flatten().collect())
+        let data: Result<Vec<Vec<Bytes>>> = fetches.try_collect().await;
+        match data {
+            Ok(data) => Ok(data.into_iter().flatten().collect()),
+            Err(error) => {
+                let sources = pieces.iter().filter_map(Piece::address).collect();
+                Err(Failure {
+                    error,
+                    generation,
+                    sources,
+                })
+            }
+        }
     }
 
-    async fn fetch(&self, piece: Piece) -> Result<Vec<Bytes>> {
+    async fn fetch(&self, piece: &Piece) -> Result<Vec<Bytes>> {
         match piece {
-            Piece::Hole(length) => Ok(zeros(length)),
-            Piece::Inline(data) => Ok(vec![data]),
-            Piece::Block(range) => Ok(self.blocks.read(&range).await?),
+            Piece::Hole(length) => Ok(zeros(*length)),
+            Piece::Inline(data) => Ok(vec![data.clone()]),
+            Piece::Block(range) => Ok(self.blocks.read(range).await?),
         }
     }
 
@@ -272,15 +321,31 @@ impl Shared {
                 MapLookup::Hit(pieces, generation) => return Ok((pieces, generation)),
                 MapLookup::Miss(query) => query,
             };
-            let response = self.namespace.extents(query.request()).await?;
-            if !self.add_page(query, response)? {
-                changes += 1;
+            let page = self.fetch_page(&query).await;
+            match page.and_then(|page| self.add_page(query, page)) {
+                Ok(is_added) => changes += u32::from(!is_added),
+                Err(error) => self.restore_map(error)?,
             }
         }
         Err(ClientError::unavailable(
             "extent map",
             "the file keeps changing",
         ))
+    }
+
+    async fn fetch_page(&self, query: &MapQuery) -> Result<GetExtentsResponse> {
+        let page = self.namespace.extents(query.request()).await;
+        match &self.pin {
+            Some(pin)
+                if page
+                    .as_ref()
+                    .is_err_and(|error| error.om_status().is_some()) =>
+            {
+                let holder = pin.as_holder(&self.namespace);
+                holder.extents(query.request()).await
+            }
+            _ => page,
+        }
     }
 
     /// Looks up the range, clipped to the file size, in the cached map.
@@ -308,6 +373,13 @@ impl Shared {
             ));
         };
         let changed = content(inode) != state.content();
+        if changed && self.pin.is_some() && state.previous_map.is_some() {
+            // The download would mix two versions.
+            return Err(ClientError::om(
+                Status::Stale,
+                "the key was modified while it was read: read it again",
+            ));
+        }
         if changed {
             state.inode = inode.clone();
             self.invalidate(&mut state);
@@ -316,7 +388,7 @@ impl Shared {
             .map
             .add_page(query.wanted, query.requested, response)?;
         state.stale_locations &= !query.fresh;
-        state.previous_map = None;
+        (state.previous_map, state.refresh_error) = (None, None);
         Ok(!changed)
     }
 
@@ -341,18 +413,24 @@ impl Shared {
     fn invalidate_locations(&self, generation: u64) {
         let mut state = self.state.lock();
         if state.generation == generation {
-            let previous = std::mem::take(&mut state.map);
+            let previous = Some(std::mem::take(&mut state.map)).filter(|map| !map.is_empty());
+            let previous = previous.or(state.previous_map.take());
             self.invalidate(&mut state);
-            state.previous_map = Some(previous);
+            state.previous_map = previous;
             state.stale_locations = true;
         }
     }
 
-    fn restore_map(&self) {
+    /// Returns to the previous map if the content is gone from the OM, because its blocks stay for a grace period.
+    /// Otherwise returns `error`.
+    fn restore_map(&self, error: ClientError) -> Result<()> {
         let mut state = self.state.lock();
-        if let Some(previous) = state.previous_map.take() {
-            state.map = previous;
-        }
+        let is_gone = error.om_status() == Some(Status::Stale);
+        let Some(previous) = state.previous_map.take_if(|_| is_gone) else {
+            return Err(error);
+        };
+        (state.map, state.refresh_error) = (previous, Some(error));
+        Ok(())
     }
 
     fn invalidate(&self, state: &mut State) {

@@ -38,6 +38,14 @@ impl BlockAllocator for SessionAllocator {
         self.pool.take_healthy().await
     }
 
+    async fn throttle(&self, bytes: usize) {
+        self.pool.throttle(bytes).await;
+    }
+
+    async fn expects_space(&self) -> Result<bool> {
+        self.pool.expects_space().await
+    }
+
     fn put_back(&self, block: Arc<LocatedBlock>) {
         self.pool.put_back(block);
     }

@@ -130,7 +130,7 @@ impl Objects {
         let mut info = self.key_info(name).await?;
         let missing = || ClientError::protocol("OM", "key info has no inode");
         let inode = info.inode.take().ok_or_else(missing)?;
-        let reader = self.data.reader(inode.clone());
+        let reader = self.data.key_reader(inode.clone(), None, &self.session)?;
         info.inode = Some(inode);
         Ok((info, reader))
     }

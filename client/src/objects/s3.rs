@@ -148,7 +148,7 @@ impl Objects {
             return Ok((info, None));
         };
         let inode = info.inode.clone().ok_or_else(missing)?;
-        let reader = self.data.reader_with_map(inode, map)?;
+        let reader = self.data.key_reader(inode, Some(map), &self.session)?;
         Ok((info, Some(reader)))
     }
 

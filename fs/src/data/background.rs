@@ -98,6 +98,7 @@ impl BackgroundFlusher {
             // Checks ages first, so that constant memory pressure cannot starve them.
             if self.clock.monotonic() >= due {
                 self.begin_flush(Commit::Aged, |inode| self.flusher.is_aged(inode.data()));
+                self.flusher.close_idle_writers();
                 metrics::gauge!(metric::FS_DIRTY_BYTES).set(self.dirty.budget().used() as f64);
                 due = self.clock.monotonic() + TICK;
             }

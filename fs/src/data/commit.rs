@@ -1,6 +1,7 @@
 //! Commits durable data at the OM: through the write-back queue, or by a request of its own.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use nix::errno::Errno;
 
@@ -16,6 +17,9 @@ use crate::write_back_queue::WriteBackQueue;
 
 /// Maximum number of extents in one commit.
 const MAX_COMMIT_EXTENTS: usize = 4096;
+/// How often a lack of space is checked, and at which interval: deleted files take seconds to become free space.
+const SPACE_CHECKS: u32 = 8;
+const SPACE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Commits extents, and keeps the version of the cached pages.
 pub(crate) struct Committer {
@@ -142,6 +146,26 @@ impl Committer {
         Ok(reply.copied)
     }
 
+    /// Fails with EDQUOT or ENOSPC unless the file can grow by `bytes`. Garbage counts as free space.
+    pub(crate) async fn check_space(&self, inode: &Inode, bytes: u64) -> Result<()> {
+        let (namespace, dir) = (self.sessions.namespace(), inode.parent());
+        if shortage(&namespace.stat_fs(dir).await?, bytes).is_none() {
+            return Ok(());
+        }
+        // Queued deletions may make room.
+        self.queue.drain().await?;
+        let mut stat = namespace.stat_fs(dir).await?;
+        for _ in 0..SPACE_CHECKS {
+            let may_fit = bytes <= stat.available.saturating_add(stat.used);
+            if shortage(&stat, bytes) != Some(Errno::ENOSPC) || !may_fit {
+                break;
+            }
+            tokio::time::sleep(SPACE_CHECK_INTERVAL).await;
+            stat = namespace.request_space(dir).await?;
+        }
+        shortage(&stat, bytes).map_or(Ok(()), |errno| Err(errno.into()))
+    }
+
     pub(super) async fn send_commit(
         &self,
         inode: &Inode,
@@ -156,4 +180,16 @@ impl Committer {
         self.queue.drain().await?;
         self.requests.call_with_location(inode, call).await
     }
+}
+
+/// Returns the error for `bytes` of new data, if they do not fit.
+fn shortage(stat: &wire::StatFsResponse, bytes: u64) -> Option<Errno> {
+    if stat.quota_available.is_some_and(|free| bytes > free) {
+        return Some(Errno::EDQUOT);
+    }
+    let free = stat.disks.map_or(stat.available, |disks| {
+        disks.available.saturating_add(disks.reclaimable)
+    });
+    // After a restart, SCM knows no capacity until the datanodes have registered.
+    (bytes > free && stat.capacity > 0).then_some(Errno::ENOSPC)
 }

@@ -100,6 +100,7 @@ impl WriteThrough {
             file.check_no_loss()?;
         }
         let offset = self.persist_write(inode, &mut writer, write, bytes).await?;
+        self.flusher.release_blocks(inode, &mut writer);
         drop(writer);
         metrics::counter!(metric::FS_WRITE_THROUGH).increment(1);
         self.mirrors.sync_backing_file(inode).await;

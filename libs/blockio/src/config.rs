@@ -7,6 +7,10 @@ use std::time::Duration;
 pub struct BlockConfig {
     /// Maximum block length in bytes. A sequential write stays in one block up to this length.
     pub max_block_size: u64,
+    /// Length in bytes at which a block of scattered writes is sealed. Garbage is collected only in sealed blocks.
+    pub seal_size: u64,
+    /// Age at which a block of scattered writes is sealed.
+    pub seal_age: Duration,
     /// Maximum chunk length in bytes.
     pub chunk_size: usize,
     /// Bytes that one checksum covers.
@@ -29,6 +33,8 @@ impl Default for BlockConfig {
     fn default() -> Self {
         Self {
             max_block_size: 1 << 30,
+            seal_size: 32 << 20,
+            seal_age: Duration::from_secs(30),
             chunk_size: 4 << 20,
             bytes_per_checksum: 16 << 10,
             write_window: 32 << 20,

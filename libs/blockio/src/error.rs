@@ -66,6 +66,16 @@ pub enum BlockError {
 pub(crate) type Result<T, E = BlockError> = std::result::Result<T, E>;
 
 impl BlockError {
+    pub(crate) fn is_out_of_space(&self) -> bool {
+        matches!(
+            self,
+            Self::Datanode {
+                result: datanode::Result::DiskOutOfSpace,
+                ..
+            }
+        )
+    }
+
     pub(crate) fn no_response(address: &str, timeout: Duration) -> Self {
         Self::Timeout {
             what: format!("datanode {address}"),

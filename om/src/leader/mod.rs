@@ -84,8 +84,11 @@ impl Leader {
         let caching: Vec<u64> = caching.map(|session| session.id).collect();
         leader.leases.take_over(&caching, since);
         leader.delegations.reset(leader.clock.wall_ns());
-        let sessions = sessions.into_iter().map(|row| (row.id, row.client_id));
-        leader.open_files.reset(sessions, leader.now());
+        let clients = sessions.iter().map(|row| (row.id, row.client_id.clone()));
+        leader.open_files.reset(clients, leader.now());
+        for session in sessions.iter().filter(|session| session.without_leases) {
+            leader.open_files.set_only_downloads(session.id);
+        }
         Ok(leader)
     }
 

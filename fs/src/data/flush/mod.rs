@@ -2,6 +2,7 @@
 //! commits at the OM. fsync flushes synchronously, and so does close unless the commit can be queued. Age and memory
 //! pressure trigger background flushes.
 
+mod idle;
 mod pump;
 
 use std::pin::pin;
@@ -22,6 +23,7 @@ use crate::cache::inode::table::InodeTable;
 use crate::cache::write_buffer::Commit;
 use crate::cache::write_buffer::dirty_map::Piece;
 use crate::data::commit::Committer;
+use crate::data::flush::idle::IdleWriters;
 use crate::errno::Result;
 use crate::kernel::Stale;
 use crate::kernel::invalidator::Invalidator;
@@ -41,10 +43,13 @@ pub(crate) const FLUSH_CONCURRENCY: usize = 8;
 /// Initial and maximum backoff after a failed flush.
 pub(super) const BACKOFF: (Duration, Duration) =
     (Duration::from_millis(10), Duration::from_secs(5));
+/// Time without a commit after which a file's writer is closed, unless the disks are full.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Empties write buffers.
 pub(crate) struct Flusher {
     sync: bool,
+    idle: IdleWriters,
     inodes: Arc<InodeTable>,
     dirty: Arc<DirtyFiles>,
     queue: Arc<WriteBackQueue>,
@@ -76,6 +81,7 @@ impl Flusher {
     ) -> Arc<Self> {
         Arc::new(Self {
             sync: settings.sync,
+            idle: IdleWriters::default(),
             inodes: inodes.clone(),
             dirty: dirty.clone(),
             queue: queue.clone(),
@@ -288,8 +294,33 @@ impl Flusher {
         };
         if committed.is_err() {
             self.discard_writer(data, writer).await;
+        } else {
+            self.release_blocks(inode, writer);
         }
         committed
+    }
+
+    /// Releases the finished blocks of a writer. The OM must have committed all extents that the writer has returned.
+    pub(super) fn release_blocks(&self, inode: &Inode, writer: &mut Option<FileWriter>) {
+        let Some(writer) = writer else { return };
+        writer.committed();
+        if writer.has_blocks()
+            && let Some(inode) = self.inodes.peek(inode.id)
+        {
+            self.idle.note_commit(&inode, self.clock.monotonic());
+        }
+    }
+
+    /// Releases the last blocks of open files that are no longer written.
+    pub(super) fn close_idle_writers(&self) {
+        let is_urgent = self.sessions.client().data().is_out_of_space();
+        let timeout = if is_urgent {
+            Duration::ZERO
+        } else {
+            IDLE_TIMEOUT
+        };
+        self.idle
+            .close(self.clock.monotonic().saturating_sub(timeout));
     }
 
     pub(super) async fn send(

@@ -88,6 +88,7 @@ impl Flusher {
             self.discard_writer(data, slot).await;
             return false;
         };
+        self.release_blocks(inode, slot);
         let (freed, all) = data.buffer.lock().commit_ranges(ranges.into_iter());
         self.dirty.budget().release(freed);
         if all {

@@ -360,8 +360,13 @@ impl ObjectTree {
         found: &wire::Inode,
     ) -> Result<Opened> {
         let size = |found: &wire::Inode| found.row.as_ref().map_or(0, |row| row.size);
-        let reader =
-            |found: wire::Inode| -> FileReader { self.sessions.client().data().reader(found) };
+        // With ACLs, only the session that has a replaced object open may fetch its extents.
+        let data = self
+            .sessions
+            .client()
+            .data()
+            .with(self.sessions.namespace().clone());
+        let reader = |found: wire::Inode| -> FileReader { data.reader(found) };
         let location = found.r#ref.clone().unwrap_or_default();
         if node.location.is_in_snapshots() {
             let handle = Handle::Reading(reader(found.clone()), size(found), None);

@@ -24,12 +24,18 @@ pub trait BlockAllocator: Send + Sync {
     /// Returns a block that the exclude list does not affect, if one is available.
     fn take_healthy(&self) -> impl Future<Output = Option<Arc<LocatedBlock>>> + Send;
 
+    /// Waits until `bytes` more may be sent. Cancel safe.
+    fn throttle(&self, bytes: usize) -> impl Future<Output = ()> + Send;
+
+    /// Reports full disks, and returns whether garbage collection is about to free space.
+    fn expects_space(&self) -> impl Future<Output = Result<bool, Self::Error>> + Send;
+
     /// Takes back an unused block.
     fn put_back(&self, block: Arc<LocatedBlock>);
 
     /// Releases all preallocated blocks, so that the next one comes from a container that is open now.
     fn discard(&self);
 
-    /// Releases blocks that receive no more writes.
+    /// Releases blocks that receive no more writes. The `offset` of each is its durable length.
     fn finished(&self, blocks: Vec<BlockSource>);
 }

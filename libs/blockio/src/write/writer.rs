@@ -2,9 +2,11 @@
 //! durable with `flush`.
 //!
 //! The writer keeps data in memory until its pipeline has committed it. When a pipeline fails, the uncommitted chunks
-//! are written to a new block.
+//! are written to a new block. On full disks it retries for as long as garbage collection frees space.
+//!
+//! Invariant: a block is released only when it receives no more writes and all its extents are committed or abandoned.
 
-use std::collections::VecDeque;
+use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,7 +14,7 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use ozone_common::backoff::Backoff;
-use ozone_proto::namespace::{BlockSource, Extent, Secret};
+use ozone_proto::namespace::{BlockSource, Extent, Secret, extent::Source};
 use tokio::time::Instant;
 
 use crate::datanodes::Datanodes;
@@ -29,6 +31,8 @@ const CHUNK_MIN: usize = 1 << 20;
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(2));
 /// Maximum wait for stalled datanodes, as a multiple of the write timeout.
 const STALL_LIMIT: u32 = 3;
+/// Maximum wait for garbage collection without one stored chunk. It may be freeing other disks.
+const SPACE_WAIT_LIMIT: Duration = Duration::from_secs(300);
 
 /// Writes new data for one file. The data becomes part of the file when the caller commits the extents from
 /// [`flush`](Self::flush) to the OM.
@@ -42,8 +46,15 @@ pub struct BlockWriter<A: BlockAllocator> {
     queue: VecDeque<Chunk>,
     /// Open blocks, oldest first. New chunks go to the last one.
     blocks: VecDeque<PipelineWriter>,
-    /// Full or failed blocks, which are released when the writer is dropped.
+    /// Sealed or failed blocks that are not released yet.
     used: Vec<BlockSource>,
+    /// The blocks with durable data that the caller has not committed, and the sequence number of their last chunk.
+    awaiting_commit: HashMap<(u64, u64), u64>,
+    /// The caller has received the extents of all chunks up to this sequence number.
+    returned_seq: u64,
+    /// The file offset after the last write, and whether a write has started elsewhere during the current block.
+    write_end: Option<u64>,
+    is_scattered: bool,
     durable: Vec<DurableExtent>,
     /// Bytes in chunks that no pipeline has committed yet.
     uncommitted: usize,
@@ -51,6 +62,8 @@ pub struct BlockWriter<A: BlockAllocator> {
     /// Failures since the last successful `PutBlock`, and the time of the first.
     failures: u32,
     failing_since: Option<Instant>,
+    /// Whether full disks caused the latest failure.
+    is_out_of_space: bool,
     backoff: Backoff,
     /// The pause before a new block, after the latest failure.
     retry_delay: Duration,
@@ -73,6 +86,11 @@ impl<A: BlockAllocator> BlockWriter<A> {
             queue: VecDeque::new(),
             blocks: VecDeque::new(),
             used: Vec::new(),
+            awaiting_commit: HashMap::new(),
+            returned_seq: 0,
+            write_end: None,
+            is_scattered: false,
+            is_out_of_space: false,
             durable: Vec::new(),
             uncommitted: 0,
             last_seq: 0,
@@ -92,6 +110,12 @@ impl<A: BlockAllocator> BlockWriter<A> {
     ) -> BoxFuture<'_, Result<(), A::Error>> {
         Box::pin(async move {
             let mut at = file_offset;
+            let previous_end = self.write_end.replace(at.saturating_add(data.len() as u64));
+            if !self.is_scattered && previous_end.is_some_and(|end| end != at) {
+                // After a truncation, the whole block is garbage: keep new data out of it.
+                self.is_scattered = true;
+                self.seal_if_due();
+            }
             while !data.is_empty() {
                 self.allocator.check()?;
                 self.wait_for_window().await?;
@@ -146,6 +170,40 @@ impl<A: BlockAllocator> BlockWriter<A> {
         })
     }
 
+    /// Records that the OM has committed all extents returned so far, and releases the blocks that are done. The OM
+    /// collects garbage only in released blocks.
+    pub fn committed(&mut self) {
+        self.awaiting_commit
+            .retain(|_, seq| *seq > self.returned_seq);
+        self.seal_if_due();
+    }
+
+    /// Whether dropping the writer would release a block.
+    pub fn has_blocks(&self) -> bool {
+        !self.blocks.is_empty() || !self.used.is_empty()
+    }
+
+    fn seal_if_due(&mut self) {
+        if let Some(block) = self.blocks.back_mut() {
+            block.seal_if_due(self.is_scattered);
+        }
+        self.retire();
+        self.release_used();
+    }
+
+    fn release_used(&mut self) {
+        let (kept, done): (Vec<BlockSource>, Vec<BlockSource>) = std::mem::take(&mut self.used)
+            .into_iter()
+            .partition(|block| {
+                self.awaiting_commit
+                    .contains_key(&(block.container, block.local))
+            });
+        self.used = kept;
+        if !done.is_empty() {
+            self.allocator.finished(done);
+        }
+    }
+
     /// Returns the sequence number below which all chunks are durable.
     fn first_uncommitted(&self) -> u64 {
         let sent = self
@@ -167,9 +225,10 @@ impl<A: BlockAllocator> BlockWriter<A> {
         self.durable.sort_by_key(|durable| durable.seq);
         let count = self.durable.partition_point(|durable| durable.seq < first);
         let mut overlay = Overlay::default();
-        self.durable
-            .drain(..count)
-            .for_each(|durable| overlay.put(durable.extent));
+        for durable in self.durable.drain(..count) {
+            self.returned_seq = durable.seq;
+            overlay.put(durable.extent);
+        }
         overlay.into_extents()
     }
 
@@ -182,7 +241,11 @@ impl<A: BlockAllocator> BlockWriter<A> {
     /// keeps this offset page-aligned bypasses the page cache.
     pub fn block_offset(&self) -> u64 {
         let queued: usize = self.queue.iter().map(|chunk| chunk.data.len()).sum();
-        let block = self.blocks.back().map_or(0, PipelineWriter::length);
+        let block = self
+            .blocks
+            .back()
+            .and_then(PipelineWriter::next_offset)
+            .unwrap_or(0);
         block + (queued + self.builder.len()) as u64
     }
 
@@ -262,6 +325,7 @@ impl<A: BlockAllocator> BlockWriter<A> {
                 self.wait().await?;
                 continue;
             }
+            self.allocator.throttle(length).await;
             self.ensure_block(length).await?;
             if let Some(block) = self.blocks.back_mut() {
                 block.prepare().await;
@@ -321,6 +385,15 @@ impl<A: BlockAllocator> BlockWriter<A> {
             Progress::Durable(durable) => {
                 let bytes: u64 = durable.iter().map(|durable| durable.extent.length).sum();
                 self.uncommitted -= bytes as usize;
+                if let Some(last) = durable.iter().max_by_key(|durable| durable.seq)
+                    && let Some(Source::Block(block)) = &last.extent.source
+                {
+                    let seq = self
+                        .awaiting_commit
+                        .entry((block.container, block.local))
+                        .or_default();
+                    *seq = last.seq.max(*seq);
+                }
                 self.durable.extend(durable);
                 (self.failures, self.failing_since) = (0, None);
                 Ok(())
@@ -334,7 +407,7 @@ impl<A: BlockAllocator> BlockWriter<A> {
         let used = &mut self.used;
         self.blocks.retain(|block| {
             if block.is_finished() {
-                used.push(block.location().source());
+                used.push(block.durable_end());
             }
             !block.is_finished()
         });
@@ -346,12 +419,17 @@ impl<A: BlockAllocator> BlockWriter<A> {
         if let Some(block) = self.blocks.remove(index) {
             stalled = block.is_stalled();
             tracing::warn!(block = block.location().name(), %error, "block write failed: retrying on a new block");
-            self.used.push(block.location().source());
+            self.used.push(block.durable_end());
             self.queue.extend(block.into_uncommitted());
             self.queue.make_contiguous().sort_by_key(|chunk| chunk.seq);
         }
+        self.release_used();
+        self.is_out_of_space = error.is_out_of_space();
         // Containers often close together, and trying each of them would use up the attempts.
-        if self.failures > 0 && matches!(error, BlockError::Datanode { .. }) {
+        if self.failures > 0
+            && !self.is_out_of_space
+            && matches!(error, BlockError::Datanode { .. })
+        {
             self.allocator.discard();
         }
         self.record_failure(error.into(), stalled)
@@ -391,6 +469,7 @@ impl<A: BlockAllocator> BlockWriter<A> {
         }
         loop {
             if self.failures > 0 {
+                self.extend_retries_for_space().await?;
                 tokio::time::sleep(self.retry_delay).await;
             }
             match self.allocator.take().await {
@@ -406,7 +485,20 @@ impl<A: BlockAllocator> BlockWriter<A> {
         }
     }
 
+    /// Restarts the count of failures while garbage is collected. The remaining attempts then outlast its deletion on
+    /// the datanodes.
+    async fn extend_retries_for_space(&mut self) -> Result<(), A::Error> {
+        let may_wait = self
+            .failing_since
+            .is_some_and(|since| since.elapsed() < SPACE_WAIT_LIMIT);
+        if self.is_out_of_space && may_wait && self.allocator.expects_space().await? {
+            self.failures = 1;
+        }
+        Ok(())
+    }
+
     fn start_block(&mut self, location: Arc<LocatedBlock>) {
+        self.is_scattered = false;
         if let Some(block) = self.blocks.back_mut() {
             block.seal();
             self.retire();
@@ -422,7 +514,7 @@ impl<A: BlockAllocator> Drop for BlockWriter<A> {
         for block in self.blocks.drain(..) {
             match block.is_untouched() {
                 true => self.allocator.put_back(block.location().clone()),
-                false => used.push(block.location().source()),
+                false => used.push(block.durable_end()),
             }
         }
         self.allocator.finished(used);

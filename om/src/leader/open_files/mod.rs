@@ -15,6 +15,8 @@ struct SessionState {
     client: Bytes,
     last_seen: Duration,
     announced: bool,
+    /// Whether the session opens files only to download them. It expects no later writes, and is never resumed.
+    only_downloads: bool,
     /// The version of its last heartbeat, or 0.
     protocol: u32,
 }
@@ -41,6 +43,7 @@ impl OpenFiles {
                     client,
                     last_seen: now,
                     announced: false,
+                    only_downloads: false,
                     protocol: 0,
                 },
             );
@@ -55,6 +58,7 @@ impl OpenFiles {
                 client,
                 last_seen: now,
                 announced: true,
+                only_downloads: false,
                 protocol: 0,
             },
         );
@@ -66,6 +70,19 @@ impl OpenFiles {
             state.announced = false;
         }
         self.release_all(session);
+    }
+
+    /// Records that the session holds no leases, and thus belongs to a gateway or a command.
+    pub(crate) fn set_only_downloads(&self, session: u64) {
+        if let Some(mut state) = self.sessions.get_mut(&session) {
+            state.only_downloads = true;
+        }
+    }
+
+    pub(crate) fn only_downloads(&self, session: u64) -> bool {
+        self.sessions
+            .get(&session)
+            .is_some_and(|state| state.only_downloads)
     }
 
     /// Copies the open files of an expiring session to its successor.

@@ -89,7 +89,7 @@ impl Leader {
                 .is_some_and(|time| time < FENCE_TIMEOUT)
         };
         let mut others = self.open_files.holders(guard.object);
-        others.retain(|other| *other != session);
+        others.retain(|other| *other != session && !self.open_files.only_downloads(*other));
         let shared = others.iter().any(|other| responsive(*other));
         if let Some(inode) = inode.filter(|_| !shared && responsive(session)) {
             let bypassing = !others.is_empty();

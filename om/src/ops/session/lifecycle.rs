@@ -73,6 +73,9 @@ impl WriteOperation for OpenSessionRequest {
         let Some(reply) = reply else { return Ok(()) };
         let (opens, now) = (&leader.open_files, leader.now());
         opens.session_opened(reply.session, Bytes::copy_from_slice(client), now);
+        if self.without_leases {
+            opens.set_only_downloads(reply.session);
+        }
         if self.resume != 0 {
             opens.session_resumed(reply.session);
         }

@@ -25,14 +25,15 @@ impl Runner {
             let mut orphans = Orphans::new(&self.leader, self).of_session(session).await?;
             orphans.retain(|object| self.leader.open_files.has_open(session, *object));
             orphans.truncate(retained_sessions::MAX_ORPHANS);
+            let may_resume = !self.leader.open_files.only_downloads(session);
             let body = Body::CloseSession(CloseSessionRequest {
                 session,
                 expired: true,
-                resumable: Some(ResumableState { orphans }),
+                resumable: may_resume.then_some(ResumableState { orphans }),
             });
             self.propose(internal_request(Type::CloseSession, body))
                 .await?;
-            if let Some(successor) = retained_sessions::successor(session) {
+            if let Some(successor) = retained_sessions::successor(session).filter(|_| may_resume) {
                 self.leader.open_files.copy_to_successor(session, successor);
                 self.leader
                     .delegations

@@ -14,8 +14,8 @@ use crate::wire::{ByteRange, CommitRequest, Extent};
 const EXTENTS_PER_REQUEST: u32 = 1000;
 
 impl FileIo {
-    /// fallocate(2) with KEEP_SIZE, PUNCH_HOLE and ZERO_RANGE. An allocated range counts in `st_blocks`, but the
-    /// datanodes reserve no space for it.
+    /// fallocate(2) with KEEP_SIZE, PUNCH_HOLE and ZERO_RANGE. An allocated range counts in `st_blocks`, and must
+    /// fit into the free space and the quotas, but nothing is reserved for it.
     pub(crate) async fn fallocate(
         &self,
         caller: &Caller,
@@ -43,6 +43,16 @@ impl FileIo {
         };
         self.flusher.write_out(&file.inode).await;
         file.report_failure()?;
+        let allocates = mode & libc::FALLOC_FL_PUNCH_HOLE == 0;
+        // Exact unless the file has holes outside the range.
+        let holes = file
+            .inode
+            .with_row(|row| row.size.max(end).saturating_sub(row.allocated));
+        if allocates && holes > 0 {
+            self.committer
+                .check_space(&file.inode, holes.min(range.length))
+                .await?;
+        }
         if caller.uid != 0 {
             self.attributes.kill_privileges(caller, &file.inode).await?;
         }
@@ -52,7 +62,7 @@ impl FileIo {
         };
         let change = CommitRequest {
             holes: if zeros { vec![hole] } else { Vec::new() },
-            preallocate: (mode & libc::FALLOC_FL_PUNCH_HOLE == 0).then_some(hole),
+            preallocate: allocates.then_some(hole),
             size: if grows { end } else { 0 },
             ..Default::default()
         };

@@ -14,8 +14,9 @@ use std::time::Duration;
 
 use ozone_proto::hdds::datanode::container_command_response_proto::Body as ResponseBody;
 use ozone_proto::hdds::datanode::{ContainerCommandResponseProto as Response, Result as Code};
-use ozone_proto::namespace::Extent;
+use ozone_proto::namespace::{BlockSource, Extent};
 use ozone_rpc::liveness::Liveness;
+use tokio::time::Instant;
 
 use crate::datanodes::Datanodes;
 use crate::datanodes::streams::PendingCall;
@@ -24,6 +25,9 @@ use crate::location::{LocatedBlock, Member};
 use crate::write::chunk_builder::Chunk;
 use crate::write::short_circuit::{LocalWrite, ShortCircuit};
 use put::{Put, PutState};
+
+/// A sequential block is sealed at this multiple of the seal age: a file in one block can be read by passthrough.
+const SEQUENTIAL_AGE_FACTOR: u32 = 20;
 
 #[derive(Debug)]
 pub(super) struct PipelineWriter {
@@ -37,6 +41,7 @@ pub(super) struct PipelineWriter {
     writer: usize,
     leader: usize,
     length: u64,
+    opened: Instant,
     uncommitted: VecDeque<SentChunk>,
     put: Option<Put>,
     /// The block accepts no more chunks.
@@ -111,6 +116,7 @@ impl PipelineWriter {
             writer: first,
             leader: first,
             length: 0,
+            opened: Instant::now(),
             uncommitted: VecDeque::new(),
             put: None,
             full: false,
@@ -125,9 +131,30 @@ impl PipelineWriter {
         &self.location
     }
 
-    /// Returns the number of bytes sent to the block.
-    pub(super) fn length(&self) -> u64 {
-        self.length
+    /// Returns the block offset of the next chunk, or `None` if the block is sealed.
+    pub(super) fn next_offset(&self) -> Option<u64> {
+        (!self.full).then_some(self.length)
+    }
+
+    /// Returns a reference to the end of the durable data.
+    pub(super) fn durable_end(&self) -> BlockSource {
+        BlockSource {
+            offset: self
+                .uncommitted
+                .front()
+                .map_or(self.length, |sent| sent.offset),
+            ..self.location.source()
+        }
+    }
+
+    /// Seals a block that is old, or that is long and holds scattered writes.
+    pub(super) fn seal_if_due(&mut self, is_scattered: bool) {
+        let (config, age) = (&self.datanodes.config, self.opened.elapsed());
+        self.full |= if is_scattered {
+            self.length >= config.seal_size || age >= config.seal_age
+        } else {
+            age >= config.seal_age * SEQUENTIAL_AGE_FACTOR
+        };
     }
 
     pub(super) fn is_untouched(&self) -> bool {
@@ -312,6 +339,13 @@ impl PipelineWriter {
                 self.datanodes.exclude_datanode(&members[index]);
                 self.degraded = true;
             }
+        }
+        if !enough && response.full_members() as usize > members.len() - self.location.quorum() {
+            return Progress::Failed(BlockError::Datanode {
+                result: Code::DiskOutOfSpace,
+                message: format!("{reason}: no space left; delete data or add disks"),
+                node: members[self.writer].address.to_string(),
+            });
         }
         if !enough {
             // The receiver may be the one that is cut off. As the latest failure, it is tried last for the next block.
