@@ -163,6 +163,24 @@ impl Fixture {
                 key_args: args("directory/"),
             }),
             Body::CopyKey(copy(args("b/copy"))),
+            Body::CopyKeyPage(CopyKeyPageRequest {
+                copy: CopyKeyRequest {
+                    offset: Some(0),
+                    ..copy(KeyArgs {
+                        session: Some(self.session),
+                        ..args("b/paged")
+                    })
+                },
+                ..Default::default()
+            }),
+            Body::CopyRange(CopyRangeRequest {
+                source: self.many.r#ref.clone(),
+                source_offset: 1,
+                target: self.file.r#ref.clone(),
+                target_offset: 1,
+                length: 500,
+                ..Default::default()
+            }),
             Body::CopyKey(copy(into_part)),
             Body::PutObjectTaggingRequest(PutObjectTaggingRequest { key_args: tagged }),
             Body::InitiateMultiPartUploadRequest(MultipartInfoInitiateRequest {

@@ -5,6 +5,7 @@
 mod applications;
 mod cached_trees;
 mod coherence;
+mod copies;
 mod direct_writes;
 mod file_servers;
 mod inline_packing;

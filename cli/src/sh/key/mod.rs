@@ -42,7 +42,7 @@ pub(crate) enum KeyCommand {
     Delete(Target),
     /// Rename a key within its bucket
     Rename(Rename),
-    /// Copy a key within its bucket
+    /// Copy a key within its bucket, sharing its blocks if the replication is the same
     Cp(copy::Cp),
     /// Store a key again with another replication, unless it changes meanwhile
     Rewrite(copy::Rewrite),

@@ -92,15 +92,20 @@ fn a_slash_is_an_ordinary_character_in_an_object_store() {
 }
 
 #[test]
-fn missing_snapshot_paths_are_not_found_and_snapshot_copies_are_refused() {
+fn missing_snapshot_paths_are_not_found_and_no_copy_enters_a_snapshot() {
     let store = store("past");
     store.put("/past/dir/key", b"then");
     store.sh(&["snapshot", "create", "s3v/past", "snap1"]);
     store.assert_content("/past/.snapshot/snap1/dir/key", b"then");
     let from = [("x-amz-copy-source", "/past/.snapshot/snap1/dir/key")];
     let copied = store.call(("PUT", "/past/copy", &[]), &from, b"");
-    refused(&copied, 501, "NotImplemented");
-    assert!(copied.element("Message").contains("snapshot"));
+    assert_eq!(copied.status, 200, "{}", copied.text);
+    store.assert_content("/past/copy", b"then");
+    let into = store.call(("PUT", "/past/.snapshot/snap1/copy", &[]), &from, b"");
+    assert_eq!(into.status / 100, 4, "{}", into.text);
+    let from = [("x-amz-copy-source", "/past/.snapshot/none/dir/key")];
+    let missing = store.call(("PUT", "/past/copy", &[]), &from, b"");
+    refused(&missing, 404, "NoSuchKey");
     store.assert_absent("/past/.snapshot/snap1");
     store.assert_absent("/past/.snapshot/none/key");
     for (prefix, keys) in [(".snapshot/sna", 0), (".snapshot/snap1/", 1)] {

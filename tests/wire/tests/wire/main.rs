@@ -4,6 +4,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod certificates;
+mod copies;
 mod diverged_om;
 mod doctor;
 mod expensive_requests;

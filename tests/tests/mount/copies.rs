@@ -1,0 +1,223 @@
+//! Copies share the extents of their source: `cp`, `ozone sh key cp`, `ozone fs -cp` and S3.
+
+use std::fs::{self, File};
+use std::os::unix::fs::{FileExt, MetadataExt};
+use std::path::Path;
+use std::time::Duration;
+
+use nix::errno::Errno;
+use ozone_tests::content::{self, bytes, write_durably};
+use ozone_tests::s3::S3;
+use ozone_tests::shell::{errno, run};
+use ozone_tests::wait::wait_for;
+use ozone_tests::{Cluster, ClusterOptions, Daemon, DaemonOptions, Daemons, blocks, ozone_fs};
+use rand::prelude::*;
+
+use crate::queued_names::within_requests;
+
+const MIB: usize = 1 << 20;
+const SIZE: usize = 2 * MIB;
+const TIMEOUT: Duration = Duration::from_secs(120);
+
+/// Returns the number of replicas of [`SIZE`] bytes on all datanodes.
+fn replicas(cluster: &Cluster) -> u64 {
+    let data = (1..=3).map(|n| cluster.dir().join(format!("datanode-{n}/data")));
+    data.map(|data| blocks::used(&data) / SIZE as u64).sum()
+}
+
+fn await_replicas(cluster: &Cluster, count: u64) {
+    wait_for(TIMEOUT, || match replicas(cluster) {
+        found if found == count => Ok(()),
+        found => Err(format!("{found} replicas, not {count}")),
+    });
+}
+
+#[track_caller]
+fn assert_content(path: &Path, content: &[u8]) {
+    assert!(fs::read(path).unwrap() == content, "{}", path.display());
+}
+
+/// Returns the ETag of the copy.
+fn s3_copy(s3: &S3, from: &str, to: &str, query: &[(&str, &str)]) -> String {
+    let copied = s3.call_with_headers(("PUT", to, query), &[("x-amz-copy-source", from)], b"");
+    assert_eq!(copied.status, 200, "{}", copied.text);
+    copied.element("ETag").to_owned()
+}
+
+fn s3_copy_as_part(s3: &S3, from: &str, to: &str) {
+    let begun = s3.call_with_query("POST", (to, &[("uploads", "")]), b"");
+    let upload = ("uploadId", begun.element("UploadId"));
+    let etag = s3_copy(s3, from, to, &[("partNumber", "1"), upload]);
+    let parts = format!(
+        "<CompleteMultipartUpload><Part><PartNumber>1</PartNumber><ETag>{etag}</ETag></Part></CompleteMultipartUpload>"
+    );
+    let done = s3.call_with_query("POST", (to, &[upload]), parts.as_bytes());
+    assert_eq!(done.status, 200, "{}", done.text);
+}
+
+/// Copies a key of the volume `s3v` with each interface that crosses buckets. Returns the paths of the copies.
+fn copy_by_all(cluster: &Cluster, s3: &S3, from: &str, prefix: &str) -> [String; 4] {
+    let to = ["cp", "fs", "s3", "part"].map(|tool| format!("{prefix}-{tool}"));
+    let volume = cluster.mountpoint().join("s3v");
+    // Some versions of cp read a sparse file itself.
+    run(
+        &volume,
+        "cp",
+        &["--sparse=never", "--reflink=auto", from, &to[0]],
+    );
+    let (source, target) = (format!("/s3v/{from}"), format!("/s3v/{}", to[1]));
+    ozone_fs::ok(cluster, &["-cp", &source, &target]);
+    s3_copy(s3, &format!("/{from}"), &format!("/{}", to[2]), &[]);
+    s3_copy_as_part(s3, &format!("/{from}"), &format!("/{}", to[3]));
+    to
+}
+
+#[test]
+fn no_interface_stores_a_copy_again() {
+    let cluster = Cluster::start(ClusterOptions::default());
+    let (s3, content) = (S3::of(&cluster, "root"), bytes(1, SIZE));
+    cluster.sh("bucket create s3v/tree");
+    cluster.sh("bucket create s3v/flat --layout OBJECT_STORE");
+    cluster.sh("bucket create s3v/other");
+    let mut copies = Vec::new();
+    for bucket in ["tree", "flat"] {
+        let put = s3.call("PUT", &format!("/{bucket}/dir/key"), &content);
+        cluster.sh(&format!("snapshot create s3v/{bucket} old"));
+        for (name, key) in [("live", "dir/key"), ("old", ".snapshot/old/dir/key")] {
+            let (from, prefix) = (format!("{bucket}/{key}"), format!("other/{bucket}-{name}"));
+            copies.extend(copy_by_all(&cluster, &s3, &from, &prefix));
+            cluster.sh(&format!("key cp s3v/{bucket} {key} {name}"));
+            copies.push(format!("{bucket}/{name}"));
+            for copy in [format!("/{prefix}-s3"), format!("/{bucket}/{name}")] {
+                let head = s3.call("HEAD", &copy, b"");
+                assert_eq!(head.header("etag").unwrap(), put.header("etag").unwrap());
+            }
+            s3.call("DELETE", &format!("/{bucket}/dir/key"), b"");
+        }
+    }
+    for copy in copies {
+        assert_content(&cluster.mountpoint().join("s3v").join(copy), &content);
+    }
+    await_replicas(&cluster, 2 * 3);
+}
+
+#[test]
+fn a_copy_has_the_redundancy_the_secrets_and_the_quota_of_its_bucket() {
+    let cluster = Cluster::start(ClusterOptions::default());
+    let (s3, content) = (S3::of(&cluster, "root"), bytes(2, SIZE));
+    let volume = cluster.mountpoint().join("s3v");
+    cluster.sh("bucket create s3v/one -t RATIS -r ONE");
+    cluster.sh("bucket create s3v/three");
+    cluster.sh("bucket create s3v/secret -t RATIS -r ONE --enforcegdpr=true");
+    cluster.sh("bucket create s3v/small -t RATIS -r ONE --space-quota 3MB");
+    let source = volume.join("one/key");
+    write_durably(&source, &content).unwrap();
+    for (prefix, total) in [("three/key", 1 + 12), ("secret/key", 1 + 12 + 4)] {
+        for copy in copy_by_all(&cluster, &s3, "one/key", prefix) {
+            assert_content(&volume.join(copy), &content);
+        }
+        await_replicas(&cluster, total);
+    }
+    fs::copy(&source, volume.join("small/first")).unwrap();
+    let second = fs::copy(&source, volume.join("small/second"));
+    assert_eq!(errno(second), Errno::EDQUOT);
+    let refusal = cluster.sh_refused("key cp s3v/small first third");
+    assert!(refusal.contains("QUOTA_EXCEEDED"), "{refusal}");
+}
+
+#[test]
+fn a_fragmented_file_is_copied_out_of_a_snapshot_by_pages_with_its_holes() {
+    let cluster = Cluster::start(ClusterOptions::default());
+    let s3 = S3::of(&cluster, "root");
+    cluster.sh("bucket create s3v/tree");
+    let volume = cluster.mountpoint().join("s3v");
+    let file = File::create(volume.join("tree/key")).unwrap();
+    let mut content = bytes(3, 4200 * 256);
+    for (n, piece) in (0..).zip(content.chunks_mut(256)) {
+        piece[..192].fill(0);
+        file.write_all_at(&piece[192..], n * 256 + 192).unwrap();
+    }
+    file.sync_all().unwrap();
+    let allocated = file.metadata().unwrap().blocks();
+    cluster.sh("snapshot create s3v/tree old");
+    file.set_len(0).unwrap();
+    let copies = copy_by_all(&cluster, &s3, "tree/.snapshot/old/key", "tree/copy");
+    assert!(cluster.om_requests("CopyRange") >= 2);
+    for copy in &copies {
+        assert_content(&volume.join(copy), &content);
+    }
+    for copy in &copies[..3] {
+        assert_eq!(fs::metadata(volume.join(copy)).unwrap().blocks(), allocated);
+    }
+}
+
+#[test]
+fn a_copy_outlives_its_snapshot_and_a_kill_of_the_om() {
+    let mut daemons = Daemons::start(DaemonOptions {
+        properties: vec![
+            ("ozone.block.deleting.service.interval", "500ms"),
+            ("ozone.om.freed.block.grace", "1s"),
+            ("ozone.om.compaction.delay", "1s"),
+        ],
+        ..DaemonOptions::default()
+    });
+    let (bucket, content) = (daemons.bucket("vol", "bucket"), bytes(4, 4 * SIZE));
+    let data = daemons.data_dir(1);
+    let await_used_below = |limit: usize| {
+        wait_for(TIMEOUT, || match blocks::used(&data) {
+            used if used < limit as u64 => Ok(()),
+            used => Err(format!("{used} bytes in blocks")),
+        });
+    };
+    write_durably(&bucket.join("source"), &content).unwrap();
+    daemons.succeed(&["sh", "snapshot", "create", "vol/bucket", "old"]);
+    fs::remove_file(bucket.join("source")).unwrap();
+    let part = daemons.bucket("vol", "other").join("part");
+    run(
+        &bucket,
+        "cp",
+        &[".snapshot/old/source", part.to_str().unwrap()],
+    );
+    assert!(blocks::used(&data) < 5 * SIZE as u64);
+    nix::unistd::truncate(&part, SIZE as i64).unwrap();
+    daemons.succeed(&["sh", "snapshot", "delete", "vol/bucket", "old"]);
+    daemons.kill9(Daemon::Om);
+    daemons.start_one(Daemon::Om);
+    await_used_below(SIZE + MIB);
+    let read = daemons.ozone(&["sh", "key", "cat", "vol/other/part"]);
+    assert!(read.stdout == content[..SIZE], "{:?}", read.status);
+    fs::remove_file(part).unwrap();
+    await_used_below(MIB);
+}
+
+#[test]
+fn copied_ranges_show_at_once_in_the_caches_of_two_mounts() {
+    let cluster = Cluster::start(ClusterOptions::default());
+    let (bucket, second) = (cluster.bucket("vol", "bucket"), cluster.mount_again());
+    let there = second.path().join("vol/bucket");
+    let seed = content::rng().random::<u32>().to_string();
+    let steps = content::number("COPY_STEPS", 50).to_string();
+    let (script, there) = (include_str!("copy_ranges.py"), there.to_str().unwrap());
+    run(
+        &bucket,
+        "python3",
+        &["-c", script, ".", there, &seed, &steps],
+    );
+    assert!(cluster.om_requests("CopyRange") > 0);
+}
+
+#[test]
+fn copies_of_small_files_stay_in_the_write_back_queue() {
+    const FILES: u64 = 40;
+    let cluster = Cluster::start(ClusterOptions::default());
+    let bucket = cluster.bucket("vol", "bucket");
+    let (source, content) = (bucket.join("source"), bytes(5, 10_000));
+    fs::write(&source, &content).unwrap();
+    let ops = ["Batch", "Create", "Commit", "CopyRange"];
+    let dir = within_requests(&cluster, &bucket, (&ops, FILES / 2), |dir| {
+        for n in 0..FILES {
+            fs::copy(&source, dir.join(n.to_string())).unwrap();
+        }
+    });
+    assert_content(&dir.join("0"), &content);
+}
