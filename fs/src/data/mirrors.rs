@@ -61,6 +61,24 @@ impl Mirrors {
         }
     }
 
+    /// Learns where compaction has moved the content of a mapped backing file. The next sync would otherwise take those
+    /// ranges for changes, and copy them over mmap writes that are not collected yet.
+    pub(crate) async fn follow_moves(&self, inode: &Inode) {
+        let Some(backing_file) = inode
+            .backing_file()
+            .filter(|file| file.mmap_tracker.is_enabled())
+        else {
+            return;
+        };
+        let (version, size) = inode.with_row(|row| (row.data_version, row.size));
+        if let Ok(Some(map)) = self.fetch_extents(inode, version, size).await {
+            let mut mirror = backing_file.mirror.lock().await;
+            if mirror.is_at(version) {
+                mirror.set_synced(version, map);
+            }
+        }
+    }
+
     /// Brings the backing file, if any, up to date. A failure is only logged.
     pub(crate) async fn sync_backing_file(&self, inode: &Arc<Inode>) {
         let Some(backing_file) = inode.backing_file() else {

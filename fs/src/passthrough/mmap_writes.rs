@@ -138,6 +138,9 @@ impl Passthrough {
         // msync(2) syncs only the backing file, so the mount commits without delay.
         if backing_file.mmap_tracker.was_written() {
             self.flusher.write_out(inode).await;
+            if written && self.leases.alive() {
+                self.mirrors.follow_moves(inode).await;
+            }
         }
         if let Err(error) = &taken {
             tracing::warn!(inode = inode.id, %error, "cannot collect mmap writes: retrying");

@@ -186,3 +186,24 @@ fn stores_are_durable_after_fsync() {
     bytes[5000..5004].copy_from_slice(b"MMAP");
     assert_same(&fs::read(&path).unwrap(), &bytes);
 }
+
+#[test]
+fn a_store_survives_the_growth_of_a_file_whose_data_has_a_new_address() {
+    let (cluster, bucket) = single_replica();
+    let path = bucket.join("f");
+    let mut bytes = create_verified(&path, 9);
+    let _reader = open_passthrough(&cluster, &path);
+    let writer = open_to_write(&path);
+    let mut mapping = Mapping::of(&path);
+    // Like compaction, this moves the content without changing it.
+    writer.write_all_at(&bytes[1 << 20..], 1 << 20).unwrap();
+    writer.sync_all().unwrap();
+    mapping.store(2_000_000);
+    bytes.push(0);
+    writer.set_len(bytes.len() as u64).unwrap();
+    mapping.end();
+    for at in [5000, 2_000_000] {
+        bytes[at..at + 4].copy_from_slice(b"MMAP");
+    }
+    assert_same(&read_all(&writer), &bytes);
+}

@@ -125,6 +125,7 @@ impl Attributes {
         if resized {
             request.locking_session = self.lock_manager.locking_session(inode.id).await?;
             self.mirrors.detach_backing_file(&inode).await;
+            self.mirrors.follow_moves(&inode).await;
         }
         self.apply(caller, &inode, request).await?;
         if resized {

@@ -46,6 +46,7 @@ impl FileIo {
             length: to.length,
             ..Default::default()
         };
+        self.mirrors.follow_moves(inode).await;
         let outcome = self.copy_pages(inode, &mut rest).await;
         let is_refused = outcome.as_ref().is_err_and(needs_data_copy);
         if outcome.is_err() && !is_refused {

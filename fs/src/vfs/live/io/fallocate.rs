@@ -66,6 +66,7 @@ impl FileIo {
             size: if grows { end } else { 0 },
             ..Default::default()
         };
+        self.mirrors.follow_moves(&file.inode).await;
         self.committer.commit(&file.inode, change, false).await?;
         self.mirrors.sync_backing_file(&file.inode).await;
         file.inode.await_pages().await;
