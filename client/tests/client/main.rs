@@ -4,6 +4,7 @@
 
 mod cluster;
 mod faults;
+mod garbage;
 mod node;
 mod objects;
 mod om;

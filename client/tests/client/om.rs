@@ -9,9 +9,9 @@ use ozone_proto::hdds::ExcludeListProto;
 use ozone_proto::namespace::extent::Source;
 use ozone_proto::namespace::{
     AllocateBlocksRequest, AllocateBlocksResponse, BlockLocation, CloseSessionResponse,
-    CommitRequest, CommitResponse, DirRef, Extent, GetAttrResponse, GetExtentsRequest,
+    CommitRequest, CommitResponse, DirRef, DiskSpace, Extent, GetAttrResponse, GetExtentsRequest,
     GetExtentsResponse, Inode, InodeKind, InodeRef, InodeRow, KeepAliveRequest, KeepAliveResponse,
-    OpenSessionResponse, ReleaseBlocksResponse,
+    OpenSessionResponse, ReleaseBlocksResponse, StatFsResponse,
 };
 use ozone_proto::om::om_request::Body as Request;
 use ozone_proto::om::om_response::Body as ResponseBody;
@@ -70,6 +70,10 @@ pub(crate) struct FakeOm {
     pub(crate) stale_pipeline: Mutex<Option<usize>>,
     /// Blocks that have no replica.
     pub(crate) lost_blocks: Mutex<Vec<u64>>,
+    /// Bytes of garbage that `StatFs` reports.
+    pub(crate) reclaimable: AtomicU64,
+    /// Maps that replace the file's map, one after each `GetExtents`, last first.
+    pub(crate) rewrites: Mutex<Vec<Vec<Extent>>>,
     /// Blocks that the client has released.
     pub(crate) released: watch::Sender<Vec<u64>>,
 }
@@ -108,6 +112,8 @@ impl FakeOm {
             lease_ms: AtomicU64::new(60_000),
             stale_pipeline: Mutex::default(),
             lost_blocks: Mutex::default(),
+            reclaimable: AtomicU64::new(0),
+            rewrites: Mutex::default(),
             released: watch::Sender::default(),
         });
         *om.lock() = Some(this.clone());
@@ -220,6 +226,13 @@ impl FakeOm {
                 inode: Some(self.inode()),
             }),
             Request::GetExtents(request) => ResponseBody::GetExtents(self.extents(&request)),
+            Request::StatFs(_) => ResponseBody::StatFs(StatFsResponse {
+                disks: Some(DiskSpace {
+                    available: 0,
+                    reclaimable: self.reclaimable.load(SeqCst),
+                }),
+                ..Default::default()
+            }),
             Request::InfoBucketRequest(_) => ResponseBody::InfoBucketResponse(InfoBucketResponse {
                 root: Some(DIR),
                 ..Default::default()
@@ -353,6 +366,9 @@ impl FakeOm {
         let within = |e: &&Extent| e.file_offset + e.length > request.offset && e.file_offset < to;
         let mut extents: Vec<Extent> = file.extents.iter().filter(within).cloned().collect();
         drop(file);
+        if let Some(rewritten) = self.rewrites.lock().pop() {
+            self.file.lock().extents = rewritten;
+        }
         let more = extents.len() > request.limit as usize;
         extents.truncate(request.limit as usize);
         let local = |extent: &Extent| match &extent.source {

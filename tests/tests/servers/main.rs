@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod admin;
+mod backpressure;
 mod bad_disks;
 mod bounds;
 mod corrupt_logs;
@@ -23,6 +24,7 @@ mod paused_scm;
 mod preconditions;
 mod reclaim;
 mod redundancy;
+mod refusals;
 mod security;
 mod shutdown;
 mod startup;

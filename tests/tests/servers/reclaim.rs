@@ -1,8 +1,9 @@
 //! Deleting files frees their blocks on the datanodes, unless they are still open.
 
 use std::fs::{self, File, Permissions};
-use std::io::{Read, Seek};
-use std::os::unix::fs::PermissionsExt;
+use std::io::{Read, Seek, Write};
+use std::os::unix::fs::{FileExt, PermissionsExt};
+use std::process::{Command, Stdio};
 use std::sync::Barrier;
 use std::time::Duration;
 
@@ -220,6 +221,94 @@ fn files_that_two_mounts_replace_at_once_free_their_bytes() {
     wait_until_used(&cluster, |used| used <= PROBE_BYTES);
     drop(second);
     cluster.stop();
+}
+
+#[test]
+fn a_log_that_stays_open_frees_its_bytes_after_truncations() {
+    let cluster = cluster();
+    let path = cluster.bucket("vol", "bucket").join("log");
+    let mut log = File::options()
+        .create(true)
+        .append(true)
+        .open(path)
+        .unwrap();
+    let lines = bytes(1, MIB / 2);
+    for _ in 0..12 {
+        log.write_all(&lines).unwrap();
+        log.sync_data().unwrap();
+        log.set_len(0).unwrap();
+    }
+    wait_until_used(&cluster, |used| used <= PROBE_BYTES);
+    log.write_all(&lines).unwrap();
+    log.sync_data().unwrap();
+    assert!(
+        cluster
+            .ozone(&["sh", "key", "cat", "vol/bucket/log"])
+            .stdout
+            == lines
+    );
+}
+
+#[test]
+fn a_download_outlasts_the_deletion_of_its_key_and_the_grace_period() {
+    let cluster = cluster();
+    cluster.bucket("vol", "bucket");
+    let content = bytes(1, 24 * MIB);
+    put(&cluster, "vol/bucket/key", &content);
+    put(&cluster, "vol/bucket/other", &content[..MIB]);
+    wait_until_used(&cluster, |used| used >= 3 * 25 * MIB as u64);
+    let opens = cluster.om_requests("Open");
+    // The download stalls on its pipe.
+    let download = Command::new(ozone_tests::cluster::binary())
+        .args([
+            "--set",
+            &format!("ozone.om.address={}", cluster.om_address()),
+        ])
+        .args(["sh", "key", "cat", "vol/bucket/key"])
+        .stdout(Stdio::piped())
+        .spawn()
+        .unwrap();
+    wait_for(RECLAIM_TIMEOUT, || {
+        let is_open = cluster.om_requests("Open") > opens;
+        is_open
+            .then_some(())
+            .ok_or_else(|| "the key is not open".to_owned())
+    });
+    delete(&cluster, "vol/bucket/key");
+    delete(&cluster, "vol/bucket/other");
+    wait_until_used(&cluster, |used| used <= 3 * 24 * MIB as u64 + PROBE_BYTES);
+    assert!(download.wait_with_output().unwrap().stdout == content);
+    wait_until_used(&cluster, |used| used <= PROBE_BYTES);
+}
+
+#[test]
+fn readers_with_cached_maps_do_not_notice_compaction() {
+    const PAGE: usize = 4096;
+    let cluster = cluster();
+    let path = cluster.bucket("vol", "bucket").join("f");
+    let mut model = bytes(1, 4 * MIB);
+    put(&cluster, "vol/bucket/f", &model);
+    let own = File::options().read(true).write(true).open(&path).unwrap();
+    // Every checksum window of the first block stays in use, so only a rewrite frees space.
+    for at in (0..model.len()).step_by(4 * PAGE) {
+        model[at..at + 3 * PAGE].reverse();
+        own.write_all_at(&model[at..at + 3 * PAGE], at as u64)
+            .unwrap();
+    }
+    own.sync_all().unwrap();
+    let second = cluster.mount_again();
+    let other = File::open(second.path().join("vol/bucket/f")).unwrap();
+    let check = |length: usize| {
+        for file in [&own, &other] {
+            posix_fadvise(file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED).unwrap();
+            let mut found = vec![0; length];
+            file.read_exact_at(&mut found, 0).unwrap();
+            assert!(found == model[..length], "wrong data");
+        }
+    };
+    check(PAGE);
+    wait_until_used(&cluster, |used| used <= 3 * 5 * MIB as u64);
+    check(model.len());
 }
 
 /// Waits until the block usage of each datanode satisfies `fits`. Asserts that the datanodes stay healthy.
