@@ -99,6 +99,7 @@ impl<'a> Page<'a> {
                 }
                 listed.extents.push(BlockExtent {
                     block: Some(block),
+                    start: source.offset,
                     end: source.offset.saturating_add(extent.length),
                     bcsid: source.bcsid,
                 });
