@@ -52,6 +52,7 @@ mod commit;
 pub mod fsck;
 pub mod ids;
 mod quota;
+pub mod ranges;
 mod secret;
 pub mod space;
 mod verbs;

@@ -51,6 +51,10 @@ table! {
         "Chunks acknowledged on the quorum of the other members because the local disk was stalled.";
     DATANODE_DELETED_BYTES = Counter("datanode_deleted_bytes_total", "bytes", []):
         "Space freed by block deletions.";
+    DATANODE_TRIMMED_BYTES = Counter("datanode_trimmed_bytes_total", "bytes", []):
+        "Space freed inside blocks that are still in use.";
+    DATANODE_COPIED_BYTES = Counter("datanode_copied_bytes_total", "bytes", []):
+        "Data that this datanode has copied into new blocks for compaction.";
     DATANODE_FORWARD_FAILURES = Counter("datanode_forward_failures_total", "failures", []):
         "Times that a pipeline member was excluded because forwarding a chunk to it failed.";
     DATANODE_HEARTBEATS = Counter("datanode_heartbeats_total", "heartbeats", []):

@@ -237,7 +237,7 @@ pub const KEYS: &[KeySpec] = &[
     KeySpec::new("hdds.node.report.interval", "60s", Kind::Duration, "How often a datanode reports its disks.").unused(),
     KeySpec::new("hdds.container.report.interval", "60m", Kind::Duration, "How often a datanode reports all its containers.").above_zero(),
     KeySpec::new("hdds.pipeline.report.interval", "60s", Kind::Duration, "How often a datanode reports its pipelines.").unused(),
-    KeySpec::new("hdds.datanode.volume.min.free.space", "1GB", Kind::Size, "Space that stays free on each data disk."),
+    KeySpec::new("hdds.datanode.volume.min.free.space", "1GB", Kind::Size, "Space on each data disk that clients cannot use. Compaction may borrow half of it. Unless set, at most an eighth of the disk."),
     KeySpec::new("hdds.datanode.fill.rate.window", "6h", Kind::Duration, "Time over which a datanode measures how fast its disks fill.").above_zero(),
     KeySpec::new("hdds.datanode.failed.data.volumes.tolerated", "0", Kind::Int, "Number of failed or unmounted disks with which a datanode still starts, and passes its health check."),
     KeySpec::new("hdds.datanode.metadata.rocksdb.cache.size", "64MB", Kind::Size, "Block cache shared by the databases of a datanode."),

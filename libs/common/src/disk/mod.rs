@@ -104,6 +104,12 @@ pub trait DiskFile: Send + Sync + Debug {
         Ok(())
     }
 
+    /// Frees the space of a range, which then reads as zeros. The file keeps its length. Fails with `Unsupported` on a
+    /// filesystem without holes.
+    fn punch_hole(&self, offset: u64, len: u64) -> io::Result<()> {
+        self.zero(offset, len.min(self.len()?.saturating_sub(offset)))
+    }
+
     /// Writes all of `buf` at `offset`.
     fn write_at(&self, buf: &[u8], offset: u64) -> io::Result<()> {
         self.write_vectored_at(&[IoSlice::new(buf)], offset)

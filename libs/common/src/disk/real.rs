@@ -8,6 +8,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::SystemTime;
 
+use nix::fcntl::{FallocateFlags, fallocate};
+
 use super::direct::Direct;
 use super::{DirEntry, Disk, DiskFile, DiskSpace, FileInfo, OpenMode, huge_pages};
 
@@ -75,6 +77,16 @@ impl DiskFile for RealFile {
         match usize::try_from(length).map_err(io::Error::other)? {
             0 => Ok(()),
             length => huge_pages::populate(&self.file, offset, length),
+        }
+    }
+
+    fn punch_hole(&self, offset: u64, len: u64) -> io::Result<()> {
+        let mode = FallocateFlags::FALLOC_FL_PUNCH_HOLE | FallocateFlags::FALLOC_FL_KEEP_SIZE;
+        loop {
+            match fallocate(&self.file, mode, offset.cast_signed(), len.cast_signed()) {
+                Err(nix::errno::Errno::EINTR) => {}
+                done => return Ok(done?),
+            }
         }
     }
 
