@@ -1,7 +1,9 @@
 //! A chunk of a block: its position, and a CRC-32C for each checksum window.
 //!
 //! Chunks are self-describing, so any replica can verify that it has the data, and can serve any run of whole windows
-//! with their checksums.
+//! with their checksums. A trimmed window is dead: it has no data, and is never verified or served.
+
+use std::ops::Range;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use ozone_common::checksum::crc32c;
@@ -26,6 +28,8 @@ pub struct Chunk {
     pub window: u32,
     /// Four big-endian bytes for each window.
     pub crcs: Bytes,
+    /// One bit for each window, the lowest first, which is set if the window is dead. Empty if none is.
+    pub dead: Bytes,
 }
 
 impl Chunk {
@@ -57,6 +61,7 @@ impl Chunk {
             len,
             window: checksums.bytes_per_checksum,
             crcs: crcs.freeze(),
+            dead: Bytes::new(),
         }
         .validated()
     }
@@ -90,6 +95,11 @@ impl Chunk {
                 "{have} bytes of checksums, expected {windows} checksums of 4 bytes"
             ));
         }
+        if !self.dead.is_empty() && self.dead.len() != windows.div_ceil(8) {
+            return bad(format!(
+                "the map of dead windows does not fit {windows} windows"
+            ));
+        }
         Ok(self)
     }
 
@@ -112,6 +122,7 @@ impl Chunk {
             len: self.len,
             bytes_per_checksum: self.window,
             crcs: self.crcs.clone(),
+            dead: self.dead.clone(),
         }
     }
 
@@ -122,6 +133,7 @@ impl Chunk {
             len: stored.len,
             window: stored.bytes_per_checksum,
             crcs: stored.crcs.clone(),
+            dead: stored.dead.clone(),
         }
         .validated()
     }
@@ -129,6 +141,85 @@ impl Chunk {
     /// Returns the number of checksum windows.
     pub fn windows(&self) -> usize {
         self.len.div_ceil(self.window.max(1)) as usize
+    }
+
+    /// Returns the index of the window that holds a byte of the block.
+    pub fn window_at(&self, offset: u64) -> usize {
+        ((offset - self.offset) / u64::from(self.window)) as usize
+    }
+
+    /// Returns the windows that overlap a range of the block.
+    pub fn windows_over(&self, range: &Range<u64>) -> Range<usize> {
+        let (start, end) = (range.start.max(self.offset), range.end.min(self.end()));
+        if start < end {
+            self.window_at(start)..self.window_at(end - 1) + 1
+        } else {
+            0..0
+        }
+    }
+
+    /// Returns the range of the block that `windows` hold.
+    pub fn span(&self, windows: Range<usize>) -> Range<u64> {
+        let at = |index: usize| {
+            self.end()
+                .min(self.offset + index as u64 * u64::from(self.window))
+        };
+        at(windows.start)..at(windows.end)
+    }
+
+    fn is_dead(&self, window: usize) -> bool {
+        self.dead
+            .get(window / 8)
+            .is_some_and(|bits| bits & (1 << (window % 8)) != 0)
+    }
+
+    /// Fails with `RANGE_TRIMMED` if a range of the block overlaps a dead window.
+    pub fn check_live(&self, range: &Range<u64>) -> OpResult<()> {
+        if self.dead.is_empty() || !self.windows_over(range).any(|window| self.is_dead(window)) {
+            return Ok(());
+        }
+        let text = format!(
+            "bytes within {range:?} of the block have been freed: fetch the file's extents again"
+        );
+        Err(OpError::new(Code::RangeTrimmed, text))
+    }
+
+    /// Marks the windows as dead that lie wholly inside one of the ascending `ranges`. Returns the newly dead bytes.
+    pub fn trim(&mut self, ranges: &[Range<u64>]) -> u64 {
+        let (mut dead, mut freed) = (self.dead.to_vec(), 0);
+        dead.resize(self.windows().div_ceil(8), 0);
+        let first = ranges.partition_point(|range| range.end <= self.offset);
+        for range in ranges[first..]
+            .iter()
+            .take_while(|range| range.start < self.end())
+        {
+            for window in self.windows_over(range) {
+                let span = self.span(window..window + 1);
+                if range.start <= span.start && span.end <= range.end && !self.is_dead(window) {
+                    dead[window / 8] |= 1 << (window % 8);
+                    freed += span.end - span.start;
+                }
+            }
+        }
+        if freed > 0 {
+            self.dead = dead.into();
+        }
+        freed
+    }
+
+    /// Returns the ranges of the block that this chunk still stores.
+    pub fn live_ranges(&self) -> Vec<Range<u64>> {
+        join(self.spans(false))
+    }
+
+    /// Returns the number of bytes in live windows.
+    pub fn live_len(&self) -> u64 {
+        self.spans(false).map(|span| span.end - span.start).sum()
+    }
+
+    fn spans(&self, dead: bool) -> impl Iterator<Item = Range<u64>> {
+        let windows = (0..self.windows()).filter(move |window| self.is_dead(*window) == dead);
+        windows.map(|window| self.span(window..window + 1))
     }
 
     /// Returns the checksums of the windows `from..to`.
@@ -161,7 +252,7 @@ impl Chunk {
         for (index, (part, want)) in (first..).zip(data.chunks(self.window as usize).zip(checksums))
         {
             let have = crc32c(part).to_be_bytes();
-            if have != want {
+            if have != want && !self.is_dead(index) {
                 let at = self.offset + index as u64 * u64::from(self.window);
                 let text = format!(
                     "window at byte {at} of the block: checksum should be {want:02x?}, data has {have:02x?}"
@@ -171,6 +262,23 @@ impl Chunk {
         }
         Ok(())
     }
+}
+
+/// Returns the dead ranges of ascending chunks.
+pub fn dead_ranges(chunks: &[Chunk]) -> Vec<Range<u64>> {
+    join(chunks.iter().flat_map(|chunk| chunk.spans(true)))
+}
+
+/// Joins adjacent ranges.
+fn join(ranges: impl Iterator<Item = Range<u64>>) -> Vec<Range<u64>> {
+    let mut joined: Vec<Range<u64>> = Vec::new();
+    for range in ranges {
+        match joined.last_mut() {
+            Some(last) if last.end == range.start => last.end = range.end,
+            _ => joined.push(range),
+        }
+    }
+    joined
 }
 
 #[cfg(test)]
@@ -188,6 +296,7 @@ pub(crate) mod tests {
             len: u32::try_from(data.len()).unwrap(),
             window: 1024,
             crcs: crcs.into(),
+            dead: Bytes::new(),
         }
     }
 
@@ -255,6 +364,7 @@ pub(crate) mod tests {
                     len: stored.len,
                     window: stored.bytes_per_checksum,
                     crcs: stored.crcs.clone(),
+                    dead: stored.dead.clone(),
                 };
                 Chunk::from_info(&chunk.to_info(1)).map(|chunk| chunk.end())
             };

@@ -23,7 +23,7 @@ const PAUSE_FACTOR: u32 = 500;
 pub(crate) struct Footprint {
     /// Of everything but block files.
     pub(crate) metadata: u64,
-    /// Of block files, minus their lengths.
+    /// Of block files, minus their untrimmed lengths.
     pub(crate) slack: i64,
 }
 
@@ -95,7 +95,12 @@ impl Worker for FootprintMeter {
         match &self.part {
             Part::Volume(slot) => {
                 if let Some(volume) = slot.volume() {
-                    volume.set_footprint(footprint);
+                    let containers = self.node.containers.list_on(&volume);
+                    let holes: u64 = containers.iter().map(|it| it.counters().trimmed).sum();
+                    volume.set_footprint(Footprint {
+                        slack: footprint.slack + holes.cast_signed(),
+                        ..footprint
+                    });
                 }
             }
             Part::Logs(..) => self

@@ -44,3 +44,4 @@ mod volume;
 pub use error::{OpError, OpResult, StartError};
 pub use options::DatanodeOptions;
 pub use server::{Addresses, DatanodeServer};
+pub use volume::Reserve;

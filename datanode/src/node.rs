@@ -3,11 +3,12 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use ozone_blockio::Datanodes;
 use ozone_common::clock::Clock;
 use ozone_common::metric;
 use ozone_common::rng::Rng;
 use ozone_proto::hdds::datanode::Result as Code;
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
@@ -18,6 +19,9 @@ use crate::peer::Peers;
 use crate::pipeline::Pipelines;
 use crate::tokens::Tokens;
 use crate::volume::VolumeSet;
+
+/// Each copy holds its block in memory.
+pub(crate) const CONCURRENT_COPIES: usize = 2;
 
 /// The figures in the report of a datanode, in bytes.
 #[derive(Debug, Default)]
@@ -48,6 +52,10 @@ pub(crate) struct Node {
     pub(crate) volumes: OnceLock<VolumeSet>,
     pub(crate) pipelines: Pipelines,
     pub(crate) peers: Peers,
+    /// The connections over which this datanode copies blocks.
+    pub(crate) datanodes: Arc<Datanodes>,
+    /// One permit for each running copy.
+    pub(crate) copies: Semaphore,
     pub(crate) tokens: Arc<Tokens>,
     /// Target size of a container in bytes.
     pub(crate) container_size: u64,

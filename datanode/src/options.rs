@@ -14,6 +14,7 @@ use ozone_security::settings::{SecuritySettings, local_hostname};
 
 use crate::error::StartError;
 use crate::storage_dirs::make_private;
+use crate::volume::Reserve;
 
 /// Port of the listener for blocks.
 pub(crate) const CLIENT_KEY: &str = "hdds.container.ipc.port";
@@ -77,7 +78,7 @@ pub(crate) struct Settings {
     /// The advertised host name. If empty, the listen address is advertised. Never empty for a wildcard listener.
     pub(crate) host_name: String,
     pub(crate) scm: Vec<String>,
-    pub(crate) min_free: u64,
+    pub(crate) reserve: Reserve,
     pub(crate) tolerated: u64,
     pub(crate) cache_bytes: usize,
     pub(crate) container_size: u64,
@@ -131,7 +132,7 @@ impl Settings {
                 true => scm_addresses(config, "ozone.scm.datanode.address")?,
                 false => options.scm.clone(),
             },
-            min_free: size("hdds.datanode.volume.min.free.space")?,
+            reserve: Reserve::from_config(config)?,
             tolerated: config.get_int("hdds.datanode.failed.data.volumes.tolerated")?,
             cache_bytes: usize::try_from(cache).unwrap_or(64 << 20),
             container_size: size("ozone.scm.container.size")?,

@@ -10,6 +10,7 @@ use async_trait::async_trait;
 use ozone_common::metric;
 use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_proto::hdds::datanode::Result as Code;
+use ozone_proto::ranges::from_sorted_bounds;
 use ozone_proto::scm::ListCommitsRequest;
 use tokio_util::sync::CancellationToken;
 
@@ -171,13 +172,18 @@ async fn fetch(
     let mut last = OpError::internal("no other member of the pipeline is known");
     for _ in 0..peers.len() {
         let stored = async {
-            let data = node
+            let fetched = node
                 .peers
                 .fetch(&peers[0], (container.id(), local), &chunk)
                 .await?;
             let chunk = chunk.clone();
             on_container(container, Lane::Write, move |c| {
-                c.store_fetched(local, &chunk, &data)
+                let dead = from_sorted_bounds(&fetched.dead)
+                    .ok_or_else(|| OpError::malformed("invalid dead ranges"))?;
+                if chunk.clone().trim(&dead) > 0 {
+                    c.trim_block(0, local, &dead)?;
+                }
+                c.store_fetched(local, &chunk, &fetched.data)
             })
             .await
         };

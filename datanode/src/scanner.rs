@@ -158,7 +158,7 @@ impl Scanner {
     ) -> OpResult<bool> {
         let chunks = on_container(container, Lane::Read, move |c| c.chunks(local)).await?;
         for chunk in chunks {
-            let bytes = u64::from(chunk.len);
+            let bytes = chunk.live_len();
             if !verify_chunk(&self.node, container, local, chunk).await? {
                 return Ok(false);
             }
@@ -179,7 +179,7 @@ pub(crate) async fn verify_chunk(
     local: i64,
     chunk: Chunk,
 ) -> OpResult<bool> {
-    let bytes = u64::from(chunk.len);
+    let bytes = chunk.live_len();
     let is_good =
         on_container(container, Lane::Read, move |c| c.check_chunk(local, &chunk)).await?;
     if is_good {

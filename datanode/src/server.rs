@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use ozone_blockio::{BlockConfig, Datanodes};
 use ozone_common::http::{Health, HttpServer, Monitoring, health_check};
 use ozone_common::worker::Workers;
 use ozone_kv::BlockCache;
@@ -281,6 +282,11 @@ async fn build_node(
             uuid.to_string(),
         ),
         tokens,
+        datanodes: Datanodes::new(
+            BlockConfig::default(),
+            Arc::new(Channels::new(options.net.clone(), transport.client.clone())),
+        ),
+        copies: tokio::sync::Semaphore::new(crate::node::CONCURRENT_COPIES),
         container_size: settings.container_size,
         clock: options.clock.clone(),
         rng: options.rng.clone(),

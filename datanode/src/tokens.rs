@@ -33,7 +33,7 @@ pub(crate) enum Access {
     /// Up to this offset of the block.
     Write(u64),
     Delete,
-    /// Calls between datanodes. Client tokens never grant this.
+    /// Calls between datanodes, and copies for compaction. Client tokens never grant this.
     Copy,
 }
 
@@ -46,6 +46,15 @@ impl Access {
             Self::Copy => AccessMode::Copy,
         }
     }
+}
+
+/// The properties of a verified token.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Grant {
+    /// It covers only parts of the block.
+    pub(crate) is_partial: bool,
+    /// Its writes serve compaction, and may use reserved space.
+    pub(crate) is_copy: bool,
 }
 
 /// Verifies block tokens and signs peer tokens.
@@ -99,14 +108,14 @@ impl Tokens {
         Some(secret.sign(key).encode_text())
     }
 
-    /// Fails unless the token grants `access` to the block. Returns whether it covers only parts of the block.
+    /// Fails unless the token grants `access` to the block.
     pub(crate) fn check_block(
         &self,
         token: Option<&str>,
         container: i64,
         local: i64,
         access: Access,
-    ) -> OpResult<bool> {
+    ) -> OpResult<Grant> {
         let block = block_of(container, local);
         let token = token.unwrap_or_default();
         let now_ms = self.clock.wall_ms();
@@ -120,7 +129,10 @@ impl Tokens {
                     Access::ReadRange(start, end) => secret.check_range(start, end),
                     Access::Delete | Access::Copy => Ok(()),
                 }
-                .map(|()| !secret.readable.is_empty())
+                .map(|()| Grant {
+                    is_partial: !secret.readable.is_empty(),
+                    is_copy: secret.modes.contains(&AccessMode::Copy),
+                })
             });
         verified.map_err(|error| {
             metrics::counter!(metric::DATANODE_TOKEN_REJECTIONS).increment(1);

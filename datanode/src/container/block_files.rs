@@ -16,6 +16,9 @@ pub trait ContainerLayout: Send + Sync + Debug {
     /// Opens a block file for reading. Returns `None` if the file does not exist.
     fn open_block(&self, local: i64) -> io::Result<Option<Arc<dyn DiskFile>>>;
 
+    /// Opens a block file for writing. Returns `None` if the file does not exist.
+    fn modify_block(&self, local: i64) -> io::Result<Option<Arc<dyn DiskFile>>>;
+
     /// Copies a block file to `to`, which must not exist.
     fn copy_block(&self, local: i64, to: &Path) -> io::Result<()>;
 
@@ -76,6 +79,10 @@ impl ContainerLayout for FilePerBlock {
 
     fn open_block(&self, local: i64) -> io::Result<Option<Arc<dyn DiskFile>>> {
         none_if_missing(self.disk.open(&self.path(local), OpenMode::Read))
+    }
+
+    fn modify_block(&self, local: i64) -> io::Result<Option<Arc<dyn DiskFile>>> {
+        none_if_missing(self.disk.open(&self.path(local), OpenMode::Write))
     }
 
     fn copy_block(&self, local: i64, to: &Path) -> io::Result<()> {

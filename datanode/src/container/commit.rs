@@ -67,6 +67,12 @@ impl Container {
         self.stage(local, |block| block.write(chunk, data))
     }
 
+    /// Like [`Self::write_chunk`], for compaction, which may use part of the reserved space.
+    pub fn write_copied_chunk(&self, local: i64, chunk: &Chunk, data: &[u8]) -> OpResult<()> {
+        self.volume.check_space_for_copy(u64::from(chunk.len))?;
+        self.stage(local, |block| block.write(chunk, data))
+    }
+
     /// Stages the `chunks` of a commit that a short-circuit writer wrote directly to the block file. Returns the number
     /// of newly staged bytes.
     pub fn stage_direct_writes(&self, local: i64, chunks: &[Chunk]) -> OpResult<u64> {
@@ -287,16 +293,25 @@ impl Container {
             .map_err(|error| self.io_failed("open block in", &error))
     }
 
-    /// Reads a chunk back and verifies its checksums. Unreadable data counts as missing.
+    /// Reads the live windows of a chunk back and verifies them. Unreadable data counts as missing.
     pub(super) fn verify_stored(&self, file: &dyn DiskFile, chunk: &Chunk) -> Result<(), String> {
-        let mut data = vec![0; chunk.len as usize];
-        match file.read_exact_at(&mut data, chunk.offset) {
-            Ok(()) => chunk.verify(&data).map_err(|error| error.message),
-            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
-                Err(format!("the file ends before {}", chunk.end()))
-            }
-            Err(error) => Err(self.io_failed("read block in", &error).message),
+        let short = || format!("the file ends before {}", chunk.end());
+        let failed = |error: io::Error| match error.kind() {
+            io::ErrorKind::UnexpectedEof => short(),
+            _ => self.io_failed("read block in", &error).message,
+        };
+        // Other checks find lost data by the length of the file, so it must include a hole at the end.
+        if !chunk.dead.is_empty() && file.len().map_err(failed)? < chunk.end() {
+            return Err(short());
         }
+        for range in chunk.live_ranges() {
+            let mut data = vec![0; (range.end - range.start) as usize];
+            file.read_exact_at(&mut data, range.start).map_err(failed)?;
+            chunk
+                .verify_windows(chunk.window_at(range.start), &data)
+                .map_err(|error| error.message)?;
+        }
+        Ok(())
     }
 
     /// Applies a commit, even if this replica is missing the data. Idempotent. Does not fsync: the pipeline's log
@@ -310,6 +325,7 @@ impl Container {
                 size: 0,
                 bcsid: commit.bcsid,
                 flags: 0,
+                trimmed: 0,
             });
             let incomplete = self.missing.lock().contains_key(&commit.local);
             return Ok(Committed {
@@ -329,7 +345,7 @@ impl Container {
                 ..counters
             };
             let mut change = Change::new(self.id);
-            change.counters(&next);
+            change.commit_counters(&next);
             self.db().write(change, false)?;
             *self.counters.lock() = next;
             return Err(self.was_deleted(commit.local));
@@ -349,6 +365,7 @@ impl Container {
                 size,
                 bcsid: commit.bcsid,
                 flags: commit.flags,
+                trimmed: old.map_or(0, |row| row.trimmed),
             },
         );
         for chunk in &new {
@@ -376,7 +393,7 @@ impl Container {
         next.blocks += u64::from(old.is_none());
         next.bytes = next.bytes.saturating_add(size - old_size);
         next.bcsid = commit.bcsid;
-        change.counters(&next);
+        change.commit_counters(&next);
         self.db().write(change, false)?;
         *self.counters.lock() = next;
         drop(rows_guard);

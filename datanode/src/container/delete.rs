@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use ozone_proto::hdds::datanode::Result as Code;
+use parking_lot::MutexGuard;
 
 use super::{Container, State};
 use crate::error::{OpError, OpResult};
@@ -35,15 +36,25 @@ impl Container {
 
     /// Deletes blocks, committed or not, and returns the number of file bytes freed. Idempotent.
     pub fn delete_blocks(&self, transaction: i64, locals: &[i64]) -> OpResult<u64> {
-        let _removal_guard = self.removal_lock.lock();
+        let _removal_guard = self.begin_removal()?;
+        let trimmed = self.counters().trimmed;
+        self.delete_rows(transaction, locals)?;
+        let holes = trimmed - self.counters().trimmed;
+        Ok(self
+            .remove_files(transaction, locals)?
+            .saturating_sub(holes))
+    }
+
+    /// Takes the removal lock. Fails if no data may be removed now.
+    pub(super) fn begin_removal(&self) -> OpResult<MutexGuard<'_, ()>> {
+        let guard = self.removal_lock.lock();
         self.volume.check_healthy()?;
         self.check_not_deleted()?;
         if self.exports.load(Ordering::Acquire) > 0 {
             let text = format!("container {} is being copied", self.id);
             return Err(OpError::new(Code::InvalidContainerState, text));
         }
-        self.delete_rows(transaction, locals)?;
-        self.remove_files(transaction, locals)
+        Ok(guard)
     }
 
     fn delete_rows(&self, transaction: i64, locals: &[i64]) -> OpResult<()> {
@@ -54,14 +65,16 @@ impl Container {
         // A repeated id must not be subtracted from the counters twice.
         for &local in BTreeSet::from_iter(locals) {
             // Leave a tombstone: a lagging member may apply or merge a commit of the block after its deletion.
-            if may_be_committed {
+            if may_be_committed && !self.db().was_deleted(self.id, local)? {
+                next.tombstones += 1;
                 change.put_tombstone(local, transaction);
             }
             let Some(row) = self.db().block(self.id, local)? else {
                 continue;
             };
             next.blocks = next.blocks.saturating_sub(1);
-            next.bytes = next.bytes.saturating_sub(row.size);
+            next.bytes = next.bytes.saturating_sub(row.live_len());
+            next.trimmed = next.trimmed.saturating_sub(row.trimmed);
             change.delete_block(local, &self.chunks(local)?);
         }
         next.delete_tx = next.delete_tx.max(u64::try_from(transaction).unwrap_or(0));

@@ -36,6 +36,8 @@ struct CurrentBlock {
     row: BlockRow,
     file: Arc<dyn DiskFile>,
     chunks: Vec<Chunk>,
+    /// Chunks without a live window, for which no data arrives.
+    dead_chunks: Vec<Chunk>,
     next: usize,
     buffer: BytesMut,
     missing_from: Option<u64>,
@@ -117,19 +119,27 @@ impl ContainerImport {
             );
             return Err(self.malformed(text));
         }
-        self.volume.check_free_space(block.size)?;
+        let live: u64 = chunks.iter().map(Chunk::live_len).sum();
+        self.volume.check_free_space(live)?;
         let path = chunks_dir(&self.dir).join(format!("{}.block", block.local_id));
         let file = self.volume.disk().open(&path, OpenMode::CreateNew);
         let file = file.map_err(|error| OpError::io("create", &path, &error))?;
+        if live < block.size {
+            file.set_len(block.size)
+                .map_err(|error| OpError::io("extend", &path, &error))?;
+        }
+        let (chunks, dead_chunks) = chunks.into_iter().partition(|chunk| chunk.live_len() > 0);
         self.current = Some(CurrentBlock {
             local: block.local_id,
             row: BlockRow {
                 size: block.size,
                 bcsid: block.bcsid,
                 flags: block.flags,
+                trimmed: block.size - live,
             },
             file,
             chunks,
+            dead_chunks,
             next: 0,
             buffer: BytesMut::new(),
             missing_from: None,
@@ -154,14 +164,15 @@ impl ContainerImport {
         }
         block.buffer.extend_from_slice(data);
         while let Some(chunk) = block.chunks.get(block.next) {
-            let len = chunk.len as usize;
-            if block.buffer.len() < len {
+            if (block.buffer.len() as u64) < chunk.live_len() {
                 return Ok(());
             }
-            let bytes = block.buffer.split_to(len);
-            chunk.verify(&bytes)?;
-            let written = block.file.write_at(&bytes, chunk.offset);
-            written.map_err(|error| OpError::io("write in", &dir, &error))?;
+            for range in chunk.live_ranges() {
+                let bytes = block.buffer.split_to((range.end - range.start) as usize);
+                chunk.verify_windows(chunk.window_at(range.start), &bytes)?;
+                let written = block.file.write_at(&bytes, range.start);
+                written.map_err(|error| OpError::io("write in", &dir, &error))?;
+            }
             block.next += 1;
         }
         match block.buffer.is_empty() {
@@ -189,10 +200,12 @@ impl ContainerImport {
         block
             .chunks
             .iter()
+            .chain(&block.dead_chunks)
             .for_each(|chunk| change.put_chunk(block.local, chunk));
         self.volume.db().write(change, false)?;
         self.counters.blocks += 1;
-        self.counters.bytes = self.counters.bytes.saturating_add(block.row.size);
+        self.counters.bytes = self.counters.bytes.saturating_add(block.row.live_len());
+        self.counters.trimmed += block.row.trimmed;
         Ok(())
     }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use ozone_proto::fsck::BlockState;
+use ozone_proto::ranges::to_bounds;
 
 use super::Container;
 use crate::chunk::Chunk;
@@ -40,7 +41,13 @@ impl Container {
             bcsid: row.bcsid,
             intact: intact.unwrap_or(row.size),
             fault,
-            newly_damaged: false,
+            trimmed: row.trimmed,
+            dead: if row.trimmed > 0 {
+                to_bounds(&self.dead_ranges(local, 0..row.size)?)
+            } else {
+                Vec::new()
+            },
+            ..BlockState::default()
         })
     }
 

@@ -12,6 +12,7 @@ mod commit;
 mod delete;
 mod descriptor;
 mod file_check;
+mod gather;
 mod import;
 mod inspect;
 mod lifecycle;
@@ -24,6 +25,7 @@ mod reconcile;
 mod repair;
 mod set;
 mod shared_files;
+mod trim;
 
 use std::collections::{BTreeSet, HashMap};
 use std::path::PathBuf;
@@ -52,6 +54,9 @@ use crate::volume::Volume;
 use file_check::FileCheck;
 use repair::Gap;
 use shared_files::SharedFiles;
+
+/// A container with this many tombstones is closed, which removes them.
+const MAX_TOMBSTONES: u64 = 65_536;
 
 /// The lifecycle state of a container replica. A replica only moves forward, in declaration order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -169,10 +174,11 @@ impl Container {
         *self.counters.lock()
     }
 
-    /// Whether the container has reached 90% of its target size and should be closed.
+    /// Whether the container should be closed: it has reached 90% of its target size, or has too many tombstones.
     pub fn is_full(&self) -> bool {
-        let used = self.counters.lock().bytes;
-        used >= self.descriptor.lock().max_size / 10 * 9
+        let counters = self.counters();
+        counters.tombstones >= MAX_TOMBSTONES
+            || counters.bytes >= self.descriptor.lock().max_size / 10 * 9
     }
 
     /// Returns the row of a committed block.

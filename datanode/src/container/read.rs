@@ -1,5 +1,6 @@
 //! The read path of a container. Clients see only committed data.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -23,9 +24,8 @@ struct Run {
 impl Run {
     /// Returns the start and end offsets in the block.
     fn range(&self) -> (u64, u64) {
-        let window = u64::from(self.chunk.window);
-        let at = |index: usize| self.chunk.offset + index as u64 * window;
-        (at(self.first), at(self.end).min(self.chunk.end()))
+        let span = self.chunk.span(self.first..self.end);
+        (span.start, span.end)
     }
 }
 
@@ -88,7 +88,7 @@ impl Container {
     }
 
     /// Plans a read of `range` (offset and length; `None` reads to the end) in pieces of up to about `piece` bytes.
-    /// Fails if part of the range is uncommitted or missing.
+    /// Fails if part of the range is uncommitted, trimmed or missing.
     pub fn plan_read(
         &self,
         local: i64,
@@ -122,6 +122,7 @@ impl Container {
             if chunk.offset > at {
                 break;
             }
+            chunk.check_live(&(at..end))?;
             add_runs(&mut runs, &chunk, (at, end), piece);
             at = chunk.end();
         }
@@ -146,10 +147,10 @@ impl Container {
 fn add_runs(runs: &mut Vec<Run>, chunk: &Chunk, range: (u64, u64), piece: u64) {
     let window = u64::from(chunk.window);
     let per_run = usize::try_from(piece / window).unwrap_or(usize::MAX).max(1);
-    let index = |bytes: u64| usize::try_from(bytes / window).unwrap_or(usize::MAX);
-    let mut first = index(range.0.saturating_sub(chunk.offset));
-    let stop = range.1.min(chunk.end()) - chunk.offset;
-    let last = index(stop.div_ceil(window) * window).min(chunk.windows());
+    let Range {
+        start: mut first,
+        end: last,
+    } = chunk.windows_over(&(range.0..range.1));
     while first < last {
         let end = first.saturating_add(per_run).min(last);
         runs.push(Run {
@@ -201,14 +202,8 @@ impl ReadPlan {
     pub fn read(&self, container: &Container, index: usize) -> OpResult<Piece> {
         let (run, file) = self.piece(index)?;
         let (offset, end) = run.range();
-        let mut data = vec![0; usize::try_from(end - offset).unwrap_or(usize::MAX)];
         file.prefetch(offset, end);
-        let read = file.file().read_exact_at(&mut data, offset);
-        read.map_err(|error| {
-            let text = format!("bytes {offset} to {end} of the block cannot be read: {error}");
-            OpError::new(Code::UnableToFindChunk, text)
-        })?;
-        run.chunk.verify_windows(run.first, &data)?;
+        let data = container.read_windows(file.file(), self.local, &run.chunk, offset..end)?;
         if self.shareable {
             container.record_verified(self.local, offset..end);
         }
@@ -222,6 +217,30 @@ impl ReadPlan {
 }
 
 impl Container {
+    /// Reads and verifies `span`, which consists of live windows of `chunk`.
+    pub(super) fn read_windows(
+        &self,
+        file: &dyn DiskFile,
+        local: i64,
+        chunk: &Chunk,
+        span: Range<u64>,
+    ) -> OpResult<Vec<u8>> {
+        let Range { start, end } = span;
+        let mut data = vec![0; (end - start) as usize];
+        file.read_exact_at(&mut data, start).map_err(|error| {
+            let text = format!("bytes {start} to {end} of the block cannot be read: {error}");
+            OpError::new(Code::UnableToFindChunk, text)
+        })?;
+        let verified = chunk.verify_windows(chunk.window_at(start), &data);
+        // A trim may have overtaken the read.
+        if verified.is_err()
+            && let Some(current) = self.db().chunk(self.id, local, chunk.offset)?
+        {
+            current.check_live(&span)?;
+        }
+        verified.map(|()| data)
+    }
+
     /// Returns the file of a committed block for a short-circuit reader, which verifies the checksums itself.
     pub fn share_for_read(&self, local: i64) -> OpResult<Arc<dyn DiskFile>> {
         self.readable_block(local, 0)?;
@@ -231,7 +250,7 @@ impl Container {
     }
 
     /// Builds the error for committed data that is missing or damaged on this replica.
-    fn missing_data_error(&self, local: i64, from: u64) -> OpError {
+    pub(super) fn missing_data_error(&self, local: i64, from: u64) -> OpError {
         let block = format!("block {}/{local}", self.id);
         let text = match self.damage.lock().get(&local) {
             Some(reason) => format!(
@@ -244,7 +263,7 @@ impl Container {
         OpError::new(Code::UnableToFindChunk, text)
     }
 
-    fn no_file_error(&self, local: i64, code: Code) -> OpError {
+    pub(super) fn no_file_error(&self, local: i64, code: Code) -> OpError {
         OpError::new(code, format!("block {}/{local} has no file", self.id))
     }
 

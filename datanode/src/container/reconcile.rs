@@ -50,7 +50,9 @@ impl Container {
             return Err(OpError::malformed(format!("invalid block id {local}")));
         }
         let chunks = block.chunks.iter().map(Chunk::from_stored);
-        let chunks = chunks.collect::<OpResult<Vec<_>>>()?;
+        let mut chunks = chunks.collect::<OpResult<Vec<_>>>()?;
+        // This file has no holes yet. The fetch of the data, or SCM, brings the dead windows.
+        chunks.iter_mut().for_each(|chunk| chunk.dead.clear());
         let _removal_guard = self.removal_lock.lock();
         let _rows_guard = self.rows_lock.lock();
         self.check_closed()?;
@@ -63,6 +65,7 @@ impl Container {
             size: block.size.max(old_size),
             bcsid: block.bcsid.max(old_bcsid),
             flags: block.flags,
+            trimmed: old.map_or(0, |row| row.trimmed),
         };
         let new = self.new_chunks(local, block.size, &chunks)?;
         let mut change = Change::new(self.id);

@@ -74,11 +74,18 @@ impl Container {
 
     /// Verifies a fetched chunk and writes it at its offset.
     pub fn store_fetched(&self, local: i64, chunk: &Chunk, data: &[u8]) -> OpResult<()> {
+        // It may have been trimmed since the fetch was planned.
+        let current = self.db().chunk(self.id, local, chunk.offset)?;
+        let chunk = current
+            .as_ref()
+            .filter(|it| it.crcs == chunk.crcs)
+            .unwrap_or(chunk);
         chunk.verify(data)?;
         self.check_room_for(local, chunk)?;
         let block = self.open_for_write(local)?;
         let written = block.file().write_at(data, chunk.offset);
-        written.map_err(|error| self.io_failed("write to block in", &error))
+        written.map_err(|error| self.io_failed("write to block in", &error))?;
+        self.punch_holes(&**block.file(), std::slice::from_ref(chunk))
     }
 
     /// Records that a block, which is still being written, has been fetched up to commit `bcsid`.

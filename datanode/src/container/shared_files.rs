@@ -6,8 +6,12 @@
 //! Sharing is copy-on-write: before a write, a shared block moves to a verified, durable copy of its file. The block
 //! also moves when the client detaches the file in order to modify it. The client owns the old file once all other
 //! reads of it have finished.
+//!
+//! A shared descriptor carries an `flock`, which outlives a restart of the datanode and keeps trims off the file.
 
 use std::collections::{HashMap, HashSet};
+use std::fs::{File, TryLockError};
+use std::io;
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
@@ -236,6 +240,21 @@ impl SharedFiles {
     }
 }
 
+/// Locks an open file until its last descriptor in any process is closed. Returns false if another lock is in the way.
+pub(super) fn try_flock(
+    file: &dyn DiskFile,
+    lock: fn(&File) -> Result<(), TryLockError>,
+) -> io::Result<bool> {
+    let Some(descriptor) = file.descriptor() else {
+        return Ok(true);
+    };
+    match lock(&File::from(descriptor.try_clone_to_owned()?)) {
+        Ok(()) => Ok(true),
+        Err(TryLockError::WouldBlock) => Ok(false),
+        Err(TryLockError::Error(error)) => Err(error),
+    }
+}
+
 impl Container {
     /// Opens a block file for reading. Returns `None` if the file does not exist.
     pub(super) fn open_for_read(&self, local: i64) -> OpResult<Option<BlockReader>> {
@@ -310,6 +329,12 @@ impl Container {
         let file = file.ok_or_else(|| {
             self.cannot_share(local, "its file length differs from the committed length")
         })?;
+        let is_locked = try_flock(&*file, File::try_lock_shared)
+            .map_err(|error| self.io_failed("lock block in", &error))?;
+        // Only under the lock is the row known to be current.
+        if !is_locked || self.block(local)?.is_none_or(|row| row.trimmed > 0) {
+            return Err(self.cannot_share(local, "it is trimmed").into());
+        }
         let share = Share {
             to,
             state: ShareState::Current,

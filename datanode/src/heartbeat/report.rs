@@ -110,6 +110,7 @@ pub(super) fn datanode(heartbeats: &Heartbeats, heartbeat_ticket: u64) -> Datano
         written_bytes: node.traffic.written.load(Ordering::Relaxed),
         log_bytes: node.traffic.log_bytes.load(Ordering::Relaxed),
         started_ms: node.started_ms,
+        supports_trim: true,
         heartbeat_ticket,
         revision: heartbeats.revision.to_owned(),
         layout_version: crate::storage_dirs::LAYOUT_VERSION,

@@ -16,6 +16,8 @@ use crate::tokens::Access;
 
 /// Blocks per unit of disk work. A unit that takes a second makes the disk look stalled.
 const BATCH: usize = 32;
+/// The most starts and ends of dead ranges in a response.
+const MAX_BOUNDS: usize = 1_000_000;
 
 pub(super) async fn run(call: &Call, request: CheckBlocksRequest) -> OpResult<Response> {
     check_limits(&request.blocks)?;
@@ -25,6 +27,7 @@ pub(super) async fn run(call: &Call, request: CheckBlocksRequest) -> OpResult<Re
         return Err(OpError::new(Code::InvalidArgument, text));
     }
     let mut blocks = Vec::with_capacity(request.blocks.len());
+    let mut bounds_left = MAX_BOUNDS;
     for checks in request.blocks.chunks(BATCH) {
         let mut damage = Vec::with_capacity(checks.len());
         for check in checks {
@@ -46,6 +49,10 @@ pub(super) async fn run(call: &Call, request: CheckBlocksRequest) -> OpResult<Re
                     .fault
                     .get_or_insert_with(|| format!("damaged from offset {from}"));
             }
+            state.more_dead = state.dead.len() > bounds_left;
+            state.dead.truncate(bounds_left);
+            state.dead.shrink_to_fit();
+            bounds_left -= state.dead.len();
             blocks.push(state);
         }
     }

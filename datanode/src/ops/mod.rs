@@ -4,6 +4,7 @@
 
 mod check_blocks;
 mod close_container;
+mod copy_ranges;
 mod create_container;
 mod delete_container;
 mod echo;
@@ -15,6 +16,7 @@ mod put_block;
 mod read_block;
 mod read_chunk;
 mod read_container;
+mod read_ranges;
 mod write_chunk;
 
 use std::sync::Arc;
@@ -32,7 +34,7 @@ use tokio::sync::mpsc;
 use crate::error::{OpError, OpResult};
 use crate::node::Node;
 use crate::sequence::Turn;
-use crate::tokens::Access;
+use crate::tokens::{Access, Grant};
 
 pub(crate) type ResponseSender = mpsc::Sender<Result<ContainerCommandResponseProto, tonic::Status>>;
 
@@ -53,7 +55,7 @@ impl Call {
         &self,
         block: &DatanodeBlockId,
         access: Access,
-    ) -> OpResult<bool> {
+    ) -> OpResult<Grant> {
         if block.container_id != self.container || block.local_id < 0 || block.container_id < 0 {
             let text = format!(
                 "request for container {} names block {}/{}",
@@ -163,6 +165,7 @@ fn is_read(body: &Request) -> bool {
         Request::GetBlock(_)
         | Request::ReadBlock(_)
         | Request::ReadChunk(_)
+        | Request::ReadRanges(_)
         | Request::GetCommittedBlockLength(_)
         | Request::ListBlock(_)
         | Request::ListStored(_)
@@ -170,6 +173,7 @@ fn is_read(body: &Request) -> bool {
         | Request::ReadContainer(_) => true,
         Request::WriteChunk(_)
         | Request::PutBlock(_)
+        | Request::CopyRanges(_)
         | Request::CreateContainer(_)
         | Request::CloseContainer(_)
         | Request::DeleteContainer(_)
@@ -212,6 +216,8 @@ async fn run(call: &Call, body: Request, turn: Turn) -> OpResult<Response> {
         Request::ReadContainer(_) => read_container::run(call),
         Request::CloseContainer(_) => close_container::run(call).await,
         Request::DeleteContainer(request) => delete_container::run(call, request).await,
+        Request::ReadRanges(request) => read_ranges::run(call, request).await,
+        Request::CopyRanges(request) => Box::pin(copy_ranges::run(call, request)).await,
         Request::Echo(request) => Ok(echo::run(request)),
     }
 }

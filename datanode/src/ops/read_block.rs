@@ -28,7 +28,9 @@ pub(super) async fn run(call: &Call, request: ReadBlockRequestProto) -> OpResult
     let end = request
         .length
         .map_or(u64::MAX, |length| request.offset.saturating_add(length));
-    let is_partial = call.authorize_block(&block, Access::ReadRange(request.offset, end))?;
+    let is_partial = call
+        .authorize_block(&block, Access::ReadRange(request.offset, end))?
+        .is_partial;
     let container = call.node.containers.get(call.container)?;
     let (local, bcsid) = (block.local_id, block.block_commit_sequence_id());
     let range = (request.offset, request.length);

@@ -26,7 +26,7 @@ use crate::node::{on_container, run_blocking};
 use crate::peer::{Forward, Forwarded};
 use crate::pipeline::Pipeline;
 use crate::sequence::Turn;
-use crate::tokens::Access;
+use crate::tokens::{Access, Grant};
 
 /// Chunks up to this size are verified on the async thread.
 const MAX_INLINE_VERIFY_BYTES: usize = 64 << 10;
@@ -40,7 +40,8 @@ pub(super) async fn run(
     let info = request
         .chunk_data
         .ok_or_else(|| OpError::malformed("no chunk"))?;
-    call.authorize_block(&block, Access::Write(info.offset.saturating_add(info.len)))?;
+    let grant =
+        call.authorize_block(&block, Access::Write(info.offset.saturating_add(info.len)))?;
     let data = request
         .data
         .ok_or_else(|| OpError::malformed("chunk without data"))?;
@@ -64,7 +65,7 @@ pub(super) async fn run(
     let downstream = forward.start(next).await;
     let quorum = pipeline.map_or(usize::MAX, |pipeline| pipeline.quorum());
     let needed = quorum.saturating_sub(upstream as usize);
-    let local_write = write(call, block, chunk, data);
+    let local_write = write(call, block, chunk, data, grant);
     let (
         local_write,
         Forwarded {
@@ -161,16 +162,30 @@ fn next_members(
     named.iter().filter_map(take).collect()
 }
 
-async fn write(call: &Call, block: DatanodeBlockId, chunk: Chunk, data: Bytes) -> OpResult<()> {
+async fn write(
+    call: &Call,
+    block: DatanodeBlockId,
+    chunk: Chunk,
+    data: Bytes,
+    grant: Grant,
+) -> OpResult<()> {
     let id = call.container;
     let container = match call.node.containers.find(id) {
         Some(container) => container,
         None => {
             let (node, pipeline) = (call.node.clone(), call.pipeline.clone());
-            run_blocking(move || node.get_or_create_container(id, &pipeline, 1)).await?
+            let required_space = u64::from(!grant.is_copy);
+            run_blocking(move || node.get_or_create_container(id, &pipeline, required_space))
+                .await?
         }
     };
     call.node.traffic.count_written(data.len() as u64);
-    let work = move |container: &Container| container.write_chunk(block.local_id, &chunk, &data);
+    let work = move |container: &Container| {
+        if grant.is_copy {
+            container.write_copied_chunk(block.local_id, &chunk, &data)
+        } else {
+            container.write_chunk(block.local_id, &chunk, &data)
+        }
+    };
     on_container(&container, Lane::Write, work).await
 }

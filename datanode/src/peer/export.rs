@@ -106,9 +106,11 @@ async fn send_block(
         return Ok(false);
     }
     for chunk in chunks {
+        if chunk.live_len() == 0 {
+            continue;
+        }
         let read = on_container(container, Lane::Read, move |container| {
-            let data = container.raw_bytes(local, chunk.offset, u64::from(chunk.len));
-            let verified = data.and_then(|data| chunk.verify(&data).map(|()| Bytes::from(data)));
+            let verified = container.read_live(local, &chunk);
             if verified.is_err() {
                 let is_known = container
                     .missing_from(local)

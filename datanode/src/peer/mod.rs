@@ -17,7 +17,7 @@ use ozone_common::clock::Clock;
 use ozone_common::metric;
 use ozone_proto::hdds::DatanodeDetailsProto;
 use ozone_proto::scm::datanode_peer_service_client::DatanodePeerServiceClient;
-use ozone_proto::scm::{ListCommitsRequest, ListCommitsResponse};
+use ozone_proto::scm::{FetchBlockResponse, ListCommitsRequest, ListCommitsResponse};
 use ozone_rpc::channel::Channels;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -156,7 +156,7 @@ impl Peers {
         address: &str,
         block: (i64, i64),
         chunk: &Chunk,
-    ) -> OpResult<Vec<u8>> {
+    ) -> OpResult<FetchBlockResponse> {
         let request = ozone_proto::scm::FetchBlockRequest {
             container_id: block.0,
             local_id: block.1,

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ozone_proto::hdds::datanode::Result as Code;
+use ozone_proto::ranges::to_bounds;
 use ozone_proto::scm::datanode_peer_service_server::DatanodePeerService;
 use ozone_proto::scm::{
     FetchBlockRequest, FetchBlockResponse, ImportContainerPart, ImportContainerResponse,
@@ -121,9 +122,19 @@ impl DatanodePeerService for PeerService {
             while offset < end {
                 let len = PART_BYTES.min(end - offset);
                 let read = on_container(&container, Lane::Read, move |c| {
-                    c.raw_bytes(request.local_id, offset, len).map(Bytes::from)
+                    let data = Bytes::from(c.raw_bytes(request.local_id, offset, len)?);
+                    // Read last, so that they cover every hole in the data.
+                    let dead = if offset + len == end {
+                        c.dead_ranges(request.local_id, request.offset..end)?
+                    } else {
+                        Vec::new()
+                    };
+                    Ok(FetchBlockResponse {
+                        data,
+                        dead: to_bounds(&dead),
+                    })
                 });
-                let part = read.await.map(|data| FetchBlockResponse { data });
+                let part = read.await;
                 let failed = part.is_err();
                 if parts.send(part.map_err(|e| status(&e))).await.is_err() || failed {
                     return;

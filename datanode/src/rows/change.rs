@@ -34,6 +34,7 @@ impl Change {
             len: chunk.len,
             window: chunk.window,
             crcs: chunk.crcs.to_vec(),
+            dead: chunk.dead.to_vec(),
         };
         CHUNK_INFO.put(
             &mut self.batch,
@@ -55,12 +56,22 @@ impl Change {
     }
 
     pub fn counters(&mut self, counters: &Counters) {
-        let values = [
+        self.first_counters([
             counters.blocks,
             counters.bytes,
             counters.bcsid,
             counters.delete_tx,
-        ];
+            counters.trimmed,
+            counters.tombstones,
+        ]);
+    }
+
+    /// Sets only the counters that a commit changes.
+    pub fn commit_counters(&mut self, counters: &Counters) {
+        self.first_counters([counters.blocks, counters.bytes, counters.bcsid]);
+    }
+
+    fn first_counters(&mut self, values: impl IntoIterator<Item = u64>) {
         for (name, value) in COUNTERS.iter().zip(values) {
             METADATA.put(
                 &mut self.batch,

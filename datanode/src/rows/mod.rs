@@ -86,15 +86,26 @@ fn tail(key: &[u8]) -> [u8; 8] {
 pub struct Counters {
     /// Number of committed blocks.
     pub blocks: u64,
-    /// Total committed bytes.
+    /// Committed bytes, except the trimmed ones.
     pub bytes: u64,
     /// Sequence id of the latest commit.
     pub bcsid: u64,
     /// Latest deletion transaction.
     pub delete_tx: u64,
+    /// Bytes in the dead windows of its blocks.
+    pub trimmed: u64,
+    /// Tombstones that were written before the container closed.
+    pub tombstones: u64,
 }
 
-const COUNTERS: [&str; 4] = ["#BLOCKCOUNT", "#BYTESUSED", "#BCSID", "#delTX"];
+const COUNTERS: [&str; 6] = [
+    "#BLOCKCOUNT",
+    "#BYTESUSED",
+    "#BCSID",
+    "#delTX",
+    "#BYTESTRIMMED",
+    "#TOMBSTONES",
+];
 
 /// The database of one volume.
 pub struct BlockDb {
@@ -278,19 +289,21 @@ impl BlockDb {
     }
 
     pub fn counters(&self, container: i64) -> OpResult<Counters> {
-        let mut values = [0; 4];
+        let mut values = [0; COUNTERS.len()];
         for (value, name) in values.iter_mut().zip(COUNTERS) {
             let row = METADATA.get(&self.db, &name_key(container, name));
             *value = row
                 .map_err(|error| self.failed(&error))?
                 .map_or(0, |row| row.0);
         }
-        let [blocks, bytes, bcsid, delete_tx] = values;
+        let [blocks, bytes, bcsid, delete_tx, trimmed, tombstones] = values;
         Ok(Counters {
             blocks,
             bytes,
             bcsid,
             delete_tx,
+            trimmed,
+            tombstones,
         })
     }
 
@@ -348,6 +361,7 @@ fn to_chunk(offset: u64, row: ChunkRow) -> Chunk {
         len: row.len,
         window: row.window,
         crcs: Bytes::from(row.crcs),
+        dead: Bytes::from(row.dead),
     }
 }
 
@@ -393,6 +407,7 @@ mod tests {
             size: 3,
             bcsid: 4,
             flags: -1,
+            trimmed: 2,
         };
         for container in [1, 2] {
             let mut change = Change::new(container);
@@ -404,6 +419,7 @@ mod tests {
                 bytes: 3,
                 bcsid: 4,
                 delete_tx: 3,
+                ..Counters::default()
             });
             db.write(change, false).unwrap();
         }
@@ -430,6 +446,7 @@ mod tests {
                     size: 10,
                     bcsid: 1,
                     flags: 0,
+                    trimmed: 0,
                 },
             );
             change.put_chunk(local, &chunk_of(0, &[1; 10]));

@@ -6,6 +6,8 @@ use ozone_proto::scm::ImportBlock;
 use crate::chunk::Chunk;
 
 const ROW_VERSION: u8 = 1;
+/// The rows of trimmed blocks and chunks. Older software refuses them, instead of taking the holes for damage.
+const TRIMMED_VERSION: u8 = 2;
 
 /// Metadata of a committed block.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -16,9 +18,16 @@ pub struct BlockRow {
     pub bcsid: u64,
     /// Opaque client flags.
     pub flags: i64,
+    /// Bytes in dead checksum windows.
+    pub trimmed: u64,
 }
 
 impl BlockRow {
+    /// Returns the bytes that take space.
+    pub(crate) fn live_len(self) -> u64 {
+        self.size.saturating_sub(self.trimmed)
+    }
+
     /// Describes the block to another datanode.
     pub(crate) fn to_wire(self, local: i64, chunks: &[Chunk]) -> ImportBlock {
         ImportBlock {
@@ -40,11 +49,12 @@ pub(super) struct ChunkRow {
     pub(super) len: u32,
     pub(super) window: u32,
     pub(super) crcs: Vec<u8>,
+    pub(super) dead: Vec<u8>,
 }
 
 fn versioned(bytes: &[u8], what: &str) -> Result<Vec<u8>, CodecError> {
     match bytes.split_first() {
-        Some((&ROW_VERSION, rest)) => Ok(rest.to_vec()),
+        Some((&(ROW_VERSION | TRIMMED_VERSION), rest)) => Ok(rest.to_vec()),
         Some((version, _)) => Err(CodecError::value(format!(
             "{what} has unsupported version {version}"
         ))),
@@ -64,6 +74,10 @@ impl ValueCodec for BlockRow {
         out.extend_from_slice(&self.size.to_be_bytes());
         out.extend_from_slice(&self.bcsid.to_be_bytes());
         out.extend_from_slice(&self.flags.to_be_bytes());
+        if self.trimmed > 0 {
+            out[0] = TRIMMED_VERSION;
+            out.extend_from_slice(&self.trimmed.to_be_bytes());
+        }
         out
     }
 
@@ -73,6 +87,11 @@ impl ValueCodec for BlockRow {
             size: u64::from_be_bytes(number(&rest, 0)?),
             bcsid: u64::from_be_bytes(number(&rest, 8)?),
             flags: i64::from_be_bytes(number(&rest, 16)?),
+            trimmed: if bytes[0] == TRIMMED_VERSION {
+                u64::from_be_bytes(number(&rest, 24)?)
+            } else {
+                0
+            },
         })
     }
 }
@@ -94,22 +113,30 @@ impl ValueCodec for ChunkRow {
         out.extend_from_slice(&self.len.to_be_bytes());
         out.extend_from_slice(&self.window.to_be_bytes());
         out.extend_from_slice(&self.crcs);
+        if !self.dead.is_empty() {
+            out[0] = TRIMMED_VERSION;
+            out.extend_from_slice(&self.dead);
+        }
         out
     }
 
     fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
         let rest = versioned(bytes, "chunk row")?;
-        let row = Self {
-            len: u32::from_be_bytes(number(&rest, 0)?),
-            window: u32::from_be_bytes(number(&rest, 4)?),
-            crcs: rest[8..].to_vec(),
+        let len = u32::from_be_bytes(number(&rest, 0)?);
+        let window = u32::from_be_bytes(number(&rest, 4)?);
+        let windows = len.div_ceil(window.max(1)) as usize;
+        let dead_len = if bytes[0] == TRIMMED_VERSION {
+            windows.div_ceil(8)
+        } else {
+            0
         };
-        let windows = row
-            .len
-            .checked_div(row.window)
-            .map(|_| row.len.div_ceil(row.window));
-        match windows {
-            Some(n) if row.crcs.len() == n as usize * 4 => Ok(row),
+        match rest[8..].split_at_checked(windows * 4) {
+            Some((crcs, dead)) if window > 0 && dead.len() == dead_len => Ok(Self {
+                len,
+                window,
+                crcs: crcs.to_vec(),
+                dead: dead.to_vec(),
+            }),
             _ => Err(CodecError::value(
                 "chunk row with the wrong number of checksums",
             )),

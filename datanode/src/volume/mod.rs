@@ -5,6 +5,7 @@ mod monitor;
 mod mount;
 mod opener;
 mod records;
+mod reserve;
 mod set;
 
 use std::fmt;
@@ -24,6 +25,7 @@ use self::fence::{DISPLACED, FencedDisk};
 pub(crate) use self::monitor::{VolumeMonitor, check_volumes};
 pub(crate) use self::opener::{Loaded, VolumeOpener};
 use self::records::Adoption;
+pub use self::reserve::Reserve;
 pub(crate) use self::set::{Slot, VolumeSet};
 use crate::error::{OpError, OpResult, StartError};
 use crate::footprint::Footprint;
@@ -58,7 +60,7 @@ pub struct Volume {
     db: BlockDb,
     io: IoLanes,
     creations: Watchdog,
-    min_free: u64,
+    reserve: Reserve,
     /// Identifies the underlying filesystem across all hosts.
     filesystem: String,
     failure: Mutex<Option<String>>,
@@ -185,7 +187,7 @@ impl Volume {
             db,
             io: IoLanes::new(&settings.stall),
             creations: Watchdog::new(&settings.stall),
-            min_free: settings.min_free,
+            reserve: settings.reserve,
             filesystem: filesystem_of(&**disk, &dir),
             failure: Mutex::new(None),
             failed: CancellationToken::new(),
@@ -272,12 +274,28 @@ impl Volume {
     /// Returns the free bytes beyond the reserved space.
     pub fn free_space(&self) -> u64 {
         let space = self.disk.space(&self.dir);
-        space.map_or(0, |space| space.available.saturating_sub(self.min_free))
+        space.map_or(0, |space| {
+            space.available.saturating_sub(self.reserve.of(space.total))
+        })
     }
 
     /// Rejects a write of `bytes` that would use the reserved space.
     pub fn check_free_space(&self, bytes: u64) -> OpResult<()> {
-        let free_space = self.free_space();
+        self.check_space(bytes, |reserved| reserved)
+    }
+
+    /// Rejects a write of `bytes` for compaction that would use more than half of the reserved space.
+    pub fn check_space_for_copy(&self, bytes: u64) -> OpResult<()> {
+        self.check_space(bytes, |reserved| reserved / 2)
+    }
+
+    fn check_space(&self, bytes: u64, kept: fn(u64) -> u64) -> OpResult<()> {
+        let (capacity, available) = self
+            .disk
+            .space(&self.dir)
+            .map_or((0, 0), |space| (space.total, space.available));
+        let reserved = kept(self.reserve.of(capacity));
+        let free_space = available.saturating_sub(reserved);
         if bytes <= free_space {
             return Ok(());
         }
@@ -285,7 +303,7 @@ impl Volume {
             "volume {} has {free_space} bytes free beyond the reserved {} \
              (hdds.datanode.volume.min.free.space), but {bytes} are needed",
             self.dir.display(),
-            self.min_free
+            reserved
         );
         Err(OpError::new(Code::DiskOutOfSpace, text))
     }
@@ -313,7 +331,7 @@ impl Volume {
             .disk
             .space(&self.dir)
             .map_or((0, 0), |space| (space.total, space.available));
-        let reserved = available.min(self.min_free);
+        let reserved = available.min(self.reserve.of(capacity));
         StorageReport {
             storage_uuid: self.storage_id.clone(),
             location: self.dir.display().to_string(),
@@ -340,8 +358,7 @@ impl Volume {
 /// Settings for opening a volume.
 #[derive(Debug, Clone)]
 struct VolumeSettings {
-    /// Reserved free space per volume, in bytes.
-    min_free: u64,
+    reserve: Reserve,
     stall: StallLimit,
     /// Shared by all databases.
     cache: BlockCache,
@@ -360,7 +377,7 @@ pub(crate) mod tests {
             c_time: 1,
         };
         let settings = VolumeSettings {
-            min_free: 100,
+            reserve: Reserve::Fixed(100),
             // Every running operation counts as stalled.
             stall: StallLimit {
                 clock: Arc::new(ozone_common::clock::SystemClock::new()),
@@ -410,6 +427,8 @@ pub(crate) mod tests {
         let volume = open_on(disk.clone(), dir.path()).unwrap();
         disk.limit_free_space(Some(600));
         volume.check_free_space(500).unwrap();
+        volume.check_space_for_copy(550).unwrap();
+        volume.check_space_for_copy(551).unwrap_err();
         let error = volume.check_free_space(501).unwrap_err();
         assert_eq!(error.code, Code::DiskOutOfSpace);
         assert!(error.message.contains("min.free.space"), "{error}");

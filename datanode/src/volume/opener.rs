@@ -95,7 +95,7 @@ impl VolumeOpener {
             disk: options.disk.clone(),
             rng: options.rng.clone(),
             settings: VolumeSettings {
-                min_free: settings.min_free,
+                reserve: settings.reserve,
                 stall: StallLimit {
                     clock: options.clock.clone(),
                     after: options.stall_after,

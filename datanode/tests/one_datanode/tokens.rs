@@ -10,7 +10,7 @@ use ozone_proto::hdds::datanode::{
     CloseContainerRequestProto, ContainerCommandRequestProto, CreateContainerRequestProto,
     DeleteContainerRequestProto, GetBlockRequestProto, GetCommittedBlockLengthRequestProto,
     ListBlockRequestProto, ReadBlockRequestProto, ReadChunkRequestProto, ReadContainerRequestProto,
-    Result as Code, Type,
+    ReadRangesRequest, Result as Code, Type,
 };
 use ozone_proto::local::{
     LocalReply, LocalRequest, OpenForRead, OpenForWrite, Share, local_request,
@@ -40,6 +40,7 @@ fn required_access(body: &Request) -> Option<((i64, i64), AccessMode)> {
         Request::GetBlock(_)
         | Request::ReadBlock(_)
         | Request::ReadChunk(_)
+        | Request::ReadRanges(_)
         | Request::GetCommittedBlockLength(_) => (BLOCK, AccessMode::Read),
         Request::CheckBlocks(_)
         | Request::ListStored(_)
@@ -47,6 +48,7 @@ fn required_access(body: &Request) -> Option<((i64, i64), AccessMode)> {
         | Request::ReadContainer(_) => (CONTAINER, AccessMode::Read),
         Request::CreateContainer(_) | Request::CloseContainer(_) => (CONTAINER, AccessMode::Write),
         Request::DeleteContainer(_) => (CONTAINER, AccessMode::Delete),
+        Request::CopyRanges(_) => (BLOCK, AccessMode::Copy),
         Request::Echo(_) => return None,
     })
 }
@@ -81,6 +83,13 @@ fn commands(client: &Client, bytes: &[u8]) -> Vec<ContainerCommandRequestProto> 
     vec![
         command(Type::GetBlock, Request::GetBlock(get)),
         command(Type::ReadBlock, Request::ReadBlock(read)),
+        command(
+            Type::ReadRanges,
+            Request::ReadRanges(ReadRangesRequest {
+                block_id: block,
+                bounds: vec![0, 10],
+            }),
+        ),
         command(Type::ReadChunk, Request::ReadChunk(chunk)),
         command(
             Type::GetCommittedBlockLength,

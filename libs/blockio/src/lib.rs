@@ -6,6 +6,7 @@
 
 mod buffers;
 mod config;
+mod copy;
 mod datanodes;
 mod error;
 pub mod extents;
@@ -16,9 +17,14 @@ mod write;
 
 pub use buffers::join;
 pub use config::BlockConfig;
+pub use copy::{MAX_COPY_BYTES, MAX_COPY_RANGES, MAX_COPY_SOURCES, copy_ranges};
 pub use datanodes::{Datanodes, ExcludeList};
 pub use error::BlockError;
 pub use inspect::{BlockReplica, ContainerReplica, block_replicas};
 pub use location::{BlockRange, LocatedBlock};
-pub use read::{BlockReader, MIN_PASSTHROUGH_SIZE, ShareOutcome, SharedBlockFile, fetch_from_peer};
-pub use write::{BlockAllocator, BlockWriter, inline_extents, write_block};
+pub use read::{
+    BlockReader, MIN_PASSTHROUGH_SIZE, ShareOutcome, SharedBlockFile, fetch_from_peer, read_ranges,
+};
+pub use write::{
+    BlockAllocator, BlockWriter, inline_extents, write_block, write_block_with_window,
+};

@@ -124,6 +124,17 @@ impl Tokens {
         )
     }
 
+    /// A token to fill the block with a copy of `length` bytes, even on a full disk. Clients never get one.
+    pub(crate) fn copy(&self, container: u64, local: u64, length: u64) -> Result<String> {
+        self.sign(
+            container,
+            local,
+            vec![AccessMode::Write, AccessMode::Copy],
+            length,
+            Vec::new(),
+        )
+    }
+
     fn sign(
         &self,
         container: u64,

@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ozone_blockio::{Datanodes, copy_ranges};
 use ozone_common::clock::Clock;
 use ozone_common::request::current_context;
 use ozone_common::rng::Rng;
@@ -16,12 +17,13 @@ use ozone_proto::hdds::block::{
     AllocateScmBlockRequestProto, ContainerLocation, DeleteScmKeyBlocksRequestProto,
     GetContainerLocationsRequest, GetContainerLocationsResponse, GetScmInfoRequestProto,
     GetScmInfoResponseProto, KeyBlocks, ScmBlockLocationRequest, ScmBlockLocationResponse, Status,
-    Type, UserInfo,
+    TrimBlocksRequest, Type, UserInfo,
 };
-use ozone_proto::hdds::{BlockId, ContainerBlockId, ExcludeListProto, Pipeline};
+use ozone_proto::hdds::{BlockId, BlockRanges, ContainerBlockId, ExcludeListProto, Pipeline};
 use ozone_proto::namespace::extent::Source;
-use ozone_proto::namespace::{BlockLocation, Extent, StatFsResponse};
+use ozone_proto::namespace::{BlockLocation, BlockSource, Extent, StatFsResponse};
 use ozone_proto::om::KeyLocation;
+use ozone_proto::ranges::to_bounds;
 use ozone_rpc::channel::{ChannelError, Channels};
 use ozone_rpc::failover::{Classify, Failover, FailoverError, Verdict};
 use ozone_rpc::trust::describe;
@@ -459,6 +461,40 @@ impl Blocks {
         };
         *self.space.lock() = Some((now, space));
         Ok(space)
+    }
+
+    /// Makes a datanode concatenate the stored bytes of `extents` in the empty block `target`. See [`copy_ranges`].
+    pub async fn copy(
+        &self,
+        datanodes: &Arc<Datanodes>,
+        target: &BlockLocation,
+        extents: &[Extent],
+    ) -> Result<BlockSource> {
+        let sources = self.locate(extents, true, None).await?;
+        let length = extents.iter().map(|extent| extent.length).sum();
+        let token = self.tokens.copy(target.container, target.local, length)?;
+        let target = BlockLocation {
+            token,
+            ..target.clone()
+        };
+        Ok(copy_ranges(datanodes, &target, &sources, extents).await?)
+    }
+
+    /// Hands dead ranges of blocks to SCM. They must be ascending and disjoint. Datanodes free the checksum windows that
+    /// lie wholly inside one range. Fails while an SCM or a datanode runs older software.
+    pub async fn trim(&self, blocks: &[([u64; 2], Vec<Range<u64>>)]) -> Result<()> {
+        let blocks = blocks
+            .iter()
+            .map(|([container, local], ranges)| BlockRanges {
+                block: ContainerBlockId {
+                    container_id: *container as i64,
+                    local_id: *local as i64,
+                },
+                bounds: to_bounds(ranges),
+            })
+            .collect();
+        let body = Body::TrimBlocksRequest(TrimBlocksRequest { blocks });
+        self.send(Type::TrimBlocks, body).await.map(drop)
     }
 
     /// Hands blocks to SCM for deletion. Each is `[container, local id]`.

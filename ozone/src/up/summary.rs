@@ -109,9 +109,12 @@ fn examples(args: &UpArgs, cluster: &Cluster) -> Vec<String> {
 
 /// Formats the space that must be freed before the cluster in `dir` accepts writes. Blocks.
 pub(super) fn space_to_free(dir: &Path, config: &Config) -> String {
-    let kept = config.get_size("hdds.datanode.volume.min.free.space");
-    let wanted = RESERVE.max(kept.unwrap_or_default());
-    let available = RealDisk.space(dir).map_or(0, |space| space.available);
+    let (capacity, available) = RealDisk
+        .space(dir)
+        .map_or((0, 0), |space| (space.total, space.available));
+    let kept =
+        ozone_datanode::Reserve::from_config(config).map_or(0, |reserve| reserve.of(capacity));
+    let wanted = RESERVE.max(kept);
     // Never report 0 MiB: a write has just failed for lack of space.
     let bytes = wanted.saturating_sub(available).max(1);
     format!("{} MiB", bytes.div_ceil(MIB))

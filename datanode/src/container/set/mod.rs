@@ -17,6 +17,9 @@ use crate::error::{OpError, OpResult};
 use crate::storage_dirs::chunks_dir;
 use crate::volume::{Volume, VolumeSet};
 
+/// The most containers whose latest change is remembered, including deleted ones.
+const MAX_CHANGES: usize = 100_000;
+
 /// All containers, by id.
 #[derive(Debug, Default)]
 pub struct ContainerSet {
@@ -61,6 +64,8 @@ const MAX_CHANGES: usize = 16_384;
 struct Changes {
     count: u64,
     last: HashMap<i64, u64>,
+    /// The changes up to this counter value are no longer in `last`.
+    forgotten: u64,
     /// The changes up to this value were dropped from `last`.
     forgotten: u64,
 }
@@ -222,6 +227,10 @@ impl ContainerSet {
     /// Records a change that must be reported to SCM.
     pub fn mark_changed(&self, id: i64) {
         let mut changes = self.changes.lock();
+        if changes.last.len() >= MAX_CHANGES {
+            changes.last.clear();
+            changes.forgotten = changes.count;
+        }
         changes.count += 1;
         let count = changes.count;
         changes.last.insert(id, count);
@@ -234,6 +243,11 @@ impl ContainerSet {
     }
 
     /// Whether [`Self::changes_since`] may omit changes after `seen`, so that SCM needs a full report.
+    pub fn has_forgotten_changes(&self, seen: u64) -> bool {
+        seen < self.changes.lock().forgotten
+    }
+
+    /// Whether [`Self::changes_since`] may have left out changes, so that SCM needs a full report.
     pub fn has_forgotten_changes(&self, seen: u64) -> bool {
         seen < self.changes.lock().forgotten
     }

@@ -22,7 +22,9 @@ fn replayed_commits_change_nothing_even_after_a_deletion() {
             blocks: 0,
             bytes: 0,
             bcsid: 5,
-            delete_tx: 1
+            delete_tx: 1,
+            trimmed: 0,
+            tombstones: 1
         }
     );
 }

@@ -86,7 +86,7 @@ fn a_commit_may_extend_the_last_chunk_and_list_all_chunks() {
             blocks: 1,
             bytes: 6_000,
             bcsid: 3,
-            delete_tx: 0
+            ..Counters::default()
         }
     );
 }

@@ -8,6 +8,8 @@ mod delete_blocks;
 mod delete_container;
 mod reconcile_container;
 mod replicate_container;
+mod transactions;
+mod trim_blocks;
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -20,7 +22,7 @@ use tokio::sync::Semaphore;
 use crate::error::OpResult;
 use crate::node::Node;
 
-/// Concurrency limit for DeleteBlocks commands.
+/// Concurrency limit for DeleteBlocks and TrimBlocks commands.
 const MAX_CONCURRENT_DELETIONS: usize = 4;
 
 /// Runs the commands of one SCM.
@@ -40,6 +42,7 @@ struct Shared {
 #[derive(Debug, Default)]
 struct Outcome {
     deleted_transactions: Vec<i64>,
+    deferred_transactions: Vec<i64>,
 }
 
 impl Commands {
@@ -88,12 +91,16 @@ impl Shared {
             .as_ref()
             .err()
             .map_or_else(String::new, ToString::to_string);
-        let deleted_transactions = outcome.unwrap_or_default().deleted_transactions;
+        let Outcome {
+            deleted_transactions,
+            deferred_transactions,
+        } = outcome.unwrap_or_default();
         let status = CommandStatus {
             id,
             success,
             message,
             deleted_transactions,
+            deferred_transactions,
         };
         self.done.lock().push(status);
         let was_running = self.running.lock().remove(&id);
@@ -110,7 +117,11 @@ impl Shared {
             Some(Body::DeleteContainer(command)) => delete_container::run(node, command).await?,
             Some(Body::DeleteBlocks(command)) => {
                 let _permit = self.deletions.acquire().await;
-                return delete_blocks::run(node, command).await;
+                return Ok(delete_blocks::run(node, command).await);
+            }
+            Some(Body::TrimBlocks(command)) => {
+                let _permit = self.deletions.acquire().await;
+                return Ok(trim_blocks::run(node, command).await);
             }
             Some(Body::ReplicateContainer(command)) => {
                 let _permit = self.replications.acquire().await;

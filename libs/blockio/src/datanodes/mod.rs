@@ -1,5 +1,6 @@
 //! Connections to datanodes, and their recent failures.
 
+mod call;
 mod exclude_list;
 pub(crate) mod local;
 pub(crate) mod streams;

@@ -15,7 +15,6 @@ use futures::future::BoxFuture;
 use ozone_proto::local::{Detach, LocalRequest, Release, Share, local_request::Body};
 use ozone_proto::namespace::{BlockSource, Extent, extent::Source};
 
-use super::replicas;
 use crate::datanodes::Datanodes;
 use crate::datanodes::local::{LocalDatanode, LocalReply, SHARE_TIMEOUT};
 use crate::error::{BlockError, Result};
@@ -63,7 +62,7 @@ pub(super) async fn share(datanodes: Arc<Datanodes>, range: BlockRange) -> Resul
 fn request_backing_file(datanodes: &Datanodes, range: &BlockRange) -> ShareOutcome {
     let location = &range.location;
     let mut outcome = ShareOutcome::Unavailable;
-    for member in replicas::order(datanodes, range) {
+    for member in datanodes.by_preference(location) {
         let datanode = datanodes.local.get(&member.uuid);
         let share = Share {
             length: range.length,

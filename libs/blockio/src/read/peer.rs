@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use ozone_proto::scm::FetchBlockRequest;
 use ozone_proto::scm::datanode_peer_service_client::DatanodePeerServiceClient;
+use ozone_proto::scm::{FetchBlockRequest, FetchBlockResponse};
 use ozone_rpc::MAX_MESSAGE;
 use ozone_rpc::channel::Channels;
 use tonic::{Request, Status};
@@ -17,7 +17,7 @@ pub async fn fetch_from_peer(
     address: &str,
     request: Request<FetchBlockRequest>,
     timeout: Duration,
-) -> Result<Vec<u8>> {
+) -> Result<FetchBlockResponse> {
     let peer = || format!("datanode {address}");
     let failed = |status: Status| BlockError::unavailable(peer(), status.to_string());
     let channel = channels
@@ -31,14 +31,18 @@ pub async fn fetch_from_peer(
             .await
             .map_err(failed)?
             .into_inner();
-        let mut data = Vec::with_capacity(length);
+        let (mut data, mut dead) = (Vec::with_capacity(length), Vec::new());
         while let Some(part) = parts.message().await.map_err(failed)? {
             if data.len() + part.data.len() > length {
                 return Err(BlockError::protocol(peer(), "more data than requested"));
             }
             data.extend_from_slice(&part.data);
+            dead = part.dead;
         }
-        Ok(data)
+        Ok(FetchBlockResponse {
+            data: data.into(),
+            dead,
+        })
     };
     tokio::time::timeout(timeout, fetching)
         .await

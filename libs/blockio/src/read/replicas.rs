@@ -48,7 +48,7 @@ pub(super) async fn fetch(
     range: &BlockRange,
 ) -> Result<Vec<Bytes>> {
     let file = local_files.file(datanodes, range).await;
-    let mut order = order(datanodes, range);
+    let mut order = datanodes.by_preference(&range.location);
     if let Some(file) = &file {
         // Prefer the local replica, unless it failed recently.
         order.sort_by_key(|member| {
@@ -95,15 +95,6 @@ pub(super) async fn fetch(
         }
         running.extend(waiting.next().map(&read_replica));
     }
-}
-
-/// Returns the replicas in read order: rotated by block id to spread the load, with excluded ones last.
-pub(super) fn order<'a>(datanodes: &Datanodes, range: &'a BlockRange) -> Vec<&'a Member> {
-    let members = &range.location.members;
-    let first = (range.location.local % members.len() as u64) as usize;
-    let mut order: Vec<_> = members[first..].iter().chain(&members[..first]).collect();
-    order.sort_by_key(|member| datanodes.exclude_list.has_datanode(&member.uuid));
-    order
 }
 
 /// Reads from one replica, through `file` if given and over the network otherwise.
@@ -311,6 +302,11 @@ fn record_failure(
 }
 
 fn all_failed(range: &BlockRange, failures: Vec<(&Member, Failure)>) -> BlockError {
+    let is_trimmed =
+        |(_, failure): &&(&Member, Failure)| refusal(failure) == Some(Code::RangeTrimmed);
+    if let Some((_, Failure::Error(error))) = failures.iter().find(is_trimmed) {
+        return error.clone();
+    }
     let corrupt = failures
         .iter()
         .any(|(_, failure)| matches!(failure, Failure::Corrupt(_)));

@@ -1,0 +1,51 @@
+//! The choice of a block's datanode, and calls with a single response.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ozone_proto::hdds::datanode::container_command_request_proto::Body;
+use ozone_proto::hdds::datanode::container_command_response_proto::Body as Reply;
+use ozone_proto::hdds::datanode::{ContainerCommandRequestProto as Request, Type};
+
+use super::Datanodes;
+use super::streams::Lane;
+use crate::error::{BlockError, Result};
+use crate::location::{LocatedBlock, Member};
+
+impl Datanodes {
+    /// Returns the members rotated by block id to spread the load, with excluded ones last.
+    pub(crate) fn by_preference<'a>(&self, block: &'a LocatedBlock) -> Vec<&'a Member> {
+        let members = &block.members;
+        let first = (block.local % members.len() as u64) as usize;
+        let mut order: Vec<_> = members[first..].iter().chain(&members[..first]).collect();
+        order.sort_by_key(|member| self.exclude_list.has_datanode(&member.uuid));
+        order
+    }
+
+    /// Sends a command about `block` to a member, and excludes the member if it does not respond.
+    pub(crate) async fn call(
+        self: &Arc<Self>,
+        block: &LocatedBlock,
+        member: &Member,
+        (kind, body): (Type, Body),
+        timeout: Duration,
+    ) -> Result<Reply> {
+        let request = Request {
+            cmd_type: kind.into(),
+            container_id: block.container as i64,
+            encoded_token: Some(block.token.clone()),
+            body: Some(body),
+            ..Default::default()
+        };
+        let liveness: Vec<_> = block
+            .members
+            .iter()
+            .filter_map(|it| self.streams.liveness(it))
+            .collect();
+        let mut pending = self.streams.start(member, Lane::Read, request, timeout);
+        let response = pending.next_unless_stalled(&liveness).await;
+        let response = response.inspect_err(|_| self.exclude_datanode(member))?;
+        let body = pending.check_result(response)?.body;
+        body.ok_or_else(|| BlockError::protocol(pending.address(), "missing response body"))
+    }
+}
