@@ -64,7 +64,7 @@ impl Log {
     }
 
     /// Fails if a member's software cannot apply commands of `version`.
-    fn require_version(&self, version: u32) -> Result<(), ScmError> {
+    pub(crate) fn require_version(&self, version: u32) -> Result<(), ScmError> {
         let common = self.group.common_layout().max(FIRST_VERSION);
         match version <= common {
             true => Ok(()),

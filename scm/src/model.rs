@@ -27,6 +27,7 @@ pub(crate) enum Change {
     PipelineRemoved(PipelineId),
     /// Inserts or updates a container.
     Container(Container),
+    ContainerRemoved(ContainerId),
     /// Inserts or updates a datanode.
     Datanode(Datanode),
     /// Advances the named counter.
@@ -173,6 +174,9 @@ impl Model {
                         && new.members == old.members
                 }
             },
+            Change::ContainerRemoved(id) => {
+                self.container(*id).is_some_and(|old| old.is_removable())
+            }
             Change::Sequence(name, row) => row.last > self.last_of(name),
             Change::SigningKey(new) => self
                 .keys
@@ -192,6 +196,7 @@ impl Model {
                 self.index_open_pipelines();
             }
             Change::Container(container) => self.apply_container(container),
+            Change::ContainerRemoved(id) => drop(self.containers.remove(id)),
             Change::Datanode(datanode) => {
                 self.datanodes
                     .insert(datanode.id, Arc::new(datanode.clone()));

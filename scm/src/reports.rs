@@ -222,6 +222,7 @@ impl Scm {
             self.deletions.acknowledge(id, done);
             self.workers.wake(deleted_blocks::NAME);
         }
+        self.deletions.defer(id, &status.deferred_transactions);
         match self.nodes.command_key(id, status.id) {
             Some(CommandKey::ClosePipeline(pipeline)) if status.success => {
                 self.reports.left(pipeline, id);

@@ -4,7 +4,9 @@
 
 use ozone_common::ids::{ContainerId, DatanodeId, PipelineId};
 use ozone_model::Redundancy;
-use ozone_proto::hdds::{DatanodeDetailsProto, LifeCycleState, PipelineState, ReplicationType};
+use ozone_proto::hdds::{
+    BlockRanges, DatanodeDetailsProto, LifeCycleState, PipelineState, ReplicationType,
+};
 use ozone_proto::scm::BalancerRun;
 use ozone_security::secret_keys::SecretKey;
 use prost::Message;
@@ -118,6 +120,8 @@ pub(crate) struct ContainerRow {
     pub(crate) copies: Vec<Vec<u8>>,
     #[prost(bytes = "vec", repeated, tag = "14")]
     pub(crate) condemned: Vec<Vec<u8>>,
+    #[prost(bool, tag = "15")]
+    pub(crate) emptied: bool,
 }
 
 /// Row of `datanodes`.
@@ -144,6 +148,16 @@ pub(crate) struct DeletedBlocksRow {
     pub(crate) container: u64,
     #[prost(uint64, repeated, tag = "3")]
     pub(crate) local_ids: Vec<u64>,
+    /// Dead ranges of blocks that stay. A row has either these or `local_ids`, so older software finds nothing to delete.
+    #[prost(message, repeated, tag = "4")]
+    pub(crate) trims: Vec<BlockRanges>,
+}
+
+impl DeletedBlocksRow {
+    /// Returns the number of blocks that the transaction deletes or trims.
+    pub(crate) fn blocks(&self) -> u64 {
+        (self.local_ids.len() + self.trims.len()) as u64
+    }
 }
 
 /// Row of `sequenceId`.
@@ -316,6 +330,7 @@ impl Row for Container {
             used_bytes: self.used_bytes,
             blocks: self.blocks,
             sequence_id: self.sequence_id,
+            emptied: self.emptied,
             changed_ms: self.changed_ms,
             members: self.members.iter().map(|m| uuid_bytes(*m)).collect(),
             condemned: self.condemned.iter().map(|m| uuid_bytes(*m)).collect(),
@@ -334,6 +349,7 @@ impl Row for Container {
             used_bytes: row.used_bytes,
             blocks: row.blocks,
             sequence_id: row.sequence_id,
+            emptied: row.emptied,
             changed_ms: row.changed_ms,
             members: uuids_from(&row.members).ok_or("members")?,
             copies: uuids_from(&row.copies).ok_or("copies")?,
@@ -466,6 +482,7 @@ mod tests {
             changed_ms: 4,
             members: pipeline.members.clone(),
             condemned: Vec::new(),
+            emptied: false,
             copies: vec![DatanodeId(Uuid::from_u128(8))],
         };
         assert_eq!(

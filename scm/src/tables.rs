@@ -77,6 +77,7 @@ pub(crate) fn write(target: &mut impl WriteTarget, change: &Change) {
         Change::Pipeline(row) => target.put(PIPELINES, row.id.encode(), row.encode_row()),
         Change::PipelineRemoved(id) => target.delete(PIPELINES, id.encode()),
         Change::Container(row) => target.put(CONTAINERS, row.id.encode(), row.encode_row()),
+        Change::ContainerRemoved(id) => target.delete(CONTAINERS, id.encode()),
         Change::Datanode(row) => target.put(DATANODES, row.id.encode(), row.encode_row()),
         Change::Sequence(name, row) => target.put(SEQUENCE_ID, name.encode(), row.encode_row()),
         Change::SigningKey(row) => target.put(SECRET_KEYS, row.id.encode(), row.encode_row()),

@@ -4,6 +4,7 @@
 //! ([`replicas`]). A pure function derives the next action from both ([`transition`]).
 
 pub(crate) mod lifecycle;
+mod removal;
 pub(crate) mod replicas;
 pub(crate) mod transition;
 
@@ -36,6 +37,8 @@ pub(crate) struct Container {
     pub(crate) copies: Vec<DatanodeId>,
     /// Datanodes from which the balancer has moved it. A replica there may vanish at any moment.
     pub(crate) condemned: Vec<DatanodeId>,
+    /// All blocks up to `sequence_id` were deleted. Blocks in a replica that has missed those deletions are garbage.
+    pub(crate) emptied: bool,
 }
 
 impl Container {
@@ -43,6 +46,12 @@ impl Container {
     pub(crate) fn may_be_on(&self, node: DatanodeId) -> bool {
         let known = self.members.iter().chain(&self.copies);
         self.members.is_empty() || known.into_iter().any(|holder| *holder == node)
+    }
+
+    /// Whether it is deleted and has lost no data. An abandoned container keeps its row, because files still refer to it.
+    pub(crate) fn is_removable(&self) -> bool {
+        self.state == LifeCycleState::Deleted
+            && (self.emptied || (self.sequence_id == 0 && self.blocks == 0))
     }
 
     /// Whether its pipeline may still add commits.

@@ -103,6 +103,9 @@ impl Replicas {
         for id in &held {
             if let Some(replicas) = maps.by_container.get_mut(id) {
                 replicas.retain(|replica| replica.node != node);
+                if replicas.is_empty() {
+                    maps.by_container.remove(id);
+                }
             }
         }
         held.into_iter().collect()
@@ -111,6 +114,16 @@ impl Replicas {
     /// Returns the replicas of a container, except on datanodes that were never assigned one.
     pub(crate) fn of(&self, container: &Container) -> Vec<Replica> {
         self.maps.read().of(container).copied().collect()
+    }
+
+    /// Returns the replicas of a container that has no row.
+    pub(crate) fn of_unknown(&self, id: ContainerId) -> Vec<Replica> {
+        self.maps
+            .read()
+            .by_container
+            .get(&id)
+            .cloned()
+            .unwrap_or_default()
     }
 
     /// Returns the last reports of the replicas that vanished while they were open.
@@ -233,6 +246,7 @@ mod tests {
             members: members.iter().map(|n| node_id(*n)).collect(),
             copies: Vec::new(),
             condemned: Vec::new(),
+            emptied: false,
         }
     }
 

@@ -11,7 +11,7 @@ use crate::container::transition::{Action, ContainerView, PipelineStatus, decide
 use crate::container::{Container, LifeCycleState, id_to_wire};
 use crate::error::ScmError;
 use crate::node::{CommandKey, NodeCommand};
-use crate::ops::{Command, MoveContainer, RecordCommit};
+use crate::ops::{Command, MoveContainer, RECLAIM_VERSION, RecordCommit, sequence};
 use crate::pipeline::transition::MemberStatus;
 
 const CLOSE_RESEND_INTERVAL: Duration = Duration::from_secs(2);
@@ -69,7 +69,7 @@ impl Coordinator {
     fn reconcile_container(&mut self, id: ContainerId, now: Duration) -> Option<MoveContainer> {
         let found = self.scm.store.model().container(id).cloned();
         let Some(container) = found else {
-            tracing::warn!(container = %id, "a datanode reported an unknown container");
+            self.reconcile_unknown(id, now);
             self.scm.work_queue.clear_close_request(id);
             return None;
         };
@@ -102,6 +102,12 @@ impl Coordinator {
                         Step::Move,
                         "illegal transition of container {id} to {to:?}"
                     );
+                    let emptied =
+                        (container.state, to) == (LifeCycleState::Closed, LifeCycleState::Deleting);
+                    if emptied && self.scm.log.require_version(RECLAIM_VERSION).is_err() {
+                        self.unfinished.insert(id);
+                        continue;
+                    }
                     tracing::info!(container = %id, to = to.as_str_name(), "changing container state");
                     moved = Some(MoveContainer {
                         id: id.get(),
@@ -110,10 +116,11 @@ impl Coordinator {
                         blocks,
                         sequence_id,
                         at_ms: self.scm.clock.wall_ms(),
+                        emptied,
                     });
                 }
                 Action::Close { node, force } => {
-                    self.unclosed.insert(id);
+                    self.unfinished.insert(id);
                     let command = close_command(&container, force);
                     // Only the leader can close through the log, and it may have no open replica.
                     if let Some(leader) = leader.filter(|_| !force) {
@@ -122,6 +129,9 @@ impl Coordinator {
                     self.scm.nodes.queue_command(node, command, now);
                 }
                 Action::Delete { node, force } => {
+                    if force {
+                        self.unfinished.insert(id);
+                    }
                     self.scm
                         .nodes
                         .queue_command(node, delete_command(id, force), now);
@@ -129,6 +139,21 @@ impl Coordinator {
             }
         }
         moved
+    }
+
+    /// Deletes the empty replicas of a removed container. Blocks are never deleted for lack of a row: SCM's database may
+    /// be an old backup.
+    fn reconcile_unknown(&self, id: ContainerId, now: Duration) {
+        let was_removed = id.get() <= self.scm.store.model().last_of(sequence::CONTAINER_ID);
+        for replica in self.scm.replicas.of_unknown(id) {
+            if was_removed && replica.empty {
+                self.scm
+                    .nodes
+                    .queue_command(replica.node, delete_command(id, false), now);
+            } else {
+                tracing::warn!(container = %id, node = %replica.node, "a datanode reported an unknown container");
+            }
+        }
     }
 
     fn pipeline_status(&self, container: &Container, now: Duration) -> PipelineStatus {

@@ -43,8 +43,8 @@ pub(crate) struct Coordinator {
     /// The number of forced exits from safe mode when this SCM first caught up with the log. `None` before that.
     forced_exits: Option<u64>,
     lag: lag::LagTracker,
-    /// Containers with a replica that was commanded to close. The next sweep repeats the command if it had no effect.
-    unclosed: BTreeSet<ContainerId>,
+    /// Containers that the next sweep checks again, in case their last action had no effect.
+    unfinished: BTreeSet<ContainerId>,
 }
 
 #[async_trait]
@@ -75,7 +75,7 @@ impl Coordinator {
             term: None,
             forced_exits: None,
             lag: lag::LagTracker::default(),
-            unclosed: BTreeSet::new(),
+            unfinished: BTreeSet::new(),
         }
     }
 
@@ -97,7 +97,9 @@ impl Coordinator {
             if sweep {
                 self.last_sweep = Some(now);
                 self.lag.check(&self.scm, now);
-                self.scm.work_queue.mark(std::mem::take(&mut self.unclosed));
+                self.scm
+                    .work_queue
+                    .mark(std::mem::take(&mut self.unfinished));
             }
             self.rotate_key().await?;
             self.record_datanodes().await?;

@@ -1,4 +1,4 @@
-//! Deletion of unreferenced blocks.
+//! Deletion of unreferenced blocks, and of dead ranges in blocks (trims).
 //!
 //! The OM sends the block ids, and SCM persists them through Raft as per-container transactions. A worker resends each
 //! transaction to every datanode with a replica until all have acknowledged it. Delivery progress is soft state of the
@@ -10,7 +10,8 @@ mod worker;
 use std::collections::BTreeMap;
 
 use ozone_common::ids::DatanodeId;
-use ozone_proto::hdds::BlockId;
+use ozone_proto::hdds::{BlockId, BlockRanges};
+use ozone_proto::ranges::from_sorted_bounds;
 
 pub(crate) use worker::{BlockDeletion, NAME};
 
@@ -21,10 +22,12 @@ use crate::ops::{AddDeletedBlocks, Command, ContainerBlocks};
 use crate::scm::Scm;
 use progress::Progress;
 
-/// A log entry is proposed once it holds this many blocks.
+/// A log entry is proposed once it holds this many block ids or bounds of ranges.
 const BLOCKS_PER_ENTRY: usize = 100_000;
 /// Maximum number of blocks per transaction, the unit of work on a datanode.
 const BLOCKS_PER_TRANSACTION: usize = 5_000;
+/// Maximum number of starts and ends of ranges per transaction. It must be even.
+const BOUNDS_PER_TRANSACTION: usize = 2_048;
 
 /// Delivery progress, shared by the worker and the heartbeat handlers.
 #[derive(Debug, Default)]
@@ -38,6 +41,13 @@ impl Deletions {
         let mut progress = self.progress.lock();
         for id in transactions {
             progress.acknowledge(id, node);
+        }
+    }
+
+    /// Records that `node` could not complete `transactions`.
+    pub(crate) fn defer(&self, node: DatanodeId, transactions: &[i64]) {
+        for id in transactions {
+            self.progress.lock().defer(id.cast_unsigned(), node);
         }
     }
 
@@ -61,10 +71,33 @@ impl Scm {
         blocks: impl Iterator<Item = &'a BlockId>,
     ) -> Result<(), ScmError> {
         self.log.require_leader()?;
+        self.queue_transactions(group(blocks)).await
+    }
+
+    /// Durably queues dead ranges. Fails while an older datanode runs, which could neither repair nor import such blocks.
+    pub(crate) async fn trim_blocks(&self, blocks: Vec<BlockRanges>) -> Result<(), ScmError> {
+        self.log.require_leader()?;
+        if blocks
+            .iter()
+            .any(|it| from_sorted_bounds(&it.bounds).is_none())
+        {
+            return Err(ScmError::BadRequest(
+                "dead ranges must be ascending, disjoint and not empty".to_owned(),
+            ));
+        }
+        if let Some(node) = self.nodes.find_without_trim() {
+            return Err(ScmError::Refused(format!(
+                "datanode {node} cannot store trimmed blocks: upgrade it"
+            )));
+        }
+        self.queue_transactions(group_trims(blocks)).await
+    }
+
+    async fn queue_transactions(&self, transactions: Vec<ContainerBlocks>) -> Result<(), ScmError> {
         let mut entry = AddDeletedBlocks::default();
         let mut size = 0;
-        for transaction in group(blocks) {
-            size += transaction.local_ids.len();
+        for transaction in transactions {
+            size += transaction.local_ids.len() + bounds_in(&transaction);
             entry.containers.push(transaction);
             if size >= BLOCKS_PER_ENTRY {
                 self.log
@@ -79,6 +112,40 @@ impl Scm {
         self.workers.wake(NAME);
         Ok(())
     }
+}
+
+fn bounds_in(transaction: &ContainerBlocks) -> usize {
+    transaction.trims.iter().map(|it| it.bounds.len()).sum()
+}
+
+/// Groups dead ranges into per-container transactions of bounded size.
+fn group_trims(mut blocks: Vec<BlockRanges>) -> Vec<ContainerBlocks> {
+    blocks.sort_by_key(|it| it.block.container_id);
+    let (mut transactions, mut size) = (Vec::<ContainerBlocks>::new(), 0);
+    for BlockRanges { block, bounds } in blocks {
+        let container = block.container_id.cast_unsigned();
+        for some in bounds.chunks(BOUNDS_PER_TRANSACTION) {
+            let trim = BlockRanges {
+                block,
+                bounds: some.to_vec(),
+            };
+            size += some.len();
+            match transactions.last_mut() {
+                Some(last) if last.container == container && size <= BOUNDS_PER_TRANSACTION => {
+                    last.trims.push(trim)
+                }
+                _ => {
+                    size = some.len();
+                    transactions.push(ContainerBlocks {
+                        container,
+                        local_ids: Vec::new(),
+                        trims: vec![trim],
+                    });
+                }
+            }
+        }
+    }
+    transactions
 }
 
 /// Groups blocks into per-container transactions of bounded size.
@@ -100,6 +167,7 @@ fn group<'a>(blocks: impl Iterator<Item = &'a BlockId>) -> Vec<ContainerBlocks> 
                 .map(|some| ContainerBlocks {
                     container,
                     local_ids: some.to_vec(),
+                    trims: Vec::new(),
                 }),
         );
     }

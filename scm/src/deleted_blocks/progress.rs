@@ -55,6 +55,13 @@ impl Progress {
         }
     }
 
+    /// Makes a transaction that `node` could not complete due for a resend in the next sweep.
+    pub(crate) fn defer(&mut self, id: u64, node: DatanodeId) {
+        if let Some(sent) = self.in_flight.get_mut(&id) {
+            sent.at.remove(&node);
+        }
+    }
+
     /// Makes all unacknowledged transactions of `node` due for a resend.
     pub(crate) fn schedule_resend(&mut self, node: DatanodeId) {
         for sent in self.in_flight.values_mut() {

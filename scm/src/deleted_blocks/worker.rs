@@ -9,7 +9,9 @@ use ozone_common::ids::{ContainerId, DatanodeId};
 use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_kv::blocking;
 use ozone_proto::hdds::LifeCycleState;
-use ozone_proto::scm::{DeleteBlocks, DeletedBlocksTransaction, command::Body};
+use ozone_proto::scm::{
+    DeleteBlocks, DeletedBlocksTransaction, TrimBlocks, TrimTransaction, command::Body,
+};
 use tokio_util::sync::CancellationToken;
 
 use super::progress::{Holders, Step};
@@ -41,7 +43,8 @@ pub(crate) struct BlockDeletion {
 #[derive(Default)]
 struct Round {
     done: BTreeSet<u64>,
-    to_send: BTreeMap<DatanodeId, Vec<DeletedBlocksTransaction>>,
+    deletions: BTreeMap<DatanodeId, DeleteBlocks>,
+    trims: BTreeMap<DatanodeId, TrimBlocks>,
 }
 
 #[async_trait]
@@ -87,7 +90,12 @@ impl BlockDeletion {
             self.cursor = id;
             self.process_transaction(id, &row, &mut round, now);
         }
-        self.send(round.to_send, now);
+        for (node, command) in round.deletions {
+            self.send(node, Body::DeleteBlocks(command), now);
+        }
+        for (node, command) in round.trims {
+            self.send(node, Body::TrimBlocks(command), now);
+        }
         self.remove(round.done).await?;
         Ok(match is_last {
             true => Next::After(self.next_sweep.saturating_sub(now)),
@@ -139,18 +147,44 @@ impl BlockDeletion {
                 {
                     let progress = &self.scm.deletions.progress;
                     progress.lock().sent(id, container, node, now);
-                    let transaction = DeletedBlocksTransaction {
-                        tx_id: i64::try_from(id).unwrap_or(i64::MAX),
-                        container_id: id_to_wire(container),
-                        local_ids: row
-                            .local_ids
-                            .iter()
-                            .map(|local| local.cast_signed())
-                            .collect(),
-                    };
-                    round.to_send.entry(node).or_default().push(transaction);
+                    self.add_transaction(id, row, node, round);
                 }
             }
+        }
+    }
+
+    fn add_transaction(
+        &self,
+        id: u64,
+        row: &DeletedBlocksRow,
+        node: DatanodeId,
+        round: &mut Round,
+    ) {
+        let container = ContainerId(row.container);
+        let (tx_id, container_id) = (i64::try_from(id).unwrap_or(i64::MAX), id_to_wire(container));
+        if row.trims.is_empty() {
+            let local_ids = row
+                .local_ids
+                .iter()
+                .map(|local| local.cast_signed())
+                .collect();
+            let command = round.deletions.entry(node).or_default();
+            command.transactions.push(DeletedBlocksTransaction {
+                tx_id,
+                container_id,
+                local_ids,
+            });
+        } else {
+            let found = self.scm.store.model().container(container).cloned();
+            let replicas = found.iter().flat_map(|it| self.scm.replicas.of(it));
+            let bcsid = replicas.map(|it| it.sequence_id).max().unwrap_or(0);
+            let command = round.trims.entry(node).or_default();
+            command.transactions.push(TrimTransaction {
+                tx_id,
+                container_id,
+                blocks: row.trims.clone(),
+                bcsid,
+            });
         }
     }
 
@@ -180,20 +214,14 @@ impl BlockDeletion {
         })
     }
 
-    fn send(
-        &mut self,
-        to_send: BTreeMap<DatanodeId, Vec<DeletedBlocksTransaction>>,
-        now: Duration,
-    ) {
-        for (node, transactions) in to_send {
-            self.batch += 1;
-            let command = NodeCommand {
-                key: CommandKey::DeleteBlocks(self.batch),
-                body: Body::DeleteBlocks(DeleteBlocks { transactions }),
-                resend_interval: Duration::ZERO,
-            };
-            self.scm.nodes.queue_command(node, command, now);
-        }
+    fn send(&mut self, node: DatanodeId, body: Body, now: Duration) {
+        self.batch += 1;
+        let command = NodeCommand {
+            key: CommandKey::DeleteBlocks(self.batch),
+            body,
+            resend_interval: Duration::ZERO,
+        };
+        self.scm.nodes.queue_command(node, command, now);
     }
 
     async fn remove(&self, done: BTreeSet<u64>) -> Result<(), ScmError> {

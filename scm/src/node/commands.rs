@@ -9,6 +9,9 @@ use std::time::Duration;
 use ozone_common::ids::{ContainerId, DatanodeId, PipelineId};
 use ozone_proto::scm::{Command, command::Body};
 
+/// A heartbeat response ends after the command that reaches this size.
+const RESPONSE_BYTES: usize = 8 << 20;
+
 /// Deduplication key: commands with equal keys have the same effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum CommandKey {
@@ -80,7 +83,11 @@ impl CommandQueue {
             self.queued_keys.len(),
             "each queued command must have exactly one key"
         );
-        let count = limit.min(self.waiting.len());
+        let (mut count, mut bytes) = (0, 0);
+        while count < limit.min(self.waiting.len()) && bytes < RESPONSE_BYTES {
+            bytes += self.waiting[count].body.encoded_len();
+            count += 1;
+        }
         let mut commands = Vec::with_capacity(count);
         for command in self.waiting.drain(..count) {
             self.queued_keys.remove(&command.key);

@@ -490,6 +490,28 @@ impl Nodes {
             .unwrap_or(0)
     }
 
+    /// Whether a datanode reports disks, and none has failed.
+    pub(crate) fn has_all_disks(&self, id: DatanodeId) -> bool {
+        let state = self.state.read();
+        state.nodes.get(&id).is_some_and(|node| {
+            !node.storage.is_empty() && node.storage.iter().all(|disk| !disk.failed)
+        })
+    }
+
+    /// Returns a datanode that is not dead, and whose software cannot store trimmed blocks.
+    pub(crate) fn find_without_trim(&self) -> Option<DatanodeId> {
+        let is_old = |node: &Node| {
+            let heard = node.report.as_ref().filter(|_| node.health != Health::Dead);
+            heard.is_some_and(|(report, _)| !report.as_ref().is_some_and(|it| it.supports_trim))
+        };
+        let state = self.state.read();
+        state
+            .nodes
+            .iter()
+            .find(|(_, node)| is_old(node))
+            .map(|(id, _)| *id)
+    }
+
     /// Returns the time since a datanode's last heartbeat.
     pub(crate) fn silence(&self, id: DatanodeId, now: Duration) -> Option<Duration> {
         Some(now.saturating_sub(self.state.read().nodes.get(&id)?.last_heartbeat))

@@ -63,6 +63,7 @@ impl Op for AddContainer {
             members: uuids_from(&self.members).unwrap_or_default(),
             copies: Vec::new(),
             condemned: Vec::new(),
+            emptied: false,
         }));
         Ok(Outcome::First(id))
     }

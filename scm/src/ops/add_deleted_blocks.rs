@@ -1,7 +1,7 @@
-//! Queues unreferenced blocks for deletion, in per-container transactions.
+//! Queues unreferenced blocks and ranges for deletion, in per-container transactions.
 
 use ozone_common::ids::ContainerId;
-use ozone_proto::hdds::LifeCycleState;
+use ozone_proto::hdds::{BlockRanges, LifeCycleState};
 
 use super::{Op, Outcome, Refusal, sequence};
 use crate::model::{Change, QueueError, View};
@@ -21,6 +21,9 @@ pub(crate) struct ContainerBlocks {
     pub(crate) container: u64,
     #[prost(uint64, repeated, tag = "2")]
     pub(crate) local_ids: Vec<u64>,
+    /// Dead ranges, in the place of `local_ids`.
+    #[prost(message, repeated, tag = "3")]
+    pub(crate) trims: Vec<BlockRanges>,
 }
 
 impl Op for AddDeletedBlocks {
@@ -38,18 +41,19 @@ impl Op for AddDeletedBlocks {
         for blocks in &self.containers {
             let container = view.model.container(ContainerId(blocks.container));
             let exists = container.is_some_and(|c| c.state != LifeCycleState::Deleted);
-            if !exists || blocks.local_ids.is_empty() {
+            if !exists || (blocks.local_ids.is_empty() && blocks.trims.is_empty()) {
                 continue;
             }
             last += 1;
             summary.version = ROW_VERSION;
             summary.transactions += 1;
-            summary.blocks += blocks.local_ids.len() as u64;
             let row = DeletedBlocksRow {
                 version: ROW_VERSION,
                 container: blocks.container,
                 local_ids: blocks.local_ids.clone(),
+                trims: blocks.trims.clone(),
             };
+            summary.blocks += row.blocks();
             out.push(Change::DeletedBlocks(last, row));
         }
         if last > first {
@@ -78,6 +82,7 @@ mod tests {
         let pipeline = fixture.open_pipeline(9, &[1]);
         let id = fixture.add_container(pipeline);
         let blocks = |container, local_ids: &[u64]| ContainerBlocks {
+            trims: Vec::new(),
             container,
             local_ids: local_ids.to_vec(),
         };

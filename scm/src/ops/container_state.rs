@@ -8,7 +8,7 @@ use crate::container::Container;
 use crate::container::lifecycle::{Step, step};
 use crate::model::{Change, QueueError, View};
 
-/// Sizes and counts never decrease, so that a late report cannot undo a newer one.
+/// Sizes and counts never decrease, so that a late report cannot undo a newer one. An emptied container has none.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct MoveContainer {
     #[prost(uint64, tag = "1")]
@@ -23,6 +23,9 @@ pub(crate) struct MoveContainer {
     pub(crate) sequence_id: u64,
     #[prost(uint64, tag = "6")]
     pub(crate) at_ms: u64,
+    /// See [`Container::emptied`].
+    #[prost(bool, tag = "7")]
+    pub(crate) emptied: bool,
 }
 
 impl MoveContainer {
@@ -55,10 +58,13 @@ impl Op for MoveContainer {
             return Ok(Outcome::Done);
         };
         if step(container.state, state) == Step::Move {
+            let emptied = container.emptied || self.emptied;
+            let size = |old: u64, new: u64| if emptied { 0 } else { old.max(new) };
             out.push(Change::Container(Container {
                 state,
-                used_bytes: container.used_bytes.max(self.used_bytes),
-                blocks: container.blocks.max(self.blocks),
+                used_bytes: size(container.used_bytes, self.used_bytes),
+                blocks: size(container.blocks, self.blocks),
+                emptied,
                 sequence_id: container.sequence_id.max(self.sequence_id),
                 changed_ms: self.at_ms,
                 ..container.as_ref().clone()
@@ -81,6 +87,7 @@ mod tests {
             blocks: 2,
             sequence_id: 7,
             at_ms: 3,
+            emptied: false,
         }
     }
 

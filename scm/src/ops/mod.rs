@@ -15,6 +15,7 @@ pub(crate) mod container_state;
 pub(crate) mod deactivate_pipeline;
 pub(crate) mod open_pipeline;
 pub(crate) mod record_commit;
+pub(crate) mod remove_containers;
 pub(crate) mod remove_deleted_blocks;
 pub(crate) mod remove_pipeline;
 pub(crate) mod rotate_secret_key;
@@ -38,6 +39,7 @@ pub(crate) use container_state::MoveContainer;
 pub(crate) use deactivate_pipeline::DeactivatePipeline;
 pub(crate) use open_pipeline::OpenPipeline;
 pub(crate) use record_commit::RecordCommit;
+pub(crate) use remove_containers::RemoveContainers;
 pub(crate) use remove_deleted_blocks::RemoveDeletedBlocks;
 pub(crate) use remove_pipeline::RemovePipeline;
 pub(crate) use rotate_secret_key::RotateSecretKey;
@@ -50,7 +52,9 @@ pub(crate) use store_certificate::StoreCertificate;
 use crate::model::{Change, QueueError, View};
 
 /// Newest version of commands that this software applies. A newer entry stops the state machine.
-pub(crate) const COMMAND_VERSION: u32 = 5;
+pub(crate) const COMMAND_VERSION: u32 = 6;
+/// The version that trims blocks and removes emptied containers.
+pub(crate) const RECLAIM_VERSION: u32 = 6;
 /// The version that every release can apply.
 pub(crate) const FIRST_VERSION: u32 = 2;
 
@@ -72,7 +76,7 @@ pub(crate) struct Entry {
     pub(crate) version: u32,
     #[prost(
         oneof = "Command",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 25, 26"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 25, 26, 30"
     )]
     pub(crate) command: Option<Command>,
 }
@@ -122,6 +126,8 @@ pub(crate) enum Command {
     RecordCommit(RecordCommit),
     #[prost(message, tag = "26")]
     AbandonCommits(AbandonCommits),
+    #[prost(message, tag = "30")]
+    RemoveContainers(RemoveContainers),
 }
 
 impl Command {
@@ -149,6 +155,7 @@ impl Command {
             Self::CondemnReplica(op) => op,
             Self::RecordCommit(op) => op,
             Self::AbandonCommits(op) => op,
+            Self::RemoveContainers(op) => op,
         }
     }
 
@@ -162,6 +169,11 @@ impl Command {
             | Self::SetBalancer(_)
             | Self::CondemnReplica(_) => 4,
             Self::RecordCommit(_) | Self::AbandonCommits(_) => 5,
+            Self::RemoveContainers(_)
+            | Self::MoveContainer(MoveContainer { emptied: true, .. }) => RECLAIM_VERSION,
+            Self::AddDeletedBlocks(op) if op.containers.iter().any(|it| !it.trims.is_empty()) => {
+                RECLAIM_VERSION
+            }
             _ => FIRST_VERSION,
         }
     }

@@ -30,13 +30,13 @@ impl Op for RemoveDeletedBlocks {
                 continue;
             };
             debug_assert!(
-                summary.transactions > 0 && summary.blocks >= row.local_ids.len() as u64,
+                summary.transactions > 0 && summary.blocks >= row.blocks(),
                 "the queue totals do not cover transaction {id}: {summary:?}"
             );
             removed += 1;
             summary.version = ROW_VERSION;
             summary.transactions = summary.transactions.saturating_sub(1);
-            summary.blocks = summary.blocks.saturating_sub(row.local_ids.len() as u64);
+            summary.blocks = summary.blocks.saturating_sub(row.blocks());
             out.push(Change::DeletedBlocksRemoved(id));
         }
         if removed > 0 {
@@ -59,6 +59,7 @@ mod tests {
         let container = fixture.add_container(pipeline);
         let add = AddDeletedBlocks {
             containers: vec![ContainerBlocks {
+                trims: Vec::new(),
                 container,
                 local_ids: vec![1, 2, 3],
             }],

@@ -20,6 +20,7 @@ fn closed() -> Container {
         members: Vec::new(),
         copies: Vec::new(),
         condemned: Vec::new(),
+        emptied: false,
     }
 }
 

@@ -197,6 +197,7 @@ impl Replicator {
         let mut page = self.scm.containers_after(None);
         while !page.is_empty() && !gate.is_cancelled() {
             self.check(&page).await?;
+            self.scm.remove_deleted(&page).await?;
             tokio::task::yield_now().await;
             page = self.scm.containers_after(page.last());
         }

@@ -13,7 +13,7 @@ use ozone_proto::hdds::block::{
     ContainerLocation, DeleteKeyBlocksResultProto, DeleteScmBlockResult,
     DeleteScmKeyBlocksRequestProto, DeleteScmKeyBlocksResponseProto, GetContainerLocationsRequest,
     GetContainerLocationsResponse, GetScmInfoResponseProto, ScmBlockLocationRequest,
-    ScmBlockLocationResponse, Status, delete_scm_block_result,
+    ScmBlockLocationResponse, Status, TrimBlocksResponse, delete_scm_block_result,
     scm_block_location_request::Body as Request, scm_block_location_response::Body as Response,
 };
 use ozone_proto::hdds::{self, LifeCycleState, PipelineState, ReplicationType};
@@ -101,6 +101,7 @@ fn name(request: &ScmBlockLocationRequest) -> &'static str {
         Some(Request::DeleteScmKeyBlocksRequest(_)) => "DeleteScmKeyBlocks",
         Some(Request::GetScmInfoRequest(_)) => "GetScmInfo",
         Some(Request::GetContainerLocationsRequest(_)) => "GetContainerLocations",
+        Some(Request::TrimBlocksRequest(_)) => "TrimBlocks",
         None => "none",
     }
 }
@@ -117,6 +118,10 @@ impl BlockService {
                 .delete(body)
                 .await
                 .map(Response::DeleteScmKeyBlocksResponse),
+            Some(Request::TrimBlocksRequest(body)) => {
+                self.0.trim_blocks(body.blocks).await?;
+                Ok(Response::TrimBlocksResponse(TrimBlocksResponse {}))
+            }
             Some(Request::GetScmInfoRequest(_)) => Ok(Response::GetScmInfoResponse(self.info())),
             Some(Request::GetContainerLocationsRequest(body)) => self
                 .locations(&body)

@@ -50,6 +50,7 @@ fn log() -> Vec<Bytes> {
         members: vec![uuid_bytes(node_id(1))],
     });
     let blocks = |container, local_ids| ContainerBlocks {
+        trims: Vec::new(),
         container,
         local_ids,
     };
@@ -278,6 +279,7 @@ fn deletion_queue_is_paged_in_order() {
     feed(&store, &log(), 0, 5);
     let add = Command::AddDeletedBlocks(AddDeletedBlocks {
         containers: vec![ContainerBlocks {
+            trims: Vec::new(),
             container: 2,
             local_ids: vec![8, 9],
         }],

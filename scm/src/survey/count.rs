@@ -240,6 +240,7 @@ mod tests {
             members: (1..=3).map(node_id).collect(),
             copies: Vec::new(),
             condemned: Vec::new(),
+            emptied: false,
         };
         let (reports, mut evidence) = (Replicas::default(), Evidence::default());
         let mut add = |n: u128, report: &[ContainerReplica], outcome| {

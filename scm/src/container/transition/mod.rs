@@ -4,7 +4,7 @@
 //! Replicas agree on their content by
 //! closing through the pipeline. Without the pipeline they become quasi-closed, and the highest sequence id in a quorum
 //! wins, because every quorum contains all acknowledged writes. A container is deleted if it was never written, or if
-//! it closed without blocks and all its replicas are empty.
+//! it is closed and all its replicas are empty.
 
 use ozone_common::ids::DatanodeId;
 use ozone_proto::hdds::LifeCycleState;
@@ -227,21 +227,26 @@ impl ContainerView<'_> {
         actions
     }
 
-    /// Whether the container holds no data. Every pipeline member must have reported, because a member may hold the
-    /// only replica with data.
+    /// Whether the container holds no data. If it closed without blocks, every pipeline member must have reported, because
+    /// a member may hold the only replica with data. Otherwise every replica must have executed deletions.
     fn is_empty(&self) -> bool {
         let has = |member: &DatanodeId| self.replicas.iter().any(|r| r.node == *member);
         let all_reported = self.members.is_none_or(|members| members.iter().all(has));
         // A replica that has lost commits does not prove that the container is empty.
         let is_empty = |r: &Replica| r.empty && r.sequence_id >= self.container.sequence_id;
-        self.container.blocks == 0 && all_reported && self.replicas.iter().all(is_empty)
+        let is_explained = if self.container.blocks == 0 {
+            all_reported
+        } else {
+            self.replicas.iter().all(|r| r.delete_transaction > 0)
+        };
+        is_explained && self.replicas.iter().all(is_empty)
     }
 
     fn delete_all(&self) -> Vec<Action> {
         let all = self.replicas.iter();
         all.map(|replica| Action::Delete {
             node: replica.node,
-            force: false,
+            force: self.container.emptied && replica.sequence_id <= self.container.sequence_id,
         })
         .collect()
     }

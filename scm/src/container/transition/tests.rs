@@ -40,6 +40,7 @@ fn container(state: LifeCycleState, replication: Redundancy) -> Container {
         members: Vec::new(),
         copies: Vec::new(),
         condemned: Vec::new(),
+        emptied: false,
     }
 }
 

@@ -232,6 +232,10 @@ impl FakeDatanode {
                     done.deleted_transactions.push(tx.tx_id);
                 }
             }
+            Body::TrimBlocks(trim) => {
+                done.deleted_transactions
+                    .extend(trim.transactions.iter().map(|it| it.tx_id));
+            }
             Body::DeleteContainer(delete) => {
                 self.containers.remove(&delete.container_id);
             }
