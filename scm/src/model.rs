@@ -92,6 +92,11 @@ impl Model {
         self.containers.get(&id)
     }
 
+    /// Whether this SCM has ever created the container. Its row may have been removed since.
+    pub(crate) fn has_issued(&self, id: ContainerId) -> bool {
+        id.get() <= self.last_of(crate::ops::sequence::CONTAINER_ID)
+    }
+
     /// Returns the containers from `id` on, in id order.
     pub(crate) fn containers_from(&self, id: ContainerId) -> impl Iterator<Item = &Arc<Container>> {
         self.containers.range(id..).map(|(_, container)| container)

@@ -6,6 +6,7 @@
 
 #[path = "../common/mod.rs"]
 mod common;
+mod compaction;
 mod containers;
 mod damaged_logs;
 mod disk_faults;

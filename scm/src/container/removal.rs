@@ -49,7 +49,7 @@ impl Scm {
             .filter(|id| NodeView::find(&accounted, *id).is_none())
             .collect();
         due.retain(|it| {
-            !away.iter().any(|node| it.may_be_on(*node)) && self.replicas.of(it).is_empty()
+            !away.iter().any(|node| it.may_be_on(*node)) && self.replicas.reported(it.id).is_empty()
         });
         due.iter().map(|it| it.id.get()).collect()
     }

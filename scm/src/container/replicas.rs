@@ -116,8 +116,8 @@ impl Replicas {
         self.maps.read().of(container).copied().collect()
     }
 
-    /// Returns the replicas of a container that has no row.
-    pub(crate) fn of_unknown(&self, id: ContainerId) -> Vec<Replica> {
+    /// Returns all replicas with this id, even if it has no row, or their datanodes were never assigned one.
+    pub(crate) fn reported(&self, id: ContainerId) -> Vec<Replica> {
         self.maps
             .read()
             .by_container

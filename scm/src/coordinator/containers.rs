@@ -11,7 +11,7 @@ use crate::container::transition::{Action, ContainerView, PipelineStatus, decide
 use crate::container::{Container, LifeCycleState, id_to_wire};
 use crate::error::ScmError;
 use crate::node::{CommandKey, NodeCommand};
-use crate::ops::{Command, MoveContainer, RECLAIM_VERSION, RecordCommit, sequence};
+use crate::ops::{Command, MoveContainer, RECLAIM_VERSION, RecordCommit};
 use crate::pipeline::transition::MemberStatus;
 
 const CLOSE_RESEND_INTERVAL: Duration = Duration::from_secs(2);
@@ -144,12 +144,14 @@ impl Coordinator {
     /// Deletes the empty replicas of a removed container. Blocks are never deleted for lack of a row: SCM's database may
     /// be an old backup.
     fn reconcile_unknown(&self, id: ContainerId, now: Duration) {
-        let was_removed = id.get() <= self.scm.store.model().last_of(sequence::CONTAINER_ID);
-        for replica in self.scm.replicas.of_unknown(id) {
+        let was_removed = self.scm.store.model().has_issued(id);
+        for replica in self.scm.replicas.reported(id) {
             if was_removed && replica.empty {
                 self.scm
                     .nodes
                     .queue_command(replica.node, delete_command(id, false), now);
+            } else if was_removed {
+                tracing::warn!(container = %id, node = %replica.node, "a disk has returned with a deleted container: remove its directory to free the space");
             } else {
                 tracing::warn!(container = %id, node = %replica.node, "a datanode reported an unknown container");
             }

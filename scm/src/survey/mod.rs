@@ -239,7 +239,7 @@ impl<'a> Run<'a> {
             let mut held = self.scm.replicas.containers_of(node.id);
             {
                 let model = self.scm.store.model();
-                held.retain(|id| model.container(*id).is_none());
+                held.retain(|id| !model.has_issued(*id));
             }
             self.count.add_unknown(node.id, held);
             tokio::task::yield_now().await;

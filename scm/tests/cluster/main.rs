@@ -3,6 +3,7 @@
 
 mod blocks;
 mod pipelines;
+mod reclaim;
 mod replication;
 mod reports;
 mod security;

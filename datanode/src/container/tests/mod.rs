@@ -8,6 +8,7 @@ mod read_write;
 mod recovery;
 mod repair;
 mod shared_files;
+mod trim;
 
 use ozone_common::disk::{Disk, RealDisk};
 

@@ -340,3 +340,48 @@ fn a_container_that_loses_its_last_replica_closes_and_is_not_taken_for_unwritten
     assert!(decide(to, 1, &[], LEFT).is_empty());
     assert!(decide(to, 0, &lost, LEFT).is_empty());
 }
+
+#[test]
+fn a_container_that_had_blocks_is_deleted_only_if_deletions_have_emptied_it() {
+    let mut written = Container {
+        blocks: 4,
+        sequence_id: 7,
+        ..container(LifeCycleState::Closed, Redundancy::ONE)
+    };
+    let decide = |container: &Container, replica| {
+        decide(&ContainerView {
+            container,
+            replicas: &[replica],
+            pipeline: LEFT,
+            members: None,
+            lost: &[],
+            size_limit: LIMIT,
+            close_requested: false,
+        })
+    };
+    let empty = |sequence_id, delete_transaction| Replica {
+        empty: true,
+        blocks: 0,
+        delete_transaction,
+        ..replica(1, Closed, sequence_id)
+    };
+    assert_eq!(
+        moves_to(&decide(&written, empty(7, 1))),
+        Some(LifeCycleState::Deleting)
+    );
+    assert_eq!(decide(&written, empty(7, 0)), [], "it has lost its rows");
+    assert_eq!(decide(&written, empty(6, 1)), [], "it has missed a commit");
+
+    written.state = LifeCycleState::Deleted;
+    for (emptied, sequence_id, force) in [(true, 7, true), (true, 8, false), (false, 7, false)] {
+        written.emptied = emptied;
+        assert_eq!(written.is_removable(), emptied);
+        assert_eq!(
+            decide(&written, replica(1, Closed, sequence_id)),
+            [Action::Delete {
+                node: node_id(1),
+                force
+            }]
+        );
+    }
+}

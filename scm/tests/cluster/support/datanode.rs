@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 
 use ozone_proto::hdds::DatanodeDetailsProto;
+use ozone_proto::monitor::DatanodeReport;
 use ozone_proto::scm::command::Body;
 use ozone_proto::scm::scm_datanode_service_client::ScmDatanodeServiceClient;
 use ozone_proto::scm::{
@@ -27,6 +28,10 @@ pub(crate) struct FakeDatanode {
     pub(crate) ignore_commands: bool,
     /// If set, copies of containers are reported as failed.
     pub(crate) fail_copies: bool,
+    /// Sent with each heartbeat. Older software sends none.
+    pub(crate) report: Option<DatanodeReport>,
+    /// The number of trim commands that it defers before it completes one.
+    pub(crate) deferrals: usize,
     /// If set, pipelines have no quorum, so replicas become quasi-closed.
     pub(crate) no_quorum: bool,
     /// Containers that each heartbeat requests to close.
@@ -56,6 +61,8 @@ impl FakeDatanode {
             keys: Vec::new(),
             ignore_commands: false,
             fail_copies: false,
+            report: None,
+            deferrals: 0,
             no_quorum: false,
             to_close: Vec::new(),
             received: Vec::new(),
@@ -133,7 +140,7 @@ impl FakeDatanode {
     /// Like [`Self::heartbeat`], with the given sequence number.
     pub(crate) async fn heartbeat_numbered(&mut self, number: u64) -> HeartbeatResponse {
         let request = HeartbeatRequest {
-            report: None,
+            report: self.report.clone(),
             datanode_uuid: self.uuid.to_string(),
             cluster_id: self.cluster.0.clone(),
             storage: Vec::new(),
@@ -231,6 +238,11 @@ impl FakeDatanode {
                     self.deleted.extend(blocks);
                     done.deleted_transactions.push(tx.tx_id);
                 }
+            }
+            Body::TrimBlocks(trim) if self.deferrals > 0 => {
+                self.deferrals -= 1;
+                done.deferred_transactions
+                    .extend(trim.transactions.iter().map(|it| it.tx_id));
             }
             Body::TrimBlocks(trim) => {
                 done.deleted_transactions
