@@ -283,9 +283,6 @@ impl Endpoint {
         if node.containers.has_forgotten_changes(self.seen_changes) {
             self.full_report_at = None;
         }
-        if node.containers.has_forgotten_changes(self.seen_changes) {
-            self.full_report_at = None;
-        }
         self.seen_changes = changes;
         self.seen_failures = failures;
         if full_report {

@@ -122,8 +122,8 @@ impl std::fmt::Debug for BlockDb {
 }
 
 impl BlockDb {
-    /// Opens or creates the database at `path`. Blocking.
-    pub fn open(path: &Path, cache: &BlockCache) -> Result<Self, KvError> {
+    /// Opens or creates the database at `path`, on a disk of `capacity` bytes. Blocking.
+    pub fn open(path: &Path, cache: &BlockCache, capacity: u64) -> Result<Self, KvError> {
         let tables = [
             BLOCK_DATA.spec(),
             CHUNK_INFO.spec(),
@@ -134,6 +134,8 @@ impl BlockDb {
         ];
         let options = DbOptions {
             cache: cache.clone(),
+            // RocksDB preallocates this much for each WAL file, which must fit in the reserve of a small disk.
+            memtable_total: (capacity / 512).clamp(1 << 20, 32 << 20) as usize,
             ..DbOptions::default()
         };
         let alarm = options.alarm.clone();
@@ -372,7 +374,7 @@ mod tests {
 
     fn db() -> (tempfile::TempDir, BlockDb) {
         let dir = tempfile::tempdir().unwrap();
-        let db = BlockDb::open(&dir.path().join("db"), &BlockCache::new(1 << 20)).unwrap();
+        let db = BlockDb::open(&dir.path().join("db"), &BlockCache::new(1 << 20), 0).unwrap();
         (dir, db)
     }
 

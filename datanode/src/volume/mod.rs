@@ -170,7 +170,8 @@ impl Volume {
         for dir in [tmp, layout.current(), layout.db()] {
             create_dir_durably(&**disk, &dir).map_err(StartError::io("create", &dir))?;
         }
-        let db = BlockDb::open(&layout.db(), &settings.cache).map_err(|error| {
+        let capacity = disk.space(&dir).map_or(0, |space| space.total);
+        let db = BlockDb::open(&layout.db(), &settings.cache, capacity).map_err(|error| {
             StartError::OpenDatabase {
                 path: layout.db(),
                 error,

@@ -119,7 +119,7 @@ impl DbOptions {
         options.create_missing_column_families(create);
         options.set_atomic_flush(!self.wal);
         options.set_db_write_buffer_size(self.memtable_total);
-        options.set_max_total_wal_size(MAX_WAL);
+        options.set_max_total_wal_size(MAX_WAL.min(4 * self.memtable_total as u64));
         options.set_max_open_files(self.max_open_files);
         options.set_max_background_jobs(self.background_jobs);
         options.set_bytes_per_sync(1 << 20);

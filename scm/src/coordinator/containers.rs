@@ -104,7 +104,7 @@ impl Coordinator {
                     );
                     let emptied =
                         (container.state, to) == (LifeCycleState::Closed, LifeCycleState::Deleting);
-                    if emptied && self.scm.log.require_version(RECLAIM_VERSION).is_err() {
+                    if emptied && !self.may_delete_emptied() {
                         self.unfinished.insert(id);
                         continue;
                     }
@@ -139,6 +139,13 @@ impl Coordinator {
             }
         }
         moved
+    }
+
+    fn may_delete_emptied(&self) -> bool {
+        let is_stopped = self.scm.store.model().services().replication_stopped;
+        !is_stopped
+            && !self.scm.in_safe_mode()
+            && self.scm.log.require_version(RECLAIM_VERSION).is_ok()
     }
 
     /// Deletes the empty replicas of a removed container. Blocks are never deleted for lack of a row: SCM's database may

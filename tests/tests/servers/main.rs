@@ -12,6 +12,7 @@ mod diagnostics;
 mod durability;
 mod earlier_data;
 mod fsck;
+mod full_cluster;
 mod full_disk;
 mod identities;
 mod layouts;

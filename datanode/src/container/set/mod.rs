@@ -17,9 +17,6 @@ use crate::error::{OpError, OpResult};
 use crate::storage_dirs::chunks_dir;
 use crate::volume::{Volume, VolumeSet};
 
-/// The most containers whose latest change is remembered, including deleted ones.
-const MAX_CHANGES: usize = 100_000;
-
 /// All containers, by id.
 #[derive(Debug, Default)]
 pub struct ContainerSet {
@@ -64,8 +61,7 @@ const MAX_CHANGES: usize = 16_384;
 struct Changes {
     count: u64,
     last: HashMap<i64, u64>,
-    /// The changes up to this counter value are no longer in `last`.
-    forgotten: u64,
+
     /// The changes up to this value were dropped from `last`.
     forgotten: u64,
 }
@@ -227,10 +223,7 @@ impl ContainerSet {
     /// Records a change that must be reported to SCM.
     pub fn mark_changed(&self, id: i64) {
         let mut changes = self.changes.lock();
-        if changes.last.len() >= MAX_CHANGES {
-            changes.last.clear();
-            changes.forgotten = changes.count;
-        }
+
         changes.count += 1;
         let count = changes.count;
         changes.last.insert(id, count);
@@ -243,11 +236,6 @@ impl ContainerSet {
     }
 
     /// Whether [`Self::changes_since`] may omit changes after `seen`, so that SCM needs a full report.
-    pub fn has_forgotten_changes(&self, seen: u64) -> bool {
-        seen < self.changes.lock().forgotten
-    }
-
-    /// Whether [`Self::changes_since`] may have left out changes, so that SCM needs a full report.
     pub fn has_forgotten_changes(&self, seen: u64) -> bool {
         seen < self.changes.lock().forgotten
     }

@@ -1,0 +1,129 @@
+//! Three datanodes with small disks and the default reserve get all their space back.
+
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use nix::fcntl::{FallocateFlags, fallocate};
+use nix::sys::statvfs::statvfs;
+use ozone_tests::blocks::used;
+use ozone_tests::content::{bytes, write_durably};
+use ozone_tests::corrupt::find;
+use ozone_tests::power::PowerDisk;
+use ozone_tests::wait::wait_for;
+use ozone_tests::{Daemon, DaemonOptions, Daemons};
+
+const MIB: usize = 1 << 20;
+const TIMEOUT: Duration = Duration::from_secs(120);
+
+fn start(dirs: &[PathBuf]) -> Daemons {
+    let mut cluster = Daemons::new(DaemonOptions {
+        datanodes: 3,
+        replication: "THREE",
+        properties: vec![
+            ("hdds.scm.safemode.min.datanode", "3"),
+            ("hdds.scm.replication.thread.interval", "1s"),
+            ("ozone.block.deleting.service.interval", "1s"),
+            ("ozone.om.freed.block.grace", "1s"),
+            ("ozone.om.compaction.delay", "1s"),
+        ],
+        ..DaemonOptions::default()
+    });
+    cluster.succeed(&["scm", "--init"]);
+    cluster.start_one(Daemon::Scm);
+    for (dir, n) in dirs.iter().zip(1..) {
+        fs::create_dir(dir).unwrap();
+        cluster.set_datanode_property(n, "hdds.datanode.dir", dir.to_str().unwrap());
+        cluster.start_one(Daemon::Datanode(n));
+    }
+    cluster.succeed(&["om", "--init"]);
+    cluster.start_one(Daemon::Om);
+    cluster.start_one(Daemon::Mount);
+    cluster
+}
+
+fn await_at_most(dirs: &[PathBuf], bytes: usize) {
+    wait_for(TIMEOUT, || {
+        let stored: Vec<_> = dirs.iter().map(|dir| used(dir)).collect();
+        stored
+            .iter()
+            .all(|it| *it <= bytes as u64)
+            .then_some(())
+            .ok_or(format!("{stored:?} bytes are stored, not {bytes}"))
+    });
+}
+
+/// Leaves a live page in each checksum window, so that only a copy frees the rest.
+fn perforate(path: &Path, content: &mut [u8]) {
+    let file = File::options().write(true).open(path).unwrap();
+    let mode = FallocateFlags::FALLOC_FL_PUNCH_HOLE | FallocateFlags::FALLOC_FL_KEEP_SIZE;
+    for at in (0..content.len()).step_by(16 << 10) {
+        fallocate(&file, mode, at as i64, 12 << 10).unwrap();
+        content[at..][..12 << 10].fill(0);
+    }
+    file.sync_all().unwrap();
+}
+
+#[test]
+fn full_disks_are_compacted_and_end_without_containers() {
+    let disks = [(); 3].map(|()| PowerDisk::sized(1 << 30));
+    let dirs = disks.each_ref().map(|disk| disk.path().join("data"));
+    let mut cluster = start(&dirs);
+    let bucket = cluster.bucket("vol", "bucket");
+    let (sparse, cut) = (bucket.join("sparse"), bucket.join("cut"));
+    let mut content = bytes(1, 8 * MIB);
+    write_durably(&sparse, &content).unwrap();
+    for disk in &disks {
+        let stat = statvfs(&disk.path()).unwrap();
+        disk.fill_until_free(stat.blocks() * stat.fragment_size() / 8 - MIB as u64);
+    }
+    perforate(&sparse, &mut content);
+    await_at_most(&dirs, 3 * MIB);
+    write_durably(&cut, &bytes(2, 3 * MIB)).unwrap();
+
+    disks.iter().for_each(PowerDisk::free);
+    cluster.kill9(Daemon::Datanode(1));
+    File::options()
+        .write(true)
+        .open(&cut)
+        .unwrap()
+        .set_len(MIB as u64)
+        .unwrap();
+    await_at_most(&dirs[1..], 4 * MIB);
+    cluster.kill9(Daemon::Scm);
+    cluster.start_one(Daemon::Scm);
+    cluster.start_one(Daemon::Datanode(1));
+    await_at_most(&dirs, 4 * MIB);
+    assert!(
+        cluster
+            .ozone(&["sh", "key", "cat", "vol/bucket/sparse"])
+            .stdout
+            == content
+    );
+    assert!(
+        cluster
+            .ozone(&["sh", "key", "cat", "vol/bucket/cut"])
+            .stdout
+            == bytes(2, 3 * MIB)[..MIB]
+    );
+
+    let descriptors = |dir: &PathBuf| {
+        find(dir, &|path| {
+            path.extension().is_some_and(|end| end == "container")
+        })
+    };
+    let written: Vec<_> = dirs.iter().flat_map(descriptors).collect();
+    cluster.succeed(&["admin", "pipeline", "close", "--all"]);
+    fs::remove_file(sparse).unwrap();
+    fs::remove_file(cut).unwrap();
+    await_at_most(&dirs, 0);
+    for descriptor in written {
+        let id = descriptor.file_stem().unwrap().to_str().unwrap();
+        wait_for(TIMEOUT, || {
+            let info = cluster.ozone(&["admin", "container", "info", id]);
+            (!info.status.success() && !descriptor.exists())
+                .then_some(())
+                .ok_or(format!("{info:?}"))
+        });
+    }
+}
