@@ -5,6 +5,7 @@ pub mod leases;
 pub(crate) mod locks;
 pub mod open_files;
 pub mod pending_unlinks;
+mod space_pressure;
 pub(crate) mod waits;
 pub mod write_delegation;
 
@@ -24,6 +25,7 @@ use crate::leader::leases::Leases;
 use crate::leader::locks::Locks;
 use crate::leader::open_files::OpenFiles;
 use crate::leader::pending_unlinks::{PendingUnlink, PendingUnlinks};
+use crate::leader::space_pressure::SpacePressure;
 use crate::leader::waits::Waits;
 use crate::leader::write_delegation::Delegations;
 use crate::replica::Replica;
@@ -46,6 +48,7 @@ pub struct Leader {
     pub locks: Locks,
     pub(crate) comparisons: Comparisons,
     pub(crate) waits: Waits,
+    pub(crate) space_pressure: SpacePressure,
     /// Wakes the worker that recounts buckets.
     pub(crate) recount_due: Notify,
 }
@@ -77,6 +80,7 @@ impl Leader {
             locks: Locks::default(),
             comparisons: Comparisons::default(),
             waits: Waits::default(),
+            space_pressure: SpacePressure::default(),
             recount_due: Notify::new(),
             replica,
         };

@@ -5,6 +5,7 @@
 
 pub mod admin;
 pub mod bucket;
+mod compaction;
 mod copy;
 pub mod credentials;
 pub mod inode;
@@ -40,6 +41,7 @@ registry! {
         Commit => Commit,
         CommitKeyRequest => CommitKeyResponse,
         CommitMultiPartUploadRequest => CommitMultiPartUploadResponse,
+        Compact => Compact,
         CompleteMultiPartUploadRequest => CompleteMultiPartUploadResponse,
         CopyKey => CopyKey,
         CopyKeyPage => CopyKeyPage,
@@ -82,6 +84,7 @@ registry! {
         ReserveQuota => ReserveQuota,
         ReserveUpload => ReserveUpload,
         RevokeS3SecretRequest => RevokeS3SecretResponse,
+        RewriteExtents => RewriteExtents,
         SetAclRequest => SetAclResponse,
         SetAttr => SetAttr,
         SetBucketPolicy => SetBucketPolicy,
@@ -90,6 +93,7 @@ registry! {
         SetLocks => SetLocks,
         SetS3SecretRequest => SetS3SecretResponse,
         SetVolumePropertyRequest => SetVolumePropertyResponse,
+        SettleCompaction => SettleCompaction,
         Unlink => Unlink,
     }
     read {
@@ -98,6 +102,7 @@ registry! {
         GetAttr => GetAttr,
         GetBucketPolicy => GetBucketPolicy,
         GetExtents => GetExtents,
+        GetGarbage => GetGarbage,
         GetKeyInfoRequest => GetKeyInfoResponse,
         GetUsage => GetUsage,
         InfoBucketRequest => InfoBucketResponse,

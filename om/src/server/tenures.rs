@@ -16,6 +16,7 @@ use crate::request::activity::Activity;
 use crate::request::runner::Runner;
 use crate::request::serving::Serving;
 use crate::server::start;
+use crate::workers::compaction::worker::{Compactor, Settings};
 use crate::workers::inline_packing::worker::InlinePacker;
 use crate::workers::recount::Recount;
 use crate::workers::{
@@ -102,11 +103,28 @@ impl Tenures {
         });
         let channels = self.channels.clone();
         workers.spawn(InlinePacker::new(runner.clone(), channels));
+        let compaction = Settings {
+            enabled: self
+                .config
+                .get_bool("ozone.om.compaction.enabled")
+                .map_err(start)?,
+            delay: duration("ozone.om.compaction.delay")?,
+            rate: self
+                .config
+                .get_size("ozone.om.compaction.rate")
+                .map_err(start)?,
+        };
+        workers.spawn(Compactor::new(
+            runner.clone(),
+            self.channels.clone(),
+            compaction,
+        ));
         workers.spawn(Reclaim {
             runner: runner.clone(),
             interval: duration("ozone.block.deleting.service.interval")?,
             grace: duration("ozone.om.freed.block.grace")?,
             steady_clock: SteadyClock::new(&*self.replica.clock),
+            due: Duration::ZERO,
         });
         workers.spawn(ReclaimSnapshots {
             runner: runner.clone(),

@@ -2,9 +2,11 @@
 //! SCM. Each bounded unit of work goes through the Raft log like a client request.
 
 pub(crate) mod bootstrap;
+pub mod compaction;
 mod expired_rows;
 pub mod inline_packing;
 mod open_keys;
+mod own_block;
 pub(crate) mod recount;
 mod retained_sessions;
 pub mod saved_metrics;
@@ -17,6 +19,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use ozone_common::metric;
 use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_kv::{EncodeKey, Keys, Table};
 use ozone_proto::namespace::{CloseSessionRequest, DeletedRow, OpenHolders, PurgeRequest};
@@ -29,6 +32,8 @@ use crate::error::Result;
 use crate::ops::operation::Proposer;
 use crate::ops::session;
 use crate::request::runner::Runner;
+use crate::state::content::block_usage;
+use crate::state::content::range_set::RangeSet;
 use crate::state::message::internal_request;
 use crate::store::rows::Rows;
 use crate::tables;
@@ -46,6 +51,16 @@ const MAX_KEYS: usize = 200;
 const MAX_ROWS: u32 = 2000;
 /// Maximum number of blocks in one request to SCM.
 const MAX_BLOCKS: usize = 1000;
+/// Maximum number of trimmed blocks in one request to SCM.
+const MAX_TRIMS: usize = 32;
+/// Interval between checks for a shortage of space.
+const SPACE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// Space is short if less than this many times the reclaimable bytes is available.
+const HEADROOM: u64 = 4;
+/// Fewer reclaimable bytes are not worth a request to SCM.
+const MIN_RECLAIMABLE: u64 = 8 << 20;
+/// The grace period while space is short.
+const SHORT_GRACE: Duration = Duration::from_secs(1);
 /// Interval between checks for silent sessions.
 const SESSION_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -85,6 +100,8 @@ pub struct Reclaim {
     /// How long a freed block is kept for readers that may still hold its location.
     pub grace: Duration,
     pub steady_clock: SteadyClock,
+    /// Monotonic time of the next regular round.
+    pub due: Duration,
 }
 
 #[async_trait]
@@ -94,19 +111,43 @@ impl Worker for Reclaim {
     }
 
     async fn work(&mut self, gate: &CancellationToken) -> Result<Next, WorkError> {
-        self.end_sessions().await?;
-        while !gate.is_cancelled() {
-            let purged = self.purge().await?;
-            let sent = self.send_blocks().await?;
-            if !purged && !sent {
-                break;
+        if self.is_space_short().await? || self.runner.leader.now() >= self.due {
+            self.end_sessions().await?;
+            while !gate.is_cancelled() {
+                let mut has_worked = self.purge().await?;
+                if let Some(cutoff_ms) = self.grace_cutoff() {
+                    has_worked |= self.send_blocks(cutoff_ms).await?;
+                    has_worked |= self.send_trims(cutoff_ms).await?;
+                }
+                if !has_worked {
+                    break;
+                }
             }
+            self.due = self.runner.leader.now() + self.interval;
         }
-        Ok(Next::After(self.interval))
+        Ok(Next::After(self.interval.min(SPACE_CHECK_INTERVAL)))
     }
 }
 
 impl Reclaim {
+    /// Compares the garbage with the free space of the datanodes.
+    async fn is_space_short(&self) -> Result<bool> {
+        let leader = &self.runner.leader;
+        let totals = leader.read_cached(|rows| block_usage::totals(rows)).await?;
+        let reclaimable = leader
+            .default_replication
+            .stored_bytes(totals.collectable.saturating_add(totals.freed));
+        if reclaimable >= MIN_RECLAIMABLE
+            && let Ok(Ok(space)) =
+                tokio::time::timeout(PAUSE_THRESHOLD, leader.blocks.stat_fs()).await
+            && space.capacity > 0
+            && space.available / HEADROOM < reclaimable
+        {
+            leader.space_pressure.raise(leader.now());
+        }
+        Ok(leader.space_pressure.is_high(leader.now()))
+    }
+
     /// Purges one page of deleted directories and files. Returns false if there are none.
     async fn purge(&self) -> Result<bool> {
         let deleted_dirs = self.keys(tables::DELETED_DIRECTORY).await?;
@@ -158,15 +199,52 @@ impl Reclaim {
         self.runner.leader.read(scan).await
     }
 
-    /// Hands the oldest blocks whose grace period has ended to SCM. Returns false if there are none.
-    async fn send_blocks(&mut self) -> Result<bool> {
+    /// Returns the wall time up to which freed data has had its grace period, or `None` after a jump of the clock.
+    fn grace_cutoff(&mut self) -> Option<i64> {
+        let leader = &self.runner.leader;
+        let grace = if leader.space_pressure.is_high(leader.now()) {
+            self.grace.min(SHORT_GRACE)
+        } else {
+            self.grace
+        };
         // The rows carry the wall time of this leader or an earlier one.
-        if self.steady_clock.steady_for(&*self.runner.leader.clock) < self.grace {
+        if self.steady_clock.steady_for(&*leader.clock) < grace {
+            return None;
+        }
+        let now = i64::try_from(leader.clock.wall_ms()).unwrap_or(i64::MAX);
+        Some(now.saturating_sub(i64::try_from(grace.as_millis()).unwrap_or(i64::MAX)))
+    }
+
+    /// Like [`send_blocks`](Self::send_blocks), for trimmed ranges. They stay queued while an older SCM refuses them.
+    async fn send_trims(&self, cutoff_ms: i64) -> Result<bool> {
+        let leader = &self.runner.leader;
+        let mut due = leader
+            .read(|rows| tables::FREED_RANGES.scan(rows, &Keys::all(), MAX_TRIMS))
+            .await?;
+        due.retain(|(key, _)| key.freed_ms.cast_signed() <= cutoff_ms);
+        if due.is_empty() {
             return Ok(false);
         }
-        let grace = i64::try_from(self.grace.as_millis()).unwrap_or(i64::MAX);
-        let now = i64::try_from(self.runner.leader.clock.wall_ms()).unwrap_or(i64::MAX);
-        let cutoff_ms = now.saturating_sub(grace);
+        let (mut trims, mut request, mut bytes) = (Vec::new(), PurgeRequest::default(), 0);
+        for (key, row) in due {
+            let ranges: Vec<_> = RangeSet::from_proto(&row.ranges).iter().collect();
+            trims.push(([key.block.container.0, key.block.local.0], ranges));
+            request.sent_trims.push(key.encode().into());
+            bytes += row.bytes;
+        }
+        if let Err(error) = leader.blocks.trim(&trims).await {
+            tracing::warn!(%error, "cannot free dead ranges of blocks: will retry");
+            return Ok(false);
+        }
+        self.runner
+            .propose(internal_request(Type::Purge, Body::Purge(request)))
+            .await?;
+        metrics::counter!(metric::OM_COMPACTION_TRIMMED_BYTES).increment(bytes);
+        Ok(true)
+    }
+
+    /// Hands the oldest blocks that were freed by `cutoff_ms` to SCM. Returns false if there are none.
+    async fn send_blocks(&self, cutoff_ms: i64) -> Result<bool> {
         let scan = move |rows: &crate::store::Store| deletable_blocks(rows, cutoff_ms, MAX_BLOCKS);
         let keys = self.runner.leader.read(scan).await?;
         let blocks: Vec<_> = keys

@@ -22,7 +22,7 @@ use crate::ops::operation::{
 };
 use crate::state::apply::Apply;
 use crate::state::content::file_map::{self, Change};
-use crate::state::content::{block_refs, extents, fencing, packing_queue};
+use crate::state::content::{block_refs, block_usage, extents, fencing, packing_queue};
 use crate::state::namespace::{self, bucket_layout, unlink};
 use crate::state::target::Target;
 use crate::state::{gdpr, limits};
@@ -253,6 +253,9 @@ fn store_with_limit(
                 };
                 if !allowed {
                     return Err(refuse::block(block));
+                }
+                if writer.is_none() {
+                    block_usage::share(apply, BlockId::new(block.container, block.local))?;
                 }
                 let block = gdpr::admit(block, file.bucket, apply.command.layout)?;
                 let source = Some(Source::Block(block));

@@ -352,6 +352,7 @@ pub fn insert_entry(
         key.put(&mut apply.rows, row);
     }
     namespace::locations::set(apply, row.id(), dir, name);
+    namespace::locations::set_key(apply, row, dir, name)?;
     apply.name_changed(dir, name);
     apply.account(dir, usage::of_name(directory) + row.content_usage());
     apply.touch_directory(dir, i32::from(directory))

@@ -18,7 +18,7 @@ use crate::ops::session;
 use crate::state::apply::Apply;
 use crate::state::content::{block_refs, file_map, packing_queue};
 use crate::state::limits;
-use crate::state::namespace::{self, unlink};
+use crate::state::namespace::{self, Slot, unlink};
 use crate::tables;
 
 impl Operation for PackInlineRequest {
@@ -55,13 +55,21 @@ pub fn apply(request: &PackInlineRequest, apply: &mut Apply<'_>) -> Result<PackI
         return Err(refuse::block(block));
     }
     let pieces = request.files.iter().flat_map(|file| &file.ranges);
+    let mut length = 0u64;
     for piece in pieces {
         limits::check_block_range(piece.block_offset, piece.length)?;
+        length = length.max(piece.block_offset + piece.length);
     }
     let mut extents = 0;
     for file in &request.files {
         extents += pack_file(apply, block, file)?;
     }
+    block_refs::close_block(
+        apply,
+        request.session,
+        BlockId::new(container, local),
+        Some(length),
+    )?;
     session::lifecycle::end(apply, request.session)?;
     Ok(PackInlineResponse {
         extents: u32::try_from(extents).unwrap_or(u32::MAX),
@@ -100,6 +108,9 @@ fn pack_file(apply: &mut Apply<'_>, block: &BlockSource, file: &PackedFile) -> R
     let block = BlockSource { secret, ..*block };
     let packed = file_map::pack_inline(apply, referrer, &mut row, &block, &file.ranges)?;
     if packed > 0 {
+        if let Slot::Key { dir, name } = &found.slot {
+            namespace::locations::set_key(apply, &row, dir, name)?;
+        }
         apply.store_unchanged(&found.slot, row)?;
     }
     if !tables::INLINE.any(apply, &id.inline_values())? {

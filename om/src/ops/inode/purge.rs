@@ -5,7 +5,7 @@
 use ozone_kv::KeyCodec;
 use ozone_proto::ids::BucketId;
 use ozone_proto::namespace::{DeletedRow, DirRef, OpenHolders, PurgeRequest, PurgeResponse};
-use ozone_tables::{ChildKey, FileId, InodeKey};
+use ozone_tables::{ChildKey, FileId, FreedBlockKey, FreedRangesKey, InodeKey};
 
 use crate::access::rights::Access;
 use crate::error::Result;
@@ -13,7 +13,7 @@ use crate::ops::multipart;
 use crate::ops::operation::{LeaseEffects, Operation, RowBound, Space, Visitor, WriteOperation};
 use crate::state::apply::Apply;
 use crate::state::content::block_refs::Referrer;
-use crate::state::content::file_map;
+use crate::state::content::{block_usage, file_map};
 use crate::state::namespace::{self, unlink};
 use crate::state::usage;
 use crate::tables;
@@ -53,8 +53,15 @@ pub fn apply(request: &PurgeRequest, apply: &mut Apply<'_>) -> Result<PurgeRespo
     let mut left = request.limit.max(1) as usize;
     let before = left;
     apply.usage.is_exempt = true;
-    for key in decoded(&request.sent_blocks) {
+    for key in decoded::<FreedBlockKey>(&request.sent_blocks) {
+        let row = tables::FREED_BLOCK.get(apply, &key)?.unwrap_or_default();
         apply.delete(tables::FREED_BLOCK, &key);
+        block_usage::sent(apply, row.bytes)?;
+    }
+    for key in decoded::<FreedRangesKey>(&request.sent_trims) {
+        let row = tables::FREED_RANGES.get(apply, &key)?.unwrap_or_default();
+        apply.delete(tables::FREED_RANGES, &key);
+        block_usage::sent(apply, row.bytes)?;
     }
     for key in decoded(&request.open_keys) {
         apply.delete(tables::OPEN_KEY, &key);

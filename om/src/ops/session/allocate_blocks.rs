@@ -111,7 +111,7 @@ pub fn apply(
             apply,
             request.session,
             BlockId::new(block.container, block.local),
-        );
+        )?;
     }
     Ok(AllocateBlocksResponse {
         blocks: request.allocated.clone(),

@@ -303,7 +303,7 @@ pub fn end(apply: &mut Apply<'_>, session: u64) -> Result<()> {
         unlink::release_orphan(apply, session, key.file())?;
     }
     for key in tables::OPEN_BLOCK.scan_keys(apply, &OpenBlockKey::of_session(id), PAGE)? {
-        block_refs::close_block(apply, session, key.block)?;
+        block_refs::close_block(apply, session, key.block, None)?;
     }
     Ok(())
 }
@@ -355,10 +355,18 @@ pub fn release_blocks(
 ) -> Result<ReleaseBlocksResponse> {
     check_id(request.session)?;
     for BlockSource {
-        container, local, ..
+        container,
+        local,
+        offset,
+        ..
     } in &request.blocks
     {
-        block_refs::close_block(apply, request.session, BlockId::new(*container, *local))?;
+        block_refs::close_block(
+            apply,
+            request.session,
+            BlockId::new(*container, *local),
+            Some(*offset).filter(|length| *length > 0),
+        )?;
     }
     Ok(ReleaseBlocksResponse {})
 }

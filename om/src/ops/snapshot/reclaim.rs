@@ -13,7 +13,7 @@ use crate::access::rights::Access;
 use crate::error::Result;
 use crate::ops::operation::{Operation, RowBound, SnapshotStep, Space, Visitor, WriteOperation};
 use crate::state::apply::Apply;
-use crate::state::content::block_refs;
+use crate::state::content::{block_refs, block_usage};
 use crate::state::snapshots::change_log;
 use crate::state::snapshots::span::SnapshotSpan;
 use crate::tables;
@@ -58,7 +58,7 @@ pub fn apply(
     let limit = request.limit.max(1) as usize;
     let span = SnapshotSpan::around(apply, bucket, index)?;
     let freed = block_refs::free_exclusive_references(apply, &span, limit)?;
-    if freed == limit {
+    if freed == limit || block_usage::unpin(apply, bucket, index, limit)? == limit {
         return Ok(ReclaimSnapshotResponse { done: false });
     }
     // Diffs compare existing snapshots, so they need no entries from before the oldest one.

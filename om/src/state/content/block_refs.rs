@@ -5,6 +5,7 @@
 //! file uses it, and never leaked.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use ozone_common::ids::{BlockId, SessionId};
 use ozone_proto::namespace::extent::Source;
@@ -13,6 +14,7 @@ use ozone_tables::{BlockRefKey, FileId, FreedBlockKey, InlineKey, OpenBlockKey, 
 
 use crate::error::Result;
 use crate::state::apply::Apply;
+use crate::state::content::{block_usage, extents};
 use crate::state::namespace::ROW_VERSION;
 use crate::state::snapshots;
 use crate::state::snapshots::span::SnapshotSpan;
@@ -35,11 +37,34 @@ const PAGE: usize = 256;
 pub(crate) struct RefChange {
     /// Counts bytes, because the number of extents depends on how the map is stored.
     blocks: BTreeMap<BlockId, i64>,
+    gains: BTreeMap<BlockId, Gain>,
     inline_before: BTreeSet<u64>,
     inline_after: BTreeSet<u64>,
 }
 
+/// The new extents of a file in one block.
+struct Gain {
+    /// Encloses their ranges in the file.
+    span: Range<u64>,
+    /// Their ranges in the block.
+    ranges: Vec<Range<u64>>,
+}
+
 impl RefChange {
+    /// Declares an extent that the map did not have. Trimming is only safe if every such extent is declared.
+    pub(crate) fn gain(&mut self, extent: &Extent) {
+        let Some((block, range)) = extents::in_block(extent).filter(|_| extent.length > 0) else {
+            return;
+        };
+        let (from, to) = (extent.file_offset, extents::end(extent));
+        let gain = self.gains.entry(block).or_insert(Gain {
+            span: from..to,
+            ranges: Vec::new(),
+        });
+        gain.span = gain.span.start.min(from)..gain.span.end.max(to);
+        gain.ranges.push(range);
+    }
+
     /// Subtracts the references of these extents.
     pub(crate) fn remove(&mut self, map: &[Extent]) {
         self.count(map, -1);
@@ -81,19 +106,33 @@ impl RefChange {
             apply.delete(tables::INLINE, &InlineKey::new(referrer.file, *id));
         }
         for (block, bytes) in self.blocks {
-            if bytes == 0 {
+            let gain = self.gains.get(&block);
+            if bytes == 0 && gain.is_none() {
                 continue;
             }
+            block_usage::count(apply, block, bytes, gain.map_or(&[], |gain| &gain.ranges))?;
             let key = BlockRefKey::new(block, referrer.file, None);
             let old = tables::BLOCK_REF.get(apply, &key)?.unwrap_or_default();
-            let row = BlockRefRow {
+            let mut row = BlockRefRow {
                 version: ROW_VERSION,
                 bytes: apply.adjust("block reference count", old.bytes, bytes),
                 birth: match old.bytes {
                     0 => apply.index,
                     _ => old.birth,
                 },
+                ..old
             };
+            if let Some(Gain { span, .. }) = gain
+                && (old.grown != 0 || block_usage::is_enabled(apply)?)
+            {
+                let known = if old.bytes == 0 {
+                    span.clone()
+                } else {
+                    span_of(&old)
+                };
+                (row.from, row.to) = (known.start.min(span.start), known.end.max(span.end));
+                row.grown = apply.index;
+            }
             if row.bytes > 0 {
                 apply.put(tables::BLOCK_REF, &key, &row);
                 continue;
@@ -108,7 +147,7 @@ impl RefChange {
                         block,
                         object,
                     };
-                    leave_to_snapshots(apply, &key, &old);
+                    leave_to_snapshots(apply, &key, &old, referrer.until)?;
                 }
                 _ => free_if_unused(apply, block)?,
             }
@@ -117,10 +156,34 @@ impl RefChange {
     }
 }
 
+/// Returns a range of the file that encloses all extents that the reference has ever had.
+pub(crate) fn span_of(row: &BlockRefRow) -> Range<u64> {
+    if row.grown == 0 {
+        0..u64::MAX
+    } else {
+        row.from..row.to
+    }
+}
+
 /// Records that only snapshots still hold the reference.
-fn leave_to_snapshots(apply: &mut Apply<'_>, key: &SnapshotBlockKey, row: &BlockRefRow) {
+fn leave_to_snapshots(
+    apply: &mut Apply<'_>,
+    key: &SnapshotBlockKey,
+    row: &BlockRefRow,
+    death: u64,
+) -> Result<()> {
     apply.put(tables::SNAPSHOT_BLOCK, key, row);
-    apply.put(tables::BLOCK_REF, &key.by_block(), &BlockRefRow::default());
+    let by_block = if block_usage::is_enabled(apply)? {
+        BlockRefRow {
+            bytes: 0,
+            death,
+            ..*row
+        }
+    } else {
+        BlockRefRow::default()
+    };
+    apply.put(tables::BLOCK_REF, &key.by_block(), &by_block);
+    Ok(())
 }
 
 /// Releases up to `limit` references that only a deleted snapshot holds, and returns their number.
@@ -177,6 +240,7 @@ fn free_if_unused(apply: &mut Apply<'_>, block: BlockId) -> Result<()> {
     let row = FreedBlockRow {
         version: ROW_VERSION,
         freed_ms: apply.time_ms(),
+        bytes: block_usage::remove(apply, block)?,
     };
     let key = FreedBlockKey::new(u64::try_from(row.freed_ms).unwrap_or(0), block);
     apply.put(tables::FREED_BLOCK, &key, &row);
@@ -184,7 +248,7 @@ fn free_if_unused(apply: &mut Apply<'_>, block: BlockId) -> Result<()> {
 }
 
 /// Records that `session` writes to the block.
-pub fn open_block(apply: &mut Apply<'_>, session: u64, block: BlockId) {
+pub fn open_block(apply: &mut Apply<'_>, session: u64, block: BlockId) -> Result<()> {
     let row = OpenBlockRow {
         version: ROW_VERSION,
         session,
@@ -200,10 +264,17 @@ pub fn open_block(apply: &mut Apply<'_>, session: u64, block: BlockId) {
         &OpenBlockKey::new(SessionId(session), block),
         &row,
     );
+    block_usage::open(apply, block)
 }
 
-/// Ends the session's hold on the block, and frees the block if it is unreferenced. Idempotent.
-pub fn close_block(apply: &mut Apply<'_>, session: u64, block: BlockId) -> Result<()> {
+/// Ends the session's hold on the block, to which it has written `length` bytes. Frees the block if it is unreferenced.
+/// Idempotent.
+pub fn close_block(
+    apply: &mut Apply<'_>,
+    session: u64,
+    block: BlockId,
+    length: Option<u64>,
+) -> Result<()> {
     if !is_open_for(apply, session, block)? {
         return Ok(());
     }
@@ -212,6 +283,7 @@ pub fn close_block(apply: &mut Apply<'_>, session: u64, block: BlockId) -> Resul
         &OpenBlockKey::new(SessionId(session), block),
     );
     apply.delete(tables::OPEN_BLOCK, &OpenBlockKey::of_any_session(block));
+    block_usage::seal(apply, block, length)?;
     free_if_unused(apply, block)
 }
 

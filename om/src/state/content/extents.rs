@@ -3,11 +3,33 @@
 //! Invariant: the extents of a map are sorted by file offset and do not overlap. Ranges without an extent read as
 //! zeros.
 
+use std::ops::Range;
+
+use ozone_common::ids::BlockId;
 use ozone_proto::namespace::{Extent, extent::Source};
 
 /// End of an extent in the file, exclusive.
 pub fn end(extent: &Extent) -> u64 {
     extent.file_offset.saturating_add(extent.length)
+}
+
+/// Returns the block of an extent and its range there, or `None` for inline data.
+pub fn in_block(extent: &Extent) -> Option<(BlockId, Range<u64>)> {
+    let Some(Source::Block(block)) = &extent.source else {
+        return None;
+    };
+    Some((
+        BlockId::new(block.container, block.local),
+        block.offset..block.offset.saturating_add(extent.length),
+    ))
+}
+
+/// Counts the pairs of neighbours that a copy into one block would merge. Encrypted extents keep their own secrets.
+pub(crate) fn seams(map: &[Extent]) -> usize {
+    let is_plain = |extent: &Extent| matches!(&extent.source, Some(Source::Block(block)) if block.secret.is_none());
+    map.windows(2)
+        .filter(|pair| end(&pair[0]) == pair[1].file_offset && pair.iter().all(is_plain))
+        .count()
 }
 
 /// Returns whether the extents are sorted by file offset and do not overlap.

@@ -1,8 +1,11 @@
 //! The content of files: extent maps, block references, ETags and fencing.
 
 pub mod block_refs;
+pub mod block_usage;
 pub mod etag;
 pub mod extents;
 pub(crate) mod fencing;
 pub mod file_map;
+pub(crate) mod fragmented_files;
 pub mod packing_queue;
+pub mod range_set;

@@ -467,7 +467,7 @@ fn find_by_id(
         }));
     }
     match directory_by_id(rows, volume, bucket, id)? {
-        None => locations::find(rows, volume, bucket, id),
+        None if !bucket.is_object_store() => locations::find(rows, volume, bucket, id),
         found => Ok(found),
     }
 }

@@ -56,6 +56,7 @@ pub fn drop_name(
         return Ok(row);
     }
     namespace::locations::remove(apply, row.id(), dir);
+    namespace::locations::remove_key(apply, file)?;
     let mut death = apply.removal_index;
     if let Slot::Inode(key) = &found.slot {
         apply.delete(tables::INODE, key);

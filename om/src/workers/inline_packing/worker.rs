@@ -1,8 +1,5 @@
 //! The background worker that packs the files of [`crate::state::content::packing_queue`]. It writes the inline data of
 //! many files to one block for each replication, then proposes a command that redirects their extents to that block.
-//!
-//! Until then the block belongs to a dedicated session. A failed or interrupted attempt therefore leaks nothing: the
-//! block is freed when the session is closed or expires.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,22 +12,16 @@ use ozone_common::backoff::Backoff;
 use ozone_common::metric;
 use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_model::Redundancy;
-use ozone_proto::namespace::{
-    AllocateBlocksRequest, BlockLocation, CloseSessionRequest, OpenSessionRequest,
-    PackInlineRequest,
-};
-use ozone_proto::om::Type;
+use ozone_proto::namespace::PackInlineRequest;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
 use ozone_rpc::channel::Channels;
 use ozone_tables::PackingDueKey;
 
-use crate::error::{OmError, Result};
-use crate::ops;
-use crate::ops::operation::Proposer;
+use crate::error::Result;
 use crate::request::runner::Runner;
-use crate::state::message::internal_request;
 use crate::workers::inline_packing::batch::{Batch, BlockContent, QueueScan, collect_due};
+use crate::workers::own_block;
 
 /// Maximum number of files in one round.
 const MAX_FILES: usize = 1024;
@@ -178,16 +169,10 @@ impl InlinePacker {
     }
 
     async fn pack(&self, replication: Redundancy, group: BlockContent) -> Result<()> {
-        let session = self.open_session().await?;
+        let session = own_block::open_session(&self.runner, "inline packing").await?;
         let packed = self.pack_in_session(session, replication, group).await;
         if packed.is_err() {
-            let request = CloseSessionRequest {
-                session,
-                expired: false,
-                resumable: None,
-            };
-            let close = internal_request(Type::CloseSession, Body::CloseSession(request));
-            self.runner.propose_checked(close).await?;
+            own_block::close_session(&self.runner, session).await?;
         }
         packed
     }
@@ -201,7 +186,14 @@ impl InlinePacker {
         group.encrypt(&*self.runner.leader.rng);
         let data: Bytes = group.data.freeze();
         let (bytes, files) = (data.len(), group.files.len());
-        let location = self.block(session, replication, bytes).await?;
+        let location = own_block::allocate(
+            &self.runner,
+            &self.datanodes,
+            session,
+            replication,
+            bytes as u64,
+        )
+        .await?;
         let block = write_block(&self.datanodes, &location, data).await?;
         let extents = self
             .send(PackInlineRequest {
@@ -216,53 +208,12 @@ impl InlinePacker {
         Ok(())
     }
 
-    async fn open_session(&self) -> Result<u64> {
-        let request = OpenSessionRequest {
-            without_leases: true,
-            resume: 0,
-            description: "om: inline packing".to_owned(),
-        };
-        let open = internal_request(Type::OpenSession, Body::OpenSession(request));
-        match self.runner.propose_checked(open).await?.body {
-            Some(Reply::OpenSession(opened)) => Ok(opened.session),
-            _ => Err(unexpected()),
-        }
-    }
-
-    async fn block(
-        &self,
-        session: u64,
-        replication: Redundancy,
-        bytes: usize,
-    ) -> Result<BlockLocation> {
-        let mut request = AllocateBlocksRequest {
-            session,
-            count: 1,
-            size: bytes as u64,
-            replication: Some(replication.into()),
-            ..Default::default()
-        };
-        ops::session::allocate_blocks::prepare(&mut request, &self.runner.leader).await?;
-        let allocate = internal_request(Type::AllocateBlocks, Body::AllocateBlocks(request));
-        match self.runner.propose_checked(allocate).await?.body {
-            Some(Reply::AllocateBlocks(mut response)) => {
-                response.blocks.pop().ok_or_else(unexpected)
-            }
-            _ => Err(unexpected()),
-        }
-    }
-
     async fn send(&self, request: PackInlineRequest) -> Result<u32> {
-        let pack = internal_request(Type::PackInline, Body::PackInline(request));
-        match self.runner.propose_checked(pack).await?.body {
+        match own_block::propose(&self.runner, Body::PackInline(request)).await? {
             Some(Reply::PackInline(response)) => Ok(response.extents),
-            _ => Err(unexpected()),
+            _ => Err(own_block::unexpected()),
         }
     }
-}
-
-fn unexpected() -> OmError {
-    OmError::Storage("unexpected reply type".into())
 }
 
 #[cfg(test)]

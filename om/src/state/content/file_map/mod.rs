@@ -12,7 +12,8 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use bytes::Bytes;
 use ozone_kv::{Encoded, Raw};
 use ozone_proto::namespace::{
-    BlockSource, Extent, ExtentSegment, InlineSource, InodeRow, PackedRange, extent::Source,
+    BlockSource, Extent, ExtentSegment, InlineSource, InodeRow, MovedRange, PackedRange, Urgency,
+    extent::Source,
 };
 use ozone_tables::{ExtentKey, FileId, InlineKey};
 
@@ -20,7 +21,7 @@ use self::segments::{SegmentEditor, row_before};
 use crate::error::{OmError, Result};
 use crate::state::apply::Apply;
 use crate::state::content::block_refs::{RefChange, Referrer};
-use crate::state::content::extents;
+use crate::state::content::{block_usage, extents, fragmented_files};
 use crate::state::namespace::ROW_VERSION;
 use crate::store::rows::Rows;
 use crate::tables;
@@ -28,7 +29,7 @@ use crate::tables;
 /// Maximum number of extents in the inode's row.
 const MAX_ROW_EXTENTS: usize = 16;
 /// Bytes of the file whose extents share a row of the table.
-const SEGMENT: u64 = 4 << 20;
+pub(crate) const SEGMENT: u64 = 4 << 20;
 /// Segments read at a time.
 const PAGE: usize = 64;
 
@@ -140,6 +141,7 @@ pub fn change(
         referrer.file
     );
     let mut refs = RefChange::default();
+    change.extents.iter().for_each(|extent| refs.gain(extent));
     if row.extents_in_table {
         let mut editor = SegmentEditor::load(&change, referrer.file, apply)?;
         for (from, to) in change.holes {
@@ -148,18 +150,109 @@ pub fn change(
         for extent in change.extents {
             editor.overlay(extent);
         }
+        for map in editor.changed() {
+            queue_if_fragmented(apply, referrer.file, map)?;
+        }
         editor.write(apply, row, &mut refs);
     } else {
-        refs.remove(&row.extents);
-        edit_map(&mut row.extents, change);
-        refs.add(&row.extents);
-        row.allocated = row.extents.iter().map(|e| e.length).sum();
-        if row.extents.len() > MAX_ROW_EXTENTS {
-            spill(apply, referrer.file, row);
-        }
+        edit_row(apply, referrer.file, row, change, &mut refs)?;
     }
     row.data_version = apply.index;
     refs.write(apply, referrer)
+}
+
+/// Redirects the bytes of `ranges` that still have their old source to their copy in `block`. The file's content does
+/// not change. The caller must store `row`.
+pub fn redirect(
+    apply: &mut Apply<'_>,
+    referrer: Referrer,
+    row: &mut InodeRow,
+    block: &BlockSource,
+    ranges: &[MovedRange],
+) -> Result<()> {
+    let span = |range: &MovedRange| (range.file_offset, range.file_offset + range.length);
+    let mut refs = RefChange::default();
+    if row.extents_in_table {
+        let touched = Change {
+            holes: ranges.iter().map(span).collect(),
+            extents: Vec::new(),
+        };
+        let mut editor = SegmentEditor::load(&touched, referrer.file, apply)?;
+        for range in ranges {
+            let (from, to) = span(range);
+            for extent in editor
+                .slice(from, to)
+                .iter()
+                .filter_map(|extent| moved(extent, range, block))
+            {
+                refs.gain(&extent);
+                editor.overlay(extent);
+            }
+        }
+        editor.write(apply, row, &mut refs);
+    } else {
+        let mut change = Change::default();
+        for range in ranges {
+            let (from, to) = span(range);
+            let current = extents::slice(&row.extents, from, to);
+            change.extents.extend(
+                current
+                    .iter()
+                    .filter_map(|extent| moved(extent, range, block)),
+            );
+        }
+        change.extents.iter().for_each(|extent| refs.gain(extent));
+        edit_row(apply, referrer.file, row, change, &mut refs)?;
+    }
+    refs.write(apply, referrer)
+}
+
+/// Returns an extent within `range` with its source in `block`, or `None` if it was written after the copy.
+fn moved(extent: &Extent, range: &MovedRange, block: &BlockSource) -> Option<Extent> {
+    let Some(Source::Block(old)) = &extent.source else {
+        return None;
+    };
+    let skipped = extent.file_offset - range.file_offset;
+    if (old.container, old.local, old.offset)
+        != (range.container, range.local, range.old_offset + skipped)
+    {
+        return None;
+    }
+    let offset = range.new_offset + skipped;
+    let secret = old.secret.map(|secret| secret.moved(old.offset, offset));
+    let source = Some(Source::Block(BlockSource {
+        offset,
+        secret,
+        ..*block
+    }));
+    Some(Extent { source, ..*extent })
+}
+
+/// Queues the file for defragmentation if `map`, the row of one segment, calls for it.
+fn queue_if_fragmented(apply: &mut Apply<'_>, file: FileId, map: &[Extent]) -> Result<()> {
+    if extents::seams(map) <= fragmented_files::MAX_SEAMS || !block_usage::is_enabled(apply)? {
+        return Ok(());
+    }
+    let from = map[0].file_offset / SEGMENT * SEGMENT;
+    fragmented_files::add(apply, file, from..from + SEGMENT, Urgency::Soon)
+}
+
+/// Changes a map that is in the inode's row.
+fn edit_row(
+    apply: &mut Apply<'_>,
+    file: FileId,
+    row: &mut InodeRow,
+    change: Change,
+    refs: &mut RefChange,
+) -> Result<()> {
+    refs.remove(&row.extents);
+    edit_map(&mut row.extents, change);
+    refs.add(&row.extents);
+    row.allocated = row.extents.iter().map(|e| e.length).sum();
+    if row.extents.len() > MAX_ROW_EXTENTS {
+        spill(apply, file, row)?;
+    }
+    Ok(())
 }
 
 fn edit_map(map: &mut Vec<Extent>, change: Change) {
@@ -176,7 +269,7 @@ fn edit_map(map: &mut Vec<Extent>, change: Change) {
 }
 
 /// Moves a row's extents into the table.
-fn spill(apply: &mut Apply<'_>, file: FileId, row: &mut InodeRow) {
+fn spill(apply: &mut Apply<'_>, file: FileId, row: &mut InodeRow) -> Result<()> {
     let mut segments: BTreeMap<u64, Vec<Extent>> = BTreeMap::new();
     for extent in std::mem::take(&mut row.extents) {
         let segment = extent.file_offset / SEGMENT;
@@ -184,8 +277,10 @@ fn spill(apply: &mut Apply<'_>, file: FileId, row: &mut InodeRow) {
     }
     row.extents_in_table = true;
     for (segment, extents) in segments {
+        queue_if_fragmented(apply, file, &extents)?;
         put_segment(apply, file, segment, extents);
     }
+    Ok(())
 }
 
 /// Splits an inline extent at segment boundaries. Yields each piece with its segment number.
@@ -289,20 +384,28 @@ pub fn pack_inline(
     };
     let mut refs = RefChange::default();
     let mut changed = 0;
+    let mut pack = |map: &mut Vec<Extent>| {
+        refs.remove(map);
+        for extent in map.iter() {
+            refs.gain(&Extent {
+                source: moved(extent),
+                ..*extent
+            });
+        }
+        changed += extents::replace_sources(map, moved);
+        refs.add(map);
+    };
     if row.extents_in_table {
         for segment in segments_of(pieces) {
             let key = referrer.file.segment(segment);
             let old = tables::EXTENT.get(apply, &key)?.unwrap_or_default();
             let mut map = old.extents;
-            refs.remove(&map);
-            changed += extents::replace_sources(&mut map, moved);
-            refs.add(&map);
+            pack(&mut map);
+            queue_if_fragmented(apply, referrer.file, &map)?;
             put_segment(apply, referrer.file, segment, map);
         }
     } else {
-        refs.remove(&row.extents);
-        changed = extents::replace_sources(&mut row.extents, moved);
-        refs.add(&row.extents);
+        pack(&mut row.extents);
     }
     refs.write(apply, referrer)?;
     Ok(changed)
@@ -326,6 +429,7 @@ pub fn release(
     if row.extents_in_table {
         let page = tables::EXTENT.scan_encoded(apply, &referrer.file.segments(), limit)?;
         done = page.len() < limit;
+        fragmented_files::remove(apply, referrer.file)?;
         for (key, value) in page {
             let segment = tables::EXTENT.decode(&value)?;
             refs.remove(&segment.extents);

@@ -116,6 +116,25 @@ impl SegmentEditor {
         Ok(found)
     }
 
+    /// Returns the extents in `[from, to)`, which must be loaded.
+    pub(super) fn slice(&self, from: u64, to: u64) -> Vec<Extent> {
+        let reaching = self.edited.range(..from / SEGMENT).next_back();
+        let rows = reaching
+            .into_iter()
+            .chain(self.edited.range(from / SEGMENT..=to / SEGMENT));
+        rows.flat_map(|(_, map)| extents::slice(map, from, to))
+            .collect()
+    }
+
+    /// Returns the rows that differ from the stored ones.
+    pub(super) fn changed(&self) -> impl Iterator<Item = &Vec<Extent>> {
+        let changed = self
+            .edited
+            .iter()
+            .filter(|(segment, map)| self.before.get(*segment) != Some(*map));
+        changed.map(|(_, map)| map)
+    }
+
     /// Removes `[from, to)` from the map.
     pub(super) fn punch(&mut self, from: u64, to: u64) {
         if from >= to {

@@ -112,6 +112,8 @@ impl Rights {
             Body::Purge(_)
             | Body::Fence(_)
             | Body::PackInline(_)
+            | Body::RewriteExtents(_)
+            | Body::SettleCompaction(_)
             | Body::DropOrphans(_)
             | Body::ReclaimSnapshot(_)
             | Body::Checksum(_)

@@ -1,0 +1,74 @@
+//! RewriteExtents: redirects extents to the copy that a datanode has made of them.
+//!
+//! Each range names its old source, so bytes that were overwritten in the meantime are not affected. Clients see no
+//! change: times, `update_id` and `data_version` stay the same.
+
+use ozone_common::ids::BlockId;
+use ozone_proto::ids::{BucketId, ObjectId};
+use ozone_proto::namespace::{MovedRange, RewriteExtentsRequest, RewriteExtentsResponse};
+use ozone_tables::FileId;
+
+use crate::access::rights::Access;
+use crate::error::{Result, refuse};
+use crate::ops::operation::{Operation, RowBound, Space, Visitor, WriteOperation};
+use crate::state::apply::Apply;
+use crate::state::content::{block_refs, block_usage, file_map};
+use crate::state::namespace::{StoredInode, locations, unlink};
+use crate::state::{limits, snapshots};
+use crate::store::layout_version::{Feature, LayoutVersion};
+
+impl Operation for RewriteExtentsRequest {
+    type Reply = RewriteExtentsResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Internal
+    }
+
+    fn targets(&self, _visit: Visitor<'_>) {}
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Limited
+    }
+}
+
+impl WriteOperation for RewriteExtentsRequest {
+    fn space(&self) -> Space {
+        Space::Frees
+    }
+
+    fn since_layout(&self) -> LayoutVersion {
+        Feature::Compaction.layout()
+    }
+
+    fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
+        let target = self.block.unwrap_or_default();
+        let block = BlockId::new(target.container, target.local);
+        if !block_refs::is_open_for(apply, self.session, block)? {
+            return Err(refuse::block(&target));
+        }
+        limits::check_block_range(0, self.length)?;
+        for range in &self.ranges {
+            limits::check_file_range(range.file_offset, range.length)?;
+            limits::check_block_range(range.old_offset.max(range.new_offset), range.length)?;
+        }
+        block_usage::fill(apply, block, self.length)?;
+        if self.shared {
+            block_usage::share(apply, block)?;
+        }
+        let file_of =
+            |range: &MovedRange| FileId::new(BucketId(range.bucket_id), ObjectId(range.object_id));
+        for ranges in self.ranges.chunk_by(|a, b| file_of(a) == file_of(b)) {
+            let file = file_of(&ranges[0]);
+            // A new snapshot keeps the old source, so the copy would only add to it.
+            if snapshots::newest_before(apply, file.bucket, apply.index)? > Some(self.read_at) {
+                continue;
+            }
+            if let Some(StoredInode { slot, mut row }) = locations::find_file(apply, file)? {
+                let referrer = unlink::referrer(apply, file, &slot)?;
+                file_map::redirect(apply, referrer, &mut row, &target, ranges)?;
+                apply.store_unchanged(&slot, row)?;
+            }
+        }
+        Ok(RewriteExtentsResponse {})
+    }
+}

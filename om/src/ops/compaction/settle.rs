@@ -1,0 +1,120 @@
+//! SettleCompaction: applies the leader's surveys of blocks and files, and indexes the data of older layouts.
+
+use ozone_common::ids::BlockId;
+use ozone_kv::{EncodeKey, Keys};
+use ozone_proto::namespace::{
+    BackfillRow, SettleCompactionRequest, SettleCompactionResponse, Urgency,
+};
+use ozone_tables::{BackfillKey, BlockRefKey};
+
+use crate::access::rights::Access;
+use crate::error::Result;
+use crate::ops::operation::{Operation, RowBound, Space, Visitor, WriteOperation};
+use crate::state::apply::Apply;
+use crate::state::content::{block_refs, block_usage, fragmented_files};
+use crate::state::namespace::{self, ROW_VERSION, locations};
+use crate::store::layout_version::{Feature, LayoutVersion};
+use crate::tables;
+
+impl Operation for SettleCompactionRequest {
+    type Reply = SettleCompactionResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Internal
+    }
+
+    fn targets(&self, _visit: Visitor<'_>) {}
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Limited
+    }
+}
+
+impl WriteOperation for SettleCompactionRequest {
+    fn space(&self) -> Space {
+        Space::Frees
+    }
+
+    fn since_layout(&self) -> LayoutVersion {
+        Feature::Compaction.layout()
+    }
+
+    fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
+        for block in &self.blocks {
+            block_usage::settle(apply, block)?;
+        }
+        for file in &self.files {
+            fragmented_files::settle(apply, file)?;
+            for block in &file.blocks {
+                let block = BlockId::new(block.container, block.local);
+                adopt_if_sealed(apply, block)?;
+                block_usage::enqueue(apply, block, Urgency::Requested)?;
+            }
+        }
+        if self.backfill > 0 {
+            backfill(apply, self.backfill as usize)?;
+        }
+        Ok(SettleCompactionResponse {})
+    }
+}
+
+fn adopt_if_sealed(apply: &mut Apply<'_>, block: BlockId) -> Result<()> {
+    if block_refs::is_open(apply, block)? || !block_refs::is_referenced(apply, block)? {
+        return Ok(());
+    }
+    block_usage::adopt(apply, block)
+}
+
+/// Indexes the next `limit` rows. The keys of object stores come first, because the survey of a block must find them.
+fn backfill(apply: &mut Apply<'_>, limit: usize) -> Result<()> {
+    let BackfillRow {
+        mut keys_done,
+        cursor,
+        ..
+    } = tables::BACKFILL
+        .get(apply, &BackfillKey)?
+        .unwrap_or_default();
+    let next = if keys_done {
+        adopt_blocks(apply, &cursor, limit)?
+    } else {
+        index_keys(apply, &cursor, limit)?
+    };
+    let is_done = keys_done && next.is_none();
+    keys_done |= next.is_none();
+    if is_done {
+        apply.delete(tables::BACKFILL, &BackfillKey);
+    } else {
+        let cursor = next.unwrap_or_default().into();
+        apply.put(
+            tables::BACKFILL,
+            &BackfillKey,
+            &BackfillRow {
+                version: ROW_VERSION,
+                keys_done,
+                cursor,
+            },
+        );
+    }
+    block_usage::update_totals(apply, |totals| totals.backfilled |= is_done)
+}
+
+/// Returns the next cursor, or `None` at the end.
+fn index_keys(apply: &mut Apply<'_>, cursor: &[u8], limit: usize) -> Result<Option<Vec<u8>>> {
+    let page = tables::KEY.scan(apply, &Keys::all().after_cursor(cursor), limit)?;
+    for (key, row) in &page {
+        if let Some(bucket) = tables::BUCKET.get(apply, &key.bucket())? {
+            locations::set_key(apply, row, &namespace::bucket_root(&bucket), key.name())?;
+        }
+    }
+    Ok(page.last().map(|(key, _)| key.encode()))
+}
+
+/// Returns the next cursor, or `None` at the end.
+fn adopt_blocks(apply: &mut Apply<'_>, cursor: &[u8], limit: usize) -> Result<Option<Vec<u8>>> {
+    let mut page = tables::BLOCK_REF.scan_keys(apply, &Keys::all().after_cursor(cursor), limit)?;
+    page.dedup_by_key(|key| key.block);
+    for key in &page {
+        adopt_if_sealed(apply, key.block)?;
+    }
+    Ok(page.last().map(|key| BlockRefKey::cursor_after(key.block)))
+}

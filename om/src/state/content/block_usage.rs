@@ -1,0 +1,444 @@
+//! The garbage in each block, the queues of blocks that await a survey, and trimmed ranges (docs/adr/0023).
+//!
+//! Invariant: no extent of a file or a snapshot overlaps a trimmed range. A survey finds the needed ranges of a sealed
+//! block in one view of the database. They can only shrink while the block's epoch stays the same, so [`settle`] trims
+//! only then, and [`count`] refuses all later references to trimmed ranges.
+
+use std::ops::Range;
+
+use ozone_common::ids::BlockId;
+use ozone_kv::Keys;
+use ozone_proto::ids::BucketId;
+use ozone_proto::namespace::{
+    BlockRow, BlockSource, GarbageTotals, SurveyedBlock, TrimRow, Urgency,
+};
+use ozone_tables::{
+    BlockKey, FreedRangesKey, GarbageKey, NewestFirst, PinnedBlockKey, SnapshotIndexKey,
+    SparseBlockKey, TrimmedKey,
+};
+
+use crate::error::{Result, refuse};
+use crate::state::apply::Apply;
+use crate::state::content::range_set::RangeSet;
+use crate::state::limits::MAX_BLOCK;
+use crate::state::namespace::ROW_VERSION;
+use crate::store::layout_version::Feature;
+use crate::store::rows::Rows;
+use crate::tables;
+
+/// A block is sparse if garbage is at least this fraction of it (1/n).
+pub(crate) const SPARSE: u64 = 4;
+/// A sparse block is surveyed again once this fraction of it has died. With [`SPARSE`], garbage stays below a third.
+pub(crate) const STEP: u64 = 16;
+/// New garbage, in bytes, for which a block of any length is surveyed soon.
+const MUCH_GARBAGE: u64 = 16 << 20;
+/// Datanodes free whole checksum windows, by default of this many bytes.
+pub(crate) const WINDOW: u64 = 16 << 10;
+
+/// Whether the command keeps the rows of compaction. Once they exist, commands of every layout do.
+pub(crate) fn is_enabled(apply: &Apply<'_>) -> Result<bool> {
+    Ok(apply.command.layout.has(Feature::Compaction)
+        || tables::GARBAGE.contains(apply, &GarbageKey)?)
+}
+
+/// Returns the sums over all blocks.
+pub fn totals(rows: &impl Rows) -> Result<GarbageTotals> {
+    match tables::GARBAGE.get(rows, &GarbageKey)? {
+        Some(totals) => Ok(totals),
+        None => Ok(GarbageTotals {
+            backfilled: !tables::BLOCK_REF.any(rows, &Keys::all())?,
+            ..Default::default()
+        }),
+    }
+}
+
+pub(crate) fn update_totals(
+    apply: &mut Apply<'_>,
+    edit: impl FnOnce(&mut GarbageTotals),
+) -> Result<()> {
+    let old = totals(apply)?;
+    let mut new = old;
+    if new.since == 0 {
+        new.since = apply.index;
+    }
+    edit(&mut new);
+    if new != old {
+        apply.put(tables::GARBAGE, &GarbageKey, &new);
+    }
+    Ok(())
+}
+
+/// Returns the row of a block. A block of an older layout has none until the backfill reaches it.
+pub fn find(rows: &impl Rows, block: BlockId) -> Result<Option<BlockRow>> {
+    tables::BLOCK.get(rows, &BlockKey::new(block))
+}
+
+/// Returns the ranges of a block that datanodes may have deleted.
+pub fn trimmed(rows: &impl Rows, block: BlockId) -> Result<RangeSet> {
+    let row = tables::TRIMMED.get(rows, &TrimmedKey::new(block))?;
+    Ok(RangeSet::from_proto(&row.unwrap_or_default().ranges))
+}
+
+/// Returns the bytes that a replica of the block takes.
+pub fn stored(row: &BlockRow) -> u64 {
+    row.length.saturating_sub(row.trimmed)
+}
+
+/// Returns the stored bytes that no file or snapshot needs.
+pub fn garbage(row: &BlockRow) -> u64 {
+    stored(row).saturating_sub(row.needed.max(0).cast_unsigned())
+}
+
+/// Returns the space that the deletion of `dead` frees in a block of `length` bytes.
+pub(crate) fn freed_by(dead: &RangeSet, length: u64) -> u64 {
+    let whole_windows = |range: Range<u64>| {
+        let end = if range.end >= length {
+            length
+        } else {
+            range.end / WINDOW * WINDOW
+        };
+        end.saturating_sub(range.start.min(MAX_BLOCK).next_multiple_of(WINDOW))
+    };
+    dead.iter().map(whole_windows).sum()
+}
+
+/// Returns the queue that the counts of a block call for.
+fn urgency_of(row: &BlockRow) -> Urgency {
+    let new = garbage(row).saturating_sub(row.residue);
+    if new == 0 {
+        return if row.unmeasured {
+            Urgency::Later
+        } else {
+            Urgency::None
+        };
+    }
+    let is_sparse = garbage(row) >= stored(row) / SPARSE && new >= stored(row) / STEP;
+    if is_sparse || new >= MUCH_GARBAGE {
+        Urgency::Soon
+    } else {
+        Urgency::Later
+    }
+}
+
+/// Moves a sealed block to the end of a queue, unless it waits there or in a more urgent one.
+fn raise(apply: &Apply<'_>, row: &mut BlockRow, urgency: Urgency) {
+    if !row.open && urgency > row.urgency() {
+        row.set_urgency(urgency);
+        row.queued_ms = apply.time_ms().cast_unsigned();
+    }
+}
+
+/// Replaces the row of a block, and keeps the queues and the totals in step. `None` removes the row.
+fn replace(
+    apply: &mut Apply<'_>,
+    block: BlockId,
+    old: &BlockRow,
+    new: Option<BlockRow>,
+) -> Result<()> {
+    match &new {
+        Some(row) => apply.put(tables::BLOCK, &BlockKey::new(block), row),
+        None => apply.delete(tables::BLOCK, &BlockKey::new(block)),
+    }
+    let new = &new.unwrap_or_default();
+    let entry = |row: &BlockRow| {
+        (row.urgency() != Urgency::None)
+            .then(|| SparseBlockKey::new(row.urgency(), row.queued_ms, block))
+    };
+    if entry(old) != entry(new) {
+        if let Some(key) = entry(old) {
+            apply.delete(tables::SPARSE_BLOCK, &key);
+        }
+        if let Some(key) = entry(new) {
+            apply.put(tables::SPARSE_BLOCK, &key, &());
+        }
+    }
+    let shift = |sum: &mut u64, share: fn(&BlockRow) -> u64| {
+        *sum = sum.saturating_add(share(new)).saturating_sub(share(old));
+    };
+    update_totals(apply, |totals| {
+        shift(&mut totals.stored, stored);
+        shift(&mut totals.garbage, garbage);
+        shift(&mut totals.collectable, collectable);
+        shift(&mut totals.pinned, |row| row.pinned);
+        shift(&mut totals.requested, |row| {
+            u64::from(row.urgency() == Urgency::Requested)
+        });
+        if old.open {
+            totals.written = totals
+                .written
+                .saturating_add(new.length.saturating_sub(old.length));
+        }
+    })
+}
+
+fn collectable(row: &BlockRow) -> u64 {
+    let urgency = if row.open {
+        urgency_of(row)
+    } else {
+        row.urgency()
+    };
+    if urgency >= Urgency::Soon {
+        garbage(row)
+    } else {
+        0
+    }
+}
+
+/// Starts to count a new block.
+pub(super) fn open(apply: &mut Apply<'_>, block: BlockId) -> Result<()> {
+    if !is_enabled(apply)? {
+        return Ok(());
+    }
+    let old = find(apply, block)?.unwrap_or_default();
+    replace(
+        apply,
+        block,
+        &old,
+        Some(BlockRow {
+            version: ROW_VERSION,
+            open: true,
+            epoch: apply.index,
+            ..old
+        }),
+    )
+}
+
+/// Records that the writer has finished the block, with `length` bytes if it has told.
+pub(super) fn seal(apply: &mut Apply<'_>, block: BlockId, length: Option<u64>) -> Result<()> {
+    let Some(old) = find(apply, block)? else {
+        return adopt(apply, block);
+    };
+    let mut row = BlockRow {
+        open: false,
+        epoch: apply.index,
+        length: old.length.max(length.unwrap_or(0).min(MAX_BLOCK)),
+        unmeasured: length.is_none(),
+        ..old
+    };
+    let urgency = if row.shared {
+        Urgency::Soon
+    } else {
+        urgency_of(&row)
+    };
+    raise(apply, &mut row, urgency);
+    replace(apply, block, &old, Some(row))
+}
+
+/// Starts to count a sealed block of an older layout. Its first survey is due at once.
+pub(crate) fn adopt(apply: &mut Apply<'_>, block: BlockId) -> Result<()> {
+    if !is_enabled(apply)? || find(apply, block)?.is_some() {
+        return Ok(());
+    }
+    let row = BlockRow {
+        version: ROW_VERSION,
+        epoch: apply.index,
+        shared: true,
+        unmeasured: true,
+        urgency: Urgency::Later.into(),
+        ..Default::default()
+    };
+    replace(apply, block, &BlockRow::default(), Some(row))
+}
+
+/// Counts a change of the references by `bytes`, in which a file has `gained` some ranges. Refuses trimmed ones.
+pub(super) fn count(
+    apply: &mut Apply<'_>,
+    block: BlockId,
+    bytes: i64,
+    gained: &[Range<u64>],
+) -> Result<()> {
+    let Some(old) = find(apply, block)? else {
+        return Ok(());
+    };
+    let mut row = BlockRow {
+        needed: old.needed.saturating_add(bytes),
+        length: gained
+            .iter()
+            .map(|range| range.end)
+            .fold(old.length, u64::max),
+        ..old
+    };
+    if !old.open && !gained.is_empty() {
+        let dead = trimmed(apply, block)?;
+        if gained.iter().any(|range| dead.overlaps(range)) {
+            let (container, local) = (block.container.0, block.local.0);
+            return Err(refuse::block(&BlockSource {
+                container,
+                local,
+                ..Default::default()
+            }));
+        }
+        (row.epoch, row.shared) = (apply.index, true);
+    }
+    // The counts cannot tell whether shared bytes have lost their last reference.
+    let gained: u64 = gained.iter().map(|range| range.end - range.start).sum();
+    let urgency = if row.shared && bytes < gained.cast_signed() {
+        Urgency::Soon
+    } else {
+        urgency_of(&row)
+    };
+    raise(apply, &mut row, urgency);
+    replace(apply, block, &old, Some(row))
+}
+
+/// Records that several extents may map the same bytes of a block.
+pub(crate) fn share(apply: &mut Apply<'_>, block: BlockId) -> Result<()> {
+    match find(apply, block)? {
+        Some(old) if !old.shared => replace(
+            apply,
+            block,
+            &old,
+            Some(BlockRow {
+                shared: true,
+                ..old
+            }),
+        ),
+        _ => Ok(()),
+    }
+}
+
+/// Records that compaction, and not a client, has written the `length` bytes of an open block.
+pub(crate) fn fill(apply: &mut Apply<'_>, block: BlockId, length: u64) -> Result<()> {
+    let Some(old) = find(apply, block)?.filter(|old| old.length < length) else {
+        return Ok(());
+    };
+    replace(apply, block, &old, Some(BlockRow { length, ..old }))?;
+    update_totals(apply, |totals| {
+        totals.written = totals.written.saturating_sub(length - old.length);
+        totals.rewritten = totals.rewritten.saturating_add(length - old.length);
+    })
+}
+
+/// Stops counting a block that is freed, and returns its stored bytes.
+pub(super) fn remove(apply: &mut Apply<'_>, block: BlockId) -> Result<u64> {
+    let Some(old) = find(apply, block)? else {
+        return Ok(0);
+    };
+    if old.trimmed > 0 {
+        apply.delete(tables::TRIMMED, &TrimmedKey::new(block));
+    }
+    replace(apply, block, &old, None)?;
+    update_totals(apply, |totals| {
+        totals.freed = totals.freed.saturating_add(stored(&old))
+    })?;
+    Ok(stored(&old))
+}
+
+/// Records that SCM has accepted the deletion of freed `bytes`.
+pub(crate) fn sent(apply: &mut Apply<'_>, bytes: u64) -> Result<()> {
+    if bytes == 0 {
+        return Ok(());
+    }
+    update_totals(apply, |totals| {
+        totals.freed = totals.freed.saturating_sub(bytes)
+    })
+}
+
+/// Queues a sealed block for a survey that begins after this command.
+pub(crate) fn enqueue(apply: &mut Apply<'_>, block: BlockId, urgency: Urgency) -> Result<()> {
+    let Some(old) = find(apply, block)? else {
+        return Ok(());
+    };
+    let mut row = BlockRow {
+        epoch: apply.index,
+        ..old
+    };
+    raise(apply, &mut row, urgency);
+    replace(apply, block, &old, Some(row))
+}
+
+/// Queues up to `limit` blocks that have waited for a deleted snapshot, and returns their number.
+pub(crate) fn unpin(
+    apply: &mut Apply<'_>,
+    bucket: BucketId,
+    snapshot: u64,
+    limit: usize,
+) -> Result<usize> {
+    let pins = tables::PINNED_BLOCK.scan_keys(
+        apply,
+        &PinnedBlockKey::of_snapshot(bucket, snapshot),
+        limit,
+    )?;
+    for pin in &pins {
+        apply.delete(tables::PINNED_BLOCK, pin);
+        enqueue(apply, pin.block, Urgency::Soon)?;
+    }
+    Ok(pins.len())
+}
+
+/// Applies the survey of a block: corrects its counts and trims it. After an outdated survey, the block stays queued.
+pub(crate) fn settle(apply: &mut Apply<'_>, survey: &SurveyedBlock) -> Result<()> {
+    let block = BlockId::new(survey.container, survey.local);
+    let (Some(old), Some(seen)) = (find(apply, block)?, survey.seen) else {
+        return Ok(());
+    };
+    let mut row = BlockRow {
+        urgency: Urgency::None.into(),
+        queued_ms: 0,
+        ..old
+    };
+    if old.open || old.epoch != seen.epoch {
+        raise(apply, &mut row, old.urgency());
+        return replace(apply, block, &old, Some(row));
+    }
+    row.epoch = apply.index;
+    row.length = old.length.max(survey.length.min(MAX_BLOCK));
+    (row.pinned, row.shared, row.unmeasured) = (survey.pinned, survey.shared, survey.unmeasured);
+    trim(apply, block, &mut row, &RangeSet::from_proto(&survey.dead))?;
+    let change_since = old.needed.saturating_sub(seen.needed);
+    row.needed = change_since.saturating_add_unsigned(survey.needed);
+    row.residue = stored(&row).saturating_sub(survey.needed);
+
+    let mut is_outdated = row.shared && change_since != 0;
+    for snapshot in &survey.snapshots {
+        let bucket = BucketId(snapshot.bucket_id);
+        if tables::SNAPSHOT.contains(
+            apply,
+            &SnapshotIndexKey::new(bucket, NewestFirst(snapshot.index)),
+        )? {
+            apply.put(
+                tables::PINNED_BLOCK,
+                &PinnedBlockKey::new(bucket, snapshot.index, block),
+                &(),
+            );
+        } else {
+            is_outdated = true;
+        }
+    }
+    let urgency = if survey.failed {
+        Urgency::Retry
+    } else if survey.retry || is_outdated {
+        Urgency::Soon
+    } else {
+        urgency_of(&row)
+    };
+    raise(apply, &mut row, urgency);
+    if survey.failed && old.urgency() == Urgency::Requested {
+        update_totals(apply, |totals| totals.failures += 1)?;
+    }
+    replace(apply, block, &old, Some(row))
+}
+
+/// Adds `dead` to the trimmed ranges and queues its deletion, if that frees space.
+fn trim(apply: &mut Apply<'_>, block: BlockId, row: &mut BlockRow, dead: &RangeSet) -> Result<()> {
+    let mut all = trimmed(apply, block)?;
+    dead.iter().for_each(|range| all.insert(range));
+    let bytes = freed_by(&all, row.length).saturating_sub(row.trimmed);
+    if bytes == 0 {
+        return Ok(());
+    }
+    row.trimmed += bytes;
+    let mut ranges = TrimRow {
+        version: ROW_VERSION,
+        ranges: all.to_proto(),
+        bytes,
+    };
+    let key = FreedRangesKey::new(apply.time_ms().cast_unsigned(), apply.index, block);
+    apply.put(tables::FREED_RANGES, &key, &ranges);
+    ranges.bytes = row.trimmed;
+    apply.put(tables::TRIMMED, &TrimmedKey::new(block), &ranges);
+    update_totals(apply, |totals| {
+        totals.freed = totals.freed.saturating_add(bytes);
+        totals.trimmed = totals.trimmed.saturating_add(bytes);
+    })
+}

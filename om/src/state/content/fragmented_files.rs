@@ -1,0 +1,130 @@
+//! The queues of files that await defragmentation. The leader passes over the queued range of a file in steps.
+
+use std::ops::Range;
+
+use ozone_proto::ids::{BucketId, ObjectId};
+use ozone_proto::namespace::{FragmentedRow, SurveyedFile, Urgency};
+use ozone_tables::{FileId, FragmentedDueKey, FragmentedKey};
+
+use crate::error::Result;
+use crate::state::apply::Apply;
+use crate::state::content::block_usage;
+use crate::state::namespace::ROW_VERSION;
+use crate::store::rows::Rows;
+use crate::tables;
+
+/// A write that leaves more [seams](super::extents::seams) than this in a segment queues the file.
+pub(crate) const MAX_SEAMS: usize = 32;
+
+pub(crate) fn find(rows: &impl Rows, file: FileId) -> Result<Option<FragmentedRow>> {
+    tables::FRAGMENTED.get(rows, &FragmentedKey::new(file))
+}
+
+/// Queues a range of the file, or widens its entry.
+pub(crate) fn add(
+    apply: &mut Apply<'_>,
+    file: FileId,
+    range: Range<u64>,
+    urgency: Urgency,
+) -> Result<()> {
+    let (old, now_ms) = (find(apply, file)?, apply.time_ms().cast_unsigned());
+    let mut row = old.unwrap_or(FragmentedRow {
+        version: ROW_VERSION,
+        first_ms: now_ms,
+        from: u64::MAX,
+        ..Default::default()
+    });
+    (row.from, row.to, row.changed) = (
+        row.from.min(range.start),
+        row.to.max(range.end),
+        apply.index,
+    );
+    if urgency > row.urgency() {
+        row.set_urgency(urgency);
+        (row.queued_ms, row.cursor) = (now_ms, 0);
+    }
+    replace(apply, file, old, Some(row))
+}
+
+/// Records a step of a pass.
+pub(crate) fn settle(apply: &mut Apply<'_>, step: &SurveyedFile) -> Result<()> {
+    let file = FileId::new(BucketId(step.bucket_id), ObjectId(step.object_id));
+    let (Some(old), Some(seen)) = (find(apply, file)?, step.seen) else {
+        return Ok(());
+    };
+    if (old.urgency, old.cursor) != (seen.urgency, seen.cursor) {
+        return Ok(());
+    }
+    let now_ms = apply.time_ms().cast_unsigned();
+    let began = if seen.cursor == 0 {
+        seen.changed
+    } else {
+        seen.began
+    };
+    let again = FragmentedRow {
+        queued_ms: now_ms,
+        ..old
+    };
+    let new = if step.failed {
+        block_usage::update_totals(apply, |totals| totals.failures += requests(Some(old)))?;
+        Some(FragmentedRow {
+            urgency: Urgency::Retry.into(),
+            ..again
+        })
+    } else if step.postponed {
+        Some(again)
+    } else if let Some(cursor) = step.next {
+        Some(FragmentedRow {
+            cursor,
+            began,
+            ..old
+        })
+    } else {
+        let next_pass = FragmentedRow {
+            urgency: Urgency::Soon.into(),
+            first_ms: now_ms,
+            cursor: 0,
+            ..again
+        };
+        (old.changed != began).then_some(next_pass)
+    };
+    replace(apply, file, Some(old), new)
+}
+
+/// Removes the entry of a deleted file.
+pub(super) fn remove(apply: &mut Apply<'_>, file: FileId) -> Result<()> {
+    match find(apply, file)? {
+        None => Ok(()),
+        old => replace(apply, file, old, None),
+    }
+}
+
+fn requests(row: Option<FragmentedRow>) -> u64 {
+    row.is_some_and(|row| row.urgency() == Urgency::Requested)
+        .into()
+}
+
+fn replace(
+    apply: &mut Apply<'_>,
+    file: FileId,
+    old: Option<FragmentedRow>,
+    new: Option<FragmentedRow>,
+) -> Result<()> {
+    match &new {
+        Some(row) => apply.put(tables::FRAGMENTED, &FragmentedKey::new(file), row),
+        None => apply.delete(tables::FRAGMENTED, &FragmentedKey::new(file)),
+    }
+    let entry = |row: FragmentedRow| FragmentedDueKey::new(row.urgency(), row.queued_ms, file);
+    if old.map(entry) == new.map(entry) {
+        return Ok(());
+    }
+    if let Some(key) = old.map(entry) {
+        apply.delete(tables::FRAGMENTED_DUE, &key);
+    }
+    if let Some(key) = new.map(entry) {
+        apply.put(tables::FRAGMENTED_DUE, &key, &());
+    }
+    block_usage::update_totals(apply, |totals| {
+        totals.requested = (totals.requested + requests(new)).saturating_sub(requests(old));
+    })
+}

@@ -1,0 +1,159 @@
+//! Finds the ranges of files that are scattered over many extents.
+//!
+//! Extents that copies or snapshots may share stay in place, because a copy of them would add to the stored bytes.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+
+use ozone_common::ids::BlockId;
+use ozone_proto::namespace::{BlockSource, Extent, FragmentedRow, SurveyedFile, Urgency};
+use ozone_tables::{BlockRefKey, FileId};
+
+use super::plan::Piece;
+use crate::error::Result;
+use crate::state::content::file_map::{self, SEGMENT};
+use crate::state::content::{block_usage, extents, fragmented_files};
+use crate::state::namespace::locations;
+use crate::state::snapshots;
+use crate::store::rows::Rows;
+use crate::tables;
+
+/// In a file that is not being written, a segment with more seams than this is rewritten.
+const QUIET_SEAMS: usize = 4;
+/// A file that is being written waits this many delays.
+const BUSY_DELAYS: u64 = 40;
+/// An extent of this many bytes fills a read request, so it stays in place.
+const LONG_EXTENT: u64 = 1 << 20;
+/// A batch ends once it has read this many extents,
+const MAX_EXTENTS: usize = 8192;
+/// or has this many bytes to copy.
+const MAX_BYTES: u64 = 32 << 20;
+
+/// One step of the pass over each of several files.
+#[derive(Debug, Default)]
+pub struct Batch {
+    /// The command for each file.
+    pub steps: Vec<SurveyedFile>,
+    /// The extents to copy.
+    pub pieces: Vec<Piece>,
+    extents: usize,
+    bytes: u64,
+}
+
+/// Takes a step in the first of `files`. A file counts as being written for `delay_ms` after a change.
+pub fn collect(rows: &impl Rows, files: &[FileId], now_ms: u64, delay_ms: u64) -> Result<Batch> {
+    let mut batch = Batch::default();
+    for &file in files {
+        if batch.extents >= MAX_EXTENTS || batch.bytes >= MAX_BYTES {
+            break;
+        }
+        if let Some(queued) = fragmented_files::find(rows, file)? {
+            let step = batch.step(rows, file, queued, (now_ms, delay_ms))?;
+            batch.steps.push(step);
+        }
+    }
+    Ok(batch)
+}
+
+impl Batch {
+    fn step(
+        &mut self,
+        rows: &impl Rows,
+        file: FileId,
+        queued: FragmentedRow,
+        (now_ms, delay_ms): (u64, u64),
+    ) -> Result<SurveyedFile> {
+        let mut step = SurveyedFile {
+            bucket_id: file.bucket.0,
+            object_id: file.object.0,
+            seen: Some(queued),
+            ..Default::default()
+        };
+        let Some(found) = locations::find_file(rows, file)? else {
+            return Ok(step);
+        };
+        let is_requested = queued.urgency() == Urgency::Requested;
+        let is_busy = !is_requested && now_ms.abs_diff(found.row.ctime_ns / 1_000_000) < delay_ms;
+        step.postponed = is_busy && now_ms.abs_diff(queued.first_ms) / BUSY_DELAYS < delay_ms;
+        if step.postponed {
+            return Ok(step);
+        }
+        let max_seams = if is_busy {
+            fragmented_files::MAX_SEAMS
+        } else {
+            QUIET_SEAMS
+        };
+        let (page, more) = file_map::read(
+            rows,
+            file,
+            &found.row,
+            queued.from.max(queued.cursor),
+            queued.to,
+            MAX_EXTENTS,
+        )?;
+        self.extents += page.len();
+        step.next = page.last().filter(|_| more).map(extents::end);
+        let mut blocks = BTreeMap::new();
+        let segments: Vec<_> = page
+            .chunk_by(|a, b| a.file_offset / SEGMENT == b.file_offset / SEGMENT)
+            .collect();
+        for (at, segment) in segments.iter().enumerate() {
+            let is_partial = more && at + 1 == segments.len();
+            if at > 0 && (is_partial || self.bytes >= MAX_BYTES) {
+                step.next = Some(segment[0].file_offset);
+                break;
+            }
+            let movable = movable(rows, file, segment, &mut blocks)?;
+            if extents::seams(&movable) > max_seams {
+                let runs = movable.chunk_by(|a, b| extents::end(a) == b.file_offset);
+                for extent in runs.filter(|run| run.len() > 1).flatten() {
+                    self.bytes += extent.length;
+                    self.pieces.extend(Piece::new(file, extent));
+                }
+            }
+        }
+        if is_requested {
+            let source = |block: BlockId| BlockSource {
+                container: block.container.0,
+                local: block.local.0,
+                ..Default::default()
+            };
+            step.blocks = blocks.into_keys().map(source).collect();
+        }
+        Ok(step)
+    }
+}
+
+/// Returns the short extents of `map` that only this file has. `blocks` caches [`is_exclusive`].
+fn movable(
+    rows: &impl Rows,
+    file: FileId,
+    map: &[Extent],
+    blocks: &mut BTreeMap<BlockId, bool>,
+) -> Result<Vec<Extent>> {
+    let mut movable = Vec::new();
+    for extent in map {
+        let Some((block, _)) = extents::in_block(extent) else {
+            continue;
+        };
+        let exclusive = match blocks.entry(block) {
+            Entry::Occupied(known) => *known.get(),
+            Entry::Vacant(new) => *new.insert(is_exclusive(rows, file, block)?),
+        };
+        if exclusive && extent.length < LONG_EXTENT {
+            movable.push(extent.clone());
+        }
+    }
+    Ok(movable)
+}
+
+/// Whether no copy and no snapshot can have the file's ranges of the block.
+fn is_exclusive(rows: &impl Rows, file: FileId, block: BlockId) -> Result<bool> {
+    let reference = tables::BLOCK_REF
+        .get(rows, &BlockRefKey::new(block, file, None))?
+        .unwrap_or_default();
+    Ok(
+        block_usage::find(rows, block)?.is_some_and(|row| !row.shared)
+            && snapshots::newest_before(rows, file.bucket, u64::MAX)? < Some(reference.birth),
+    )
+}

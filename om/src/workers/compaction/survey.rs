@@ -1,0 +1,372 @@
+//! Finds the ranges of sealed blocks that files and snapshots need.
+//!
+//! In any doubt the whole block counts as needed: if a referrer is not found, if its extents do not add up to its
+//! reference, or if a checkpoint cannot be read.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use ozone_common::ids::BlockId;
+use ozone_proto::ids::{BucketId, VolumeId};
+use ozone_proto::namespace::{
+    BlockRefRow, BlockRow, Extent, InodeRow, SnapshotId, SurveyedBlock, Urgency,
+};
+use ozone_tables::{BlockRefKey, FileId, NewestFirst, SnapshotIndexKey};
+
+use super::plan::Piece;
+use crate::error::Result;
+use crate::state::content::block_usage::{self, SPARSE, STEP, WINDOW};
+use crate::state::content::range_set::RangeSet;
+use crate::state::content::{block_refs, extents, file_map};
+use crate::state::namespace::locations;
+use crate::state::snapshots;
+use crate::store::checkpoints::Checkpoints;
+use crate::store::rows::Rows;
+use crate::tables;
+
+/// A survey takes no further block after this many references, and does not examine a block that has more.
+const MAX_REFERENCES: usize = 32_768;
+/// A block with more live extents is not rewritten.
+const MAX_PIECES: usize = 65_536;
+/// Maximum number of checkpoints that are read for one reference.
+const MAX_CHECKPOINTS: usize = 64;
+/// Maximum number of trimmed ranges in a block.
+const MAX_TRIMMED: usize = 4096;
+/// Shorter dead ranges are left to a rewrite, if one is possible.
+const MIN_TRIM: u64 = 256 << 10;
+/// A rewrite must free at least this many bytes.
+const MIN_GAIN: u64 = 4 << 10;
+/// Extents read at a time.
+const PAGE: usize = 16_384;
+
+/// The references to read in one view of the database, by file.
+type Referrers = BTreeMap<FileId, BTreeMap<BlockId, BlockRefRow>>;
+type Findings = BTreeMap<BlockId, Finding>;
+
+/// The decision about one block.
+#[derive(Debug)]
+pub struct Verdict {
+    /// The command for the block, which is valid whether or not `pieces` are moved.
+    pub survey: SurveyedBlock,
+    /// The live extents, if the block is worth rewriting.
+    pub pieces: Vec<Piece>,
+}
+
+#[derive(Default)]
+struct Finding {
+    row: BlockRow,
+    length: u64,
+    trimmed: RangeSet,
+    needed: RangeSet,
+    /// The bytes of `needed` before the snapshots were read.
+    live: u64,
+    pieces: Vec<Piece>,
+    /// The snapshots that determine the ranges that all snapshots need.
+    snapshots: BTreeSet<(BucketId, u64)>,
+    is_shared: bool,
+    is_in_doubt: bool,
+    is_unmeasured: bool,
+    has_failed: bool,
+}
+
+/// Surveys the first of `blocks`, as many as its limits allow. Each comes with its length, if a datanode has told it.
+/// `rows` must be a consistent view.
+pub fn survey(
+    rows: &impl Rows,
+    checkpoints: &Checkpoints,
+    blocks: &[(BlockId, Option<u64>)],
+) -> Result<Vec<Verdict>> {
+    let since = block_usage::totals(rows)?.since;
+    let (mut findings, mut live, mut references) = (Findings::new(), Referrers::new(), 0);
+    let mut past: BTreeMap<(BucketId, u64), Referrers> = BTreeMap::new();
+    for &(block, length) in blocks {
+        let Some(row) = block_usage::find(rows, block)?.filter(|_| references < MAX_REFERENCES)
+        else {
+            continue;
+        };
+        let mut finding = Finding {
+            row,
+            length: row.length.max(length.unwrap_or(0)),
+            trimmed: block_usage::trimmed(rows, block)?,
+            is_unmeasured: row.unmeasured && length.is_none(),
+            ..Default::default()
+        };
+        let mut referrers =
+            tables::BLOCK_REF.scan(rows, &BlockRefKey::of_block(block), MAX_REFERENCES + 1)?;
+        references += referrers.len();
+        if referrers.len() > MAX_REFERENCES {
+            finding.is_in_doubt = true;
+            referrers.clear();
+        }
+        for (key, reference) in referrers {
+            if key.birth.is_none() {
+                live.entry(key.file).or_default().insert(block, reference);
+            }
+            let indexes = deciding_snapshots(rows, &key, &reference, since)?;
+            finding.is_in_doubt |= indexes.len() > MAX_CHECKPOINTS;
+            for snapshot in indexes.into_iter().map(|index| (key.file.bucket, index)) {
+                finding.snapshots.insert(snapshot);
+                let of_file = past
+                    .entry(snapshot)
+                    .or_default()
+                    .entry(key.file)
+                    .or_default();
+                // Two references claim one snapshot if the death of one is unknown. An empty row spans the whole file.
+                of_file
+                    .entry(block)
+                    .and_modify(|row| *row = BlockRefRow::default())
+                    .or_insert(reference);
+            }
+        }
+        findings.insert(block, finding);
+    }
+    read_live(rows, live, &mut findings)?;
+    for (snapshot, referrers) in past {
+        if let Err(error) = read_snapshot(rows, checkpoints, snapshot, referrers, &mut findings) {
+            tracing::warn!(%error, index = snapshot.1, "cannot read a snapshot: its blocks are compacted later");
+            for finding in findings
+                .values_mut()
+                .filter(|it| it.snapshots.contains(&snapshot))
+            {
+                (finding.is_in_doubt, finding.has_failed) = (true, true);
+            }
+        }
+    }
+    Ok(findings
+        .into_iter()
+        .map(|(block, finding)| finding.decide(block))
+        .collect())
+}
+
+/// Returns the snapshots that have a reference, up to the first after its last gain. Later ones need no other ranges.
+/// Gains are recorded from the log index `since`.
+fn deciding_snapshots(
+    rows: &impl Rows,
+    key: &BlockRefKey,
+    reference: &BlockRefRow,
+    since: u64,
+) -> Result<Vec<u64>> {
+    let grown = if reference.grown == 0 {
+        since
+    } else {
+        reference.grown
+    };
+    let (bucket, mut after) = (key.file.bucket, key.birth.unwrap_or(reference.birth));
+    let mut found = Vec::new();
+    while found.len() <= MAX_CHECKPOINTS {
+        let at = SnapshotIndexKey::new(bucket, NewestFirst(after + 1));
+        let Some((next, _)) = tables::SNAPSHOT
+            .scan_back(rows, &SnapshotIndexKey::in_bucket(bucket), &at, 1)?
+            .pop()
+        else {
+            break;
+        };
+        after = next.index.0;
+        if reference.death != 0 && after > reference.death {
+            break;
+        }
+        found.push(after);
+        if after > grown {
+            break;
+        }
+    }
+    Ok(found)
+}
+
+fn read_live(rows: &impl Rows, referrers: Referrers, findings: &mut Findings) -> Result<()> {
+    for (file, references) in referrers {
+        let mut bytes: BTreeMap<BlockId, u64> = BTreeMap::new();
+        if let Some(found) = locations::find_file(rows, file)? {
+            visit_extents(
+                rows,
+                (file, &found.row),
+                &references,
+                |block, range, extent| {
+                    let Some(finding) = findings.get_mut(&block) else {
+                        return;
+                    };
+                    *bytes.entry(block).or_default() += extent.length;
+                    finding.is_shared |= finding.needed.overlaps(&range);
+                    finding.length = finding.length.max(range.end);
+                    finding.needed.insert(range);
+                    if finding.pieces.len() <= MAX_PIECES {
+                        finding.pieces.extend(Piece::new(file, extent));
+                    }
+                },
+            )?;
+        }
+        for (block, reference) in references {
+            if bytes.get(&block) != Some(&reference.bytes) {
+                findings.entry(block).and_modify(|it| it.is_in_doubt = true);
+            }
+        }
+    }
+    for finding in findings.values_mut() {
+        finding.live = finding.needed.bytes();
+    }
+    Ok(())
+}
+
+fn read_snapshot(
+    rows: &impl Rows,
+    checkpoints: &Checkpoints,
+    (bucket, index): (BucketId, u64),
+    mut referrers: Referrers,
+    findings: &mut Findings,
+) -> Result<()> {
+    referrers.retain(|_, references| {
+        references
+            .keys()
+            .any(|block| findings.get(block).is_some_and(Finding::may_shrink))
+    });
+    if referrers.is_empty() {
+        return Ok(());
+    }
+    let snapshot = snapshots::at(rows, bucket, index)?;
+    let checkpoint = checkpoints.open(&snapshot)?;
+    for (file, references) in referrers {
+        let mut unseen: BTreeSet<BlockId> = references.keys().copied().collect();
+        if let Some(found) =
+            locations::find_file_in(&checkpoint, VolumeId(snapshot.volume_id), file)?
+        {
+            visit_extents(
+                &checkpoint,
+                (file, &found.row),
+                &references,
+                |block, range, _| {
+                    unseen.remove(&block);
+                    findings
+                        .entry(block)
+                        .and_modify(|it| it.needed.insert(range));
+                },
+            )?;
+        }
+        for block in unseen {
+            findings.entry(block).and_modify(|it| it.is_in_doubt = true);
+        }
+    }
+    Ok(())
+}
+
+/// Calls `visit` for each extent of the file in one of the referenced blocks.
+fn visit_extents(
+    rows: &impl Rows,
+    (file, row): (FileId, &InodeRow),
+    references: &BTreeMap<BlockId, BlockRefRow>,
+    mut visit: impl FnMut(BlockId, Range<u64>, &Extent),
+) -> Result<()> {
+    let mut spans = RangeSet::default();
+    references
+        .values()
+        .for_each(|reference| spans.insert(block_refs::span_of(reference)));
+    for span in spans.iter() {
+        let mut next = Some(span.start);
+        while let Some(from) = next {
+            let (page, more) = file_map::read(rows, file, row, from, span.end, PAGE)?;
+            for extent in &page {
+                if let Some((block, range)) = extents::in_block(extent)
+                    && references.contains_key(&block)
+                {
+                    visit(block, range, extent);
+                }
+            }
+            next = page.last().filter(|_| more).map(extents::end);
+        }
+    }
+    Ok(())
+}
+
+impl Finding {
+    /// Whether the block has bytes that are neither known to be needed nor trimmed.
+    fn may_shrink(&self) -> bool {
+        let unneeded: u64 = self
+            .needed
+            .gaps(self.length)
+            .map(|gap| gap.end - gap.start)
+            .sum();
+        !self.is_in_doubt && unneeded > self.trimmed.bytes()
+    }
+
+    /// Returns the trimmed ranges, plus the longest dead ranges of at least `min` bytes.
+    fn dead(&self, min: u64) -> RangeSet {
+        let mut dead = self.trimmed.clone();
+        if !self.may_shrink() {
+            return dead;
+        }
+        let mut gaps: Vec<_> = self
+            .needed
+            .gaps(self.length)
+            .filter(|gap| gap.end - gap.start >= min)
+            .collect();
+        gaps.sort_by_key(|gap| Reverse(gap.end - gap.start));
+        for gap in gaps {
+            if dead.iter().len() < MAX_TRIMMED || dead.overlaps(&gap) {
+                dead.insert(gap);
+            }
+        }
+        dead
+    }
+
+    fn decide(self, block: BlockId) -> Verdict {
+        let has_snapshots = !self.snapshots.is_empty();
+        let is_movable = !self.is_in_doubt && !has_snapshots && self.pieces.len() <= MAX_PIECES;
+        let is_retry = self.row.urgency() == Urgency::Retry;
+        let dead = self.dead(if is_movable && !is_retry {
+            MIN_TRIM
+        } else {
+            WINDOW
+        });
+        let stored = self.length - block_usage::freed_by(&dead, self.length);
+        let needed = if self.is_in_doubt {
+            stored
+        } else {
+            self.needed.bytes()
+        };
+        let fraction = if self.row.urgency() == Urgency::Requested {
+            STEP
+        } else {
+            SPARSE
+        };
+        let is_rewritten = is_movable
+            && self.live > 0
+            && stored.saturating_sub(needed) >= (stored / fraction).max(MIN_GAIN);
+        let pins = self.snapshots.iter().filter(|_| self.live < stored);
+        let survey = SurveyedBlock {
+            container: block.container.0,
+            local: block.local.0,
+            seen: Some(self.row),
+            length: self.length,
+            unmeasured: self.is_unmeasured,
+            needed,
+            pinned: if has_snapshots {
+                needed.saturating_sub(self.live)
+            } else {
+                0
+            },
+            shared: self.is_shared || self.is_in_doubt || (self.row.shared && has_snapshots),
+            dead: if dead == self.trimmed {
+                Vec::new()
+            } else {
+                dead.to_proto()
+            },
+            snapshots: pins
+                .map(|&(bucket, index)| SnapshotId {
+                    bucket_id: bucket.0,
+                    index,
+                })
+                .collect(),
+            // A block that outlives its rewrite has changed meanwhile.
+            retry: is_rewritten,
+            failed: self.has_failed || self.is_unmeasured,
+        };
+        Verdict {
+            survey,
+            pieces: if is_rewritten {
+                self.pieces
+            } else {
+                Vec::new()
+            },
+        }
+    }
+}

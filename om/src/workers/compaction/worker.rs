@@ -1,0 +1,440 @@
+//! The background worker that serves the queues of compaction. All its state is in the database, so the next leader
+//! continues its work.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use futures::future::join_all;
+use ozone_blockio::{BlockConfig, Datanodes, block_replicas};
+use ozone_common::ids::BlockId;
+use ozone_common::metric;
+use ozone_common::worker::{Next, WorkError, Worker};
+use ozone_kv::Keys;
+use ozone_model::Redundancy;
+use ozone_proto::namespace::extent::Source;
+use ozone_proto::namespace::{
+    BlockLocation, BlockRow, BlockSource, Extent, ReleaseBlocksRequest, SettleCompactionRequest,
+    Urgency,
+};
+use ozone_proto::om::om_request::Body;
+use ozone_rpc::channel::Channels;
+use ozone_tables::{FragmentedDueKey, LastCommandKey, SparseBlockKey};
+use tokio_util::sync::CancellationToken;
+
+use super::plan::{self, NewBlock, Piece};
+use super::{fragments, survey};
+use crate::error::{OmError, Result};
+use crate::request::runner::Runner;
+use crate::state::content::block_usage;
+use crate::store::layout_version::Feature;
+use crate::store::rows::Rows;
+use crate::tables;
+use crate::workers::own_block;
+
+/// Interval between looks at the queues, the delay while space is short, and the pause after a failure.
+const INTERVAL: Duration = Duration::from_secs(1);
+/// A block with little garbage waits this many delays.
+const LATER_DELAYS: u32 = 240;
+/// Queue entries read at a time.
+const CANDIDATES: usize = 256;
+/// Maximum number of blocks in one survey.
+const MAX_BLOCKS: usize = 64;
+/// A survey takes no further block after this many needed bytes. Its blocks are freed only when all are copied.
+const BATCH_BYTES: u64 = 256 << 20;
+/// The same while space is short.
+const SHORT_BATCH_BYTES: u64 = 16 << 20;
+/// Rows that one command of the backfill reads.
+const BACKFILL_ROWS: u32 = 1000;
+
+/// The configuration of compaction.
+pub(crate) struct Settings {
+    /// Whether the worker serves more than requests.
+    pub(crate) enabled: bool,
+    /// The wait in a queue, during which more of a block can die.
+    pub(crate) delay: Duration,
+    /// Bytes copied in a second.
+    pub(crate) rate: u64,
+}
+
+/// Trims and rewrites sparse blocks, and rewrites fragmented files.
+pub(crate) struct Compactor {
+    runner: Arc<Runner>,
+    datanodes: Arc<Datanodes>,
+    settings: Settings,
+}
+
+#[async_trait]
+impl Worker for Compactor {
+    fn name(&self) -> String {
+        "compaction".to_owned()
+    }
+
+    async fn work(&mut self, gate: &CancellationToken) -> Result<Next, WorkError> {
+        let has_worked = tokio::select! {
+            biased;
+            () = gate.cancelled() => false,
+            has_worked = self.round() => has_worked?,
+        };
+        Ok(if has_worked {
+            Next::Now
+        } else {
+            Next::After(INTERVAL)
+        })
+    }
+}
+
+impl Compactor {
+    pub(crate) fn new(runner: Arc<Runner>, channels: Arc<Channels>, settings: Settings) -> Self {
+        Self {
+            runner,
+            datanodes: Datanodes::new(BlockConfig::default(), channels),
+            settings,
+        }
+    }
+
+    /// Serves one batch of each queue. Returns false if nothing is due.
+    async fn round(&self) -> Result<bool> {
+        let leader = &self.runner.leader;
+        let is_idle = leader.read_cached(|rows| {
+            Ok(block_usage::totals(rows)?.backfilled
+                && !tables::SPARSE_BLOCK.any(rows, &Keys::all())?
+                && !tables::FRAGMENTED_DUE.any(rows, &Keys::all())?)
+        });
+        if !leader.common_layout().has(Feature::Compaction) || is_idle.await? {
+            return Ok(false);
+        }
+        // Files come first, because their rewrite empties blocks.
+        let mut has_worked = self.serve_files(Urgency::Requested).await?
+            || self.serve_blocks(Urgency::Requested).await?;
+        if !self.settings.enabled {
+            return Ok(has_worked);
+        }
+        for urgency in [Urgency::Soon, Urgency::Retry] {
+            if !self.is_space_short() {
+                has_worked |= self.serve_files(urgency).await?;
+            }
+            has_worked |= self.serve_blocks(urgency).await?;
+        }
+        has_worked |= self.serve_blocks(Urgency::Later).await? || self.backfill().await?;
+        Ok(has_worked)
+    }
+
+    fn is_space_short(&self) -> bool {
+        self.runner
+            .leader
+            .space_pressure
+            .is_high(self.runner.leader.now())
+    }
+
+    /// Returns the wait of a queue in ms, and the number of its entries to consider.
+    fn terms(&self, urgency: Urgency) -> (u64, usize) {
+        let usual = self.settings.delay;
+        let delay = if self.is_space_short() {
+            usual.min(INTERVAL)
+        } else {
+            usual
+        };
+        let (wait, entries) = match urgency {
+            Urgency::Requested => (Duration::ZERO, CANDIDATES),
+            Urgency::Soon => (delay, CANDIDATES),
+            // One at a time, so that an unreadable block does not fail the others again.
+            Urgency::Retry => (delay.max(INTERVAL), 1),
+            Urgency::Later | Urgency::None => (usual.saturating_mul(LATER_DELAYS), MAX_BLOCKS),
+        };
+        (u64::try_from(wait.as_millis()).unwrap_or(u64::MAX), entries)
+    }
+
+    /// Leaves time to foreground work, unless an administrator or a writer waits.
+    async fn pause(&self, urgency: Urgency, duration: Duration) {
+        let leader = &self.runner.leader;
+        let end = leader.now() + duration;
+        while urgency != Urgency::Requested && !self.is_space_short() && leader.now() < end {
+            leader
+                .clock
+                .sleep(end.saturating_sub(leader.now()).min(INTERVAL))
+                .await;
+        }
+    }
+
+    async fn serve_files(&self, urgency: Urgency) -> Result<bool> {
+        let leader = &self.runner.leader;
+        let (now_ms, (wait_ms, entries)) = (leader.clock.wall_ms(), self.terms(urgency));
+        let found = leader.read(move |store| {
+            let rows = store.view();
+            let queued = tables::FRAGMENTED_DUE.scan_keys(
+                &rows,
+                &FragmentedDueKey::in_queue(urgency),
+                entries,
+            )?;
+            let due = queued
+                .iter()
+                .filter(|key| now_ms.abs_diff(key.queued_ms) >= wait_ms);
+            let files: Vec<_> = due.map(|key| key.file).collect();
+            Ok((
+                fragments::collect(&rows, &files, now_ms, wait_ms)?,
+                log_index(&rows)?,
+            ))
+        });
+        let (
+            fragments::Batch {
+                mut steps, pieces, ..
+            },
+            read_at,
+        ) = found.await?;
+        if steps.is_empty() {
+            return Ok(false);
+        }
+        let moving: BTreeSet<_> = pieces.iter().map(|piece| piece.file.object.0).collect();
+        if !self.rewrite(pieces, read_at, urgency).await {
+            for step in &mut steps {
+                step.failed = moving.contains(&step.object_id);
+            }
+        }
+        self.settle(SettleCompactionRequest {
+            files: steps,
+            ..Default::default()
+        })
+        .await?;
+        Ok(true)
+    }
+
+    async fn serve_blocks(&self, urgency: Urgency) -> Result<bool> {
+        let leader = &self.runner.leader;
+        let (now_ms, terms) = (leader.clock.wall_ms(), self.terms(urgency));
+        let budget = if self.is_space_short() {
+            SHORT_BATCH_BYTES
+        } else {
+            BATCH_BYTES
+        };
+        let due = leader
+            .read(move |store| due_blocks(&store.view(), urgency, now_ms, terms, budget))
+            .await?;
+        if due.is_empty() {
+            return Ok(false);
+        }
+        let blocks = join_all(due.into_iter().map(|(block, row)| async move {
+            (
+                block,
+                if row.unmeasured {
+                    self.measure(block).await
+                } else {
+                    None
+                },
+            )
+        }))
+        .await;
+        let (state, began) = (leader.state.clone(), leader.now());
+        let found = leader.read(move |store| {
+            let rows = store.view();
+            Ok((
+                survey::survey(&rows, &state.checkpoints, &blocks)?,
+                log_index(&rows)?,
+            ))
+        });
+        let (verdicts, read_at) = found.await?;
+        let survey_time = leader.now().saturating_sub(began);
+
+        let (mut trimmed, mut rewritten, mut pieces) = (Vec::new(), Vec::new(), Vec::new());
+        for verdict in verdicts {
+            if verdict.pieces.is_empty() {
+                trimmed.push(verdict.survey);
+            } else {
+                rewritten.push(verdict.survey);
+                pieces.extend(verdict.pieces);
+            }
+        }
+        // Trims need no free space, so they do not wait for the copies.
+        self.settle(SettleCompactionRequest {
+            blocks: trimmed,
+            ..Default::default()
+        })
+        .await?;
+        if !self.rewrite(pieces, read_at, urgency).await {
+            rewritten.iter_mut().for_each(|survey| survey.failed = true);
+        }
+        self.settle(SettleCompactionRequest {
+            blocks: rewritten,
+            ..Default::default()
+        })
+        .await?;
+        self.pause(urgency, survey_time).await;
+        Ok(true)
+    }
+
+    async fn backfill(&self) -> Result<bool> {
+        let (leader, began) = (&self.runner.leader, self.runner.leader.now());
+        if leader
+            .read_cached(|rows| block_usage::totals(rows))
+            .await?
+            .backfilled
+        {
+            return Ok(false);
+        }
+        self.settle(SettleCompactionRequest {
+            backfill: BACKFILL_ROWS,
+            ..Default::default()
+        })
+        .await?;
+        self.pause(Urgency::Later, leader.now().saturating_sub(began))
+            .await;
+        Ok(true)
+    }
+
+    async fn settle(&self, request: SettleCompactionRequest) -> Result<()> {
+        if request == SettleCompactionRequest::default() {
+            return Ok(());
+        }
+        own_block::propose(&self.runner, Body::SettleCompaction(request))
+            .await
+            .map(drop)
+    }
+
+    async fn locate(&self, block: BlockId) -> Result<BlockLocation> {
+        let source = BlockSource {
+            container: block.container.0,
+            local: block.local.0,
+            ..Default::default()
+        };
+        let extents = [Extent {
+            source: Some(Source::Block(source)),
+            ..Default::default()
+        }];
+        Ok(self
+            .runner
+            .leader
+            .blocks
+            .locate(&extents, false, None)
+            .await?
+            .pop()
+            .unwrap_or_default())
+    }
+
+    /// Returns the length of the longest replica, or `None` if no datanode tells it.
+    async fn measure(&self, block: BlockId) -> Option<u64> {
+        let location = self.locate(block).await.ok()?;
+        let replicas = block_replicas(&self.datanodes, &location).await.ok()?;
+        let sizes = replicas
+            .into_iter()
+            .filter_map(|replica| replica.block.ok()?.block_data.size);
+        u64::try_from(sizes.max()?).ok()
+    }
+
+    /// Moves the pieces, which were read at the log index `read_at`, to new blocks. Returns whether it has moved all.
+    async fn rewrite(&self, pieces: Vec<Piece>, read_at: u64, urgency: Urgency) -> bool {
+        let Err(error) = self.try_rewrite(pieces, read_at, urgency).await else {
+            return true;
+        };
+        metrics::counter!(metric::OM_COMPACTION_FAILURES).increment(1);
+        tracing::warn!(%error, "cannot copy live data to a new block: will retry");
+        self.pause(urgency, INTERVAL).await;
+        false
+    }
+
+    async fn try_rewrite(&self, pieces: Vec<Piece>, read_at: u64, urgency: Urgency) -> Result<()> {
+        for (redundancy, pieces) in self.by_redundancy(pieces).await? {
+            let blocks = ozone_kv::blocking(move || plan::lay_out(pieces)).await;
+            for block in blocks.map_err(|error| OmError::Storage(error.to_string()))? {
+                let length = block.length;
+                let session = own_block::open_session(&self.runner, "compaction").await?;
+                let filled = self.fill(session, redundancy, block, read_at).await;
+                own_block::close_session(&self.runner, session).await?;
+                filled?;
+                metrics::counter!(metric::OM_COMPACTION_REWRITTEN_BYTES).increment(length);
+                self.pause(
+                    urgency,
+                    Duration::from_micros(length * 1_000_000 / self.settings.rate),
+                )
+                .await;
+            }
+        }
+        Ok(())
+    }
+
+    /// Groups the pieces by the redundancy of their containers, which their copies keep.
+    async fn by_redundancy(&self, pieces: Vec<Piece>) -> Result<BTreeMap<Redundancy, Vec<Piece>>> {
+        let mut containers: BTreeMap<_, Vec<Piece>> = BTreeMap::new();
+        for piece in pieces {
+            containers
+                .entry(piece.block.container)
+                .or_default()
+                .push(piece);
+        }
+        let mut groups: BTreeMap<_, Vec<Piece>> = BTreeMap::new();
+        for (container, pieces) in containers {
+            let pipeline = self.locate(pieces[0].block).await?.pipeline;
+            let pipeline = pipeline
+                .ok_or_else(|| OmError::Scm(format!("container {container} has no replica")))?;
+            groups
+                .entry(Redundancy::of_pipeline(&pipeline))
+                .or_default()
+                .extend(pieces);
+        }
+        Ok(groups)
+    }
+
+    /// Has a datanode write one new block, and redirects the files to it.
+    async fn fill(
+        &self,
+        session: u64,
+        redundancy: Redundancy,
+        block: NewBlock,
+        read_at: u64,
+    ) -> Result<()> {
+        let (runner, length) = (&*self.runner, block.length);
+        let target =
+            own_block::allocate(runner, &self.datanodes, session, redundancy, length).await?;
+        let copy = runner
+            .leader
+            .blocks
+            .copy(&self.datanodes, &target, &block.sources)
+            .await?;
+        for command in block.commands(session, copy, read_at) {
+            own_block::propose(runner, Body::RewriteExtents(command)).await?;
+        }
+        let blocks = vec![BlockSource {
+            offset: length,
+            ..copy
+        }];
+        own_block::propose(
+            runner,
+            Body::ReleaseBlocks(ReleaseBlocksRequest { session, blocks }),
+        )
+        .await
+        .map(drop)
+    }
+}
+
+fn log_index(rows: &impl Rows) -> Result<u64> {
+    Ok(tables::LAST_COMMAND
+        .get(rows, &LastCommandKey)?
+        .map_or(0, |last| last.0))
+}
+
+/// Returns the sparsest of the blocks that are due in a queue, with about `budget` needed bytes.
+fn due_blocks(
+    rows: &impl Rows,
+    urgency: Urgency,
+    now_ms: u64,
+    (wait_ms, entries): (u64, usize),
+    budget: u64,
+) -> Result<Vec<(BlockId, BlockRow)>> {
+    let mut due = Vec::new();
+    for key in tables::SPARSE_BLOCK.scan_keys(rows, &SparseBlockKey::in_queue(urgency), entries)? {
+        // An entry from the future is due too, so that a jump of the clock cannot strand it.
+        if now_ms.abs_diff(key.queued_ms) >= wait_ms {
+            due.extend(block_usage::find(rows, key.block)?.map(|row| (key.block, row)));
+        }
+    }
+    let needed = |row: &BlockRow| block_usage::stored(row) - block_usage::garbage(row);
+    due.sort_by_key(|(_, row)| needed(row) * 100 / block_usage::stored(row).max(1));
+    due.truncate(MAX_BLOCKS);
+    let mut taken = 0;
+    due.retain(|(_, row)| {
+        let fits = taken < budget;
+        taken += needed(row);
+        fits
+    });
+    Ok(due)
+}
