@@ -6,6 +6,7 @@ use ozone_proto::namespace::{DiskSpace, StatFsRequest, StatFsResponse};
 use crate::access::rights::Access;
 use crate::error::Result;
 use crate::ops::operation::{LeaderOperation, Operation, RowBound, Serve, Visitor};
+use crate::state::content::block_usage;
 use crate::state::namespace;
 use crate::state::usage::limits as quotas;
 
@@ -27,9 +28,14 @@ impl LeaderOperation for StatFsRequest {
     /// Divides the raw space by the replication factor of the request's bucket.
     async fn serve(&self, ctx: &Serve<'_>) -> Result<Self::Reply> {
         let leader = ctx.leader;
+        if self.out_of_space {
+            leader.space_pressure.raise(leader.now());
+        }
         let mut raw = leader.blocks.stat_fs().await?;
         let dir = *namespace::dir_of(self.dir.as_ref())?;
-        let limits = leader.read(move |rows| quotas::above(rows, &dir)).await?;
+        let (limits, garbage) = leader
+            .read(move |rows| Ok((quotas::above(rows, &dir)?, block_usage::totals(rows)?)))
+            .await?;
         let limits = || {
             limits
                 .iter()
@@ -57,7 +63,7 @@ impl LeaderOperation for StatFsRequest {
             files_free: names.map(|(free, _)| free),
             disks: Some(DiskSpace {
                 available: usable(disks_available),
-                reclaimable: 0,
+                reclaimable: garbage.collectable.saturating_add(garbage.freed),
             }),
             quota_available: tightest.map(|(free, ..)| usable(free)),
         })
