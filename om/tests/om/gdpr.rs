@@ -12,7 +12,7 @@ use crate::support::{Om, extent, id, unlink};
 
 const KEY_BYTES: [u8; 8] = *b"the key!";
 
-fn create_gdpr_bucket(om: &mut Om) -> DirRef {
+pub(crate) fn create_gdpr_bucket(om: &mut Om) -> DirRef {
     let bucket_info = BucketInfo {
         volume_name: "vol".to_owned(),
         bucket_name: "gdpr".to_owned(),

@@ -106,7 +106,7 @@ fn pack(om: &mut Om, session: u64, local: u64, files: Vec<PackedFile>) -> OmResp
 }
 
 fn queued(om: &Om) -> usize {
-    om.rows(tables::PACKING_QUEUE)
+    om.keys(tables::PACKING_QUEUE).len() + om.keys(tables::PACKING_DUE).len()
 }
 
 fn file(om: &mut Om, dir: DirRef, name: &str) -> Inode {

@@ -5,6 +5,7 @@ mod batch;
 mod bounds;
 mod bucket_ids;
 mod bucket_links;
+mod compaction;
 mod copies;
 mod extreme_numbers;
 mod file_servers;

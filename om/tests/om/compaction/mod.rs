@@ -1,0 +1,272 @@
+//! Compaction frees garbage, and never a byte that a file or a snapshot needs.
+
+mod rig;
+
+use std::collections::BTreeSet;
+
+use ozone_om::tables;
+use ozone_proto::namespace::extent::Source;
+use ozone_proto::namespace::{CompactRequest, Extent, InodeRow, Secret};
+use ozone_proto::om::om_request::Body;
+use ozone_proto::om::{KeyArgs, PutKeyRequest, Status};
+use proptest::collection::vec;
+use proptest::prelude::*;
+
+use self::rig::{CELL, Rig};
+use crate::gdpr::create_gdpr_bucket;
+use crate::object_store::object_store;
+use crate::objects::args;
+use crate::support::{extent, unlink};
+
+/// The last layout without compaction.
+const OLD_LAYOUT: Option<u32> = Some(8);
+
+#[test]
+fn a_long_dead_range_is_trimmed_and_refused_from_then_on() {
+    let mut rig = Rig::new();
+    let file = rig.create("file");
+    let block = rig.write(&file, 0..32);
+    rig.punch(&file, 1..32);
+    assert_eq!(rig.totals().collectable, 31 * CELL);
+    rig.compact();
+    assert_eq!(
+        (rig.stored(), rig.totals().rewritten, rig.totals().garbage),
+        (1, 0, 0)
+    );
+    let late = rig.om.commit(&file, 0, vec![extent(0, 2, block, CELL - 1)]);
+    assert_eq!(late.status(), Status::Stale);
+}
+
+#[test]
+fn a_new_reference_invalidates_a_survey() {
+    let mut rig = Rig::new();
+    let file = rig.create("file");
+    let block = rig.write(&file, 0..32);
+    rig.punch(&file, 1..32);
+    let commands = rig.prepare();
+    // The number of referenced bytes stays the same.
+    rig.om
+        .commit(&file, 0, vec![extent(0, CELL, block, 16 * CELL)]);
+    let content = rig.content("file");
+    rig.finish(commands);
+    rig.compact();
+    assert_eq!((rig.content("file"), rig.stored()), (content, 1));
+}
+
+#[test]
+fn a_rewrite_merges_fragments_and_yields_to_a_writer() {
+    let mut rig = Rig::new();
+    let file = rig.create("file");
+    rig.write(&file, (0..128).rev());
+    let commands = rig.prepare();
+    rig.write(&file, [7]);
+    let before = (rig.row("file"), rig.content("file"));
+    rig.finish(commands);
+    rig.compact();
+    assert_eq!((rig.row("file"), rig.content("file")), before);
+    assert_eq!((rig.map("file").len(), rig.stored()), (3, 129));
+}
+
+#[test]
+fn a_request_merges_even_a_few_fragments() {
+    let mut rig = Rig::new();
+    let file = rig.create("file");
+    rig.write(&file, (0..8).rev());
+    rig.compact();
+    let before = rig.row("file");
+    assert_eq!(before.extents.len(), 8);
+    let keys = vec!["file".into(), "missing".into()];
+    rig.ok(Body::Compact(CompactRequest {
+        volume: "vol".into(),
+        bucket: "bucket".into(),
+        keys,
+    }));
+    assert_eq!(rig.totals().requested, 1);
+    rig.compact();
+    let extents = rig.map("file");
+    assert_eq!((extents.len(), rig.totals().requested), (1, 0));
+    assert_eq!(rig.row("file"), InodeRow { extents, ..before });
+}
+
+#[test]
+fn shared_extents_stay_shared() {
+    let mut rig = Rig::new();
+    let (file, copy) = (rig.create("file"), rig.create("copy"));
+    rig.write(&file, (0..128).rev());
+    rig.copy(&file, &copy);
+    rig.compact();
+    assert_eq!(rig.stored(), 128);
+    for file in [&file, &copy] {
+        rig.punch(file, (0..128).step_by(2));
+    }
+    rig.compact();
+    assert_eq!((rig.stored(), rig.map("file")), (64, rig.map("copy")));
+}
+
+#[test]
+fn a_snapshot_pins_only_its_ranges_until_it_is_deleted() {
+    let mut rig = Rig::new();
+    let file = rig.create("file");
+    rig.write(&file, 0..32);
+    rig.punch(&file, 20..32);
+    let (first, map) = (rig.snapshot(), rig.map("file"));
+    rig.punch(&file, 10..20);
+    let second = rig.snapshot();
+    rig.ok(unlink(rig.root, "file", false, None));
+    rig.compact();
+    assert_eq!(
+        (rig.read(&map).len(), rig.stored(), rig.totals().pinned),
+        (20, 20, 20 * CELL)
+    );
+    rig.delete_snapshot(first);
+    rig.compact();
+    assert_eq!(rig.stored(), 10);
+    rig.delete_snapshot(second);
+    rig.compact();
+    assert_eq!(rig.stored(), 0);
+}
+
+#[test]
+fn a_range_that_only_a_later_snapshot_has_is_kept() {
+    for layout in [OLD_LAYOUT, None] {
+        let mut rig = Rig::new();
+        rig.om.layout = layout;
+        let (file, block) = (rig.create("file"), rig.block(32));
+        for cell in [0, 16] {
+            rig.om
+                .commit(&file, 0, vec![extent(0, CELL, block, cell * CELL)]);
+            rig.snapshot();
+        }
+        let map = rig.map("file");
+        rig.om.release(rig.session, block);
+        rig.punch(&file, [0]);
+        rig.om.layout = None;
+        rig.compact();
+        assert_eq!((rig.read(&map).len(), rig.stored()), (1, 2));
+    }
+}
+
+#[test]
+fn keys_of_an_object_store_are_rewritten_whatever_layout_has_stored_them() {
+    for layout in [OLD_LAYOUT, None] {
+        let mut rig = Rig::with(object_store);
+        rig.om.layout = layout;
+        let block = rig.block(16);
+        for n in 0..8u64 {
+            let key_args = KeyArgs {
+                extents: vec![extent(0, CELL, block, 2 * n * CELL)],
+                ..args(&format!("a/{n}"))
+            };
+            rig.ok(Body::PutKey(PutKeyRequest { key_args }));
+        }
+        rig.om.release(rig.session, block);
+        assert_eq!(rig.om.keys(tables::BLOCK).is_empty(), layout == OLD_LAYOUT);
+        let content = rig.content("a/5");
+        rig.om.layout = None;
+        rig.compact();
+        assert_eq!((rig.content("a/5"), rig.stored()), (content, 8));
+    }
+}
+
+#[test]
+fn moved_ciphertext_keeps_its_keystream() {
+    let mut rig = Rig::with(|om| {
+        om.bucket();
+        create_gdpr_bucket(om)
+    });
+    let (file, block) = (rig.create("file"), rig.block(3));
+    let mut encrypted = extent(0, CELL, block, CELL);
+    if let Some(Source::Block(source)) = &mut encrypted.source {
+        source.secret = Some(Secret::generate(|| 7));
+    }
+    let keystream = |extent: &Extent| {
+        let Some(Source::Block(source)) = extent.source else {
+            panic!("inline")
+        };
+        let mut bytes = [0; 16];
+        source.secret.unwrap().apply(source.offset, &mut bytes);
+        bytes
+    };
+    rig.om.commit(&file, 0, vec![encrypted.clone()]);
+    rig.om.release(rig.session, block);
+    rig.compact();
+    assert_eq!(
+        (rig.stored(), keystream(&rig.map("file")[0])),
+        (1, keystream(&encrypted))
+    );
+}
+
+/// Each step has an action, a file and some cells. The first `old` steps have the old layout.
+fn run_history(steps: Vec<(u8, usize, Vec<u64>)>, old: usize) {
+    const NAMES: [&str; 3] = ["a", "b", "c"];
+    let mut rig = Rig::new();
+    let mut files = NAMES.map(|name| rig.create(name));
+    let (mut snapshots, mut pending) = (Vec::new(), Vec::new());
+    for (step, (action, n, cells)) in steps.into_iter().enumerate() {
+        rig.om.layout = OLD_LAYOUT.filter(|_| step < old);
+        let run = cells[0]..cells[0] + cells.len() as u64;
+        match action {
+            0..4 => _ = rig.write(&files[n], cells),
+            4..6 => _ = rig.write(&files[n], run),
+            6 => rig.punch(&files[n], cells),
+            7 => rig.punch(&files[n], run),
+            8 => rig.copy(&files[n], &files[(n + 1) % 3]),
+            9 => snapshots.push((rig.snapshot(), NAMES.map(|name| rig.map(name)))),
+            10 | 11 if n < snapshots.len() => rig.delete_snapshot(snapshots.remove(n).0),
+            12 => {
+                rig.ok(unlink(rig.root, NAMES[n], false, None));
+                files[n] = rig.create(NAMES[n]);
+            }
+            _ if step >= old => {
+                let before = NAMES.map(|name| rig.content(name));
+                rig.finish(pending);
+                assert_eq!(NAMES.map(|name| rig.content(name)), before);
+                for map in snapshots.iter().flat_map(|(_, maps)| maps) {
+                    rig.read(map);
+                }
+                pending = rig.prepare();
+            }
+            _ => {}
+        }
+    }
+    rig.finish(pending);
+    for (index, _) in snapshots {
+        rig.delete_snapshot(index);
+    }
+    rig.compact();
+    let mut live = BTreeSet::new();
+    for extent in NAMES.iter().flat_map(|name| rig.map(name)) {
+        let (block, range) = ozone_om::state::content::extents::in_block(&extent).unwrap();
+        live.extend(range.step_by(CELL as usize).map(|offset| (block, offset)));
+    }
+    assert!(rig.stored() * 3 <= live.len() as u64 * 4);
+    assert_eq!(
+        rig.totals().garbage,
+        (rig.stored() - live.len() as u64) * CELL
+    );
+    for name in NAMES {
+        rig.ok(unlink(rig.root, name, false, None));
+    }
+    rig.compact();
+    assert_eq!(
+        (
+            rig.stored(),
+            rig.totals().freed,
+            rig.om.rows(tables::PACKING_QUEUE)
+        ),
+        (0, 0, 0)
+    );
+    assert!(rig.om.keys(tables::BLOCK).is_empty() && rig.om.keys(tables::TRIMMED).is_empty());
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 16, max_shrink_iters: 0, ..ProptestConfig::default() })]
+
+    #[test]
+    fn random_histories_lose_no_data_and_leave_little_garbage(
+        steps in vec((0..18u8, 0..3usize, vec(0..100u64, 1..60)), 100),
+        old in 0..20usize,
+    ) {
+        run_history(steps, old);
+    }
+}

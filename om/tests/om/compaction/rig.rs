@@ -1,0 +1,301 @@
+//! An OM with simulated datanodes that delete at once. Data consists of cells, each with the stamp of its write.
+
+use std::collections::BTreeMap;
+
+use ozone_kv::Keys;
+use ozone_om::state::content::{block_usage, extents, file_map};
+use ozone_om::state::namespace;
+use ozone_om::tables;
+use ozone_om::workers::compaction::plan::{self, Piece};
+use ozone_om::workers::compaction::{fragments, survey};
+use ozone_proto::namespace::*;
+use ozone_proto::om::om_request::Body;
+use ozone_proto::om::{CreateSnapshotRequest, DeleteSnapshotRequest, Status};
+use ozone_tables::FileId;
+
+use crate::support::{Om, extent};
+
+pub(super) const CELL: u64 = 64 << 10;
+
+/// Stamps by the number of their cell.
+pub(super) type Cells = BTreeMap<u64, u64>;
+
+pub(super) struct Rig {
+    pub(super) om: Om,
+    pub(super) root: DirRef,
+    pub(super) session: u64,
+    blocks: BTreeMap<u64, Cells>,
+    _dir: tempfile::TempDir,
+}
+
+impl Rig {
+    pub(super) fn new() -> Self {
+        Self::with(|om| om.bucket().0)
+    }
+
+    pub(super) fn with(create_bucket: impl FnOnce(&mut Om) -> DirRef) -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let mut om = Om::open(dir.path());
+        let (root, session) = (create_bucket(&mut om), om.open_session());
+        Self {
+            om,
+            root,
+            session,
+            blocks: BTreeMap::new(),
+            _dir: dir,
+        }
+    }
+
+    pub(super) fn ok(&mut self, body: Body) {
+        let response = self.om.call(body);
+        assert_eq!(response.status(), Status::Ok, "{:?}", response.message);
+    }
+
+    pub(super) fn create(&mut self, name: &str) -> Inode {
+        self.om.create(self.root, name, InodeKind::File)
+    }
+
+    /// Opens a block with new stamps, and returns its local id.
+    pub(super) fn block(&mut self, cells: u64) -> u64 {
+        let local = self.om.log.len() as u64;
+        self.om.block(self.session, local);
+        self.blocks
+            .insert(local, (0..cells).map(|at| (at, local << 16 | at)).collect());
+        local
+    }
+
+    /// Writes these cells of a file to one new block, and seals it.
+    pub(super) fn write(&mut self, file: &Inode, cells: impl IntoIterator<Item = u64>) -> u64 {
+        let cells: Vec<u64> = cells.into_iter().collect();
+        let local = self.block(cells.len() as u64);
+        let map = cells
+            .iter()
+            .zip(0u64..)
+            .map(|(cell, at)| extent(cell * CELL, CELL, local, at * CELL));
+        assert_eq!(
+            self.om.commit(file, self.session, map.collect()).status(),
+            Status::Ok
+        );
+        self.om.release(self.session, local);
+        local
+    }
+
+    pub(super) fn punch(&mut self, file: &Inode, cells: impl IntoIterator<Item = u64>) {
+        let holes = cells
+            .into_iter()
+            .map(|cell| ByteRange {
+                offset: cell * CELL,
+                length: CELL,
+            })
+            .collect();
+        self.ok(Body::Commit(CommitRequest {
+            r#ref: file.r#ref.clone(),
+            holes,
+            ..Default::default()
+        }));
+    }
+
+    pub(super) fn copy(&mut self, source: &Inode, target: &Inode) {
+        self.ok(Body::CopyRange(CopyRangeRequest {
+            source: source.r#ref.clone(),
+            target: target.r#ref.clone(),
+            length: u64::MAX,
+            ..Default::default()
+        }));
+    }
+
+    /// Takes a snapshot, and returns its index.
+    pub(super) fn snapshot(&mut self) -> u64 {
+        let index = self.om.log.len() as u64 + 1;
+        self.ok(Body::CreateSnapshotRequest(CreateSnapshotRequest {
+            volume_name: Some("vol".into()),
+            bucket_name: Some("bucket".into()),
+            snapshot_name: Some(format!("snap{index}")),
+            snapshot_id: Some(ozone_proto::hdds::Uuid {
+                most_sig_bits: 1,
+                least_sig_bits: index as i64,
+            }),
+            ..Default::default()
+        }));
+        index
+    }
+
+    pub(super) fn delete_snapshot(&mut self, index: u64) {
+        self.ok(Body::DeleteSnapshotRequest(DeleteSnapshotRequest {
+            volume_name: Some("vol".into()),
+            bucket_name: Some("bucket".into()),
+            snapshot_name: Some(format!("snap{index}")),
+            ..Default::default()
+        }));
+        self.ok(Body::ReclaimSnapshot(ReclaimSnapshotRequest {
+            bucket_id: self.root.bucket_id,
+            index,
+            limit: 10_000,
+        }));
+    }
+
+    pub(super) fn row(&self, name: &str) -> InodeRow {
+        namespace::child(
+            &*self.om.state.store().unwrap(),
+            &self.root,
+            name.as_bytes(),
+        )
+        .unwrap()
+        .unwrap()
+        .row
+    }
+
+    pub(super) fn map(&self, name: &str) -> Vec<Extent> {
+        let (store, row) = (self.om.state.store().unwrap(), self.row(name));
+        file_map::read(
+            &*store,
+            FileId::of(&self.root, &row),
+            &row,
+            0,
+            u64::MAX,
+            usize::MAX,
+        )
+        .unwrap()
+        .0
+    }
+
+    /// Panics if a cell was deleted.
+    pub(super) fn read(&self, map: &[Extent]) -> Cells {
+        let mut cells = Cells::new();
+        for extent in map {
+            let (block, range) = extents::in_block(extent).unwrap();
+            for at in 0..extent.length / CELL {
+                let stamp = self.blocks[&block.local.0].get(&(range.start / CELL + at));
+                cells.insert(
+                    extent.file_offset / CELL + at,
+                    *stamp.expect("a needed cell is trimmed"),
+                );
+            }
+        }
+        cells
+    }
+
+    pub(super) fn content(&self, name: &str) -> Cells {
+        self.read(&self.map(name))
+    }
+
+    /// The number of cells on the datanodes.
+    pub(super) fn stored(&self) -> u64 {
+        self.blocks.values().map(|cells| cells.len() as u64).sum()
+    }
+
+    pub(super) fn totals(&self) -> GarbageTotals {
+        block_usage::totals(&*self.om.state.store().unwrap()).unwrap()
+    }
+
+    /// Surveys all queued files, or else all queued blocks, and copies their data. Returns the remaining commands.
+    pub(super) fn prepare(&mut self) -> Vec<Body> {
+        let store = self.om.state.store().unwrap();
+        let files = tables::FRAGMENTED_DUE
+            .scan_keys(&store, &Keys::all(), 1000)
+            .unwrap();
+        let files: Vec<_> = files.iter().map(|key| key.file).collect();
+        let batch = fragments::collect(&*store, &files, 0, 0).unwrap();
+        let mut pieces = batch.pieces;
+        let mut settle = SettleCompactionRequest {
+            files: batch.steps,
+            blocks: Vec::new(),
+            backfill: if self.totals().backfilled { 0 } else { 3 },
+        };
+        if files.is_empty() {
+            let queued = tables::SPARSE_BLOCK
+                .scan_keys(&store, &Keys::all(), 1000)
+                .unwrap();
+            let length = |local| {
+                self.blocks[&local]
+                    .keys()
+                    .next_back()
+                    .map(|last| (last + 1) * CELL)
+            };
+            let queued: Vec<_> = queued
+                .iter()
+                .map(|key| (key.block, length(key.block.local.0).or(Some(0))))
+                .collect();
+            for verdict in survey::survey(&*store, &self.om.state.checkpoints, &queued).unwrap() {
+                assert!(!verdict.survey.failed);
+                settle.blocks.push(verdict.survey);
+                pieces.extend(verdict.pieces);
+            }
+        }
+        let mut commands = self.copy_to_new_blocks(pieces);
+        if settle != SettleCompactionRequest::default() {
+            commands.push(Body::SettleCompaction(settle));
+        }
+        commands
+    }
+
+    fn copy_to_new_blocks(&mut self, pieces: Vec<Piece>) -> Vec<Body> {
+        let (session, read_at, mut commands) = (self.session, self.om.log.len() as u64, Vec::new());
+        for new in plan::lay_out(pieces) {
+            let local = self.block(0);
+            self.blocks.insert(local, self.read(&new.sources));
+            let block = BlockSource {
+                container: 1,
+                local,
+                ..Default::default()
+            };
+            let blocks = vec![BlockSource {
+                offset: new.length,
+                ..block
+            }];
+            commands.extend(
+                new.commands(session, block, read_at)
+                    .into_iter()
+                    .map(Body::RewriteExtents),
+            );
+            commands.push(Body::ReleaseBlocks(ReleaseBlocksRequest {
+                session,
+                blocks,
+            }));
+        }
+        commands
+    }
+
+    /// Applies the commands, and deletes all freed data.
+    pub(super) fn finish(&mut self, commands: Vec<Body>) {
+        commands.into_iter().for_each(|command| self.ok(command));
+        self.om.purge();
+        let store = self.om.state.store().unwrap();
+        for (key, row) in tables::FREED_RANGES
+            .scan(&store, &Keys::all(), 1000)
+            .unwrap()
+        {
+            let cells = self.blocks.get_mut(&key.block.local.0).unwrap();
+            for dead in row.ranges {
+                cells.retain(|at, _| {
+                    !(dead.offset..dead.offset + dead.length).contains(&(at * CELL))
+                });
+            }
+        }
+        for key in tables::FREED_BLOCK
+            .scan_keys(&store, &Keys::all(), 1000)
+            .unwrap()
+        {
+            self.blocks.remove(&key.block.local.0);
+        }
+        self.ok(Body::Purge(PurgeRequest {
+            sent_blocks: self.om.keys(tables::FREED_BLOCK),
+            sent_trims: self.om.keys(tables::FREED_RANGES),
+            ..Default::default()
+        }));
+    }
+
+    /// Compacts until the queues are empty.
+    pub(super) fn compact(&mut self) {
+        let mut commands = Vec::new();
+        for _ in 0..100 {
+            self.finish(commands);
+            commands = self.prepare();
+            if commands.is_empty() {
+                assert_eq!(self.totals().stored, self.stored() * CELL);
+                return;
+            }
+        }
+        panic!("compaction does not end: {commands:?}");
+    }
+}
