@@ -4,7 +4,7 @@ use std::fmt;
 
 use rocksdb::{BlockBasedIndexType, BlockBasedOptions, Cache, DBCompressionType, Options};
 
-use crate::CorruptionAlarm;
+use crate::{CorruptionAlarm, Machine};
 
 /// Memtable allocation unit in bytes. Small, because many tables share a small budget.
 const ARENA_BLOCK: usize = 64 << 10;
@@ -14,8 +14,13 @@ const MAX_WAL: u64 = 128 << 20;
 const METADATA_BLOCK: usize = 4 << 10;
 /// Bits per key of a bloom filter: one false positive in a hundred.
 const BLOOM_BITS: f64 = 10.0;
-/// Size of each memtable's bloom filter, as a fraction of the budget of all. Most changes first look for absent rows.
+/// Size of each memtable's bloom filter, as a fraction of the budget of all, and at most in bytes. Most changes first
+/// look for absent rows.
 const MEMTABLE_BLOOM_RATIO: f64 = 0.001;
+const MAX_MEMTABLE_BLOOM: f64 = 65_536.0;
+/// The bytes of memtables with which a database begins, and the largest budget.
+pub(crate) const MIN_MEMTABLES: usize = 32 << 20;
+const MAX_MEMTABLES: u64 = 512 << 20;
 
 /// The access pattern of a table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -25,6 +30,20 @@ pub enum TableKind {
     Lookup,
     /// Rows are written, read in order and deleted. Tombstones trigger compaction early, which keeps scans fast.
     Queue,
+    /// Values are large, so a few tombstones trigger compaction, which frees their space.
+    Blobs,
+}
+
+impl TableKind {
+    /// A file is compacted if among so many consecutive entries, so many are tombstones; or if this share of all its
+    /// entries are. A share also selects tiny files, whose compaction would rewrite much of a large table.
+    fn deletion_trigger(self) -> (usize, usize, f64) {
+        match self {
+            Self::Lookup => (8192, 4096, 0.0),
+            Self::Queue => (4096, 1024, 0.5),
+            Self::Blobs => (128, 32, 0.0),
+        }
+    }
 }
 
 /// One table of a database.
@@ -41,6 +60,14 @@ impl TableSpec {
         Self {
             name,
             kind: TableKind::Lookup,
+        }
+    }
+
+    /// A table of large values.
+    pub const fn blobs(name: &'static str) -> Self {
+        Self {
+            name,
+            kind: TableKind::Blobs,
         }
     }
 
@@ -81,7 +108,7 @@ pub struct DbOptions {
     /// Whether to use RocksDB's write-ahead log. Without it, only flushed writes survive a crash, and flushes are
     /// atomic across tables. Disable it for state that has its own log.
     pub wal: bool,
-    /// Memtable budget of all tables together, in bytes.
+    /// Memtable budget of all tables together, in bytes. A small database uses only 32 MiB of it.
     pub memtable_total: usize,
     pub cache: BlockCache,
     pub max_open_files: i32,
@@ -95,7 +122,7 @@ impl Default for DbOptions {
     fn default() -> Self {
         Self {
             wal: true,
-            memtable_total: 32 << 20,
+            memtable_total: MIN_MEMTABLES,
             cache: BlockCache::new(64 << 20),
             max_open_files: 512,
             background_jobs: 2,
@@ -113,12 +140,22 @@ impl DbOptions {
         }
     }
 
+    /// Sizes the memtables, the background jobs and the open files for the main database of a server.
+    pub fn sized_for(self, machine: Machine) -> Self {
+        Self {
+            memtable_total: (machine.memory / 32).clamp(MIN_MEMTABLES as u64, MAX_MEMTABLES)
+                as usize,
+            background_jobs: (machine.cores / 2).clamp(2, 16) as i32,
+            max_open_files: (machine.descriptors / 4).clamp(512, 65_536) as i32,
+            ..self
+        }
+    }
+
     pub(crate) fn database(&self, create: bool) -> Options {
         let mut options = Options::default();
         options.create_if_missing(create);
         options.create_missing_column_families(create);
         options.set_atomic_flush(!self.wal);
-        options.set_db_write_buffer_size(self.memtable_total);
         options.set_max_total_wal_size(MAX_WAL.min(4 * self.memtable_total as u64));
         options.set_max_open_files(self.max_open_files);
         options.set_max_background_jobs(self.background_jobs);
@@ -143,11 +180,12 @@ impl DbOptions {
         blocks.set_metadata_block_size(METADATA_BLOCK);
         blocks.set_pin_top_level_index_and_filter(true);
         let mut options = Options::default();
-        if kind == TableKind::Queue {
-            options.add_compact_on_deletion_collector_factory(4096, 1024, 0.5);
-        }
+        let (window, tombstones, share) = kind.deletion_trigger();
+        options.add_compact_on_deletion_collector_factory(window, tombstones, share);
         options.set_memtable_whole_key_filtering(true);
-        options.set_memtable_prefix_bloom_ratio(MEMTABLE_BLOOM_RATIO);
+        options.set_memtable_prefix_bloom_ratio(
+            MEMTABLE_BLOOM_RATIO.min(MAX_MEMTABLE_BLOOM / self.memtable_total as f64),
+        );
         options.set_block_based_table_factory(&blocks);
         options.set_write_buffer_size(self.memtable_total);
         options.set_arena_block_size(ARENA_BLOCK);

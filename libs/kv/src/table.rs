@@ -48,6 +48,11 @@ impl<K, V> Table<K, V> {
         Self::with_spec(TableSpec::queue(name))
     }
 
+    /// The table `name`, with large values.
+    pub const fn blobs(name: &'static str) -> Self {
+        Self::with_spec(TableSpec::blobs(name))
+    }
+
     const fn with_spec(spec: TableSpec) -> Self {
         Self {
             spec,

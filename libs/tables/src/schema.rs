@@ -76,7 +76,7 @@ pub const DELETED_DIRECTORY: Table<InodeKey, DeletedRow> = Table::queue("deleted
 /// The extent maps that are too large for the row of their file.
 pub const EXTENT: Table<ExtentKey, ExtentSegment> = Table::new("extentTable");
 /// The data of inline extents.
-pub const INLINE: Table<InlineKey, Raw> = Table::new("inlineTable");
+pub const INLINE: Table<InlineKey, Raw> = Table::blobs("inlineTable");
 /// Files with inline extents.
 pub const PACKING_QUEUE: Table<PackingKey, PackQueueRow> = Table::queue("packingQueueTable");
 /// The same files, the earliest due first.

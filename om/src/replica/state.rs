@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ozone_kv::{BlockCache, CorruptionAlarm, DbOptions};
+use ozone_kv::{BlockCache, CorruptionAlarm, DbOptions, Machine};
 use ozone_proto::om::OmRequest;
 use ozone_tables::LastSnapshotKey;
 use parking_lot::{Mutex, MutexGuard, RwLock};
@@ -45,7 +45,7 @@ impl OmState {
     ) -> Result<Self> {
         let options = DbOptions {
             cache,
-            ..DbOptions::without_wal()
+            ..DbOptions::without_wal().sized_for(Machine::of_process())
         };
         let state = Self {
             checkpoints: Checkpoints::new(

@@ -2,7 +2,6 @@
 
 pub(crate) mod group;
 pub(crate) mod listeners;
-mod memory;
 pub(crate) mod monitor;
 pub mod security;
 pub(crate) mod settings;

@@ -1,10 +1,10 @@
 //! Settings that the OM validates or derives from its configuration.
 
 use ozone_common::config::Config;
+use ozone_kv::Machine;
 use ozone_model::Redundancy;
 
 use crate::error::{OmError, Result};
-use crate::server::memory;
 use crate::server::start;
 use crate::state::snapshots;
 
@@ -41,7 +41,7 @@ pub(crate) fn namespace_cache(config: &Config) -> Result<usize> {
     let key = "ozone.om.db.cache.size";
     let bytes = match config.get(key).filter(|value| !value.is_empty()) {
         Some(_) => config.get_size(key).map_err(start)?,
-        None => (memory::limit() / CACHE_SHARE).max(MIN_CACHE_BYTES),
+        None => (Machine::of_process().memory / CACHE_SHARE).max(MIN_CACHE_BYTES),
     };
     Ok(usize::try_from(bytes).unwrap_or(usize::MAX))
 }
@@ -69,6 +69,5 @@ mod tests {
         };
         assert_eq!(cache(&[("ozone.om.db.cache.size", "1GB")]), 1 << 30);
         assert!(cache(&[]) >= MIN_CACHE_BYTES as usize);
-        assert!(memory::limit() > 0);
     }
 }

@@ -9,7 +9,8 @@ use bytes::Bytes;
 use ozone_common::disk::RealDisk;
 use ozone_common::metric;
 use ozone_kv::{
-    CorruptionAlarm, Db, DbOptions, Overlay, ReadView, Verifier, WriteTarget, finish_swap, swap_in,
+    CorruptionAlarm, Db, DbOptions, Machine, Overlay, ReadView, Verifier, WriteTarget, finish_swap,
+    swap_in,
 };
 use ozone_raft::{ApplyBatch, StateMachine, StateMachineError, TableChecksum};
 use prost::Message;
@@ -252,7 +253,7 @@ fn apply_one<V: ReadView>(
 fn open(path: &Path, alarm: &CorruptionAlarm) -> Result<(Db, Model), StoreError> {
     let options = DbOptions {
         alarm: alarm.clone(),
-        ..DbOptions::without_wal()
+        ..DbOptions::without_wal().sized_for(Machine::of_process())
     };
     let opened = Db::open(path, tables::ALL, options);
     let db = opened.map_err(|source| table_error(path, source.into()))?;

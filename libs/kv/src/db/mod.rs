@@ -1,24 +1,27 @@
 //! A database: open, read, write, flush, checkpoint.
 
+mod housekeeper;
 mod verify;
 
 use std::collections::BTreeSet;
 use std::fmt;
 use std::fs::File;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use rocksdb::checkpoint::Checkpoint;
 use rocksdb::{
     ColumnFamily, ColumnFamilyDescriptor, DBRecoveryMode, DBWithThreadMode, ErrorKind,
     FlushOptions, Options, ReadOptions, ReadTier, SingleThreaded, SnapshotWithThreadMode,
-    WriteBatch, WriteOptions,
+    WriteBatch, WriteBufferManager, WriteOptions,
 };
 
+use self::housekeeper::{Housekeeper, count_tombstones};
 pub use self::verify::Verifier;
 use crate::batch::{Batch, Op};
 use crate::error::KvError;
 use crate::lock;
-use crate::options::{DbOptions, TableSpec};
+use crate::options::{DbOptions, MIN_MEMTABLES, TableSpec};
 use crate::range::KeyRange;
 use crate::view::{ReadView, Row};
 
@@ -26,7 +29,9 @@ type Rocks = DBWithThreadMode<SingleThreaded>;
 
 /// An open database. One process at a time may open it for writing; any thread may use it.
 pub struct Db {
-    rocks: Rocks,
+    /// `None` if the database is read-only.
+    housekeeper: Option<Housekeeper>,
+    rocks: Arc<Rocks>,
     path: PathBuf,
     tables: Vec<&'static str>,
     /// Requested tables that a read-only database lacks. They read as empty.
@@ -50,9 +55,13 @@ impl Db {
             path: path.to_owned(),
             source,
         })?;
+        let budget = options.memtable_total;
+        let memtables =
+            WriteBufferManager::new_write_buffer_manager(budget.min(MIN_MEMTABLES), false);
         let open = |log: DBRecoveryMode| {
             let mut database = options.database(true);
             database.set_wal_recovery_mode(log);
+            database.set_write_buffer_manager(&memtables);
             Rocks::open_cf_descriptors(&database, path, descriptors(tables, &options))
         };
         let (mut opened, mut cut) = (open(DBRecoveryMode::AbsoluteConsistency), None);
@@ -66,7 +75,15 @@ impl Db {
             Some(in_use) => in_use,
             None => engine("open database", path, &options, source),
         })?;
+        let rocks = Arc::new(rocks);
+        let housekeeper = Housekeeper::start(rocks.clone(), tables, memtables, budget);
+        let housekeeper = housekeeper.map_err(|source| KvError::Io {
+            action: "start a thread for",
+            path: path.to_owned(),
+            source,
+        })?;
         Ok(Self {
+            housekeeper: Some(housekeeper),
             rocks,
             path: path.to_owned(),
             tables: tables.iter().map(|table| table.name).collect(),
@@ -97,7 +114,8 @@ impl Db {
         let families = descriptors(&present, &options);
         let opened = Rocks::open_cf_descriptors_read_only(&database, path, families, false);
         Ok(Self {
-            rocks: opened.map_err(fail)?,
+            housekeeper: None,
+            rocks: Arc::new(opened.map_err(fail)?),
             path: path.to_owned(),
             tables: present.iter().map(|table| table.name).collect(),
             absent: absent.iter().map(|table| table.name).collect(),
@@ -161,7 +179,7 @@ impl Db {
     /// Creates a durable checkpoint of all earlier writes in `dir`, which must not exist. It hard-links immutable
     /// files, so the cost depends on the amount of unflushed data, not on the database size.
     pub fn checkpoint(&self, dir: &Path) -> Result<(), KvError> {
-        let created = Checkpoint::new(&self.rocks).and_then(|c| c.create_checkpoint(dir));
+        let created = Checkpoint::new(&*self.rocks).and_then(|c| c.create_checkpoint(dir));
         created.map_err(|source| self.fail("create a checkpoint of", source))?;
         let parent = dir.parent().unwrap_or(Path::new("."));
         let synced = File::open(parent).and_then(|parent| parent.sync_all());
@@ -230,6 +248,21 @@ impl Db {
     }
 
     fn scan_with(
+        &self,
+        options: ReadOptions,
+        table: &'static str,
+        range: &KeyRange,
+        direction: Direction,
+    ) -> Result<Vec<Row>, KvError> {
+        let (rows, tombstones) =
+            count_tombstones(|| self.iterate(options, table, range, direction));
+        if let Some(housekeeper) = &self.housekeeper {
+            housekeeper.record_scan(tombstones);
+        }
+        rows
+    }
+
+    fn iterate(
         &self,
         mut options: ReadOptions,
         table: &'static str,

@@ -1,14 +1,39 @@
-//! The amount of memory that this process may use.
+//! The resources that this process may use.
 
 use std::path::Path;
 
-use procfs::process::Process;
+use procfs::process::{LimitValue, Process};
 use procfs::{Current, Meminfo, ProcessCGroup, ProcessCGroups};
 
 const CGROUP_ROOT: &str = "/sys/fs/cgroup";
 
+/// The resources from which a server sizes its database.
+#[derive(Debug, Clone, Copy)]
+pub struct Machine {
+    /// In bytes; 0 if unknown.
+    pub memory: u64,
+    pub cores: u64,
+    /// The limit of open descriptors; 0 if unknown.
+    pub descriptors: u64,
+}
+
+impl Machine {
+    /// Reads the resources of the host, capped by the cgroups and the limits of this process.
+    pub fn of_process() -> Self {
+        let limits = Process::myself().and_then(|own| own.limits());
+        Self {
+            memory: memory(),
+            cores: std::thread::available_parallelism().map_or(1, |cores| cores.get() as u64),
+            descriptors: limits.map_or(0, |limits| match limits.max_open_files.soft_limit {
+                LimitValue::Value(limit) => limit,
+                LimitValue::Unlimited => u64::MAX,
+            }),
+        }
+    }
+}
+
 /// Returns the host's memory in bytes, capped by the limits of the process's cgroups; 0 if unknown.
-pub(super) fn limit() -> u64 {
+fn memory() -> u64 {
     let host = Meminfo::current().map_or(0, |info| info.mem_total);
     let groups = Process::myself().and_then(|own| own.cgroups()).ok();
     let limit = groups.and_then(|groups| cgroup_limit(Path::new(CGROUP_ROOT), &groups));
@@ -55,6 +80,28 @@ mod tests {
         }
         let groups = ProcessCGroups::from_buf_read(groups.as_bytes()).unwrap();
         cgroup_limit(root.path(), &groups)
+    }
+
+    #[test]
+    fn the_options_follow_the_machine_within_bounds() {
+        let sized = |mib: u64, cores, descriptors| {
+            let memory = mib << 20;
+            let it = crate::DbOptions::default().sized_for(Machine {
+                memory,
+                cores,
+                descriptors,
+            });
+            (
+                it.memtable_total >> 20,
+                it.background_jobs,
+                it.max_open_files,
+            )
+        };
+        assert_eq!(sized(0, 1, 0), (32, 2, 512));
+        assert_eq!(sized(2048, 8, 20_000), (64, 4, 5000));
+        assert_eq!(sized(1 << 20, 256, u64::MAX), (512, 16, 65_536));
+        let own = Machine::of_process();
+        assert!(own.memory > 0 && own.descriptors > 0);
     }
 
     #[test]
