@@ -14,7 +14,7 @@ use tokio::time::{sleep, timeout};
 use crate::cluster::{Freshness, Meter, Observation, Probe, Rates, Service};
 use crate::doctor::{Diagnosis, Severity, rule_names};
 use crate::history::History;
-use crate::mirror::Mirror;
+use crate::mirror::{self, Mirror};
 
 /// With the time of a round, this keeps Recon within a second of the servers.
 const POLL_INTERVAL: Duration = Duration::from_millis(400);
@@ -35,11 +35,18 @@ pub(crate) struct MirrorStatus {
     pub(crate) copied_at_ms: u64,
     /// Why the last attempt failed.
     pub(crate) error: Option<String>,
+    /// The rows that the latest comparison has fetched.
+    fetched_rows: usize,
 }
 
 impl MirrorStatus {
     pub(crate) fn is_complete(&self) -> bool {
         self.next.position.is_some() && self.next.cursor.is_none()
+    }
+
+    /// Whether the copy may lack some earlier changes. It still receives the new ones.
+    pub(crate) fn is_comparing(&self) -> bool {
+        self.next.comparison.is_some()
     }
 }
 
@@ -208,31 +215,54 @@ impl Recon {
     /// Stores one reply of the OM. Returns whether more follow.
     async fn follow(self: Arc<Self>) -> Result<bool, String> {
         let _following = self.following.lock().await;
-        let (asked_ms, request) = (self.now_ms(), self.mirror_status().next);
-        let response = self.ask_leader(request.clone()).await?;
-        let (more, restart, this) = (response.more, response.restart, self.clone());
-        let next = match !restart
-            && request.position == Some(response.position)
-            && request.cursor.is_none()
-        {
-            true => request,
-            false => {
-                let stored = ozone_kv::blocking(move || this.mirror.apply(response)).await;
-                stored
-                    .map_err(|error| error.to_string())?
-                    .map_err(|error| error.to_string())?
-            }
+        let (asked_ms, position) = (self.now_ms(), self.mirror_status().next);
+        let at = position.clone();
+        let request = self.with_mirror(move |mirror| mirror.request(at)).await?;
+        let response = self.ask_leader(request).await?;
+        let FollowResponse {
+            more, restart, gap, ..
+        } = response;
+        let fetched = response.differences.as_ref().map(|found| found.rows.len());
+        let has_pages = position.cursor.is_some() || fetched.is_some();
+        let next = if restart || has_pages || position.position != Some(response.position) {
+            self.with_mirror(move |mirror| mirror.apply(position, response))
+                .await?
+        } else {
+            position
         };
         let mut status = self.mirror_status.lock();
+        let was_comparing = status.is_comparing();
         status.next = next;
+        status.fetched_rows += fetched.unwrap_or(0);
         if restart {
             tracing::info!("Recon copies the namespace");
             status.copied_at_ms = asked_ms;
+        } else if gap && !was_comparing {
+            tracing::info!("Recon has missed changes, and compares its rows with those of the OM");
+            status.fetched_rows = 0;
+        } else if was_comparing && !status.is_comparing() {
+            tracing::info!(
+                "Recon has caught up: it has fetched {} rows",
+                status.fetched_rows
+            );
         }
-        if !more {
+        if !more && !status.is_comparing() {
             status.current_at_ms = asked_ms;
         }
-        Ok(more)
+        if !more && status.is_comparing() && !gap && !has_pages {
+            return Err("the leading OM is too old to compare rows: upgrade it".to_owned());
+        }
+        Ok(more || status.is_comparing())
+    }
+
+    async fn with_mirror<T: Send + 'static>(
+        self: &Arc<Self>,
+        work: impl FnOnce(&Mirror) -> mirror::Result<T> + Send + 'static,
+    ) -> Result<T, String> {
+        let this = self.clone();
+        let done = ozone_kv::blocking(move || work(&this.mirror)).await;
+        done.map_err(|error| error.to_string())?
+            .map_err(|error| error.to_string())
     }
 
     async fn sample(&self) {
@@ -285,7 +315,7 @@ impl Recon {
         metrics::gauge!(metric::RECON_LAG_SECONDS).set(self.lag());
     }
 
-    /// Takes the last changes, so that a restart of the whole cluster needs no new copy.
+    /// Takes the last changes, so that a restart of the whole cluster needs no comparison.
     pub(crate) async fn close(self: &Arc<Self>, limit: Duration) {
         let closing = async {
             if let Some(client) = self.client.get() {

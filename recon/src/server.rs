@@ -65,9 +65,11 @@ fn open(
 
 fn health(recon: &Recon) -> Health {
     let status = recon.mirror_status();
+    let is_current = status.current_at_ms > 0 && recon.lag() < MAX_HEALTHY_LAG;
+    let catches_up = status.is_comparing() && status.error.is_none();
     Health {
-        healthy: status.is_complete() && status.current_at_ms > 0 && recon.lag() < MAX_HEALTHY_LAG,
-        details: serde_json::json!({ "complete": status.is_complete(), "lagMs": recon.lag().as_millis() as u64 }),
+        healthy: status.is_complete() && (is_current || catches_up),
+        details: serde_json::json!({ "complete": status.is_complete(), "comparing": status.is_comparing(), "lagMs": recon.lag().as_millis() as u64 }),
     }
 }
 

@@ -111,6 +111,7 @@
 //! # }
 //! ```
 
+pub mod comparison;
 mod entry;
 mod keys;
 mod schema;

@@ -3,12 +3,15 @@
 //! A new reader gets a fuzzy checkpoint: each reply has the changes since the last one, and then the next page of the
 //! tables. A page is never older than the changes before it, and a change that is repeated does no harm, so the copy
 //! equals the tables once the reader has caught up. Every member keeps the feed, so a reader survives a failover.
+//!
+//! A reader that has missed changes keeps its rows, and repairs them by a [`comparison`] while it follows the feed.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use ozone_kv::{Batch, Op};
 use ozone_proto::monitor::{CopyCursor, FollowRequest, FollowResponse, RowChange};
+use ozone_tables::comparison;
 use parking_lot::Mutex;
 
 use crate::error::Result;
@@ -150,12 +153,22 @@ pub(crate) fn follow(store: &Store, request: &FollowRequest) -> Result<FollowRes
         }
         None => {
             response.position = store.feed.state.lock().last;
-            (response.restart, response.cursor) = (true, Some(CopyCursor::default()));
+            response.gap = request.accepts_gap && request.position.is_some();
+            if !response.gap {
+                (response.restart, response.cursor) = (true, Some(CopyCursor::default()));
+            }
         }
     }
-    // A reader that falls behind during its copy would have to begin again.
+    // A reader that falls behind would need a further comparison.
     if !response.more {
         copy_pages(store, &mut response)?;
+        if let Some(ranges) = &request.comparison
+            && request.cursor.is_none()
+            && !response.restart
+        {
+            let found = comparison::differences(store, ranges, secrets::without_secrets)?;
+            response.differences = Some(found);
+        }
     }
     response.more |= response.cursor.is_some();
     Ok(response)
@@ -338,6 +351,16 @@ mod tests {
                     .values()
                     .eq(rows(None).iter().map(|(_, row)| row))
             );
+        }
+        for (table, row) in rows(None) {
+            let table = OBSERVED.iter().position(|it| it.0 == table).unwrap() as u32;
+            late.request.comparison = Some(ozone_proto::monitor::Comparison {
+                cursor: Some(CopyCursor { table, after: None }),
+                ranges: vec![Default::default()],
+                repeat: false,
+            });
+            let found = follow(&store, &late.request).unwrap().differences.unwrap();
+            assert_eq!(found.rows[0].value, Some(row.into()));
         }
     }
 

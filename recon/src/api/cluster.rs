@@ -225,8 +225,13 @@ pub(super) async fn task_status(call: Call) -> Result<Vec<TaskStatus>> {
         }
     };
     let (position, has_failed) = (mirror.next.position(), mirror.error.is_some());
-    let of_om =
-        OM_TASKS.map(|name| task(name, (mirror.current_at_ms, position), (false, has_failed)));
+    let of_om = OM_TASKS.map(|name| {
+        task(
+            name,
+            (mirror.current_at_ms, position),
+            (mirror.is_comparing(), has_failed),
+        )
+    });
     let copy = task(
         "OmSnapshotRequest",
         (mirror.copied_at_ms, position),

@@ -4,6 +4,8 @@
 //! table in [`OBSERVED`], or one of the constants here.
 
 mod distribution;
+#[cfg(test)]
+mod tests;
 mod totals;
 mod tree;
 
@@ -11,11 +13,12 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use ozone_kv::{
-    Batch, Db, DbOptions, KvError, ReadView, RowSource, Snapshot, TableSpec, WriteTarget, key_after,
+    Batch, Db, DbOptions, KvError, Machine, ReadView, RowSource, Snapshot, TableSpec, WriteTarget,
+    key_after,
 };
-use ozone_proto::monitor::{FollowRequest, FollowResponse, RowChange};
+use ozone_proto::monitor::{Comparison, CopyCursor, FollowRequest, FollowResponse, RowChange};
 use ozone_proto::namespace::Usage;
-use ozone_tables::OBSERVED;
+use ozone_tables::{OBSERVED, comparison};
 use prost::Message;
 
 pub(crate) use self::totals::Total;
@@ -72,11 +75,12 @@ impl Mirror {
     pub(crate) fn open(dir: &Path) -> Result<Self> {
         std::fs::create_dir_all(dir)?;
         let (path, specs) = (dir.join("namespace.db"), [TableSpec::lookup(ROWS)]);
-        let db = match Db::open(&path, &specs, DbOptions::default()) {
+        let options = DbOptions::default().sized_for(Machine::of_process());
+        let db = match Db::open(&path, &specs, options.clone()) {
             Err(error) if !matches!(error, KvError::InUse { .. }) => {
                 tracing::warn!(%error, "cannot open the copy of the namespace: taking a new one");
                 std::fs::remove_dir_all(&path)?;
-                Db::open(&path, &specs, DbOptions::default())?
+                Db::open(&path, &specs, options)?
             }
             opened => opened?,
         };
@@ -95,26 +99,46 @@ impl Mirror {
         }
     }
 
-    /// Stores a reply atomically, and returns the next request.
-    pub(crate) fn apply(&self, response: FollowResponse) -> Result<FollowRequest> {
-        let FollowResponse {
-            restart,
-            changes,
-            position,
-            cursor,
-            cluster_id,
-            ..
-        } = response;
-        let mut batch = Batch::new();
-        if restart {
+    /// Completes the request at `position` with the digests that its comparison needs.
+    pub(crate) fn request(&self, mut position: FollowRequest) -> Result<FollowRequest> {
+        position.accepts_gap = true;
+        if let (None, Some(running)) = (&position.cursor, &mut position.comparison) {
+            let cursor = running.cursor.clone().unwrap_or_default();
+            running.ranges = comparison::digests(&self.view(), &cursor)?;
+        }
+        Ok(position)
+    }
+
+    /// Stores the reply to the request at `position` atomically, and returns the next position.
+    pub(crate) fn apply(
+        &self,
+        position: FollowRequest,
+        response: FollowResponse,
+    ) -> Result<FollowRequest> {
+        let (mut batch, mut changes) = (Batch::new(), response.changes);
+        let mut pending = position.comparison;
+        if response.restart {
             batch.delete_range(ROWS, Vec::new(), vec![u8::MAX]);
             batch.put(ROWS, FORMAT.to_vec(), format());
+            pending = None;
+        } else if response.gap {
+            pending = Some(after_gap(pending));
         }
-        self.add_changes(changes, restart, &mut batch)?;
+        if let Some(found) = response.differences
+            && let Some(running) = pending.take()
+        {
+            let cursor = running.cursor.clone().unwrap_or_default();
+            changes.extend(comparison::removals(&self.view(), &cursor, &found.spans)?);
+            changes.extend(found.rows);
+            pending = advanced(running, found.next);
+        }
+        self.add_changes(changes, response.restart, &mut batch)?;
         let next = FollowRequest {
-            position: Some(position),
-            cursor,
-            cluster_id,
+            position: Some(response.position),
+            cursor: response.cursor,
+            cluster_id: response.cluster_id,
+            comparison: pending,
+            ..FollowRequest::default()
         };
         batch.put(ROWS, POSITION.to_vec(), next.encode_to_vec());
         self.db.write(&batch, false)?;
@@ -154,8 +178,11 @@ impl Mirror {
                 };
                 match totals::derive(table, &key[1..], row, &mut add)? {
                     Some(id) if is_new => located.push((id, key.clone())),
-                    Some(id) => batch.delete(ROWS, file_key(id)),
-                    None => {}
+                    // A comparison may find the new name of a file before it removes the old one.
+                    Some(id) if stored(&file_key(id))?.as_ref() == Some(&key) => {
+                        batch.delete(ROWS, file_key(id))
+                    }
+                    _ => {}
                 }
             }
             match value {
@@ -182,6 +209,23 @@ impl Mirror {
     /// Returns a view that later changes do not affect.
     pub(crate) fn view(&self) -> View<'_> {
         View(self.db.snapshot())
+    }
+}
+
+/// Returns the comparison that follows a gap. One that has begun ends first, so that frequent gaps starve no table.
+fn after_gap(running: Option<Comparison>) -> Comparison {
+    let running = running.unwrap_or_default();
+    Comparison {
+        repeat: running.cursor.is_some(),
+        ..running
+    }
+}
+
+/// Returns the comparison that continues at `next`, or `None` if the copy is exact.
+fn advanced(running: Comparison, next: Option<CopyCursor>) -> Option<Comparison> {
+    match next.filter(|next| (next.table as usize) < OBSERVED.len()) {
+        None => running.repeat.then(Comparison::default),
+        cursor => Some(Comparison { cursor, ..running }),
     }
 }
 

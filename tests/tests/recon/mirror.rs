@@ -61,22 +61,62 @@ fn one_copy_lasts_through_a_crash_of_recon_and_two_changes_of_leader() {
     assert_eq!(copies(&daemons), 1);
 }
 
+/// Waits for the end of a comparison that Recon has logged after `offset`. Recon must answer with at least `keys`
+/// meanwhile. Returns the number of rows that it has fetched.
+fn await_comparison(daemons: &Daemons, offset: usize, keys: u64) -> usize {
+    let api = Api::of_daemons(daemons);
+    wait_for(TIMEOUT, || {
+        assert!(api.get("utilization/fileCount")[0]["count"].as_u64() >= Some(keys));
+        let log = daemons.log(Daemon::Recon);
+        let rest = log[offset..].split_once("it has fetched ");
+        let rows = rest.and_then(|(_, rest)| rest.split_once(" rows")?.0.parse().ok());
+        rows.ok_or_else(|| "no comparison has ended".to_owned())
+    })
+}
+
 #[test]
-fn recon_takes_a_new_copy_when_the_feed_has_moved_on_and_when_its_own_is_damaged() {
+fn recon_fetches_only_the_differences_after_the_feed_has_moved_on_and_the_leader_has_died() {
     let mut options = DaemonOptions::single_replica();
-    options.properties.extend([
-        ("ozone.om.change.feed.size", "16KB"),
-        ("ozone.recon.db.dir", "{dir}/recon"),
-    ]);
-    let mut daemons = Daemons::start(options);
-    write_keys(&daemons, "first", 1);
+    options
+        .properties
+        .push(("ozone.om.change.feed.size", "16KB"));
+    let mut daemons = Daemons::with_oms(options, 3);
+    write_keys(&daemons, "first", 1000);
     daemons.start_one(Daemon::Recon);
-    await_keys(&daemons, 1);
+    await_keys(&daemons, 1000);
+    Api::of_daemons(&daemons).catch_up();
     daemons.signal(Daemon::Recon, Signal::SIGSTOP);
-    write_keys(&daemons, "missed", 500);
+    let offset = daemons.log(Daemon::Recon).len();
+    daemons.succeed(&["fs", "-rm", "-skipTrash", "/vol1/bucket1/first/7"]);
+    write_keys(&daemons, "missed", 200);
+    daemons.kill9(Daemon::OmNode(daemons.om_leader()));
     daemons.signal(Daemon::Recon, Signal::SIGCONT);
+    let fetched = await_comparison(&daemons, offset, 999);
+    assert!((200..600).contains(&fetched), "{fetched}");
+    await_keys(&daemons, 1199);
+    assert_eq!(copies(&daemons), 1);
+}
+
+#[test]
+fn recon_keeps_its_copy_through_a_restart_of_the_om_and_replaces_a_damaged_one() {
+    let mut options = DaemonOptions::single_replica();
+    options
+        .properties
+        .push(("ozone.recon.db.dir", "{dir}/recon"));
+    let mut daemons = Daemons::new(options);
+    daemons.start_servers();
+    write_keys(&daemons, "first", 500);
+    daemons.start_one(Daemon::Recon);
+    await_keys(&daemons, 500);
+    daemons.kill9(Daemon::Recon);
+    write_keys(&daemons, "missed", 1);
+    daemons.stop(Daemon::Om);
+    daemons.start_one(Daemon::Om);
+    daemons.start_one(Daemon::Recon);
+    let fetched = await_comparison(&daemons, 0, 500);
+    assert!((1..100).contains(&fetched), "{fetched}");
     await_keys(&daemons, 501);
-    assert!(copies(&daemons) > 1);
+    assert_eq!(copies(&daemons), 1);
 
     daemons.kill9(Daemon::Recon);
     std::fs::write(daemons.dir().join("recon/namespace.db/CURRENT"), "damaged").unwrap();
