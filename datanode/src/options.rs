@@ -96,7 +96,8 @@ pub(crate) struct Settings {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ScanSettings {
     pub(crate) interval: Duration,
-    pub(crate) rate: u64,
+    /// The configured limit in bytes per second.
+    pub(crate) rate: Option<u64>,
 }
 
 impl Settings {
@@ -114,9 +115,11 @@ impl Settings {
             .map_err(|e| StartError::Address(format!("{HTTP_KEY}: {e}")))?;
         let size = |key| config.get_size(key);
         let cache = size("hdds.datanode.metadata.rocksdb.cache.size")?;
+        let rate_key = "hdds.container.scrub.volume.bytes.per.second";
+        let rate = config.get(rate_key).filter(|value| !value.is_empty());
         let scan = ScanSettings {
             interval: config.get_duration("hdds.container.scrub.data.scan.interval")?,
-            rate: size("hdds.container.scrub.volume.bytes.per.second")?,
+            rate: rate.map(|_| size(rate_key)).transpose()?,
         };
         let settings = Self {
             data_dirs: config.get_dirs("hdds.datanode.dir")?,

@@ -24,12 +24,16 @@ use crate::volume::{Slot, Volume};
 const PAGE_SIZE: usize = 256;
 /// Maximum delay between checks for containers that are due.
 const IDLE_INTERVAL: Duration = Duration::from_secs(60);
+/// The bounds of the default rate, in bytes per second.
+const MIN_RATE: u64 = 5 << 20;
+const MAX_RATE: u64 = 64 << 20;
 
 /// The scanner of one data directory.
 pub(crate) struct Scanner {
     slot: Arc<Slot>,
     node: Arc<Node>,
-    /// Rate limit in bytes per second.
+    configured_rate: Option<u64>,
+    /// Rate limit of the current round, in bytes per second.
     rate: u64,
     /// Time between scans of a container.
     interval: Duration,
@@ -60,7 +64,12 @@ impl Worker for Scanner {
         self.open_scans_ms
             .retain(|id, _| set.find(*id).is_some_and(|container| is_open(&container)));
         let mut files_due = Duration::ZERO;
-        for container in set.list_on(&volume) {
+        let containers = set.list_on(&volume);
+        let stored = containers.iter().map(|it| it.counters().bytes).sum();
+        self.rate = self
+            .configured_rate
+            .unwrap_or(default_rate(stored, self.interval));
+        for container in containers {
             // A round can take days.
             if self.node.clock.monotonic() >= files_due {
                 let check = volume.unless_failed(check_files(&self.node, volume.clone()));
@@ -88,6 +97,11 @@ impl Worker for Scanner {
     }
 }
 
+/// Returns the rate at which the pauses of a round take two thirds of `interval`. The rest is left for the reads.
+fn default_rate(stored: u64, interval: Duration) -> u64 {
+    (stored / (interval.as_secs() / 3 * 2).max(1)).clamp(MIN_RATE, MAX_RATE)
+}
+
 fn is_open(container: &Container) -> bool {
     matches!(container.state(), State::Open | State::Closing)
 }
@@ -97,7 +111,8 @@ impl Scanner {
         Self {
             slot,
             node,
-            rate: settings.rate,
+            configured_rate: settings.rate,
+            rate: MIN_RATE,
             interval: settings.interval,
             open_scans_ms: HashMap::new(),
         }
@@ -213,4 +228,17 @@ async fn check_next_files(node: Arc<Node>, container: &Arc<Container>) -> bool {
         tracing::warn!(container = container.id(), %error, "cannot check the block files");
         false
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_default_rate_covers_a_large_disk_within_the_interval() {
+        let week = Duration::from_secs(7 * 86_400);
+        assert!(default_rate(16 << 40, week) * week.as_secs() > 16 << 40);
+        assert_eq!(default_rate(1 << 30, week), MIN_RATE);
+        assert_eq!(default_rate(16 << 40, Duration::from_secs(1)), MAX_RATE);
+    }
 }

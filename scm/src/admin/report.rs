@@ -17,17 +17,14 @@ use crate::scm::{CONTAINER_PAGE, Scm};
 const MAX_VISITED: usize = 100_000;
 
 impl Scm {
-    pub(crate) fn status(&self) -> StatusResponse {
+    pub(crate) async fn status(&self) -> StatusResponse {
         let mut status = self.status_without_containers();
-        for container in self.store.model().containers_from(ContainerId(0)) {
-            match container.state {
-                LifeCycleState::Open => status.open_containers += 1,
-                LifeCycleState::Closed | LifeCycleState::QuasiClosed => {
-                    status.closed_containers += 1
-                }
-                _ => {}
-            }
-        }
+        self.for_each_container(|container| match container.state {
+            LifeCycleState::Open => status.open_containers += 1,
+            LifeCycleState::Closed | LifeCycleState::QuasiClosed => status.closed_containers += 1,
+            _ => {}
+        })
+        .await;
         status
     }
 

@@ -35,6 +35,17 @@ impl ReplicationView<'_> {
             .or_else(|| self.reconcile(|_| true, load))
     }
 
+    /// Whether a repair must wait, because each datanode that could receive its command is at its limit of tasks. Unlike
+    /// the choice of a target, this does not visit all datanodes.
+    pub(super) fn awaits_slot(&self, is_at_limit: impl Fn(DatanodeId) -> bool) -> bool {
+        let holders = self.replicas.iter().map(|replica| replica.node);
+        let mut receivers = holders.filter(|id| self.usable(*id)).peekable();
+        self.container.state == LifeCycleState::Closed
+            && receivers.peek().is_some()
+            && receivers.all(is_at_limit)
+            && self.is_under_replicated()
+    }
+
     /// Whether a repair may become possible without any change of a replica, because space is freed.
     pub(super) fn awaits_space(&self) -> bool {
         let lacks_replica = |id| self.good().all(|replica| replica.node != id);

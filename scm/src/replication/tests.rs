@@ -56,6 +56,21 @@ fn task(source: u128, target: u128) -> Option<ReplicationTask> {
 }
 
 #[test]
+fn a_repair_awaits_a_slot_only_while_all_its_sources_are_at_their_limit() {
+    let replicas = [1, 2, 3].map(|n| replica(n, 7));
+    let (container, nodes) = (closed(), [1, 2, 3].map(|n| node(n, 900)));
+    let view = |copies: usize| ReplicationView {
+        container: &container,
+        replicas: &replicas[..copies],
+        nodes: &nodes,
+    };
+    assert!(view(2).awaits_slot(|id| id != node_id(3)));
+    assert!(!view(2).awaits_slot(|id| id == node_id(1)));
+    assert!(!view(3).awaits_slot(|_| true));
+    assert!(!view(0).awaits_slot(|_| true));
+}
+
+#[test]
 fn copy_goes_to_the_least_loaded_then_emptiest_datanode() {
     let replicas = [replica(1, 7), replica(2, 7)];
     let nodes = [node(1, 900), node(2, 900), node(4, 100), node(5, 200)];

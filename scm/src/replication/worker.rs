@@ -265,8 +265,10 @@ impl Replicator {
                 }
                 None => {}
             }
-            if self.in_flight.remove(&container.id).is_some() {
-                counts = self.task_counts();
+            if let Some(done) = self.in_flight.remove(&container.id) {
+                for node in done.task.involved() {
+                    counts.entry(node).and_modify(|count| *count -= 1);
+                }
             }
             let busy = |id: DatanodeId| counts.get(&id).copied().unwrap_or(0);
             let load = |id: DatanodeId| match self.failed.contains_key(&(container.id, id)) {
@@ -279,6 +281,11 @@ impl Replicator {
                 replicas: &replicas,
                 nodes: &nodes,
             };
+            let is_at_limit = |id: DatanodeId| busy(id) >= self.scm.settings.replication_limit;
+            if view.awaits_slot(is_at_limit) {
+                self.postponed.insert(container.id);
+                continue;
+            }
             let task = planned.and_then(|planned| planned.next_task(&view));
             let Some(task) = task.or_else(|| decide(container, &replicas, &nodes, load)) else {
                 if view.awaits_space() {
@@ -286,8 +293,7 @@ impl Replicator {
                 }
                 continue;
             };
-            let at_limit = busy(task.receiver()) >= self.scm.settings.replication_limit;
-            if at_limit
+            if is_at_limit(task.receiver())
                 || self.is_backing_off(container.id, task, now)
                 || self.is_early(container, &replicas, task)
             {
@@ -302,7 +308,9 @@ impl Replicator {
                     deadline: now + timeout,
                 },
             );
-            counts = self.task_counts();
+            for node in task.involved() {
+                *counts.entry(node).or_default() += 1;
+            }
             scheduled.push((container.id, task));
             if let (Some(_), ReplicationTask::Delete { node }) = (planned, task) {
                 moved.push((container.id, node));

@@ -68,7 +68,7 @@ impl ScmAdminService for AdminService {
         if request.get_ref().leader_only {
             self.reply(self.0.log.require_leader())?;
         }
-        Ok(Response::new(self.0.status()))
+        Ok(Response::new(self.0.status().await))
     }
 
     async fn list_containers(

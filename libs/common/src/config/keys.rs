@@ -149,7 +149,7 @@ pub const KEYS: &[KeySpec] = &[
     KeySpec::new("ozone.om.ratis.log.purge.gap", "50000", Kind::Int, "Number of entries between purges of the OM's Raft log. An OM that lags by more gets a checkpoint.").above_zero(),
     KeySpec::new("ozone.om.ratis.log.max.size", "256MB", Kind::Size, "Size at which the OM's Raft log is purged. The limit is lower on a disk with little free space.").above_zero(),
     KeySpec::new("ozone.om.ratis.segment.size", "8MB", Kind::Size, "Size of one file of the OM's Raft log.").above_zero(),
-    KeySpec::new("ozone.om.change.feed.size", "32MB", Kind::Size, "Memory for recent changes. If Recon lags by more, it copies the namespace again."),
+    KeySpec::new("ozone.om.change.feed.size", "32MB", Kind::Size, "Memory for recent changes. If Recon lags by more, it compares its rows with those of the OM, and fetches the differences."),
     KeySpec::new("ozone.metadata.scrub.interval", "24h", Kind::Duration, "Pause between two verifications of the database files of an OM or SCM. The first begins at most 10 minutes after the start.").above_zero(),
     KeySpec::new("ozone.metadata.scrub.bytes.per.second", "16MB", Kind::Size, "Read rate limit for the verification of the database of an OM or SCM.").above_zero(),
     KeySpec::new("ozone.om.checksum.interval", "24h", Kind::Duration, "How often the leader compares the checksums of all OMs. Each OM reads its whole database.").above_zero(),
@@ -245,7 +245,7 @@ pub const KEYS: &[KeySpec] = &[
     KeySpec::new("hdds.container.scrub.enabled", "true", Kind::Bool, "Whether data at rest is verified in the background."),
     KeySpec::new("hdds.container.scrub.data.scan.interval", "7d", Kind::Duration, "How often all data at rest is verified.").above_zero(),
     KeySpec::new("hdds.container.scrub.metadata.scan.interval", "3h", Kind::Duration, "How often all container metadata is verified.").unused(),
-    KeySpec::new("hdds.container.scrub.volume.bytes.per.second", "5MB", Kind::Size, "Read rate limit of the scrubber, per disk and second.").above_zero(),
+    KeySpec::unset("hdds.container.scrub.volume.bytes.per.second", Kind::Size, "Read rate limit of the scrubber, per disk and second; defaults to the rate that the scan interval needs, between 5MB and 64MB.").above_zero(),
     KeySpec::new("ozone.domain.socket.path", "", Kind::Text, "Unix socket on which a datanode passes open block files to clients of the same machine.").unused(),
 
     // Clients.

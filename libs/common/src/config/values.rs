@@ -49,8 +49,10 @@ pub(super) fn check(
 }
 
 fn above_zero(what: &str, spec: &KeySpec) -> String {
-    let default = spec.default.unwrap_or_default();
-    format!("{what} above 0, such as {default}")
+    match spec.default {
+        Some(default) => format!("{what} above 0, such as {default}"),
+        None => format!("{what} above 0"),
+    }
 }
 
 impl Config {
