@@ -4,6 +4,8 @@ use std::path::PathBuf;
 
 use clap::{Args as ClapArgs, Parser, Subcommand, ValueEnum};
 
+use crate::scale::ScaleArgs;
+
 /// Compares the mount with the raw disk and an in-memory FUSE filesystem, Raft with fsync, and S3 with MinIO.
 #[derive(Parser)]
 #[command(name = "ozone-bench", args_conflicts_with_subcommands = true)]
@@ -64,6 +66,8 @@ pub(crate) enum Part {
     Snapshots,
     /// Objects through the S3 gateway.
     S3,
+    /// One OM with up to 50 million keys. Runs only if it is named.
+    Scale,
 }
 
 #[derive(ClapArgs)]
@@ -113,6 +117,8 @@ pub(crate) struct RunArgs {
     /// Seconds for each row of the Raft table
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
     seconds: Option<u64>,
+    #[command(flatten)]
+    pub(crate) scale: ScaleArgs,
 }
 
 /// Workload sizes, with defaults applied.

@@ -34,6 +34,12 @@ pub(crate) enum BenchError {
     Command(String),
     #[error("S3 at {endpoint}: {problem}")]
     S3 { endpoint: String, problem: String },
+    #[error("cannot create the cgroup {}: {source}: run as root, or pass --om-memory-mib 0", path.display())]
+    Cgroup { path: PathBuf, source: io::Error },
+    #[error("the OM does not answer: run again with KEEP_DATA=1, and read its log")]
+    OmSilent,
+    #[error(transparent)]
+    Client(#[from] ozone_client::ClientError),
     #[error("a worker panicked")]
     Panicked,
     #[error(transparent)]

@@ -12,6 +12,7 @@ mod measure;
 mod memfs;
 mod oms;
 mod s3;
+mod scale;
 mod snapshots;
 mod table;
 mod targets;
@@ -98,6 +99,9 @@ fn bench(args: &RunArgs) -> Result<()> {
         let dir = dir.path().join("s3");
         fs::create_dir(&dir).map_err(io_error("create", &dir))?;
         s3::run(&dir, args, &sizes)?;
+    }
+    if args.only.contains(&Part::Scale) {
+        scale::run(&dir.path().join("scale"), &args.scale)?;
     }
     Ok(())
 }

@@ -124,6 +124,27 @@ fn raft_oms_and_snapshots_are_measured() {
 }
 
 #[test]
+fn the_scale_benchmark_writes_a_row_and_a_point_for_each_size() {
+    let dir = tempfile::tempdir().unwrap();
+    let output = Command::new(binary().with_file_name("ozone-bench"))
+        .current_dir(dir.path())
+        .args(["--dir", ".", "--results", ".", "--only", "scale"])
+        .args(["--keys", "1000,3000", "--om-memory-mib", "0"])
+        .output()
+        .expect("ozone-bench starts: build it first: cargo build --workspace");
+    assert!(output.status.success(), "{output:?}");
+    let read = |name| fs::read_to_string(dir.path().join(name)).unwrap();
+    let csv = read("scale.csv");
+    let figures = |line: &str| line.split(',').map(|it| it.parse().unwrap()).collect();
+    let rows: Vec<Vec<f64>> = csv.lines().skip(1).map(figures).collect();
+    assert_eq!([rows[0][0], rows[1][0]], [1000.0, 3000.0]);
+    assert!(rows.concat().iter().all(|it| it.is_finite()), "{csv}");
+    let points = read("scale.svg").matches("<circle").count();
+    assert_eq!(points, 2 * (rows[0].len() - 1));
+    assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 2);
+}
+
+#[test]
 fn the_benchmarks_measure_all_targets_and_clean_up() {
     let dir = tempfile::tempdir().unwrap();
     let sources = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();

@@ -32,7 +32,7 @@ fn allowed(name: &str) -> Option<&'static [&'static str]> {
         // The end-to-end tests are slow to compile, so changes to other crates must not rebuild them.
         "tests" => Some(&[]),
         // Measures the binary from outside, as the tests do, and the Raft log by itself.
-        "bench" => Some(&["tests", "raft", "common"]),
+        "bench" => Some(&["tests", "client", "raft", "common"]),
         _ if ANYTHING.contains(&name) => None,
         _ => panic!("crate {name} has no layer: give it one here"),
     }
