@@ -43,4 +43,4 @@ groups:
           severity: info
         annotations:
           summary: "Recon's copy of the namespace is {{ $value | humanizeDuration }} old"
-          description: "The log of Recon names the cause. If it copies the namespace again and again, raise ozone.om.change.feed.size."
+          description: "The log of Recon names the cause. If it compares its rows again and again, raise ozone.om.change.feed.size."
