@@ -1,6 +1,6 @@
 //! The passes of a check (docs/adr/0020). A shortage is only a suspect until it has lasted for `--settle`.
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -30,6 +30,9 @@ struct Item {
     need: Need,
     path: Option<Arc<str>>,
 }
+
+/// The extents that a replica has trimmed, by block and by the offset of a trimmed byte.
+type Trimmed = HashMap<Block, BTreeMap<u64, Verdict>>;
 
 pub(super) struct Check<'a> {
     args: &'a FsckArgs,
@@ -82,6 +85,7 @@ impl<'a> Check<'a> {
     fn whole_block(&self, block: Block, path: Option<Arc<str>>) -> Item {
         let need = Need {
             block,
+            start: 0,
             end: None,
             bcsid: 0,
             deep: self.args.deep,
@@ -117,6 +121,7 @@ impl<'a> Check<'a> {
             let replies = try_join_all(queries.map(|query| self.cluster.ask_om(query))).await?;
             let mut items = Vec::new();
             for (list, reply) in std::mem::take(&mut lists).into_iter().zip(replies) {
+                self.report.add_miscounts(reply.miscounts);
                 let page = reply.referenced.unwrap_or_default();
                 self.rate.acquire(1 + page.blocks.len() as u64).await;
                 items.extend(page.blocks.iter().map(|it| self.whole_block(*it, None)));
@@ -137,7 +142,7 @@ impl<'a> Check<'a> {
                 limit,
                 skip_faults: false,
             };
-            let page = self.cluster.extents(list).await?;
+            let page = self.cluster.extents(list.clone()).await?;
             let mut items = Vec::new();
             for file in page.files {
                 self.report.add_file(&file);
@@ -146,6 +151,7 @@ impl<'a> Check<'a> {
                     let block = extent.block.unwrap_or_default();
                     let need = Need {
                         block,
+                        start: extent.start,
                         end: Some(extent.end),
                         bcsid: extent.bcsid,
                         deep: deep || self.unverified.contains(&block),
@@ -155,7 +161,8 @@ impl<'a> Check<'a> {
                     items.push(Item { need, path });
                 }
             }
-            self.check(items).await?;
+            let trimmed = self.check(items).await?;
+            self.confirm_trimmed(trimmed, list).await?;
             cursor = page.next;
             if cursor.is_none() {
                 return Ok(());
@@ -176,8 +183,45 @@ impl<'a> Check<'a> {
         Ok(())
     }
 
-    async fn check(&mut self, items: Vec<Item>) -> Result<()> {
-        for (item, _) in self.find_short(items).await? {
+    /// Reports the trimmed bytes that files still map. A file may have changed between its listing and the trim, so this
+    /// lists the page again, and the next one because new names shift the pages.
+    async fn confirm_trimmed(&mut self, trimmed: Trimmed, list: ListExtents) -> Result<()> {
+        if trimmed.is_empty() {
+            return Ok(());
+        }
+        let mut page = self.cluster.extents(list.clone()).await?;
+        if let cursor @ Some(_) = page.next {
+            page.files.extend(
+                self.cluster
+                    .extents(ListExtents { cursor, ..list })
+                    .await?
+                    .files,
+            );
+        }
+        for file in page.files {
+            for extent in file.extents {
+                let block = extent.block.unwrap_or_default();
+                if let Some(offsets) = trimmed.get(&block)
+                    && let Some((_, verdict)) = offsets.range(extent.start..extent.end).next()
+                {
+                    self.report.add_extent(&file.path, block, verdict.clone());
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the trimmed items, and makes suspects of the other short ones.
+    async fn check(&mut self, items: Vec<Item>) -> Result<Trimmed> {
+        let mut trimmed = Trimmed::new();
+        for (item, verdict) in self.find_short(items).await? {
+            if let Some(at) = verdict.trimmed_at {
+                trimmed
+                    .entry(item.need.block)
+                    .or_default()
+                    .insert(at, verdict);
+                continue;
+            }
             if item.path.is_none() {
                 if self.unnamed.len() < MAX_REMEMBERED {
                     self.unnamed.insert(item.need.block);
@@ -192,7 +236,7 @@ impl<'a> Check<'a> {
         if self.suspects.len() >= MAX_REMEMBERED {
             self.settle().await?;
         }
-        Ok(())
+        Ok(trimmed)
     }
 
     /// Returns the items that lack replicas now. Reports those that have been repaired.
@@ -236,7 +280,9 @@ impl<'a> Check<'a> {
             self.rate.acquire(suspects.len() as u64).await;
             let is_last = started.elapsed() >= self.args.settle;
             let awaits_reports = is_last && self.cluster.awaits_reports().await?;
-            let short = self.find_short(suspects).await?;
+            let mut short = self.find_short(suspects).await?;
+            // These were trimmed after their listing, and their files no longer map them.
+            short.retain(|(_, verdict)| verdict.trimmed_at.is_none());
             // The OM is asked last: a block that it still refers to was not deleted when the datanodes replied.
             let blocks: Vec<_> = short.iter().map(|(item, _)| item.need.block).collect();
             for ((item, verdict), used) in short.into_iter().zip(self.cluster.uses(&blocks).await?)

@@ -24,7 +24,7 @@ use crate::{doctor, output};
 /// Arguments of `ozone admin fsck`.
 #[derive(Args)]
 #[command(
-    after_help = "Exit code: 0 all data has its replicas, 1 replicas are missing or damaged or blocks are leaked, 2 data is unreadable, 3 the check is incomplete."
+    after_help = "Exit code: 0 all data has its replicas, 1 replicas are missing or damaged or blocks are leaked or miscounted, 2 data is unreadable, 3 the check is incomplete."
 )]
 pub(super) struct FsckArgs {
     /// A volume, bucket, snapshot, directory or file, such as /vol/bucket/dir. Only / finds unreferenced blocks.

@@ -59,6 +59,7 @@ struct Counts {
     queued_blocks: usize,
     unreferenced: u64,
     leaked: u64,
+    miscounted: u64,
     deleted: usize,
     unlisted_replicas: u64,
 }
@@ -73,6 +74,7 @@ pub(super) struct Report {
     /// One entry for each path. When it is full, a worse finding displaces another.
     affected: BTreeMap<(State, String), Finding>,
     unreferenced: Vec<Unreferenced>,
+    miscounts: Vec<String>,
     is_truncated: bool,
     incomplete: Option<String>,
 }
@@ -89,6 +91,7 @@ impl Report {
             counts: Counts::default(),
             affected: BTreeMap::new(),
             unreferenced: Vec::new(),
+            miscounts: Vec::new(),
             is_truncated: false,
             incomplete: None,
         }
@@ -193,6 +196,14 @@ impl Report {
         }
     }
 
+    /// Records blocks whose live bytes the OM counts wrongly.
+    pub(super) fn add_miscounts(&mut self, found: Vec<String>) {
+        self.counts.miscounted += found.len() as u64;
+        self.miscounts.extend(found);
+        self.is_truncated |= self.miscounts.len() > self.max_listed;
+        self.miscounts.truncate(self.max_listed);
+    }
+
     pub(super) fn add_deleted_blocks(&mut self, blocks: usize) {
         self.counts.deleted += blocks;
     }
@@ -216,6 +227,8 @@ impl Report {
             ("DAMAGE_FOUND", 1)
         } else if counts.leaked > 0 {
             ("LEAKED_BLOCKS", 1)
+        } else if counts.miscounted > 0 {
+            ("MISCOUNTED", 1)
         } else {
             ("HEALTHY", 0)
         }
@@ -283,10 +296,12 @@ impl Report {
             "blocksAwaitingDeletion": counts.queued_blocks,
             "unreferencedBlocks": counts.unreferenced,
             "leakedBlocks": counts.leaked,
+            "miscountedBlocks": counts.miscounted,
             "deletedBlocks": counts.deleted,
             "unlistedReplicas": counts.unlisted_replicas,
             "affected": Vec::from_iter(affected),
             "unreferenced": Vec::from_iter(unreferenced),
+            "miscounts": self.miscounts,
             "truncated": self.is_truncated,
         })
     }
@@ -320,6 +335,9 @@ impl fmt::Display for Report {
                 it.datanodes.join(", ")
             )?;
         }
+        for miscount in &self.miscounts {
+            writeln!(f, "MISCOUNTED {miscount}")?;
+        }
         if self.is_truncated {
             writeln!(f, "More are affected: raise --max-listed to see them.")?;
         }
@@ -335,6 +353,7 @@ impl fmt::Display for Report {
             ),
             ("Blocks that are being written", counts.open_blocks as u64),
             ("Blocks that await deletion", counts.queued_blocks as u64),
+            ("Blocks with wrong counts", counts.miscounted),
             ("Unreferenced blocks", counts.unreferenced),
             (
                 "Leaked blocks now queued for deletion",

@@ -1,6 +1,7 @@
 //! Asks the datanodes for blocks, and counts the good replicas of each.
 
 use std::collections::{BTreeMap, HashMap};
+use std::ops::Range;
 
 use anyhow::Result;
 use futures::{StreamExt, stream};
@@ -21,10 +22,13 @@ pub(super) const CONCURRENCY: usize = 32;
 /// Entries at which the cache of verified lengths is emptied.
 const MAX_CACHED: usize = 500_000;
 
-/// The bytes that a good replica has. A datanode serves nothing after a gap, so they begin at offset 0.
+/// The bytes that a good replica has. A datanode serves nothing after a gap, so all before `end` must be
+/// intact or trimmed.
 #[derive(Clone, Copy)]
 pub(super) struct Need {
     pub(super) block: Block,
+    /// No byte from here to `end` may be trimmed.
+    pub(super) start: u64,
     /// `None` for all bytes that the replica has committed.
     pub(super) end: Option<u64>,
     pub(super) bcsid: u64,
@@ -33,7 +37,7 @@ pub(super) struct Need {
 }
 
 /// The state of the replicas for one [`Need`].
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Verdict {
     /// Good replicas, except those on decommissioned datanodes.
     pub(super) replicas: usize,
@@ -41,6 +45,8 @@ pub(super) struct Verdict {
     pub(super) is_readable: bool,
     /// Whether a datanode has refused the check itself.
     pub(super) is_refused: bool,
+    /// The offset of a needed byte that a replica has trimmed.
+    pub(super) trimmed_at: Option<u64>,
     /// One for each replica that does not count.
     pub(super) faults: Vec<String>,
 }
@@ -58,6 +64,15 @@ impl Verdict {
     }
 
     fn count(&mut self, need: &Need, replica: &ContainerReplica, state: &BlockState) {
+        if let Some(at) = need
+            .end
+            .and_then(|end| first_dead(&state.dead, need.start..end))
+        {
+            self.trimmed_at = Some(at);
+            self.faults
+                .push(format!("{replica}: the bytes at offset {at} are trimmed"));
+            return;
+        }
         let has_bytes = need
             .end
             .map_or(state.fault.is_none(), |end| end <= state.intact);
@@ -88,6 +103,13 @@ impl Verdict {
         );
         self.faults.push(error.to_string());
     }
+}
+
+/// Returns the first dead offset in `range`. `bounds` has the start and the end of each dead range, in order.
+fn first_dead(bounds: &[u64], range: Range<u64>) -> Option<u64> {
+    let (dead, _) = bounds.as_chunks::<2>();
+    let [start, _] = dead.get(dead.partition_point(|[_, end]| *end <= range.start))?;
+    Some(range.start.max(*start)).filter(|at| *at < range.end)
 }
 
 /// The blocks to check in one container: local id → the length to verify.
@@ -196,6 +218,18 @@ impl<'a> Verifier<'a> {
                 states.insert(check.local, state);
             }
         }
+        for (&local, state) in states.iter_mut().filter(|(_, state)| state.more_dead) {
+            let alone = [BlockCheck {
+                local,
+                ..BlockCheck::default()
+            }];
+            state.dead = replica
+                .check_blocks(&alone)
+                .await?
+                .pop()
+                .unwrap_or_default()
+                .dead;
+        }
         Ok(states)
     }
 }
@@ -247,4 +281,16 @@ fn batches(ranges: Vec<BlockCheck>) -> Vec<Vec<BlockCheck>> {
     }
     batches.extend((!batch.is_empty()).then_some(batch));
     batches
+}
+
+#[cfg(test)]
+mod tests {
+    use super::first_dead;
+
+    #[test]
+    fn a_range_that_only_touches_dead_ranges_is_alive() {
+        let found = [0..10, 20..30, 40..50, 0..11, 19..21, 20..50]
+            .map(|range| first_dead(&[10, 20, 30, 40], range));
+        assert_eq!(found, [None, None, None, Some(10), Some(19), Some(30)]);
+    }
 }

@@ -4,11 +4,11 @@ use ozone_common::ids::{BlockId, ContainerId};
 use ozone_kv::{EncodeKey, Keys};
 use ozone_proto::fsck::{Block, BlockPage, BlockUse, ListReferenced, MAX_ITEMS};
 use ozone_proto::ids::BucketId;
-use ozone_proto::namespace::{DirRef, InodeRef};
+use ozone_proto::namespace::{BlockRow, DirRef, InodeRef};
 use ozone_tables::{BlockRefKey, FileId, InodeKey};
 
 use crate::error::Result;
-use crate::state::content::block_refs;
+use crate::state::content::{block_refs, block_usage};
 use crate::state::namespace::{links, locations};
 use crate::state::reads::paths;
 use crate::store::rows::Rows;
@@ -16,24 +16,52 @@ use crate::tables;
 
 /// Rows of the queue of freed blocks in one page.
 const FREED_PAGE: usize = 20_000;
+/// A page ends after this many references. The counts of a block with more are not checked.
+const MAX_REFERENCES: usize = 20_000;
 
-/// Lists the referenced blocks of a container. The cost does not depend on the number of references to each.
-pub(crate) fn referenced(rows: &impl Rows, list: &ListReferenced) -> Result<BlockPage> {
+/// Lists the referenced blocks of a container, and describes those with wrong counts.
+pub(crate) fn referenced(
+    rows: &impl Rows,
+    list: &ListReferenced,
+) -> Result<(BlockPage, Vec<String>)> {
     let rest =
         |after: &[u8]| BlockRefKey::in_container(ContainerId(list.container)).after_cursor(after);
     let (mut page, mut after) = (BlockPage::default(), list.after.to_vec());
+    let (mut miscounts, mut visited) = (Vec::new(), 0);
     while let Some(key) = tables::BLOCK_REF.scan_keys(rows, &rest(&after), 1)?.pop() {
-        if page.blocks.len() == (list.limit as usize).clamp(1, MAX_ITEMS) {
+        if page.blocks.len() == (list.limit as usize).clamp(1, MAX_ITEMS)
+            || visited >= MAX_REFERENCES
+        {
             page.next = Some(after.into());
             break;
+        }
+        let references =
+            tables::BLOCK_REF.scan(rows, &BlockRefKey::of_block(key.block), MAX_REFERENCES)?;
+        visited += references.len();
+        if references.len() < MAX_REFERENCES {
+            let bytes = references
+                .iter()
+                .map(|(_, row)| row.bytes)
+                .fold(0, u64::saturating_add);
+            miscounts.extend(
+                block_usage::find(rows, key.block)?
+                    .and_then(|row| miscount(listed(key.block), &row, bytes)),
+            );
         }
         page.blocks.push(listed(key.block));
         after = BlockRefKey::cursor_after(key.block);
     }
-    Ok(page)
+    Ok((page, miscounts))
 }
 
-fn listed(block: BlockId) -> Block {
+/// Compares the live bytes of a block with the bytes that files refer to. Copies make the latter an upper bound only.
+fn miscount(block: Block, row: &BlockRow, referenced: u64) -> Option<String> {
+    let live = row.needed.saturating_sub_unsigned(row.pinned);
+    (!row.shared && live != referenced.cast_signed())
+        .then(|| format!("block {block} counts {live} live bytes, but files refer to {referenced}"))
+}
+
+pub(super) fn listed(block: BlockId) -> Block {
     Block {
         container: block.container.0,
         local: block.local.0,
@@ -74,7 +102,7 @@ pub(crate) fn live_file(rows: &impl Rows, block: Block) -> Result<Option<String>
     Ok(None)
 }
 
-/// Keys of object stores, parts and orphans have no index by id, and appear as `#id` in their bucket.
+/// Parts and orphans have no index by id, and appear as `#id` in their bucket.
 fn path_of(rows: &impl Rows, file: FileId) -> Result<Option<String>> {
     let Some(volume) =
         locations::get(rows, file.bucket.root(), BucketId::NONE)?.and_then(|bucket| bucket.dir)
@@ -97,4 +125,27 @@ fn path_of(rows: &impl Rows, file: FileId) -> Result<Option<String>> {
     };
     let name = String::from_utf8_lossy(&name);
     Ok(paths::directory(rows, &dir).map(|above| format!("{above}/{name}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn live_bytes_must_equal_the_references_unless_copies_share_them() {
+        let is_wrong = |shared, referenced| {
+            let row = BlockRow {
+                needed: 30,
+                pinned: 10,
+                shared,
+                ..BlockRow::default()
+            };
+            miscount(Block::default(), &row, referenced).is_some()
+        };
+        assert_eq!(
+            [19, 20, 21].map(|bytes| is_wrong(false, bytes)),
+            [true, false, true]
+        );
+        assert!(!is_wrong(true, 40));
+    }
 }

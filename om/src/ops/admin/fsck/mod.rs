@@ -51,7 +51,10 @@ fn answer(query: Query, rows: &impl Rows, replica: &Replica) -> Result<FsckRespo
         Query::Extents(list) => {
             reply.extents = Some(extents::list(list, rows, &replica.state.checkpoints)?);
         }
-        Query::Referenced(list) => reply.referenced = Some(blocks::referenced(rows, &list)?),
+        Query::Referenced(list) => {
+            let (page, miscounts) = blocks::referenced(rows, &list)?;
+            (reply.referenced, reply.miscounts) = (Some(page), miscounts);
+        }
         Query::Freed(list) => reply.freed = Some(blocks::freed(rows, &list.after)?),
         Query::Uses(list) => {
             for block in bounded(list.blocks)? {

@@ -1,18 +1,23 @@
 //! One page of extents, with the budget that bounds its cost and its size.
 
+use std::collections::BTreeMap;
+
 use ozone_common::ids::BlockId;
 use ozone_proto::fsck::{Block, BlockExtent, FileExtents, MAX_ITEMS, PartialFile};
 use ozone_proto::ids::{BucketId, ObjectId};
 use ozone_proto::namespace::{Extent, InodeRow, extent::Source};
 use ozone_tables::{BlockRefKey, FileId};
 
+use super::blocks::listed;
 use crate::error::Result;
-use crate::state::content::{extents, file_map};
+use crate::state::content::{block_refs, block_usage, extents, file_map};
 use crate::store::rows::Rows;
 use crate::tables;
 
 /// Bytes of a path that cost as much as a row.
 const PATH_BYTES: usize = 1024;
+/// Trimmed ranges that cost as much as a row.
+const RANGES_PER_ROW: usize = 256;
 
 pub(super) struct Page<'a> {
     /// Holds the block references of snapshots too.
@@ -64,8 +69,12 @@ impl<'a> Page<'a> {
             ..FileExtents::default()
         };
         for extent in &extents {
-            self.add_extent(tree, file, extent, &mut listed)?;
+            Self::add_extent(tree, file, extent, &mut listed)?;
         }
+        let is_whole = listed.bytes == row.allocated;
+        listed.fault = self
+            .check_blocks(file, &extents, tree.snapshot() == 0, is_whole)?
+            .or(listed.fault);
         self.files.push(listed);
         let rest = extents.last().filter(|_| more).map(extents::end);
         Ok(rest.map(|from| PartialFile { from, ..range }))
@@ -81,8 +90,53 @@ impl<'a> Page<'a> {
         });
     }
 
+    /// Compares extents of a file with the rows of their blocks, and returns the first contradiction.
+    fn check_blocks(
+        &mut self,
+        file: FileId,
+        map: &[Extent],
+        is_live: bool,
+        is_whole: bool,
+    ) -> Result<Option<String>> {
+        let mut by_block = BTreeMap::<BlockId, Vec<_>>::new();
+        for extent in map {
+            if let Some((id, range)) = extents::in_block(extent) {
+                by_block.entry(id).or_default().push((extent, range));
+            }
+        }
+        for (id, pieces) in by_block {
+            let (block, trimmed) = (listed(id), block_usage::trimmed(&self.live, id)?);
+            self.charge(trimmed.iter().len() / RANGES_PER_ROW);
+            if let Some((_, range)) = pieces.iter().find(|(_, range)| trimmed.overlaps(range)) {
+                return Ok(Some(format!(
+                    "the OM has trimmed bytes in {range:?} of block {block}"
+                )));
+            }
+            if !is_live && tables::BLOCK_REF.any(self.live, &BlockRefKey::of_file(id, file))? {
+                continue;
+            }
+            let Some(row) = tables::BLOCK_REF.get(self.live, &BlockRefKey::new(id, file, None))?
+            else {
+                return Ok(Some(format!(
+                    "blockRefTable lacks the reference to {block}"
+                )));
+            };
+            let span = block_refs::span_of(&row);
+            let bytes: u64 = pieces.iter().map(|(it, _)| it.length).sum();
+            let is_enclosed = pieces
+                .iter()
+                .all(|(it, _)| span.start <= it.file_offset && extents::end(it) <= span.end);
+            if bytes > row.bytes || (is_whole && bytes < row.bytes) || !is_enclosed {
+                return Ok(Some(format!(
+                    "the file maps {bytes} bytes of block {block}, and blockRefTable counts {} within {span:?}",
+                    row.bytes
+                )));
+            }
+        }
+        Ok(None)
+    }
+
     fn add_extent(
-        &self,
         tree: &impl Rows,
         file: FileId,
         extent: &Extent,
@@ -93,10 +147,6 @@ impl<'a> Page<'a> {
             Some(Source::Block(source)) => {
                 let (container, local) = (source.container, source.local);
                 let block = Block { container, local };
-                let reference = BlockRefKey::of_file(BlockId::new(container, local), file);
-                if !tables::BLOCK_REF.any(self.live, &reference)? {
-                    listed.fault = Some(format!("blockRefTable lacks the reference to {block}"));
-                }
                 listed.extents.push(BlockExtent {
                     block: Some(block),
                     start: source.offset,
