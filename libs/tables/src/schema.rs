@@ -207,4 +207,5 @@ pub const OBSERVED: &[(TableSpec, &[u8])] = &[
     (OPEN_KEY.spec(), b""),
     (MULTIPART_INFO.spec(), b""),
     (MULTIPART_PARTS.spec(), b""),
+    (META, BlockKey::TAG),
 ];

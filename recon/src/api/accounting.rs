@@ -60,9 +60,9 @@ async fn of_path(call: &Call, path: String) -> Result<PartSpace> {
     found.await?.ok_or(missing)
 }
 
-/// Splits the block data into the shares of files and of snapshots, with their copies. Blocks that several files share
-/// are referred to more than once, so no share exceeds what its container has.
-fn shares(known: &BTreeMap<u64, ContainerInfoProto>, sums: [Vec<(u64, Usage)>; 2]) -> [u64; 2] {
+/// Splits the block data into the shares of `sums`, with their copies. Shared blocks are referred to more than once, so
+/// a share takes only the bytes that the earlier ones leave of a container.
+fn shares(known: &BTreeMap<u64, ContainerInfoProto>, sums: [Vec<(u64, Usage)>; 3]) -> [u64; 3] {
     let mut left: BTreeMap<u64, u64> = known
         .iter()
         .map(|(id, info)| (*id, info.used_bytes))
@@ -81,13 +81,15 @@ fn shares(known: &BTreeMap<u64, ContainerInfoProto>, sums: [Vec<(u64, Usage)>; 2
 async fn of_cluster(call: &Call) -> Result<ClusterSpace> {
     let read = call.read(|view| {
         let sums = [
+            view.totals(|container| Total::Garbage { container })?,
+            view.totals(|container| Total::Pinned { container })?,
             view.totals(|container| Total::Referenced { container })?,
-            view.totals(|container| Total::Retained { container })?,
         ];
         Ok((view.usage(&Node::Root)?, sums))
     });
     let (usage, sums) = read.await?;
-    let ([files, snapshots], seen) = (shares(&containers::all(call).await?, sums), call.seen());
+    let ([garbage, snapshots, files], seen) =
+        (shares(&containers::all(call).await?, sums), call.seen());
     cluster::status(&seen)?;
     let Storage {
         capacity,
@@ -100,6 +102,7 @@ async fn of_cluster(call: &Call) -> Result<ClusterSpace> {
     // While copies are missing, fewer bytes are stored than the containers should have.
     let files = files.min(blocks);
     let snapshots = snapshots.min(blocks - files);
+    let garbage = garbage.min(blocks - files - snapshots);
     let used = blocks + metadata + logs;
     let datanode = |node: Datanode<'_>| {
         let disks = node.0.storage.iter().map(|disk| DiskSpace {
@@ -119,7 +122,8 @@ async fn of_cluster(call: &Call) -> Result<ClusterSpace> {
         used: UsedSpace {
             files,
             snapshots,
-            pending_deletion: blocks - files - snapshots,
+            garbage,
+            pending_deletion: blocks - files - snapshots - garbage,
             metadata,
             logs,
         },

@@ -1,7 +1,7 @@
 //! Sums that the OM does not keep. Each follows from single rows, so a change of a row updates it exactly.
 
 use ozone_common::size_bins::{BINS, bin_of};
-use ozone_kv::TableSpec;
+use ozone_kv::{KeyCodec, TableSpec};
 use ozone_model::ContentUsage;
 use ozone_proto::namespace::extent::Source;
 use ozone_proto::namespace::{BlockRefRow, BucketRow, InodeKind, InodeRow, Usage};
@@ -40,6 +40,14 @@ pub(crate) enum Total<'a> {
     Snapshots {
         bucket: u64,
     },
+    /// The bytes of a container that compaction has found to be needed only by snapshots.
+    Pinned {
+        container: u64,
+    },
+    /// The bytes in the blocks of a container that no file or snapshot needs.
+    Garbage {
+        container: u64,
+    },
     /// Files that wait to be purged.
     Deleted {
         bucket: u64,
@@ -76,18 +84,19 @@ impl Total<'_> {
             Self::OpenKeys => vec![TOTALS, 8],
             Self::Uploads => vec![TOTALS, 9],
             Self::Parts => vec![TOTALS, 10],
+            Self::Pinned { container } => numbered(11, container),
+            Self::Garbage { container } => numbered(12, container),
         }
     }
 }
 
 /// Whether [`derive`] finds anything in the rows of `table`.
 pub(super) fn depend_on(table: TableSpec) -> bool {
-    use tables::{BUCKET, BUCKET_ID, DIRECTORY, DIRECTORY_ID, META, SNAPSHOT_INFO, VOLUME};
+    use tables::{BUCKET, BUCKET_ID, DIRECTORY, DIRECTORY_ID, SNAPSHOT_INFO, VOLUME};
     ![
         VOLUME.spec(),
         BUCKET.spec(),
         BUCKET_ID.spec(),
-        META,
         SNAPSHOT_INFO.spec(),
         DIRECTORY.spec(),
         DIRECTORY_ID.spec(),
@@ -139,6 +148,21 @@ pub(super) fn derive(
         let usage = reference(&tables::SNAPSHOT_BLOCK.decode_value(row)?);
         add(Total::Retained { container }, usage);
         add(Total::Snapshots { bucket }, usage);
+    } else if table == tables::META {
+        if key.starts_with(tables::BlockKey::TAG) {
+            let container = tables::BLOCK.decode_key(key)?.block.container.0;
+            let row = tables::BLOCK.decode_value(row)?;
+            let bytes = |bytes: u64| Usage {
+                size: bytes.cast_signed(),
+                ..Usage::default()
+            };
+            let kept = row.trimmed.saturating_add_signed(row.needed.max(0));
+            add(Total::Pinned { container }, bytes(row.pinned));
+            add(
+                Total::Garbage { container },
+                bytes(row.length.saturating_sub(kept)),
+            );
+        }
     } else if table == tables::DELETED.spec() {
         let row = tables::DELETED.decode_value(row)?;
         let bucket = row.bucket_id;

@@ -39,7 +39,13 @@ fn await_sum(cluster: &Cluster, condition: impl Fn(&Value) -> bool) {
 
 #[test]
 fn the_shares_add_up_to_du_through_snapshots_deletions_and_a_crash() {
-    let mut cluster = with_recon(3, &["ozone.block.deleting.service.interval=1s"]);
+    let mut cluster = with_recon(
+        3,
+        &[
+            "ozone.block.deleting.service.interval=1s",
+            "ozone.om.compaction.delay=1s",
+        ],
+    );
     let bucket = cluster.bucket("vol", "bucket");
     fs::create_dir(bucket.join("dir")).unwrap();
     for (seed, name, mib) in [(1, "kept", 8), (2, "dir/old", 16)] {

@@ -27,6 +27,7 @@ use crate::replica::Replica;
 use crate::request::activity::Activity;
 use crate::request::serving::Serving;
 use crate::server::OmOptions;
+use crate::state::content::block_usage;
 use crate::state::limits;
 use crate::store::storage_dirs::StorageDirs;
 use crate::store::{Store, feed};
@@ -183,6 +184,7 @@ impl MonitorService {
             Ok(LeaderReport {
                 mounts: mounts::report(&leader, rows)?,
                 waits: leader.waits.report(now, rows),
+                garbage: Some(block_usage::totals(rows)?),
                 slowest: activity.slowest(now, rows),
                 ..LeaderReport::default()
             })

@@ -34,6 +34,7 @@ const CHARTS: ChartSpec[] = [
 const SHARES: Share[] = [
   ['files', 'Files and copies', 'blue'],
   ['snapshots', 'Snapshots', 'violet'],
+  ['garbage', 'Garbage', 'grey'],
   ['pendingDeletion', 'Pending deletion', 'rose'],
   ['metadata', 'Metadata', 'teal'],
   ['logs', 'Logs', 'amber'],

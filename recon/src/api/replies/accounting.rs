@@ -71,6 +71,7 @@ pub(crate) struct DatanodeSpace {
 pub(crate) struct UsedSpace {
     pub(crate) files: u64,
     pub(crate) snapshots: u64,
+    pub(crate) garbage: u64,
     pub(crate) pending_deletion: u64,
     pub(crate) metadata: u64,
     pub(crate) logs: u64,

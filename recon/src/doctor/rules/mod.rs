@@ -17,6 +17,7 @@ mod disk_nearly_full;
 mod disk_replaced;
 mod disk_stalled;
 mod drain_blocked;
+mod garbage;
 mod lease_wait;
 mod lock_wait;
 mod log_stalled;
@@ -90,6 +91,7 @@ pub(super) const ALL: &[Rule] = rules![
     lock_wait,
     old_mount,
     quota,
+    garbage,
     snapshot_space,
     stale_uploads
 ];
