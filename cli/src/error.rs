@@ -66,6 +66,10 @@ pub(crate) enum CliError {
     Histogram(#[from] hdrhistogram::CreationError),
     #[error(transparent)]
     Replicas(#[from] ComparisonError),
+    #[error(
+        "{failures} compaction tasks have failed: run `ozone doctor`, and see the log of the leading OM"
+    )]
+    Compaction { failures: u64 },
     #[error("a worker panicked")]
     Panicked,
     #[error("standard output: {0}")]

@@ -15,6 +15,7 @@ mod s3;
 mod sh;
 mod shell;
 
+pub use admin::compact::{AdminCompactArgs, run_admin_compact};
 pub use admin::debug::{DebugArgs, run_debug};
 pub use admin::namespace::{AdminNamespaceCommand, run_admin_namespace};
 pub use admin::om::{AdminOmCommand, run_admin_om};

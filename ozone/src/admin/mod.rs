@@ -43,6 +43,8 @@ enum AdminCommand {
     /// Issues certificates. Run this on the host of a running SCM.
     #[command(subcommand)]
     Cert(cert::Command),
+    /// Frees the garbage in the blocks of a path now, and defragments its files.
+    Compact(ozone_cli::AdminCompactArgs),
     /// Lists, inspects, creates and closes containers.
     Container(OnScm<container::Command>),
     /// Evens out the utilization of datanodes.
@@ -110,6 +112,7 @@ impl<C: Subcommand> OnScm<C> {
 pub(crate) async fn run(args: AdminArgs, config: Config) -> ExitCode {
     let done = match args.command {
         AdminCommand::Cert(cert) => cert::run(cert, config).await,
+        AdminCommand::Compact(args) => return ozone_cli::run_admin_compact(args, &config).await,
         AdminCommand::Container(args) => args.run(config, container::run).await,
         AdminCommand::ContainerBalancer(args) => args.run(config, balancer::run).await,
         AdminCommand::Datanode(OnScm {
