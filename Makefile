@@ -32,11 +32,12 @@ help:
 	@echo '             MINUTES=0   minimum duration of each kill and power-cut test,'
 	@echo '                         and of the history checker (default there: 120) and each failover run (10)'
 	@echo '             RATE=1000   maximum requests per second of the fuzzer, which runs for MINUTES (default there: 60)'
+	@echo '             DISK_MIB=1024   size of the three disks in memory that SQLite and pgbench write 20 times'
 	@echo '             SEEDS=5000  runs of the simulation'
 	@echo '             SEED=       seed of a run to reproduce; by default, each test picks a new seed and prints it'
 	@echo 'make docs    regenerate docs/reference/metrics.md and recon/openapi.json'
 	@echo 'make dist    build a binary tarball and a Debian package in dist/out'
-	@echo 'make bench   benchmark the mount, Raft, snapshots and S3   (ARGS="--quick --minio FILE")'
+	@echo 'make bench   benchmark the mount, Raft, snapshots and S3   (ARGS="--quick --minio FILE --older OZONE")'
 
 setup:
 	@scripts/setup.sh
@@ -108,6 +109,7 @@ conformance: root build
 	@scripts/conformance.sh "$(BIN)"
 
 soak: root tools test-binaries
+	@scripts/setup.sh soak
 	@echo "soak: ROUNDS=$${ROUNDS:-50} per kill and power-cut test, for at least" \
 	  "MINUTES=$${MINUTES:-0} each; SEED=$${SEED:-(random, printed by each test)};" \
 	  "$${FILES:-100000} files, $${MIB:-2048} MiB"
@@ -124,6 +126,8 @@ soak: root tools test-binaries
 	MIB=$${S3_MIB:-5120} cargo test -p ozone-tests --test s3 -- large:: --test-threads=1 --nocapture
 	ROUNDS=$${ROUNDS:-50} cargo test -p ozone-tests --test s3 -- snapshots:: --test-threads=1 --nocapture
 	ROUNDS=$${ROUNDS:-50} cargo test -p ozone-tests --test commands -- snapshot_model:: --nocapture
+	ROUNDS=$${ROUNDS:-50} MODEL_STEPS=$${MODEL_STEPS:-30} AGED_MIB=$${AGED_MIB:-128} AGED_FILES=$${AGED_FILES:-20000} \
+	  cargo test -p ozone-tests --test servers -- garbage:: --include-ignored --test-threads=1 --nocapture
 	RACES=$${RACES:-2000} cargo test -p ozone-tests --test mount -- coherence::an_open_racing --nocapture
 	MINUTES=$${MINUTES:-60} cargo test -p ozone-tests-wire --test wire -- fuzz:: --nocapture
 	CASES=$${CASES:-1000} cargo test -p ozone-tests --test commands -- rights::matrix::each_operation

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Installs missing dependencies on Debian. `setup.sh` covers the build and `ozone up`, `setup.sh dist` adds packaging
-# tools, and `setup.sh test` also adds the tools for lints and tests. `setup.sh conformance` adds the outside suites.
+# tools, and `setup.sh test` also adds the tools for lints and tests. `setup.sh conformance` adds the outside suites,
+# and `setup.sh soak` adds PostgreSQL.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -55,6 +56,10 @@ install g++ libclang-dev libkrb5-dev pkgconf mold fuse3
 [[ -n ${1:-} ]] || exit 0
 if [[ $1 == conformance ]]; then
   install_crates pjdfstest@0.2.2 fsx@0.3.2
+  exit 0
+fi
+if [[ $1 == soak ]]; then
+  install postgresql
   exit 0
 fi
 install dpkg-dev

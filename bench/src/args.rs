@@ -64,6 +64,8 @@ pub(crate) enum Part {
     Oms,
     /// Bucket snapshots.
     Snapshots,
+    /// An overwritten file, a walk of snapshots, and writes during compaction.
+    Aged,
     /// Objects through the S3 gateway.
     S3,
     /// One OM with up to 50 million keys. Runs only if it is named.
@@ -114,6 +116,12 @@ pub(crate) struct RunArgs {
     /// MinIO binary to run on the same disk, for comparison with the S3 gateway
     #[arg(long, value_name = "FILE")]
     pub(crate) minio: Option<PathBuf>,
+    /// Size of the overwritten file in MiB
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
+    aged_mib: Option<u32>,
+    /// An older ozone binary, for comparison on aged data
+    #[arg(long, value_name = "FILE")]
+    pub(crate) older: Option<PathBuf>,
     /// Seconds for each row of the Raft table
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
     seconds: Option<u64>,
@@ -126,6 +134,7 @@ pub(crate) struct RunArgs {
 pub(crate) struct Sizes {
     pub(crate) rounds: usize,
     pub(crate) file_mib: u64,
+    pub(crate) aged_mib: usize,
     pub(crate) durable_files: usize,
     pub(crate) plain_files: usize,
     pub(crate) tree_files: usize,
@@ -137,6 +146,7 @@ pub(crate) struct Sizes {
 const FULL: Sizes = Sizes {
     rounds: 3,
     file_mib: 1024,
+    aged_mib: 128,
     durable_files: 2000,
     plain_files: 2000,
     tree_files: 2000,
@@ -148,6 +158,7 @@ const FULL: Sizes = Sizes {
 const QUICK: Sizes = Sizes {
     rounds: 1,
     file_mib: 256,
+    aged_mib: 32,
     durable_files: 400,
     plain_files: 1000,
     tree_files: 500,
@@ -163,6 +174,7 @@ impl RunArgs {
         Sizes {
             rounds: self.rounds.map_or(base.rounds, usize::from),
             file_mib: self.file_mib.unwrap_or(base.file_mib),
+            aged_mib: count(self.aged_mib, base.aged_mib),
             durable_files: count(self.durable_files, base.durable_files),
             plain_files: count(self.plain_files, base.plain_files),
             tree_files: count(self.tree_files, base.tree_files),

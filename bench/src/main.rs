@@ -4,6 +4,7 @@
 //! Runs are interleaved, so background load affects all three. Only the ratios are comparable across machines. A missed
 //! goal is not a failure: the exit code only reports whether all measurements completed.
 
+mod aged;
 mod args;
 mod commits;
 mod error;
@@ -94,6 +95,11 @@ fn bench(args: &RunArgs) -> Result<()> {
         let dir = dir.path().join("snapshots");
         fs::create_dir(&dir).map_err(io_error("create", &dir))?;
         snapshots::run(&dir, args, sizes.names)?;
+    }
+    if args.wants(Part::Aged) {
+        let dir = dir.path().join("aged");
+        fs::create_dir(&dir).map_err(io_error("create", &dir))?;
+        aged::run(&dir, args, &sizes)?;
     }
     if args.wants(Part::S3) {
         let dir = dir.path().join("s3");

@@ -86,7 +86,8 @@ fn fill(cluster: &Cluster, bucket: &Path, names: usize) -> Result<()> {
     })
 }
 
-fn fill_dir(bucket: &Path, names: Range<usize>) -> Result<()> {
+/// Creates a directory of empty files.
+pub(crate) fn fill_dir(bucket: &Path, names: Range<usize>) -> Result<()> {
     let dir = bucket.join(names.start.to_string());
     fs::create_dir(&dir).map_err(io_error("create", &dir))?;
     for n in names {

@@ -153,7 +153,8 @@ fn touch_memory(file: &Path) -> Result<()> {
     Ok(())
 }
 
-fn evict_pages(path: &Path) -> Result<()> {
+/// Evicts the pages of all files below `path`.
+pub(crate) fn evict_pages(path: &Path) -> Result<()> {
     if path.is_dir() {
         let entries = fs::read_dir(path).map_err(io_error("list", path))?;
         for entry in entries {

@@ -268,6 +268,17 @@ impl Daemons {
         self.write_site();
     }
 
+    /// Restores the default of a site property, for processes that start later.
+    pub fn unset(&mut self, key: &str) {
+        self.site.remove(key);
+        self.write_site();
+    }
+
+    /// The numbers of all configured datanodes.
+    pub fn datanode_numbers(&self) -> std::ops::RangeInclusive<usize> {
+        1..=self.datanodes.len()
+    }
+
     /// The value of a property of one datanode.
     pub fn datanode_property(&self, datanode: usize, key: &str) -> &str {
         let mut own = self.datanodes[datanode - 1].iter();

@@ -6,6 +6,7 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+pub mod ageing;
 pub mod blocks;
 pub mod cluster;
 pub mod content;

@@ -15,23 +15,29 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 impl Daemons {
     /// Starts SCM, the datanodes and a service of `count` OMs. There is no mount.
     pub fn with_oms(options: DaemonOptions, count: usize) -> Self {
-        let datanodes = options.datanodes;
         let mut cluster = Self::new(options);
-        cluster.configure_oms(1..=count);
-        cluster.succeed(&["scm", "--init"]);
-        cluster.start_one(Daemon::Scm);
-        (1..=datanodes).for_each(|n| cluster.spawn(Daemon::Datanode(n)));
+        cluster.start_with_oms(count);
+        cluster
+    }
+
+    /// Like [`with_oms`](Self::with_oms), for a cluster from [`new`](Self::new).
+    pub fn start_with_oms(&mut self, count: usize) {
+        self.configure_oms(1..=count);
+        self.succeed(&["scm", "--init"]);
+        self.start_one(Daemon::Scm);
+        self.datanode_numbers()
+            .for_each(|n| self.spawn(Daemon::Datanode(n)));
         for n in 1..=count {
-            let output = cluster
+            let output = self
                 .om_command(n, &["--init"])
                 .output()
                 .expect("the binary starts");
             assert!(output.status.success(), "{output:?}");
-            cluster.spawn(Daemon::OmNode(n));
+            self.spawn(Daemon::OmNode(n));
         }
-        (1..=datanodes).for_each(|n| wait_for(TIMEOUT, || cluster.ready(Daemon::Datanode(n))));
-        cluster.wait_for_voters(count);
-        cluster
+        self.datanode_numbers()
+            .for_each(|n| wait_for(TIMEOUT, || self.ready(Daemon::Datanode(n))));
+        self.wait_for_voters(count);
     }
 
     /// Adds OMs to the site file. The service then consists of all OMs up to the last of `new`.

@@ -85,6 +85,41 @@ fn s3_is_measured_without_any_other_store() {
 }
 
 #[test]
+fn aged_data_is_measured_beside_another_binary() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut bench = Command::new(binary().with_file_name("ozone-bench"));
+    bench
+        .arg("--dir")
+        .arg(dir.path())
+        .arg("--older")
+        .arg(binary());
+    let output = bench
+        .args("--only aged --quick --aged-mib 1 --names 20".split(' '))
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{output:?}");
+    let text = String::from_utf8_lossy(&output.stdout);
+    for (row, columns) in [
+        ("cold read, aged: datanode requests", 3),
+        ("find in snapshots: peak MiB of the mount", 3),
+        ("overwrites per second, during compaction", 1),
+    ] {
+        let figures = text
+            .lines()
+            .find_map(|line| line.strip_prefix(row))
+            .unwrap_or_default();
+        let figures: Vec<f64> = figures
+            .split_whitespace()
+            .map(|it| it.parse().unwrap())
+            .collect();
+        assert!(
+            figures.len() == columns && figures[0] > 0.0,
+            "{row}: {text}"
+        );
+    }
+}
+
+#[test]
 fn raft_oms_and_snapshots_are_measured() {
     let dir = tempfile::tempdir().unwrap();
     let output = Command::new(binary().with_file_name("ozone-bench"))

@@ -14,6 +14,7 @@ mod earlier_data;
 mod fsck;
 mod full_cluster;
 mod full_disk;
+mod garbage;
 mod identities;
 mod layouts;
 mod maintenance;

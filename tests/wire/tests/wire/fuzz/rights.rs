@@ -118,6 +118,8 @@ impl Rights {
             | Body::ReclaimSnapshot(_)
             | Body::Checksum(_)
             | Body::Fsck(_)
+            | Body::Compact(_)
+            | Body::GetGarbage(_)
             | Body::DeleteLeakedBlocks(_)
             | Body::ListOpenFiles(_)
             | Body::RefetchSecretKey(_)

@@ -1,0 +1,152 @@
+//! Two mounts change files while garbage is collected and servers fail. No operation may fail.
+
+mod faults;
+mod files;
+
+use std::path::PathBuf;
+use std::process::{Command, Output};
+use std::sync::mpsc;
+use std::thread;
+
+use ozone_tests::Daemons;
+use ozone_tests::cluster::binary;
+use ozone_tests::content::{number, rng, rounds};
+use ozone_tests::fsck::FsckOutcome;
+use ozone_tests::power::PowerDisk;
+use ozone_tests::wait::wait_for;
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+
+use self::faults::Fault;
+use self::files::Files;
+use super::TIMEOUT;
+
+/// Rounds between kills of a mount, whose session then takes over a minute to end.
+const ROUNDS_PER_MOUNT_KILL: usize = 7;
+
+/// Runs commands with a site file, while another thread owns the cluster.
+#[derive(Clone)]
+struct Admin(PathBuf);
+
+impl Admin {
+    fn run(&self, line: &str) -> Output {
+        Command::new(binary())
+            .arg("--conf")
+            .arg(&self.0)
+            .args(line.split(' '))
+            .output()
+            .unwrap()
+    }
+
+    /// Repeats a command through an outage. The error `done` shows that an earlier attempt has taken effect.
+    fn repeat(&self, line: &str, done: &str) {
+        println!("{line}");
+        wait_for(TIMEOUT, || {
+            let output = self.run(line);
+            let error = String::from_utf8_lossy(&output.stderr).into_owned();
+            (output.status.success() || error.contains(done))
+                .then_some(())
+                .ok_or(error)
+        });
+    }
+}
+
+/// Injects the fault and then runs fsck, both during changes and a requested compaction.
+fn run_round(
+    cluster: &mut Daemons,
+    disk: &PowerDisk,
+    files: &mut Files,
+    fault: Fault,
+    datanode: usize,
+) {
+    let (admin, steps) = (Admin(cluster.site_file()), number("MODEL_STEPS", 8));
+    files.provoke_collection();
+    thread::scope(|scope| {
+        let (allow, allowed) = mpsc::channel();
+        let (finish, finished) = mpsc::channel();
+        scope.spawn(move || {
+            for () in allowed {
+                (0..steps).for_each(|_| files.step());
+                let _ = finish.send(());
+            }
+        });
+        // The fault may make the command fail.
+        scope.spawn(|| admin.run("admin compact /vol"));
+        allow.send(()).unwrap();
+        allow.send(()).unwrap();
+        fault.inject(cluster, disk, datanode, || finished.recv().unwrap());
+        allow.send(()).unwrap();
+        FsckOutcome::of(&cluster.site_file()).assert_clean();
+    });
+}
+
+#[test]
+fn files_and_snapshots_equal_a_model_through_compaction_kills_and_power_cuts() {
+    let (disk, mut rng) = (PowerDisk::new(), rng());
+    let mut cluster = faults::start(&disk);
+    let empty = cluster.stored_bytes();
+    let mut mounts = [(); 2].map(|()| cluster.mount_again());
+    let volumes = mounts.each_ref().map(|mount| mount.path().join("vol"));
+    let mut files = Files::new(
+        Admin(cluster.site_file()),
+        volumes,
+        StdRng::from_rng(&mut rng),
+    );
+    let verify = |files: &mut Files, cluster: &Daemons| {
+        files.verify(&cluster.mount_again().path().join("vol"))
+    };
+    for round in rounds(4) {
+        let fault = Fault::ALL[round % Fault::ALL.len()];
+        println!(
+            "round {round}: {fault:?}, rewritten and trimmed {:?}",
+            cluster.garbage_totals(["rewritten", "trimmed"])
+        );
+        run_round(
+            &mut cluster,
+            &disk,
+            &mut files,
+            fault,
+            rng.random_range(1..=3),
+        );
+        if (round + 1) % ROUNDS_PER_MOUNT_KILL == 0 {
+            mounts[0].kill9();
+            files.close_all();
+            mounts[0] = cluster.mount_again();
+            files.mounts[0] = mounts[0].path().join("vol");
+        }
+        verify(&mut files, &cluster);
+    }
+
+    // The datanodes must have punched, copied and deleted before the last comparison.
+    let counters = ["trimmed", "copied", "deleted"].map(|it| format!("datanode_{it}_bytes_total"));
+    let before = counters.each_ref().map(|it| cluster.datanode_metric(it));
+    files.provoke_collection();
+    for (counter, before) in counters.iter().zip(before) {
+        wait_for(TIMEOUT, || {
+            (cluster.datanode_metric(counter) > before)
+                .then_some(())
+                .ok_or(format!("{counter} stays at {before}"))
+        });
+    }
+    // These mounts have cached extent maps from before the rewrites.
+    for volume in files.mounts.clone() {
+        files.verify(&volume);
+    }
+
+    files.remove_files();
+    wait_for(TIMEOUT, || {
+        match cluster.garbage_totals(["collectable", "freed"]) {
+            [0, 0] => Ok(()),
+            left => Err(format!("collectable and freed: {left:?}")),
+        }
+    });
+    verify(&mut files, &cluster);
+    cluster.assert_fsck_passes("/");
+    files.delete_snapshots();
+    cluster.await_stored_at_most(empty);
+    assert_eq!(
+        cluster.garbage_totals(["stored", "garbage", "collectable", "pinned"]),
+        [0; 4]
+    );
+    cluster.assert_equal_oms();
+}
