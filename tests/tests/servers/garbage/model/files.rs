@@ -7,12 +7,13 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use nix::fcntl::{PosixFadviseAdvice, copy_file_range, posix_fadvise};
+use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 use ozone_tests::ageing::{PAGE, overwrite, punch};
 use ozone_tests::content::bytes;
 use rand::Rng;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, IteratorRandom};
+use rustix::fs::copy_file_range;
 
 use super::Admin;
 use crate::garbage::MIB;
@@ -161,7 +162,7 @@ impl Files {
         let what = format!("copy {} bytes at {from} of {source} to {at}", data.len());
         self.change(name, &what, |file, content, volume| {
             let source = File::open(volume.join(source)).unwrap();
-            let (mut from, mut to, mut left) = (from as i64, at as i64, data.len());
+            let (mut from, mut to, mut left) = (from as u64, at as u64, data.len());
             while left > 0 {
                 let copied =
                     copy_file_range(&source, Some(&mut from), file, Some(&mut to), left).unwrap();
