@@ -49,10 +49,10 @@ pub async fn write_block_with_window(
     block.prepare().await;
     while !data.is_empty() {
         builder.push(
-            block.length(),
+            0,
             data.split_to(data.len().min(datanodes.config.chunk_size)),
         );
-        block.send(builder.build(block.length(), window));
+        block.send(builder.build(0, window));
         tokio::task::yield_now().await;
     }
     let mut last = None;
