@@ -184,6 +184,7 @@ pub const KEYS: &[KeySpec] = &[
     KeySpec::new("ozone.om.compaction.rate", "64MB", Kind::Size, "Bytes that compaction copies in a second, unless space is short.").above_zero(),
     KeySpec::new("ozone.directory.deleting.service.interval", "1m", Kind::Duration, "How often deleted directories are purged.").unused(),
     KeySpec::new("ozone.snapshot.deleting.service.interval", "30s", Kind::Duration, "How often deleted snapshots are reclaimed.").above_zero(),
+    KeySpec::new("ozone.om.snapshot.defrag.interval", "60s", Kind::Duration, "How often an OM reduces the checkpoints of snapshots to the rows of their buckets; 0 never does."),
 
     // The SCM.
     KeySpec::new("ozone.scm.names", "", Kind::List, "Hosts of the SCMs, for clusters without a service id."),

@@ -49,6 +49,10 @@ pub struct FileInfo {
     pub modified: SystemTime,
     /// Device id. Paths on the same device share its bandwidth and its cache flushes.
     pub device: u64,
+    /// Inode number, which the hard links of a file share.
+    pub inode: u64,
+    /// Number of hard links.
+    pub links: u64,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -114,6 +114,8 @@ fn info(meta: &fs::Metadata) -> FileInfo {
         is_dir: meta.is_dir(),
         modified: meta.modified().unwrap_or(SystemTime::UNIX_EPOCH),
         device: meta.dev(),
+        inode: meta.ino(),
+        links: meta.nlink(),
     }
 }
 
