@@ -132,7 +132,8 @@ struct Rounds {
 
 impl Rounds {
     fn tick(&mut self) {
-        // A file that has moved to the last level unchanged loses its tombstones only after the release of a snapshot.
+        // A file that has moved to the last level unchanged loses its tombstones only after a later write to any table,
+        // and the release of a snapshot.
         drop(self.rocks.snapshot());
         let sequence = self.rocks.latest_sequence_number();
         self.since_write = self.since_write.saturating_add(1);
@@ -230,6 +231,8 @@ mod tests {
         let db = open(dir);
         write(&db, "names", 0..20_100, Some(1));
         write(&db, "names", 0..20_000, None);
+        // Like the position of a state machine.
+        write(&db, "other", 0..1, Some(1));
         db
     }
 
@@ -250,7 +253,7 @@ mod tests {
         let db = used_queue(&dir);
         wait_until(|| {
             let files = db.rocks.live_files().unwrap();
-            files.iter().map(|file| file.num_entries).sum::<u64>() == 100
+            files.iter().map(|file| file.num_entries).sum::<u64>() == 101
         });
         assert_eq!(skipped_by_a_listing(&db), 0);
     }
