@@ -1,9 +1,6 @@
 //! Where the space goes: for the cluster and its disks, for a path, or for a user (docs/operations/monitoring.md).
 
-use std::collections::BTreeMap;
-
 use ozone_model::Redundancy;
-use ozone_proto::hdds::ContainerInfoProto;
 use ozone_proto::namespace::Usage;
 
 use super::replies::accounting::{
@@ -60,36 +57,39 @@ async fn of_path(call: &Call, path: String) -> Result<PartSpace> {
     found.await?.ok_or(missing)
 }
 
-/// Splits the block data into the shares of `sums`, with their copies. Shared blocks are referred to more than once, so
-/// a share takes only the bytes that the earlier ones leave of a container.
-fn shares(known: &BTreeMap<u64, ContainerInfoProto>, sums: [Vec<(u64, Usage)>; 3]) -> [u64; 3] {
-    let mut left: BTreeMap<u64, u64> = known
-        .iter()
-        .map(|(id, info)| (*id, info.used_bytes))
-        .collect();
-    sums.map(|sums| {
-        let share = |(id, sum): (u64, Usage)| {
-            let left = left.get_mut(&id)?;
-            let bytes = sum.size.unsigned_abs().min(*left);
-            *left -= bytes;
-            Some(Redundancy::of_container(known.get(&id)?).stored_bytes(bytes))
+/// Splits the block data into garbage and the shares of snapshots and of files, with their copies. Shared blocks are
+/// referred to more than once, so a share takes only the bytes that the earlier ones leave of a container.
+async fn shares(call: &Call) -> Result<[u64; 3]> {
+    let (mut shares, mut after) = ([0; 3], 0);
+    loop {
+        let page = containers::page_after(call, after).await?;
+        let Some(last) = page.keys().next_back() else {
+            return Ok(shares);
         };
-        sums.into_iter().filter_map(share).sum()
-    })
+        after = *last;
+        let added = call.read(move |view| {
+            for (container, info) in page {
+                let mut left = info.used_bytes;
+                let totals = [
+                    Total::Garbage { container },
+                    Total::Pinned { container },
+                    Total::Referenced { container },
+                ];
+                for (share, total) in shares.iter_mut().zip(totals) {
+                    let bytes = view.total(total)?.size.unsigned_abs().min(left);
+                    left -= bytes;
+                    *share += Redundancy::of_container(&info).stored_bytes(bytes);
+                }
+            }
+            Ok(shares)
+        });
+        shares = added.await?;
+    }
 }
 
 async fn of_cluster(call: &Call) -> Result<ClusterSpace> {
-    let read = call.read(|view| {
-        let sums = [
-            view.totals(|container| Total::Garbage { container })?,
-            view.totals(|container| Total::Pinned { container })?,
-            view.totals(|container| Total::Referenced { container })?,
-        ];
-        Ok((view.usage(&Node::Root)?, sums))
-    });
-    let (usage, sums) = read.await?;
-    let ([garbage, snapshots, files], seen) =
-        (shares(&containers::all(call).await?, sums), call.seen());
+    let usage = call.read(|view| view.usage(&Node::Root)).await?;
+    let ([garbage, snapshots, files], seen) = (shares(call).await?, call.seen());
     cluster::status(&seen)?;
     let Storage {
         capacity,

@@ -39,20 +39,16 @@ async fn page(call: &Call, start: i64, count: u32) -> Result<Vec<ContainerInfoPr
     .containers)
 }
 
-/// Returns all containers of SCM by id.
-pub(super) async fn all(call: &Call) -> Result<BTreeMap<u64, ContainerInfoProto>> {
-    let (mut all, mut start) = (BTreeMap::new(), 0);
-    loop {
-        let page = page(call, start, SCM_PAGE).await?;
-        let Some(last) = page.last() else {
-            return Ok(all);
-        };
-        start = last.container_id + 1;
-        all.extend(
-            page.into_iter()
-                .map(|info| (info.container_id.unsigned_abs(), info)),
-        );
-    }
+/// Returns the next containers of SCM by id; none at the end.
+pub(super) async fn page_after(
+    call: &Call,
+    after: u64,
+) -> Result<BTreeMap<u64, ContainerInfoProto>> {
+    let start = i64::try_from(after).unwrap_or(i64::MAX).saturating_add(1);
+    let page = page(call, start, SCM_PAGE).await?.into_iter();
+    Ok(page
+        .map(|info| (info.container_id.unsigned_abs(), info))
+        .collect())
 }
 
 /// Returns the number of references of files to each container.
@@ -199,79 +195,79 @@ pub(super) async fn unhealthy(call: Call) -> Result<UnhealthyContainers> {
 /// `missingIn=SCM`, the default: containers that files refer to, and SCM does not have. `missingIn=OM`: closed containers
 /// with blocks that nothing refers to, such as those that wait for deletion.
 pub(super) async fn mismatch(call: Call) -> Result<Mismatches> {
-    // The copy is read first: SCM has a container before any file refers to it.
-    let referenced = call.read(|view| {
-        let mut keys: BTreeMap<_, _> = view
-            .totals(|container| Total::Retained { container })?
-            .into_iter()
-            .map(|(id, _)| (id, 0))
-            .collect();
-        keys.extend(
-            view.totals(|container| Total::Referenced { container })?
-                .into_iter()
-                .map(|(id, sum)| (id, sum.names)),
-        );
-        Ok(keys)
-    });
-    let (referenced, known) = (referenced.await?, all(&call).await?);
-    let exists = |id: &u64| {
-        known.get(id).is_some_and(|info| {
-            !matches!(
-                info.state(),
-                LifeCycleState::Deleting | LifeCycleState::Deleted
-            )
-        })
-    };
-    let (found, place): (Vec<_>, _) = match call.text("missingIn") {
-        "" | "SCM" => (
-            referenced
-                .into_iter()
-                .filter(|(id, _)| !exists(id))
-                .collect(),
-            "OM",
-        ),
-        "OM" => {
-            let holding = known.iter().filter(|(_, info)| {
-                info.state() == LifeCycleState::Closed && info.number_of_keys > 0
-            });
-            (
-                holding
-                    .filter(|(id, _)| !referenced.contains_key(id))
-                    .map(|(id, _)| (*id, 0))
-                    .collect(),
-                "SCM",
-            )
-        }
+    let is_missing_in_scm = match call.text("missingIn") {
+        "" | "SCM" => true,
+        "OM" => false,
         other => {
             return Err(ApiError::invalid(format!(
                 "missingIn is {other:?}: expected SCM or OM"
             )));
         }
     };
-    let after = call.parsed("prevKey", 0)?;
-    let page: Vec<_> = found
-        .into_iter()
-        .filter(|(id, _)| *id > after)
-        .take(call.limit()?)
-        .collect();
-    let describe = |(id, keys): &(u64, i64)| {
-        let pipelines: Vec<_> = known
-            .get(id)
-            .and_then(|info| info.pipeline_id.as_ref())
-            .map(|id| id.text())
+    let (mut after, limit, mut found) = (
+        call.parsed("prevKey", 0)?,
+        call.limit()?,
+        Vec::<Mismatch>::new(),
+    );
+    while found.len() < limit && after < u64::MAX {
+        // The copy is read first: SCM has a container before any file refers to it.
+        let referenced = referenced_after(&call, after).await?;
+        let known = page_after(&call, after).await?;
+        // Both pages are complete up to this id.
+        let ends = [
+            referenced.keys().nth(SCM_PAGE as usize - 1),
+            known.keys().next_back(),
+        ];
+        after = ends
             .into_iter()
-            .collect();
-        Mismatch {
+            .flatten()
+            .copied()
+            .min()
+            .unwrap_or(u64::MAX);
+        let describe = |id: &u64| Mismatch {
             container_id: *id,
-            number_of_keys: *keys,
-            pipelines,
-            exists_at: place,
+            number_of_keys: referenced.get(id).copied().unwrap_or(0),
+            pipelines: Vec::from_iter(
+                known
+                    .get(id)
+                    .and_then(|info| Some(info.pipeline_id.as_ref()?.text())),
+            ),
+            exists_at: if is_missing_in_scm { "OM" } else { "SCM" },
+        };
+        if is_missing_in_scm {
+            let gone = [LifeCycleState::Deleting, LifeCycleState::Deleted];
+            let ids = referenced.range(..=after).map(|(id, _)| id);
+            let missing =
+                ids.filter(|id| known.get(*id).is_none_or(|it| gone.contains(&it.state())));
+            found.extend(missing.map(describe));
+        } else {
+            let unused = known.range(..=after).filter(|(id, info)| {
+                info.state() == LifeCycleState::Closed
+                    && info.number_of_keys > 0
+                    && !referenced.contains_key(*id)
+            });
+            found.extend(unused.map(|(id, _)| describe(id)));
         }
-    };
+    }
+    found.truncate(limit);
     Ok(Mismatches {
-        last_key: page.last().map(|(id, _)| *id),
-        container_discrepancy_info: page.iter().map(describe).collect(),
+        last_key: found.last().map(|it| it.container_id),
+        container_discrepancy_info: found,
     })
+}
+
+/// Returns the next containers that files or snapshots refer to, with the number of references of files. Only the
+/// first [`SCM_PAGE`] are sure to have no omission between them.
+async fn referenced_after(call: &Call, after: u64) -> Result<BTreeMap<u64, i64>> {
+    call.read(move |view| {
+        let (container, limit) = (after, SCM_PAGE as usize);
+        let retained = view.totals_after(Total::Retained { container }, limit)?;
+        let live = view.totals_after(Total::Referenced { container }, limit)?;
+        let mut keys: BTreeMap<_, _> = retained.into_iter().map(|(id, _)| (id, 0)).collect();
+        keys.extend(live.into_iter().map(|(id, sum)| (id, sum.names)));
+        Ok(keys)
+    })
+    .await
 }
 
 /// A page has the files of `limit` references, so a file with several blocks may be on several pages.

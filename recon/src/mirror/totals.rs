@@ -244,6 +244,15 @@ impl View<'_> {
         Ok(all)
     }
 
+    /// Like [`totals`](Self::totals), for up to `limit` sums that follow `after` and have its kind.
+    pub(crate) fn totals_after(&self, after: Total<'_>, limit: usize) -> Result<Vec<(u64, Usage)>> {
+        let after = after.key();
+        let page = self.page(&after[..2], &ozone_kv::key_after(&after), limit)?;
+        let numbered =
+            |(key, usage): (Vec<u8>, Usage)| Some((u64::from_be_bytes(*key.last_chunk()?), usage));
+        Ok(page.into_iter().filter_map(numbered).collect())
+    }
+
     /// Returns the number of files of a bucket in each size bin.
     pub(crate) fn sizes(&self, bucket: &BucketRow) -> Result<[i64; BINS]> {
         let (is_flat, rows, mut bins) = (
