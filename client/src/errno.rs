@@ -123,6 +123,7 @@ pub fn of_result(result: NodeResult) -> i32 {
         | R::ContainerIdMismatch
         | R::PipelineNotLeader
         | R::PipelineNotFound
+        | R::RangeTrimmed
         | R::LogNotReplayed => libc::EIO,
     }
 }
