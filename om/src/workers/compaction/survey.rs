@@ -71,11 +71,12 @@ struct Finding {
 }
 
 /// Surveys the first of `blocks`, as many as its limits allow. Each comes with its length, if a datanode has told it.
-/// `rows` must be a consistent view.
+/// `rows` must be a consistent view. With `is_thorough`, even a little garbage is worth a rewrite.
 pub fn survey(
     rows: &impl Rows,
     checkpoints: &Checkpoints,
     blocks: &[(BlockId, Option<u64>)],
+    is_thorough: bool,
 ) -> Result<Vec<Verdict>> {
     let since = block_usage::totals(rows)?.since;
     let (mut findings, mut live, mut references) = (Findings::new(), Referrers::new(), 0);
@@ -135,7 +136,7 @@ pub fn survey(
     }
     Ok(findings
         .into_iter()
-        .map(|(block, finding)| finding.decide(block))
+        .map(|(block, finding)| finding.decide(block, is_thorough))
         .collect())
 }
 
@@ -308,7 +309,7 @@ impl Finding {
         dead
     }
 
-    fn decide(self, block: BlockId) -> Verdict {
+    fn decide(self, block: BlockId, is_thorough: bool) -> Verdict {
         let has_snapshots = !self.snapshots.is_empty();
         let is_movable = !self.is_in_doubt && !has_snapshots && self.pieces.len() <= MAX_PIECES;
         let is_retry = self.row.urgency() == Urgency::Retry;
@@ -323,11 +324,7 @@ impl Finding {
         } else {
             self.needed.bytes()
         };
-        let fraction = if self.row.urgency() == Urgency::Requested {
-            STEP
-        } else {
-            SPARSE
-        };
+        let fraction = if is_thorough { STEP } else { SPARSE };
         let is_rewritten = is_movable
             && self.live > 0
             && stored.saturating_sub(needed) >= (stored / fraction).max(MIN_GAIN);

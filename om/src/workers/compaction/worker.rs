@@ -107,7 +107,7 @@ impl Compactor {
         }
         // Files come first, because their rewrite empties blocks.
         let mut has_worked = self.serve_files(Urgency::Requested).await?
-            || self.serve_blocks(Urgency::Requested).await?;
+            || self.serve_blocks(Urgency::Requested, true).await?;
         if !self.settings.enabled {
             return Ok(has_worked);
         }
@@ -115,9 +115,12 @@ impl Compactor {
             if !self.is_space_short() {
                 has_worked |= self.serve_files(urgency).await?;
             }
-            has_worked |= self.serve_blocks(urgency).await?;
+            has_worked |= self.serve_blocks(urgency, false).await?;
         }
-        has_worked |= self.serve_blocks(Urgency::Later).await? || self.backfill().await?;
+        let is_last_resort =
+            !has_worked && self.is_space_short() && self.is_garbage_above_free_space().await?;
+        has_worked |=
+            self.serve_blocks(Urgency::Later, is_last_resort).await? || self.backfill().await?;
         Ok(has_worked)
     }
 
@@ -126,6 +129,15 @@ impl Compactor {
             .leader
             .space_pressure
             .is_high(self.runner.leader.now())
+    }
+
+    async fn is_garbage_above_free_space(&self) -> Result<bool> {
+        let leader = &self.runner.leader;
+        let totals = leader.read_cached(|rows| block_usage::totals(rows)).await?;
+        let waiting = leader
+            .default_replication
+            .stored_bytes(totals.garbage.saturating_sub(totals.collectable));
+        Ok(leader.blocks.stat_fs().await?.available < waiting)
     }
 
     /// Returns the wait of a queue in ms, and the number of its entries to consider.
@@ -200,9 +212,15 @@ impl Compactor {
         Ok(true)
     }
 
-    async fn serve_blocks(&self, urgency: Urgency) -> Result<bool> {
+    /// With `is_thorough`, blocks with little garbage do not wait long, and are rewritten too.
+    async fn serve_blocks(&self, urgency: Urgency, is_thorough: bool) -> Result<bool> {
         let leader = &self.runner.leader;
-        let (now_ms, terms) = (leader.clock.wall_ms(), self.terms(urgency));
+        let now_ms = leader.clock.wall_ms();
+        let terms = self.terms(if is_thorough {
+            urgency.max(Urgency::Soon)
+        } else {
+            urgency
+        });
         let budget = if self.is_space_short() {
             SHORT_BATCH_BYTES
         } else {
@@ -229,7 +247,7 @@ impl Compactor {
         let found = leader.read(move |store| {
             let rows = store.view();
             Ok((
-                survey::survey(&rows, &state.checkpoints, &blocks)?,
+                survey::survey(&rows, &state.checkpoints, &blocks, is_thorough)?,
                 log_index(&rows)?,
             ))
         });

@@ -216,7 +216,9 @@ impl Rig {
                 .iter()
                 .map(|key| (key.block, length(key.block.local.0).or(Some(0))))
                 .collect();
-            for verdict in survey::survey(&*store, &self.om.state.checkpoints, &queued).unwrap() {
+            for verdict in
+                survey::survey(&*store, &self.om.state.checkpoints, &queued, false).unwrap()
+            {
                 assert!(!verdict.survey.failed);
                 settle.blocks.push(verdict.survey);
                 pieces.extend(verdict.pieces);
