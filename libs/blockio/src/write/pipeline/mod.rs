@@ -131,11 +131,6 @@ impl PipelineWriter {
         &self.location
     }
 
-    /// Returns the number of bytes sent to the block.
-    pub(super) fn length(&self) -> u64 {
-        self.length
-    }
-
     /// Returns the block offset of the next chunk, or `None` if the block is sealed.
     pub(super) fn next_offset(&self) -> Option<u64> {
         (!self.full).then_some(self.length)
