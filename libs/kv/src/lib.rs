@@ -31,7 +31,7 @@ pub use batch::{Batch, Op, WriteTarget};
 pub use blocking::{BlockingError, blocking};
 pub use codec::{CodecError, EncodeKey, Encoded, KeyCodec, Projection, Raw, ValueCodec};
 pub use corruption::CorruptionAlarm;
-pub use db::{Db, Snapshot, Verifier};
+pub use db::{Db, ExtractError, Extraction, Selection, Snapshot, Verifier};
 pub use error::KvError;
 pub use keys::Keys;
 pub use machine::Machine;

@@ -10,6 +10,8 @@ use crate::{CorruptionAlarm, Machine};
 const ARENA_BLOCK: usize = 64 << 10;
 /// Write-ahead log size at which memtables are flushed.
 const MAX_WAL: u64 = 128 << 20;
+/// Each checkpoint copies the MANIFEST, so RocksDB rewrites it once it has 32 KiB and has doubled.
+const MANIFEST_OPTIONS: &str = "max_manifest_file_size=32768;max_manifest_space_amp_pct=100";
 /// Size of an index or filter partition in bytes.
 const METADATA_BLOCK: usize = 4 << 10;
 /// Bits per key of a bloom filter: one false positive in a hundred.
@@ -152,7 +154,9 @@ impl DbOptions {
     }
 
     pub(crate) fn database(&self, create: bool) -> Options {
-        let mut options = Options::default();
+        let parsed = Options::default().get_options_from_string(MANIFEST_OPTIONS);
+        debug_assert!(parsed.is_ok());
+        let mut options = parsed.unwrap_or_default();
         options.create_if_missing(create);
         options.create_missing_column_families(create);
         options.set_atomic_flush(!self.wal);

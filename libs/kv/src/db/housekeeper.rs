@@ -160,6 +160,7 @@ impl Rounds {
             self.since_flush = 0;
             self.skipped.store(0, Ordering::Relaxed);
         }
+        super::small_files::merge(&self.rocks, free);
     }
 
     fn is_flush_due(&self, tables: &[Estimates], free: u64) -> bool {
@@ -275,6 +276,29 @@ mod tests {
             stored() < 1_300_000
         });
         assert_eq!(db.scan("blobs", b"", b"", 200).unwrap().len(), 20);
+    }
+
+    #[test]
+    fn frequent_flushes_leave_few_files_and_a_short_manifest() {
+        let dir = tempfile::tempdir().unwrap();
+        let db = open(&dir);
+        for n in 0..150 {
+            for table in ["names", "blobs"] {
+                write(&db, table, n..n + 1, Some(1));
+            }
+            db.flush().unwrap();
+        }
+        wait_until(|| {
+            write(&db, "other", 0..1, Some(1));
+            db.rocks.live_files().unwrap().len() < 30
+        });
+        wait_until(|| {
+            write(&db, "other", 0..1, Some(1));
+            db.flush().unwrap();
+            let mut files = RealDisk.list(dir.path()).unwrap().into_iter();
+            files.all(|it| !it.name.starts_with("MANIFEST") || it.info.len < 40_000)
+        });
+        assert_eq!(db.scan("names", b"", b"", 1000).unwrap().len(), 150);
     }
 
     #[test]

@@ -1,6 +1,8 @@
 //! A database: open, read, write, flush, checkpoint.
 
+mod extract;
 mod housekeeper;
+mod small_files;
 mod verify;
 
 use std::collections::BTreeSet;
@@ -16,6 +18,7 @@ use rocksdb::{
     WriteBatch, WriteBufferManager, WriteOptions,
 };
 
+pub use self::extract::{ExtractError, Extraction, Selection};
 use self::housekeeper::{Housekeeper, count_tombstones};
 pub use self::verify::Verifier;
 use crate::batch::{Batch, Op};
