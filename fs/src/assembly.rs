@@ -15,6 +15,7 @@ use crate::cache::inode::table::InodeTable;
 use crate::cache::inode::{ROOT, ROOT_DIR};
 use crate::cache::leases::Leases;
 use crate::cache::listing::positions::Positions;
+use crate::cache::snapshot_inodes::SnapshotInodes;
 use crate::coherence::recalls::Recalls;
 use crate::coherence::renewal::LeaseRenewer;
 use crate::coherence::revoke::Revoker;
@@ -66,6 +67,7 @@ pub(crate) struct Base {
     pub(crate) stop: watch::Sender<bool>,
     pub(crate) leases: Arc<Leases>,
     pub(crate) inodes: Arc<InodeTable>,
+    pub(crate) snapshot_inodes: Arc<SnapshotInodes>,
     pub(crate) handles: Arc<HandleTable>,
     pub(crate) positions: Arc<Positions>,
     pub(crate) dirty: Arc<DirtyFiles>,
@@ -122,6 +124,7 @@ impl Base {
                 root.row.unwrap_or_default(),
                 leases.clone(),
             )),
+            snapshot_inodes: Arc::default(),
             handles: Arc::default(),
             positions: Arc::default(),
             dirty: Arc::new(DirtyFiles::new(settings.dirty_limit)),
@@ -362,6 +365,7 @@ pub(crate) fn spawn_tasks(
     let evictor = Evictor::new(
         &base.settings,
         &base.inodes,
+        &base.snapshot_inodes,
         &metadata.invalidator,
         &base.clock,
     );

@@ -12,6 +12,8 @@ const SECTOR: u64 = 512;
 pub(crate) struct Attr {
     /// Inode number.
     pub(crate) ino: u64,
+    /// How often this mount has reused the inode number.
+    pub(crate) generation: u32,
     /// File type.
     pub(crate) kind: InodeKind,
     /// Permission bits with suid, sgid and sticky.
@@ -74,6 +76,7 @@ impl Attr {
     pub(crate) fn of(ino: u64, row: &InodeRow) -> Self {
         Self {
             ino,
+            generation: 0,
             kind: row.kind(),
             mode: row.mode,
             nlink: row.nlink,

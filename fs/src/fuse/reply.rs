@@ -13,7 +13,7 @@ use fuser::{
 };
 use nix::libc;
 
-use crate::cache::attr::AttrReply;
+use crate::cache::attr::{Attr, AttrReply};
 use crate::cache::handles::open::Opened;
 use crate::errno::FsError;
 use crate::fuse::convert::{file_attr, negative_attr};
@@ -26,11 +26,15 @@ use crate::vfs::statfs::{BLOCK, StatFs};
 const NAME_MAX: u32 = 255;
 
 /// The generation in file handles. Object ids are never reused and need none. Other numbers may mean another file in
-/// the next mount, whose kernel must refuse the handle.
-fn generation(node: u64) -> Generation {
+/// the next mount or after their reuse, and the kernel must then refuse the handle.
+fn generation(attr: &Attr) -> Generation {
     static MOUNT: LazyLock<u64> = LazyLock::new(|| RandomState::new().hash_one(()) >> 32);
-    let ino = crate::cache::alias::inode_of(node);
-    Generation(if is_persistent(ino) { 0 } else { *MOUNT })
+    let ino = crate::cache::alias::inode_of(attr.ino);
+    Generation(if is_persistent(ino) {
+        0
+    } else {
+        *MOUNT ^ u64::from(attr.generation)
+    })
 }
 
 /// A reply that can carry an errno.
@@ -96,7 +100,7 @@ pub(super) fn entry(reply: ReplyEntry, attrs: AttrReply) {
         &attrs.valid,
         &attrs.entry_valid,
         &file_attr(&attrs.attr),
-        generation(attrs.attr.ino),
+        generation(&attrs.attr),
     );
 }
 
@@ -138,7 +142,7 @@ pub(super) fn created(reply: ReplyCreate, (attrs, opened): (AttrReply, Opened)) 
         &attrs.valid,
         &attrs.entry_valid,
         &file_attr(&attrs.attr),
-        generation(attrs.attr.ino),
+        generation(&attrs.attr),
         FileHandle(opened.handle),
         fopen(&opened),
     );
@@ -155,7 +159,7 @@ pub(super) fn add(reply: &mut ReplyDirectoryPlus, entry: &DirEntry<'_>) -> bool 
         name,
         &entry.valid,
         &attr,
-        generation(entry.attr.ino),
+        generation(&entry.attr),
     )
 }
 

@@ -8,13 +8,15 @@ use ozone_common::metric;
 use tokio::sync::watch;
 
 use crate::cache::inode::table::InodeTable;
+use crate::cache::snapshot_inodes::SnapshotInodes;
 use crate::kernel::invalidator::Invalidator;
 use crate::settings::{Settings, TICK};
 
-/// Keeps the inode table within its limit.
+/// Keeps the inodes of the live tree and of snapshots within their common limit.
 pub(crate) struct Evictor {
     cached_inodes: usize,
     inodes: Arc<InodeTable>,
+    snapshots: Arc<SnapshotInodes>,
     invalidator: Arc<Invalidator>,
     clock: Arc<dyn Clock>,
 }
@@ -23,18 +25,20 @@ impl Evictor {
     pub(crate) fn new(
         settings: &Settings,
         inodes: &Arc<InodeTable>,
+        snapshots: &Arc<SnapshotInodes>,
         invalidator: &Arc<Invalidator>,
         clock: &Arc<dyn Clock>,
     ) -> Arc<Self> {
         Arc::new(Self {
             cached_inodes: settings.cached_inodes,
             inodes: inodes.clone(),
+            snapshots: snapshots.clone(),
             invalidator: invalidator.clone(),
             clock: clock.clone(),
         })
     }
 
-    /// While the inode table exceeds its limit, evicts down to three quarters of that. Runs until `stop`.
+    /// While the inodes exceed their limit, evicts down to three quarters of that. Runs until `stop`.
     pub(crate) async fn run(self: Arc<Self>, mut stop: watch::Receiver<bool>) {
         let (limit, mut last_pass) = (self.cached_inodes, 0);
         loop {
@@ -42,10 +46,12 @@ impl Evictor {
                 () = self.clock.sleep(TICK) => {}
                 _ = stop.changed() => return,
             }
-            let (cached, inserts) = (self.inodes.len(), self.inodes.inserts());
+            let cached = self.inodes.len() + self.snapshots.len();
+            let inserts = self.inodes.inserts() + self.snapshots.inserts();
             metrics::gauge!(metric::FS_CACHED_INODES).set(cached as f64);
             // Passes need new inodes in between, which limits their cost while processes hold the old ones.
-            if cached > limit && inserts > last_pass + limit as u64 / 16 {
+            let is_full = cached > limit && inserts > last_pass + limit as u64 / 16;
+            if is_full || (inserts > last_pass && self.snapshots.lacks_slots()) {
                 last_pass = inserts;
                 let this = self.clone();
                 // The task fails only by a panic, which is logged.
@@ -54,9 +60,12 @@ impl Evictor {
         }
     }
 
-    /// Blocks.
+    /// A walk through snapshots takes at most a quarter of `keep` from the live tree. Blocks.
     fn evict(&self, keep: usize) {
-        let referenced = self.inodes.evict_oldest(keep);
+        let share = keep.saturating_sub(self.inodes.len()).max(keep / 4);
+        let of_snapshots = share.min(self.snapshots.len());
+        let mut referenced = self.inodes.evict_oldest(keep - of_snapshots);
+        referenced.extend(self.snapshots.oldest(of_snapshots));
         if let Some(kernel) = self.invalidator.kernel() {
             kernel.prune(&referenced);
         }

@@ -83,6 +83,7 @@ impl Trees {
             live,
             snapshots: SnapshotTree::new(
                 &base.settings,
+                &base.snapshot_inodes,
                 &base.inodes,
                 &base.positions,
                 &base.sessions,

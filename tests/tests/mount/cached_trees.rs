@@ -6,6 +6,7 @@ use std::io::{Read, Write};
 use std::path::Path;
 use std::time::Duration;
 
+use nix::fcntl::{OFlag, OpenHow, ResolveFlag, openat2};
 use ozone_tests::content::{bytes, number};
 use ozone_tests::memory::{anonymous_kib, peak_kib};
 use ozone_tests::wait::wait_for;
@@ -202,4 +203,39 @@ fn a_mount_evicts_the_inodes_of_a_large_tree() {
             kib => Err(format!("the mount holds {kib} KiB")),
         }
     });
+}
+
+#[test]
+fn a_mount_evicts_the_inodes_of_snapshots_unless_they_are_open() {
+    let cluster = Cluster::start(ClusterOptions::default());
+    let bucket = cluster.bucket("vol", "bucket");
+    cluster.await_delegation(&bucket);
+    (0..500).for_each(|n| drop(File::create(bucket.join(n.to_string())).unwrap()));
+    fs::write(bucket.join("open"), "content").unwrap();
+    for n in 0..4 {
+        cluster.sh(&format!("snapshot create vol/bucket snap{n}"));
+    }
+    let second = cluster.mount_again_with("cached_inodes=200");
+    let snapshots = second.path().join("vol/bucket/.snapshot");
+    let open = File::open(snapshots.join("snap0/open")).unwrap();
+    let walk = || shell::run(&snapshots, "find", &["-type", "f", "-printf", "%i %s %p\n"]);
+    let first = walk();
+    assert_eq!(first.lines().count(), 4 * 501);
+    // RESOLVE_CACHED fails for a name that the kernel has forgotten.
+    let how = OpenHow::new()
+        .flags(OFlag::O_PATH)
+        .resolve(ResolveFlag::from_bits_retain(nix::libc::RESOLVE_CACHED));
+    let roots = [0, 1, 2, 3].map(|n| File::open(snapshots.join(format!("snap{n}"))).unwrap());
+    wait_for(TIMEOUT, || {
+        let is_cached = |root: &File, name: &str| openat2(root, name, how).is_ok();
+        roots.iter().for_each(|root| drop(root.metadata()));
+        let cached = (0..2000)
+            .filter(|n| is_cached(&roots[n / 500], &(n % 500).to_string()))
+            .count();
+        (is_cached(&roots[0], "open") && cached <= 220 || !kernel_prunes())
+            .then_some(())
+            .ok_or(format!("{cached} files are cached"))
+    });
+    assert_eq!(std::io::read_to_string(open).unwrap(), "content");
+    assert!(walk() == first, "inode numbers have changed");
 }

@@ -1,7 +1,5 @@
 //! The snapshot tree: `.snapshot` in a filesystem bucket and everything below it. It is read-only.
 
-mod inodes;
-
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,6 +16,7 @@ use crate::cache::inode::Inode;
 use crate::cache::inode::table::InodeTable;
 use crate::cache::listing::PAGE;
 use crate::cache::listing::positions::Positions;
+use crate::cache::snapshot_inodes::{Node, SnapshotInodes};
 use crate::errno::{FsError, Result};
 use crate::host::caller::Caller;
 use crate::kernel::entries::LookupReply;
@@ -26,7 +25,6 @@ use crate::session::sessions::Sessions;
 use crate::settings::Settings;
 use crate::vfs::listing::{DirEntry, Sink, emit_dots};
 use crate::vfs::resource::Resource;
-use crate::vfs::snapshot::inodes::{Node, SnapshotInodes};
 use crate::vfs::tree::Tree;
 use crate::wire::{self, DirRef, XAttr};
 
@@ -35,7 +33,7 @@ const IMMUTABLE_TTL: Duration = Duration::from_secs(3600);
 
 /// The snapshots of all filesystem buckets.
 pub(crate) struct SnapshotTree {
-    snapshots: SnapshotInodes,
+    snapshots: Arc<SnapshotInodes>,
     ttl: Duration,
     inodes: Arc<InodeTable>,
     positions: Arc<Positions>,
@@ -46,13 +44,14 @@ pub(crate) struct SnapshotTree {
 impl SnapshotTree {
     pub(crate) fn new(
         settings: &Settings,
+        snapshots: &Arc<SnapshotInodes>,
         inodes: &Arc<InodeTable>,
         positions: &Arc<Positions>,
         sessions: &Arc<Sessions>,
         callers: &Arc<Callers>,
     ) -> Self {
         Self {
-            snapshots: SnapshotInodes::default(),
+            snapshots: snapshots.clone(),
             ttl: settings.ttl,
             inodes: inodes.clone(),
             positions: positions.clone(),
@@ -92,7 +91,7 @@ impl SnapshotTree {
         };
         let attrs = match plus {
             true => {
-                let node = self.snapshots.insert(parent, entry.clone())?;
+                let node = self.snapshots.insert(parent, entry)?;
                 self.attr_reply(&node)
             }
             false => AttrReply::new(
@@ -125,7 +124,7 @@ impl Tree for SnapshotTree {
             .await?;
         match found {
             LookupResult::Inode(found) => {
-                let node = self.snapshots.insert(&parent, *found)?;
+                let node = self.snapshots.insert(&parent, &found)?;
                 Ok(LookupReply::Inode(self.attr_reply(&node)))
             }
             LookupResult::Absent { .. } if parent.is_snapshot_dir() => {
@@ -147,28 +146,32 @@ impl Tree for SnapshotTree {
     async fn read_link(&self, ino: u64) -> Result<Bytes> {
         let node = self.snapshots.get(ino)?;
         match node.row().kind() {
-            wire::InodeKind::Symlink => Ok(node.row().symlink_target.clone()),
+            wire::InodeKind::Symlink => Ok(node.row().symlink_target),
             _ => Err(Errno::EINVAL.into()),
         }
     }
 
     async fn get_xattr(&self, ino: u64, name: &[u8]) -> Result<Bytes> {
         let node = self.snapshots.get(ino)?;
-        let found = node.row().xattrs.iter().find(|xattr| xattr.name == name);
+        let found = node
+            .row()
+            .xattrs
+            .into_iter()
+            .find(|xattr| xattr.name == name);
         found
-            .map(|xattr| xattr.value.clone())
+            .map(|xattr| xattr.value)
             .ok_or_else(|| Errno::ENODATA.into())
     }
 
     async fn xattrs(&self, ino: u64) -> Result<Vec<XAttr>> {
-        Ok(self.snapshots.get(ino)?.row().xattrs.clone())
+        Ok(self.snapshots.get(ino)?.row().xattrs)
     }
 
     fn resource(&self, ino: u64) -> Result<Resource> {
         let node = self.snapshots.get(ino)?;
         Ok(match node.is_directory() {
             true => Resource::Directory(node.children),
-            false => Resource::File(node.found.r#ref.clone().unwrap_or_default()),
+            false => Resource::File(node.found().r#ref.unwrap_or_default()),
         })
     }
 
@@ -197,12 +200,12 @@ impl Tree for SnapshotTree {
     async fn read(&self, handle: u64, offset: u64, len: usize) -> Result<Bytes> {
         let handle = self.snapshots.handle(handle)?;
         let node = &handle.node;
-        let left = node.row().size.saturating_sub(offset);
+        let left = node.size.saturating_sub(offset);
         let len = len.min(usize::try_from(left).unwrap_or(usize::MAX));
         if len == 0 {
             return Ok(Bytes::new());
         }
-        let reader = node.reader(|| self.sessions.client().data().reader(node.found.clone()));
+        let reader = handle.reader(|| self.sessions.client().data().reader(node.found()));
         let data = reader.read(offset, len).await?;
         // The kernel would pad a short read with zeros.
         match data.len() == len {
@@ -213,7 +216,7 @@ impl Tree for SnapshotTree {
 
     async fn seek(&self, handle: u64, offset: u64, whence: i32) -> Result<u64> {
         // Holes are not reported: the whole file counts as data.
-        let size = self.snapshots.handle(handle)?.node.row().size;
+        let size = self.snapshots.handle(handle)?.node.size;
         match whence {
             _ if offset >= size => Err(Errno::ENXIO.into()),
             libc::SEEK_DATA => Ok(offset),
@@ -223,7 +226,7 @@ impl Tree for SnapshotTree {
     }
 
     async fn copy_source(&self, handle: u64) -> Result<wire::InodeRef> {
-        match self.resource(self.snapshots.handle(handle)?.node.attr().ino)? {
+        match self.resource(self.snapshots.handle(handle)?.node.ino)? {
             Resource::File(location) => Ok(location),
             _ => Err(Errno::EISDIR.into()),
         }

@@ -1,0 +1,288 @@
+//! Inodes and handles below a bucket's `.snapshot` directory.
+//!
+//! Snapshots are immutable, so this table needs no leases or write buffers and is separate from the live one. An inode
+//! number is a slot number above the object id. All `.snapshot` directories share one slot, and each snapshot that the
+//! mount accesses gets its own.
+
+mod slots;
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
+
+use bytes::Bytes;
+use dashmap::DashMap;
+use nix::errno::Errno;
+use ozone_client::FileReader;
+use ozone_client::model::PosixAcl;
+use parking_lot::Mutex;
+use prost::Message;
+
+use self::slots::{Slot, Slots};
+use crate::cache::attr::Attr;
+use crate::cache::listing::cursor::Cursor;
+use crate::cache::numbers::{OBJECT_INODES, SNAPSHOT_HANDLES, SNAPSHOT_INODES};
+use crate::errno::{FsError, Result};
+use crate::wire::{self, DirRef, InodeKind, InodeRef, InodeRow};
+
+/// Bit position of the slot in an inode number.
+const SLOT_SHIFT: u32 = SNAPSHOT_INODES.ilog2();
+/// The slot of all `.snapshot` directories.
+const SNAPSHOT_DIR_SLOT: u64 = 1;
+/// The first bit above the slot. Higher bits belong to other trees.
+const SLOT_END: u32 = OBJECT_INODES.ilog2();
+
+/// An inode in a snapshot, a snapshot's root, or a `.snapshot` directory.
+pub(crate) struct Node {
+    pub(crate) ino: u64,
+    /// Inode number of the parent directory.
+    pub(crate) parent: u64,
+    /// The OM's reply, encoded. Decoded, it is several times as large and keeps the buffer of its whole message alive.
+    encoded: Box<[u8]>,
+    /// File size in bytes.
+    pub(crate) size: u64,
+    /// The reference under which a directory's entries are stored.
+    pub(crate) children: DirRef,
+    lookups: AtomicU64,
+    /// `None` for a `.snapshot` directory.
+    slot: Option<Arc<Slot>>,
+    /// The value of [`SnapshotInodes::inserts`] at the last lookup.
+    last_used: AtomicU64,
+    reader: Mutex<Weak<FileReader>>,
+}
+
+impl Node {
+    fn new(slot: Option<Arc<Slot>>, parent: u64, found: &wire::Inode, children: DirRef) -> Self {
+        let (object, size) = found
+            .row
+            .as_ref()
+            .map_or((0, 0), |row| (row.object_id, row.size));
+        Self {
+            ino: slot.as_ref().map_or(SNAPSHOT_DIR_SLOT, |slot| slot.number) << SLOT_SHIFT | object,
+            parent,
+            encoded: found.encode_to_vec().into(),
+            size,
+            children,
+            lookups: AtomicU64::new(1),
+            slot,
+            last_used: AtomicU64::new(0),
+            reader: Mutex::default(),
+        }
+    }
+
+    /// Returns the inode as the OM has sent it.
+    pub(crate) fn found(&self) -> wire::Inode {
+        // Cannot fail: `new` has encoded it.
+        wire::Inode::decode(&*self.encoded).unwrap_or_default()
+    }
+
+    pub(crate) fn row(&self) -> InodeRow {
+        self.found().row.unwrap_or_default()
+    }
+
+    pub(crate) fn attr(&self) -> Attr {
+        Attr {
+            generation: self.slot.as_ref().map_or(0, |slot| slot.generation),
+            ..Attr::of(self.ino, &self.row())
+        }
+    }
+
+    pub(crate) fn is_directory(&self) -> bool {
+        self.row().kind() == InodeKind::Directory
+    }
+
+    /// Whether this is a `.snapshot` directory, whose entries can change.
+    pub(crate) fn is_snapshot_dir(&self) -> bool {
+        self.ino >> SLOT_SHIFT == SNAPSHOT_DIR_SLOT
+    }
+
+    /// Whether the node is the root directory of a snapshot.
+    pub(crate) fn is_root(&self) -> bool {
+        !self.is_snapshot_dir() && self.ino >> SLOT_SHIFT != self.parent >> SLOT_SHIFT
+    }
+}
+
+/// An open file or directory.
+pub(crate) struct Handle {
+    pub(crate) node: Arc<Node>,
+    /// The listing state, for a directory.
+    pub(crate) cursor: tokio::sync::Mutex<Cursor>,
+    reader: OnceLock<Arc<FileReader>>,
+}
+
+impl Handle {
+    /// Returns the reader that all handles of the file share. It is created on first use, and dropped with its buffers
+    /// at the last close.
+    pub(crate) fn reader(&self, make: impl FnOnce() -> FileReader) -> &Arc<FileReader> {
+        self.reader.get_or_init(|| {
+            let mut shared = self.node.reader.lock();
+            let reader = shared.upgrade().unwrap_or_else(|| Arc::new(make()));
+            *shared = Arc::downgrade(&reader);
+            reader
+        })
+    }
+}
+
+/// The inodes that the kernel knows, and the open handles.
+pub(crate) struct SnapshotInodes {
+    nodes: DashMap<u64, Arc<Node>>,
+    handles: DashMap<u64, Arc<Handle>>,
+    next_handle: AtomicU64,
+    inserts: AtomicU64,
+    slots: Mutex<Slots>,
+}
+
+impl Default for SnapshotInodes {
+    fn default() -> Self {
+        Self {
+            nodes: DashMap::new(),
+            handles: DashMap::new(),
+            next_handle: AtomicU64::new(0),
+            inserts: AtomicU64::new(0),
+            slots: Mutex::new(Slots::new(
+                SNAPSHOT_DIR_SLOT + 1..1 << (SLOT_END - SLOT_SHIFT),
+            )),
+        }
+    }
+}
+
+impl SnapshotInodes {
+    /// Fails with ESTALE if the inode is not cached.
+    pub(crate) fn get(&self, ino: u64) -> Result<Arc<Node>> {
+        let found = self.nodes.get(&ino).map(|node| node.value().clone());
+        found.ok_or_else(|| Errno::ESTALE.into())
+    }
+
+    /// Returns the `.snapshot` directory of the bucket root that has `row`, and counts one kernel lookup.
+    pub(crate) fn snapshot_dir(&self, bucket: &DirRef, row: InodeRow) -> Arc<Node> {
+        let children = ozone_client::namespace::snapshots_of(*bucket);
+        let location = InodeRef {
+            dir: Some(children),
+            name: Bytes::new(),
+            object_id: bucket.bucket_id,
+        };
+        let mut row = InodeRow {
+            object_id: bucket.bucket_id,
+            nlink: 2,
+            size: 0,
+            ..row
+        };
+        row.xattrs
+            .retain(|xattr| xattr.name == ozone_client::acl::ACCESS);
+        row.chmod(row.mode & 0o555);
+        let found = wire::Inode {
+            r#ref: Some(location),
+            row: Some(row),
+            ..Default::default()
+        };
+        let node = Arc::new(Node::new(None, bucket.bucket_id, &found, children));
+        // Replaces a cached node, because the bucket's attributes may have changed.
+        self.nodes
+            .entry(node.ino)
+            .and_modify(|cached| {
+                let lookups = cached.lookups.load(Ordering::Relaxed) + 1;
+                node.lookups.store(lookups, Ordering::Relaxed);
+                *cached = node.clone();
+            })
+            .or_insert(node)
+            .value()
+            .clone()
+    }
+
+    /// Returns the inode number of an entry of `parent`. Fails with EOVERFLOW if no slot is left.
+    pub(crate) fn number(&self, parent: &Node, found: &wire::Inode) -> Result<u64> {
+        let row = found.row.as_ref().ok_or(Errno::EPROTO)?;
+        Ok(self.slot(parent, found)?.number << SLOT_SHIFT | row.object_id)
+    }
+
+    fn slot(&self, parent: &Node, found: &wire::Inode) -> Result<Arc<Slot>> {
+        if found.snapshot == 0 {
+            return parent.slot.clone().ok_or_else(|| Errno::EPROTO.into());
+        }
+        self.slots.lock().of(found.snapshot).ok_or_else(|| {
+  tracing::warn!("the kernel holds inodes of too many snapshots: close their files, or write 2 to /proc/sys/vm/drop_caches");
+  Errno::EOVERFLOW.into()
+ })
+    }
+
+    /// Caches an entry of `parent`, and counts one kernel lookup.
+    pub(crate) fn insert(&self, parent: &Node, found: &wire::Inode) -> Result<Arc<Node>> {
+        found.row.as_ref().ok_or(Errno::EPROTO)?;
+        let children = ozone_client::namespace::dir_of(found).map_err(FsError::from)?;
+        let node = Node::new(Some(self.slot(parent, found)?), parent.ino, found, children);
+        let entry = self
+            .nodes
+            .entry(node.ino)
+            .and_modify(|cached| {
+                cached.lookups.fetch_add(1, Ordering::Relaxed);
+            })
+            .or_insert_with(|| Arc::new(node));
+        let now = self.inserts.fetch_add(1, Ordering::Relaxed);
+        entry.last_used.store(now, Ordering::Relaxed);
+        parent.last_used.store(now + 1, Ordering::Relaxed);
+        Ok(entry.value().clone())
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.nodes.len()
+    }
+
+    /// Returns the number of lookups that were ever counted.
+    pub(crate) fn inserts(&self) -> u64 {
+        self.inserts.load(Ordering::Relaxed)
+    }
+
+    /// Whether few slots are left for further snapshots.
+    pub(crate) fn lacks_slots(&self) -> bool {
+        !self.slots.lock().excess().is_empty()
+    }
+
+    /// Returns the inodes that the kernel should forget: all but the `keep` most recently used, and those whose slots
+    /// are needed. Scans the whole table.
+    pub(crate) fn oldest(&self, keep: usize) -> Vec<u64> {
+        let slots = self.slots.lock().excess();
+        let by_age = self.nodes.iter();
+        let mut by_age: Vec<_> = by_age
+            .map(|it| (it.last_used.load(Ordering::Relaxed), it.ino))
+            .collect();
+        by_age.sort_unstable();
+        let mut newest = by_age.split_off(by_age.len().saturating_sub(keep));
+        newest.retain(|(_, ino)| slots.contains(&(ino >> SLOT_SHIFT)));
+        by_age
+            .into_iter()
+            .chain(newest)
+            .map(|(_, ino)| ino)
+            .collect()
+    }
+
+    /// Subtracts `count` lookups (FUSE FORGET).
+    pub(crate) fn forget(&self, ino: u64, count: u64) {
+        self.nodes.remove_if(&ino, |_, node| {
+            node.lookups.fetch_sub(count, Ordering::Relaxed) <= count
+        });
+    }
+
+    /// Returns the number of the new handle.
+    pub(crate) fn open(&self, node: Arc<Node>) -> u64 {
+        let number = SNAPSHOT_HANDLES + self.next_handle.fetch_add(1, Ordering::Relaxed);
+        let cursor = tokio::sync::Mutex::default();
+        self.handles.insert(
+            number,
+            Arc::new(Handle {
+                node,
+                cursor,
+                reader: OnceLock::new(),
+            }),
+        );
+        number
+    }
+
+    /// Fails with EBADF for an unknown handle.
+    pub(crate) fn handle(&self, number: u64) -> Result<Arc<Handle>> {
+        let found = self.handles.get(&number).map(|found| found.value().clone());
+        found.ok_or_else(|| Errno::EBADF.into())
+    }
+
+    pub(crate) fn close(&self, number: u64) {
+        self.handles.remove(&number);
+    }
+}
