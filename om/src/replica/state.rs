@@ -5,14 +5,16 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ozone_kv::{BlockCache, CorruptionAlarm, DbOptions, Machine};
+use ozone_proto::ids::BucketId;
+use ozone_proto::namespace::SnapshotRow;
 use ozone_proto::om::OmRequest;
-use ozone_tables::LastSnapshotKey;
+use ozone_tables::{DeletedSnapshotKey, LastSnapshotKey};
 use parking_lot::{Mutex, MutexGuard, RwLock};
 
 use crate::error::{OmError, Result};
 use crate::state::message::call_of;
 use crate::state::retry_cache::RetryCache;
-use crate::store::checkpoints::{self, Checkpoints};
+use crate::store::checkpoints::Checkpoints;
 use crate::store::{self, Store};
 use crate::tables;
 
@@ -68,9 +70,8 @@ impl OmState {
     fn open_store(&self) -> Result<()> {
         let store = Store::open(&self.dir, self.options.clone(), self.feed_bytes)?;
         let retry_cache = RetryCache::load(&store)?;
+        self.checkpoints.recover(&store.db)?;
         complete_last_snapshot(&store, &self.checkpoints)?;
-        self.checkpoints
-            .sweep(&checkpoints::needed_checkpoints(&store)?)?;
         *self.retry_cache.lock() = retry_cache;
         *self.store.write() = Some(Arc::new(store));
         Ok(())
@@ -119,13 +120,13 @@ impl OmState {
         }
     }
 
-    /// Removes the checkpoints of reclaimed snapshots. Flushes first, so that a crash cannot restore a snapshot without
-    /// its checkpoint.
-    pub(crate) fn remove_reclaimed_checkpoints(&self, store: &Store) -> Result<()> {
-        let needed = checkpoints::needed_checkpoints(store)?;
-        if self.checkpoints.has_others(&needed)? {
+    /// Removes the checkpoint of a deleted snapshot if that is reclaimed. Flushes first, so that a crash cannot restore
+    /// the snapshot without its checkpoint.
+    pub(crate) fn remove_if_reclaimed(&self, store: &Store, row: &SnapshotRow) -> Result<()> {
+        let key = DeletedSnapshotKey::new(BucketId(row.bucket_id), row.index);
+        if !tables::SNAPSHOT_DELETED.contains(store, &key)? {
             store.flush()?;
-            self.checkpoints.sweep(&needed)?;
+            self.checkpoints.remove(row)?;
         }
         Ok(())
     }

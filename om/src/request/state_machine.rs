@@ -10,13 +10,13 @@ use bytes::Bytes;
 use ozone_common::caller::NOBODY;
 use ozone_common::checksum::crc32c;
 use ozone_kv::{Raw, Verifier};
-use ozone_proto::ids::ObjectId;
-use ozone_proto::namespace::Change;
+use ozone_proto::ids::{BucketId, ObjectId};
+use ozone_proto::namespace::{Change, SnapshotRow};
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
 use ozone_proto::om::{OmRequest, OmResponse, Status};
 use ozone_raft::{ApplyBatch, Command, StateMachine, StateMachineError, TableChecksum};
-use ozone_tables::{Counter, LastCommandKey, PositionKey};
+use ozone_tables::{Counter, DeletedSnapshotKey, LastCommandKey, PositionKey};
 use prost::Message;
 
 use crate::error::{OmError, Result, refuse};
@@ -38,21 +38,36 @@ fn apply_all(state: &OmState, commands: &[Command], position: &[u8]) -> Result<V
         "a command is applied twice or out of order"
     );
     let mut rows = store.overlay_for_commands();
-    let responses = commands
-        .iter()
-        .map(|command| apply_one(state, command, &mut rows))
-        .collect::<Result<Vec<_>>>()?;
+    let step = commands.last().and_then(snapshot_step);
+    let (mut responses, mut reclaiming) = (Vec::with_capacity(commands.len()), Vec::new());
+    for command in commands {
+        if matches!(step, Some(SnapshotStep::Reclaim)) {
+            reclaiming.extend(snapshot_to_reclaim(command, &rows)?);
+        }
+        responses.push(apply_one(state, command, &mut rows)?);
+    }
     tables::POSITION.put_owned(&mut rows, &PositionKey, Raw(position.to_vec()));
     if let Some(last) = commands.last() {
         tables::LAST_COMMAND.put(&mut rows, &LastCommandKey, &Counter(last.index));
     }
     store.write_commands(rows, commands.last().map(|last| last.index))?;
-    match commands.last().and_then(snapshot_step) {
-        Some(SnapshotStep::Create) => complete_last_snapshot(&store, &state.checkpoints)?,
-        Some(SnapshotStep::Reclaim) => state.remove_reclaimed_checkpoints(&store)?,
-        None => {}
+    if matches!(step, Some(SnapshotStep::Create)) {
+        complete_last_snapshot(&store, &state.checkpoints)?;
+    }
+    for row in &reclaiming {
+        state.remove_if_reclaimed(&store, row)?;
     }
     Ok(responses)
+}
+
+/// Returns the deleted snapshot that the command is about to reclaim, in whole or in part.
+fn snapshot_to_reclaim(command: &Command, rows: &BatchOverlay) -> Result<Option<SnapshotRow>> {
+    let body = OmRequest::decode(command.data.clone()).map(|request| request.body);
+    let Ok(Some(Body::ReclaimSnapshot(request))) = body else {
+        return Ok(None);
+    };
+    let key = DeletedSnapshotKey::new(BucketId(request.bucket_id), request.index);
+    Ok(tables::SNAPSHOT_DELETED.get(rows, &key)?)
 }
 
 fn apply_one(state: &OmState, command: &Command, rows: &mut BatchOverlay) -> Result<Bytes> {

@@ -57,6 +57,7 @@ use crate::server::tenures::Tenures;
 use crate::server::transport::grpc::{InProcessService, OmService};
 use crate::state::snapshots::diff::store::ReportStore;
 use crate::store::storage_dirs::{ClusterIdentity, StorageDirs};
+use crate::workers::defrag::DefragmentSnapshots;
 use crate::workers::saved_metrics::SavedMetrics;
 
 /// Config keys of the OM's directories.
@@ -434,7 +435,12 @@ fn start_workers(
         .get_duration("ozone.om.save.metrics.interval");
     let context = (options.disk.clone(), dirs.data.as_path());
     let metrics = SavedMetrics::new(replica.state.clone(), context, interval.map_err(start)?);
+    let interval = options
+        .config
+        .get_duration("ozone.om.snapshot.defrag.interval");
+    let defrag = DefragmentSnapshots::new(replica.state.clone(), interval.map_err(start)?);
     let workers = Workers::new(options.clock.clone());
+    workers.spawn(defrag);
     workers.spawn(metrics.clone());
     workers.spawn(ClusterWatch(replica.clone()));
     Ok((workers, metrics))

@@ -3,6 +3,7 @@
 
 pub(crate) mod bootstrap;
 pub mod compaction;
+pub(crate) mod defrag;
 mod expired_rows;
 pub mod inline_packing;
 mod open_keys;

@@ -38,10 +38,16 @@ impl Worker for ReclaimSnapshots {
     }
 
     async fn work(&mut self, gate: &CancellationToken) -> Result<Next, WorkError> {
-        for DeletedSnapshotKey { bucket, index } in self.deleted().await? {
+        let deleted = self.deleted().await?;
+        let has_more = deleted.len() == MAX_SNAPSHOTS;
+        for DeletedSnapshotKey { bucket, index } in deleted {
             while !gate.is_cancelled() && !self.reclaim(bucket, index).await? {}
         }
-        Ok(Next::After(self.interval))
+        Ok(if has_more {
+            Next::Now
+        } else {
+            Next::After(self.interval)
+        })
     }
 }
 

@@ -540,6 +540,7 @@ fn a_snapshot_preserves_keys_and_the_diff_lists_their_changes() {
     model.put("a//b");
     let second = model.snapshot("two");
     model.put("later");
+    crate::snapshots::ageing::defragment_all(&model.om);
     let store = model.om.state.store().unwrap();
     let find = |name| snapshots::find(&*store, "vol", "bucket", name).unwrap();
     let (one, two) = (find("one"), find("two"));

@@ -6,6 +6,8 @@
 mod receive;
 mod send;
 
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -56,9 +58,10 @@ impl Checkpoint {
         &self.0.dir
     }
 
-    /// Lists all files. Blocks.
+    /// Lists all files, and reads each only once, however many links it has. Blocks.
     fn files(&self) -> io::Result<Vec<CheckpointFile>> {
         let (mut files, mut dirs) = (Vec::new(), vec![String::new()]);
+        let mut by_inode = HashMap::<u64, Bytes>::new();
         while let Some(prefix) = dirs.pop() {
             for entry in self.0.disk.list(&self.dir().join(&prefix))? {
                 let (name, length) = (format!("{prefix}{}", entry.name), entry.info.len);
@@ -66,9 +69,13 @@ impl Checkpoint {
                     dirs.push(format!("{name}/"));
                     continue;
                 }
-                let fingerprint = match entry.path.extension().is_some_and(|end| end == "sst") {
-                    true => fingerprint(&*self.0.disk, &entry.path, length)?,
-                    false => Bytes::new(),
+                let is_table = entry.path.extension().is_some_and(|end| end == "sst");
+                let fingerprint = match by_inode.entry(entry.info.inode) {
+                    _ if !is_table => Bytes::new(),
+                    Entry::Occupied(known) => known.get().clone(),
+                    Entry::Vacant(new) => new
+                        .insert(fingerprint(&*self.0.disk, &entry.path, length)?)
+                        .clone(),
                 };
                 files.push(CheckpointFile {
                     name,

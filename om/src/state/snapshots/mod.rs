@@ -78,12 +78,11 @@ pub fn newest_before(rows: &impl Rows, bucket: BucketId, index: u64) -> Result<O
     Ok(found.first().map(|key| key.index.0))
 }
 
-/// Returns the index of the bucket's oldest snapshot after the log index `index`. Scans all snapshots of the bucket.
+/// Returns the index of the bucket's oldest snapshot after the log index `index`.
 pub fn oldest_after(rows: &impl Rows, bucket: BucketId, index: u64) -> Result<Option<u64>> {
-    let found =
-        tables::SNAPSHOT.scan_keys(rows, &SnapshotIndexKey::in_bucket(bucket), usize::MAX)?;
-    let newer = found.iter().map(|key| key.index.0);
-    Ok(newer.take_while(|newer| *newer > index).last())
+    let next = SnapshotIndexKey::new(bucket, NewestFirst(index.saturating_add(1)));
+    let found = tables::SNAPSHOT.scan_back(rows, &SnapshotIndexKey::in_bucket(bucket), &next, 1)?;
+    Ok(found.first().map(|(key, _)| key.index.0))
 }
 
 /// Returns the number of snapshots in all buckets. Counts the rows if the database has no counter yet.

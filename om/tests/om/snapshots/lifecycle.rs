@@ -7,6 +7,7 @@ use ozone_proto::namespace::*;
 use ozone_proto::om::om_request::Body;
 use ozone_raft::StateMachine;
 
+use super::ageing::defragment_all;
 use super::model::Model;
 use crate::support::{Om, extent, id, unlink};
 
@@ -22,6 +23,7 @@ fn snapshots_preserve_their_trees_and_retain_exactly_their_blocks() {
                 model.check_blocks();
             }
             if step % 80 == 0 {
+                defragment_all(&model.om);
                 model.crash(dir.path());
                 model.check_snapshots();
             }
@@ -60,6 +62,7 @@ fn a_raft_checkpoint_includes_the_snapshots() {
     (0..30).for_each(|_| model.step());
     let copy = tempfile::tempdir().unwrap();
     model.om.state.checkpoint(copy.path()).unwrap();
+    defragment_all(&model.om);
     model.om.state.complete_checkpoint(copy.path()).unwrap();
     let other = Om::open(two.path());
     other.state.restore(copy.path()).unwrap();

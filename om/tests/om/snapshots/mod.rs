@@ -1,5 +1,6 @@
 //! Snapshots checked against a model: their content, the blocks that they retain, and their diffs.
 
+pub(crate) mod ageing;
 mod checks;
 mod diff_cost;
 mod lifecycle;

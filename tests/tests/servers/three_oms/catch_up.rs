@@ -147,6 +147,53 @@ fn a_new_om_gets_each_shared_file_once_even_if_it_is_killed_meanwhile() {
 }
 
 #[test]
+fn defragmented_snapshots_survive_a_kill_and_reach_a_new_om() {
+    let mut cluster = start(
+        &[SHORT_LOG[0], ("ozone.om.snapshot.defrag.interval", "200ms")],
+        2,
+    );
+    let defragmented = |cluster: &Daemons, om: usize| {
+        let all = fs::read_dir(cluster.om_dir(om).join("om.db/snapshots")).unwrap();
+        all.flatten()
+            .filter(|it| it.path().join("DEFRAGMENTED").exists())
+            .count()
+    };
+    for n in 0..16 {
+        write_keys(&cluster, &format!("round{n}"), 20);
+        cluster.succeed(&[
+            "sh",
+            "snapshot",
+            "create",
+            "vol1/bucket1",
+            &format!("snap{n}"),
+        ]);
+    }
+    for om in 1..=2 {
+        wait_for(TIMEOUT, || {
+            (defragmented(&cluster, om) > 1)
+                .then_some(())
+                .ok_or(format!("om{om} has not defragmented"))
+        });
+        cluster.kill9(Daemon::OmNode(om));
+        cluster.start_one(Daemon::OmNode(om));
+    }
+    cluster.configure_oms(3..=3);
+    cluster.spawn_with(
+        Daemon::OmNode(3),
+        &[
+            "--bootstrap",
+            "--set",
+            "ozone.om.snapshot.defrag.interval=0",
+        ],
+    );
+    cluster.wait_for_voters(3);
+    cluster.assert_equal_oms();
+    assert!(defragmented(&cluster, 3) > 1);
+    assert_serves_snapshots(&cluster, 3);
+    cluster.succeed(&["admin", "fsck", "--deep"]);
+}
+
+#[test]
 fn an_om_that_lags_again_gets_only_the_files_that_it_lacks() {
     let mut cluster = start(&SHORT_LOG, 3);
     let leader = cluster.om_leader();

@@ -1,28 +1,35 @@
-//! The checkpoints of snapshots, in `om.db/snapshots/om.db-<snapshot id>/`. Each consists of hard links to the
-//! database's files, is created atomically, and is opened on demand.
+//! The checkpoints of snapshots, in `om.db/snapshots/om.db-<snapshot id>/`. Each begins as hard links to the database's
+//! files, is created atomically, and is opened on demand. The [`Defragmenter`] later reduces it to its bucket.
+
+mod bucket_rows;
+mod defrag;
+mod reader;
 
 use std::collections::{HashMap, HashSet};
 use std::fmt::Display;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use ozone_common::disk::{Disk, RealDisk, create_dir_durably};
-use ozone_kv::{
-    BlockCache, CorruptionAlarm, Db, DbOptions, Keys, Row, RowSource, TableSpec, Verifier,
-};
+use ozone_kv::{BlockCache, CorruptionAlarm, Db, DbOptions, Keys, Verifier};
 use ozone_proto::namespace::SnapshotRow;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use uuid::Uuid;
 
+pub use self::defrag::{Defragmenter, Outcome};
+pub use self::reader::Checkpoint;
+use self::reader::OpenDbs;
 use crate::error::{OmError, Result};
-use crate::store::rows::Rows;
 use crate::tables;
 
 /// Subdirectory of the database that holds the checkpoints.
 const NAME: &str = "snapshots";
 /// Prefix of a checkpoint's directory name.
 const PREFIX: &str = "om.db-";
+/// Extension of a checkpoint while a defragmented one takes its place.
+const REPLACED: &str = "replaced";
+/// Subdirectory of the database in which a defragmented checkpoint is built.
+const STAGING: &str = "defrag.tmp";
 /// Size in bytes of the block cache that all checkpoints share.
 const CACHE_BYTES: usize = 16 << 20;
 /// Maximum number of open files for one checkpoint.
@@ -31,12 +38,11 @@ const MAX_OPEN_FILES: i32 = 64;
 /// The checkpoints of one database.
 pub struct Checkpoints {
     dir: PathBuf,
-    cache: BlockCache,
-    alarm: CorruptionAlarm,
+    options: DbOptions,
     /// Maximum number of cached open checkpoints.
     limit: usize,
-    /// Least recently used first.
-    open: Mutex<Vec<(Uuid, Arc<Db>)>>,
+    open: Mutex<OpenDbs>,
+    /// Also held while a checkpoint is linked, replaced or removed.
     copies: Mutex<Copies>,
 }
 
@@ -57,9 +63,13 @@ impl Checkpoints {
     /// Manages the checkpoints of the database in `db_dir`, and keeps up to `limit` of them open.
     pub fn new(db_dir: &Path, limit: usize, alarm: CorruptionAlarm) -> Self {
         Self {
-            alarm,
             dir: db_dir.join(NAME),
-            cache: BlockCache::new(CACHE_BYTES),
+            options: DbOptions {
+                cache: BlockCache::new(CACHE_BYTES),
+                alarm,
+                max_open_files: MAX_OPEN_FILES,
+                ..DbOptions::without_wal()
+            },
             limit: limit.max(1),
             open: Mutex::default(),
             copies: Mutex::default(),
@@ -70,6 +80,10 @@ impl Checkpoints {
         self.dir.join(format!("{PREFIX}{id}"))
     }
 
+    fn staging(&self) -> PathBuf {
+        self.dir.with_file_name(STAGING)
+    }
+
     /// Returns whether the snapshot's checkpoint exists. An existing checkpoint is complete.
     pub fn exists(&self, row: &SnapshotRow) -> Result<bool> {
         RealDisk.exists(&self.path(id(row))).map_err(fault)
@@ -78,65 +92,86 @@ impl Checkpoints {
     /// Creates the snapshot's checkpoint from the current database.
     pub fn create(&self, db: &Db, row: &SnapshotRow) -> Result<()> {
         create_dir_durably(&RealDisk, &self.dir).map_err(fault)?;
-        db.checkpoint(&self.path(id(row))).map_err(fault)
+        let (path, _unchanged) = (self.path(id(row)), self.copies.lock());
+        db.checkpoint(&path).map_err(fault)?;
+        // No reader needs this large file, and a new OM would receive it once for each snapshot.
+        for entry in std::fs::read_dir(&path).map_err(fault)?.flatten() {
+            if entry.file_name().to_string_lossy().starts_with("OPTIONS-") {
+                RealDisk.remove_file(&entry.path()).map_err(fault)?;
+            }
+        }
+        Ok(())
     }
 
     /// Opens the snapshot's checkpoint for reading, and evicts the least recently used one if necessary.
     pub fn open(&self, row: &SnapshotRow) -> Result<Checkpoint> {
         let id = id(row);
-        let checkpoint = |db| Checkpoint {
-            db,
-            index: row.index,
+        let db = {
+            let mut open = self.open.lock();
+            let db = open.get(id, self.path(id), &self.options);
+            open.cache(id, &db, self.limit);
+            db
         };
-        let mut open = self.open.lock();
-        if let Some(at) = open.iter().position(|(known, _)| *known == id) {
-            let used = open.remove(at);
-            let db = used.1.clone();
-            open.push(used);
-            return Ok(checkpoint(db));
-        }
-        let options = DbOptions {
-            cache: self.cache.clone(),
-            alarm: self.alarm.clone(),
-            max_open_files: MAX_OPEN_FILES,
-            ..DbOptions::without_wal()
-        };
-        let path = self.path(id);
-        let db = Db::open_read_only(&path, tables::ALL, options).map_err(|error| {
+        db.read(|_| Ok(())).map_err(|error| {
             fault(format!(
                 "the checkpoint of snapshot {} in {} cannot be read: {error}",
                 row.name,
-                path.display()
+                self.path(id).display()
             ))
         })?;
-        let db = Arc::new(db);
-        if open.len() >= self.limit {
-            open.remove(0);
-        }
-        open.push((id, db.clone()));
-        Ok(checkpoint(db))
+        Ok(Checkpoint {
+            db,
+            index: row.index,
+        })
     }
 
-    /// Returns whether [`sweep`](Self::sweep) would remove anything.
-    pub fn has_others(&self, needed: &HashSet<Uuid>) -> Result<bool> {
-        if !RealDisk.exists(&self.dir).map_err(fault)? {
-            return Ok(false);
-        }
-        let entries = RealDisk.list(&self.dir).map_err(fault)?;
-        Ok(entries.iter().any(|entry| !is_needed(&entry.path, needed)))
+    /// Replaces a checkpoint with the durable directory `new`. Fails if the checkpoint was removed.
+    fn replace(&self, id: Uuid, new: &Path) -> io::Result<()> {
+        let path = self.path(id);
+        let old = self.dir.join(format!("{PREFIX}{id}.{REPLACED}"));
+        let db = self.open.lock().get(id, path.clone(), &self.options);
+        db.while_closed(|| {
+            let _unchanged = self.copies.lock();
+            RealDisk.rename(&path, &old)?;
+            RealDisk
+                .rename(new, &path)
+                .or_else(|error| RealDisk.rename(&old, &path).and(Err(error)))
+        })?;
+        RealDisk.sync_dir(&self.dir)?;
+        RealDisk.remove_dir_all(&old)
     }
 
-    /// Removes incomplete checkpoints, and those of snapshots that are not in `needed`.
-    pub fn sweep(&self, needed: &HashSet<Uuid>) -> Result<()> {
-        self.open.lock().retain(|(id, _)| needed.contains(id));
-        if !RealDisk.exists(&self.dir).map_err(fault)? {
-            return Ok(());
-        }
-        for entry in RealDisk.list(&self.dir).map_err(fault)? {
-            if !is_needed(&entry.path, needed) {
-                self.copies.lock().unneeded.push(entry.path);
+    /// Runs at startup. Undoes an interrupted replacement, and removes all but the complete checkpoints of the snapshots
+    /// in `db`.
+    pub fn recover(&self, db: &Db) -> Result<()> {
+        RealDisk.remove_dir_all(&self.staging()).map_err(fault)?;
+        let needed = needed_checkpoints(db)?;
+        for path in self.list()? {
+            let original = path.with_extension("");
+            if path.extension().is_some_and(|end| end == REPLACED)
+                && !RealDisk.exists(&original).map_err(fault)?
+            {
+                RealDisk.rename(&path, &original).map_err(fault)?;
             }
         }
+        let mut unneeded = self.list()?;
+        unneeded.retain(|path| id_of_dir(path).is_none_or(|id| !needed.contains(&id)));
+        self.copies.lock().unneeded.extend(unneeded);
+        self.remove_unneeded()
+    }
+
+    fn list(&self) -> Result<Vec<PathBuf>> {
+        if !RealDisk.exists(&self.dir).map_err(fault)? {
+            return Ok(Vec::new());
+        }
+        let entries = RealDisk.list(&self.dir).map_err(fault)?;
+        Ok(entries.into_iter().map(|entry| entry.path).collect())
+    }
+
+    /// Removes the checkpoint of a reclaimed snapshot.
+    pub fn remove(&self, row: &SnapshotRow) -> Result<()> {
+        self.open.lock().evict(id(row));
+        self.copies.lock().unneeded.push(self.path(id(row)));
         self.remove_unneeded()
     }
 
@@ -160,15 +195,8 @@ impl Checkpoints {
     /// [`complete_copy`](Self::complete_copy).
     pub fn begin_copy(&self, db_dir: &Path) -> Result<()> {
         let mut copies = self.copies.lock();
-        let mut current = Vec::new();
-        if RealDisk.exists(&self.dir).map_err(fault)? {
-            let entries = RealDisk.list(&self.dir).map_err(fault)?.into_iter();
-            current.extend(
-                entries
-                    .map(|entry| entry.path)
-                    .filter(|path| !copies.unneeded.contains(path)),
-            );
-        }
+        let mut current = self.list()?;
+        current.retain(|path| id_of_dir(path).is_some() && !copies.unneeded.contains(path));
         copies.pending.insert(db_dir.to_owned(), current);
         Ok(())
     }
@@ -178,7 +206,10 @@ impl Checkpoints {
         let selected = self.copies.lock().pending.get(db_dir).cloned();
         let linked = selected.iter().flatten().try_for_each(|checkpoint| {
             let name = checkpoint.file_name().unwrap_or_default();
-            link_dir(checkpoint, &db_dir.join(NAME).join(name))
+            let unchanged = self.copies.lock();
+            let linked = link_dir(checkpoint, &db_dir.join(NAME).join(name));
+            MutexGuard::unlock_fair(unchanged);
+            linked
         });
         let pending = self.copies.lock().pending.remove(db_dir);
         self.remove_unneeded()?;
@@ -188,15 +219,15 @@ impl Checkpoints {
 
     /// Evicts all open checkpoints and abandons the copies, before the directory is replaced.
     pub fn close(&self) {
-        self.open.lock().clear();
+        *self.open.lock() = OpenDbs::default();
         *self.copies.lock() = Copies::default();
     }
 }
 
 /// Verifies the copy of a database in `db_dir`, and then its snapshots. Describes the first that has no checkpoint.
 pub(crate) fn verify(db_dir: &Path, verifier: &mut Verifier<'_>) -> Result<Option<String>> {
-    let db = Arc::new(verifier.verify(db_dir).map_err(fault)?);
-    for id in needed_checkpoints(&Checkpoint { db, index: 0 })? {
+    let db = verifier.verify(db_dir).map_err(fault)?;
+    for id in needed_checkpoints(&db)? {
         let path = db_dir.join(NAME).join(format!("{PREFIX}{id}"));
         if !RealDisk.exists(&path).map_err(fault)? {
             return Ok(Some(format!("{} is missing", path.display())));
@@ -206,11 +237,9 @@ pub(crate) fn verify(db_dir: &Path, verifier: &mut Verifier<'_>) -> Result<Optio
     Ok(None)
 }
 
-fn is_needed(path: &Path, needed: &HashSet<Uuid>) -> bool {
-    let name = path.file_name().and_then(|name| name.to_str());
-    let id = name.and_then(|name| name.strip_prefix(PREFIX));
-    let id = id.and_then(|id| Uuid::parse_str(id).ok());
-    id.is_some_and(|id| needed.contains(&id))
+/// Returns `None` unless `path` names a complete checkpoint.
+fn id_of_dir(path: &Path) -> Option<Uuid> {
+    Uuid::parse_str(path.file_name()?.to_str()?.strip_prefix(PREFIX)?).ok()
 }
 
 fn link_dir(from: &Path, to: &Path) -> io::Result<()> {
@@ -223,54 +252,13 @@ fn link_dir(from: &Path, to: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// The rows of a snapshot.
-#[derive(Clone)]
-pub struct Checkpoint {
-    db: Arc<Db>,
-    index: u64,
-}
-
-impl RowSource for Checkpoint {
-    type Error = OmError;
-
-    fn get_raw(&self, table: TableSpec, key: &[u8]) -> Result<Option<Vec<u8>>> {
-        Ok(self.db.get_raw(table, key)?)
-    }
-
-    fn scan_raw(
-        &self,
-        table: TableSpec,
-        prefix: &[u8],
-        after: Option<&[u8]>,
-        limit: usize,
-    ) -> Result<Vec<Row>> {
-        Ok(self.db.scan_raw(table, prefix, after, limit)?)
-    }
-
-    fn scan_back_raw(
-        &self,
-        table: TableSpec,
-        prefix: &[u8],
-        at: &[u8],
-        limit: usize,
-    ) -> Result<Vec<Row>> {
-        Ok(self.db.scan_back_raw(table, prefix, at, limit)?)
-    }
-}
-
-impl Rows for Checkpoint {
-    fn snapshot(&self) -> u64 {
-        self.index
-    }
-}
-
 /// Returns the id that names the snapshot's checkpoint.
 pub fn id(row: &SnapshotRow) -> Uuid {
     Uuid::from_slice(&row.id).unwrap_or_default()
 }
 
 /// The ids of all snapshots whose checkpoints are needed.
-pub fn needed_checkpoints(rows: &impl Rows) -> Result<HashSet<Uuid>> {
+fn needed_checkpoints(rows: &Db) -> Result<HashSet<Uuid>> {
     let live = tables::SNAPSHOT_INFO.scan(rows, &Keys::all(), usize::MAX)?;
     let deleted = tables::SNAPSHOT_DELETED.scan(rows, &Keys::all(), usize::MAX)?;
     let kept = live
@@ -295,7 +283,7 @@ mod tests {
         std::fs::create_dir_all(&snapshot).unwrap();
         std::fs::write(snapshot.join("1.sst"), "rows").unwrap();
         checkpoints.begin_copy(&copy).unwrap();
-        checkpoints.sweep(&HashSet::new()).unwrap();
+        checkpoints.remove(&SnapshotRow::default()).unwrap();
         checkpoints.complete_copy(&copy).unwrap();
         assert!(
             Checkpoints::new(&copy, 1, CorruptionAlarm::default())

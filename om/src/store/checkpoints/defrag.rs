@@ -1,0 +1,206 @@
+//! Defragmentation replaces a checkpoint of the whole database with an extract of its bucket's rows, which shares its
+//! files with that of the previous snapshot (docs/adr/0026). Each OM does this on its own, and no read notices it.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::io;
+use std::path::Path;
+
+use ozone_common::disk::{Disk, OpenMode, RealDisk};
+use ozone_kv::{Db, ExtractError, Extraction, Keys};
+use ozone_proto::ids::BucketId;
+use ozone_proto::namespace::SnapshotRow;
+
+use super::{Checkpoints, bucket_rows, fault, id};
+use crate::error::Result;
+use crate::tables;
+
+/// The empty file that marks a defragmented checkpoint.
+const MARKER: &str = "DEFRAGMENTED";
+/// The checkpoints of a bucket stay as they are while they pin fewer bytes.
+const MIN_PINNED_BYTES: u64 = 1 << 20;
+/// Bytes read for one bucket, after which the next one has its turn.
+const TURN_BYTES: u64 = 1 << 30;
+/// A turn writes at most the free disk space divided by this.
+const FREE_SPACE_SHARE: u64 = 4;
+
+/// The result of [`Checkpoints::defragment`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Outcome {
+    /// The checkpoint was replaced, with so many bytes of new SST files.
+    Replaced(u64),
+    /// The new files would exceed the budget.
+    TooLarge,
+    /// The pacer has returned `false`.
+    Stopped,
+}
+
+impl Checkpoints {
+    /// Defragments the checkpoint of `row`, with the files of the defragmented snapshot `base` and at most `budget` new
+    /// bytes. `pace` is that of [`Extraction`]. Only one call may run at a time, and the live database must stay open.
+    pub fn defragment(
+        &self,
+        row: &SnapshotRow,
+        base: Option<&SnapshotRow>,
+        budget: u64,
+        pace: &mut dyn FnMut(u64) -> bool,
+    ) -> Result<Outcome> {
+        let staging = self.staging();
+        RealDisk.remove_dir_all(&staging).map_err(fault)?;
+        let outcome = match self.extract(row, base, budget, pace) {
+            Ok(bytes) => mark(&staging)
+                .and_then(|()| self.replace(id(row), &staging))
+                .map(|()| Outcome::Replaced(bytes))
+                .map_err(fault),
+            Err(ExtractError::TooLarge) => Ok(Outcome::TooLarge),
+            Err(ExtractError::Stopped) => Ok(Outcome::Stopped),
+            Err(error) => Err(fault(error)),
+        };
+        RealDisk.remove_dir_all(&staging).map_err(fault)?;
+        outcome
+    }
+
+    fn extract(
+        &self,
+        row: &SnapshotRow,
+        base: Option<&SnapshotRow>,
+        budget: u64,
+        pace: &mut dyn FnMut(u64) -> bool,
+    ) -> Result<u64, ExtractError> {
+        let open = |row: &SnapshotRow| {
+            Db::open_read_only(
+                &self.path(id(row)),
+                &bucket_rows::specs(),
+                self.options.clone(),
+            )
+        };
+        // Shared files would keep the secrets of deleted keys beyond the deletion of their last snapshot.
+        let base = base.filter(|_| !BucketId(row.bucket_id).is_gdpr());
+        let (source, base) = (open(row)?, base.map(open).transpose()?);
+        let selections = bucket_rows::select(&source, row, pace)?;
+        let extraction = Extraction {
+            source: &source,
+            selections: &selections,
+            base: base.as_ref(),
+            budget,
+            pace,
+        };
+        extraction.write(&self.staging())
+    }
+
+    /// Returns whether the snapshot has a checkpoint, and that is defragmented.
+    pub fn is_defragmented(&self, row: &SnapshotRow) -> bool {
+        self.path(id(row)).join(MARKER).exists()
+    }
+
+    /// Returns the checkpoint's share of the files whose inodes are not among those of the `live` database.
+    fn pinned_bytes(&self, row: &SnapshotRow, live: &HashSet<u64>) -> u64 {
+        // The snapshot may have been deleted meanwhile.
+        let files = RealDisk.list(&self.path(id(row))).unwrap_or_default();
+        let pinned = files.iter().filter(|it| !live.contains(&it.info.inode));
+        pinned
+            .map(|it| it.info.allocated / it.info.links.max(1))
+            .sum()
+    }
+}
+
+fn mark(dir: &Path) -> io::Result<()> {
+    RealDisk.open(&dir.join(MARKER), OpenMode::CreateNew)?;
+    RealDisk.sync_dir(dir)
+}
+
+/// Selects the checkpoints to defragment. For each bucket, it writes no more bytes than its checkpoints pin.
+#[derive(Debug, Default)]
+pub struct Defragmenter {
+    /// The budgets that were too small. The next attempt waits for twice as much.
+    insufficient: HashMap<BucketId, u64>,
+}
+
+impl Defragmenter {
+    /// Gives each bucket of the live database `db` one turn. Returns whether a turn has left work for the next round.
+    pub fn run(
+        &mut self,
+        db: &Db,
+        checkpoints: &Checkpoints,
+        pace: &mut dyn FnMut(u64) -> bool,
+    ) -> Result<bool> {
+        let mut buckets = BTreeMap::<BucketId, Vec<SnapshotRow>>::new();
+        for (_, row) in tables::SNAPSHOT_INFO.scan(db, &Keys::all(), usize::MAX)? {
+            buckets
+                .entry(BucketId(row.bucket_id))
+                .or_default()
+                .push(row);
+        }
+        self.insufficient.retain(|id, _| buckets.contains_key(id));
+        // Listed after the snapshots, so that no checkpoint has a newer live file.
+        let live = RealDisk.list(db.path()).map_err(fault)?;
+        let live: HashSet<_> = live.iter().map(|file| file.info.inode).collect();
+        let mut has_more = false;
+        for (bucket, mut rows) in buckets {
+            let mut pinned = 0;
+            for row in rows.iter().filter(|row| !checkpoints.is_defragmented(row)) {
+                pinned += checkpoints.pinned_bytes(row, &live);
+                if !pace(0) {
+                    return Ok(false);
+                }
+            }
+            let free = RealDisk.space(db.path()).map_err(fault)?.available;
+            let budget = pinned.min(free / FREE_SPACE_SHARE);
+            let needed = self.insufficient.get(&bucket).map_or(0, |it| 2 * it);
+            if budget >= needed.max(MIN_PINNED_BYTES) {
+                rows.sort_by_key(|row| row.index);
+                has_more |= self.turn(checkpoints, &rows, budget, pace);
+            }
+        }
+        Ok(has_more)
+    }
+
+    /// Works through the snapshots of one bucket, the oldest first. Returns whether it has reached [`TURN_BYTES`].
+    fn turn(
+        &mut self,
+        checkpoints: &Checkpoints,
+        rows: &[SnapshotRow],
+        mut budget: u64,
+        pace: &mut dyn FnMut(u64) -> bool,
+    ) -> bool {
+        let mut read = 0;
+        for (at, row) in rows.iter().enumerate() {
+            if checkpoints.is_defragmented(row) || !checkpoints.exists(row).unwrap_or(false) {
+                continue;
+            }
+            let mut neighbours = rows[..at].iter().rev().chain(&rows[at..]);
+            let base = neighbours.find(|row| checkpoints.is_defragmented(row));
+            let mut count = |bytes: u64| {
+                read += bytes;
+                pace(bytes)
+            };
+            match checkpoints.defragment(row, base, budget, &mut count) {
+                Ok(Outcome::Replaced(bytes)) => {
+                    budget -= bytes;
+                    self.insufficient.remove(&BucketId(row.bucket_id));
+                    if read >= TURN_BYTES {
+                        return true;
+                    }
+                }
+                Ok(Outcome::TooLarge) => {
+                    self.insufficient.insert(BucketId(row.bucket_id), budget);
+                    break;
+                }
+                Ok(Outcome::Stopped) => break,
+                // One of the two snapshots was deleted meanwhile.
+                Err(_)
+                    if base
+                        .into_iter()
+                        .chain([row])
+                        .any(|it| !checkpoints.exists(it).unwrap_or(true)) => {}
+                Err(error) => {
+                    let snapshot = format!("{}/{}/{}", row.volume, row.bucket, row.name);
+                    tracing::warn!(%error, %snapshot, "cannot defragment a checkpoint");
+                }
+            }
+            if !pace(0) {
+                break;
+            }
+        }
+        false
+    }
+}

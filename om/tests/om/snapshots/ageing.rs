@@ -1,0 +1,229 @@
+//! The cost of many snapshots, and the defragmentation of their checkpoints.
+
+use std::collections::HashMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use ozone_common::disk::{Disk, RealDisk};
+use ozone_kv::{Keys, RowSource};
+use ozone_om::state::namespace;
+use ozone_om::store::checkpoints::{self, Defragmenter, Outcome};
+use ozone_om::tables;
+use ozone_proto::namespace::{DirRef, InodeKind, SnapshotRow};
+use ozone_proto::om::om_request::Body;
+use ozone_proto::om::{CreateSnapshotRequest, Status};
+use ozone_raft::StateMachine;
+
+use super::model::Model;
+use super::oracle::tree;
+use crate::support::{Om, id, inline, unlink};
+
+/// Snapshots whose cost is measured together.
+const WINDOW: usize = 25;
+const FILES: usize = 1000;
+
+/// The oldest first.
+fn all_snapshots(om: &Om) -> Vec<SnapshotRow> {
+    let found = tables::SNAPSHOT_INFO.scan(&om.state.store().unwrap(), &Keys::all(), usize::MAX);
+    let mut rows: Vec<_> = found.unwrap().into_iter().map(|(_, row)| row).collect();
+    rows.sort_by_key(|row| row.index);
+    rows
+}
+
+/// Defragments all checkpoints, whether or not that saves space.
+pub(crate) fn defragment_all(om: &Om) {
+    let (rows, all) = (all_snapshots(om), &om.state.checkpoints);
+    for (at, row) in rows.iter().enumerate() {
+        if !all.is_defragmented(row) {
+            all.defragment(row, rows[..at].last(), u64::MAX, &mut |_| true)
+                .unwrap();
+            assert!(all.is_defragmented(row));
+        }
+    }
+}
+
+fn run_defragmenter(om: &Om) {
+    let store = om.state.store().unwrap();
+    Defragmenter::default()
+        .run(&store.db, &om.state.checkpoints, &mut |_| true)
+        .unwrap();
+}
+
+fn checkpoint_dir(dir: &Path, row: &SnapshotRow) -> PathBuf {
+    dir.join(format!("om.db/snapshots/om.db-{}", checkpoints::id(row)))
+}
+
+/// Returns the allocated bytes of all checkpoints.
+fn space(dir: &Path) -> u64 {
+    let dirs = RealDisk.list(&dir.join("om.db/snapshots")).unwrap();
+    let files = dirs.iter().flat_map(|it| RealDisk.list(&it.path).unwrap());
+    let by_inode: HashMap<_, _> = files
+        .chain(dirs.clone())
+        .map(|it| (it.info.inode, it.info.allocated))
+        .collect();
+    by_inode.values().sum()
+}
+
+fn other_bucket(om: &mut Om, root: DirRef) -> DirRef {
+    let volume = namespace::inside_volume(root.volume_id);
+    let bucket = id(&om.create(volume, "bucket2", InodeKind::Directory));
+    DirRef {
+        bucket_id: bucket,
+        parent_id: bucket,
+        ..root
+    }
+}
+
+fn snapshot(om: &mut Om, n: usize) -> Duration {
+    let started = Instant::now();
+    let response = om.call(Body::CreateSnapshotRequest(CreateSnapshotRequest {
+        volume_name: Some("vol".into()),
+        bucket_name: Some("bucket".into()),
+        snapshot_name: Some(format!("snap{n}")),
+        snapshot_id: Some(ozone_proto::hdds::Uuid {
+            most_sig_bits: 1,
+            least_sig_bits: n as i64,
+        }),
+        ..Default::default()
+    }));
+    assert_eq!(response.status(), Status::Ok);
+    started.elapsed()
+}
+
+/// `make soak` sets `SNAPSHOTS=5000`. Only such a run compares times, and with the hundredth instead of the fiftieth.
+#[test]
+fn under_churn_the_last_snapshot_costs_at_most_twice_the_hundredth() {
+    let count: usize = std::env::var("SNAPSHOTS").map_or(100, |text| text.parse().unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let mut om = Om::open(dir.path());
+    let (root, _) = om.bucket();
+    let buckets = [root, other_bucket(&mut om, root)];
+    for n in 0..2 * FILES {
+        om.create(buckets[n % 2], &(n / 2).to_string(), InodeKind::File);
+    }
+    let mut costs = Vec::new();
+    for end in (WINDOW..=count).step_by(WINDOW) {
+        let before = [(count / 2).min(100), count]
+            .contains(&end)
+            .then(|| space(dir.path()));
+        let mut times = Vec::new();
+        for n in end - WINDOW..end {
+            for change in 20 * n..20 * (n + 1) {
+                let (bucket, name) = (buckets[change % 2], (change / 2 * 97 % FILES).to_string());
+                om.call(unlink(bucket, &name, false, None));
+                om.create(bucket, &name, InodeKind::File);
+            }
+            om.purge();
+            times.push(snapshot(&mut om, n));
+        }
+        run_defragmenter(&om);
+        if let Some(before) = before {
+            times.sort();
+            let (time, bytes) = (
+                times[WINDOW / 2],
+                (space(dir.path()) - before) / WINDOW as u64,
+            );
+            println!("snapshot {end}: {time:?}, {bytes} bytes");
+            costs.push((time, bytes, tree(&*om.state.store().unwrap(), root), end));
+        }
+    }
+    let (early, last) = (&costs[0], &costs[1]);
+    let mean = space(dir.path()) / count as u64;
+    assert!(
+        last.1.max(mean) <= 2 * early.1 && mean < 64 << 10,
+        "{mean} bytes on average"
+    );
+    assert!(count < 1000 || last.0 <= 2 * early.0);
+    for (.., recorded, end) in &costs {
+        let checkpoint = om
+            .state
+            .checkpoints
+            .open(&all_snapshots(&om)[end - 1])
+            .unwrap();
+        assert!(tree(&checkpoint, root) == *recorded);
+    }
+}
+
+#[test]
+fn defragmentation_keeps_the_rows_of_the_bucket_and_no_others_under_an_open_reader() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut model = Model::new(dir.path(), 3);
+    (0..120).for_each(|_| model.step());
+    let file = model.om.create(model.root, "fragmented", InodeKind::File);
+    let extents = || (0..40).map(|n| inline(n * 10, b"data")).collect();
+    model.om.commit(&file, model.session, extents());
+    let mut own = model.om.dump();
+    let other = other_bucket(&mut model.om, model.root);
+    let foreign = model.om.create(other, "foreign", InodeKind::File);
+    model.om.commit(&foreign, model.session, extents());
+    model.snapshot();
+    let row = all_snapshots(&model.om).pop().unwrap();
+    let reader = model.om.state.checkpoints.open(&row).unwrap();
+    assert!(tables::BLOCK_REF.any(&reader, &Keys::all()).is_err());
+    defragment_all(&model.om);
+    // The first location is that of the bucket in its volume.
+    own.get_mut(tables::LOCATION.name()).unwrap().remove(0);
+    for table in [
+        tables::BUCKET.spec(),
+        tables::DIRECTORY.spec(),
+        tables::DIRECTORY_ID.spec(),
+        tables::FILE.spec(),
+        tables::INODE.spec(),
+        tables::LINK.spec(),
+        tables::LOCATION.spec(),
+        tables::EXTENT.spec(),
+        tables::INLINE.spec(),
+    ] {
+        let rows = reader.scan_raw(table, b"", None, usize::MAX).unwrap();
+        assert!(!rows.is_empty() && rows == own[table.name], "{table:?}");
+    }
+}
+
+#[test]
+fn a_checkpoint_that_shares_its_files_with_the_live_database_stays() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut om = Om::open(dir.path());
+    let (root, session) = om.bucket();
+    for n in 0..200 {
+        let file = om.create(root, &n.to_string(), InodeKind::File);
+        om.commit(&file, session, vec![inline(0, &[7; 10_000])]);
+    }
+    snapshot(&mut om, 0);
+    assert!(space(dir.path()) > 2_000_000);
+    run_defragmenter(&om);
+    let (row, all) = (&all_snapshots(&om)[0], &om.state.checkpoints);
+    assert_eq!(
+        all.defragment(row, None, 1000, &mut |_| true).unwrap(),
+        Outcome::TooLarge
+    );
+    assert_eq!(
+        all.defragment(row, None, u64::MAX, &mut |_| false).unwrap(),
+        Outcome::Stopped
+    );
+    assert!(!all.is_defragmented(row));
+}
+
+#[test]
+fn an_interrupted_defragmentation_is_undone_at_startup() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut model = Model::new(dir.path(), 5);
+    for _ in 0..2 {
+        (0..20).for_each(|_| model.step());
+        model.snapshot();
+    }
+    model.om.state.flush().unwrap();
+    let rows = all_snapshots(&model.om);
+    let [first, second] = [0, 1].map(|at| checkpoint_dir(dir.path(), &rows[at]));
+    // Crashes between the two renames, after them, and before them.
+    let left = [
+        first.with_extension("replaced"),
+        second.with_extension("replaced"),
+        dir.path().join("om.db/defrag.tmp"),
+    ];
+    fs::rename(&first, &left[0]).unwrap();
+    left[1..].iter().for_each(|it| fs::create_dir(it).unwrap());
+    model.crash(dir.path());
+    model.check_snapshots();
+    assert!(left.iter().all(|it| !it.exists()));
+}
