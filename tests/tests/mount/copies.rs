@@ -76,6 +76,7 @@ fn copy_by_all(cluster: &Cluster, s3: &S3, from: &str, prefix: &str) -> [String;
 fn no_interface_stores_a_copy_again() {
     let cluster = Cluster::start(ClusterOptions::default());
     let (s3, content) = (S3::of(&cluster, "root"), bytes(1, SIZE));
+    cluster.sh("volume create s3v");
     cluster.sh("bucket create s3v/tree");
     cluster.sh("bucket create s3v/flat --layout OBJECT_STORE");
     cluster.sh("bucket create s3v/other");
@@ -106,6 +107,7 @@ fn a_copy_has_the_redundancy_the_secrets_and_the_quota_of_its_bucket() {
     let cluster = Cluster::start(ClusterOptions::default());
     let (s3, content) = (S3::of(&cluster, "root"), bytes(2, SIZE));
     let volume = cluster.mountpoint().join("s3v");
+    cluster.sh("volume create s3v");
     cluster.sh("bucket create s3v/one -t RATIS -r ONE");
     cluster.sh("bucket create s3v/three");
     cluster.sh("bucket create s3v/secret -t RATIS -r ONE --enforcegdpr=true");
@@ -129,6 +131,7 @@ fn a_copy_has_the_redundancy_the_secrets_and_the_quota_of_its_bucket() {
 fn a_fragmented_file_is_copied_out_of_a_snapshot_by_pages_with_its_holes() {
     let cluster = Cluster::start(ClusterOptions::default());
     let s3 = S3::of(&cluster, "root");
+    cluster.sh("volume create s3v");
     cluster.sh("bucket create s3v/tree");
     let volume = cluster.mountpoint().join("s3v");
     let file = File::create(volume.join("tree/key")).unwrap();
