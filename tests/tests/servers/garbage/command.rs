@@ -50,7 +50,7 @@ fn garbage_is_reported_until_the_command_collects_it() {
     });
     let found = cluster
         .doctor()
-        .finds("garbage", &["40", "compaction is behind"]);
+        .finds("garbage", &["40", "behind the writers"]);
 
     cluster.start_one(Daemon::Mount);
     fs::create_dir(bucket.join("dir")).unwrap();
