@@ -1,6 +1,5 @@
 //! The OM under test: a process of its own, with an SCM and no datanode.
 
-use std::collections::HashMap;
 use std::fs::{self, File};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -82,16 +81,14 @@ impl Om {
     /// Returns the sizes of the database and of the Raft log. The OM must not run.
     pub(super) fn disk_bytes(&self) -> Result<(u64, u64)> {
         let size = |dir: &Path| {
-            let mut by_inode = HashMap::new();
+            let mut sum = 0;
             let visited = for_each_file(dir, &mut |file| {
-                let about = file.metadata()?;
-                by_inode.insert(about.ino(), about.blocks() * 512);
+                sum += file.metadata()?.blocks() * 512;
                 Ok(())
             });
-            let sum = visited.map(|()| by_inode.values().sum::<u64>());
-            sum.map_err(io_error("measure", dir))
+            visited.map(|()| sum).map_err(io_error("measure", dir))
         };
-        Ok((size(&self.database)?, size(&self.log)?))
+        Ok((size(&self.database.join("om.db"))?, size(&self.log)?))
     }
 
     /// Evicts the OM's files from the page cache. The OM must not run.
@@ -119,16 +116,17 @@ impl Drop for Om {
     }
 }
 
+/// Skips the checkpoints of snapshots, which are deleted but may not be reclaimed yet.
 fn for_each_file(
     dir: &Path,
     visit: &mut dyn FnMut(&File) -> std::io::Result<()>,
 ) -> std::io::Result<()> {
     for entry in fs::read_dir(dir)? {
         let path = entry?.path();
-        if path.is_dir() {
-            for_each_file(&path, visit)?;
-        } else {
+        if !path.is_dir() {
             visit(&File::open(path)?)?;
+        } else if !path.ends_with("snapshots") {
+            for_each_file(&path, visit)?;
         }
     }
     Ok(())
