@@ -11,13 +11,22 @@ use crate::fixture::{Api, TIMEOUT};
 const COPY: &str = "Recon copies the namespace";
 
 fn write_keys(daemons: &Daemons, prefix: &str, count: usize) {
+    write_sized(daemons, prefix, count, "100");
+}
+
+/// The rows of empty keys do not change later, because they have no inline data to pack.
+fn write_empty_keys(daemons: &Daemons, prefix: &str, count: usize) {
+    write_sized(daemons, prefix, count, "0");
+}
+
+fn write_sized(daemons: &Daemons, prefix: &str, count: usize, size: &str) {
     daemons.succeed(&[
         "freon",
         "ockg",
         "-n",
         &count.to_string(),
         "--size",
-        "100",
+        size,
         "--prefix",
         prefix,
     ]);
@@ -81,14 +90,14 @@ fn recon_fetches_only_the_differences_after_the_feed_has_moved_on_and_the_leader
         .properties
         .push(("ozone.om.change.feed.size", "16KB"));
     let mut daemons = Daemons::with_oms(options, 3);
-    write_keys(&daemons, "first", 1000);
+    write_empty_keys(&daemons, "first", 1000);
     daemons.start_one(Daemon::Recon);
     await_keys(&daemons, 1000);
     Api::of_daemons(&daemons).catch_up();
     daemons.signal(Daemon::Recon, Signal::SIGSTOP);
     let offset = daemons.log(Daemon::Recon).len();
     daemons.succeed(&["fs", "-rm", "-skipTrash", "/vol1/bucket1/first/7"]);
-    write_keys(&daemons, "missed", 200);
+    write_empty_keys(&daemons, "missed", 200);
     daemons.kill9(Daemon::OmNode(daemons.om_leader()));
     daemons.signal(Daemon::Recon, Signal::SIGCONT);
     let fetched = await_comparison(&daemons, offset, 999);
@@ -105,11 +114,11 @@ fn recon_keeps_its_copy_through_a_restart_of_the_om_and_replaces_a_damaged_one()
         .push(("ozone.recon.db.dir", "{dir}/recon"));
     let mut daemons = Daemons::new(options);
     daemons.start_servers();
-    write_keys(&daemons, "first", 500);
+    write_empty_keys(&daemons, "first", 500);
     daemons.start_one(Daemon::Recon);
     await_keys(&daemons, 500);
     daemons.kill9(Daemon::Recon);
-    write_keys(&daemons, "missed", 1);
+    write_empty_keys(&daemons, "missed", 1);
     daemons.stop(Daemon::Om);
     daemons.start_one(Daemon::Om);
     daemons.start_one(Daemon::Recon);
