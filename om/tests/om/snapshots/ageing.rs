@@ -149,7 +149,9 @@ fn under_churn_the_last_snapshot_costs_at_most_twice_the_hundredth() {
 fn defragmentation_keeps_the_rows_of_the_bucket_and_no_others_under_an_open_reader() {
     let dir = tempfile::tempdir().unwrap();
     let mut model = Model::new(dir.path(), 3);
-    (0..120).for_each(|_| model.step());
+    while model.om.rows(tables::LINK) == 0 || model.om.rows(tables::DIRECTORY) < 2 {
+        model.step();
+    }
     let file = model.om.create(model.root, "fragmented", InodeKind::File);
     let extents = || (0..40).map(|n| inline(n * 10, b"data")).collect();
     model.om.commit(&file, model.session, extents());
@@ -157,7 +159,7 @@ fn defragmentation_keeps_the_rows_of_the_bucket_and_no_others_under_an_open_read
     let other = other_bucket(&mut model.om, model.root);
     let foreign = model.om.create(other, "foreign", InodeKind::File);
     model.om.commit(&foreign, model.session, extents());
-    model.snapshot();
+    snapshot(&mut model.om, 0);
     let row = all_snapshots(&model.om).pop().unwrap();
     let reader = model.om.state.checkpoints.open(&row).unwrap();
     assert!(tables::BLOCK_REF.any(&reader, &Keys::all()).is_err());
@@ -215,10 +217,11 @@ fn an_interrupted_defragmentation_is_undone_at_startup() {
     model.om.state.flush().unwrap();
     let rows = all_snapshots(&model.om);
     let [first, second] = [0, 1].map(|at| checkpoint_dir(dir.path(), &rows[at]));
+    let replaced = |path: &Path| PathBuf::from(format!("{}.replaced", path.display()));
     // Crashes between the two renames, after them, and before them.
     let left = [
-        first.with_extension("replaced"),
-        second.with_extension("replaced"),
+        replaced(&first),
+        replaced(&second),
         dir.path().join("om.db/defrag.tmp"),
     ];
     fs::rename(&first, &left[0]).unwrap();
