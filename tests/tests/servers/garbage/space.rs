@@ -63,6 +63,28 @@ fn an_open_file_after_four_passes_of_random_overwrites_takes_its_size() {
 }
 
 #[test]
+fn a_cold_read_of_an_overwritten_file_takes_at_most_twice_the_requests() {
+    let it = Fixture::start();
+    let cold_read = |content: &[u8]| {
+        let count = || it.cluster.datanode_metric("datanode_request_seconds_count");
+        let (mount, before) = (it.cluster.mount_again(), count());
+        assert!(fs::read(mount.path().join("vol/bucket/image")).unwrap() == content);
+        count() - before
+    };
+    let mut model = bytes(1, it.size);
+    let file = write_unsplit(&it.bucket.join("image"), &model).unwrap();
+    let fresh = cold_read(&model);
+    overwrite(&file, &mut model, it.size, &mut rng());
+    drop(file);
+    it.cluster.await_stored_at_most(it.size as u64 * 3 / 2);
+    let aged = wait_for(TIMEOUT, || match cold_read(&model) {
+        aged if aged <= 2 * fresh => Ok(aged),
+        aged => Err(format!("{aged} requests, and {fresh} for the fresh file")),
+    });
+    println!("requests: fresh {fresh}, aged {aged}");
+}
+
+#[test]
 fn deleting_nine_of_ten_small_files_frees_their_space() {
     let it = Fixture::start();
     let pool = bytes(1, 2 * MIB);
