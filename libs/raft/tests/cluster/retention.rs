@@ -2,6 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
+use ozone_common::disk::Disk;
 use ozone_raft::RaftOptions;
 
 use crate::harness::{Cluster, eventually, group_id};
@@ -31,10 +32,8 @@ async fn fill(cluster: &Cluster) {
 async fn wait_for_log_below(cluster: &Cluster, at: usize, bytes: u64) {
     let dir = cluster.members[at].log_dir(group_id(1)).join("current");
     eventually("a purge", async || {
-        let files = std::fs::read_dir(&dir).unwrap().flatten();
-        let stored: u64 = files
-            .filter_map(|file| Some(file.metadata().ok()?.len()))
-            .sum();
+        let files = cluster.members[at].disk.list(&dir).ok()?;
+        let stored: u64 = files.iter().map(|file| file.info.len).sum();
         (stored < bytes).then_some(())
     })
     .await;
