@@ -163,6 +163,20 @@ impl Container {
         }
     }
 
+    /// Returns the offset of a damaged chunk, or of an earlier one at which the file ends. A repair from a later offset
+    /// would leave zeros in between.
+    fn start_of_damage(&self, local: i64, chunk: &Chunk) -> OpResult<u64> {
+        let stored = self
+            .layout
+            .stored_len(local)
+            .ok()
+            .flatten()
+            .unwrap_or(0)
+            .min(chunk.offset);
+        let cut = self.db().chunks(self.id, local, stored, stored + 1)?;
+        Ok(cut.first().map_or(stored, |chunk| chunk.offset))
+    }
+
     /// Verifies a stored chunk and returns false if it is damaged. A damaged chunk is marked as missing, so it is not
     /// served until it has been fetched again. A chunk that this replica has yet to fetch is not damaged.
     pub fn check_chunk(&self, local: i64, chunk: &Chunk) -> OpResult<bool> {
@@ -183,16 +197,14 @@ impl Container {
             return Ok(true);
         };
         self.close_stale_files(local, chunk);
-        if self
-            .missing_from(local)
-            .is_some_and(|from| from <= chunk.offset)
-        {
+        let start = self.start_of_damage(local, chunk)?;
+        if self.missing_from(local).is_some_and(|from| from <= start) {
             return Ok(!self.damage.lock().contains_key(&local));
         }
         tracing::error!(block = %format!("{}/{local}", self.id), reason, "stored data is damaged");
         self.damage.lock().insert(local, reason);
         self.shared_files.invalidate_verified(local);
-        let from = self.add_gap(local, chunk.offset, ANY_COMMIT);
+        let from = self.add_gap(local, start, ANY_COMMIT);
         let mut change = Change::new(self.id);
         change.put_missing(local, from);
         self.db().write(change, true)?;

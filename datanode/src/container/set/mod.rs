@@ -61,7 +61,6 @@ const MAX_CHANGES: usize = 16_384;
 struct Changes {
     count: u64,
     last: HashMap<i64, u64>,
-
     /// The changes up to this value were dropped from `last`.
     forgotten: u64,
 }
@@ -223,7 +222,6 @@ impl ContainerSet {
     /// Records a change that must be reported to SCM.
     pub fn mark_changed(&self, id: i64) {
         let mut changes = self.changes.lock();
-
         changes.count += 1;
         let count = changes.count;
         changes.last.insert(id, count);

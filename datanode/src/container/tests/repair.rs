@@ -131,3 +131,15 @@ fn reads_of_damaged_data_report_the_cause_until_repair() {
     assert!(container.finish_repair(7).unwrap());
     assert_eq!(read(&container, 7, (0, None)).unwrap(), data(3_000, 1));
 }
+
+#[test]
+fn a_file_that_is_lost_during_its_scan_is_fetched_from_the_start() {
+    let fixture = Fixture::real();
+    let container = fixture.container();
+    put(&container, 7, 1, 0, &data(2_000, 1));
+    put(&container, 7, 2, 2_000, &data(2_000, 2));
+    let chunks = container.chunks(7).unwrap();
+    std::fs::remove_file(block_file(&fixture, 7)).unwrap();
+    assert!(!container.check_chunk(7, &chunks[1]).unwrap());
+    assert_eq!(container.chunks_to_fetch(7).unwrap(), chunks);
+}
