@@ -108,7 +108,7 @@ impl ShortLogs {
     fn start(mut options: DaemonOptions) -> Self {
         options
             .properties
-            .push(("hdds.container.ratis.log.max.size", "6KB"));
+            .push(("hdds.container.ratis.log.max.size", "3KB"));
         let cluster = Daemons::start(options);
         let bucket = cluster.bucket("vol", "bucket");
         Self {
@@ -150,23 +150,29 @@ impl ShortLogs {
         }
     }
 
-    fn kill_until_dead(&mut self, n: usize) {
+    /// Kills datanode `n`, and waits until `total` datanodes are stale.
+    fn kill_until_stale(&mut self, n: usize, total: usize) {
         self.cluster.kill9(Daemon::Datanode(n));
         wait_for(TIMEOUT, || {
             let nodes = self.cluster.succeed(&["admin", "datanode", "list"]);
-            nodes.contains("DEAD").then_some(()).ok_or(nodes)
+            (nodes.matches("STALE").count() == total)
+                .then_some(())
+                .ok_or(nodes)
         });
     }
 }
 
 #[test]
-fn full_pipeline_logs_are_removed_also_while_one_of_three_datanodes_is_dead() {
-    let mut logs = ShortLogs::start(DaemonOptions::default());
+fn full_pipeline_logs_are_removed_also_while_one_of_three_datanodes_is_down() {
+    let mut logs = ShortLogs::start(DaemonOptions {
+        properties: vec![("ozone.scm.dead.node.interval", "10m")],
+        ..DaemonOptions::default()
+    });
     logs.write_until_renewed(1);
-    logs.kill_until_dead(3);
+    logs.kill_until_stale(3, 1);
     logs.write_until_renewed(1);
     // Datanode 3 has never joined the present pipeline, and its quorum now depends on it.
-    logs.cluster.kill9(Daemon::Datanode(2));
+    logs.kill_until_stale(2, 2);
     logs.cluster.start_one(Daemon::Datanode(3));
     logs.write();
     logs.cluster.start_one(Daemon::Datanode(2));
