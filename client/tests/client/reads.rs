@@ -185,7 +185,12 @@ async fn the_map_is_fetched_once_per_data_version() {
 
 #[tokio::test]
 async fn sequential_and_random_reads_give_the_same_bytes() {
-    let cluster = Cluster::with(&[3], |config| config.blocks.max_block_size = 5 * MIB).await;
+    let cluster = Cluster::with(&[3], |config| {
+        config.blocks.max_block_size = 5 * MIB;
+        // On a busy machine, hedged reads would count too.
+        config.blocks.hedge_after = WAIT_TIMEOUT;
+    })
+    .await;
     let content = data(24 * MIB);
     cluster.store(&content).await;
     let reader = cluster.reader();

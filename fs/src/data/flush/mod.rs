@@ -171,7 +171,18 @@ impl Flusher {
             return freed;
         }
         let outcome = self.persist(inode, data, writer, scope).await;
-        let lost = outcome.is_err();
+        self.end_flush(inode, writer, scope, outcome).await
+    }
+
+    /// Drops the in-flight data, and after an error all buffered data. Returns the number of bytes freed.
+    async fn end_flush(
+        &self,
+        inode: &Inode,
+        writer: &mut Option<FileWriter>,
+        scope: Commit,
+        outcome: Result<()>,
+    ) -> usize {
+        let (data, lost) = (inode.data(), outcome.is_err());
         if let Err(error) = outcome {
             tracing::error!(inode = inode.id, %error, "written data could not be committed and is lost");
             self.losses.record();

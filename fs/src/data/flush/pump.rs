@@ -2,14 +2,14 @@
 
 use std::ops::Range;
 
-use ozone_client::FileWriter;
+use ozone_client::{ClientError, FileWriter};
 
 use crate::cache::inode::Inode;
 use crate::cache::inode::file_data::FileData;
 use crate::cache::write_buffer::Commit;
 use crate::cache::write_buffer::dirty_map::Piece;
 use crate::data::flush::{Flusher, begin_use};
-use crate::errno::FsError;
+use crate::errno::{FsError, Result};
 use crate::wire;
 
 impl Flusher {
@@ -48,16 +48,30 @@ impl Flusher {
             }
             Ok::<_, FsError>(())
         };
-        let failed = self.timeouts.run_bounded(sent).await.is_err();
-        if failed {
+        let sent = self.timeouts.run_bounded(sent).await;
+        if sent.is_err() {
             self.discard_writer(data, slot).await;
         }
         data.buffer.lock().end_use();
         // In-flight data stays in memory until it is committed.
         let near_limit =
             || data.buffer.lock().in_flight_bytes() >= self.dirty.budget().limit() / 4 * 3;
-        if failed || (near_limit() && !self.commit_durable(inode, data, slot).await) {
-            self.write_out_locked(inode, data, slot, Commit::Sent).await;
+        let is_done = match sent {
+            Ok(()) if near_limit() => self.commit_durable(inode, data, slot).await,
+            sent => sent.map(|()| true),
+        };
+        match is_done {
+            Ok(true) => {}
+            // The writer has waited for space. Another one would wait again, for the garbage of the first.
+            Err(FsError::Client(error @ ClientError::Datanode { .. }))
+                if error.is_out_of_space() && !inode.is_abandoned() =>
+            {
+                self.end_flush(inode, slot, Commit::Sent, Err(error.into()))
+                    .await;
+            }
+            Ok(false) | Err(_) => {
+                self.write_out_locked(inode, data, slot, Commit::Sent).await;
+            }
         }
     }
 
@@ -68,10 +82,10 @@ impl Flusher {
         inode: &Inode,
         data: &FileData,
         slot: &mut Option<FileWriter>,
-    ) -> bool {
-        let Some(writer) = slot else { return false };
+    ) -> Result<bool> {
+        let Some(writer) = slot else { return Ok(false) };
         if inode.is_abandoned() || !data.buffer.lock().allows_partial_commit() {
-            return false;
+            return Ok(false);
         }
         data.buffer.lock().begin_use();
         let committed = async {
@@ -84,17 +98,17 @@ impl Flusher {
         };
         let committed = self.timeouts.run_bounded(committed).await;
         data.buffer.lock().end_use();
-        let Ok(ranges) = committed else {
+        if committed.is_err() {
             self.discard_writer(data, slot).await;
-            return false;
-        };
+        }
+        let ranges = committed?;
         self.release_blocks(inode, slot);
         let (freed, all) = data.buffer.lock().commit_ranges(ranges.into_iter());
         self.dirty.budget().release(freed);
         if all {
             self.release_idle(inode, slot).await;
         }
-        true
+        Ok(true)
     }
 }
 
