@@ -13,7 +13,7 @@ use crate::state::namespace::ROW_VERSION;
 use crate::store::rows::Rows;
 use crate::tables;
 
-/// A write that leaves more [seams](super::extents::seams) than this in a segment queues the file.
+/// A change that leaves more [seams](super::extents::seams) than this in a segment queues the file.
 pub(crate) const MAX_SEAMS: usize = 32;
 
 pub(crate) fn find(rows: &impl Rows, file: FileId) -> Result<Option<FragmentedRow>> {

@@ -68,6 +68,18 @@ fn a_rewrite_merges_fragments_and_yields_to_a_writer() {
 }
 
 #[test]
+fn an_overwritten_file_of_an_older_layout_becomes_one_extent() {
+    let mut rig = Rig::new();
+    rig.om.layout = OLD_LAYOUT;
+    let file = rig.create("file");
+    rig.write(&file, 0..128);
+    rig.write(&file, (0..128).step_by(2));
+    rig.om.layout = None;
+    rig.compact();
+    assert_eq!((rig.map("file").len(), rig.stored()), (1, 128));
+}
+
+#[test]
 fn a_request_merges_even_a_few_fragments() {
     let mut rig = Rig::new();
     let file = rig.create("file");

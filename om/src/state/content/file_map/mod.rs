@@ -150,10 +150,7 @@ pub fn change(
         for extent in change.extents {
             editor.overlay(extent);
         }
-        for map in editor.changed() {
-            queue_if_fragmented(apply, referrer.file, map)?;
-        }
-        editor.write(apply, row, &mut refs);
+        editor.write(apply, row, &mut refs)?;
     } else {
         edit_row(apply, referrer.file, row, change, &mut refs)?;
     }
@@ -189,7 +186,7 @@ pub fn redirect(
                 editor.overlay(extent);
             }
         }
-        editor.write(apply, row, &mut refs);
+        editor.write(apply, row, &mut refs)?;
     } else {
         let mut change = Change::default();
         for range in ranges {
@@ -277,8 +274,7 @@ fn spill(apply: &mut Apply<'_>, file: FileId, row: &mut InodeRow) -> Result<()> 
     }
     row.extents_in_table = true;
     for (segment, extents) in segments {
-        queue_if_fragmented(apply, file, &extents)?;
-        put_segment(apply, file, segment, extents);
+        put_segment(apply, file, segment, extents)?;
     }
     Ok(())
 }
@@ -293,11 +289,17 @@ pub fn by_segment(extent: &Extent) -> impl Iterator<Item = (u64, Extent)> {
     })
 }
 
-fn put_segment(apply: &mut Apply<'_>, file: FileId, segment: u64, extents: Vec<Extent>) {
+fn put_segment(
+    apply: &mut Apply<'_>,
+    file: FileId,
+    segment: u64,
+    extents: Vec<Extent>,
+) -> Result<()> {
     debug_assert!(
         apply.is_trial() || extents.iter().all(|e| e.file_offset / SEGMENT == segment),
         "an extent of {file:?} begins outside of its segment {segment}"
     );
+    queue_if_fragmented(apply, file, &extents)?;
     let key = file.segment(segment);
     if extents.is_empty() {
         apply.delete(tables::EXTENT, &key);
@@ -311,6 +313,7 @@ fn put_segment(apply: &mut Apply<'_>, file: FileId, segment: u64, extents: Vec<E
             },
         );
     }
+    Ok(())
 }
 
 /// Returns the next intermediate size of a truncation to `size`, so that one command removes at most `max_rows` rows of the
@@ -401,8 +404,7 @@ pub fn pack_inline(
             let old = tables::EXTENT.get(apply, &key)?.unwrap_or_default();
             let mut map = old.extents;
             pack(&mut map);
-            queue_if_fragmented(apply, referrer.file, &map)?;
-            put_segment(apply, referrer.file, segment, map);
+            put_segment(apply, referrer.file, segment, map)?;
         }
     } else {
         pack(&mut row.extents);

@@ -126,15 +126,6 @@ impl SegmentEditor {
             .collect()
     }
 
-    /// Returns the rows that differ from the stored ones.
-    pub(super) fn changed(&self) -> impl Iterator<Item = &Vec<Extent>> {
-        let changed = self
-            .edited
-            .iter()
-            .filter(|(segment, map)| self.before.get(*segment) != Some(*map));
-        changed.map(|(_, map)| map)
-    }
-
     /// Removes `[from, to)` from the map.
     pub(super) fn punch(&mut self, from: u64, to: u64) {
         if from >= to {
@@ -182,7 +173,12 @@ impl SegmentEditor {
     }
 
     /// Writes the rows that have changed.
-    pub(super) fn write(mut self, apply: &mut Apply<'_>, row: &mut InodeRow, refs: &mut RefChange) {
+    pub(super) fn write(
+        mut self,
+        apply: &mut Apply<'_>,
+        row: &mut InodeRow,
+        refs: &mut RefChange,
+    ) -> Result<()> {
         debug_assert!(
             apply.is_trial() || extents::is_sorted_and_disjoint(self.edited.values().flatten()),
             "extents of {:?} overlap or are out of order",
@@ -199,7 +195,7 @@ impl SegmentEditor {
             refs.add(&new);
             left += bytes(&old);
             row.allocated += bytes(&new);
-            put_segment(apply, self.file, segment, new);
+            put_segment(apply, self.file, segment, new)?;
         }
         for (segment, new) in self.edited {
             debug_assert!(
@@ -213,9 +209,10 @@ impl SegmentEditor {
             );
             refs.add(&new);
             row.allocated += bytes(&new);
-            put_segment(apply, self.file, segment, new);
+            put_segment(apply, self.file, segment, new)?;
         }
         row.allocated = apply.adjust("allocated", row.allocated, -left.cast_signed());
+        Ok(())
     }
 }
 
