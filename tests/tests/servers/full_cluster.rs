@@ -1,4 +1,4 @@
-//! Three datanodes with small disks and the default reserve get all their space back.
+//! Three datanodes with TLS, small disks and the default reserve get all their space back.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -14,6 +14,8 @@ use ozone_tests::wait::wait_for;
 use ozone_tests::{Daemon, DaemonOptions, Daemons};
 
 const MIB: usize = 1 << 20;
+/// The length of the truncated file.
+const KEPT: usize = MIB / 4;
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 fn start(dirs: &[PathBuf]) -> Daemons {
@@ -21,6 +23,7 @@ fn start(dirs: &[PathBuf]) -> Daemons {
         datanodes: 3,
         replication: "THREE",
         properties: vec![
+            ("ozone.security.enabled", "true"),
             ("hdds.scm.safemode.min.datanode", "3"),
             ("hdds.scm.replication.thread.interval", "1s"),
             ("ozone.block.deleting.service.interval", "1s"),
@@ -29,8 +32,7 @@ fn start(dirs: &[PathBuf]) -> Daemons {
         ],
         ..DaemonOptions::default()
     });
-    cluster.succeed(&["scm", "--init"]);
-    cluster.start_one(Daemon::Scm);
+    cluster.start_secure_scm();
     for (dir, n) in dirs.iter().zip(1..) {
         fs::create_dir(dir).unwrap();
         cluster.set_datanode_property(n, "hdds.datanode.dir", dir.to_str().unwrap());
@@ -53,6 +55,21 @@ fn await_at_most(dirs: &[PathBuf], bytes: usize) {
     });
 }
 
+/// Leaves slightly less than the reserve free, until the file is dropped. Writes nothing to the image.
+fn fill(disk: &PowerDisk) -> File {
+    let stat = statvfs(&disk.path()).unwrap();
+    let usable = (stat.blocks_available() - stat.blocks() / 8) * stat.fragment_size();
+    let ballast = tempfile::tempfile_in(disk.path()).unwrap();
+    fallocate(
+        &ballast,
+        FallocateFlags::empty(),
+        0,
+        usable as i64 + (256 << 10),
+    )
+    .unwrap();
+    ballast
+}
+
 /// Leaves a live page in each checksum window, so that only a copy frees the rest.
 fn perforate(path: &Path, content: &mut [u8]) {
     let file = File::options().write(true).open(path).unwrap();
@@ -73,27 +90,24 @@ fn full_disks_are_compacted_and_end_without_containers() {
     let (sparse, cut) = (bucket.join("sparse"), bucket.join("cut"));
     let mut content = bytes(1, 8 * MIB);
     write_durably(&sparse, &content).unwrap();
-    for disk in &disks {
-        let stat = statvfs(&disk.path()).unwrap();
-        disk.fill_until_free(stat.blocks() * stat.fragment_size() / 8 - MIB as u64);
-    }
+    let ballast = disks.each_ref().map(fill);
     perforate(&sparse, &mut content);
     await_at_most(&dirs, 3 * MIB);
-    write_durably(&cut, &bytes(2, 3 * MIB)).unwrap();
+    write_durably(&cut, &bytes(2, 2 * MIB)).unwrap();
 
-    disks.iter().for_each(PowerDisk::free);
+    drop(ballast);
     cluster.kill9(Daemon::Datanode(1));
     File::options()
         .write(true)
         .open(&cut)
         .unwrap()
-        .set_len(MIB as u64)
+        .set_len(KEPT as u64)
         .unwrap();
-    await_at_most(&dirs[1..], 4 * MIB);
+    await_at_most(&dirs[1..], 3 * MIB + 2 * KEPT);
     cluster.kill9(Daemon::Scm);
     cluster.start_one(Daemon::Scm);
     cluster.start_one(Daemon::Datanode(1));
-    await_at_most(&dirs, 4 * MIB);
+    await_at_most(&dirs, 3 * MIB + 2 * KEPT);
     assert!(
         cluster
             .ozone(&["sh", "key", "cat", "vol/bucket/sparse"])
@@ -104,7 +118,7 @@ fn full_disks_are_compacted_and_end_without_containers() {
         cluster
             .ozone(&["sh", "key", "cat", "vol/bucket/cut"])
             .stdout
-            == bytes(2, 3 * MIB)[..MIB]
+            == bytes(2, 2 * MIB)[..KEPT]
     );
 
     let descriptors = |dir: &PathBuf| {
