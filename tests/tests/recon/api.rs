@@ -183,6 +183,35 @@ fn open_uploads_and_deleted_keys_are_listed() {
 }
 
 #[test]
+fn a_closed_container_is_a_mismatch_once_no_file_refers_to_its_blocks() {
+    let settings = [
+        "ozone.om.freed.block.grace=1h",
+        "ozone.block.deleting.service.interval=1s",
+    ];
+    let cluster = with_recon(1, &settings);
+    let (api, s3) = (Api::of(&cluster), S3::of(&cluster, "root"));
+    assert_eq!(s3.call("PUT", "/bucket", b"").status, 200);
+    assert_eq!(s3.call("PUT", "/bucket/key", &bytes(1, MIB)).status, 200);
+    api.catch_up();
+    let used = |reply: &Value| {
+        let mut all = reply["data"]["containers"].as_array().unwrap().iter();
+        all.find(|it| it["NumberOfKeys"] == 1).unwrap().clone()
+    };
+    let id = used(&api.get("containers"))["ContainerID"].clone();
+    let closed = cluster.ozone(&["admin", "container", "close", &id.to_string()]);
+    assert!(closed.status.success(), "{closed:?}");
+    api.until("containers", |reply| used(reply)["state"] == "CLOSED");
+    let last = |query: &str| api.get(&format!("containers/mismatch?{query}"))["lastKey"].clone();
+    assert!(last("missingIn=OM").is_null() && last("missingIn=SCM").is_null());
+
+    assert_eq!(s3.call("DELETE", "/bucket/key", b"").status, 204);
+    api.until("containers/mismatch?missingIn=OM", |reply| {
+        reply["lastKey"] == id
+    });
+    assert!(last(&format!("missingIn=OM&prevKey={id}")).is_null());
+}
+
+#[test]
 fn a_missing_container_names_its_files() {
     let mut daemons = Daemons::start(DaemonOptions::single_replica());
     daemons.start_one(Daemon::Recon);
