@@ -270,9 +270,10 @@ pub(super) fn count(
         }
         (row.epoch, row.shared) = (apply.index, true);
     }
-    // The counts cannot tell whether shared bytes have lost their last reference.
+    // Only a survey tells whether shared bytes have lost their last reference, or which bytes a copy has taken.
     let gained: u64 = gained.iter().map(|range| range.end - range.start).sum();
-    let urgency = if row.shared && bytes < gained.cast_signed() {
+    let is_unclear = bytes < gained.cast_signed() || garbage(&old) > 0 || old.pinned > 0;
+    let urgency = if row.shared && is_unclear {
         Urgency::Soon
     } else {
         urgency_of(&row)

@@ -101,6 +101,18 @@ fn a_request_merges_even_a_few_fragments() {
 }
 
 #[test]
+fn a_copy_does_not_hide_the_garbage_of_its_blocks() {
+    let mut rig = Rig::new();
+    let (file, copy) = (rig.create("file"), rig.create("copy"));
+    rig.write(&file, 0..32);
+    rig.punch(&file, [7]);
+    rig.compact();
+    rig.copy(&file, &copy);
+    rig.compact();
+    assert_eq!(rig.totals().garbage, CELL);
+}
+
+#[test]
 fn shared_extents_stay_shared() {
     let mut rig = Rig::new();
     let (file, copy) = (rig.create("file"), rig.create("copy"));
