@@ -28,10 +28,10 @@ impl LeaderOperation for StatFsRequest {
     /// Divides the raw space by the replication factor of the request's bucket.
     async fn serve(&self, ctx: &Serve<'_>) -> Result<Self::Reply> {
         let leader = ctx.leader;
-        if self.out_of_space {
-            leader.space_pressure.raise(leader.now());
-        }
         let mut raw = leader.blocks.stat_fs().await?;
+        if self.out_of_space {
+            leader.space_pressure.raise_if_plausible(&raw, leader.now());
+        }
         let dir = *namespace::dir_of(self.dir.as_ref())?;
         let (limits, garbage) = leader
             .read(move |rows| Ok((quotas::above(rows, &dir)?, block_usage::totals(rows)?)))
