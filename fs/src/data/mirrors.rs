@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use ozone_common::clock::Clock;
 
-use crate::cache::backing_file::{BackingFile, DetachedFile, ExtentMap, Mirror};
+use crate::cache::backing_file::{BackingFile, DetachedFile, ExtentMap, Mirror, PAGE};
 use crate::cache::inode::Inode;
 use crate::data::read::DataReader;
 use crate::errno::Result;
@@ -61,8 +61,8 @@ impl Mirrors {
         }
     }
 
-    /// Learns where compaction has moved the content of a mapped backing file. The next sync would otherwise take those
-    /// ranges for changes, and copy them over mmap writes that are not collected yet.
+    /// Learns where compaction has moved the content of a mapped backing file. The next sync then need not read those
+    /// ranges, and copies only the changed bytes of a changed page.
     pub(crate) async fn follow_moves(&self, inode: &Inode) {
         let Some(backing_file) = inode
             .backing_file()
@@ -113,8 +113,9 @@ impl Mirrors {
             // Uncommitted data is either beyond the committed size or copied with the changed ranges.
             let mut ranges = mirror.changed(&now);
             ranges.push(size..inode.attr().size.max(size));
-            for range in ranges {
-                self.copy_to_backing_file(inode, &detached, range).await?;
+            for range in ranges.into_iter().filter(|range| !range.is_empty()) {
+                self.copy_to_backing_file(inode, &detached, mirror, range)
+                    .await?;
             }
             detached.grow(inode.attr().size).await?;
             mirror.set_synced(version, now);
@@ -122,24 +123,37 @@ impl Mirrors {
         Ok(())
     }
 
-    /// Copies a range of the current content into the backing file.
+    /// Copies a range of the current content into the backing file. Skips the pages that have only moved, because they
+    /// may have mmap writes.
     async fn copy_to_backing_file(
         &self,
         inode: &Inode,
         detached: &Arc<DetachedFile>,
+        mirror: &mut Mirror,
         range: Range<u64>,
     ) -> Result<()> {
-        let mut at = range.start;
+        let (mut at, end) = (range.start / PAGE * PAGE, range.end.next_multiple_of(PAGE));
         while at < range.end {
-            let length = usize::try_from(COPY_SIZE.min(range.end - at)).unwrap_or(usize::MAX);
+            let length = usize::try_from(COPY_SIZE.min(end - at)).unwrap_or(usize::MAX);
             let data = self.reader.read_inode(inode, at, length).await?;
             if data.is_empty() {
                 // The file was truncated meanwhile. The next attempt handles that.
                 return Ok(());
             }
-            let written = data.len() as u64;
-            detached.write(at, data).await?;
-            at += written;
+            let changed = if mirror.is_stale() {
+                std::iter::once(at..at + data.len() as u64).collect()
+            } else {
+                detached.changed(at, data.clone()).await?
+            };
+            for part in changed {
+                let (from, to) = (part.start.max(range.start), part.end.min(range.end));
+                if from < to {
+                    mirror
+                        .write(from, data.slice((from - at) as usize..(to - at) as usize))
+                        .await?;
+                }
+            }
+            at += length as u64;
         }
         Ok(())
     }

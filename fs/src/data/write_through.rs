@@ -98,6 +98,12 @@ impl WriteThrough {
             .await;
         if !write.append {
             file.check_no_loss()?;
+            if let Some(backing_file) = inode.backing_file() {
+                let mirror = backing_file.mirror.lock().await;
+                mirror
+                    .expect_write(write.offset..write.offset + write.length as u64)
+                    .await?;
+            }
         }
         let offset = self.persist_write(inode, &mut writer, write, bytes).await?;
         self.flusher.release_blocks(inode, &mut writer);

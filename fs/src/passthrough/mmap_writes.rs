@@ -93,6 +93,7 @@ impl Passthrough {
             self.dirty.budget().charge(range.len());
             self.writer.buffer_mmap_write(inode, start, &mapped[range]);
         }
+        detached.collected(at, mapped.clone()).await?;
         Ok((mapped.len() == COMPARE_SIZE).then_some(at + COMPARE_SIZE as u64))
     }
 

@@ -207,3 +207,45 @@ fn a_store_survives_the_growth_of_a_file_whose_data_has_a_new_address() {
     }
     assert_same(&read_all(&writer), &bytes);
 }
+
+#[test]
+fn stores_survive_when_their_pages_move_during_a_change_by_another_mount() {
+    let (cluster, bucket) = single_replica();
+    let second = cluster.mount_again();
+    let path = bucket.join("f");
+    let mut bytes = create_verified(&path, 10);
+    let _reader = open_passthrough(&cluster, &path);
+    let here = open_to_write(&path);
+    let there = open_to_write(&second.path().join("vol/bucket/f"));
+    let mut mapping = Mapping::of(&path);
+    let original = bytes.clone();
+    bytes[5000..5004].copy_from_slice(b"MMAP");
+    // A page that is collected before the other mount's write is rightly overwritten, so one survivor is the proof.
+    let mut pages = (1 << 20..2 << 20).step_by(32 << 10);
+    let survivor = pages.find(|&at: &usize| {
+        here.sync_all().unwrap();
+        mapping.store(at);
+        // Like compaction, this moves the first page without changing it.
+        bytes[at + 4096] ^= 1;
+        there
+            .write_all_at(&bytes[at..=at + 4096], at as u64)
+            .unwrap();
+        there.sync_all().unwrap();
+        here.sync_all().unwrap();
+        read_all(&there)[at..at + 4] == *b"MMAP"
+    });
+    let at = survivor.expect("every store was lost");
+    bytes[at..at + 4].copy_from_slice(b"MMAP");
+    assert_same(&read_all(&here), &bytes);
+
+    // The return to the bytes from before a collected store is a change.
+    there.write_all_at(&original, 0).unwrap();
+    there.sync_all().unwrap();
+    assert_same(&read_all(&here), &original);
+
+    // So is a write of this mount that undoes a store.
+    mapping.store(at);
+    here.write_all_at(&original[at..at + 4], at as u64).unwrap();
+    assert_same(&read_all(&here), &original);
+    mapping.end();
+}

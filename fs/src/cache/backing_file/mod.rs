@@ -3,6 +3,7 @@
 //! An open handle keeps reading the same backing file even if the content changes. The mount then takes the file over
 //! from the datanode and mirrors each change into it.
 
+mod baseline;
 mod mmap_tracker;
 
 use std::any::Any;
@@ -20,8 +21,11 @@ use nix::errno::Errno;
 use nix::sys::statvfs::fstatvfs;
 use ozone_client::{MIN_PASSTHROUGH_SIZE, SharedBlockFile};
 use ozone_common::backoff::Backoff;
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use crate::cache::backing_file::baseline::Baseline;
+pub(crate) use crate::cache::backing_file::baseline::PAGE;
 use crate::cache::backing_file::mmap_tracker::MmapTracker;
 use crate::errno::Result;
 use crate::wire::extent::Source;
@@ -35,6 +39,9 @@ const MIN_FREE_SPACE: u64 = 1 << 30;
 /// The kernel's id for a backing file. Dropping it unregisters the file.
 pub(crate) type Registration = Box<dyn Any + Send + Sync>;
 
+/// Set while mmap writes are tracked. Locked only on blocking threads.
+type SharedBaseline = Arc<Mutex<Option<Baseline>>>;
+
 /// Registers backing files with the kernel.
 pub(crate) trait BackingRegistry: Sync {
     fn register(&self, file: BorrowedFd<'_>) -> io::Result<Registration>;
@@ -44,6 +51,7 @@ pub(crate) struct BackingFile {
     file: Arc<SharedBlockFile>,
     registration: Registration,
     pub(crate) mmap_tracker: Arc<MmapTracker>,
+    baseline: SharedBaseline,
     /// Number of writable handles, and a signal for the release of one.
     writers: AtomicU32,
     pub(crate) writer_closed: Notify,
@@ -71,6 +79,7 @@ pub(crate) struct Mirror {
 /// A backing file that the mount has taken over and may modify.
 pub(crate) struct DetachedFile {
     file: File,
+    baseline: SharedBaseline,
     mmap_tracker: Arc<MmapTracker>,
 }
 
@@ -107,6 +116,7 @@ impl BackingFile {
             registration: kernel.register(file.as_fd())?,
             file: Arc::new(file),
             mmap_tracker: Arc::default(),
+            baseline: Arc::default(),
             writers: AtomicU32::new(0),
             writer_closed: Notify::new(),
             watched: AtomicBool::new(false),
@@ -149,7 +159,11 @@ impl BackingFile {
         match self.file.detach().await {
             Ok(file) => {
                 let mmap_tracker = self.mmap_tracker.clone();
-                let detached = Arc::new(DetachedFile { file, mmap_tracker });
+                let detached = Arc::new(DetachedFile {
+                    file,
+                    baseline: self.baseline.clone(),
+                    mmap_tracker,
+                });
                 Ok(mirror.detached.insert(detached).clone())
             }
             Err(error) => {
@@ -188,6 +202,11 @@ impl Mirror {
         !self.stale && version == self.version
     }
 
+    /// Whether the file lacks a write, or contains one that was lost.
+    pub(crate) fn is_stale(&self) -> bool {
+        self.stale
+    }
+
     /// Returns the ranges in which the backing file may differ from the content with the extents `now`.
     pub(crate) fn changed(&self, now: &ExtentMap) -> Vec<Range<u64>> {
         match self.stale {
@@ -216,6 +235,20 @@ impl Mirror {
         self.stale = true;
     }
 
+    /// Announces a write that only a sync will copy. It must replace earlier mmap writes, even with the old content.
+    pub(crate) async fn expect_write(&self, range: Range<u64>) -> Result<()> {
+        let Some(detached) = self.detached.clone() else {
+            return Ok(());
+        };
+        blocking(move || {
+            if let Some(baseline) = &mut *detached.baseline.lock() {
+                baseline.invalidate(&detached.file, range)?;
+            }
+            Ok(())
+        })
+        .await
+    }
+
     /// Mirrors a write. A failure marks the backing file as out of date.
     pub(crate) async fn write(&mut self, offset: u64, data: Bytes) -> Result<()> {
         let written = match &self.detached {
@@ -230,12 +263,16 @@ impl Mirror {
 impl DetachedFile {
     /// Fails if the write extends the file while the disk has less than [`MIN_FREE_SPACE`] free.
     pub(crate) async fn write(self: &Arc<Self>, offset: u64, data: Bytes) -> Result<()> {
+        let baseline = self.baseline.clone();
         self.change(move |file| {
             if offset + data.len() as u64 > file.metadata()?.len() {
                 let disk = fstatvfs(file)?;
                 if disk.blocks_available() * disk.fragment_size() < MIN_FREE_SPACE {
                     return Err(io::ErrorKind::StorageFull.into());
                 }
+            }
+            if let Some(baseline) = &mut *baseline.lock() {
+                baseline.write(file, offset, &data)?;
             }
             file.write_all_at(&data, offset)
         })
@@ -244,9 +281,15 @@ impl DetachedFile {
 
     /// Truncates the file if it is longer than `size`.
     pub(crate) async fn truncate(self: &Arc<Self>, size: u64) -> Result<()> {
-        self.change(move |file| match file.metadata()?.len() > size {
-            true => file.set_len(size),
-            false => Ok(()),
+        let baseline = self.baseline.clone();
+        self.change(move |file| {
+            if file.metadata()?.len() <= size {
+                return Ok(());
+            }
+            if let Some(baseline) = &mut *baseline.lock() {
+                baseline.truncate(file, size)?;
+            }
+            file.set_len(size)
         })
         .await
     }
@@ -288,7 +331,42 @@ impl DetachedFile {
     /// Starts to track mmap writes. Must precede any writable mapping.
     pub(crate) async fn track_mmap_writes(self: &Arc<Self>) -> Result<()> {
         let detached = self.clone();
-        blocking(move || detached.mmap_tracker.enable(&detached.file)).await
+        blocking(move || {
+            if !detached.mmap_tracker.is_enabled() {
+                *detached.baseline.lock() = Some(Baseline::of(&detached.file)?);
+            }
+            detached.mmap_tracker.enable(&detached.file)
+        })
+        .await
+    }
+
+    /// Returns the ranges in which whole `pages` of the content may differ from the file, apart from its mmap writes.
+    pub(crate) async fn changed(
+        self: &Arc<Self>,
+        offset: u64,
+        pages: Bytes,
+    ) -> Result<Vec<Range<u64>>> {
+        let detached = self.clone();
+        blocking(move || {
+            let size = detached.file.metadata()?.len();
+            Ok(match &*detached.baseline.lock() {
+                Some(baseline) => baseline.changed(size, offset, &pages),
+                None => std::iter::once(offset..offset + pages.len() as u64).collect(),
+            })
+        })
+        .await
+    }
+
+    /// Records that whole `pages`, with their mmap writes, have become the content.
+    pub(crate) async fn collected(self: &Arc<Self>, offset: u64, pages: Bytes) -> Result<()> {
+        let baseline = self.baseline.clone();
+        blocking(move || {
+            if let Some(baseline) = &mut *baseline.lock() {
+                baseline.set(offset, &pages);
+            }
+            Ok(())
+        })
+        .await
     }
 
     /// Whether there may have been mmap writes since the last call.
