@@ -93,10 +93,10 @@ impl Coordinator {
                 && (is_old || !self.may_join(pipeline, id, now))
         };
         let mut reports = present().filter_map(|id| self.scm.reports.report(pipeline.id, id));
-        let reason = if reports.any(|report| report.log_full) {
-            "its log is full"
-        } else if !is_replaceable && present().any(is_shut_out) {
+        let reason = if !is_replaceable && present().any(is_shut_out) {
             "its quorum needs a member that cannot join it"
+        } else if reports.any(|report| report.log_full) {
+            "its log is full"
         } else {
             return None;
         };

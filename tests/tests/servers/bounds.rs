@@ -174,6 +174,13 @@ fn full_pipeline_logs_are_removed_also_while_one_of_three_datanodes_is_down() {
     // Datanode 3 has never joined the present pipeline, and its quorum now depends on it.
     logs.kill_until_stale(2, 2);
     logs.cluster.start_one(Daemon::Datanode(3));
+    wait_for(TIMEOUT, || {
+        let is_renewed = logs
+            .cluster
+            .log(Daemon::Scm)
+            .contains("a member that cannot join it");
+        is_renewed.then_some(()).ok_or("no renewal".to_owned())
+    });
     logs.write();
     logs.cluster.start_one(Daemon::Datanode(2));
     logs.check_through_a_new_mount();

@@ -426,10 +426,10 @@ impl<A: BlockAllocator> BlockWriter<A> {
         self.release_used();
         self.is_out_of_space = error.is_out_of_space();
         // Containers often close together, and trying each of them would use up the attempts.
-        if self.failures > 0
-            && !self.is_out_of_space
-            && matches!(error, BlockError::Datanode { .. })
-        {
+        // Until all members know of the close, it looks like a lost quorum instead of a refusal.
+        let may_be_closed =
+            matches!(error, BlockError::Datanode { .. }) || (self.failures > 1 && !stalled);
+        if self.failures > 0 && !self.is_out_of_space && may_be_closed {
             self.allocator.discard();
         }
         self.record_failure(error.into(), stalled)
