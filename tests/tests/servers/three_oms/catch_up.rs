@@ -158,7 +158,11 @@ fn defragmented_snapshots_survive_a_kill_and_reach_a_new_om() {
             .filter(|it| it.path().join("DEFRAGMENTED").exists())
             .count()
     };
-    for n in 0..16 {
+    // Defragmentation begins once the checkpoints pin a mebibyte.
+    for n in 0..60 {
+        if n > 8 && (1..=2).all(|om| defragmented(&cluster, om) > 1) {
+            break;
+        }
         write_keys(&cluster, &format!("round{n}"), 20);
         cluster.succeed(&[
             "sh",
