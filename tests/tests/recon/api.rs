@@ -198,7 +198,12 @@ fn a_closed_container_is_a_mismatch_once_no_file_refers_to_its_blocks() {
         all.find(|it| it["NumberOfKeys"] == 1).unwrap().clone()
     };
     let id = used(&api.get("containers"))["ContainerID"].clone();
-    let closed = cluster.ozone(&["admin", "container", "close", &id.to_string()]);
+    let closed = std::process::Command::new(ozone_tests::cluster::binary())
+        .arg("--conf")
+        .arg(cluster.dir().join("conf/ozone-site.xml"))
+        .args(["admin", "container", "close", &id.to_string()])
+        .output()
+        .unwrap();
     assert!(closed.status.success(), "{closed:?}");
     api.until("containers", |reply| used(reply)["state"] == "CLOSED");
     let last = |query: &str| api.get(&format!("containers/mismatch?{query}"))["lastKey"].clone();
