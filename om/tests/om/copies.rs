@@ -149,22 +149,30 @@ fn copied_parts_cannot_make_an_upload_too_fragmented_to_complete() {
     let dir = tempfile::tempdir().unwrap();
     let it = &mut fixture(dir.path());
     fragmented(it, "source", 13_000);
-    let statuses = [(3, "source"), (4, "source"), (4, "file")].map(|(number, source)| {
-        let request = CopyKeyRequest {
-            source: args(source),
-            key_args: KeyArgs {
-                multipart_upload_id: Some(it.upload.clone()),
-                multipart_number: Some(number),
-                ..args("parts")
-            },
-            ..Default::default()
-        };
-        it.om.call(Body::CopyKey(request)).status()
-    });
-    assert_eq!(
-        statuses,
-        [Status::Ok, Status::NotSupportedOperation, Status::Ok]
-    );
+    let part = |number, source: &str| CopyKeyRequest {
+        source: args(source),
+        key_args: KeyArgs {
+            multipart_upload_id: Some(it.upload.clone()),
+            multipart_number: Some(number),
+            ..args("parts")
+        },
+        ..Default::default()
+    };
+    let one_page = CopyKeyPageRequest {
+        copy: part(3, "source"),
+        ..Default::default()
+    };
+    for (body, status) in [
+        (Body::CopyKeyPage(one_page), Status::NotSupportedOperation),
+        (Body::CopyKey(part(3, "source")), Status::Ok),
+        (
+            Body::CopyKey(part(4, "source")),
+            Status::NotSupportedOperation,
+        ),
+        (Body::CopyKey(part(4, "file")), Status::Ok),
+    ] {
+        assert_eq!(it.om.call(body).status(), status);
+    }
 }
 
 #[test]

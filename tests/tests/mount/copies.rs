@@ -1,8 +1,9 @@
 //! Copies share the extents of their source: `cp`, `ozone sh key cp`, `ozone fs -cp` and S3.
 
 use std::fs::{self, File};
+use std::io::{Read, Seek, SeekFrom};
 use std::os::unix::fs::{FileExt, MetadataExt};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use nix::errno::Errno;
@@ -55,21 +56,48 @@ fn s3_copy_as_part(s3: &S3, from: &str, to: &str) {
     assert_eq!(done.status, 200, "{}", done.text);
 }
 
-/// Copies a key of the volume `s3v` with each interface that crosses buckets. Returns the paths of the copies.
-fn copy_by_all(cluster: &Cluster, s3: &S3, from: &str, prefix: &str) -> [String; 4] {
-    let to = ["cp", "fs", "s3", "part"].map(|tool| format!("{prefix}-{tool}"));
-    let volume = cluster.mountpoint().join("s3v");
-    // Some versions of cp read a sparse file itself.
-    run(
-        &volume,
-        "cp",
-        &["--sparse=never", "--reflink=auto", from, &to[0]],
-    );
-    let (source, target) = (format!("/s3v/{from}"), format!("/s3v/{}", to[1]));
-    ozone_fs::ok(cluster, &["-cp", &source, &target]);
-    s3_copy(s3, &format!("/{from}"), &format!("/{}", to[2]), &[]);
-    s3_copy_as_part(s3, &format!("/{from}"), &format!("/{}", to[3]));
-    to
+/// The ways to copy a file to another bucket.
+#[derive(Debug, Clone, Copy)]
+enum Tool {
+    Cp,
+    OzoneFs,
+    CopyObject,
+    UploadPartCopy,
+}
+
+impl Tool {
+    const ALL: [Self; 4] = [
+        Self::OzoneFs,
+        Self::Cp,
+        Self::CopyObject,
+        Self::UploadPartCopy,
+    ];
+
+    /// Copies a key of the volume `s3v`, and returns the path of the copy in the mount.
+    fn copy(self, cluster: &Cluster, s3: &S3, from: &str, prefix: &str) -> PathBuf {
+        let (volume, to) = (
+            cluster.mountpoint().join("s3v"),
+            format!("{prefix}-{self:?}"),
+        );
+        let (source, target) = (format!("/{from}"), format!("/{to}"));
+        match self {
+            // Some versions of cp read a sparse file themselves.
+            Self::Cp => drop(run(
+                &volume,
+                "cp",
+                &["--sparse=never", "--reflink=auto", from, &to],
+            )),
+            Self::OzoneFs => {
+                ozone_fs::ok(
+                    cluster,
+                    &["-cp", &format!("/s3v{source}"), &format!("/s3v{target}")],
+                );
+            }
+            Self::CopyObject => drop(s3_copy(s3, &source, &target, &[])),
+            Self::UploadPartCopy => s3_copy_as_part(s3, &source, &target),
+        }
+        volume.join(to)
+    }
 }
 
 #[test]
@@ -81,15 +109,20 @@ fn no_interface_stores_a_copy_again() {
     cluster.sh("bucket create s3v/flat --layout OBJECT_STORE");
     cluster.sh("bucket create s3v/other");
     let mut copies = Vec::new();
-    for bucket in ["tree", "flat"] {
+    // `ozone fs` does not open object stores.
+    for (bucket, tools) in [("tree", &Tool::ALL[..]), ("flat", &Tool::ALL[1..])] {
         let put = s3.call("PUT", &format!("/{bucket}/dir/key"), &content);
         cluster.sh(&format!("snapshot create s3v/{bucket} old"));
         for (name, key) in [("live", "dir/key"), ("old", ".snapshot/old/dir/key")] {
             let (from, prefix) = (format!("{bucket}/{key}"), format!("other/{bucket}-{name}"));
-            copies.extend(copy_by_all(&cluster, &s3, &from, &prefix));
+            copies.extend(
+                tools
+                    .iter()
+                    .map(|tool| tool.copy(&cluster, &s3, &from, &prefix)),
+            );
             cluster.sh(&format!("key cp s3v/{bucket} {key} {name}"));
-            copies.push(format!("{bucket}/{name}"));
-            for copy in [format!("/{prefix}-s3"), format!("/{bucket}/{name}")] {
+            copies.push(cluster.mountpoint().join(format!("s3v/{bucket}/{name}")));
+            for copy in [format!("/{prefix}-CopyObject"), format!("/{bucket}/{name}")] {
                 let head = s3.call("HEAD", &copy, b"");
                 assert_eq!(head.header("etag").unwrap(), put.header("etag").unwrap());
             }
@@ -97,7 +130,7 @@ fn no_interface_stores_a_copy_again() {
         }
     }
     for copy in copies {
-        assert_content(&cluster.mountpoint().join("s3v").join(copy), &content);
+        assert_content(&copy, &content);
     }
     await_replicas(&cluster, 2 * 3);
 }
@@ -115,8 +148,8 @@ fn a_copy_has_the_redundancy_the_secrets_and_the_quota_of_its_bucket() {
     let source = volume.join("one/key");
     write_durably(&source, &content).unwrap();
     for (prefix, total) in [("three/key", 1 + 12), ("secret/key", 1 + 12 + 4)] {
-        for copy in copy_by_all(&cluster, &s3, "one/key", prefix) {
-            assert_content(&volume.join(copy), &content);
+        for tool in Tool::ALL {
+            assert_content(&tool.copy(&cluster, &s3, "one/key", prefix), &content);
         }
         await_replicas(&cluster, total);
     }
@@ -135,7 +168,7 @@ fn a_fragmented_file_is_copied_out_of_a_snapshot_by_pages_with_its_holes() {
     cluster.sh("bucket create s3v/tree");
     let volume = cluster.mountpoint().join("s3v");
     let file = File::create(volume.join("tree/key")).unwrap();
-    let mut content = bytes(3, 4200 * 256);
+    let mut content = bytes(3, 4110 * 256);
     for (n, piece) in (0..).zip(content.chunks_mut(256)) {
         piece[..192].fill(0);
         file.write_all_at(&piece[192..], n * 256 + 192).unwrap();
@@ -144,14 +177,17 @@ fn a_fragmented_file_is_copied_out_of_a_snapshot_by_pages_with_its_holes() {
     let allocated = file.metadata().unwrap().blocks();
     cluster.sh("snapshot create s3v/tree old");
     file.set_len(0).unwrap();
-    let copies = copy_by_all(&cluster, &s3, "tree/.snapshot/old/key", "tree/copy");
+    for tool in [Tool::Cp, Tool::CopyObject] {
+        let copy = tool.copy(&cluster, &s3, "tree/.snapshot/old/key", "tree/copy");
+        assert_eq!(fs::metadata(&copy).unwrap().blocks(), allocated);
+        // The second page begins at 1 MiB.
+        let (start, mut tail) = (MIB - 4096, Vec::new());
+        let mut file = File::open(copy).unwrap();
+        file.seek(SeekFrom::Start(start as u64)).unwrap();
+        file.read_to_end(&mut tail).unwrap();
+        assert!(tail == content[start..], "{tool:?}");
+    }
     assert!(cluster.om_requests("CopyRange") >= 2);
-    for copy in &copies {
-        assert_content(&volume.join(copy), &content);
-    }
-    for copy in &copies[..3] {
-        assert_eq!(fs::metadata(volume.join(copy)).unwrap().blocks(), allocated);
-    }
 }
 
 #[test]

@@ -329,6 +329,22 @@ fn a_reader_sees_punched_holes_and_extensions() {
 }
 
 #[test]
+fn a_reader_sees_a_copied_range() {
+    let (cluster, bucket) = single_replica();
+    let (from, to) = (bucket.join("from"), bucket.join("to"));
+    let bytes = create_verified(&from, 21);
+    create_verified(&to, 22);
+    let reader = open_passthrough(&cluster, &to);
+    let mut source = open_passthrough(&cluster, &from);
+    let mut target = OpenOptions::new().write(true).open(&to).unwrap();
+    std::io::copy(&mut source, &mut target).unwrap();
+    assert!(cluster.om_requests("CopyRange") > 0);
+    assert_same(&read_all(&reader), &bytes);
+    target.write_all_at(b"changed", 0).unwrap();
+    assert_same(&read_all(&source), &bytes);
+}
+
+#[test]
 fn writing_a_key_does_not_change_a_copy_that_shares_its_block() {
     let cluster = Cluster::start(ClusterOptions::single_replica());
     let s3 = S3::of(&cluster, "bilbo");
