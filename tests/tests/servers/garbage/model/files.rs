@@ -66,6 +66,8 @@ impl Files {
         self.snapshot();
         self.punch("history/sparse", 0..MIB);
         self.write("plain/image", 0..MAX_LENGTH);
+        // With the file open in both mounts, each page would be a commit.
+        self.close_all();
         self.scatter("plain/image", MAX_LENGTH);
     }
 
