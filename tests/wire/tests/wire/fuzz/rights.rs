@@ -207,6 +207,7 @@ impl Rights {
             Command::GetBlock(r) => (vec![r.block_id], false),
             Command::ReadBlock(r) => (vec![r.block_id], false),
             Command::ReadChunk(r) => (vec![r.block_id], false),
+            Command::ReadRanges(r) => (vec![r.block_id], false),
             Command::GetCommittedBlockLength(r) => (vec![r.block_id], false),
             _ => return Err("ran a command on a whole container".to_owned()),
         };
