@@ -33,8 +33,8 @@ use crate::error::Result;
 use crate::ops::operation::Proposer;
 use crate::ops::session;
 use crate::request::runner::Runner;
-use crate::state::content::block_usage;
 use crate::state::content::range_set::RangeSet;
+use crate::state::content::{block_usage, extents};
 use crate::state::message::internal_request;
 use crate::store::rows::Rows;
 use crate::tables;
@@ -60,6 +60,8 @@ const SPACE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 const HEADROOM: u64 = 4;
 /// Fewer reclaimable bytes are not worth a request to SCM.
 const MIN_RECLAIMABLE: u64 = 8 << 20;
+/// With this many inline bytes in deleted files, a round begins early.
+const MAX_DEAD_INLINE: u64 = 4 << 20;
 /// The grace period while space is short.
 const SHORT_GRACE: Duration = Duration::from_secs(1);
 /// Interval between checks for silent sessions.
@@ -112,7 +114,10 @@ impl Worker for Reclaim {
     }
 
     async fn work(&mut self, gate: &CancellationToken) -> Result<Next, WorkError> {
-        if self.is_space_short().await? || self.runner.leader.now() >= self.due {
+        if self.is_space_short().await?
+            || self.runner.leader.now() >= self.due
+            || self.has_backlog().await?
+        {
             self.end_sessions().await?;
             while !gate.is_cancelled() {
                 let mut has_worked = self.purge().await?;
@@ -147,6 +152,22 @@ impl Reclaim {
             leader.space_pressure.raise(leader.now());
         }
         Ok(leader.space_pressure.is_high(leader.now()))
+    }
+
+    /// Whether deleted files may hold much inline data, which would otherwise fill the OM's disk within one interval.
+    async fn has_backlog(&self) -> Result<bool> {
+        let leader = &self.runner.leader;
+        let deleted = leader
+            .read(|rows| tables::DELETED.scan(rows, &Keys::all(), MAX_ROWS as usize))
+            .await?;
+        let inline: u64 = deleted
+            .iter()
+            .flat_map(|(_, row)| &row.inode)
+            .flat_map(|inode| &inode.extents)
+            .filter(|extent| extents::in_block(extent).is_none())
+            .map(|extent| extent.length)
+            .sum();
+        Ok(deleted.len() == MAX_ROWS as usize || inline >= MAX_DEAD_INLINE)
     }
 
     /// Purges one page of deleted directories and files. Returns false if there are none.
