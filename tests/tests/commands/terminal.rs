@@ -41,7 +41,8 @@ fn transfers_draw_a_progress_bar_on_a_terminal_and_none_in_a_pipe() {
     for transfer in [
         format!("key put vol/bucket/@ {}", file.display()),
         format!("key get --force vol/bucket/@ {}", file.display()),
-        "key cp vol/bucket @ @-copy".to_owned(),
+        // With the same replication, a copy transfers no data.
+        "key cp -t RATIS -r ONE vol/bucket @ @-copy".to_owned(),
         "key rewrite -t RATIS -r ONE vol/bucket/@".to_owned(),
     ] {
         let shown = on_terminal(&cluster, &transfer.replace('@', "shown"), "");

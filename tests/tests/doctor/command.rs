@@ -128,6 +128,7 @@ fn every_rule_has_a_test_that_waits_for_its_finding() {
     let tests = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut files = find(&tests.join("tests/doctor"), &|_| true);
     files.push(tests.join("wire/tests/wire/doctor.rs"));
+    files.push(tests.join("tests/servers/garbage/command.rs"));
     let mut code: String = files
         .iter()
         .map(|file| fs::read_to_string(file).unwrap())
