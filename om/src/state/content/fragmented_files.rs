@@ -13,8 +13,21 @@ use crate::state::namespace::ROW_VERSION;
 use crate::store::rows::Rows;
 use crate::tables;
 
-/// A change that leaves more [seams](super::extents::seams) than this in a segment queues the file.
+/// A segment with more [seams](super::extents::seams) than this is rewritten soon, even if its file is being written.
 pub(crate) const MAX_SEAMS: usize = 32;
+/// A segment with more than this is rewritten once its file is quiet.
+pub(crate) const QUIET_SEAMS: usize = 4;
+
+/// Returns the queue for a file that has a segment with so many seams.
+pub(super) fn urgency_of(seams: usize) -> Urgency {
+    if seams > MAX_SEAMS {
+        Urgency::Soon
+    } else if seams > QUIET_SEAMS {
+        Urgency::Later
+    } else {
+        Urgency::None
+    }
+}
 
 pub(crate) fn find(rows: &impl Rows, file: FileId) -> Result<Option<FragmentedRow>> {
     tables::FRAGMENTED.get(rows, &FragmentedKey::new(file))
@@ -30,7 +43,6 @@ pub(crate) fn add(
     let (old, now_ms) = (find(apply, file)?, apply.time_ms().cast_unsigned());
     let mut row = old.unwrap_or(FragmentedRow {
         version: ROW_VERSION,
-        first_ms: now_ms,
         from: u64::MAX,
         ..Default::default()
     });
@@ -41,7 +53,7 @@ pub(crate) fn add(
     );
     if urgency > row.urgency() {
         row.set_urgency(urgency);
-        (row.queued_ms, row.cursor) = (now_ms, 0);
+        (row.first_ms, row.queued_ms, row.cursor) = (now_ms, now_ms, 0);
     }
     replace(apply, file, old, Some(row))
 }

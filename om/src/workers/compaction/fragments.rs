@@ -18,8 +18,6 @@ use crate::state::snapshots;
 use crate::store::rows::Rows;
 use crate::tables;
 
-/// In a file that is not being written, a segment with more seams than this is rewritten.
-const QUIET_SEAMS: usize = 4;
 /// A file that is being written waits this many delays.
 const BUSY_DELAYS: u64 = 40;
 /// An extent of this many bytes fills a read request, so it stays in place.
@@ -79,9 +77,15 @@ impl Batch {
             return Ok(step);
         }
         let max_seams = if is_busy {
+            // This pass leaves seams, so it settles no change and another pass follows.
+            step.seen = Some(FragmentedRow {
+                changed: 0,
+                began: 0,
+                ..queued
+            });
             fragmented_files::MAX_SEAMS
         } else {
-            QUIET_SEAMS
+            fragmented_files::QUIET_SEAMS
         };
         let (page, more) = file_map::read(
             rows,

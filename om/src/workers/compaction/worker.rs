@@ -35,7 +35,7 @@ use crate::workers::own_block;
 
 /// Interval between looks at the queues, the delay while space is short, and the pause after a failure.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// A block with little garbage waits this many delays.
+/// A block with little garbage, or a file with few seams, waits this many delays.
 const LATER_DELAYS: u32 = 240;
 /// Queue entries read at a time.
 const CANDIDATES: usize = 256;
@@ -116,6 +116,9 @@ impl Compactor {
                 has_worked |= self.serve_files(urgency).await?;
             }
             has_worked |= self.serve_blocks(urgency, false).await?;
+        }
+        if !self.is_space_short() {
+            has_worked |= self.serve_files(Urgency::Later).await?;
         }
         let is_last_resort =
             !has_worked && self.is_space_short() && self.is_garbage_above_free_space().await?;

@@ -2,6 +2,7 @@
 
 use std::fs::{self, File};
 use std::io::Write;
+use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 
 use ozone_tests::ageing::{EAGER, PAGE, overwrite, punch};
@@ -22,8 +23,12 @@ struct Fixture {
 
 impl Fixture {
     fn start() -> Self {
+        Self::with(&[])
+    }
+
+    fn with(properties: &[(&'static str, &'static str)]) -> Self {
         let cluster = Daemons::start(DaemonOptions {
-            properties: EAGER.to_vec(),
+            properties: [&EAGER, properties].concat(),
             ..DaemonOptions::default()
         });
         Self {
@@ -64,7 +69,7 @@ fn an_open_file_after_four_passes_of_random_overwrites_takes_its_size() {
 
 #[test]
 fn a_cold_read_of_an_overwritten_file_takes_at_most_twice_the_requests() {
-    let it = Fixture::start();
+    let it = Fixture::with(&[("ozone.om.compaction.delay", "30ms")]);
     let cold_read = |content: &[u8]| {
         let count = || it.cluster.datanode_metric("datanode_request_seconds_count");
         let (mount, before) = (it.cluster.mount_again(), count());
@@ -74,14 +79,24 @@ fn a_cold_read_of_an_overwritten_file_takes_at_most_twice_the_requests() {
     let mut model = bytes(1, it.size);
     let file = write_unsplit(&it.bucket.join("image"), &model).unwrap();
     let fresh = cold_read(&model);
+    let becomes_cheap = |model: &[u8]| {
+        it.cluster.await_stored_at_most(it.size as u64 * 3 / 2);
+        let aged = wait_for(TIMEOUT, || match cold_read(model) {
+            aged if aged <= 2 * fresh => Ok(aged),
+            aged => Err(format!("{aged} requests, and {fresh} for the fresh file")),
+        });
+        println!("requests: fresh {fresh}, aged {aged}");
+    };
     overwrite(&file, &mut model, it.size, &mut rng());
-    drop(file);
-    it.cluster.await_stored_at_most(it.size as u64 * 3 / 2);
-    let aged = wait_for(TIMEOUT, || match cold_read(&model) {
-        aged if aged <= 2 * fresh => Ok(aged),
-        aged => Err(format!("{aged} requests, and {fresh} for the fresh file")),
-    });
-    println!("requests: fresh {fresh}, aged {aged}");
+    becomes_cheap(&model);
+
+    // Too few writes for the urgent queue.
+    for at in (PAGE..it.size).step_by(MIB / 2) {
+        model[at..at + PAGE].fill(7);
+        file.write_all_at(&[7; PAGE], at as u64).unwrap();
+    }
+    file.sync_all().unwrap();
+    becomes_cheap(&model);
 }
 
 #[test]

@@ -227,11 +227,12 @@ fn moved(extent: &Extent, range: &MovedRange, block: &BlockSource) -> Option<Ext
 
 /// Queues the file for defragmentation if `map`, the row of one segment, calls for it.
 fn queue_if_fragmented(apply: &mut Apply<'_>, file: FileId, map: &[Extent]) -> Result<()> {
-    if extents::seams(map) <= fragmented_files::MAX_SEAMS || !block_usage::is_enabled(apply)? {
+    let urgency = fragmented_files::urgency_of(extents::seams(map));
+    if urgency == Urgency::None || !block_usage::is_enabled(apply)? {
         return Ok(());
     }
     let from = map[0].file_offset / SEGMENT * SEGMENT;
-    fragmented_files::add(apply, file, from..from + SEGMENT, Urgency::Soon)
+    fragmented_files::add(apply, file, from..from + SEGMENT, urgency)
 }
 
 /// Changes a map that is in the inode's row.
