@@ -10,13 +10,13 @@ use bytes::Bytes;
 use ozone_common::caller::NOBODY;
 use ozone_common::checksum::crc32c;
 use ozone_kv::{Raw, Verifier};
-use ozone_proto::ids::{BucketId, ObjectId};
+use ozone_proto::ids::ObjectId;
 use ozone_proto::namespace::{Change, SnapshotRow};
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
 use ozone_proto::om::{OmRequest, OmResponse, Status};
 use ozone_raft::{ApplyBatch, Command, StateMachine, StateMachineError, TableChecksum};
-use ozone_tables::{Counter, DeletedSnapshotKey, LastCommandKey, PositionKey};
+use ozone_tables::{Counter, LastCommandKey, PositionKey};
 use prost::Message;
 
 use crate::error::{OmError, Result, refuse};
@@ -41,7 +41,7 @@ fn apply_all(state: &OmState, commands: &[Command], position: &[u8]) -> Result<V
     let step = commands.last().and_then(snapshot_step);
     let (mut responses, mut reclaiming) = (Vec::with_capacity(commands.len()), Vec::new());
     for command in commands {
-        if matches!(step, Some(SnapshotStep::Reclaim)) {
+        if matches!(step, Some(SnapshotStep::Reclaim(_))) {
             reclaiming.extend(snapshot_to_reclaim(command, &rows)?);
         }
         responses.push(apply_one(state, command, &mut rows)?);
@@ -62,11 +62,10 @@ fn apply_all(state: &OmState, commands: &[Command], position: &[u8]) -> Result<V
 
 /// Returns the deleted snapshot that the command is about to reclaim, in whole or in part.
 fn snapshot_to_reclaim(command: &Command, rows: &BatchOverlay) -> Result<Option<SnapshotRow>> {
-    let body = OmRequest::decode(command.data.clone()).map(|request| request.body);
-    let Ok(Some(Body::ReclaimSnapshot(request))) = body else {
+    let request = OmRequest::decode(command.data.clone()).ok();
+    let Some(SnapshotStep::Reclaim(key)) = request.and_then(|it| it.body?.snapshot_step()) else {
         return Ok(None);
     };
-    let key = DeletedSnapshotKey::new(BucketId(request.bucket_id), request.index);
     Ok(tables::SNAPSHOT_DELETED.get(rows, &key)?)
 }
 

@@ -133,8 +133,8 @@ impl LeaseEffects {
 pub(crate) enum SnapshotStep {
     /// Creates the checkpoint of the new snapshot.
     Create,
-    /// Removes the checkpoints of reclaimed snapshots.
-    Reclaim,
+    /// Removes the checkpoint of this snapshot, once it is reclaimed.
+    Reclaim(ozone_tables::DeletedSnapshotKey),
 }
 
 #[cfg(test)]

@@ -158,7 +158,7 @@ pub(crate) trait WriteOperation: Operation {
     /// Runs on every replica after a successful `apply`, but not after a trial.
     fn update_retry_cache(&self, _reply: &Self::Reply, _client: &[u8], _cache: &mut RetryCache) {}
 
-    /// Returns the checkpoint work that must directly follow the command. Called on an empty message of the verb.
+    /// Returns the checkpoint work that must directly follow the command. An empty message gives the same kind.
     fn snapshot_step(&self) -> Option<SnapshotStep> {
         None
     }

@@ -42,7 +42,10 @@ impl WriteOperation for ReclaimSnapshotRequest {
     }
 
     fn snapshot_step(&self) -> Option<SnapshotStep> {
-        Some(SnapshotStep::Reclaim)
+        Some(SnapshotStep::Reclaim(DeletedSnapshotKey::new(
+            BucketId(self.bucket_id),
+            self.index,
+        )))
     }
 }
 
