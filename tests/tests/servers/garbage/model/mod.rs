@@ -2,10 +2,10 @@
 
 mod faults;
 mod files;
+mod user;
 
 use std::path::PathBuf;
 use std::process::{Command, Output};
-use std::sync::mpsc;
 use std::thread;
 
 use ozone_tests::Daemons;
@@ -19,6 +19,7 @@ use rand::{Rng, SeedableRng};
 
 use self::faults::Fault;
 use self::files::Files;
+use self::user::User;
 use super::TIMEOUT;
 
 /// Rounds between kills of a mount, whose session then takes over a minute to end.
@@ -52,48 +53,37 @@ impl Admin {
 }
 
 /// Injects the fault and then runs fsck, both during changes and a requested compaction.
-fn run_round(
-    cluster: &mut Daemons,
-    disk: &PowerDisk,
-    files: &mut Files,
-    fault: Fault,
-    datanode: usize,
-) {
+fn run_round(cluster: &mut Daemons, disk: &PowerDisk, user: &User, fault: Fault, datanode: usize) {
     let (admin, steps) = (Admin(cluster.site_file()), number("MODEL_STEPS", 8));
-    files.provoke_collection();
+    let work = move |files: &mut Files| (0..steps).for_each(|_| files.step());
+    user.run(Files::provoke_collection);
     thread::scope(|scope| {
-        let (allow, allowed) = mpsc::channel();
-        let (finish, finished) = mpsc::channel();
-        scope.spawn(move || {
-            for () in allowed {
-                (0..steps).for_each(|_| files.step());
-                let _ = finish.send(());
-            }
-        });
         // The fault may make the command fail.
         scope.spawn(|| admin.run("admin compact /vol"));
-        allow.send(()).unwrap();
-        allow.send(()).unwrap();
-        fault.inject(cluster, disk, datanode, || finished.recv().unwrap());
-        allow.send(()).unwrap();
+        let mut running = [user.begin(work), user.begin(work)].into_iter();
+        fault.inject(cluster, disk, datanode, || {
+            running.next().unwrap().recv().unwrap()
+        });
+        let last = user.begin(work);
         FsckOutcome::of(&cluster.site_file()).assert_clean();
+        last.recv().unwrap();
     });
 }
 
 #[test]
 fn files_and_snapshots_equal_a_model_through_compaction_kills_and_power_cuts() {
+    let user = User::spawn();
     let (disk, mut rng) = (PowerDisk::new(), rng());
     let mut cluster = faults::start(&disk);
     let empty = cluster.stored_bytes();
     let mut mounts = [(); 2].map(|()| cluster.mount_again());
     let volumes = mounts.each_ref().map(|mount| mount.path().join("vol"));
-    let mut files = Files::new(
-        Admin(cluster.site_file()),
-        volumes,
-        StdRng::from_rng(&mut rng),
-    );
-    let verify = |files: &mut Files, cluster: &Daemons| {
-        files.verify(&cluster.mount_again().path().join("vol"))
+    let (admin, choices) = (Admin(cluster.site_file()), StdRng::from_rng(&mut rng));
+    user.create(|| Files::new(admin, volumes, choices));
+    let verify = |cluster: &Daemons| {
+        let mount = cluster.mount_again();
+        let volume = mount.path().join("vol");
+        user.run(move |files| files.verify(&volume));
     };
     for round in rounds(4) {
         let fault = Fault::ALL[round % Fault::ALL.len()];
@@ -101,26 +91,21 @@ fn files_and_snapshots_equal_a_model_through_compaction_kills_and_power_cuts() {
             "round {round}: {fault:?}, rewritten and trimmed {:?}",
             cluster.garbage_totals(["rewritten", "trimmed"])
         );
-        run_round(
-            &mut cluster,
-            &disk,
-            &mut files,
-            fault,
-            rng.random_range(1..=3),
-        );
+        run_round(&mut cluster, &disk, &user, fault, rng.random_range(1..=3));
         if (round + 1) % ROUNDS_PER_MOUNT_KILL == 0 {
             mounts[0].kill9();
-            files.close_all();
+            user.run(Files::close_all);
             mounts[0] = cluster.mount_again();
-            files.mounts[0] = mounts[0].path().join("vol");
+            let volume = mounts[0].path().join("vol");
+            user.run(|files| files.mounts[0] = volume);
         }
-        verify(&mut files, &cluster);
+        verify(&cluster);
     }
 
     // The datanodes must have punched, copied and deleted before the last comparison.
     let counters = ["trimmed", "copied", "deleted"].map(|it| format!("datanode_{it}_bytes_total"));
     let before = counters.each_ref().map(|it| cluster.datanode_metric(it));
-    files.provoke_collection();
+    user.run(Files::provoke_collection);
     for (counter, before) in counters.iter().zip(before) {
         wait_for(TIMEOUT, || {
             (cluster.datanode_metric(counter) > before)
@@ -129,20 +114,21 @@ fn files_and_snapshots_equal_a_model_through_compaction_kills_and_power_cuts() {
         });
     }
     // These mounts have cached extent maps from before the rewrites.
-    for volume in files.mounts.clone() {
-        files.verify(&volume);
+    for mount in &mounts {
+        let volume = mount.path().join("vol");
+        user.run(move |files| files.verify(&volume));
     }
 
-    files.remove_files();
+    user.run(Files::remove_files);
     wait_for(TIMEOUT, || {
         match cluster.garbage_totals(["collectable", "freed"]) {
             [0, 0] => Ok(()),
             left => Err(format!("collectable and freed: {left:?}")),
         }
     });
-    verify(&mut files, &cluster);
+    verify(&cluster);
     cluster.assert_fsck_passes("/");
-    files.delete_snapshots();
+    user.run(Files::delete_snapshots);
     cluster.await_stored_at_most(empty);
     assert_eq!(
         cluster.garbage_totals(["stored", "garbage", "collectable", "pinned"]),
