@@ -1,8 +1,9 @@
 //! Whether the datanodes are short of space. The leader then frees garbage without its usual delays.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use ozone_proto::namespace::StatFsResponse;
+use ozone_proto::namespace::{GarbageTotals, StatFsResponse};
 use parking_lot::Mutex;
 
 /// How long one report of a shortage counts.
@@ -10,14 +11,35 @@ const LIFETIME: Duration = Duration::from_secs(20);
 /// Writes can fail with up to this fraction (1/n) of all space free: when two of three equal datanodes are full.
 const MAX_FREE_SHARE: u64 = 3;
 
-/// The monotonic time until which space counts as short.
+/// The shortage of space, and the garbage that can relieve it.
 #[derive(Default)]
-pub(crate) struct SpacePressure(Mutex<Duration>);
+pub(crate) struct SpacePressure {
+    /// The monotonic time until which space counts as short.
+    until: Mutex<Duration>,
+    is_compaction_off: AtomicBool,
+}
 
 impl SpacePressure {
+    /// Records that no worker collects the garbage within blocks.
+    pub(crate) fn turn_compaction_off(&self) {
+        self.is_compaction_off.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns the bytes of one replica that are worth a writer's wait. As a last resort, that is all garbage.
+    pub(crate) fn reclaimable(&self, totals: &GarbageTotals, is_last_resort: bool) -> u64 {
+        let in_blocks = if self.is_compaction_off.load(Ordering::Relaxed) {
+            0
+        } else if is_last_resort {
+            totals.garbage
+        } else {
+            totals.collectable
+        };
+        in_blocks.saturating_add(totals.freed)
+    }
+
     /// Reports a shortage.
     pub(crate) fn raise(&self, now: Duration) {
-        *self.0.lock() = now + LIFETIME;
+        *self.until.lock() = now + LIFETIME;
     }
 
     /// Accepts a client's report of full disks only if SCM's `space` agrees. It shortens the grace period of all readers.
@@ -28,13 +50,28 @@ impl SpacePressure {
     }
 
     pub(crate) fn is_high(&self, now: Duration) -> bool {
-        now < *self.0.lock()
+        now < *self.until.lock()
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn writers_wait_only_for_garbage_that_will_be_collected() {
+        let totals = GarbageTotals {
+            garbage: 100,
+            collectable: 10,
+            freed: 1,
+            ..Default::default()
+        };
+        let pressure = SpacePressure::default();
+        let awaited = || [false, true].map(|it| pressure.reclaimable(&totals, it));
+        assert_eq!(awaited(), [11, 101]);
+        pressure.turn_compaction_off();
+        assert_eq!(awaited(), [1, 1]);
+    }
 
     #[test]
     fn a_report_of_full_disks_counts_only_if_scm_agrees() {

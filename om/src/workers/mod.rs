@@ -142,7 +142,7 @@ impl Reclaim {
         let totals = leader.read_cached(|rows| block_usage::totals(rows)).await?;
         let reclaimable = leader
             .default_replication
-            .stored_bytes(totals.collectable.saturating_add(totals.freed));
+            .stored_bytes(leader.space_pressure.reclaimable(&totals, false));
         if reclaimable >= MIN_RECLAIMABLE
             && let Ok(Ok(space)) =
                 tokio::time::timeout(PAUSE_THRESHOLD, leader.blocks.stat_fs()).await

@@ -1,7 +1,8 @@
 //! StatFs: the capacity and free space of the cluster, or of a quota.
 
 use ozone_model::Redundancy;
-use ozone_proto::namespace::{DiskSpace, StatFsRequest, StatFsResponse};
+use ozone_proto::namespace::{DiskSpace, StatFsRequest, StatFsResponse, Urgency};
+use ozone_tables::SparseBlockKey;
 
 use crate::access::rights::Access;
 use crate::error::Result;
@@ -9,6 +10,7 @@ use crate::ops::operation::{LeaderOperation, Operation, RowBound, Serve, Visitor
 use crate::state::content::block_usage;
 use crate::state::namespace;
 use crate::state::usage::limits as quotas;
+use crate::tables;
 
 impl Operation for StatFsRequest {
     type Reply = StatFsResponse;
@@ -33,8 +35,15 @@ impl LeaderOperation for StatFsRequest {
             leader.space_pressure.raise_if_plausible(&raw, leader.now());
         }
         let dir = *namespace::dir_of(self.dir.as_ref())?;
-        let (limits, garbage) = leader
-            .read(move |rows| Ok((quotas::above(rows, &dir)?, block_usage::totals(rows)?)))
+        let (limits, garbage, has_postponed_blocks) = leader
+            .read(move |rows| {
+                let later = SparseBlockKey::in_queue(Urgency::Later);
+                Ok((
+                    quotas::above(rows, &dir)?,
+                    block_usage::totals(rows)?,
+                    tables::SPARSE_BLOCK.any(rows, &later)?,
+                ))
+            })
             .await?;
         let limits = || {
             limits
@@ -55,6 +64,9 @@ impl LeaderOperation for StatFsRequest {
             Redundancy::of_row(Some(it))
         });
         let usable = |bytes| redundancy.usable_bytes(bytes);
+        let is_last_resort = has_postponed_blocks
+            && leader.space_pressure.is_high(leader.now())
+            && usable(disks_available) < garbage.garbage.saturating_sub(garbage.collectable);
         Ok(StatFsResponse {
             capacity: usable(raw.capacity),
             used: usable(raw.used),
@@ -63,7 +75,7 @@ impl LeaderOperation for StatFsRequest {
             files_free: names.map(|(free, _)| free),
             disks: Some(DiskSpace {
                 available: usable(disks_available),
-                reclaimable: garbage.collectable.saturating_add(garbage.freed),
+                reclaimable: leader.space_pressure.reclaimable(&garbage, is_last_resort),
             }),
             quota_available: tightest.map(|(free, ..)| usable(free)),
         })

@@ -87,6 +87,9 @@ impl Worker for Compactor {
 
 impl Compactor {
     pub(crate) fn new(runner: Arc<Runner>, channels: Arc<Channels>, settings: Settings) -> Self {
+        if !settings.enabled {
+            runner.leader.space_pressure.turn_compaction_off();
+        }
         Self {
             runner,
             datanodes: Datanodes::new(BlockConfig::default(), channels),
@@ -111,17 +114,16 @@ impl Compactor {
         if !self.settings.enabled {
             return Ok(has_worked);
         }
-        for urgency in [Urgency::Soon, Urgency::Retry] {
+        for urgency in [Urgency::Soon, Urgency::Retry, Urgency::Later] {
             if !self.is_space_short() {
                 has_worked |= self.serve_files(urgency).await?;
             }
-            has_worked |= self.serve_blocks(urgency, false).await?;
         }
-        if !self.is_space_short() {
-            has_worked |= self.serve_files(Urgency::Later).await?;
-        }
+        has_worked |= self.serve_blocks(Urgency::Soon, false).await?;
+        // Retries may fail forever, so they do not put off the last resort.
         let is_last_resort =
             !has_worked && self.is_space_short() && self.is_garbage_above_free_space().await?;
+        has_worked |= self.serve_blocks(Urgency::Retry, false).await?;
         has_worked |=
             self.serve_blocks(Urgency::Later, is_last_resort).await? || self.backfill().await?;
         Ok(has_worked)
