@@ -129,7 +129,7 @@ impl LeaseEffects {
 }
 
 /// Checkpoint work that the state machine does after a command and before the next one.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug)]
 pub(crate) enum SnapshotStep {
     /// Creates the checkpoint of the new snapshot.
     Create,
