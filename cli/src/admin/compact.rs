@@ -29,7 +29,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 #[derive(Debug, Clone, clap::Args)]
 pub struct AdminCompactArgs {
     /// /, a volume, a bucket, a directory or a file
-    #[arg(required_unless_present = "status")]
+    #[arg(required_unless_present = "status", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     path: Option<String>,
     /// Only print the garbage of the cluster, in bytes of one replica
     #[arg(long, conflicts_with = "path")]

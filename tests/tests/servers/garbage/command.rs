@@ -76,6 +76,8 @@ fn garbage_is_reported_until_the_command_collects_it() {
         let refused = cluster.ozone(&["admin", "compact", wrong]);
         assert_eq!(refused.status.code(), Some(255), "{refused:?}");
     }
+    let unset = cluster.ozone(&["admin", "compact", ""]);
+    assert!(!unset.status.success(), "{unset:?}");
 
     cluster.doctor().cures(&found);
     cluster.await_stored_at_most(4 * MIB as u64);
