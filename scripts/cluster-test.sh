@@ -1,14 +1,28 @@
 #!/usr/bin/env bash
-# nextest runs each cluster test through this wrapper: `scripts/cluster-test.sh COMMAND...`.
+# nextest runs each cluster test through this wrapper: `scripts/cluster-test.sh [--in-memory] COMMAND...`.
 #
 # The test gets its own mount namespace, so that its mounts end with it and no other test holds a copy of them.
+# With `--in-memory` and enough memory, its temporary directory is a tmpfs. A kill leaves the same data there as on a disk,
+# and the tests of power cuts make their own ext4.
 set -uo pipefail
+
+readonly MIN_AVAILABLE_KIB=$((8 << 20))
 
 namespaces=(--mount)
 ((EUID == 0)) || namespaces+=(--map-root-user)
 
 log=$(mktemp) || exit 1
-trap 'cat "$log"; rm -f "$log"' EXIT
+scratch=$(mktemp -d -t oz.XXXX) || exit 1
+trap 'cat "$log"; rm -fd "$log" "$scratch"' EXIT
+
+if [[ $1 == --in-memory ]]; then
+  shift
+  available=$(awk '/^MemAvailable:/ { print $2 }' /proc/meminfo)
+  if ((available >= MIN_AVAILABLE_KIB)) && [[ -z ${KEEP_DATA:-}${ON_DISK:-} ]]; then
+    # The size only gives the servers the free space of a disk.
+    set -- sh -c 'mount -t tmpfs -o size=64g tmpfs "$0" && TMPDIR=$0 exec "$@"' "$scratch" "$@"
+  fi
+fi
 
 unshare "${namespaces[@]}" "$@" >"$log" 2>&1
 status=$?
