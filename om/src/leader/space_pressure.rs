@@ -52,6 +52,16 @@ impl SpacePressure {
     pub(crate) fn is_high(&self, now: Duration) -> bool {
         now < *self.until.lock()
     }
+
+    /// Whether even blocks with little garbage must be rewritten: they hold more of it than the `usable` free bytes.
+    pub(crate) fn is_last_resort(
+        &self,
+        totals: &GarbageTotals,
+        usable: u64,
+        now: Duration,
+    ) -> bool {
+        self.is_high(now) && usable < totals.garbage.saturating_sub(totals.collectable)
+    }
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use ozone_proto::om::om_request::Body;
-use ozone_proto::om::{OmRequest, OmResponse, Status, Type};
+use ozone_proto::om::{OmRequest, OmResponse, Status};
 use prost::Message;
 
 use crate::error::{OmError, Result};
@@ -57,9 +57,9 @@ pub(crate) fn build_response(
 }
 
 /// Builds a request that the OM itself issues.
-pub(crate) fn internal_request(kind: Type, body: Body) -> OmRequest {
+pub(crate) fn internal_request(body: Body) -> OmRequest {
     OmRequest {
-        cmd_type: kind.into(),
+        cmd_type: body.cmd_type().into(),
         client_id: "om".into(),
         body: Some(body),
         ..Default::default()

@@ -3,14 +3,12 @@
 
 use ozone_common::caller::Caller;
 use ozone_proto::namespace::{DirRef, InodeRef, SetAttrRequest};
-use ozone_proto::om::Type;
 use ozone_proto::om::om_request::Body;
 use ozone_tables::RootKey;
 
 use crate::error::Result;
 use crate::ops::operation::Proposer;
 use crate::request::runner::Runner;
-use crate::state::message::internal_request;
 use crate::state::namespace::ROOT_ID;
 use crate::tables;
 
@@ -38,6 +36,8 @@ pub(crate) async fn assign_root_owner(runner: &Runner) -> Result<()> {
         owner_name: process_user.user,
         ..Default::default()
     };
-    let request = internal_request(Type::SetAttr, Body::SetAttr(request));
-    runner.propose_checked(request).await.map(drop)
+    runner
+        .propose_checked(Body::SetAttr(request))
+        .await
+        .map(drop)
 }

@@ -24,7 +24,6 @@ use ozone_common::metric;
 use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_kv::{EncodeKey, Keys, Table};
 use ozone_proto::namespace::{CloseSessionRequest, DeletedRow, OpenHolders, PurgeRequest};
-use ozone_proto::om::Type;
 use ozone_proto::om::om_request::Body;
 use ozone_tables::{FreedBlockKey, InodeKey};
 use tokio_util::sync::CancellationToken;
@@ -186,7 +185,7 @@ impl Reclaim {
             ..Default::default()
         };
         self.runner
-            .propose(internal_request(Type::Purge, Body::Purge(request)))
+            .propose(internal_request(Body::Purge(request)))
             .await?;
         Ok(true)
     }
@@ -259,7 +258,7 @@ impl Reclaim {
             return Ok(false);
         }
         self.runner
-            .propose(internal_request(Type::Purge, Body::Purge(request)))
+            .propose(internal_request(Body::Purge(request)))
             .await?;
         metrics::counter!(metric::OM_COMPACTION_TRIMMED_BYTES).increment(bytes);
         Ok(true)
@@ -283,7 +282,7 @@ impl Reclaim {
             ..Default::default()
         };
         self.runner
-            .propose(internal_request(Type::Purge, Body::Purge(request)))
+            .propose(internal_request(Body::Purge(request)))
             .await?;
         Ok(true)
     }
@@ -300,9 +299,7 @@ impl Reclaim {
                 expired: true,
                 resumable: None,
             });
-            self.runner
-                .propose_checked(internal_request(Type::CloseSession, body))
-                .await?;
+            self.runner.propose_checked(body).await?;
         }
         Ok(())
     }

@@ -8,7 +8,6 @@ use async_trait::async_trait;
 use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_kv::EncodeKey;
 use ozone_proto::namespace::{OpenKeyRow, PurgeRequest};
-use ozone_proto::om::Type;
 use ozone_proto::om::om_request::Body;
 use tokio_util::sync::CancellationToken;
 
@@ -44,7 +43,7 @@ impl Worker for OpenKeyCleanup {
                 open_keys: keys.iter().map(|key| key.encode().into()).collect(),
                 ..Default::default()
             };
-            let request = internal_request(Type::Purge, Body::Purge(request));
+            let request = internal_request(Body::Purge(request));
             self.runner.propose(request).await?;
         }
         Ok(Next::After(self.interval))

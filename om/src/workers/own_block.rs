@@ -15,15 +15,6 @@ use crate::error::{OmError, Result};
 use crate::ops::operation::Proposer;
 use crate::ops::session::allocate_blocks;
 use crate::request::runner::Runner;
-use crate::state::message::internal_request;
-
-/// Proposes a command of the OM. A refusal is an error.
-pub(super) async fn propose(runner: &Runner, body: Body) -> Result<Option<Reply>> {
-    Ok(runner
-        .propose_checked(internal_request(body.cmd_type(), body))
-        .await?
-        .body)
-}
 
 pub(super) async fn open_session(runner: &Runner, purpose: &str) -> Result<u64> {
     let request = OpenSessionRequest {
@@ -31,7 +22,7 @@ pub(super) async fn open_session(runner: &Runner, purpose: &str) -> Result<u64> 
         resume: 0,
         description: format!("om: {purpose}"),
     };
-    match propose(runner, Body::OpenSession(request)).await? {
+    match runner.propose_checked(Body::OpenSession(request)).await? {
         Some(Reply::OpenSession(opened)) => Ok(opened.session),
         _ => Err(unexpected()),
     }
@@ -43,7 +34,10 @@ pub(super) async fn close_session(runner: &Runner, session: u64) -> Result<()> {
         expired: false,
         resumable: None,
     };
-    propose(runner, Body::CloseSession(request)).await.map(drop)
+    runner
+        .propose_checked(Body::CloseSession(request))
+        .await
+        .map(drop)
 }
 
 /// Allocates a block of `size` bytes, away from the datanodes that have failed.
@@ -63,7 +57,10 @@ pub(super) async fn allocate(
         ..Default::default()
     };
     allocate_blocks::prepare(&mut request, &runner.leader).await?;
-    match propose(runner, Body::AllocateBlocks(request)).await? {
+    match runner
+        .propose_checked(Body::AllocateBlocks(request))
+        .await?
+    {
         Some(Reply::AllocateBlocks(mut response)) => response.blocks.pop().ok_or_else(unexpected),
         _ => Err(unexpected()),
     }

@@ -6,7 +6,6 @@ use std::time::Duration;
 use async_trait::async_trait;
 use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_proto::namespace::{CorrectUsageRequest, DirRef, OwnerUsage};
-use ozone_proto::om::Type;
 use ozone_proto::om::om_request::Body;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
@@ -14,7 +13,6 @@ use tokio_util::sync::CancellationToken;
 use crate::error::{OmError, Result};
 use crate::ops::operation::Proposer;
 use crate::request::runner::Runner;
-use crate::state::message::internal_request;
 use crate::state::usage;
 use crate::state::usage::recount::{compare, due_buckets};
 use crate::store::layout_version::Feature;
@@ -71,8 +69,10 @@ async fn recount(runner: &Runner, root: DirRef) -> Result<()> {
             owners: owners.to_vec(),
             corrected,
         };
-        let request = internal_request(Type::CorrectUsage, Body::CorrectUsage(request));
-        runner.propose_checked(request).await.map(drop)
+        runner
+            .propose_checked(Body::CorrectUsage(request))
+            .await
+            .map(drop)
     };
     let correcting = async {
         let (mut count, mut page) = (0, Vec::new());

@@ -7,14 +7,12 @@ use async_trait::async_trait;
 use ozone_common::ids::SessionId;
 use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_proto::namespace::{CloseSessionRequest, SessionRow};
-use ozone_proto::om::Type;
 use ozone_proto::om::om_request::Body;
 use tokio_util::sync::CancellationToken;
 
 use super::expired_rows::ExpiredRows;
 use crate::ops::operation::Proposer;
 use crate::request::runner::Runner;
-use crate::state::message::internal_request;
 use crate::tables;
 
 /// Longest pause between two scans.
@@ -44,9 +42,7 @@ impl Worker for RetainedSessions {
                     expired: true,
                     resumable: None,
                 });
-                self.runner
-                    .propose_checked(internal_request(Type::CloseSession, body))
-                    .await?;
+                self.runner.propose_checked(body).await?;
                 leader.session_closed(session);
             }
         }

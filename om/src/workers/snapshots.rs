@@ -8,7 +8,6 @@ use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_kv::Keys;
 use ozone_proto::ids::BucketId;
 use ozone_proto::namespace::ReclaimSnapshotRequest;
-use ozone_proto::om::Type;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
 use ozone_tables::DeletedSnapshotKey;
@@ -67,7 +66,7 @@ impl ReclaimSnapshots {
             index,
             limit: MAX_ROWS,
         };
-        let request = internal_request(Type::ReclaimSnapshot, Body::ReclaimSnapshot(request));
+        let request = internal_request(Body::ReclaimSnapshot(request));
         let response = self.runner.propose(request).await?;
         Ok(!matches!(response.body, Some(Reply::ReclaimSnapshot(r)) if !r.done))
     }

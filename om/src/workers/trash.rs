@@ -11,7 +11,7 @@ use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_kv::Keys;
 use ozone_proto::namespace::{BucketRow, DirRef};
 use ozone_proto::om::om_request::Body;
-use ozone_proto::om::{DeleteKeyRequest, KeyArgs, RenameKeyRequest, Status, Type};
+use ozone_proto::om::{DeleteKeyRequest, KeyArgs, RenameKeyRequest, Status};
 use ozone_tables::BucketKey;
 use time::OffsetDateTime;
 use tokio_util::sync::CancellationToken;
@@ -87,7 +87,7 @@ impl EmptyTrash {
     /// Runs the action like a client request, so that a bucket delegation is recalled first.
     async fn run(&self, (args, step): (KeyArgs, Step)) {
         let bucket_path = format!("{}/{}", args.volume_name, args.bucket_name);
-        let (kind, body) = match step {
+        let body = match step {
             Step::Remove(key_name) => {
                 tracing::info!(
                     bucket = bucket_path,
@@ -103,7 +103,7 @@ impl EmptyTrash {
                     key_args,
                     ..Default::default()
                 };
-                (Type::DeleteKey, Body::DeleteKeyRequest(request))
+                Body::DeleteKeyRequest(request)
             }
             Step::Rename(key_name, to_key_name) => {
                 let key_args = KeyArgs { key_name, ..args };
@@ -112,10 +112,10 @@ impl EmptyTrash {
                     to_key_name,
                     ..Default::default()
                 };
-                (Type::RenameKey, Body::RenameKeyRequest(request))
+                Body::RenameKeyRequest(request)
             }
         };
-        let response = self.runner.run(internal_request(kind, body).into()).await;
+        let response = self.runner.run(internal_request(body).into()).await;
         // A client may have emptied the trash concurrently.
         if response.status() != Status::Ok && response.status() != Status::KeyNotFound {
             let message = response.message();

@@ -7,7 +7,6 @@ use async_trait::async_trait;
 use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_kv::EncodeKey;
 use ozone_proto::namespace::{MultipartRow, PurgeRequest};
-use ozone_proto::om::Type;
 use ozone_proto::om::om_request::Body;
 use tokio_util::sync::CancellationToken;
 
@@ -45,7 +44,7 @@ impl Worker for UploadCleanup {
                     uploads: vec![upload.encode().into()],
                     ..Default::default()
                 };
-                let request = internal_request(Type::Purge, Body::Purge(request));
+                let request = internal_request(Body::Purge(request));
                 self.runner.propose(request).await?;
             }
         }

@@ -7,7 +7,7 @@
 
 use ozone_proto::namespace::{ByteRange, CommitRequest, InodeRef, InodeRow, SetAttrRequest};
 use ozone_proto::om::om_request::Body;
-use ozone_proto::om::{CallContext, OmRequest, Type};
+use ozone_proto::om::{CallContext, OmRequest};
 use ozone_tables::FileId;
 
 use crate::error::Result;
@@ -79,7 +79,7 @@ pub(crate) async fn truncate(request: &SetAttrRequest, steps: &mut Steps<'_>) ->
             fencing_token: request.fencing_token,
             ..Default::default()
         };
-        if !steps.run(Type::SetAttr, Body::SetAttr(step)).await? {
+        if !steps.run(Body::SetAttr(step)).await? {
             return Ok(());
         }
     }
@@ -107,7 +107,7 @@ pub(crate) async fn punch(request: &CommitRequest, steps: &mut Steps<'_>) -> Res
                 fencing_token: request.fencing_token,
                 ..Default::default()
             };
-            if !steps.run(Type::Commit, Body::Commit(step)).await? {
+            if !steps.run(Body::Commit(step)).await? {
                 return Ok(());
             }
             from = end;
@@ -151,7 +151,7 @@ impl Steps<'_> {
     }
 
     /// Applies one step. False if the current part or the step is refused.
-    async fn run(&mut self, kind: Type, body: Body) -> Result<bool> {
+    async fn run(&mut self, body: Body) -> Result<bool> {
         if !self.is_accepted().await? {
             return Ok(false);
         }
@@ -164,7 +164,7 @@ impl Steps<'_> {
             context: Some(context),
             user_info: self.request.user_info.clone(),
             leader_context: self.request.leader_context,
-            ..internal_request(kind, body)
+            ..internal_request(body)
         };
         Ok(self.proposer.propose(step).await?.success())
     }

@@ -4,11 +4,14 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use ozone_proto::namespace::OpenHolders;
+use ozone_proto::om::om_request::Body;
+use ozone_proto::om::om_response::Body as Reply;
 use ozone_proto::om::{OmRequest, OmResponse};
 
 use crate::error::{OmError, Result};
 use crate::leader::Leader;
 use crate::leader::pending_unlinks::PendingUnlink;
+use crate::state::message::internal_request;
 use crate::state::principal::Principal;
 
 /// Appends the OM's own commands to the Raft log. All methods that propose fail once the tenure has ended.
@@ -23,11 +26,11 @@ pub(crate) trait Proposer: Sync {
     /// Returns whether the request, or each part of a batch, would be accepted now. Changes nothing.
     async fn would_accept(&self, request: OmRequest) -> Result<Vec<bool>>;
 
-    /// Like [`propose`](Self::propose), but returns a refusal as an error.
-    async fn propose_checked(&self, request: OmRequest) -> Result<OmResponse> {
-        let response = self.propose(request).await?;
+    /// Proposes a command in the name of the OM. A refusal is an error.
+    async fn propose_checked(&self, body: Body) -> Result<Option<Reply>> {
+        let response = self.propose(internal_request(body)).await?;
         if response.success() {
-            return Ok(response);
+            return Ok(response.body);
         }
         Err(OmError::refused(
             response.status(),

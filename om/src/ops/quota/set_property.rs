@@ -14,7 +14,7 @@ use ozone_proto::namespace::{
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::{
     BucketArgs, SetBucketPropertyRequest, SetBucketPropertyResponse, SetVolumePropertyRequest,
-    SetVolumePropertyResponse, Status, Type,
+    SetVolumePropertyResponse, Status,
 };
 use ozone_tables::InodeKey;
 
@@ -25,7 +25,6 @@ use crate::ops::operation::{
 };
 use crate::state::apply::Apply;
 use crate::state::limits;
-use crate::state::message::internal_request;
 use crate::state::namespace::{self, implied, key_path};
 use crate::state::target::Target;
 use crate::state::usage::{boundaries, limits as quotas};
@@ -379,10 +378,7 @@ async fn limit_bucket(
         mode: mode.into(),
     };
     ctx.proposer
-        .propose_checked(internal_request(
-            Type::LimitBucket,
-            Body::LimitBucket(request),
-        ))
+        .propose_checked(Body::LimitBucket(request))
         .await?;
     let notice = Change {
         object_id: root.bucket_id,

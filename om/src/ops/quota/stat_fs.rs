@@ -35,15 +35,8 @@ impl LeaderOperation for StatFsRequest {
             leader.space_pressure.raise_if_plausible(&raw, leader.now());
         }
         let dir = *namespace::dir_of(self.dir.as_ref())?;
-        let (limits, garbage, has_postponed_blocks) = leader
-            .read(move |rows| {
-                let later = SparseBlockKey::in_queue(Urgency::Later);
-                Ok((
-                    quotas::above(rows, &dir)?,
-                    block_usage::totals(rows)?,
-                    tables::SPARSE_BLOCK.any(rows, &later)?,
-                ))
-            })
+        let (limits, garbage) = leader
+            .read(move |rows| Ok((quotas::above(rows, &dir)?, block_usage::totals(rows)?)))
             .await?;
         let limits = || {
             limits
@@ -64,9 +57,15 @@ impl LeaderOperation for StatFsRequest {
             Redundancy::of_row(Some(it))
         });
         let usable = |bytes| redundancy.usable_bytes(bytes);
-        let is_last_resort = has_postponed_blocks
-            && leader.space_pressure.is_high(leader.now())
-            && usable(disks_available) < garbage.garbage.saturating_sub(garbage.collectable);
+        let free = leader.default_replication.usable_bytes(disks_available);
+        let is_last_resort = leader
+            .space_pressure
+            .is_last_resort(&garbage, free, leader.now())
+            && leader
+                .read(|rows| {
+                    tables::SPARSE_BLOCK.any(rows, &SparseBlockKey::in_queue(Urgency::Later))
+                })
+                .await?;
         Ok(StatFsResponse {
             capacity: usable(raw.capacity),
             used: usable(raw.used),

@@ -9,7 +9,6 @@
 use ozone_common::ids::SessionId;
 use ozone_proto::ids::ObjectId;
 use ozone_proto::namespace::DropOrphansRequest;
-use ozone_proto::om::Type;
 use ozone_proto::om::om_request::Body;
 use ozone_tables::{SessionOrphanKey, SessionScoped};
 
@@ -92,7 +91,7 @@ impl<'a> Orphans<'a> {
                 object_ids: page.to_vec(),
             });
             self.proposer
-                .propose_without_revocation(internal_request(Type::DropOrphans, body))
+                .propose_without_revocation(internal_request(body))
                 .await?;
         }
         Ok(())

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use ozone_proto::namespace::{FenceRequest, InodeRef};
+use ozone_proto::om::KeyArgs;
 use ozone_proto::om::om_request::Body;
-use ozone_proto::om::{KeyArgs, Type};
 
 use crate::error::Result;
 use crate::leader::write_delegation::{FileGuard, Recall};
@@ -93,8 +93,6 @@ impl Runner {
         self.leader.open_files.refresh_location(Some(&mut file));
         let body = Body::Fence(FenceRequest { r#ref: Some(file) });
         // A refusal means that the file is gone, which the waiting request reports.
-        self.propose(internal_request(Type::Fence, body))
-            .await
-            .map(drop)
+        self.propose(internal_request(body)).await.map(drop)
     }
 }

@@ -1,7 +1,6 @@
 //! The expiry of sessions.
 
 use ozone_proto::namespace::{CloseSessionRequest, ResumableState};
-use ozone_proto::om::Type;
 use ozone_proto::om::om_request::Body;
 
 use super::Runner;
@@ -31,8 +30,7 @@ impl Runner {
                 expired: true,
                 resumable: may_resume.then_some(ResumableState { orphans }),
             });
-            self.propose(internal_request(Type::CloseSession, body))
-                .await?;
+            self.propose(internal_request(body)).await?;
             if let Some(successor) = retained_sessions::successor(session).filter(|_| may_resume) {
                 self.leader.open_files.copy_to_successor(session, successor);
                 self.leader

@@ -26,6 +26,7 @@ use tokio_util::sync::CancellationToken;
 use super::plan::{self, NewBlock, Piece};
 use super::{fragments, survey};
 use crate::error::{OmError, Result};
+use crate::ops::operation::Proposer;
 use crate::request::runner::Runner;
 use crate::state::content::block_usage;
 use crate::store::layout_version::Feature;
@@ -108,9 +109,7 @@ impl Compactor {
         if !leader.common_layout().has(Feature::Compaction) || is_idle.await? {
             return Ok(false);
         }
-        // Files come first, because their rewrite empties blocks.
-        let mut has_worked = self.serve_files(Urgency::Requested).await?
-            || self.serve_blocks(Urgency::Requested, true).await?;
+        let mut has_worked = self.serve_requests().await?;
         if !self.settings.enabled {
             return Ok(has_worked);
         }
@@ -121,11 +120,25 @@ impl Compactor {
         }
         has_worked |= self.serve_blocks(Urgency::Soon, false).await?;
         // Retries may fail forever, so they do not put off the last resort.
-        let is_last_resort =
-            !has_worked && self.is_space_short() && self.is_garbage_above_free_space().await?;
+        let is_last_resort = !has_worked && self.is_space_short() && self.is_last_resort().await?;
         has_worked |= self.serve_blocks(Urgency::Retry, false).await?;
         has_worked |=
             self.serve_blocks(Urgency::Later, is_last_resort).await? || self.backfill().await?;
+        Ok(has_worked)
+    }
+
+    /// Requests have no rate limit, but take only half of the time while clients write.
+    async fn serve_requests(&self) -> Result<bool> {
+        let leader = &self.runner.leader;
+        let written = || leader.read_cached(|rows| Ok(block_usage::totals(rows)?.written));
+        let (before, began) = (written().await?, leader.now());
+        // Files come first, because their rewrite empties blocks.
+        let has_worked = self.serve_files(Urgency::Requested).await?
+            || self.serve_blocks(Urgency::Requested, true).await?;
+        if has_worked && written().await? != before {
+            self.pause(Urgency::Soon, leader.now().saturating_sub(began))
+                .await;
+        }
         Ok(has_worked)
     }
 
@@ -136,13 +149,14 @@ impl Compactor {
             .is_high(self.runner.leader.now())
     }
 
-    async fn is_garbage_above_free_space(&self) -> Result<bool> {
+    async fn is_last_resort(&self) -> Result<bool> {
         let leader = &self.runner.leader;
         let totals = leader.read_cached(|rows| block_usage::totals(rows)).await?;
-        let waiting = leader
-            .default_replication
-            .stored_bytes(totals.garbage.saturating_sub(totals.collectable));
-        Ok(leader.blocks.stat_fs().await?.available < waiting)
+        let available = leader.blocks.stat_fs().await?.available;
+        let free = leader.default_replication.usable_bytes(available);
+        Ok(leader
+            .space_pressure
+            .is_last_resort(&totals, free, leader.now()))
     }
 
     /// Returns the wait of a queue in ms, and the number of its entries to consider.
@@ -309,7 +323,8 @@ impl Compactor {
         if request == SettleCompactionRequest::default() {
             return Ok(());
         }
-        own_block::propose(&self.runner, Body::SettleCompaction(request))
+        self.runner
+            .propose_checked(Body::SettleCompaction(request))
             .await
             .map(drop)
     }
@@ -414,18 +429,21 @@ impl Compactor {
             .copy(&self.datanodes, &target, &block.sources)
             .await?;
         for command in block.commands(session, copy, read_at) {
-            own_block::propose(runner, Body::RewriteExtents(command)).await?;
+            runner
+                .propose_checked(Body::RewriteExtents(command))
+                .await?;
         }
         let blocks = vec![BlockSource {
             offset: length,
             ..copy
         }];
-        own_block::propose(
-            runner,
-            Body::ReleaseBlocks(ReleaseBlocksRequest { session, blocks }),
-        )
-        .await
-        .map(drop)
+        runner
+            .propose_checked(Body::ReleaseBlocks(ReleaseBlocksRequest {
+                session,
+                blocks,
+            }))
+            .await
+            .map(drop)
     }
 }
 

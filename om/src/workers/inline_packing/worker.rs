@@ -19,6 +19,7 @@ use ozone_rpc::channel::Channels;
 use ozone_tables::PackingDueKey;
 
 use crate::error::Result;
+use crate::ops::operation::Proposer;
 use crate::request::runner::Runner;
 use crate::workers::inline_packing::batch::{Batch, BlockContent, QueueScan, collect_due};
 use crate::workers::own_block;
@@ -209,7 +210,11 @@ impl InlinePacker {
     }
 
     async fn send(&self, request: PackInlineRequest) -> Result<u32> {
-        match own_block::propose(&self.runner, Body::PackInline(request)).await? {
+        match self
+            .runner
+            .propose_checked(Body::PackInline(request))
+            .await?
+        {
             Some(Reply::PackInline(response)) => Ok(response.extents),
             _ => Err(own_block::unexpected()),
         }
