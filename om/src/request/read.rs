@@ -112,10 +112,10 @@ async fn read_checkpoint(
                     return check(&live).and_then(|_| original.read_snapshot_dir(&live));
                 }
                 SnapshotTarget::Ids(bucket, index) => {
-                    snapshots::at(store, BucketId(bucket), index)?
+                    snapshots::at(&live, BucketId(bucket), index)?
                 }
                 SnapshotTarget::Names(volume, bucket, name) => {
-                    snapshots::find(store, &volume, &bucket, &name)?
+                    snapshots::find(&live, &volume, &bucket, &name)?
                 }
             };
             let checkpoint = state.checkpoints.open(&row)?;

@@ -61,9 +61,8 @@ pub(super) fn extents_for(
     (from, to): (u64, u64),
     (bucket, at): (BucketId, u64),
 ) -> Result<Vec<Extent>> {
-    if BucketId(page.bucket_id).is_gdpr() || bucket.is_gdpr() {
-        return Err(cannot_share("a file in a GDPR bucket has its own secrets"));
-    }
+    check_shareable(BucketId(page.bucket_id))?;
+    check_shareable(bucket)?;
     let mut found = extents::slice(&page.extents, from, to);
     for extent in &mut found {
         if let Some(Source::Inline(inline)) = &mut extent.source {
@@ -72,6 +71,14 @@ pub(super) fn extents_for(
     }
     shift(&mut found, from, at);
     Ok(found)
+}
+
+/// Refuses a GDPR bucket. Its secrets must reach neither another file nor, with a page, the log.
+pub(super) fn check_shareable(bucket: BucketId) -> Result<()> {
+    if bucket.is_gdpr() {
+        return Err(cannot_share("a file in a GDPR bucket has its own secrets"));
+    }
+    Ok(())
 }
 
 /// Returns all extents of a live file in `[from, to)`, shifted to offset `at`. Copies their inline data to `target`.

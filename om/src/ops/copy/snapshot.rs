@@ -33,9 +33,9 @@ pub(super) async fn page_of_inode(
     ctx.leader.tenure.read_barrier().await?;
     let page = ctx.leader.read(move |store| {
         let dir = namespace::dir_of(source.dir.as_ref())?;
-        let snapshot = snapshots::at(store, dir.bucket(), dir.snapshot)?;
-        let checkpoint = state.checkpoints.open(&snapshot)?;
         let live = store.view();
+        let snapshot = snapshots::at(&live, dir.bucket(), dir.snapshot)?;
+        let checkpoint = state.checkpoints.open(&snapshot)?;
         let rows = AsOf {
             snapshot: &checkpoint,
             live: &live,
@@ -47,6 +47,7 @@ pub(super) async fn page_of_inode(
             .filter(|found| found.row.object_id == source.object_id)
             .ok_or_else(|| refuse::stale(source.object_id))?;
         let file = FileId::of(dir, &found.row);
+        page::check_shareable(file.bucket)?;
         page::read(&checkpoint, (file, &found.row), range)
     });
     page.await
@@ -64,9 +65,9 @@ pub(super) async fn page_of_key(
     ctx.leader.tenure.read_barrier().await?;
     let page = ctx.leader.read(move |store| {
         let (name, key) = snapshots::reads::split(&source.key_name).unwrap_or_default();
-        let snapshot = snapshots::find(store, &source.volume_name, &source.bucket_name, name)?;
-        let checkpoint = state.checkpoints.open(&snapshot)?;
         let live = store.view();
+        let snapshot = snapshots::find(&live, &source.volume_name, &source.bucket_name, name)?;
+        let checkpoint = state.checkpoints.open(&snapshot)?;
         let rows = AsOf {
             snapshot: &checkpoint,
             live: &live,
@@ -81,6 +82,7 @@ pub(super) async fn page_of_key(
             check_read(principal.as_ref(), target, Some(READ_TAGS), &rows)?;
         }
         let file = FileId::of(&root, &found.row);
+        page::check_shareable(file.bucket)?;
         page::read(&checkpoint, (file, &found.row), range)
     });
     page.await

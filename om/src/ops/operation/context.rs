@@ -8,11 +8,13 @@ use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
 use ozone_proto::om::{OmRequest, OmResponse};
 
+use super::{Operation, check_rights};
 use crate::error::{OmError, Result};
 use crate::leader::Leader;
 use crate::leader::pending_unlinks::PendingUnlink;
 use crate::state::message::internal_request;
 use crate::state::principal::Principal;
+use crate::store::View;
 
 /// Appends the OM's own commands to the Raft log. All methods that propose fail once the tenure has ended.
 #[async_trait]
@@ -43,6 +45,28 @@ pub(crate) trait Proposer: Sync {
 pub(crate) struct Serve<'a> {
     pub(crate) leader: &'a Arc<Leader>,
     pub(crate) proposer: &'a dyn Proposer,
+    /// The caller, or `None` if its rights are not checked.
+    pub(crate) principal: Option<Arc<Principal>>,
+}
+
+impl Serve<'_> {
+    /// Runs `query` in a view in which the caller has the rights for `request`. Since the runner's check, a name may have
+    /// come to mean another bucket.
+    pub(crate) async fn read_checked<T: Send + 'static>(
+        &self,
+        request: impl Operation + Send + 'static,
+        query: impl FnOnce(&View<'_>) -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let principal = self.principal.clone();
+        let found = self.leader.read(move |store| {
+            let rows = store.view();
+            if let Some(principal) = principal {
+                check_rights(&principal, &request, &rows)?;
+            }
+            query(&rows)
+        });
+        found.await
+    }
 }
 
 /// The context of [`WriteOperation::prepare`](super::WriteOperation::prepare). The runner keeps it until the command is applied.

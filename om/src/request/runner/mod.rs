@@ -176,7 +176,7 @@ impl Runner {
         loop {
             let read_stamp = self.leader.leases.read_stamp();
             let mut reply = match ops::kind(body) {
-                Kind::Leader => Box::pin(self.serve(body)).await?,
+                Kind::Leader => Box::pin(self.serve(body, principal.clone())).await?,
                 _ => self.read(body, principal.clone()).await?,
             };
             self.grant_leases(guard, read_stamp, body, &mut reply).await;
@@ -299,7 +299,7 @@ impl Runner {
         }
     }
 
-    async fn serve(&self, body: &Body) -> Result<Reply> {
+    async fn serve(&self, body: &Body, principal: Option<Arc<Principal>>) -> Result<Reply> {
         match body.needs_read_barrier(&self.leader) {
             true => self.leader.tenure.read_barrier().await?,
             false => self.leader.tenure.read_index().await.map(drop)?,
@@ -307,6 +307,7 @@ impl Runner {
         body.serve(&Serve {
             leader: &self.leader,
             proposer: self,
+            principal,
         })
         .await
     }

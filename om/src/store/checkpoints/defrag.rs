@@ -149,6 +149,8 @@ impl Defragmenter {
             if budget >= needed.max(MIN_PINNED_BYTES) {
                 rows.sort_by_key(|row| row.index);
                 has_more |= self.turn(checkpoints, &rows, budget, pace);
+            } else if pinned >= needed.max(MIN_PINNED_BYTES) {
+                tracing::warn!(%bucket, pinned, free, "cannot defragment checkpoints: free space on the OM's disk, or delete snapshots");
             }
         }
         Ok(has_more)

@@ -34,7 +34,7 @@ impl Operation for SubmitSnapshotDiffRequest {
 
 impl LeaderOperation for SubmitSnapshotDiffRequest {
     async fn serve(&self, ctx: &Serve<'_>) -> Result<Self::Reply> {
-        Box::pin(service::submit(self, ctx.leader)).await
+        Box::pin(service::submit(self, ctx)).await
     }
 }
 
@@ -59,7 +59,7 @@ impl Operation for SnapshotDiffRequest {
 
 impl LeaderOperation for SnapshotDiffRequest {
     async fn serve(&self, ctx: &Serve<'_>) -> Result<Self::Reply> {
-        Box::pin(service::report(self, ctx.leader)).await
+        Box::pin(service::report(self, ctx)).await
     }
 }
 
@@ -84,7 +84,7 @@ impl Operation for CancelSnapshotDiffRequest {
 
 impl LeaderOperation for CancelSnapshotDiffRequest {
     async fn serve(&self, ctx: &Serve<'_>) -> Result<Self::Reply> {
-        Box::pin(service::cancel(self, ctx.leader)).await
+        Box::pin(service::cancel(self, ctx)).await
     }
 }
 
@@ -106,6 +106,6 @@ impl Operation for ListSnapshotDiffJobRequest {
 
 impl LeaderOperation for ListSnapshotDiffJobRequest {
     async fn serve(&self, ctx: &Serve<'_>) -> Result<Self::Reply> {
-        Box::pin(service::list(self, ctx.leader)).await
+        Box::pin(service::list(self, ctx)).await
     }
 }

@@ -14,13 +14,14 @@ use ozone_proto::om::{
 
 use crate::error::{OmError, Result, refuse};
 use crate::leader::Leader;
+use crate::ops::operation::{Operation, Serve};
 use crate::replica::diff_jobs::{Job, JobKey, JobState, Submission};
 use crate::state::snapshots::change_log::Changes;
 use crate::state::snapshots::diff::compute::Comparison;
 use crate::state::snapshots::diff::entry::DiffEntry;
 use crate::state::snapshots::diff::store::Report;
 use crate::state::{namespace, snapshots};
-use crate::store::Store;
+use crate::store::{Store, View};
 
 /// Length of a continuation token. An offset or a page number in its place is refused.
 const TOKEN_DIGITS: usize = 20;
@@ -32,14 +33,18 @@ struct SnapshotPair {
 }
 
 impl SnapshotPair {
-    async fn find(leader: &Leader, names: [&str; 4]) -> Result<Self> {
+    async fn find(
+        ctx: &Serve<'_>,
+        request: impl Operation + Send + 'static,
+        names: [&str; 4],
+    ) -> Result<Self> {
         let [volume, bucket, from, to] = names.map(str::to_owned);
-        let find = move |rows: &Store| {
+        let find = move |rows: &View<'_>| {
             let from = snapshots::find(rows, &volume, &bucket, &from)?;
             let to = snapshots::find(rows, &volume, &bucket, &to)?;
             Ok(Self { from, to })
         };
-        leader.read(find).await
+        ctx.read_checked(request, find).await
     }
 
     fn job_key(&self) -> JobKey {
@@ -49,15 +54,16 @@ impl SnapshotPair {
 
 pub(crate) async fn submit(
     request: &SubmitSnapshotDiffRequest,
-    leader: &Arc<Leader>,
+    ctx: &Serve<'_>,
 ) -> Result<SubmitSnapshotDiffResponse> {
+    let leader = ctx.leader;
     let names = [
         request.volume_name(),
         request.bucket_name(),
         request.from_snapshot(),
         request.to_snapshot(),
     ];
-    let pair = SnapshotPair::find(leader, names).await?;
+    let pair = SnapshotPair::find(ctx, request.clone(), names).await?;
     if pair.from.index == pair.to.index {
         let response = Some("Cannot submit diff between same snapshots.".to_owned());
         return Ok(SubmitSnapshotDiffResponse { response });
@@ -133,15 +139,16 @@ async fn compute(leader: Arc<Leader>, pair: SnapshotPair, id: String) -> Result<
 
 pub(crate) async fn report(
     request: &SnapshotDiffRequest,
-    leader: &Leader,
+    ctx: &Serve<'_>,
 ) -> Result<SnapshotDiffResponse> {
+    let leader = ctx.leader;
     let names = [
         request.volume_name(),
         request.bucket_name(),
         request.from_snapshot(),
         request.to_snapshot(),
     ];
-    let pair = SnapshotPair::find(leader, names).await?;
+    let pair = SnapshotPair::find(ctx, request.clone(), names).await?;
     let Some(job) = leader.diffs.find(pair.job_key()) else {
         return Ok(SnapshotDiffResponse {
             job_status: Some(JobStatusProto::NotFound.into()),
@@ -220,15 +227,16 @@ impl Page {
 
 pub(crate) async fn cancel(
     request: &CancelSnapshotDiffRequest,
-    leader: &Leader,
+    ctx: &Serve<'_>,
 ) -> Result<CancelSnapshotDiffResponse> {
+    let leader = ctx.leader;
     let names = [
         request.volume_name(),
         request.bucket_name(),
         request.from_snapshot(),
         request.to_snapshot(),
     ];
-    let pair = SnapshotPair::find(leader, names).await?;
+    let pair = SnapshotPair::find(ctx, request.clone(), names).await?;
     let known = leader.diffs.find(pair.job_key());
     let reason = match known.as_ref().map(|job| &job.outcome) {
         None => {
@@ -254,11 +262,14 @@ pub(crate) async fn cancel(
 
 pub(crate) async fn list(
     request: &ListSnapshotDiffJobRequest,
-    leader: &Leader,
+    ctx: &Serve<'_>,
 ) -> Result<ListSnapshotDiffJobResponse> {
+    let leader = ctx.leader;
     let (volume, bucket) = (request.volume_name.clone(), request.bucket_name.clone());
-    let row = leader
-        .read(move |rows| namespace::bucket(rows, &volume, &bucket))
+    let row = ctx
+        .read_checked(request.clone(), move |rows| {
+            namespace::bucket(rows, &volume, &bucket)
+        })
         .await?;
     let wanted = match request.job_status() {
         "" => JobStatusProto::InProgress,
