@@ -116,8 +116,8 @@ pub const SNAPSHOT_DELETED: Table<DeletedSnapshotKey, SnapshotRow> =
     Table::new("snapshotDeletedTable");
 /// The references that only snapshots hold.
 pub const SNAPSHOT_BLOCK: Table<SnapshotBlockKey, BlockRefRow> = Table::queue("snapshotBlockTable");
-/// The changed names and inodes of buckets with snapshots.
-pub const CHANGE_LOG: Table<ChangeLogKey, ()> = Table::queue("changeLogTable");
+/// The changed names and inodes of buckets with snapshots. The row is true if the first change was the creation.
+pub const CHANGE_LOG: Table<ChangeLogKey, bool> = Table::queue("changeLogTable");
 
 /// Keys that are not committed yet.
 pub const OPEN_KEY: Table<OpenKey, OpenKeyRow> = Table::new("openKeyTable");

@@ -7,17 +7,17 @@ use std::cell::Cell;
 use std::collections::HashSet;
 
 use ozone_kv::{EncodeKey, Overlay, Row, RowSource, Table, TableSpec, ValueCodec};
-use ozone_proto::ids::{BucketId, ObjectId};
+use ozone_proto::ids::ObjectId;
 use ozone_proto::namespace::{BucketRow, Change, DirRef, Inode, InodeRow, Replication, VolumeRow};
 use ozone_proto::om::Status;
-use ozone_tables::{BucketKey, ChangeLogEntry, Counter, NextIdKey, RootKey, VolumeKey};
+use ozone_tables::{BucketKey, Counter, InodeKey, NextIdKey, RootKey, VolumeKey};
 
 use crate::error::{OmError, Result, refuse};
 use crate::state::limits::MAX_DEPTH;
 use crate::state::namespace::{self, Level, ROW_VERSION, Slot, StoredInode, bucket_layout};
 use crate::state::principal::Principal;
 use crate::state::retry_cache::ClientId;
-use crate::state::snapshots::change_log;
+use crate::state::snapshots::change_log::{self, Changed};
 use crate::state::usage::{self, PendingUsage};
 use crate::store::BatchOverlay;
 use crate::store::layout_version::LayoutVersion;
@@ -88,8 +88,19 @@ impl CommandContext {
         rows: &mut BatchOverlay,
         operation: impl FnOnce(&mut Apply<'_>) -> Result<T>,
     ) -> Result<(T, Vec<Change>)> {
-        let mut apply = Apply {
-            rows: Overlay::new(&*rows),
+        let mut apply = self.begin(rows);
+        let response = operation(&mut apply)?;
+        usage::settle(&mut apply)?;
+        usage::owners::settle(&mut apply)?;
+        change_log::write(&mut apply, &self.begin(rows))?;
+        let changes = apply.changes;
+        rows.apply(apply.rows.into_batch());
+        Ok((response, changes))
+    }
+
+    fn begin<'a>(&'a self, rows: &'a BatchOverlay) -> Apply<'a> {
+        Apply {
+            rows: Overlay::new(rows),
             index: self.index,
             time_ns: self.time_ns,
             command: self,
@@ -99,14 +110,7 @@ impl CommandContext {
             changes: Vec::new(),
             changed: Vec::new(),
             usage: PendingUsage::default(),
-        };
-        let response = operation(&mut apply)?;
-        usage::settle(&mut apply)?;
-        usage::owners::settle(&mut apply)?;
-        change_log::write(&mut apply)?;
-        let changes = apply.changes;
-        rows.apply(apply.rows.into_batch());
-        Ok((response, changes))
+        }
     }
 }
 
@@ -129,8 +133,8 @@ pub struct Apply<'a> {
     pub removal_index: u64,
     /// Invalidations for the caches of sessions.
     pub changes: Vec<Change>,
-    /// Entries for the snapshot change log, each with its bucket id.
-    pub changed: Vec<(BucketId, ChangeLogEntry)>,
+    /// Entries for the snapshot change log.
+    pub changed: Vec<Changed>,
     pub usage: PendingUsage,
 }
 
@@ -252,8 +256,8 @@ impl Apply<'_> {
 
     /// Records that an entry of `dir` was added, replaced or removed.
     pub fn name_changed(&mut self, dir: &DirRef, name: &[u8]) {
-        if let Level::Bucket { bucket, parent, .. } = namespace::level(dir) {
-            self.log_entry_change(bucket, parent, name);
+        if let Level::Bucket { parent, .. } = namespace::level(dir) {
+            self.log_entry_change(InodeKey::of(dir, parent), name);
         }
         self.changes.push(Change {
             object_id: namespace::id_of(dir),
@@ -262,26 +266,28 @@ impl Apply<'_> {
         });
     }
 
-    /// Records a changed entry for snapshot diffs. Ignores the entries of a directory that was deleted earlier.
-    pub fn log_entry_change(&mut self, bucket: BucketId, directory: ObjectId, name: &[u8]) {
-        if self.removal_index == self.index {
-            let name = name.to_vec();
-            self.changed
-                .push((bucket, ChangeLogEntry::Name { directory, name }));
-        }
+    /// Records a changed entry of `directory` for snapshot diffs.
+    pub fn log_entry_change(&mut self, directory: InodeKey, name: &[u8]) {
+        self.changed.push(Changed {
+            inode: directory,
+            name: Some(name.to_vec()),
+            is_implied: self.removal_index != self.index,
+        });
     }
 
     /// Writes an inode's row to its slot, and records the change for leases and snapshot diffs.
     pub fn store(&mut self, slot: &Slot, row: &InodeRow) -> Result<()> {
         self.inode_changed(row.object_id);
         match slot {
-            Slot::Key { dir, name } => self.log_entry_change(dir.bucket(), dir.parent(), name),
+            Slot::Key { dir, name } => self.log_entry_change(InodeKey::of(dir, dir.parent()), name),
             Slot::Directory(key) | Slot::File(key) => {
-                self.log_entry_change(key.bucket(), key.parent(), key.name());
+                self.log_entry_change(key.directory(), key.name())
             }
-            Slot::Inode(key) => self
-                .changed
-                .push((key.bucket, ChangeLogEntry::Inode(row.id()))),
+            Slot::Inode(key) => self.changed.push(Changed {
+                inode: *key,
+                name: None,
+                is_implied: false,
+            }),
             Slot::Root | Slot::Volume(_) | Slot::Bucket { .. } | Slot::Orphan(_) => {}
         }
         let row = InodeRow {

@@ -10,7 +10,7 @@ impl LayoutVersion {
     /// The oldest layout that this software can open. It added bucket ids to keys (docs/adr/0009).
     pub const FIRST: Self = Self(2);
     /// The layout that this software writes: that of the newest [`Feature`].
-    pub const CURRENT: Self = Self(9);
+    pub const CURRENT: Self = Self(10);
 
     /// Returns whether commands of this layout follow the rules of `feature`.
     pub const fn has(self, feature: Feature) -> bool {
@@ -63,6 +63,8 @@ pub enum Feature {
     SharedCopies,
     /// Blocks count their garbage, and are trimmed and rewritten.
     Compaction,
+    /// The change log has one entry for each name and snapshot, not for each command.
+    NetChanges,
 }
 
 impl Feature {
@@ -81,6 +83,7 @@ impl Feature {
             | Self::PosixInheritance
             | Self::DirectorySettings => 8,
             Self::Compaction | Self::SharedCopies => 9,
+            Self::NetChanges => 10,
         })
     }
 }

@@ -86,7 +86,7 @@ binary_keys! {
         object: ObjectId,
     }
 
-    /// A change by the command `index`.
+    /// A change by the command `index`, or by a later one before the next snapshot.
     struct ChangeLogKey { bucket: BucketId, index: u64, entry: ChangeLogEntry }
 
     /// An orphan of a session. The bucket comes last, because sessions release files by object id.

@@ -113,7 +113,7 @@ pub fn apply(request: &LinkRequest, apply: &mut Apply<'_>) -> Result<LinkRespons
             links::add(apply, file, &dir.with_parent(key.parent()), key.name())?;
             links::account_nlink(apply, file, &dir, 1)?;
             // Log the first name now: purging its directory later would remove it without a change log entry.
-            apply.log_entry_change(key.bucket(), key.parent(), key.name());
+            apply.log_entry_change(key.directory(), key.name());
         }
         Slot::Inode(_) => {}
         Slot::Orphan(key) => return super::tmpfile::link(apply, key, &dir, &request.name),

@@ -151,6 +151,7 @@ fn expand(
     let entries = ChildKey::in_directory(&dir);
     for (child, row) in tables::DIRECTORY.scan(apply, &entries, *left)? {
         apply.delete(tables::DIRECTORY, &child);
+        apply.log_entry_change(*key, child.name());
         usage::limits::remove_directory(apply, &dir, row.id())?;
         namespace::locations::remove(apply, row.id(), &dir);
         apply.account(&dir, -usage::of_name(true));

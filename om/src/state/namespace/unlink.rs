@@ -11,6 +11,7 @@ use crate::error::Result;
 use crate::state::apply::Apply;
 use crate::state::content::block_refs::Referrer;
 use crate::state::namespace::{self, Level, ROW_VERSION, Slot, StoredInode, bucket_layout, links};
+use crate::state::snapshots::change_log::Changed;
 use crate::state::{retained_sessions, usage};
 use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
@@ -60,6 +61,11 @@ pub fn drop_name(
     let mut death = apply.removal_index;
     if let Slot::Inode(key) = &found.slot {
         apply.delete(tables::INODE, key);
+        apply.changed.push(Changed {
+            inode: *key,
+            name: None,
+            is_implied: true,
+        });
         // Another hard link may have been removed after this entry's directory was deleted.
         death = death.max(row.update_id);
     }

@@ -1,37 +1,95 @@
-//! The log of the names and hard-linked inodes that each command changed, for buckets with snapshots. It makes the cost
+//! The log of the names and hard-linked inodes that have changed since each snapshot of a bucket. It makes the cost
 //! of a diff proportional to the number of changes.
 //!
-//! An entry only identifies the name or inode. The checkpoints hold the old and new values.
+//! An entry only identifies the name or inode. The checkpoints hold the old and new values. All changes after a
+//! snapshot have the index that follows it, so each name has one entry. A name that has come and gone has none.
 
 use ozone_kv::Keys;
 use ozone_proto::ids::BucketId;
-use ozone_tables::{ChangeLogEntry, ChangeLogKey};
+use ozone_proto::namespace::DirRef;
+use ozone_tables::{ChangeLogEntry, ChangeLogKey, InodeKey};
 
 use crate::error::Result;
 use crate::state::apply::Apply;
-use crate::state::snapshots;
+use crate::state::{namespace, snapshots};
+use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
 use crate::tables;
 
 /// Entries read at a time.
 const PAGE: usize = 1000;
 
-/// Logs the operation's changes in the buckets that have snapshots.
-pub fn write(apply: &mut Apply<'_>) -> Result<()> {
-    let mut known: Option<(BucketId, bool)> = None;
-    for (bucket, changed) in std::mem::take(&mut apply.changed) {
-        let has_snapshots = match known {
-            Some((last, any)) if last == bucket => any,
-            _ => snapshots::any(apply, bucket)?,
+/// A name or a hard-linked inode that an operation has changed.
+pub struct Changed {
+    /// The directory of the name, or the hard-linked inode.
+    pub inode: InodeKey,
+    pub name: Option<Vec<u8>>,
+    /// Whether this is a removal that needs no entry, because that of an ancestor or of the last name shows it.
+    pub is_implied: bool,
+}
+
+impl Changed {
+    fn key(&self, index: u64) -> ChangeLogKey {
+        let entry = match self.name.clone() {
+            Some(name) => ChangeLogEntry::Name {
+                directory: self.inode.object,
+                name,
+            },
+            None => ChangeLogEntry::Inode(self.inode.object),
         };
-        known = Some((bucket, has_snapshots));
-        if has_snapshots {
-            apply.put(
-                tables::CHANGE_LOG,
-                &ChangeLogKey::new(bucket, apply.index, changed),
-                &(),
-            );
+        ChangeLogKey::new(self.inode.bucket, index, entry)
+    }
+
+    fn exists(&self, rows: &impl Rows) -> Result<bool> {
+        let Some(name) = &self.name else {
+            return tables::INODE.contains(rows, &self.inode);
+        };
+        let dir = DirRef {
+            volume_id: self.inode.volume.0,
+            bucket_id: self.inode.bucket.0,
+            parent_id: self.inode.object.0,
+            snapshot: 0,
+        };
+        Ok(namespace::child(rows, &dir, name)?.is_some())
+    }
+}
+
+/// Logs the operation's changes in the buckets that have snapshots. `before` has the rows without those changes.
+pub fn write(apply: &mut Apply<'_>, before: &impl Rows) -> Result<()> {
+    if apply.is_trial() {
+        return Ok(());
+    }
+    let mut known: Option<(BucketId, Option<u64>)> = None;
+    for changed in std::mem::take(&mut apply.changed) {
+        let bucket = changed.inode.bucket;
+        let newest = match known {
+            Some((last, newest)) if last == bucket => newest,
+            _ => snapshots::newest_before(apply, bucket, u64::MAX)?,
+        };
+        known = Some((bucket, newest));
+        let Some(newest) = newest else { continue };
+        if apply.command.layout.has(Feature::NetChanges) {
+            merge(apply, before, &changed, &changed.key(newest + 1))?;
+        } else if !changed.is_implied {
+            apply.put(tables::CHANGE_LOG, &changed.key(apply.index), &false);
         }
+    }
+    Ok(())
+}
+
+fn merge(
+    apply: &mut Apply<'_>,
+    before: &impl Rows,
+    changed: &Changed,
+    key: &ChangeLogKey,
+) -> Result<()> {
+    match tables::CHANGE_LOG.get(apply, key)? {
+        Some(is_new) if is_new && !changed.exists(apply)? => apply.delete(tables::CHANGE_LOG, key),
+        // An operation can name one change twice, and must not restore the entry that it has just removed.
+        None if !changed.is_implied && !tables::CHANGE_LOG.contains(before, key)? => {
+            apply.put(tables::CHANGE_LOG, key, &!changed.exists(before)?);
+        }
+        _ => {}
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! The number of rows that a snapshot diff reads.
+//! The number of rows that a snapshot diff reads, and that its change log keeps.
 
 use std::cell::Cell;
 
@@ -6,6 +6,7 @@ use ozone_kv::{Row, RowSource, TableSpec};
 use ozone_om::state::snapshots::diff::store::ReportStore;
 use ozone_om::state::{namespace, snapshots};
 use ozone_om::store::rows::Rows;
+use ozone_om::tables;
 use ozone_proto::namespace::*;
 use ozone_proto::om::om_request::Body;
 
@@ -123,4 +124,40 @@ fn the_cost_of_a_diff_depends_on_the_changes_and_not_on_the_bucket_size() {
         more <= 6 * many,
         "six times the changes read {more} rows instead of at most 6 x {many}"
     );
+}
+
+#[test]
+fn the_change_log_does_not_grow_with_repeated_changes_or_temporary_names() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut model = Model::new(dir.path(), 1);
+    let root = model.root;
+    model.om.create(root, "document", InodeKind::File);
+    model.snapshot();
+    for round in 0..10 {
+        let [draft, link, scratch] = ["draft", "link", "scratch"].map(|it| format!("{it}{round}"));
+        model.om.create(root, &draft, InodeKind::File);
+        model
+            .om
+            .call(Body::Rename(rename(root, &draft, root, "document")));
+
+        let source = model.om.create(root, &draft, InodeKind::File).r#ref;
+        let linked = model.om.call(Body::Link(LinkRequest {
+            source,
+            dir: Some(root),
+            name: link.clone().into(),
+        }));
+        assert!(linked.success());
+        model.om.call(unlink(root, &draft, false, None));
+        model.om.call(unlink(root, &link, false, None));
+
+        let parent_id = id(&model.om.create(root, &scratch, InodeKind::Directory));
+        model
+            .om
+            .create(DirRef { parent_id, ..root }, "part", InodeKind::File);
+        model.delete_tree();
+        model.reclaim_all();
+        assert_eq!(model.om.rows(tables::CHANGE_LOG), 1, "round {round}");
+    }
+    model.snapshot();
+    model.check_snapshots();
 }

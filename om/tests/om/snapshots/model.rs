@@ -179,7 +179,7 @@ impl Model {
         }
     }
 
-    fn delete_tree(&mut self) {
+    pub(super) fn delete_tree(&mut self) {
         if let Some((_, entry)) = self.pick(|entry| namespace::is_dir(&entry.row)) {
             let key_args = KeyArgs {
                 volume_name: "vol".into(),
