@@ -85,6 +85,14 @@ table! {
         "Inodes in the mount's memory.";
     FS_DIRTY_BYTES = Gauge("fs_dirty_bytes", "bytes", []):
         "Written data that the mount has not committed yet.";
+    FS_DISK_CACHE_DROPPED_BYTES = Counter("fs_disk_cache_dropped_bytes_total", "bytes", []):
+        "Data from datanodes that the disk cache could not store.";
+    FS_DISK_CACHE_HIT_BYTES = Counter("fs_disk_cache_hit_bytes_total", "bytes", []):
+        "Data read from the disk cache.";
+    FS_DISK_CACHE_READ_ERRORS = Counter("fs_disk_cache_read_errors_total", "reads", []):
+        "Reads of the disk cache that failed, timed out or found damaged data.";
+    FS_DISK_CACHE_WRITTEN_BYTES = Counter("fs_disk_cache_written_bytes_total", "bytes", []):
+        "Data from datanodes that the disk cache has stored.";
     FS_DENTRY_CACHE_RESETS = Counter("fs_dentry_cache_resets_total", "resets", []):
         "Invalidations of all names in the kernel because a directory was locked during a lease revocation.";
     FS_DENTRY_EXPIRY_WAITS = Counter("fs_dentry_expiry_waits_total", "waits", []):
