@@ -32,6 +32,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     )?;
     tonic_prost_build::configure()
         .bytes(".") // bulk data is shared, never copied
+        .codec_path("crate::codec::ReservingCodec")
         // Every request is as large as the largest body.
         .boxed(".hadoop.ozone.CopyKeyPageRequest.page")
         .boxed(".ozone.namespace.CopyRangeRequest.page")

@@ -48,6 +48,7 @@ mod generated {
 pub mod acl_entry;
 pub mod address;
 pub mod bucket;
+mod codec;
 mod commit;
 pub mod fsck;
 pub mod ids;

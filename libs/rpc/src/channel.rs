@@ -17,7 +17,7 @@ use tokio_rustls::TlsConnector;
 use tonic::transport::{Channel, Endpoint};
 
 use crate::liveness::Liveness;
-use crate::stream::{PEEK_BYTES, Prefixed};
+use crate::stream::{PEEK_BYTES, Prefixed, TLS_SEND_BUFFER, buffered};
 use crate::trust::TrustError;
 use crate::{CONNECTION_WINDOW, MAX_FRAME, STREAM_WINDOW};
 
@@ -162,7 +162,8 @@ impl Connector {
         let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
         let connector = TlsConnector::from(config.clone());
         let admitted = async {
-            let mut stream = connector.connect(name, stream).await?;
+            let mut stream = connector.connect(name, buffered(stream)).await?;
+            stream.get_mut().1.set_buffer_limit(Some(TLS_SEND_BUFFER));
             // A server's rejection of the client certificate arrives only after the handshake. A server that accepts it
             // sends its HTTP/2 preface first, so this read does not hang.
             let mut first = BytesMut::with_capacity(PEEK_BYTES);

@@ -27,5 +27,6 @@ pub const MEMBERS_HEADER: &str = "ozone-members";
 pub const STREAM_WINDOW: u32 = 8 << 20;
 /// Flow-control window of a connection, in bytes.
 pub const CONNECTION_WINDOW: u32 = 32 << 20;
-/// Maximum HTTP/2 frame size in bytes. Both ends must set it.
-pub const MAX_FRAME: u32 = 1 << 20;
+/// Maximum HTTP/2 frame size in bytes. Both ends must set it. The receiver copies the first frame of a longer message
+/// twice. With the overhead of TLS, a frame fits four offloaded TCP segments.
+pub const MAX_FRAME: u32 = 252 << 10;

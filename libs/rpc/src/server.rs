@@ -21,7 +21,7 @@ use tonic::transport::Server;
 
 pub use crate::stream::PeerInfo;
 
-use crate::stream::{Accepted, PEEK_BYTES, Prefixed};
+use crate::stream::{Accepted, PEEK_BYTES, Prefixed, TLS_SEND_BUFFER, buffered};
 use crate::trust::reject_plaintext;
 use crate::{CONNECTION_WINDOW, MAX_FRAME, STREAM_WINDOW};
 
@@ -265,8 +265,10 @@ async fn accept(
         reject_plaintext(stream).await?;
         return Err(io::Error::other("the caller does not speak TLS"));
     }
-    let stream = Prefixed::new(first.freeze(), stream);
-    TlsAcceptor::from(config).accept(stream).await
+    let stream = Prefixed::new(first.freeze(), buffered(stream));
+    let mut stream = TlsAcceptor::from(config).accept(stream).await?;
+    stream.get_mut().1.set_buffer_limit(Some(TLS_SEND_BUFFER));
+    Ok(stream)
 }
 
 async fn handshake(

@@ -10,7 +10,7 @@ use std::task::{Context, Poll};
 use bytes::Bytes;
 use ozone_common::net::BoxStream;
 use rustls::pki_types::CertificateDer;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncWrite, BufReader, ReadBuf};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tonic::transport::server::Connected;
 
@@ -88,6 +88,16 @@ impl AsyncWrite for Accepted {
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.stream).poll_shutdown(cx)
     }
+}
+
+/// Encrypted bytes that a connection may hold, so that a whole frame takes one system call.
+pub(crate) const TLS_SEND_BUFFER: usize = crate::MAX_FRAME as usize + (4 << 10);
+/// Bytes that one system call may receive.
+const TLS_RECEIVE_BUFFER: usize = 64 << 10;
+
+/// Buffers a connection for rustls, which reads as little as 4 KiB at a time.
+pub(crate) fn buffered(stream: BoxStream) -> BoxStream {
+    Box::new(BufReader::with_capacity(TLS_RECEIVE_BUFFER, stream))
 }
 
 /// Maximum number of bytes to peek at before a connection is used.
