@@ -226,8 +226,8 @@ impl Container {
         span: Range<u64>,
     ) -> OpResult<Vec<u8>> {
         let Range { start, end } = span;
-        let mut data = vec![0; (end - start) as usize];
-        file.read_exact_at(&mut data, start).map_err(|error| {
+        let read = file.read_to_vec(start, (end - start) as usize);
+        let data = read.map_err(|error| {
             let text = format!("bytes {start} to {end} of the block cannot be read: {error}");
             OpError::new(Code::UnableToFindChunk, text)
         })?;

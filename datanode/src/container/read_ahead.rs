@@ -14,6 +14,8 @@ use parking_lot::Mutex;
 const WINDOW_BYTES: u64 = 4 << 20;
 /// Shorter files are not prefetched.
 const MIN_FILE_LEN: u64 = 16 << 20;
+/// Clients merge sequential reads, so shorter ones are scattered, except at the start of a file.
+const MIN_READ_BYTES: u64 = 256 << 10;
 /// A read further than this from the prefetch position counts as a seek.
 const MAX_SEQUENTIAL_DISTANCE: u64 = 16 << 20;
 
@@ -41,7 +43,8 @@ impl ReadAhead {
 
     /// Call before reading `[offset, end)`. Waits if another thread is prefetching the range.
     pub(super) fn prefetch(&self, offset: u64, end: u64) {
-        if self.is_prefetched(offset, end) {
+        let is_scattered = offset > 0 && end - offset < MIN_READ_BYTES;
+        if is_scattered || self.is_prefetched(offset, end) {
             return;
         }
         let _guard = self.prefetch_lock.lock();
@@ -115,6 +118,16 @@ mod tests {
     #[test]
     fn nearly_sequential_reads_prefetch_each_window_once() {
         assert_eq!(prefetched_offsets(&[1, 0, 3, 2, 5, 4, 8]), [0, 4, 8]);
+    }
+
+    #[test]
+    fn short_scattered_reads_prefetch_nothing() {
+        let file = Arc::new(RecordingFile::default());
+        let read_ahead = ReadAhead::new(file.clone());
+        for mib in [9, 3, 20, 31] {
+            read_ahead.prefetch(mib << 20, (mib << 20) + 4096);
+        }
+        assert!(file.0.lock().is_empty());
     }
 
     #[test]

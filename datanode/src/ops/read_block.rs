@@ -38,31 +38,72 @@ pub(super) async fn run(call: &Call, request: ReadBlockRequestProto) -> OpResult
         .response_data_size
         .map_or(DEFAULT_PIECE_BYTES, u64::from)
         .clamp(MIN_PIECE_BYTES, MAX_PIECE_BYTES);
-    let plan = on_container(&container, Lane::Read, move |container| {
+    let delivery = if is_partial {
+        Delivery::Masked(request.offset, end)
+    } else if request.short_circuit() {
+        Delivery::InPlace
+    } else {
+        Delivery::Whole
+    };
+    // Most reads have one piece, and so switch threads only once.
+    let (plan, first) = on_container(&container, Lane::Read, move |container| {
         let row = container.readable_block(local, bcsid)?;
-        container.plan_read(local, row, range, piece)
+        let plan = container.plan_read(local, row, range, piece)?;
+        let first = (!plan.is_empty()).then(|| delivery.load(container, &plan, 0));
+        Ok((Arc::new(plan), first))
     })
     .await?;
+    let Some(first) = first else {
+        return Ok(empty(request.offset));
+    };
     let reader = Reader {
         call,
         container,
         local,
-        plan: Arc::new(plan),
-        in_place: request.short_circuit() && !is_partial,
-        only: is_partial.then_some(request.offset..end),
+        plan,
     };
-    let Some(last) = reader.plan.len().checked_sub(1) else {
-        return Ok(empty(request.offset));
-    };
-    for index in 0..last {
-        let part = reader.response(index, false).await?;
+    let mut part = reader.response(0, first).await?;
+    for index in 1..reader.plan.len() {
         let volume = reader.container.volume();
         if volume.unless_failed(call.send_part(part)).await != Some(true) {
             volume.check_healthy()?;
             return Err(OpError::new(Code::IoException, "the client disconnected"));
         }
+        let plan = reader.plan.clone();
+        let load = move |container: &Container| delivery.load(container, &plan, index);
+        let loaded = on_container(&reader.container, Lane::Read, load).await;
+        part = reader.response(index, loaded).await?;
     }
-    reader.response(last, true).await
+    Ok(part)
+}
+
+/// The form in which the client receives a piece.
+#[derive(Clone, Copy)]
+enum Delivery {
+    Whole,
+    /// Only the bytes between two offsets: the token does not cover the rest of their checksum windows.
+    Masked(u64, u64),
+    /// Only the position and the checksums, for a short-circuit reader.
+    InPlace,
+}
+
+/// A piece, and its length if the data stays in the block file.
+type Loaded = (Piece, Option<u64>);
+
+impl Delivery {
+    /// Blocking.
+    fn load(self, container: &Container, plan: &ReadPlan, index: usize) -> OpResult<Loaded> {
+        Ok(match self {
+            Self::Whole => (plan.read(container, index)?, None),
+            Self::Masked(start, end) => {
+                (masked(plan.read(container, index)?, &(start..end))?, None)
+            }
+            Self::InPlace => {
+                let (length, piece) = plan.prefetch(index)?;
+                (piece, Some(length))
+            }
+        })
+    }
 }
 
 struct Reader<'a> {
@@ -70,43 +111,23 @@ struct Reader<'a> {
     container: Arc<Container>,
     local: i64,
     plan: Arc<ReadPlan>,
-    in_place: bool,
-    /// The requested bytes, if the token does not cover the rest of their checksum windows.
-    only: Option<Range<u64>>,
 }
 
 impl Reader<'_> {
-    /// Builds the response for a piece. A short-circuit reader gets only its position and checksums.
-    async fn response(&self, index: usize, last: bool) -> OpResult<Response> {
-        if !self.in_place {
-            return Ok(response(self.piece(index).await?, last, None));
+    /// Counts a piece, and builds its response.
+    async fn response(&self, index: usize, loaded: OpResult<Loaded>) -> OpResult<Response> {
+        if loaded.is_err() {
+            self.check_for_damage(index).await?;
         }
-        let plan = self.plan.clone();
-        let prefetch = move |_: &Container| plan.prefetch(index);
-        let (length, piece) = on_container(&self.container, Lane::Read, prefetch).await?;
-        metrics::counter!(metric::DATANODE_SHORT_CIRCUIT_READ_BYTES).increment(length);
+        let (piece, in_place) = loaded?;
+        let length = in_place.unwrap_or(piece.data.len() as u64);
+        if in_place.is_some() {
+            metrics::counter!(metric::DATANODE_SHORT_CIRCUIT_READ_BYTES).increment(length);
+        } else {
+            metrics::counter!(metric::DATANODE_READ_BYTES).increment(length);
+        }
         self.call.node.traffic.count_read(length);
-        Ok(response(piece, last, Some(length)))
-    }
-
-    async fn piece(&self, index: usize) -> OpResult<Piece> {
-        let (plan, only) = (self.plan.clone(), self.only.clone());
-        let read = on_container(&self.container, Lane::Read, move |container| {
-            let piece = plan.read(container, index)?;
-            match only {
-                Some(range) => masked(piece, &range),
-                None => Ok(piece),
-            }
-        })
-        .await;
-        match &read {
-            Ok(piece) => {
-                metrics::counter!(metric::DATANODE_READ_BYTES).increment(piece.data.len() as u64);
-                self.call.node.traffic.count_read(piece.data.len() as u64);
-            }
-            Err(_) => self.check_for_damage(index).await?,
-        }
-        read
+        Ok(response(piece, index + 1 == self.plan.len(), in_place))
     }
 
     /// Verifies a chunk after a failed read, and triggers a repair if it is damaged.

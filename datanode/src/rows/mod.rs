@@ -278,6 +278,16 @@ impl BlockDb {
         let at = chunk_key(container, local, from);
         let first = self.db.last_at_or_below(CHUNK_INFO.name(), &prefix, &at);
         let first = first.map_err(|error| self.failed(&error))?;
+        if let Some((key, value)) = &first {
+            let row = CHUNK_INFO
+                .decode_value(value)
+                .map_err(|error| self.failed(&error))?;
+            let chunk = to_chunk(u64::from_be_bytes(tail(key)), row);
+            // Most reads stay within one chunk, and need no second iterator.
+            if from < to && to <= chunk.end() {
+                return Ok(vec![chunk]);
+            }
+        }
         let low = first.map_or(at, |(key, _)| key);
         let range = KeyRange::prefix(&prefix)
             .from(&low)

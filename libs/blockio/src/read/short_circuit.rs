@@ -4,15 +4,14 @@
 //! After a checksum mismatch the reader stops using the file, because the block may have moved to another one.
 
 use std::collections::VecDeque;
-use std::fs::File;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use ozone_common::disk::{DiskFile, RealDisk};
 use ozone_proto::local::{OpenForRead, local_request::Body};
 use parking_lot::Mutex;
-use rustix::buffer::spare_capacity;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
@@ -61,7 +60,7 @@ enum LocalReplica {
 pub(super) struct ReplicaFile {
     /// The datanode that owns the file.
     uuid: String,
-    file: File,
+    file: Arc<dyn DiskFile>,
     _permit: OwnedSemaphorePermit,
 }
 
@@ -172,7 +171,7 @@ fn open(datanodes: &Datanodes, range: &BlockRange) -> LocalReplica {
             Ok(LocalReply::Done(Some(file))) => {
                 return LocalReplica::File(Arc::new(ReplicaFile {
                     uuid: member.uuid.clone(),
-                    file,
+                    file: RealDisk::opened(file),
                     _permit: permit,
                 }));
             }
@@ -199,14 +198,6 @@ impl ReplicaFile {
 
     /// Reads exactly `length` bytes.
     pub(super) fn read(&self, offset: u64, length: usize) -> io::Result<Bytes> {
-        let mut data: Vec<u8> = Vec::with_capacity(length);
-        while data.len() < length {
-            let at = offset + data.len() as u64;
-            if rustix::io::pread(&self.file, spare_capacity(&mut data), at)? == 0 {
-                return Err(io::ErrorKind::UnexpectedEof.into());
-            }
-        }
-        data.truncate(length);
-        Ok(data.into())
+        self.file.read_to_vec(offset, length).map(Bytes::from)
     }
 }

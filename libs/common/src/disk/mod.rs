@@ -129,6 +129,13 @@ pub trait DiskFile: Send + Sync + Debug {
         Ok(())
     }
 
+    /// Returns `length` bytes from `offset`, or fails with `UnexpectedEof`.
+    fn read_to_vec(&self, offset: u64, length: usize) -> io::Result<Vec<u8>> {
+        let mut data = vec![0; length];
+        self.read_exact_at(&mut data, offset)?;
+        Ok(data)
+    }
+
     /// Fills `buf` from `offset`, or fails with `UnexpectedEof`.
     fn read_exact_at(&self, mut buf: &mut [u8], mut offset: u64) -> io::Result<()> {
         while !buf.is_empty() {

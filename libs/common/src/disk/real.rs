@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use nix::fcntl::{FallocateFlags, fallocate};
+use rustix::buffer::spare_capacity;
 
 use super::direct::Direct;
 use super::{DirEntry, Disk, DiskFile, DiskSpace, FileInfo, OpenMode, huge_pages};
@@ -41,6 +42,20 @@ impl DiskFile for RealFile {
                 done => return done,
             }
         }
+    }
+
+    fn read_to_vec(&self, offset: u64, length: usize) -> io::Result<Vec<u8>> {
+        let mut data: Vec<u8> = Vec::with_capacity(length);
+        while data.len() < length {
+            let at = offset + data.len() as u64;
+            match rustix::io::pread(&self.file, spare_capacity(&mut data), at) {
+                Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
+                Ok(_) | Err(rustix::io::Errno::INTR) => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+        data.truncate(length);
+        Ok(data)
     }
 
     fn write_vectored_at(&self, bufs: &[IoSlice<'_>], offset: u64) -> io::Result<()> {
