@@ -18,6 +18,7 @@ use ozone_rpc::channel::Channels;
 use tokio::sync::Semaphore;
 
 use self::key_pin::KeyPin;
+use self::reader::Purpose;
 use self::space::Throttle;
 use crate::config::ClientConfig;
 use crate::namespace::Namespace;
@@ -112,7 +113,12 @@ impl Data {
         session: &OwnSession,
     ) -> Result<FileReader> {
         let pin = KeyPin::start(session, &self.namespace, &inode);
-        let reader = FileReader::new(&self.env, self.namespace.clone(), inode, pin);
+        let reader = FileReader::new(
+            &self.env,
+            self.namespace.clone(),
+            inode,
+            Purpose::Download(pin),
+        );
         if let Some(map) = map {
             reader.add_page(map)?;
         }
@@ -121,7 +127,7 @@ impl Data {
 
     /// Creates a reader for one file.
     pub fn reader(&self, inode: Inode) -> FileReader {
-        FileReader::new(&self.env, self.namespace.clone(), inode, None)
+        FileReader::new(&self.env, self.namespace.clone(), inode, Purpose::File)
     }
 
     /// Asks all datanodes of a block for its chunks, however far their replicas lag.

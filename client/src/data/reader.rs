@@ -49,12 +49,20 @@ pub struct FileReader {
     shared: Arc<Shared>,
 }
 
+/// Decides how a reader treats a change of the content.
+#[derive(Debug)]
+pub(super) enum Purpose {
+    /// Reads follow the changes.
+    File,
+    /// All reads belong to one version, or fail. A long download keeps its key open.
+    Download(Option<KeyPin>),
+}
+
 #[derive(Debug)]
 struct Shared {
     blocks: BlockReader,
     namespace: Namespace,
-    /// Set for the download of a key.
-    pin: Option<KeyPin>,
+    purpose: Purpose,
     state: Mutex<State>,
     read_ahead: Mutex<ReadAhead>,
     /// Prevents concurrent reads from fetching the same part of the map.
@@ -126,12 +134,7 @@ impl MapQuery {
 }
 
 impl FileReader {
-    pub(super) fn new(
-        env: &DataEnv,
-        namespace: Namespace,
-        inode: Inode,
-        pin: Option<KeyPin>,
-    ) -> Self {
+    pub(super) fn new(env: &DataEnv, namespace: Namespace, inode: Inode, purpose: Purpose) -> Self {
         let read_ahead = ReadAhead::new(env.config.read_ahead, env.read_ahead_budget.clone());
         let state = State {
             inode,
@@ -144,7 +147,7 @@ impl FileReader {
         let shared = Shared {
             blocks: BlockReader::new(env.datanodes.clone()),
             namespace,
-            pin,
+            purpose,
             state: Mutex::new(state),
             read_ahead: Mutex::new(read_ahead),
             fetch_lock: tokio::sync::Mutex::default(),
@@ -335,8 +338,8 @@ impl Shared {
 
     async fn fetch_page(&self, query: &MapQuery) -> Result<GetExtentsResponse> {
         let page = self.namespace.extents(query.request()).await;
-        match &self.pin {
-            Some(pin)
+        match &self.purpose {
+            Purpose::Download(Some(pin))
                 if page
                     .as_ref()
                     .is_err_and(|error| error.om_status().is_some()) =>
@@ -373,7 +376,7 @@ impl Shared {
             ));
         };
         let changed = content(inode) != state.content();
-        if changed && self.pin.is_some() && state.previous_map.is_some() {
+        if changed && matches!(self.purpose, Purpose::Download(_)) {
             // The download would mix two versions.
             return Err(ClientError::om(
                 Status::Stale,

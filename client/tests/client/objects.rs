@@ -4,7 +4,8 @@ use std::io::Cursor;
 
 use ozone_client::ClientError;
 use ozone_client::objects::{KeyName, NewKey};
-use ozone_proto::om::Type;
+use ozone_proto::namespace::{Extent, InlineSource, extent::Source};
+use ozone_proto::om::{Status, Type};
 use tokio::io::{AsyncRead, AsyncReadExt};
 
 use crate::cluster::{Cluster, MIB, assert_same, data};
@@ -70,4 +71,33 @@ async fn a_source_that_fails_commits_nothing() {
     let error = put(&cluster, broken.take(u64::MAX)).await.unwrap_err();
     assert!(matches!(error, ClientError::Input { .. }), "{error}");
     assert_eq!(cluster.om.file.lock().commits, 0);
+}
+
+#[tokio::test]
+async fn a_download_fails_if_the_key_changes_between_two_pages_of_its_map() {
+    const EXTENTS: u64 = 3000;
+    // Only the larger key is kept open.
+    for length in [10, 1000] {
+        let cluster = Cluster::start(&[1]).await;
+        let content = data(length);
+        let extent = |n| Extent {
+            file_offset: n * length,
+            length,
+            source: Some(Source::Inline(InlineSource {
+                data: content.clone(),
+                ..Default::default()
+            })),
+        };
+        cluster.commit((0..EXTENTS).map(extent).collect()).await;
+        let (_, download) = cluster.client.objects().get_key(NAME).await.unwrap();
+        let file = cluster.reader();
+        for reader in [&download, &file] {
+            assert_same(&reader.read(0, 10).await.unwrap(), &content[..10]);
+        }
+        cluster.om.file.lock().version += 1;
+        let last = (EXTENTS - 1) * length;
+        let error = download.read(last, 10).await.unwrap_err();
+        assert_eq!(error.om_status(), Some(Status::Stale), "{error}");
+        assert_same(&file.read(last, 10).await.unwrap(), &content[..10]);
+    }
 }
