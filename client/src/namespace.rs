@@ -219,7 +219,7 @@ impl Namespace {
             offset,
             length,
             limit,
-            fresh_locations: false,
+            ..Default::default()
         };
         self.extents(request).await
     }

@@ -275,7 +275,7 @@ impl DataPath {
             &base.clock,
         );
         let background = BackgroundFlusher::new(&base.dirty, &base.queue, &flusher, &base.clock);
-        let neighbours = Neighbours::new(&base.leases, &base.inodes, &base.sessions, &base.runtime);
+        let neighbours = Neighbours::new(&base.inodes, &base.sessions, &base.runtime);
         let reader = DataReader::new(&base.queue, &base.sessions, &metadata.requests, &neighbours);
         let mirrors = Mirrors::new(&base.sessions, &metadata.requests, &reader, &base.clock);
         let write_through = WriteThrough::new(

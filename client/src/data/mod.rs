@@ -1,5 +1,6 @@
 //! The data of files: joins the extent maps and block allocations of the OM with the block I/O of [`ozone_blockio`].
 
+mod batch;
 mod extent_map;
 mod key_pin;
 mod pool;

@@ -129,6 +129,7 @@ impl MapQuery {
             length: self.requested.end - self.requested.start,
             limit: MAP_LIMIT,
             fresh_locations: self.fresh,
+            neighbours: Vec::new(),
         }
     }
 }
@@ -165,6 +166,20 @@ impl FileReader {
             0 => Ok(()),
             _ => state.map.add_page(0, 0..size, map),
         }
+    }
+
+    /// Returns the pieces of the whole file, if its map is cached.
+    pub(super) fn cached_pieces(&self) -> Option<Vec<Piece>> {
+        match self.shared.cached(&(0..u64::MAX)).ok()? {
+            MapLookup::Hit(pieces, _) => Some(pieces),
+            MapLookup::Miss(_) => None,
+        }
+    }
+
+    /// Whether the whole map is cached and holds data itself.
+    pub fn has_inline_data(&self) -> bool {
+        let pieces = self.cached_pieces().unwrap_or_default();
+        pieces.iter().any(|piece| matches!(piece, Piece::Inline(_)))
     }
 
     /// Reads `len` bytes at `offset`. The result is shorter only at the end of the file.
@@ -469,7 +484,7 @@ fn content(inode: &Inode) -> Option<(u64, u64)> {
     inode.row.as_ref().map(|row| (row.data_version, row.size))
 }
 
-fn zeros(mut length: u64) -> Vec<Bytes> {
+pub(super) fn zeros(mut length: u64) -> Vec<Bytes> {
     let mut pieces = Vec::new();
     while length > 0 {
         let now = length.min(ZEROS.len() as u64);

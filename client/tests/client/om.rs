@@ -387,6 +387,7 @@ impl FakeOm {
             inode: Some(self.inode()),
             locations: locations.collect(),
             more,
+            neighbours: Vec::new(),
             extents,
         }
     }

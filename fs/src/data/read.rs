@@ -77,14 +77,10 @@ impl DataReader {
             return Ok(Some(data));
         }
         let wanted = len.min(distance(offset, committed));
-        let fetched = match offset == 0 && wanted > 0 {
-            true => self.neighbours.read(inode).await,
-            false => None,
-        };
-        let base = match fetched {
-            Some(content) if content.len() as u64 == committed => content.slice(..wanted),
-            _ if wanted == 0 => Bytes::new(),
-            _ => self.reader(inode).read(offset, wanted).await?,
+        let base = if wanted == 0 {
+            Bytes::new()
+        } else {
+            self.read_committed(inode, offset, wanted).await?
         };
         if base.len() < wanted {
             self.requests.refresh(inode).await?;
@@ -99,6 +95,22 @@ impl DataReader {
             return Ok(Some(base));
         }
         Ok(Some(merge(&base, &pieces, offset, len)))
+    }
+
+    async fn read_committed(&self, inode: &Inode, offset: u64, len: usize) -> Result<Bytes> {
+        let is_first = offset == 0 && inode.data().reader.lock().is_none();
+        if is_first && let Some(fetched) = self.neighbours.take(inode).await {
+            let (reader, version) = (Arc::new(fetched.reader), fetched.version);
+            inode
+                .data()
+                .reader
+                .lock()
+                .get_or_insert(Reader { reader, version });
+            if let Some(content) = fetched.content {
+                return Ok(content.slice(..len.min(content.len())));
+            }
+        }
+        Ok(self.reader(inode).read(offset, len).await?)
     }
 
     /// Returns the file's reader, updated to the cached row.

@@ -10,6 +10,8 @@ use crate::cache::leases::{Leases, RequestEpoch};
 
 /// A directory's cache is cleared when it reaches this size.
 const MAX_NAMES: usize = 100_000;
+/// Negative entries that a search for the following files passes.
+const MAX_SKIPPED: usize = 64;
 
 /// The result of a cache lookup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -72,6 +74,8 @@ pub(crate) struct NameCache {
     invalidated_at: u64,
     /// Epoch of the last name that this mount added: older replies prove no absence.
     added: u64,
+    /// Number of files that were looked up at the OM.
+    misses: u32,
     pub(crate) validity: Validity,
     /// Until this time the kernel may not cache the directory's names.
     pub(crate) contended_until: Duration,
@@ -110,6 +114,27 @@ impl NameCache {
             .take(limit)
             .map(|(name, id)| (name.clone(), *id));
         Some((page.collect(), rest.next().is_some()))
+    }
+
+    /// Returns the inode numbers of up to `limit` entries after the name `after`. They may be incomplete or stale.
+    pub(crate) fn following(&self, after: &[u8], limit: usize) -> Vec<u64> {
+        let rest = self
+            .entries
+            .range::<[u8], _>((Bound::Excluded(after), Bound::Unbounded));
+        let ids = rest.take(limit + MAX_SKIPPED).map(|(_, id)| *id);
+        ids.filter(|id| *id != 0).take(limit).collect()
+    }
+
+    /// Counts a file that was looked up at the OM. Returns their number and the name after which a listing would
+    /// continue, unless the cache is complete or full.
+    pub(crate) fn count_miss(&mut self) -> Option<(u32, Bytes)> {
+        self.misses = self.misses.wrapping_add(1);
+        let after = match &self.coverage {
+            Coverage::None => Bytes::new(),
+            Coverage::Through(last) => last.clone(),
+            Coverage::All => return None,
+        };
+        (self.entries.len() < MAX_NAMES).then_some((self.misses, after))
     }
 
     pub(crate) fn len(&self) -> usize {

@@ -95,7 +95,8 @@ impl Tree for LiveTree {
     type Dir = Arc<Inode>;
 
     async fn lookup(&self, caller: &Caller, dir: Arc<Inode>, name: &[u8]) -> Result<LookupReply> {
-        self.lookups.lookup(caller, dir, name).await
+        let list_ahead = |dir: &Arc<Inode>| self.directories.list_ahead(caller, dir);
+        self.lookups.lookup(caller, dir, name, list_ahead).await
     }
 
     fn forget(&self, ino: u64, count: u64) {

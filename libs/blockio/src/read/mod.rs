@@ -1,5 +1,6 @@
 //! Reads of blocks.
 
+mod merge;
 mod passthrough;
 mod peer;
 mod ranges;
@@ -9,7 +10,10 @@ mod short_circuit;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures::FutureExt;
+use futures::future::BoxFuture;
 
+use crate::buffers::join;
 use crate::datanodes::Datanodes;
 use crate::error::Result;
 use crate::location::BlockRange;
@@ -39,6 +43,29 @@ impl BlockReader {
     pub async fn read(&self, range: &BlockRange) -> Result<Vec<Bytes>> {
         let stored = replicas::fetch(&self.datanodes, &self.local_files, range).await?;
         Ok(range.decrypt(stored))
+    }
+
+    /// Like [`read`](Self::read) for each range, but adjacent ranges share a request. The results share no memory.
+    pub fn read_many(self, ranges: Vec<BlockRange>) -> Vec<BoxFuture<'static, Result<Vec<Bytes>>>> {
+        let (reads, indexes) = merge::merge(&ranges);
+        let reader = Arc::new(self);
+        let start = |range: BlockRange| {
+            let reader = reader.clone();
+            let read = async move {
+                let pieces = reader.read(&range).await;
+                pieces.map(|pieces| (range.offset, join(pieces, range.length as usize)))
+            };
+            read.boxed().shared()
+        };
+        let reads: Vec<_> = reads.into_iter().map(start).collect();
+        let part = |(range, index): (BlockRange, usize)| {
+            let cut = move |(start, data): (u64, Bytes)| {
+                let stored = &data[(range.offset - start) as usize..][..range.length as usize];
+                range.decrypt(vec![Bytes::copy_from_slice(stored)])
+            };
+            reads[index].clone().map(move |read| read.map(cut)).boxed()
+        };
+        ranges.into_iter().zip(indexes).map(part).collect()
     }
 
     /// Requests a backing file. `range` must be the start of an unencrypted block with a replica on this host.

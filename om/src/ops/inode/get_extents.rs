@@ -1,4 +1,6 @@
-//! GetExtents: a range of a file's extent map, with block locations and tokens.
+//! GetExtents: a range of a file's extent map and the maps of its neighbours, with block locations and tokens.
+
+use std::borrow::Cow;
 
 use ozone_proto::namespace::{GetExtentsRequest, GetExtentsResponse};
 
@@ -21,6 +23,7 @@ impl Operation for GetExtentsRequest {
 
     fn targets(&self, visit: Visitor<'_>) {
         visit(Target::Inode(self.r#ref.as_ref()));
+        inode::neighbours(self).for_each(|file| visit(Target::Inode(Some(file))));
     }
 
     fn row_bound(&self) -> RowBound {
@@ -45,10 +48,11 @@ impl ReadOperation for GetExtentsRequest {
         principal: Option<&Principal>,
     ) -> Result<()> {
         let fresh = self.fresh_locations;
-        reply.locations = replica
-            .blocks
-            .locate(&reply.extents, fresh, principal)
-            .await?;
+        let mut extents = Cow::Borrowed(&reply.extents[..]);
+        for file in &reply.neighbours {
+            extents.to_mut().extend_from_slice(&file.extents);
+        }
+        reply.locations = replica.blocks.locate(&extents, fresh, principal).await?;
         Ok(())
     }
 }

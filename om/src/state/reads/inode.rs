@@ -3,8 +3,8 @@
 use ozone_common::checksum::crc32c;
 use ozone_proto::ids::ObjectId;
 use ozone_proto::namespace::{
-    Extent, GetAttrRequest, GetAttrResponse, GetExtentsRequest, GetExtentsResponse, InodeRow,
-    LookupRequest, LookupResponse, OpenRequest, OpenResponse, extent::Source,
+    Extent, FileMap, GetAttrRequest, GetAttrResponse, GetExtentsRequest, GetExtentsResponse,
+    InodeRef, InodeRow, LookupRequest, LookupResponse, OpenRequest, OpenResponse, extent::Source,
 };
 use ozone_tables::FileId;
 
@@ -18,6 +18,10 @@ use crate::store::rows::Rows;
 const MAX_EXTENTS: u32 = 10_000;
 /// Inline bytes after which a reply is truncated.
 const MAX_INLINE_BYTES: usize = 4 << 20;
+/// The limits of the neighbours in one reply: their number, and the extents and inline bytes of each.
+const MAX_NEIGHBOURS: usize = 128;
+const MAX_NEIGHBOUR_EXTENTS: usize = 16;
+const MAX_NEIGHBOUR_INLINE_BYTES: u64 = 32 << 10;
 
 /// Lookup: a name in a directory.
 pub fn lookup(request: &LookupRequest, rows: &impl Rows) -> Result<LookupResponse> {
@@ -139,7 +143,46 @@ pub fn get_extents(request: &GetExtentsRequest, rows: &impl Rows) -> Result<GetE
         extents,
         more,
         locations: Vec::new(),
+        neighbours: neighbours(request)
+            .filter_map(|location| whole_map(location, rows).transpose())
+            .collect::<Result<_>>()?,
     })
+}
+
+/// Returns the neighbours that the OM serves: the first ones, if they are in the file's bucket and snapshot.
+pub(crate) fn neighbours(request: &GetExtentsRequest) -> impl Iterator<Item = &InodeRef> {
+    let tree = |file: &InodeRef| {
+        file.dir
+            .map(|dir| (dir.volume_id, dir.bucket_id, dir.snapshot))
+    };
+    let own = request.r#ref.as_ref().and_then(tree);
+    let first = request.neighbours.iter().take(MAX_NEIGHBOURS);
+    first.filter(move |file| tree(file) == own)
+}
+
+/// Returns `None` if the file is gone or its map is too large.
+fn whole_map(location: &InodeRef, rows: &impl Rows) -> Result<Option<FileMap>> {
+    let (location, dir) = namespace::ref_of(Some(location))?;
+    let row = match namespace::find(rows, location) {
+        Err(error) if error.is_refusal() => return Ok(None),
+        found => found?.row,
+    };
+    let file = FileId::of(dir, &row);
+    let (mut extents, more) = file_map::read(rows, file, &row, 0, u64::MAX, MAX_NEIGHBOUR_EXTENTS)?;
+    let inline = extents
+        .iter()
+        .filter(|extent| matches!(extent.source, Some(Source::Inline(_))));
+    let inline_bytes: u64 = inline.map(|extent| extent.length).sum();
+    if more || inline_bytes > MAX_NEIGHBOUR_INLINE_BYTES {
+        return Ok(None);
+    }
+    fill_inline(&mut extents, file, rows)?;
+    Ok(Some(FileMap {
+        object_id: row.object_id,
+        data_version: row.data_version,
+        size: row.size,
+        extents,
+    }))
 }
 
 /// Loads the data of inline extents. Returns `Some(n)` if only the first `n` extents fit into a reply.

@@ -1,5 +1,7 @@
 //! The pages of a listing of the live tree: from the name cache if the directory is complete, or else from the OM.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use ozone_client::Namespace;
 use tokio_util::task::AbortOnDropHandle;
@@ -13,7 +15,41 @@ use crate::host::caller::Caller;
 use crate::vfs::live::dir::Directories;
 use crate::wire::{self, ReadDirResponse};
 
+/// Lookups of files in one directory after which the mount lists it. It continues whenever their number has doubled,
+/// or has grown by the interval.
+const MIN_MISSES: u32 = 4;
+const MISS_INTERVAL: u32 = 64;
+/// This many listed entries cost about as much as one lookup.
+const ENTRIES_PER_MISS: u32 = 32;
+
 impl Directories {
+    /// Called when the OM has found a file in `dir`. After several, caches a page of the directory in the background.
+    pub(crate) fn list_ahead(self: &Arc<Self>, caller: &Caller, dir: &Arc<Inode>) {
+        let Some((misses, after)) = dir.names().lock().count_miss() else {
+            return;
+        };
+        let is_due = misses >= MIN_MISSES
+            && (misses.is_power_of_two() || misses.is_multiple_of(MISS_INTERVAL));
+        if !is_due || dir.names().lock().len() > self.cached_inodes / 2 {
+            return;
+        }
+        let limit = misses.saturating_mul(ENTRIES_PER_MISS).min(PAGE);
+        let (this, caller, dir) = (self.clone(), *caller, dir.clone());
+        self.runtime.spawn(async move {
+            let namespace = this.callers.namespace(&caller).await;
+            let issued = this.inodes.request_epoch();
+            // The OM's reply would not show queued changes.
+            if !dir.has_queued_changes()
+                && let Ok(page) = namespace.read_page(dir.children(), &after, limit).await
+                && page.leased
+                && this.leases.is_valid(issued.generation)
+                && let Err(error) = this.cache_page(&dir, &after, &page, issued)
+            {
+                tracing::debug!(dir = dir.id, %error, "cannot cache a listing");
+            }
+        });
+    }
+
     /// Returns the entries of the directory that follow the name `after`.
     pub(super) async fn page(
         &self,

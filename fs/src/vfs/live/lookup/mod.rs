@@ -63,12 +63,13 @@ impl Lookups {
         })
     }
 
-    /// Looks up `name` in the cache, or else at the OM.
+    /// Looks up `name` in the cache, or else at the OM. Calls `on_file_miss` if that finds a file that may be cached.
     pub(super) async fn lookup(
         &self,
         caller: &Caller,
         parent: Arc<Inode>,
         name: &[u8],
+        on_file_miss: impl FnOnce(&Arc<Inode>),
     ) -> Result<LookupReply> {
         if let Some(result) = self.entries.cached_lookup(&parent, name) {
             return Ok(result);
@@ -83,9 +84,14 @@ impl Lookups {
             .call_as(caller, |ns| async move { ns.find(dir, name).await })
             .await?;
         match found {
-            LookupResult::Inode(found) => Ok(LookupReply::Inode(
-                self.entries.cache_entry(&parent, name, *found, issued)?.1,
-            )),
+            LookupResult::Inode(found) => {
+                let is_leased = found.leased;
+                let attrs = self.entries.cache_entry(&parent, name, *found, issued)?.1;
+                if is_leased && attrs.attr.kind == InodeKind::File {
+                    on_file_miss(&parent);
+                }
+                Ok(LookupReply::Inode(attrs))
+            }
             LookupResult::Absent { leased } => {
                 let mut names = parent.names().lock();
                 let cached = leased && names.insert_negative(name, issued);
