@@ -48,7 +48,7 @@ pub struct ClientConfig {
     pub block_size: u64,
     /// Sizes and timeouts of block reads and writes.
     pub blocks: BlockConfig,
-    /// Maximum bytes that one reader prefetches.
+    /// Bytes that one reader prefetches; up to four times as many if bandwidth and delay require it.
     pub read_ahead: usize,
     /// Total time for an OM call, including retries and failover.
     pub om_deadline: Duration,

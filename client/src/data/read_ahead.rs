@@ -1,17 +1,20 @@
 //! Read-ahead: prefetches data for sequential readers.
 //!
-//! The window doubles with each sequential read. Reads may be slightly out of order, as the kernel sends them. The
+//! The window doubles with each sequential read, up to a limit that grows with the product of bandwidth and delay.
+//! Reads may be slightly out of order, as the kernel sends them. The
 //! window bounds the memory of a reader, and a shared budget that of the client. When the budget is exhausted, reads
 //! proceed without prefetching.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::Instant;
 
 use crate::Result;
 
@@ -21,6 +24,15 @@ const SEGMENT_BYTES: u64 = 1 << 20;
 const SEQUENTIAL_DISTANCE: u64 = 2 * SEGMENT_BYTES;
 /// A first read at offset 0 counts as sequential if it has at least this many bytes.
 const MIN_FIRST_READ: u64 = 64 << 10;
+/// The window may cover this many round trips, and grow to this multiple of the configured size for that.
+const ROUND_TRIPS: u64 = 3;
+const MAX_GROWTH: u64 = 4;
+/// Free bytes in a large window at which it is filled again.
+const REFILL_BYTES: u64 = 2 * SEGMENT_BYTES;
+
+/// The shortest time that the fetch of a whole segment has taken, in microseconds. Longer ones include queueing.
+#[derive(Debug)]
+pub(super) struct Delay(AtomicU64);
 
 /// A running or completed prefetch.
 pub(super) type Fetch = Shared<BoxFuture<'static, Result<Arc<Vec<Bytes>>>>>;
@@ -28,7 +40,12 @@ pub(super) type Fetch = Shared<BoxFuture<'static, Result<Arc<Vec<Bytes>>>>>;
 /// The read-ahead state of one reader.
 #[derive(Debug)]
 pub(super) struct ReadAhead {
+    /// The largest window: as configured, and for the measured bandwidth and delay.
+    base_limit: u64,
     limit: u64,
+    delay: Arc<Delay>,
+    /// The time and offset from which the bandwidth is measured.
+    mark: (Instant, u64),
     budget: Arc<Semaphore>,
     /// The end of the furthest sequential read.
     next: Option<u64>,
@@ -59,7 +76,10 @@ pub(super) enum Part {
 impl ReadAhead {
     pub(super) fn new(limit: usize, budget: Arc<Semaphore>) -> Self {
         Self {
+            base_limit: limit as u64,
             limit: limit as u64,
+            delay: Arc::new(Delay(AtomicU64::new(u64::MAX))),
+            mark: (Instant::now(), 0),
             budget,
             next: None,
             window: 0,
@@ -77,7 +97,7 @@ impl ReadAhead {
         &mut self,
         read: Range<u64>,
         size: u64,
-        start: impl Fn(Range<u64>) -> Fetch,
+        start: impl Fn(Range<u64>, &Arc<Delay>) -> Fetch,
     ) -> Vec<Part> {
         self.record_read(&read);
         let parts = self.parts(read.clone());
@@ -96,14 +116,30 @@ impl ReadAhead {
         if !sequential {
             self.segments.clear();
             self.window = 0;
+            self.mark = (Instant::now(), read.end);
             self.next = Some(read.end);
             return;
         }
         let next = self.next.unwrap_or(0).max(read.end);
         self.next = Some(next);
+        self.adapt_limit(next, Instant::now());
         self.window = (self.window * 2).max(length * 2).min(self.limit);
         let behind = next.saturating_sub(SEQUENTIAL_DISTANCE);
         self.segments.retain(|_, segment| segment.end > behind);
+    }
+
+    /// Measures the bandwidth once for each window that the reader has consumed.
+    fn adapt_limit(&mut self, offset: u64, now: Instant) {
+        let bytes = offset.saturating_sub(self.mark.1);
+        let delay = self.delay.0.load(Ordering::Relaxed);
+        if bytes < self.limit || delay == u64::MAX {
+            return;
+        }
+        let micros = ((now - self.mark.0).as_micros() as u64).max(1);
+        let wanted = bytes.saturating_mul(ROUND_TRIPS * delay) / micros;
+        self.limit =
+            (wanted - wanted % SEGMENT_BYTES).clamp(self.base_limit, self.base_limit * MAX_GROWTH);
+        self.mark = (now, offset);
     }
 
     fn parts(&self, read: Range<u64>) -> Vec<Part> {
@@ -136,7 +172,12 @@ impl ReadAhead {
         parts
     }
 
-    fn start_segments(&mut self, from: u64, size: u64, start: impl Fn(Range<u64>) -> Fetch) {
+    fn start_segments(
+        &mut self,
+        from: u64,
+        size: u64,
+        start: impl Fn(Range<u64>, &Arc<Delay>) -> Fetch,
+    ) {
         let Some(next) = self.next.filter(|_| self.window > 0) else {
             return;
         };
@@ -144,7 +185,7 @@ impl ReadAhead {
             .segments
             .last_key_value()
             .map_or(0, |(_, segment)| segment.end);
-        if fetched >= next + self.window / 2 {
+        if fetched + (self.window / 2).min(REFILL_BYTES) > next + self.window {
             return;
         }
         let mut at = fetched.max(from);
@@ -157,7 +198,7 @@ impl ReadAhead {
             };
             let segment = Segment {
                 end,
-                fetch: start(at..end),
+                fetch: start(at..end, &self.delay),
                 _permit: permit,
             };
             self.segments.insert(at, segment);
@@ -167,8 +208,21 @@ impl ReadAhead {
 }
 
 /// Runs a fetch in the background. Several reads can await the result.
-pub(super) fn spawn(fetch: impl Future<Output = Result<Vec<Bytes>>> + Send + 'static) -> Fetch {
-    let task = tokio::spawn(ozone_common::request::carry(fetch));
+pub(super) fn spawn(
+    fetch: impl Future<Output = Result<Vec<Bytes>>> + Send + 'static,
+    delay: Arc<Delay>,
+) -> Fetch {
+    let began = Instant::now();
+    let timed = fetch.map(move |data| {
+        let bytes: usize = data.iter().flatten().map(Bytes::len).sum();
+        if bytes as u64 == SEGMENT_BYTES {
+            delay
+                .0
+                .fetch_min(began.elapsed().as_micros() as u64, Ordering::Relaxed);
+        }
+        data
+    });
+    let task = tokio::spawn(ozone_common::request::carry(timed));
     let wait = async move {
         match task.await {
             Ok(data) => data.map(Arc::new),
@@ -208,7 +262,7 @@ mod tests {
 
     fn fetches(read_ahead: &mut ReadAhead, read: Range<u64>) -> Vec<Range<u64>> {
         let started = Mutex::new(Vec::new());
-        read_ahead.plan(read, 1 << 30, |range| {
+        read_ahead.plan(read, 1 << 30, |range, _| {
             started.lock().push(range);
             futures::future::pending().boxed().shared()
         });
@@ -231,6 +285,18 @@ mod tests {
         let mut read_ahead = read_ahead();
         for at in [5 << 20, 4 << 20, 500 << 20, 90 << 20, 0, 700 << 20] {
             assert!(fetches(&mut read_ahead, at..at + 4096).is_empty(), "{at}");
+        }
+    }
+
+    #[test]
+    fn the_limit_follows_bandwidth_and_delay() {
+        // The delay and the time for 8 MiB in milliseconds, and the limit in MiB.
+        for (delay, took, limit) in [(1, 20, 8), (20, 20, 24), (20, 1, 32), (20, 5000, 8)] {
+            let mut read_ahead = read_ahead();
+            read_ahead.delay.0.store(delay * 1000, Ordering::Relaxed);
+            let now = read_ahead.mark.0 + std::time::Duration::from_millis(took);
+            read_ahead.adapt_limit(8 << 20, now);
+            assert_eq!(read_ahead.limit, limit << 20);
         }
     }
 

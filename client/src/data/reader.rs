@@ -21,7 +21,7 @@ use tokio::time::Instant;
 use super::DataEnv;
 use super::extent_map::{ExtentMap, Piece};
 use super::key_pin::KeyPin;
-use super::read_ahead::{self, Part, ReadAhead};
+use super::read_ahead::{self, Delay, Part, ReadAhead};
 use crate::namespace::{Namespace, location_of};
 use crate::{ClientError, Result};
 
@@ -198,7 +198,9 @@ impl FileReader {
                 return Ok(Vec::new());
             }
             let shared = &self.shared;
-            let start = |range| read_ahead::spawn(shared.clone().read_range(range));
+            let start = |range, delay: &Arc<Delay>| {
+                read_ahead::spawn(shared.clone().read_range(range), delay.clone())
+            };
             let parts = shared.read_ahead.lock().plan(offset..end, size, start);
             let parts = parts.into_iter().map(|part| self.part(part));
             let mut pieces = Vec::new();

@@ -248,3 +248,27 @@ async fn a_missing_block_fails_only_reads_of_its_range() {
     let error = reader.read(MIB - 10, 20).await.unwrap_err();
     assert_eq!(error.errno(), libc::EIO, "{error}");
 }
+
+#[tokio::test]
+async fn the_replicas_of_a_remote_block_take_turns() {
+    let cluster = Cluster::with(&[3], |config| config.blocks.hedge_after = WAIT_TIMEOUT).await;
+    let part = data(MIB);
+    cluster.store(&part.repeat(33).into()).await;
+    let reader = cluster.reader();
+    let serving = || {
+        cluster
+            .nodes
+            .iter()
+            .filter(|node| node.reads.load(SeqCst) > 0)
+            .count()
+    };
+    // On a busy machine, the reader may need several attempts to learn that no replica is local.
+    let reads = async {
+        while serving() < 2 {
+            for at in [MIB, 32 * MIB] {
+                assert_same(&reader.read(at, part.len()).await.unwrap(), &part);
+            }
+        }
+    };
+    tokio::time::timeout(WAIT_TIMEOUT, reads).await.unwrap();
+}

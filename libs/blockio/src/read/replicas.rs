@@ -27,6 +27,9 @@ use crate::read::short_circuit::{LocalFileCache, ReplicaFile};
 /// Data bytes per response message.
 const MESSAGE_BYTES: u32 = 1 << 20;
 
+/// The replicas of a remote block take turns to serve this many bytes. A datanode reads a few MiB beyond each stripe.
+const STRIPE_BYTES: u64 = 32 << 20;
+
 /// Maximum bytes that are read from a block file for one response message.
 const MAX_IN_PLACE_BYTES: usize = 16 << 20;
 
@@ -57,6 +60,10 @@ pub(super) async fn fetch(
                 !file.belongs_to(member),
             )
         });
+    } else if local_files.is_long_and_remote(range) {
+        let turn = range.offset / STRIPE_BYTES % order.len() as u64;
+        order.rotate_left(turn as usize);
+        order.sort_by_key(|member| datanodes.exclude_list.has_datanode(&member.uuid));
     }
     let file = file.as_ref();
     let read_replica = |member| async move {

@@ -98,6 +98,15 @@ impl LocalFileCache {
         replica
     }
 
+    /// Whether `range` is long, and this host is known to have no usable replica of it.
+    pub(super) fn is_long_and_remote(&self, range: &BlockRange) -> bool {
+        range.length >= MIN_READ_BYTES
+            && matches!(
+                self.cached(&range.location),
+                Some(LocalReplica::Unavailable)
+            )
+    }
+
     /// Stops using a block file that failed verification.
     pub(super) fn disable(&self, range: &BlockRange) {
         self.insert(&range.location, LocalReplica::Unavailable);
