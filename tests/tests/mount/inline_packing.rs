@@ -26,7 +26,7 @@ fn in_blocks(cluster: &Cluster, key: &str) -> u64 {
         .sum()
 }
 
-fn wait_until_packed(cluster: &Cluster, key: &str, size: u64) {
+pub(crate) fn wait_until_packed(cluster: &Cluster, key: &str, size: u64) {
     wait_for(PACKING_TIMEOUT, || match in_blocks(cluster, key) {
         packed if packed == size => Ok(()),
         packed => Err(format!("{packed} of {size} bytes are in blocks")),

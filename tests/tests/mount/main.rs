@@ -5,6 +5,7 @@
 mod applications;
 mod cached_trees;
 mod coherence;
+mod cold_reads;
 mod copies;
 mod direct_writes;
 mod file_servers;

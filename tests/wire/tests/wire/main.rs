@@ -10,6 +10,7 @@ mod doctor;
 mod expensive_requests;
 mod fuzz;
 mod incremental;
+mod neighbours;
 mod older_client;
 mod older_member;
 mod probe;
