@@ -168,8 +168,8 @@ impl Namespace {
     pub async fn check_access(
         &self,
         request: ozone_proto::namespace::CheckAccessRequest,
-    ) -> Result<()> {
-        call!(self.om, CheckAccess, request).map(drop)
+    ) -> Result<ozone_proto::namespace::CheckAccessResponse> {
+        call!(self.om, CheckAccess, request)
     }
 
     /// Returns the current location of an inode. Fails with `STALE` if it has no name.
@@ -297,15 +297,22 @@ impl Namespace {
     }
 
     /// Returns the conditions under which a session may buffer growth in the bucket of `root`.
-    pub async fn quota_mode(&self, root: DirRef) -> Result<QuotaMode> {
+    /// Under directory quotas, also returns the scope of the inode `scope_of`.
+    pub async fn quota_mode(
+        &self,
+        root: DirRef,
+        scope_of: Option<InodeRef>,
+    ) -> Result<(QuotaMode, Option<ozone_proto::namespace::QuotaScope>)> {
         let request = GetUsageRequest {
+            scope_of,
             root: Some(root),
             ..Default::default()
         };
-        Ok(call!(self.om, GetUsage, request)?.mode())
+        let reply = call!(self.om, GetUsage, request)?;
+        Ok((reply.mode(), reply.scope))
     }
 
-    /// Replaces a session's reservation of a bucket's quota.
+    /// Replaces a session's reservation in one scope of a bucket.
     pub async fn reserve_quota(
         &self,
         request: ReserveQuotaRequest,

@@ -182,7 +182,13 @@ impl Metadata {
             &base.runtime,
             &base.stop,
         );
-        let quota_modes = QuotaModes::new(&base.leases, &base.sessions, &base.quotas);
+        let quota_modes = QuotaModes::new(
+            &base.leases,
+            &base.inodes,
+            &base.queue,
+            &base.sessions,
+            &base.quotas,
+        );
         let upload_quotas = UploadQuotas::new(&base.quotas, &base.objects, &quota_modes);
         let delegations =
             WriteDelegations::new(&base.leases, &base.queue, &base.quotas, &base.clock);

@@ -1,6 +1,7 @@
 //! The OM's errors and their status codes.
 
 use ozone_kv::KvError;
+use ozone_proto::namespace::ReservationRecall;
 use ozone_proto::om::Status;
 
 /// Result of an operation.
@@ -17,6 +18,11 @@ pub enum OmError {
         /// The problem and, if possible, the remedy.
         message: String,
     },
+    /// A refusal that lasts until mounts have returned their reservations.
+    #[error(
+        "A mount still buffers changes under the quota that the entry would leave: try again, or copy the entry."
+    )]
+    Reserved(Box<ReservationRecall>),
     /// The database failed or is corrupt. During apply, this stops the replica.
     #[error("om.db: {0}")]
     Storage(String),
@@ -62,13 +68,14 @@ impl OmError {
 
     /// Returns whether this is a deterministic outcome of the request. Callers must propagate all other errors.
     pub fn is_refusal(&self) -> bool {
-        matches!(self, Self::Refused { .. })
+        matches!(self, Self::Refused { .. } | Self::Reserved(_))
     }
 
     /// The protocol code of this error.
     pub fn status(&self) -> Status {
         match self {
             Self::Refused { status, .. } => *status,
+            Self::Reserved(_) => Status::QuotaReserved,
             Self::NotLeader { .. } => Status::NotLeader,
             Self::Scm(_) | Self::Datanode(_) => Status::KeyAllocationError,
             Self::Raft(ozone_raft::RaftError::ReadOnly(_)) => Status::InternalError,

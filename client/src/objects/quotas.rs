@@ -90,6 +90,7 @@ impl Objects {
     pub async fn usage(&self, name: KeyName<'_>) -> Result<GetUsageResponse> {
         let request = GetUsageRequest {
             root: None,
+            scope_of: None,
             volume: name.volume.to_owned(),
             bucket: name.bucket.to_owned(),
             key: name.key.to_owned(),

@@ -93,6 +93,7 @@ impl Reservations {
         let request = ReserveQuotaRequest {
             session: self.sessions.current().id(),
             root: Some(renewal.root),
+            scope: renewal.scope,
             keep: Some(renewal.keep),
             wants_more: renewal.wants_more,
         };

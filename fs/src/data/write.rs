@@ -265,7 +265,7 @@ impl DataWriter {
     ) {
         // A later write may commit these bytes too, and pay for them from the reservation.
         self.quotas.spend(
-            inode.parent().bucket_id,
+            inode.quota_account(),
             crate::write_back::quotas::write_cost(inode, data.len()),
         );
         self.put(inode, data, |buffer| {

@@ -87,8 +87,8 @@ impl WriteThrough {
             data.page_reads.load(Ordering::Relaxed),
         );
         let mut writer = data.writer.lock().await;
-        let (bucket, cost) = (inode.parent().bucket_id, write_cost(inode, write.length));
-        if self.delegations.may_buffer(inode) && self.quotas.can_spend(bucket, cost) {
+        let (account, cost) = (inode.quota_account(), write_cost(inode, write.length));
+        if self.delegations.may_buffer(inode) && self.quotas.can_spend(account, cost) {
             return Ok(None);
         }
         self.delegations.revoke(inode);

@@ -40,13 +40,13 @@ impl UploadQuotas {
         size: u64,
     ) -> Result<()> {
         let (root, quotas) = (location.bucket.root, &self.quotas);
-        self.quota_modes.learn(root).await;
+        self.quota_modes.learn_bucket(root).await;
         let generation = quotas.generation();
         if quotas.mode(root.bucket_id) != Some(QuotaMode::Unlimited)
             && !Box::pin(upload.reserve(size)).await?
         {
             // No notice tells that a quota is gone.
-            quotas.learn(root, QuotaMode::Unlimited, generation);
+            quotas.learn(root, QuotaMode::Unlimited, None, generation);
         }
         Ok(())
     }

@@ -69,7 +69,7 @@ impl Fixture {
         let metadata = Metadata::new(&base);
         metadata.invalidator.set_kernel(kernel.clone());
         base.leases.renewed(LEASE);
-        base.quotas.learn(BUCKET, QuotaMode::Unlimited, 0);
+        base.quotas.learn(BUCKET, QuotaMode::Unlimited, None, 0);
 
         let issued = base.leases.request_epoch();
         let volume = DirRef {

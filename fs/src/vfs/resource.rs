@@ -51,6 +51,7 @@ impl Resource {
             let request = CheckAccessRequest {
                 right: right.into(),
                 target: Some(target),
+                ..Default::default()
             };
             callers
                 .namespace(caller)

@@ -68,14 +68,14 @@ impl WriteDelegations {
     ) -> Option<Admission<'_>> {
         let admission = self.admission.read();
         let leased = self.may_buffer(inode);
-        let (bucket, cost) = (inode.parent().bucket_id, write_cost(inode, write.length));
+        let (account, cost) = (inode.quota_account(), write_cost(inode, write.length));
         if !write.append {
-            return (leased && self.quotas.spend(bucket, cost)).then_some(admission);
+            return (leased && self.quotas.spend(account, cost)).then_some(admission);
         }
         let mut delegation = inode.data().delegation.lock();
         let now = self.clock.monotonic();
         if !(leased || finishing && delegation.is_appending(now))
-            || !self.quotas.spend(bucket, cost)
+            || !self.quotas.spend(account, cost)
         {
             return None;
         }

@@ -5,6 +5,7 @@ pub mod leases;
 pub(crate) mod locks;
 pub mod open_files;
 pub mod pending_unlinks;
+pub(crate) mod reservation_pauses;
 mod space_pressure;
 pub(crate) mod waits;
 pub mod write_delegation;
@@ -25,6 +26,7 @@ use crate::leader::leases::Leases;
 use crate::leader::locks::Locks;
 use crate::leader::open_files::OpenFiles;
 use crate::leader::pending_unlinks::{PendingUnlink, PendingUnlinks};
+use crate::leader::reservation_pauses::ReservationPauses;
 use crate::leader::space_pressure::SpacePressure;
 use crate::leader::waits::Waits;
 use crate::leader::write_delegation::Delegations;
@@ -48,6 +50,7 @@ pub struct Leader {
     pub locks: Locks,
     pub(crate) comparisons: Comparisons,
     pub(crate) waits: Waits,
+    pub(crate) reservation_pauses: ReservationPauses,
     pub(crate) space_pressure: SpacePressure,
     /// Wakes the worker that recounts buckets.
     pub(crate) recount_due: Notify,
@@ -80,6 +83,7 @@ impl Leader {
             locks: Locks::default(),
             comparisons: Comparisons::default(),
             waits: Waits::default(),
+            reservation_pauses: ReservationPauses::default(),
             space_pressure: SpacePressure::default(),
             recount_due: Notify::new(),
             replica,

@@ -1,6 +1,7 @@
 //! The OM's lines in the audit log.
 
 use ozone_common::audit::{AuditLog, Event, Pending, shortened};
+use ozone_proto::namespace::PlannedChange;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::{OmRequest, OmResponse, Status};
 use serde_json::json;
@@ -19,6 +20,14 @@ pub(crate) struct Entry(Vec<Pending>);
 
 /// Converts `CreateVolumeRequest` to `CREATE_VOLUME`. The body decides, because `cmd_type` is not validated.
 fn op_name(body: &Body) -> String {
+    if let Body::CheckAccess(check) = body
+        && check.planned() != PlannedChange::None
+    {
+        return check
+            .planned()
+            .as_str_name()
+            .replace("PLANNED_CHANGE", "CHECK");
+    }
     let mut name = String::new();
     for letter in ops::name(body).trim_end_matches("Request").chars() {
         name.extend((letter.is_uppercase() && !name.is_empty()).then_some('_'));

@@ -48,8 +48,10 @@ pub(crate) fn build_response(
         Err(error) => {
             response.status = error.status().into();
             response.message = Some(error.message());
-            if let OmError::NotLeader { leader } = error {
-                response.leader_om_node_id = leader;
+            match error {
+                OmError::NotLeader { leader } => response.leader_om_node_id = leader,
+                OmError::Reserved(recall) => response.reservation_recall = Some(*recall),
+                _ => {}
             }
         }
     }

@@ -65,6 +65,8 @@ pub enum Feature {
     Compaction,
     /// The change log has one entry for each name and snapshot, not for each command.
     NetChanges,
+    /// Mounts reserve the quotas of directories.
+    DirectoryReservations,
 }
 
 impl Feature {
@@ -83,7 +85,7 @@ impl Feature {
             | Self::PosixInheritance
             | Self::DirectorySettings => 8,
             Self::Compaction | Self::SharedCopies => 9,
-            Self::NetChanges => 10,
+            Self::DirectoryReservations | Self::NetChanges => 10,
         })
     }
 }

@@ -21,6 +21,7 @@ pub(crate) const MIB: u64 = 1 << 20;
 fn usage(om: &Om, key: &str) -> Usage {
     let request = Body::GetUsage(GetUsageRequest {
         root: None,
+        scope_of: None,
         volume: "vol".into(),
         bucket: "bucket".into(),
         key: key.into(),
@@ -384,6 +385,7 @@ fn reserve(om: &mut Om, root: DirRef, session: u64, wants_more: bool) -> u64 {
         session,
         root: Some(root),
         keep: None,
+        scope: root.parent_id,
         wants_more,
     };
     match om.call(Body::ReserveQuota(request)).body {

@@ -89,6 +89,14 @@ pub(crate) struct Version {
     moved: u64,
 }
 
+/// Selects the reservation for a buffered change.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(crate) struct QuotaAccount {
+    pub(crate) bucket: u64,
+    /// Matters only in a bucket with directory quotas, and may be stale.
+    pub(crate) scope: Option<wire::QuotaScope>,
+}
+
 /// The mutable state of an inode.
 struct InodeState {
     dir: wire::DirRef,
@@ -144,6 +152,8 @@ struct InodeState {
     create_unanswered: bool,
     /// Whether a reply was ignored because changes were queued.
     ignored_reply: bool,
+    /// The directory quota under which the file grows, or the directory gets entries.
+    quota_scope: Option<wire::QuotaScope>,
 }
 
 impl InodeState {
@@ -189,6 +199,7 @@ impl Inode {
             create_unsent: false,
             create_unanswered: false,
             ignored_reply: false,
+            quota_scope: None,
         };
         Self {
             id,
@@ -221,6 +232,19 @@ impl Inode {
     /// Returns the reference under which this directory's entries are stored.
     pub(crate) fn children(&self) -> wire::DirRef {
         children_of(&self.parent(), self.id)
+    }
+
+    /// Returns the account that pays for the growth of this file, or for the new entries of this directory.
+    pub(crate) fn quota_account(&self) -> QuotaAccount {
+        let state = self.state.lock();
+        QuotaAccount {
+            bucket: children_of(&state.dir, self.id).bucket_id,
+            scope: state.quota_scope,
+        }
+    }
+
+    pub(crate) fn set_quota_scope(&self, scope: Option<wire::QuotaScope>) {
+        self.state.lock().quota_scope = scope;
     }
 
     pub(crate) fn is_directory(&self) -> bool {

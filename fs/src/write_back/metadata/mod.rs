@@ -86,7 +86,7 @@ impl MetadataWriteBack {
         let bucket = parent.children().bucket_id;
         self.defer_change(bucket, |queue| {
             if self.cached_child(parent, &request.name)?.is_some()
-                || !self.quotas.spend(bucket, NAME)
+                || !self.quotas.spend(parent.quota_account(), NAME)
             {
                 return None;
             }
@@ -146,6 +146,7 @@ impl MetadataWriteBack {
         if directory {
             inode.names().lock().init_empty(issued);
         }
+        inode.set_quota_scope(parent.quota_account().scope);
         inode.mark_create_queued();
         parent.apply_queued_entry_change(i32::from(directory), time_ns);
         parent.names().lock().mark_queued(&request.name);

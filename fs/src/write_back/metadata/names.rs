@@ -11,7 +11,7 @@ use crate::cache::inode::Inode;
 use crate::cache::names::CachedName;
 use crate::host::caller::Caller;
 use crate::wire::batch_part::Change;
-use crate::wire::{Amount, LinkRequest, Precondition, RenameRequest, UnlinkRequest};
+use crate::wire::{LinkRequest, Precondition, RenameRequest, UnlinkRequest};
 use crate::write_back::metadata::MetadataWriteBack;
 use crate::write_back::quotas::NAME;
 use crate::write_back_queue::QueueGuard;
@@ -70,8 +70,10 @@ impl MetadataWriteBack {
             };
             let changes_parent = directory && source.id != destination.id;
             // Any entry adds to the usage of its new directory, which may have a quota.
-            let may_enter =
-                source.id == destination.id || self.quotas.can_spend(bucket, Amount::default());
+            let may_enter = source.id == destination.id
+                || self
+                    .quotas
+                    .share_scope(source.quota_account(), destination.quota_account());
             if !may_enter
                 || !replaced.as_ref().is_none_or(may_replace)
                 || (changes_parent && !self.is_outside(destination, inode.id))
@@ -120,7 +122,10 @@ impl MetadataWriteBack {
                 && inode.with_row(|row| row.nlink < MAX_LINKS);
             if !linkable
                 || self.cached_child(parent, &request.name)?.is_some()
-                || !self.quotas.spend(bucket, NAME)
+                || !self
+                    .quotas
+                    .share_scope(inode.quota_account(), parent.quota_account())
+                || !self.quotas.spend(parent.quota_account(), NAME)
             {
                 return None;
             }

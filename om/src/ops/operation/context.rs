@@ -12,6 +12,7 @@ use super::{Operation, check_rights};
 use crate::error::{OmError, Result};
 use crate::leader::Leader;
 use crate::leader::pending_unlinks::PendingUnlink;
+use crate::leader::reservation_pauses::ReservationPause;
 use crate::state::message::internal_request;
 use crate::state::principal::Principal;
 use crate::store::View;
@@ -76,6 +77,7 @@ pub(crate) struct Prepare<'a> {
     request: &'a OmRequest,
     session: u64,
     pending_unlinks: Vec<PendingUnlink<'a>>,
+    reservation_pauses: Vec<ReservationPause<'a>>,
 }
 
 impl<'a> Prepare<'a> {
@@ -92,6 +94,7 @@ impl<'a> Prepare<'a> {
             request,
             session,
             pending_unlinks: Vec::new(),
+            reservation_pauses: Vec::new(),
         }
     }
 
@@ -106,6 +109,12 @@ impl<'a> Prepare<'a> {
         if opens.silence(self.session, self.leader.now()).is_some() {
             opens.opened(self.session, inode);
         }
+    }
+
+    /// Reserves no further quota in the bucket for buffered changes.
+    pub(crate) fn pause_reservations(&mut self, bucket: u64) {
+        self.reservation_pauses
+            .push(self.leader.reservation_pauses.begin(bucket));
     }
 
     /// Delays opens of an inode that is about to lose a name. Returns the sessions for which it must be kept.

@@ -128,7 +128,7 @@ fn reserve(
     if bucket.uploads().count() >= MAX_UPLOADS {
         return Ok(size);
     }
-    let spare = redundancy.usable_bytes(super::usage::share(bucket, growth(size)).space);
+    let spare = redundancy.usable_bytes(super::reserve::share(bucket, growth(size)).space);
     let room = size + size.clamp(MIN_ADVANCE, MAX_ADVANCE).min(spare);
     let amount = growth(room);
     if amount != Amount::default() {
@@ -137,6 +137,7 @@ fn reserve(
             session: args.session(),
             amount: Some(amount),
             upload: args.upload(),
+            directories: Vec::new(),
         });
         apply.put_bucket(bucket);
     }

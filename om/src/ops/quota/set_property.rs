@@ -27,7 +27,7 @@ use crate::state::apply::Apply;
 use crate::state::limits;
 use crate::state::namespace::{self, implied, key_path};
 use crate::state::target::Target;
-use crate::state::usage::{boundaries, limits as quotas};
+use crate::state::usage::{boundaries, limits as quotas, scopes};
 use crate::store::layout_version::{Feature, LayoutVersion};
 use crate::store::rows::Rows;
 use crate::tables;
@@ -326,6 +326,7 @@ impl WriteOperation for SetDirectoryQuotaRequest {
             &mut bucket,
             i64::from(row.quota.is_some()) - i64::from(old.is_some()),
         );
+        scopes::begin_epoch(apply, &mut bucket);
         apply.put_bucket(&bucket);
         if row.quota.is_some() {
             let mut found = namespace::directory(
@@ -361,25 +362,29 @@ fn check_mode(bucket: &BucketRow, wanted: [Option<i64>; 2], needed: QuotaMode) -
 
 /// If `wanted` sets a limit, raises the bucket's mode, and waits until all mounts follow it and have sent their buffers.
 async fn limit_bucket(
-    ctx: &Prepare<'_>,
+    ctx: &mut Prepare<'_>,
     (volume, bucket): (&str, &str),
     wanted: [Option<i64>; 2],
     mode: QuotaMode,
 ) -> Result<()> {
-    if !sets_limit(wanted) {
+    // The end of a directory's quota changes scopes too.
+    if !sets_limit(wanted) && mode != QuotaMode::Directories {
         return Ok(());
     }
     let names = (volume.to_owned(), bucket.to_owned());
     let leader = ctx.leader;
     let row = leader.read(move |rows| namespace::bucket(rows, &names.0, &names.1));
     let root = namespace::bucket_root(&row.await?);
-    let request = LimitBucketRequest {
-        root: Some(root),
-        mode: mode.into(),
-    };
-    ctx.proposer
-        .propose_checked(Body::LimitBucket(request))
-        .await?;
+    ctx.pause_reservations(root.bucket_id);
+    if sets_limit(wanted) {
+        let request = LimitBucketRequest {
+            root: Some(root),
+            mode: mode.into(),
+        };
+        ctx.proposer
+            .propose_checked(Body::LimitBucket(request))
+            .await?;
+    }
     let notice = Change {
         object_id: root.bucket_id,
         quota: true,

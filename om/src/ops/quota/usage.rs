@@ -1,37 +1,25 @@
-//! GetUsage, ReserveQuota, RepairQuota and CorrectUsage (docs/guide/quotas.md).
+//! GetUsage, RepairQuota and CorrectUsage (docs/guide/quotas.md).
 
 use ozone_model::BucketQuota;
 use ozone_proto::namespace::{
-    Amount, BucketRow, CorrectUsageRequest, CorrectUsageResponse, DirRef, GetUsageRequest,
-    GetUsageResponse, QuotaMode, RepairQuotaRequest, RepairQuotaResponse, Reservation,
-    ReserveQuotaRequest, ReserveQuotaResponse,
+    BucketRow, CorrectUsageRequest, CorrectUsageResponse, DirRef, GetUsageRequest,
+    GetUsageResponse, QuotaMode, RepairQuotaRequest, RepairQuotaResponse,
 };
 
 use crate::access::rights::{Access, NeedVisitor, Right};
 use crate::error::{Result, refuse};
 use crate::leader::Leader;
-use crate::ops::inode;
-use crate::ops::operation::{
-    LeaseEffects, Operation, ReadOperation, RowBound, Space, Visitor, WriteOperation,
-};
+use crate::ops::operation::{Operation, ReadOperation, RowBound, Space, Visitor, WriteOperation};
+use crate::replica::Replica;
 use crate::state::apply::Apply;
 use crate::state::namespace::{self, key_path};
+use crate::state::principal::Principal;
 use crate::state::target::Target;
-use crate::state::usage::{self, limits as quotas};
+use crate::state::usage::{self, scopes};
 use crate::store::layout_version::{Feature, LayoutVersion};
 use crate::store::rows::Rows;
 
-/// A mount may reserve this fraction of the quota that is neither used nor reserved by others.
-const SHARE_DIVISOR: u64 = 8;
-/// A smaller share is not worth its commands: mounts then write through.
-const MIN_SHARE: Amount = Amount {
-    space: 1 << 20,
-    names: 8,
-};
-/// Maximum number of reservations for buffered changes in a bucket. Every change of its usage rewrites them.
-const MAX_RESERVATIONS: usize = 64;
-
-fn bucket_of(rows: &impl Rows, dir: Option<&DirRef>) -> Result<BucketRow> {
+pub(super) fn bucket_of(rows: &impl Rows, dir: Option<&DirRef>) -> Result<BucketRow> {
     let dir = namespace::dir_of(dir)?;
     let bucket = namespace::bucket_by_id(rows, dir.volume(), dir.bucket())?;
     let bucket = bucket.filter(|bucket| !namespace::is_link(bucket));
@@ -53,6 +41,9 @@ impl Operation for GetUsageRequest {
     }
 
     fn needs(&self, visit: NeedVisitor<'_>) {
+        if let Some(inode) = &self.scope_of {
+            visit(Right::Stat, Target::Inode(Some(inode)));
+        }
         match &self.root {
             Some(root) if self.key.is_empty() => visit(Right::Enter, Target::Blocks(Some(root))),
             Some(root) => visit(Right::Own, Target::Blocks(Some(root))),
@@ -84,7 +75,14 @@ impl ReadOperation for GetUsageRequest {
                 (row.usage.unwrap_or_default(), row.quota.unwrap_or_default())
             }
         };
+        let inode = self
+            .scope_of
+            .as_ref()
+            .filter(|_| bucket.quota_mode() == QuotaMode::Directories);
         Ok(GetUsageResponse {
+            scope: inode
+                .map(|inode| scopes::of_inode(rows, &bucket, inode))
+                .transpose()?,
             usage: Some(usage.without_link_balance()),
             quota: Some(quota),
             mode: bucket.quota_mode().into(),
@@ -92,88 +90,18 @@ impl ReadOperation for GetUsageRequest {
             corrected: bucket.accounting.map_or(0, |state| state.corrected),
         })
     }
-}
 
-impl Operation for ReserveQuotaRequest {
-    type Reply = ReserveQuotaResponse;
-
-    fn access(&self) -> Access<'_> {
-        Access::Right(Right::Write)
+    async fn complete(
+        &self,
+        reply: &mut Self::Reply,
+        replica: &Replica,
+        _: Option<&Principal>,
+    ) -> Result<()> {
+        reply.scope = reply
+            .scope
+            .filter(|_| replica.common_layout().has(Feature::DirectoryReservations));
+        Ok(())
     }
-
-    fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::Session(self.session));
-        visit(Target::Blocks(self.root.as_ref()));
-    }
-
-    fn needs(&self, visit: NeedVisitor<'_>) {
-        if self.wants_more || self.keep.is_some_and(|keep| keep != Amount::default()) {
-            visit(Right::Write, Target::Blocks(self.root.as_ref()));
-        }
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Limited
-    }
-}
-
-impl WriteOperation for ReserveQuotaRequest {
-    fn space(&self) -> Space {
-        Space::Frees
-    }
-
-    fn since_layout(&self) -> LayoutVersion {
-        Feature::Quotas.layout()
-    }
-
-    fn lease_effects(&self) -> LeaseEffects {
-        LeaseEffects::METADATA
-    }
-
-    fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
-        if self.session == 0 {
-            return Err(refuse::invalid("a reservation requires a session"));
-        }
-        inode::commit::check_session(apply, self.session)?;
-        let mut bucket = bucket_of(apply, self.root.as_ref())?;
-        quotas::drop_ended_reservations(apply, &mut bucket)?;
-        let all = &mut bucket.accounting.get_or_insert_default().reservations;
-        let is_own = |it: &mut Reservation| (it.session, it.upload) == (self.session, 0);
-        let own = all.extract_if(.., is_own).last();
-        let has_room = all.iter().filter(|it| it.upload == 0).count() < MAX_RESERVATIONS;
-        let reserved = own.and_then(|own| own.amount).unwrap_or_default();
-        let kept = reserved.zip(self.keep.unwrap_or_default(), u64::min);
-        let mode = bucket.quota_mode();
-        let share = match self.wants_more && has_room && mode == QuotaMode::Bucket {
-            true => share(&bucket, Amount::default()),
-            false => Amount::default(),
-        };
-        // The mount may spend all that it keeps before this reply arrives.
-        let granted = share - self.keep.unwrap_or_default();
-        let own = Some(kept + granted).filter(|amount| *amount != Amount::default());
-        let state = bucket.accounting.get_or_insert_default();
-        state.reservations.extend(own.map(|amount| Reservation {
-            session: self.session,
-            amount: Some(amount),
-            upload: 0,
-        }));
-        apply.put_bucket(&bucket);
-        Ok(ReserveQuotaResponse {
-            granted: Some(granted),
-            share: Some(share),
-            mode: mode.into(),
-        })
-    }
-}
-
-/// Returns the most that one session may reserve beyond the `growth` that it needs now.
-pub(super) fn share(bucket: &BucketRow, growth: Amount) -> Amount {
-    let taken = bucket.usage().amount() + bucket.reserved() + growth;
-    bucket.quota().free(taken).zip(MIN_SHARE, |free, least| {
-        Some(free / SHARE_DIVISOR)
-            .filter(|share| *share >= least)
-            .unwrap_or(0)
-    })
 }
 
 impl Operation for RepairQuotaRequest {

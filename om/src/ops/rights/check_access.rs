@@ -1,8 +1,10 @@
 //! CheckAccess: has no effect but the check of one right, and its line in the audit log. A mount with `rights=om` asks
-//! before each call that it could serve from its cache.
+//! before each call that it could serve from its cache, and before each change that it buffers.
 
 use ozone_proto::namespace::check_access_request::Target as Named;
-use ozone_proto::namespace::{CheckAccessRequest, CheckAccessResponse, CheckedRight};
+use ozone_proto::namespace::{
+    CheckAccessRequest, CheckAccessResponse, CheckedRight, PlannedChange,
+};
 
 use crate::access::admins::ACL_KEY;
 use crate::access::rights::{Access, Right};
@@ -24,6 +26,7 @@ impl Operation for CheckAccessRequest {
             CheckedRight::Write => Right::Write,
             CheckedRight::Create => Right::Create,
             CheckedRight::Put => Right::Put,
+            CheckedRight::Delete => Right::Delete,
         })
     }
 
@@ -48,7 +51,7 @@ impl Operation for CheckAccessRequest {
 
 impl ReadOperation for CheckAccessRequest {
     fn read(&self, _: &impl Rows) -> Result<Self::Reply> {
-        Ok(CheckAccessResponse {})
+        Ok(CheckAccessResponse::default())
     }
 
     fn read_snapshot_dir(&self, rows: &impl Rows) -> Result<Self::Reply> {
@@ -58,10 +61,16 @@ impl ReadOperation for CheckAccessRequest {
     /// Without ACLs, the mount would be open to all.
     async fn complete(
         &self,
-        _: &mut Self::Reply,
+        reply: &mut Self::Reply,
         replica: &Replica,
-        _: Option<&Principal>,
+        principal: Option<&Principal>,
     ) -> Result<()> {
+        if self.planned() != PlannedChange::None {
+            match principal {
+                Some(it) => (reply.uid, reply.gids) = (it.identity.uid, it.identity.gids.clone()),
+                None => reply.any_owner = true,
+            }
+        }
         match replica.admins.enforces_acls {
             true => Ok(()),
             false => Err(refuse::invalid(format!(

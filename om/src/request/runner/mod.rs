@@ -5,12 +5,12 @@ mod observe;
 mod propose;
 mod read_index;
 mod recall;
+mod reservations;
 mod revoke;
 mod rights;
 mod sessions;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
@@ -38,9 +38,6 @@ use crate::state::snapshots;
 
 /// Maximum number of attempts for a lookup that keeps racing with unlinks.
 const MAX_LOOKUP_ATTEMPTS: u32 = 4;
-/// How long a change waits for reserved quota: beyond the end of a dead mount's session, within a client's attempt.
-const RESERVATION_WAIT: Duration = Duration::from_secs(15);
-const RESERVATION_POLL: Duration = Duration::from_millis(250);
 
 /// Executes requests during one tenure.
 pub struct Runner {
@@ -84,23 +81,6 @@ impl Runner {
             Box::pin(self.leader.tenure.read_index()).await?;
         }
         response
-    }
-
-    /// Repeats a change that only the reservations of mounts keep out of a quota. Mounts return unused ones.
-    async fn execute_when_unreserved(&self, request: &OmRequest) -> Result<OmResponse> {
-        let mut deadline = None;
-        loop {
-            let mut response = self.execute(request).await?;
-            if response.status() != Status::QuotaReserved {
-                return Ok(response);
-            }
-            let now = self.leader.now();
-            if now >= *deadline.get_or_insert(now + RESERVATION_WAIT) {
-                response.set_status(Status::QuotaExceeded);
-                return Ok(response);
-            }
-            self.leader.clock.sleep(RESERVATION_POLL).await;
-        }
     }
 
     async fn execute(&self, request: &OmRequest) -> Result<OmResponse> {

@@ -6,6 +6,7 @@ use ozone_proto::namespace::{BucketRow, DirRef, InodeRef, InodeRow, LocationRow,
 use ozone_proto::om::Status;
 
 use super::limits::invalid;
+use super::scopes;
 use crate::error::{OmError, Result};
 use crate::state::apply::Apply;
 use crate::state::limits::MAX_DEPTH;
@@ -13,42 +14,49 @@ use crate::state::namespace::{self, StoredInode, links};
 use crate::store::layout_version::{Feature, LayoutVersion};
 
 /// Refuses with `CROSS_DEVICE` a new name in `to` that would lie below other quotas than the name `source` of `file`.
+/// Otherwise acts like [`scopes::cross`].
 pub(crate) fn check_link(
-    apply: &Apply<'_>,
+    apply: &mut Apply<'_>,
     source: &InodeRef,
     file: &StoredInode,
     to: &DirRef,
 ) -> Result<()> {
-    if bucket_with_boundaries(apply, to)?.is_none() {
+    let Some(bucket) = bucket_with_boundaries(apply, to)? else {
         return Ok(());
-    }
-    match links::current_name(apply, source, file)? {
-        Some((parent, _)) => check_same_quota(apply, &to.with_parent(parent), to),
-        None => Ok(()),
-    }
+    };
+    let Some((parent, _)) = links::current_name(apply, source, file)? else {
+        return Ok(());
+    };
+    let from = to.with_parent(parent);
+    check_same_quota(apply, &from, to)?;
+    scopes::cross(apply, bucket, (&from, to), false)
 }
 
-/// Refuses with `CROSS_DEVICE` a move that takes only some names of a file to other quotas.
+/// Refuses with `CROSS_DEVICE` a move that takes only some names of a file to other quotas. Otherwise acts like
+/// [`scopes::cross`].
 pub(crate) fn check_move(
-    apply: &Apply<'_>,
+    apply: &mut Apply<'_>,
     moved: &InodeRow,
     from: &DirRef,
     to: &DirRef,
 ) -> Result<()> {
     let is_directory = namespace::is_dir(moved);
-    if from == to || !(is_directory || moved.nlink > 1) {
+    if from == to {
         return Ok(());
     }
     let Some(bucket) = bucket_with_boundaries(apply, to)? else {
         return Ok(());
     };
-    if is_directory
-        && has_balances(&bucket)
-        && super::below(apply, from, ObjectId(moved.object_id))?.link_balance == 0
-    {
-        return Ok(());
+    let has_other_names = if is_directory {
+        !has_balances(&bucket)
+            || super::below(apply, from, ObjectId(moved.object_id))?.link_balance != 0
+    } else {
+        moved.nlink > 1
+    };
+    if has_other_names {
+        check_same_quota(apply, from, to)?;
     }
-    check_same_quota(apply, from, to)
+    scopes::cross(apply, bucket, (from, to), is_directory)
 }
 
 /// Refuses the first limit of `space` for a directory whose files have names outside of it.

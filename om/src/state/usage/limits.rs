@@ -9,9 +9,9 @@ use ozone_proto::namespace::{
 use ozone_proto::om::Status;
 use ozone_tables::{BucketKey, InodeKey};
 
+use super::scopes::QuotaPath;
 use crate::error::{OmError, Result, refuse};
 use crate::state::apply::Apply;
-use crate::state::limits::MAX_DEPTH;
 use crate::state::namespace;
 use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
@@ -58,21 +58,84 @@ fn is_enforced(apply: &Apply<'_>, bucket: &BucketRow) -> bool {
     bucket.is_counted() && !apply.usage.is_exempt
 }
 
+/// Takes as much of `growth` as possible from the session's reservation for exactly the quotas of `directories`, which
+/// are sorted. Returns that amount.
+pub(super) fn pay(
+    bucket: &mut BucketRow,
+    session: u64,
+    directories: &[u64],
+    growth: Amount,
+) -> Amount {
+    let is_own = |it: &&mut Reservation| {
+        (it.session, it.upload, it.directories.len()) == (session, 0, directories.len())
+            && it
+                .directories
+                .iter()
+                .all(|id| directories.binary_search(id).is_ok())
+    };
+    let state = bucket.accounting.get_or_insert_default();
+    let Some(own) = state.reservations.iter_mut().find(is_own) else {
+        return Amount::default();
+    };
+    let reserved = own.amount.unwrap_or_default();
+    own.amount = Some(reserved - growth);
+    reserved.zip(growth, u64::min)
+}
+
+/// A dimension that is paid for cannot fail, even if the quota was lowered since.
+fn limits_of_unpaid(quota: Quota, unpaid: Amount) -> Quota {
+    Quota {
+        space: quota.space.filter(|_| unpaid.space > 0),
+        names: quota.names.filter(|_| unpaid.names > 0),
+    }
+}
+
+fn reserved(kind: &str, name: &str) -> OmError {
+    OmError::refused(
+        Status::QuotaReserved,
+        format!(
+            "The quota of {kind}:{name} is reserved for the writes of other mounts: try again, or raise it."
+        ),
+    )
+}
+
+/// Returns the usage of a directory with the reservations below it.
+pub(crate) fn taken(bucket: &BucketRow, (id, row): (u64, &LocationRow)) -> Amount {
+    let below = bucket
+        .reservations()
+        .filter(|it| it.directories.contains(&id));
+    below.fold(row.usage.unwrap_or_default().amount(), |sum, it| {
+        sum + it.amount.unwrap_or_default()
+    })
+}
+
+/// Like [`check_bucket`], after the operation has paid.
 pub(super) fn check_directory(
     apply: &Apply<'_>,
-    bucket: &BucketRow,
-    row: &LocationRow,
+    bucket: &mut BucketRow,
+    (id, row): (u64, &LocationRow),
     change: Usage,
 ) -> Result<()> {
-    match row.quota.filter(|_| is_enforced(apply, bucket)) {
-        None => Ok(()),
-        Some(quota) => {
-            let (name, used) = (
-                String::from_utf8_lossy(&row.name),
-                row.usage.unwrap_or_default(),
-            );
-            check("directory", &name, quota, used, change.amount())
-        }
+    let Some(quota) = row.quota.filter(|_| is_enforced(apply, bucket)) else {
+        return Ok(());
+    };
+    let (name, growth) = (String::from_utf8_lossy(&row.name), change.amount());
+    let quota = limits_of_unpaid(quota, growth - apply.usage.prepaid);
+    check(
+        "directory",
+        &name,
+        quota,
+        row.usage.unwrap_or_default(),
+        growth,
+    )?;
+    let fits = |bucket: &BucketRow| quota.free(taken(bucket, (id, row))).covers(growth);
+    if !fits(bucket) {
+        drop_ended_reservations(apply, bucket)?;
+    }
+    if fits(bucket) {
+        Ok(())
+    } else {
+        Err(reserved("directory", &name))
     }
 }
 
@@ -84,19 +147,10 @@ pub(crate) fn check_bucket(apply: &Apply<'_>, bucket: &mut BucketRow, change: Us
         return Ok(());
     }
     let mut unpaid = change.amount() - apply.usage.prepaid;
-    let state = bucket.accounting.get_or_insert_default();
-    let is_own = |it: &&mut Reservation| (it.session, it.upload) == (apply.command.session, 0);
-    let own = state.reservations.iter_mut().find(is_own);
-    if let Some(own) = own.filter(|_| apply.usage.is_buffered) {
-        let reserved = own.amount.unwrap_or_default();
-        own.amount = Some(reserved - unpaid);
-        unpaid = unpaid - reserved;
+    if apply.usage.is_buffered {
+        unpaid = unpaid - pay(bucket, apply.command.session, &[], unpaid);
     }
-    // A dimension that is paid for cannot fail, even if the quota was lowered since.
-    let quota = Quota {
-        space: quota.space.filter(|_| unpaid.space > 0),
-        names: quota.names.filter(|_| unpaid.names > 0),
-    };
+    let quota = limits_of_unpaid(quota, unpaid);
     check("bucket", &bucket.name, quota, used, change.amount())?;
     let fits = |bucket: &BucketRow| {
         quota
@@ -108,15 +162,10 @@ pub(crate) fn check_bucket(apply: &Apply<'_>, bucket: &mut BucketRow, change: Us
         let taken = bucket.usage_with_uploads();
         check("bucket", &bucket.name, quota, taken, change.amount())?;
     }
-    match fits(bucket) {
-        true => Ok(()),
-        false => Err(OmError::refused(
-            Status::QuotaReserved,
-            format!(
-                "The quota of bucket:{} is reserved for the writes of other mounts: try again, or raise it.",
-                bucket.name
-            ),
-        )),
+    if fits(bucket) {
+        Ok(())
+    } else {
+        Err(reserved("bucket", &bucket.name))
     }
 }
 
@@ -163,21 +212,12 @@ pub(crate) fn above(rows: &impl Rows, dir: &DirRef) -> Result<Vec<(Quota, Usage)
     let Some(bucket) = namespace::bucket_by_id(rows, dir.volume(), dir.bucket())? else {
         return Ok(Vec::new());
     };
-    let (mut found, mut id) = (Vec::new(), dir.parent_id);
-    for _ in (0..MAX_DEPTH).take_while(|_| bucket.quota_mode() == QuotaMode::Directories) {
-        let Some(row) =
-            namespace::directory_location(rows, dir.volume(), dir.bucket(), ObjectId(id))?
-        else {
-            break;
-        };
-        found.extend(
-            row.quota
-                .map(|quota| (quota, row.usage.unwrap_or_default())),
-        );
-        id = row.parent_id;
-    }
-    found.push((bucket.quota(), bucket.usage()));
-    Ok(found)
+    let directories = QuotaPath::of(rows, &bucket, dir.parent_id)?
+        .directories
+        .into_iter();
+    let found =
+        directories.map(|(_, row)| (row.quota.unwrap_or_default(), row.usage.unwrap_or_default()));
+    Ok(found.chain([(bucket.quota(), bucket.usage())]).collect())
 }
 
 /// Returns the buckets of a volume, without links.

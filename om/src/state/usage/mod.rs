@@ -7,6 +7,7 @@ pub(crate) mod boundaries;
 pub(crate) mod limits;
 pub mod owners;
 pub mod recount;
+pub(crate) mod scopes;
 
 use std::collections::BTreeMap;
 
@@ -32,7 +33,7 @@ pub struct PendingUsage {
     pub(crate) is_exempt: bool,
     /// A mount has acknowledged the change already, and has reserved quota for it.
     pub(crate) is_buffered: bool,
-    /// The reservation of an upload, which this operation has ended.
+    /// The quota that this operation has taken out of reservations.
     pub(crate) prepaid: Amount,
 }
 
@@ -104,7 +105,7 @@ pub(crate) fn settle(apply: &mut Apply<'_>) -> Result<()> {
         let has_directories =
             apply.command.layout.has(Feature::Quotas) || bucket.accounting.is_some();
         let total = match has_directories {
-            true => settle_directories(apply, &bucket, changes)?,
+            true => settle_directories(apply, &mut bucket, changes)?,
             false => changes.into_values().sum(),
         };
         if total == Usage::default() {
@@ -131,7 +132,7 @@ pub(crate) fn settle(apply: &mut Apply<'_>) -> Result<()> {
 /// deleted directory does not, because the deletion has freed the whole subtree.
 fn settle_directories(
     apply: &mut Apply<'_>,
-    bucket: &BucketRow,
+    bucket: &mut BucketRow,
     changes: BTreeMap<ObjectId, Usage>,
 ) -> Result<Usage> {
     let root = namespace::bucket_root(bucket);
@@ -161,9 +162,14 @@ fn settle_directories(
             id = ObjectId(row.parent_id);
         }
     }
+    if scopes::are_used(apply, bucket) && std::mem::take(&mut apply.usage.is_buffered) {
+        let limited = ancestors.iter().filter(|(_, (row, _))| row.quota.is_some());
+        let limited: Vec<u64> = limited.map(|(id, _)| id.0).collect();
+        apply.usage.prepaid = limits::pay(bucket, apply.command.session, &limited, total.amount());
+    }
     for (id, (mut row, change)) in ancestors {
         if change != Usage::default() {
-            limits::check_directory(apply, bucket, &row, change)?;
+            limits::check_directory(apply, bucket, (id.0, &row), change)?;
             *row.usage.get_or_insert_default() += change;
             let key = InodeKey::of(&root, id);
             apply.put(tables::DIRECTORY_ID, &key, &row);

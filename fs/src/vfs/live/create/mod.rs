@@ -116,7 +116,7 @@ impl Creator {
             exclusive: true,
             ..request(caller, &parent, name, node)?
         };
-        self.quota_modes.learn(parent.children()).await;
+        self.quota_modes.learn(&parent).await;
         self.queue.wait_for_room().await;
         if let Some(created) = self
             .write_back
@@ -170,7 +170,7 @@ impl Creator {
             session: &session,
             flags,
         };
-        self.quota_modes.learn(parent.children()).await;
+        self.quota_modes.learn(&parent).await;
         self.queue.wait_for_room().await;
         match self
             .write_back
@@ -277,12 +277,13 @@ impl Creator {
         check_not_reserved(&parent, name)?;
         inode.report_loss_if_closed()?;
         self.commit_tmpfile(&inode).await?;
+        self.quota_modes.learn(&inode).await;
         let request = LinkRequest {
             source: Some(inode.reference()),
             dir: Some(parent.children()),
             name: Bytes::copy_from_slice(name),
         };
-        self.quota_modes.learn(parent.children()).await;
+        self.quota_modes.learn(&parent).await;
         self.queue.wait_for_room().await;
         if let Some(attrs) = self
             .write_back

@@ -135,7 +135,7 @@ impl FileIo {
             // For cached writes the kernel does this itself.
             self.attributes.kill_capabilities(caller, inode).await?;
         }
-        self.quota_modes.learn(inode.parent()).await;
+        self.quota_modes.learn(inode).await;
         self.writer.write(&file, write, &data).await?;
         if write.durable && file.direct {
             self.fsync(write.handle).await?;

@@ -44,7 +44,10 @@ impl Remover {
             whiteout,
             holders: None,
         };
-        self.quota_modes.learn(destination.children()).await;
+        if source.id != destination.id {
+            self.quota_modes.learn(&source).await;
+            self.quota_modes.learn(&destination).await;
+        }
         self.queue.wait_for_room().await;
         // The new name must show the old or the new content.
         let replaces = destination.names().lock().find(to.name, &self.leases) != CachedName::Absent;
