@@ -153,6 +153,9 @@ impl BlockPool {
 
     /// Whether to write to the block. A degraded pipeline is acceptable when no healthy one exists.
     fn is_usable(&self, location: &LocatedBlock) -> bool {
+        if self.exclude_list().is_outdated(location) {
+            return false;
+        }
         !self.exclude_list().has(location)
             || (self.accepts_degraded() && !self.exclude_list().has_pipeline(location))
     }
@@ -252,6 +255,9 @@ impl BlockPool {
             response = self.namespace.allocate_blocks(request).await;
         }
         let locations = response?.iter().map(locate).collect::<Result<Vec<_>>>()?;
+        for location in &locations {
+            self.exclude_list().update_addresses(location);
+        }
         let healthy = locations
             .iter()
             .any(|location| !self.exclude_list().has(location));

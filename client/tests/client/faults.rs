@@ -6,7 +6,7 @@ use bytes::Bytes;
 use ozone_client::ClientError;
 use ozone_proto::hdds::datanode::Result as Code;
 
-use crate::cluster::{Cluster, MIB, assert_same, data, eventually};
+use crate::cluster::{Cluster, MIB, WAIT_TIMEOUT, assert_same, data, eventually};
 
 /// Writes 12 MiB in pieces of 1 MiB.
 async fn write_pieces(cluster: &Cluster) -> Bytes {
@@ -205,4 +205,26 @@ async fn the_durable_prefix_has_no_gaps_after_the_oldest_block_fails() {
         }
         assert_eq!(length, end, "the durable extents have a gap");
     }
+}
+
+#[tokio::test]
+async fn an_open_block_is_replaced_when_its_leader_moves_to_a_new_port() {
+    let cluster = Cluster::with(&[3], |config| {
+        config.blocks.write_timeout = WAIT_TIMEOUT * 2;
+        config.blocks.write_attempts = 1;
+    })
+    .await;
+    for follower in &cluster.nodes[1..] {
+        *follower.leader.lock() = Some("node-0".into());
+    }
+    let (content, mut writer) = (data(MIB), cluster.writer().await);
+    for at in [0, MIB] {
+        if at > 0 {
+            cluster.nodes[0].listen().await;
+        }
+        writer.write(at, content.clone()).await.unwrap();
+        let flushed = tokio::time::timeout(WAIT_TIMEOUT, writer.flush()).await;
+        cluster.commit(flushed.unwrap().unwrap()).await;
+    }
+    assert_same(&cluster.read_all().await, &content.repeat(2));
 }

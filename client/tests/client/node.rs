@@ -75,13 +75,18 @@ impl FakeNode {
             closes_after: AtomicI64::new(-1),
             ..Self::default()
         });
-        let service = XceiverClientProtocolServiceServer::new(Service(node.clone()))
+        node.listen().await;
+        node
+    }
+
+    /// Serves on a new port, and closes the old one.
+    pub(crate) async fn listen(self: &Arc<Self>) {
+        let service = XceiverClientProtocolServiceServer::new(Service(self.clone()))
             .max_decoding_message_size(64 << 20)
             .max_encoding_message_size(64 << 20);
         let server = serve(tonic::service::Routes::new(service)).await;
-        *node.port.lock() = server.address().port();
-        *node.server.lock() = Some(server);
-        node
+        *self.port.lock() = server.address().port();
+        *self.server.lock() = Some(server);
     }
 
     pub(crate) fn details(&self) -> DatanodeDetailsProto {

@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use ozone_tests::content::{bytes, number, write_durably};
+use ozone_tests::ports::free_ports;
 use ozone_tests::wait::{SetOnDrop, wait_for};
 use ozone_tests::{Daemon, DaemonOptions, Daemons};
 
@@ -247,5 +248,34 @@ fn a_writer_waits_while_two_of_three_datanodes_are_paused() {
     drop(paused);
     assert!(writer.wait().unwrap().success());
     assert!(fs::read(&path).unwrap() == content);
+    cluster.stop_all();
+}
+
+#[test]
+fn a_datanode_on_a_new_port_stands_in_for_a_paused_one() {
+    let mut cluster = start();
+    let path = cluster.bucket("vol", "bucket").join("file");
+    let file = File::create(&path).unwrap();
+    let append = |n: u64| {
+        file.write_all_at(&record(0, n), n * RECORD as u64).unwrap();
+        file.sync_all().unwrap();
+    };
+    append(0);
+    for moved in 1..=3 {
+        cluster.kill9(Daemon::Datanode(moved));
+        let port = free_ports(1)[0].to_string();
+        cluster.set_datanode_property(moved, "hdds.container.ipc.port", &port);
+        cluster.start_one(Daemon::Datanode(moved));
+        let _paused = Paused::new(&cluster, moved % 3 + 1);
+        append(moved as u64);
+    }
+    drop(file);
+    let log = cluster.log(Daemon::Mount);
+    for symptom in ["timed out", "has no leader", "flush failed"] {
+        assert!(!log.contains(symptom), "{symptom}: {log}");
+    }
+    cluster.stop(Daemon::Mount);
+    cluster.start_one(Daemon::Mount);
+    assert_records(&path, 0, 4);
     cluster.stop_all();
 }

@@ -27,6 +27,8 @@ struct Lists {
     containers: HashMap<u64, Instant>,
     /// Datanodes that have replied late at least once.
     late: HashMap<String, Arc<Liveness>>,
+    /// The address of each datanode in its latest allocated block.
+    addresses: HashMap<String, Arc<str>>,
 }
 
 impl Lists {
@@ -80,6 +82,31 @@ impl ExcludeList {
     /// Returns when the datanode's last failure expires.
     pub(crate) fn expiry_of(&self, uuid: &str) -> Option<Instant> {
         self.lists.lock().datanodes.get(uuid).copied()
+    }
+
+    /// Records the addresses in a newly allocated block. Clears the failures of a datanode that has moved.
+    pub fn update_addresses(&self, location: &LocatedBlock) {
+        let mut lists = self.lists.lock();
+        for member in &location.members {
+            let old = lists
+                .addresses
+                .insert(member.uuid.clone(), member.address.clone());
+            if old.is_some_and(|old| old != member.address) {
+                lists.datanodes.remove(&member.uuid);
+                lists.late.remove(&member.uuid);
+            }
+        }
+    }
+
+    /// Whether a member has moved since the block was allocated.
+    pub fn is_outdated(&self, location: &LocatedBlock) -> bool {
+        let lists = self.lists.lock();
+        location.members.iter().any(|member| {
+            lists
+                .addresses
+                .get(&member.uuid)
+                .is_some_and(|latest| *latest != member.address)
+        })
     }
 
     /// Whether a write to the block is likely to fail or to be under-replicated.

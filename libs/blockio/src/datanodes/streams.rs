@@ -207,9 +207,9 @@ async fn run(mut stub: Stub, queue: UnboundedReceiver<Request>, waiting: Arc<Pen
     waiting.fail(&reason);
 }
 
-async fn count_responsive(nodes: &[Arc<Liveness>]) -> usize {
-    let responses = join_all(nodes.iter().map(|node| node.responds())).await;
-    responses.into_iter().filter(|live| *live).count()
+async fn count_stalled(nodes: &[Arc<Liveness>]) -> usize {
+    join_all(nodes.iter().map(|node| node.responds())).await;
+    nodes.iter().filter(|node| node.is_unresponsive()).count()
 }
 
 impl PendingCalls {
@@ -249,8 +249,8 @@ impl PendingCall {
         }
     }
 
-    /// Like [`next`](Self::next), but fails early if the datanode is stalled while a quorum of `members` is live.
-    /// Cancel safe.
+    /// Like [`next`](Self::next), but fails early if the datanode is stalled while a quorum of `members` is not. One that
+    /// refuses connections may be live at another address. Cancel safe.
     pub(crate) async fn next_unless_stalled(
         &mut self,
         members: &[Arc<Liveness>],
@@ -268,7 +268,7 @@ impl PendingCall {
                 members.iter().for_each(|member| member.check());
                 liveness.wait_unresponsive(sent_at).await;
             }
-            while count_responsive(members).await < quorum {
+            while members.len() - count_stalled(members).await < quorum {
                 tokio::time::sleep(QUORUM_PROBE_INTERVAL).await;
             }
         };

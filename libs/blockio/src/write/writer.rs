@@ -415,9 +415,11 @@ impl<A: BlockAllocator> BlockWriter<A> {
 
     /// Abandons a failed block and requeues its uncommitted chunks.
     fn abandon_block(&mut self, index: usize, error: BlockError) -> Result<(), A::Error> {
-        let mut stalled = false;
+        let (mut stalled, mut may_have_moved) = (false, false);
         if let Some(block) = self.blocks.remove(index) {
             stalled = block.is_stalled();
+            // Only a new allocation has the new address of a member.
+            may_have_moved = block.has_failed_member();
             tracing::warn!(block = block.location().name(), %error, "block write failed: retrying on a new block");
             self.used.push(block.durable_end());
             self.queue.extend(block.into_uncommitted());
@@ -429,7 +431,7 @@ impl<A: BlockAllocator> BlockWriter<A> {
         // Until all members know of the close, it looks like a lost quorum instead of a refusal.
         let may_be_closed =
             matches!(error, BlockError::Datanode { .. }) || (self.failures > 1 && !stalled);
-        if self.failures > 0 && !self.is_out_of_space && may_be_closed {
+        if !self.is_out_of_space && (may_have_moved || (self.failures > 0 && may_be_closed)) {
             self.allocator.discard();
         }
         self.record_failure(error.into(), stalled)

@@ -175,13 +175,15 @@ impl PipelineWriter {
         self.full && self.uncommitted.is_empty() && self.put.is_none()
     }
 
-    /// Whether a new block may reach more members, because a member has just failed or has recovered.
+    /// Whether a new block may reach more members, because a member has just failed, has recovered or has moved.
     pub(super) fn take_degraded(&mut self) -> bool {
         let members = self.location.members.iter().zip(&self.dead);
         let mut dead = members.filter(|(_, dead)| **dead);
         let is_back =
             dead.any(|(member, _)| !self.datanodes.exclude_list.has_datanode(&member.uuid));
-        std::mem::take(&mut self.degraded) || is_back
+        std::mem::take(&mut self.degraded)
+            || is_back
+            || self.datanodes.exclude_list.is_outdated(&self.location)
     }
 
     /// Whether the next chunk must wait for a `PutBlock` with `eof`. The datanode closes the block file with that
@@ -273,10 +275,18 @@ impl PipelineWriter {
         self.uncommitted.into_iter().map(|sent| sent.chunk)
     }
 
-    /// Whether too many members are stalled for a quorum.
+    pub(super) fn has_failed_member(&self) -> bool {
+        self.dead.contains(&true)
+    }
+
+    /// Whether a quorum needs a member that is stalled.
     pub(super) fn is_stalled(&self) -> bool {
-        let silent = (0..self.dead.len()).filter(|index| self.is_silent(*index));
-        silent.count() > self.dead.len() - self.location.quorum()
+        let members = || 0..self.dead.len();
+        let silent = members().filter(|index| self.is_silent(*index)).count();
+        let live = members()
+            .filter(|index| !self.dead[*index] && !self.is_silent(*index))
+            .count();
+        (live + 1..=live + silent).contains(&self.location.quorum())
     }
 
     fn is_silent(&self, member: usize) -> bool {

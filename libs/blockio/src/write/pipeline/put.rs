@@ -13,6 +13,8 @@ use crate::error::BlockError;
 const PUT_THRESHOLD: usize = 16 << 20;
 /// Retry delay while the pipeline's leader is unknown.
 const ELECTION_RETRY_DELAY: Duration = Duration::from_millis(100);
+/// Followers replace a dead leader within this time. One that they still name afterwards has another address.
+const ELECTION_TIME: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
 pub(super) struct Put {
@@ -123,6 +125,11 @@ impl PipelineWriter {
                 .exclude_list
                 .add_pipeline(&self.location.pipeline);
             let reason = "the pipeline has no leader";
+            return Progress::Failed(BlockError::unavailable(self.description(), reason));
+        }
+        let has_failed_again = put.redirects > 0 && suggested.is_some_and(|index| self.dead[index]);
+        if has_failed_again && put.since.elapsed() > ELECTION_TIME {
+            let reason = "its leader is unreachable";
             return Progress::Failed(BlockError::unavailable(self.description(), reason));
         }
         let known =
