@@ -228,3 +228,24 @@ async fn an_open_block_is_replaced_when_its_leader_moves_to_a_new_port() {
     }
     assert_same(&cluster.read_all().await, &content.repeat(2));
 }
+
+#[tokio::test]
+async fn retries_continue_while_a_live_quorum_waits_for_its_pipeline() {
+    let cluster = Cluster::with(&[3], |config| config.blocks.write_attempts = 2).await;
+    let live = &cluster.nodes[..2];
+    cluster.nodes[2].die();
+    let refuse = |code| live.iter().for_each(|node| *node.write_error.lock() = code);
+    refuse(Some(Code::PipelineNotFound));
+    let content = data(MIB);
+    tokio::join!(cluster.store(&content), async {
+        eventually(|| {
+            live.iter()
+                .map(|node| node.chunks.load(SeqCst))
+                .sum::<u64>()
+                > 4
+        })
+        .await;
+        refuse(None);
+    });
+    assert_same(&cluster.read_all().await, &content);
+}

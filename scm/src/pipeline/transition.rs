@@ -110,11 +110,13 @@ impl PipelineView<'_> {
         }
     }
 
-    /// Returns how many members must report a three-way pipeline before it opens.
+    /// Returns how many members must report a three-way pipeline before it opens. With too few healthy datanodes, the
+    /// last one is not expected.
     fn required_members(&self) -> usize {
-        match self.age_ms() < LAST_MEMBER_WAIT_MS {
-            true => Redundancy::THREE.nodes(),
-            false => Redundancy::THREE.quorum(),
+        if self.replaceable && self.age_ms() < LAST_MEMBER_WAIT_MS {
+            Redundancy::THREE.nodes()
+        } else {
+            Redundancy::THREE.quorum()
         }
     }
 
@@ -230,6 +232,21 @@ mod tests {
     fn quorum_with_a_leader_opens_after_waiting_for_the_last_member() {
         let state = PipelineState::PipelineAllocated;
         let two = [LED, UNLED, Missing];
+        assert_eq!(
+            decision(state, &two, 0),
+            Decision::Open,
+            "it is not healthy"
+        );
+        let decision = |state, members: &[MemberStatus], now_ms| {
+            decide(&PipelineView {
+                pipeline: &pipeline(state, members),
+                members,
+                close_request: None,
+                replaceable: true,
+                busy: false,
+                now_ms,
+            })
+        };
         assert_eq!(
             decision(state, &two, LAST_MEMBER_WAIT_MS - 1),
             Decision::Keep

@@ -174,6 +174,16 @@ fn full_pipeline_logs_are_removed_also_while_one_of_three_datanodes_is_down() {
     // Datanode 3 has never joined the present pipeline, and its quorum now depends on it.
     logs.kill_until_stale(2, 2);
     logs.cluster.start_one(Daemon::Datanode(3));
+    // Unlike a mount, the shell does not repeat a failed flush.
+    let source = logs.cluster.dir().join("source");
+    fs::write(&source, bytes(0, BLOCK_FILE)).unwrap();
+    logs.cluster.succeed(&[
+        "sh",
+        "key",
+        "put",
+        "vol/bucket/key",
+        source.to_str().unwrap(),
+    ]);
     wait_for(TIMEOUT, || {
         let is_renewed = logs
             .cluster

@@ -12,9 +12,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, join_all};
 use ozone_common::backoff::Backoff;
 use ozone_proto::namespace::{BlockSource, Extent, Secret, extent::Source};
+use ozone_rpc::liveness::Liveness;
 use tokio::time::Instant;
 
 use crate::datanodes::Datanodes;
@@ -64,6 +65,8 @@ pub struct BlockWriter<A: BlockAllocator> {
     failing_since: Option<Instant>,
     /// Whether full disks caused the latest failure.
     is_out_of_space: bool,
+    /// The members of the latest failed block.
+    failed_pipeline: Vec<Arc<Liveness>>,
     backoff: Backoff,
     /// The pause before a new block, after the latest failure.
     retry_delay: Duration,
@@ -96,6 +99,7 @@ impl<A: BlockAllocator> BlockWriter<A> {
             last_seq: 0,
             failures: 0,
             failing_since: None,
+            failed_pipeline: Vec::new(),
             backoff: Backoff::new(BACKOFF.0, BACKOFF.1),
             retry_delay: Duration::ZERO,
         }
@@ -418,6 +422,7 @@ impl<A: BlockAllocator> BlockWriter<A> {
         let (mut stalled, mut may_have_moved) = (false, false);
         if let Some(block) = self.blocks.remove(index) {
             stalled = block.is_stalled();
+            self.failed_pipeline = block.liveness().to_vec();
             // Only a new allocation has the new address of a member.
             may_have_moved = block.has_failed_member();
             tracing::warn!(block = block.location().name(), %error, "block write failed: retrying on a new block");
@@ -472,6 +477,7 @@ impl<A: BlockAllocator> BlockWriter<A> {
         loop {
             if self.failures > 0 {
                 self.extend_retries_for_space().await?;
+                self.extend_retries_for_successor().await;
                 tokio::time::sleep(self.retry_delay).await;
             }
             match self.allocator.take().await {
@@ -497,6 +503,23 @@ impl<A: BlockAllocator> BlockWriter<A> {
             self.failures = 1;
         }
         Ok(())
+    }
+
+    /// Repeats the last attempt, up to the write timeout, while a member is down and a quorum responds. One of that
+    /// quorum may have missed the creation of the pipeline, and SCM then opens another.
+    async fn extend_retries_for_successor(&mut self) {
+        let config = &self.datanodes.config;
+        let may_wait = self
+            .failing_since
+            .is_some_and(|since| since.elapsed() < config.write_timeout);
+        if self.failures < config.write_attempts || self.is_out_of_space || !may_wait {
+            return;
+        }
+        let responses = join_all(self.failed_pipeline.iter().map(Liveness::responds)).await;
+        let live = responses.iter().filter(|live| **live).count();
+        if live > responses.len() / 2 && live < responses.len() {
+            self.failures = config.write_attempts.saturating_sub(1).max(1);
+        }
     }
 
     fn start_block(&mut self, location: Arc<LocatedBlock>) {

@@ -275,6 +275,10 @@ impl PipelineWriter {
         self.uncommitted.into_iter().map(|sent| sent.chunk)
     }
 
+    pub(super) fn liveness(&self) -> &[Arc<Liveness>] {
+        &self.liveness
+    }
+
     pub(super) fn has_failed_member(&self) -> bool {
         self.dead.contains(&true)
     }
