@@ -80,7 +80,7 @@ impl Part {
     /// Returns the change to send under `session`. Waits for the upload.
     pub(crate) async fn change_to_send(&mut self, session: u64) -> BatchPart {
         let mut part = self.change.clone();
-        if let (Some(upload), Some(Change::Commit(commit))) = (&mut self.upload, &mut part.change) {
+        if let (Some(upload), Some(Change::Commit(commit))) = (&self.upload, &mut part.change) {
             commit.extents = upload.extents(session).await;
         }
         part

@@ -1,73 +1,177 @@
 //! The upload of queued content that is too large to be stored inline.
 //!
-//! It starts at `close`, and the batch waits for it. The upload keeps the bytes, and returns them inline if it
-//! fails. Acknowledged content therefore needs no datanode, and a hanging one delays the queue only for [`TIMEOUT`].
+//! Files that are closed in quick succession form a group, which shares one block, and thus its requests and fsyncs.
+//! The batch waits for the group. An upload keeps its bytes, and returns them inline if the group fails. Acknowledged
+//! content therefore needs no datanode, and a hanging one delays the queue only for [`TIMEOUT`].
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use futures::FutureExt;
+use futures::future::{BoxFuture, Shared};
 use ozone_client::{ClientError, FileWriter, inline_extents};
 use ozone_common::request::carry;
+use parking_lot::Mutex;
 use tokio::runtime::Handle;
+use tokio::sync::Notify;
+use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::cache::write_buffer::dirty_map::Piece;
-use crate::wire::{self, Extent};
+use crate::wire::{self, DirRef, Extent};
 use crate::write_back_queue::WRITE_BACK_AGE;
 
 /// A change waits this long in the queue anyway, unless a program or another client asks for it.
 const TIMEOUT: Duration = WRITE_BACK_AGE;
+/// How long a group waits for more files, unless it is full or a batch needs it.
+const LINGER: Duration = Duration::from_millis(50);
+/// Capacity of a group. A file that is large enough for passthrough has its own block.
+const GROUP_BYTES: usize = 1 << 20;
 
-/// Durable extents, and the writer that keeps their blocks allocated until they are committed.
-type Stored = (Vec<Extent>, FileWriter);
+/// The durable extents of each file, and the writer that keeps their blocks allocated until they are committed.
+type Stored = Arc<(Vec<Vec<Extent>>, FileWriter)>;
 
-/// An upload under one session. Dropping it releases the blocks.
-pub(crate) struct Upload {
-    session: u64,
-    pieces: Vec<Piece>,
-    running: Option<AbortOnDropHandle<Option<Stored>>>,
-    stored: Option<Stored>,
+/// Starts uploads.
+pub(crate) struct Uploader {
+    runtime: Handle,
+    newest: Mutex<Weak<Group>>,
+    failed: Arc<AtomicBool>,
 }
 
-impl Upload {
-    /// Starts to write `pieces` with a writer of `session`. Sets `failed` if that fails.
-    pub(crate) fn start(
-        runtime: &Handle,
-        (session, mut writer): (u64, FileWriter),
-        pieces: Vec<Piece>,
-        failed: Arc<AtomicBool>,
-    ) -> Self {
-        let to_send = pieces.clone();
-        let bounded = async move {
-            let error = match tokio::time::timeout(TIMEOUT, store(&mut writer, to_send)).await {
-                Ok(Ok(extents)) => return Some((extents, writer)),
-                Ok(Err(error)) => error.to_string(),
-                Err(elapsed) => elapsed.to_string(),
-            };
-            if !failed.swap(true, Ordering::Relaxed) {
-                tracing::warn!(
-                    error,
-                    "cannot upload a closed file: the OM stores it, and closes wait for datanodes"
-                );
-            }
-            None
-        };
+/// Files of one bucket and one session. Dropping the group releases its blocks.
+struct Group {
+    bucket: u64,
+    session: u64,
+    intake: Arc<Intake>,
+    stored: Shared<BoxFuture<'static, Option<Stored>>>,
+}
+
+/// Collects the files of a group.
+struct Intake {
+    /// `None` once they are being written.
+    files: Mutex<Option<Vec<Vec<Piece>>>>,
+    due: Notify,
+}
+
+/// The upload of one file.
+pub(crate) struct Upload {
+    group: Arc<Group>,
+    index: usize,
+    pieces: Vec<Piece>,
+}
+
+impl Uploader {
+    pub(crate) fn new(runtime: &Handle) -> Self {
         Self {
-            session,
-            pieces,
-            running: Some(AbortOnDropHandle::new(runtime.spawn(carry(bounded)))),
-            stored: None,
+            runtime: runtime.clone(),
+            newest: Mutex::default(),
+            failed: Arc::default(),
         }
     }
 
-    /// Waits for the end of the upload. Returns inline extents if it failed, or if its blocks do not belong to `session`.
-    pub(super) async fn extents(&mut self, session: u64) -> Vec<Extent> {
-        if let Some(running) = self.running.take() {
-            self.stored = running.await.ok().flatten();
+    /// True from a failed upload until [`resume`](Self::resume).
+    pub(crate) fn has_failed(&self) -> bool {
+        self.failed.load(Ordering::Relaxed)
+    }
+
+    /// Records that datanodes store data again.
+    pub(crate) fn resume(&self) {
+        self.failed.store(false, Ordering::Relaxed);
+    }
+
+    /// Uploads `pieces` for a file in `dir`. `writer` creates a writer of `session`.
+    pub(crate) fn start(
+        &self,
+        dir: DirRef,
+        session: u64,
+        pieces: Vec<Piece>,
+        writer: impl FnOnce() -> FileWriter,
+    ) -> Upload {
+        let mut newest = self.newest.lock();
+        if let Some(group) = newest.upgrade() {
+            // Each file of a GDPR bucket needs a secret of its own.
+            if (group.bucket, group.session) == (dir.bucket_id, session)
+                && !dir.bucket().is_gdpr()
+                && let Some(index) = group.intake.add(&pieces)
+            {
+                return Upload {
+                    group,
+                    index,
+                    pieces,
+                };
+            }
+            group.intake.due.notify_one();
         }
-        match &self.stored {
-            Some((extents, _)) if session == self.session => return extents.clone(),
+        let intake = Arc::new(Intake {
+            files: Mutex::new(Some(vec![pieces.clone()])),
+            due: Notify::new(),
+        });
+        let task = write_group(intake.clone(), writer(), self.failed.clone());
+        let task = AbortOnDropHandle::new(self.runtime.spawn(carry(task)));
+        let group = Arc::new(Group {
+            bucket: dir.bucket_id,
+            session,
+            intake,
+            stored: async move { task.await.ok().flatten() }.boxed().shared(),
+        });
+        *newest = Arc::downgrade(&group);
+        Upload {
+            group,
+            index: 0,
+            pieces,
+        }
+    }
+}
+
+impl Intake {
+    /// Returns the index of the file, or `None` if it is too late or too large.
+    fn add(&self, pieces: &[Piece]) -> Option<usize> {
+        let mut files = self.files.lock();
+        let files = files.as_mut()?;
+        let all = files.iter().flatten().chain(pieces);
+        if all.map(|(_, data)| data.len()).sum::<usize>() > GROUP_BYTES {
+            return None;
+        }
+        files.push(pieces.to_vec());
+        Some(files.len() - 1)
+    }
+
+    async fn close(&self) -> Vec<Vec<Piece>> {
+        let _ = timeout(LINGER, self.due.notified()).await;
+        self.files.lock().take().unwrap_or_default()
+    }
+}
+
+async fn write_group(
+    intake: Arc<Intake>,
+    mut writer: FileWriter,
+    failed: Arc<AtomicBool>,
+) -> Option<Stored> {
+    let stored = timeout(TIMEOUT, async {
+        writer.store_files(&intake.close().await).await
+    })
+    .await;
+    let error = match stored {
+        Ok(Ok(extents)) => return Some(Arc::new((extents, writer))),
+        Ok(Err(error)) => error.to_string(),
+        Err(elapsed) => elapsed.to_string(),
+    };
+    if !failed.swap(true, Ordering::Relaxed) {
+        tracing::warn!(
+            error,
+            "cannot upload a closed file: the OM stores it, and closes wait for datanodes"
+        );
+    }
+    None
+}
+
+impl Upload {
+    /// Waits for the end of the upload. Returns inline extents if it failed, or if its blocks do not belong to `session`.
+    pub(super) async fn extents(&self, session: u64) -> Vec<Extent> {
+        self.group.intake.due.notify_one();
+        match self.group.stored.clone().await {
+            Some(stored) if session == self.group.session => return stored.0[self.index].clone(),
             Some(_) => {
                 tracing::info!("an upload has expired with its session: the OM stores the file")
             }

@@ -4,7 +4,6 @@
 //! They also stay in the write buffer, which serves reads until the OM has replied.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use ozone_client::inline_extents;
 use ozone_common::clock::Clock;
@@ -25,7 +24,7 @@ use crate::wire::{self, CommitRequest, InodeKind};
 use crate::write_back::write_delegation::WriteDelegations;
 use crate::write_back_queue::WriteBackQueue;
 use crate::write_back_queue::part::Part;
-use crate::write_back_queue::upload::Upload;
+use crate::write_back_queue::upload::{Upload, Uploader};
 
 /// Most bytes that a close queues: as the first content of a file, and as a later change.
 const MAX_FIRST_BYTES: usize = CommitRequest::MAX_INLINE;
@@ -37,8 +36,8 @@ const MAX_TRUNCATED_BYTES: u64 = 1 << 20;
 
 /// Queues changes of file content.
 pub(crate) struct ContentWriteBack {
-    /// Set from a failed upload until datanodes store data again. Meanwhile closes wait for them, and report errors.
-    upload_failed: Arc<AtomicBool>,
+    /// After a failed upload, closes wait for the datanodes and report their errors.
+    uploader: Uploader,
     sync: bool,
     leases: Arc<Leases>,
     inodes: Arc<InodeTable>,
@@ -48,7 +47,6 @@ pub(crate) struct ContentWriteBack {
     sessions: Arc<Sessions>,
     delegations: Arc<WriteDelegations>,
     clock: Arc<dyn Clock>,
-    runtime: Handle,
 }
 
 impl ContentWriteBack {
@@ -66,7 +64,7 @@ impl ContentWriteBack {
         runtime: &Handle,
     ) -> Arc<Self> {
         Arc::new(Self {
-            upload_failed: Arc::default(),
+            uploader: Uploader::new(runtime),
             sync: settings.sync,
             leases: leases.clone(),
             inodes: inodes.clone(),
@@ -76,7 +74,6 @@ impl ContentWriteBack {
             sessions: sessions.clone(),
             delegations: delegations.clone(),
             clock: clock.clone(),
-            runtime: runtime.clone(),
         })
     }
 
@@ -126,7 +123,7 @@ impl ContentWriteBack {
             let is_empty = inode.with_row(|row| row.size == 0);
             let queued_at = self.leases.change_epoch();
             let mut buffer = data.buffer.lock();
-            let may_upload = !buffer.was_queued() && !self.upload_failed.load(Ordering::Relaxed);
+            let may_upload = !buffer.was_queued() && !self.uploader.has_failed();
             let limit = match (is_empty, may_upload) {
                 (true, true) => MAX_FIRST_BYTES,
                 (true, false) => MAX_INLINE_BYTES,
@@ -163,13 +160,9 @@ impl ContentWriteBack {
 
     fn start_upload(&self, inode: &Inode, pieces: Vec<Piece>) -> Upload {
         let session = self.sessions.current();
-        let writer = self
-            .sessions
-            .client()
-            .data()
-            .writer(inode.parent(), &session);
-        let failed = self.upload_failed.clone();
-        Upload::start(&self.runtime, (session.id(), writer), pieces, failed)
+        let dir = inode.parent();
+        let writer = || self.sessions.client().data().writer(dir, &session);
+        self.uploader.start(dir, session.id(), pieces, writer)
     }
 
     /// Applies the times of a commit to the cached row, and returns the part to queue.
@@ -213,7 +206,7 @@ impl ContentWriteBack {
 
     /// Records that datanodes store data again.
     pub(crate) fn resume_uploads(&self) {
-        self.upload_failed.store(false, Ordering::Relaxed);
+        self.uploader.resume();
     }
 }
 

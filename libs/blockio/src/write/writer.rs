@@ -20,7 +20,7 @@ use tokio::time::Instant;
 
 use crate::datanodes::Datanodes;
 use crate::error::BlockError;
-use crate::extents::Overlay;
+use crate::extents::{Overlay, part};
 use crate::location::LocatedBlock;
 use crate::write::allocator::BlockAllocator;
 use crate::write::chunk_builder::{Chunk, ChunkBuilder};
@@ -157,6 +157,36 @@ impl<A: BlockAllocator> BlockWriter<A> {
             }
             Ok(self.take_durable())
         })
+    }
+
+    /// Stores the `(file offset, data)` pairs of several files next to each other, and returns the durable extents of
+    /// each file. The writer must have no other data. All files get the same secret.
+    pub async fn store_files(
+        &mut self,
+        files: &[Vec<(u64, Bytes)>],
+    ) -> Result<Vec<Vec<Extent>>, A::Error> {
+        let mut at = 0;
+        for (_, data) in files.concat() {
+            let length = data.len() as u64;
+            self.write(at, data).await?;
+            at += length;
+        }
+        self.avoid_inline();
+        let stored = self.flush().await?;
+        let (mut maps, mut from) = (Vec::new(), 0);
+        for pieces in files {
+            let mut map = Overlay::default();
+            for (file_offset, data) in pieces {
+                let to = from + data.len() as u64;
+                for mut extent in stored.iter().filter_map(|extent| part(extent, from, to)) {
+                    extent.file_offset = file_offset + (extent.file_offset - from);
+                    map.put(extent);
+                }
+                from = to;
+            }
+            maps.push(map.into_extents());
+        }
+        Ok(maps)
     }
 
     /// Waits until the oldest chunk is durable, and returns the extents of the durable prefix in write order. Unlike
