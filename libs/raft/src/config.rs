@@ -118,6 +118,8 @@ pub struct RaftOptions {
     pub election_max: Duration,
     /// How long a proposal waits for its reply.
     pub propose_timeout: Duration,
+    /// How long the leader waits for a further entry that tells the followers of a commit.
+    pub commit_delay: Duration,
     /// Size of a log segment. Segments are preallocated.
     pub segment_bytes: u64,
     /// Number of applied entries between flushes of the state machine. A flush allows the log to be purged.
@@ -147,6 +149,7 @@ impl RaftOptions {
             heartbeat: Duration::from_millis(100),
             election_min: Duration::from_millis(300),
             election_max: Duration::from_millis(600),
+            commit_delay: Duration::from_millis(10),
             resend_lost_entries: true,
             ..defaults
         }
@@ -160,6 +163,7 @@ impl Default for RaftOptions {
             election_min: Duration::from_millis(400),
             election_max: Duration::from_millis(800),
             propose_timeout: Duration::from_secs(30),
+            commit_delay: Duration::ZERO,
             segment_bytes: 8 << 20,
             flush_after_entries: Some(50_000),
             retain_entries: 20_000,

@@ -84,6 +84,12 @@ impl Group {
         }
     }
 
+    /// Like [`read_log_id`](Self::read_log_id), for a follower that waits until it has applied the entry.
+    pub(crate) async fn read_log_id_for_follower(&self) -> Result<Option<LogId>> {
+        let read = self.read_log_id().await?;
+        Ok(read.inspect(|read| self.commit_delay.expedite(read.index())))
+    }
+
     async fn read_index_from_leader(&self) -> Option<LogId> {
         let leader: Peer = self.leader().filter(|peer| peer.id != self.me.0)?;
         let reply = self.request_read_index(&leader).await.ok()?;

@@ -43,7 +43,7 @@ pub use self::status::{GroupStatus, Leadership, LogPosition};
 pub use self::tenure::Tenure;
 use crate::apply::Adapter;
 use crate::log::LogStore;
-use crate::net::Connections;
+use crate::net::{CommitDelay, Connections};
 use crate::types::{MemberId, Proposal, Types};
 use crate::{Peer, RaftError, RaftOptions, Result, wire};
 
@@ -67,6 +67,7 @@ pub struct Group {
     leadership: watch::Receiver<Leadership>,
     vote_holdoff: Option<VoteHoldoff>,
     barriers: Barriers,
+    commit_delay: CommitDelay,
     service: service::ServiceState,
     damage: damage::Damage,
     space: disk_space::DiskSpace,

@@ -18,7 +18,7 @@ use crate::apply::{Adapter, PositionFiles};
 use crate::checkpoint::CheckpointDir;
 use crate::error::io_error;
 use crate::log::{Flushers, LogOptions, LogStore};
-use crate::net::{Connections, Network, StreamResets};
+use crate::net::{CommitDelay, Connections, Network, StreamResets};
 use crate::types::{MemberId, Types};
 use crate::{
     GroupConfig, MemberInfo, RaftError, RaftOptions, Result, StateMachine, StateMachineError,
@@ -169,7 +169,9 @@ impl Group {
         let before = log.vote().filter(|vote| vote.committed);
         let led_by = before.map(|vote| vote.leader_id.voted_for);
         let resets = StreamResets::default();
+        let commit_delay = CommitDelay::new(config.options.commit_delay);
         let network = Network {
+            commit_delay: commit_delay.clone(),
             resets: resets.clone(),
             group: config.group_id,
             me,
@@ -216,6 +218,7 @@ impl Group {
             options: config.options,
             leadership,
             vote_holdoff,
+            commit_delay,
             barriers: Barriers::default(),
             service: Default::default(),
             damage,

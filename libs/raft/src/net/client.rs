@@ -21,7 +21,7 @@ use parking_lot::Mutex;
 use tonic::transport::Channel;
 use uuid::Uuid;
 
-use super::StreamResets;
+use super::{CommitDelay, StreamResets};
 use crate::apply::Snapshot;
 use crate::config::{MemberInfo, Peer};
 use crate::connect::Connect;
@@ -93,6 +93,7 @@ pub(crate) struct Network {
     pub(crate) me: MemberId,
     pub(crate) connections: Arc<Connections>,
     pub(crate) resets: StreamResets,
+    pub(crate) commit_delay: CommitDelay,
 }
 
 impl RaftNetworkFactory<Types> for Network {
@@ -110,6 +111,7 @@ impl RaftNetworkFactory<Types> for Network {
             },
             connections: self.connections.clone(),
             resets: self.resets.clone(),
+            commit_delay: self.commit_delay.clone(),
         }
     }
 }
@@ -123,6 +125,7 @@ pub(crate) struct PeerClient {
     peer: Peer,
     connections: Arc<Connections>,
     resets: StreamResets,
+    commit_delay: CommitDelay,
 }
 
 fn unreachable(cause: &(impl std::error::Error + 'static)) -> RpcError {
@@ -197,7 +200,7 @@ impl PeerClient {
         // The transport may poll the requests after the call has failed, when their entries may have been purged.
         let (calling, call_ended) = tokio::sync::oneshot::channel::<()>();
         let input = futures::stream::iter([first])
-            .chain(input)
+            .chain(self.commit_delay.clone().coalesce(input))
             .take_until(call_ended);
         let (group, to) = (self.group.clone(), self.to.clone());
         let requests = input.map(move |rpc| append_request(group.clone(), to.clone(), &rpc));

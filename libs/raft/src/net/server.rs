@@ -271,7 +271,7 @@ impl wire::raft_service_server::RaftService for RaftService {
     ) -> Result<Response<wire::ReadIndexReply>, Status> {
         let message = request.into_inner();
         let group = self.group(&message.group, &message.to)?;
-        let read = group.read_log_id().await.map_err(stopped)?;
+        let read = group.read_log_id_for_follower().await.map_err(stopped)?;
         let read = read.as_ref().map(wire::write_log_id);
         Ok(Response::new(wire::ReadIndexReply { read }))
     }
