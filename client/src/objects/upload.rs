@@ -21,6 +21,7 @@ pub struct Upload {
     /// Data that is buffered while the key still fits the inline limit.
     inline_parts: Vec<(u64, Bytes)>,
     size: u64,
+    stream_offset: u64,
     writer: Option<(FileWriter, u64)>,
     /// Extents that are durable already.
     extents: Vec<Extent>,
@@ -51,6 +52,7 @@ impl Objects {
             replication,
             inline_parts: Vec::new(),
             size: 0,
+            stream_offset: 0,
             writer: None,
             extents: Vec::new(),
             reservation: None,
@@ -62,6 +64,11 @@ impl Upload {
     /// Overrides the server's default permission bits.
     pub fn set_mode(&mut self, mode: u32) {
         self.args.mode = Some(mode);
+    }
+
+    /// Declares the approximate offset of a part in its key, before any data is written. It affects only caching.
+    pub fn set_stream_offset(&mut self, offset: u64) {
+        self.stream_offset = offset;
     }
 
     /// Returns the number of bytes written.
@@ -130,7 +137,8 @@ impl Upload {
             .await?;
         let session = own_session(&self.objects.session, &self.objects.namespace).await?;
         let data = &self.objects.data;
-        let writer = data.writer_with(dir, &session, self.replication);
+        let mut writer = data.writer_with(dir, &session, self.replication);
+        writer.set_stream_offset(self.stream_offset);
         self.writer = Some((writer, session.id()));
         Ok(())
     }

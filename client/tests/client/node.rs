@@ -42,6 +42,7 @@ pub(crate) struct FakeNode {
     pub(crate) peers: Mutex<Vec<Arc<FakeNode>>>,
     pub(crate) server: Mutex<Option<ServerHandle>>,
     pub(crate) chunks: AtomicU64,
+    pub(crate) uncached_chunks: AtomicU64,
     pub(crate) puts: AtomicU64,
     pub(crate) reads: AtomicU64,
 
@@ -129,6 +130,8 @@ impl FakeNode {
 
     fn write(&self, write: &WriteChunkRequestProto) -> Reply {
         self.chunks.fetch_add(1, SeqCst);
+        self.uncached_chunks
+            .fetch_add(write.uncached().into(), SeqCst);
         if let Some(code) = *self.write_error.lock() {
             return (code, None, None);
         }

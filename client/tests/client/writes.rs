@@ -141,3 +141,15 @@ async fn small_files_share_an_allocation() {
     let calls = cluster.om.excluded.lock().len();
     assert!(calls <= 2, "{calls} allocations for three files");
 }
+
+#[tokio::test]
+async fn only_the_late_parts_of_a_stream_bypass_the_page_cache() {
+    let cluster = Cluster::start(&[3]).await;
+    for (offset, uncached) in [(16 * MIB, 0), (32 * MIB, 1)] {
+        let mut writer = cluster.writer().await;
+        writer.set_stream_offset(offset);
+        writer.write(0, data(MIB)).await.unwrap();
+        writer.flush().await.unwrap();
+        assert_eq!(cluster.nodes[0].uncached_chunks.load(SeqCst), uncached);
+    }
+}

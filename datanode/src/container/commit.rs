@@ -67,6 +67,15 @@ impl Container {
         self.stage(local, |block| block.write(chunk, data))
     }
 
+    /// Like [`Self::write_chunk`], for a block that continues a long stream.
+    pub fn write_uncached_chunk(&self, local: i64, chunk: &Chunk, data: &[u8]) -> OpResult<()> {
+        self.volume.check_free_space(u64::from(chunk.len))?;
+        self.stage(local, |block| {
+            block.bypass_page_cache();
+            block.write(chunk, data)
+        })
+    }
+
     /// Like [`Self::write_chunk`], for compaction, which may use part of the reserved space.
     pub fn write_copied_chunk(&self, local: i64, chunk: &Chunk, data: &[u8]) -> OpResult<()> {
         self.volume.check_space_for_copy(u64::from(chunk.len))?;

@@ -41,6 +41,8 @@ struct Tail {
     dir_synced: bool,
     /// A short-circuit writer may write beyond `end`: the file has not been truncated since it was shared.
     shared: bool,
+    /// Writes from this offset on bypass the page cache.
+    uncached_from: u64,
 }
 
 impl Tail {
@@ -90,6 +92,7 @@ impl OpenBlock {
             synced: 0,
             dir_synced: false,
             shared: false,
+            uncached_from: UNCACHED_WRITE_OFFSET,
         };
         Ok(Self {
             file,
@@ -114,6 +117,10 @@ impl OpenBlock {
 
     pub(super) fn has_staged(&self) -> bool {
         !self.tail.lock().staged.is_empty()
+    }
+
+    pub(super) fn bypass_page_cache(&self) {
+        self.tail.lock().uncached_from = 0;
     }
 
     /// Writes the next chunk. Idempotent. The caller has verified `data`.
@@ -141,9 +148,10 @@ impl OpenBlock {
         }
         self.truncate_stale(&mut tail)?;
         let rest = &data[existing..];
-        let written = match tail.end < UNCACHED_WRITE_OFFSET {
-            true => self.file.write_at(rest, tail.end),
-            false => self.file.write_uncached(rest, tail.end),
+        let written = if tail.end < tail.uncached_from {
+            self.file.write_at(rest, tail.end)
+        } else {
+            self.file.write_uncached(rest, tail.end)
         };
         if let Err(error) = written {
             tail.shared = false;

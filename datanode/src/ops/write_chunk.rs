@@ -60,12 +60,20 @@ pub(super) async fn run(
         block,
         chunk: info,
         data: data.clone(),
+        uncached: request.uncached,
         upstream: upstream.saturating_add(1),
     };
     let downstream = forward.start(next).await;
     let quorum = pipeline.map_or(usize::MAX, |pipeline| pipeline.quorum());
     let needed = quorum.saturating_sub(upstream as usize);
-    let local_write = write(call, block, chunk, data, grant);
+    let local_write = write(
+        call,
+        block,
+        chunk,
+        data,
+        grant,
+        request.uncached == Some(true),
+    );
     let (
         local_write,
         Forwarded {
@@ -168,6 +176,7 @@ async fn write(
     chunk: Chunk,
     data: Bytes,
     grant: Grant,
+    uncached: bool,
 ) -> OpResult<()> {
     let id = call.container;
     let container = match call.node.containers.find(id) {
@@ -183,6 +192,8 @@ async fn write(
     let work = move |container: &Container| {
         if grant.is_copy {
             container.write_copied_chunk(block.local_id, &chunk, &data)
+        } else if uncached {
+            container.write_uncached_chunk(block.local_id, &chunk, &data)
         } else {
             container.write_chunk(block.local_id, &chunk, &data)
         }

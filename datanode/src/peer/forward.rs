@@ -33,6 +33,7 @@ pub(crate) struct Forward {
     pub(crate) block: DatanodeBlockId,
     pub(crate) chunk: ChunkInfo,
     pub(crate) data: Bytes,
+    pub(crate) uncached: Option<bool>,
     /// Number of members upstream of the receiver, including this datanode.
     pub(crate) upstream: u32,
 }
@@ -159,6 +160,7 @@ impl Forward {
                 data: Some(self.data.clone()),
                 forward,
                 upstream: Some(self.upstream),
+                uncached: self.uncached,
                 ..WriteChunkRequestProto::default()
             })),
             ..ContainerCommandRequestProto::default()

@@ -114,6 +114,8 @@ impl Gateway {
         let name = self.name(&objects, &input.bucket, &input.key).await?;
         let number = part_number(input.part_number)?;
         let mut upload = objects.upload(name, None);
+        let earlier_parts = u64::from(number).saturating_sub(1);
+        upload.set_stream_offset(earlier_parts.saturating_mul(declared.length.unwrap_or(0)));
         let mut reservation = self.memory.upload_reservation();
         let received =
             upload::receive(input.body.take(), declared, &mut upload, &mut reservation).await?;

@@ -14,6 +14,7 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
 use ozone_common::backoff::Backoff;
+use ozone_common::disk::UNCACHED_WRITE_OFFSET;
 use ozone_proto::namespace::{BlockSource, Extent, Secret, extent::Source};
 use ozone_rpc::liveness::Liveness;
 use tokio::time::Instant;
@@ -42,6 +43,7 @@ pub struct BlockWriter<A: BlockAllocator> {
     datanodes: Arc<Datanodes>,
     allocator: A,
     inline_limit: usize,
+    uncached: bool,
     builder: ChunkBuilder,
     /// Chunks to send, oldest first.
     queue: VecDeque<Chunk>,
@@ -86,6 +88,7 @@ impl<A: BlockAllocator> BlockWriter<A> {
             datanodes,
             allocator,
             inline_limit,
+            uncached: false,
             queue: VecDeque::new(),
             blocks: VecDeque::new(),
             used: Vec::new(),
@@ -134,6 +137,12 @@ impl<A: BlockAllocator> BlockWriter<A> {
             }
             Ok(())
         })
+    }
+
+    /// Declares that other writers store the first `offset` bytes of the same stream. Datanodes cache only the start of
+    /// a stream.
+    pub fn set_stream_offset(&mut self, offset: u64) {
+        self.uncached = offset >= UNCACHED_WRITE_OFFSET;
     }
 
     /// Makes the next flush write a block, however little data is buffered.
@@ -558,8 +567,9 @@ impl<A: BlockAllocator> BlockWriter<A> {
             block.seal();
             self.retire();
         }
-        self.blocks
-            .push_back(PipelineWriter::new(self.datanodes.clone(), location));
+        self.blocks.push_back(
+            PipelineWriter::new(self.datanodes.clone(), location).with_uncached(self.uncached),
+        );
     }
 }
 

@@ -48,6 +48,8 @@ pub(super) struct PipelineWriter {
     full: bool,
     /// At least one member misses writes.
     degraded: bool,
+    /// The datanodes keep even the start of the block out of their page caches.
+    uncached: bool,
     short_circuit: ShortCircuit,
 }
 
@@ -121,10 +123,15 @@ impl PipelineWriter {
             put: None,
             full: false,
             degraded,
+            uncached: false,
             short_circuit: ShortCircuit::new(&location),
             datanodes,
             location,
         }
+    }
+
+    pub(super) fn with_uncached(self, uncached: bool) -> Self {
+        Self { uncached, ..self }
     }
 
     pub(super) fn location(&self) -> &Arc<LocatedBlock> {

@@ -23,6 +23,7 @@ impl PipelineWriter {
             chunk_data: Some(self.chunk_info(chunk, offset)),
             data: Some(chunk.data.clone()),
             container_auto_create: Some(true),
+            uncached: self.uncached.then_some(true),
             forward: forward
                 .map(|index| self.location.members[index].details.clone())
                 .collect(),
