@@ -30,6 +30,8 @@ const BATCH_PARTS: usize = 512;
 const BATCH_BYTES: usize = 1 << 20;
 /// Buffered data and queued changes are written back at about this age.
 pub(crate) const WRITE_BACK_AGE: Duration = Duration::from_secs(1);
+/// How long an urgent change waits for an fsync whose batch it can share. That fsync would otherwise wait for two batches.
+const URGENT_AGE: Duration = Duration::from_millis(5);
 
 struct QueuedPart {
     part: Part,
@@ -63,9 +65,16 @@ struct State {
     settled: u64,
     /// Sequence number of the last part that was cancelled.
     last_cancelled: u64,
+    /// Sequence number of the last urgent part, and the time at which it becomes due.
+    urgent: (u64, Duration),
 }
 
 impl State {
+    fn urgent_deadline(&self) -> Option<Duration> {
+        let (number, deadline) = self.urgent;
+        (number > self.due).then_some(deadline)
+    }
+
     fn is_full(&self) -> bool {
         self.parts.len() >= MAX_PARTS || self.bytes >= MAX_BYTES
     }
@@ -137,6 +146,15 @@ impl QueueGuard<'_> {
         self.state.parts.back_mut().map(|queued| &mut queued.part)
     }
 
+    /// Makes all queued changes due within [`URGENT_AGE`].
+    pub(crate) fn send_soon(&mut self) {
+        let deadline = self
+            .state
+            .urgent_deadline()
+            .unwrap_or(self.now + URGENT_AGE);
+        self.state.urgent = (self.state.added, deadline);
+    }
+
     /// Marks all queued changes as due.
     pub(crate) fn send(&mut self) {
         self.state.due = self.state.added;
@@ -199,7 +217,7 @@ impl WriteBackQueue {
             state.due = state.added;
         }
         state.assert_sequence();
-        let send = state.due > state.settled;
+        let send = state.due > state.settled || state.urgent.0 == state.added;
         drop(state);
         if send {
             self.due.notify_one();
@@ -270,7 +288,17 @@ impl WriteBackQueue {
 
     /// Waits until changes are due or object ids are needed.
     pub(crate) async fn wait_due(&self) {
-        self.due.notified().await;
+        let Some(deadline) = self.state.lock().urgent_deadline() else {
+            return self.due.notified().await;
+        };
+        tokio::select! {
+            () = self.due.notified() => {}
+            () = self.clock.sleep(deadline.saturating_sub(self.clock.monotonic())) => {
+                let mut state = self.state.lock();
+                let (number, _) = std::mem::take(&mut state.urgent);
+                state.due = state.due.max(number);
+            }
+        }
     }
 
     /// Marks all changes as due if the oldest has been queued for `age`.

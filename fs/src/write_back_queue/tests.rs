@@ -200,3 +200,23 @@ fn nothing_is_queued_until_cancelled_parts_are_rolled_back() {
     fixture.write_back.complete_batch();
     assert!(fixture.add(1));
 }
+
+#[tokio::test]
+async fn an_urgent_change_waits_briefly_for_a_batch_to_share() {
+    let fixture = fixture();
+    let queue = &fixture.write_back;
+    // A new delegation wakes the sender.
+    let _ = poll!(Box::pin(queue.wait_due()));
+    for _ in 0..2 {
+        assert!(fixture.add(1));
+        QueueGuard {
+            state: &mut queue.state.lock(),
+            now: fixture.clock.monotonic(),
+        }
+        .send_soon();
+        assert!(poll!(Box::pin(queue.wait_due())).is_pending());
+        fixture.clock.advance(URGENT_AGE / 2);
+    }
+    assert!(poll!(Box::pin(queue.wait_due())).is_ready());
+    assert_eq!(queue.take().1.len(), 2);
+}

@@ -211,14 +211,14 @@ impl MetadataWriteBack {
     }
 }
 
-/// Queues an unlink or a rename, and sends it at once if the file was fsynced. Its program then cares about durability,
+/// Queues an unlink or a rename, and sends it soon if the file was fsynced. Its program then cares about durability,
 /// but may omit the fsync of the directory, as SQLite does for its journal by default.
 fn push_promptly(queue: &mut QueueGuard<'_>, part: Part) {
     let data = part.inode.data_if_any();
     let urgent = data.is_some_and(|data| data.was_synced.load(Ordering::Relaxed));
     queue.push(part);
     if urgent {
-        queue.send();
+        queue.send_soon();
     }
 }
 
