@@ -21,6 +21,7 @@ use crate::cache::write_buffer::{WriteBuffer, Written};
 use crate::data::flush::Flusher;
 use crate::data::write_through::WriteThrough;
 use crate::errno::Result;
+use crate::host::caller::Caller;
 use crate::kernel::Stale;
 use crate::kernel::invalidator::Invalidator;
 use crate::session::lock_table::Locks;
@@ -155,6 +156,7 @@ impl DataWriter {
     /// Buffers a write or writes it through. Waits while the dirty budget is exceeded.
     pub(crate) async fn write(
         self: &Arc<Self>,
+        caller: &Caller,
         file: &FileHandle,
         write: Write,
         data: &Bytes,
@@ -169,7 +171,9 @@ impl DataWriter {
                 }
                 break buffered;
             }
-            if let Some(offset) = Box::pin(self.write_through.write(file, write, data)).await? {
+            if let Some(offset) =
+                Box::pin(self.write_through.write(caller, file, write, data)).await?
+            {
                 break (offset, false);
             }
         };

@@ -22,6 +22,7 @@ use crate::data::commit::Committer;
 use crate::data::flush::{BACKOFF, Flusher};
 use crate::data::mirrors::Mirrors;
 use crate::errno::{FsError, Result};
+use crate::host::caller::Caller;
 use crate::kernel::invalidator::Invalidator;
 use crate::session::lock_table::Locks;
 use crate::session::sessions::Sessions;
@@ -75,6 +76,7 @@ impl WriteThrough {
     /// Commits one write and returns its offset; `None` if an earlier write has obtained a delegation meanwhile.
     pub(super) async fn write(
         &self,
+        caller: &Caller,
         file: &FileHandle,
         write: Write,
         bytes: &Bytes,
@@ -86,6 +88,11 @@ impl WriteThrough {
             self.clock.monotonic(),
             data.page_reads.load(Ordering::Relaxed),
         );
+        let _resize = if write.append || write.offset + write.length as u64 > inode.attr().size {
+            Some(self.invalidator.begin_resize(caller, inode).await)
+        } else {
+            None
+        };
         let mut writer = data.writer.lock().await;
         let (account, cost) = (inode.quota_account(), write_cost(inode, write.length));
         if self.delegations.may_buffer(inode) && self.quotas.can_spend(account, cost) {

@@ -8,6 +8,7 @@ use std::num::NonZeroU32;
 use std::os::fd::AsRawFd;
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use rustix::process::{Pid, PidfdFlags, pidfd_open};
 
@@ -34,11 +35,7 @@ impl Process {
     pub(crate) async fn of(thread: Option<NonZeroU32>) -> Option<Self> {
         let thread = thread?;
         let find = move || {
-            let number = if *IS_PROC_OURS {
-                thread.get()
-            } else {
-                number_in_proc(thread)?
-            };
+            let number = number_in_proc(thread)?;
             // Unlike `stat`, `status` takes no lock that a process holds during exec.
             let status = read(&format!("/proc/{number}/status"))?;
             let id = numbers(&status, "Tgid:").next()?;
@@ -47,6 +44,14 @@ impl Process {
         };
         tokio::task::spawn_blocking(find).await.ok()?
     }
+}
+
+/// Returns the CPU time of a thread. The kernel takes no lock for this, so the call does not block.
+pub(crate) fn cpu_time(thread: NonZeroU32) -> Option<Duration> {
+    let times = read(&format!("/proc/{}/schedstat", number_in_proc(thread)?))?;
+    let nanoseconds = times.split(' ').next()?.parse().ok()?;
+    // A kernel without these statistics reports 0.
+    (nanoseconds > 0).then(|| Duration::from_nanos(nanoseconds))
 }
 
 /// Records a call from outside of the mount's PID namespace.
@@ -61,6 +66,9 @@ pub(crate) fn are_all_visible() -> bool {
 
 /// Translates a thread's number to the namespace of `/proc`.
 fn number_in_proc(thread: NonZeroU32) -> Option<u32> {
+    if *IS_PROC_OURS {
+        return Some(thread.get());
+    }
     let pid = Pid::from_raw(thread.get().try_into().ok()?)?;
     let pidfd = pidfd_open(pid, ANY_THREAD)
         .or_else(|_| pidfd_open(pid, PidfdFlags::empty()))

@@ -152,7 +152,7 @@ impl Entries {
         let dirty = inode.has_unqueued_data();
         inode.mark_size_reported();
         AttrReply {
-            valid: self.valid(!dirty && inode.lease_to_kernel()),
+            valid: self.valid(!dirty && inode.lease_to_kernel() && !inode.is_resizing()),
             entry_valid: self.ttl,
             attr: inode.attr(),
         }

@@ -232,6 +232,31 @@ fn a_change_that_one_client_has_seen_is_visible_to_all() {
     });
 }
 
+#[test]
+fn a_mount_shows_its_own_change_of_a_size_once_another_mount_has() {
+    let shared = shared();
+    type Grow = fn(&File, u64);
+    let ways: [(&str, Grow); 3] = [
+        ("truncation", |file, size| file.set_len(size).unwrap()),
+        ("write", |file, size| {
+            file.write_all_at(b"x", size - 1).unwrap()
+        }),
+        ("allocation", |file, size| {
+            nix::fcntl::posix_fallocate(file, 0, size.cast_signed()).unwrap()
+        }),
+    ];
+    for (what, grow) in ways {
+        let paths = shared.dirs.each_ref().map(|dir| dir.join(what));
+        let writer = File::create_new(&paths[0]).unwrap();
+        // Ends the write delegation.
+        let _reader = File::open(&paths[1]).unwrap();
+        let [a, b] = paths
+            .each_ref()
+            .map(|path| move |n: usize| fs::metadata(path).unwrap().len() >= n as u64);
+        observe(what, 80, &[&a, &b], |n| grow(&writer, n as u64));
+    }
+}
+
 /// The kernel repeats a call only once after ESTALE.
 #[test]
 fn a_name_that_is_replaced_all_the_time_can_always_be_opened() {

@@ -1,7 +1,9 @@
 //! The state of a file that is read or written.
 
+use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::time::Duration;
 
 use ozone_client::{FileReader, FileWriter};
 use parking_lot::Mutex;
@@ -20,6 +22,8 @@ pub(crate) struct FileData {
     pub(crate) end: Mutex<EndOfFile>,
     /// Counts the starts and ends of reads for the page cache.
     pub(crate) page_reads: AtomicU64,
+    /// Locked while a system call changes the size at the OM. Holds the last such call.
+    pub(crate) resize: tokio::sync::Mutex<Option<AnsweredCall>>,
     /// The right to buffer writes.
     pub(crate) delegation: Mutex<Delegation>,
     /// Writes to datanodes. Locked for a whole flush, so that flushes are ordered.
@@ -41,4 +45,13 @@ pub(crate) struct FileData {
 pub(crate) struct Reader {
     pub(crate) reader: Arc<FileReader>,
     pub(crate) version: Version,
+}
+
+/// A system call whose thread may not have taken its reply yet.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) struct AnsweredCall {
+    /// The thread, and its CPU time before the reply.
+    pub(crate) thread: Option<(NonZeroU32, Duration)>,
+    /// Monotonic time from which the reply counts as taken.
+    pub(crate) deadline: Duration,
 }

@@ -77,6 +77,12 @@ impl Inode {
         state.size_before_shrink = state.size_before_shrink.max(kernel_size);
     }
 
+    /// Whether a system call may be changing the size at the OM.
+    pub(crate) fn is_resizing(&self) -> bool {
+        self.data_if_any()
+            .is_some_and(|data| data.resize.try_lock().is_err())
+    }
+
     /// Whether the kernel may have an old size although it was sent the new one.
     pub(crate) fn recently_resized(&self) -> bool {
         let resized = self.state.lock().resized;

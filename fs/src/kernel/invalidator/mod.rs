@@ -2,6 +2,7 @@
 
 mod end_of_file;
 mod pages;
+mod resize;
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};

@@ -121,16 +121,16 @@ impl Attributes {
             // A later commit of buffered data would override this change.
             self.flusher.write_out(&inode).await;
         }
-        let resized = changes.size.is_some();
-        if resized {
+        if changes.size.is_some() {
             request.locking_session = self.lock_manager.locking_session(inode.id).await?;
             self.mirrors.detach_backing_file(&inode).await;
             self.mirrors.follow_moves(&inode).await;
-        }
-        self.apply(caller, &inode, request).await?;
-        if resized {
+            let _resize = self.invalidator.begin_resize(caller, &inode).await;
+            self.apply(caller, &inode, request).await?;
             self.mirrors.sync_backing_file(&inode).await;
             inode.await_pages().await;
+        } else {
+            self.apply(caller, &inode, request).await?;
         }
         Ok(self.entries.attr_reply(&inode))
     }

@@ -47,6 +47,7 @@ impl FileIo {
             ..Default::default()
         };
         self.mirrors.follow_moves(inode).await;
+        let _resize = self.invalidator.begin_resize(caller, inode).await;
         let outcome = self.copy_pages(inode, &mut rest).await;
         let is_refused = outcome.as_ref().is_err_and(needs_data_copy);
         if outcome.is_err() && !is_refused {

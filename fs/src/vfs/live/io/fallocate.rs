@@ -67,6 +67,7 @@ impl FileIo {
             ..Default::default()
         };
         self.mirrors.follow_moves(&file.inode).await;
+        let _resize = self.invalidator.begin_resize(caller, &file.inode).await;
         self.committer.commit(&file.inode, change, false).await?;
         self.mirrors.sync_backing_file(&file.inode).await;
         file.inode.await_pages().await;

@@ -136,7 +136,7 @@ impl FileIo {
             self.attributes.kill_capabilities(caller, inode).await?;
         }
         self.quota_modes.learn(inode).await;
-        self.writer.write(&file, write, &data).await?;
+        self.writer.write(caller, &file, write, &data).await?;
         if write.durable && file.direct {
             self.fsync(write.handle).await?;
         }

@@ -107,6 +107,7 @@ impl Lookups {
 
     pub(super) async fn get_attr(&self, ino: u64) -> Result<AttrReply> {
         let inode = self.inodes.get(ino)?;
+        self.invalidator.await_resize(&inode).await;
         self.requests.revalidate(&inode).await?;
         let attrs = self.entries.attr_reply(&inode);
         self.invalidator
