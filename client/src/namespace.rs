@@ -249,7 +249,7 @@ impl Namespace {
         call!(self.om, Release, request).map(drop)
     }
 
-    /// Reports inodes that the session has opened under a bucket delegation, without [`open`](Self::open).
+    /// Reports inodes that the session has opened under a read delegation, without [`open`](Self::open).
     pub async fn report_opens(&self, session: u64, opened_ids: &[u64]) -> Result<()> {
         for ids in opened_ids.chunks(OPENS_PER_REPORT) {
             let request = ReleaseRequest {
@@ -361,7 +361,10 @@ impl Namespace {
     pub async fn batch(&self, parts: Vec<BatchPart>) -> Result<Vec<Result<Option<Inode>>>> {
         let count = parts.len();
         // The parts are not idempotent, so a retry must keep the id of the call.
-        let request = Request::Batch(BatchRequest { parts });
+        let request = Request::Batch(BatchRequest {
+            parts,
+            ..Default::default()
+        });
         let Some(Response::Batch(response)) = self.om.call_until_resolved(request).await? else {
             return Err(ClientError::protocol(
                 "OM",

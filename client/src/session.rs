@@ -1,7 +1,7 @@
 //! Sessions and their keepalives. The OM keeps the open files and unfinished blocks of a mount or another long-lived
 //! client for as long as its session lives.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -40,7 +40,8 @@ pub struct Session {
     /// Send time of the last acknowledged keepalive.
     renewed: Mutex<Instant>,
     /// Object ids of open files. Shared with the session that resumes this one.
-    opens: Arc<Mutex<HashSet<u64>>>,
+    /// The value tells whether an announcement has listed the file.
+    opens: Arc<Mutex<HashMap<u64, bool>>>,
     /// The number of downloads of each open key. Locked during a release, which must not overtake the next open.
     readers: tokio::sync::Mutex<HashMap<u64, usize>>,
     keepalive_task: Mutex<Option<AbortHandle>>,
@@ -119,12 +120,12 @@ impl Session {
 
     /// Records an open file, to be announced to a new OM leader.
     pub fn track_open(&self, object_id: u64) {
-        self.opens.lock().insert(object_id);
+        self.opens.lock().entry(object_id).or_default();
     }
 
-    /// Removes the record of an open file.
-    pub fn track_close(&self, object_id: u64) {
-        self.opens.lock().remove(&object_id);
+    /// Removes the record of an open file. Returns whether it was announced to the OM.
+    pub fn track_close(&self, object_id: u64) -> bool {
+        self.opens.lock().remove(&object_id) == Some(true)
     }
 
     /// Counts a download of a key. The caller then opens the key at the OM.
@@ -284,10 +285,13 @@ impl Session {
 
     async fn keep_alive(&self, announcing: bool) -> Result<KeepAliveResponse> {
         let sent = Instant::now();
-        let opens = match announcing {
-            true => self.opens.lock().iter().copied().collect(),
-            false => Vec::new(),
-        };
+        let mut opens = Vec::new();
+        if announcing {
+            for (id, is_announced) in &mut *self.opens.lock() {
+                *is_announced = true;
+                opens.push(*id);
+            }
+        }
         let request = KeepAliveRequest {
             session: self.id,
             announcing,

@@ -192,7 +192,7 @@ impl Metadata {
         let upload_quotas = UploadQuotas::new(&base.quotas, &base.objects, &quota_modes);
         let delegations =
             WriteDelegations::new(&base.leases, &base.queue, &base.quotas, &base.clock);
-        let local_opens = LocalOpens::new(&base.queue, &base.sessions, &base.releases);
+        let local_opens = LocalOpens::new(&base.sessions, &base.releases);
         let content = ContentWriteBack::new(
             &base.settings,
             &base.leases,
@@ -400,6 +400,7 @@ pub(crate) fn spawn_tasks(
         &metadata.invalidator,
         &metadata.entries,
         &metadata.own_changes,
+        &metadata.local_opens,
         &base.clock,
     );
     let recalls = Recalls::new(

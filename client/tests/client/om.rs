@@ -142,7 +142,8 @@ impl FakeOm {
             }),
             leased: false,
             delegated: false,
-            unshared: false,
+            read_delegated: false,
+            row_delegated: false,
             snapshot: 0,
         }
     }

@@ -1,6 +1,6 @@
 //! Invalidation of names and attributes, in memory and in the kernel, before the mount acknowledges a notice.
 //!
-//! Nothing here waits for the OM or, without a deadline, for a lock in the kernel: a system call that holds the lock of
+//! Nothing here waits for a change or, without a deadline, for a lock in the kernel: a system call that holds the lock of
 //! a directory may be waiting for this very acknowledgement. The mount removes a name from the kernel by the first of
 //! these that works: `INVAL_ENTRY`, which needs that lock; `INC_EPOCH`, which drops all names; waiting until it
 //! expires. Afterwards the directory is contended: its names get no validity, so further changes need none of the
@@ -23,6 +23,7 @@ use crate::kernel::invalidator::Invalidator;
 use crate::session::own_changes::OwnChanges;
 use crate::settings::Settings;
 use crate::wire::Change;
+use crate::write_back::local_opens::LocalOpens;
 
 /// How long a directory or bucket stays contended after a change.
 const CONTENTION_PERIOD: Duration = Duration::from_secs(3);
@@ -52,10 +53,12 @@ pub(crate) struct Revoker {
     invalidator: Arc<Invalidator>,
     entries: Arc<Entries>,
     own_changes: Arc<OwnChanges>,
+    local_opens: Arc<LocalOpens>,
     clock: Arc<dyn Clock>,
 }
 
 impl Revoker {
+    #[expect(clippy::too_many_arguments, reason = "names each dependency")]
     pub(crate) fn new(
         settings: &Settings,
         leases: &Arc<Leases>,
@@ -63,6 +66,7 @@ impl Revoker {
         invalidator: &Arc<Invalidator>,
         entries: &Arc<Entries>,
         own_changes: &Arc<OwnChanges>,
+        local_opens: &Arc<LocalOpens>,
         clock: &Arc<dyn Clock>,
     ) -> Arc<Self> {
         Arc::new(Self {
@@ -72,6 +76,7 @@ impl Revoker {
             invalidator: invalidator.clone(),
             entries: entries.clone(),
             own_changes: own_changes.clone(),
+            local_opens: local_opens.clone(),
             clock: clock.clone(),
         })
     }
@@ -104,6 +109,22 @@ impl Revoker {
         self.invalidator
             .invalidate_within(pages.collect(), &plan.pages, KERNEL_LOCK_TIMEOUT)
             .await;
+        let files: Vec<u64> = changes
+            .iter()
+            .filter(|change| !change.own)
+            .map(|change| change.object_id)
+            .collect();
+        if let Err(error) = self.local_opens.report_any_of(&files).await {
+            tracing::warn!(%error, "read delegations ended, but open files could not be reported");
+        }
+    }
+
+    /// Ends all leases in memory, and with them the read delegations.
+    pub(super) async fn invalidate_all(&self) {
+        self.leases.invalidate_all();
+        if let Err(error) = self.local_opens.report().await {
+            tracing::warn!(%error, "the cache was reset, but open files could not be reported");
+        }
     }
 
     fn plan_inode(&self, change: &Change, plan: &mut Plan) {

@@ -63,7 +63,10 @@ impl FakeOm {
                 break;
             }
         }
-        BatchResponse { outcomes }
+        BatchResponse {
+            outcomes,
+            created: None,
+        }
     }
 
     fn apply(&self, change: Change) -> Result<Option<wire::Inode>, Status> {

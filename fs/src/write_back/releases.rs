@@ -76,7 +76,7 @@ impl Releaser {
     async fn release_all(&self, mut batch: Vec<Arc<Inode>>) {
         batch.sort_by_key(|inode| inode.id);
         batch.dedup_by_key(|inode| inode.id);
-        if let Err(error) = self.local_opens.report().await {
+        if let Err(error) = self.local_opens.report_lasting().await {
             tracing::warn!(%error, "cannot report open files to the OM");
         }
         let session = self.sessions.current();
@@ -88,6 +88,10 @@ impl Releaser {
         let (mut ids, mut locked) = (Vec::new(), Vec::new());
         for inode in &batch {
             let opening = inode.opening.lock().await;
+            if !inode.is_open() && !inode.is_open_at_om() && session.track_close(inode.id) {
+                // An announcement has listed the local open.
+                inode.mark_open_at_om();
+            }
             if !is_due(inode) {
                 if !inode.is_open() {
                     free_reader(inode);

@@ -81,7 +81,11 @@ mod tests {
             ..Default::default()
         };
         let parts = vec![part; 2];
-        check_size(&Body::Batch(BatchRequest { parts })).unwrap_err();
+        check_size(&Body::Batch(BatchRequest {
+            parts,
+            ..Default::default()
+        }))
+        .unwrap_err();
         let key = |bytes| {
             let pair = KeyValue {
                 key: "k".to_owned(),

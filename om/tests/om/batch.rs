@@ -173,7 +173,13 @@ fn the_reply_lists_each_invalidation_once() {
         created(root, "b", first + 1),
         created(root, "b", first + 2),
     ]);
-    let response = om.call_as(session, Body::Batch(BatchRequest { parts: all }));
+    let response = om.call_as(
+        session,
+        Body::Batch(BatchRequest {
+            parts: all,
+            ..Default::default()
+        }),
+    );
     let names: Vec<&[u8]> = response.invalidations.iter().map(|c| &c.name[..]).collect();
     assert_eq!(names, [&b"a"[..], b"", b"b"]);
     assert!(
@@ -235,7 +241,10 @@ fn resending_a_batch_as_a_new_call_is_idempotent() {
             session: Some(session),
             ..Default::default()
         }),
-        body: Some(Body::Batch(BatchRequest { parts })),
+        body: Some(Body::Batch(BatchRequest {
+            parts,
+            ..Default::default()
+        })),
         ..Default::default()
     };
     let first_response = om.send(call(1, names.clone()));
@@ -397,8 +406,14 @@ fn removals_need_the_expected_inodes_and_wait_after_a_refusal() {
         (guarded(renamed(root, "a", "c"), b, 0), Status::Stale),
     ] {
         let parts = vec![part, guarded(unlinked(root, "b"), 0, b)];
-        let response = om.call_as(session, Body::Batch(BatchRequest { parts }));
-        let Some(Reply::Batch(BatchResponse { outcomes })) = response.body else {
+        let response = om.call_as(
+            session,
+            Body::Batch(BatchRequest {
+                parts,
+                ..Default::default()
+            }),
+        );
+        let Some(Reply::Batch(BatchResponse { outcomes, .. })) = response.body else {
             panic!("{response:?}")
         };
         assert_eq!(statuses(&outcomes), [status], "the second part is left");

@@ -157,7 +157,13 @@ fn answered_parts(om: &mut Om, session: u64, change: batch_part::Change) -> usiz
     };
     let parts = vec![part; 1000];
     match om
-        .call_as(session, Body::Batch(BatchRequest { parts }))
+        .call_as(
+            session,
+            Body::Batch(BatchRequest {
+                parts,
+                ..Default::default()
+            }),
+        )
         .body
     {
         Some(Reply::Batch(done)) => done.outcomes.len(),

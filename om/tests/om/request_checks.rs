@@ -16,7 +16,13 @@ use crate::support::ROOT;
 
 fn alone_and_batched(request: SetAttrRequest) -> [Body; 2] {
     let parts = vec![part(Change::SetAttr(request.clone()))];
-    [Body::SetAttr(request), Body::Batch(BatchRequest { parts })]
+    [
+        Body::SetAttr(request),
+        Body::Batch(BatchRequest {
+            parts,
+            ..Default::default()
+        }),
+    ]
 }
 
 async fn call(om: &OmServer, client_id: u8, body: Body) -> OmResponse {

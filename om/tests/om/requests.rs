@@ -86,7 +86,10 @@ impl Fixture {
             Body::Commit(self.commit(&self.many)),
             Body::SetAttr(self.set_attr(&self.file)),
             Body::SetAttr(self.set_attr(&self.many)),
-            Body::Batch(BatchRequest { parts }),
+            Body::Batch(BatchRequest {
+                parts,
+                ..Default::default()
+            }),
             Body::Link(link),
             Body::ReserveIds(ReserveIdsRequest { count: 1 }),
             Body::OpenSession(OpenSessionRequest::default()),

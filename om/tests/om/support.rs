@@ -124,7 +124,13 @@ impl Om {
 
     pub(crate) fn batch(&mut self, session: u64, parts: Vec<BatchPart>) -> Vec<BatchOutcome> {
         let count = parts.len();
-        let response = self.call_as(session, Body::Batch(BatchRequest { parts }));
+        let response = self.call_as(
+            session,
+            Body::Batch(BatchRequest {
+                parts,
+                ..Default::default()
+            }),
+        );
         let Some(Reply::Batch(done)) = response.body else {
             panic!("batch: {:?} {:?}", response.status(), response.message)
         };

@@ -138,8 +138,8 @@ struct InodeState {
     settled_at: u64,
     /// How many of the queued changes are truncations.
     queued_truncations: u32,
-    /// Epoch of the last request whose reply showed that no other session has a write delegation.
-    unshared_at: u64,
+    /// Whether the lease includes a read delegation.
+    read_delegated: bool,
     /// Whether an open without the OM has begun, and has no handle yet.
     opening_locally: bool,
     /// Until when the OM keeps the unlinked file for the kernel's references, on the clock of leases.
@@ -192,7 +192,7 @@ impl Inode {
             queued_changes: 0,
             settled_at: 0,
             queued_truncations: 0,
-            unshared_at: 0,
+            read_delegated: false,
             opening_locally: false,
             kept_until: Duration::ZERO,
             last_used: 0,

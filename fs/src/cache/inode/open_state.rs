@@ -39,12 +39,14 @@ impl Inode {
         self.state.lock().create_unanswered
     }
 
-    /// Begins an open without the OM, under a bucket delegation that began in the epoch `since`. Returns false unless a
-    /// lease covers the file, and no other session may have buffered writes to it.
-    pub(crate) fn begin_local_open(&self, since: u64) -> bool {
+    /// Begins an open without the OM. Returns false unless the mount has a read delegation. A writer also needs a write
+    /// delegation, which the reply to an unsent create brings.
+    pub(crate) fn begin_local_open(&self, writable: bool) -> bool {
         let mut state = self.state.lock();
-        state.opening_locally =
-            self.leases.is_valid(state.leased) && state.unshared_at >= since && !state.unlinked;
+        state.opening_locally = self.leases.is_valid(state.leased)
+            && state.read_delegated
+            && !state.unlinked
+            && (!writable || state.create_unsent);
         state.opening_locally
     }
 
@@ -92,6 +94,11 @@ impl Inode {
 
     pub(crate) fn is_open(&self) -> bool {
         self.state.lock().handles > 0
+    }
+
+    pub(crate) fn is_open_or_opening(&self) -> bool {
+        let state = self.state.lock();
+        state.handles > 0 || state.opening_locally
     }
 
     pub(crate) fn is_open_at_om(&self) -> bool {

@@ -46,16 +46,16 @@ impl InodeState {
         }
     }
 
-    /// Records whether the reply to a request that was sent at `issued` showed the file as unshared.
-    pub(super) fn note_unshared(&mut self, unshared: bool, issued: RequestEpoch) {
-        if unshared {
-            self.unshared_at = self.unshared_at.max(issued.epoch);
-        }
-    }
-
     /// Marks the row as leased if the reply grants a lease and no invalidation has arrived since the request.
-    pub(super) fn accept_lease(&mut self, leased: bool, issued: RequestEpoch) {
+    pub(super) fn accept_lease(
+        &mut self,
+        leased: bool,
+        read_delegated: bool,
+        issued: RequestEpoch,
+    ) {
         if leased && self.invalidated_at <= issued.epoch {
+            let continues = self.read_delegated && self.leased == issued.generation;
+            self.read_delegated = read_delegated || continues;
             self.leased = issued.generation;
         }
     }
@@ -92,7 +92,6 @@ impl Inode {
     pub(crate) fn update_from_read(&self, found: wire::Inode, issued: RequestEpoch) {
         let Some(row) = found.row else { return };
         let mut state = self.state.lock();
-        state.note_unshared(found.unshared, issued);
         // Under a lease, the cached row is at least as new as the reply.
         let is_changed = state.queued_changes > 0 || state.settled_at > issued.epoch;
         let is_current = is_changed && self.leases.is_valid(state.leased);
@@ -110,7 +109,7 @@ impl Inode {
                 state.resized = Some(self.leases.now());
             }
             state.set_row(row);
-            state.accept_lease(found.leased, issued);
+            state.accept_lease(found.leased, found.read_delegated, issued);
         }
     }
 
@@ -123,7 +122,7 @@ impl Inode {
             state.take_content(row);
         } else if row.update_id >= state.row.update_id {
             state.set_row(row);
-            state.accept_lease(found.leased, issued);
+            state.accept_lease(found.leased, found.read_delegated, issued);
         }
     }
 
@@ -208,7 +207,6 @@ impl Inode {
         // A reply to an earlier read may lack the change, and a directory has no newer `update_id` to show that.
         state.settled_at = self.leases.next_epoch();
         state.changed = state.settled_at;
-        state.note_unshared(found.as_ref().is_some_and(|found| found.unshared), issued);
         if state.queued_changes > 0 {
             if let Some(row) = found.and_then(|found| found.row) {
                 state.take_content(row);
@@ -219,13 +217,13 @@ impl Inode {
             state.invalidated_at = self.leases.next_epoch();
             state.leased = 0;
         }
-        let leased = found.as_ref().is_some_and(|found| found.leased);
-        if let Some(row) = found.and_then(|found| found.row)
+        if let Some(found) = found
+            && let Some(row) = found.row
             && row.update_id >= state.row.update_id
         {
             state.adopt_first_version(row.data_version);
             state.row = row;
-            state.accept_lease(leased, issued);
+            state.accept_lease(found.leased, found.read_delegated, issued);
         }
     }
 }

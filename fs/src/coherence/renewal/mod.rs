@@ -174,7 +174,7 @@ impl LeaseRenewer {
         with_renewals(&*self.clock, quota_notices, renew).await;
         if renewal.invalidate_all {
             self.quotas.forget(None);
-            self.leases.invalidate_all();
+            with_renewals(&*self.clock, self.revoker.invalidate_all(), renew).await;
             let dropping = async {
                 // Names and attributes in the kernel expire with the leases. Pages do not.
                 self.clock.sleep(self.leases.remaining()).await;

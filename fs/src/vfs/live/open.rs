@@ -1,5 +1,5 @@
 //! open and release. The mount registers each open file with the OM, so that the file survives an unlink; under a
-//! bucket delegation only [later](crate::write_back::local_opens). Releases are delayed and batched.
+//! read delegation only [later](crate::write_back::local_opens). Releases are delayed and batched.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -134,7 +134,7 @@ impl MetadataWriteBack {
             }),
             row: Some(row),
             leased: true,
-            unshared: true,
+            read_delegated: true,
             ..Default::default()
         };
         let directory = request.kind() == InodeKind::Directory;

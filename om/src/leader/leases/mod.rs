@@ -244,6 +244,12 @@ impl Leases {
         held.unwrap_or_default().into_iter()
     }
 
+    /// Whether the session's leases are valid, and no cache reset is pending.
+    pub(crate) fn is_current(&self, session: u64) -> bool {
+        self.holder(session)
+            .is_some_and(|holder| holder.cache_epoch(self.clock.monotonic()).is_some())
+    }
+
     /// Returns the current change counter. Call this before reading the rows to be leased.
     pub fn read_stamp(&self) -> ReadStamp {
         ReadStamp(self.changes.load(Ordering::SeqCst))

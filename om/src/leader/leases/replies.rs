@@ -69,14 +69,14 @@ impl<'r> Leasable<'r> {
 }
 
 impl Leases {
-    /// Grants `session` leases on a reply that was read after `read_stamp`, and marks them in the reply. `is_unshared`
-    /// returns whether no other session has a write delegation of a file.
+    /// Grants `session` leases on a reply that was read after `read_stamp`, and marks them in the reply. `is_readable`
+    /// returns whether the lease on a file may include a read delegation.
     pub(crate) fn grant_reply(
         &self,
         session: u64,
         read_stamp: ReadStamp,
         reply: Leasable<'_>,
-        is_unshared: impl Fn(u64) -> bool,
+        is_readable: impl Fn(u64) -> bool,
     ) {
         let objects: Vec<u64> = reply.inode_ids().chain(reply.directory).collect();
         if !self.grant(session, read_stamp, &objects) {
@@ -84,7 +84,7 @@ impl Leases {
         }
         for inode in reply.inodes {
             inode.leased = true;
-            inode.unshared = is_unshared(id_of(inode));
+            inode.read_delegated = is_readable(id_of(inode));
         }
         if let Some(leased) = reply.absence {
             *leased = true;

@@ -7,6 +7,7 @@
 //! An unresponsive session that has the file open may resume, and read without another open. While a delegation
 //! *bypasses* such a session, other sessions get no lease on the file, and their GetAttr recalls the delegation.
 
+mod readers;
 mod table;
 
 use std::time::Duration;
@@ -92,7 +93,7 @@ impl Leader {
         others.retain(|other| *other != session && !self.open_files.only_downloads(*other));
         let shared = others.iter().any(|other| responsive(*other));
         if let Some(inode) = inode.filter(|_| !shared && responsive(session)) {
-            let bypassing = !others.is_empty();
+            let bypassing = !others.is_empty() || self.has_silent_reader(guard.object, session);
             self.delegations.grant(session, guard.object, bypassing);
             inode.delegated = true;
         }
@@ -131,7 +132,13 @@ impl Grantor<'_> {
         let object = row
             .map(|row| row.object_id)
             .filter(|_| request.session != 0);
-        if let Some(guard) = object.and_then(|object| self.leader.delegations.try_lock(object)) {
+        if let Some(guard) = object.and_then(|object| self.leader.delegations.try_lock(object))
+            && self
+                .leader
+                .other_readers(guard.object, request.session)
+                .next()
+                .is_none()
+        {
             self.leader.grant_unshared(&guard, request.session, inode);
         }
     }

@@ -128,6 +128,13 @@ impl Delegations {
         file.is_some_and(|file| file.holders.keys().any(is_other))
     }
 
+    /// Whether a request that may get a delegation of the file holds its lock, or waits for it.
+    pub(super) fn is_locked_by_writer(&self, object: u64) -> bool {
+        self.files
+            .get(&object)
+            .is_some_and(|file| file.lock.available_permits() == 0)
+    }
+
     /// Records a late report that `session` has the file open. The delegations of other sessions bypass it.
     pub(crate) fn opened_late(&self, object: u64, session: u64) {
         if let Some(mut file) = self.files.get_mut(&object) {

@@ -175,11 +175,14 @@ fn new_files_of_an_ordinary_caller_belong_to_it_and_have_no_privileges() {
         change: Some(Part::Create(create(InodeKind::File))),
         ..Default::default()
     };
-    let mut batch = Body::Batch(BatchRequest { parts: vec![part] });
+    let mut batch = Body::Batch(BatchRequest {
+        parts: vec![part],
+        ..Default::default()
+    });
     owner.restrict_create(&mut file);
     assert_eq!((file.uid, file.gid, file.mode), (1000, 200, 0o1755));
     batch.restrict(&owner).unwrap();
-    let Body::Batch(BatchRequest { parts }) = batch else {
+    let Body::Batch(BatchRequest { parts, .. }) = batch else {
         panic!("no batch")
     };
     let Some(Part::Create(file)) = &parts[0].change else {

@@ -231,8 +231,8 @@ impl Runner {
         late.retain(|bucket| !guard.holds(*bucket));
         // Invariant: no bucket is delegated while another session holds a lease on it.
         let _late = leases.enter_during_grace(late, session).await;
-        let is_unshared = |id| !delegations.is_held_by_another(id, session);
-        leases.grant_reply(session, read_stamp, leasable, is_unshared);
+        let is_readable = |id| self.leader.may_delegate_reads(id, session);
+        leases.grant_reply(session, read_stamp, leasable, is_readable);
     }
 
     async fn write(&self, request: &OmRequest, guard: &AccessGuard<'_>) -> Result<OmResponse> {

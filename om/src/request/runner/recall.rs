@@ -8,7 +8,8 @@ use ozone_proto::om::om_request::Body;
 
 use crate::error::Result;
 use crate::leader::write_delegation::{FileGuard, Recall};
-use crate::ops::operation::{ContentAccess, Operation, Proposer};
+use crate::ops;
+use crate::ops::operation::{ContentAccess, Kind, Operation, Proposer};
 use crate::request::runner::Runner;
 use crate::state::message::internal_request;
 
@@ -57,6 +58,10 @@ impl Runner {
                 ended = Box::pin(self.end_delegation(&file, held, session)) => ended?,
                 () = self.leader.clock.sleep(left), if !writes => break,
             }
+        }
+        // A command revokes the leases by itself.
+        if writes && ops::kind(body) == Kind::Read {
+            self.leader.revoke_readers(object, session).await;
         }
         Ok(Some(guard))
     }

@@ -183,7 +183,13 @@ mod tests {
             ..Default::default()
         };
         let parts = [5, 5, 6].map(part).to_vec();
-        assert_eq!(ids(&Body::Batch(BatchRequest { parts })), [5, 6]);
+        assert_eq!(
+            ids(&Body::Batch(BatchRequest {
+                parts,
+                ..Default::default()
+            })),
+            [5, 6]
+        );
     }
 
     #[test]

@@ -46,7 +46,11 @@ async fn new_files_are_the_users_and_unprivileged(user: &User, tree: DirRef) {
         change,
         ..Default::default()
     }];
-    user.succeed(Body::Batch(BatchRequest { parts })).await;
+    user.succeed(Body::Batch(BatchRequest {
+        parts,
+        ..Default::default()
+    }))
+    .await;
     for name in ["created", "put", "batched"] {
         assert_eq!(
             owner_and_mode(user, tree, name).await,

@@ -181,6 +181,7 @@ impl Fixture {
         for (count, status) in [(19_000, Status::InvalidRequest), (100, Status::Ok)] {
             let batch = Body::Batch(BatchRequest {
                 parts: vec![part.clone(); count],
+                ..Default::default()
             });
             self.expect(&format!("{count} changes of that file"), batch, status)
                 .await;

@@ -20,7 +20,13 @@ async fn batch(user: &User, changes: Vec<Change>) -> Vec<BatchOutcome> {
             time_ns: 0,
         })
         .collect();
-    match user.succeed(Body::Batch(BatchRequest { parts })).await {
+    match user
+        .succeed(Body::Batch(BatchRequest {
+            parts,
+            ..Default::default()
+        }))
+        .await
+    {
         Reply::Batch(reply) => reply.outcomes,
         other => panic!("{other:?}"),
     }

@@ -17,12 +17,15 @@ use crate::cache::leases::{Leases, RequestEpoch};
 use crate::errno::{FsError, Result};
 use crate::wire;
 
+/// A prime, because object ids advance in powers of two.
+const STRIPES: u64 = 4093;
+
 pub(crate) struct InodeTable {
     inodes: DashMap<u64, Arc<Inode>>,
     leases: Arc<Leases>,
-    /// Epoch of the last invalidation of any inode, cached or not. An inode that an earlier request adds to the table
-    /// gets no lease.
-    last_invalidation: AtomicU64,
+    /// Epoch of the last invalidation of any inode in each stripe, cached or not. An inode that an earlier request adds
+    /// to the table gets no lease.
+    last_invalidations: Box<[AtomicU64]>,
     /// Number of inodes that were ever added. Serves as the clock for eviction.
     inserts: AtomicU64,
 }
@@ -40,9 +43,13 @@ impl InodeTable {
         Self {
             inodes,
             leases,
-            last_invalidation: AtomicU64::new(0),
+            last_invalidations: (0..STRIPES).map(|_| AtomicU64::new(0)).collect(),
             inserts: AtomicU64::new(0),
         }
+    }
+
+    fn last_invalidation(&self, ino: u64) -> &AtomicU64 {
+        &self.last_invalidations[usize::try_from(ino % STRIPES).unwrap_or_default()]
     }
 
     /// Fails with ESTALE if the inode is not cached.
@@ -62,7 +69,7 @@ impl InodeTable {
     /// Invalidates an inode, which need not be cached yet.
     pub(crate) fn invalidate(&self, ino: u64) {
         // Updates the epoch first: a concurrent insert either sees it or is found below.
-        self.last_invalidation
+        self.last_invalidation(ino)
             .fetch_max(self.leases.next_epoch(), Ordering::AcqRel);
         if let Some(inode) = self.peek(ino) {
             inode.invalidate();
@@ -84,7 +91,7 @@ impl InodeTable {
     }
 
     fn add(&self, found: wire::Inode, issued: RequestEpoch, lookups: u64) -> Result<Arc<Inode>> {
-        let (leased, unshared) = (found.leased, found.unshared);
+        let (leased, read_delegated) = (found.leased, found.read_delegated);
         let (Some(location), Some(row)) = (found.r#ref, found.row) else {
             return Err(FsError::from(Errno::EPROTO));
         };
@@ -95,9 +102,9 @@ impl InodeTable {
                 let mut state = inode.state.lock();
                 state.lookups = lookups;
                 state.last_used = self.inserts.fetch_add(1, Ordering::Relaxed);
-                state.note_unshared(unshared, issued);
                 state.accept_lease(
-                    leased && self.last_invalidation.load(Ordering::Acquire) <= issued.epoch,
+                    leased && self.last_invalidation(id).load(Ordering::Acquire) <= issued.epoch,
+                    read_delegated,
                     issued,
                 );
                 drop(state);
@@ -109,7 +116,7 @@ impl InodeTable {
                 let update = wire::Inode {
                     row: Some(row),
                     leased,
-                    unshared,
+                    read_delegated,
                     ..Default::default()
                 };
                 inode.update_from_read(update, issued);
@@ -165,7 +172,8 @@ impl InodeTable {
             if unused {
                 // A reply that is older than this mount's last change must not bring the inode back with a lease.
                 let changed = inode.state.lock().changed;
-                self.last_invalidation.fetch_max(changed, Ordering::AcqRel);
+                self.last_invalidation(ino)
+                    .fetch_max(changed, Ordering::AcqRel);
             }
             unused
         });

@@ -246,7 +246,13 @@ pub fn apply(
             break;
         }
     }
-    Ok((BatchResponse { outcomes }, deduplicate(changes)))
+    Ok((
+        BatchResponse {
+            outcomes,
+            created: None,
+        },
+        deduplicate(changes),
+    ))
 }
 
 /// Applies one part, and returns the resulting inode.
