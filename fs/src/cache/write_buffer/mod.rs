@@ -145,9 +145,16 @@ impl WriteBuffer {
     }
 
     /// Truncates the file to `size`, and returns the number of bytes freed. Returns `None`, without an effect, if
-    /// uncommitted data would remain or is in flight.
+    /// data is in flight.
     pub(crate) fn truncate(&mut self, size: u64) -> Option<usize> {
-        (self.is_idle() && (size == 0 || self.is_clean())).then(|| self.discard_dirty())
+        if !self.is_idle() {
+            return None;
+        }
+        let freed = self.dirty.remove_range(size, u64::MAX);
+        if self.dirty.is_empty() {
+            self.discard_dirty();
+        }
+        Some(freed)
     }
 
     fn is_idle(&self) -> bool {

@@ -135,8 +135,9 @@ fn data_in_flight_is_neither_queued_nor_truncated() {
     assert!(buffer.queue_commit(100, 1).is_none() && buffer.truncate(0).is_none());
     buffer.finish_flush(Commit::All, Duration::ZERO);
     write(&mut buffer, 0, "dirty");
-    assert_eq!(buffer.truncate(2), None);
-    assert_eq!(buffer.truncate(0), Some(5));
+    assert_eq!(buffer.truncate(9), Some(0));
+    assert_eq!((buffer.truncate(2), buffer.end()), (Some(3), 2));
+    assert_eq!((buffer.truncate(0), buffer.since()), (Some(2), None));
 }
 
 #[test]

@@ -120,7 +120,8 @@ impl ContentWriteBack {
             if inode.is_unlinked() {
                 return None;
             }
-            let is_empty = inode.with_row(|row| row.size == 0);
+            let is_empty =
+                inode.with_row(|row| row.allocated == 0 && row.size <= MAX_TRUNCATED_BYTES);
             let queued_at = self.leases.change_epoch();
             let mut buffer = data.buffer.lock();
             let may_upload = !buffer.was_queued() && !self.uploader.has_failed();

@@ -36,7 +36,8 @@ impl MetadataWriteBack {
             }
             let time_ns = self.clock.wall_ns();
             let request = with_times(request, inode, time_ns);
-            if let (Some(mtime_ns), Some(data)) = (request.mtime_ns, inode.data_if_any()) {
+            let mtime_ns = request.mtime_ns.or(request.size.map(|_| time_ns));
+            if let (Some(mtime_ns), Some(data)) = (mtime_ns, inode.data_if_any()) {
                 data.buffer.lock().set_mtime(mtime_ns);
             }
             let is_last = |last: &&mut Part| {
