@@ -25,6 +25,7 @@ fill() {
   install -D "$work/ozone" "$prefix/bin/ozone"
   install -D dist/umount.fuse.ozone "$prefix/sbin/umount.fuse.ozone"
   ln -s ../bin/ozone "$prefix/sbin/mount.ozone"
+  ln -s ../bin/ozone "$prefix/sbin/mount.fuse.ozone"
   install -d "$prefix/lib/systemd/system"
   cp -r dist/systemd/. "$prefix/lib/systemd/system"
   for page in "$work"/docs/*.[18]; do

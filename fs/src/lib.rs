@@ -33,4 +33,5 @@ pub(crate) use ozone_client::proto as wire;
 
 pub use errno::FsError;
 pub use mount::options::{MountOptions, SUPPORTED_OPTIONS};
+pub use mount::remount::remount;
 pub use mount::{MountError, MountedFs, check, guard, mount};

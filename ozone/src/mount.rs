@@ -24,6 +24,7 @@ const OM_PORT: u16 = 9862;
 #[derive(Args)]
 pub(crate) struct MountArgs {
     /// OM addresses as host[:port], separated by commas. The default port is 9862. Or the id of a configured OM service.
+    /// May end in :/PATH, the volume, bucket or directory to mount.
     om: String,
     /// Empty directory to mount on.
     mountpoint: PathBuf,
@@ -41,7 +42,8 @@ pub(crate) fn options_help() -> String {
 /// Mounts the filesystem and serves it until a stop signal or an unmount.
 pub(crate) async fn run(args: MountArgs, config: Config) -> Result<()> {
     let mut client = ClientConfig::from_config(&config)?;
-    client.om = om_addresses(&args.om, &config)?;
+    let (servers, path) = split_source(&args.om);
+    client.om = om_addresses(servers, &config)?;
     let mut options = MountOptions {
         source: args.om.clone(),
         guard: std::env::current_exe().ok(),
@@ -49,6 +51,9 @@ pub(crate) async fn run(args: MountArgs, config: Config) -> Result<()> {
     };
     for list in &args.options {
         options.apply(list)?;
+    }
+    if !path.is_empty() {
+        options.subdir = format!("{path}/{}", options.subdir);
     }
     client.om_deadline = options.om_deadline();
     client.follower_reads = options.follower_reads.unwrap_or(client.follower_reads);
@@ -76,6 +81,13 @@ pub(crate) async fn run(args: MountArgs, config: Config) -> Result<()> {
     };
     client.close().await;
     ended
+}
+
+/// Splits `OM:/PATH`, `OM/PATH` or `ofs://OM/PATH`. The path may be missing.
+fn split_source(source: &str) -> (&str, &str) {
+    let source = source.strip_prefix("ofs://").unwrap_or(source);
+    let (servers, path) = source.split_at(source.find('/').unwrap_or(source.len()));
+    (servers.strip_suffix(':').unwrap_or(servers), path)
 }
 
 /// Expands the id of a configured OM service, or parses a list of addresses.

@@ -22,6 +22,8 @@ use ozone_fs::{MountError, MountOptions, guard};
 
 /// The program's name, by which mount(8) finds it.
 const NAME: &str = "mount.ozone";
+/// Its name for the type that the mount table shows.
+const FUSE_NAME: &str = "mount.fuse.ozone";
 /// Environment variable that is set for an `ozone mount` started by the helper.
 const HELPER_ENV: &str = "OZONE_MOUNT_HELPER";
 /// Configuration of the packages, used unless `conf=` or `OZONE_CONF_DIR` names another one.
@@ -35,21 +37,6 @@ const USAGE: u8 = 1;
 const SYSTEM: u8 = 2;
 const FAILED: u8 = 32;
 
-/// Flags from mount(8) that have no effect here. [`MountOptions`] ignores the more common ones.
-const IGNORED: [&str; 11] = [
-    "group",
-    "nogroup",
-    "noowner",
-    "nousers",
-    "diratime",
-    "nostrictatime",
-    "lazytime",
-    "nolazytime",
-    "silent",
-    "loud",
-    "nomand",
-];
-
 /// Arguments of `mount.ozone`.
 #[derive(Debug, Parser)]
 #[command(
@@ -57,12 +44,13 @@ const IGNORED: [&str; 11] = [
     version,
     about = "Mounts the namespace of an Ozone cluster for mount(8)",
     after_help = "Example /etc/fstab entry:\n\n\
-                  om1:9862 /mnt/ozone ozone _netdev,nofail 0 0"
+                  om1:9862:/vol/bucket /mnt/ozone ozone _netdev,nofail 0 0"
 )]
 pub(crate) struct HelperArgs {
-    /// OM addresses as host[:port], separated by commas. The default port is 9862.
+    /// OM addresses as host[:port], separated by commas. The default port is 9862. May end in :/PATH, the
+    /// volume, bucket or directory to mount.
     source: String,
-    /// Empty directory to mount on.
+    /// Directory to mount on. The mount hides its content.
     directory: PathBuf,
     /// Ignore unknown or invalid options, except those that restrict access.
     #[arg(short = 's')]
@@ -89,7 +77,8 @@ pub(crate) struct HelperArgs {
     #[arg(short = 't', value_name = "TYPE")]
     _type: Option<String>,
     /// Options of `ozone mount`, plus conf=FILE (configuration file) and log=FILE (log of the running mount). Without
-    /// log=FILE, the log goes to the journal under systemd and is discarded otherwise.
+    /// log=FILE, the log goes to the journal under systemd and is discarded otherwise. remount changes ro, noexec,
+    /// nosuid and nodev of a running mount.
     #[arg(short = 'o', value_name = "OPTIONS")]
     options: Vec<String>,
 }
@@ -102,6 +91,8 @@ enum HelperError {
     System { context: String, source: io::Error },
     #[error("mount failed: `ozone mount` terminated with {0}")]
     NotMounted(ExitStatus),
+    #[error(transparent)]
+    NotRemounted(MountError),
 }
 
 impl HelperError {
@@ -109,7 +100,7 @@ impl HelperError {
         match self {
             Self::Option(_) => USAGE,
             Self::System { .. } => SYSTEM,
-            Self::NotMounted(_) => FAILED,
+            Self::NotMounted(_) | Self::NotRemounted(_) => FAILED,
         }
     }
 }
@@ -124,7 +115,10 @@ fn system(context: impl Display) -> impl FnOnce(io::Error) -> HelperError {
 pub(crate) fn is_invoked(words: &[OsString]) -> bool {
     let program = words.first().and_then(|word| Path::new(word).file_name());
     let is_guard = words.get(1).is_some_and(|word| word == guard::COMMAND);
-    program == Some(OsStr::new(NAME)) && !is_guard
+    [NAME, FUSE_NAME]
+        .iter()
+        .any(|name| program == Some(OsStr::new(name)))
+        && !is_guard
 }
 
 /// Runs the helper; returns an exit code of mount(8).
@@ -162,6 +156,11 @@ fn mount(args: &HelperArgs) -> Result<(), HelperError> {
     if let Some(namespace) = &args.namespace {
         enter(namespace).map_err(system(namespace.display()))?;
     }
+    if options.remount {
+        let mut wanted = MountOptions::default();
+        wanted.apply(&options.mount.join(","))?;
+        return ozone_fs::remount(&args.directory, &wanted).map_err(HelperError::NotRemounted);
+    }
     let mut child = command
         .spawn()
         .map_err(system("cannot start `ozone mount`"))?;
@@ -196,6 +195,8 @@ struct Options {
     conf: Option<PathBuf>,
     /// `log=FILE`.
     log: Option<PathBuf>,
+    /// `remount`.
+    remount: bool,
     /// Options of `ozone mount`.
     mount: Vec<String>,
 }
@@ -208,7 +209,9 @@ impl Options {
             match option.split_once('=') {
                 Some(("conf", file)) => options.conf = Some(file.into()),
                 Some(("log", file)) => options.log = Some(file.into()),
-                _ if IGNORED.contains(&option) => {}
+                None if option == "remount" => options.remount = true,
+                // For a remount, mount(8) copies these from the mount table.
+                Some(("user_id" | "group_id", _)) => {}
                 _ => match MountOptions::default().apply(option) {
                     Ok(()) => options.mount.push(option.to_owned()),
                     Err(_) if args.sloppy && !MountOptions::is_restriction(option) => {}
@@ -230,7 +233,15 @@ impl Options {
         if let Some(conf) = &self.conf {
             command.arg("--conf").arg(absolute(conf)?);
         }
-        command.args(["mount", "-o", &self.mount.join(","), "--", &args.source]);
+        command.args([
+            "mount",
+            "-o",
+            "nonempty",
+            "-o",
+            &self.mount.join(","),
+            "--",
+            &args.source,
+        ]);
         command.arg(absolute(&args.directory)?);
         command.current_dir("/").env(HELPER_ENV, "1");
         if !args.verbose && std::env::var_os(LOG_LEVEL_ENV).is_none() {
@@ -303,7 +314,7 @@ mod tests {
             is_invoked(&words)
         };
         assert!(is_invoked("/sbin/mount.ozone om /mnt"));
-        assert!(is_invoked("mount.ozone"));
+        assert!(is_invoked("mount.ozone") && is_invoked("mount.fuse.ozone"));
         assert!(!is_invoked("/usr/bin/ozone mount om /mnt"));
         assert!(!is_invoked("/sbin/mount.ozone mount-guard 17"));
     }
@@ -332,7 +343,7 @@ mod tests {
         assert!(command(&format!("om /mnt {fstab}")).ends_with(" -- om /mnt"));
         assert_eq!(
             command("om /mnt -r -o conf=/etc/o.xml,threads=8,silent -o ttl_ms=5"),
-            "--conf /etc/o.xml mount -o threads=8,ttl_ms=5,ro -- om /mnt"
+            "--conf /etc/o.xml mount -o nonempty -o threads=8,silent,ttl_ms=5,ro -- om /mnt"
         );
         let relative = std::path::absolute("mnt").unwrap();
         assert!(command("om mnt").ends_with(&relative.display().to_string()));

@@ -18,13 +18,15 @@ impl Fuse {
         reply: ReplyDirectory,
     ) {
         let (vfs, caller) = (self.vfs.clone(), caller_of(req));
+        let numbering = self.narrow.of(fh.0);
+        let offset = numbering.position(offset);
         let work = async move {
             let mut reply = reply;
             let mut sink = |entry: DirEntry<'_>| {
                 let kind = file_type(entry.attr.kind);
                 reply.add(
                     INodeNo(entry.attr.ino),
-                    entry.next,
+                    numbering.offset(entry.next),
                     kind,
                     OsStr::from_bytes(entry.name),
                 )
@@ -45,9 +47,14 @@ impl Fuse {
         reply: ReplyDirectoryPlus,
     ) {
         let (vfs, caller) = (self.vfs.clone(), caller_of(req));
+        let numbering = self.narrow.of(fh.0);
+        let offset = numbering.position(offset);
         let work = async move {
             let mut reply = reply;
-            let mut sink = |found: DirEntry<'_>| reply::add(&mut reply, &found);
+            let mut sink = |found: DirEntry<'_>| {
+                let next = numbering.offset(found.next);
+                reply::add(&mut reply, &DirEntry { next, ..found })
+            };
             match vfs.read_dir(&caller, fh.0, offset, true, &mut sink).await {
                 Ok(()) => reply.ok(),
                 Err(error) => reply::refuse("readdirplus", reply, &error),

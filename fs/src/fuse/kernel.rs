@@ -2,15 +2,13 @@
 
 use std::fs::File;
 use std::io::{self, IoSlice, Write};
-use std::path::Path;
 use std::sync::mpsc;
 
 use fuser::{INodeNo, Notifier};
 
 use crate::fuse::notify_threads::NotifyThreads;
 use crate::host::inner_mounts;
-use crate::host::mount_table::mounted_at;
-use crate::kernel::{KernelCache, Stale};
+use crate::kernel::{KernelCache, MountRoot, Stale};
 
 /// `FUSE_NOTIFY_INVAL_INODE` of the kernel's fuse.h.
 const INVAL_INODE: i32 = 2;
@@ -25,6 +23,7 @@ const HEADER_SIZE: usize = 16;
 /// The kernel's caches of one mount.
 pub(crate) struct Kernel {
     notifier: Notifier,
+    root: MountRoot,
     notify_threads: NotifyThreads,
     /// `major:minor` of the mount.
     device: Option<String>,
@@ -32,14 +31,19 @@ pub(crate) struct Kernel {
 }
 
 impl Kernel {
-    /// `path` is the mount point. Blocks.
-    pub(crate) fn new(notifier: Notifier, notify_threads: NotifyThreads, path: &Path) -> Self {
-        let mounted = mounted_at(path).ok().flatten();
+    /// Blocks.
+    pub(crate) fn new(
+        notifier: Notifier,
+        notify_threads: NotifyThreads,
+        device: Option<String>,
+        root: MountRoot,
+    ) -> Self {
         let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
         Self {
             notifier,
+            root,
             notify_threads,
-            device: mounted.map(|mount| mount.device),
+            device,
             invalidates_negative_entries: invalidates_negative_entries(&release),
         }
     }
@@ -58,12 +62,12 @@ impl KernelCache for Kernel {
     fn invalidate(&self, stale: Vec<Vec<Stale>>) {
         let (sender, failures) = mpsc::channel();
         for group in stale {
-            let sender = sender.clone();
+            let (sender, root) = (sender.clone(), self.root);
             self.notify_threads.run(move |device| {
                 // A failure does not stop the group. The receiver lives until the last sender is dropped.
                 let failed = group
                     .iter()
-                    .filter_map(|stale| send_invalidation(device, stale).err());
+                    .filter_map(|stale| send_invalidation(device, root, stale).err());
                 failed.for_each(|error| drop(sender.send(error)));
             });
         }
@@ -75,7 +79,11 @@ impl KernelCache for Kernel {
 
     fn invalidate_attributes(&self, ino: u64) -> bool {
         // A negative offset leaves the pages. The notifier would hide ENOENT.
-        let message = [ino.to_ne_bytes(), (-1i64).to_ne_bytes(), [0; 8]];
+        let message = [
+            self.root.translate(ino).to_ne_bytes(),
+            (-1i64).to_ne_bytes(),
+            [0; 8],
+        ];
         send(
             self.notify_threads.shared_device(),
             INVAL_INODE,
@@ -117,15 +125,20 @@ impl KernelCache for Kernel {
 }
 
 /// Sends one invalidation. ENOENT counts as success: the kernel has nothing cached.
-fn send_invalidation(device: &File, stale: &Stale) -> io::Result<()> {
+fn send_invalidation(device: &File, root: MountRoot, stale: &Stale) -> io::Result<()> {
     let result = match stale {
         Stale::Name { dir, name } => {
             let length = u32::try_from(name.len()).map_err(io::Error::other)?;
-            let entry = [&dir.to_ne_bytes()[..], &length.to_ne_bytes(), &[0; 4]].concat();
+            let entry = [
+                &root.translate(*dir).to_ne_bytes()[..],
+                &length.to_ne_bytes(),
+                &[0; 4],
+            ]
+            .concat();
             send(device, INVAL_ENTRY, &[&entry, name, &[0]])
         }
         // Offset 0 and length 0 mean all pages.
-        Stale::Inode(ino) => send(device, INVAL_INODE, &[&range(*ino, 0, 0)]),
+        Stale::Inode(ino) => send(device, INVAL_INODE, &[&range(root.translate(*ino), 0, 0)]),
         Stale::Bytes(ino, bytes) => {
             let length = bytes.end.saturating_sub(bytes.start);
             send(device, INVAL_INODE, &[&range(*ino, bytes.start, length)])

@@ -7,6 +7,7 @@ mod init;
 mod interrupts;
 pub(crate) mod kernel;
 mod locks;
+mod narrow_positions;
 pub(crate) mod notify_threads;
 mod passthrough;
 mod reply;
@@ -30,8 +31,10 @@ use tokio::runtime::Handle;
 
 use crate::fuse::busy_poll::BusyPoll;
 use crate::fuse::convert::{caller_of, node_of, owned, rename_target, time};
+use crate::fuse::narrow_positions::NarrowPositions;
 use crate::fuse::passthrough::ReplyRegistry;
 use crate::fuse::reply::{done, xattr};
+use crate::host::processes::is_32_bit;
 use crate::vfs::Vfs;
 use crate::vfs::arguments::{Changes, FileRange, Name, NewNode};
 use crate::wire::{InodeKind, XAttr};
@@ -40,6 +43,7 @@ use crate::wire::{InodeKind, XAttr};
 pub(crate) struct Fuse {
     vfs: Arc<Vfs>,
     runtime: Handle,
+    narrow: Arc<NarrowPositions>,
     interrupts: interrupts::Interrupts,
     busy_poll: Arc<BusyPoll>,
 }
@@ -51,6 +55,7 @@ impl Fuse {
             vfs,
             busy_poll,
             runtime: Handle::current(),
+            narrow: Arc::default(),
             interrupts: interrupts::Interrupts::default(),
         }
     }
@@ -68,8 +73,12 @@ impl Filesystem for Fuse {
     }
 
     fn forget(&self, _: &Request, ino: INodeNo, nlookup: u64) {
-        self.vfs
-            .forget(crate::cache::alias::inode_of(ino.0), nlookup);
+        self.vfs.forget(
+            self.vfs
+                .root()
+                .translate(crate::cache::alias::inode_of(ino.0)),
+            nlookup,
+        );
     }
 
     fn getattr(&self, req: &Request, ino: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
@@ -151,7 +160,8 @@ impl Filesystem for Fuse {
         let (vfs, caller, name) = (self.vfs.clone(), caller_of(req), owned(name));
         let work = async move {
             let node = node_of(mode, rdev)?.with_umask(umask);
-            vfs.create_node(&caller, parent.0, &name, node).await
+            vfs.create_node(&caller, vfs.ino(parent.0), &name, node)
+                .await
         };
         self.run(req, ("mknod", parent.0), reply, work, reply::entry);
     }
@@ -168,19 +178,22 @@ impl Filesystem for Fuse {
     ) {
         let (vfs, caller, name) = (self.vfs.clone(), caller_of(req), owned(name));
         let node = NewNode::of(InodeKind::Directory, mode & 0o7777).with_umask(umask);
-        let work = async move { vfs.create_node(&caller, parent.0, &name, node).await };
+        let work = async move {
+            vfs.create_node(&caller, vfs.ino(parent.0), &name, node)
+                .await
+        };
         self.run(req, ("mkdir", parent.0), reply, work, reply::entry);
     }
 
     fn unlink(&self, req: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
         let (vfs, caller, name) = (self.vfs.clone(), caller_of(req), owned(name));
-        let work = async move { vfs.unlink(&caller, parent.0, &name).await };
+        let work = async move { vfs.unlink(&caller, vfs.ino(parent.0), &name).await };
         self.run(req, ("unlink", parent.0), reply, work, done);
     }
 
     fn rmdir(&self, req: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
         let (vfs, caller, name) = (self.vfs.clone(), caller_of(req), owned(name));
-        let work = async move { vfs.rmdir(&caller, parent.0, &name).await };
+        let work = async move { vfs.rmdir(&caller, vfs.ino(parent.0), &name).await };
         self.run(req, ("rmdir", parent.0), reply, work, done);
     }
 
@@ -198,7 +211,10 @@ impl Filesystem for Fuse {
             target: owned(target.as_os_str()),
             ..NewNode::of(InodeKind::Symlink, 0o777)
         };
-        let work = async move { vfs.create_node(&caller, parent.0, &name, node).await };
+        let work = async move {
+            vfs.create_node(&caller, vfs.ino(parent.0), &name, node)
+                .await
+        };
         self.run(req, ("symlink", parent.0), reply, work, reply::entry);
     }
 
@@ -225,11 +241,11 @@ impl Filesystem for Fuse {
         );
         let work = async move {
             let from = Name {
-                parent: parent.0,
+                parent: vfs.ino(parent.0),
                 name: &name,
             };
             let to = Name {
-                parent: newparent.0,
+                parent: vfs.ino(newparent.0),
                 name: &newname,
             };
             vfs.rename(&caller, from, to, target, whiteout).await
@@ -246,7 +262,10 @@ impl Filesystem for Fuse {
         reply: ReplyEntry,
     ) {
         let (vfs, caller, name) = (self.vfs.clone(), caller_of(req), owned(newname));
-        let work = async move { vfs.link(&caller, vfs.ino(ino.0), newparent.0, &name).await };
+        let work = async move {
+            vfs.link(&caller, vfs.ino(ino.0), vfs.ino(newparent.0), &name)
+                .await
+        };
         self.run(req, ("link", ino.0), reply, work, reply::entry);
     }
 
@@ -278,7 +297,10 @@ impl Filesystem for Fuse {
     ) {
         let (vfs, caller, name) = (self.vfs.clone(), caller_of(req), owned(name));
         let node = NewNode::of(InodeKind::File, mode & 0o7777).with_umask(umask);
-        let work = async move { vfs.create(&caller, parent.0, &name, node, flags).await };
+        let work = async move {
+            vfs.create(&caller, vfs.ino(parent.0), &name, node, flags)
+                .await
+        };
         self.run(req, ("create", parent.0), reply, work, reply::created);
     }
 
@@ -295,7 +317,10 @@ impl Filesystem for Fuse {
     ) {
         let (vfs, caller) = (self.vfs.clone(), caller_of(req));
         let node = NewNode::of(InodeKind::File, mode & 0o7777).with_umask(umask);
-        let work = async move { vfs.create_tmpfile(&caller, parent.0, node, flags).await };
+        let work = async move {
+            vfs.create_tmpfile(&caller, vfs.ino(parent.0), node, flags)
+                .await
+        };
         self.run(req, ("tmpfile", parent.0), reply, work, reply::created);
     }
 
@@ -432,7 +457,14 @@ impl Filesystem for Fuse {
 
     fn opendir(&self, req: &Request, ino: INodeNo, _: OpenFlags, reply: ReplyOpen) {
         let (vfs, caller) = (self.vfs.clone(), caller_of(req));
-        let opened = async move { vfs.open_dir_for(&caller, ino.0).await };
+        let narrow = is_32_bit(caller.pid).then(|| self.narrow.clone());
+        let opened = async move {
+            let opened = vfs.open_dir_for(&caller, vfs.ino(ino.0)).await;
+            if let (Ok(handle), Some(narrow)) = (&opened, narrow) {
+                narrow.open(*handle);
+            }
+            opened
+        };
         self.run(req, ("opendir", ino.0), reply, opened, |reply, handle| {
             reply.opened(FileHandle(handle), FopenFlags::empty())
         });
@@ -468,6 +500,7 @@ impl Filesystem for Fuse {
         _: OpenFlags,
         reply: ReplyEmpty,
     ) {
+        self.narrow.close(fh.0);
         self.vfs.release_dir(fh.0);
         self.run(
             req,
@@ -480,7 +513,7 @@ impl Filesystem for Fuse {
 
     fn fsyncdir(&self, req: &Request, ino: INodeNo, fh: FileHandle, _: bool, reply: ReplyEmpty) {
         let vfs = self.vfs.clone();
-        let work = async move { vfs.fsync_dir(fh.0).await };
+        let work = async move { vfs.fsync_dir_node(ino.0, fh.0).await };
         self.run(req, ("fsyncdir", ino.0), reply, work, done);
     }
 

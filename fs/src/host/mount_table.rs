@@ -14,15 +14,26 @@ pub(crate) struct Mounted {
     pub(crate) path: PathBuf,
     /// Filesystem type, such as `fuse.ozone` or `ext4`.
     pub(crate) kind: String,
+    /// Whether the kernel checks permissions for a FUSE filesystem.
+    pub(crate) default_permissions: bool,
+}
+
+impl Mounted {
+    pub(crate) fn is_ozone(&self) -> bool {
+        self.kind == "fuse.ozone"
+    }
 }
 
 /// Returns the topmost mount at `path`, if any.
 pub(crate) fn mounted_at(path: &Path) -> io::Result<Option<Mounted>> {
+    Ok(stacked_at(path)?.pop())
+}
+
+/// Returns the mounts at `path`, the topmost last.
+pub(crate) fn stacked_at(path: &Path) -> io::Result<Vec<Mounted>> {
     let table = fs::read("/proc/self/mountinfo")?;
-    Ok(table
-        .split(|b| *b == b'\n')
-        .filter_map(parse)
-        .rfind(|mount| mount.path == path))
+    let mounts = table.split(|b| *b == b'\n').filter_map(parse);
+    Ok(mounts.filter(|mount| mount.path == path).collect())
 }
 
 fn parse(line: &[u8]) -> Option<Mounted> {
@@ -31,6 +42,7 @@ fn parse(line: &[u8]) -> Option<Mounted> {
     let mount = MountInfo::from_line(&line).ok()?;
     let bytes = |text: &str| Vec::from_iter(text.chars().map(|c| c as u8));
     Some(Mounted {
+        default_permissions: mount.super_options.contains_key("default_permissions"),
         device: mount.majmin,
         path: unescape(&bytes(mount.mount_point.to_str()?)),
         kind: String::from_utf8_lossy(&bytes(&mount.fs_type)).into_owned(),

@@ -4,6 +4,7 @@
 //! to another namespace, where the same number means another thread.
 
 use std::fs;
+use std::io::Read;
 use std::num::NonZeroU32;
 use std::os::fd::AsRawFd;
 use std::sync::LazyLock;
@@ -52,6 +53,18 @@ pub(crate) fn cpu_time(thread: NonZeroU32) -> Option<Duration> {
     let nanoseconds = times.split(' ').next()?.parse().ok()?;
     // A kernel without these statistics reports 0.
     (nanoseconds > 0).then(|| Duration::from_nanos(nanoseconds))
+}
+
+/// Whether the thread, which waits for a reply, is known to run a 32-bit program. Reads no file of any disk or mount.
+pub(crate) fn is_32_bit(thread: Option<NonZeroU32>) -> bool {
+    let first_word = || {
+        let path = format!("/proc/{}/auxv", number_in_proc(thread?)?);
+        let mut word = [0; 8];
+        fs::File::open(path).ok()?.read_exact(&mut word).ok()?;
+        Some(u64::from_ne_bytes(word))
+    };
+    // The vector begins with a small type number. With words of 32 bits, these bytes also hold its value.
+    first_word().is_some_and(|word| word > u64::from(u32::MAX))
 }
 
 /// Records a call from outside of the mount's PID namespace.

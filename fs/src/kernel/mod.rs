@@ -9,6 +9,8 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
+use crate::cache::inode::ROOT;
+
 /// An item to invalidate in the kernel.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Stale {
@@ -41,4 +43,19 @@ pub(crate) trait KernelCache: Send + Sync {
 
     /// Whether [`Stale::Name`] also removes the entry of a name that does not exist.
     fn invalidates_negative_entries(&self) -> bool;
+}
+
+/// The inode number of the mount's root, to which the kernel always gives the node id 1.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct MountRoot(pub(crate) u64);
+
+impl MountRoot {
+    /// Converts a node id to an inode number, or the reverse: swaps the roots of the mount and of the namespace.
+    pub(crate) fn translate(self, number: u64) -> u64 {
+        match number {
+            ROOT => self.0,
+            _ if number == self.0 => ROOT,
+            _ => number,
+        }
+    }
 }

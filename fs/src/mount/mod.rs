@@ -3,6 +3,8 @@
 pub mod guard;
 mod mountpoint;
 pub(crate) mod options;
+pub(crate) mod remount;
+mod unmount;
 
 use std::fs::OpenOptions;
 use std::io;
@@ -13,9 +15,8 @@ use std::time::Duration;
 
 use fuser::{BackgroundSession, Config, MountOption, Session, SessionACL};
 use futures::future::BoxFuture;
-use nix::errno::Errno;
 use nix::libc;
-use nix::mount::{MntFlags, umount2};
+use nix::mount::MntFlags;
 use nix::unistd::Uid;
 use ozone_client::Client;
 use tokio::sync::watch;
@@ -50,7 +51,7 @@ pub enum MountError {
         /// One of its entries.
         name: String,
     },
-    /// A filesystem is mounted there already.
+    /// Another Ozone mount is there already, or a filesystem hides the one to unmount.
     #[error("a filesystem of type {kind} is already mounted at {}: unmount it first (umount {})", path.display(), path.display())]
     Mounted {
         /// The mount point.
@@ -116,6 +117,19 @@ pub enum MountError {
     /// Applications have files open or a working directory on the mount.
     #[error("{} is in use: stop the processes that use it ('fuser -vm {}' lists them)", .0.display(), .0.display())]
     InUse(PathBuf),
+    /// The root of the mount is no directory of the namespace.
+    #[error(
+        "cannot mount {path}: {error}: name a volume, a bucket or a directory, without symbolic links"
+    )]
+    Root {
+        /// The path in the namespace.
+        path: String,
+        /// The error of its lookup.
+        error: Box<FsError>,
+    },
+    /// There is nothing to remount.
+    #[error("no Ozone filesystem is mounted at {}: omit the option remount", .0.display())]
+    NotMounted(PathBuf),
     /// The cluster is unreachable or refused the session.
     #[error("cannot open a session with the cluster: {0}")]
     Cluster(#[from] FsError),
@@ -123,6 +137,8 @@ pub enum MountError {
 
 /// A mounted filesystem. Dropping this value does not unmount it.
 pub struct MountedFs {
+    /// `major:minor`, which tells this mount from others at the same path.
+    device: String,
     path: PathBuf,
     vfs: Arc<Vfs>,
     /// Set after the unmount: whether all changes were committed.
@@ -167,8 +183,15 @@ pub fn mount(
             }
         };
         let device = notify_threads.device();
-        let (notifier, at) = (session.notifier(), path.clone());
-        let kernel = blocking(move || Ok(Kernel::new(notifier, notify_threads, &at))).await?;
+        let (notifier, at, root) = (session.notifier(), path.clone(), vfs.root());
+        let (kernel, mounted) = blocking(move || {
+            let mounted = mounted_at(&at).ok().flatten().map(|mount| mount.device);
+            Ok((
+                Kernel::new(notifier, notify_threads, mounted.clone(), root),
+                mounted,
+            ))
+        })
+        .await?;
         vfs.set_kernel(Arc::new(kernel));
         let guard = match guard {
             Some(program) => start_guard(program, device).await,
@@ -181,7 +204,12 @@ pub fn mount(
             sender,
         ));
         tracing::info!(mountpoint = %path.display(), "mounted");
-        Ok(MountedFs { path, vfs, ended })
+        Ok(MountedFs {
+            device: mounted.unwrap_or_default(),
+            path,
+            vfs,
+            ended,
+        })
     })
 }
 
@@ -244,6 +272,11 @@ async fn start(
     options: MountOptions,
     vfs: Arc<Vfs>,
 ) -> Result<(BackgroundSession, NotifyThreads), MountError> {
+    let rooted = Box::pin(vfs.set_root(&options.subdir)).await;
+    rooted.map_err(|error| MountError::Root {
+        path: options.subdir.clone(),
+        error: Box::new(error),
+    })?;
     let busy_poll = Arc::new(BusyPoll::new(options.threads, options.busy_poll));
     let fuse = Fuse::new(vfs, busy_poll.clone());
     blocking(move || {
@@ -380,8 +413,8 @@ impl MountedFs {
 
     async fn unmount_with(&self, flags: MntFlags) -> Result<(), MountError> {
         if self.ended.borrow().is_none() {
-            let path = self.path.clone();
-            blocking(move || umount(&path, flags)).await?;
+            let (path, device) = (self.path.clone(), self.device.clone());
+            blocking(move || unmount::unmount(&path, &device, flags)).await?;
         }
         self.wait().await
     }
@@ -398,45 +431,6 @@ impl MountedFs {
                 _ => Err(MountError::Lost(self.path.clone())),
             }
         })
-    }
-}
-
-fn umount(path: &Path, flags: MntFlags) -> Result<(), MountError> {
-    match umount2(path, flags) {
-        // EINVAL and ENOENT: already unmounted.
-        Ok(()) | Err(Errno::EINVAL | Errno::ENOENT) => Ok(()),
-        Err(Errno::EBUSY) => Err(MountError::InUse(path.to_owned())),
-        Err(Errno::EPERM) => umount_as_user(path, flags),
-        Err(errno) => Err(MountError::Kernel {
-            path: path.to_owned(),
-            error: errno.into(),
-        }),
-    }
-}
-
-/// Unmounts with `fusermount3`, as users other than root must.
-fn umount_as_user(path: &Path, flags: MntFlags) -> Result<(), MountError> {
-    let mut command = std::process::Command::new("fusermount3");
-    command.arg("-u");
-    if flags.contains(MntFlags::MNT_DETACH) {
-        command.arg("-z");
-    }
-    let output = command.arg("--").arg(path).output();
-    let output = output.map_err(|error| MountError::Kernel {
-        path: path.to_owned(),
-        error,
-    })?;
-    let text = String::from_utf8_lossy(&output.stderr);
-    let gone = || matches!(mounted_at(path), Ok(None));
-    match output.status.success() {
-        true => Ok(()),
-        // Already unmounted.
-        false if gone() => Ok(()),
-        false if text.contains("busy") => Err(MountError::InUse(path.to_owned())),
-        false => Err(MountError::Permission {
-            path: path.to_owned(),
-            reason: text.trim().to_owned(),
-        }),
     }
 }
 

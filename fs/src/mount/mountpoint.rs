@@ -7,11 +7,12 @@ use std::{fs, io};
 
 use nix::errno::Errno;
 use nix::libc;
-use nix::mount::{MntFlags, umount2};
+use nix::mount::MntFlags;
 use nix::sys::statvfs::statvfs;
 
-use crate::host::mount_table::{Mounted, mounted_at};
+use crate::host::mount_table::mounted_at;
 use crate::mount::MountError;
+use crate::mount::unmount::unmount;
 
 /// Validates a mount point and returns its absolute path.
 pub(crate) fn check(path: &Path, nonempty: bool) -> Result<PathBuf, MountError> {
@@ -31,19 +32,34 @@ pub(crate) fn check(path: &Path, nonempty: bool) -> Result<PathBuf, MountError> 
         path: path.to_owned(),
         error,
     };
-    if let Some(mount) = mounted_at(&absolute).map_err(unreadable)? {
-        if !is_dead(&absolute, &mount) {
-            return Err(MountError::Mounted {
-                path: absolute,
-                kind: mount.kind,
-            });
+    match mounted_at(&absolute).map_err(unreadable)? {
+        Some(mount) if mount.is_ozone() => {
+            if !is_dead(&absolute) {
+                return Err(MountError::Mounted {
+                    path: absolute,
+                    kind: mount.kind,
+                });
+            }
+            // Removes the stale mount that a killed process has left.
+            unmount(&absolute, &mount.device, MntFlags::MNT_DETACH)
+                .map_err(|_| at(MountError::Dead))?;
+            if mounted_at(&absolute)
+                .map_err(unreadable)?
+                .is_some_and(|top| top == mount)
+            {
+                return Err(at(MountError::Dead));
+            }
+            return check(&absolute, nonempty);
         }
-        // Removes the stale mount that a killed process has left.
-        umount2(&absolute, MntFlags::MNT_DETACH).map_err(|_| at(MountError::Dead))?;
-        return check(&absolute, nonempty);
+        // A listing could trigger the automounter, which waits for this process.
+        Some(mount) if mount.kind == "autofs" => return Ok(absolute),
+        _ => {}
     }
     if !absolute.is_dir() {
         return Err(at(MountError::NotADirectory));
+    }
+    if nonempty {
+        return Ok(absolute);
     }
     let mut entries = fs::read_dir(&absolute).map_err(unreadable)?;
     // A directory that holds only `lost+found` counts as empty.
@@ -53,7 +69,7 @@ pub(crate) fn check(path: &Path, nonempty: bool) -> Result<PathBuf, MountError> 
             .map(|e| e.file_name())
             .filter(|n| n != OsStr::new("lost+found"))
     });
-    if let (Some(name), false) = (found, nonempty) {
+    if let Some(name) = found {
         return Err(MountError::NotEmpty {
             path: absolute,
             name: String::from_utf8_lossy(name.as_bytes()).into_owned(),
@@ -62,11 +78,8 @@ pub(crate) fn check(path: &Path, nonempty: bool) -> Result<PathBuf, MountError> 
     Ok(absolute)
 }
 
-/// Whether this is an Ozone mount whose process has died.
-fn is_dead(path: &Path, mount: &Mounted) -> bool {
-    if mount.kind != "fuse.ozone" {
-        return false;
-    }
+/// Whether the process of the FUSE mount at `path` has died.
+fn is_dead(path: &Path) -> bool {
     // statfs never comes from the kernel's cache. A request that a process takes while it exits fails with another
     // error.
     let mut errors = (0..3).map_while(|_| statvfs(path).err());
@@ -105,9 +118,11 @@ mod tests {
             matches!(check(&dir, false), Err(MountError::NotEmpty { name, .. }) if name == "file")
         );
         assert!(check(&dir, true).is_ok());
-        assert!(
-            matches!(check(Path::new("/proc"), true), Err(MountError::Mounted { kind, .. }) if kind == "proc")
-        );
+        assert!(check(Path::new("/proc"), true).is_ok());
+        assert!(matches!(
+            check(Path::new("/proc"), false),
+            Err(MountError::NotEmpty { .. })
+        ));
         fs::remove_dir_all(&dir).unwrap();
     }
 }

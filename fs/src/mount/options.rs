@@ -12,6 +12,8 @@ use crate::mount::MountError;
 pub struct MountOptions {
     /// The source shown in `/proc/mounts`.
     pub source: String,
+    /// `subdir=PATH`: the volume, bucket or directory that is the root of the mount. Default: the whole namespace.
+    pub subdir: String,
     /// `ro`: nothing can be changed through the mount.
     pub read_only: bool,
     /// `sync`: every change is durable before its system call returns.
@@ -67,6 +69,7 @@ impl Default for MountOptions {
         let root = Uid::effective().is_root();
         Self {
             source: "ozone".to_owned(),
+            subdir: String::new(),
             read_only: false,
             sync: false,
             relatime: false,
@@ -121,7 +124,8 @@ impl MountOptions {
         match (name, value) {
             ("ro", None) => self.read_only = true,
             ("rw", None) => self.read_only = false,
-            ("sync", None) => self.sync = true,
+            ("subdir", Some(value)) if !value.is_empty() => value.clone_into(&mut self.subdir),
+            ("sync" | "dirsync", None) => self.sync = true,
             ("async", None) => self.sync = false,
             ("relatime" | "atime", None) => self.relatime = true,
             ("noatime" | "norelatime", None) => self.relatime = false,
@@ -155,7 +159,7 @@ impl MountOptions {
             ("default_permissions", None) => self.default_permissions = true,
             // As in mount(8), later options override the implied ones.
             ("user" | "users", None) => self.apply("noexec,nosuid,nodev")?,
-            ("owner", None) => self.apply("nosuid,nodev")?,
+            ("owner" | "group", None) => self.apply("nosuid,nodev")?,
             (name, _) if is_ignored(name) => {}
             _ => {
                 return Err(MountError::Option {
@@ -178,13 +182,13 @@ impl MountOptions {
 const FOREVER: Duration = Duration::from_secs(100 * 365 * 86_400);
 
 /// The mount options, as listed in errors and help texts.
-pub const SUPPORTED_OPTIONS: &str = "ro, rw, sync, async, relatime, noatime, exec, noexec, suid, nosuid, dev, nodev, allow_other, noallow_other, nonempty, \
+pub const SUPPORTED_OPTIONS: &str = "subdir=PATH, ro, rw, sync, dirsync, async, relatime, noatime, exec, noexec, suid, nosuid, dev, nodev, allow_other, noallow_other, nonempty, \
                      hard, soft=SECONDS, fsname=NAME, ttl_ms=N, threads=N, busy_poll_us=N, dirty_mb=N, read_ahead_mb=N, \
                      cached_inodes=N, read=leader, read=follower, rights=kernel, rights=om, verify=always or verify=once";
 
 /// Whether the option is meant for another tool, or is always in effect.
 fn is_ignored(name: &str) -> bool {
-    const NAMES: [&str; 9] = [
+    const NAMES: &[&str] = &[
         "defaults",
         "auto",
         "noauto",
@@ -194,6 +198,18 @@ fn is_ignored(name: &str) -> bool {
         "nofail",
         "nodiratime",
         "comment",
+        "nogroup",
+        "noowner",
+        "nousers",
+        "diratime",
+        "nostrictatime",
+        "lazytime",
+        "nolazytime",
+        "iversion",
+        "noiversion",
+        "silent",
+        "loud",
+        "nomand",
     ];
     let is_for_others = name.starts_with("x-") || name.starts_with("X-");
     NAMES.contains(&name) || (is_for_others && !MountOptions::is_restriction(name))
@@ -309,6 +325,7 @@ mod tests {
             "soft",
             "soft=0",
             "fsname=",
+            "subdir=",
         ] {
             let error = MountOptions::default().apply(list).unwrap_err().to_string();
             assert!(error.contains(list), "{list}: {error}");

@@ -20,6 +20,7 @@ mod locks;
 mod nodes;
 mod object;
 mod resource;
+mod root;
 pub(crate) mod router;
 mod snapshot;
 mod stale_retries;
@@ -28,6 +29,7 @@ mod sync;
 mod tree;
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use ozone_client::Client;
@@ -36,6 +38,7 @@ use tokio::sync::watch;
 
 use crate::assembly::{Base, DataPath, FileServices, Metadata, spawn_tasks};
 use crate::cache::handles::HandleTable;
+use crate::cache::inode::ROOT;
 use crate::cache::inode::table::InodeTable;
 use crate::cache::leases::Leases;
 use crate::data::write::{AdmittedWrite, DataWriter};
@@ -60,6 +63,8 @@ use crate::vfs::sync::Syncer;
 /// The entry of all system calls of one mount.
 pub(crate) struct Vfs {
     trees: Trees,
+    /// The inode number of the mount's root.
+    root: AtomicU64,
     stale_retries: Arc<StaleRetries>,
     profiler: Arc<Profiler>,
     ttl: Duration,
@@ -108,9 +113,10 @@ impl Vfs {
             &data.flusher,
             &files.passthrough,
         );
-        let live = live_tree(&base, &metadata, &data, &files, &syncer, &opener);
+        let live = live_tree(&base, &metadata, &data, &files, &opener);
         Ok(Arc::new(Self {
             trees: Trees::new(&base, &metadata, live),
+            root: AtomicU64::new(ROOT),
             stale_retries: Arc::default(),
             profiler: Arc::new(Profiler::new(&base.inodes)),
             leases: base.leases,

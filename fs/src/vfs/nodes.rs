@@ -1,4 +1,5 @@
-//! Translation between the kernel's node ids and inode numbers. They differ only for an [alias](crate::cache::alias).
+//! Translation between the kernel's node ids and inode numbers. They differ only for an [alias](crate::cache::alias) and
+//! for the [root](crate::vfs::root).
 
 use std::time::Duration;
 
@@ -8,6 +9,7 @@ use crate::cache::alias::{self, Entry, KernelView};
 use crate::cache::attr::AttrReply;
 use crate::cache::backing_file::BackingRegistry;
 use crate::cache::handles::open::Opened;
+use crate::cache::inode::ROOT;
 use crate::errno::Result;
 use crate::host::caller::Caller;
 use crate::kernel::entries::LookupReply;
@@ -21,7 +23,7 @@ impl Vfs {
         if ino != node {
             self.kernel_view(ino, |file| file.used(node));
         }
-        ino
+        self.root().translate(ino)
     }
 
     /// [`Vfs::lookup`] for the kernel: the inode number in the result is the node id. Applications never see an alias
@@ -68,13 +70,22 @@ impl Vfs {
             return Ok(result);
         };
         let attr = attrs.attr;
+        if name == b"." || name == b".." {
+            let inside = Box::pin(self.check_inside(attr.ino)).await;
+            inside.inspect_err(|_| self.forget(attr.ino, 1))?;
+        }
+        if self.root().translate(attr.ino) == ROOT {
+            attrs = AttrReply::new(attr, Duration::ZERO);
+            attrs.attr.ino = ROOT;
+            return Ok(LookupReply::Inode(attrs));
+        }
         let inode = self.inodes.peek(attr.ino);
         let alias = if name == b"." {
             // A file handle is resolved: the kernel expects the same node id.
             Some(parent).filter(|node| alias::is_alias(*node))
         } else {
             let leased = attrs.valid > self.ttl || attrs.entry_valid > self.ttl;
-            let entry = Entry::new(parent, name, &attr, leased.then_some(issued));
+            let entry = Entry::new(self.ino(parent), name, &attr, leased.then_some(issued));
             let note = |file: &mut KernelView| file.looked_up(entry, &attr, &self.leases);
             let alias = self.kernel_view(attr.ino, note).flatten();
             alias.filter(|_| !self.overlays.is_in_layer(attr.ino))
@@ -103,7 +114,7 @@ impl Vfs {
     {
         let ino = self.ino(node);
         let attrs = request(ino).await?;
-        if ino == node {
+        if !alias::is_alias(node) {
             return Ok(attrs);
         }
         // The kernel applies a change to the alias alone.

@@ -427,6 +427,54 @@ fn a_reservation_serves_only_the_buffered_writes_of_its_session_until_it_ends() 
 }
 
 #[test]
+fn a_reservation_counts_for_all_quotas_above_its_scope_and_keeps_entries_there() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut om = Om::open(dir.path());
+    let (root, session) = om.bucket();
+    om.block(session, 1);
+    let mut mkdir = |parent, name| DirRef {
+        parent_id: id(&om.create(parent, name, InodeKind::Directory)),
+        ..root
+    };
+    let team = mkdir(root, "team");
+    let ann = mkdir(team, "ann");
+    let [outer, inner] = [team, ann].map(|dir| om.create(dir, "file", InodeKind::File));
+    set_quota(&mut om, "team", Some(80 << 20), None);
+    set_quota(&mut om, "team/ann", Some(160 << 20), None);
+    let write = |om: &mut Om, file: &Inode, mib: u64| {
+        let request = CommitRequest {
+            r#ref: file.r#ref.clone(),
+            extents: vec![extent(0, mib * MIB, 1, 0)],
+            fencing_token: Some(ozone_proto::UNFENCED - 1),
+            ..Default::default()
+        };
+        om.call_as(session, Body::Commit(request)).status()
+    };
+    let older_mount = DirRef {
+        parent_id: 0,
+        ..root
+    };
+    assert_eq!(reserve(&mut om, older_mount, session, true), 0);
+    assert_eq!(reserve(&mut om, ann, session, true), 10 * MIB);
+    assert_eq!(write(&mut om, &outer, 71), Status::QuotaReserved);
+    assert_eq!(write(&mut om, &outer, 70), Status::Ok);
+    assert_eq!(write(&mut om, &inner, 11), Status::QuotaExceeded);
+    assert_eq!(write(&mut om, &inner, 10), Status::Ok);
+
+    let move_out = |om: &mut Om, from, name| {
+        om.call(Body::Rename(rename(from, name, root, name)))
+            .status()
+    };
+    assert_eq!(move_out(&mut om, ann, "file"), Status::QuotaReserved);
+    assert_eq!(move_out(&mut om, team, "ann"), Status::QuotaReserved);
+    assert_eq!(move_out(&mut om, team, "file"), Status::Ok);
+    reserve(&mut om, ann, session, false);
+    assert_eq!(move_out(&mut om, team, "ann"), Status::Ok);
+    om.layout = Some(9);
+    assert_eq!(reserve(&mut om, root, session, true), 0);
+}
+
+#[test]
 fn a_command_of_the_older_layout_enforces_nothing_and_writes_no_new_field() {
     let dir = tempfile::tempdir().unwrap();
     let mut om = Om::open(dir.path());

@@ -14,6 +14,7 @@ mod large_files;
 mod large_inodes;
 mod locks;
 mod many_files;
+mod mounting;
 mod outage;
 mod page_cache_bypass;
 mod passthrough;

@@ -187,6 +187,102 @@ fn a_directory_quota_holds_on_every_interface() {
     cluster.sh(&put);
 }
 
+/// Creates files until the quota is full. The error must come from the create, and all files before it must last.
+fn fill_names(dir: &Path) -> usize {
+    let refused = |n| Some((n, fs::write(dir.join(format!("f{n}")), "x").err()?));
+    let (count, error) = (0..).find_map(refused).unwrap();
+    assert_eq!(errno(Err::<(), _>(error)), Errno::EDQUOT);
+    File::open(dir).unwrap().sync_all().unwrap();
+    assert_eq!(fs::read_dir(dir).unwrap().count(), count);
+    count
+}
+
+#[test]
+fn two_mounts_that_buffer_fill_nested_directory_quotas_exactly() {
+    let cluster = Cluster::start(ClusterOptions::single_replica());
+    let (bucket, other) = (cluster.bucket("vol", "bucket"), cluster.mount_again());
+    let dirs = [
+        bucket.join("team/ann"),
+        other.path().join("vol/bucket/team/bob"),
+    ];
+    dirs.iter().try_for_each(fs::create_dir_all).unwrap();
+    cluster.sh("key setquota vol/bucket/team --namespace-quota 1004 --space-quota 40MB");
+    cluster.sh("key setquota vol/bucket/team/ann --namespace-quota 401 --space-quota 24MB");
+    let at_once = |work: fn(&Path) -> u64| {
+        std::thread::scope(|threads| {
+            let running = dirs.each_ref().map(|dir| threads.spawn(move || work(dir)));
+            running.map(|thread| thread.join().unwrap())
+        })
+    };
+    let [ann, bob] = at_once(|dir| fill(&dir.join("large"), 128 << 10));
+    assert!(ann <= 24 * MIB && ann + bob == 40 * MIB, "{ann} and {bob}");
+    for dir in &dirs {
+        fs::remove_file(dir.join("large")).unwrap();
+        fs::create_dir(dir.join("many")).unwrap();
+        File::open(dir).unwrap().sync_all().unwrap();
+    }
+    let [ann, bob] = at_once(|dir| fill_names(&dir.join("many")) as u64);
+    assert!(ann <= 400 && ann + bob == 1000, "{ann} and {bob}");
+    assert!(
+        cluster.om_requests("Create") < 1000,
+        "no create was buffered"
+    );
+}
+
+#[test]
+fn unpacking_under_a_directory_quota_is_buffered_and_a_moved_file_pays_its_new_quota() {
+    let cluster = Cluster::start(ClusterOptions::single_replica());
+    let (bucket, other) = (cluster.bucket("vol", "bucket"), cluster.mount_again());
+    for (name, limit) in [("wide", "1GB"), ("narrow", "2MB")] {
+        fs::create_dir(bucket.join(name)).unwrap();
+        cluster.sh(&format!(
+            "key setquota vol/bucket/{name} --space-quota {limit}"
+        ));
+    }
+    let calls = || {
+        let verbs = [
+            "Create",
+            "Commit",
+            "Rename",
+            "Batch",
+            "Lookup",
+            "GetUsage",
+            "ReserveQuota",
+        ];
+        verbs
+            .map(|verb| cluster.om_requests(verb))
+            .iter()
+            .sum::<u64>()
+    };
+    let mut round = 0;
+    // A starved mount loses its lease.
+    wait_for(TIMEOUT, || {
+        round += 1;
+        let before = calls();
+        for n in 0..300 {
+            let dir = bucket.join(format!("wide/{round}/{}", n / 10));
+            fs::create_dir_all(&dir).unwrap();
+            fs::write(dir.join("../new"), "content").unwrap();
+            fs::rename(dir.join("../new"), dir.join(n.to_string())).unwrap();
+        }
+        let calls = calls() - before;
+        (calls < 30)
+            .then_some(())
+            .ok_or(format!("{calls} calls for 300 files"))
+    });
+
+    fs::create_dir(bucket.join("wide/job")).unwrap();
+    let mut file = File::create(bucket.join("wide/job/log")).unwrap();
+    let (piece, remote) = (vec![1; MIB as usize], other.path().join("vol/bucket"));
+    file.write_all(&piece).unwrap();
+    fs::rename(remote.join("wide/job"), remote.join("narrow/job")).unwrap();
+    // The mount gets a new credit in the file's old scope.
+    cluster.await_delegation(&bucket.join("wide"));
+    file.write_all(&piece).unwrap();
+    assert_eq!(errno(file.write_all(b"x")), Errno::EDQUOT);
+    file.sync_all().unwrap();
+}
+
 #[test]
 fn a_volume_quota_bounds_the_quotas_and_the_number_of_its_buckets() {
     let cluster = Cluster::start(ClusterOptions::single_replica());

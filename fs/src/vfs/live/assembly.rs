@@ -11,7 +11,6 @@ use crate::vfs::live::io::FileIo;
 use crate::vfs::live::lookup::Lookups;
 use crate::vfs::live::open::Opener;
 use crate::vfs::live::remove::Remover;
-use crate::vfs::sync::Syncer;
 
 /// Returns the live tree on top of the given components.
 pub(crate) fn live_tree(
@@ -19,7 +18,6 @@ pub(crate) fn live_tree(
     metadata: &Metadata,
     data: &DataPath,
     files: &FileServices,
-    syncer: &Arc<Syncer>,
     opener: &Arc<Opener>,
 ) -> LiveTree {
     let lookups = Lookups::new(
@@ -57,7 +55,6 @@ pub(crate) fn live_tree(
         &base.queue,
         &base.callers,
         &metadata.entries,
-        syncer,
         &attributes,
         &base.runtime,
     );

@@ -14,8 +14,8 @@ use tokio::runtime::Handle;
 
 use crate::cache::attr::{Attr, AttrReply};
 use crate::cache::handles::HandleTable;
+use crate::cache::inode::Inode;
 use crate::cache::inode::table::InodeTable;
-use crate::cache::inode::{Inode, ROOT};
 use crate::cache::leases::{Leases, RequestEpoch};
 use crate::cache::listing::DirHandle;
 use crate::cache::listing::cursor::Cursor;
@@ -27,7 +27,6 @@ use crate::session::callers::Callers;
 use crate::settings::Settings;
 use crate::vfs::listing::{DirEntry, Sink, emit_dots};
 use crate::vfs::live::attributes::Attributes;
-use crate::vfs::sync::Syncer;
 use crate::wire;
 use crate::write_back_queue::WriteBackQueue;
 
@@ -41,7 +40,6 @@ pub(crate) struct Directories {
     queue: Arc<WriteBackQueue>,
     callers: Arc<Callers>,
     entries: Arc<Entries>,
-    syncer: Arc<Syncer>,
     attributes: Arc<Attributes>,
     runtime: Handle,
 }
@@ -57,7 +55,6 @@ impl Directories {
         queue: &Arc<WriteBackQueue>,
         callers: &Arc<Callers>,
         entries: &Arc<Entries>,
-        syncer: &Arc<Syncer>,
         attributes: &Arc<Attributes>,
         runtime: &Handle,
     ) -> Arc<Self> {
@@ -70,7 +67,6 @@ impl Directories {
             queue: queue.clone(),
             callers: callers.clone(),
             entries: entries.clone(),
-            syncer: syncer.clone(),
             attributes: attributes.clone(),
             runtime: runtime.clone(),
         })
@@ -88,13 +84,9 @@ impl Directories {
         }))
     }
 
-    /// Makes all queued changes durable, and reports lost creates in this directory. On the mount's root, also commits
-    /// all buffered data.
+    /// Makes all queued changes durable, and reports lost creates in this directory.
     pub(super) async fn fsync_dir(&self, handle: u64) -> Result<()> {
         let dir = self.handles.dir(handle)?;
-        if dir.inode.id == ROOT {
-            return self.syncer.sync_all().await;
-        }
         self.queue.drain().await?;
         dir.inode.report_failure(&dir.failures_seen)
     }

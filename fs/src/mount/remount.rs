@@ -1,0 +1,55 @@
+//! `mount -o remount`: changes the flags that the kernel enforces for a running mount.
+
+use std::fs::File;
+use std::io;
+use std::path::Path;
+
+use nix::mount::MsFlags;
+use nix::sys::statvfs::{FsFlags, statvfs};
+
+use crate::host::mount_table::mounted_at;
+use crate::mount::MountError;
+use crate::mount::options::MountOptions;
+
+/// Applies `ro`, `noexec`, `nosuid` and `nodev` or their opposites to the mount at `path`, and commits its buffered
+/// changes. All other options keep their values; `sync` and `rights=om` are refused unless they are in effect. Blocks.
+pub fn remount(path: &Path, options: &MountOptions) -> Result<(), MountError> {
+    let failed = |error: io::Error| MountError::Kernel {
+        path: path.to_owned(),
+        error,
+    };
+    let mounted = path
+        .canonicalize()
+        .and_then(|path| mounted_at(&path))
+        .map_err(failed)?;
+    let Some(mounted) = mounted.filter(|mount| mount.is_ozone()) else {
+        return Err(MountError::NotMounted(path.to_owned()));
+    };
+    let stat = statvfs(path).map_err(|errno| failed(errno.into()))?;
+    let (is_sync, asks_om) = (
+        stat.flags().contains(FsFlags::ST_SYNCHRONOUS),
+        !mounted.default_permissions,
+    );
+    for (option, is_new) in [
+        ("sync", options.sync && !is_sync),
+        ("rights=om", options.asks_om && !asks_om),
+    ] {
+        if is_new {
+            return Err(MountError::Option {
+                option: option.to_owned(),
+                expected: "a new mount instead of a remount",
+            });
+        }
+    }
+    let mut flags = MsFlags::MS_REMOUNT;
+    flags.set(MsFlags::MS_RDONLY, options.read_only);
+    flags.set(MsFlags::MS_NOEXEC, options.noexec);
+    flags.set(MsFlags::MS_NOSUID, options.nosuid);
+    flags.set(MsFlags::MS_NODEV, options.nodev || asks_om);
+    flags.set(MsFlags::MS_SYNCHRONOUS, is_sync);
+    let none = None::<&str>;
+    nix::mount::mount(none, path, none, flags, none).map_err(|errno| failed(errno.into()))?;
+    File::open(path)
+        .and_then(|root| root.sync_all())
+        .map_err(failed)
+}

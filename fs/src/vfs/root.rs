@@ -1,0 +1,97 @@
+//! The root of the mount: the whole namespace, or any directory in it. The mount holds the directory by its inode number,
+//! so it follows a rename.
+
+use std::collections::VecDeque;
+use std::sync::atomic::Ordering;
+
+use nix::errno::Errno;
+use nix::unistd::{Gid, Uid};
+
+use crate::cache::inode::ROOT;
+use crate::errno::Result;
+use crate::host::caller::Caller;
+use crate::kernel::MountRoot;
+use crate::kernel::entries::LookupReply;
+use crate::vfs::Vfs;
+use crate::wire::InodeKind;
+
+/// Maximum number of bucket links on the way to the root.
+const MAX_LINKS: usize = 40;
+/// Maximum depth below the root at which a file handle is resolved.
+const MAX_DEPTH: usize = 4096;
+
+fn names_of(path: &str) -> impl DoubleEndedIterator<Item = String> {
+    path.split('/')
+        .filter(|name| !matches!(*name, "" | "."))
+        .map(str::to_owned)
+}
+
+impl Vfs {
+    pub(crate) fn root(&self) -> MountRoot {
+        MountRoot(self.root.load(Ordering::Relaxed))
+    }
+
+    /// Makes the directory at `path` the root, before the kernel's first request. Follows bucket links, but no symbolic
+    /// link, by which a user could redirect the mount. The lookups are never forgotten, which keeps the path cached.
+    pub(crate) async fn set_root(&self, path: &str) -> Result<()> {
+        let caller = Caller {
+            uid: Uid::effective().as_raw(),
+            gid: Gid::effective().as_raw(),
+            pid: None,
+        };
+        let mut names: VecDeque<String> = names_of(path).collect();
+        let (mut dir, mut above, mut links) = (ROOT, Vec::new(), 0);
+        while let Some(name) = names.pop_front() {
+            if name == ".." {
+                dir = above.pop().unwrap_or(ROOT);
+                continue;
+            }
+            let LookupReply::Inode(found) =
+                Box::pin(self.lookup(&caller, dir, name.as_bytes())).await?
+            else {
+                return Err(Errno::ENOENT.into());
+            };
+            let ino = found.attr.ino;
+            // Invalidations must not wait for the kernel to receive this reply.
+            self.kernel_view(ino, |view| view.offered = false);
+            match found.attr.kind {
+                InodeKind::Directory => above.push(std::mem::replace(&mut dir, ino)),
+                InodeKind::Symlink if links == MAX_LINKS => return Err(Errno::ELOOP.into()),
+                InodeKind::Symlink if above.len() == 1 => {
+                    links += 1;
+                    let target = Box::pin(self.read_link(ino)).await?;
+                    for name in names_of(&String::from_utf8_lossy(&target)).rev() {
+                        names.push_front(name);
+                    }
+                }
+                _ => return Err(Errno::ENOTDIR.into()),
+            }
+        }
+        self.root.store(dir, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// Fails with ESTALE unless the inode is the root or lies below it. A file handle can name any inode.
+    pub(super) async fn check_inside(&self, mut ino: u64) -> Result<()> {
+        let MountRoot(root) = self.root();
+        for _ in 0..MAX_DEPTH {
+            if root == ROOT || ino == root {
+                return Ok(());
+            }
+            if ino == ROOT {
+                break;
+            }
+            let location = self.sessions.namespace().locate(ino).await?;
+            ino = location.dir.ok_or(Errno::EPROTO)?.parent_id;
+        }
+        Err(Errno::ESTALE.into())
+    }
+
+    /// [`Vfs::fsync_dir`] for the kernel. On the root, commits all buffered changes of the mount.
+    pub(crate) async fn fsync_dir_node(&self, node: u64, handle: u64) -> Result<()> {
+        if node == ROOT {
+            return self.syncer.sync_all().await;
+        }
+        self.fsync_dir(handle).await
+    }
+}

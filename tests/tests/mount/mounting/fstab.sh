@@ -1,0 +1,34 @@
+# Drives the helper through mount(8). Usage, in a private mount namespace: OZONE OM
+set -eux
+mkdir sbin point auto
+trap 'for n in 1 2 3; do umount -licq "$PWD/point" "$PWD/auto" || true; done' EXIT
+ln -s "$1" sbin/mount.ozone
+ln -s "$1" sbin/mount.fuse.ozone
+mount --bind sbin /sbin
+refused() { ! "$@"; }
+
+mount -t tmpfs below point
+touch point/hidden
+echo "$2:/vol/bucket $PWD/point ozone defaults,_netdev,nofail,x-systemd.automount 0 0" >fstab
+mount -T fstab -a
+mount -T fstab -a
+refused mount -T fstab point
+test "$(grep -c "$PWD/point fuse.ozone" /proc/mounts)" = 1
+test "$(ls point)" = dir
+mount -o remount,ro point
+refused touch point/dir/new
+refused mount -o remount,rw,rights=om point
+mount -T fstab -o remount,rw point
+touch point/dir/new
+sync point
+umount point
+test "$(ls point)" = hidden
+
+mkfifo pipe
+exec 7<>pipe
+mount -t autofs -o fd=7,minproto=5,maxproto=5,direct automounter auto || mount --bind auto auto
+for source in "$2/vol/bucket/dir" "ofs://$2/vol/bucket/dir" "$2:/vol -o subdir=bucket/dir"; do
+  mount -t fuse.ozone $source auto
+  test "$(ls auto)" = new
+  umount auto
+done
