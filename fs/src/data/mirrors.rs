@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use ozone_common::clock::Clock;
 
-use crate::cache::backing_file::{BackingFile, DetachedFile, ExtentMap, Mirror, PAGE};
+use crate::cache::backing_file::{BackingFile, DetachedFile, ExtentMap, Mirror};
 use crate::cache::inode::Inode;
 use crate::data::read::DataReader;
 use crate::errno::Result;
@@ -62,7 +62,7 @@ impl Mirrors {
     }
 
     /// Learns where compaction has moved the content of a mapped backing file. The next sync then need not read those
-    /// ranges, and copies only the changed bytes of a changed page.
+    /// ranges.
     pub(crate) async fn follow_moves(&self, inode: &Inode) {
         let Some(backing_file) = inode
             .backing_file()
@@ -113,8 +113,9 @@ impl Mirrors {
             // Uncommitted data is either beyond the committed size or copied with the changed ranges.
             let mut ranges = mirror.changed(&now);
             ranges.push(size..inode.attr().size.max(size));
+            let borders = now.borders();
             for range in ranges.into_iter().filter(|range| !range.is_empty()) {
-                self.copy_to_backing_file(inode, &detached, mirror, range)
+                self.copy_to_backing_file(inode, &detached, mirror, range, &borders)
                     .await?;
             }
             detached.grow(inode.attr().size).await?;
@@ -123,7 +124,7 @@ impl Mirrors {
         Ok(())
     }
 
-    /// Copies a range of the current content into the backing file. Skips the pages that have only moved, because they
+    /// Copies a range of the current content into the backing file. Skips the bytes that have only moved, because they
     /// may have mmap writes.
     async fn copy_to_backing_file(
         &self,
@@ -131,10 +132,11 @@ impl Mirrors {
         detached: &Arc<DetachedFile>,
         mirror: &mut Mirror,
         range: Range<u64>,
+        borders: &Arc<[u64]>,
     ) -> Result<()> {
-        let (mut at, end) = (range.start / PAGE * PAGE, range.end.next_multiple_of(PAGE));
+        let mut at = range.start;
         while at < range.end {
-            let length = usize::try_from(COPY_SIZE.min(end - at)).unwrap_or(usize::MAX);
+            let length = usize::try_from(COPY_SIZE.min(range.end - at)).unwrap_or(usize::MAX);
             let data = self.reader.read_inode(inode, at, length).await?;
             if data.is_empty() {
                 // The file was truncated meanwhile. The next attempt handles that.
@@ -143,15 +145,11 @@ impl Mirrors {
             let changed = if mirror.is_stale() {
                 std::iter::once(at..at + data.len() as u64).collect()
             } else {
-                detached.changed(at, data.clone()).await?
+                detached.changed(at, data.clone(), borders.clone()).await?
             };
             for part in changed {
-                let (from, to) = (part.start.max(range.start), part.end.min(range.end));
-                if from < to {
-                    mirror
-                        .write(from, data.slice((from - at) as usize..(to - at) as usize))
-                        .await?;
-                }
+                let bytes = data.slice((part.start - at) as usize..(part.end - at) as usize);
+                mirror.write(part.start, bytes).await?;
             }
             at += length as u64;
         }

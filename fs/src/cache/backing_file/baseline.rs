@@ -1,135 +1,169 @@
-//! Fingerprints of the pages of a backing file, without the mmap writes that are not collected yet.
+//! A copy of a backing file without the mmap writes that are not collected yet.
 //!
-//! Compaction gives unchanged data a new address. The fingerprints tell such pages from changed ones, so that the mount
-//! does not copy them over mmap writes.
+//! Compaction gives unchanged data a new address, so extents do not tell which bytes have changed. The copy is the base of
+//! a three-way merge of new content with mmap writes.
 
-use std::fs::File;
-use std::hash::{BuildHasher, RandomState};
-use std::io;
+use std::fs::{self, File};
+use std::io::{self, Read, Seek, SeekFrom};
 use std::ops::Range;
-use std::os::unix::fs::FileExt;
-use std::sync::LazyLock;
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::path::Path;
 
-/// Bytes that share a fingerprint.
-pub(crate) const PAGE: u64 = 4096;
-/// Later pages have no fingerprint, which bounds the memory of a file to 8 MiB.
-const MAX_BYTES: u64 = 4 << 30;
+use nix::errno::Errno;
+use nix::libc;
+use nix::unistd::{Whence, lseek};
 
-/// One random factor for each byte of a page.
-static FACTORS: LazyLock<Vec<u64>> = LazyLock::new(|| {
-    let random = RandomState::new();
-    (0..PAGE).map(|at| random.hash_one(at)).collect()
-});
+/// The unit of comparison, in bytes.
+const PAGE: u64 = 4096;
 
-/// A multilinear hash of bytes within one page. That of a page is the sum over its parts, and zeros add nothing. Two
-/// pages collide with a probability of at most 2^-57.
-fn fingerprint(offset: u64, data: &[u8]) -> u64 {
-    let terms = data.iter().zip(&FACTORS[(offset % PAGE) as usize..]);
-    terms.fold(0, |sum: u64, (byte, factor)| {
-        sum.wrapping_add(factor.wrapping_mul(u64::from(*byte)))
-    })
-}
-
-/// Splits `data` at the page boundaries of the file. Yields each part with its offset.
-fn parts(offset: u64, data: &[u8]) -> impl Iterator<Item = (u64, &[u8])> {
-    let (head, rest) = data.split_at(data.len().min((PAGE - offset % PAGE) as usize));
-    let starts = (offset + head.len() as u64..).step_by(PAGE as usize);
-    let all = std::iter::once((offset, head)).chain(starts.zip(rest.chunks(PAGE as usize)));
-    all.filter(|(_, part)| !part.is_empty())
-}
-
-/// Reads the part of `range` that the file has.
-fn read(file: &File, range: Range<u64>) -> io::Result<Vec<u8>> {
-    let end = range.end.min(file.metadata()?.len());
-    let mut data = vec![0; end.saturating_sub(range.start) as usize];
-    file.read_exact_at(&mut data, range.start)?;
+/// Reads a range. Bytes beyond the end of the file are zeros.
+fn read(file: &File, offset: u64, length: usize) -> io::Result<Vec<u8>> {
+    let stored = file
+        .metadata()?
+        .len()
+        .saturating_sub(offset)
+        .min(length as u64);
+    let mut data = vec![0; length];
+    file.read_exact_at(&mut data[..stored as usize], offset)?;
     Ok(data)
 }
 
-/// The fingerprints by page number.
+/// Creates an unnamed file, if possible on the disk of `file`, where a copy may be a reflink.
+fn create_beside(file: &File) -> io::Result<File> {
+    let mut options = File::options();
+    options
+        .read(true)
+        .write(true)
+        .mode(0o600)
+        .custom_flags(libc::O_TMPFILE);
+    fs::read_link(format!("/proc/self/fd/{}", file.as_raw_fd()))
+        .and_then(|path| options.open(path.parent().unwrap_or(Path::new(""))))
+        .or_else(|_| options.open("/var/tmp"))
+        .or_else(|_| options.open(std::env::temp_dir()))
+}
+
+/// The copy, in an unnamed file.
 #[derive(Debug)]
-pub(super) struct Baseline(Vec<u64>);
+pub(super) struct Baseline(File);
 
 impl Baseline {
-    /// Reads a file that has no mmap writes.
-    pub(super) fn of(file: &File) -> io::Result<Self> {
-        const STEP: u64 = 1 << 20;
-        let mut baseline = Self(Vec::new());
-        for at in (0..file.metadata()?.len().min(MAX_BYTES)).step_by(STEP as usize) {
-            baseline.set(at, &read(file, at..at + STEP)?);
-        }
-        Ok(baseline)
-    }
-
-    fn page(&mut self, offset: u64) -> Option<&mut u64> {
-        let index = (offset / PAGE) as usize;
-        if offset < MAX_BYTES && index >= self.0.len() {
-            self.0.resize(index + 1, 0);
-        }
-        self.0.get_mut(index)
-    }
-
-    /// Records the content of whole pages. Only the last page of the file may be shorter.
-    pub(super) fn set(&mut self, offset: u64, pages: &[u8]) {
-        for (at, page) in parts(offset, pages) {
-            if let Some(sum) = self.page(at) {
-                *sum = fingerprint(at, page);
-            }
+    /// Copies a file that has no mmap writes. Holes stay holes.
+    pub(super) fn of(mut file: &File) -> io::Result<Self> {
+        let (mut copy, mut end) = (create_beside(file)?, 0);
+        loop {
+            let start = match lseek(file, end, Whence::SeekData) {
+                Err(Errno::ENXIO) => return Ok(Self(copy)),
+                start => start?,
+            };
+            end = lseek(file, start, Whence::SeekHole)?;
+            file.seek(SeekFrom::Start(start as u64))?;
+            copy.seek(SeekFrom::Start(start as u64))?;
+            io::copy(&mut file.take((end - start) as u64), &mut copy)?;
         }
     }
 
-    /// Records a write that `file` is about to receive.
-    pub(super) fn write(&mut self, file: &File, offset: u64, data: &[u8]) -> io::Result<()> {
-        for (at, part) in parts(offset, data) {
-            if part.len() as u64 == PAGE {
-                self.set(at, part);
-            } else if let Some(sum) = self.page(at) {
-                let old = read(file, at..at + part.len() as u64)?;
-                *sum = sum
-                    .wrapping_sub(fingerprint(at, &old))
-                    .wrapping_add(fingerprint(at, part));
-            }
+    /// Records content. Most of a collected file is unchanged, and is not written again.
+    pub(super) fn set(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+        if read(&self.0, offset, data.len())? == data {
+            return Ok(());
         }
-        Ok(())
+        self.0.write_all_at(data, offset)
     }
 
-    /// Makes the pages in `range` that have mmap writes count as changed, until those are collected.
-    pub(super) fn invalidate(&mut self, file: &File, range: Range<u64>) -> io::Result<()> {
-        let start = range.start / PAGE * PAGE;
-        for (at, page) in parts(start, &read(file, start..range.end.next_multiple_of(PAGE))?) {
-            if let Some(sum) = self.page(at).filter(|sum| **sum != fingerprint(at, page)) {
-                *sum = sum.wrapping_add(1);
-            }
-        }
-        Ok(())
-    }
-
-    /// Records that `file` is about to shrink.
-    pub(super) fn truncate(&mut self, file: &File, size: u64) -> io::Result<()> {
-        self.0.truncate(size.div_ceil(PAGE) as usize);
-        self.write(
-            file,
-            size,
-            &vec![0; (size.next_multiple_of(PAGE) - size) as usize],
+    /// Lets the next merge replace the mmap writes in `range`.
+    pub(super) fn invalidate(&self, file: &File, range: Range<u64>) -> io::Result<()> {
+        self.set(
+            range.start,
+            &read(file, range.start, (range.end - range.start) as usize)?,
         )
     }
 
-    /// Returns the ranges in which whole `pages` differ from the baseline of a file of `size` bytes, or extend it.
-    pub(super) fn changed(&self, size: u64, offset: u64, pages: &[u8]) -> Vec<Range<u64>> {
+    /// Records that the backing file is about to shrink.
+    pub(super) fn truncate(&self, size: u64) -> io::Result<()> {
+        self.0.set_len(size)
+    }
+
+    /// Returns the ranges of the content `new` at `offset` that `file` must receive. `borders` are the sorted offsets at
+    /// which its extents start or end. A run of mmap writes stays unless the content changes that run, in the same extent.
+    pub(super) fn changed(
+        &self,
+        file: &File,
+        offset: u64,
+        new: &[u8],
+        borders: &[u64],
+    ) -> io::Result<Vec<Range<u64>>> {
+        let (old, mapped) = (
+            read(&self.0, offset, new.len())?,
+            read(file, offset, new.len())?,
+        );
+        let end = offset + new.len() as u64;
+        let old_end = file.metadata()?.len().clamp(offset, end);
         let mut ranges: Vec<Range<u64>> = Vec::new();
-        for (at, page) in parts(offset, pages) {
-            let end = at + page.len() as u64;
-            let old_end = size.clamp(at, end);
-            let known = self.0.get((at / PAGE) as usize).copied().unwrap_or(0);
-            let is_same =
-                at < MAX_BYTES && known == fingerprint(at, &page[..(old_end - at) as usize]);
-            let start = if is_same { old_end } else { at };
-            match ranges.last_mut() {
-                Some(last) if last.end == start => last.end = end,
-                _ if start < end => ranges.push(start..end),
-                _ => {}
+        let mut add = |range: Range<u64>| match ranges.last_mut() {
+            Some(last) if last.end == range.start => last.end = range.end,
+            _ if range.is_empty() => {}
+            _ => ranges.push(range),
+        };
+        let index = |at: u64| (at - offset) as usize;
+        let is_changed = |from, to| old[index(from)..index(to)] != new[index(from)..index(to)];
+        let is_stored = |at| mapped[index(at)] != old[index(at)];
+        let mut at = offset;
+        while at < old_end {
+            let border = borders.get(borders.partition_point(|border| *border <= at));
+            let until = (at + 1)
+                .next_multiple_of(PAGE)
+                .min(old_end)
+                .min(*border.unwrap_or(&end));
+            if !is_changed(at, until) {
+                at = until;
+            }
+            while at < until {
+                let is_store = is_stored(at);
+                let run_end = (at..until)
+                    .find(|at| is_stored(*at) != is_store)
+                    .unwrap_or(until);
+                if !is_store || is_changed(at, run_end) {
+                    add(at..run_end);
+                }
+                at = run_end;
             }
         }
-        ranges
+        add(old_end..end);
+        Ok(ranges)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Merges at an offset beyond 4 GiB of a sparse file.
+    fn merged(old: &str, mapped: &str, new: &str, borders: &[u64]) -> String {
+        const AT: u64 = 5 << 30;
+        let file = tempfile::tempfile().unwrap();
+        file.write_all_at(old.as_bytes(), AT).unwrap();
+        let baseline = Baseline::of(&file).unwrap();
+        file.write_all_at(mapped.as_bytes(), AT).unwrap();
+        let borders: Vec<_> = borders.iter().map(|border| AT + border).collect();
+        for range in baseline
+            .changed(&file, AT, new.as_bytes(), &borders)
+            .unwrap()
+        {
+            let part = &new[(range.start - AT) as usize..(range.end - AT) as usize];
+            file.write_all_at(part.as_bytes(), range.start).unwrap();
+        }
+        String::from_utf8(read(&file, AT, new.len()).unwrap()).unwrap()
+    }
+
+    #[test]
+    fn a_store_survives_changes_to_other_bytes_of_its_page() {
+        assert_eq!(merged("......", "..SS..", ".w..w.ww", &[]), ".wSSw.ww");
+        assert_eq!(merged("......", "SSSSSS", "..ww..", &[2, 4]), "SSwwSS");
+    }
+
+    #[test]
+    fn a_write_over_a_store_is_not_torn_where_it_equals_the_old_content() {
+        assert_eq!(merged("......", ".SSSS.", "..w.w.", &[]), "..w.w.");
     }
 }

@@ -25,7 +25,6 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::cache::backing_file::baseline::Baseline;
-pub(crate) use crate::cache::backing_file::baseline::PAGE;
 use crate::cache::backing_file::mmap_tracker::MmapTracker;
 use crate::errno::Result;
 use crate::wire::extent::Source;
@@ -92,6 +91,14 @@ pub(crate) struct ExtentMap {
     pub(crate) extents: Vec<Extent>,
     /// False if the list is truncated.
     pub(crate) complete: bool,
+}
+
+impl ExtentMap {
+    /// Returns the sorted offsets at which extents start or end.
+    pub(crate) fn borders(&self) -> Arc<[u64]> {
+        let ends = |extent: &Extent| [extent.file_offset, extent.file_offset + extent.length];
+        self.extents.iter().flat_map(ends).collect()
+    }
 }
 
 /// Whether type and size of the inode allow passthrough.
@@ -241,7 +248,7 @@ impl Mirror {
             return Ok(());
         };
         blocking(move || {
-            if let Some(baseline) = &mut *detached.baseline.lock() {
+            if let Some(baseline) = &*detached.baseline.lock() {
                 baseline.invalidate(&detached.file, range)?;
             }
             Ok(())
@@ -271,8 +278,8 @@ impl DetachedFile {
                     return Err(io::ErrorKind::StorageFull.into());
                 }
             }
-            if let Some(baseline) = &mut *baseline.lock() {
-                baseline.write(file, offset, &data)?;
+            if let Some(baseline) = &*baseline.lock() {
+                baseline.set(offset, &data)?;
             }
             file.write_all_at(&data, offset)
         })
@@ -286,8 +293,8 @@ impl DetachedFile {
             if file.metadata()?.len() <= size {
                 return Ok(());
             }
-            if let Some(baseline) = &mut *baseline.lock() {
-                baseline.truncate(file, size)?;
+            if let Some(baseline) = &*baseline.lock() {
+                baseline.truncate(size)?;
             }
             file.set_len(size)
         })
@@ -340,19 +347,17 @@ impl DetachedFile {
         .await
     }
 
-    /// Returns the ranges in which whole `pages` of the content may differ from the file, apart from its mmap writes.
+    /// Returns the ranges of `content` to copy into the file, which spare its mmap writes.
     pub(crate) async fn changed(
         self: &Arc<Self>,
         offset: u64,
-        pages: Bytes,
+        content: Bytes,
+        borders: Arc<[u64]>,
     ) -> Result<Vec<Range<u64>>> {
         let detached = self.clone();
-        blocking(move || {
-            let size = detached.file.metadata()?.len();
-            Ok(match &*detached.baseline.lock() {
-                Some(baseline) => baseline.changed(size, offset, &pages),
-                None => std::iter::once(offset..offset + pages.len() as u64).collect(),
-            })
+        blocking(move || match &*detached.baseline.lock() {
+            Some(baseline) => baseline.changed(&detached.file, offset, &content, &borders),
+            None => Ok(std::iter::once(offset..offset + content.len() as u64).collect()),
         })
         .await
     }
@@ -361,8 +366,8 @@ impl DetachedFile {
     pub(crate) async fn collected(self: &Arc<Self>, offset: u64, pages: Bytes) -> Result<()> {
         let baseline = self.baseline.clone();
         blocking(move || {
-            if let Some(baseline) = &mut *baseline.lock() {
-                baseline.set(offset, &pages);
+            if let Some(baseline) = &*baseline.lock() {
+                baseline.set(offset, &pages)?;
             }
             Ok(())
         })

@@ -41,6 +41,9 @@ impl FileIo {
             m if m == libc::FALLOC_FL_ZERO_RANGE | libc::FALLOC_FL_KEEP_SIZE => (true, false),
             _ => return Err(Errno::EOPNOTSUPP.into()),
         };
+        if zeros {
+            self.passthrough.collect_mmap_writes(&file.inode).await?;
+        }
         self.flusher.write_out(&file.inode).await;
         file.report_failure()?;
         let allocates = mode & libc::FALLOC_FL_PUNCH_HOLE == 0;
