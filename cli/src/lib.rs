@@ -28,6 +28,7 @@ pub use error::ComparisonError;
 pub use freon::{FreonArgs, run_freon};
 pub use fs::{FsArgs, Generic, run_fs};
 pub use output::json;
+pub use output::progress::bar as progress_bar;
 pub use s3::{S3Args, run_s3};
 pub use sh::tenant::TenantArgs;
 pub use sh::{ShArgs, run_sh};

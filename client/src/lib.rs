@@ -86,6 +86,22 @@ impl Client {
         Self::assemble(self.config.clone(), namespace, data, self.session.clone())
     }
 
+    /// Returns a client that reads blocks through `store`, and shares the connections and the session.
+    pub fn with_page_store(&self, store: Arc<dyn data::PageStore>) -> Self {
+        let data = self.data.with_page_store(store);
+        Self::assemble(
+            self.config.clone(),
+            self.namespace.clone(),
+            data,
+            self.session.clone(),
+        )
+    }
+
+    /// Returns the id of the cluster, if its OM states one.
+    pub fn cluster_id(&self) -> Option<&str> {
+        self.namespace.om().cluster_id()
+    }
+
     fn assemble(
         config: Arc<ClientConfig>,
         namespace: Namespace,

@@ -11,6 +11,7 @@ mod assembly;
 mod cache;
 mod coherence;
 mod data;
+mod disk_cache;
 mod errno;
 mod fuse;
 mod host;
@@ -31,6 +32,7 @@ mod write_back_queue;
 /// The messages of the OM's namespace protocol.
 pub(crate) use ozone_client::proto as wire;
 
+pub use disk_cache::DiskCacheStatus;
 pub use errno::FsError;
 pub use mount::options::{MountOptions, SUPPORTED_OPTIONS};
 pub use mount::remount::remount;

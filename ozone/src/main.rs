@@ -15,6 +15,7 @@ mod signals;
 mod top;
 mod up;
 mod version;
+mod warmup;
 
 use std::ffi::OsString;
 use std::io::{IsTerminal, Write};
@@ -104,6 +105,8 @@ enum Command {
     Top(top::TopArgs),
     /// Shows the calls and files on which a mount spends its time.
     Profile(profile::ProfileArgs),
+    /// Reads files into the disk cache of their mount.
+    Warmup(warmup::WarmupArgs),
     /// Runs administrative commands.
     Admin(admin::AdminArgs),
     /// Manages volumes, buckets, keys and snapshots.
@@ -313,6 +316,7 @@ async fn dispatch(command: Command, config: Config, format: LogFormat) -> Result
         Command::Admin(admin) => return Ok(admin::run(admin, config).await),
         Command::Doctor(doctor) => return Ok(doctor::run(&doctor, config).await),
         Command::Top(top) => top::run(&top, config).await,
+        Command::Warmup(warmup) => warmup::run(warmup).await,
         Command::Profile(profile) => profile::run(&profile).await,
         Command::Repair(repair) => return Ok(ozone_cli::run_repair(repair, &config).await),
         Command::Getconf(getconf) => return Ok(conf::run(&getconf, &config)),

@@ -6,7 +6,7 @@ const TEMPLATE: &str =
     "{wide_bar} {binary_bytes}/{binary_total_bytes} {binary_bytes_per_sec} {eta}";
 
 /// Returns a bar on stderr, which is drawn only on a terminal and disappears at its end.
-pub(crate) fn bar(bytes: u64) -> ProgressBar {
+pub fn bar(bytes: u64) -> ProgressBar {
     let style =
         ProgressStyle::with_template(TEMPLATE).unwrap_or_else(|_| ProgressStyle::default_bar());
     ProgressBar::new(bytes)

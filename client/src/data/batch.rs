@@ -11,6 +11,7 @@ use ozone_proto::namespace::{
     BlockLocation, FileMap, GetExtentsRequest, GetExtentsResponse, Inode,
 };
 
+use super::cache::{self, Pages};
 use super::extent_map::Piece;
 use super::reader::zeros;
 use super::{Data, FileReader};
@@ -67,17 +68,25 @@ impl Data {
     /// Returns a read of the whole content for each of the [`readers`](Self::readers). Files that are adjacent in a
     /// block share a request. A failed read gives `None`, and the file's reader can repeat it.
     pub fn read_files(&self, files: &[FileReader]) -> Vec<BoxFuture<'static, Option<Bytes>>> {
-        let files: Vec<_> = files.iter().map(FileReader::cached_pieces).collect();
-        let ranges = files
-            .iter()
-            .flatten()
-            .flatten()
-            .filter_map(|piece| match piece {
-                Piece::Block(range) => Some(range.clone()),
-                Piece::Hole(_) | Piece::Inline(_) => None,
-            });
-        let blocks = BlockReader::new(self.env.datanodes.clone());
-        let mut reads = blocks.read_many(ranges.collect()).into_iter();
+        let maps: Vec<_> = files.iter().map(FileReader::cached_pieces).collect();
+        let mut extents = Vec::new();
+        for (file, pieces) in files.iter().zip(&maps) {
+            for (place, piece) in cache::place(0, pieces.clone().unwrap_or_default()) {
+                if let Piece::Block(range) = piece {
+                    extents.push((range, place.start, file));
+                }
+            }
+        }
+        let (extents, datanodes) = (extents.into_iter(), &self.env.datanodes);
+        let reads = match self.env.pages.as_ref().filter(|store| store.is_open()) {
+            Some(store) => {
+                let pages = extents.map(|(range, at, file)| Pages::new(range, at, file.birth_ns()));
+                cache::read_many(store, datanodes, pages.collect())
+            }
+            None => BlockReader::new(datanodes.clone())
+                .read_many(extents.map(|(range, ..)| range).collect()),
+        };
+        let mut reads = reads.into_iter();
         let mut read_piece = |piece: Piece| match piece {
             Piece::Block(_) => reads.next(),
             Piece::Hole(length) => Some(ready(Ok(zeros(length))).boxed()),
@@ -93,7 +102,7 @@ impl Data {
                 None => ready(None).boxed(),
             }
         };
-        files.into_iter().map(read_file).collect()
+        maps.into_iter().map(read_file).collect()
     }
 }
 

@@ -1,6 +1,7 @@
 //! The data of files: joins the extent maps and block allocations of the OM with the block I/O of [`ozone_blockio`].
 
 mod batch;
+mod cache;
 mod extent_map;
 mod key_pin;
 mod pool;
@@ -26,6 +27,7 @@ use crate::namespace::Namespace;
 use crate::session::Session;
 use crate::{OwnSession, Result};
 
+pub use cache::{PAGE_BYTES, PageKey, PageStore};
 pub use ozone_blockio::{
     BlockError, BlockReplica, ContainerReplica, MIN_PASSTHROUGH_SIZE, ShareOutcome,
     SharedBlockFile, inline_extents,
@@ -39,12 +41,13 @@ pub(crate) use pool::{BlockPool, PoolKey};
 const READ_AHEAD_KIB: usize = 256 << 10;
 
 /// State shared by all readers and writers of a client.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct DataEnv {
     config: ClientConfig,
     datanodes: Arc<Datanodes>,
     read_ahead_budget: Arc<Semaphore>,
     throttle: Arc<Throttle>,
+    pages: Option<Arc<dyn PageStore>>,
 }
 
 /// Access to block data. Cheap to clone.
@@ -60,6 +63,7 @@ impl Data {
             datanodes: Datanodes::new(config.blocks.clone(), channels),
             read_ahead_budget: Arc::new(Semaphore::new(READ_AHEAD_KIB)),
             throttle: Throttle::new(),
+            pages: None,
             config,
         };
         let env = Arc::new(env);
@@ -71,6 +75,18 @@ impl Data {
     pub fn with(&self, namespace: Namespace) -> Self {
         let env = self.env.clone();
         Self { namespace, env }
+    }
+
+    /// Returns a handle whose readers use `store`.
+    pub(crate) fn with_page_store(&self, store: Arc<dyn PageStore>) -> Self {
+        let env = Arc::new(DataEnv {
+            pages: Some(store),
+            ..DataEnv::clone(&self.env)
+        });
+        Self {
+            namespace: self.namespace.clone(),
+            env,
+        }
     }
 
     /// Returns the client's time in milliseconds since the epoch.

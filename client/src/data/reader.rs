@@ -19,6 +19,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::DataEnv;
+use super::cache::{self, PageStore, Pages};
 use super::extent_map::{ExtentMap, Piece};
 use super::key_pin::KeyPin;
 use super::read_ahead::{self, Delay, Part, ReadAhead};
@@ -61,6 +62,7 @@ pub(super) enum Purpose {
 #[derive(Debug)]
 struct Shared {
     blocks: BlockReader,
+    pages: Option<Arc<dyn PageStore>>,
     namespace: Namespace,
     purpose: Purpose,
     state: Mutex<State>,
@@ -147,6 +149,7 @@ impl FileReader {
         };
         let shared = Shared {
             blocks: BlockReader::new(env.datanodes.clone()),
+            pages: env.pages.clone(),
             namespace,
             purpose,
             state: Mutex::new(state),
@@ -174,6 +177,10 @@ impl FileReader {
             MapLookup::Hit(pieces, _) => Some(pieces),
             MapLookup::Miss(_) => None,
         }
+    }
+
+    pub(super) fn birth_ns(&self) -> u64 {
+        self.shared.state.lock().birth_ns()
     }
 
     /// Whether the whole map is cached and holds data itself.
@@ -299,12 +306,19 @@ impl Shared {
 
     async fn try_range(&self, range: &Range<u64>) -> Result<Vec<Bytes>, Failure> {
         let generation = self.state.lock().generation;
-        let found = self.pieces(range.clone()).await;
-        let (pieces, generation) = found.map_err(|error| Failure {
+        let no_map = |error| Failure {
             error,
             generation,
             sources: Vec::new(),
-        })?;
+        };
+        if let Some(store) = self.pages.as_deref().filter(|store| store.is_open())
+            && let Some(data) = Box::pin(self.read_pages(store, range))
+                .await
+                .map_err(no_map)?
+        {
+            return Ok(data);
+        }
+        let (pieces, generation) = self.pieces(range.clone()).await.map_err(no_map)?;
         let fetches = (0..pieces.len()).map(|index| self.fetch(&pieces[index]));
         let fetches = futures::stream::iter(fetches).buffered(MAX_CONCURRENT_FETCHES);
         let data: Result<Vec<Vec<Bytes>>> = fetches.try_collect().await;
@@ -319,6 +333,43 @@ impl Shared {
                 })
             }
         }
+    }
+
+    /// Reads a range as part of whole pages. Returns `None` after a failure that may lie outside the range.
+    async fn read_pages(
+        &self,
+        store: &dyn PageStore,
+        range: &Range<u64>,
+    ) -> Result<Option<Vec<Bytes>>> {
+        let wide = cache::widen(range);
+        let mut pieces = match self.pieces(wide.clone()).await {
+            Ok((pieces, _)) => cache::place(wide.start, pieces),
+            Err(_) if self.state.lock().map.covers(range) => return Ok(None),
+            Err(error) => return Err(error),
+        };
+        pieces.retain(|(place, _)| place.start < range.end && range.start < place.end);
+        let (Some((first, _)), Some((last, _))) = (pieces.first(), pieces.last()) else {
+            return Ok(Some(Vec::new()));
+        };
+        let (start, wanted) = (first.start, range.start..range.end.min(last.end));
+        let reads = (0..pieces.len()).map(|index| self.fetch_pages(store, &pieces[index]));
+        let reads = futures::stream::iter(reads).buffered(MAX_CONCURRENT_FETCHES);
+        let data: Result<Vec<Vec<Bytes>>> = reads.try_collect().await;
+        Ok(data
+            .ok()
+            .and_then(|data| read_ahead::slice(&data.concat(), start, &wanted)))
+    }
+
+    async fn fetch_pages(
+        &self,
+        store: &dyn PageStore,
+        (place, piece): &(Range<u64>, Piece),
+    ) -> Result<Vec<Bytes>> {
+        let Piece::Block(range) = piece else {
+            return self.fetch(piece).await;
+        };
+        let pages = Pages::new(range.clone(), place.start, self.state.lock().birth_ns());
+        Ok(pages.read(store, &self.blocks).await?)
     }
 
     async fn fetch(&self, piece: &Piece) -> Result<Vec<Bytes>> {
@@ -472,6 +523,10 @@ fn retry_timeout(error: &ClientError) -> Duration {
 }
 
 impl State {
+    fn birth_ns(&self) -> u64 {
+        self.inode.row.as_ref().map_or(0, |row| row.btime_ns)
+    }
+
     fn size(&self) -> Option<u64> {
         self.inode.row.as_ref().map(|row| row.size)
     }

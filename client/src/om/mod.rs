@@ -125,6 +125,10 @@ impl OmClient {
         })
     }
 
+    pub(crate) fn cluster_id(&self) -> Option<&str> {
+        self.shared.cluster_id.get()?.to_str().ok()
+    }
+
     /// Returns a client for another caller that shares the connections and call ids.
     pub(crate) fn for_caller(&self, caller: &Caller) -> Self {
         Self {

@@ -22,6 +22,7 @@ use ozone_client::Client;
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
+use crate::disk_cache::DiskCache;
 use crate::errno::FsError;
 use crate::fuse::Fuse;
 use crate::fuse::busy_poll::BusyPoll;
@@ -173,15 +174,21 @@ pub fn mount(
 ) -> BoxFuture<'_, Result<MountedFs, MountError>> {
     Box::pin(async move {
         let path = check(mountpoint, &options).await?;
+        let disk_cache = open_disk_cache(&client, &path, &options).await?;
+        let client = match &disk_cache {
+            Some(cache) => client.with_page_store(cache.clone()),
+            None => client,
+        };
         let vfs = Vfs::start(client, settings(&path, &options)).await?;
         let guard = options.guard.clone();
-        let (session, notify_threads) = match start(path.clone(), options, vfs.clone()).await {
-            Ok(started) => started,
-            Err(error) => {
-                vfs.shutdown().await;
-                return Err(error);
-            }
-        };
+        let (session, notify_threads) =
+            match start(path.clone(), options, vfs.clone(), disk_cache.clone()).await {
+                Ok(started) => started,
+                Err(error) => {
+                    vfs.shutdown().await;
+                    return Err(error);
+                }
+            };
         let device = notify_threads.device();
         let (notifier, at, root) = (session.notifier(), path.clone(), vfs.root());
         let (kernel, mounted) = blocking(move || {
@@ -201,6 +208,7 @@ pub fn mount(
         tokio::spawn(supervise(
             (session, guard),
             (vfs.clone(), path.clone()),
+            disk_cache,
             sender,
         ));
         tracing::info!(mountpoint = %path.display(), "mounted");
@@ -211,6 +219,25 @@ pub fn mount(
             ended,
         })
     })
+}
+
+async fn open_disk_cache(
+    client: &Client,
+    mountpoint: &Path,
+    options: &MountOptions,
+) -> Result<Option<Arc<DiskCache>>, MountError> {
+    let Some(dir) = &options.cache_dir else {
+        return Ok(None);
+    };
+    if dir.starts_with(mountpoint) {
+        return Err(MountError::Option {
+            option: format!("cache_dir={}", dir.display()),
+            expected: "a directory outside the mount point",
+        });
+    }
+    Ok(Some(
+        DiskCache::open(dir, options.cache_size, client.cluster_id()).await,
+    ))
 }
 
 /// A failure is only logged: the guard matters only if the mount is killed.
@@ -246,7 +273,7 @@ fn settings(path: &Path, options: &MountOptions) -> Settings {
         sync: options.sync || options.asks_om,
         asks_om: options.asks_om,
         relatime: options.relatime && !options.read_only,
-        passthrough: !options.verify_always,
+        passthrough: !options.verify_always && options.cache_dir.is_none(),
     }
 }
 
@@ -271,6 +298,7 @@ async fn start(
     path: PathBuf,
     options: MountOptions,
     vfs: Arc<Vfs>,
+    disk_cache: Option<Arc<DiskCache>>,
 ) -> Result<(BackgroundSession, NotifyThreads), MountError> {
     let rooted = Box::pin(vfs.set_root(&options.subdir)).await;
     rooted.map_err(|error| MountError::Root {
@@ -278,7 +306,7 @@ async fn start(
         error: Box::new(error),
     })?;
     let busy_poll = Arc::new(BusyPoll::new(options.threads, options.busy_poll));
-    let fuse = Fuse::new(vfs, busy_poll.clone());
+    let fuse = Fuse::new(vfs, busy_poll.clone(), disk_cache);
     blocking(move || {
         let session = Session::new(fuse, &path, &config(&options)).and_then(|session| {
             let notify_threads = NotifyThreads::start(&session)?;
@@ -346,6 +374,7 @@ fn refused(path: &Path, error: io::Error) -> MountError {
 async fn supervise(
     (session, guard): (BackgroundSession, Option<Guard>),
     (vfs, path): (Arc<Vfs>, PathBuf),
+    disk_cache: Option<Arc<DiskCache>>,
     ended: watch::Sender<Option<bool>>,
 ) {
     let joined = tokio::task::spawn_blocking(move || {
@@ -375,6 +404,9 @@ async fn supervise(
         Err(error) => tracing::error!(%error, "the FUSE session thread panicked"),
     }
     let committed = vfs.shutdown().await;
+    if let Some(cache) = disk_cache {
+        cache.flush().await;
+    }
     ended.send_replace(Some(committed));
 }
 

@@ -4,7 +4,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use nix::unistd::Uid;
+use ozone_common::units::parse_size;
 
+use crate::disk_cache;
 use crate::mount::MountError;
 
 /// How a namespace is mounted.
@@ -48,6 +50,10 @@ pub struct MountOptions {
     pub cached_inodes: usize,
     /// `read_ahead_mb=N`: the kernel's read-ahead window, here in bytes.
     pub read_ahead: usize,
+    /// `cache_dir=DIR`: keeps data that was read in a cache below this directory. Turns passthrough off.
+    pub cache_dir: Option<PathBuf>,
+    /// `cache_size=SIZE`: the disk space of that cache, in bytes.
+    pub cache_size: u64,
     /// `verify=always`: verifies checksums on every read. With `verify=once` (default), a fully verified file on a
     /// local datanode is read by passthrough.
     pub verify_always: bool,
@@ -85,6 +91,8 @@ impl Default for MountOptions {
             dirty_limit: 32 << 20,
             cached_inodes: 160_000,
             read_ahead: 4 << 20,
+            cache_dir: None,
+            cache_size: 10 << 30,
             verify_always: false,
             follower_reads: None,
             asks_om: false,
@@ -150,6 +158,8 @@ impl MountOptions {
             ("dirty_mb", Some(value)) => self.dirty_limit = mebibytes(option, value)?,
             ("cached_inodes", Some(value)) => self.cached_inodes = at_least_one(option, value)?,
             ("read_ahead_mb", Some(value)) => self.read_ahead = mebibytes(option, value)?,
+            ("cache_dir", Some(value)) => self.cache_dir = Some(absolute_path(option, value)?),
+            ("cache_size", Some(value)) => self.cache_size = cache_size(option, value)?,
             ("verify", Some("always")) => self.verify_always = true,
             ("verify", Some("once")) => self.verify_always = false,
             ("read", Some("follower")) => self.follower_reads = Some(true),
@@ -184,7 +194,7 @@ const FOREVER: Duration = Duration::from_secs(100 * 365 * 86_400);
 /// The mount options, as listed in errors and help texts.
 pub const SUPPORTED_OPTIONS: &str = "subdir=PATH, ro, rw, sync, dirsync, async, relatime, noatime, exec, noexec, suid, nosuid, dev, nodev, allow_other, noallow_other, nonempty, \
                      hard, soft=SECONDS, fsname=NAME, ttl_ms=N, threads=N, busy_poll_us=N, dirty_mb=N, read_ahead_mb=N, \
-                     cached_inodes=N, read=leader, read=follower, rights=kernel, rights=om, verify=always or verify=once";
+                     cache_dir=DIR, cache_size=SIZE, cached_inodes=N, read=leader, read=follower, rights=kernel, rights=om, verify=always or verify=once";
 
 /// Whether the option is meant for another tool, or is always in effect.
 fn is_ignored(name: &str) -> bool {
@@ -230,6 +240,26 @@ fn at_least_one(option: &str, value: &str) -> Result<usize, MountError> {
         }),
         number => Ok(number),
     }
+}
+
+fn absolute_path(option: &str, value: &str) -> Result<PathBuf, MountError> {
+    value
+        .starts_with('/')
+        .then(|| value.into())
+        .ok_or_else(|| MountError::Option {
+            option: option.to_owned(),
+            expected: "an absolute path after '='",
+        })
+}
+
+fn cache_size(option: &str, value: &str) -> Result<u64, MountError> {
+    let size = parse_size(value)
+        .ok()
+        .filter(|size| *size >= disk_cache::MIN_SIZE);
+    size.ok_or_else(|| MountError::Option {
+        option: option.to_owned(),
+        expected: "64M or more after '=', such as 100G",
+    })
 }
 
 fn poll_window(option: &str, value: &str) -> Result<Duration, MountError> {
@@ -323,6 +353,8 @@ mod tests {
             "ro=1",
             "verify=never",
             "soft",
+            "cache_dir=relative",
+            "cache_size=1024",
             "soft=0",
             "fsname=",
             "subdir=",

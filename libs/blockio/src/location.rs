@@ -138,7 +138,7 @@ pub struct BlockRange {
 
 impl BlockRange {
     /// Converts the stored bytes of the whole range to the content of the file.
-    pub(crate) fn decrypt(&self, mut pieces: Vec<Bytes>) -> Vec<Bytes> {
+    pub fn decrypt(&self, mut pieces: Vec<Bytes>) -> Vec<Bytes> {
         if let Some(secret) = &self.secret {
             let mut offset = self.offset;
             for piece in &mut pieces {

@@ -28,7 +28,9 @@ pub const LOG_LEVEL_ENV: &str = "OZONE_LOGLEVEL";
 ///   servers log the events that matter to operators themselves.
 /// - fuser warns when it unmounts a filesystem that is already unmounted.
 /// - s3s logs every rejected request as an error.
-pub const DEFAULT_LEVEL: &str = "info,openraft=error,openraft::raft=off,fuser::mnt=error,s3s=off";
+/// - foyer logs every unreadable page. The mount counts them.
+pub const DEFAULT_LEVEL: &str =
+    "info,openraft=error,openraft::raft=off,fuser::mnt=error,s3s=off,foyer=off";
 
 const UPKEEP_INTERVAL: Duration = Duration::from_secs(2);
 

@@ -8,6 +8,7 @@ mod coherence;
 mod cold_reads;
 mod copies;
 mod direct_writes;
+mod disk_cache;
 mod file_servers;
 mod inline_packing;
 mod large_files;

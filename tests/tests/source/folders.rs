@@ -53,6 +53,7 @@ const FS: &[&str] = &[
     "session",
     "write_back_queue",
     "cache",
+    "disk_cache",
     "host",
     "settings",
     "errno",
