@@ -40,7 +40,7 @@ pub use ozone_model as model;
 pub use ozone_model::acl;
 /// Ozone's own ACLs.
 pub use ozone_model::native_acl;
-pub use session::{Session, WantedBuckets};
+pub use session::Session;
 
 /// The protocol types for volumes, buckets and keys.
 pub mod wire {

@@ -17,8 +17,9 @@ use ozone_proto::namespace::{
     StatFsRequest, StatFsResponse, UnlinkRequest, UnlinkResponse,
 };
 use ozone_proto::namespace::{
-    DelegateLocksRequest, GetUsageRequest, LockResponse, QueryLockRequest, QuotaMode,
-    ReserveQuotaRequest, ReserveQuotaResponse, SetLocksRequest,
+    DelegateDirectoryRequest, DelegateDirectoryResponse, DelegateLocksRequest, GetUsageRequest,
+    LockResponse, QueryLockRequest, QuotaMode, ReserveQuotaRequest, ReserveQuotaResponse,
+    SetLocksRequest,
 };
 use ozone_proto::om::Status;
 use ozone_proto::om::om_request::Body as Request;
@@ -268,8 +269,29 @@ impl Namespace {
             session,
             object_id,
             delegation: number,
+            ..Default::default()
         };
         call!(self.om, ReturnDelegation, request).map(drop)
+    }
+
+    /// Requests the delegation of `dir` with its first `limit` entries, for a session that has wanted to buffer so many
+    /// `changes` there.
+    pub async fn delegate_directory(
+        &self,
+        dir: DirRef,
+        limit: u32,
+        changes: u32,
+    ) -> Result<DelegateDirectoryResponse> {
+        let page = Some(ReadDirRequest {
+            dir: Some(dir),
+            limit,
+            ..Default::default()
+        });
+        call!(
+            self.om,
+            DelegateDirectory,
+            DelegateDirectoryRequest { page, changes }
+        )
     }
 
     /// Returns the capacity and usage of the filesystem that contains `dir`.

@@ -2,13 +2,13 @@
 //! client for as long as its session lives.
 
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use ozone_proto::namespace::{
     CloseSessionRequest, KeepAliveRequest, KeepAliveResponse, OpenSessionRequest,
-    RenewLeasesRequest, RenewLeasesResponse,
+    RenewLeasesRequest, RenewLeasesResponse, ReturnDelegationRequest,
 };
 use ozone_proto::om::om_request::Body as Request;
 use ozone_proto::om::om_response::Body as Response;
@@ -21,15 +21,6 @@ use crate::namespace::Namespace;
 use crate::om::OmClient;
 use crate::{Client, ClientError, Result};
 
-/// The ids of the buckets whose delegation a session requests.
-#[derive(Debug, Default, Clone, PartialEq, Eq)]
-pub struct WantedBuckets {
-    /// Granted once other clients are idle. Their caches are reset.
-    pub for_writing: Vec<u64>,
-    /// Granted only if no other session caches the bucket.
-    pub for_reading: Vec<u64>,
-}
-
 /// A session with the OM, renewed in the background until it is closed or dropped.
 #[derive(Debug)]
 pub struct Session {
@@ -37,6 +28,8 @@ pub struct Session {
     id: u64,
     lease: Duration,
     expired: AtomicBool,
+    /// The sequence number up to which recalls of directories are carried out.
+    returned: AtomicU64,
     /// Send time of the last acknowledged keepalive.
     renewed: Mutex<Instant>,
     /// Object ids of open files. Shared with the session that resumes this one.
@@ -101,6 +94,7 @@ impl Session {
             id: response.session,
             lease: Duration::from_millis(response.lease_ms.max(1)),
             expired: AtomicBool::new(false),
+            returned: AtomicU64::new(0),
             renewed: Mutex::new(sent),
             opens: expired.map(|old| old.opens.clone()).unwrap_or_default(),
             readers: tokio::sync::Mutex::default(),
@@ -218,17 +212,11 @@ impl Session {
         Ok(())
     }
 
-    /// Renews the leases, acknowledges invalidations up to `seen`, and requests delegations of the `wanted` buckets.
+    /// Renews the leases, and acknowledges invalidations up to `seen`.
     /// This is a long poll: the OM replies when it has invalidations, or after a short time.
-    pub async fn renew_leases(
-        &self,
-        seen: u64,
-        wanted: WantedBuckets,
-    ) -> Result<RenewLeasesResponse> {
+    pub async fn renew_leases(&self, seen: u64) -> Result<RenewLeasesResponse> {
         self.send_renewal(RenewLeasesRequest {
             acked_seq: seen,
-            requested_buckets: wanted.for_writing,
-            optional_buckets: wanted.for_reading,
             ..Default::default()
         })
         .await
@@ -268,8 +256,24 @@ impl Session {
         self.send_renewal(request).await.map(drop)
     }
 
+    /// Records that the recalls of directories up to the number `last` are carried out. Every later renewal reports it.
+    pub fn set_returned(&self, last: u64) {
+        self.returned.store(last, Ordering::Release);
+    }
+
+    /// Reports the number from [`set_returned`](Self::set_returned) at once.
+    pub async fn report_returned(&self) -> Result<()> {
+        let request = Request::ReturnDelegation(ReturnDelegationRequest {
+            session: self.id,
+            returned_seq: self.returned.load(Ordering::Acquire),
+            ..Default::default()
+        });
+        self.om.call_within(request, self.lease).await.map(drop)
+    }
+
     async fn send_renewal(&self, mut request: RenewLeasesRequest) -> Result<RenewLeasesResponse> {
         request.session = self.id;
+        request.returned_seq = Some(self.returned.load(Ordering::Acquire));
         match self
             .om
             .call_within(Request::RenewLeases(request), self.lease)

@@ -49,6 +49,7 @@ use crate::settings::Settings;
 use crate::wire;
 use crate::write_back::batches::BatchSender;
 use crate::write_back::content::ContentWriteBack;
+use crate::write_back::directory_delegation::DirectoryDelegations;
 use crate::write_back::local_opens::LocalOpens;
 use crate::write_back::metadata::MetadataWriteBack;
 use crate::write_back::quota_modes::QuotaModes;
@@ -205,8 +206,17 @@ impl Metadata {
             &base.clock,
             &base.runtime,
         );
+        let directories = DirectoryDelegations::new(
+            &base.leases,
+            &base.inodes,
+            &base.queue,
+            &base.sessions,
+            &entries,
+            &base.clock,
+        );
         let write_back = MetadataWriteBack::new(
             &base.settings,
+            &directories,
             &base.leases,
             &base.inodes,
             &base.handles,
@@ -404,6 +414,8 @@ pub(crate) fn spawn_tasks(
         &base.clock,
     );
     let recalls = Recalls::new(
+        &base.leases,
+        &metadata.entries,
         &base.inodes,
         &base.dirty,
         &base.queue,
@@ -419,7 +431,6 @@ pub(crate) fn spawn_tasks(
     let renewer = LeaseRenewer::new(
         &base.leases,
         &base.inodes,
-        &base.queue,
         &base.sessions,
         &base.releases,
         &base.quotas,

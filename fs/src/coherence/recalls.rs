@@ -1,21 +1,26 @@
-//! Gives up the right to buffer changes: for a file, for a bucket, or because of a new quota.
+//! Gives up the right to buffer changes: for a file, for a directory, or because of a new quota.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use dashmap::DashSet;
-use futures::{StreamExt, stream};
+use futures::{FutureExt, StreamExt, stream};
+use ozone_client::Session;
 use ozone_common::clock::Clock;
+use parking_lot::Mutex;
+use tokio::task::JoinHandle;
 
 use crate::cache::dirty_files::DirtyFiles;
 use crate::cache::inode::Inode;
 use crate::cache::inode::table::InodeTable;
+use crate::cache::leases::Leases;
 use crate::cache::write_buffer::Commit;
 use crate::data::flush::{FLUSH_CONCURRENCY, Flusher};
 use crate::data::reservations::Reservations;
+use crate::kernel::entries::Entries;
 use crate::objects::quota::UploadQuotas;
 use crate::session::sessions::Sessions;
-use crate::wire::Change;
+use crate::wire::{Change, RenewLeasesResponse};
 use crate::write_back::local_opens::LocalOpens;
 use crate::write_back::quotas::Quotas;
 use crate::write_back::write_delegation::WriteDelegations;
@@ -30,6 +35,10 @@ const UPLOAD_WAIT: Duration = Duration::from_secs(3);
 pub(crate) struct Recalls {
     /// Numbers of the write delegations that are being returned.
     running: DashSet<u64>,
+    /// The last return of directories. Each waits for the one before it.
+    returning: Mutex<Option<JoinHandle<()>>>,
+    leases: Arc<Leases>,
+    entries: Arc<Entries>,
     inodes: Arc<InodeTable>,
     dirty: Arc<DirtyFiles>,
     queue: Arc<WriteBackQueue>,
@@ -46,6 +55,8 @@ pub(crate) struct Recalls {
 impl Recalls {
     #[expect(clippy::too_many_arguments, reason = "names each dependency")]
     pub(crate) fn new(
+        leases: &Arc<Leases>,
+        entries: &Arc<Entries>,
         inodes: &Arc<InodeTable>,
         dirty: &Arc<DirtyFiles>,
         queue: &Arc<WriteBackQueue>,
@@ -60,6 +71,9 @@ impl Recalls {
     ) -> Arc<Self> {
         Arc::new(Self {
             running: DashSet::default(),
+            returning: Mutex::default(),
+            leases: leases.clone(),
+            entries: entries.clone(),
             inodes: inodes.clone(),
             dirty: dirty.clone(),
             queue: queue.clone(),
@@ -122,36 +136,98 @@ impl Recalls {
         }
     }
 
-    /// Returns bucket delegations, after sending the queue and all buffered data that depends on them.
-    pub(super) async fn return_delegations(&self, buckets: Vec<u64>) {
-        if buckets.is_empty() {
+    /// Returns the directories that a renewal recalls, or for a cache reset all. Whatever has to wait continues in the
+    /// background, so that other mounts' changes get their acknowledgements meanwhile.
+    pub(super) fn return_directories(
+        self: &Arc<Self>,
+        renewal: &RenewLeasesResponse,
+        session: &Arc<Session>,
+    ) {
+        let recalls = renewal
+            .invalidations
+            .iter()
+            .filter(|change| change.directory);
+        let recalled: Vec<u64> = recalls.clone().map(|change| change.object_id).collect();
+        let is_awaited = !recalled.is_empty();
+        let held = if renewal.invalidate_all {
+            Some(self.queue.begin_return(None))
+        } else {
+            is_awaited.then(|| self.queue.begin_return(Some(&recalled[..])))
+        };
+        let offered = recalls.filter(|change| change.all_names);
+        let expiry = offered
+            .filter_map(|change| self.drop_names(change.object_id))
+            .max();
+        let earlier = self.returning.lock().take();
+        let (this, returner, last) = (self.clone(), session.clone(), renewal.seq);
+        let mut work = Box::pin(async move {
+            if let Some(earlier) = earlier {
+                // It fails only at shutdown.
+                let _ = earlier.await;
+            }
+            if let Some(held) = held {
+                this.flush_directories(&held).await;
+            }
+            this.entries.expire_names(expiry.unwrap_or_default()).await;
+            returner.set_returned(last);
+        });
+        if work.as_mut().now_or_never().is_some() {
             return;
         }
-        self.queue.begin_return(&buckets);
+        let session = session.clone();
+        *self.returning.lock() = Some(tokio::spawn(async move {
+            work.await;
+            if is_awaited {
+                // If this fails, the next renewal reports the return.
+                tokio::spawn(async move { session.report_returned().await });
+            }
+        }));
+    }
+
+    /// Waits for the returns in the background.
+    pub(super) async fn wait_returned(&self) {
+        let last = self.returning.lock().take();
+        if let Some(last) = last {
+            let _ = last.await;
+        }
+    }
+
+    /// Drops the cached names of a directory. Returns when the kernel's expire, if it has any.
+    fn drop_names(&self, dir: u64) -> Option<Duration> {
+        let dir = self.inodes.peek(dir)?;
+        let mut names = dir.names().lock();
+        names.invalidate_all(self.leases.next_epoch());
+        self.entries.expiry(&names)
+    }
+
+    /// Sends the changes and the buffered data that rely on the delegations of `directories`, which are sorted.
+    async fn flush_directories(&self, directories: &[u64]) {
         self.delegations.drain_admitted();
-        let dirty = self.dirty.files();
-        let dirty: Vec<_> = dirty.filter(|inode| inode.has_unqueued_data()).collect();
+        let is_inside = |inode: &Inode| {
+            directories.binary_search(&inode.parent().parent_id).is_ok()
+                || (inode.is_create_unanswered() && inode.with_row(|row| row.nlink > 1))
+        };
+        let dirty: Vec<_> = self
+            .dirty
+            .files()
+            .filter(|inode| inode.has_unqueued_data() && is_inside(inode))
+            .collect();
         stream::iter(dirty)
-            .for_each_concurrent(FLUSH_CONCURRENCY, |inode| {
-                let recalled = buckets.contains(&inode.parent().bucket_id);
-                async move {
-                    // The reply to its create may bring a delegation.
-                    if recalled
-                        && self.queue.drain_inode(&inode).await.is_ok()
-                        && !self.delegations.is_delegated(&inode)
-                    {
-                        self.empty_buffer(&inode).await;
-                    }
+            .for_each_concurrent(FLUSH_CONCURRENCY, |inode| async move {
+                // The reply to its create may bring a delegation.
+                if self.queue.drain_inode(&inode).await.is_ok()
+                    && !self.delegations.is_delegated(&inode)
+                {
+                    self.empty_buffer(&inode).await;
                 }
             })
             .await;
-        if let Err(error) = self.queue.drain().await {
-            tracing::error!(%error, "bucket delegations returned, but not all changes could be sent");
+        if let Err(error) = self.queue.finish_return(directories).await {
+            tracing::error!(%error, "directory delegations returned, but not all changes could be sent");
         }
         if let Err(error) = self.local_opens.report().await {
-            tracing::warn!(%error, "bucket delegations returned, but open files could not be reported");
+            tracing::warn!(%error, "directory delegations returned, but open files could not be reported");
         }
-        self.queue.finish_return(&buckets);
     }
 
     /// Handles the notices of new quotas among `changes`. The OM sets the limits after their acknowledgement.

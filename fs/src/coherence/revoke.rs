@@ -12,7 +12,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ozone_common::clock::Clock;
-use ozone_common::metric;
 
 use crate::cache::inode::Inode;
 use crate::cache::inode::table::InodeTable;
@@ -228,11 +227,6 @@ impl Revoker {
         {
             return;
         }
-        if self.clock.monotonic() < expiry && !self.entries.begin_epoch().await {
-            metrics::counter!(metric::FS_DENTRY_EXPIRY_WAITS).increment(1);
-            self.clock
-                .sleep(expiry.saturating_sub(self.clock.monotonic()))
-                .await;
-        }
+        self.entries.expire_names(expiry).await;
     }
 }

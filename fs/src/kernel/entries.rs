@@ -207,11 +207,26 @@ impl Entries {
         }
     }
 
-    /// Ends the contention of buckets that have been quiet or are delegated to this mount.
-    pub(crate) fn end_contention(&self, exclusive: &[u64]) {
+    /// Ends the contention of a directory that is delegated to this mount, and that of its bucket.
+    pub(crate) fn end_contention(&self, dir: &Inode) {
+        self.contended.remove(&dir.children().bucket_id);
+        dir.names().lock().contended_until = Duration::ZERO;
+    }
+
+    /// Forgets the buckets that have been quiet.
+    pub(crate) fn expire_contention(&self) {
         let now = self.clock.monotonic();
-        let contended = &self.contended;
-        contended.retain(|bucket, until| now < *until && !exclusive.contains(bucket));
+        self.contended.retain(|_, until| now < *until);
+    }
+
+    /// Returns when the kernel has no name left that would be valid until `expiry`. Needs no lock in the kernel.
+    pub(crate) async fn expire_names(&self, expiry: Duration) {
+        if self.clock.monotonic() < expiry && !self.begin_epoch().await {
+            metrics::counter!(metric::FS_DENTRY_EXPIRY_WAITS).increment(1);
+            self.clock
+                .sleep(expiry.saturating_sub(self.clock.monotonic()))
+                .await;
+        }
     }
 
     /// When the kernel's last valid name of a directory expires; `None` if it has none.

@@ -96,10 +96,12 @@ impl Fixture {
         }
     }
 
-    /// Grants the bucket delegation, and starts to send the batches that are due.
+    /// Grants the delegation of the bucket's root, and starts to send the batches that are due.
     fn delegate_bucket(&self) {
         self.base.queue.set_ids(100..200);
-        self.base.queue.add_delegations(&[BUCKET.bucket_id]);
+        self.base
+            .queue
+            .add_delegation(BUCKET.parent_id, self.base.leases.request_epoch());
         tokio::spawn(
             self.metadata
                 .batches

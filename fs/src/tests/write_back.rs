@@ -40,10 +40,30 @@ fn cached(it: &Fixture, name: &[u8]) -> CachedName {
 }
 
 #[tokio::test]
-async fn a_change_without_the_delegation_is_not_queued_and_requests_it() {
+async fn a_change_without_the_delegation_is_not_queued() {
     let it = Fixture::new().await;
     assert_eq!(create(&it), None);
-    assert_eq!(it.base.queue.wanted().for_writing, [BUCKET.bucket_id]);
+}
+
+#[tokio::test]
+async fn a_delegation_covers_only_files_whose_one_name_is_known_to_be_inside() {
+    let it = Fixture::new().await;
+    it.delegate_bucket();
+    let is_covered = || {
+        it.base
+            .queue
+            .defer_inode(&it.base.inodes, &it.file, |_| Some(()))
+            .is_some()
+    };
+    it.file.amend_queued_change(|row| row.nlink = 2);
+    assert!(!is_covered() && !unlink_file(&it));
+    it.file.amend_queued_change(|row| row.nlink = 1);
+    assert!(is_covered());
+    it.dir
+        .names()
+        .lock()
+        .invalidate(b"file", it.base.leases.next_epoch());
+    assert!(!is_covered());
 }
 
 #[tokio::test]

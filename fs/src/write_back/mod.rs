@@ -2,6 +2,7 @@
 
 pub(crate) mod batches;
 pub(crate) mod content;
+pub(crate) mod directory_delegation;
 pub(crate) mod local_opens;
 pub(crate) mod metadata;
 pub(crate) mod quota_modes;

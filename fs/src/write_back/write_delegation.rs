@@ -45,13 +45,13 @@ impl WriteDelegations {
         })
     }
 
-    /// Whether a write may be buffered. The bucket's delegation covers only files whose create is buffered too: readers
+    /// Whether a write may be buffered. A directory's delegation covers only files whose create is buffered too: readers
     /// fence a paused mount by the delegation of the file.
     pub(crate) fn may_buffer(&self, inode: &Inode) -> bool {
         // Read first: the reply to the create brings the delegation.
         let is_new = inode.is_create_unanswered();
         self.is_delegated(inode)
-            || (is_new && self.queue.is_delegated(inode.parent().bucket_id) && inode.is_leased())
+            || (is_new && self.queue.is_delegated(inode.parent().parent_id) && inode.is_leased())
     }
 
     pub(crate) fn is_delegated(&self, inode: &Inode) -> bool {

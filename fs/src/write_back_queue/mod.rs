@@ -1,13 +1,13 @@
 //! The write-back queue: changes that the mount has applied in memory and not yet sent to the OM, in order.
 //!
-//! A change may be queued only under a bucket delegation. The delegation is checked and the change is added under one
+//! A change may be queued only under a delegation. The delegation is checked and the change is added under one
 //! lock, so a recall cannot miss a change. The queue is sent on demand, by age, or when it holds a full batch.
 
-mod bucket_delegation;
+mod directory_delegation;
 pub(crate) mod part;
 pub(crate) mod upload;
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,9 +17,11 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
 use crate::cache::inode::Inode;
+use crate::cache::inode::table::InodeTable;
 use crate::cache::leases::Leases;
 use crate::errno::{FsError, Result};
 use crate::host::caller::Caller;
+use crate::write_back_queue::directory_delegation::Delegations;
 use crate::write_back_queue::part::Part;
 
 /// Capacity of the queue. Further changes wait for room.
@@ -39,22 +41,9 @@ struct QueuedPart {
     since: Duration,
 }
 
-/// The state of a bucket delegation.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum DelegationState {
-    /// Changes may be queued. Holds the epoch in which the delegation began.
-    Active(u64),
-    /// The delegation is being returned. Only commits of file content are still queued, and they are sent at once.
-    Returning,
-}
-
 #[derive(Default)]
 struct State {
-    buckets: HashMap<u64, DelegationState>,
-    /// Buckets whose delegation is wanted, with the time of the last change in each.
-    wanted: HashMap<u64, Duration>,
-    /// Likewise for the last open.
-    wanted_for_reading: HashMap<u64, Duration>,
+    delegations: Delegations,
     /// Reserved object ids for new inodes.
     ids: Range<u64>,
     parts: VecDeque<QueuedPart>,
@@ -122,6 +111,8 @@ pub(crate) struct WriteBackQueue {
 /// Permission to append to the queue, valid while its lock is held.
 pub(crate) struct QueueGuard<'a> {
     state: &'a mut State,
+    /// Whether delegations that are being returned still count.
+    is_content: bool,
     now: Duration,
 }
 
@@ -172,45 +163,53 @@ impl WriteBackQueue {
         }
     }
 
-    /// Runs `enqueue` to queue a change. Returns `None` if the bucket is not delegated, the leases have expired, the
+    /// Runs `enqueue` to queue a change. Returns `None` if `dir` is not delegated, the leases have expired, the
     /// queue is full or has cancelled parts, or `enqueue` declines.
     pub(crate) fn defer<T>(
         &self,
-        bucket: u64,
+        dir: u64,
         enqueue: impl FnOnce(&mut QueueGuard<'_>) -> Option<T>,
     ) -> Option<T> {
-        self.add(bucket, false, enqueue)
+        self.add(false, |queue| queue.holds(dir).then(|| enqueue(queue))?)
     }
 
-    /// Like [`defer`](Self::defer), for file content, which is also accepted while the delegation is being returned.
-    pub(crate) fn defer_content<T>(
+    /// Like [`defer`](Self::defer), for a change of an inode's row.
+    pub(crate) fn defer_inode<T>(
         &self,
-        bucket: u64,
+        inodes: &InodeTable,
+        inode: &Inode,
         enqueue: impl FnOnce(&mut QueueGuard<'_>) -> Option<T>,
     ) -> Option<T> {
-        self.add(bucket, true, enqueue)
+        self.add(false, |queue| {
+            queue.covers(inodes, inode).then(|| enqueue(queue))?
+        })
+    }
+
+    /// Like [`defer_inode`](Self::defer_inode), for content, which is also accepted while the delegation is being returned.
+    pub(crate) fn defer_content<T>(
+        &self,
+        inodes: &InodeTable,
+        inode: &Inode,
+        enqueue: impl FnOnce(&mut QueueGuard<'_>) -> Option<T>,
+    ) -> Option<T> {
+        self.add(true, |queue| {
+            queue.covers(inodes, inode).then(|| enqueue(queue))?
+        })
     }
 
     fn add<T>(
         &self,
-        bucket: u64,
-        while_returning: bool,
+        is_content: bool,
         enqueue: impl FnOnce(&mut QueueGuard<'_>) -> Option<T>,
     ) -> Option<T> {
-        if bucket == 0 || !self.leases.alive() {
-            return None;
-        }
         let mut state = self.state.lock();
-        let returning = *state.buckets.get(&bucket)? == DelegationState::Returning;
-        if (returning && !while_returning)
-            || state.is_full()
-            || state.settled < state.last_cancelled
-        {
+        if !self.leases.alive() || state.is_full() || state.settled < state.last_cancelled {
             return None;
         }
         let now = self.clock.monotonic();
         let result = enqueue(&mut QueueGuard {
             state: &mut state,
+            is_content,
             now,
         });
         if state.parts.len() >= BATCH_PARTS || state.bytes >= BATCH_BYTES {
@@ -231,13 +230,19 @@ impl WriteBackQueue {
 
     /// Waits until the OM has replied to all changes queued so far. Fails if a batch cannot be sent.
     pub(crate) async fn drain(&self) -> Result<()> {
+        self.drain_through(u64::MAX).await
+    }
+
+    /// Like [`drain`](Self::drain), for the changes up to the sequence number `last`.
+    async fn drain_through(&self, last: u64) -> Result<()> {
         let (target, mut progress) = {
             let mut state = self.state.lock();
-            if state.settled == state.added {
+            let target = last.min(state.added);
+            if state.settled >= target {
                 return Ok(());
             }
             state.due = state.added;
-            (state.added, self.progress.subscribe())
+            (target, self.progress.subscribe())
         };
         let failures = progress.borrow().failures;
         self.due.notify_one();

@@ -10,7 +10,7 @@ use crate::cache::inode::table::InodeTable;
 use crate::cache::inode::{Inode, ROOT};
 use crate::wire;
 
-const BUCKET: u64 = 7;
+const DIR: u64 = 7;
 const CALLER: Caller = Caller {
     uid: 1,
     gid: 1,
@@ -23,14 +23,14 @@ struct Fixture {
     write_back: WriteBackQueue,
 }
 
-/// Returns a queue that holds the delegation of `BUCKET`, with leases valid for a minute.
+/// Returns a queue that holds the delegation of `DIR`, with leases valid for a minute.
 fn fixture() -> Fixture {
     let clock = Arc::new(ManualClock::new(0));
     let leases = Arc::new(Leases::new(clock.clone()));
     leases.renewed(Duration::from_secs(60));
     let inodes = InodeTable::new(wire::InodeRow::default(), leases.clone());
     let write_back = WriteBackQueue::new(clock.clone(), leases);
-    write_back.add_delegations(&[BUCKET]);
+    write_back.add_delegation(DIR, inodes.request_epoch());
     Fixture {
         clock,
         inode: inodes.get(ROOT).unwrap(),
@@ -56,7 +56,7 @@ impl Fixture {
 
     fn add(&self, uid: u32) -> bool {
         let part = self.part(uid);
-        let added = self.write_back.defer(BUCKET, |queue| {
+        let added = self.write_back.defer(DIR, |queue| {
             queue.push(part);
             Some(())
         });
@@ -102,17 +102,36 @@ async fn the_rest_of_a_batch_is_sent_next_and_is_still_awaited() {
 #[tokio::test]
 async fn a_returning_delegation_accepts_only_content() {
     let fixture = fixture();
-    fixture.write_back.begin_return(&[BUCKET]);
-    assert!(!fixture.add(1));
-    let content = fixture.write_back.defer_content(BUCKET, |_| Some(()));
-    assert!(content.is_some(), "deferred content is still accepted");
-    fixture.write_back.finish_return(&[BUCKET]);
-    assert!(
-        fixture
-            .write_back
-            .defer_content(BUCKET, |_| Some(()))
-            .is_none()
-    );
+    let queue = &fixture.write_back;
+    let accepts_content = || queue.add(true, |queue| Some(queue.holds(DIR))).unwrap();
+    queue.begin_return(None);
+    assert!(!fixture.add(1) && accepts_content());
+    queue.finish_return(&[DIR]).await.unwrap();
+    assert!(!accepts_content());
+}
+
+#[tokio::test]
+async fn a_return_waits_only_for_the_changes_of_its_directory() {
+    let fixture = fixture();
+    let queue = &fixture.write_back;
+    assert!(queue.add_delegation(DIR + 1, queue.leases.request_epoch()) && fixture.add(1));
+    let clean = queue.begin_return(Some(&[DIR + 1]));
+    assert!(poll!(Box::pin(queue.finish_return(&clean))).is_ready());
+    assert!(queue.take().1.is_empty() && fixture.add(1));
+    let dirty = queue.begin_return(Some(&[DIR]));
+    assert!(poll!(Box::pin(queue.finish_return(&dirty))).is_pending());
+    assert_eq!(queue.take().1.len(), 2);
+}
+
+#[test]
+fn a_grant_is_void_after_a_recall_or_behind_late_changes() {
+    let fixture = fixture();
+    let queue = &fixture.write_back;
+    let issued = queue.leases.request_epoch();
+    queue.begin_return(Some(&[DIR + 1]));
+    assert!(!queue.add_delegation(DIR + 1, issued) && fixture.add(1));
+    queue.session_expired();
+    assert!(!queue.add_delegation(DIR, queue.leases.request_epoch()));
 }
 
 #[tokio::test]
@@ -157,7 +176,7 @@ async fn a_failed_batch_stays_queued_and_fails_its_waiters() {
         reply: Some(sender),
         ..fixture.part(1)
     };
-    fixture.write_back.defer(BUCKET, |queue| {
+    fixture.write_back.defer(DIR, |queue| {
         queue.push(part);
         Some(())
     });
@@ -188,7 +207,7 @@ fn nothing_is_queued_until_cancelled_parts_are_rolled_back() {
     let fixture = fixture();
     let mut dependent = fixture.part(1);
     dependent.replaced = Some(fixture.inode.clone());
-    let queued = fixture.write_back.defer(BUCKET, |queue| {
+    let queued = fixture.write_back.defer(DIR, |queue| {
         queue.push(dependent);
         Some(())
     });

@@ -123,6 +123,10 @@ table! {
         "Latency of OM requests.";
     OM_REQUESTS = Counter("om_requests_total", "requests", [op, status]):
         "OM requests that have completed.";
+    OM_DIRECTORY_DELEGATIONS = Counter("om_directory_delegations_total", "directories", []):
+        "Directory delegations that mounts have got.";
+    OM_DIRECTORY_RECALLS = Counter("om_directory_recalls_total", "directories", []):
+        "Directory delegations that were recalled for a request of another client.";
     OM_TRIAL_APPLIES = Counter("om_trial_applies_total", "commands", []):
         "Trial applies, which find the leases to revoke before a change in a shared bucket.";
     OM_FOLLOWER_READS = Counter("om_follower_reads_total", "requests", []):

@@ -128,6 +128,7 @@ registry! {
     leader {
         CancelSnapshotDiffRequest => CancelSnapshotDiffResponse,
         Checksum => Checksum,
+        DelegateDirectory => DelegateDirectory,
         DeleteLeakedBlocks => DeleteLeakedBlocks,
         Fsck => Fsck,
         KeepAlive => KeepAlive,

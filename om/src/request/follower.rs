@@ -25,7 +25,7 @@ use crate::state::principal::Principal;
 
 /// Maximum number of reads in one read-index request.
 const MAX_BATCH: usize = 256;
-/// A read must end within this time, while the leader keeps its buckets undelegated. The margin is for clock drift.
+/// A read must end within this time, while the leader keeps its directories undelegated. The margin is for clock drift.
 const READ_LIMIT: Duration = LEASE_DURATION.saturating_sub(Duration::from_millis(100));
 /// Longest wait for the read index to be applied. A member that is catching up refuses, and clients avoid it for a while.
 const LAG_LIMIT: Duration = Duration::from_millis(250);

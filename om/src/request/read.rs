@@ -8,10 +8,12 @@ use ozone_proto::om::om_response::Body as Reply;
 
 use crate::access::{AsOf, Remembered, Visible};
 use crate::error::Result;
+use crate::leader::leases::Footprint;
 use crate::ops;
 use crate::ops::operation::{Operation, ReadOperation, RowBound, check_rights};
 use crate::replica::Replica;
 use crate::request::targets::RequestTargets;
+use crate::request::targets::recorder::Recorder;
 use crate::state::principal::Principal;
 use crate::state::snapshots;
 use crate::state::snapshots::reads::split;
@@ -27,21 +29,49 @@ pub(crate) async fn read_live(
     principal: Option<Arc<Principal>>,
 ) -> Result<Reply> {
     let checked = principal.clone();
-    let read = move |rows: &View<'_>| {
-        let Some(principal) = checked.as_deref() else {
-            return ops::read(&prepared, rows);
-        };
-        let rows = Remembered::new(rows);
-        let filter = check_rights(principal, &*prepared, &rows)?;
-        ops::read(&prepared, &Visible::new(&rows, Some((principal, filter))))
-    };
-    let mut reply = match body.row_bound() {
-        RowBound::Few => replica.read_cached(read).await?,
-        _ => replica.read(move |store| read(&store.view())).await?,
-    };
+    let read = move |rows: &View<'_>| read_checked(&prepared, checked.as_deref(), rows);
+    let mut reply = on_view(replica, body.row_bound(), read).await?;
     body.complete(&mut reply, replica, principal.as_deref())
         .await?;
     Ok(reply)
+}
+
+/// Like [`read_live`], but does not complete the reply. Returns it or the refusal, with the directories that it rests on.
+pub(crate) async fn read_recorded(
+    replica: &Replica,
+    prepared: Box<Body>,
+    principal: Option<Arc<Principal>>,
+) -> Result<(Result<Reply>, Footprint)> {
+    let (bound, mut lists_keys) = (prepared.row_bound(), false);
+    prepared.targets(&mut |target| lists_keys |= matches!(target, Target::Key(..)));
+    let read = move |rows: &View<'_>| {
+        let recorder = Recorder::new(rows, !lists_keys);
+        match read_checked(&prepared, principal.as_deref(), &recorder) {
+            Err(fault) if !fault.is_refusal() => Err(fault),
+            outcome => Ok((outcome, recorder.into_footprint())),
+        }
+    };
+    on_view(replica, bound, read).await
+}
+
+fn read_checked(body: &Body, principal: Option<&Principal>, rows: &dyn Rows) -> Result<Reply> {
+    let Some(principal) = principal else {
+        return ops::read(body, &rows);
+    };
+    let rows = Remembered::new(rows);
+    let filter = check_rights(principal, body, &rows)?;
+    ops::read(body, &Visible::new(&rows, Some((principal, filter))))
+}
+
+async fn on_view<T: Send + 'static>(
+    replica: &Replica,
+    bound: RowBound,
+    read: impl Fn(&View<'_>) -> Result<T> + Send + 'static,
+) -> Result<T> {
+    match bound {
+        RowBound::Few => replica.read_cached(read).await,
+        _ => replica.read(move |store| read(&store.view())).await,
+    }
 }
 
 /// Like [`read_live`], from a snapshot.

@@ -1,6 +1,6 @@
 //! Renewal of leases. The kernel may cache names and attributes while the leases of the mount are valid. The OM revokes
 //! them before it proposes another client's change, and the mount acknowledges after it has invalidated its caches. The
-//! mount acknowledges the recall of a bucket after it has sent its write-back queue.
+//! mount returns a recalled directory after it has sent the changes that it has buffered there.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -23,7 +23,6 @@ use crate::session::release_queue::ReleaseQueue;
 use crate::session::sessions::Sessions;
 use crate::wire::{self, RenewLeasesResponse};
 use crate::write_back::quotas::Quotas;
-use crate::write_back_queue::WriteBackQueue;
 
 /// Delay before a failed renewal is retried.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -35,7 +34,6 @@ const MAX_RENEWAL_TIME: Duration = Duration::from_secs(10);
 pub(crate) struct LeaseRenewer {
     leases: Arc<Leases>,
     inodes: Arc<InodeTable>,
-    queue: Arc<WriteBackQueue>,
     sessions: Arc<Sessions>,
     releases: Arc<ReleaseQueue>,
     quotas: Arc<Quotas>,
@@ -54,7 +52,6 @@ impl LeaseRenewer {
     pub(crate) fn new(
         leases: &Arc<Leases>,
         inodes: &Arc<InodeTable>,
-        queue: &Arc<WriteBackQueue>,
         sessions: &Arc<Sessions>,
         releases: &Arc<ReleaseQueue>,
         quotas: &Arc<Quotas>,
@@ -70,7 +67,6 @@ impl LeaseRenewer {
         Arc::new(Self {
             leases: leases.clone(),
             inodes: inodes.clone(),
-            queue: queue.clone(),
             sessions: sessions.clone(),
             releases: releases.clone(),
             quotas: quotas.clone(),
@@ -98,7 +94,7 @@ impl LeaseRenewer {
             }
             let sent = self.leases.now();
             let reply = tokio::select! {
-                reply = session.renew_leases(seen, self.queue.wanted()) => reply,
+                reply = session.renew_leases(seen) => reply,
                 _ = stop.changed() => return,
             };
             match reply {
@@ -132,9 +128,6 @@ impl LeaseRenewer {
                     was_reset = renewal.invalidate_all;
                     self.leases.set_resetting(was_reset);
                     with_renewals(&*self.clock, self.passthrough.sync_backing_files(), renew).await;
-                    if !renewal.invalidate_all && self.sessions.current().id() == session_id {
-                        self.queue.add_delegations(&renewal.delegated_buckets);
-                    }
                     seen = renewal.seq;
                 }
                 Err(ClientError::SessionExpired) => {
@@ -154,22 +147,22 @@ impl LeaseRenewer {
         }
     }
 
-    /// Handles the invalidations and bucket recalls in the reply to a renewal that acknowledged changes up to `seen`.
-    async fn handle_renewal(&self, renewal: &RenewLeasesResponse, session: &Session, seen: u64) {
-        self.entries.end_contention(&renewal.delegated_buckets);
+    /// Handles the invalidations and directory recalls in the reply to a renewal that acknowledged changes up to `seen`.
+    async fn handle_renewal(
+        &self,
+        renewal: &RenewLeasesResponse,
+        session: &Arc<Session>,
+        seen: u64,
+    ) {
+        self.entries.expire_contention();
         self.invalidate_renewing(&renewal.invalidations, session, seen)
             .await;
-        let kept: &[u64] = if renewal.invalidate_all {
-            &[]
-        } else {
-            &renewal.delegated_buckets
-        };
-        // Must precede the cache reset: only the cache shows the queued changes.
-        let return_delegations = self
-            .recalls
-            .return_delegations(self.queue.delegated_except(kept));
+        self.recalls.return_directories(renewal, session);
         let renew = || self.renew_while_busy(session, seen);
-        with_renewals(&*self.clock, return_delegations, renew).await;
+        if renewal.invalidate_all {
+            // Must precede the cache reset: only the cache shows the queued changes.
+            with_renewals(&*self.clock, self.recalls.wait_returned(), renew).await;
+        }
         let quota_notices = self.recalls.handle_quota_notices(&renewal.invalidations);
         with_renewals(&*self.clock, quota_notices, renew).await;
         if renewal.invalidate_all {
@@ -242,7 +235,7 @@ impl LeaseRenewer {
         }
     }
 
-    /// Renews the leases without requesting delegations. Returns `None` on failure or if the OM demands a cache reset.
+    /// Renews the leases. Returns `None` on failure or if the OM demands a cache reset.
     async fn extend(
         &self,
         session: &Session,

@@ -113,7 +113,7 @@ impl Flusher {
         }
         if self.sync
             || self.locks.is_locked(inode.id)
-            || !self.queue.is_delegated(inode.parent().bucket_id)
+            || !self.queue.is_delegated(inode.parent().parent_id)
         {
             return Box::pin(self.write_out(inode)).await;
         }

@@ -86,8 +86,7 @@ impl ContentWriteBack {
         is_last: bool,
     ) -> Option<oneshot::Receiver<Result<wire::Inode>>> {
         let inode = self.inodes.peek(inode.id)?;
-        let bucket = inode.parent().bucket_id;
-        self.queue.defer_content(bucket, |queue| {
+        self.queue.defer_content(&self.inodes, &inode, |queue| {
             if inode.is_unlinked() {
                 return None;
             }
@@ -116,7 +115,7 @@ impl ContentWriteBack {
         // The OM refuses a commit whose lock has ended with its session.
         let locked = self.locks.is_locked(inode.id);
         let session = locked.then(|| self.sessions.current().id());
-        let queued = self.queue.defer(inode.parent().bucket_id, |queue| {
+        let queued = self.queue.defer_inode(&self.inodes, inode, |queue| {
             if inode.is_unlinked() {
                 return None;
             }

@@ -24,7 +24,7 @@ impl MetadataWriteBack {
         inode: &Arc<Inode>,
         request: &SetAttrRequest,
     ) -> bool {
-        let queued = self.defer_change(inode.parent().bucket_id, |queue| {
+        let queued = self.queue.defer_inode(&self.inodes, inode, |queue| {
             if !inode.is_leased() || inode.is_unlinked() || !has_plain_xattrs(request, inode) {
                 return None;
             }

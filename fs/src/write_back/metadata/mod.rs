@@ -1,4 +1,4 @@
-//! Write-back under a bucket delegation (docs/adr/0002, 0011): changes of names and attributes, and the content of
+//! Write-back under directory delegations (docs/adr/0002, 0011, 0028): changes of names and attributes, and the content of
 //! small files, are applied in memory and sent later, in order.
 //!
 //! The caches show each queued change. The mount drains the queue before any request that could depend on one.
@@ -18,6 +18,7 @@ use crate::cache::handles::open::Opened;
 use crate::cache::inode::Inode;
 use crate::cache::inode::table::InodeTable;
 use crate::cache::leases::Leases;
+use crate::cache::names::CachedName;
 use crate::errno::Result;
 use crate::host::caller::Caller;
 use crate::kernel::entries::Entries;
@@ -25,6 +26,7 @@ use crate::settings::Settings;
 use crate::wire::batch_part::Change;
 use crate::wire::{self, CreateRequest, InodeKind, InodeRow};
 use crate::write_back::content::ContentWriteBack;
+use crate::write_back::directory_delegation::DirectoryDelegations;
 use crate::write_back::quotas::{NAME, Quotas};
 use crate::write_back_queue::part::{EntryName, Part};
 use crate::write_back_queue::{QueueGuard, WriteBackQueue};
@@ -39,6 +41,7 @@ pub(crate) struct OpenParams<'a> {
 /// Queues changes of names and attributes.
 pub(crate) struct MetadataWriteBack {
     sync: bool,
+    directories: Arc<DirectoryDelegations>,
     leases: Arc<Leases>,
     inodes: Arc<InodeTable>,
     handles: Arc<HandleTable>,
@@ -53,6 +56,7 @@ impl MetadataWriteBack {
     #[expect(clippy::too_many_arguments, reason = "names each dependency")]
     pub(crate) fn new(
         settings: &Settings,
+        directories: &Arc<DirectoryDelegations>,
         leases: &Arc<Leases>,
         inodes: &Arc<InodeTable>,
         handles: &Arc<HandleTable>,
@@ -64,6 +68,7 @@ impl MetadataWriteBack {
     ) -> Arc<Self> {
         Arc::new(Self {
             sync: settings.sync,
+            directories: directories.clone(),
             leases: leases.clone(),
             inodes: inodes.clone(),
             handles: handles.clone(),
@@ -84,7 +89,7 @@ impl MetadataWriteBack {
         opening: Option<OpenParams<'_>>,
     ) -> Option<Result<(AttrReply, Option<Opened>)>> {
         let bucket = parent.children().bucket_id;
-        self.defer_change(bucket, |queue| {
+        self.queue.defer(parent.id, |queue| {
             if self.cached_child(parent, &request.name)?.is_some()
                 || !self.quotas.spend(parent.quota_account(), NAME)
             {
@@ -100,20 +105,33 @@ impl MetadataWriteBack {
         })
     }
 
-    /// Runs `enqueue` if changes in the bucket may be queued. Otherwise requests its delegation and returns `None`.
-    fn defer_change<T>(
-        &self,
-        bucket: u64,
-        enqueue: impl FnOnce(&mut QueueGuard<'_>) -> Option<T>,
-    ) -> Option<T> {
-        if self.sync {
-            return None;
+    /// Asks for the delegations that a change of `name` needs: that of `dir`, and that of a directory with this name.
+    /// Returns whether the mount has them.
+    pub(crate) async fn acquire_entry(&self, dir: &Inode, name: &[u8]) -> bool {
+        if self.sync || !self.directories.acquire(dir).await {
+            return false;
         }
-        let queued = self.queue.defer(bucket, enqueue);
-        if queued.is_none() {
-            self.queue.want(bucket);
+        let CachedName::Inode(child) = dir.names().lock().find(name, &self.leases) else {
+            return true;
+        };
+        match self.inodes.peek(child).filter(|child| child.is_directory()) {
+            Some(child) => self.directories.acquire(&child).await,
+            None => true,
         }
-        queued
+    }
+
+    /// Asks for the delegation that a change of the inode's row needs.
+    pub(crate) async fn acquire_inode(&self, inode: &Inode) {
+        if self.sync || inode.is_unlinked() {
+            return;
+        }
+        if inode.is_directory() {
+            self.directories.acquire(inode).await;
+        } else if inode.with_row(|row| row.nlink == 1)
+            && let Some(dir) = self.inodes.peek(inode.parent().parent_id)
+        {
+            self.directories.acquire(&dir).await;
+        }
     }
 
     fn create_in_memory(
@@ -145,6 +163,7 @@ impl MetadataWriteBack {
         let inode = self.inodes.get(request.object_id)?;
         if directory {
             inode.names().lock().init_empty(issued);
+            queue.inherit(inode.id);
         }
         inode.set_quota_scope(parent.quota_account().scope);
         inode.mark_create_queued();

@@ -29,9 +29,12 @@ impl MetadataWriteBack {
         parent: &Arc<Inode>,
         request: &UnlinkRequest,
     ) -> bool {
-        let queued = self.defer_change(parent.children().bucket_id, |queue| {
+        let queued = self.queue.defer(parent.id, |queue| {
             let inode = self.cached_child(parent, &request.name)??;
-            if inode.is_directory() != request.directory || !self.is_removable(&inode) {
+            if inode.is_directory() != request.directory
+                || !self.is_removable(&inode)
+                || !queue.covers(&self.inodes, &inode)
+            {
                 return None;
             }
             let time_ns = self.clock.wall_ns();
@@ -58,9 +61,17 @@ impl MetadataWriteBack {
         if request.exchange || request.whiteout || to_dir.bucket_id != bucket {
             return None;
         }
-        self.defer_change(bucket, |queue| {
+        self.queue.defer(source.id, |queue| {
             let inode = self.cached_child(source, &request.from_name)??;
             let replaced = self.cached_child(destination, &request.to_name)?;
+            if !queue.holds(destination.id)
+                || !replaced
+                    .iter()
+                    .chain([&inode])
+                    .all(|it| queue.covers(&self.inodes, it))
+            {
+                return None;
+            }
             let directory = inode.is_directory();
             let may_replace = |old: &Arc<Inode>| {
                 !request.no_replace
@@ -95,6 +106,7 @@ impl MetadataWriteBack {
                 ),
             ];
             part.change.precondition = Some(precondition(inode.id, replaced.as_deref()));
+            queue.move_link(&inode, destination.id);
             inode.apply_queued_move(to_dir, request.to_name.clone(), time_ns);
             if let Some(replaced) = &replaced {
                 replaced.apply_queued_unlink(time_ns);
@@ -115,12 +127,13 @@ impl MetadataWriteBack {
     ) -> Option<AttrReply> {
         let bucket = parent.children().bucket_id;
         let issued = self.leases.request_epoch();
-        self.defer_change(bucket, |queue| {
+        self.queue.defer(parent.id, |queue| {
             let linkable = inode.parent().bucket_id == bucket
                 && !inode.is_directory()
                 && !inode.is_unlinked()
                 && inode.with_row(|row| row.nlink < MAX_LINKS);
             if !linkable
+                || !queue.covers(&self.inodes, inode)
                 || self.cached_child(parent, &request.name)?.is_some()
                 || !self
                     .quotas
@@ -130,6 +143,7 @@ impl MetadataWriteBack {
                 return None;
             }
             self.inodes.lookup_leased(inode.id)?;
+            queue.add_link(inode, parent.id);
             let time_ns = self.clock.wall_ns();
             let change = Change::Link(request.clone());
             let mut part = Part::new(Some(*caller), inode.clone(), change, time_ns, &self.leases);

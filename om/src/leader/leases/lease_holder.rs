@@ -29,6 +29,8 @@ pub(super) struct LeaseHolder {
     seen: watch::Sender<u64>,
     /// Highest sequence number up to which the session has acknowledged revocations.
     revoked: watch::Sender<u64>,
+    /// Highest sequence number up to which the session has carried out the recalls of directories.
+    returned: watch::Sender<u64>,
 }
 
 struct State {
@@ -38,6 +40,8 @@ struct State {
     expired: bool,
     /// The leases have expired, and none was granted since.
     void: bool,
+    /// Whether the mount understands recalls of directories.
+    knows_directories: bool,
     /// The lease is not extended until the session acknowledges this number.
     overdue: Option<u64>,
     next: u64,
@@ -73,6 +77,7 @@ impl LeaseHolder {
                 until: Duration::ZERO,
                 expired: true,
                 void: true,
+                knows_directories: false,
                 overdue: None,
                 next: first,
                 reset_seq: None,
@@ -85,6 +90,7 @@ impl LeaseHolder {
             wakeup: Notify::new(),
             seen: watch::Sender::new(0),
             revoked: watch::Sender::new(0),
+            returned: watch::Sender::new(0),
         }
     }
 
@@ -138,12 +144,13 @@ impl LeaseHolder {
     /// Records a renewal at `now` that acknowledges the invalidations up to `seen`. Returns whether the lease had
     /// expired.
     pub(super) fn renew(&self, now: Duration, seen: u64) -> bool {
+        let done = seen.min(*self.returned.borrow());
         let mut state = self.state.lock();
         let lapsed = state.is_expired(now);
         if lapsed {
             state.queue_reset();
         }
-        state.overdue.take_if(|number| *number <= seen);
+        state.overdue.take_if(|number| *number <= done);
         if state.overdue.is_none() {
             state.expired = false;
             state.until = now + LEASE_DURATION;
@@ -194,9 +201,18 @@ impl LeaseHolder {
         number
     }
 
-    /// Whether the session has acknowledged `number`.
-    pub(super) fn has_acked(&self, number: u64) -> bool {
-        *self.seen.borrow() >= number
+    /// Subtracts from the number of leased inodes.
+    pub(super) fn discount(&self, gone: usize) {
+        let mut state = self.state.lock();
+        state.inodes = state.inodes.saturating_sub(gone);
+    }
+
+    pub(super) fn knows_directories(&self) -> bool {
+        self.state.lock().knows_directories
+    }
+
+    pub(super) fn set_knows_directories(&self, knows: bool) {
+        self.state.lock().knows_directories = knows;
     }
 
     /// Queues invalidations, and returns the sequence number that acknowledges all of them.
@@ -233,6 +249,18 @@ impl LeaseHolder {
         let open = |(number, change): &(u64, Change)| *number > last || !change.revoke;
         self.state.lock().queue.retain(open);
         self.revoked
+            .send_if_modified(|known| last > std::mem::replace(known, last.max(*known)));
+    }
+
+    /// Like [`wait_acked`](Self::wait_acked), for the recall of a directory.
+    pub(super) async fn wait_returned(&self, number: u64, clock: &dyn Clock) {
+        self.wait_for(self.returned.subscribe(), number, clock)
+            .await;
+    }
+
+    /// The session has carried out the recalls of directories up to `last`.
+    pub(super) fn acknowledge_returns(&self, last: u64) {
+        self.returned
             .send_if_modified(|known| last > std::mem::replace(known, last.max(*known)));
     }
 
@@ -287,6 +315,7 @@ impl LeaseHolder {
         self.state.lock().until = Duration::ZERO;
         self.seen.send_replace(u64::MAX);
         self.revoked.send_replace(u64::MAX);
+        self.returned.send_replace(u64::MAX);
     }
 }
 

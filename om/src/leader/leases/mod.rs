@@ -6,13 +6,15 @@
 //! change while a mount still shows the old state.
 //!
 //! Leases are keyed by object id. They cover a file's attributes and content, and also a directory's entries. A session
-//! stays registered as a holder after an invalidation, until it resets its whole cache.
+//! stays registered as a holder after an invalidation, until it resets its whole cache or the object is delegated.
 //!
-//! A session can also hold a bucket delegation. No other client then reads or changes the bucket until the session has
-//! flushed its write-back queue and acknowledged the recall, or its lease has expired.
+//! A session can also hold directory delegations. No other client then reads or changes those directories until the
+//! session has sent its buffered changes and returned them, or its lease has expired.
 
 mod access_guard;
-mod bucket_delegation;
+mod bucket_users;
+mod directory_delegation;
+mod footprint;
 mod grace;
 mod lease_holder;
 mod replies;
@@ -28,14 +30,18 @@ use dashmap::DashMap;
 use futures::future::join_all;
 use ozone_common::clock::Clock;
 use ozone_proto::namespace::{Change, RenewLeasesRequest, RenewLeasesResponse};
+use parking_lot::Mutex;
+use tokio::sync::Notify;
 
-use crate::leader::leases::bucket_delegation::BucketDelegations;
+use crate::leader::leases::bucket_users::BucketUsers;
 use crate::leader::leases::grace::GracePeriod;
 use crate::leader::leases::lease_holder::LeaseHolder;
 use crate::leader::leases::revocation::InFlight;
 use crate::leader::leases::stripes::Stripes;
 
 pub use crate::leader::leases::access_guard::AccessGuard;
+pub(crate) use crate::leader::leases::directory_delegation::RETRY_DELAY;
+pub(crate) use crate::leader::leases::footprint::{DirectoryId, Footprint};
 pub(crate) use crate::leader::leases::replies::Leasable;
 pub use crate::leader::leases::revocation::{Author, Revocation, UnsharedChange};
 
@@ -70,11 +76,11 @@ pub(crate) struct Held {
     /// Monotonic time at which they were last extended.
     pub(crate) renewed: Duration,
     pub(crate) inodes: usize,
-    /// The buckets that are delegated to it.
+    /// The buckets in which it has directory delegations.
     pub(crate) buckets: Vec<u64>,
 }
 
-/// The leases and bucket delegations of all sessions.
+/// The leases and directory delegations of all sessions.
 pub struct Leases {
     clock: Arc<dyn Clock>,
     /// By object id: the sessions that may cache the object.
@@ -84,7 +90,10 @@ pub struct Leases {
     changes: AtomicU64,
     stripes: Stripes,
     in_flight: InFlight,
-    delegations: BucketDelegations,
+    users: BucketUsers,
+    delegations: Mutex<directory_delegation::Table>,
+    /// Wakes the requests that wait for the last batch of an ended delegation.
+    batch_applied: Notify,
     /// The grace period for the leases of the previous leader.
     grace: GracePeriod,
     /// Lowest sequence number of this leader's invalidations.
@@ -100,7 +109,9 @@ impl Leases {
             changes: AtomicU64::new(1),
             stripes: Stripes::new(),
             in_flight: InFlight::default(),
-            delegations: BucketDelegations::default(),
+            users: BucketUsers::default(),
+            delegations: Mutex::default(),
+            batch_applied: Notify::new(),
             grace: GracePeriod::default(),
             first: AtomicU64::new(1),
         }
@@ -121,7 +132,8 @@ impl Leases {
         self.grace.end_for(session);
         self.unregister(session, |_| false);
         let now = self.clock.monotonic();
-        self.delegations.session_closed(session, now);
+        self.delegations.lock().end_all(session);
+        self.users.session_closed(session, now);
         self.in_flight.session_closed(session);
     }
 
@@ -132,8 +144,8 @@ impl Leases {
         holder.is_some_and(|holder| holder.acks_reset(holder.own_number(request.acked_seq)))
     }
 
-    /// Extends the session's leases. Replies once there are invalidations or a new bucket delegation, or after
-    /// [`POLL_TIMEOUT`]. If `may_delegate` is false, grants no bucket delegation and recalls the existing ones.
+    /// Extends the session's leases. Replies once there are invalidations, or after
+    /// [`POLL_TIMEOUT`]. If `may_delegate` is false, recalls its directory delegations.
     pub async fn renew(
         &self,
         request: &RenewLeasesRequest,
@@ -141,7 +153,9 @@ impl Leases {
     ) -> RenewLeasesResponse {
         let session = request.session;
         let now = self.clock.monotonic();
+        self.directories_returned(session, request.returned_seq.unwrap_or(request.acked_seq));
         let holder = self.record_renewal(session, request.acked_seq, now);
+        holder.set_knows_directories(request.returned_seq.is_some());
         let acked =
             [request.revoked_seq, request.acked_seq].map(|number| holder.own_number(number));
         holder.acknowledge_revocations(acked[0].max(acked[1]));
@@ -151,24 +165,17 @@ impl Leases {
         if holder.own_number(request.lapsed_seq) >= holder.first {
             self.grace.lapsed(session);
         }
-        if !may_delegate {
-            self.recall_delegations(session);
+        self.trim_delegations(session, may_delegate, now);
+        tokio::select! {
+            () = holder.wait_pending() => {}
+            () = self.clock.sleep(POLL_TIMEOUT) => {}
         }
-        if !may_delegate || !self.grant_delegations(request, now) {
-            tokio::select! {
-                () = holder.wait_pending() => {}
-                () = self.clock.sleep(POLL_TIMEOUT) => {}
-            }
-        }
-        // The order matters: a reply that carries a concurrent recall must not list that bucket as delegated.
         let pending = holder.pending_invalidations();
-        let exclusive = self.delegations.owned(session, pending.reset_seq);
         RenewLeasesResponse {
             seq: pending.seq,
             invalidations: pending.changes,
             invalidate_all: pending.reset_seq.is_some(),
             lease_ms: u64::try_from(pending.lease.as_millis()).unwrap_or(u64::MAX),
-            delegated_buckets: exclusive,
         }
     }
 
@@ -191,9 +198,8 @@ impl Leases {
             holder.finish_unregister();
         }
         if holder.renew(now, seen) {
-            self.delegations.end_session_delegations(session);
+            self.delegations.lock().end_all(session);
         }
-        self.delegations.acknowledge(session, seen);
         holder
     }
 
@@ -214,7 +220,7 @@ impl Leases {
         Some(Held {
             renewed: holder.renewed(),
             inodes: holder.count(0),
-            buckets: self.delegations.owned(session, None),
+            buckets: self.delegations.lock().buckets_of(session),
         })
     }
 
@@ -302,6 +308,20 @@ impl Leases {
             held.retain(|s| *s != session || keep(*object));
             !held.is_empty()
         });
+    }
+
+    /// Removes the session from the holders of `objects`.
+    fn unregister_from(&self, session: u64, objects: impl Iterator<Item = u64>) {
+        let mut gone = 0;
+        for object in objects {
+            self.holders.remove_if_mut(&object, |_, held| {
+                gone += held.extract_if(.., |id| *id == session).count();
+                held.is_empty()
+            });
+        }
+        if let Some(holder) = self.holder(session) {
+            holder.discount(gone);
+        }
     }
 
     /// Counts a change by the session `by`: replies that were read before it get no lease on these objects.

@@ -2,7 +2,7 @@
 
 use ozone_proto::namespace::{DirRef, Inode};
 
-use super::{Leases, ReadStamp};
+use super::{DirectoryId, Footprint, Leases, ReadStamp};
 use crate::state::namespace;
 
 /// The parts of a reply that a session may cache.
@@ -57,6 +57,21 @@ impl<'r> Leasable<'r> {
     /// Returns the object ids of the inodes.
     pub(crate) fn inode_ids(&self) -> impl Iterator<Item = u64> {
         self.inodes.iter().map(|inode| id_of(inode))
+    }
+
+    /// Returns the directories among the entries of buckets. The request may have created them.
+    pub(crate) fn subdirectories(&self) -> Footprint {
+        let subdirectory = |inode: &Inode| {
+            let row = inode.row.as_ref().filter(|row| namespace::is_dir(row))?;
+            Some(DirectoryId::new(
+                inode.r#ref.as_ref()?.dir?.bucket_id,
+                row.object_id,
+            ))
+        };
+        self.inodes
+            .iter()
+            .filter_map(|inode| subdirectory(inode))
+            .collect()
     }
 
     /// Returns the buckets among the entries. They may have been created after the targets were resolved.

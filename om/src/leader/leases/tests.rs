@@ -22,20 +22,10 @@ pub(super) async fn renew(
     session: u64,
     seen: u64,
 ) -> RenewLeasesResponse {
-    renew_wanting(leases, clock, session, seen, &[]).await
-}
-
-pub(super) async fn renew_wanting(
-    leases: &Leases,
-    clock: &ManualClock,
-    session: u64,
-    seen: u64,
-    wanted: &[u64],
-) -> RenewLeasesResponse {
     let request = RenewLeasesRequest {
         session,
         acked_seq: seen,
-        requested_buckets: wanted.to_vec(),
+        returned_seq: Some(seen),
         ..Default::default()
     };
     let mut response = Box::pin(leases.renew(&request, true));

@@ -19,7 +19,12 @@ impl Operation for InfoBucketRequest {
     }
 
     fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::Bucket(&self.volume_name, &self.bucket_name));
+        let (volume, bucket) = (&self.volume_name, &self.bucket_name);
+        visit(match self.key_to_write {
+            // An upload needs the bucket's ids, but not its usage.
+            Some(_) => Target::BucketMetadata(volume, bucket),
+            None => Target::Bucket(volume, bucket),
+        });
     }
 
     fn needs(&self, visit: NeedVisitor<'_>) {

@@ -45,6 +45,8 @@ pub(crate) trait Proposer: Sync {
 /// The context of [`LeaderOperation::serve`](super::LeaderOperation::serve).
 pub(crate) struct Serve<'a> {
     pub(crate) leader: &'a Arc<Leader>,
+    /// The caller's session, or 0.
+    pub(crate) session: u64,
     pub(crate) proposer: &'a dyn Proposer,
     /// The caller, or `None` if its rights are not checked.
     pub(crate) principal: Option<Arc<Principal>>,

@@ -87,6 +87,8 @@ pub(crate) struct LeaseEffects {
     pub(crate) system_call: bool,
     /// The request sends buffered changes, which the grace period of a new leader waits for.
     pub(crate) write_back: bool,
+    /// The request is a batch from a write-back queue, which the recalls of the sender's directories wait for.
+    pub(crate) queued: bool,
     /// The bytes of an existing inode can change. A replaced key gets a new inode.
     pub(crate) content: bool,
     /// A POSIX ACL can change.
@@ -99,6 +101,7 @@ impl LeaseEffects {
         beyond_buckets: false,
         system_call: false,
         write_back: false,
+        queued: false,
         content: true,
         acl: false,
     };

@@ -39,7 +39,7 @@ macro_rules! registry {
             use $crate::leader::write_delegation::Grantor;
             use $crate::leader::Leader;
             use $crate::replica::Replica;
-            use $crate::leader::leases::Leasable;
+            use $crate::leader::leases::{DirectoryId, Leasable};
             use $crate::ops::operation::*;
             use $crate::state::retry_cache::RetryCache;
             use $crate::access::privileged_attributes::Owner;
@@ -85,12 +85,6 @@ macro_rules! registry {
             fn s3_action(&self) -> Option<&'static str> {
                 match self {
                     $(Body::$verb(op) => op.s3_action(),)*
-                }
-            }
-
-            fn wanted_buckets(&mut self) -> Vec<&mut Vec<u64>> {
-                match self {
-                    $(Body::$verb(op) => op.wanted_buckets(),)*
                 }
             }
 
@@ -197,6 +191,13 @@ macro_rules! registry {
             fn accepted_parts(&self, reply: &Reply) -> Vec<bool> {
                 match (self, reply) {
                     $((Body::$verb(op), Reply::$reply(reply)) => op.accepted_parts(reply),)*
+                    _ => Vec::new(),
+                }
+            }
+
+            fn new_directories(&self) -> Vec<(DirectoryId, u64)> {
+                match self {
+                    $(Body::$verb(op) => op.new_directories(),)*
                     _ => Vec::new(),
                 }
             }

@@ -20,7 +20,7 @@ use crate::access::privileged_attributes::Owner;
 use crate::access::rights::{Access, NeedVisitor};
 use crate::error::{Result, refuse};
 use crate::leader::Leader;
-use crate::leader::leases::Leasable;
+use crate::leader::leases::{DirectoryId, Leasable};
 use crate::leader::write_delegation::Grantor;
 use crate::ops::inode::incremental_truncate::Steps;
 use crate::replica::Replica;
@@ -55,11 +55,6 @@ pub(crate) trait Operation {
     /// Returns the name of the request in policies, in lower case, if that is not the one of its right.
     fn s3_action(&self) -> Option<&'static str> {
         None
-    }
-
-    /// Returns the lists of the buckets whose delegation the request asks for.
-    fn wanted_buckets(&mut self) -> Vec<&mut Vec<u64>> {
-        Vec::new()
     }
 
     /// Whether the request is dropped when its client disconnects. Otherwise it runs to completion in its own task.
@@ -144,6 +139,11 @@ pub(crate) trait WriteOperation: Operation {
     /// Returns how the change affects the caches of mounts.
     fn lease_effects(&self) -> LeaseEffects {
         LeaseEffects::DEFAULT
+    }
+
+    /// Returns the parent and the id of each directory that the calling mount has already created in its memory.
+    fn new_directories(&self) -> Vec<(DirectoryId, u64)> {
+        Vec::new()
     }
 
     /// Replaces `apply` for a verb whose parts succeed or fail independently. Also returns the invalidations.

@@ -76,10 +76,6 @@ impl Operation for RenewLeasesRequest {
         visit(Target::Session(self.session));
     }
 
-    fn wanted_buckets(&mut self) -> Vec<&mut Vec<u64>> {
-        vec![&mut self.requested_buckets, &mut self.optional_buckets]
-    }
-
     fn row_bound(&self) -> RowBound {
         RowBound::Limited
     }

@@ -1,6 +1,7 @@
 //! Operations on sessions, and on their open files, locks and blocks.
 
 pub mod allocate_blocks;
+mod delegate_directory;
 pub(crate) mod keep_alive;
 pub mod lifecycle;
 pub mod lock;

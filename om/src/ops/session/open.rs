@@ -153,6 +153,9 @@ impl LeaderOperation for ReturnDelegationRequest {
     async fn serve(&self, ctx: &Serve<'_>) -> Result<Self::Reply> {
         let delegations = &ctx.leader.delegations;
         delegations.end(self.session, self.object_id, Some(self.delegation));
+        ctx.leader
+            .leases
+            .directories_returned(self.session, self.returned_seq);
         Ok(ReturnDelegationResponse {})
     }
 }

@@ -1,6 +1,7 @@
 //! The request pipeline that all verbs share: leader check, authorization, recall of delegations, retry cache, prepare,
 //! Raft log and leases.
 
+mod admission;
 mod observe;
 mod propose;
 mod read_index;
@@ -21,7 +22,7 @@ pub(crate) use self::observe::observed;
 use crate::access::rights::Access;
 use crate::error::{OmError, Result, refuse};
 use crate::leader::Leader;
-use crate::leader::leases::{AccessGuard, ReadStamp};
+use crate::leader::leases::{AccessGuard, DirectoryId, ReadStamp};
 use crate::leader::write_delegation::Grantor;
 use crate::ops;
 use crate::ops::inode::incremental_truncate;
@@ -30,7 +31,7 @@ use crate::ops::operation::{
 };
 use crate::request::activity::Activity;
 use crate::request::runner::revoke::Applied;
-use crate::request::targets::{self, RequestTargets};
+use crate::request::targets::RequestTargets;
 use crate::request::{authorize, checks, disk_space, read};
 use crate::state::message::{build_response, client_of, decode, session_of};
 use crate::state::principal::Principal;
@@ -38,6 +39,8 @@ use crate::state::snapshots;
 
 /// Maximum number of attempts for a lookup that keeps racing with unlinks.
 const MAX_LOOKUP_ATTEMPTS: u32 = 4;
+/// After this many attempts that met further delegations, a request recalls all directories of its buckets.
+const MAX_RECALL_ROUNDS: u32 = 6;
 
 /// Executes requests during one tenure.
 pub struct Runner {
@@ -52,12 +55,7 @@ impl Runner {
 
     /// Executes one request. Errors are returned in the response. The end of the tenure abandons the request: its
     /// client repeats it at the next leader.
-    pub async fn run(&self, mut request: Box<OmRequest>) -> OmResponse {
-        if rights::wants_delegations(&mut request)
-            && let Err(error) = Box::pin(self.limit_delegations(&mut request)).await
-        {
-            return build_response(&request, Err(error));
-        }
+    pub async fn run(&self, request: Box<OmRequest>) -> OmResponse {
         let work = async {
             let execute = std::pin::pin!(self.execute_confirmed(&request));
             tokio::select! {
@@ -111,11 +109,41 @@ impl Runner {
                 Box::pin(read::read_snapshot(&self.leader, body, snapshot, principal)).await?;
             return Ok(build_response(request, Ok(reply)));
         }
-        let guard = self.enter(body, targets, session_of(request)).await?;
+        let guard = self
+            .enter(body, targets, session_of(request), principal.is_some())
+            .await?;
+        let mut rounds = 0;
+        loop {
+            guard.recall().await;
+            if let Some(response) = self
+                .attempt(request, body, principal.clone(), &guard)
+                .await?
+            {
+                return Ok(response);
+            }
+            rounds += 1;
+            if rounds == MAX_RECALL_ROUNDS && !body.lease_effects().queued {
+                guard.cover_all();
+            }
+        }
+    }
+
+    /// Returns `None` if the request has met a directory delegation. It then holds no lock that the recall could need.
+    async fn attempt(
+        &self,
+        request: &OmRequest,
+        body: &Body,
+        principal: Option<Arc<Principal>>,
+        guard: &AccessGuard<'_>,
+    ) -> Result<Option<OmResponse>> {
+        let kind = ops::kind(body);
         // A repeated call neither ends nor gets a delegation. The first copy may finish while this one waits for the file.
         let is_repeated =
             || kind == Kind::Write && !matches!(self.leader.state.cached_reply(request), Ok(None));
         let mut repeated = is_repeated();
+        if !repeated && !self.cover_early(request, body, guard).await? {
+            return Ok(None);
+        }
         if let Some(principal) = &principal
             && !repeated
             && self.needs_early_check(principal, body)
@@ -133,15 +161,17 @@ impl Runner {
             session: guard.session(),
         };
         if kind == Kind::Write {
-            let mut response = Box::pin(self.write(request, &guard)).await?;
+            let Some(mut response) = Box::pin(self.write(request, guard)).await? else {
+                return Ok(None);
+            };
             if let Some(reply) = response.body.as_mut().filter(|_| !repeated) {
                 body.grant_delegations(reply, &grantor);
             }
-            return Ok(response);
+            return Ok(Some(response));
         }
         // Each branch is boxed, so that a request pays for moving only the state of its own.
-        let reply = Box::pin(self.answer(body, principal, &guard, &grantor)).await?;
-        Ok(build_response(request, Ok(reply)))
+        let reply = Box::pin(self.answer(body, principal, guard, &grantor)).await?;
+        Ok(reply.map(|reply| build_response(request, Ok(reply))))
     }
 
     /// Answers a request that changes nothing.
@@ -151,13 +181,18 @@ impl Runner {
         principal: Option<Arc<Principal>>,
         guard: &AccessGuard<'_>,
         grantor: &Grantor<'_>,
-    ) -> Result<Reply> {
+    ) -> Result<Option<Reply>> {
         let mut attempts = 1;
         loop {
             let read_stamp = self.leader.leases.read_stamp();
-            let mut reply = match ops::kind(body) {
-                Kind::Leader => Box::pin(self.serve(body, principal.clone())).await?,
-                _ => self.read(body, principal.clone()).await?,
+            let reply = match ops::kind(body) {
+                Kind::Leader => {
+                    Some(Box::pin(self.serve(body, principal.clone(), guard.session())).await?)
+                }
+                _ => self.read(body, principal.clone(), guard).await?,
+            };
+            let Some(mut reply) = reply else {
+                return Ok(None);
             };
             self.grant_leases(guard, read_stamp, body, &mut reply).await;
             let resolved = body.resolved_inode(&reply);
@@ -165,7 +200,7 @@ impl Runner {
                 || resolved.is_none_or(|id| !self.leader.pending_unlinks.is_pending(id))
             {
                 body.grant_delegations(&mut reply, grantor);
-                return Ok(reply);
+                return Ok(Some(reply));
             }
             // The file is being unlinked, and may not be kept for this caller.
             if let Some(id) = resolved {
@@ -186,23 +221,6 @@ impl Runner {
             }
         }
         Ok(())
-    }
-
-    /// Waits until no other session holds a delegation of the request's buckets.
-    async fn enter(
-        &self,
-        body: &Body,
-        targets: RequestTargets,
-        session: u64,
-    ) -> Result<AccessGuard<'_>> {
-        let leases = &self.leader.leases;
-        let buckets = targets::buckets::ids(targets, &self.leader).await?;
-        Ok(match body.lease_effects().write_back {
-            // The grace period of a new leader exists so that sessions can flush their buffered changes.
-            true => leases.enter_during_grace(buckets, session).await,
-            false if ops::kind(body) == Kind::Read => leases.enter_to_read(buckets, session).await,
-            false => leases.enter(buckets, session).await,
-        })
     }
 
     /// Grants the caller's session leases on a reply that was read after `read_stamp`.
@@ -229,20 +247,29 @@ impl Runner {
         }
         let mut late = leasable.buckets();
         late.retain(|bucket| !guard.holds(*bucket));
-        // Invariant: no bucket is delegated while another session holds a lease on it.
-        let _late = leases.enter_during_grace(late, session).await;
+        // Invariant: no directory is delegated while another session holds a lease on it.
+        let late = leases.enter_during_grace(late, session).await;
+        let roots = late.buckets().iter().copied().map(DirectoryId::root);
+        if !late.cover(&roots.collect()) || !guard.cover(&leasable.subdirectories()) {
+            return;
+        }
         let is_readable = |id| self.leader.may_delegate_reads(id, session);
         leases.grant_reply(session, read_stamp, leasable, is_readable);
+        guard.register_directories();
     }
 
-    async fn write(&self, request: &OmRequest, guard: &AccessGuard<'_>) -> Result<OmResponse> {
+    async fn write(
+        &self,
+        request: &OmRequest,
+        guard: &AccessGuard<'_>,
+    ) -> Result<Option<OmResponse>> {
         let session = guard.session();
         if let Some(response) = self.leader.state.cached_reply(request)? {
             let mut response = decode(response)?;
             // The reply may come from an earlier leader, whose soft state is lost.
             self.register_opens(request, &response);
             self.send_invalidations(&mut response, session, &[]).await;
-            return Ok(response);
+            return Ok(Some(response));
         }
         let mut preparation = Prepare::new(&self.leader, self, request, session);
         let mut request = request.clone();
@@ -254,10 +281,16 @@ impl Runner {
         }
         incremental_truncate::run_steps(&request, &self.leader, self).await?;
         let read_stamp = self.leader.leases.read_stamp();
-        let Applied {
+        let applied = self
+            .apply_change(&mut request, guard.buckets(), Some(guard))
+            .await?;
+        let Some(Applied {
             mut response,
             revoked,
-        } = self.apply_change(&mut request, guard.buckets()).await?;
+        }) = applied
+        else {
+            return Ok(None);
+        };
         drop(preparation);
         self.register_opens(&request, &response);
         if let Some(body) = &request.body {
@@ -270,7 +303,7 @@ impl Runner {
         if let (Some(body), Some(reply)) = (&request.body, &mut response.body) {
             self.grant_leases(guard, read_stamp, body, reply).await;
         }
-        Ok(response)
+        Ok(Some(response))
     }
 
     fn register_opens(&self, request: &OmRequest, response: &OmResponse) {
@@ -279,26 +312,49 @@ impl Runner {
         }
     }
 
-    async fn serve(&self, body: &Body, principal: Option<Arc<Principal>>) -> Result<Reply> {
+    async fn serve(
+        &self,
+        body: &Body,
+        principal: Option<Arc<Principal>>,
+        session: u64,
+    ) -> Result<Reply> {
         match body.needs_read_barrier(&self.leader) {
             true => self.leader.tenure.read_barrier().await?,
             false => self.leader.tenure.read_index().await.map(drop)?,
         }
         body.serve(&Serve {
             leader: &self.leader,
+            session,
             proposer: self,
             principal,
         })
         .await
     }
 
-    async fn read(&self, body: &Body, principal: Option<Arc<Principal>>) -> Result<Reply> {
+    async fn read(
+        &self,
+        body: &Body,
+        principal: Option<Arc<Principal>>,
+        guard: &AccessGuard<'_>,
+    ) -> Result<Option<Reply>> {
         let leader = &self.leader;
         leader.tenure.read_barrier().await?;
         // A body takes a kilobyte, and each future on the way would hold a copy.
         let mut prepared = Box::new(body.clone());
         prepared.prepare_read(leader).await?;
-        read::read_live(leader, body, prepared, principal).await
+        if !guard.meets_mounts() {
+            return read::read_live(leader, body, prepared, principal)
+                .await
+                .map(Some);
+        }
+        let (outcome, footprint) = read::read_recorded(leader, prepared, principal.clone()).await?;
+        if !guard.cover(&footprint) {
+            return Ok(None);
+        }
+        let mut reply = outcome?;
+        body.complete(&mut reply, leader, principal.as_deref())
+            .await?;
+        Ok(Some(reply))
     }
 }
 

@@ -32,7 +32,15 @@ impl Proposer for Runner {
         let Applied {
             mut response,
             revoked,
-        } = self.apply_change(&mut request, &targets.buckets).await?;
+        } = loop {
+            // Without a guard, no attempt meets a delegation.
+            if let Some(applied) = self
+                .apply_change(&mut request, &targets.buckets, None)
+                .await?
+            {
+                break applied;
+            }
+        };
         self.send_invalidations(&mut response, session, &revoked)
             .await;
         Ok(response)

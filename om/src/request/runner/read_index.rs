@@ -7,6 +7,7 @@ use ozone_proto::om::{OmRequest, ReadIndexRequest, ReadIndexResponse};
 
 use super::{Runner, client_body};
 use crate::error::{Result, refuse};
+use crate::leader::leases::{DirectoryId, Footprint};
 use crate::request::read;
 use crate::request::targets::RequestTargets;
 use crate::state::message::session_of;
@@ -15,7 +16,7 @@ use crate::state::message::session_of;
 const RECALL_TIMEOUT: Duration = Duration::from_millis(100);
 
 impl Runner {
-    /// Returns the index from which a follower may serve the reads. Their buckets stay undelegated for a lease period.
+    /// Returns the index from which a follower may serve the reads.
     pub(crate) async fn read_index(&self, request: &ReadIndexRequest) -> Result<ReadIndexResponse> {
         let recalls = request.reads.iter().map(async |read| {
             tokio::select! {
@@ -39,10 +40,27 @@ impl Runner {
         }
         let targets = RequestTargets::of(body);
         self.check_sessions(read, &targets)?;
-        if read::snapshot_of(body, &targets).is_none() {
-            let guard = self.enter(body, targets, session_of(read)).await?;
-            self.access_file(body, guard.session()).await?;
+        if read::snapshot_of(body, &targets).is_some() {
+            return Ok(());
         }
-        Ok(())
+        let guard = self.enter(body, targets, session_of(read), false).await?;
+        guard.recall().await;
+        // Without delegations, all changes that were acknowledged before the read are in the log.
+        while guard.meets_delegations() {
+            let (_, found) =
+                read::read_recorded(&self.leader, Box::new(body.clone()), None).await?;
+            // As if changed, so that no mount moves a delegated directory into them before the follower reads.
+            let roots = guard.buckets().iter().copied().map(DirectoryId::root);
+            let mut kept = Footprint::default();
+            found
+                .directories()
+                .chain(roots)
+                .for_each(|dir| kept.change(dir));
+            if guard.cover(&kept) {
+                break;
+            }
+            guard.recall().await;
+        }
+        self.access_file(body, guard.session()).await.map(drop)
     }
 }

@@ -11,7 +11,7 @@ use ozone_proto::om::om_request::Body;
 use ozone_proto::om::{OmRequest, OmResponse};
 
 use crate::error::Result;
-use crate::leader::leases::Author;
+use crate::leader::leases::{AccessGuard, Author, Notice};
 use crate::ops::operation::{LeaseEffects, WriteOperation};
 use crate::request::runner::Runner;
 use crate::request::state_machine::{self, digest};
@@ -27,13 +27,15 @@ pub(super) struct Applied {
 
 impl Runner {
     /// Revokes the leases that contradict the request, then proposes it. `buckets` are those that it touches.
+    /// Returns `None`, without an effect, if a client's request must recall directories with its `guard` first.
     ///
     /// Fails if this OM stops leading. There is no timeout: no lease may be granted while the command can still apply.
     pub(super) async fn apply_change(
         &self,
         request: &mut OmRequest,
         buckets: &[u64],
-    ) -> Result<Applied> {
+        guard: Option<&AccessGuard<'_>>,
+    ) -> Result<Option<Applied>> {
         let body = request.body.as_ref();
         let effects = body.map_or(LeaseEffects::METADATA, Body::lease_effects);
         let anywhere = effects.beyond_buckets;
@@ -41,9 +43,16 @@ impl Runner {
             session: session_of(request),
             caches_old_state: !anywhere && effects.system_call,
         };
+        if effects.queued
+            && let Some(_batch) = guard.and_then(|guard| guard.begin_batch())
+        {
+            return Box::pin(self.log_delegated(request, author.session))
+                .await
+                .map(Some);
+        }
         if anywhere {
             self.leader.leases.wait_grace_period(author.session).await;
-            return Box::pin(self.revoke_and_log(request, author, effects, buckets)).await;
+            return Box::pin(self.revoke_and_log(request, author, effects, buckets, guard)).await;
         }
         // Mounts cache nothing inside object stores.
         let cached = buckets
@@ -54,11 +63,27 @@ impl Runner {
             .leases
             .begin_unshared(cached.copied().collect(), author)
         else {
-            return Box::pin(self.revoke_and_log(request, author, effects, buckets)).await;
+            return Box::pin(self.revoke_and_log(request, author, effects, buckets, guard)).await;
         };
         let response = decode(self.propose_raw(request).await?)?;
         unshared.applied(&response.invalidations);
         let revoked = Vec::new();
+        Ok(Some(Applied { response, revoked }))
+    }
+
+    /// Proposes a batch whose directories are all delegated to its sender. It waits for no other mount, because that
+    /// mount may be waiting for those directories.
+    async fn log_delegated(&self, request: &mut OmRequest, session: u64) -> Result<Applied> {
+        let mut response = decode(self.propose_raw(request).await?)?;
+        let changes = std::mem::take(&mut response.invalidations);
+        let (revoked, others): (Vec<_>, Vec<_>) =
+            changes.into_iter().partition(|change| change.unlinked);
+        // Mounts that have one of the files open are still registered, but have no lease.
+        self.leader
+            .leases
+            .announce(others, session, |_, _| Some(Notice::Sent))
+            .await;
+        response.invalidations.clone_from(&revoked);
         Ok(Applied { response, revoked })
     }
 
@@ -68,7 +93,8 @@ impl Runner {
         author: Author,
         effects: LeaseEffects,
         buckets: &[u64],
-    ) -> Result<Applied> {
+        guard: Option<&AccessGuard<'_>>,
+    ) -> Result<Option<Applied>> {
         metrics::counter!(metric::OM_TRIAL_APPLIES).increment(1);
         self.decide(request);
         let tried = request.clone();
@@ -83,6 +109,13 @@ impl Runner {
                 change.content = effects.content && change.name.is_empty();
             }
             let revocation = self.leader.leases.revoke(&revoked, author).await;
+            // The targets may have moved. From here on, the digest reveals that of a name, and no mount gets the lease that
+            // it needs to change a file in memory.
+            if let Some(guard) = guard
+                && !self.cover_targets(request, &revoked, guard).await?
+            {
+                return Ok(None);
+            }
             request
                 .leader_context
                 .get_or_insert_default()
@@ -94,7 +127,7 @@ impl Runner {
                     // The kernel caches ACLs without a lease, so all holders need a second notice.
                     revoked.clear();
                 }
-                return Ok(Applied { response, revoked });
+                return Ok(Some(Applied { response, revoked }));
             }
             metrics::counter!(metric::OM_MISPREDICTED_CHANGES).increment(1);
             revoked = response.invalidations;

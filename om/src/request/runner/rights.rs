@@ -19,14 +19,6 @@ use crate::store::layout_version::Feature;
 
 /// A request with more targets is checked on a blocking thread.
 const FEW_TARGETS: usize = 4;
-/// The most buckets that one list of a renewal is searched for.
-const MAX_WANTED: usize = 64;
-
-/// Whether the request asks for the delegation of a bucket.
-pub(super) fn wants_delegations(request: &mut OmRequest) -> bool {
-    let wants_any = |body: &mut Body| body.wanted_buckets().iter().any(|list| !list.is_empty());
-    request.body.as_mut().is_some_and(wants_any)
-}
 
 impl Runner {
     /// An anonymous caller or a lent key must not be able to fill the log, and apply checks less under an older
@@ -70,23 +62,6 @@ impl Runner {
             Err(_) if matches!(self.leader.state.cached_reply(request), Ok(Some(_))) => Ok(true),
             outcome => outcome.map(|()| false),
         }
-    }
-
-    /// Drops the caller's requests for delegations of buckets in which the OM might refuse a buffered change.
-    pub(super) async fn limit_delegations(&self, request: &mut OmRequest) -> Result<()> {
-        let Some(principal) = Principal::of(request).map(Arc::new) else {
-            return Ok(());
-        };
-        for list in request.body.iter_mut().flat_map(Body::wanted_buckets) {
-            for bucket in std::mem::take(list).into_iter().take(MAX_WANTED) {
-                let principal = principal.clone();
-                let controls = self
-                    .leader
-                    .read_cached(move |rows| principal.controls(rows, bucket));
-                list.extend(controls.await?.then_some(bucket));
-            }
-        }
-        Ok(())
     }
 
     /// Looks up the ids of the users and groups that a write names.

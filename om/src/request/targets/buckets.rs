@@ -1,4 +1,4 @@
-//! Resolves the targets of a request to the buckets whose delegations must be recalled.
+//! Resolves the targets of a request to the buckets that it enters.
 //!
 //! Most requests name their buckets by id and need no lookup. Sessions, blocks and the cluster's free space belong to
 //! no bucket.

@@ -1,6 +1,8 @@
 //! Collects the targets of a request for the session check, snapshot routing and bucket delegations.
 
 pub(crate) mod buckets;
+pub(crate) mod directories;
+pub(crate) mod recorder;
 
 use ozone_proto::namespace::{DirRef, InodeRef, ReadDirRequest};
 use ozone_proto::om::ListBucketsRequest;

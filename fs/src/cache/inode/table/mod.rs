@@ -14,6 +14,7 @@ use nix::errno::Errno;
 use crate::cache::alias::KernelView;
 use crate::cache::inode::{Inode, ROOT, ROOT_DIR};
 use crate::cache::leases::{Leases, RequestEpoch};
+use crate::cache::names::CachedName;
 use crate::errno::{FsError, Result};
 use crate::wire;
 
@@ -219,6 +220,27 @@ impl InodeTable {
         state.unlinked = left == 0;
         state.moved = self.leases.next_epoch();
         (state.invalidated_at, state.leased) = (state.moved, 0);
+    }
+
+    /// Returns the directory whose delegation covers the inode's row: a directory itself, or else the one that provably has
+    /// its only name. The cached location alone may be out of date.
+    pub(crate) fn home(&self, inode: &Inode) -> Option<u64> {
+        let state = inode.state.lock();
+        if state.row.kind() == wire::InodeKind::Directory {
+            return Some(inode.id);
+        }
+        if state.row.nlink != 1 || !self.leases.is_valid(state.leased) {
+            return None;
+        }
+        let (dir, name, is_new) = (
+            state.dir.parent_id,
+            state.name.clone(),
+            state.create_unanswered,
+        );
+        drop(state);
+        let cached = self.peek(dir)?.names().lock().find(&name, &self.leases);
+        (cached == CachedName::Inode(inode.id) || (is_new && cached == CachedName::Unknown))
+            .then_some(dir)
     }
 
     /// Finds a cached inode by location. Scans the whole table.

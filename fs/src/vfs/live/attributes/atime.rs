@@ -31,6 +31,7 @@ impl Attributes {
             accessed: true,
             ..Default::default()
         };
+        self.write_back.acquire_inode(&inode).await;
         if !self.write_back.queue_set_attr(caller, &inode, &request)
             && let Err(error) = self.apply(caller, &inode, request).await
         {

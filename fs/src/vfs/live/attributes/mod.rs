@@ -109,6 +109,7 @@ impl Attributes {
         if changes.size.is_some() {
             request.locking_session = self.lock_manager.locking_session(inode.id).await?;
         }
+        self.write_back.acquire_inode(&inode).await;
         self.queue.wait_for_room().await;
         if self.write_back.queue_set_attr(caller, &inode, &request) {
             if let Some(size) = changes.size {

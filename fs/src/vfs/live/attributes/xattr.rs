@@ -72,6 +72,7 @@ impl Attributes {
         inode: &Arc<Inode>,
         request: SetAttrRequest,
     ) -> Result<()> {
+        self.write_back.acquire_inode(inode).await;
         self.queue.wait_for_room().await;
         match self.write_back.queue_set_attr(caller, inode, &request) {
             true => Ok(()),

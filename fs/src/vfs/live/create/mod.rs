@@ -117,6 +117,7 @@ impl Creator {
             ..request(caller, &parent, name, node)?
         };
         self.quota_modes.learn(&parent).await;
+        self.write_back.acquire_entry(&parent, name).await;
         self.queue.wait_for_room().await;
         if let Some(created) = self
             .write_back
@@ -171,6 +172,7 @@ impl Creator {
             flags,
         };
         self.quota_modes.learn(&parent).await;
+        self.write_back.acquire_entry(&parent, name).await;
         self.queue.wait_for_room().await;
         match self
             .write_back
@@ -284,6 +286,9 @@ impl Creator {
             name: Bytes::copy_from_slice(name),
         };
         self.quota_modes.learn(&parent).await;
+        if self.write_back.acquire_entry(&parent, name).await {
+            self.write_back.acquire_inode(&inode).await;
+        }
         self.queue.wait_for_room().await;
         if let Some(attrs) = self
             .write_back
@@ -291,6 +296,7 @@ impl Creator {
         {
             return Ok(attrs);
         }
+        self.queue.forget_links();
         // A queued commit of the file may be refused.
         self.queue.drain_inode(&inode).await?;
         inode.report_loss_if_closed()?;

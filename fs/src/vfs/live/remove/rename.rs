@@ -48,6 +48,9 @@ impl Remover {
             self.quota_modes.learn(&source).await;
             self.quota_modes.learn(&destination).await;
         }
+        if self.write_back.acquire_entry(&source, from.name).await {
+            self.write_back.acquire_entry(&destination, to.name).await;
+        }
         self.queue.wait_for_room().await;
         // The new name must show the old or the new content.
         let replaces = destination.names().lock().find(to.name, &self.leases) != CachedName::Absent;
@@ -63,6 +66,7 @@ impl Remover {
             self.entry_moved(moved.id, to);
             return Ok(());
         }
+        self.queue.forget_links();
         // A queued commit of the file may be refused.
         self.drain_without_loss().await?;
         self.publish_at(&source, from.name, false).await?;

@@ -209,11 +209,11 @@ impl Leases {
         let matters = |user, active| {
             user != author.session && (self.may_cache(user) || (active && author.caches_old_state))
         };
-        let shared = |id: &u64| self.delegations.any_user(*id, now, matters);
+        let shared = |id: &u64| self.users.any_user(*id, now, matters);
         (!unshared.buckets.iter().any(shared)).then_some(unshared)
     }
 
-    fn may_cache(&self, session: u64) -> bool {
+    pub(super) fn may_cache(&self, session: u64) -> bool {
         let holder = self.holder(session);
         holder.is_some_and(|holder| !holder.is_expired(self.clock.monotonic()))
     }

@@ -9,7 +9,9 @@ mod precondition;
 use std::collections::HashSet;
 
 use ozone_proto::namespace::batch_part::Change as Part;
-use ozone_proto::namespace::{BatchOutcome, BatchPart, BatchRequest, BatchResponse, Change, Inode};
+use ozone_proto::namespace::{
+    BatchOutcome, BatchPart, BatchRequest, BatchResponse, Change, Inode, InodeKind,
+};
 use ozone_proto::om::Status;
 use prost::Message;
 
@@ -18,7 +20,7 @@ use crate::access::privileged_attributes::Owner;
 use crate::access::rights::{Access, NeedVisitor, Right};
 use crate::error::{OmError, Result, refuse};
 use crate::leader::Leader;
-use crate::leader::leases::Leasable;
+use crate::leader::leases::{DirectoryId, Leasable};
 use crate::leader::write_delegation::Grantor;
 use crate::ops::inode::incremental_truncate::Steps;
 use crate::ops::operation::{
@@ -143,9 +145,20 @@ impl WriteOperation for BatchRequest {
         reply.outcomes.iter().map(is_accepted).collect()
     }
 
+    fn new_directories(&self) -> Vec<(DirectoryId, u64)> {
+        let created = |part: &BatchPart| match &part.change {
+            Some(Part::Create(r)) if r.kind() == InodeKind::Directory => {
+                Some((DirectoryId::of(r.dir.as_ref()?), r.object_id))
+            }
+            _ => None,
+        };
+        self.parts.iter().filter_map(created).collect()
+    }
+
     fn lease_effects(&self) -> LeaseEffects {
         LeaseEffects {
             write_back: true,
+            queued: true,
             ..LeaseEffects::DEFAULT
         }
     }

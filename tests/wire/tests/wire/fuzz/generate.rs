@@ -104,8 +104,7 @@ fn value_key(field: &FieldDescriptor) -> String {
     match name.as_str() {
         "objectids" | "openfiles" | "first" => "objectid",
         "sessions" => "session",
-        "requestedbuckets" => "bucketid",
-        "ackedseq" => "seq",
+        "ackedseq" | "returnedseq" => "seq",
         "multipartuploadid" => "uploadid",
         "container" | "containerids" => "containerid",
         "local" => "localid",

@@ -1,0 +1,155 @@
+//! DelegateDirectory: grants a directory delegation, and returns the first entries so that the mount can use it at once.
+
+use std::collections::HashSet;
+use std::time::Duration;
+
+use ozone_proto::namespace::{
+    DelegateDirectoryRequest, DelegateDirectoryResponse, DirRef, Inode, ReadDirResponse,
+};
+use ozone_tables::ChildKey;
+
+use crate::access::rights::{Access, Right};
+use crate::error::{Result, refuse};
+use crate::leader::leases::{DirectoryId, LEASE_DURATION, Leasable, RETRY_DELAY};
+use crate::ops::operation::{LeaderOperation, Operation, RowBound, Serve, Visitor};
+use crate::state::apply::without_location;
+use crate::state::namespace;
+use crate::state::reads::listing;
+use crate::state::target::Target;
+use crate::store::rows::Rows;
+use crate::tables;
+
+/// For each change that the mount has wanted to buffer, other sessions may lose their leases on this many files.
+const FILES_PER_CHANGE: usize = 128;
+/// From this many changes on, other sessions reset their caches if the directory has still more files.
+const RESET_CHANGES: u32 = 32;
+/// Entries read at a time.
+const SCAN: usize = 256;
+
+impl Operation for DelegateDirectoryRequest {
+    type Reply = DelegateDirectoryResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Right(Right::List)
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        if let Some(page) = &self.page {
+            visit(Target::Listing(page));
+        }
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Limited
+    }
+
+    fn leasable<'r>(&self, reply: &'r mut Self::Reply) -> Option<Leasable<'r>> {
+        let ReadDirResponse {
+            entries, leased, ..
+        } = reply.page.as_mut()?;
+        let files = entries.iter_mut().filter(|entry| entry.row.is_some());
+        Some(Leasable::inodes(files.chain(&mut reply.directory)).with_absence(leased))
+    }
+}
+
+impl LeaderOperation for DelegateDirectoryRequest {
+    async fn serve(&self, ctx: &Serve<'_>) -> Result<Self::Reply> {
+        let request = self.page.clone().unwrap_or_default();
+        let dir = *namespace::dir_of(request.dir.as_ref())?;
+        if dir.volume_id == 0 || dir.bucket_id == 0 || dir.snapshot != 0 || dir.is_object_store() {
+            return Err(refuse::invalid(
+                "only live directories of filesystem buckets can be delegated",
+            ));
+        }
+        if let Some(delay) = delegate(dir, self.changes, ctx).await? {
+            return Ok(DelegateDirectoryResponse {
+                retry_ms: u32::try_from(delay.as_millis()).unwrap_or(u32::MAX),
+                ..Default::default()
+            });
+        }
+        let reply = ctx.leader.read(move |store| {
+            let rows = store.view();
+            let mut page = listing::read_dir(&request, &rows)?;
+            for Inode { row, .. } in &mut page.entries {
+                // A subdirectory may be delegated to another session.
+                row.take_if(|row| namespace::is_dir(row));
+            }
+            Ok(DelegateDirectoryResponse {
+                directory: without_location(namespace::directory(&rows, &dir)?.row),
+                page: Some(page),
+                ..Default::default()
+            })
+        });
+        reply.await
+    }
+}
+
+/// Delegates the directory, or returns the time after which the mount may ask again.
+async fn delegate(dir: DirRef, changes: u32, ctx: &Serve<'_>) -> Result<Option<Duration>> {
+    let leader = ctx.leader;
+    // On a nearly full disk, the buffered changes might not fit.
+    if leader.group.is_out_of_space() {
+        return Ok(Some(LEASE_DURATION));
+    }
+    let offer = match leader
+        .leases
+        .offer(DirectoryId::of(&dir), ctx.session)
+        .await
+    {
+        Ok(Some(offer)) => offer,
+        Ok(None) => return Ok(None),
+        Err(delay) => return Ok(Some(delay)),
+    };
+    // Checked after the offer, which a later change of the answer cancels.
+    if !may_buffer(dir, ctx).await? {
+        return Ok(Some(LEASE_DURATION));
+    }
+    let files = if !offer.has_rivals() {
+        Some(Vec::new())
+    } else if offer.needs_reset() {
+        None
+    } else {
+        let limit = FILES_PER_CHANGE * changes.clamp(1, RESET_CHANGES) as usize;
+        leader
+            .read(move |store| covered_files(&store.view(), &dir, limit))
+            .await?
+    };
+    if files.is_none() && changes < RESET_CHANGES {
+        return Ok(Some(RETRY_DELAY));
+    }
+    let is_open = |session: u64, file: u64| leader.open_files.may_have_open(session, file);
+    let is_delegated = offer.confirm(files.as_deref(), is_open).await;
+    Ok((!is_delegated).then_some(LEASE_DURATION))
+}
+
+/// Whether the OM will accept the changes that the caller buffers in the directory.
+async fn may_buffer(dir: DirRef, ctx: &Serve<'_>) -> Result<bool> {
+    let principal = ctx.principal.clone();
+    let allowed = ctx.leader.read_cached(move |rows| {
+        namespace::directory(rows, &dir)?;
+        namespace::check_reachable(rows, &dir, &mut HashSet::new())?;
+        match &principal {
+            Some(principal) => principal.controls(rows, dir.bucket_id),
+            None => Ok(true),
+        }
+    });
+    allowed.await
+}
+
+/// Returns the files whose only name is in the directory, or `None` if it has more than `limit` files.
+fn covered_files(rows: &impl Rows, dir: &DirRef, limit: usize) -> Result<Option<Vec<u64>>> {
+    let (mut rest, mut files, mut scanned) = (ChildKey::in_directory(dir), Vec::new(), 0);
+    loop {
+        let page = tables::FILE.scan(rows, &rest, SCAN)?;
+        scanned += page.len();
+        match page.last() {
+            None => return Ok(Some(files)),
+            Some(_) if scanned > limit => return Ok(None),
+            Some((last, _)) => rest.advance(last),
+        }
+        for (key, row) in page {
+            let row = namespace::follow(rows, key, row)?.row;
+            files.extend((row.nlink <= 1).then_some(row.object_id));
+        }
+    }
+}

@@ -1,0 +1,183 @@
+//! Resolves the targets of a request to the directories whose delegations must be recalled.
+
+use std::sync::Arc;
+
+use ozone_proto::namespace::{DirRef, InodeRef};
+use ozone_proto::om::om_request::Body;
+
+use super::recorder::{Recorder, directory_of_link};
+use crate::error::Result;
+use crate::leader::Leader;
+use crate::leader::leases::{DirectoryId, Footprint};
+use crate::ops::operation::{Operation, RowBound, check_rights};
+use crate::state::namespace::{self, Slot, key_path};
+use crate::state::principal::Principal;
+use crate::state::target::Target;
+use crate::store::View;
+use crate::store::rows::Rows;
+
+/// Returns the directories that follow from the kinds of the targets alone. The row of a bucket holds the attributes of
+/// its root, which every check of rights reads, and the usage of all its directories.
+pub(crate) fn declared(body: &Body, buckets: &[u64], is_checked: bool) -> Footprint {
+    let is_outside = |dir: Option<&DirRef>| dir.is_some_and(|dir| dir.bucket_id == 0);
+    let (mut all, mut root) = (false, is_checked);
+    body.targets(&mut |target| match target {
+        Target::Bucket(..) | Target::BucketList(_) => all = true,
+        Target::Key(..) => root = true,
+        Target::Entry(dir, _) => root |= is_outside(dir),
+        Target::Listing(page) => root |= is_outside(page.dir.as_ref()),
+        Target::Inode(inode) => root |= is_outside(inode.and_then(|it| it.dir.as_ref())),
+        _ => {}
+    });
+    let of_bucket = |bucket: &u64| {
+        [
+            all.then(|| DirectoryId::all(*bucket)),
+            root.then(|| DirectoryId::root(*bucket)),
+        ]
+    };
+    buckets.iter().flat_map(of_bucket).flatten().collect()
+}
+
+/// Returns the directories of the targets as they are now, and those that decide about the rights of `principal`.
+pub(crate) async fn resolve(
+    body: &Body,
+    principal: Option<Arc<Principal>>,
+    leader: &Leader,
+) -> Result<Footprint> {
+    resolve_except(body, principal, Footprint::default(), leader).await
+}
+
+/// Like [`resolve`], for a batch. Targets in the sender's own directories need no lookup: it has proved their locations.
+pub(crate) async fn of_batch(body: &Body, session: u64, leader: &Leader) -> Result<Footprint> {
+    let mut candidates = Footprint::default();
+    body.targets(&mut |target| named(target).for_each(|dir| candidates.read(dir)));
+    let held = leader.leases.delegated_among(&candidates, session);
+    let (mut found, mut is_complete) = (Footprint::default(), true);
+    body.targets(
+        &mut |target| match named(target).find(|dir| held.contains(*dir)) {
+            Some(dir) => found.change(dir),
+            None => is_complete &= matches!(target, Target::Session(_)),
+        },
+    );
+    if is_complete {
+        return Ok(found);
+    }
+    resolve_except(body, None, held, leader).await
+}
+
+/// Returns the directories that may cover a target, as the request names them. An inode may be a directory itself.
+fn named(target: Target<'_>) -> impl Iterator<Item = DirectoryId> + use<> {
+    let found = match target {
+        Target::Entry(dir, _) | Target::EntryInBucket(dir, _) => [dir.map(DirectoryId::of), None],
+        Target::Inode(Some(InodeRef {
+            dir: Some(dir),
+            object_id,
+            ..
+        })) => {
+            let bucket = if dir.bucket_id == 0 {
+                *object_id
+            } else {
+                dir.bucket_id
+            };
+            [DirectoryId::new(bucket, *object_id), DirectoryId::of(dir)].map(Some)
+        }
+        _ => [None, None],
+    };
+    found.into_iter().flatten()
+}
+
+async fn resolve_except(
+    body: &Body,
+    principal: Option<Arc<Principal>>,
+    held: Footprint,
+    leader: &Leader,
+) -> Result<Footprint> {
+    let is_small = matches!(body.row_bound(), RowBound::Few | RowBound::PerItem(0..=4));
+    let body = Box::new(body.clone());
+    let query = move |rows: &View<'_>| -> Result<Footprint> {
+        let recorder = Recorder::new(rows, false);
+        if let Some(principal) = &principal {
+            ignore_refusal(check_rights(principal, &*body, &recorder).map(drop))?;
+        }
+        let (mut found, mut outcome) = (recorder.into_footprint(), Ok(()));
+        body.targets(&mut |target| {
+            if let Some(dir) = named(target).find(|dir| held.contains(*dir)) {
+                found.change(dir);
+            } else if let Err(fault) = ignore_refusal(add(target, rows, &mut found)) {
+                outcome = Err(fault);
+            }
+        });
+        outcome.map(|()| found)
+    };
+    if is_small {
+        leader.read_cached(query).await
+    } else {
+        leader.read(move |store| query(&store.view())).await
+    }
+}
+
+/// The request itself reports a refusal.
+fn ignore_refusal(outcome: Result<()>) -> Result<()> {
+    outcome.or_else(|error| {
+        if error.is_refusal() {
+            Ok(())
+        } else {
+            Err(error)
+        }
+    })
+}
+
+fn add(target: Target<'_>, rows: &impl Rows, found: &mut Footprint) -> Result<()> {
+    match target {
+        Target::Key(volume, bucket, key) => {
+            add_key(namespace::root_of(rows, volume, bucket)?, key, rows, found)?;
+        }
+        Target::Entry(Some(dir), name) | Target::EntryInBucket(Some(dir), name)
+            if dir.bucket_id != 0 =>
+        {
+            found.change(DirectoryId::of(dir));
+            if let Some(child) = namespace::subdirectory_id(rows, dir, name)? {
+                found.read(DirectoryId::new(dir.bucket_id, child));
+                // The rename of a directory changes the paths, rights and quotas of all below it.
+                if matches!(target, Target::EntryInBucket(..)) {
+                    found.read(DirectoryId::all(dir.bucket_id));
+                }
+            }
+        }
+        Target::Listing(page) => found.read(DirectoryId::of(namespace::dir_of(page.dir.as_ref())?)),
+        Target::Inode(Some(inode)) => {
+            if let Some(dir) = covering(inode, rows)? {
+                found.change(dir);
+            }
+        }
+        _ => {}
+    }
+    Ok(())
+}
+
+/// Adds the directories on the path. A change of a key that is a directory may concern all below it.
+fn add_key(mut dir: DirRef, key: &str, rows: &impl Rows, found: &mut Footprint) -> Result<()> {
+    if !key.trim_matches('/').is_empty() {
+        for name in key_path::split(&dir, key)? {
+            let Some(child) = namespace::subdirectory_id(rows, &dir, name)? else {
+                found.change(DirectoryId::of(&dir));
+                return Ok(());
+            };
+            found.read(DirectoryId::of(&dir));
+            dir.parent_id = child;
+        }
+    }
+    found.read(DirectoryId::all(dir.bucket_id));
+    Ok(())
+}
+
+/// Returns the directory whose delegation covers the inode's row. The location in the request may be out of date.
+fn covering(inode: &InodeRef, rows: &impl Rows) -> Result<Option<DirectoryId>> {
+    Ok(match namespace::find(rows, inode)?.slot {
+        Slot::Bucket { .. } => Some(DirectoryId::root(inode.object_id)),
+        Slot::Directory(key) => Some(DirectoryId::new(key.bucket().0, inode.object_id)),
+        Slot::File(key) => Some(DirectoryId::new(key.bucket().0, key.parent().0)),
+        Slot::Inode(key) => directory_of_link(rows, &key)?,
+        Slot::Root | Slot::Volume(_) | Slot::Key { .. } | Slot::Orphan(_) => None,
+    })
+}

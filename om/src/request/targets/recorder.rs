@@ -1,0 +1,130 @@
+//! Finds the directories of a read from the rows that it asks for, whether they exist or not.
+
+use std::cell::{Cell, RefCell};
+
+use ozone_kv::{KeyCodec, Row, RowSource, TableSpec};
+use ozone_tables::{ChildKey, FileId, InodeId, InodeKey};
+
+use crate::error::{OmError, Result};
+use crate::leader::leases::{DirectoryId, Footprint};
+use crate::state::namespace::links;
+use crate::store::rows::Rows;
+use crate::tables;
+
+/// Passes reads on, and records the directories whose delegations cover the rows.
+pub(crate) struct Recorder<'a> {
+    rows: &'a dyn Rows,
+    /// Whether the reply shows the attributes of scanned subdirectories. A listing of keys scans those that it shows.
+    shows_subdirectories: bool,
+    /// Whether entries were scanned. Their directory then stands for the hard links among them.
+    has_scanned: Cell<bool>,
+    footprint: RefCell<Footprint>,
+}
+
+impl<'a> Recorder<'a> {
+    pub(crate) fn new(rows: &'a dyn Rows, shows_subdirectories: bool) -> Self {
+        Self {
+            rows,
+            shows_subdirectories,
+            has_scanned: Cell::new(false),
+            footprint: RefCell::default(),
+        }
+    }
+
+    pub(crate) fn into_footprint(self) -> Footprint {
+        self.footprint.into_inner()
+    }
+
+    fn record(&self, bucket: u64, object: u64) {
+        self.footprint
+            .borrow_mut()
+            .read(DirectoryId::new(bucket, object));
+    }
+
+    /// A mount moves, removes or changes a directory in memory only if it holds that directory too.
+    fn record_subdirectory(&self, entry: &ChildKey, row: &[u8]) -> Result<()> {
+        let InodeId { id } = tables::DIRECTORY.decode_value_as(row)?;
+        self.record(entry.bucket().0, id);
+        Ok(())
+    }
+
+    fn record_scan(&self, table: TableSpec, prefix: &[u8], found: Vec<Row>) -> Result<Vec<Row>> {
+        if let Some(entries) = entry_key(table, prefix) {
+            self.has_scanned.set(true);
+            self.record(entries.bucket().0, entries.parent().0);
+            if self.shows_subdirectories && table == tables::DIRECTORY.spec() {
+                for (_, row) in &found {
+                    self.record_subdirectory(&entries, row)?;
+                }
+            }
+        }
+        Ok(found)
+    }
+}
+
+fn entry_key(table: TableSpec, key: &[u8]) -> Option<ChildKey> {
+    let has_entries = table == tables::FILE.spec() || table == tables::DIRECTORY.spec();
+    has_entries.then(|| ChildKey::decode(key).ok()).flatten()
+}
+
+/// Returns a directory of a hard-linked file. Any will do: a mount changes the file in memory only while it holds all.
+pub(super) fn directory_of_link(rows: &impl Rows, key: &InodeKey) -> Result<Option<DirectoryId>> {
+    let file = FileId {
+        bucket: key.bucket,
+        object: key.object,
+    };
+    Ok(links::first(rows, file)?.map(|(dir, _)| DirectoryId::new(key.bucket.0, dir.0)))
+}
+
+impl RowSource for Recorder<'_> {
+    type Error = OmError;
+
+    fn get_raw(&self, table: TableSpec, key: &[u8]) -> Result<Option<Vec<u8>>> {
+        let found = self.rows.get_raw(table, key)?;
+        match (entry_key(table, key), &found) {
+            (Some(entry), Some(row)) if table == tables::DIRECTORY.spec() => {
+                self.record_subdirectory(&entry, row)?;
+            }
+            (Some(entry), _) => self.record(entry.bucket().0, entry.parent().0),
+            (None, Some(_)) if table == tables::INODE.spec() && !self.has_scanned.get() => {
+                if let Ok(key) = InodeKey::decode(key)
+                    && let Some(dir) = directory_of_link(&self.rows, &key)?
+                {
+                    self.record(dir.bucket, dir.object);
+                }
+            }
+            (None, _) => {}
+        }
+        Ok(found)
+    }
+
+    fn scan_raw(
+        &self,
+        table: TableSpec,
+        prefix: &[u8],
+        after: Option<&[u8]>,
+        limit: usize,
+    ) -> Result<Vec<Row>> {
+        self.record_scan(
+            table,
+            prefix,
+            self.rows.scan_raw(table, prefix, after, limit)?,
+        )
+    }
+
+    fn scan_back_raw(
+        &self,
+        table: TableSpec,
+        prefix: &[u8],
+        at: &[u8],
+        limit: usize,
+    ) -> Result<Vec<Row>> {
+        self.record_scan(
+            table,
+            prefix,
+            self.rows.scan_back_raw(table, prefix, at, limit)?,
+        )
+    }
+}
+
+impl Rows for Recorder<'_> {}
