@@ -65,7 +65,7 @@ pub(crate) fn run(dir: &Path, args: &RunArgs, many: usize) -> Result<()> {
     Ok(())
 }
 
-/// Creates empty files. Waits for the bucket delegation first, so that the mount batches the creates.
+/// Creates empty files. Waits for the directory delegation first, so that the mount batches the creates.
 fn fill(cluster: &Cluster, bucket: &Path, names: usize) -> Result<()> {
     cluster.await_delegation(bucket);
     let next = AtomicUsize::new(0);

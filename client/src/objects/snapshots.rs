@@ -26,7 +26,7 @@ pub struct BucketName<'a> {
 pub struct NewSnapshot<'a> {
     /// If empty, the server generates a name.
     pub name: &'a str,
-    /// Skips the recall of the bucket delegation, so the snapshot may miss changes that a mount has buffered.
+    /// Skips the recall of directory delegations, so the snapshot may miss changes that a mount has buffered.
     pub no_flush: bool,
 }
 

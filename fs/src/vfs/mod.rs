@@ -7,7 +7,7 @@
 //! - A write is visible to every later read on this mount. It is committed by `fsync`, by `flush` (close), or within
 //!   about two seconds.
 //! - A failed commit is reported once to each handle of the file.
-//! - Under a bucket delegation, changes of names and attributes, and small closed files, may stay in memory for about a
+//! - Under a directory delegation, changes of names and attributes, and small closed files, may stay in memory for about a
 //!   second, or until another client accesses the bucket ([`crate::write_back_queue`]).
 //!
 //! The kernel checks permission bits (`default_permissions`), unless the OM does ([`access`]).

@@ -44,7 +44,7 @@ pub struct Leader {
     pub open_files: OpenFiles,
     /// Unlinks that are prepared but not applied yet.
     pub pending_unlinks: PendingUnlinks,
-    /// Read leases and bucket delegations.
+    /// Read leases and directory delegations.
     pub leases: Leases,
     /// Requests that wait for file locks.
     pub locks: Locks,

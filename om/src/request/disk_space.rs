@@ -11,7 +11,7 @@ use crate::ops::operation::{Space, WriteOperation};
 /// Refuses a write that needs space with `NO_SPACE` if the disk is full.
 ///
 /// Batches are admitted, because mounts have already acknowledged their content. Their volume is bounded, since no
-/// bucket is delegated while space is low.
+/// directory is delegated while space is low.
 pub(crate) fn check(is_full: bool, body: &Body) -> Result<()> {
     if !is_full || !takes_space(body) {
         return Ok(());

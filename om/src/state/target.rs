@@ -16,13 +16,13 @@ pub(crate) enum Target<'a> {
     Volume(&'a str),
     /// Volume and bucket name, for a request that depends on the bucket's content.
     Bucket(&'a str, &'a str),
-    /// Volume and bucket name, for a request that buffered changes cannot affect. Recalls no bucket delegation.
+    /// Volume and bucket name, for a request that buffered changes cannot affect. Recalls no directory delegation.
     BucketMetadata(&'a str, &'a str),
     /// One page of the buckets of a volume.
     BucketList(&'a ListBucketsRequest),
     /// Volume, bucket, and a key or the prefix of a listing.
     Key(&'a str, &'a str, &'a str),
-    /// Volume, bucket and key of an upload that is not visible yet. Recalls no bucket delegation.
+    /// Volume, bucket and key of an upload that is not visible yet. Recalls no directory delegation.
     Upload(&'a str, &'a str, &'a str),
     /// A name in any directory. In a volume's directory it denotes a bucket.
     Entry(Option<&'a DirRef>, &'a Bytes),
@@ -31,9 +31,9 @@ pub(crate) enum Target<'a> {
     /// One page of a directory.
     Listing(&'a ReadDirRequest),
     Inode(Option<&'a InodeRef>),
-    /// The object id of an inode or a bucket. Recalls no bucket delegation.
+    /// The object id of an inode or a bucket. Recalls no directory delegation.
     ObjectId(u64),
-    /// New blocks for the bucket of this directory. Recalls no bucket delegation.
+    /// New blocks for the bucket of this directory. Recalls no directory delegation.
     Blocks(Option<&'a DirRef>),
     /// The S3 secret of this access id.
     Secret(&'a str),

@@ -84,7 +84,7 @@ impl EmptyTrash {
         self.runner.leader.read(scan).await
     }
 
-    /// Runs the action like a client request, so that a bucket delegation is recalled first.
+    /// Runs the action like a client request, so that a directory delegation is recalled first.
     async fn run(&self, (args, step): (KeyArgs, Step)) {
         let bucket_path = format!("{}/{}", args.volume_name, args.bucket_name);
         let body = match step {

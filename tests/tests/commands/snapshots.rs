@@ -113,7 +113,7 @@ fn a_snapshot_is_unaffected_by_later_changes() {
 }
 
 #[test]
-fn a_no_flush_snapshot_does_not_recall_the_bucket_delegation() {
+fn a_no_flush_snapshot_does_not_recall_the_directory_delegation() {
     let cluster = Cluster::start(ClusterOptions::default());
     let bucket = cluster.bucket("vol", "bucket");
     let mut round = 0;

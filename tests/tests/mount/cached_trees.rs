@@ -147,7 +147,7 @@ fn a_file_that_was_opened_locally_outlives_its_deletion_by_another_client() {
 }
 
 #[test]
-fn an_open_under_a_bucket_delegation_sees_the_buffered_writes_of_another_mount() {
+fn an_open_under_a_directory_delegation_sees_the_buffered_writes_of_another_mount() {
     let cluster = Cluster::start(ClusterOptions::default());
     let here = cluster.bucket("vol", "bucket");
     let second = cluster.mount_again();

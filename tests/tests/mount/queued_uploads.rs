@@ -52,7 +52,7 @@ fn a_closed_file_becomes_durable_while_its_only_datanode_hangs() {
         fs::rename(&new, &published).unwrap();
         File::open(&bucket).unwrap().sync_all().unwrap();
     };
-    // Without the bucket delegation, which a stall of the machine can end, close waits for the datanode.
+    // Without the directory delegation, which a stall of the machine can end, close waits for the datanode.
     let mut seeds = 1..;
     let seed = wait_for(TIMEOUT, || {
         replace(0);

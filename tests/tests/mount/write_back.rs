@@ -1,4 +1,4 @@
-//! Write-back under a bucket delegation: buffered changes are durable after fsync, and always visible to other clients.
+//! Write-back under a directory delegation: buffered changes are durable after fsync, and always visible to other clients.
 
 use std::fs::{self, File};
 use std::io::{ErrorKind, Write};

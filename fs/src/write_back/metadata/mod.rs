@@ -88,7 +88,6 @@ impl MetadataWriteBack {
         request: &CreateRequest,
         opening: Option<OpenParams<'_>>,
     ) -> Option<Result<(AttrReply, Option<Opened>)>> {
-        let bucket = parent.children().bucket_id;
         self.queue.defer(parent.id, |queue| {
             if self.cached_child(parent, &request.name)?.is_some()
                 || !self.quotas.spend(parent.quota_account(), NAME)

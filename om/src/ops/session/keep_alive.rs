@@ -95,7 +95,7 @@ impl LeaderOperation for RenewLeasesRequest {
         {
             return Err(refuse::session(self.session));
         }
-        // No bucket delegations on a nearly full disk: the buffered changes might not fit.
+        // No directory delegations on a nearly full disk: the buffered changes might not fit.
         let may_delegate = !leader.group.is_out_of_space();
         let orphans = Orphans::new(leader, ctx.proposer);
         // Read before the session receives further notices.

@@ -1,4 +1,4 @@
-//! Collects the targets of a request for the session check, snapshot routing and bucket delegations.
+//! Collects the targets of a request for the session check, snapshot routing and directory delegations.
 
 pub(crate) mod buckets;
 pub(crate) mod directories;

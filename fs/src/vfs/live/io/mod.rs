@@ -154,7 +154,7 @@ impl FileIo {
     }
 
     /// Handles close(2) of one descriptor. Commits the data, so that other clients see it and errors are reported. In a
-    /// delegated bucket, queues the commit.
+    /// delegated directory, queues the commit.
     pub(super) async fn flush(&self, handle: u64) -> Result<()> {
         let file = self.handles.file(handle)?;
         if !file.closing.swap(true, Ordering::Relaxed) {

@@ -14,7 +14,7 @@ impl Lookups {
         self.queue.drain().await?;
         let issued = self.inodes.request_epoch();
         let location = self.sessions.namespace().locate(ino).await?;
-        // Unlike Locate, this request names the bucket: it recalls a bucket delegation, and its reply can be cached.
+        // Unlike Locate, this request names the bucket: it recalls a directory delegation, and its reply can be cached.
         let found = self.sessions.namespace().get_attr(location).await?;
         let inode = self.inodes.insert(found, issued)?;
         Ok(self.entries.attr_reply(&inode))
