@@ -47,6 +47,7 @@ use crate::session::sessions::Sessions;
 use crate::session::timeouts::Timeouts;
 use crate::settings::Settings;
 use crate::wire;
+use crate::write_back::approvals::Approvals;
 use crate::write_back::batches::BatchSender;
 use crate::write_back::content::ContentWriteBack;
 use crate::write_back::directory_delegation::DirectoryDelegations;
@@ -76,6 +77,10 @@ pub(crate) struct Base {
     pub(crate) locks: Arc<Locks>,
     pub(crate) sessions: Arc<Sessions>,
     pub(crate) callers: Arc<Callers>,
+    /// For queued changes, which the kernel or the OM has checked already.
+    pub(crate) checked_callers: Arc<Callers>,
+    /// Set with `rights=om`.
+    pub(crate) approvals: Option<Arc<Approvals>>,
     pub(crate) timeouts: Arc<Timeouts>,
     pub(crate) losses: Arc<Losses>,
     pub(crate) releases: Arc<ReleaseQueue>,
@@ -91,7 +96,7 @@ impl Base {
         clock: Arc<dyn Clock>,
         lease_clock: Arc<dyn Clock>,
     ) -> Result<(Self, DueReleases)> {
-        debug_assert!(!settings.asks_om || (settings.sync && settings.ttl.is_zero()));
+        debug_assert!(!settings.asks_om || settings.ttl.is_zero());
         let checked_by_kernel = |kernel_checked| {
             let claims = Claims {
                 kernel_checked,
@@ -117,6 +122,8 @@ impl Base {
         };
         let root = sessions.namespace().get_attr(location).await?;
         let namespace = for_users.namespace().for_session(sessions.number());
+        let callers = Arc::new(Callers::new(for_users, namespace));
+        let checked_callers = Arc::new(Callers::new(client, sessions.namespace().clone()));
         let (releases, due) = ReleaseQueue::new();
         let base = Self {
             runtime: Handle::current(),
@@ -130,7 +137,9 @@ impl Base {
             positions: Arc::default(),
             dirty: Arc::new(DirtyFiles::new(settings.dirty_limit)),
             sessions: Arc::new(sessions),
-            callers: Arc::new(Callers::new(for_users, namespace)),
+            approvals: settings.asks_om.then(|| Approvals::new(&queue, &callers)),
+            callers,
+            checked_callers,
             timeouts: Arc::new(Timeouts::new(settings.soft, clock.clone())),
             losses: Arc::default(),
             releases: Arc::new(releases),
@@ -216,6 +225,7 @@ impl Metadata {
         );
         let write_back = MetadataWriteBack::new(
             &base.settings,
+            base.approvals.as_ref(),
             &directories,
             &base.leases,
             &base.inodes,
@@ -231,7 +241,7 @@ impl Metadata {
             &base.inodes,
             &base.queue,
             &base.sessions,
-            &base.callers,
+            &base.checked_callers,
             &base.timeouts,
             &base.losses,
             &base.releases,

@@ -20,7 +20,7 @@ pub(crate) struct Settings {
     pub(crate) soft: Option<Duration>,
     /// Whether every change is durable before its call returns.
     pub(crate) sync: bool,
-    /// Whether the OM checks the rights of callers instead of the kernel. Requires `sync`, and a `ttl` of zero.
+    /// Whether the OM checks the rights of callers instead of the kernel. Requires a `ttl` of zero.
     pub(crate) asks_om: bool,
     /// Whether reading updates access times.
     pub(crate) relatime: bool,

@@ -270,7 +270,7 @@ fn settings(path: &Path, options: &MountOptions) -> Settings {
             options.ttl
         },
         soft: options.soft,
-        sync: options.sync || options.asks_om,
+        sync: options.sync,
         asks_om: options.asks_om,
         relatime: options.relatime && !options.read_only,
         passthrough: !options.verify_always && options.cache_dir.is_none(),

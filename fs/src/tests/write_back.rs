@@ -10,7 +10,7 @@ use crate::wire::batch_part::Change;
 use crate::wire::{CreateRequest, InodeKind, LinkRequest, SetAttrRequest, UnlinkRequest};
 
 /// Queues the create of `new`, and returns its inode number.
-fn create(it: &Fixture) -> Option<u64> {
+async fn create(it: &Fixture) -> Option<u64> {
     let request = CreateRequest {
         dir: Some(BUCKET),
         name: "new".into(),
@@ -20,11 +20,12 @@ fn create(it: &Fixture) -> Option<u64> {
     let created = it
         .metadata
         .write_back
-        .queue_create(&CALLER, &it.dir, &request, None)?;
+        .queue_create(&CALLER, &it.dir, &request, None)
+        .await?;
     Some(created.unwrap().0.attr.ino)
 }
 
-fn unlink_file(it: &Fixture) -> bool {
+async fn unlink_file(it: &Fixture) -> bool {
     let request = UnlinkRequest {
         dir: Some(BUCKET),
         name: "file".into(),
@@ -33,6 +34,7 @@ fn unlink_file(it: &Fixture) -> bool {
     it.metadata
         .write_back
         .queue_unlink(&CALLER, &it.dir, &request)
+        .await
 }
 
 fn cached(it: &Fixture, name: &[u8]) -> CachedName {
@@ -42,7 +44,7 @@ fn cached(it: &Fixture, name: &[u8]) -> CachedName {
 #[tokio::test]
 async fn a_change_without_the_delegation_is_not_queued() {
     let it = Fixture::new().await;
-    assert_eq!(create(&it), None);
+    assert_eq!(create(&it).await, None);
 }
 
 #[tokio::test]
@@ -56,7 +58,7 @@ async fn a_delegation_covers_only_files_whose_one_name_is_known_to_be_inside() {
             .is_some()
     };
     it.file.amend_queued_change(|row| row.nlink = 2);
-    assert!(!is_covered() && !unlink_file(&it));
+    assert!(!is_covered() && !unlink_file(&it).await);
     it.file.amend_queued_change(|row| row.nlink = 1);
     assert!(is_covered());
     it.dir
@@ -70,8 +72,8 @@ async fn a_delegation_covers_only_files_whose_one_name_is_known_to_be_inside() {
 async fn queued_changes_show_at_once_and_reach_the_om_in_order() {
     let it = Fixture::new().await;
     it.delegate_bucket();
-    let ino = create(&it).unwrap();
-    assert!(unlink_file(&it));
+    let ino = create(&it).await.unwrap();
+    assert!(unlink_file(&it).await);
     assert_eq!(cached(&it, b"new"), CachedName::Inode(ino));
     assert_eq!(cached(&it, b"file"), CachedName::Absent);
     it.base.queue.drain().await.unwrap();
@@ -96,6 +98,7 @@ async fn chmod_and_chown_of_one_file_become_one_change() {
             it.metadata
                 .write_back
                 .queue_set_attr(&CALLER, &it.file, &request)
+                .await
         );
     }
     it.base.queue.drain().await.unwrap();
@@ -111,7 +114,7 @@ async fn a_refused_create_is_rolled_back_and_reported_by_its_directory() {
     let it = Fixture::new().await;
     it.delegate_bucket();
     *it.om.refusal.lock() = Some(Status::FileAlreadyExists);
-    let ino = create(&it).unwrap();
+    let ino = create(&it).await.unwrap();
     it.base.queue.drain().await.unwrap();
     assert_eq!(cached(&it, b"new"), CachedName::Unknown);
     assert_eq!(it.base.losses.count(), 1);
@@ -138,7 +141,7 @@ async fn a_refused_link_cancels_the_removal_of_the_old_name() {
         .write_back
         .queue_link(&CALLER, &it.file, &it.dir, &link)
         .unwrap();
-    assert!(unlink_file(&it));
+    assert!(unlink_file(&it).await);
     it.base.queue.drain().await.unwrap();
     assert!(it.om.changes.lock().is_empty());
     assert_eq!(it.base.losses.count(), 2);

@@ -1,7 +1,8 @@
 //! `-o rights=om`: the OM decides about each call instead of the kernel (docs/guide/rights.md).
 //!
-//! A change goes to the OM at once, under its caller's name, and is checked there. A call that the mount could serve from
-//! its cache asks first. The kernel caches no name, so that it cannot walk a path for one user with the rights of another.
+//! A change goes to the OM at once, under its caller's name, or is [approved](crate::write_back::approvals) there before
+//! it is buffered. A call that the mount could serve from its cache asks first.
+//! The kernel caches no name, so that it cannot walk a path for one user with the rights of another.
 
 use bytes::Bytes;
 use nix::errno::Errno;
@@ -16,7 +17,7 @@ use crate::vfs::resource::ANY_NAME;
 impl Vfs {
     /// Whether the mount has `rights=om`.
     pub(crate) fn asks_om(&self) -> bool {
-        self.asks_om
+        self.approvals.is_some()
     }
 
     /// Fails with EACCES unless the caller has all rights in `mask` (`R_OK`, `W_OK`, `X_OK`) on the inode. On a directory,
@@ -28,8 +29,11 @@ impl Vfs {
         mask: i32,
         name: &[u8],
     ) -> Result<()> {
-        if !self.asks_om {
+        let Some(approvals) = &self.approvals else {
             return Ok(());
+        };
+        if let Some(inode) = self.inodes.peek(ino) {
+            Box::pin(approvals.prepare_check(&inode)).await?;
         }
         let resource = self.resource(ino)?;
         let ask = resource.authorize(&self.callers, caller, mask, name);

@@ -59,6 +59,7 @@ use crate::vfs::live::open::Opener;
 use crate::vfs::router::Trees;
 use crate::vfs::stale_retries::StaleRetries;
 use crate::vfs::sync::Syncer;
+use crate::write_back::approvals::Approvals;
 
 /// The entry of all system calls of one mount.
 pub(crate) struct Vfs {
@@ -68,7 +69,8 @@ pub(crate) struct Vfs {
     stale_retries: Arc<StaleRetries>,
     profiler: Arc<Profiler>,
     ttl: Duration,
-    asks_om: bool,
+    /// Set with `rights=om`.
+    approvals: Option<Arc<Approvals>>,
     leases: Arc<Leases>,
     inodes: Arc<InodeTable>,
     handles: Arc<HandleTable>,
@@ -134,7 +136,7 @@ impl Vfs {
             opener,
             stop: base.stop,
             ttl: base.settings.ttl,
-            asks_om: base.settings.asks_om,
+            approvals: base.approvals,
         }))
     }
 

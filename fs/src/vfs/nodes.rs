@@ -37,7 +37,7 @@ impl Vfs {
         if caller.pid.is_none() {
             crate::host::processes::note_outside_caller();
         }
-        if !self.asks_om {
+        if !self.asks_om() {
             return self.find_node(caller, parent, name).await;
         }
         if name != b"." && name != b".." {

@@ -1,5 +1,6 @@
 //! Write-back: decides which changes may stay in memory, queues them, and sends them in batches.
 
+pub(crate) mod approvals;
 pub(crate) mod batches;
 pub(crate) mod content;
 pub(crate) mod directory_delegation;

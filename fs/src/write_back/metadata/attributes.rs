@@ -18,12 +18,17 @@ const MAX_XATTR_BYTES: usize = 4 << 10;
 
 impl MetadataWriteBack {
     /// Changes attributes in memory and queues the change. Returns false if it must be synchronous.
-    pub(crate) fn queue_set_attr(
+    pub(crate) async fn queue_set_attr(
         &self,
         caller: &Caller,
         inode: &Arc<Inode>,
         request: &SetAttrRequest,
     ) -> bool {
+        if let Some(approvals) = &self.approvals
+            && !Box::pin(approvals.set_attr(caller, inode, request)).await
+        {
+            return false;
+        }
         let queued = self.queue.defer_inode(&self.inodes, inode, |queue| {
             if !inode.is_leased() || inode.is_unlinked() || !has_plain_xattrs(request, inode) {
                 return None;

@@ -25,6 +25,7 @@ use crate::kernel::entries::Entries;
 use crate::settings::Settings;
 use crate::wire::batch_part::Change;
 use crate::wire::{self, CreateRequest, InodeKind, InodeRow};
+use crate::write_back::approvals::Approvals;
 use crate::write_back::content::ContentWriteBack;
 use crate::write_back::directory_delegation::DirectoryDelegations;
 use crate::write_back::quotas::{NAME, Quotas};
@@ -41,6 +42,7 @@ pub(crate) struct OpenParams<'a> {
 /// Queues changes of names and attributes.
 pub(crate) struct MetadataWriteBack {
     sync: bool,
+    approvals: Option<Arc<Approvals>>,
     directories: Arc<DirectoryDelegations>,
     leases: Arc<Leases>,
     inodes: Arc<InodeTable>,
@@ -56,6 +58,7 @@ impl MetadataWriteBack {
     #[expect(clippy::too_many_arguments, reason = "names each dependency")]
     pub(crate) fn new(
         settings: &Settings,
+        approvals: Option<&Arc<Approvals>>,
         directories: &Arc<DirectoryDelegations>,
         leases: &Arc<Leases>,
         inodes: &Arc<InodeTable>,
@@ -68,6 +71,7 @@ impl MetadataWriteBack {
     ) -> Arc<Self> {
         Arc::new(Self {
             sync: settings.sync,
+            approvals: approvals.cloned(),
             directories: directories.clone(),
             leases: leases.clone(),
             inodes: inodes.clone(),
@@ -81,13 +85,18 @@ impl MetadataWriteBack {
     }
 
     /// Creates an inode in memory and queues the change. Returns `None` if the create must be synchronous.
-    pub(crate) fn queue_create(
+    pub(crate) async fn queue_create(
         &self,
         caller: &Caller,
         parent: &Arc<Inode>,
         request: &CreateRequest,
         opening: Option<OpenParams<'_>>,
     ) -> Option<Result<(AttrReply, Option<Opened>)>> {
+        if let Some(approvals) = &self.approvals
+            && !Box::pin(approvals.create(caller, parent, request)).await
+        {
+            return None;
+        }
         self.queue.defer(parent.id, |queue| {
             if self.cached_child(parent, &request.name)?.is_some()
                 || !self.quotas.spend(parent.quota_account(), NAME)

@@ -23,15 +23,26 @@ const MAX_DEPTH: usize = 256;
 
 impl MetadataWriteBack {
     /// Removes a name in memory and queues the change. Returns false if it must be synchronous.
-    pub(crate) fn queue_unlink(
+    pub(crate) async fn queue_unlink(
         &self,
         caller: &Caller,
         parent: &Arc<Inode>,
         request: &UnlinkRequest,
     ) -> bool {
+        let mut approved = None;
+        if let Some(approvals) = &self.approvals {
+            let Some(removed) = self.cached_child(parent, &request.name).flatten() else {
+                return false;
+            };
+            if !Box::pin(approvals.unlink(caller, parent, &request.name, &removed)).await {
+                return false;
+            }
+            approved = Some(removed.id);
+        }
         let queued = self.queue.defer(parent.id, |queue| {
             let inode = self.cached_child(parent, &request.name)??;
             if inode.is_directory() != request.directory
+                || approved.is_some_and(|id| id != inode.id)
                 || !self.is_removable(&inode)
                 || !queue.covers(&self.inodes, &inode)
             {
@@ -58,7 +69,11 @@ impl MetadataWriteBack {
         request: &RenameRequest,
     ) -> Option<Arc<Inode>> {
         let (bucket, to_dir) = (source.children().bucket_id, destination.children());
-        if request.exchange || request.whiteout || to_dir.bucket_id != bucket {
+        if self.approvals.is_some()
+            || request.exchange
+            || request.whiteout
+            || to_dir.bucket_id != bucket
+        {
             return None;
         }
         self.queue.defer(source.id, |queue| {
@@ -125,6 +140,9 @@ impl MetadataWriteBack {
         parent: &Arc<Inode>,
         request: &LinkRequest,
     ) -> Option<AttrReply> {
+        if self.approvals.is_some() {
+            return None;
+        }
         let bucket = parent.children().bucket_id;
         let issued = self.leases.request_epoch();
         self.queue.defer(parent.id, |queue| {

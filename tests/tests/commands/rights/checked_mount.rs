@@ -146,6 +146,61 @@ fn each_refusal_on_a_shared_mount_is_audited_although_the_owner_has_filled_its_c
 }
 
 #[test]
+fn buffered_changes_are_audited_and_bind_the_next_call_of_another_user() {
+    let checked = Checked::start();
+    let (secure, mut round) = (&checked.secure, 0);
+    let commands = || {
+        let verbs = ["Create", "Commit", "SetAttr", "Unlink", "Batch"];
+        verbs
+            .map(|verb| secure.cluster.om_requests(verb))
+            .iter()
+            .sum::<u64>()
+    };
+    // A starved mount loses its lease.
+    ozone_tests::wait::wait_for(std::time::Duration::from_secs(120), || {
+        round += 1;
+        let before = commands();
+        let script = format!(
+            "mkdir tree/{round} && cd tree/{round} && for n in $(seq 30); do echo x >f$n && chmod 640 f$n || exit; done && rm f* && sync ."
+        );
+        assert!(checked.may(OWNER, &script));
+        let logged = commands() - before;
+        (logged < 15)
+            .then_some(())
+            .ok_or(format!("{logged} commands for 120 changes"))
+    });
+    for change in ["CHECK_CREATE", "CHECK_SET_ATTR", "CHECK_UNLINK"] {
+        secure.await_audit(&[OWNER, change, "/f"]);
+    }
+    for (change, attempt) in [
+        ("echo x >a && chmod 600 a", "cat a"),
+        ("mkdir b && chmod 700 b", "ls b"),
+        ("echo x >c", "chmod 666 c"),
+        ("echo x >d", "rm -f d"),
+        ("mkdir e", "touch e/new"),
+        ("chmod 1777 . && echo x >f", "chmod 666 f"),
+        ("echo x >g", "rm -f g"),
+    ] {
+        assert!(checked.may(OWNER, &format!("umask 022 && cd tree/dir && {change}")));
+        assert!(
+            !checked.may(MEMBER, &format!("cd tree/dir && {attempt}")),
+            "{attempt}"
+        );
+    }
+    checked.refused(MEMBER, "echo x >tree/dir/own && chown root tree/dir/own");
+    assert!(checked.may(
+        MEMBER,
+        "cd tree/dir && echo x >run && chmod 4755 run && ! test -u run"
+    ));
+    assert!(checked.may(MEMBER, "echo kept >tree/dir/last"));
+    secure.ok(
+        OWNER,
+        &format!("sh volume removeacl -a user:{MEMBER}:r vol"),
+    );
+    assert_eq!(secure.ok(OWNER, "sh key cat vol/tree/dir/last"), "kept\n");
+}
+
+#[test]
 fn a_reader_cannot_change_an_object_that_another_user_is_uploading() {
     let checked = Checked::start();
     let path = checked.mount.path().join("vol/flat/dir/key");

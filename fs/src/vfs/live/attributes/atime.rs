@@ -32,7 +32,10 @@ impl Attributes {
             ..Default::default()
         };
         self.write_back.acquire_inode(&inode).await;
-        if !self.write_back.queue_set_attr(caller, &inode, &request)
+        if !self
+            .write_back
+            .queue_set_attr(caller, &inode, &request)
+            .await
             && let Err(error) = self.apply(caller, &inode, request).await
         {
             tracing::debug!(ino, %error, "access time not updated");

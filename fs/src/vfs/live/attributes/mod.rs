@@ -111,7 +111,11 @@ impl Attributes {
         }
         self.write_back.acquire_inode(&inode).await;
         self.queue.wait_for_room().await;
-        if self.write_back.queue_set_attr(caller, &inode, &request) {
+        if self
+            .write_back
+            .queue_set_attr(caller, &inode, &request)
+            .await
+        {
             if let Some(size) = changes.size {
                 inode.kernel_shrank(size);
                 inode.await_pages().await;

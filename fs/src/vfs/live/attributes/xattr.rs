@@ -74,7 +74,11 @@ impl Attributes {
     ) -> Result<()> {
         self.write_back.acquire_inode(inode).await;
         self.queue.wait_for_room().await;
-        match self.write_back.queue_set_attr(caller, inode, &request) {
+        match self
+            .write_back
+            .queue_set_attr(caller, inode, &request)
+            .await
+        {
             true => Ok(()),
             false => self.apply(caller, inode, request).await,
         }
@@ -103,7 +107,12 @@ impl Attributes {
         };
         // `cp -p` and `mv` set the mode of every file by a minimal ACL: it is buffered like a chmod.
         let is_chmod = parsed.is_minimal() && value(inode, acl::ACCESS).is_none();
-        if is_chmod && self.write_back.queue_set_attr(caller, inode, &request) {
+        if is_chmod
+            && self
+                .write_back
+                .queue_set_attr(caller, inode, &request)
+                .await
+        {
             return Ok(());
         }
         request.set_xattrs.push(xattr);

@@ -122,6 +122,7 @@ impl Creator {
         if let Some(created) = self
             .write_back
             .queue_create(caller, &parent, &request, None)
+            .await
         {
             return created.map(|(attrs, _)| attrs);
         }
@@ -177,6 +178,7 @@ impl Creator {
         match self
             .write_back
             .queue_create(caller, &parent, &request, Some(opening))
+            .await
         {
             Some(Ok((attrs, Some(opened)))) => return Ok((attrs, opened)),
             Some(Err(error)) => return Err(error),

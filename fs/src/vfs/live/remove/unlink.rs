@@ -31,7 +31,11 @@ impl Remover {
         };
         self.write_back.acquire_entry(&parent, name).await;
         self.queue.wait_for_room().await;
-        if self.write_back.queue_unlink(caller, &parent, &request) {
+        if self
+            .write_back
+            .queue_unlink(caller, &parent, &request)
+            .await
+        {
             return Ok(());
         }
         self.drain_without_loss().await?;
