@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # Installs missing dependencies on Debian. `setup.sh` covers the build and `ozone up`, `setup.sh dist` adds packaging
 # tools, and `setup.sh test` also adds the tools for lints and tests. `setup.sh conformance` adds the outside suites,
-# and `setup.sh soak` adds PostgreSQL.
+# `setup.sh soak` adds PostgreSQL, `setup.sh bench` the tools of the benchmarks, and `setup.sh peers` the systems that
+# they compare with.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -38,13 +39,14 @@ install_crates() {
 }
 
 # Copies a program from conda-forge beside those of `cargo install`, which saves minutes of compilation.
+# Arguments: the package, its version, and the program if its name differs.
 install_from_conda() (
   command -v micromamba >/dev/null || exit 1
   echo "installing: $1 $2"
   work=$(mktemp -d) || exit 1
   trap 'rm -rf "$work"' EXIT
   micromamba create --quiet --yes --prefix "$work/env" -c conda-forge "$1=$2" &&
-    command install -D "$work/env/bin/$1" "${CARGO_HOME:-$HOME/.cargo}/bin/$1"
+    command install -D "$work/env/bin/${3:-$1}" "${CARGO_HOME:-$HOME/.cargo}/bin/${3:-$1}"
 )
 
 command -v cargo >/dev/null || fail "a Rust toolchain is needed: install rustup, then run this again"
@@ -60,6 +62,17 @@ if [[ $1 == conformance ]]; then
 fi
 if [[ $1 == soak ]]; then
   install postgresql
+  exit 0
+fi
+if [[ $1 == bench ]]; then
+  install iproute2 sqlite3
+  exit 0
+fi
+if [[ $1 == peers ]]; then
+  install moosefs-master moosefs-chunkserver moosefs-client
+  remedy="from conda-forge: install micromamba, or put the program on PATH"
+  command -v weed >/dev/null || install_from_conda seaweedfs '*' weed || fail "cannot install weed $remedy"
+  command -v minio >/dev/null || install_from_conda minio-server '*' minio || fail "cannot install minio $remedy"
   exit 0
 fi
 install dpkg-dev
