@@ -38,6 +38,7 @@ help:
 	@echo 'make docs    regenerate docs/reference/metrics.md and recon/openapi.json'
 	@echo 'make dist    build a binary tarball and a Debian package in dist/out'
 	@echo 'make bench   benchmark the mount, Raft, snapshots and S3   (ARGS="--quick --minio FILE --older OZONE")'
+	@echo '             as root, first a cluster on a network   (ARGS="--only deployed"; "scripts/setup.sh peers" adds its peers)'
 
 setup:
 	@scripts/setup.sh
@@ -150,5 +151,6 @@ soak: root tools test-binaries
 	  cargo test -p ozone-tests --test servers -- daemons:: full_disk:: reclaim:: --test-threads=1 || exit 1; done
 
 bench: setup
+	@[ "$$(id -u)" != 0 ] || scripts/setup.sh bench
 	$(BUILD) --release -p ozone -p ozone-bench
 	"$(RELEASE)/ozone-bench" $(ARGS)

@@ -4,9 +4,10 @@ use std::path::PathBuf;
 
 use clap::{Args as ClapArgs, Parser, Subcommand, ValueEnum};
 
+use crate::deployed::DeployedArgs;
 use crate::scale::ScaleArgs;
 
-/// Compares the mount with the raw disk and an in-memory FUSE filesystem, Raft with fsync, and S3 with MinIO.
+/// Compares a cluster with its peers, the mount with the raw disk and an in-memory FUSE filesystem, Raft with fsync, and S3 with MinIO.
 #[derive(Parser)]
 #[command(name = "ozone-bench", args_conflicts_with_subcommands = true)]
 pub(crate) struct Args {
@@ -48,6 +49,8 @@ impl Replication {
 /// A group of workloads.
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Part {
+    /// Several clients, a network and three copies, beside other systems. Needs root.
+    Deployed,
     /// One large file.
     Big,
     /// Small files, each fsynced.
@@ -119,7 +122,7 @@ pub(crate) struct RunArgs {
     /// Size of the overwritten file in MiB
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     aged_mib: Option<u32>,
-    /// An older ozone binary, for comparison on aged data
+    /// An older ozone binary, for comparison as deployed and on aged data
     #[arg(long, value_name = "FILE")]
     pub(crate) older: Option<PathBuf>,
     /// Seconds for each row of the Raft table
@@ -127,6 +130,8 @@ pub(crate) struct RunArgs {
     seconds: Option<u64>,
     #[command(flatten)]
     pub(crate) scale: ScaleArgs,
+    #[command(flatten)]
+    pub(crate) deployed: DeployedArgs,
 }
 
 /// Workload sizes, with defaults applied.

@@ -40,6 +40,19 @@ pub(crate) enum BenchError {
     OmSilent,
     #[error(transparent)]
     Client(#[from] ozone_client::ClientError),
+    /// A server or a tool failed.
+    #[error("{name} {problem}")]
+    Program { name: String, problem: String },
+    #[error("the deployed benchmark creates network namespaces: run it as root")]
+    NotRoot,
+    #[error(
+        "the deployed benchmark is incomplete: see the errors above; KEEP_DATA=1 keeps the logs"
+    )]
+    Incomplete,
+    #[error("interrupted by {0}")]
+    Interrupted(nix::sys::signal::Signal),
+    #[error("cannot {0}: {1}")]
+    System(&'static str, io::Error),
     #[error("a worker panicked")]
     Panicked,
     #[error(transparent)]
@@ -60,4 +73,11 @@ pub(crate) fn io_error(
         path: path.to_owned(),
         source,
     }
+}
+
+/// Returns a closure that adds the operation to the error of a system call that has no path.
+pub(crate) fn system_error<E: Into<io::Error>>(
+    operation: &'static str,
+) -> impl FnOnce(E) -> BenchError {
+    move |source| BenchError::System(operation, source.into())
 }

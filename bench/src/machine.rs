@@ -1,8 +1,10 @@
 //! Describes the machine and measures its disk, for the report header.
 
-use std::path::Path;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use nix::sys::stat::{major, minor};
 use nix::sys::utsname::uname;
 use ozone_common::disk::{Disk, OpenMode, RealDisk};
 use procfs::{CpuInfo, Current, Meminfo};
@@ -15,6 +17,8 @@ use crate::targets::cold_cache_method;
 const WRITE_SIZE: usize = 256;
 /// Size of the overwritten file in bytes.
 const FILE_SIZE: u64 = 8 << 20;
+/// See the kernel's `Documentation/block/stat.rst`.
+const FLUSHES_FIELD: usize = 15;
 /// Duration of the fdatasync measurement.
 const SYNC_TIME: Duration = Duration::from_secs(1);
 
@@ -39,8 +43,8 @@ pub(crate) fn fdatasync_rate(dir: &Path, time: Duration) -> Result<f64> {
     rate().map_err(io_error("measure fdatasync with", &path))
 }
 
-/// Builds the report header.
-pub(crate) fn header(dir: &Path, args: &RunArgs, sizes: &Sizes) -> Result<String> {
+/// Describes the machine and the disk that contains `dir`.
+pub(crate) fn hardware(dir: &Path) -> Result<String> {
     let rate = fdatasync_rate(dir, SYNC_TIME)?;
     let kernel = uname().map_err(|e| io_error("get the kernel version for", dir)(e.into()))?;
     let (filesystem, device) = filesystem_of(dir)?;
@@ -53,6 +57,13 @@ pub(crate) fn header(dir: &Path, args: &RunArgs, sizes: &Sizes) -> Result<String
             kernel.release().display()
         ),
         format!("disk         {filesystem} on {device}: {rate:.0} fdatasync/s"),
+    ]
+    .join("\n"))
+}
+
+/// Describes the conditions of the workloads that run without a network.
+pub(crate) fn conditions(args: &RunArgs, sizes: &Sizes) -> String {
+    [
         "fsync        on: fsynced data is durable. Other changes follow within seconds, on the mount as on the raw disk".to_owned(),
         format!(
             "cluster      replication {}, datanodes {}, one process with the mount",
@@ -76,7 +87,22 @@ pub(crate) fn header(dir: &Path, args: &RunArgs, sizes: &Sizes) -> Result<String
             sizes.rounds
         ),
     ]
-    .join("\n"))
+    .join("\n")
+}
+
+/// Returns the number of cache flushes of the disk that contains `dir`, if it is a block device.
+pub(crate) fn disk_flushes(dir: &Path) -> Option<f64> {
+    let device = std::fs::metadata(dir).ok()?.dev();
+    let mut disk = PathBuf::from(format!(
+        "/sys/dev/block/{}:{}",
+        major(device),
+        minor(device)
+    ));
+    if disk.join("partition").exists() {
+        disk.push("..");
+    }
+    let fields = std::fs::read_to_string(disk.join("stat")).ok()?;
+    fields.split_whitespace().nth(FLUSHES_FIELD)?.parse().ok()
 }
 
 /// Returns the type and device of the filesystem that contains `dir`.

@@ -1,4 +1,4 @@
-//! `create bench`: measures the cluster's overhead relative to the raw disk and to FUSE itself.
+//! `make bench`: measures the cluster's overhead relative to the raw disk and to FUSE itself.
 //!
 //! Starts a private `ozone up` and runs the same workloads on the raw disk, the mount and an in-memory FUSE filesystem.
 //! Runs are interleaved, so background load affects all three. Only the ratios are comparable across machines. A missed
@@ -7,6 +7,7 @@
 mod aged;
 mod args;
 mod commits;
+mod deployed;
 mod error;
 mod machine;
 mod measure;
@@ -24,6 +25,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::Parser;
+use nix::unistd::Uid;
 use ozone_tests::sources;
 
 use crate::args::{Args, Helper, Part, RunArgs, Sizes};
@@ -40,7 +42,10 @@ fn main() -> ExitCode {
         Some(Helper::Memfs { mountpoint }) => {
             memfs::serve(mountpoint).map_err(io_error("serve", mountpoint))
         }
-        None => bench(&args.run),
+        None => match deployed::sandbox::directory() {
+            Some(dir) => deployed::run(&dir, &args.run),
+            None => bench(&args.run),
+        },
     };
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
@@ -68,7 +73,15 @@ fn bench(args: &RunArgs) -> Result<()> {
         .tempdir_in(&base)
         .map_err(io_error("create a directory in", &base))?;
     let sizes = args.sizes();
-    println!("{}\n", machine::header(dir.path(), args, &sizes)?);
+    println!("{}", machine::hardware(dir.path())?);
+    if args.only.is_empty() && !Uid::effective().is_root() {
+        eprintln!("skipped: {}", BenchError::NotRoot);
+    } else if args.wants(Part::Deployed) {
+        deployed::sandbox::run(&base)?;
+    }
+    if args.only != [Part::Deployed] {
+        println!("{}\n", machine::conditions(args, &sizes));
+    }
     if [
         Part::Big,
         Part::Durable,

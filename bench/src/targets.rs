@@ -105,8 +105,7 @@ impl Targets {
     pub(crate) fn sync_disk(&self) -> Result<()> {
         let synced = File::open(&self.bucket).and_then(|bucket| bucket.sync_all());
         synced.map_err(io_error("sync", &self.bucket))?;
-        let dir = File::open(&self.disk).map_err(io_error("open", &self.disk))?;
-        syncfs(dir).map_err(|e| io_error("sync", &self.disk)(e.into()))
+        sync_disk(&self.disk)
     }
 
     /// Forces the next read of `file` to go to the disk. Drops the kernel's caches; for the mount, also restarts the
@@ -126,6 +125,12 @@ impl Targets {
     }
 }
 
+/// Flushes the pending writes of the filesystem that contains `dir`.
+pub(crate) fn sync_disk(dir: &Path) -> Result<()> {
+    let opened = File::open(dir).map_err(io_error("open", dir))?;
+    syncfs(opened).map_err(|e| io_error("sync", dir)(e.into()))
+}
+
 /// Describes how caches are dropped, for the report header.
 pub(crate) fn cold_cache_method() -> &'static str {
     match nix::unistd::Uid::effective().is_root() {
@@ -135,7 +140,7 @@ pub(crate) fn cold_cache_method() -> &'static str {
 }
 
 /// Drops all kernel caches. Without root, evicts only the pages of `paths`.
-fn drop_caches(paths: &[&Path]) -> Result<()> {
+pub(crate) fn drop_caches(paths: &[&Path]) -> Result<()> {
     if nix::unistd::Uid::effective().is_root() {
         let path = Path::new(DROP_CACHES);
         return fs::write(path, "3").map_err(io_error("write", path));

@@ -6,10 +6,14 @@ use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Sends a GET request, and returns the status and the body.
+/// Like [`get_from`], for a port of the loopback address.
 pub fn get(port: u16, path: &str) -> Result<(u16, String), String> {
-    let text = |error: std::io::Error| format!("port {port}: {error}");
-    let address = SocketAddr::from(([127, 0, 0, 1], port));
+    get_from(SocketAddr::from(([127, 0, 0, 1], port)), path)
+}
+
+/// Sends a GET request, and returns the status and the body.
+pub fn get_from(address: SocketAddr, path: &str) -> Result<(u16, String), String> {
+    let text = |error: std::io::Error| format!("{address}: {error}");
     let mut stream = TcpStream::connect_timeout(&address, TIMEOUT).map_err(text)?;
     stream.set_read_timeout(Some(TIMEOUT)).map_err(text)?;
     let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
@@ -20,6 +24,6 @@ pub fn get(port: u16, path: &str) -> Result<(u16, String), String> {
     let body = response.split_once("\r\n\r\n").map(|(_, body)| body);
     match (status, body) {
         (Some(status), Some(body)) => Ok((status, body.to_owned())),
-        _ => Err(format!("port {port}: {response:?} is not an HTTP response")),
+        _ => Err(format!("{address}: {response:?} is not an HTTP response")),
     }
 }

@@ -20,6 +20,7 @@ pub mod http;
 pub mod kdc;
 pub mod memory;
 pub mod metrics;
+pub mod network;
 pub mod oms;
 pub mod ozone_fs;
 pub mod panics;

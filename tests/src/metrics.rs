@@ -11,6 +11,11 @@ const DELEGATION_TIMEOUT: Duration = Duration::from_secs(120);
 /// Returns the value of each series of a metric that has all `labels`.
 pub fn values(port: u16, name: &str, labels: &[String]) -> Vec<String> {
     let (_, text) = crate::http::get(port, "/prom").expect("metrics");
+    values_in(&text, name, labels)
+}
+
+/// Like [`values`], for a page of metrics that has been fetched.
+pub fn values_in(text: &str, name: &str, labels: &[String]) -> Vec<String> {
     let wanted = |line: &&str| {
         let rest = line.strip_prefix(name);
         rest.is_some_and(|rest| {

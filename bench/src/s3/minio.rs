@@ -15,6 +15,18 @@ const START_TIMEOUT: Duration = Duration::from_secs(60);
 const USER: &str = "bench";
 const SECRET: &str = "bench-secret";
 
+/// Returns the command of a server, without its drives.
+pub(crate) fn server(binary: &Path, user: &str, secret: &str) -> Command {
+    let mut command = Command::new(binary);
+    command
+        .args(["server", "--quiet"])
+        .env("MINIO_ROOT_USER", user)
+        .env("MINIO_ROOT_PASSWORD", secret)
+        .env("MINIO_BROWSER", "off")
+        .env("MINIO_UPDATE", "off");
+    command
+}
+
 /// A running server, killed on drop.
 pub(crate) struct Minio {
     child: Child,
@@ -35,13 +47,9 @@ impl Minio {
         let errors = log
             .try_clone()
             .map_err(io_error("open the log for", binary))?;
-        let child = Command::new(binary)
-            .args(["server", "--quiet", "--address", &address])
+        let child = server(binary, USER, SECRET)
+            .args(["--address", &address])
             .arg(&data)
-            .env("MINIO_ROOT_USER", USER)
-            .env("MINIO_ROOT_PASSWORD", SECRET)
-            .env("MINIO_BROWSER", "off")
-            .env("MINIO_UPDATE", "off")
             .stdin(Stdio::null())
             .stdout(log)
             .stderr(errors)

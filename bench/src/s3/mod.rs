@@ -4,26 +4,25 @@
 //! each round, so background load affects all of them. All stores use the same client.
 
 mod connection;
-mod minio;
+pub(crate) mod minio;
 mod raw;
 mod store;
 mod table;
 
-use std::fs;
 use std::path::Path;
 
-use nix::unistd::syncfs;
 use ozone_tests::content;
 use ozone_tests::s3::S3;
 use ozone_tests::{Cluster, ClusterOptions};
 
 use self::minio::Minio;
 use self::raw::Raw;
-use self::store::Store;
+pub(crate) use self::store::Store;
 use self::table::Table;
 use crate::args::{RunArgs, Sizes};
-use crate::error::{BenchError, Result, io_error};
+use crate::error::{BenchError, Result};
 use crate::measure::timed;
+use crate::targets::sync_disk;
 
 /// Size of a small object in bytes.
 const SMALL_SIZE: usize = 4 << 10;
@@ -35,9 +34,9 @@ const CONCURRENT_CLIENTS: usize = 16;
 /// Workload sizes.
 pub(crate) struct Amounts {
     /// Number of small objects in the concurrent workloads and the listing.
-    objects: usize,
+    pub(crate) objects: usize,
     /// Size of the large object in MiB.
-    mib: u64,
+    pub(crate) mib: u64,
 }
 
 impl Amounts {
@@ -113,12 +112,6 @@ pub(crate) fn run(dir: &Path, args: &RunArgs, sizes: &Sizes) -> Result<()> {
     }
     println!("{table}");
     Ok(())
-}
-
-/// Flushes pending writes.
-fn sync_disk(dir: &Path) -> Result<()> {
-    let opened = fs::File::open(dir).map_err(io_error("open", dir))?;
-    syncfs(opened).map_err(|e| io_error("sync", dir)(e.into()))
 }
 
 /// Measures one row, given its name, the amount of work, and the workload.

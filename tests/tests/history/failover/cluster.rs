@@ -7,6 +7,7 @@ use std::{fmt, fs};
 
 use ozone_tests::cluster::cluster_dir;
 use ozone_tests::content::number;
+use ozone_tests::network::Network;
 use ozone_tests::panics::assert_no_panic_in;
 use ozone_tests::wait::wait_for;
 use ozone_tests::{http, metrics, site};
@@ -14,7 +15,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use super::clock::{self, Clock};
-use super::network::{Network, address};
+use super::network::{SUBNET, address};
 use crate::TIMEOUT;
 use crate::process::{Mount, Process, save_logs};
 use crate::remote::{Remote, ozone};
@@ -79,7 +80,7 @@ impl Cluster {
             .map(|(role, host)| Server { role, host })
             .collect();
         let mut cluster = Self {
-            network: Network::new(servers.len()),
+            network: Network::new(SUBNET, servers.len()),
             running: BTreeMap::new(),
             gateway: None,
             servers,

@@ -1,138 +1,19 @@
-//! A private network: one namespace for each host, joined by a bridge in the namespace of the test.
-//!
-//! The namespaces have no names, so the kernel removes them with their last process, however the test ends. Hosts have
-//! addresses in 127.0.0.0/8, where servers may listen without TLS.
+//! The network of the failover tests.
 
-use std::fs::{self, File};
-use std::io::Write;
-use std::os::fd::AsRawFd;
-use std::process::{Command, Stdio};
-use std::thread;
+use ozone_tests::network::{Network, Subnet};
 
-use nix::sched::{CloneFlags, setns, unshare};
-
-/// The host of the test, its clients and the bridge.
-const HUB: usize = 254;
-/// No interface has this hardware address, so packets for it vanish without an error.
-const NOWHERE: usize = 0;
+pub(super) const SUBNET: Subnet = Subnet::Loopback;
 
 /// The address of a host, which is counted from 1.
 pub(super) fn address(host: usize) -> String {
-    format!("127.9.0.{host}")
-}
-
-fn hardware_address(host: usize) -> String {
-    format!("02:00:00:00:00:{host:02x}")
-}
-
-fn current_namespace() -> File {
-    File::open("/proc/thread-self/ns/net").unwrap()
-}
-
-/// Moves this thread to a new namespace, in which 127.0.0.0/8 is routed like any other network.
-fn enter_new_namespace() -> File {
-    unshare(CloneFlags::CLONE_NEWNET).expect("a network namespace: run the tests as root");
-    fs::write("/proc/sys/net/ipv4/conf/all/route_localnet", "1").unwrap();
-    ip("link set lo up\naddress del 127.0.0.1/8 dev lo\naddress add 127.0.0.1/32 dev lo\n");
-    current_namespace()
-}
-
-/// Runs one `ip` command for each line.
-fn ip(commands: &str) {
-    let mut ip = Command::new("ip");
-    ip.args(["-batch", "-"]).stdin(Stdio::piped());
-    let mut ip = ip.spawn().expect("ip: run scripts/setup.sh test");
-    let input = ip.stdin.as_mut().unwrap();
-    input.write_all(commands.as_bytes()).unwrap();
-    assert!(ip.wait().unwrap().success(), "ip: {commands}");
-}
-
-/// Sends the packets for `host` to the interface of `receiver`. Unanswered ARP would report a cut to the sender.
-fn neighbour(host: usize, receiver: usize) -> String {
-    let (address, receiver) = (address(host), hardware_address(receiver));
-    format!("neighbour replace {address} lladdr {receiver} dev eth0 nud permanent\n")
-}
-
-/// Configures the interface of `host`, one of `hosts`.
-fn bring_up(host: usize, hosts: usize) {
-    let (address, hardware) = (address(host), hardware_address(host));
-    let others = (1..=hosts).chain([HUB]).filter(|other| *other != host);
-    let neighbours: String = others.map(|other| neighbour(other, other)).collect();
-    ip(&format!(
-        "link set eth0 address {hardware} up\naddress add {address}/24 dev eth0 scope global\n{neighbours}"
-    ));
-}
-
-/// While it exists, the creating thread is on the network, and so are the threads and processes that it starts.
-pub(super) struct Network {
-    _outside: Return,
-    hosts: Vec<File>,
-}
-
-impl Network {
-    pub(super) fn new(hosts: usize) -> Self {
-        let outside = Return(current_namespace());
-        let hub = enter_new_namespace();
-        let hub_path = format!("/proc/{}/fd/{}", std::process::id(), hub.as_raw_fd());
-        ip("link add eth0 type bridge\n");
-        bring_up(HUB, hosts);
-        let add = |host| {
-            let create = || {
-                let namespace = enter_new_namespace();
-                ip(&format!(
-                    "link add eth0 type veth peer name port{host} netns {hub_path}\n"
-                ));
-                bring_up(host, hosts);
-                namespace
-            };
-            let namespace = thread::scope(|scope| scope.spawn(create).join().unwrap());
-            ip(&format!("link set port{host} master eth0 up\n"));
-            namespace
-        };
-        Self {
-            _outside: outside,
-            hosts: (1..=hosts).map(add).collect(),
-        }
-    }
-
-    /// Runs `action` on a host. The processes that it starts stay there.
-    pub(super) fn on<T>(&self, host: usize, action: impl FnOnce() -> T) -> T {
-        let _back = Return(current_namespace());
-        setns(&self.hosts[host - 1], CloneFlags::CLONE_NEWNET).unwrap();
-        action()
-    }
-
-    /// Connects a host to the bridge, or silently drops all its packets.
-    pub(super) fn set_plugged(&self, host: usize, plugged: bool) {
-        assert!(host <= self.hosts.len());
-        let master = if plugged { "master eth0" } else { "nomaster" };
-        ip(&format!("link set port{host} {master}\n"));
-    }
-
-    /// Delivers or silently drops the packets between two hosts.
-    pub(super) fn set_linked(&self, one: usize, other: usize, linked: bool) {
-        for (from, to) in [(one, other), (other, one)] {
-            self.on(from, || {
-                ip(&neighbour(to, if linked { to } else { NOWHERE }))
-            });
-        }
-    }
-}
-
-/// Moves its thread back to a namespace when it is dropped.
-struct Return(File);
-
-impl Drop for Return {
-    fn drop(&mut self) {
-        setns(&self.0, CloneFlags::CLONE_NEWNET).unwrap();
-    }
+    SUBNET.address(host).to_string()
 }
 
 #[test]
 fn cut_links_drop_packets_silently_and_spare_other_hosts() {
     use std::net::UdpSocket;
 
-    let network = Network::new(3);
+    let network = Network::new(SUBNET, 3);
     let bind = |host| network.on(host, || UdpSocket::bind((address(host), 9)).unwrap());
     let [one, two, three] = [1, 2, 3].map(bind);
     three.set_read_timeout(Some(crate::TIMEOUT)).unwrap();

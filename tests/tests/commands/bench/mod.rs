@@ -1,5 +1,7 @@
 //! Smoke tests of `make bench`. They check the format of the tables, not the figures.
 
+mod deployed;
+
 use std::fs;
 use std::path::Path;
 use std::process::Command;

@@ -1,0 +1,101 @@
+//! Options of the deployed benchmark.
+
+use std::fmt;
+use std::path::PathBuf;
+
+use clap::{Args, ValueEnum, value_parser};
+
+/// Rows that are measured together.
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(super) enum Group {
+    /// Unpack, read again and remove a tree.
+    Alone,
+    /// The same while another mount saves a file twice a second.
+    Neighbour,
+    /// The same while an S3 client puts and lists twice a second.
+    S3Neighbour,
+    /// The same under a directory quota.
+    Quota,
+    /// The same in directories that another mount has created.
+    Existing,
+    /// Eight mounts unpack into directories of their own.
+    EightMounts,
+    /// Two mounts unpack into the same directories.
+    Shared,
+    /// Write files of 100 KB.
+    SmallWrites,
+    /// A new mount reads files of 4 KiB and of 100 KB.
+    SmallReads,
+    /// Read from the disk cache after a remount.
+    DiskCache,
+    /// Write a large file, and read it through another mount.
+    Stream,
+    /// SQLite commits.
+    Database,
+    /// A large object through S3.
+    Multipart,
+}
+
+impl fmt::Display for Group {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.to_possible_value().ok_or(fmt::Error)?.get_name())
+    }
+}
+
+/// Another storage system.
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(super) enum Peer {
+    Moosefs,
+    Seaweedfs,
+    Minio,
+}
+
+#[derive(Args)]
+#[command(next_help_heading = "Options of --only deployed")]
+pub(crate) struct DeployedArgs {
+    /// Measure only these groups of rows
+    #[arg(long, value_delimiter = ',')]
+    rows: Vec<Group>,
+    /// Compare with these systems, or with none if there is no value (default: the installed ones)
+    #[arg(long, value_delimiter = ',', num_args = 0..=1)]
+    pub(super) peers: Option<Vec<Peer>>,
+    /// The binary to measure (default: that of this build)
+    #[arg(long, value_name = "FILE")]
+    pub(super) ozone: Option<PathBuf>,
+    /// Options for the mounts of that binary, such as rights=om
+    #[arg(long, value_name = "OPTIONS")]
+    pub(super) mount_options: Option<String>,
+    /// Number of files that a mount unpacks
+    #[arg(long, default_value_t = 1500, default_value_if("quick", "true", "500"), value_parser = value_parser!(u32).range(2..))]
+    pub(super) unpack_files: u32,
+    /// Number of files in each data set of small-writes, small-reads and disk-cache
+    #[arg(long, default_value_t = 1500, default_value_if("quick", "true", "300"), value_parser = value_parser!(u32).range(1..))]
+    pub(super) set_files: u32,
+    /// Size of the stream and of the multipart object in MiB
+    #[arg(long, default_value_t = 256, default_value_if("quick", "true", "64"), value_parser = value_parser!(u32).range(1..))]
+    pub(super) stream_mib: u32,
+    /// Number of SQLite commits
+    #[arg(long, default_value_t = 150, default_value_if("quick", "true", "50"), value_parser = value_parser!(u32).range(1..=10_000))]
+    pub(super) commits: u32,
+    /// A row stops creating files after this time, so a slow system gets a smaller tree
+    #[arg(long, default_value_t = 3, value_parser = value_parser!(u64).range(1..))]
+    pub(super) row_seconds: u64,
+    /// Minimum idle time of a system between two groups of rows
+    #[arg(long, default_value_t = 3)]
+    pub(super) idle_seconds: u64,
+    /// Minimum age of a data set when it is read, for background work such as inline packing
+    #[arg(long, default_value_t = 25)]
+    pub(super) settle_seconds: u64,
+    /// Delay of the clients' link in each direction, in microseconds
+    #[arg(long, default_value_t = 200)]
+    pub(super) delay_us: u64,
+}
+
+impl DeployedArgs {
+    /// Returns the selected groups, in the order of the table.
+    pub(super) fn groups(&self) -> Vec<Group> {
+        let all = Group::value_variants().iter().copied();
+        all.filter(|group| self.rows.is_empty() || self.rows.contains(group))
+            .collect()
+    }
+}

@@ -1,0 +1,385 @@
+//! The rows and their goals.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use ozone_tests::content;
+use ozone_tests::wait::wait_for;
+
+use super::args::{DeployedArgs, Group};
+use super::files::{self, Tree, create_dir, in_parallel};
+use super::report::{Goal, Report, Sample};
+use super::site::{Mount, output};
+use super::systems::{Kind, LIMITED, Ozone, System, WORK};
+use crate::error::{BenchError, Result, io_error};
+use crate::machine::disk_flushes;
+use crate::measure::timed;
+use crate::s3::{Amounts, PART_SIZE, Store, Target};
+use crate::targets::{drop_caches, sync_disk};
+
+const NEIGHBOUR_INTERVAL: Duration = Duration::from_millis(500);
+const VISIBILITY_TIMEOUT: Duration = Duration::from_secs(60);
+const MIN_CACHE_MIB: usize = 64;
+const FEW_OM_CALLS: Goal = Goal::OmCalls(0.1);
+
+fn path_in(mount: &Mount, name: &str) -> PathBuf {
+    mount.path().join(WORK).join(name)
+}
+
+/// The data sets that all rounds read.
+fn data_sets(mount: &Mount) -> [Tree; 2] {
+    [
+        Tree::sources(path_in(mount, "sources")),
+        Tree::images(path_in(mount, "images")),
+    ]
+}
+
+fn sleep_until(since: Instant, seconds: u64) {
+    thread::sleep(Duration::from_secs(seconds).saturating_sub(since.elapsed()));
+}
+
+/// A system with its clients.
+pub(super) struct Subject<'a> {
+    kind: Kind,
+    system: Box<dyn System + 'a>,
+    /// Two, unless the system runs only S3 rows.
+    mounts: Vec<Mount>,
+    store: Option<Store>,
+    prepared: Instant,
+    last_used: Instant,
+}
+
+impl<'a> Subject<'a> {
+    /// Starts the clients, and writes the data sets that the selected rows read.
+    pub(super) fn prepare(
+        kind: Kind,
+        system: Box<dyn System + 'a>,
+        args: &DeployedArgs,
+    ) -> Result<Self> {
+        let mut groups = args.groups();
+        groups.retain(|group| kind.runs(*group));
+        let mut mounts = Vec::new();
+        if groups != [Group::Multipart] {
+            let first = system.mount()?;
+            create_dir(&first.path().join(WORK))?;
+            mounts = vec![first, system.mount()?];
+        }
+        if groups.contains(&Group::SmallReads) || groups.contains(&Group::DiskCache) {
+            for tree in data_sets(&mounts[0]) {
+                tree.unpack(0..args.set_files as usize, Duration::MAX)?;
+            }
+        }
+        let now = Instant::now();
+        Ok(Self {
+            kind,
+            system,
+            mounts,
+            store: None,
+            prepared: now,
+            last_used: now,
+        })
+    }
+
+    pub(super) fn kind(&self) -> Kind {
+        self.kind
+    }
+}
+
+/// One round of one group on one system.
+pub(super) struct Turn<'a, 'b> {
+    pub(super) subject: &'a mut Subject<'b>,
+    pub(super) group: Group,
+    pub(super) round: usize,
+    /// A directory on the servers' disk.
+    pub(super) disk: &'a Path,
+    pub(super) args: &'a DeployedArgs,
+    pub(super) report: &'a mut Report,
+}
+
+impl Turn<'_, '_> {
+    pub(super) fn run(mut self) -> Result<()> {
+        sync_disk(self.disk)?;
+        sleep_until(self.subject.last_used, self.args.idle_seconds);
+        let outcome = match self.group {
+            Group::Alone => self.tree(self.path(0)),
+            Group::Neighbour => self.neighbour(),
+            Group::S3Neighbour => self.s3_neighbour(),
+            Group::Quota => self.tree(
+                self.subject.mounts[0]
+                    .path()
+                    .join(LIMITED)
+                    .join(self.name()),
+            ),
+            Group::Existing => self.existing(),
+            Group::EightMounts => self.eight_mounts(),
+            Group::Shared => self.shared(),
+            Group::SmallWrites => self.small_writes(),
+            Group::SmallReads => self.small_reads(),
+            Group::DiskCache => self.disk_cache(),
+            Group::Stream => self.stream(),
+            Group::Database => self.database(),
+            Group::Multipart => self.multipart(),
+        };
+        self.subject.last_used = Instant::now();
+        outcome
+    }
+
+    fn name(&self) -> String {
+        format!("{}-{}", self.group, self.round)
+    }
+
+    /// Returns this turn's file or directory in one of the two mounts.
+    fn path(&self, mount: usize) -> PathBuf {
+        path_in(&self.subject.mounts[mount], &self.name())
+    }
+
+    /// Returns the maximum number of files and the maximum time for unpacking.
+    fn limits(&self) -> (usize, Duration) {
+        (
+            self.args.unpack_files as usize,
+            Duration::from_secs(self.args.row_seconds),
+        )
+    }
+
+    fn drop_caches(&self) -> Result<()> {
+        sync_disk(self.disk)?;
+        drop_caches(&[])
+    }
+
+    /// Records a row, and returns the amount that `work` has done.
+    fn measure(
+        &mut self,
+        step: &'static str,
+        goals: &[Goal],
+        work: impl FnOnce() -> Result<usize>,
+    ) -> Result<usize> {
+        let counters = || {
+            self.subject
+                .system
+                .ozone()
+                .ok()
+                .map(Ozone::counters)
+                .transpose()
+        };
+        let (before, flushes) = (counters()?, disk_flushes(self.disk));
+        let (amount, time) = timed(work)?;
+        let sample = Sample {
+            kind: self.subject.kind,
+            amount: amount as f64,
+            seconds: time.as_secs_f64(),
+            disk_flushes: flushes
+                .zip(disk_flushes(self.disk))
+                .map(|(before, after)| after - before),
+            counters: before.zip(counters()?),
+        };
+        self.report.record(self.group, step, goals, sample);
+        Ok(amount)
+    }
+
+    fn tree(&mut self, top: PathBuf) -> Result<()> {
+        let (tree, (files, time)) = (Tree::sources(top), self.limits());
+        let goal = if self.group == Group::Alone {
+            Goal::Older(1.0)
+        } else {
+            Goal::Alone(0.8)
+        };
+        let mut goals = vec![goal, FEW_OM_CALLS];
+        goals.extend((self.group == Group::Neighbour).then_some(Goal::Peer(10.0)));
+        let count = self.measure("unpack", &goals, || tree.unpack(0..files, time))?;
+        tree.read(count)?;
+        self.measure("read again", &[goal], || tree.read(count))?;
+        self.measure("remove", &[goal], || tree.remove().map(|()| count))?;
+        Ok(())
+    }
+
+    /// Measures a tree while another thread repeats `action`.
+    fn tree_beside(&mut self, action: impl Fn() -> Result<()> + Send) -> Result<()> {
+        action()?;
+        thread::scope(|scope| {
+            let (running, stopped) = mpsc::channel::<()>();
+            let neighbour = scope.spawn(move || {
+                while stopped.recv_timeout(NEIGHBOUR_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+                    action()?;
+                }
+                Ok(())
+            });
+            // The next action then falls into the measurement, even if that is short.
+            thread::sleep(NEIGHBOUR_INTERVAL * 3 / 4);
+            self.tree(self.path(0))?;
+            drop(running);
+            neighbour.join().map_err(|_| BenchError::Panicked)?
+        })
+    }
+
+    fn neighbour(&mut self) -> Result<()> {
+        let notes = path_in(&self.subject.mounts[1], "notes");
+        create_dir(&notes)?;
+        let note = notes.join("note");
+        self.tree_beside(|| fs::write(&note, "note").map_err(io_error("write", &note)))
+    }
+
+    fn s3_neighbour(&mut self) -> Result<()> {
+        let s3 = self.subject.system.s3()?;
+        self.tree_beside(|| {
+            let query = [("list-type", "2"), ("prefix", "objects/")];
+            let put = s3.call("PUT", "/work/objects/note", b"note");
+            let list = s3.call_with_query("GET", ("/work", &query), b"");
+            match [put, list].into_iter().find(|it| it.status != 200) {
+                Some(failed) => Err(BenchError::S3 {
+                    endpoint: s3.endpoint.clone(),
+                    problem: failed.text,
+                }),
+                None => Ok(()),
+            }
+        })
+    }
+
+    fn existing(&mut self) -> Result<()> {
+        Tree::sources(self.path(1)).create_directories(self.limits().0)?;
+        thread::sleep(Duration::from_secs(self.args.idle_seconds));
+        self.tree(self.path(0))
+    }
+
+    fn eight_mounts(&mut self) -> Result<()> {
+        let (system, (files, time)) = (&self.subject.system, self.limits());
+        let more = in_parallel(self.subject.mounts.len()..8, |_| system.mount())?;
+        let mounts = self.subject.mounts.iter().chain(&more).enumerate();
+        let trees: Vec<_> = mounts
+            .map(|(n, mount)| Tree::sources(path_in(mount, &format!("{}-{n}", self.name()))))
+            .collect();
+        self.measure("unpack", &[FEW_OM_CALLS], || {
+            Ok(in_parallel(&trees, |tree| tree.unpack(0..files, time))?
+                .iter()
+                .sum())
+        })?;
+        in_parallel(&trees, Tree::remove)?;
+        Ok(())
+    }
+
+    fn shared(&mut self) -> Result<()> {
+        let (files, time) = self.limits();
+        let trees = [0, 1].map(|mount| Tree::sources(self.path(mount)));
+        let count = self.measure("unpack", &[Goal::Older(3.0)], || {
+            Ok(
+                in_parallel(0..2, |n| trees[n].unpack((n..files).step_by(2), time))?
+                    .iter()
+                    .sum(),
+            )
+        })?;
+        trees[0].read(count)?;
+        trees[0].remove()
+    }
+
+    fn small_writes(&mut self) -> Result<()> {
+        let (files, time) = (self.args.set_files as usize, self.limits().1);
+        let tree = Tree::images(self.path(0));
+        self.measure("100 KB", &[Goal::Peer(4.0)], || tree.unpack(0..files, time))?;
+        tree.remove()
+    }
+
+    fn small_reads(&mut self) -> Result<()> {
+        sleep_until(self.subject.prepared, self.args.settle_seconds);
+        let mount = self.subject.system.mount()?;
+        let ([sources, images], count) = (data_sets(&mount), self.args.set_files as usize);
+        self.drop_caches()?;
+        self.measure("4 KiB, cold", &[Goal::Peer(3.0)], || sources.read(count))?;
+        for (step, times) in [
+            ("100 KB shuffled, cold", 1.2),
+            ("100 KB shuffled, again", 2.0),
+        ] {
+            self.measure(step, &[Goal::Peer(times)], || images.read_shuffled(count))?;
+        }
+        Ok(())
+    }
+
+    fn disk_cache(&mut self) -> Result<()> {
+        sleep_until(self.subject.prepared, self.args.settle_seconds);
+        let (cache, count) = (self.disk.join(self.name()), self.args.set_files as usize);
+        // At least five times the data set.
+        let options = format!(
+            "cache_dir={},cache_size={}M",
+            cache.display(),
+            (count / 2).max(MIN_CACHE_MIB)
+        );
+        for (step, goal) in [
+            ("first pass", None),
+            ("after a remount", Some(Goal::NoDatanodeReads)),
+        ] {
+            let mount = self.subject.system.ozone()?.mount_with(Some(&options))?;
+            let [_, images] = data_sets(&mount);
+            self.drop_caches()?;
+            self.measure(step, goal.as_slice(), || images.read_shuffled(count))?;
+        }
+        fs::remove_dir_all(&cache).map_err(io_error("remove", &cache))
+    }
+
+    fn stream(&mut self) -> Result<()> {
+        let (here, there, mib) = (self.path(0), self.path(1), self.args.stream_mib as usize);
+        self.measure("write, MiB", &[Goal::Peer(1.5)], || {
+            files::write_stream(&here, mib)
+        })?;
+        // The mounts of SeaweedFS learn of changes asynchronously.
+        wait_for(VISIBILITY_TIMEOUT, || match fs::metadata(&there) {
+            Ok(file) if file.len() == (mib as u64) << 20 => Ok(()),
+            other => Err(format!("{} is incomplete: {other:?}", there.display())),
+        });
+        self.drop_caches()?;
+        self.measure("read cold, MiB", &[Goal::Peer(1.0)], || {
+            files::read_stream(&there, mib)
+        })?;
+        // The other mount may still have a part of the file in a cache of its own.
+        let mount = self.subject.system.mount()?;
+        let there = path_in(&mount, &self.name());
+        self.drop_caches()?;
+        self.measure("random 4 KiB reads, cold", &[Goal::Peer(1.0)], || {
+            files::read_random_pages(&there, mib)
+        })?;
+        fs::remove_file(&here).map_err(io_error("remove", &here))
+    }
+
+    fn database(&mut self) -> Result<()> {
+        let (dir, count) = (self.path(0), self.args.commits as usize);
+        create_dir(&dir)?;
+        let execute = |statements: &[&str]| {
+            output(
+                Command::new("sqlite3")
+                    .args(["-bail", "-init", "/dev/null"])
+                    .arg(dir.join("db"))
+                    .args(statements),
+            )
+        };
+        execute(&["create table t(a)"])?;
+        let inserts = vec!["insert into t values(1)"; count];
+        self.measure("SQLite commits", &[Goal::Peer(3.0)], || {
+            execute(&inserts).map(|_| count)
+        })?;
+        fs::remove_dir_all(&dir).map_err(io_error("remove", &dir))
+    }
+
+    fn multipart(&mut self) -> Result<()> {
+        let store = match self.subject.store.take() {
+            Some(store) => store,
+            None => Store::new(
+                self.subject.kind.name(),
+                self.subject.system.s3()?,
+                &[],
+                &content::bytes(2, PART_SIZE),
+            )?,
+        };
+        let amounts = Amounts {
+            objects: 0,
+            mib: self.args.stream_mib.into(),
+        };
+        let mib = (amounts.parts() * PART_SIZE) >> 20;
+        self.measure("PUT, MiB", &[Goal::Older(1.5)], || {
+            store.put_large(&amounts).map(|()| mib)
+        })?;
+        self.measure("GET, MiB", &[], || store.get_large(&amounts).map(|()| mib))?;
+        self.subject.store = Some(store);
+        Ok(())
+    }
+}

@@ -1,0 +1,124 @@
+//! The hosts of all systems. They share the machine's cores, disk and page cache.
+
+mod delay;
+mod process;
+
+use std::fs;
+use std::io;
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use ozone_tests::network::{Network, Subnet};
+
+pub(super) use self::process::{Mount, Server, output};
+use crate::error::{Result, io_error, system_error};
+use crate::measure::median;
+
+/// MooseFS rejects loopback addresses.
+const SUBNET: Subnet = Subnet::Private;
+/// The host of all clients. Only its link is delayed.
+const CLIENT: usize = 1;
+/// The hosts of a system that store data.
+pub(super) const STORAGE: [usize; 3] = [1, 2, 3];
+/// The last host of a system, which runs its gateway.
+pub(super) const GATEWAY: usize = 4;
+
+pub(super) struct Site {
+    network: Network,
+}
+
+impl Site {
+    /// Creates the clients' host, and the hosts of `systems` systems.
+    pub(super) fn new(systems: usize, delay: Duration) -> Result<Self> {
+        let network = Network::new(SUBNET, CLIENT + systems * GATEWAY);
+        let devices = ["near", "far"];
+        delay::start(devices, delay)?;
+        network.splice(CLIENT, devices);
+        Ok(Self { network })
+    }
+
+    /// Runs `action` on the clients' host.
+    pub(super) fn as_client<T>(&self, action: impl FnOnce() -> T) -> T {
+        self.network.on(CLIENT, action)
+    }
+
+    /// Returns the hosts of a system, which is counted from 0 and keeps its data in `dir`.
+    pub(super) fn hosts(&self, system: usize, dir: PathBuf) -> Result<Hosts<'_>> {
+        fs::create_dir(&dir).map_err(io_error("create", &dir))?;
+        Ok(Hosts {
+            network: &self.network,
+            offset: CLIENT + system * GATEWAY,
+            dir,
+        })
+    }
+
+    /// Returns the median time of a TCP handshake between a client and a server, in milliseconds.
+    pub(super) fn round_trip_ms(&self) -> Result<f64> {
+        let measure = || -> io::Result<f64> {
+            let server = CLIENT + 1;
+            let listener = self
+                .network
+                .on(server, || TcpListener::bind((SUBNET.address(server), 0)))?;
+            let mut times = Vec::new();
+            for _ in 0..21 {
+                sleep(Duration::from_millis(10));
+                let start = Instant::now();
+                let _stream = TcpStream::connect(listener.local_addr()?)?;
+                times.push(start.elapsed().as_secs_f64() * 1e3);
+            }
+            Ok(median(&times))
+        };
+        self.as_client(measure)
+            .map_err(system_error("measure the round trip"))
+    }
+}
+
+/// The hosts and the directory of one system.
+pub(super) struct Hosts<'a> {
+    network: &'a Network,
+    offset: usize,
+    dir: PathBuf,
+}
+
+impl Hosts<'_> {
+    pub(super) fn dir(&self) -> &Path {
+        &self.dir
+    }
+
+    /// Creates a subdirectory, and returns its path as text for a configuration.
+    pub(super) fn create_dir(&self, name: &str) -> Result<String> {
+        let dir = self.dir.join(name);
+        fs::create_dir_all(&dir).map_err(io_error("create", &dir))?;
+        Ok(dir.display().to_string())
+    }
+
+    /// Writes a file, and returns its path as text for a configuration.
+    pub(super) fn write(&self, name: &str, text: &str) -> Result<String> {
+        let file = self.dir.join(name);
+        fs::write(&file, text).map_err(io_error("write", &file))?;
+        Ok(file.display().to_string())
+    }
+
+    pub(super) fn ip(&self, host: usize) -> Ipv4Addr {
+        SUBNET.address(self.offset + host)
+    }
+
+    pub(super) fn address(&self, host: usize, port: u16) -> SocketAddr {
+        (self.ip(host), port).into()
+    }
+
+    /// Runs a command on a host, to its end.
+    pub(super) fn run(&self, host: usize, command: &mut Command) -> Result<String> {
+        self.network.on(self.offset + host, || output(command))
+    }
+
+    /// Starts a server on a host.
+    pub(super) fn start(&self, host: usize, role: &str, command: &mut Command) -> Result<Server> {
+        let log = self.dir.join(format!("{role}{host}.log"));
+        self.network
+            .on(self.offset + host, || Server::start(command, log))
+    }
+}

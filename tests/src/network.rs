@@ -1,0 +1,162 @@
+//! A private network: one namespace for each host, joined by a bridge in the namespace of the test.
+//!
+//! The namespaces have no names, so the kernel removes them with their last process, however the test ends.
+
+use std::fs::{self, File};
+use std::io::Write;
+use std::net::Ipv4Addr;
+use std::os::fd::AsRawFd;
+use std::process::{Command, Stdio};
+use std::thread;
+
+use nix::sched::{CloneFlags, setns, unshare};
+
+/// The host of the test, its clients and the bridge.
+const HUB: usize = 254;
+/// No interface has this hardware address, so packets for it vanish without an error.
+const NOWHERE: usize = 0;
+
+/// The addresses of a network.
+#[derive(Clone, Copy)]
+pub enum Subnet {
+    /// In 127.0.0.0/8, where servers may listen without TLS.
+    Loopback,
+    /// In 10.0.0.0/8.
+    Private,
+}
+
+impl Subnet {
+    /// Returns the address of a host, which is counted from 1.
+    pub fn address(self, host: usize) -> Ipv4Addr {
+        let first = match self {
+            Self::Loopback => 127,
+            Self::Private => 10,
+        };
+        Ipv4Addr::new(first, 9, 0, host.try_into().unwrap())
+    }
+}
+
+fn hardware_address(host: usize) -> String {
+    format!("02:00:00:00:00:{host:02x}")
+}
+
+fn current_namespace() -> File {
+    File::open("/proc/thread-self/ns/net").unwrap()
+}
+
+/// Moves this thread to a new namespace, in which 127.0.0.0/8 is routed like any other network.
+fn enter_new_namespace() -> File {
+    unshare(CloneFlags::CLONE_NEWNET).expect("a network namespace: run the tests as root");
+    fs::write("/proc/sys/net/ipv4/conf/all/route_localnet", "1").unwrap();
+    ip("link set lo up\naddress del 127.0.0.1/8 dev lo\naddress add 127.0.0.1/32 dev lo\n");
+    current_namespace()
+}
+
+/// Runs one `ip` command for each line.
+fn ip(commands: &str) {
+    let mut ip = Command::new("ip");
+    ip.args(["-batch", "-"]).stdin(Stdio::piped());
+    let mut ip = ip.spawn().expect("ip: run scripts/setup.sh test");
+    let input = ip.stdin.as_mut().unwrap();
+    input.write_all(commands.as_bytes()).unwrap();
+    assert!(ip.wait().unwrap().success(), "ip: {commands}");
+}
+
+/// Sends the packets for `host` to the interface of `receiver`. Unanswered ARP would report a cut to the sender.
+fn neighbour(subnet: Subnet, host: usize, receiver: usize) -> String {
+    let (address, receiver) = (subnet.address(host), hardware_address(receiver));
+    format!("neighbour replace {address} lladdr {receiver} dev eth0 nud permanent\n")
+}
+
+/// Configures the interface of `host`, one of `hosts`.
+fn bring_up(subnet: Subnet, host: usize, hosts: usize) {
+    let (address, hardware) = (subnet.address(host), hardware_address(host));
+    let others = (1..=hosts).chain([HUB]).filter(|other| *other != host);
+    let neighbours: String = others
+        .map(|other| neighbour(subnet, other, other))
+        .collect();
+    ip(&format!(
+        "link set eth0 address {hardware} up\naddress add {address}/24 dev eth0 scope global\n{neighbours}"
+    ));
+}
+
+/// While it exists, the creating thread is on the network, and so are the threads and processes that it starts.
+pub struct Network {
+    _outside: Return,
+    subnet: Subnet,
+    hosts: Vec<File>,
+}
+
+impl Network {
+    /// Creates the bridge and `hosts` hosts.
+    pub fn new(subnet: Subnet, hosts: usize) -> Self {
+        let outside = Return(current_namespace());
+        let hub = enter_new_namespace();
+        let hub_path = format!("/proc/{}/fd/{}", std::process::id(), hub.as_raw_fd());
+        ip("link add eth0 type bridge\n");
+        bring_up(subnet, HUB, hosts);
+        let add = |host| {
+            let create = || {
+                let namespace = enter_new_namespace();
+                ip(&format!(
+                    "link add eth0 type veth peer name port{host} netns {hub_path}\n"
+                ));
+                bring_up(subnet, host, hosts);
+                namespace
+            };
+            let namespace = thread::scope(|scope| scope.spawn(create).join().unwrap());
+            ip(&format!("link set port{host} master eth0 up\n"));
+            namespace
+        };
+        Self {
+            _outside: outside,
+            subnet,
+            hosts: (1..=hosts).map(add).collect(),
+        }
+    }
+
+    /// Runs `action` on a host. The processes that it starts stay there.
+    pub fn on<T>(&self, host: usize, action: impl FnOnce() -> T) -> T {
+        let _back = Return(current_namespace());
+        setns(&self.hosts[host - 1], CloneFlags::CLONE_NEWNET).unwrap();
+        action()
+    }
+
+    /// Connects a host to the bridge, or silently drops all its packets.
+    pub fn set_plugged(&self, host: usize, plugged: bool) {
+        assert!(host <= self.hosts.len());
+        let master = if plugged { "master eth0" } else { "nomaster" };
+        ip(&format!("link set port{host} {master}\n"));
+    }
+
+    /// Routes the link of a host through two devices of the bridge's namespace. The caller forwards between them.
+    pub fn splice(&self, host: usize, [near, far]: [&str; 2]) {
+        assert!(host <= self.hosts.len());
+        ip(&format!(
+            "link add splice{host} up type bridge\nlink set port{host} master splice{host}\n\
+             link set {near} master splice{host} up\nlink set {far} master eth0 up\n"
+        ));
+    }
+
+    /// Delivers or silently drops the packets between two hosts.
+    pub fn set_linked(&self, one: usize, other: usize, linked: bool) {
+        for (from, to) in [(one, other), (other, one)] {
+            self.on(from, || {
+                ip(&neighbour(
+                    self.subnet,
+                    to,
+                    if linked { to } else { NOWHERE },
+                ))
+            });
+        }
+    }
+}
+
+/// Moves its thread back to a namespace when it is dropped.
+struct Return(File);
+
+impl Drop for Return {
+    fn drop(&mut self) {
+        setns(&self.0, CloneFlags::CLONE_NEWNET).unwrap();
+    }
+}

@@ -1,0 +1,92 @@
+//! The benchmark of a cluster on a network, without its peers.
+
+use std::fs;
+use std::io::{BufRead, BufReader};
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use ozone_tests::cluster::binary;
+
+fn bench(dir: &Path, options: &str) -> Command {
+    let mut bench = Command::new(binary().with_file_name("ozone-bench"));
+    bench.env_remove("KEEP_DATA").arg("--dir").arg(dir);
+    bench.args(["--only", "deployed", "--peers"]);
+    bench.args(options.split_whitespace());
+    bench
+}
+
+/// Counts the servers and mounts whose configuration is in `dir`.
+fn servers(dir: &Path) -> usize {
+    let variable = format!("OZONE_CONF_DIR={}", dir.display());
+    let processes = fs::read_dir("/proc").unwrap().flatten();
+    let environments =
+        processes.filter_map(|process| fs::read(process.path().join("environ")).ok());
+    environments
+        .filter(|it| String::from_utf8_lossy(it).contains(&variable))
+        .count()
+}
+
+fn assert_clean(dir: &Path) {
+    assert_eq!(servers(dir), 0);
+    assert_eq!(fs::read_dir(dir).unwrap().count(), 0);
+}
+
+#[test]
+fn all_rows_are_measured_over_a_delayed_link() {
+    let dir = tempfile::tempdir().unwrap();
+    let options = "--rounds 1 --unpack-files 6 --set-files 6 --stream-mib 2 --commits 3 --idle-seconds 0 --settle-seconds 0";
+    let output = bench(dir.path(), options).output().unwrap();
+    let text = String::from_utf8_lossy(&output.stdout);
+    let errors = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{text}\n{errors}");
+    let tables: Vec<_> = text.trim().split("\n\n").collect();
+    let [header, rates, costs, goals] = tables[..] else {
+        panic!("{text}");
+    };
+    let figures = |table: &str, row: &str| -> Vec<f64> {
+        let line = table.lines().find_map(|line| line.strip_prefix(row));
+        let words = line
+            .unwrap_or_else(|| panic!("no {row:?} in\n{text}"))
+            .split_whitespace();
+        words.filter_map(|word| word.parse().ok()).collect()
+    };
+    assert!(figures(header, "network")[0] >= 0.4, "{text}");
+    assert_eq!(rates.lines().skip(1).count(), 29, "{text}");
+    assert!(
+        figures(costs, "stream: write, MiB")[..4]
+            .iter()
+            .all(|it| *it > 0.0),
+        "{text}"
+    );
+    // The reader has neither a cache nor a datanode on its host.
+    assert!(
+        figures(costs, "stream: read cold, MiB")[4] >= 512.0,
+        "{text}"
+    );
+    assert_eq!(figures(goals, "neighbour: remove").len(), 2, "{text}");
+    assert_clean(dir.path());
+}
+
+#[test]
+fn an_error_or_an_interrupt_leaves_no_process_and_no_file() {
+    let dir = tempfile::tempdir().unwrap();
+    let failed = bench(dir.path(), "--ozone /bin/false").output().unwrap();
+    assert_eq!(failed.status.code(), Some(1), "{failed:?}");
+    assert_clean(dir.path());
+
+    let mut endless = bench(
+        dir.path(),
+        "--rows alone --unpack-files 6 --rounds 60000 --idle-seconds 0",
+    );
+    let mut child = endless.stderr(Stdio::piped()).spawn().unwrap();
+    let mut progress = BufReader::new(child.stderr.take().unwrap()).lines();
+    assert!(progress.any(|line| line.unwrap().contains("alone: unpack")));
+    let running = servers(dir.path());
+    kill(Pid::from_raw(child.id().cast_signed()), Signal::SIGINT).unwrap();
+    assert!(progress.any(|line| line.unwrap().contains("interrupted by SIGINT")));
+    assert_eq!(child.wait().unwrap().code(), Some(1));
+    assert!(running >= 12, "{running} servers and mounts");
+    assert_clean(dir.path());
+}
