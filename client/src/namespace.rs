@@ -381,10 +381,20 @@ impl Namespace {
     /// reply is full, after at least one part. Parts without an outcome had no effect and must be sent again. An
     /// unlink returns no inode.
     pub async fn batch(&self, parts: Vec<BatchPart>) -> Result<Vec<Result<Option<Inode>>>> {
+        Ok(self.batch_and_create(parts, None).await?.0)
+    }
+
+    /// Like [`batch`](Self::batch), and then tries an exclusive create. Without a reply, the create had no effect.
+    pub async fn batch_and_create(
+        &self,
+        parts: Vec<BatchPart>,
+        create: Option<CreateRequest>,
+    ) -> Result<(Vec<Result<Option<Inode>>>, Option<CreateResponse>)> {
         let count = parts.len();
         // The parts are not idempotent, so a retry must keep the id of the call.
         let request = Request::Batch(BatchRequest {
             parts,
+            create,
             ..Default::default()
         });
         let Some(Response::Batch(response)) = self.om.call_until_resolved(request).await? else {
@@ -400,7 +410,10 @@ impl Namespace {
                 "wrong number of outcomes for a batch",
             ));
         }
-        Ok(outcomes.into_iter().map(outcome).collect())
+        Ok((
+            outcomes.into_iter().map(outcome).collect(),
+            response.created,
+        ))
     }
 
     /// Reserves object ids for inodes that the session creates. The range replaces its previous one.

@@ -98,6 +98,25 @@ impl Entries {
         }
     }
 
+    /// Serves the lookup of a directory whose name has a lease, but whose row has none because its entries change. The
+    /// kernel asks for the attributes before it uses them. Counts one lookup.
+    pub(crate) fn cached_directory(&self, parent: &Inode, name: &[u8]) -> Option<AttrReply> {
+        let mut names = parent.names().lock();
+        let CachedName::Inode(id) = names.find(name, &self.leases) else {
+            return None;
+        };
+        let entry_valid = self.entry_validity(parent, &mut names);
+        drop(names);
+        let is_known =
+            |inode: &Inode| !self.asks_om && inode.is_directory() && inode.is_in_kernel();
+        let attr = self.inodes.lookup_if(id, is_known)?.attr();
+        Some(AttrReply {
+            attr,
+            valid: Duration::ZERO,
+            entry_valid,
+        })
+    }
+
     /// Caches an entry that was created or listed, and counts one lookup.
     pub(crate) fn register_entry(
         &self,

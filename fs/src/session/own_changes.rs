@@ -121,6 +121,15 @@ impl OwnChanges {
 }
 
 impl OwnChange<'_> {
+    /// Keeps the changed name out of the cache.
+    pub(crate) fn invalidate_name(&self) {
+        if let Some((dir, name, _)) = &self.name {
+            dir.names()
+                .lock()
+                .invalidate(name, self.all.leases.next_epoch());
+        }
+    }
+
     /// Records the outcome of the request.
     pub(crate) fn record_outcome<T>(&self, outcome: &Result<T>) {
         let failed = |errno| outcome.as_ref().is_err_and(|error| error.is(errno));

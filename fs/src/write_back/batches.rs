@@ -30,6 +30,7 @@ use crate::wire::batch_part::Change;
 use crate::write_back::content::ContentWriteBack;
 use crate::write_back::write_delegation::WriteDelegations;
 use crate::write_back_queue::part::{EntryName, Part};
+use crate::write_back_queue::trailing_create::TrailingCreate;
 use crate::write_back_queue::{WRITE_BACK_AGE, WriteBackQueue};
 
 /// Number of object ids per reservation.
@@ -107,6 +108,7 @@ impl BatchSender {
         if parts.is_empty() {
             return false;
         }
+        let create = self.queue.take_trailing_create(caller, &parts);
         if parts[0].cancelled {
             let issued = self.leases.request_epoch();
             for part in parts {
@@ -115,17 +117,18 @@ impl BatchSender {
             self.queue.complete_batch();
             return true;
         }
-        let (mut issued, mut outcomes) = self.send_parts(caller, &mut parts).await;
+        let has_create = create.is_some();
+        let (mut issued, mut outcomes) = self.send_parts(caller, &mut parts, create).await;
+        if has_create && matches!(&outcomes, Err(FsError::Client(error)) if is_refusal(error)) {
+            (issued, outcomes) = self.send_parts(caller, &mut parts, None).await;
+        }
         if matches!(outcomes, Err(FsError::Client(ClientError::SessionExpired))) {
             self.sessions.probe().await;
-            (issued, outcomes) = self.send_parts(caller, &mut parts).await;
+            (issued, outcomes) = self.send_parts(caller, &mut parts, None).await;
         }
         let outcomes = match outcomes {
             Ok(outcomes) => outcomes,
-            // A healthy OM has refused the whole batch.
-            Err(FsError::Client(error @ ClientError::Om { .. }))
-                if error.om_status() != Some(Status::InternalError) =>
-            {
+            Err(FsError::Client(error)) if is_refusal(&error) => {
                 parts.iter().map(|_| Err(error.clone())).collect()
             }
             Err(error) => {
@@ -157,6 +160,7 @@ impl BatchSender {
         &self,
         caller: Option<Caller>,
         parts: &mut [Part],
+        create: Option<TrailingCreate>,
     ) -> (RequestEpoch, Result<Vec<Outcome>>) {
         let session = match self.sessions.ensure_open().await {
             Ok(session) => session,
@@ -167,14 +171,22 @@ impl BatchSender {
             declare_open(part, &session);
             changes.push(part.change_to_send(session.id()).await);
         }
-        let namespace = match caller {
+        let create = create.filter(|it| [0, session.id()].contains(&it.request.session));
+        let namespace = match caller.or(create.as_ref().map(|it| it.caller)) {
             Some(caller) => self.callers.namespace(&caller).await,
             None => self.sessions.namespace().clone(),
         };
         // The session may have been replaced meanwhile, and the changes refer to its blocks and open files.
         let namespace = namespace.for_session(Arc::new(session.id().into()));
         let issued = self.leases.request_epoch();
-        let mut call = pin!(namespace.batch(changes));
+        let mut call = pin!(async {
+            let request = create.as_ref().map(|it| it.request.clone());
+            let (outcomes, created) = namespace.batch_and_create(changes, request).await?;
+            if let Some((create, created)) = create.zip(created) {
+                create.complete(created, &self.leases);
+            }
+            Ok::<_, ClientError>(outcomes)
+        });
         loop {
             tokio::select! {
                 biased;
@@ -267,6 +279,13 @@ impl BatchSender {
             self.losses.record();
             // Other queued changes of the inode get their own outcomes.
             inode.record_failure(error.clone());
+            // A closed file has no handle left to report the loss.
+            if part.is_commit()
+                && !inode.is_open()
+                && let Some(dir) = self.inodes.peek(inode.parent().parent_id)
+            {
+                dir.record_failure(error.clone());
+            }
         }
         inode.invalidate();
         let mut stale = vec![vec![Stale::Inode(inode.id)]];
@@ -321,6 +340,11 @@ impl BatchSender {
         }
         Err(Errno::EAGAIN.into())
     }
+}
+
+/// Whether a healthy OM has refused the whole batch.
+fn is_refusal(error: &ClientError) -> bool {
+    matches!(error, ClientError::Om { .. }) && error.om_status() != Some(Status::InternalError)
 }
 
 /// Notes in a part whether its new or removed file is open. The OM keeps such a file until the mount releases it.

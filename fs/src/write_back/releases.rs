@@ -81,7 +81,11 @@ impl Releaser {
         }
         let session = self.sessions.current();
         let is_due = |inode: &Inode| inode.needs_release() && !inode.is_create_unsent();
-        if batch.iter().any(|i| is_due(i) && i.has_queued_changes()) {
+        // In a shared directory, the next create is likely to send the queue.
+        if batch
+            .iter()
+            .any(|i| is_due(i) && !self.queue.end_row_delegation(i.id) && i.has_queued_changes())
+        {
             // A queued change may open the file at the OM, which must precede the release.
             let _ = self.queue.drain().await;
         }
@@ -92,7 +96,11 @@ impl Releaser {
                 // An announcement has listed the local open.
                 inode.mark_open_at_om();
             }
-            if !is_due(inode) {
+            let is_due = is_due(inode);
+            if is_due {
+                self.queue.end_row_delegation(inode.id);
+            }
+            if !is_due {
                 if !inode.is_open() {
                     free_reader(inode);
                 }

@@ -28,6 +28,10 @@ pub(super) struct Delegations {
     recalled_at: u64,
     /// The last part that has outlived its delegation. Its batch may wait for another mount, so no recall may wait for it.
     last_late: u64,
+    /// The files with a row delegation (docs/adr/0029), each with the epoch of its create.
+    rows: HashMap<u64, u64>,
+    /// No part with a higher sequence number relies on one of those. Every return waits for it.
+    last_row_part: u64,
 }
 
 impl QueueGuard<'_> {
@@ -45,6 +49,11 @@ impl QueueGuard<'_> {
 
     /// Like [`holds`](Self::holds), for the delegations that cover the inode's row.
     pub(crate) fn covers(&mut self, inodes: &InodeTable, inode: &Inode) -> bool {
+        let since = self.state.delegations.rows.get(&inode.id);
+        if since.is_some_and(|since| inode.is_undisturbed_since(*since)) {
+            self.state.delegations.last_row_part = self.state.added + 1;
+            return true;
+        }
         match self.state.delegations.linked.get(&inode.id).cloned() {
             Some(directories) => directories.into_iter().all(|dir| self.holds(dir)),
             None => inodes.home(inode).is_some_and(|dir| self.holds(dir)),
@@ -96,6 +105,20 @@ impl WriteBackQueue {
         !held.is_returning
     }
 
+    /// Accepts the row delegation in the reply to a create that was sent at `issued`.
+    pub(crate) fn add_row_delegation(&self, file: u64, issued: RequestEpoch) {
+        let state = &mut *self.state.lock();
+        let delegations = &mut state.delegations;
+        if delegations.recalled_at <= issued.epoch && delegations.last_late <= state.settled {
+            delegations.rows.insert(file, issued.epoch);
+        }
+    }
+
+    /// Queues no further changes under the file's row delegation. Returns whether the mount had it.
+    pub(crate) fn end_row_delegation(&self, file: u64) -> bool {
+        self.state.lock().delegations.rows.remove(&file).is_some()
+    }
+
     /// Whether changes in the directory may be buffered.
     pub(crate) fn is_delegated(&self, dir: u64) -> bool {
         let state = self.state.lock();
@@ -112,15 +135,25 @@ impl WriteBackQueue {
             .is_some_and(|held| held.is_returning)
     }
 
-    /// Stops covering hard-linked files, before a synchronous link or rename gives one of them a name elsewhere.
-    pub(crate) fn forget_links(&self) {
-        self.state.lock().delegations.linked.clear();
+    /// Stops covering single files, before a synchronous link or rename gives one of them a name elsewhere.
+    pub(crate) fn forget_files(&self) {
+        let delegations = &mut self.state.lock().delegations;
+        delegations.linked.clear();
+        delegations.rows.clear();
     }
 
     /// Starts to return the `recalled` delegations, or all. Returns those that were in use until now, sorted.
     pub(crate) fn begin_return(&self, recalled: Option<&[u64]>) -> Vec<u64> {
         let mut state = self.state.lock();
         state.delegations.recalled_at = self.leases.next_epoch();
+        match recalled {
+            Some(recalled) => {
+                for file in recalled {
+                    state.delegations.rows.remove(file);
+                }
+            }
+            None => state.delegations.rows.clear(),
+        }
         let directories = &mut state.delegations.directories;
         let mut begun =
             recalled.map_or_else(|| directories.keys().copied().collect(), <[u64]>::to_vec);
@@ -199,6 +232,7 @@ impl Delegations {
         let held = directories
             .iter()
             .filter_map(|dir| self.directories.get(dir));
-        held.map(|held| held.last_part).max().unwrap_or_default()
+        held.map(|held| held.last_part)
+            .fold(self.last_row_part, u64::max)
     }
 }

@@ -5,6 +5,7 @@
 
 mod directory_delegation;
 pub(crate) mod part;
+pub(crate) mod trailing_create;
 pub(crate) mod upload;
 
 use std::collections::VecDeque;
@@ -23,6 +24,7 @@ use crate::errno::{FsError, Result};
 use crate::host::caller::Caller;
 use crate::write_back_queue::directory_delegation::Delegations;
 use crate::write_back_queue::part::Part;
+use crate::write_back_queue::trailing_create::TrailingCreate;
 
 /// Capacity of the queue. Further changes wait for room.
 const MAX_PARTS: usize = 4096;
@@ -44,6 +46,7 @@ struct QueuedPart {
 #[derive(Default)]
 struct State {
     delegations: Delegations,
+    trailing_create: Option<TrailingCreate>,
     /// Reserved object ids for new inodes.
     ids: Range<u64>,
     parts: VecDeque<QueuedPart>,

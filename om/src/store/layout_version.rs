@@ -65,6 +65,8 @@ pub enum Feature {
     Compaction,
     /// The change log has one entry for each name and snapshot, not for each command.
     NetChanges,
+    /// A batch can end with a create that is not buffered.
+    TrailingCreates,
     /// Mounts reserve the quotas of directories.
     DirectoryReservations,
 }
@@ -85,7 +87,7 @@ impl Feature {
             | Self::PosixInheritance
             | Self::DirectorySettings => 8,
             Self::Compaction | Self::SharedCopies => 9,
-            Self::DirectoryReservations | Self::NetChanges => 10,
+            Self::DirectoryReservations | Self::NetChanges | Self::TrailingCreates => 10,
         })
     }
 }

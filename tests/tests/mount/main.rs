@@ -26,6 +26,7 @@ mod queued_names;
 mod queued_uploads;
 mod quotas;
 mod shared_content;
+mod shared_files;
 mod shared_names;
 mod short_circuit;
 mod source_trees;

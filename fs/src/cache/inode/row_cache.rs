@@ -73,6 +73,14 @@ impl Inode {
         self.leases.is_valid(leased)
     }
 
+    /// Whether the file has kept its lease and its only name since `epoch`.
+    pub(crate) fn is_undisturbed_since(&self, epoch: u64) -> bool {
+        let state = self.state.lock();
+        self.leases.is_valid(state.leased)
+            && state.invalidated_at.max(state.moved) <= epoch
+            && state.row.nlink == 1
+    }
+
     /// Like [`is_leased`](Self::is_leased), and if true, records that the kernel caches the attributes.
     pub(crate) fn lease_to_kernel(&self) -> bool {
         let state = self.state.lock();

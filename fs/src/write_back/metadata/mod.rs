@@ -17,7 +17,7 @@ use crate::cache::handles::HandleTable;
 use crate::cache::handles::open::Opened;
 use crate::cache::inode::Inode;
 use crate::cache::inode::table::InodeTable;
-use crate::cache::leases::Leases;
+use crate::cache::leases::{Leases, RequestEpoch};
 use crate::cache::names::CachedName;
 use crate::errno::Result;
 use crate::host::caller::Caller;
@@ -125,6 +125,13 @@ impl MetadataWriteBack {
         match self.inodes.peek(child).filter(|child| child.is_directory()) {
             Some(child) => self.directories.acquire(&child).await,
             None => true,
+        }
+    }
+
+    /// Accepts the row delegation of a new file, unless an invalidation has overtaken it.
+    pub(crate) fn accept_row(&self, inode: &Inode, issued: RequestEpoch) {
+        if !self.sync && inode.is_leased() {
+            self.queue.add_row_delegation(inode.id, issued);
         }
     }
 

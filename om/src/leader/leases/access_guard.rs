@@ -83,6 +83,14 @@ impl AccessGuard<'_> {
         is_free
     }
 
+    /// Whether the request is active in all directories of the bucket.
+    pub(crate) fn covers_all(&self, bucket: u64) -> bool {
+        self.covered
+            .lock()
+            .footprint
+            .contains(DirectoryId::all(bucket))
+    }
+
     /// Makes the request active in all directories of its buckets. A [`recall`](Self::recall) must follow.
     pub(crate) fn cover_all(&self) {
         self.cover(&self.trees.iter().copied().map(DirectoryId::all).collect());

@@ -19,6 +19,7 @@ mod grace;
 mod lease_holder;
 mod replies;
 mod revocation;
+mod row_delegation;
 mod stripes;
 
 use std::collections::BTreeMap;
@@ -30,7 +31,7 @@ use dashmap::DashMap;
 use futures::future::join_all;
 use ozone_common::clock::Clock;
 use ozone_proto::namespace::{Change, RenewLeasesRequest, RenewLeasesResponse};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 use tokio::sync::Notify;
 
 use crate::leader::leases::bucket_users::BucketUsers;
@@ -44,6 +45,7 @@ pub(crate) use crate::leader::leases::directory_delegation::RETRY_DELAY;
 pub(crate) use crate::leader::leases::footprint::{DirectoryId, Footprint};
 pub(crate) use crate::leader::leases::replies::Leasable;
 pub use crate::leader::leases::revocation::{Author, Revocation, UnsharedChange};
+pub(crate) use crate::leader::leases::row_delegation::Files;
 
 /// Lifetime of a lease after a renewal. It bounds a writer's wait for a dead mount, and the delay of the first write
 /// after a crash.
@@ -92,6 +94,7 @@ pub struct Leases {
     in_flight: InFlight,
     users: BucketUsers,
     delegations: Mutex<directory_delegation::Table>,
+    rows: RwLock<row_delegation::Table>,
     /// Wakes the requests that wait for the last batch of an ended delegation.
     batch_applied: Notify,
     /// The grace period for the leases of the previous leader.
@@ -111,6 +114,7 @@ impl Leases {
             in_flight: InFlight::default(),
             users: BucketUsers::default(),
             delegations: Mutex::default(),
+            rows: RwLock::default(),
             batch_applied: Notify::new(),
             grace: GracePeriod::default(),
             first: AtomicU64::new(1),
@@ -133,6 +137,7 @@ impl Leases {
         self.unregister(session, |_| false);
         let now = self.clock.monotonic();
         self.delegations.lock().end_all(session);
+        self.rows.write().end_all(session);
         self.users.session_closed(session, now);
         self.in_flight.session_closed(session);
     }
@@ -284,8 +289,10 @@ impl Leases {
             return false;
         }
         // Checked after registering: a change that missed the new holder is still in flight, or already counted.
+        let rows = self.rows.read();
         objects.iter().all(|object| {
             self.in_flight.allows(*object, session)
+                && !rows.is_foreign(*object, session)
                 && self
                     .stripes
                     .unchanged_by_others(*object, session, read_stamp.0)
@@ -366,6 +373,11 @@ impl Leases {
             });
         join_all(waits).await;
         self.wait_grace_period(by).await;
+    }
+
+    /// Whether no session other than `session` can have a lease or a buffered change from an earlier leader.
+    pub(crate) fn is_grace_over(&self, session: u64) -> bool {
+        self.grace.is_over(session, self.clock.monotonic())
     }
 
     /// Waits until no session other than `session` can hold a lease of an earlier leader.

@@ -14,6 +14,7 @@ pub(crate) struct Leasable<'r> {
     /// The reply's flag for a leased negative lookup.
     absence: Option<&'r mut bool>,
     may_reveal_buckets: bool,
+    are_separate: bool,
 }
 
 impl<'r> Leasable<'r> {
@@ -50,6 +51,14 @@ impl<'r> Leasable<'r> {
     pub(crate) fn with_absence(self, leased: &'r mut bool) -> Self {
         Self {
             absence: Some(leased),
+            ..self
+        }
+    }
+
+    /// Lets each inode get its lease without the others: a new file, although its directory is contended.
+    pub(crate) fn separately(self) -> Self {
+        Self {
+            are_separate: true,
             ..self
         }
     }
@@ -94,15 +103,15 @@ impl Leases {
         is_readable: impl Fn(u64) -> bool,
     ) {
         let objects: Vec<u64> = reply.inode_ids().chain(reply.directory).collect();
-        if !self.grant(session, read_stamp, &objects) {
-            return;
-        }
+        let is_whole = self.grant(session, read_stamp, &objects);
         for inode in reply.inodes {
-            inode.leased = true;
-            inode.read_delegated = is_readable(id_of(inode));
+            let id = id_of(inode);
+            inode.leased =
+                is_whole || (reply.are_separate && self.grant(session, read_stamp, &[id]));
+            inode.read_delegated = inode.leased && is_readable(id);
         }
         if let Some(leased) = reply.absence {
-            *leased = true;
+            *leased = is_whole;
         }
     }
 }

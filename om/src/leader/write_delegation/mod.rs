@@ -126,6 +126,24 @@ impl Grantor<'_> {
         }
     }
 
+    /// Like [`Self::grant_created`], for a create that was not buffered. Delegates the file's row too.
+    pub(crate) fn grant_created_with_row(
+        &self,
+        request: &CreateRequest,
+        inode: Option<&mut Inode>,
+    ) {
+        let Some(inode) = inode else { return };
+        self.grant_created(request, Some(&mut *inode));
+        // The read delegation shows that the mount has the lease, and may decide about rights.
+        if inode.delegated
+            && inode.read_delegated
+            && !request.unnamed
+            && let Some(file) = &inode.r#ref
+        {
+            inode.row_delegated = self.leader.leases.delegate_row(self.session, file);
+        }
+    }
+
     /// Delegates a new file to the session that created it, unless another client already uses the file.
     pub(crate) fn grant_created(&self, request: &CreateRequest, inode: Option<&mut Inode>) {
         let row = inode.as_ref().and_then(|inode| inode.row.as_ref());

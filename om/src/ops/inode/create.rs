@@ -44,15 +44,12 @@ impl Operation for CreateRequest {
     }
 
     fn leasable<'r>(&self, reply: &'r mut Self::Reply) -> Option<Leasable<'r>> {
-        Some(Leasable::entries(
-            None,
-            reply.inode.iter_mut().chain(&mut reply.parent),
-        ))
+        Some(Leasable::entries(None, reply.inode.iter_mut().chain(&mut reply.parent)).separately())
     }
 
     fn grant_delegations(&self, reply: &mut Self::Reply, grantor: &Grantor<'_>) {
         if !reply.existed {
-            grantor.grant_created(self, reply.inode.as_mut());
+            grantor.grant_created_with_row(self, reply.inode.as_mut());
         }
     }
 }

@@ -195,6 +195,20 @@ macro_rules! registry {
                 }
             }
 
+            fn trailing_create(&self) -> Option<&ozone_proto::namespace::CreateRequest> {
+                match self {
+                    $(Body::$verb(op) => op.trailing_create(),)*
+                    _ => None,
+                }
+            }
+
+            fn skip_trailing_create(&mut self) {
+                match self {
+                    $(Body::$verb(op) => op.skip_trailing_create(),)*
+                    _ => {}
+                }
+            }
+
             fn new_directories(&self) -> Vec<(DirectoryId, u64)> {
                 match self {
                     $(Body::$verb(op) => op.new_directories(),)*

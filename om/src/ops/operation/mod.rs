@@ -8,7 +8,7 @@ mod context;
 mod declarations;
 pub(crate) mod dispatch;
 
-use ozone_proto::namespace::Change;
+use ozone_proto::namespace::{Change, CreateRequest};
 use ozone_proto::om::OzoneAclInfo;
 
 pub(crate) use self::context::{Prepare, Proposer, Serve};
@@ -140,6 +140,14 @@ pub(crate) trait WriteOperation: Operation {
     fn lease_effects(&self) -> LeaseEffects {
         LeaseEffects::DEFAULT
     }
+
+    /// Returns the synchronous create that follows the buffered changes of the request.
+    fn trailing_create(&self) -> Option<&CreateRequest> {
+        None
+    }
+
+    /// Leaves that create out.
+    fn skip_trailing_create(&mut self) {}
 
     /// Returns the parent and the id of each directory that the calling mount has already created in its memory.
     fn new_directories(&self) -> Vec<(DirectoryId, u64)> {

@@ -125,6 +125,7 @@ impl LeaderOperation for ReleaseRequest {
             leader.delegations.end(self.session, *object, None);
             leader.open_files.released(self.session, *object);
         }
+        leader.leases.end_rows(self.session, &self.object_ids);
         let released = self.object_ids.clone();
         Orphans::new(leader, ctx.proposer)
             .release(self.session, released)

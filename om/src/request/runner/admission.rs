@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use ozone_proto::namespace::Change;
-use ozone_proto::om::OmRequest;
 use ozone_proto::om::om_request::Body;
+use ozone_proto::om::{OmRequest, OmResponse};
 
 use super::{Runner, client_body};
 use crate::error::Result;
@@ -12,8 +12,10 @@ use crate::leader::leases::{AccessGuard, DirectoryId};
 use crate::ops;
 use crate::ops::operation::{Kind, Operation, WriteOperation};
 use crate::request::checks;
-use crate::request::targets::{RequestTargets, buckets, directories};
+use crate::request::targets::{RequestTargets, buckets, directories, files};
+use crate::state::message::session_of;
 use crate::state::principal::Principal;
+use crate::store::layout_version::Feature;
 
 impl Runner {
     /// Registers the request in its buckets, and in the directories that need no lookup. With `is_checked`, the caller's
@@ -41,6 +43,39 @@ impl Runner {
             guard.cover(&directories::declared(body, guard.buckets(), is_checked));
         }
         Ok(guard)
+    }
+
+    /// Recalls other sessions' row delegations of the request's files. A batch waits for no other queue.
+    pub(super) async fn recall_rows(&self, body: &Body, guard: &AccessGuard<'_>) {
+        let leases = &self.leader.leases;
+        if guard.meets_mounts()
+            && !body.lease_effects().queued
+            && leases.has_row_delegations()
+            && let Some(recall) = leases.recall_rows(files::of(body, guard), guard.session())
+        {
+            recall.await;
+        }
+    }
+
+    /// Executes a batch with its trailing create. Returns `None`, without an effect, if that would have to wait for the
+    /// buffered changes of another mount, which may wait for this batch.
+    pub(super) async fn attempt_with_create(
+        &self,
+        request: &OmRequest,
+        principal: Option<Arc<Principal>>,
+    ) -> Result<Option<OmResponse>> {
+        let (leader, body, session) = (&self.leader, client_body(request)?, session_of(request));
+        if !leader.leases.is_grace_over(session)
+            || leader.group.is_out_of_space()
+            || !leader.common_layout().has(Feature::TrailingCreates)
+        {
+            return Ok(None);
+        }
+        let guard = self
+            .enter(body, RequestTargets::of(body), session, principal.is_some())
+            .await?;
+        guard.recall().await;
+        self.attempt(request, body, principal, &guard).await
     }
 
     /// Covers the directories of the request's targets, and those in which it is `predicted` to change names. Returns the

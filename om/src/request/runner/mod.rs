@@ -109,6 +109,23 @@ impl Runner {
                 Box::pin(read::read_snapshot(&self.leader, body, snapshot, principal)).await?;
             return Ok(build_response(request, Ok(reply)));
         }
+        let mut shortened: Box<OmRequest>;
+        let (request, body, targets) = if body.trailing_create().is_some() {
+            if let Some(response) =
+                Box::pin(self.attempt_with_create(request, principal.clone())).await?
+            {
+                return Ok(response);
+            }
+            shortened = Box::new(request.clone());
+            shortened
+                .body
+                .iter_mut()
+                .for_each(Body::skip_trailing_create);
+            let body = client_body(&shortened)?;
+            (&*shortened, body, RequestTargets::of(body))
+        } else {
+            (request, body, targets)
+        };
         let guard = self
             .enter(body, targets, session_of(request), principal.is_some())
             .await?;
@@ -150,6 +167,7 @@ impl Runner {
         {
             repeated = Box::pin(self.check_early(principal, request, body)).await?;
         }
+        self.recall_rows(body, guard).await;
         let file = match repeated || body.content_access().is_none() {
             true => None,
             false => Box::pin(self.access_file(body, guard.session())).await?,
@@ -161,7 +179,9 @@ impl Runner {
             session: guard.session(),
         };
         if kind == Kind::Write {
-            let Some(mut response) = Box::pin(self.write(request, guard)).await? else {
+            let Some(mut response) =
+                Box::pin(self.write(request, principal.as_ref(), guard)).await?
+            else {
                 return Ok(None);
             };
             if let Some(reply) = response.body.as_mut().filter(|_| !repeated) {
@@ -194,7 +214,8 @@ impl Runner {
             let Some(mut reply) = reply else {
                 return Ok(None);
             };
-            self.grant_leases(guard, read_stamp, body, &mut reply).await;
+            self.grant_leases(guard, principal.as_ref(), read_stamp, body, &mut reply)
+                .await;
             let resolved = body.resolved_inode(&reply);
             if attempts == MAX_LOOKUP_ATTEMPTS
                 || resolved.is_none_or(|id| !self.leader.pending_unlinks.is_pending(id))
@@ -227,6 +248,7 @@ impl Runner {
     async fn grant_leases(
         &self,
         guard: &AccessGuard<'_>,
+        principal: Option<&Arc<Principal>>,
         read_stamp: ReadStamp,
         body: &Body,
         reply: &mut Reply,
@@ -253,7 +275,8 @@ impl Runner {
         if !late.cover(&roots.collect()) || !guard.cover(&leasable.subdirectories()) {
             return;
         }
-        let is_readable = |id| self.leader.may_delegate_reads(id, session);
+        let decides = self.may_decide_rights(principal, guard.buckets()).await;
+        let is_readable = |id| decides && self.leader.may_delegate_reads(id, session);
         leases.grant_reply(session, read_stamp, leasable, is_readable);
         guard.register_directories();
     }
@@ -261,6 +284,7 @@ impl Runner {
     async fn write(
         &self,
         request: &OmRequest,
+        principal: Option<&Arc<Principal>>,
         guard: &AccessGuard<'_>,
     ) -> Result<Option<OmResponse>> {
         let session = guard.session();
@@ -301,7 +325,8 @@ impl Runner {
         self.send_invalidations(&mut response, session, &revoked)
             .await;
         if let (Some(body), Some(reply)) = (&request.body, &mut response.body) {
-            self.grant_leases(guard, read_stamp, body, reply).await;
+            self.grant_leases(guard, principal, read_stamp, body, reply)
+                .await;
         }
         Ok(Some(response))
     }

@@ -61,6 +61,7 @@ impl Runner {
             }
             guard.recall().await;
         }
+        self.recall_rows(body, &guard).await;
         self.access_file(body, guard.session()).await.map(drop)
     }
 }

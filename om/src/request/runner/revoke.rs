@@ -4,6 +4,7 @@
 //! wrong, so the command carries a digest of it. On a mismatch apply has no effect and returns the actual list, and the
 //! leader starts again. Commands therefore need no locks, and still share writes of the log.
 
+use bytes::Bytes;
 use ozone_common::metric;
 use ozone_proto::ids::BucketId;
 use ozone_proto::namespace::Change;
@@ -11,7 +12,7 @@ use ozone_proto::om::om_request::Body;
 use ozone_proto::om::{OmRequest, OmResponse};
 
 use crate::error::Result;
-use crate::leader::leases::{AccessGuard, Author, Notice};
+use crate::leader::leases::{AccessGuard, Author, Files, Notice, Revocation};
 use crate::ops::operation::{LeaseEffects, WriteOperation};
 use crate::request::runner::Runner;
 use crate::request::state_machine::{self, digest};
@@ -44,6 +45,7 @@ impl Runner {
             caches_old_state: !anywhere && effects.system_call,
         };
         if effects.queued
+            && !effects.system_call
             && let Some(_batch) = guard.and_then(|guard| guard.begin_batch())
         {
             return Box::pin(self.log_delegated(request, author.session))
@@ -87,6 +89,41 @@ impl Runner {
         Ok(Applied { response, revoked })
     }
 
+    /// Revokes the leases that `changes` contradict. The author of a batch shows all of it but a trailing create already.
+    async fn revoke(
+        &self,
+        request: &OmRequest,
+        changes: &[Change],
+        author: Author,
+    ) -> Vec<Revocation<'_>> {
+        let leases = &self.leader.leases;
+        let create = request.body.as_ref().and_then(Body::trailing_create);
+        let Some((dir, name)) = create.and_then(|it| Some((it.dir?, it.name.clone()))) else {
+            return vec![leases.revoke(changes, author).await];
+        };
+        let (mut created, buffered): (Vec<_>, Vec<_>) = changes
+            .iter()
+            .cloned()
+            .partition(|it| it.object_id == dir.parent_id);
+        // Apply checks no prediction of a batch, and may accept a create that the trial has refused.
+        if !created.iter().any(|it| it.name == name) {
+            created.extend([name, Bytes::new()].map(|name| Change {
+                object_id: dir.parent_id,
+                name,
+                ..Default::default()
+            }));
+        }
+        let exempt = Author {
+            caches_old_state: false,
+            ..author
+        };
+        let (created, buffered) = tokio::join!(
+            leases.revoke(&created, author),
+            leases.revoke(&buffered, exempt)
+        );
+        vec![created, buffered]
+    }
+
     async fn revoke_and_log(
         &self,
         request: &mut OmRequest,
@@ -103,12 +140,21 @@ impl Runner {
             .read(move |store| state_machine::trial(&tried, store));
         // The trial has no consistent view, so ignore its errors. Only apply decides the outcome.
         let mut revoked = trial.await.unwrap_or_default();
-        let mut turn = None;
+        let mut turn: Option<tokio::sync::MutexGuard<'_, ()>> = None;
         loop {
             for change in &mut revoked {
                 change.content = effects.content && change.name.is_empty();
             }
-            let revocation = self.leader.leases.revoke(&revoked, author).await;
+            let revocation = self.revoke(request, &revoked, author).await;
+            if guard.is_some() && !effects.queued {
+                // A file may have been created and delegated since the request began.
+                let files = revoked.iter().map(|it| Files::Id(it.object_id)).collect();
+                if let Some(recall) = self.leader.leases.recall_rows(files, author.session) {
+                    // The holder's batch may need the turn.
+                    drop(turn.take());
+                    recall.await;
+                }
+            }
             // The targets may have moved. From here on, the digest reveals that of a name, and no mount gets the lease that
             // it needs to change a file in memory.
             if let Some(guard) = guard

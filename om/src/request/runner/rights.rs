@@ -64,6 +64,22 @@ impl Runner {
         }
     }
 
+    /// Whether the caller's mount may skip the OM's checks of rights in `buckets`: it is trusted, or controls them.
+    pub(super) async fn may_decide_rights(
+        &self,
+        principal: Option<&Arc<Principal>>,
+        buckets: &[u64],
+    ) -> bool {
+        let Some(principal) = principal.filter(|it| it.is_confined).cloned() else {
+            return true;
+        };
+        let &[bucket] = buckets else { return false };
+        let controls = self
+            .leader
+            .read_cached(move |rows| principal.controls(rows, bucket));
+        Box::pin(controls).await.unwrap_or(false)
+    }
+
     /// Looks up the ids of the users and groups that a write names.
     pub(super) async fn resolve_names(&self, request: &mut OmRequest) -> Result<()> {
         let (users, Some(body)) = (&self.leader.users, &mut request.body) else {

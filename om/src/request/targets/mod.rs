@@ -2,6 +2,7 @@
 
 pub(crate) mod buckets;
 pub(crate) mod directories;
+pub(crate) mod files;
 pub(crate) mod recorder;
 
 use ozone_proto::namespace::{DirRef, InodeRef, ReadDirRequest};

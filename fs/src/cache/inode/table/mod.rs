@@ -137,9 +137,18 @@ impl InodeTable {
 
     /// Returns the inode and counts one kernel lookup, if the inode is cached under a valid lease.
     pub(crate) fn lookup_leased(&self, ino: u64) -> Option<Arc<Inode>> {
+        self.lookup_if(ino, Inode::is_leased)
+    }
+
+    /// Returns the inode and counts one kernel lookup, if the inode is cached and `is_usable`.
+    pub(crate) fn lookup_if(
+        &self,
+        ino: u64,
+        is_usable: impl FnOnce(&Inode) -> bool,
+    ) -> Option<Arc<Inode>> {
         let entry = self.inodes.get(&ino)?;
         let inode = entry.value().clone();
-        if !inode.is_leased() {
+        if !is_usable(&inode) {
             return None;
         }
         // `entry` locks the map, so the inode cannot be evicted meanwhile.

@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use nix::errno::Errno;
 use nix::libc;
+use ozone_client::Namespace;
 use ozone_client::acl;
 use ozone_client::model::PosixAcl;
 
@@ -17,12 +18,13 @@ use crate::cache::handles::open::Opened;
 use crate::cache::inode::Inode;
 use crate::cache::inode::row_cache::update_parent;
 use crate::cache::inode::table::InodeTable;
+use crate::cache::leases::RequestEpoch;
 use crate::data::flush::Flusher;
 use crate::errno::Result;
 use crate::host::caller::Caller;
 use crate::kernel::entries::Entries;
 use crate::session::callers::Callers;
-use crate::session::own_changes::OwnChanges;
+use crate::session::own_changes::{OwnChange, OwnChanges};
 use crate::session::requests::Requests;
 use crate::session::sessions::Sessions;
 use crate::settings::Settings;
@@ -30,7 +32,7 @@ use crate::vfs::arguments::{Changes, NewNode, check_name, check_not_reserved, wa
 use crate::vfs::live::attributes::Attributes;
 use crate::vfs::live::open::Opener;
 use crate::vfs::resource::{ANY_NAME, Resource};
-use crate::wire::{CreateRequest, InodeKind, InodeRow, LinkRequest};
+use crate::wire::{CreateRequest, CreateResponse, InodeKind, InodeRow, LinkRequest};
 use crate::write_back::metadata::{MetadataWriteBack, OpenParams};
 use crate::write_back::quota_modes::QuotaModes;
 use crate::write_back::write_delegation::WriteDelegations;
@@ -129,14 +131,8 @@ impl Creator {
         let change = self.own_changes.changing_name(&parent, name);
         let issued = parent.request_epoch();
         let created = self
-            .requests
-            .drain_and_call(caller, |ns| {
-                let request = request.clone();
-                async move { ns.create(request).await }
-            })
-            .await;
-        change.record_outcome(&created);
-        let created = update_parent(&parent, created, issued, |created| created.parent.take())?;
+            .send_create(caller, &parent, &request, (&change, issued))
+            .await?;
         let attrs = self.entries.register_entry(
             &parent,
             name,
@@ -187,15 +183,10 @@ impl Creator {
         let change = self.own_changes.changing_name(&parent, name);
         let issued = parent.request_epoch();
         let created = self
-            .requests
-            .drain_and_call(caller, |ns| {
-                let request = request.clone();
-                async move { ns.create(request).await }
-            })
-            .await;
-        change.record_outcome(&created);
-        let created = update_parent(&parent, created, issued, |created| created.parent.take())?;
+            .send_create(caller, &parent, &request, (&change, issued))
+            .await?;
         let delegated = created.inode.as_ref().is_some_and(|found| found.delegated);
+        let has_row = created.inode.as_ref().is_some_and(|it| it.row_delegated);
         let attrs = self.entries.register_entry(
             &parent,
             name,
@@ -205,6 +196,9 @@ impl Creator {
         let inode = self.inodes.get(attrs.attr.ino)?;
         if delegated {
             self.delegations.accept(&inode, issued);
+        }
+        if has_row && !self.asks_om {
+            self.write_back.accept_row(&inode, issued);
         }
         let opened = if created.existed {
             // Opening can wait for a revocation, which must not wait for this reply.
@@ -227,6 +221,37 @@ impl Creator {
                 Err(error)
             }
         }
+    }
+
+    /// Creates an inode at the OM after all queued changes, and updates its parent.
+    async fn send_create(
+        &self,
+        caller: &Caller,
+        parent: &Arc<Inode>,
+        request: &CreateRequest,
+        (change, issued): (&OwnChange<'_>, RequestEpoch),
+    ) -> Result<CreateResponse> {
+        let alone = |ns: Namespace| {
+            let request = request.clone();
+            async move { ns.create(request).await }
+        };
+        let created = match self
+            .queue
+            .drain_and_create(caller, parent, request)
+            .await
+            .transpose()
+        {
+            Some(created) => created,
+            None => self.callers.call_as(caller, alone).await,
+        };
+        change.record_outcome(&created);
+        if let Ok(created) = &created
+            && !created.parent.as_ref().is_some_and(|it| it.leased)
+        {
+            // The lease on the new inode alone does not cover its name.
+            change.invalidate_name();
+        }
+        update_parent(parent, created, issued, |created| created.parent.take())
     }
 
     /// Opens a file that another client created between the kernel's lookup and its create. Checks permissions and
@@ -298,7 +323,7 @@ impl Creator {
         {
             return Ok(attrs);
         }
-        self.queue.forget_links();
+        self.queue.forget_files();
         // A queued commit of the file may be refused.
         self.queue.drain_inode(&inode).await?;
         inode.report_loss_if_closed()?;

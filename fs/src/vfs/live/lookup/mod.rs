@@ -74,6 +74,9 @@ impl Lookups {
         if let Some(result) = self.entries.cached_lookup(&parent, name) {
             return Ok(result);
         }
+        if let Some(attrs) = self.entries.cached_directory(&parent, name) {
+            return Ok(LookupReply::Inode(attrs));
+        }
         // Taken first, so that a change that is queued after the check voids the reply.
         let (dir, issued) = (parent.children(), parent.request_epoch());
         if parent.is_create_unanswered() || parent.names().lock().is_queued(name) {

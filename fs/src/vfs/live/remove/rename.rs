@@ -66,7 +66,7 @@ impl Remover {
             self.entry_moved(moved.id, to);
             return Ok(());
         }
-        self.queue.forget_links();
+        self.queue.forget_files();
         // A queued commit of the file may be refused.
         self.drain_without_loss().await?;
         self.publish_at(&source, from.name, false).await?;

@@ -255,6 +255,13 @@ impl Table {
         }
     }
 
+    /// Whether a client other than `session` uses the directory.
+    pub(crate) fn is_busy(&self, dir: DirectoryId, session: u64, now: Duration) -> bool {
+        self.directories
+            .get(&dir)
+            .is_some_and(|it| !it.busy_for(session, now).is_zero())
+    }
+
     /// Whether the directory is delegated to the session, even if it is recalled.
     pub(super) fn holds(&self, dir: DirectoryId, session: u64) -> bool {
         let found = self

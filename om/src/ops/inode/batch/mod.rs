@@ -5,12 +5,13 @@
 //! cancel it. Outcomes omit the parent directory, which saves a lookup for each part.
 
 mod precondition;
+mod trailing_create;
 
 use std::collections::HashSet;
 
 use ozone_proto::namespace::batch_part::Change as Part;
 use ozone_proto::namespace::{
-    BatchOutcome, BatchPart, BatchRequest, BatchResponse, Change, Inode, InodeKind,
+    BatchOutcome, BatchPart, BatchRequest, BatchResponse, Change, CreateRequest, Inode, InodeKind,
 };
 use ozone_proto::om::Status;
 use prost::Message;
@@ -48,6 +49,9 @@ impl Operation for BatchRequest {
     }
 
     fn targets(&self, visit: Visitor<'_>) {
+        if let Some(create) = self.trailing_create() {
+            create.targets(visit);
+        }
         for part in &self.parts {
             match &part.change {
                 Some(Part::Create(r)) => r.targets(visit),
@@ -75,10 +79,17 @@ impl Operation for BatchRequest {
 
     fn leasable<'r>(&self, reply: &'r mut Self::Reply) -> Option<Leasable<'r>> {
         let inodes = reply.outcomes.iter_mut().filter_map(|o| o.inode.as_mut());
-        Some(Leasable::entries(None, inodes))
+        let created = reply
+            .created
+            .iter_mut()
+            .flat_map(|it| it.inode.iter_mut().chain(&mut it.parent));
+        Some(Leasable::entries(None, inodes.chain(created)).separately())
     }
 
     fn grant_delegations(&self, reply: &mut Self::Reply, grantor: &Grantor<'_>) {
+        if let (Some(create), Some(created)) = (&self.create, &mut reply.created) {
+            create.grant_delegations(created, grantor);
+        }
         for (part, outcome) in self.parts.iter().zip(&mut reply.outcomes) {
             if let Some(Part::Create(r)) = &part.change {
                 grantor.grant_created(r, outcome.inode.as_mut());
@@ -94,6 +105,9 @@ impl WriteOperation for BatchRequest {
     }
 
     fn restrict(&mut self, owner: &Owner<'_>) -> Result<()> {
+        if let Some(create) = &mut self.create {
+            create.restrict(owner)?;
+        }
         for part in &mut self.parts {
             if let Some(Part::Create(r)) = &mut part.change {
                 r.restrict(owner)?;
@@ -155,10 +169,19 @@ impl WriteOperation for BatchRequest {
         self.parts.iter().filter_map(created).collect()
     }
 
+    fn trailing_create(&self) -> Option<&CreateRequest> {
+        self.create.as_ref().filter(|_| !self.skip_create)
+    }
+
+    fn skip_trailing_create(&mut self) {
+        self.skip_create = true;
+    }
+
     fn lease_effects(&self) -> LeaseEffects {
         LeaseEffects {
             write_back: true,
             queued: true,
+            system_call: self.trailing_create().is_some(),
             ..LeaseEffects::DEFAULT
         }
     }
@@ -177,6 +200,9 @@ impl WriteOperation for BatchRequest {
     }
 
     fn register_opens(&self, reply: &Self::Reply, leader: &Leader) {
+        if let (Some(create), Some(created)) = (&self.create, &reply.created) {
+            create.register_opens(created, leader);
+        }
         for (part, outcome) in self.parts.iter().zip(&reply.outcomes) {
             if let Some(Part::Create(r)) = &part.change {
                 create::register_open(r, outcome.inode.as_ref(), leader);
@@ -259,13 +285,13 @@ pub fn apply(
             break;
         }
     }
-    Ok((
-        BatchResponse {
-            outcomes,
-            created: None,
-        },
-        deduplicate(changes),
-    ))
+    let created = match request.trailing_create() {
+        Some(create) if !any_refused && outcomes.len() == request.parts.len() => {
+            trailing_create::apply(create, command, rows, &mut changes)?
+        }
+        _ => None,
+    };
+    Ok((BatchResponse { outcomes, created }, deduplicate(changes)))
 }
 
 /// Applies one part, and returns the resulting inode.
