@@ -4,8 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::stream::{self, BoxStream};
-use futures::{Stream, StreamExt};
+use futures::{Stream, StreamExt, stream};
 use openraft::raft::AppendEntriesRequest;
 use tokio::sync::watch;
 
@@ -39,15 +38,12 @@ impl CommitDelay {
     pub(super) fn coalesce(
         self,
         appends: impl Stream<Item = Append> + Send + Unpin + 'static,
-    ) -> BoxStream<'static, Append> {
-        if self.limit.is_zero() {
-            return appends.boxed();
-        }
+    ) -> impl Stream<Item = Append> + Send + 'static {
         stream::unfold(
             (self, appends.fuse(), None),
             |(delay, mut appends, announced)| async move {
                 let mut append = appends.next().await?;
-                if append.entries.is_empty() {
+                if append.entries.is_empty() && !delay.limit.is_zero() {
                     tokio::select! {
                         biased;
                         next = appends.next() => append = next.unwrap_or(append),
@@ -58,7 +54,6 @@ impl CommitDelay {
                 Some((append, (delay, appends, announced)))
             },
         )
-        .boxed()
     }
 
     async fn wait(&self, announced: Option<u64>) {
@@ -96,7 +91,7 @@ mod tests {
     #[tokio::test]
     async fn a_commit_waits_for_the_next_entry_or_for_a_reader() {
         let (delay, (input, appends)) = (CommitDelay::new(Duration::from_secs(3600)), unbounded());
-        let mut output = delay.clone().coalesce(appends);
+        let mut output = delay.clone().coalesce(appends).boxed();
         let mut sent = || {
             output
                 .next()
@@ -118,7 +113,9 @@ mod tests {
     #[tokio::test]
     async fn the_last_commit_is_announced_alone() {
         let appends = stream::iter([append(1, None)]).chain(stream::pending());
-        let mut output = CommitDelay::new(Duration::from_millis(1)).coalesce(appends);
+        let mut output = CommitDelay::new(Duration::from_millis(1))
+            .coalesce(appends)
+            .boxed();
         assert!(output.next().await.is_some());
     }
 }
