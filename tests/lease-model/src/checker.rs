@@ -1,9 +1,33 @@
 //! Breadth-first search of all reachable states, so that the first fault has the shortest trace.
 
 use std::collections::HashSet;
+use std::fmt::Debug;
 use std::hash::{BuildHasherDefault, Hash, Hasher};
 
-use crate::world::{Action, Config, Fault, World};
+use crate::rules::{Rule, Rules};
+
+/// A protocol, with the programs and bounds of one scenario.
+pub(crate) trait Model: Copy {
+    type State: Hash;
+    type Action: Copy + Debug;
+    type Fault: Debug;
+
+    /// The rules that some scenario of this model must need.
+    const RULES: &[Rule];
+
+    fn with_rules(self, rules: Rules) -> Self;
+    fn initial(&self) -> Self::State;
+    fn successors(&self, state: &Self::State, found: impl FnMut(Self::Action, Self::State));
+    fn fault(state: &Self::State) -> Option<Self::Fault>;
+
+    /// The number of requests of a complete run, if the scenario counts them.
+    fn requests(&self, _: &Self::State) -> Option<u8> {
+        None
+    }
+
+    /// Returns one line for each step.
+    fn describe(&self, trace: &[Self::Action]) -> Vec<String>;
+}
 
 /// An identity hasher: fingerprints are already hashes.
 #[derive(Default)]
@@ -23,13 +47,13 @@ impl Hasher for IdentityHasher {
     }
 }
 
-pub(crate) struct SearchResult {
+pub(crate) struct SearchResult<M: Model> {
     pub(crate) states: usize,
     /// The depth of the search, in steps.
     pub(crate) depth: usize,
     /// Whether the search stopped at the state limit.
     pub(crate) truncated: bool,
-    pub(crate) fault: Option<(Fault, Vec<Action>)>,
+    pub(crate) fault: Option<(M::Fault, Vec<M::Action>)>,
     /// Minimum and maximum number of requests in a complete run, if the scenario counts them.
     pub(crate) requests: Option<(u8, u8)>,
 }
@@ -64,19 +88,19 @@ impl Hasher for StateHasher {
     }
 }
 
-fn fingerprint(world: &World) -> u64 {
+fn fingerprint(world: &impl Hash) -> u64 {
     let mut hasher = StateHasher(0x243f_6a88_85a3_08d3);
     world.hash(&mut hasher);
     hasher.finish()
 }
 
 /// Searches until the first fault, or until `limit` states have been visited.
-pub(crate) fn check(config: &Config, limit: usize) -> SearchResult {
-    let first = World::new(config);
+pub(crate) fn check<M: Model>(model: &M, limit: usize) -> SearchResult<M> {
+    let first = model.initial();
     let mut seen = HashSet::<u64, BuildHasherDefault<IdentityHasher>>::default();
     seen.insert(fingerprint(&first));
     // For each state: its predecessor, and the action that led from there.
-    let mut steps = vec![(0_u32, Action::Tick(None))];
+    let mut steps = vec![(0_u32, None)];
     let mut level = vec![(0_u32, first)];
     let mut found = SearchResult {
         states: 1,
@@ -89,17 +113,17 @@ pub(crate) fn check(config: &Config, limit: usize) -> SearchResult {
         found.depth += 1;
         let mut next = Vec::new();
         for (before, world) in level {
-            world.successors(config, |action, world| {
+            model.successors(&world, |action, world| {
                 if found.fault.is_some() || !seen.insert(fingerprint(&world)) {
                     return;
                 }
-                steps.push((before, action));
+                steps.push((before, Some(action)));
                 let number = steps.len() as u32 - 1;
-                if let Some(count) = world.requests(config).filter(|_| config.counts) {
+                if let Some(count) = model.requests(&world) {
                     let (min, max) = found.requests.unwrap_or((count, count));
                     found.requests = Some((min.min(count), max.max(count)));
                 }
-                if let Some(fault) = world.fault {
+                if let Some(fault) = M::fault(&world) {
                     found.fault = Some((fault, trace(&steps, number)));
                 }
                 next.push((number, world));
@@ -115,11 +139,11 @@ pub(crate) fn check(config: &Config, limit: usize) -> SearchResult {
     found
 }
 
-fn trace(steps: &[(u32, Action)], mut state: u32) -> Vec<Action> {
+fn trace<A: Copy>(steps: &[(u32, Option<A>)], mut state: u32) -> Vec<A> {
     let mut trace = Vec::new();
     while state != 0 {
         let (before, action) = steps[state as usize];
-        trace.push(action);
+        trace.extend(action);
         state = before;
     }
     trace.reverse();

@@ -4,6 +4,7 @@
 #![allow(clippy::expect_used)]
 
 mod checker;
+mod directories;
 mod mount;
 mod om;
 mod rules;
@@ -14,10 +15,9 @@ mod world;
 use std::process::ExitCode;
 use std::time::Instant;
 
-use checker::SearchResult;
+use checker::{Model, SearchResult};
 use rules::{Rule, Rules};
 use scenarios::Scenario;
-use world::{Config, World};
 
 const USAGE: &str = "lease-model [--without RULE]... [--baseline] [--entry-lock] [--scenario NAME] [--states MAX] [--matrix]";
 
@@ -53,7 +53,7 @@ fn options() -> Result<Options, String> {
             "--without" => {
                 let name = value()?;
                 let rule = Rule::named(&name).ok_or_else(|| {
-                    let known = Rule::ALL.map(Rule::name).join(", ");
+                    let known = Vec::from_iter(Rule::all().map(Rule::name)).join(", ");
                     format!("unknown rule {name}; valid rules: {known}")
                 })?;
                 options.rules = options.rules.without(rule);
@@ -72,13 +72,22 @@ fn main() -> ExitCode {
             return ExitCode::from(2);
         }
     };
-    let mut scenarios = scenarios::all();
-    if let Some(name) = &options.scenario {
-        scenarios.retain(|scenario| scenario.name == name);
+    let (mut leases, mut directories) = (scenarios::all(), directories::scenarios::all());
+    for scenario in &mut leases {
+        scenario.config.entry_lock = options.entry_lock;
     }
-    let good = match options.matrix {
-        true => matrix(&scenarios, options.states),
-        false => check(&mut scenarios, &options),
+    if let Some(name) = &options.scenario {
+        leases.retain(|scenario| scenario.name == name);
+        directories.retain(|scenario| scenario.name == name);
+        if leases.is_empty() && directories.is_empty() {
+            eprintln!("unknown scenario {name}; a run with --states 1 lists all");
+            return ExitCode::from(2);
+        }
+    }
+    let good = if options.matrix {
+        matrix(&directories, options.states) & matrix(&leases, options.states)
+    } else {
+        check(&directories, &options) & check(&leases, &options)
     };
     if good {
         ExitCode::SUCCESS
@@ -88,11 +97,10 @@ fn main() -> ExitCode {
 }
 
 /// Checks every scenario. Returns false if any has a fault.
-fn check(scenarios: &mut [Scenario], options: &Options) -> bool {
-    let mut good = !scenarios.is_empty();
+fn check<M: Model>(scenarios: &[Scenario<M>], options: &Options) -> bool {
+    let mut good = true;
     for scenario in scenarios {
-        let config = &mut scenario.config;
-        (config.rules, config.entry_lock) = (options.rules, options.entry_lock);
+        let config = &scenario.config.with_rules(options.rules);
         let started = Instant::now();
         let found = checker::check(config, options.states);
         let verdict = match (&found.fault, found.truncated) {
@@ -122,20 +130,16 @@ fn check(scenarios: &mut [Scenario], options: &Options) -> bool {
 }
 
 /// Disables each rule in turn. Returns false if all scenarios pass without some rule.
-fn matrix(scenarios: &[Scenario], states: usize) -> bool {
+fn matrix<M: Model>(scenarios: &[Scenario<M>], states: usize) -> bool {
     let mut good = true;
-    for rule in Rule::ALL {
+    for &rule in M::RULES {
         let rules = Rules::ALL.without(rule);
         // Most faults have short traces.
         let limits = [5_000, 60_000, states].map(|limit| limit.min(states));
         let fault = limits.into_iter().find_map(|limit| {
             scenarios.iter().find_map(|scenario| {
                 let found = checker::check(
-                    &Config {
-                        rules,
-                        ..scenario.config
-                    },
-                    limit,
+                    &scenario.config.with_rules(rules),                    limit,
                 );
                 let (fault, trace) = found.fault?;
                 Some(format!(
@@ -156,26 +160,12 @@ fn matrix(scenarios: &[Scenario], states: usize) -> bool {
 }
 
 /// Prints the trace of the fault, if there is one.
-fn print_trace(config: &Config, found: &SearchResult) {
+fn print_trace<M: Model>(model: &M, found: &SearchResult<M>) {
     let Some((fault, trace)) = &found.fault else {
         return;
     };
-    let mut world = World::new(config);
-    world.trace_results = Some(Vec::new());
-    for (step, action) in trace.iter().enumerate() {
-        let text = world.describe(*action, config);
-        world.act(*action, config);
-        let trace_results = world
-            .trace_results
-            .replace(Vec::new())
-            .unwrap_or_default()
-            .join(", ");
-        let arrow = if trace_results.is_empty() {
-            ""
-        } else {
-            "  => "
-        };
-        println!("  {:2}. {text}{arrow}{trace_results}", step + 1);
+    for (step, text) in model.describe(trace).iter().enumerate() {
+        println!("  {:2}. {text}", step + 1);
     }
     println!("  {fault:?}");
 }
@@ -183,6 +173,7 @@ fn print_trace(config: &Config, found: &SearchResult) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::world::Config;
 
     fn config_of(name: &str) -> Config {
         let found = scenarios::all()
@@ -200,7 +191,8 @@ mod tests {
             states: 60_000,
             matrix: false,
         };
-        assert!(check(&mut scenarios::all(), &options));
+        assert!(check(&scenarios::all(), &options));
+assert!(check(&directories::scenarios::all(), &options));
     }
 
     #[test]
@@ -228,5 +220,6 @@ mod tests {
     #[test]
     fn every_rule_is_needed() {
         assert!(matrix(&scenarios::all(), 60_000));
+assert!(matrix(&directories::scenarios::all(), 60_000));
     }
 }

@@ -31,10 +31,40 @@ pub(crate) enum Rule {
     CleanGrant,
     /// A new leader admits no client before every session has registered or its lease has ended.
     Grace,
+    /// A mount buffers a change only if it holds every directory that the change touches.
+    HoldAll,
+    /// A file with several names is covered only if the mount has made them, and held their directories ever since.
+    OwnLinks,
+    /// The OM grants a directory after other sessions have dropped their leases on it.
+    RevokeBeforeGrant,
+    /// That includes their leases on its files.
+    RevokeChildren,
+    /// The OM offers no directory in which another client's request is active.
+    IdleGrant,
+    /// Another client's request cancels an offer.
+    CancelOffer,
+    /// A mount discards a grant if a recall or a reset has arrived since its request.
+    DropOldGrant,
+    /// A mount requests no directory while it has changes of a lost delegation.
+    AskWhenClean,
+    /// The OM delegates a new directory before it applies the buffered mkdir.
+    InheritMkdir,
+    /// A request recalls each directory of its path.
+    RecallPath,
+    /// After a recall, a request resolves its directories again.
+    ResolveAgain,
+    /// A snapshot or a recursive change recalls all directories.
+    RecallAll,
+    /// A mount returns a directory after the last change that relies on it is applied.
+    FlushBeforeReturn,
+    /// The directories of a batch stay closed to other clients until it is applied, even if the lease ends.
+    PinBatch,
+    /// A batch outside its sender's delegations recalls and revokes like any other change.
+    LateRecalls,
 }
 
 impl Rule {
-    pub(crate) const ALL: [Rule; 14] = [
+    pub(crate) const LEASES: [Rule; 14] = [
         Rule::RevokeFirst,
         Rule::NoLeaseMeanwhile,
         Rule::DropOldAnswers,
@@ -51,6 +81,12 @@ impl Rule {
         Rule::Grace,
     ];
 
+    pub(crate) const DIRECTORIES: [Rule; 15] = [Rule::HoldAll,Rule::OwnLinks,Rule::RevokeBeforeGrant,Rule::RevokeChildren,Rule::IdleGrant,Rule::CancelOffer,Rule::DropOldGrant,Rule::AskWhenClean,Rule::InheritMkdir,Rule::RecallPath,Rule::ResolveAgain,Rule::RecallAll,Rule::FlushBeforeReturn,Rule::PinBatch,Rule::LateRecalls,];
+
+    pub(crate) fn all() -> impl Iterator<Item = Rule> {
+        Rule::LEASES.into_iter().chain(Rule::DIRECTORIES)
+    }
+
     /// Returns the command-line name, such as `revoke-first`.
     pub(crate) fn name(self) -> String {
         let mut name = String::new();
@@ -64,16 +100,16 @@ impl Rule {
     }
 
     pub(crate) fn named(name: &str) -> Option<Rule> {
-        Rule::ALL.into_iter().find(|rule| rule.name() == name)
+        Rule::all().find(|rule| rule.name() == name)
     }
 }
 
 /// The set of enabled rules.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Rules(u16);
+pub(crate) struct Rules(u64);
 
 impl Rules {
-    pub(crate) const ALL: Rules = Rules((1 << Rule::ALL.len()) - 1);
+    pub(crate) const ALL: Rules = Rules(u64::MAX);
 
     /// A baseline: invalidation after apply, and no fencing.
     pub(crate) fn baseline() -> Rules {
@@ -93,10 +129,10 @@ impl Rules {
     }
 
     pub(crate) fn without(self, rule: Rule) -> Rules {
-        Rules(self.0 & !(1 << rule as u16))
+        Rules(self.0 & !(1 << rule as u64))
     }
 
     pub(crate) fn has(self, rule: Rule) -> bool {
-        self.0 & 1 << rule as u16 != 0
+        self.0 & 1 << rule as u64 != 0
     }
 }

@@ -4,10 +4,10 @@ use crate::rules::Rules;
 use crate::spec::Op::{self, *};
 use crate::world::Config;
 
-pub(crate) struct Scenario {
+pub(crate) struct Scenario<M = Config> {
     pub(crate) name: &'static str,
     pub(crate) about: &'static str,
-    pub(crate) config: Config,
+    pub(crate) config: M,
 }
 
 /// A program runs on one of the mounts, or calls the OM directly like the S3 gateway.

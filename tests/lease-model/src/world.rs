@@ -6,6 +6,7 @@ mod calls;
 
 use std::rc::Rc;
 
+use crate::checker::Model;
 use crate::mount::{Batch, Cached, Mount, Renewal};
 use crate::om::{Om, Reply, Request};
 use crate::rules::{Rule, Rules};
@@ -62,6 +63,47 @@ impl Config {
             (true, lease) => lease - 1,
             (false, lease) => lease,
         }
+    }
+}
+
+impl Model for Config {
+    type State = World;
+    type Action = Action;
+    type Fault = Fault;
+
+    const RULES: &[Rule] = &Rule::LEASES;
+
+    fn with_rules(self, rules: Rules) -> Self {
+        Self { rules, ..self }
+    }
+
+    fn initial(&self) -> World {
+        World::new(self)
+    }
+
+    fn successors(&self, world: &World, found: impl FnMut(Action, World)) {
+        world.successors(self, found);
+    }
+
+    fn fault(world: &World) -> Option<Fault> {
+        world.fault
+    }
+
+    fn requests(&self, world: &World) -> Option<u8> {
+        world.requests(self).filter(|_| self.counts)
+    }
+
+    fn describe(&self, trace: &[Action]) -> Vec<String> {
+        let mut world = World::new(self);
+        let step = |action: &Action| {
+            let text = world.describe(*action, self);
+            world.trace_results = Some(Vec::new());
+            world.act(*action, self);
+            let results = world.trace_results.take().unwrap_or_default().join(", ");
+            let arrow = if results.is_empty() { "" } else { "  => " };
+            format!("{text}{arrow}{results}")
+        };
+        trace.iter().map(step).collect()
     }
 }
 

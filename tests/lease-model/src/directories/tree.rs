@@ -1,0 +1,149 @@
+//! The specification: two directories with one name each, and one file that has attributes.
+
+/// A set of [`P`], [`Q`] and [`FILE`].
+pub(super) type Objects = u8;
+
+/// A directory, or its one name.
+pub(super) const P: Objects = 1;
+pub(super) const Q: Objects = 2;
+pub(super) const DIRECTORIES: Objects = P | Q;
+/// The row of the file.
+pub(super) const FILE: Objects = 4;
+pub(super) const ALL: Objects = DIRECTORIES | FILE;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(super) enum Op {
+    /// Creates another file, with `O_EXCL`.
+    Create(Objects),
+    Lookup(Objects),
+    Unlink(Objects),
+    /// Moves the name in this directory to the other one.
+    Rename(Objects),
+    /// Gives the file a name in this directory.
+    Link(Objects),
+    /// `fchmod` and `fstat` of the file: the request names no directory.
+    Chmod,
+    Stat,
+    /// Creates and removes Q, as a subdirectory of P.
+    Mkdir,
+    Rmdir,
+    /// Looks up the name in Q by its path through P.
+    Walk,
+    Snapshot,
+}
+
+impl Op {
+    pub(super) fn is_read(self) -> bool {
+        matches!(self, Op::Lookup(_) | Op::Stat | Op::Walk | Op::Snapshot)
+    }
+}
+
+/// The result of an operation.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(super) enum Ret {
+    Done,
+    Refused,
+    /// The part of the tree that a read shows.
+    Found(Tree),
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
+pub(super) struct Tree {
+    /// The directories whose name exists.
+    names: Objects,
+    /// Those of `names` that belong to the file.
+    links: Objects,
+    lacks_q: bool,
+    /// The row of the file.
+    nlink: u8,
+    mode: u8,
+}
+
+impl Tree {
+    /// The file has a name in each of `links`.
+    pub(super) fn new(links: Objects, lacks_q: bool) -> Self {
+        Self { names: links, links, lacks_q, nlink: links.count_ones() as u8, mode: 0 }
+    }
+
+    pub(super) fn links(self) -> Objects {
+        self.links
+    }
+
+    pub(super) fn nlink(self) -> u8 {
+        self.nlink
+    }
+
+    pub(super) fn directories(self) -> Objects {
+        if self.lacks_q { P } else { DIRECTORIES }
+    }
+
+    /// Adds the file to `directories` if one of them names it.
+    pub(super) fn with_children(self, directories: Objects) -> Objects {
+        directories | if self.links & directories == 0 { 0 } else { FILE }
+    }
+
+    /// The objects that `op` reads or changes.
+    pub(super) fn objects(self, op: Op) -> Objects {
+        match op {
+            Op::Create(dir) => dir,
+            Op::Lookup(dir) | Op::Unlink(dir) => self.with_children(dir),
+            Op::Rename(_) => self.with_children(DIRECTORIES),
+            Op::Link(dir) => dir | FILE,
+            Op::Chmod | Op::Stat => FILE,
+            Op::Mkdir => P,
+            Op::Rmdir => self.directories(),
+            Op::Walk => P | self.with_children(Q & self.directories()),
+            Op::Snapshot => ALL,
+        }
+    }
+
+    /// Takes the state of `objects` from `other`.
+    pub(super) fn copy(&mut self, other: Tree, objects: Objects) {
+        self.names = self.names & !objects | other.names & objects;
+        self.links = self.links & !objects | other.links & objects;
+        if objects & P != 0 {
+            self.lacks_q = other.lacks_q;
+        }
+        if objects & FILE != 0 {
+            (self.nlink, self.mode) = (other.nlink, other.mode);
+        }
+    }
+
+    pub(super) fn only(self, objects: Objects) -> Tree {
+        let mut part = Tree::default();
+        part.copy(self, objects);
+        part
+    }
+
+    pub(super) fn apply(&mut self, op: Op) -> Ret {
+        let free = self.directories() & !self.names;
+        match op {
+            _ if op.is_read() => return Ret::Found(self.only(self.objects(op))),
+            Op::Create(dir) if free & dir != 0 => self.names |= dir,
+            Op::Unlink(dir) if self.names & dir != 0 => self.unlink(dir),
+            Op::Rename(_) if self.links == DIRECTORIES => {}
+            Op::Rename(from) if self.names & from != 0 && !self.lacks_q => {
+                let to = DIRECTORIES & !from;
+                self.unlink(to);
+                self.names = to;
+                self.links = if self.links == 0 { 0 } else { to };
+            }
+            Op::Link(dir) if free & dir != 0 && self.nlink > 0 => {
+                self.names |= dir;
+                self.links |= dir;
+                self.nlink += 1;
+            }
+            Op::Chmod => self.mode += 1,
+            Op::Mkdir if self.lacks_q => self.lacks_q = false,
+            Op::Rmdir if free & Q != 0 => self.lacks_q = true,
+            _ => return Ret::Refused,
+        }
+        Ret::Done
+    }
+
+    fn unlink(&mut self, dir: Objects) {
+        self.nlink = self.nlink.saturating_sub(u8::from(self.links & dir != 0));
+        self.names &= !dir;
+        self.links &= !dir;
+    }
+}
