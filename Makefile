@@ -130,6 +130,7 @@ soak: root tools test-binaries
 	ROUNDS=$${ROUNDS:-50} MODEL_STEPS=$${MODEL_STEPS:-30} AGED_MIB=$${AGED_MIB:-128} AGED_FILES=$${AGED_FILES:-20000} \
 	  cargo test -p ozone-tests --test servers -- garbage:: --include-ignored --test-threads=1 --nocapture
 	SNAPSHOTS=$${SNAPSHOTS:-5000} cargo test -p ozone-om --test om -- snapshots::ageing::under_churn --nocapture
+	STEPS=$${STEPS:-100000} ROUNDS=$${ROUNDS:-100} cargo test -p ozone-tests --test mount -- delegations:: --test-threads=1 --nocapture
 	RACES=$${RACES:-2000} cargo test -p ozone-tests --test mount -- coherence::an_open_racing --nocapture
 	MINUTES=$${MINUTES:-60} cargo test -p ozone-tests-wire --test wire -- fuzz:: --nocapture
 	CASES=$${CASES:-1000} cargo test -p ozone-tests --test commands -- rights::matrix::each_operation

@@ -316,8 +316,8 @@ impl Cluster {
     }
 
     /// See [`metrics::await_delegation`].
-    pub fn await_delegation(&self, bucket: &Path) {
-        metrics::await_delegation(self.om_http(), bucket);
+    pub fn await_delegation(&self, dir: &Path) {
+        metrics::await_delegation(self.om_http(), dir);
     }
 
     /// Returns the total seconds that the OM has spent on requests of type `op` since startup.
@@ -339,8 +339,7 @@ impl Cluster {
 
     /// Returns the sum of a counter over all its labels.
     pub fn metric_sum(&self, name: &str) -> u64 {
-        let values = metrics::values(self.om_http(), name, &[]);
-        values.iter().filter_map(|n| n.parse::<u64>().ok()).sum()
+        metrics::sum(self.om_http(), name, &[])
     }
 
     /// Runs the binary against this cluster.
@@ -439,6 +438,11 @@ impl SecondMount {
     /// Pauses the process for `time`, like a suspended machine.
     pub fn pause(&self, time: Duration) {
         pause(self.pid(), time);
+    }
+
+    /// Sends a signal to the process.
+    pub fn signal(&self, signal: Signal) {
+        send_signal(self.pid(), signal);
     }
 
     /// Mounts the namespace of the OM at `om` on `dir`, with options as for `-o`.

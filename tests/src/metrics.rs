@@ -27,21 +27,32 @@ pub fn values_in(text: &str, name: &str, labels: &[String]) -> Vec<String> {
     numbers.map(str::to_owned).collect()
 }
 
-/// Uses a bucket until the mount holds its delegation and buffers creates. The delegation expires if the mount or the
+/// Returns the sum of the series of a counter that have all `labels`.
+pub fn sum(port: u16, name: &str, labels: &[String]) -> u64 {
+    let values = values(port, name, labels);
+    values.iter().filter_map(|n| n.parse::<u64>().ok()).sum()
+}
+
+/// Returns the number of directory delegations that the OM has recalled for other clients.
+pub fn directory_recalls(om_port: u16) -> u64 {
+    sum(om_port, "om_directory_recalls_total", &[])
+}
+
+/// Uses a directory until the mount holds its delegation and buffers creates. The delegation expires if the mount or the
 /// OM stalls for a second.
-pub fn await_delegation(om_port: u16, bucket: &Path) {
+pub fn await_delegation(om_port: u16, dir: &Path) {
     let labels = ["op=\"Create\"", "status=\"OK\""].map(str::to_owned);
     let creates = || values(om_port, "om_requests_total", &labels);
     let mut n = 0;
     wait_for(DELEGATION_TIMEOUT, || {
         let before = creates();
         n += 1;
-        let probe = bucket.join(format!(".alone-{n}"));
+        let probe = dir.join(format!(".alone-{n}"));
         fs::create_dir(&probe).expect("a directory");
         fs::remove_dir(&probe).expect("an empty directory");
         match creates() == before {
             true => Ok(()),
-            false => Err("creates are not buffered: no bucket delegation".to_owned()),
+            false => Err("creates are not buffered: no directory delegation".to_owned()),
         }
     });
 }

@@ -67,6 +67,11 @@ impl Fixture {
         self.daemons.dir()
     }
 
+    /// The directories that the OM has recalled since its last start.
+    pub(crate) fn recalls(&self) -> u64 {
+        ozone_tests::metrics::directory_recalls(self.daemons.http_port(Daemon::Om))
+    }
+
     fn signal(&self, target: Target, signal: Signal) {
         match target {
             Target::Server(daemon) => send_signal(self.daemons.pid(daemon), signal),

@@ -33,6 +33,8 @@ use workloads::Workload;
 /// A call or a start that takes this long counts as hung.
 const TIMEOUT: Duration = Duration::from_secs(180);
 const WORKERS: usize = 6;
+/// The setup of a round leaves a mount with up to this many directories. Further recalls show new delegations.
+const SETUP_RECALLS: u64 = 4;
 
 /// The number of rounds whose search has reached its bound. They prove nothing, so at most a tenth may be.
 #[derive(Default)]
@@ -82,14 +84,17 @@ fn histories_of_all_interfaces_are_linearizable_while_processes_stop_and_die() {
     let mut workers = [(); WORKERS].map(|()| Worker::start());
     let (mut rounds, mut recorded, mut explained, mut violations) = (0, 0, 0, 0);
     let mut undecided = Undecided::default();
+    let mut lacks_recalls = planner.includes(Workload::Holders);
     while rounds < number("ROUNDS", planner.covering_rounds())
         || Instant::now() < end
         || undecided.needs_more_than(rounds)
+|| lacks_recalls && rounds < 2 * Undecided::SAMPLE
     {
         rounds += 1;
         let plan = planner.plan(&mut rng);
         let now = time::OffsetDateTime::now_utc().time();
         println!("round {rounds} at {now}: {plan:?}");
+let recalls_before = fixture.recalls();
         let run = || {
             round::run(
                 &plan,
@@ -105,6 +110,9 @@ fn histories_of_all_interfaces_are_linearizable_while_processes_stop_and_die() {
         });
         let (calls, errors) = (history.events.len(), errors(&history));
         recorded += calls;
+let recalls = fixture.recalls().saturating_sub(recalls_before);
+println!("  {recalls} directories recalled");
+lacks_recalls &= recalls <= SETUP_RECALLS;
         if let Some(slowest) = history.events.iter().max_by_key(|e| e.end - e.start) {
             println!("  slowest: {slowest}");
         }
@@ -134,6 +142,7 @@ fn histories_of_all_interfaces_are_linearizable_while_processes_stop_and_die() {
     println!("{rounds} rounds, {recorded} calls, {explained} results explained");
     assert_eq!(violations, 0, "histories that are not linearizable");
     assert!(explained > 0, "no result was checked");
+assert!(!lacks_recalls, "no round has crossed delegations");
     undecided.assert_rare_in(rounds);
 }
 
@@ -141,7 +150,7 @@ fn histories_of_all_interfaces_are_linearizable_while_processes_stop_and_die() {
 fn a_local_directory_has_no_violations() {
     let (mut rng, dir) = (rng(), tempfile::tempdir().unwrap());
     let mut workers = [(); WORKERS].map(|()| Worker::start());
-    for workload in Workload::ALL.into_iter().cycle().take(number("ROUNDS", 14)) {
+    for workload in Workload::ALL.into_iter().cycle().take(number("ROUNDS", 16)) {
         let plan = Plan {
             workload,
             alone: None,

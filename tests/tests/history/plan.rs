@@ -29,7 +29,7 @@ const FAULTS: [&str; 12] = [
 #[derive(Debug)]
 pub(crate) struct Plan<F> {
     pub(crate) workload: Workload,
-    /// This mount works alone until the faults begin, so that it gets the bucket delegation and buffers.
+    /// This mount works alone until the faults begin, so that it gets the delegations and buffers.
     pub(crate) alone: Option<usize>,
     pub(crate) faults: Vec<F>,
     pub(crate) outage: Duration,
@@ -91,6 +91,10 @@ impl Planner {
     /// The number of rounds after which each workload and each fault has occurred.
     pub(crate) fn covering_rounds(&self) -> usize {
         self.workloads.cards().len().max(self.faults.cards().len())
+    }
+
+    pub(crate) fn includes(&self, workload: Workload) -> bool {
+        self.workloads.cards().contains(&workload)
     }
 
     pub(crate) fn plan(&mut self, rng: &mut StdRng) -> Plan<Fault> {

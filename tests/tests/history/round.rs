@@ -17,14 +17,14 @@ use crate::client::{Client, Root, Shared};
 use crate::plan::Plan;
 use crate::remote::Remote;
 use crate::worker::Worker;
-use crate::workloads::{INITIAL, Program};
+use crate::workloads::{INITIAL, Program, Workload};
 
 /// Ticks in each phase: before, during and after the faults.
 const TICKS: u32 = 6;
 const STEPS_PER_TICK: usize = 3;
 /// The time before and after the faults.
 const CALM: Duration = Duration::from_millis(600);
-/// Time for a mount that works alone to get and use the bucket delegation.
+/// Time for a mount that works alone to get and use its delegations.
 const ALONE: Duration = Duration::from_millis(2400);
 /// A client stops after this many changes with an unknown result: each multiplies the cost of the search.
 const MAX_UNKNOWN: usize = 2;
@@ -172,7 +172,8 @@ fn drive<C: UnderTest>(
             ],
             ALONE,
         ),
-        None => tick(clients, CALM),
+        None if plan.workload == Workload::Holders => tick(clients, ALONE),
+None => tick(clients, CALM),
     }
     thread::sleep(Duration::from_micros(rng.random_range(0..20_000)));
     let began = shared.start.elapsed();

@@ -7,6 +7,7 @@ mod cached_trees;
 mod coherence;
 mod cold_reads;
 mod copies;
+mod delegations;
 mod direct_writes;
 mod disk_cache;
 mod file_servers;

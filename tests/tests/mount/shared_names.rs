@@ -36,7 +36,7 @@ fn shared() -> Shared {
     }
 }
 
-fn on_both<T: Send>(dirs: &[PathBuf; 2], work: impl Fn(&Path) -> T + Sync) -> [T; 2] {
+pub(crate) fn on_both<T: Send>(dirs: &[PathBuf; 2], work: impl Fn(&Path) -> T + Sync) -> [T; 2] {
     thread::scope(|scope| {
         let workers = dirs.each_ref().map(|dir| scope.spawn(|| work(dir)));
         workers.map(|worker| worker.join().unwrap())
@@ -45,7 +45,7 @@ fn on_both<T: Send>(dirs: &[PathBuf; 2], work: impl Fn(&Path) -> T + Sync) -> [T
 
 /// Whether a call succeeded. It may fail only with `refusal`.
 #[track_caller]
-fn succeeds<T>(result: io::Result<T>, refusal: ErrorKind) -> bool {
+pub(crate) fn succeeds<T>(result: io::Result<T>, refusal: ErrorKind) -> bool {
     match result {
         Ok(_) => true,
         Err(error) if error.kind() == refusal => false,

@@ -10,7 +10,7 @@ const LEASE: Duration = Duration::from_secs(1);
 const LEASE_STALL: Duration = Duration::from_millis(400);
 /// The same for a session (10 s).
 const SESSION_STALL: Duration = Duration::from_secs(4);
-/// No mount gets a bucket delegation this soon after a change by another client.
+/// No mount gets the delegation of a directory this soon after another client has changed it.
 const SHARED_FOR: Duration = Duration::from_millis(900);
 /// The kernel raises the size of a file page by page during a write.
 const PAGE: usize = 4096;
@@ -129,7 +129,7 @@ fn allow_late_names(events: &mut [Event], recorded: &[Event], since: Duration) {
                 .filter(|e| e.via != change.via && e.changes())
         };
         let shares =
-            |e: &Event| e.end < change.start && e.start + SHARED_FOR > change.end && !e.failed();
+            |e: &Event| e.end < change.start && e.start + SHARED_FOR > change.end && !e.failed() && directories(e.op) & directories(change.op) != 0;
         let until = synced_at(recorded, index);
         if until < since || others().any(shares) {
             continue;
@@ -158,6 +158,16 @@ fn allow_late_names(events: &mut [Event], recorded: &[Event], since: Duration) {
         {
             events[index].outcome = Outcome::Failed("done, but possibly overtaken".to_owned());
         }
+    }
+}
+
+/// The directories whose names `op` changes, as bits. `Key::C` has a directory of its own.
+fn directories(op: Op) -> u8 {
+    let of = |key| if key == Key::C { 2 } else { 1 };
+    match op {
+        Op::Put(key, _) | Op::PutIfAbsent(key, _) | Op::PutIfMatch(key, ..) | Op::Unlink(key) | Op::Delete(key) => of(key),
+        Op::Rename(from, to) | Op::RenameIfAbsent(from, to) => of(from) | of(to),
+        _ => 0,
     }
 }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::model::Descriptor::{Fresh, Kept};
-use super::model::Key::{A, B};
+use super::model::Key::{A, B, C};
 use super::model::Op::*;
 use super::model::Outcome::{self, Content, Done, Exists, Missing, Refused, Value};
 use super::model::{self, Op};
@@ -243,7 +243,7 @@ fn a_create_is_late_only_after_a_fault() {
 }
 
 #[test]
-fn an_unlink_is_late_only_after_a_fault_in_an_unshared_bucket_and_until_fsync() {
+fn an_unlink_is_late_only_after_a_fault_in_an_unshared_directory_and_until_fsync() {
     let rows = |unlinked, read| {
         [
             (1, 1, 2, Put(A, 1), Done),
@@ -256,4 +256,13 @@ fn an_unlink_is_late_only_after_a_fault_in_an_unshared_bucket_and_until_fsync() 
     assert!(!passes(&rows(2000, 3000)));
     assert!(!passes_with(&rows(10, 3000), &[], Some(2500)));
     assert!(!passes_with(&rows(2000, 30_000), &[], Some(2500)));
+}
+
+#[test]
+fn a_change_by_another_client_rules_out_late_names_only_in_its_directory() {
+    let late_after = |key| {
+        let rows = [(1, 1, 2, Put(key, 1), Done), (0, 3, 4, PutIfAbsent(A, 0), Done), (2, 6, 7, Get(A), Missing)];
+        passes_with(&rows, &[], Some(5))
+    };
+    assert!(late_after(C) && !late_after(B));
 }

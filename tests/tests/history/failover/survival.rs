@@ -268,6 +268,43 @@ fn two_mounts_send_their_buffers_to_the_next_leader_without_waiting_for_each_oth
     });
 }
 
+#[test]
+fn the_holders_of_two_directories_see_each_others_queued_changes_at_the_next_leader() {
+    let mut cluster = Cluster::start(&["team"]);
+    let mounts = [(); 2].map(|()| cluster.mount(&[], None));
+    let mut writers = mounts.each_ref().map(program);
+    let mut attempts = 0;
+    // On a busy machine the queues may reach the old leader first.
+    wait_for(TIMEOUT, || {
+        attempts += 1;
+        let dirs = ["a", "b"].map(|name| format!("team/{name}{attempts}"));
+        let leader = cluster.leader(Role::Om);
+        let peers = cluster.peers(leader);
+        let batches = |cluster: &Cluster| peers.iter().map(|om| cluster.requests(*om, "Batch")).sum::<u64>();
+        let before = batches(&cluster);
+        for (n, dir) in dirs.iter().enumerate() {
+            run(&mut writers[n], &format!("mkdir {dir}"));
+            cluster.await_delegation(leader, &mounts[n].root(dir).path);
+        }
+        for (writer, dir) in std::iter::zip(&mut writers, &dirs) {
+            run(writer, &format!("open dir {dir} RDONLY; fsync dir; mkdir {dir}/sub"));
+            run(writer, &format!("open file {dir}/new WRONLY CREAT EXCL; write file 1 10; close file"));
+            run(writer, &format!("rename {dir}/new {dir}/sub/job"));
+        }
+        depose(&mut cluster, Failure::Kill, |_, _| {
+            thread::scope(|scope| {
+                for (n, writer) in writers.iter_mut().enumerate() {
+                    let (own, other) = (&dirs[n], &dirs[1 - n]);
+                    let take = format!("rename {other}/sub/job {own}/taken; fsync dir; cat {own}/taken");
+                    scope.spawn(move || assert_eq!(run(writer, &take), "1:10"));
+                }
+            });
+        });
+        (batches(&cluster) >= before + 2).then_some(()).ok_or("a queue was empty when the leader failed".to_owned())
+    });
+    cluster.assert_equal_replicas();
+}
+
 /// One of the three receives the chunks first, and reports the two others as failed.
 #[test]
 fn writes_continue_while_any_datanode_is_cut_off_from_the_others_but_not_from_the_client() {

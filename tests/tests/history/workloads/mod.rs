@@ -1,6 +1,7 @@
 //! The random operations of clients. A round runs one workload in a new directory.
 
 mod appends;
+mod holders;
 mod locks;
 mod names;
 mod overwrites;
@@ -31,6 +32,8 @@ pub(crate) enum Workload {
     Names,
     /// The same with hard links and files that stay open, instead of renames from one shared name to another.
     Links,
+    /// Two mounts change a directory each, so that they hold delegations. All clients read both, and rarely change both.
+    Holders,
     /// Appends, truncations and reads of one file.
     Appends,
     /// Writes in place and reads of one file.
@@ -44,9 +47,10 @@ pub(crate) enum Workload {
 }
 
 impl Workload {
-    pub(crate) const ALL: [Self; 7] = [
+    pub(crate) const ALL: [Self; 8] = [
         Self::Names,
         Self::Links,
+Self::Holders,
         Self::Appends,
         Self::Overwrites,
         Self::Flock,
@@ -58,7 +62,7 @@ impl Workload {
     pub(crate) fn setup(self) -> (Vec<String>, State) {
         let file = |size: usize| vec![format!("store file {INITIAL} {size}")];
         match self {
-            Self::Names | Self::Links => (
+            Self::Names | Self::Links | Self::Holders => (
                 vec!["mkdir p".to_owned(), "mkdir q".to_owned()],
                 State::default(),
             ),
@@ -71,6 +75,7 @@ impl Workload {
     pub(crate) fn program(self) -> Box<dyn Program> {
         match self {
             Self::Names | Self::Links => Box::new(names::Names::new(self == Self::Links)),
+Self::Holders => Box::new(holders::Holders::new()),
             Self::Appends => Box::new(appends::Appends),
             Self::Overwrites => Box::new(overwrites::Overwrites),
             Self::Flock | Self::Fcntl | Self::Large => Box::new(locks::Locks::new(self)),

@@ -10,9 +10,9 @@ use crate::client::Client;
 use crate::remote::{changed, runs_of};
 use crate::worker::runs;
 
-const FILES: [Key; 3] = [Key::A, Key::B, Key::C];
+pub(super) const FILES: [Key; 3] = [Key::A, Key::B, Key::C];
 
-fn name(key: Key) -> &'static str {
+pub(super) fn name(key: Key) -> &'static str {
     ["p/a", "p/b", "q/c", "p/dir"][key as usize]
 }
 
@@ -55,14 +55,14 @@ impl Names {
         Self { links, kept: None }
     }
 
-    /// Writes a file under a private name, and gives it a shared one.
-    fn publish(&self, client: &mut Client<'_>, key: Key) {
+    /// Writes a file under a private name in `dir`, and gives it a shared one.
+    pub(super) fn publish(&self, client: &mut Client<'_>, dir: &str, key: Key) {
         let Some(value) = client.new_value() else {
             return;
         };
         if !client.run(
             Op::Other("store"),
-            &format!("store q/{value} {value} {}", size(value)),
+            &format!("store {dir}/{value} {value} {}", size(value)),
         ) {
             return;
         }
@@ -71,7 +71,7 @@ impl Names {
             (false, true) => (Op::PutIfAbsent(key, value), "link"),
             (false, false) => (Op::PutIfAbsent(key, value), "rename_new"),
         };
-        client.run(op, &format!("{call} q/{value} {}", name(key)));
+        client.run(op, &format!("{call} {dir}/{value} {}", name(key)));
     }
 
     /// Reads the open file again, and opens the next.
@@ -127,7 +127,7 @@ fn link(client: &mut Client<'_>, from: Key, to: Key) {
 }
 
 /// A listing is not atomic: each name is an observation of its own.
-fn list(client: &mut Client<'_>) {
+pub(super) fn list(client: &mut Client<'_>) {
     let start = client.now();
     let reply = client.worker().call("list p");
     for key in [Key::A, Key::B, Key::Dir] {
@@ -140,11 +140,11 @@ fn list(client: &mut Client<'_>) {
     }
 }
 
-fn stat(client: &mut Client<'_>, key: Key) {
+pub(super) fn stat(client: &mut Client<'_>, key: Key) {
     client.call(Op::Get(key), &format!("size {}", name(key)), by_size);
 }
 
-fn get(client: &mut Client<'_>, key: Key) {
+pub(super) fn get(client: &mut Client<'_>, key: Key) {
     if let Via::Mount(_) = client.via {
         client.call(Op::Get(key), &format!("cat {}", name(key)), decode);
         return;
@@ -190,7 +190,7 @@ impl Program for Names {
             4..6 => return get(client, key),
             6 => return stat(client, Key::Dir),
             7 => return list(client),
-            8..11 => return self.publish(client, key),
+            8..11 => return self.publish(client, "q", key),
             11 | 12 if self.links => return link(client, key, other),
             13 | 14 if self.links => return self.keep_open(client, key),
             11..14 => (Op::Rename(key, other), format!("rename {path} {to}")),

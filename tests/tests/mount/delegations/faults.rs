@@ -1,0 +1,92 @@
+//! Holders that are paused or killed.
+
+use std::fs::{self, File};
+
+use nix::sys::signal::Signal;
+use ozone_tests::content::{number, rng};
+use ozone_tests::tree::compare;
+use rand::Rng;
+
+use super::{BUCKET, Team, ensure, fsync, names};
+
+#[test]
+fn the_late_changes_of_a_paused_holder_yield_to_those_that_the_next_holder_has_buffered() {
+    let team = Team::start();
+    team.retry(|top| {
+        let (here, there) = (team.holder.join(top), team.neighbour.join(top));
+        team.hold(&here);
+        let dir = File::open(&here).unwrap();
+        dir.sync_all().unwrap();
+        team.buffer(|| {
+            fs::create_dir(here.join("free")).unwrap();
+            fs::write(here.join("free/file"), "late").unwrap();
+            fs::write(here.join("taken"), "late").unwrap();
+        })?;
+        team.mount.signal(Signal::SIGSTOP);
+        let overtaken = ensure(names(&there).is_empty(), "the queue was sent before the pause").and_then(|()| {
+            team.hold(&there);
+            fsync(&there);
+            team.buffer(|| fs::write(there.join("taken"), "timely").unwrap())
+        });
+        team.mount.signal(Signal::SIGCONT);
+        let synced = dir.sync_all();
+        overtaken?;
+        assert!(synced.is_err(), "the loss is not reported");
+        assert_eq!(names(&there), ["free", "taken"]);
+        let read = |name| fs::read_to_string(there.join(name)).unwrap();
+        assert_eq!([read("free/file"), read("taken")], ["late", "timely"]);
+        // The late mkdir has brought no delegation.
+        fs::write(here.join("free/next"), "next").unwrap();
+        assert_eq!(read("free/next"), "next");
+        compare(&here, &there, "after the pause");
+        Ok(())
+    });
+}
+
+/// The directory of file `n`. The neighbour reads `watched`, and keeps changing `shared`.
+fn directory_of(n: usize) -> &'static str {
+    match n % 10 {
+        2 | 6 => "watched",
+        9 => "shared",
+        _ => "private",
+    }
+}
+
+#[test]
+fn a_crash_keeps_the_order_of_changes_across_directories_and_all_that_another_mount_has_seen() {
+    let (mut team, mut rng) = (Team::start(), rng());
+    for round in 0..number("ROUNDS", 2) {
+        let (here, there) = (team.holder.join(round.to_string()), team.neighbour.join(round.to_string()));
+        fs::create_dir_all(there.join("shared")).unwrap();
+        team.hold(&here.join("private"));
+        team.hold(&here.join("watched"));
+        let path = |n| format!("{}/{n}", directory_of(n));
+        // The first round ends with a synchronous create that follows buffered ones.
+        let (files, mut seen) = (if round == 0 { 40 } else { rng.random_range(30..60) }, 0);
+        for n in 0..files {
+            if directory_of(n) == "shared" {
+                fs::create_dir(there.join(format!("shared/other-{n}"))).unwrap();
+            }
+            fs::write(here.join(path(n)), path(n)).unwrap();
+            if n % 20 == 6 {
+                assert!(there.join(path(n)).exists());
+                seen = n + 1;
+            }
+        }
+        assert!(team.recalls() > 0);
+        team.mount.kill9();
+        if round % 2 == 1 {
+            team.cluster.kill9();
+            team.cluster.restart();
+        }
+        let kept: Vec<_> = (0..files).filter(|n| there.join(path(*n)).exists()).collect();
+        println!("round {round}: {} of {files} files are there", kept.len());
+        assert!(kept.len() >= seen && kept.iter().copied().eq(0..kept.len()), "{seen} were seen: {kept:?}");
+        // The crash may come between the last create and its content.
+        for n in 0..seen.max(kept.len() - 1) {
+            assert_eq!(fs::read_to_string(there.join(path(n))).unwrap(), path(n));
+        }
+        team.mount = team.cluster.mount_again();
+        team.holder = team.mount.path().join(BUCKET);
+    }
+}

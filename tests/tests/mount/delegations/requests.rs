@@ -1,0 +1,95 @@
+//! Unpacking needs under one request for ten files, whatever other clients do elsewhere in the bucket.
+
+use std::fs::{self, File, Permissions};
+use std::io::Write;
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+use std::time::SystemTime;
+
+use ozone_tests::s3::S3;
+
+use super::{BUCKET, Team, ensure, fsync, names};
+
+const FILES_PER_DIRECTORY: u64 = 100;
+const DIRECTORIES: u64 = 6;
+
+/// The calls of `tar x`. Runs `disturb` in the middle of every other directory.
+fn unpack(top: &Path, prefix: &str, directories: u64, disturb: &dyn Fn()) {
+    for dir in 0..directories {
+        fs::create_dir_all(top.join(dir.to_string())).unwrap();
+        for n in 0..FILES_PER_DIRECTORY {
+            let mut file = File::create_new(top.join(format!("{dir}/{prefix}-{n}"))).unwrap();
+            file.write_all(&[7; 500]).unwrap();
+            file.set_modified(SystemTime::UNIX_EPOCH).unwrap();
+            file.set_permissions(Permissions::from_mode(0o640)).unwrap();
+            drop(file);
+            if dir % 2 == 0 && n == FILES_PER_DIRECTORY / 2 {
+                disturb();
+            }
+        }
+    }
+    fsync(top);
+}
+
+/// Counts the requests of all clients, except heartbeats, whose number depends on the time.
+fn needs_few_requests(team: &Team, what: &str, directories: u64, work: impl FnOnce()) -> Result<(), String> {
+    let requests = || team.requests(|op| !["RenewLeases", "KeepAlive"].contains(&op));
+    let before = requests();
+    work();
+    let (sent, files) = (requests() - before, directories * FILES_PER_DIRECTORY);
+    println!("{what}: {sent} requests for {files} files");
+    assert!(sent > 0, "requests are not counted");
+    ensure(sent * 10 < files, &format!("{what}: {sent} requests"))
+}
+
+#[test]
+fn a_mount_keeps_buffering_beside_other_clients() {
+    let team = Team::start();
+    let s3 = S3::of(&team.cluster, "user");
+    let existing = |dir| team.neighbour.join(format!("existing/{dir}"));
+    (0..DIRECTORIES).for_each(|dir| fs::create_dir_all(existing(dir)).unwrap());
+    fs::create_dir(team.neighbour.join("notes")).unwrap();
+    let save = |_: &str| fs::write(team.neighbour.join("notes/note"), "text").unwrap();
+    let put_and_list = |_: &str| {
+        assert_eq!(s3.call("PUT", "/bucket/keys/key", b"text").status, 200);
+        let listing = s3.call_with_query("GET", ("/bucket", &[("prefix", "keys/")]), b"");
+        assert_eq!(listing.element("Key"), "keys/key");
+    };
+    let beside = |what: &str, disturb: &dyn Fn(&str)| {
+        team.retry(|name| {
+            disturb(name);
+            needs_few_requests(&team, what, DIRECTORIES, || unpack(&team.holder.join(name), name, DIRECTORIES, &|| disturb(name)))
+        });
+    };
+    beside("a mount that saves", &save);
+    beside("an S3 client", &put_and_list);
+    beside("a mount that watches", &|name| drop(fs::metadata(team.neighbour.join(name).join("0/absent"))));
+    team.retry(|name| {
+        // The neighbour caches the directories, and no delegation of an earlier attempt is left.
+        let count = || (0..DIRECTORIES).map(|dir| names(&existing(dir)).len() as u64).sum::<u64>();
+        let before = count();
+        let result = needs_few_requests(&team, "existing directories", DIRECTORIES, || {
+            unpack(&team.holder.join("existing"), name, DIRECTORIES, &|| save(name));
+        });
+        assert_eq!(count() - before, DIRECTORIES * FILES_PER_DIRECTORY);
+        result
+    });
+}
+
+#[test]
+fn eight_mounts_buffer_in_directories_of_their_own() {
+    let team = Team::start();
+    let mounts = [(); 6].map(|()| team.cluster.mount_again());
+    let buckets = mounts.iter().map(|mount| mount.path().join(BUCKET)).chain([team.holder.clone(), team.neighbour.clone()]);
+    let homes: Vec<_> = buckets.enumerate().map(|(n, bucket)| bucket.join(n.to_string())).collect();
+    homes.iter().for_each(|home| team.hold(home));
+    team.retry(|name| {
+        needs_few_requests(&team, "eight mounts", 16, || {
+            std::thread::scope(|scope| {
+                for home in &homes {
+                    scope.spawn(move || unpack(&home.join(name), name, 2, &|| ()));
+                }
+            });
+        })
+    });
+}
