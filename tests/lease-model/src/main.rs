@@ -138,9 +138,7 @@ fn matrix<M: Model>(scenarios: &[Scenario<M>], states: usize) -> bool {
         let limits = [5_000, 60_000, states].map(|limit| limit.min(states));
         let fault = limits.into_iter().find_map(|limit| {
             scenarios.iter().find_map(|scenario| {
-                let found = checker::check(
-                    &scenario.config.with_rules(rules),                    limit,
-                );
+                let found = checker::check(&scenario.config.with_rules(rules), limit);
                 let (fault, trace) = found.fault?;
                 Some(format!(
                     "{}: {fault:?} after {} steps",
@@ -192,7 +190,11 @@ mod tests {
             matrix: false,
         };
         assert!(check(&scenarios::all(), &options));
-assert!(check(&directories::scenarios::all(), &options));
+        let options = Options {
+            states: 10_000,
+            ..options
+        };
+        assert!(check(&directories::scenarios::all(), &options));
     }
 
     #[test]
@@ -220,6 +222,6 @@ assert!(check(&directories::scenarios::all(), &options));
     #[test]
     fn every_rule_is_needed() {
         assert!(matrix(&scenarios::all(), 60_000));
-assert!(matrix(&directories::scenarios::all(), 60_000));
+        assert!(matrix(&directories::scenarios::all(), 60_000));
     }
 }

@@ -61,6 +61,14 @@ pub(crate) enum Rule {
     PinBatch,
     /// A batch outside its sender's delegations recalls and revokes like any other change.
     LateRecalls,
+    /// A request that reads or changes the row of a delegated file recalls it. So does an offer of its directory.
+    RecallFile,
+    /// A lease carries no read delegation while another session has or requests the write delegation.
+    NoReadsBesideWriter,
+    /// The OM revokes other sessions' leases on a file before it decides on a write delegation.
+    RevokeReaders,
+    /// A mount reports its local opens before it acknowledges an invalidation of the file, or a reset.
+    ReportOpens,
 }
 
 impl Rule {
@@ -81,7 +89,27 @@ impl Rule {
         Rule::Grace,
     ];
 
-    pub(crate) const DIRECTORIES: [Rule; 15] = [Rule::HoldAll,Rule::OwnLinks,Rule::RevokeBeforeGrant,Rule::RevokeChildren,Rule::IdleGrant,Rule::CancelOffer,Rule::DropOldGrant,Rule::AskWhenClean,Rule::InheritMkdir,Rule::RecallPath,Rule::ResolveAgain,Rule::RecallAll,Rule::FlushBeforeReturn,Rule::PinBatch,Rule::LateRecalls,];
+    pub(crate) const DIRECTORIES: [Rule; 19] = [
+        Rule::HoldAll,
+        Rule::OwnLinks,
+        Rule::RevokeBeforeGrant,
+        Rule::RevokeChildren,
+        Rule::IdleGrant,
+        Rule::CancelOffer,
+        Rule::DropOldGrant,
+        Rule::AskWhenClean,
+        Rule::InheritMkdir,
+        Rule::RecallPath,
+        Rule::ResolveAgain,
+        Rule::RecallAll,
+        Rule::FlushBeforeReturn,
+        Rule::PinBatch,
+        Rule::LateRecalls,
+        Rule::RecallFile,
+        Rule::NoReadsBesideWriter,
+        Rule::RevokeReaders,
+        Rule::ReportOpens,
+    ];
 
     pub(crate) fn all() -> impl Iterator<Item = Rule> {
         Rule::LEASES.into_iter().chain(Rule::DIRECTORIES)

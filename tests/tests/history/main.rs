@@ -88,13 +88,13 @@ fn histories_of_all_interfaces_are_linearizable_while_processes_stop_and_die() {
     while rounds < number("ROUNDS", planner.covering_rounds())
         || Instant::now() < end
         || undecided.needs_more_than(rounds)
-|| lacks_recalls && rounds < 2 * Undecided::SAMPLE
+        || lacks_recalls && rounds < 2 * Undecided::SAMPLE
     {
         rounds += 1;
         let plan = planner.plan(&mut rng);
         let now = time::OffsetDateTime::now_utc().time();
         println!("round {rounds} at {now}: {plan:?}");
-let recalls_before = fixture.recalls();
+        let recalls_before = fixture.recalls();
         let run = || {
             round::run(
                 &plan,
@@ -110,9 +110,9 @@ let recalls_before = fixture.recalls();
         });
         let (calls, errors) = (history.events.len(), errors(&history));
         recorded += calls;
-let recalls = fixture.recalls().saturating_sub(recalls_before);
-println!("  {recalls} directories recalled");
-lacks_recalls &= recalls <= SETUP_RECALLS;
+        let recalls = fixture.recalls().saturating_sub(recalls_before);
+        println!("  {recalls} directories recalled");
+        lacks_recalls &= recalls <= SETUP_RECALLS;
         if let Some(slowest) = history.events.iter().max_by_key(|e| e.end - e.start) {
             println!("  slowest: {slowest}");
         }
@@ -142,7 +142,7 @@ lacks_recalls &= recalls <= SETUP_RECALLS;
     println!("{rounds} rounds, {recorded} calls, {explained} results explained");
     assert_eq!(violations, 0, "histories that are not linearizable");
     assert!(explained > 0, "no result was checked");
-assert!(!lacks_recalls, "no round has crossed delegations");
+    assert!(!lacks_recalls, "no round has crossed delegations");
     undecided.assert_rare_in(rounds);
 }
 

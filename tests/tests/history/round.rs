@@ -173,7 +173,7 @@ fn drive<C: UnderTest>(
             ALONE,
         ),
         None if plan.workload == Workload::Holders => tick(clients, ALONE),
-None => tick(clients, CALM),
+        None => tick(clients, CALM),
     }
     thread::sleep(Duration::from_micros(rng.random_range(0..20_000)));
     let began = shared.start.elapsed();

@@ -58,6 +58,9 @@ impl Model for Config {
 
     fn describe(&self, trace: &[Action]) -> Vec<String> {
         let mut world = World::new(self);
-        trace.iter().map(|action| world.narrate(*action, self)).collect()
+        trace
+            .iter()
+            .map(|action| world.narrate(*action, self))
+            .collect()
     }
 }

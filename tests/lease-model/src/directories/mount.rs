@@ -1,7 +1,7 @@
 //! A mount: its cache, its delegations and its queue.
 
 use super::om::{Notices, Request};
-use super::tree::{ALL, DIRECTORIES, FILE, Objects, Op, Q, Ret, Tree};
+use super::tree::{ALL, DATA, DIRECTORIES, FILE, Objects, Op, Q, Ret, Tree};
 use crate::rules::{Rule, Rules};
 
 /// A queued change.
@@ -26,6 +26,7 @@ pub(super) struct Mount {
     resetting: bool,
     /// Whether this mount has linked the file, and held its directories ever since.
     owns_links: bool,
+    is_open: bool,
     queue: Vec<Part>,
     /// The objects that were not invalidated, and the directories that were not recalled, since the pending request.
     fresh: Objects,
@@ -37,6 +38,10 @@ impl Mount {
         &self.queue
     }
 
+    pub(super) fn is_open(&self) -> bool {
+        self.is_open
+    }
+
     pub(super) fn has_queued(&self, objects: Objects) -> bool {
         self.queue.iter().any(|part| part.objects & objects != 0)
     }
@@ -44,21 +49,32 @@ impl Mount {
     /// Answers from the cache, or buffers a change that is certain to succeed.
     pub(super) fn execute(&mut self, op: Op, rules: Rules) -> Option<Ret> {
         let mut objects = self.view.objects(op);
-        if objects & !self.cached != 0 {
+        let is_cached = match op {
+            Op::Read => false,
+            Op::Write => true,
+            Op::Open => self.cached & DATA != 0,
+            _ => objects & !self.cached == 0,
+        };
+        if !is_cached {
             return None;
         }
+        self.is_open |= op == Op::Open;
         if op.is_read() {
             return Some(self.view.apply(op));
         }
-        if objects & FILE != 0 {
-            let is_covered = self.view.nlink() == 1 || self.owns_links || !rules.has(Rule::OwnLinks);
+        if objects & FILE != 0 && !(op == Op::Chmod && self.held & FILE != 0) {
+            let is_covered =
+                self.view.nlink() == 1 || self.owns_links || !rules.has(Rule::OwnLinks);
             if !is_covered || self.view.links() == 0 {
                 return None;
             }
             objects |= self.view.links();
         }
         let lacks_one = objects & DIRECTORIES & !self.held != 0;
-        if objects & self.held == 0 || lacks_one && rules.has(Rule::HoldAll) || self.view.apply(op) != Ret::Done {
+        if objects & self.held == 0
+            || lacks_one && rules.has(Rule::HoldAll)
+            || self.view.apply(op) != Ret::Done
+        {
             return None;
         }
         match op {
@@ -71,7 +87,11 @@ impl Mount {
             Op::Link(_) => self.owns_links = true,
             _ => {}
         }
-        self.queue.push(Part { op, objects, late: false });
+        self.queue.push(Part {
+            op,
+            objects,
+            late: false,
+        });
         Some(Ret::Done)
     }
 
@@ -81,18 +101,26 @@ impl Mount {
     }
 
     pub(super) fn begin_request(&mut self, request: Request) {
+        self.is_open |= request == Request::Call(Op::Open);
         match request {
+            Request::Call(Op::CreateFile(dir)) => {
+                self.invalidate(dir);
+                self.unrecalled = FILE;
+            }
             Request::Call(op) if !op.is_read() => return self.invalidate(self.view.objects(op)),
             Request::Delegate(dir) => self.unrecalled = dir,
             _ => {}
         }
-        self.fresh = self.queue.iter().fold(ALL, |rest, part| rest & !part.objects);
+        self.fresh = self
+            .queue
+            .iter()
+            .fold(ALL, |rest, part| rest & !part.objects);
     }
 
     /// Takes the reply to a request: leases on `leased`, and the delegation of `granted`.
     pub(super) fn receive(&mut self, tree: Tree, leased: Objects, granted: Objects, rules: Rules) {
         let fresh = leased & std::mem::take(&mut self.fresh);
-if granted & !std::mem::take(&mut self.unrecalled) != 0 && rules.has(Rule::DropOldGrant) {
+        if granted & !std::mem::take(&mut self.unrecalled) != 0 && rules.has(Rule::DropOldGrant) {
             return;
         }
         self.held |= granted;
@@ -138,7 +166,7 @@ if granted & !std::mem::take(&mut self.unrecalled) != 0 && rules.has(Rule::DropO
 
     fn drop_all(&mut self) {
         self.invalidate(ALL);
-        self.give_up(DIRECTORIES);
+        self.give_up(ALL);
     }
 
     fn give_up(&mut self, directories: Objects) {
@@ -148,6 +176,7 @@ if granted & !std::mem::take(&mut self.unrecalled) != 0 && rules.has(Rule::DropO
     }
 
     fn invalidate(&mut self, objects: Objects) {
+        let objects = objects | if objects & FILE == 0 { 0 } else { DATA };
         self.cached &= !objects;
         self.fresh &= !objects;
         self.view = self.view.only(self.cached);

@@ -1,6 +1,6 @@
-//! The specification: two directories with one name each, and one file that has attributes.
+//! The specification: two directories with one name each, and one file that has attributes and content.
 
-/// A set of [`P`], [`Q`] and [`FILE`].
+/// A set of [`P`], [`Q`], [`FILE`] and [`DATA`].
 pub(super) type Objects = u8;
 
 /// A directory, or its one name.
@@ -9,7 +9,9 @@ pub(super) const Q: Objects = 2;
 pub(super) const DIRECTORIES: Objects = P | Q;
 /// The row of the file.
 pub(super) const FILE: Objects = 4;
-pub(super) const ALL: Objects = DIRECTORIES | FILE;
+/// Its content. A lease on it is a read delegation, and its delegation a write delegation.
+pub(super) const DATA: Objects = 8;
+pub(super) const ALL: Objects = DIRECTORIES | FILE | DATA;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) enum Op {
@@ -30,11 +32,21 @@ pub(super) enum Op {
     /// Looks up the name in Q by its path through P.
     Walk,
     Snapshot,
+    /// Creates the file itself.
+    CreateFile(Objects),
+    /// Opens the file for reading, and keeps it open.
+    Open,
+    /// Reads the open file. The request recalls nothing.
+    Read,
+    Write,
 }
 
 impl Op {
     pub(super) fn is_read(self) -> bool {
-        matches!(self, Op::Lookup(_) | Op::Stat | Op::Walk | Op::Snapshot)
+        matches!(
+            self,
+            Op::Lookup(_) | Op::Stat | Op::Walk | Op::Snapshot | Op::Open | Op::Read
+        )
     }
 }
 
@@ -45,6 +57,7 @@ pub(super) enum Ret {
     Refused,
     /// The part of the tree that a read shows.
     Found(Tree),
+    Data(u8),
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
@@ -57,12 +70,20 @@ pub(super) struct Tree {
     /// The row of the file.
     nlink: u8,
     mode: u8,
+    data: u8,
 }
 
 impl Tree {
     /// The file has a name in each of `links`.
     pub(super) fn new(links: Objects, lacks_q: bool) -> Self {
-        Self { names: links, links, lacks_q, nlink: links.count_ones() as u8, mode: 0 }
+        Self {
+            names: links,
+            links,
+            lacks_q,
+            nlink: links.count_ones() as u8,
+            mode: 0,
+            data: 0,
+        }
     }
 
     pub(super) fn links(self) -> Objects {
@@ -79,7 +100,12 @@ impl Tree {
 
     /// Adds the file to `directories` if one of them names it.
     pub(super) fn with_children(self, directories: Objects) -> Objects {
-        directories | if self.links & directories == 0 { 0 } else { FILE }
+        directories
+            | if self.links & directories == 0 {
+                0
+            } else {
+                FILE
+            }
     }
 
     /// The objects that `op` reads or changes.
@@ -88,16 +114,17 @@ impl Tree {
             Op::Create(dir) => dir,
             Op::Lookup(dir) | Op::Unlink(dir) => self.with_children(dir),
             Op::Rename(_) => self.with_children(DIRECTORIES),
-            Op::Link(dir) => dir | FILE,
-            Op::Chmod | Op::Stat => FILE,
+            Op::Link(dir) | Op::CreateFile(dir) => dir | FILE,
+            Op::Chmod | Op::Stat | Op::Open => FILE,
+            Op::Read | Op::Write => DATA,
             Op::Mkdir => P,
             Op::Rmdir => self.directories(),
             Op::Walk => P | self.with_children(Q & self.directories()),
-            Op::Snapshot => ALL,
+            Op::Snapshot => DIRECTORIES | FILE,
         }
     }
 
-    /// Takes the state of `objects` from `other`.
+    /// Takes the state of `objects` from `other`. Content is never cached.
     pub(super) fn copy(&mut self, other: Tree, objects: Objects) {
         self.names = self.names & !objects | other.names & objects;
         self.links = self.links & !objects | other.links & objects;
@@ -118,6 +145,8 @@ impl Tree {
     pub(super) fn apply(&mut self, op: Op) -> Ret {
         let free = self.directories() & !self.names;
         match op {
+            Op::Read => return Ret::Data(self.data),
+            Op::Write => self.data += 1,
             _ if op.is_read() => return Ret::Found(self.only(self.objects(op))),
             Op::Create(dir) if free & dir != 0 => self.names |= dir,
             Op::Unlink(dir) if self.names & dir != 0 => self.unlink(dir),
@@ -128,7 +157,8 @@ impl Tree {
                 self.names = to;
                 self.links = if self.links == 0 { 0 } else { to };
             }
-            Op::Link(dir) if free & dir != 0 && self.nlink > 0 => {
+            Op::Link(_) if self.nlink == 0 => return Ret::Refused,
+            Op::Link(dir) | Op::CreateFile(dir) if free & dir != 0 => {
                 self.names |= dir;
                 self.links |= dir;
                 self.nlink += 1;

@@ -3,7 +3,8 @@
 use super::Config;
 use super::mount::Mount;
 use super::om::{Om, Reply, Request};
-use super::tree::{FILE, Objects, Op, P, Q, Ret, Tree};
+use super::tree::{DATA, FILE, Objects, Op, P, Q, Ret, Tree};
+use crate::rules::Rule;
 use crate::spec::{MOUNTS, PROGRAMS};
 
 /// Most actions name a client.
@@ -13,7 +14,7 @@ pub(crate) enum Action {
     Local(usize),
     /// The next operation reaches the OM.
     Send(usize),
-    /// The mount requests the delegation of a directory.
+    /// The mount requests the delegation of a directory, or of the content.
     Ask(usize, Objects),
     /// The OM works on the client's request.
     Serve(usize),
@@ -68,8 +69,10 @@ impl World {
             failovers: config.failovers,
             ..Self::default()
         };
-for action in config.prelude { world.act(*action, config); }
-world
+        for action in config.prelude {
+            world.act(*action, config);
+        }
+        world
     }
 
     pub(super) fn fault(&self) -> Option<Fault> {
@@ -79,9 +82,24 @@ world
     pub(super) fn successors(&self, config: &Config, mut found: impl FnMut(Action, World)) {
         use Action::*;
         let calls = (0..PROGRAMS).flat_map(|n| [Send(n), Serve(n), Receive(n)]);
-        let of_mount = |n| [Local(n), Ask(n, P), Ask(n, Q), Batch(n), Notify(n), Return(n), AcknowledgeReset(n), Expire(n)];
+        let of_mount = |n| {
+            [
+                Local(n),
+                Ask(n, P),
+                Ask(n, Q),
+                Ask(n, DATA),
+                Batch(n),
+                Notify(n),
+                Return(n),
+                AcknowledgeReset(n),
+                Expire(n),
+            ]
+        };
         let (mut progresses, mut next) = (false, self.clone());
-        for action in calls.chain((0..MOUNTS).flat_map(of_mount)).chain([Failover]) {
+        for action in calls
+            .chain((0..MOUNTS).flat_map(of_mount))
+            .chain([Failover])
+        {
             next.act(action, config);
             if next != *self {
                 progresses |= !matches!(action, Expire(_) | Failover);
@@ -101,13 +119,17 @@ world
         let before = self.clone();
         self.act(action, config);
         let detail = match action {
-            Action::Local(client) | Action::Send(client) => before.next_op(client, config).map(|op| format!("{op:?}")),
+            Action::Local(client) | Action::Send(client) => {
+                before.next_op(client, config).map(|op| format!("{op:?}"))
+            }
             Action::Serve(client) => Some(match self.programs[client].reply {
                 Some(reply) => format!("{:?}", reply.ret),
                 None if self.programs[client].request.is_none() => "answered".to_owned(),
-None => format!("{:?}", self.om.stage(client)),
+                None => format!("{:?}", self.om.stage(client)),
             }),
-            Action::Batch(mount) if self.mounts != before.mounts => Some(format!("applies {:?}", before.mounts[mount].queue()[0].op)),
+            Action::Batch(mount) if self.mounts != before.mounts => {
+                Some(format!("applies {:?}", before.mounts[mount].queue()[0].op))
+            }
             Action::Batch(mount) => Some(format!("{:?}", self.om.stage(PROGRAMS + mount))),
             Action::Notify(mount) => Some(format!("{:?}", { before }.om.take_notices(mount))),
             _ => None,
@@ -116,12 +138,15 @@ None => format!("{:?}", self.om.stage(client)),
     }
 
     fn next_op(&self, client: usize, config: &Config) -> Option<Op> {
-        config.programs[client].get(usize::from(self.programs[client].done)).copied()
+        config.programs[client]
+            .get(usize::from(self.programs[client].done))
+            .copied()
     }
 
     /// The next operation of a program that waits for no reply.
     fn ready_op(&self, client: usize, config: &Config) -> Option<Op> {
-        self.next_op(client, config).filter(|_| self.programs[client].request.is_none())
+        self.next_op(client, config)
+            .filter(|_| self.programs[client].request.is_none())
     }
 
     /// An impossible action changes nothing.
@@ -137,16 +162,23 @@ None => format!("{:?}", self.om.stage(client)),
             Action::Send(client) => {
                 let op = self.ready_op(client, config)?;
                 let objects = self.true_tree()?.objects(op) | self.om.tree().objects(op);
-                if !self.mounts.get(client).is_some_and(|mount| mount.has_queued(objects)) {
+                if !self
+                    .mounts
+                    .get(client)
+                    .is_some_and(|mount| mount.has_queued(objects))
+                {
                     self.send(client, Request::Call(op));
-self.act(Action::Serve(client), config);
+                    self.act(Action::Serve(client), config);
                 }
             }
             Action::Ask(mount, dir) => {
                 let (op, tree) = (self.ready_op(mount, config)?, self.true_tree()?);
                 let objects = tree.objects(op);
                 let useful = objects | if objects & FILE == 0 { 0 } else { tree.links() };
-                if !op.is_read() && useful & dir & !self.programs[mount].asked != 0 && self.mounts[mount].may_ask(dir, rules) {
+                if !op.is_read()
+                    && useful & dir & !self.programs[mount].asked != 0
+                    && self.mounts[mount].may_ask(dir, rules)
+                {
                     self.programs[mount].asked |= dir;
                     self.send(mount, Request::Delegate(dir));
                 }
@@ -174,14 +206,20 @@ self.act(Action::Serve(client), config);
             }
             Action::Batch(mount) => {
                 let (op, before) = (self.mounts[mount].queue().first()?.op, self.true_tree()?);
-                let reply = self.om.advance(PROGRAMS + mount, Request::Batch(op), rules)?;
+                let reply = self
+                    .om
+                    .advance(PROGRAMS + mount, Request::Batch(op), rules)?;
                 let part = self.mounts[mount].complete_part();
                 self.verify(before, part.late.then_some((op, reply.ret)));
             }
-            Action::Notify(mount) => self.mounts[mount].handle(self.om.take_notices(mount)),
-            Action::Return(mount) => self.om.returned(mount, self.mounts[mount].finish_return(rules)?),
+            Action::Notify(mount) => self.notify(mount, config),
+            Action::Return(mount) => self
+                .om
+                .returned(mount, self.mounts[mount].finish_return(rules)?),
             Action::AcknowledgeReset(mount) => {
-                self.mounts[mount].finish_reset().then(|| self.om.was_reset(mount))?;
+                self.mounts[mount]
+                    .finish_reset()
+                    .then(|| self.om.was_reset(mount))?;
             }
             Action::Expire(mount) if !config.programs[mount].is_empty() => {
                 self.pauses = self.pauses.checked_sub(1)?;
@@ -197,6 +235,15 @@ self.act(Action::Serve(client), config);
             Action::Serve(_) | Action::Expire(_) | Action::Wait => {}
         }
         Some(())
+    }
+
+    fn notify(&mut self, mount: usize, config: &Config) {
+        let notices = self.om.take_notices(mount);
+        self.mounts[mount].handle(notices);
+        let ends_reads = notices.reset || notices.invalidate & FILE != 0;
+        if ends_reads && self.mounts[mount].is_open() && config.rules.has(Rule::ReportOpens) {
+            self.om.report_open(mount);
+        }
     }
 
     fn send(&mut self, client: usize, request: Request) {
@@ -215,7 +262,9 @@ self.act(Action::Serve(client), config);
     fn true_tree(&self) -> Option<Tree> {
         let mut tree = self.om.tree();
         let mut parts = self.mounts.iter().flat_map(Mount::queue);
-        parts.all(|part| part.late || tree.apply(part.op) == Ret::Done).then_some(tree)
+        parts
+            .all(|part| part.late || tree.apply(part.op) == Ret::Done)
+            .then_some(tree)
     }
 
     /// Checks that a step has changed the true tree by `effect` only.

@@ -128,8 +128,12 @@ fn allow_late_names(events: &mut [Event], recorded: &[Event], since: Duration) {
                 .iter()
                 .filter(|e| e.via != change.via && e.changes())
         };
-        let shares =
-            |e: &Event| e.end < change.start && e.start + SHARED_FOR > change.end && !e.failed() && directories(e.op) & directories(change.op) != 0;
+        let shares = |e: &Event| {
+            e.end < change.start
+                && e.start + SHARED_FOR > change.end
+                && !e.failed()
+                && directories(e.op) & directories(change.op) != 0
+        };
         let until = synced_at(recorded, index);
         if until < since || others().any(shares) {
             continue;
@@ -165,7 +169,11 @@ fn allow_late_names(events: &mut [Event], recorded: &[Event], since: Duration) {
 fn directories(op: Op) -> u8 {
     let of = |key| if key == Key::C { 2 } else { 1 };
     match op {
-        Op::Put(key, _) | Op::PutIfAbsent(key, _) | Op::PutIfMatch(key, ..) | Op::Unlink(key) | Op::Delete(key) => of(key),
+        Op::Put(key, _)
+        | Op::PutIfAbsent(key, _)
+        | Op::PutIfMatch(key, ..)
+        | Op::Unlink(key)
+        | Op::Delete(key) => of(key),
         Op::Rename(from, to) | Op::RenameIfAbsent(from, to) => of(from) | of(to),
         _ => 0,
     }

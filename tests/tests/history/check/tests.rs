@@ -261,7 +261,11 @@ fn an_unlink_is_late_only_after_a_fault_in_an_unshared_directory_and_until_fsync
 #[test]
 fn a_change_by_another_client_rules_out_late_names_only_in_its_directory() {
     let late_after = |key| {
-        let rows = [(1, 1, 2, Put(key, 1), Done), (0, 3, 4, PutIfAbsent(A, 0), Done), (2, 6, 7, Get(A), Missing)];
+        let rows = [
+            (1, 1, 2, Put(key, 1), Done),
+            (0, 3, 4, PutIfAbsent(A, 0), Done),
+            (2, 6, 7, Get(A), Missing),
+        ];
         passes_with(&rows, &[], Some(5))
     };
     assert!(late_after(C) && !late_after(B));

@@ -280,27 +280,41 @@ fn the_holders_of_two_directories_see_each_others_queued_changes_at_the_next_lea
         let dirs = ["a", "b"].map(|name| format!("team/{name}{attempts}"));
         let leader = cluster.leader(Role::Om);
         let peers = cluster.peers(leader);
-        let batches = |cluster: &Cluster| peers.iter().map(|om| cluster.requests(*om, "Batch")).sum::<u64>();
+        let batches = |cluster: &Cluster| {
+            peers
+                .iter()
+                .map(|om| cluster.requests(*om, "Batch"))
+                .sum::<u64>()
+        };
         let before = batches(&cluster);
         for (n, dir) in dirs.iter().enumerate() {
             run(&mut writers[n], &format!("mkdir {dir}"));
             cluster.await_delegation(leader, &mounts[n].root(dir).path);
         }
         for (writer, dir) in std::iter::zip(&mut writers, &dirs) {
-            run(writer, &format!("open dir {dir} RDONLY; fsync dir; mkdir {dir}/sub"));
-            run(writer, &format!("open file {dir}/new WRONLY CREAT EXCL; write file 1 10; close file"));
+            run(
+                writer,
+                &format!("open dir {dir} RDONLY; fsync dir; mkdir {dir}/sub"),
+            );
+            run(
+                writer,
+                &format!("open file {dir}/new WRONLY CREAT EXCL; write file 1 10; close file"),
+            );
             run(writer, &format!("rename {dir}/new {dir}/sub/job"));
         }
         depose(&mut cluster, Failure::Kill, |_, _| {
             thread::scope(|scope| {
                 for (n, writer) in writers.iter_mut().enumerate() {
                     let (own, other) = (&dirs[n], &dirs[1 - n]);
-                    let take = format!("rename {other}/sub/job {own}/taken; fsync dir; cat {own}/taken");
+                    let take =
+                        format!("rename {other}/sub/job {own}/taken; fsync dir; cat {own}/taken");
                     scope.spawn(move || assert_eq!(run(writer, &take), "1:10"));
                 }
             });
         });
-        (batches(&cluster) >= before + 2).then_some(()).ok_or("a queue was empty when the leader failed".to_owned())
+        (batches(&cluster) >= before + 2)
+            .then_some(())
+            .ok_or("a queue was empty when the leader failed".to_owned())
     });
     cluster.assert_equal_replicas();
 }

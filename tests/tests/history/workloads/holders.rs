@@ -24,10 +24,16 @@ impl Holders {
         let (key, other) = (client.pick(keys), client.pick(keys));
         let path = name(key);
         let (op, request) = match client.rng.random_range(0..6) {
-            0 | 1 if key != other => (Op::Rename(key, other), format!("rename {path} {}", name(other))),
+            0 | 1 if key != other => (
+                Op::Rename(key, other),
+                format!("rename {path} {}", name(other)),
+            ),
             0..3 => return self.0.publish(client, dir, key),
             3 => {
-                client.run(Op::PutIfAbsent(key, 0), &format!("open new {path} WRONLY CREAT EXCL"));
+                client.run(
+                    Op::PutIfAbsent(key, 0),
+                    &format!("open new {path} WRONLY CREAT EXCL"),
+                );
                 (Op::Other("close"), "close new".to_owned())
             }
             _ => (Op::Unlink(key), format!("unlink {path}")),

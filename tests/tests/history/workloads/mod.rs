@@ -50,7 +50,7 @@ impl Workload {
     pub(crate) const ALL: [Self; 8] = [
         Self::Names,
         Self::Links,
-Self::Holders,
+        Self::Holders,
         Self::Appends,
         Self::Overwrites,
         Self::Flock,
@@ -75,7 +75,7 @@ Self::Holders,
     pub(crate) fn program(self) -> Box<dyn Program> {
         match self {
             Self::Names | Self::Links => Box::new(names::Names::new(self == Self::Links)),
-Self::Holders => Box::new(holders::Holders::new()),
+            Self::Holders => Box::new(holders::Holders::new()),
             Self::Appends => Box::new(appends::Appends),
             Self::Overwrites => Box::new(overwrites::Overwrites),
             Self::Flock | Self::Fcntl | Self::Large => Box::new(locks::Locks::new(self)),

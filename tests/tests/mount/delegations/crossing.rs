@@ -20,14 +20,18 @@ fn two_mounts_take_each_buffered_job_exactly_once() {
     let team = Team::start();
     for _ in 0..number("ROUNDS", 2) {
         team.retry(|top| {
-            let homes = [team.holder.join(top).join(HOMES[0]), team.neighbour.join(top).join(HOMES[1])];
+            let homes = [
+                team.holder.join(top).join(HOMES[0]),
+                team.neighbour.join(top).join(HOMES[1]),
+            ];
             homes.iter().for_each(|home| team.hold(home));
             on_both(&homes, fsync);
             team.buffer(|| {
                 on_both(&homes, |home| {
                     fs::create_dir(home.join("queue")).unwrap();
                     fs::create_dir(home.join("done")).unwrap();
-                    (0..JOBS).for_each(|n| fs::write(home.join(format!("queue/{n}")), "job").unwrap());
+                    (0..JOBS)
+                        .for_each(|n| fs::write(home.join(format!("queue/{n}")), "job").unwrap());
                 });
             })?;
             let recalls = team.recalls();
@@ -37,8 +41,14 @@ fn two_mounts_take_each_buffered_job_exactly_once() {
                 queues.sort_by_key(|queue| !home.ends_with(queue));
                 let mut taken = Vec::new();
                 for (n, queue) in (0..JOBS).flat_map(|n| queues.map(|queue| (n, queue))) {
-                    let (job, name) = (home.with_file_name(queue).join(format!("queue/{n}")), format!("{queue}-{n}"));
-                    if succeeds(fs::rename(job, home.join("done").join(&name)), ErrorKind::NotFound) {
+                    let (job, name) = (
+                        home.with_file_name(queue).join(format!("queue/{n}")),
+                        format!("{queue}-{n}"),
+                    );
+                    if succeeds(
+                        fs::rename(job, home.join("done").join(&name)),
+                        ErrorKind::NotFound,
+                    ) {
                         taken.push(name);
                     }
                 }
@@ -46,10 +56,23 @@ fn two_mounts_take_each_buffered_job_exactly_once() {
                 taken.sort();
                 taken
             });
-            assert_eq!(first.len() + second.len(), 2 * JOBS, "{first:?} and {second:?}");
-            assert_eq!(names(&homes[1].with_file_name(HOMES[0]).join("done")), first);
-            assert_eq!(names(&homes[0].with_file_name(HOMES[1]).join("done")), second);
-            ensure(team.recalls() >= recalls + 2, "the queues were not recalled")
+            assert_eq!(
+                first.len() + second.len(),
+                2 * JOBS,
+                "{first:?} and {second:?}"
+            );
+            assert_eq!(
+                names(&homes[1].with_file_name(HOMES[0]).join("done")),
+                first
+            );
+            assert_eq!(
+                names(&homes[0].with_file_name(HOMES[1]).join("done")),
+                second
+            );
+            ensure(
+                team.recalls() >= recalls + 2,
+                "the queues were not recalled",
+            )
         });
     }
 }
@@ -60,17 +83,36 @@ fn two_holders_cannot_move_their_directories_into_each_other() {
     for _ in 0..number("ROUNDS", 2) {
         team.retry(|top| {
             // Each mount holds the directory that it moves, its parent, and a target deep in the other tree.
-            let moves = [(&team.holder, "a", "b"), (&team.neighbour, "b", "a")].map(|(bucket, own, other)| {
-                let at = |path: String| bucket.join(top).join(path);
-                let dirs = [at(own.to_owned()), at(format!("{own}/tree")), at(format!("{other}/tree/deep/target"))];
-                dirs.map(|dir| fs::create_dir_all(&dir).and_then(|()| File::open(dir)).unwrap())
-            });
+            let moves = [(&team.holder, "a", "b"), (&team.neighbour, "b", "a")].map(
+                |(bucket, own, other)| {
+                    let at = |path: String| bucket.join(top).join(path);
+                    let dirs = [
+                        at(own.to_owned()),
+                        at(format!("{own}/tree")),
+                        at(format!("{other}/tree/deep/target")),
+                    ];
+                    dirs.map(|dir| {
+                        fs::create_dir_all(&dir)
+                            .and_then(|()| File::open(dir))
+                            .unwrap()
+                    })
+                },
+            );
             // Paths through descriptors look up no ancestor.
             let moves = moves.each_ref().map(|dirs| dirs.each_ref().map(path_of));
-            moves.as_flattened().iter().for_each(|dir| team.cluster.await_delegation(dir));
-            let results = moves.map(|[parent, _, target]| fs::rename(parent.join("tree"), target.join("tree")));
+            moves
+                .as_flattened()
+                .iter()
+                .for_each(|dir| team.cluster.await_delegation(dir));
+            let results = moves
+                .map(|[parent, _, target]| fs::rename(parent.join("tree"), target.join("tree")));
             assert!(results[0].is_ok() && results[1].is_err(), "{results:?}");
-            assert!(team.neighbour.join(top).join("b/tree/deep/target/tree/deep").is_dir());
+            assert!(
+                team.neighbour
+                    .join(top)
+                    .join("b/tree/deep/target/tree/deep")
+                    .is_dir()
+            );
             Ok(())
         });
     }
@@ -86,14 +128,23 @@ fn outcome<T>(result: io::Result<T>) -> Result<T, Option<i32>> {
 
 fn attributes(path: &Path) -> Result<(u32, u64, Option<u64>), Option<i32>> {
     let found = outcome(fs::symlink_metadata(path))?;
-    Ok((found.mode(), found.nlink(), found.is_file().then_some(found.len())))
+    Ok((
+        found.mode(),
+        found.nlink(),
+        found.is_file().then_some(found.len()),
+    ))
 }
 
 #[test]
 fn random_changes_of_two_holders_match_a_local_directory() {
     let team = Team::start();
-    let (buckets, local) = ([&team.holder, &team.neighbour], team.cluster.scratch().join("local"));
-    HOMES.iter().for_each(|home| fs::create_dir_all(local.join(home)).unwrap());
+    let (buckets, local) = (
+        [&team.holder, &team.neighbour],
+        team.cluster.scratch().join("local"),
+    );
+    HOMES
+        .iter()
+        .for_each(|home| fs::create_dir_all(local.join(home)).unwrap());
     let mut rng = rng();
     for step in 0..number("STEPS", 1500) {
         if step % 500 == 0 {
@@ -103,16 +154,25 @@ fn random_changes_of_two_holders_match_a_local_directory() {
         for (path, rarity) in [(&mut change.path, 100), (&mut change.other, 4)] {
             *path = Path::new(HOMES[mount ^ usize::from(rng.random_ratio(1, rarity))]).join(&*path);
         }
-        let what = format!("step {step}, mount {mount}: {} {:?} {:?}", change.kind, change.path, change.other);
+        let what = format!(
+            "step {step}, mount {mount}: {} {:?} {:?}",
+            change.kind, change.path, change.other
+        );
         let expected = outcome(change.apply(&local));
         assert_eq!(outcome(change.apply(buckets[mount])), expected, "{what}");
         if expected.is_ok() && rng.random_ratio(1, 5) {
             for path in [&change.other, &change.path] {
-                assert_eq!(attributes(&buckets[1 - mount].join(path)), attributes(&local.join(path)), "{what}");
+                assert_eq!(
+                    attributes(&buckets[1 - mount].join(path)),
+                    attributes(&local.join(path)),
+                    "{what}"
+                );
             }
         }
     }
     println!("{} directories recalled", team.recalls());
     assert!(team.recalls() > 0, "no change has crossed a delegation");
-    buckets.iter().for_each(|bucket| compare(&local, bucket, "at the end"));
+    buckets
+        .iter()
+        .for_each(|bucket| compare(&local, bucket, "at the end"));
 }

@@ -23,7 +23,11 @@ fn the_late_changes_of_a_paused_holder_yield_to_those_that_the_next_holder_has_b
             fs::write(here.join("taken"), "late").unwrap();
         })?;
         team.mount.signal(Signal::SIGSTOP);
-        let overtaken = ensure(names(&there).is_empty(), "the queue was sent before the pause").and_then(|()| {
+        let overtaken = ensure(
+            names(&there).is_empty(),
+            "the queue was sent before the pause",
+        )
+        .and_then(|()| {
             team.hold(&there);
             fsync(&there);
             team.buffer(|| fs::write(there.join("taken"), "timely").unwrap())
@@ -56,13 +60,23 @@ fn directory_of(n: usize) -> &'static str {
 fn a_crash_keeps_the_order_of_changes_across_directories_and_all_that_another_mount_has_seen() {
     let (mut team, mut rng) = (Team::start(), rng());
     for round in 0..number("ROUNDS", 2) {
-        let (here, there) = (team.holder.join(round.to_string()), team.neighbour.join(round.to_string()));
+        let (here, there) = (
+            team.holder.join(round.to_string()),
+            team.neighbour.join(round.to_string()),
+        );
         fs::create_dir_all(there.join("shared")).unwrap();
         team.hold(&here.join("private"));
         team.hold(&here.join("watched"));
         let path = |n| format!("{}/{n}", directory_of(n));
         // The first round ends with a synchronous create that follows buffered ones.
-        let (files, mut seen) = (if round == 0 { 40 } else { rng.random_range(30..60) }, 0);
+        let (files, mut seen) = (
+            if round == 0 {
+                40
+            } else {
+                rng.random_range(30..60)
+            },
+            0,
+        );
         for n in 0..files {
             if directory_of(n) == "shared" {
                 fs::create_dir(there.join(format!("shared/other-{n}"))).unwrap();
@@ -79,9 +93,14 @@ fn a_crash_keeps_the_order_of_changes_across_directories_and_all_that_another_mo
             team.cluster.kill9();
             team.cluster.restart();
         }
-        let kept: Vec<_> = (0..files).filter(|n| there.join(path(*n)).exists()).collect();
+        let kept: Vec<_> = (0..files)
+            .filter(|n| there.join(path(*n)).exists())
+            .collect();
         println!("round {round}: {} of {files} files are there", kept.len());
-        assert!(kept.len() >= seen && kept.iter().copied().eq(0..kept.len()), "{seen} were seen: {kept:?}");
+        assert!(
+            kept.len() >= seen && kept.iter().copied().eq(0..kept.len()),
+            "{seen} were seen: {kept:?}"
+        );
         // The crash may come between the last create and its content.
         for n in 0..seen.max(kept.len() - 1) {
             assert_eq!(fs::read_to_string(there.join(path(n))).unwrap(), path(n));

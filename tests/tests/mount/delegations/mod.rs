@@ -32,7 +32,13 @@ impl Team {
         let cluster = Cluster::start(ClusterOptions::default());
         let neighbour = cluster.bucket("s3v", "bucket");
         let mount = cluster.mount_again();
-        Self { holder: mount.path().join(BUCKET), neighbour, attempts: Cell::new(0), mount, cluster }
+        Self {
+            holder: mount.path().join(BUCKET),
+            neighbour,
+            attempts: Cell::new(0),
+            mount,
+            cluster,
+        }
     }
 
     /// Calls `attempt` with a new name until it succeeds. A stall of the machine ends delegations and empties queues.
@@ -53,7 +59,9 @@ impl Team {
     fn requests(&self, counted: impl Fn(&str) -> bool) -> u64 {
         let (_, text) = ozone_tests::http::get(self.cluster.om_http(), "/prom").unwrap();
         let count = |line: &str| {
-            let (_, rest) = line.strip_prefix("om_requests_total{")?.split_once("op=\"")?;
+            let (_, rest) = line
+                .strip_prefix("om_requests_total{")?
+                .split_once("op=\"")?;
             let number = rest.rsplit(' ').next()?.parse::<u64>().ok()?;
             counted(rest.split('"').next()?).then_some(number)
         };
@@ -62,7 +70,9 @@ impl Team {
 
     /// Fails if a change reaches the OM during `work`.
     fn buffer(&self, work: impl FnOnce()) -> Result<(), String> {
-        let ops = ["Batch", "Create", "Commit", "Link", "Rename", "SetAttr", "Unlink"];
+        let ops = [
+            "Batch", "Create", "Commit", "Link", "Rename", "SetAttr", "Unlink",
+        ];
         let sent = || self.requests(|op| ops.contains(&op));
         let before = sent();
         work();
@@ -85,7 +95,9 @@ fn fsync(path: &Path) {
 /// Sorted.
 fn names(dir: &Path) -> Vec<String> {
     let entries = fs::read_dir(dir).unwrap();
-    let mut names: Vec<_> = entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
+    let mut names: Vec<_> = entries
+        .map(|entry| entry.unwrap().file_name().into_string().unwrap())
+        .collect();
     names.sort();
     names
 }

@@ -32,7 +32,12 @@ fn unpack(top: &Path, prefix: &str, directories: u64, disturb: &dyn Fn()) {
 }
 
 /// Counts the requests of all clients, except heartbeats, whose number depends on the time.
-fn needs_few_requests(team: &Team, what: &str, directories: u64, work: impl FnOnce()) -> Result<(), String> {
+fn needs_few_requests(
+    team: &Team,
+    what: &str,
+    directories: u64,
+    work: impl FnOnce(),
+) -> Result<(), String> {
     let requests = || team.requests(|op| !["RenewLeases", "KeepAlive"].contains(&op));
     let before = requests();
     work();
@@ -58,18 +63,30 @@ fn a_mount_keeps_buffering_beside_other_clients() {
     let beside = |what: &str, disturb: &dyn Fn(&str)| {
         team.retry(|name| {
             disturb(name);
-            needs_few_requests(&team, what, DIRECTORIES, || unpack(&team.holder.join(name), name, DIRECTORIES, &|| disturb(name)))
+            needs_few_requests(&team, what, DIRECTORIES, || {
+                unpack(&team.holder.join(name), name, DIRECTORIES, &|| {
+                    disturb(name)
+                })
+            })
         });
     };
     beside("a mount that saves", &save);
     beside("an S3 client", &put_and_list);
-    beside("a mount that watches", &|name| drop(fs::metadata(team.neighbour.join(name).join("0/absent"))));
+    beside("a mount that watches", &|name| {
+        drop(fs::metadata(team.neighbour.join(name).join("0/absent")))
+    });
     team.retry(|name| {
         // The neighbour caches the directories, and no delegation of an earlier attempt is left.
-        let count = || (0..DIRECTORIES).map(|dir| names(&existing(dir)).len() as u64).sum::<u64>();
+        let count = || {
+            (0..DIRECTORIES)
+                .map(|dir| names(&existing(dir)).len() as u64)
+                .sum::<u64>()
+        };
         let before = count();
         let result = needs_few_requests(&team, "existing directories", DIRECTORIES, || {
-            unpack(&team.holder.join("existing"), name, DIRECTORIES, &|| save(name));
+            unpack(&team.holder.join("existing"), name, DIRECTORIES, &|| {
+                save(name)
+            });
         });
         assert_eq!(count() - before, DIRECTORIES * FILES_PER_DIRECTORY);
         result
@@ -80,8 +97,14 @@ fn a_mount_keeps_buffering_beside_other_clients() {
 fn eight_mounts_buffer_in_directories_of_their_own() {
     let team = Team::start();
     let mounts = [(); 6].map(|()| team.cluster.mount_again());
-    let buckets = mounts.iter().map(|mount| mount.path().join(BUCKET)).chain([team.holder.clone(), team.neighbour.clone()]);
-    let homes: Vec<_> = buckets.enumerate().map(|(n, bucket)| bucket.join(n.to_string())).collect();
+    let buckets = mounts
+        .iter()
+        .map(|mount| mount.path().join(BUCKET))
+        .chain([team.holder.clone(), team.neighbour.clone()]);
+    let homes: Vec<_> = buckets
+        .enumerate()
+        .map(|(n, bucket)| bucket.join(n.to_string()))
+        .collect();
     homes.iter().for_each(|home| team.hold(home));
     team.retry(|name| {
         needs_few_requests(&team, "eight mounts", 16, || {

@@ -36,7 +36,10 @@ fn with_buffered(team: &Team, what: &str, observe: impl Fn(&str)) {
 
 #[track_caller]
 fn assert_has_file(mid: &Path) {
-    assert_eq!(fs::read_to_string(mid.join("held/sub/file")).unwrap(), CONTENT);
+    assert_eq!(
+        fs::read_to_string(mid.join("held/sub/file")).unwrap(),
+        CONTENT
+    );
 }
 
 #[test]
@@ -46,11 +49,23 @@ fn s3_requests_see_buffered_changes() {
     let key = |top: &str| format!("{top}/mid/held/sub/file");
     let path = |top: &str| format!("/bucket/{}", key(top));
     let list = |query: &[(&str, &str)]| s3.call_with_query("GET", ("/bucket", query), b"").text;
-    with_buffered(&team, "GET", |top| assert_eq!(s3.call("GET", &path(top), b"").body, CONTENT.as_bytes()));
-    with_buffered(&team, "HEAD", |top| assert_eq!(s3.call("HEAD", &path(top), b"").header("content-length"), Some("8")));
-    with_buffered(&team, "recursive listing", |top| assert!(list(&[]).contains(&key(top))));
+    with_buffered(&team, "GET", |top| {
+        assert_eq!(s3.call("GET", &path(top), b"").body, CONTENT.as_bytes())
+    });
+    with_buffered(&team, "HEAD", |top| {
+        assert_eq!(
+            s3.call("HEAD", &path(top), b"").header("content-length"),
+            Some("8")
+        )
+    });
+    with_buffered(&team, "recursive listing", |top| {
+        assert!(list(&[]).contains(&key(top)))
+    });
     with_buffered(&team, "listing of one level", |top| {
-        assert!(list(&[("prefix", &format!("{top}/mid/held/")), ("delimiter", "/")]).contains("held/sub/"));
+        assert!(
+            list(&[("prefix", &format!("{top}/mid/held/")), ("delimiter", "/")])
+                .contains("held/sub/")
+        );
     });
     with_buffered(&team, "conditional PUT", |top| {
         let put = s3.call_with_headers(("PUT", &path(top), &[]), &[("if-none-match", "*")], b"");
@@ -61,7 +76,11 @@ fn s3_requests_see_buffered_changes() {
         assert_eq!(fs::read(team.holder.join(key(top))).unwrap(), b"newer");
     });
     with_buffered(&team, "copy", |top| {
-        let copy = s3.call_with_headers(("PUT", "/bucket/copy", &[]), &[("x-amz-copy-source", &path(top))], b"");
+        let copy = s3.call_with_headers(
+            ("PUT", "/bucket/copy", &[]),
+            &[("x-amz-copy-source", &path(top))],
+            b"",
+        );
         assert_eq!(copy.status, 200);
         assert_eq!(s3.call("GET", "/bucket/copy", b"").body, CONTENT.as_bytes());
     });
@@ -76,9 +95,16 @@ fn commands_on_ancestors_see_buffered_changes() {
     let team = Team::start();
     let run = |line: String| ozone_fs::ok(&team.cluster, &Vec::from_iter(line.split(' ')));
     with_buffered(&team, "du", |top| {
-        assert_eq!(run(format!("-du -s /{BUCKET}/{top}")).split_whitespace().next(), Some("8"));
+        assert_eq!(
+            run(format!("-du -s /{BUCKET}/{top}"))
+                .split_whitespace()
+                .next(),
+            Some("8")
+        );
     });
-    with_buffered(&team, "ls -R", |top| assert!(run(format!("-ls -R /{BUCKET}/{top}")).contains("sub/file")));
+    with_buffered(&team, "ls -R", |top| {
+        assert!(run(format!("-ls -R /{BUCKET}/{top}")).contains("sub/file"))
+    });
     with_buffered(&team, "mv", |top| {
         run(format!("-mv /{BUCKET}/{top}/mid /{BUCKET}/{top}/moved"));
         assert!(!team.holder.join(top).join("mid").exists());
@@ -112,7 +138,10 @@ fn calls_on_another_mount_see_buffered_changes() {
     });
     with_buffered(&team, "rename over the directory", |top| {
         fs::create_dir(at(top, "mid/other")).unwrap();
-        assert_eq!(errno(fs::rename(at(top, "mid/other"), at(top, "mid/held"))), Errno::ENOTEMPTY);
+        assert_eq!(
+            errno(fs::rename(at(top, "mid/other"), at(top, "mid/held"))),
+            Errno::ENOTEMPTY
+        );
     });
     with_buffered(&team, "rename of an ancestor", |top| {
         fs::rename(at(top, "mid"), at(top, "moved")).unwrap();
@@ -126,7 +155,9 @@ fn chmod(path: &Path, mode: u32) {
 }
 
 fn mode_and_links(found: std::io::Result<fs::Metadata>) -> (u32, u64) {
-    found.map(|found| (found.mode() & 0o777, found.nlink())).unwrap()
+    found
+        .map(|found| (found.mode() & 0o777, found.nlink()))
+        .unwrap()
 }
 
 #[test]
@@ -153,7 +184,11 @@ fn a_file_shows_buffered_changes_through_other_links_and_old_descriptors() {
         assert_eq!(mode_and_links(fs::metadata(there("b/link"))), (0o602, 2));
 
         // The OM does not learn of this descriptor, and the neighbour never looks into the other directory.
-        let kept = File::options().read(true).custom_flags(nix::libc::O_PATH).open(there("b/link")).unwrap();
+        let kept = File::options()
+            .read(true)
+            .custom_flags(nix::libc::O_PATH)
+            .open(there("b/link"))
+            .unwrap();
         fs::remove_file(there("b/link")).unwrap();
         assert_eq!(mode_and_links(kept.metadata()), (0o602, 1));
         hold_both();
