@@ -220,17 +220,24 @@ impl LeaseRenewer {
         with_renewals(&*self.clock, self.revoker.invalidate(changes), renew).await;
     }
 
-    /// Renews the leases while the mount works on the changes after `seen`. Carries out revocations meanwhile, because
-    /// that work may wait for a change that waits for them.
-    async fn renew_while_busy(&self, session: &Session, seen: u64) {
+    /// Renews the leases while the mount works on the changes after `seen`. Carries out revocations and returns
+    /// directories meanwhile, because that work may wait for a request that waits for them.
+    async fn renew_while_busy(&self, session: &Arc<Session>, seen: u64) {
         let mut revoked = 0;
         while let Some(mut renewal) = self.extend(session, seen, revoked).await {
-            renewal.invalidations.retain(|change| change.revoke);
-            if renewal.invalidations.is_empty() {
-                return;
-            }
+            let has_recalls = renewal.invalidations.iter().any(|change| change.directory);
+            // An offer's invalidations must precede its recall.
+            renewal
+                .invalidations
+                .retain(|change| change.revoke || has_recalls);
             self.invalidate_renewing(&renewal.invalidations, session, seen)
                 .await;
+            if has_recalls {
+                self.recalls.return_directories(&renewal, session);
+            }
+            if !renewal.invalidations.iter().any(|change| change.revoke) {
+                return;
+            }
             revoked = renewal.seq;
         }
     }

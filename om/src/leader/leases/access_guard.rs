@@ -132,7 +132,17 @@ impl AccessGuard<'_> {
         if let Some(holder) = self.leases.holder(session) {
             holder.wait_returned(last, &*self.leases.clock).await;
         }
-        self.leases.delegations.lock().returned(session, last);
+        let mut table = self.leases.delegations.lock();
+        if self
+            .leases
+            .holder(session)
+            .is_some_and(|it| it.has_returned(last))
+        {
+            table.returned(session, last);
+        } else {
+            // One buffered change may rely on several delegations, so they expire together.
+            table.expire(session, last);
+        }
     }
 
     /// Returns `None` unless all covered directories are delegated to the caller.

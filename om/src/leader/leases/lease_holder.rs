@@ -258,6 +258,10 @@ impl LeaseHolder {
             .await;
     }
 
+    pub(super) fn has_returned(&self, number: u64) -> bool {
+        *self.returned.borrow() >= number
+    }
+
     /// The session has carried out the recalls of directories up to `last`.
     pub(super) fn acknowledge_returns(&self, last: u64) {
         self.returned

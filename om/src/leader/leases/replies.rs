@@ -68,8 +68,8 @@ impl<'r> Leasable<'r> {
         self.inodes.iter().map(|inode| id_of(inode))
     }
 
-    /// Returns the directories among the entries of buckets. The request may have created them.
-    pub(crate) fn subdirectories(&self) -> Footprint {
+    /// Returns the directories whose names or rows the reply shows. The request may have created them.
+    pub(crate) fn directories(&self, buckets: &[u64]) -> Footprint {
         let subdirectory = |inode: &Inode| {
             let row = inode.row.as_ref().filter(|row| namespace::is_dir(row))?;
             Some(DirectoryId::new(
@@ -80,6 +80,12 @@ impl<'r> Leasable<'r> {
         self.inodes
             .iter()
             .filter_map(|inode| subdirectory(inode))
+            .chain(
+                buckets
+                    .first()
+                    .zip(self.directory)
+                    .map(|(bucket, dir)| DirectoryId::new(*bucket, dir)),
+            )
             .collect()
     }
 

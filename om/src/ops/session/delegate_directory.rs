@@ -119,7 +119,7 @@ async fn delegate(dir: DirRef, changes: u32, ctx: &Serve<'_>) -> Result<Option<D
     }
     let is_open = |session: u64, file: u64| leader.open_files.may_have_open(session, file);
     let is_delegated = offer.confirm(files.as_deref(), is_open).await;
-    Ok((!is_delegated).then_some(LEASE_DURATION))
+    Ok((!is_delegated).then_some(RETRY_DELAY))
 }
 
 /// Whether the OM will accept the changes that the caller buffers in the directory.

@@ -261,18 +261,23 @@ impl Runner {
             return;
         };
         let delegations = &self.leader.delegations;
-        if leasable
+        let is_bypassed = leasable
             .inode_ids()
-            .any(|id| delegations.bypasses(id, session))
-        {
-            return;
-        }
+            .any(|id| delegations.bypasses(id, session));
         let mut late = leasable.buckets();
         late.retain(|bucket| !guard.holds(*bucket));
         // Invariant: no directory is delegated while another session holds a lease on it.
         let late = leases.enter_during_grace(late, session).await;
         let roots = late.buckets().iter().copied().map(DirectoryId::root);
-        if !late.cover(&roots.collect()) || !guard.cover(&leasable.subdirectories()) {
+        if is_bypassed
+            || !late.cover(&roots.collect())
+            || !guard.cover(&leasable.directories(guard.buckets()))
+        {
+            if body.lease_effects().queued {
+                // The mount has cached its new inodes since it created them, so it must hear of their changes.
+                leases.grant(session, read_stamp, &Vec::from_iter(leasable.inode_ids()));
+                guard.register_directories();
+            }
             return;
         }
         let decides = self.may_decide_rights(principal, guard.buckets()).await;

@@ -123,12 +123,16 @@ impl Drop for Offer<'_> {
 #[must_use]
 pub(crate) struct DelegatedBatch<'a> {
     leases: &'a Leases,
+    session: u64,
     footprint: Footprint,
 }
 
 impl Drop for DelegatedBatch<'_> {
     fn drop(&mut self) {
-        self.leases.delegations.lock().end_batch(&self.footprint);
+        self.leases
+            .delegations
+            .lock()
+            .end_batch(&self.footprint, self.session);
         self.leases.batch_applied.notify_waiters();
     }
 }
@@ -207,6 +211,7 @@ impl Leases {
         }
         Some(DelegatedBatch {
             leases: self,
+            session,
             footprint,
         })
     }

@@ -27,6 +27,8 @@ pub(crate) struct Table {
     /// Index of the delegations: bucket, session and directory.
     by_bucket: BTreeSet<(u64, u64, u64)>,
     by_session: HashMap<u64, Holdings>,
+    /// By session.
+    in_flight: HashMap<u64, Batches>,
     /// Counts offers, and the ends of delegations.
     events: u64,
     /// The highest [`Directory::ended`] among the swept directories.
@@ -41,6 +43,14 @@ struct Holdings {
     /// The open recalls, by ascending sequence number.
     recalled: VecDeque<(u64, DirectoryId)>,
     next_trim: Duration,
+}
+
+/// The batches of a session that were proposed under its delegations, and are not applied yet.
+#[derive(Default)]
+struct Batches {
+    count: usize,
+    /// The delegations that have expired meanwhile. The batches may move or remove those directories.
+    expired: Vec<DirectoryId>,
 }
 
 impl Table {
@@ -173,14 +183,30 @@ impl Table {
         }
     }
 
+    /// Like [`end_all`](Self::end_all), if the recall with the sequence number `last` is still open.
+    pub(crate) fn expire(&mut self, session: u64, last: u64) {
+        let oldest = self
+            .by_session
+            .get(&session)
+            .and_then(|it| it.recalled.front());
+        if oldest.is_some_and(|(number, _)| *number <= last) {
+            self.end_all(session);
+        }
+    }
+
     /// Ends all delegations of a session whose lease has ended.
     pub(crate) fn end_all(&mut self, session: u64) {
-        for dir in self
-            .by_session
-            .remove(&session)
-            .unwrap_or_default()
-            .directories
-        {
+        let held = self.by_session.remove(&session).unwrap_or_default();
+        for dir in held.directories {
+            if let Some(batches) = self.in_flight.get_mut(&session)
+                && let Some(delegation) = self
+                    .directories
+                    .get_mut(&dir)
+                    .and_then(|it| it.delegation.as_mut())
+            {
+                batches.expired.push(dir);
+                delegation.batches += 1;
+            }
             self.end(dir);
         }
     }
@@ -281,18 +307,32 @@ impl Table {
         session: u64,
         now: Duration,
     ) -> bool {
-        let holds_all = footprint.directories().all(|dir| self.holds(dir, session));
+        let holds_all =
+            !footprint.is_empty() && footprint.directories().all(|dir| self.holds(dir, session));
         for (dir, changes) in footprint.changes() {
             if let Some(held) = self.delegation(dir).filter(|it| it.session == session) {
                 held.batches += usize::from(holds_all);
                 (held.changes, held.used) = (held.changes.saturating_add(changes), now);
             }
         }
-        holds_all && !footprint.is_empty()
+        if holds_all {
+            self.in_flight.entry(session).or_default().count += 1;
+        }
+        holds_all
     }
 
-    pub(super) fn end_batch(&mut self, footprint: &Footprint) {
-        for dir in footprint.directories() {
+    pub(super) fn end_batch(&mut self, footprint: &Footprint, session: u64) {
+        let batches = self.in_flight.entry(session).or_default();
+        batches.count -= 1;
+        let last = if batches.count == 0 {
+            self.in_flight.remove(&session)
+        } else {
+            None
+        };
+        for dir in footprint
+            .directories()
+            .chain(last.unwrap_or_default().expired)
+        {
             if let Some(delegation) = self.delegation(dir) {
                 delegation.batches -= 1;
                 if delegation.phase == Phase::Ending {

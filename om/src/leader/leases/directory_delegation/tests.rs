@@ -109,12 +109,13 @@ async fn a_read_is_repeated_if_a_delegation_has_ended_since_it_began() {
 }
 
 #[tokio::test]
-async fn a_silent_holder_loses_the_directory_after_its_lease_and_its_batch() {
+async fn a_silent_holder_loses_all_directories_after_its_lease_and_its_batch() {
     let (clock, leases) = leases();
     let seen = hold(&leases, &clock).await;
+    leases.inherit_delegations(HOLDER, &[(DIR, OTHER.object)]);
     let own = access(&leases, DIR, HOLDER).await;
     let batch = own.begin_batch().unwrap();
-    let mut foreign = Box::pin(access(&leases, DIR, 8));
+    let mut foreign = Box::pin(access(&leases, OTHER, 8));
     assert!(poll!(&mut foreign).is_pending());
     clock.advance(LEASE_DURATION);
     assert!(poll!(&mut foreign).is_pending() && own.begin_batch().is_none());
