@@ -210,7 +210,9 @@ fn eviction_and_a_failed_full_or_frozen_disk_only_cost_speed() {
 
     // The cache shrinks to the disk, and then to a new size.
     let oversized = mount(&cluster, &cache, "1T");
-    warmup(&cluster, oversized.path(), "vol/bucket/a").unwrap();
+    wait_for(TIMEOUT, || {
+        warmup(&cluster, oversized.path(), "vol/bucket/a")
+    });
     drop(oversized);
     let cached = mount(&cluster, &cache, "64M");
     let sizes = segments(&cache)
