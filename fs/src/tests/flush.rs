@@ -155,7 +155,7 @@ async fn a_write_without_the_delegation_is_committed_before_it_returns() {
     assert!(writer.admit_write(write).unwrap().is_none());
     let handle = writer.writable(write).unwrap();
     writer
-        .write(&handle, write, &"shared".into())
+        .write(&super::CALLER, &handle, write, &"shared".into())
         .await
         .unwrap();
     open.assert_committed_once(&it, b"shared").await;

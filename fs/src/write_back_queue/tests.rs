@@ -224,12 +224,11 @@ fn nothing_is_queued_until_cancelled_parts_are_rolled_back() {
 async fn an_urgent_change_waits_briefly_for_a_batch_to_share() {
     let fixture = fixture();
     let queue = &fixture.write_back;
-    // A new delegation wakes the sender.
-    let _ = poll!(Box::pin(queue.wait_due()));
     for _ in 0..2 {
         assert!(fixture.add(1));
         QueueGuard {
             state: &mut queue.state.lock(),
+            is_content: false,
             now: fixture.clock.monotonic(),
         }
         .send_soon();

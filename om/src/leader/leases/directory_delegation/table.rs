@@ -8,8 +8,8 @@ use std::time::Duration;
 use ozone_common::metric;
 
 use super::directory::{Delegation, Directory, Phase, READ_QUIET};
-use crate::leader::leases::POLL_TIMEOUT;
 use crate::leader::leases::footprint::{DirectoryId, Footprint};
+use crate::leader::leases::{LEASE_DURATION, POLL_TIMEOUT};
 
 /// Unused directories are swept once the table has doubled since the last sweep, counting from at least this size.
 const MIN_SWEEP_SIZE: usize = 1024;
@@ -43,6 +43,8 @@ struct Holdings {
     /// The open recalls, by ascending sequence number.
     recalled: VecDeque<(u64, DirectoryId)>,
     next_trim: Duration,
+    /// Whether another client has met an idle delegation since the last trim. It is likely to meet the others too.
+    is_in_the_way: bool,
 }
 
 /// The batches of a session that were proposed under its delegations, and are not applied yet.
@@ -77,8 +79,14 @@ impl Table {
             if !dir.is_all() {
                 delegation.contested = Some(now);
             }
+            let (holder, is_idle) = (delegation.session, delegation.used + LEASE_DURATION <= now);
             match delegation.phase {
                 Phase::Offered(_) => self.end(foreign),
+                Phase::Held if is_idle => {
+                    let holdings = self.by_session.entry(holder).or_default();
+                    (holdings.is_in_the_way, holdings.next_trim) = (true, now);
+                    is_free = false;
+                }
                 _ => is_free = false,
             }
         }
@@ -144,13 +152,18 @@ impl Table {
             return;
         };
         holdings.next_trim = now + POLL_TIMEOUT;
+        let idle_time = if std::mem::take(&mut holdings.is_in_the_way) {
+            LEASE_DURATION
+        } else {
+            IDLE_TIME
+        };
         let last_use = |dir: &DirectoryId| {
             let delegation = self.directories.get(dir)?.delegation.as_ref()?;
             (delegation.phase == Phase::Held).then_some((delegation.used, *dir))
         };
         let mut held: Vec<_> = holdings.directories.iter().filter_map(last_use).collect();
         held.sort_unstable();
-        let idle = held.partition_point(|(used, _)| *used + IDLE_TIME <= now);
+        let idle = held.partition_point(|(used, _)| *used + idle_time <= now);
         held.truncate(idle.max(held.len().saturating_sub(keep)));
         let surplus: Vec<_> = held.into_iter().map(|(_, dir)| dir).collect();
         if !surplus.is_empty() {

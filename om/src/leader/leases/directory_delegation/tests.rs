@@ -257,3 +257,17 @@ async fn unused_buckets_and_directories_are_evicted() {
     assert!(leases.delegations.lock().directory_count() < 5000);
     assert!(access(&leases, DIR, 0).await.meets_mounts());
 }
+
+#[tokio::test]
+async fn the_recall_of_an_idle_delegation_takes_the_other_idle_ones_along() {
+    let (clock, leases) = leases();
+    let seen = hold(&leases, &clock).await;
+    leases.inherit_delegations(HOLDER, &[(DIR, OTHER.object)]);
+    for _ in 0..4 {
+        renew(&leases, &clock, HOLDER, seen).await;
+    }
+    leases.inherit_delegations(HOLDER, &[(DIR, OTHER.object + 1)]);
+    assert!(!is_free(&leases, DIR, 0));
+    let renewal = renew(&leases, &clock, HOLDER, seen).await;
+    assert_eq!(renewal.invalidations, [DIR, OTHER].map(recall_of));
+}
