@@ -22,6 +22,7 @@ async fn revoke(it: &Fixture, object_id: u64, name: &'static str) {
         &metadata.invalidator,
         &metadata.entries,
         &metadata.own_changes,
+        &metadata.local_opens,
         &base.clock,
     );
     let change = Change {
