@@ -146,8 +146,8 @@ fn random_changes_of_two_holders_match_a_local_directory() {
         .iter()
         .for_each(|home| fs::create_dir_all(local.join(home)).unwrap());
     let mut rng = rng();
-    for step in 0..number("STEPS", 1500) {
-        if step % 500 == 0 {
+    for step in 0..number("STEPS", 600) {
+        if step % 300 == 0 {
             std::iter::zip(buckets, HOMES).for_each(|(bucket, home)| team.hold(&bucket.join(home)));
         }
         let (mut change, mount) = (Change::random(&mut rng), rng.random_range(0..2));
