@@ -35,4 +35,4 @@ linked=$(fastest_micros linked)
 echo "fastant 0.1.11: the fastest of 30 runs of an empty main"
 echo "expected: about the same time with and without the library"
 echo "seen: $plain µs without, $linked µs with"
-((plain < 10000 && linked >= 20000))
+((linked >= 20000 && linked - plain >= 15000))
