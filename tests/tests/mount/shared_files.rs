@@ -100,13 +100,13 @@ fn assert_unpacked(path: &Path) {
 fn a_new_file_in_a_shared_directory_costs_one_command_and_a_crash_keeps_the_order() {
     let mut shared = Shared::start();
     shared.contend();
-    shared.within(COMMANDS, 44, |attempt| {
-        for (n, dir) in (0..40).zip([&shared.here, &shared.there].iter().cycle()) {
+    shared.within(COMMANDS, 18, |attempt| {
+        for (n, dir) in (0..16).zip([&shared.here, &shared.there].iter().cycle()) {
             unpack(&dir.join(format!("{attempt}-{n}")));
         }
     });
     for dir in [&shared.here, &shared.there] {
-        (0..40).for_each(|n| assert_unpacked(&dir.join(format!("1-{n}"))));
+        (0..16).for_each(|n| assert_unpacked(&dir.join(format!("1-{n}"))));
     }
     shared.contend();
     unpack(&shared.there.join("first"));
@@ -122,7 +122,6 @@ fn every_other_client_sees_a_closed_file_in_a_shared_directory() {
     let shared = Shared::start();
     let (here, there) = (&shared.here, &shared.there);
     let s3 = S3::of(&shared.cluster, "user");
-    let get = |path: &str| String::from_utf8_lossy(&s3.call("GET", path, b"").body).into_owned();
     let new = |name: &str| {
         shared.contend();
         unpack(&there.join(name));
@@ -133,9 +132,10 @@ fn every_other_client_sees_a_closed_file_in_a_shared_directory() {
     assert_eq!(fs::read_dir(here).unwrap().count(), 2);
     assert_unpacked(&listed);
     new("key");
-    assert_eq!(get("/bucket/key"), CONTENT);
+    assert_eq!(s3.call("GET", "/bucket/key", b"").body, CONTENT.as_bytes());
     new("prefixed");
-    assert!(get("/bucket?prefix=pre").contains("<Size>7</Size>"));
+    let listing = s3.call_with_query("GET", ("/bucket", &[("prefix", "pre")]), b"");
+    assert!(String::from_utf8_lossy(&listing.body).contains("<Size>7</Size>"));
     new("frozen");
     shared.cluster.sh("snapshot create s3v/bucket snap");
     assert_unpacked(&here.join(".snapshot/snap/frozen"));
