@@ -116,7 +116,7 @@ impl Hosts<'_> {
     }
 
     /// Starts a server on a host.
-    pub(super) fn start(&self, host: usize, role: &str, command: &mut Command) -> Result<Server> {
+    pub(super) fn start(&self, host: usize, role: &str, command: &Command) -> Result<Server> {
         let log = self.dir.join(format!("{role}{host}.log"));
         self.network
             .on(self.offset + host, || Server::start(command, log))

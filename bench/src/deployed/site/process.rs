@@ -44,7 +44,9 @@ pub(crate) struct Server {
 }
 
 impl Server {
-    pub(super) fn start(command: &mut Command, log: PathBuf) -> Result<Self> {
+    /// Starts the process in a session of its own. The scheduler then shares the cores between processes instead of
+    /// threads, as it does between services.
+    pub(super) fn start(command: &Command, log: PathBuf) -> Result<Self> {
         let open = || {
             File::options()
                 .create(true)
@@ -52,7 +54,13 @@ impl Server {
                 .open(&log)
                 .map_err(io_error("create", &log))
         };
-        let child = command
+        let variables = command
+            .get_envs()
+            .filter_map(|(name, value)| Some((name, value?)));
+        let child = Command::new("setsid")
+            .arg(command.get_program())
+            .args(command.get_args())
+            .envs(variables)
             .stdin(Stdio::null())
             .stdout(open()?)
             .stderr(open()?)
@@ -103,7 +111,7 @@ impl Mount {
             .map_err(io_error("create a directory in", dir))?
             .keep();
         let disk = fs::metadata(dir).map_err(io_error("stat", dir))?.dev();
-        let mut server = Server::start(&mut command(&point), point.with_extension("log"))?;
+        let mut server = Server::start(&command(&point), point.with_extension("log"))?;
         server.wait_until(|| fs::metadata(&point).is_ok_and(|root| root.dev() != disk))?;
         Ok(Self { server, point })
     }

@@ -164,7 +164,7 @@ impl<'a> Ozone<'a> {
     }
 
     fn serve(&self, host: usize, role: &str) -> Result<Server> {
-        self.hosts.start(host, role, &mut self.command(host, role))
+        self.hosts.start(host, role, &self.command(host, role))
     }
 
     /// Starts a mount with additional options.

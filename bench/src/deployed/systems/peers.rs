@@ -155,7 +155,7 @@ impl<'a> Minio<'a> {
         let mut command = crate::s3::minio::server(program, USER, SECRET);
         // Accepts drives on the root filesystem.
         command.env("MINIO_CI_CD", "1").args(drives);
-        let servers = STORAGE.map(|host| (host, hosts.start(host, "minio", &mut command)));
+        let servers = STORAGE.map(|host| (host, hosts.start(host, "minio", &command)));
         for (host, server) in servers {
             server?.wait_for_page(hosts.address(host, Self::PORT), "/minio/health/cluster")?;
         }
