@@ -22,6 +22,8 @@ use crate::Result;
 const SEGMENT_BYTES: u64 = 1 << 20;
 /// Maximum distance in bytes from the expected offset at which a read still counts as sequential.
 const SEQUENTIAL_DISTANCE: u64 = 2 * SEGMENT_BYTES;
+/// The same for a large window. The kernel has this many bytes in flight, and the mount's threads reorder them.
+const REORDER_DISTANCE: u64 = 8 * SEGMENT_BYTES;
 /// A first read at offset 0 counts as sequential if it has at least this many bytes.
 const MIN_FIRST_READ: u64 = 64 << 10;
 /// The window may cover this many round trips, and grow to this multiple of the configured size for that.
@@ -56,6 +58,8 @@ pub(super) struct ReadAhead {
 #[derive(Debug)]
 struct Segment {
     end: u64,
+    /// Bytes that no read has asked for yet.
+    unread: u64,
     fetch: Fetch,
     _permit: OwnedSemaphorePermit,
 }
@@ -101,17 +105,18 @@ impl ReadAhead {
     ) -> Vec<Part> {
         self.record_read(&read);
         let parts = self.parts(read.clone());
-        self.start_segments(read.end, size, start);
+        self.start_segments(size, start);
         parts
     }
 
     fn record_read(&mut self, read: &Range<u64>) {
         let length = read.end - read.start;
+        let distance = (4 * self.window).clamp(SEQUENTIAL_DISTANCE, REORDER_DISTANCE);
         let sequential = match self.next {
             None => read.start == 0 && length >= MIN_FIRST_READ,
             // Only a read at or just after the end of the previous one opens the window.
             Some(next) if self.window == 0 => (next..=next + length).contains(&read.start),
-            Some(next) => read.start.abs_diff(next) <= SEQUENTIAL_DISTANCE,
+            Some(next) => read.start.abs_diff(next) <= distance,
         };
         if !sequential {
             self.segments.clear();
@@ -124,8 +129,19 @@ impl ReadAhead {
         self.next = Some(next);
         self.adapt_limit(next, Instant::now());
         self.window = (self.window * 2).max(length * 2).min(self.limit);
-        let behind = next.saturating_sub(SEQUENTIAL_DISTANCE);
-        self.segments.retain(|_, segment| segment.end > behind);
+        self.segments.retain(|start, segment| {
+            let kept = if segment.unread > 0 {
+                distance.max(length)
+            } else {
+                SEQUENTIAL_DISTANCE
+            };
+            let overlap = segment
+                .end
+                .min(read.end)
+                .saturating_sub(read.start.max(*start));
+            segment.unread = segment.unread.saturating_sub(overlap);
+            segment.end > next.saturating_sub(kept)
+        });
     }
 
     /// Measures the bandwidth once for each window that the reader has consumed.
@@ -172,12 +188,7 @@ impl ReadAhead {
         parts
     }
 
-    fn start_segments(
-        &mut self,
-        from: u64,
-        size: u64,
-        start: impl Fn(Range<u64>, &Arc<Delay>) -> Fetch,
-    ) {
+    fn start_segments(&mut self, size: u64, start: impl Fn(Range<u64>, &Arc<Delay>) -> Fetch) {
         let Some(next) = self.next.filter(|_| self.window > 0) else {
             return;
         };
@@ -188,7 +199,7 @@ impl ReadAhead {
         if fetched + (self.window / 2).min(REFILL_BYTES) > next + self.window {
             return;
         }
-        let mut at = fetched.max(from);
+        let mut at = fetched.max(next);
         let until = (next + self.window).min(size);
         while at < until {
             let end = (at + SEGMENT_BYTES).min(until);
@@ -198,6 +209,7 @@ impl ReadAhead {
             };
             let segment = Segment {
                 end,
+                unread: end - at,
                 fetch: start(at..end, &self.delay),
                 _permit: permit,
             };
@@ -278,6 +290,29 @@ mod tests {
         assert_eq!(second.len(), 3, "{second:?}");
         let parts = read_ahead.parts(2 << 20..3 << 20);
         assert!(matches!(parts[..], [Part::Prefetched { .. }]), "{parts:?}");
+    }
+
+    #[test]
+    fn reordered_and_long_reads_fetch_each_byte_once() {
+        let reordered = (0..64).map(|n: u64| if n < 4 { n..n + 1 } else { n ^ 3..(n ^ 3) + 1 });
+        let long = (0..16).map(|n| 4 * n..4 * n + 4);
+        for reads in [reordered.collect::<Vec<_>>(), long.collect()] {
+            let (mut read_ahead, fetched) = (read_ahead(), Mutex::new(0_u64));
+            let count = |range: Range<u64>| *fetched.lock() += range.end - range.start;
+            for mib in reads {
+                let parts =
+                    read_ahead.plan(mib.start << 20..mib.end << 20, 64 << 20, |range, _| {
+                        count(range);
+                        futures::future::pending().boxed().shared()
+                    });
+                for part in parts {
+                    if let Part::Direct(range) = part {
+                        count(range);
+                    }
+                }
+            }
+            assert_eq!(fetched.into_inner(), 64_u64 << 20);
+        }
     }
 
     #[test]
