@@ -123,15 +123,16 @@ fn a_no_flush_snapshot_does_not_recall_the_directory_delegation() {
         let sent = bucket.join(format!("sent-{round}"));
         write_durably(&sent, b"content").unwrap();
         cluster.await_delegation(&bucket);
-        let calls = cluster.om_requests("Create");
+        let requests = || cluster.om_requests("Create") + cluster.om_requests("DelegateDirectory");
+        let calls = requests();
         let line = format!("snapshot create vol/bucket no-flush-{round} --no-flush");
         assert_eq!(cluster.sh(&line), "");
         fs::create_dir(bucket.join(format!("held-back-{round}"))).unwrap();
         let snapshot_dir = format!(".snapshot/no-flush-{round}/sent-{round}");
         assert_eq!(fs::read(bucket.join(snapshot_dir)).unwrap(), b"content");
-        match cluster.om_requests("Create") - calls {
+        match requests() - calls {
             0 => Ok(()),
-            calls => Err(format!("{calls} creates were not buffered")),
+            calls => Err(format!("the create needed {calls} requests")),
         }
     });
 }

@@ -15,7 +15,7 @@ use crate::output::json::Instant;
 pub struct ListOpenFiles {
     #[command(flatten)]
     om: NamedOm,
-    /// Only paths with this prefix. A mount that is alone in a bucket reports its files only if the prefix names it
+    /// Only paths with this prefix. If it names a bucket, mounts first send the new files that they have buffered there
     #[arg(short, long, default_value = "/")]
     prefix: String,
     /// Maximum number of entries; the OM returns up to 1000

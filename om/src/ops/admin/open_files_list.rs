@@ -33,7 +33,7 @@ impl Operation for ListOpenFilesRequest {
         Access::Admin
     }
 
-    /// Recalls the delegation of the bucket in the prefix, under which a mount reports no opens.
+    /// Recalls the delegations in the bucket of the prefix, under which mounts buffer the creates of open files.
     fn targets(&self, visit: Visitor<'_>) {
         let mut names = self.path().trim_start_matches('/').split('/');
         if let (Some(volume), Some(bucket)) =
