@@ -19,7 +19,7 @@ pub struct BlockConfig {
     pub write_window: usize,
     /// Timeout for a read from one replica.
     pub read_timeout: Duration,
-    /// Delay after which a read is also sent to the next replica.
+    /// Time without a response to a read, or to earlier ones, after which it is also sent to the next replica.
     pub hedge_after: Duration,
     /// Timeout for a datanode to acknowledge a write.
     pub write_timeout: Duration,

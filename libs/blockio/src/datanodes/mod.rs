@@ -3,6 +3,7 @@
 mod call;
 mod exclude_list;
 pub(crate) mod local;
+mod progress;
 pub(crate) mod streams;
 mod verified;
 

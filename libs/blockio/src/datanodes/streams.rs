@@ -27,6 +27,7 @@ use tokio::time::Instant;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::transport::Channel;
 
+use super::progress::Progress;
 use crate::error::{BlockError, Result};
 use crate::location::Member;
 
@@ -68,6 +69,7 @@ struct Node {
 struct Stream {
     requests: UnboundedSender<Request>,
     waiting: Arc<PendingCalls>,
+    progress: Arc<Progress>,
 }
 
 /// The pending calls of a stream, by call id. `None` once the stream has failed.
@@ -129,6 +131,25 @@ impl Streams {
         pending
     }
 
+    /// Resolves when `member` has answered none of the reads so far, nor the next one, for `limit`.
+    pub(crate) async fn reads_stall(&self, member: &Member, limit: Duration) {
+        let call = self.last_call.load(Ordering::Relaxed) + 1;
+        let mut since = Instant::now();
+        loop {
+            tokio::time::sleep_until(since + limit).await;
+            match self.read_progress(member, call) {
+                Some(at) if at > since => since = at,
+                _ => return,
+            }
+        }
+    }
+
+    fn read_progress(&self, member: &Member, call: u64) -> Option<Instant> {
+        let node = self.node(&member.address).ok()?;
+        let stream = node.streams[Lane::Read as usize].lock();
+        stream.as_ref()?.progress.up_to(call)
+    }
+
     /// Returns the datanode's liveness probe, or `None` if its address is invalid.
     pub(crate) fn liveness(&self, member: &Member) -> Option<Arc<Liveness>> {
         let node = self.node(&member.address).ok()?;
@@ -184,20 +205,38 @@ impl Node {
     fn open(&self) -> Stream {
         let (requests, queue) = unbounded_channel();
         let waiting = Arc::new(PendingCalls(Mutex::new(Some(HashMap::new()))));
-        tokio::spawn(run(self.stub.clone(), queue, waiting.clone()));
-        Stream { requests, waiting }
+        let progress = Arc::new(Progress::default());
+        tokio::spawn(run(
+            self.stub.clone(),
+            queue,
+            waiting.clone(),
+            progress.clone(),
+        ));
+        Stream {
+            requests,
+            waiting,
+            progress,
+        }
     }
 }
 
 /// Dispatches responses until the stream ends, then fails the pending calls.
-async fn run(mut stub: Stub, queue: UnboundedReceiver<Request>, waiting: Arc<PendingCalls>) {
+async fn run(
+    mut stub: Stub,
+    queue: UnboundedReceiver<Request>,
+    waiting: Arc<PendingCalls>,
+    progress: Arc<Progress>,
+) {
     let reason = match stub.send(UnboundedReceiverStream::new(queue)).await {
         Err(status) => describe(&status),
         Ok(responses) => {
             let mut responses = responses.into_inner();
             loop {
                 match responses.message().await {
-                    Ok(Some(response)) => waiting.deliver(response.call_id(), Ok(response)),
+                    Ok(Some(response)) => {
+                        progress.record(response.call_id(), Instant::now());
+                        waiting.deliver(response.call_id(), Ok(response));
+                    }
                     Ok(None) => break "the stream was closed".to_owned(),
                     Err(status) => break status.to_string(),
                 }

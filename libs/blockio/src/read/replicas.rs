@@ -83,6 +83,7 @@ pub(super) async fn fetch(
     let mut failures = Vec::new();
     loop {
         let more = waiting.len() > 0;
+        let newest = order[order.len() - waiting.len() - 1];
         tokio::select! {
             Some((member, response)) = running.next() => match response {
                 Ok(data) => {
@@ -95,7 +96,8 @@ pub(super) async fn fetch(
                     failures.push((member, failure));
                 }
             },
-            () = tokio::time::sleep(datanodes.config.hedge_after), if more => {
+            // On a slow link, hedging the reads that only wait for their turn would multiply the traffic.
+            () = datanodes.streams.reads_stall(newest, datanodes.config.hedge_after), if more => {
                 order[..order.len() - waiting.len()].iter().for_each(|late| datanodes.suspect_datanode(late));
             }
             else => return Err(all_failed(range, failures)),
