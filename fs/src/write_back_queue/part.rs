@@ -82,6 +82,10 @@ impl Part {
         let mut part = self.change.clone();
         if let (Some(upload), Some(Change::Commit(commit))) = (&self.upload, &mut part.change) {
             commit.extents = upload.extents(session).await;
+            // A user may commit only the blocks of a named session. That of a lock stays, so that its end is noticed.
+            if commit.session == 0 {
+                commit.session = session;
+            }
         }
         part
     }

@@ -9,6 +9,7 @@ mod pauses;
 mod s3_users;
 mod tokens;
 mod trash;
+mod user_mount;
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
