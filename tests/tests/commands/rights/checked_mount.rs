@@ -187,6 +187,8 @@ fn buffered_changes_are_audited_and_bind_the_next_call_of_another_user() {
             "{attempt}"
         );
     }
+    // The refused create follows a queued change of the same user.
+    checked.refused(MEMBER, "cd tree/dir && echo x >queued && echo x >e/new");
     checked.refused(MEMBER, "echo x >tree/dir/own && chown root tree/dir/own");
     assert!(checked.may(
         MEMBER,

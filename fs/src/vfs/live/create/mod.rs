@@ -235,12 +235,13 @@ impl Creator {
             let request = request.clone();
             async move { ns.create(request).await }
         };
-        let created = match self
-            .queue
-            .drain_and_create(caller, parent, request)
-            .await
-            .transpose()
-        {
+        // With `rights=om`, the OM takes all of a batch as approved already.
+        let trailing = if self.asks_om {
+            self.queue.drain().await.map(|()| None)
+        } else {
+            self.queue.drain_and_create(caller, parent, request).await
+        };
+        let created = match trailing.transpose() {
             Some(created) => created,
             None => self.callers.call_as(caller, alone).await,
         };
