@@ -22,8 +22,9 @@ impl Operation for GetExtentsRequest {
     }
 
     fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::Inode(self.r#ref.as_ref()));
         inode::neighbours(self).for_each(|file| visit(Target::Inode(Some(file))));
+        // The last target decides whether tags are hidden, and the reply has only this row.
+        visit(Target::Inode(self.r#ref.as_ref()));
     }
 
     fn row_bound(&self) -> RowBound {

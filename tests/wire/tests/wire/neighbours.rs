@@ -3,7 +3,9 @@
 use std::fs::{self, File, Permissions};
 use std::os::unix::fs::PermissionsExt;
 
-use ozone_client::wire::om::Status;
+use ozone_client::objects::KeyName;
+use ozone_client::proto::{GetExtentsRequest, Inode};
+use ozone_client::wire::om::{Status, om_request, om_response};
 use ozone_client::{Client, ClientConfig, Ofs};
 use ozone_common::caller::Caller;
 use ozone_tests::{Cluster, ClusterOptions};
@@ -67,4 +69,37 @@ async fn a_batch_has_only_current_files_of_one_bucket_that_the_caller_may_read()
     assert_eq!(refused.om_status(), Some(Status::PermissionDenied));
     // A missing file does not end the check.
     fetch(&[0, 2, 3]).await.unwrap_err();
+    check_hidden_tags(&client, &frodo, &files).await;
+}
+
+/// A neighbour whose tags `user` may read does not reveal those of the first file.
+async fn check_hidden_tags(admin: &Client, user: &Client, files: &[Inode]) {
+    let name = KeyName {
+        volume: "vol",
+        bucket: "a-bucket",
+        key: "first",
+    };
+    let tags = [("project".to_owned(), "ring".to_owned())];
+    admin.objects().set_tags(name, &tags).await.unwrap();
+    let shows_tags = async || {
+        let request = om_request::Body::GetExtents(GetExtentsRequest {
+            r#ref: files[0].r#ref.clone(),
+            neighbours: files[1].r#ref.iter().cloned().collect(),
+            ..Default::default()
+        });
+        let row = user.call_om(request, |reply| match reply {
+            om_response::Body::GetExtents(map) => map.inode?.row,
+            _ => None,
+        });
+        !row.await.unwrap().tags.is_empty()
+    };
+    assert!(shows_tags().await);
+    let policy = r#"{"Version": "2012-10-17", "Statement": [{"Effect": "Deny", "Principal": "*",
+        "Action": "s3:GetObjectTagging", "Resource": "arn:aws:s3:::a-bucket/first"}]}"#;
+    admin
+        .objects()
+        .set_bucket_policy("vol", "a-bucket", policy)
+        .await
+        .unwrap();
+    assert!(!shows_tags().await);
 }
