@@ -107,7 +107,10 @@ impl Drop for Mount {
 
 /// Copies the logs of the cluster in `dir` to a new directory that outlives the test, and returns that.
 pub(crate) fn save_logs(dir: &Path) -> PathBuf {
-    let to = tempfile::TempDir::with_prefix("ozone-history-")
+    // TMPDIR may be a tmpfs that ends with the test.
+    let parent = env!("CARGO_TARGET_TMPDIR");
+    fs::create_dir_all(parent).unwrap();
+    let to = tempfile::TempDir::with_prefix_in("ozone-history-", parent)
         .unwrap()
         .keep();
     for log in fs::read_dir(dir.join("logs")).unwrap() {
