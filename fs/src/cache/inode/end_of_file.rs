@@ -17,6 +17,8 @@ pub(crate) struct EndOfFile {
     pub(crate) suspect_until: Duration,
     /// No invalidation begins before this time.
     pub(crate) held_until: Duration,
+    /// The size before the last truncation on this mount, and when that was answered: `Duration::MAX` until then.
+    pub(crate) truncation: Option<(u64, Duration)>,
     /// Each invalidation that runs in the background holds a clone.
     pub(crate) background: Arc<()>,
 }

@@ -1,12 +1,13 @@
-//! Keeps the zeros with which the kernel pads a short page from reaching processes while another client resizes the
-//! file.
+//! Keeps the zeros with which the kernel pads a short page from reaching processes while the file is resized.
 //!
-//! The kernel hides the padding by its own size of the file, which is too large in two cases:
+//! The kernel hides the padding by its own size of the file, which is too large in three cases:
 //!
 //! - **The file shrank.** A short reply lowers the kernel's size, unless an invalidation came after the request was made.
 //!   The mount therefore delays invalidations and fails such a read once. The kernel repeats a failed read-ahead.
 //! - **The file grew.** The kernel raises its size before it drops the padded page, and another thread can read in
 //!   between. The mount therefore drops the page before it reports the new size.
+//! - **This mount truncates it.** The kernel ignores short replies until it has taken the reply to the truncation. The
+//!   mount therefore delays them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,9 +27,58 @@ const HOLD_TIME: Duration = Duration::from_millis(250);
 const INVALIDATION_TIMEOUT: Duration = Duration::from_secs(3);
 /// The largest page size of common platforms, in bytes.
 const MAX_PAGE_SIZE: u64 = 64 << 10;
+const MIN_PAGE_SIZE: usize = 4096;
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
+/// Marks a truncation as unanswered until dropped.
+struct Truncation<'a>(&'a Invalidator, &'a Inode);
+
+impl Drop for Truncation<'_> {
+    fn drop(&mut self) {
+        if let Some((_, answered)) = &mut self.1.data().end.lock().truncation {
+            *answered = self.0.clock.monotonic();
+        }
+    }
+}
+
 impl Invalidator {
+    /// Begins a change of the size to `size`. The guard must last until the reply.
+    pub(crate) fn begin_truncation<'a>(
+        &'a self,
+        inode: &'a Inode,
+        size: u64,
+    ) -> Option<impl Sized + 'a> {
+        let before = inode.attr().size;
+        (size < before).then(|| {
+            inode.data().end.lock().truncation = Some((before, Duration::MAX));
+            Truncation(self, inode)
+        })
+    }
+
+    /// Delays a reply that ends at `end`, `missing` bytes early, while the kernel may have the size from before a
+    /// truncation on this mount. The wait is bounded, because the truncation may need the locked page.
+    pub(crate) async fn await_truncation(
+        &self,
+        inode: &Inode,
+        end: u64,
+        missing: usize,
+        arrived: Duration,
+    ) {
+        let deadline = self.clock.monotonic() + INVALIDATION_TIMEOUT;
+        let is_pending = || {
+            let truncation = inode.data().end.lock().truncation;
+            truncation.is_some_and(|(before, answered)| {
+                // The kernel requests no whole page beyond the size that it knows.
+                end < before
+                    && (arrived < answered || missing >= MIN_PAGE_SIZE)
+                    && self.clock.monotonic() < answered.saturating_add(SETTLE_TIME).min(deadline)
+            })
+        };
+        while is_pending() {
+            self.clock.sleep(POLL_INTERVAL).await;
+        }
+    }
+
     /// Succeeds if a short reply will lower the kernel's size to `end`.
     pub(crate) async fn lower_size(
         &self,

@@ -159,3 +159,25 @@ def truncation():
             assert 0 not in found, f"zeros from {found.index(0)} of {len(found)} bytes"
 
     together((write,), (read, lambda: os.pread(early, 20_000, 0)), (read, lambda: content(THERE + "/file")))
+
+
+def local_truncation():
+    path = os.environ["HERE"] + "/truncated"
+    writer = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND)
+    (started, start), (finished, finish) = os.pipe(), os.pipe()
+    if not os.fork():
+        os.close(start)
+        reader = os.open(path, os.O_RDONLY)
+        while os.read(started, 1):
+            os.write(finish, b"0" if 0 in os.pread(reader, 1 << 16, 0) else b"+")
+        os._exit(0)
+    os.close(finish)
+    for n in range(300):
+        os.write(writer, b"a" * 9000)
+        if n % 3 == 0:
+            os.fsync(writer)
+        os.write(start, b"+")
+        os.ftruncate(writer, 0)
+        assert os.read(finished, 1) == b"+", f"zeros in round {n}"
+    os.close(start)
+    os.wait()

@@ -84,6 +84,11 @@ fn a_reader_sees_no_zeros_during_concurrent_truncation() {
 }
 
 #[test]
+fn a_reader_sees_no_zeros_during_a_truncation_on_its_own_mount() {
+    run(APPENDS, "local_truncation");
+}
+
+#[test]
 fn a_mount_paused_beyond_its_session_loses_only_writes_to_files_that_others_accessed() {
     run(FENCING, "long_pause");
 }

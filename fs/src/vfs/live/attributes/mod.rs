@@ -99,6 +99,9 @@ impl Attributes {
             self.requests.revalidate(&inode).await?;
         }
         let mut request = request(&changes)?;
+        let _truncation = changes
+            .size
+            .and_then(|size| self.invalidator.begin_truncation(&inode, size));
         if kills && changes.mode.is_none() {
             let outsider = self.is_outside_sgid_group(caller, &inode).await;
             inode.with_row(|row| drop_privileges(&mut request, row, outsider));

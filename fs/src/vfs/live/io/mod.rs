@@ -107,6 +107,9 @@ impl FileIo {
             };
             let (inode, end) = (&file.inode, offset + data.len() as u64);
             inode.data().end.lock().padding = Some((end, arrived));
+            self.invalidator
+                .await_truncation(inode, end, len - data.len(), arrived)
+                .await;
             if !file.passthrough && inode.attr().size > end {
                 continue;
             }
