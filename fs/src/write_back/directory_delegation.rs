@@ -72,8 +72,7 @@ impl DirectoryDelegations {
         if self.queue.is_delegated(dir.id) {
             return true;
         }
-        let location = dir.children();
-        if location.bucket_id == 0 || location.is_object_store() || !self.leases.alive() {
+        if dir.children().bucket_id == 0 || !self.leases.alive() {
             return false;
         }
         let Some(changes) = self.count_change(dir.id) else {

@@ -1,7 +1,6 @@
 //! The OM's lines in the audit log.
 
 use ozone_common::audit::{AuditLog, Event, Pending, shortened};
-use ozone_proto::namespace::PlannedChange;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::{OmRequest, OmResponse, Status};
 use serde_json::json;
@@ -20,13 +19,8 @@ pub(crate) struct Entry(Vec<Pending>);
 
 /// Converts `CreateVolumeRequest` to `CREATE_VOLUME`. The body decides, because `cmd_type` is not validated.
 fn op_name(body: &Body) -> String {
-    if let Body::CheckAccess(check) = body
-        && check.planned() != PlannedChange::None
-    {
-        return check
-            .planned()
-            .as_str_name()
-            .replace("PLANNED_CHANGE", "CHECK");
+    if let Some(name) = body.audit_name() {
+        return name;
     }
     let mut name = String::new();
     for letter in ops::name(body).trim_end_matches("Request").chars() {

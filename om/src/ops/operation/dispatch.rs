@@ -88,6 +88,12 @@ macro_rules! registry {
                 }
             }
 
+            fn audit_name(&self) -> Option<String> {
+                match self {
+                    $(Body::$verb(op) => op.audit_name(),)*
+                }
+            }
+
             fn is_heartbeat(&self) -> bool {
                 match self {
                     $(Body::$verb(op) => op.is_heartbeat(),)*

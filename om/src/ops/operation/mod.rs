@@ -57,6 +57,11 @@ pub(crate) trait Operation {
         None
     }
 
+    /// Returns the name of the request in the audit log, if that is not the one of its verb.
+    fn audit_name(&self) -> Option<String> {
+        None
+    }
+
     /// Whether the request is dropped when its client disconnects. Otherwise it runs to completion in its own task.
     fn is_cancellable(&self) -> bool {
         false

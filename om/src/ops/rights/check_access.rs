@@ -44,6 +44,12 @@ impl Operation for CheckAccessRequest {
         RowBound::Few
     }
 
+    fn audit_name(&self) -> Option<String> {
+        let planned = self.planned();
+        (planned != PlannedChange::None)
+            .then(|| planned.as_str_name().replace("PLANNED_CHANGE", "CHECK"))
+    }
+
     fn is_cancellable(&self) -> bool {
         true
     }
