@@ -201,18 +201,10 @@ mod tests {
 
     #[test]
     fn at_a_new_leader_a_late_create_can_overtake_that_of_the_next_holder() {
-        let base = scenario("", "", [&[Create(Q)], &[Create(Q)], &[]], |_| {}).config;
         let fails = |pauses, failovers| {
-            check(
-                &Config {
-                    pauses,
-                    failovers,
-                    ..base
-                },
-                60_000,
-            )
-            .fault
-            .is_some()
+            let mut config = scenario("", "", [&[Create(Q)], &[Create(Q)], &[]], |_| {}).config;
+            (config.pauses, config.failovers) = (pauses, failovers);
+            check(&config, 60_000).fault.is_some()
         };
         assert!(fails(1, 1) && !fails(1, 0) && !fails(0, 1));
     }
