@@ -208,6 +208,7 @@ fn deleting_a_snapshot_frees_its_exclusive_blocks() {
     fs::remove_file(bucket.join("0")).unwrap();
     cluster.sh("snapshot create vol/bucket two");
     fs::remove_file(bucket.join("1")).unwrap();
+    fs::File::open(&bucket).unwrap().sync_all().unwrap();
     assert!(used(&cluster) >= 8 << 20);
     cluster.kill9();
     cluster.restart();
