@@ -62,15 +62,15 @@ impl<'a> Orphans<'a> {
     }
 
     /// Releases new orphans for the sessions that have neither a lease on them nor an open handle. The leaseholders
-    /// must already have been notified.
-    pub(crate) async fn release_unneeded(&self, gone: &[u64]) -> Result<()> {
+    /// must already have been notified. The lease of `author` does not count, because it gets no notice.
+    pub(crate) async fn release_unneeded(&self, gone: &[u64], author: u64) -> Result<()> {
         let mut pairs = Vec::new();
         for id in gone {
             let holders: Vec<u64> = self.leader.leases.holders(*id).collect();
             let sessions_without = self.leader.open_files.sessions_without(*id).into_iter();
             pairs.extend(
                 sessions_without
-                    .filter(|session| !holders.contains(session))
+                    .filter(|session| *session == author || !holders.contains(session))
                     .map(|session| (session, *id)),
             );
         }

@@ -128,7 +128,7 @@ impl Runner {
         };
         self.leader.leases.announce(changes, session, notice).await;
         if let Err(error) = Orphans::new(&self.leader, self)
-            .release_unneeded(&gone)
+            .release_unneeded(&gone, session)
             .await
         {
             tracing::warn!(%error, "cannot release unlinked files: they keep their space until their sessions end");
