@@ -8,7 +8,7 @@ use std::time::Duration;
 use nix::mount::{MntFlags, umount2};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use ozone_tests::content::bytes;
+use ozone_tests::content::{bytes, write_durably};
 use ozone_tests::daemons::is_mounted;
 use ozone_tests::refused::assert_refused;
 use ozone_tests::wait::wait_for;
@@ -63,7 +63,8 @@ fn a_killed_mount_exits_while_an_invalidation_waits_for_a_read() {
     let mut daemons = Daemons::start(DaemonOptions::single_replica());
     let path = daemons.bucket("vol", "bucket").join("f");
     let content = bytes(1, 4 << 20);
-    fs::write(&path, &content).unwrap();
+    // Until its commit, a closed file is read from the write buffer.
+    write_durably(&path, &content).unwrap();
     signal(&daemons, Daemon::Datanode(1), Signal::SIGSTOP);
     let read = || dd(&["count=1"], &format!("if={}", path.display()));
     let (mut readers, mut last_start) = (vec![read()], std::time::Instant::now());
