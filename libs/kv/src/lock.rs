@@ -1,31 +1,54 @@
-//! Identifies the process that holds a database's lock.
+//! Keeps a second writer away from an open database.
 
+use std::collections::BTreeSet;
 use std::fs::File;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use nix::fcntl::{FcntlArg, fcntl};
 use nix::libc;
 
 use crate::error::KvError;
 
-/// RocksDB has no error code for a lock conflict, only this message text.
-const LOCK_CONFLICT: &str = "lock file";
-/// The message text if this process holds the lock.
-const LOCKED_BY_SELF: &str = "lock hold by current process";
+/// A process cannot query its own POSIX locks, and would release one by closing its file.
+static CLAIMED: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
 
-/// Returns [`KvError::InUse`] if `error` is a lock conflict.
-pub(crate) fn holder(path: &Path, error: &rocksdb::Error) -> Option<KvError> {
-    let text = error.as_ref();
-    // If this process holds the POSIX lock, opening and closing the file would release it.
-    let holder = match (text.contains(LOCKED_BY_SELF), text.contains(LOCK_CONFLICT)) {
-        (true, _) => None,
-        (false, true) => Some(owner(&path.join("LOCK"))?),
-        (false, false) => return None,
-    };
-    Some(KvError::InUse {
-        path: path.to_owned(),
-        holder,
-    })
+/// This process's claim on the directory of a database, until dropped.
+///
+/// RocksDB rotates and deletes its info logs before it takes its lock, so even an open that it refuses disturbs the
+/// holder (`findings/rocksdb-refused-open-rotates-log.sh`). Its lock still decides between simultaneous starts.
+pub(crate) struct Claim(PathBuf);
+
+impl Claim {
+    /// Fails with [`KvError::InUse`] if any process has the database open.
+    pub(crate) fn take(path: &Path) -> Result<Self, KvError> {
+        if !claimed().insert(path.to_owned()) {
+            return Err(KvError::InUse {
+                path: path.to_owned(),
+                holder: None,
+            });
+        }
+        let claim = Self(path.to_owned());
+        claim.conflict().map_or(Ok(claim), Err)
+    }
+
+    /// Returns [`KvError::InUse`] if another process holds RocksDB's lock. This one must not hold it.
+    pub(crate) fn conflict(&self) -> Option<KvError> {
+        owner(&self.0.join("LOCK")).map(|pid| KvError::InUse {
+            path: self.0.clone(),
+            holder: Some(pid),
+        })
+    }
+}
+
+impl Drop for Claim {
+    fn drop(&mut self) {
+        claimed().remove(&self.0);
+    }
+}
+
+fn claimed() -> MutexGuard<'static, BTreeSet<PathBuf>> {
+    CLAIMED.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Returns the pid of a process that holds a lock on `file`.

@@ -344,6 +344,16 @@ fn multi_get_preserves_the_order_of_keys() {
 }
 
 #[test]
+fn a_refused_open_leaves_the_files_of_the_holder_alone() {
+    let dir = tempfile::tempdir().unwrap();
+    let _db = open(dir.path(), DbOptions::default());
+    let log = || std::os::unix::fs::MetadataExt::ino(&dir.path().join("LOG").metadata().unwrap());
+    let before = log();
+    Db::open(dir.path(), &[NAMES.spec()], DbOptions::default()).unwrap_err();
+    assert_eq!(log(), before);
+}
+
+#[test]
 fn lock_conflicts_unknown_tables_and_bad_rows_are_reported() {
     let dir = tempfile::tempdir().unwrap();
     let db = open(dir.path(), DbOptions::default());

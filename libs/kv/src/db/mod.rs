@@ -23,7 +23,7 @@ use self::housekeeper::{Housekeeper, count_tombstones};
 pub use self::verify::Verifier;
 use crate::batch::{Batch, Op};
 use crate::error::KvError;
-use crate::lock;
+use crate::lock::Claim;
 use crate::options::{DbOptions, MIN_MEMTABLES, TableSpec};
 use crate::range::KeyRange;
 use crate::view::{ReadView, Row};
@@ -35,6 +35,8 @@ pub struct Db {
     /// `None` if the database is read-only.
     housekeeper: Option<Housekeeper>,
     rocks: Arc<Rocks>,
+    /// Dropped after `rocks`. `None` if the database is read-only.
+    _claim: Option<Claim>,
     path: PathBuf,
     tables: Vec<&'static str>,
     /// Requested tables that a read-only database lacks. They read as empty.
@@ -58,6 +60,7 @@ impl Db {
             path: path.to_owned(),
             source,
         })?;
+        let claim = Claim::take(path)?;
         let budget = options.memtable_total;
         let memtables =
             WriteBufferManager::new_write_buffer_manager(budget.min(MIN_MEMTABLES), false);
@@ -74,7 +77,7 @@ impl Db {
             cut = Some(error.to_string());
             opened = open(DBRecoveryMode::PointInTime);
         }
-        let rocks = opened.map_err(|source| match lock::holder(path, &source) {
+        let rocks = opened.map_err(|source| match claim.conflict() {
             Some(in_use) => in_use,
             None => engine("open database", path, &options, source),
         })?;
@@ -88,6 +91,7 @@ impl Db {
         Ok(Self {
             housekeeper: Some(housekeeper),
             rocks,
+            _claim: Some(claim),
             path: path.to_owned(),
             tables: tables.iter().map(|table| table.name).collect(),
             absent: BTreeSet::new(),
@@ -119,6 +123,7 @@ impl Db {
         Ok(Self {
             housekeeper: None,
             rocks: Arc::new(opened.map_err(fail)?),
+            _claim: None,
             path: path.to_owned(),
             tables: present.iter().map(|table| table.name).collect(),
             absent: absent.iter().map(|table| table.name).collect(),
