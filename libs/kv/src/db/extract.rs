@@ -214,6 +214,7 @@ fn create(dir: &Path, selections: &[&Selection], options: DbOptions) -> Result<D
         .map_err(|source| super::engine("create", dir, &options, source))?;
     Ok(Db {
         housekeeper: None,
+        _claim: None,
         rocks: rocks.into(),
         path: dir.to_owned(),
         tables: selections.iter().map(|it| it.table.name).collect(),

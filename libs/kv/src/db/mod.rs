@@ -35,7 +35,7 @@ pub struct Db {
     /// `None` if the database is read-only.
     housekeeper: Option<Housekeeper>,
     rocks: Arc<Rocks>,
-    /// Dropped after `rocks`. `None` if the database is read-only.
+    /// Dropped after `rocks`. `None` if the database is read-only, or an extract in the making.
     _claim: Option<Claim>,
     path: PathBuf,
     tables: Vec<&'static str>,
