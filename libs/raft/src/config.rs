@@ -154,6 +154,11 @@ impl RaftOptions {
             ..defaults
         }
     }
+
+    /// How long a leader reads without asking its followers. Allows for 10% clock drift between members.
+    pub(crate) fn read_lease(&self) -> Duration {
+        self.election_max * 9 / 10
+    }
 }
 
 impl Default for RaftOptions {

@@ -43,7 +43,7 @@ pub use self::status::{GroupStatus, Leadership, LogPosition};
 pub use self::tenure::Tenure;
 use crate::apply::Adapter;
 use crate::log::LogStore;
-use crate::net::{CommitDelay, Connections};
+use crate::net::{CommitDelay, Connections, Contacts};
 use crate::types::{MemberId, Proposal, Types};
 use crate::{Peer, RaftError, RaftOptions, Result, wire};
 
@@ -68,6 +68,7 @@ pub struct Group {
     vote_holdoff: Option<VoteHoldoff>,
     barriers: Barriers,
     commit_delay: CommitDelay,
+    contacts: Contacts,
     service: service::ServiceState,
     damage: damage::Damage,
     space: disk_space::DiskSpace,

@@ -18,7 +18,7 @@ use crate::apply::{Adapter, PositionFiles};
 use crate::checkpoint::CheckpointDir;
 use crate::error::io_error;
 use crate::log::{Flushers, LogOptions, LogStore};
-use crate::net::{CommitDelay, Connections, Network, StreamResets};
+use crate::net::{CommitDelay, Connections, Contacts, Network, StreamResets};
 use crate::types::{MemberId, Types};
 use crate::{
     GroupConfig, MemberInfo, RaftError, RaftOptions, Result, StateMachine, StateMachineError,
@@ -170,7 +170,9 @@ impl Group {
         let led_by = before.map(|vote| vote.leader_id.voted_for);
         let resets = StreamResets::default();
         let commit_delay = CommitDelay::new(config.options.commit_delay);
+        let contacts = Contacts::new(me, config.options.read_lease());
         let network = Network {
+            contacts: contacts.clone(),
             commit_delay: commit_delay.clone(),
             resets: resets.clone(),
             group: config.group_id,
@@ -219,6 +221,7 @@ impl Group {
             leadership,
             vote_holdoff,
             commit_delay,
+            contacts,
             barriers: Barriers::default(),
             service: Default::default(),
             damage,

@@ -21,7 +21,7 @@ use parking_lot::Mutex;
 use tonic::transport::Channel;
 use uuid::Uuid;
 
-use super::{CommitDelay, StreamResets};
+use super::{CommitDelay, Contacts, StreamResets};
 use crate::apply::Snapshot;
 use crate::config::{MemberInfo, Peer};
 use crate::connect::Connect;
@@ -94,6 +94,7 @@ pub(crate) struct Network {
     pub(crate) connections: Arc<Connections>,
     pub(crate) resets: StreamResets,
     pub(crate) commit_delay: CommitDelay,
+    pub(crate) contacts: Contacts,
 }
 
 impl RaftNetworkFactory<Types> for Network {
@@ -112,6 +113,7 @@ impl RaftNetworkFactory<Types> for Network {
             connections: self.connections.clone(),
             resets: self.resets.clone(),
             commit_delay: self.commit_delay.clone(),
+            contacts: self.contacts.clone(),
         }
     }
 }
@@ -126,6 +128,7 @@ pub(crate) struct PeerClient {
     connections: Arc<Connections>,
     resets: StreamResets,
     commit_delay: CommitDelay,
+    contacts: Contacts,
 }
 
 fn unreachable(cause: &(impl std::error::Error + 'static)) -> RpcError {
@@ -203,7 +206,11 @@ impl PeerClient {
             .chain(self.commit_delay.clone().coalesce(input))
             .take_until(call_ended);
         let (group, to) = (self.group.clone(), self.to.clone());
-        let requests = input.map(move |rpc| append_request(group.clone(), to.clone(), &rpc));
+        let times = self.contacts.stream(self.target);
+        let sending = times.clone();
+        let requests = input
+            .inspect(move |_| sending.sent())
+            .map(move |rpc| append_request(group.clone(), to.clone(), &rpc));
         let mut client = self.client()?;
         let replies = self
             .call(RPCTypes::AppendEntries, &option, client.append(requests))
@@ -212,6 +219,11 @@ impl PeerClient {
             reply
                 .map_err(|e| unreachable(&e))
                 .and_then(|r| read_reply(r).map_err(|e| unreachable(&e)))
+        });
+        let results = results.inspect(move |result| {
+            if matches!(result, Ok(Ok(_) | Err(StreamAppendError::Conflict(_)))) {
+                times.acknowledged();
+            }
         });
         let reset = Box::pin(self.resets.clone().wait(self.target));
         let open = (results, reset, calling);
