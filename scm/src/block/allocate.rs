@@ -10,6 +10,7 @@ use ozone_model::Redundancy;
 use ozone_proto::space::Room;
 
 use super::choose::{self, ExcludeList};
+use super::local_ids::reserve_from;
 use crate::container::{Container, LifeCycleState};
 use crate::error::ScmError;
 use crate::lock::Mutex;
@@ -202,7 +203,8 @@ impl Scm {
         }
     }
 
-    /// Reserves another range of local ids if few are left.
+    /// Reserves another range of local ids if few are left. Ids are at least the time in microseconds: an SCM that was
+    /// restored from a backup must not repeat them, because mounts cache data by block id.
     pub(crate) async fn refill_ids(&self) -> Result<(), ScmError> {
         let reserve = |count| {
             self.log.propose(Command::SequenceRange(SequenceRange {
@@ -210,7 +212,10 @@ impl Scm {
                 count,
             }))
         };
-        self.ids.refill(reserve).await
+        let floor = self.clock.wall_ns() / 1000;
+        self.ids
+            .refill(|count| reserve_from(floor, count, reserve))
+            .await
     }
 
     /// Picks the container for the next block, and creates one if all are full. Creates another in the background while

@@ -90,6 +90,23 @@ impl LocalIds {
     }
 }
 
+/// Reserves `count` ids that are not below `floor`, and returns the first. `reserve` is that of [`LocalIds::refill`].
+pub(super) async fn reserve_from<F>(
+    floor: u64,
+    count: u64,
+    reserve: impl Fn(u64) -> F,
+) -> Result<u64, ScmError>
+where
+    F: Future<Output = Result<u64, ScmError>>,
+{
+    let first = reserve(count).await?;
+    if first >= floor {
+        return Ok(first);
+    }
+    let length = count.max(floor - first);
+    Ok(reserve(length).await? + length - count)
+}
+
 #[cfg(test)]
 mod tests {
     use std::collections::HashSet;

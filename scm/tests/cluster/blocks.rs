@@ -18,7 +18,7 @@ use crate::support::server::{CONTAINER_SIZE, config, start};
 use crate::support::setup::single_datanode;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn block_ids_are_unique_across_restarts_and_crashes() {
+async fn block_ids_are_unique_across_restarts_crashes_and_restores() {
     let dir = tempfile::tempdir().unwrap();
     let (home, crashed) = (dir.path().join("home"), dir.path().join("crashed"));
     std::fs::create_dir(&home).unwrap();
@@ -49,13 +49,7 @@ async fn block_ids_are_unique_across_restarts_and_crashes() {
     datanodes[0].reconnect(&server).await;
     let om = FakeOm::connect(&server).await;
     let allocate = || async { om.allocate(One, 500, None).await.ok() };
-    let after_crash = heartbeat_until("blocks", &mut datanodes, allocate).await;
-    let before: HashSet<_> = (1..=501).collect();
-    assert!(
-        after_crash
-            .iter()
-            .all(|block| !before.contains(&id(block).local_id))
-    );
+    take(heartbeat_until("blocks", &mut datanodes, allocate).await);
     server.shutdown().await;
 }
 
