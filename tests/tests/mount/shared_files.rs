@@ -76,7 +76,10 @@ impl Shared {
 
 /// The calls of `tar x`, and a truncation.
 fn unpack(path: &Path) {
-    let mut file = File::create_new(path).unwrap();
+    fill(File::create_new(path).unwrap());
+}
+
+fn fill(mut file: File) {
     file.write_all(format!("{CONTENT} and more").as_bytes())
         .unwrap();
     file.set_len(CONTENT.len() as u64).unwrap();
@@ -152,6 +155,37 @@ fn every_other_client_sees_a_closed_file_in_a_shared_directory() {
     shared.while_paused(|| assert!(fs::read_dir(here).unwrap().count() >= 6));
     File::open(there).unwrap().sync_all().unwrap();
     assert_unpacked(&late);
+}
+
+#[test]
+fn a_closed_new_file_of_a_paused_mount_survives_readers_but_overwrites_no_writer() {
+    let (shared, mut attempt) = (Shared::start(), 0);
+    // On a busy machine the queue may be sent before the pause.
+    wait_for(TIMEOUT, || {
+        attempt += 1;
+        let names = ["read", "written"].map(|name| format!("{name}{attempt}"));
+        let [read, written] = names.each_ref().map(|name| shared.here.join(name));
+        shared.contend();
+        let dir = File::open(&shared.there).unwrap();
+        let files = names.map(|name| File::create_new(shared.there.join(name)).unwrap());
+        dir.sync_all().unwrap();
+        files.into_iter().for_each(fill);
+        let mut writer = None;
+        shared.while_paused(|| {
+            let is_empty = |path: &Path| fs::read(path).unwrap().is_empty();
+            if is_empty(&read) && is_empty(&written) {
+                let file = File::options().write(true).open(&written).unwrap();
+                writer.insert(file).write_all(b"new").unwrap();
+            }
+        });
+        let synced = dir.sync_all();
+        let writer = writer.ok_or("the content was not queued".to_owned())?;
+        writer.sync_all().unwrap();
+        assert!(synced.is_err(), "the loss is not reported");
+        assert_eq!(fs::read(&written).unwrap(), b"new");
+        assert_unpacked(&read);
+        Ok(())
+    });
 }
 
 #[test]

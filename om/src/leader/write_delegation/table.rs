@@ -44,6 +44,8 @@ struct Delegation {
     /// Whether an unresponsive session had the file open at the grant.
     bypassing: bool,
     recalled: Option<Duration>,
+    /// The log index at which a reader has fenced the holder of a file that was never written.
+    read_fence: Option<u64>,
 }
 
 /// A delegation that is being recalled.
@@ -158,6 +160,7 @@ impl Delegations {
             presumed,
             bypassing: false,
             recalled: None,
+            read_fence: None,
         }
     }
 
@@ -173,6 +176,29 @@ impl Delegations {
             number: held.number,
             since: *held.recalled.get_or_insert(now),
         })
+    }
+
+    /// Records that a reader has fenced `held` at the log index `index`. From now on only writers recall it. Returns
+    /// false unless it is the only delegation of the file.
+    pub(crate) fn set_read_fence(&self, object: u64, held: Recall, index: u64) -> bool {
+        if let Some(mut file) = self.files.get_mut(&object)
+            && file.holders.len() == 1
+            && let Some(found) = file
+                .holders
+                .values_mut()
+                .find(|it| it.number == held.number)
+        {
+            found.read_fence = found.read_fence.max(Some(index));
+            found.bypassing = false;
+            return true;
+        }
+        false
+    }
+
+    /// Returns the index of [`Self::set_read_fence`], if the session has the only delegation of the file.
+    pub(crate) fn read_fence(&self, object: u64, session: u64) -> Option<u64> {
+        let file = self.files.get(&object).filter(|it| it.holders.len() == 1)?;
+        file.holders.get(&session)?.read_fence
     }
 
     /// Ends the session's delegation of the file; with a `number`, only that grant.

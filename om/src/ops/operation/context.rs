@@ -113,6 +113,11 @@ impl<'a> Prepare<'a> {
         }
     }
 
+    /// Returns the log index at which a reader has fenced the caller's session off a file that was never written.
+    pub(crate) fn read_fence(&self, inode: u64) -> Option<u64> {
+        self.leader.delegations.read_fence(inode, self.session)
+    }
+
     /// Reserves no further quota in the bucket for buffered changes.
     pub(crate) fn pause_reservations(&mut self, bucket: u64) {
         self.reservation_pauses

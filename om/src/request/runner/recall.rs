@@ -12,6 +12,7 @@ use crate::ops;
 use crate::ops::operation::{ContentAccess, Kind, Operation, Proposer};
 use crate::request::runner::Runner;
 use crate::state::message::internal_request;
+use crate::state::namespace;
 
 /// Longest wait of readers for a responsive holder that cannot commit. Writers wait on: they would void its buffer.
 const RECALL_LIMIT: Duration = Duration::from_secs(30);
@@ -53,9 +54,18 @@ impl Runner {
             .delegations
             .conflict(object, session, self.leader.now())
         {
+            if !writes
+                && self
+                    .leader
+                    .delegations
+                    .read_fence(object, held.session)
+                    .is_some()
+            {
+                break;
+            }
             let left = (held.since + RECALL_LIMIT).saturating_sub(self.leader.now());
             tokio::select! {
-                ended = Box::pin(self.end_delegation(&file, held, session)) => ended?,
+                ended = Box::pin(self.end_delegation(&file, held, session, writes)) => ended?,
                 () = self.leader.clock.sleep(left), if !writes => break,
             }
         }
@@ -78,14 +88,45 @@ impl Runner {
         }
     }
 
-    async fn end_delegation(&self, file: &InodeRef, held: Recall, requester: u64) -> Result<()> {
-        if !self.leader.recall(file, held, requester).await {
-            self.fence(file, held.session).await?;
-            self.leader
-                .delegations
-                .end(held.session, file.object_id, Some(held.number));
+    async fn end_delegation(
+        &self,
+        file: &InodeRef,
+        held: Recall,
+        requester: u64,
+        writes: bool,
+    ) -> Result<()> {
+        if self.leader.recall(file, held, requester).await {
+            return Ok(());
         }
+        let mut file = file.clone();
+        self.leader.open_files.refresh_location(Some(&mut file));
+        self.fence(&file, held.session).await?;
+        let (delegations, object) = (&self.leader.delegations, file.object_id);
+        // The holder may have closed a new file, whose only content is then in its queue.
+        if !writes
+            && let Some(index) = self.fence_of_unwritten(file).await?
+            && delegations.set_read_fence(object, held, index)
+        {
+            return Ok(());
+        }
+        delegations.end(held.session, object, Some(held.number));
         Ok(())
+    }
+
+    /// Returns the log index of the last fence, if no mount has ever written the file.
+    async fn fence_of_unwritten(&self, file: InodeRef) -> Result<Option<u64>> {
+        let found = self
+            .leader
+            .read_cached(move |rows| namespace::find(rows, &file));
+        match found.await {
+            Ok(found) => Ok(found
+                .row
+                .content_stamp
+                .filter(|it| it.writer == 0 && it.foreign_index == 0 && found.row.size == 0)
+                .map(|it| it.index)),
+            Err(refusal) if refusal.is_refusal() => Ok(None),
+            Err(fault) => Err(fault),
+        }
     }
 
     async fn fence(&self, file: &InodeRef, session: u64) -> Result<()> {
@@ -94,9 +135,9 @@ impl Runner {
             inode = file.object_id,
             "fencing an unresponsive mount: its buffered writes to this file will be refused"
         );
-        let mut file = file.clone();
-        self.leader.open_files.refresh_location(Some(&mut file));
-        let body = Body::Fence(FenceRequest { r#ref: Some(file) });
+        let body = Body::Fence(FenceRequest {
+            r#ref: Some(file.clone()),
+        });
         // A refusal means that the file is gone, which the waiting request reports.
         self.propose(internal_request(body)).await.map(drop)
     }

@@ -66,7 +66,16 @@ impl Workload {
                 vec!["mkdir p".to_owned(), "mkdir q".to_owned()],
                 State::default(),
             ),
-            Self::Appends => (file(0), State::default()),
+            Self::Appends => {
+                // The truncation counts as a write. The first content of a file may be late, like a new name.
+                let requests = [
+                    "open new file WRONLY CREAT EXCL",
+                    "truncate new",
+                    "fsync new",
+                    "close new",
+                ];
+                (requests.map(String::from).to_vec(), State::default())
+            }
             Self::Overwrites | Self::Flock | Self::Fcntl => (file(20_000), State::filled(INITIAL)),
             Self::Large => (file(2 << 20), State::filled(INITIAL)),
         }

@@ -127,6 +127,7 @@ impl WriteOperation for BatchRequest {
 
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
         for part in &mut self.parts {
+            pass_read_fence(part, ctx);
             let expected = part.precondition.unwrap_or_default();
             let removed = Some(expected.removed_id).filter(|id| *id != 0);
             if let Some(id) = removed.filter(|_| expected.removed_is_open) {
@@ -226,6 +227,20 @@ impl WriteOperation for BatchRequest {
             }
         }
         Ok(())
+    }
+}
+
+/// Raises the fencing token of a new file's queued content, if other clients have only read the file (docs/adr/0029).
+fn pass_read_fence(part: &mut BatchPart, ctx: &Prepare<'_>) {
+    let (file, token) = match (&mut part.change, &mut part.precondition) {
+        (Some(Part::Commit(r)), _) => (r.r#ref.as_ref(), r.fencing_token.as_mut()),
+        (Some(Part::SetAttr(r)), Some(expected)) => {
+            (r.r#ref.as_ref(), Some(&mut expected.content_token))
+        }
+        _ => return,
+    };
+    if let Some((token, fence)) = token.zip(file.and_then(|it| ctx.read_fence(it.object_id))) {
+        *token = fence.max(*token);
     }
 }
 
