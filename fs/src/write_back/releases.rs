@@ -64,10 +64,16 @@ impl Releaser {
                 _ = stop.changed() => return,
             };
             let Some(first) = first else { return };
-            self.clock.sleep(RELEASE_DELAY).await;
             let mut batch = vec![first];
-            while let Ok(next) = queue.try_recv() {
-                batch.push(next);
+            // The second pass that finds a local open reports it.
+            for _ in 0..2 {
+                self.clock.sleep(RELEASE_DELAY / 2).await;
+                while let Ok(next) = queue.try_recv() {
+                    batch.push(next);
+                }
+                if let Err(error) = self.local_opens.report_lasting().await {
+                    tracing::warn!(%error, "cannot report open files to the OM");
+                }
             }
             self.release_all(batch).await;
         }
@@ -76,9 +82,6 @@ impl Releaser {
     async fn release_all(&self, mut batch: Vec<Arc<Inode>>) {
         batch.sort_by_key(|inode| inode.id);
         batch.dedup_by_key(|inode| inode.id);
-        if let Err(error) = self.local_opens.report_lasting().await {
-            tracing::warn!(%error, "cannot report open files to the OM");
-        }
         let session = self.sessions.current();
         let is_due = |inode: &Inode| inode.needs_release() && !inode.is_create_unsent();
         // In a shared directory, the next create is likely to send the queue.
