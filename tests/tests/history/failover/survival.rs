@@ -319,6 +319,58 @@ fn the_holders_of_two_directories_see_each_others_queued_changes_at_the_next_lea
     cluster.assert_equal_replicas();
 }
 
+#[test]
+fn new_files_in_a_shared_directory_and_the_reservations_of_its_quota_survive_the_leader() {
+    const NAMES: usize = 120;
+    let mut cluster = Cluster::start(&["team"]);
+    let mounts = [(); 2].map(|()| cluster.mount(&[], None));
+    let mut writers = mounts.each_ref().map(program);
+    run(
+        &mut writers[0],
+        "mkdir team/dir; open dir team/dir RDONLY; fsync dir",
+    );
+    run(&mut writers[1], "open dir team/dir RDONLY");
+    cluster.succeed(&[
+        "sh",
+        "key",
+        "setquota",
+        "s3v/team/dir",
+        "--namespace-quota",
+        &NAMES.to_string(),
+        "--space-quota",
+        "1GB",
+    ]);
+    // The mounts take turns, so that neither holds the directory. The last file of each stays in its queue.
+    let before = 8;
+    for n in 0..before {
+        run(
+            &mut writers[n % 2],
+            &format!("open file team/dir/{n} WRONLY CREAT EXCL; write file 1 10; close file"),
+        );
+    }
+    depose(&mut cluster, Failure::Kill, |cluster, new| {
+        assert_eq!(run(&mut writers[0], "cat team/dir/7"), "1:10");
+        println!("{} batches", cluster.requests(new, "Batch"));
+        for n in before..NAMES {
+            run(&mut writers[0], &format!("mkdir team/dir/{n}"));
+        }
+        for writer in &mut writers {
+            assert_eq!(
+                writer.call("mkdir team/dir/excess"),
+                Err("EDQUOT".to_owned())
+            );
+            run(writer, "fsync dir");
+        }
+        for n in 0..before {
+            assert_eq!(
+                run(&mut writers[1 - n % 2], &format!("cat team/dir/{n}")),
+                "1:10"
+            );
+        }
+    });
+    cluster.assert_equal_replicas();
+}
+
 /// One of the three receives the chunks first, and reports the two others as failed.
 #[test]
 fn writes_continue_while_any_datanode_is_cut_off_from_the_others_but_not_from_the_client() {
