@@ -198,7 +198,9 @@ impl Delegations {
     /// Returns the index of [`Self::set_read_fence`], if the session has the only delegation of the file.
     pub(crate) fn read_fence(&self, object: u64, session: u64) -> Option<u64> {
         let file = self.files.get(&object).filter(|it| it.holders.len() == 1)?;
-        file.holders.get(&session)?.read_fence
+        let (holder, held) = file.holders.first_key_value()?;
+        held.read_fence
+            .filter(|_| first_id(*holder) == first_id(session))
     }
 
     /// Ends the session's delegation of the file; with a `number`, only that grant.
