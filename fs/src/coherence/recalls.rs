@@ -136,6 +136,13 @@ impl Recalls {
         }
     }
 
+    /// Lets a burst of changes in the recalled directories end, so that mounts which share them work in turns.
+    pub(super) async fn finish_burst(&self, changes: &[Change]) {
+        let recalls = changes.iter().filter(|change| change.directory);
+        let recalled: Vec<u64> = recalls.map(|change| change.object_id).collect();
+        self.queue.finish_burst(&recalled).await;
+    }
+
     /// Returns the directories that a renewal recalls, or for a cache reset all. Whatever has to wait continues in the
     /// background, so that other mounts' changes get their acknowledgements meanwhile.
     pub(super) fn return_directories(

@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::ops::Range;
+use std::time::Duration;
 
 use crate::cache::inode::Inode;
 use crate::cache::inode::table::InodeTable;
@@ -11,12 +12,17 @@ use crate::write_back_queue::{QueueGuard, WriteBackQueue};
 
 /// Most hard-linked files whose directories are remembered.
 const MAX_LINKED: usize = 100_000;
+/// A burst of changes in a directory ends with a pause of this length. A recall waits for that, up to the limit.
+const BURST_PAUSE: Duration = Duration::from_millis(3);
+const BURST_LIMIT: Duration = Duration::from_millis(30);
 
 struct Delegation {
     /// While it is being returned, only commits of file content are queued, and they are sent at once.
     is_returning: bool,
     /// No part with a higher sequence number relies on it.
     last_part: u64,
+    /// Time of the grant or of the last change.
+    used: Duration,
 }
 
 #[derive(Default)]
@@ -40,7 +46,7 @@ impl QueueGuard<'_> {
         let (next, is_content) = (self.state.added + 1, self.is_content);
         match self.state.delegations.directories.get_mut(&dir) {
             Some(held) if is_content || !held.is_returning => {
-                held.last_part = next;
+                (held.last_part, held.used) = (next, self.now);
                 true
             }
             _ => false,
@@ -65,6 +71,7 @@ impl QueueGuard<'_> {
         let delegation = Delegation {
             is_returning: false,
             last_part: self.state.added + 1,
+            used: self.now,
         };
         self.state.delegations.directories.insert(dir, delegation);
     }
@@ -101,6 +108,7 @@ impl WriteBackQueue {
         let held = delegations.directories.entry(dir).or_insert(Delegation {
             is_returning: false,
             last_part: 0,
+            used: self.clock.monotonic(),
         });
         !held.is_returning
     }
@@ -140,6 +148,20 @@ impl WriteBackQueue {
         let delegations = &mut self.state.lock().delegations;
         delegations.linked.clear();
         delegations.rows.clear();
+    }
+
+    /// Waits briefly while changes keep arriving in one of the `directories`.
+    pub(crate) async fn finish_burst(&self, directories: &[u64]) {
+        let limit = self.clock.monotonic() + BURST_LIMIT;
+        loop {
+            let used = self.state.lock().delegations.last_use(directories);
+            let end = used.map_or(Duration::ZERO, |used| limit.min(used + BURST_PAUSE));
+            let left = end.saturating_sub(self.clock.monotonic());
+            if left.is_zero() {
+                return;
+            }
+            self.clock.sleep(left).await;
+        }
     }
 
     /// Starts to return the `recalled` delegations, or all. Returns those that were in use until now, sorted.
@@ -228,6 +250,13 @@ impl WriteBackQueue {
 }
 
 impl Delegations {
+    fn last_use(&self, directories: &[u64]) -> Option<Duration> {
+        let held = directories
+            .iter()
+            .filter_map(|dir| self.directories.get(dir));
+        held.map(|held| held.used).max()
+    }
+
     fn last_part(&self, directories: &[u64]) -> u64 {
         let held = directories
             .iter()

@@ -102,6 +102,8 @@ impl LeaseRenewer {
                     self.leases.replied();
                     if renewal.invalidate_all {
                         self.leases.set_resetting(true);
+                    } else {
+                        self.recalls.finish_burst(&renewal.invalidations).await;
                     }
                     self.lock_manager.recall(&renewal.invalidations);
                     self.recalls

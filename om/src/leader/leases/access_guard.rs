@@ -30,6 +30,7 @@ struct Covered {
     footprint: Footprint,
     /// The table's count of events at the end of the last recall.
     since: u64,
+    is_batch: bool,
 }
 
 impl AccessGuard<'_> {
@@ -145,10 +146,12 @@ impl AccessGuard<'_> {
         }
     }
 
-    /// Returns `None` unless all covered directories are delegated to the caller.
+    /// Counts the changes of a batch. Returns `None` unless all covered directories are delegated to the caller.
     pub(crate) fn begin_batch(&self) -> Option<DelegatedBatch<'_>> {
-        let footprint = self.covered.lock().footprint.clone();
-        self.leases.begin_batch(footprint, self.session)
+        let mut covered = self.covered.lock();
+        covered.is_batch = true;
+        self.leases
+            .begin_batch(covered.footprint.clone(), self.session)
     }
 
     /// Makes the caller a holder of the covered directories, after it has got leases. An offer of a directory thereby
@@ -166,12 +169,16 @@ impl AccessGuard<'_> {
 impl Drop for AccessGuard<'_> {
     fn drop(&mut self) {
         let (leases, now) = (self.leases, self.leases.clock.monotonic());
-        let footprint = &self.covered.get_mut().footprint;
+        let Covered {
+            footprint,
+            is_batch,
+            ..
+        } = &*self.covered.get_mut();
         if !footprint.is_empty() {
             leases
                 .delegations
                 .lock()
-                .leave(footprint, self.session, now);
+                .leave(footprint, self.session, *is_batch, now);
         }
         leases
             .users

@@ -94,6 +94,7 @@ pub struct Leases {
     in_flight: InFlight,
     users: BucketUsers,
     delegations: Mutex<directory_delegation::Table>,
+    turns: directory_delegation::Turns,
     rows: RwLock<row_delegation::Table>,
     /// Wakes the requests that wait for the last batch of an ended delegation.
     batch_applied: Notify,
@@ -114,6 +115,7 @@ impl Leases {
             in_flight: InFlight::default(),
             users: BucketUsers::default(),
             delegations: Mutex::default(),
+            turns: directory_delegation::Turns::default(),
             rows: RwLock::default(),
             batch_applied: Notify::new(),
             grace: GracePeriod::default(),

@@ -1,4 +1,6 @@
 //! DelegateDirectory: grants a directory delegation, and returns the first entries so that the mount can use it at once.
+//!
+//! A request with no `changes` is a prefetch, and recalls no holder.
 
 use std::collections::HashSet;
 use std::time::Duration;

@@ -1,10 +1,13 @@
 //! Keeps requests out of the directories in which other sessions may have buffered changes.
 
+use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use ozone_proto::namespace::Change;
+use ozone_proto::namespace::{Change, DelegateDirectoryResponse};
 use ozone_proto::om::om_request::Body;
+use ozone_proto::om::om_response::Body as Reply;
 use ozone_proto::om::{OmRequest, OmResponse};
+use tokio::sync::MutexGuard;
 
 use super::{Runner, client_body};
 use crate::error::Result;
@@ -18,6 +21,33 @@ use crate::state::principal::Principal;
 use crate::store::layout_version::Feature;
 
 impl Runner {
+    /// Lets a request for a directory delegation wait for its turn. One that no change needs yet recalls no holder: it
+    /// gets a refusal instead.
+    pub(super) async fn await_turn(
+        &self,
+        body: &Body,
+        session: u64,
+    ) -> ControlFlow<Box<Reply>, Option<MutexGuard<'_, ()>>> {
+        let Body::DelegateDirectory(request) = body else {
+            return ControlFlow::Continue(None);
+        };
+        let dir = request.page.as_ref().and_then(|page| page.dir);
+        let (leases, dir) = (
+            &self.leader.leases,
+            DirectoryId::of(&dir.unwrap_or_default()),
+        );
+        if dir.bucket == 0 {
+            return ControlFlow::Continue(None);
+        }
+        let turn = Box::pin(leases.delegation_turn(dir)).await;
+        if request.changes == 0 && leases.is_taken(dir, session) {
+            return ControlFlow::Break(Box::new(Reply::DelegateDirectory(
+                DelegateDirectoryResponse::default(),
+            )));
+        }
+        ControlFlow::Continue(turn)
+    }
+
     /// Registers the request in its buckets, and in the directories that need no lookup. With `is_checked`, the caller's
     /// rights are checked.
     pub(super) async fn enter(

@@ -11,6 +11,7 @@ mod revoke;
 mod rights;
 mod sessions;
 
+use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use ozone_proto::om::om_request::Body;
@@ -109,6 +110,10 @@ impl Runner {
                 Box::pin(read::read_snapshot(&self.leader, body, snapshot, principal)).await?;
             return Ok(build_response(request, Ok(reply)));
         }
+        let _turn = match self.await_turn(body, session_of(request)).await {
+            ControlFlow::Continue(turn) => turn,
+            ControlFlow::Break(refusal) => return Ok(build_response(request, Ok(*refusal))),
+        };
         let mut shortened: Box<OmRequest>;
         let (request, body, targets) = if body.trailing_create().is_some() {
             if let Some(response) =

@@ -45,8 +45,9 @@ impl Runner {
             caches_old_state: !anywhere && effects.system_call,
         };
         if effects.queued
-            && !effects.system_call
-            && let Some(_batch) = guard.and_then(|guard| guard.begin_batch())
+            && let Some(_batch) = guard
+                .and_then(|guard| guard.begin_batch())
+                .filter(|_| !effects.system_call)
         {
             return Box::pin(self.log_delegated(request, author.session))
                 .await

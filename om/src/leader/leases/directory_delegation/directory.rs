@@ -8,6 +8,8 @@ use crate::leader::leases::LEASE_DURATION;
 pub(super) const READ_QUIET: Duration = Duration::from_millis(10);
 /// A delegation that another client recalls before this many changes has cost more than it saved.
 const USEFUL_CHANGES: u32 = 3;
+/// After a delegation with this many changes, the next mount may have its turn at once.
+const TURN_CHANGES: u32 = 8;
 /// The pause after the second such delegation in a row. It doubles with each further one, so many times.
 const BACKOFF: Duration = Duration::from_millis(100);
 const MAX_DOUBLINGS: u32 = 5;
@@ -96,6 +98,10 @@ impl Directory {
     /// Removes the delegation, and learns from its use.
     pub(super) fn take_delegation(&mut self) -> Option<Delegation> {
         let ended = self.delegation.take()?;
+        if (1..TURN_CHANGES).contains(&ended.changes) {
+            self.enter(ended.session);
+            self.leave(ended.session, true, ended.used);
+        }
         if ended.changes >= USEFUL_CHANGES {
             self.useless = 0;
         } else if let Some(at) = ended.contested {

@@ -5,6 +5,7 @@
 
 mod directory;
 mod table;
+mod turns;
 
 use std::time::Duration;
 
@@ -14,6 +15,7 @@ use ozone_proto::namespace::Change;
 use self::directory::READ_QUIET;
 use self::table::MAX_DELEGATIONS;
 pub(super) use self::table::Table;
+pub(super) use self::turns::Turns;
 use super::Leases;
 use super::footprint::{DirectoryId, Footprint};
 
@@ -174,6 +176,14 @@ impl Leases {
             number,
             rivals: self.holders(dir.object).filter(is_rival).collect(),
         }))
+    }
+
+    /// Whether a client other than `session` holds or uses the directory.
+    pub(crate) fn is_taken(&self, dir: DirectoryId, session: u64) -> bool {
+        let table = self.delegations.lock();
+        dir.is_all()
+            || !table.foreign(dir, session).is_empty()
+            || table.is_busy(dir, session, self.clock.monotonic())
     }
 
     /// Delegates the directories that a batch creates in delegated ones. Each is given by its parent and its id.

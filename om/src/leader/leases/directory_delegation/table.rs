@@ -94,9 +94,18 @@ impl Table {
     }
 
     /// Unregisters a request. Clients can name arbitrary ids, so this also evicts unused directories.
-    pub(crate) fn leave(&mut self, footprint: &Footprint, session: u64, now: Duration) {
+    pub(crate) fn leave(
+        &mut self,
+        footprint: &Footprint,
+        session: u64,
+        is_batch: bool,
+        now: Duration,
+    ) {
         for (dir, changes) in footprint.changes() {
-            self.entry(dir).leave(session, changes > 0, now);
+            // Those changes count when the delegation ends.
+            let is_buffered = is_batch && self.holds(dir, session);
+            self.entry(dir)
+                .leave(session, changes > 0 && !is_buffered, now);
         }
         if self.directories.len() >= 2 * self.swept.max(MIN_SWEEP_SIZE) {
             for (_, unused) in self.directories.extract_if(|_, it| it.is_unused(now)) {
@@ -382,7 +391,7 @@ impl Table {
             .map(|(bucket, _, object)| DirectoryId::new(*bucket, *object))
     }
 
-    fn foreign(&self, dir: DirectoryId, session: u64) -> Vec<DirectoryId> {
+    pub(super) fn foreign(&self, dir: DirectoryId, session: u64) -> Vec<DirectoryId> {
         if dir.is_all() {
             return self.foreign_in(dir.bucket, session).collect();
         }

@@ -87,6 +87,35 @@ async fn a_change_by_another_client_delays_the_grant_for_a_lease() {
 }
 
 #[tokio::test]
+async fn a_directory_passes_to_the_next_mount_at_once_only_after_many_changes() {
+    for (changes, passes) in [(4, false), (40, true)] {
+        let (clock, leases) = leases();
+        attach(&leases, &clock, 8).await;
+        let seen = hold(&leases, &clock).await;
+        let mut changed = Footprint::default();
+        (0..changes).for_each(|_| changed.change(DIR));
+        let batch = access(&leases, DIR, HOLDER).await;
+        assert!(batch.cover(&changed) && batch.begin_batch().is_some());
+        drop(batch);
+        assert!(leases.is_taken(DIR, 8) && !is_free(&leases, DIR, 8));
+        leases.directories_returned(HOLDER, seen + 1);
+        clock.advance(READ_QUIET);
+        assert_eq!(delegate(&leases, 8).await, passes);
+    }
+}
+
+#[tokio::test]
+async fn requests_for_one_delegation_take_turns_but_pass_a_stalled_one() {
+    let (clock, leases) = leases();
+    let _first = leases.delegation_turn(DIR).await.unwrap();
+    let mut second = Box::pin(leases.delegation_turn(DIR));
+    assert!(poll!(&mut second).is_pending());
+    assert!(leases.delegation_turn(OTHER).now_or_never().is_some());
+    clock.advance(LEASE_DURATION);
+    assert!(second.await.is_none());
+}
+
+#[tokio::test]
 async fn useless_delegations_become_rarer() {
     let (clock, leases) = leases();
     let (mut seen, mut grants) = (attach(&leases, &clock, HOLDER).await, 0);
