@@ -94,6 +94,51 @@ fn a_mount_keeps_buffering_beside_other_clients() {
 }
 
 #[test]
+fn a_series_of_existing_directories_is_prefetched_and_stays_coherent() {
+    const SIBLINGS: u64 = 24;
+    let team = Team::start();
+    team.retry(|name| {
+        let [here, there] = [&team.holder, &team.neighbour].map(|bucket| bucket.join(name));
+        team.hold(&there);
+        (0..=SIBLINGS).for_each(|dir| fs::create_dir(there.join(dir.to_string())).unwrap());
+        assert_eq!(names(&here).len() as u64, SIBLINGS + 1);
+        let before = team.requests(|op| op == "Lookup");
+        (0..SIBLINGS).for_each(|dir| fs::write(here.join(format!("{dir}/file")), name).unwrap());
+        let lookups = team.requests(|op| op == "Lookup") - before;
+        for dir in 0..SIBLINGS {
+            assert_eq!(names(&there.join(dir.to_string())), ["file"]);
+        }
+        let untouched = SIBLINGS.to_string();
+        fs::write(there.join(&untouched).join("late"), "").unwrap();
+        assert_eq!(names(&here.join(&untouched)), ["late"]);
+        ensure(lookups < SIBLINGS, &format!("{lookups} lookups"))
+    });
+}
+
+#[test]
+fn two_mounts_that_unpack_into_the_same_directories_see_all_files() {
+    let team = Team::start();
+    let tops = [("a", &team.holder), ("b", &team.neighbour)];
+    std::thread::scope(|scope| {
+        for (prefix, top) in tops {
+            scope.spawn(move || unpack(top, prefix, 1, &|| ()));
+        }
+    });
+    for (_, top) in tops {
+        let files = names(&top.join("0"));
+        assert_eq!(files.len() as u64, 2 * FILES_PER_DIRECTORY);
+        for name in files {
+            let found = fs::metadata(top.join("0").join(name)).unwrap();
+            assert_eq!(
+                (found.len(), found.permissions().mode() & 0o777),
+                (500, 0o640)
+            );
+            assert_eq!(found.modified().unwrap(), SystemTime::UNIX_EPOCH);
+        }
+    }
+}
+
+#[test]
 fn eight_mounts_buffer_in_directories_of_their_own() {
     let team = Team::start();
     let mounts = [(); 6].map(|()| team.cluster.mount_again());

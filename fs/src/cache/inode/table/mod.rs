@@ -91,6 +91,25 @@ impl InodeTable {
         self.add(found, issued, 0).map(drop)
     }
 
+    /// Returns the directory at `location`. If it is not cached, adds it with a blank row and without a lease, so that it
+    /// receives the invalidations that overtake its first reply.
+    pub(crate) fn expect_directory(&self, location: wire::InodeRef) -> Arc<Inode> {
+        let row = wire::InodeRow {
+            object_id: location.object_id,
+            kind: wire::InodeKind::Directory.into(),
+            ..Default::default()
+        };
+        let entry = self.inodes.entry(location.object_id).or_insert_with(|| {
+            let inode = Inode::new(location, row, self.leases.clone());
+            let mut state = inode.state.lock();
+            state.last_used = self.inserts.fetch_add(1, Ordering::Relaxed);
+            state.invalidated_at = self.last_invalidation(inode.id).load(Ordering::Acquire);
+            drop(state);
+            Arc::new(inode)
+        });
+        entry.value().clone()
+    }
+
     fn add(&self, found: wire::Inode, issued: RequestEpoch, lookups: u64) -> Result<Arc<Inode>> {
         let (leased, read_delegated) = (found.leased, found.read_delegated);
         let (Some(location), Some(row)) = (found.r#ref, found.row) else {

@@ -1,6 +1,8 @@
 //! Requests directory delegations (docs/adr/0028). The first change in a directory waits for the answer, which costs less
 //! than a synchronous change.
 
+mod siblings;
+
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,13 +10,14 @@ use std::time::Duration;
 use ozone_common::clock::Clock;
 use parking_lot::Mutex;
 
+use self::siblings::Series;
 use crate::cache::inode::Inode;
 use crate::cache::inode::table::InodeTable;
 use crate::cache::leases::{Leases, RequestEpoch};
 use crate::errno::Result;
 use crate::kernel::entries::Entries;
 use crate::session::sessions::Sessions;
-use crate::wire::ReadDirResponse;
+use crate::wire::{InodeRef, ReadDirResponse};
 use crate::write_back_queue::WriteBackQueue;
 
 /// Number of entries that come with a delegation.
@@ -36,9 +39,20 @@ struct Refusal {
     changes: u32,
 }
 
+/// The outcome of one request.
+enum Answer {
+    /// With the pause that the OM demands.
+    Refused(Duration),
+    /// The grant, or a lease in the reply, is void.
+    Void,
+    /// With the subdirectories, if the page has all entries.
+    Granted(Vec<InodeRef>),
+}
+
 /// Gets the delegations that changes need.
 pub(crate) struct DirectoryDelegations {
     refusals: Mutex<HashMap<u64, Refusal>>,
+    series: Mutex<Series>,
     leases: Arc<Leases>,
     inodes: Arc<InodeTable>,
     queue: Arc<WriteBackQueue>,
@@ -58,6 +72,7 @@ impl DirectoryDelegations {
     ) -> Arc<Self> {
         Arc::new(Self {
             refusals: Mutex::default(),
+            series: Mutex::default(),
             leases: leases.clone(),
             inodes: inodes.clone(),
             queue: queue.clone(),
@@ -68,7 +83,7 @@ impl DirectoryDelegations {
     }
 
     /// Asks for the delegation of `dir`, unless the mount has it or was refused lately. Returns whether it has it now.
-    pub(super) async fn acquire(&self, dir: &Inode) -> bool {
+    pub(super) async fn acquire(self: &Arc<Self>, dir: &Inode) -> bool {
         if self.queue.is_delegated(dir.id) {
             return true;
         }
@@ -87,6 +102,9 @@ impl DirectoryDelegations {
             () = self.clock.sleep(TIMEOUT) => Some(ERROR_DELAY),
         };
         self.record_answer(dir.id, changes, delay);
+        if delay.is_none() {
+            self.prefetch_siblings(dir);
+        }
         self.queue.is_delegated(dir.id)
     }
 
@@ -117,29 +135,10 @@ impl DirectoryDelegations {
     /// Returns the pause that the OM demands after a refusal.
     async fn request(&self, dir: &Inode, changes: u32) -> Result<Option<Duration>> {
         for _ in 0..ATTEMPTS {
-            while self.queue.is_returning(dir.id) {
-                self.clock.sleep(POLL_INTERVAL).await;
-            }
-            self.queue.drain_late().await?;
-            let issued = self.leases.change_epoch();
-            // The page must show all earlier changes. Later ones void it.
-            self.queue.drain_inode(dir).await?;
-            let limit = if self.is_complete(dir) { 1 } else { PAGE };
-            let reply = self
-                .sessions
-                .namespace()
-                .delegate_directory(dir.children(), limit, changes)
-                .await?;
-            let (Some(found), Some(page)) = (reply.directory, reply.page) else {
-                return Ok(Some(Duration::from_millis(reply.retry_ms.into())));
-            };
-            dir.update_from_read(found, issued);
-            let is_listed = self.cache_page(dir, page, issued)? && limit == PAGE;
-            if self.queue.add_delegation(dir.id, issued) {
-                self.entries.end_contention(dir);
-                if dir.is_leased() && (is_listed || self.is_complete(dir)) {
-                    break;
-                }
+            match self.ask(dir, changes).await? {
+                Answer::Refused(pause) => return Ok(Some(pause)),
+                Answer::Void => {}
+                Answer::Granted(_) => break,
             }
         }
         if self.queue.lacks_ids() {
@@ -149,6 +148,47 @@ impl DirectoryDelegations {
             self.clock.sleep(POLL_INTERVAL).await;
         }
         Ok(None)
+    }
+
+    /// Sends one request. Without `changes` it is a prefetch, which recalls no other mount.
+    async fn ask(&self, dir: &Inode, changes: u32) -> Result<Answer> {
+        while self.queue.is_returning(dir.id) {
+            self.clock.sleep(POLL_INTERVAL).await;
+        }
+        self.queue.drain_late().await?;
+        let issued = self.leases.change_epoch();
+        // The page must show all earlier changes. Later ones void it.
+        self.queue.drain_inode(dir).await?;
+        let limit = if changes > 0 && self.is_complete(dir) {
+            1
+        } else {
+            PAGE
+        };
+        let reply = self
+            .sessions
+            .namespace()
+            .delegate_directory(dir.children(), limit, changes)
+            .await?;
+        let (Some(found), Some(page)) = (reply.directory, reply.page) else {
+            return Ok(Answer::Refused(Duration::from_millis(
+                reply.retry_ms.into(),
+            )));
+        };
+        let subdirectories: Vec<_> = page
+            .entries
+            .iter()
+            .filter(|entry| entry.row.is_none() && !page.more)
+            .filter_map(|entry| entry.r#ref.clone())
+            .collect();
+        dir.update_from_read(found, issued);
+        let is_listed = self.cache_page(dir, page, issued)? && limit == PAGE;
+        if self.queue.add_delegation(dir.id, issued) {
+            self.entries.end_contention(dir);
+            if dir.is_leased() && (is_listed || self.is_complete(dir)) {
+                return Ok(Answer::Granted(subdirectories));
+            }
+        }
+        Ok(Answer::Void)
     }
 
     fn is_complete(&self, dir: &Inode) -> bool {
