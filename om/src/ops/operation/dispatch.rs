@@ -215,6 +215,13 @@ macro_rules! registry {
                 }
             }
 
+            fn part_effects(&self) -> Vec<(u64, LeaseEffects)> {
+                match self {
+                    $(Body::$verb(op) => op.part_effects(),)*
+                    _ => Vec::new(),
+                }
+            }
+
             fn new_directories(&self) -> Vec<(DirectoryId, u64)> {
                 match self {
                     $(Body::$verb(op) => op.new_directories(),)*

@@ -154,6 +154,11 @@ pub(crate) trait WriteOperation: Operation {
     /// Leaves that create out.
     fn skip_trailing_create(&mut self) {}
 
+    /// For a batch, returns the inode and the effects of each part that can change content or ACLs.
+    fn part_effects(&self) -> Vec<(u64, LeaseEffects)> {
+        Vec::new()
+    }
+
     /// Returns the parent and the id of each directory that the calling mount has already created in its memory.
     fn new_directories(&self) -> Vec<(DirectoryId, u64)> {
         Vec::new()

@@ -4,6 +4,8 @@
 //! wrong, so the command carries a digest of it. On a mismatch apply has no effect and returns the actual list, and the
 //! leader starts again. Commands therefore need no locks, and still share writes of the log.
 
+use std::collections::HashSet;
+
 use bytes::Bytes;
 use ozone_common::metric;
 use ozone_proto::ids::BucketId;
@@ -24,6 +26,17 @@ pub(super) struct Applied {
     pub(super) response: OmResponse,
     /// The leases that were revoked before the command was proposed.
     pub(super) revoked: Vec<Change>,
+}
+
+/// Returns the inodes on which a part of a batch has the effect.
+///
+/// The other inodes must stay valid in the kernels of other mounts. A `read` there may have recalled the batch by asking for
+/// the size. The kernel discards a reply that an invalidation overtakes, and the `read` would stop at the old end.
+fn inodes_with(request: &OmRequest, effect: fn(&LeaseEffects) -> bool) -> HashSet<u64> {
+    let parts = request.body.iter().flat_map(Body::part_effects);
+    parts
+        .filter_map(|(id, effects)| effect(&effects).then_some(id))
+        .collect()
 }
 
 impl Runner {
@@ -77,6 +90,7 @@ impl Runner {
     /// Proposes a batch whose directories are all delegated to its sender. It waits for no other mount, because that
     /// mount may be waiting for those directories.
     async fn log_delegated(&self, request: &mut OmRequest, session: u64) -> Result<Applied> {
+        let written = inodes_with(request, |part| part.content);
         let mut response = decode(self.propose_raw(request).await?)?;
         let changes = std::mem::take(&mut response.invalidations);
         let (revoked, others): (Vec<_>, Vec<_>) =
@@ -84,7 +98,9 @@ impl Runner {
         // Mounts that have one of the files open are still registered, but have no lease.
         self.leader
             .leases
-            .announce(others, session, |_, _| Some(Notice::Sent))
+            .announce(others, session, |_, change| {
+                written.contains(&change.object_id).then_some(Notice::Sent)
+            })
             .await;
         response.invalidations.clone_from(&revoked);
         Ok(Applied { response, revoked })
@@ -141,10 +157,13 @@ impl Runner {
             .read(move |store| state_machine::trial(&tried, store));
         // The trial has no consistent view, so ignore its errors. Only apply decides the outcome.
         let mut revoked = trial.await.unwrap_or_default();
+        // The kernel caches ACLs without a lease, as it does pages.
+        let written = inodes_with(request, |part| part.content || part.acl);
         let mut turn: Option<tokio::sync::MutexGuard<'_, ()>> = None;
         loop {
             for change in &mut revoked {
-                change.content = effects.content && change.name.is_empty();
+                let is_intact = effects.queued && !written.contains(&change.object_id);
+                change.content = effects.content && change.name.is_empty() && !is_intact;
             }
             let revocation = self.revoke(request, &revoked, author).await;
             if guard.is_some() && !effects.queued {

@@ -1,7 +1,8 @@
 //! Each kind of request sees the changes that a mount has buffered deep in the tree.
 
 use std::fs::{self, File, Permissions};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
+use std::io::Write;
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::Path;
 
 use nix::errno::Errno;
@@ -207,4 +208,32 @@ fn a_file_shows_buffered_changes_through_other_links_and_old_descriptors() {
         assert_eq!(std::io::read_to_string(kept).unwrap(), CONTENT);
         Ok(())
     });
+}
+
+#[test]
+fn a_read_that_recalls_a_change_of_its_file_sees_an_earlier_append() {
+    let team = Team::start();
+    let changes: [fn(&Path); 3] = [
+        |log| fs::rename(log, log.with_extension("1")).unwrap(),
+        |log| fs::set_permissions(log, Permissions::from_mode(0o600)).unwrap(),
+        |log| fs::remove_file(log).unwrap(),
+    ];
+    for change in changes {
+        team.retry(|top| {
+            let dir = team.holder.join(top);
+            let log = dir.join("log");
+            fs::create_dir(&dir).unwrap();
+            fs::write(&log, "old").unwrap();
+            let reader = File::open(team.neighbour.join(top).join("log")).unwrap();
+            let mut writer = File::options().append(true).open(&log).unwrap();
+            writer.write_all(b"new").unwrap();
+            drop(writer);
+            team.hold(&dir);
+            fsync(&dir);
+            team.buffer(|| change(&log))?;
+            // A stall of the machine resets the reader's cache, which can shorten one read too.
+            let length = reader.read_at(&mut [0; 9], 0).unwrap();
+            ensure(length == 6, "the read stopped at the old end")
+        });
+    }
 }

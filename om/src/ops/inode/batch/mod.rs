@@ -160,6 +160,15 @@ impl WriteOperation for BatchRequest {
         reply.outcomes.iter().map(is_accepted).collect()
     }
 
+    fn part_effects(&self) -> Vec<(u64, LeaseEffects)> {
+        let effects = |part: &BatchPart| match part.change.as_ref()? {
+            Part::SetAttr(r) => Some((r.r#ref.as_ref()?.object_id, r.lease_effects())),
+            Part::Commit(r) => Some((r.r#ref.as_ref()?.object_id, r.lease_effects())),
+            Part::Create(_) | Part::Unlink(_) | Part::Rename(_) | Part::Link(_) => None,
+        };
+        self.parts.iter().filter_map(effects).collect()
+    }
+
     fn new_directories(&self) -> Vec<(DirectoryId, u64)> {
         let created = |part: &BatchPart| match &part.change {
             Some(Part::Create(r)) if r.kind() == InodeKind::Directory => {
