@@ -1,6 +1,7 @@
 //! `ozone warmup`: fills the disk cache of a mount. It reads through the mount, and so has the rights of its user.
 
-use std::fs::{self, File};
+use std::collections::HashSet;
+use std::fs::{self, File, Metadata};
 use std::io::{self, Read};
 use std::num::NonZeroU8;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
@@ -19,6 +20,8 @@ use serde_json::json;
 use crate::output;
 
 const READ_BYTES: usize = 1 << 20;
+/// The unit of `st_blocks`.
+const SECTOR_BYTES: u64 = 512;
 
 /// Arguments of `ozone warmup`.
 #[derive(Args)]
@@ -40,12 +43,13 @@ pub(crate) async fn run(args: WarmupArgs) -> Result<()> {
 fn warm_up(args: &WarmupArgs) -> Result<()> {
     let root = fs::canonicalize(&args.path).with_context(|| args.path.display().to_string())?;
     let (before, device) = (status(&root)?, fs::metadata(&root)?.dev());
-    // The tree is walked twice, so that memory does not grow with the number of files.
+    // The tree is walked twice, so that memory grows only with the number of hard-linked files.
     let (bar, mut room) = (ozone_cli::progress_bar(0), 0_u64);
-    walk(root.clone(), device, &mut |_, size| {
-        let size = size.unwrap_or(0);
-        bar.inc_length(size);
-        room = room.saturating_add(DiskCacheStatus::room_for(size));
+    walk(root.clone(), device, &mut |_, found| {
+        let Ok(file) = found else { return };
+        bar.inc_length(file.len());
+        let stored = file.len().min(file.blocks().saturating_mul(SECTOR_BYTES));
+        room = room.saturating_add(DiskCacheStatus::room_for(stored));
     });
     ensure!(
         room <= before.capacity_bytes,
@@ -75,7 +79,7 @@ fn warm_up(args: &WarmupArgs) -> Result<()> {
                 }
             });
         }
-        walk(root.clone(), device, &mut |path, size| match size {
+        walk(root.clone(), device, &mut |path, found| match found {
             Ok(_) => drop(paths.send(path)),
             Err(error) => fail(&path, error),
         });
@@ -117,14 +121,19 @@ fn status(path: &Path) -> Result<DiskCacheStatus> {
     Ok(status)
 }
 
-/// Calls `visit` with the size of each regular file on `device`, and with each error.
-fn walk(path: PathBuf, device: u64, visit: &mut dyn FnMut(PathBuf, io::Result<u64>)) {
+/// Calls `visit` once for each regular file on `device`, and for each error.
+fn walk(path: PathBuf, device: u64, visit: &mut dyn FnMut(PathBuf, io::Result<Metadata>)) {
+    let mut linked = HashSet::new();
     let (mut next, mut open) = (Some(path), Vec::new());
     loop {
         if let Some(path) = next.take() {
             match fs::symlink_metadata(&path) {
                 Ok(found) if found.dev() != device => {}
-                Ok(found) if found.is_file() => visit(path, Ok(found.len())),
+                Ok(found) if found.is_file() => {
+                    if found.nlink() == 1 || linked.insert(found.ino()) {
+                        visit(path, Ok(found));
+                    }
+                }
                 Ok(found) if found.is_dir() => match fs::read_dir(&path) {
                     Ok(entries) => open.push((path, entries)),
                     Err(error) => visit(path, Err(error)),

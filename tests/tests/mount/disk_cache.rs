@@ -193,6 +193,17 @@ fn a_second_pass_after_a_remount_fetches_only_changed_and_damaged_pages() {
         warmup(&cluster, third.path(), "vol/bucket/void")
     });
     assert_eq!(fetched(&cluster, &third, &files), 0);
+
+    // Holes and further names need no room.
+    let sparse = File::create(bucket.join("void/sparse")).unwrap();
+    sparse.set_len(60 << 20).unwrap();
+    fs::hard_link(bucket.join("void/sparse"), bucket.join("void/link")).unwrap();
+    sparse.sync_all().unwrap();
+    File::open(bucket.join("void")).unwrap().sync_all().unwrap();
+    let report = wait_for(TIMEOUT, || {
+        warmup(&cluster, third.path(), "vol/bucket/void")
+    });
+    assert_eq!(report["files"], 1);
 }
 
 #[test]
