@@ -11,6 +11,7 @@ use nix::fcntl::{FallocateFlags, fallocate};
 use nix::libc;
 use nix::sys::statvfs::fstatvfs;
 use nix::unistd::Uid;
+use rustix::process::{Resource, getrlimit};
 
 /// The smallest cache, in bytes.
 pub(crate) const MIN_SIZE: u64 = 64 << 20;
@@ -19,6 +20,8 @@ const FORMAT: u32 = 1;
 /// A segment is the unit of eviction, and takes a file descriptor. Offsets in it have 32 bits.
 const SEGMENTS: u64 = 512;
 const SEGMENT_MIB: (u64, u64) = (4, 2048);
+/// The file descriptors that the cache leaves to the rest of the mount.
+const SPARE_DESCRIPTORS: u64 = 256;
 
 /// The reason why a cache is not in service.
 #[derive(Debug, thiserror::Error)]
@@ -29,6 +32,10 @@ pub(super) enum OpenError {
     NotPrivate(PathBuf),
     #[error("the disk has no room for a cache of 64 MiB: free some space and mount again")]
     NoSpace,
+    #[error(
+        "a mount with this cache needs {0} file descriptors: raise `ulimit -n` and mount again"
+    )]
+    Descriptors(u64),
     #[error("{0}: check cache_dir and mount again")]
     Io(#[from] io::Error),
     #[error("{0}: check cache_dir and mount again")]
@@ -77,6 +84,13 @@ impl Directory {
                 wanted,
                 "the disk cache is smaller than cache_size, for lack of free space"
             );
+        }
+        let needed = directory.segment_count() + SPARE_DESCRIPTORS;
+        if getrlimit(Resource::Nofile)
+            .current
+            .is_some_and(|limit| limit < needed)
+        {
+            return Err(OpenError::Descriptors(needed));
         }
         fs::create_dir_all(directory.segments())?;
         directory.keep_a_segment_free()?;

@@ -3,12 +3,13 @@
 use std::fs::{self, File};
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::Duration;
 
 use nix::libc;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use ozone_tests::cluster::SecondMount;
+use ozone_tests::cluster::{SecondMount, binary};
 use ozone_tests::content::{bytes, write_durably};
 use ozone_tests::corrupt::{find, flip};
 use ozone_tests::freeze::Frozen;
@@ -218,6 +219,19 @@ fn eviction_and_a_failed_full_or_frozen_disk_only_cost_speed() {
         fs::copy(bucket.join("a"), bucket.join(name)).unwrap();
         files.push((format!("bucket/{name}"), files[0].1.clone()));
     }
+
+    let (point, mut limited) = (tempfile::tempdir().unwrap(), Command::new("prlimit"));
+    limited.arg("--nofile=256").arg(binary());
+    limited
+        .args(["mount", cluster.property("ozone.om.address")])
+        .arg(point.path());
+    limited.arg(format!("-ocache_dir={},cache_size=64M", cache.display()));
+    let limited = SecondMount::spawn(limited, point);
+    wait_for(TIMEOUT, || match warmup(&cluster, limited.path(), "vol") {
+        Err(error) if error.contains("ulimit -n") => Ok(()),
+        other => Err(format!("{other:?}")),
+    });
+    drop(limited);
 
     // The cache shrinks to the disk, and then to a new size.
     let oversized = mount(&cluster, &cache, "1T");
