@@ -16,6 +16,8 @@ pub(crate) struct Mounted {
     pub(crate) kind: String,
     /// Whether the kernel checks permissions for a FUSE filesystem.
     pub(crate) default_permissions: bool,
+    /// Whether all users may access a FUSE filesystem.
+    pub(crate) allow_other: bool,
 }
 
 impl Mounted {
@@ -43,6 +45,7 @@ fn parse(line: &[u8]) -> Option<Mounted> {
     let bytes = |text: &str| Vec::from_iter(text.chars().map(|c| c as u8));
     Some(Mounted {
         default_permissions: mount.super_options.contains_key("default_permissions"),
+        allow_other: mount.super_options.contains_key("allow_other"),
         device: mount.majmin,
         path: unescape(&bytes(mount.mount_point.to_str()?)),
         kind: String::from_utf8_lossy(&bytes(&mount.fs_type)).into_owned(),

@@ -220,6 +220,8 @@ fn is_ignored(name: &str) -> bool {
         "silent",
         "loud",
         "nomand",
+        "acl",
+        "user_xattr",
     ];
     let is_for_others = name.starts_with("x-") || name.starts_with("X-");
     NAMES.contains(&name) || (is_for_others && !MountOptions::is_restriction(name))
@@ -334,7 +336,7 @@ mod tests {
     #[test]
     fn options_for_other_tools_are_ignored() {
         assert_eq!(
-            parsed("defaults,_netdev,nofail,x-systemd.automount,noatime"),
+            parsed("defaults,_netdev,nofail,x-systemd.automount,noatime,acl,user_xattr"),
             MountOptions::default()
         );
         assert_eq!(parsed(""), MountOptions::default());

@@ -12,7 +12,8 @@ use crate::mount::MountError;
 use crate::mount::options::MountOptions;
 
 /// Applies `ro`, `noexec`, `nosuid` and `nodev` or their opposites to the mount at `path`, and commits its buffered
-/// changes. All other options keep their values; `sync` and `rights=om` are refused unless they are in effect. Blocks.
+/// changes. All other options keep their values; `sync`, `rights=om` and `noallow_other` are refused unless they are in
+/// effect. Blocks.
 pub fn remount(path: &Path, options: &MountOptions) -> Result<(), MountError> {
     let failed = |error: io::Error| MountError::Kernel {
         path: path.to_owned(),
@@ -33,6 +34,7 @@ pub fn remount(path: &Path, options: &MountOptions) -> Result<(), MountError> {
     for (option, is_new) in [
         ("sync", options.sync && !is_sync),
         ("rights=om", options.asks_om && !asks_om),
+        ("noallow_other", !options.allow_other && mounted.allow_other),
     ] {
         if is_new {
             return Err(MountError::Option {

@@ -18,6 +18,7 @@ test "$(ls point)" = dir
 mount -o remount,ro point
 refused touch point/dir/new
 refused mount -o remount,rw,rights=om point
+refused mount -o remount,noallow_other point
 mount -T fstab -o remount,rw point
 touch point/dir/new
 sync point
