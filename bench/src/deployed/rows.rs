@@ -378,7 +378,11 @@ impl Turn<'_, '_> {
         self.measure("PUT, MiB", &[Goal::Older(1.5)], || {
             store.put_large(&amounts).map(|()| mib)
         })?;
-        self.measure("GET, MiB", &[], || store.get_large(&amounts).map(|()| mib))?;
+        let get = || store.get_large(&amounts).map(|()| mib);
+        self.measure("GET, MiB", &[], get)?;
+        // The systems differ in how much of an upload they leave in the page cache.
+        self.drop_caches()?;
+        self.measure("GET cold, MiB", &[], get)?;
         self.subject.store = Some(store);
         Ok(())
     }
