@@ -29,6 +29,13 @@ impl MetadataWriteBack {
         {
             return false;
         }
+        // In a commit, an mtime of 0 means the current time. Buffered data must therefore precede this change.
+        if request.mtime_ns == Some(0)
+            && inode.has_unqueued_data()
+            && !self.content.queue_buffer(inode)
+        {
+            return false;
+        }
         let queued = self.queue.defer_inode(&self.inodes, inode, |queue| {
             if !inode.is_leased() || inode.is_unlinked() || !has_plain_xattrs(request, inode) {
                 return None;
