@@ -45,6 +45,8 @@ async fn block_ids_are_unique_across_restarts_crashes_and_restores() {
     take(heartbeat_until("blocks", &mut datanodes, allocate).await);
     server.shutdown().await;
 
+    // Reserved ids run ahead of the clock by up to two ranges, which is 0.13 s.
+    tokio::time::sleep(std::time::Duration::from_millis(200)).await;
     let server = start(&config(&crashed)).await;
     datanodes[0].reconnect(&server).await;
     let om = FakeOm::connect(&server).await;

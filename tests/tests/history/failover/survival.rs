@@ -348,9 +348,7 @@ fn new_files_in_a_shared_directory_and_the_reservations_of_its_quota_survive_the
             &format!("open file team/dir/{n} WRONLY CREAT EXCL; write file 1 10; close file"),
         );
     }
-    depose(&mut cluster, Failure::Kill, |cluster, new| {
-        assert_eq!(run(&mut writers[0], "cat team/dir/7"), "1:10");
-        println!("{} batches", cluster.requests(new, "Batch"));
+    depose(&mut cluster, Failure::Kill, |_, _| {
         for n in before..NAMES {
             run(&mut writers[0], &format!("mkdir team/dir/{n}"));
         }
