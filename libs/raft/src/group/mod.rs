@@ -15,6 +15,7 @@ mod scrub;
 mod service;
 mod status;
 mod tenure;
+mod ticks;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

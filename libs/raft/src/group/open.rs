@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use super::consistency::LogAndState;
 use super::damage::Damage;
 use super::disk_space::DiskSpace;
-use super::{Barriers, Group, Leadership, Raft, VoteHoldoff, fatal, retention, status};
+use super::{Barriers, Group, Leadership, Raft, VoteHoldoff, fatal, retention, status, ticks};
 use crate::apply::{Adapter, PositionFiles};
 use crate::checkpoint::CheckpointDir;
 use crate::error::io_error;
@@ -229,6 +229,7 @@ impl Group {
             tasks: tasks.into(),
         });
         retention::start(&group, resets);
+        ticks::start(&group);
         if sole_voter {
             group.wait_until_leading().await?;
         }
