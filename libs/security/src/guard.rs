@@ -3,20 +3,27 @@
 //! Each listener or service lists the roles that may call it. A plaintext listener is reachable only from the local
 //! machine and accepts all callers.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use ozone_common::metric;
 use ozone_rpc::server::PeerInfo;
+use parking_lot::RwLock;
 use tonic::service::Interceptor;
 use tonic::{Request, Status};
 
 use crate::identity::{Role, Subject};
+
+/// A guard forgets its parsed certificates when it has this many.
+const MAX_SUBJECTS: usize = 1024;
 
 /// A tonic interceptor that accepts only callers of one cluster with certain roles.
 #[derive(Debug, Clone)]
 pub struct Guard {
     cluster_id: Arc<str>,
     roles: &'static [Role],
+    /// By the bytes of the certificate, which would otherwise be parsed for each request.
+    subjects: Arc<RwLock<HashMap<Vec<u8>, Subject>>>,
 }
 
 impl Guard {
@@ -25,6 +32,7 @@ impl Guard {
         Self {
             cluster_id: cluster_id.into(),
             roles,
+            subjects: Arc::default(),
         }
     }
 
@@ -43,7 +51,7 @@ impl Guard {
             Err(Status::permission_denied(reason))
         };
         let own = certificates.first();
-        let Some(subject) = own.and_then(|own| Subject::of_certificate(own)) else {
+        let Some(subject) = own.and_then(|own| self.subject(own)) else {
             return denied("the certificate has no valid Ozone subject".to_owned());
         };
         if *subject.cluster_id != *self.cluster_id {
@@ -54,6 +62,19 @@ impl Guard {
             true => Ok(Some(subject)),
             false => denied(format!("{subject} is not authorized for this call")),
         }
+    }
+
+    fn subject(&self, certificate: &[u8]) -> Option<Subject> {
+        if let Some(subject) = self.subjects.read().get(certificate) {
+            return Some(subject.clone());
+        }
+        let subject = Subject::of_certificate(certificate)?;
+        let mut subjects = self.subjects.write();
+        if subjects.len() >= MAX_SUBJECTS {
+            subjects.clear();
+        }
+        subjects.insert(certificate.to_vec(), subject.clone());
+        Some(subject)
     }
 }
 
@@ -95,6 +116,17 @@ mod tests {
             text.contains("CID-theirs") && text.contains("CID-ours"),
             "{text}"
         );
+    }
+
+    #[test]
+    fn a_known_certificate_gets_the_same_answer() {
+        let guard = Guard::new("CID-ours", &[Role::Om]);
+        let [om, client] = [Role::Om, Role::Client].map(|role| call_of(role, "CID-ours"));
+        for _ in 0..2 {
+            assert_eq!(guard.admit(&om).unwrap().unwrap().role, Role::Om);
+            assert!(guard.admit(&client).is_err());
+        }
+        assert_eq!(guard.subjects.read().len(), 2);
     }
 
     #[test]
