@@ -31,7 +31,7 @@ const MAX_PARTS: usize = 4096;
 const MAX_BYTES: usize = 4 << 20;
 /// Size limits of one batch.
 const BATCH_PARTS: usize = 512;
-const BATCH_BYTES: usize = 1 << 20;
+const BATCH_BYTES: usize = 2 << 20;
 /// Buffered data and queued changes are written back at about this age.
 pub(crate) const WRITE_BACK_AGE: Duration = Duration::from_secs(1);
 /// How long an urgent change waits for an fsync whose batch it can share. That fsync would otherwise wait for two batches.

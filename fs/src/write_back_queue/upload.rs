@@ -26,8 +26,10 @@ use crate::write_back_queue::WRITE_BACK_AGE;
 const TIMEOUT: Duration = WRITE_BACK_AGE;
 /// How long a group waits for more files, unless it is full or a batch needs it.
 const LINGER: Duration = Duration::from_millis(50);
-/// Capacity of a group. A file that is large enough for passthrough has its own block.
-const GROUP_BYTES: usize = 1 << 20;
+/// Capacity of a group.
+const GROUP_BYTES: usize = 2 << 20;
+/// A file that is large enough for passthrough has its own block.
+const OWN_BLOCK_BYTES: usize = 1 << 20;
 
 /// The durable extents of each file, and the writer that keeps their blocks allocated until they are committed.
 type Stored = Arc<(Vec<Vec<Extent>>, FileWriter)>;
@@ -129,8 +131,9 @@ impl Intake {
     fn add(&self, pieces: &[Piece]) -> Option<usize> {
         let mut files = self.files.lock();
         let files = files.as_mut()?;
-        let all = files.iter().flatten().chain(pieces);
-        if all.map(|(_, data)| data.len()).sum::<usize>() > GROUP_BYTES {
+        let all = files.iter().map(Vec::as_slice).chain([pieces]);
+        let mut sizes = all.map(|file| file.iter().map(|(_, data)| data.len()).sum::<usize>());
+        if sizes.clone().sum::<usize>() > GROUP_BYTES || sizes.any(|size| size >= OWN_BLOCK_BYTES) {
             return None;
         }
         files.push(pieces.to_vec());
