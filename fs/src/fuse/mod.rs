@@ -29,7 +29,6 @@ use fuser::{
 };
 use tokio::runtime::Handle;
 
-use crate::disk_cache::{DiskCache, STATUS_XATTR};
 use crate::fuse::busy_poll::BusyPoll;
 use crate::fuse::convert::{caller_of, node_of, owned, rename_target, time};
 use crate::fuse::narrow_positions::NarrowPositions;
@@ -47,20 +46,14 @@ pub(crate) struct Fuse {
     narrow: Arc<NarrowPositions>,
     interrupts: interrupts::Interrupts,
     busy_poll: Arc<BusyPoll>,
-    disk_cache: Option<Arc<DiskCache>>,
 }
 
 impl Fuse {
     /// Must be called within the runtime that is to run the requests.
-    pub(crate) fn new(
-        vfs: Arc<Vfs>,
-        busy_poll: Arc<BusyPoll>,
-        disk_cache: Option<Arc<DiskCache>>,
-    ) -> Self {
+    pub(crate) fn new(vfs: Arc<Vfs>, busy_poll: Arc<BusyPoll>) -> Self {
         Self {
             vfs,
             busy_poll,
-            disk_cache,
             runtime: Handle::current(),
             narrow: Arc::default(),
             interrupts: interrupts::Interrupts::default(),
@@ -80,12 +73,7 @@ impl Filesystem for Fuse {
     }
 
     fn forget(&self, _: &Request, ino: INodeNo, nlookup: u64) {
-        self.vfs.forget(
-            self.vfs
-                .root()
-                .translate(crate::cache::alias::inode_of(ino.0)),
-            nlookup,
-        );
+        self.vfs.forget_node(ino.0, nlookup);
     }
 
     fn getattr(&self, req: &Request, ino: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
@@ -559,12 +547,6 @@ impl Filesystem for Fuse {
     }
 
     fn getxattr(&self, req: &Request, ino: INodeNo, name: &OsStr, size: u32, reply: ReplyXattr) {
-        if name == STATUS_XATTR
-            && let Some(cache) = self.disk_cache.clone()
-        {
-            let work = async move { Ok(cache.status().await) };
-            return self.run(req, ("getxattr", ino.0), reply, work, xattr(size));
-        }
         let (vfs, caller, name) = (self.vfs.clone(), caller_of(req), owned(name));
         let work = async move { vfs.get_xattr_for(&caller, vfs.ino(ino.0), &name).await };
         self.run(req, ("getxattr", ino.0), reply, work, xattr(size));

@@ -175,20 +175,15 @@ pub fn mount(
     Box::pin(async move {
         let path = check(mountpoint, &options).await?;
         let disk_cache = open_disk_cache(&client, &path, &options).await?;
-        let client = match &disk_cache {
-            Some(cache) => client.with_page_store(cache.clone()),
-            None => client,
-        };
-        let vfs = Vfs::start(client, settings(&path, &options)).await?;
+        let vfs = Vfs::start(client, settings(&path, &options), disk_cache).await?;
         let guard = options.guard.clone();
-        let (session, notify_threads) =
-            match start(path.clone(), options, vfs.clone(), disk_cache.clone()).await {
-                Ok(started) => started,
-                Err(error) => {
-                    vfs.shutdown().await;
-                    return Err(error);
-                }
-            };
+        let (session, notify_threads) = match start(path.clone(), options, vfs.clone()).await {
+            Ok(started) => started,
+            Err(error) => {
+                vfs.shutdown().await;
+                return Err(error);
+            }
+        };
         let device = notify_threads.device();
         let (notifier, at, root) = (session.notifier(), path.clone(), vfs.root());
         let (kernel, mounted) = blocking(move || {
@@ -208,7 +203,6 @@ pub fn mount(
         tokio::spawn(supervise(
             (session, guard),
             (vfs.clone(), path.clone()),
-            disk_cache,
             sender,
         ));
         tracing::info!(mountpoint = %path.display(), "mounted");
@@ -298,7 +292,6 @@ async fn start(
     path: PathBuf,
     options: MountOptions,
     vfs: Arc<Vfs>,
-    disk_cache: Option<Arc<DiskCache>>,
 ) -> Result<(BackgroundSession, NotifyThreads), MountError> {
     let rooted = Box::pin(vfs.set_root(&options.subdir)).await;
     rooted.map_err(|error| MountError::Root {
@@ -306,7 +299,7 @@ async fn start(
         error: Box::new(error),
     })?;
     let busy_poll = Arc::new(BusyPoll::new(options.threads, options.busy_poll));
-    let fuse = Fuse::new(vfs, busy_poll.clone(), disk_cache);
+    let fuse = Fuse::new(vfs, busy_poll.clone());
     blocking(move || {
         let session = Session::new(fuse, &path, &config(&options)).and_then(|session| {
             let notify_threads = NotifyThreads::start(&session)?;
@@ -374,7 +367,6 @@ fn refused(path: &Path, error: io::Error) -> MountError {
 async fn supervise(
     (session, guard): (BackgroundSession, Option<Guard>),
     (vfs, path): (Arc<Vfs>, PathBuf),
-    disk_cache: Option<Arc<DiskCache>>,
     ended: watch::Sender<Option<bool>>,
 ) {
     let joined = tokio::task::spawn_blocking(move || {
@@ -404,9 +396,6 @@ async fn supervise(
         Err(error) => tracing::error!(%error, "the FUSE session thread panicked"),
     }
     let committed = vfs.shutdown().await;
-    if let Some(cache) = disk_cache {
-        cache.flush().await;
-    }
     ended.send_replace(Some(committed));
 }
 

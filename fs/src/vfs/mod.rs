@@ -8,7 +8,7 @@
 //!   about two seconds.
 //! - A failed commit is reported once to each handle of the file.
 //! - Under a directory delegation, changes of names and attributes, and small closed files, may stay in memory for about a
-//!   second, or until another client accesses the bucket ([`crate::write_back_queue`]).
+//!   second, or until another client accesses the directory ([`crate::write_back_queue`]).
 //!
 //! The kernel checks permission bits (`default_permissions`), unless the OM does ([`access`]).
 
@@ -42,6 +42,7 @@ use crate::cache::inode::ROOT;
 use crate::cache::inode::table::InodeTable;
 use crate::cache::leases::Leases;
 use crate::data::write::{AdmittedWrite, DataWriter};
+use crate::disk_cache::DiskCache;
 use crate::errno::Result;
 use crate::host::boot_clock::BootClock;
 use crate::kernel::KernelCache;
@@ -84,12 +85,21 @@ pub(crate) struct Vfs {
     lock_manager: Arc<LockManager>,
     syncer: Arc<Syncer>,
     opener: Arc<Opener>,
+    disk_cache: Option<Arc<DiskCache>>,
     stop: watch::Sender<bool>,
 }
 
 impl Vfs {
     /// Opens a session with the OM and starts the background work of a mount.
-    pub(crate) async fn start(client: Client, settings: Settings) -> Result<Arc<Self>> {
+    pub(crate) async fn start(
+        client: Client,
+        settings: Settings,
+        disk_cache: Option<Arc<DiskCache>>,
+    ) -> Result<Arc<Self>> {
+        let client = match &disk_cache {
+            Some(cache) => client.with_page_store(cache.clone()),
+            None => client,
+        };
         let (clock, lease_clock) = (Arc::new(SystemClock::new()), Arc::new(BootClock::default()));
         let (base, due) = Base::connect(client, settings, clock, lease_clock).await?;
         let metadata = Metadata::new(&base);
@@ -134,6 +144,7 @@ impl Vfs {
             lock_manager: files.lock_manager,
             syncer,
             opener,
+            disk_cache,
             stop: base.stop,
             ttl: base.settings.ttl,
             approvals: base.approvals,
@@ -145,6 +156,9 @@ impl Vfs {
         let committed = self.sync().await;
         self.stop.send_replace(true);
         self.sessions.close().await;
+        if let Some(cache) = &self.disk_cache {
+            cache.flush().await;
+        }
         committed
     }
 

@@ -26,6 +26,11 @@ impl Vfs {
         self.root().translate(ino)
     }
 
+    /// [`Vfs::forget`] for the kernel. Retires no alias.
+    pub(crate) fn forget_node(&self, node: u64, lookups: u64) {
+        self.forget(self.root().translate(alias::inode_of(node)), lookups);
+    }
+
     /// [`Vfs::lookup`] for the kernel: the inode number in the result is the node id. Applications never see an alias
     /// there, because the kernel has to request the attributes again.
     pub(crate) async fn lookup_node(

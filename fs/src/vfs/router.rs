@@ -17,6 +17,7 @@ use crate::cache::inode::Inode;
 use crate::cache::numbers::{OBJECT_HANDLES, OBJECT_INODES, SNAPSHOT_HANDLES, SNAPSHOT_INODES};
 use crate::cache::write_buffer::request::Write;
 use crate::data::write::AdmittedWrite;
+use crate::disk_cache::STATUS_XATTR;
 use crate::errno::Result;
 use crate::host::caller::Caller;
 use crate::kernel::entries::LookupReply;
@@ -313,6 +314,11 @@ impl Vfs {
 
     /// Returns the value of an extended attribute. Fails with ENODATA if it does not exist.
     pub(crate) async fn get_xattr(&self, ino: u64, name: &[u8]) -> Result<Bytes> {
+        if name == STATUS_XATTR.as_bytes()
+            && let Some(cache) = &self.disk_cache
+        {
+            return Ok(Box::pin(cache.status()).await);
+        }
         self.overlays.detect(ino, name);
         let kind = TreeKind::of_inode(ino);
         route!(self, kind, |tree| tree.get_xattr(ino, name).await)
