@@ -29,6 +29,14 @@ pub struct Changed {
 }
 
 impl Changed {
+    fn subject(&self) -> (u64, u64, Option<&[u8]>) {
+        (
+            self.inode.bucket.0,
+            self.inode.object.0,
+            self.name.as_deref(),
+        )
+    }
+
     fn key(&self, index: u64) -> ChangeLogKey {
         let entry = match self.name.clone() {
             Some(name) => ChangeLogEntry::Name {
@@ -60,7 +68,11 @@ pub fn write(apply: &mut Apply<'_>, before: &impl Rows) -> Result<()> {
         return Ok(());
     }
     let mut known: Option<(BucketId, Option<u64>)> = None;
-    for changed in std::mem::take(&mut apply.changed) {
+    let mut changes = std::mem::take(&mut apply.changed);
+    // An operation can name one change twice. It is implied only if all its copies are.
+    changes.sort_unstable_by(|a, b| (a.subject(), a.is_implied).cmp(&(b.subject(), b.is_implied)));
+    changes.dedup_by(|a, b| a.subject() == b.subject());
+    for changed in changes {
         let bucket = changed.inode.bucket;
         let newest = match known {
             Some((last, newest)) if last == bucket => newest,
@@ -85,8 +97,7 @@ fn merge(
 ) -> Result<()> {
     match tables::CHANGE_LOG.get(apply, key)? {
         Some(is_new) if is_new && !changed.exists(apply)? => apply.delete(tables::CHANGE_LOG, key),
-        // An operation can name one change twice, and must not restore the entry that it has just removed.
-        None if !changed.is_implied && !tables::CHANGE_LOG.contains(before, key)? => {
+        None if !changed.is_implied => {
             apply.put(tables::CHANGE_LOG, key, &!changed.exists(before)?);
         }
         _ => {}
