@@ -136,8 +136,7 @@ impl Compactor {
         let has_worked = self.serve_files(Urgency::Requested).await?
             || self.serve_blocks(Urgency::Requested, true).await?;
         if has_worked && written().await? != before {
-            self.pause(Urgency::Soon, leader.now().saturating_sub(began))
-                .await;
+            self.pause(leader.now().saturating_sub(began)).await;
         }
         Ok(has_worked)
     }
@@ -177,11 +176,18 @@ impl Compactor {
         (u64::try_from(wait.as_millis()).unwrap_or(u64::MAX), entries)
     }
 
-    /// Leaves time to foreground work, unless an administrator or a writer waits.
-    async fn pause(&self, urgency: Urgency, duration: Duration) {
+    /// Pauses, unless an administrator waits for the work.
+    async fn throttle(&self, urgency: Urgency, duration: Duration) {
+        if urgency != Urgency::Requested {
+            self.pause(duration).await;
+        }
+    }
+
+    /// Leaves time to foreground work, unless a writer waits for space.
+    async fn pause(&self, duration: Duration) {
         let leader = &self.runner.leader;
         let end = leader.now() + duration;
-        while urgency != Urgency::Requested && !self.is_space_short() && leader.now() < end {
+        while !self.is_space_short() && leader.now() < end {
             leader
                 .clock
                 .sleep(end.saturating_sub(leader.now()).min(INTERVAL))
@@ -296,7 +302,7 @@ impl Compactor {
             ..Default::default()
         })
         .await?;
-        self.pause(urgency, survey_time).await;
+        self.throttle(urgency, survey_time).await;
         Ok(true)
     }
 
@@ -314,8 +320,7 @@ impl Compactor {
             ..Default::default()
         })
         .await?;
-        self.pause(Urgency::Later, leader.now().saturating_sub(began))
-            .await;
+        self.pause(leader.now().saturating_sub(began)).await;
         Ok(true)
     }
 
@@ -366,7 +371,7 @@ impl Compactor {
         };
         metrics::counter!(metric::OM_COMPACTION_FAILURES).increment(1);
         tracing::warn!(%error, "cannot copy live data to a new block: will retry");
-        self.pause(urgency, INTERVAL).await;
+        self.throttle(urgency, INTERVAL).await;
         false
     }
 
@@ -380,7 +385,7 @@ impl Compactor {
                 own_block::close_session(&self.runner, session).await?;
                 filled?;
                 metrics::counter!(metric::OM_COMPACTION_REWRITTEN_BYTES).increment(length);
-                self.pause(
+                self.throttle(
                     urgency,
                     Duration::from_micros(length * 1_000_000 / self.settings.rate),
                 )
