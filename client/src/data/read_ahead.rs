@@ -110,6 +110,11 @@ impl ReadAhead {
     }
 
     fn record_read(&mut self, read: &Range<u64>) {
+        if read.start == 0 && self.next.is_some_and(|next| next > SEQUENTIAL_DISTANCE) {
+            // A new pass over a short file would otherwise look like reordered reads.
+            self.segments.clear();
+            (self.next, self.window, self.mark) = (None, 0, (Instant::now(), 0));
+        }
         let length = read.end - read.start;
         let distance = (4 * self.window).clamp(SEQUENTIAL_DISTANCE, REORDER_DISTANCE);
         let sequential = match self.next {
@@ -313,6 +318,14 @@ mod tests {
             }
             assert_eq!(fetched.into_inner(), 64_u64 << 20);
         }
+    }
+
+    #[test]
+    fn a_second_pass_over_a_short_range_prefetches_like_the_first() {
+        let mut read_ahead = read_ahead();
+        let mut pass = || [0_u64, 1, 2].map(|n| fetches(&mut read_ahead, n << 20..(n + 1) << 20));
+        let first = pass();
+        assert_eq!(pass(), first);
     }
 
     #[test]

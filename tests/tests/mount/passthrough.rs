@@ -305,7 +305,16 @@ fn verify_always_disables_passthrough_and_detects_later_corruption() {
     }
     assert_eq!(cluster.metric("datanode_shared_block_files_total", &[]), 0);
     corrupt_block(&cluster);
-    assert_damaged(&path);
+    // Verified bytes may be left in the page cache, and in the read-ahead until the file's delayed release.
+    let error = wait_for(TIMEOUT, || match fs::read(&path) {
+        Ok(cached) => {
+            assert_same(&cached, &bytes);
+            evict(&path);
+            Err("the block is not read again".to_owned())
+        }
+        Err(error) => Ok(error),
+    });
+    assert_eq!(error.raw_os_error(), Some(nix::libc::EIO));
     cluster.end_with_lost_data();
 }
 
