@@ -1,5 +1,6 @@
 //! Mounts the filesystem, and unmounts it without losing buffered data.
 
+mod connection;
 pub mod guard;
 mod mountpoint;
 pub(crate) mod options;
@@ -29,6 +30,7 @@ use crate::fuse::busy_poll::BusyPoll;
 use crate::fuse::kernel::Kernel;
 use crate::fuse::notify_threads::NotifyThreads;
 use crate::host::mount_table::mounted_at;
+use crate::mount::connection::Connection;
 use crate::mount::guard::Guard;
 use crate::mount::options::MountOptions;
 use crate::profile;
@@ -118,6 +120,12 @@ pub enum MountError {
     /// Applications have files open or a working directory on the mount.
     #[error("{} is in use: stop the processes that use it ('fuser -vm {}' lists them)", .0.display(), .0.display())]
     InUse(PathBuf),
+    /// The mount point is free, but the kernel still has a copy of the mount.
+    #[error(
+        "{} is unmounted, but a bind mount, a container or an open file still uses it: close its files and unmount it there",
+        .0.display()
+    )]
+    InUseElsewhere(PathBuf),
     /// The root of the mount is no directory of the namespace.
     #[error(
         "cannot mount {path}: {error}: name a volume, a bucket or a directory, without symbolic links"
@@ -140,6 +148,7 @@ pub enum MountError {
 pub struct MountedFs {
     /// `major:minor`, which tells this mount from others at the same path.
     device: String,
+    connection: Option<Arc<Connection>>,
     path: PathBuf,
     vfs: Arc<Vfs>,
     /// Set after the unmount: whether all changes were committed.
@@ -185,6 +194,7 @@ pub fn mount(
             }
         };
         let device = notify_threads.device();
+        let connection = notify_threads.device().ok().map(Connection::new);
         let (notifier, at, root) = (session.notifier(), path.clone(), vfs.root());
         let (kernel, mounted) = blocking(move || {
             let mounted = mounted_at(&at).ok().flatten().map(|mount| mount.device);
@@ -208,6 +218,7 @@ pub fn mount(
         tracing::info!(mountpoint = %path.display(), "mounted");
         Ok(MountedFs {
             device: mounted.unwrap_or_default(),
+            connection: connection.map(Arc::new),
             path,
             vfs,
             ended,
@@ -406,19 +417,24 @@ impl MountedFs {
     }
 
     /// Commits all changes and unmounts. Fails with [`MountError::InUse`], and stays mounted, while processes use the
-    /// mount. Otherwise fails like [`MountedFs::wait`].
+    /// mount, and with [`MountError::InUseElsewhere`] while a copy of it has open files. Otherwise fails like [`MountedFs::wait`].
     pub fn unmount(&self) -> BoxFuture<'_, Result<(), MountError>> {
         Box::pin(async move {
             if self.ended.borrow().is_none() {
                 self.sync().await;
             }
-            self.unmount_with(MntFlags::empty()).await
+            self.unmount_with(MntFlags::empty()).await?;
+            self.disconnect_copies().await?;
+            self.wait().await
         })
     }
 
     /// Unmounts lazily: open files keep working until they are closed. Then returns like [`MountedFs::wait`].
     pub fn detach(&self) -> BoxFuture<'_, Result<(), MountError>> {
-        Box::pin(async move { self.unmount_with(MntFlags::MNT_DETACH).await })
+        Box::pin(async move {
+            self.unmount_with(MntFlags::MNT_DETACH).await?;
+            self.wait().await
+        })
     }
 
     /// Commits all changes; returns false if any could not be committed. The work continues if the future is dropped,
@@ -437,7 +453,26 @@ impl MountedFs {
             let (path, device) = (self.path.clone(), self.device.clone());
             blocking(move || unmount::unmount(&path, &device, flags)).await?;
         }
-        self.wait().await
+        Ok(())
+    }
+
+    /// Ends the connection if only idle copies of the mount keep it alive.
+    async fn disconnect_copies(&self) -> Result<(), MountError> {
+        let Some(connection) = self.connection.clone().filter(|it| it.is_alive()) else {
+            return Ok(());
+        };
+        let in_use = MountError::InUseElsewhere(self.path.clone());
+        if self.vfs.has_handles() {
+            return Err(in_use);
+        }
+        let device = self.device.clone();
+        blocking(move || {
+            connection.abort(&device).map_err(|error| {
+                tracing::debug!(%error, "cannot abort the FUSE connection");
+                in_use
+            })
+        })
+        .await
     }
 
     /// Waits until the filesystem is unmounted, by [`MountedFs::unmount`] or umount(8), and all changes are committed.

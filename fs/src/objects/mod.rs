@@ -319,6 +319,11 @@ impl Objects {
         number
     }
 
+    /// Whether any file or directory is open.
+    pub(crate) fn has_handles(&self) -> bool {
+        !self.handles.is_empty()
+    }
+
     /// Fails with EBADF for an unknown handle.
     pub(crate) fn handle(&self, number: u64) -> Result<Arc<Handle>> {
         let found = self.handles.get(&number).map(|found| found.value().clone());

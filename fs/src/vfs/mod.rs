@@ -41,6 +41,7 @@ use crate::cache::handles::HandleTable;
 use crate::cache::inode::ROOT;
 use crate::cache::inode::table::InodeTable;
 use crate::cache::leases::Leases;
+use crate::cache::snapshot_inodes::SnapshotInodes;
 use crate::data::write::{AdmittedWrite, DataWriter};
 use crate::disk_cache::DiskCache;
 use crate::errno::Result;
@@ -50,6 +51,7 @@ use crate::kernel::entries::Entries;
 use crate::kernel::invalidator::Invalidator;
 use crate::kernel::overlay::Overlays;
 use crate::locks::LockManager;
+use crate::objects::Objects;
 use crate::passthrough::Passthrough;
 use crate::profile::Profiler;
 use crate::session::callers::Callers;
@@ -75,6 +77,8 @@ pub(crate) struct Vfs {
     leases: Arc<Leases>,
     inodes: Arc<InodeTable>,
     handles: Arc<HandleTable>,
+    objects: Arc<Objects>,
+    snapshot_inodes: Arc<SnapshotInodes>,
     sessions: Arc<Sessions>,
     callers: Arc<Callers>,
     invalidator: Arc<Invalidator>,
@@ -134,6 +138,8 @@ impl Vfs {
             leases: base.leases,
             inodes: base.inodes,
             handles: base.handles,
+            objects: base.objects,
+            snapshot_inodes: base.snapshot_inodes,
             sessions: base.sessions,
             callers: base.callers,
             invalidator: metadata.invalidator,
@@ -160,6 +166,13 @@ impl Vfs {
             cache.flush().await;
         }
         committed
+    }
+
+    /// Whether any file or directory is open.
+    pub(crate) fn has_handles(&self) -> bool {
+        self.handles.has_handles()
+            || self.objects.has_handles()
+            || self.snapshot_inodes.has_handles()
     }
 
     /// Connects the kernel's cache after mounting.

@@ -108,6 +108,11 @@ impl HandleTable {
         Ok(file)
     }
 
+    /// Whether any file or directory is open.
+    pub(crate) fn has_handles(&self) -> bool {
+        !self.handles.is_empty()
+    }
+
     pub(crate) fn remove_dir(&self, number: u64) {
         self.handles.remove(&number);
     }
