@@ -8,7 +8,7 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
 use nix::mount::{MntFlags, umount2};
-use nix::sys::signal::{Signal, kill};
+use nix::sys::signal::Signal;
 use nix::unistd::Pid;
 use tempfile::TempDir;
 
@@ -17,6 +17,7 @@ use crate::fsck::{FsckOutcome, responds};
 use crate::metrics;
 use crate::panics::assert_no_panic;
 use crate::refused::Refused;
+use crate::signal::kill;
 use crate::wait::wait_for;
 
 const START_TIMEOUT: Duration = Duration::from_secs(90);

@@ -31,6 +31,7 @@ pub mod s3;
 pub mod scms;
 pub mod shared;
 pub mod shell;
+pub mod signal;
 pub mod site;
 pub mod sources;
 pub mod tree;

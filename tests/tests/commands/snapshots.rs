@@ -74,6 +74,7 @@ fn a_snapshot_is_unaffected_by_later_changes() {
     cluster.sh("snapshot create vol/bucket second");
     let second = fingerprint(&bucket);
     fs::remove_dir_all(bucket.join("dir")).unwrap();
+    fs::File::open(&bucket).unwrap().sync_all().unwrap();
 
     let snapshot_dir = bucket.join(".snapshot");
     let names: Vec<_> = run(&snapshot_dir, "ls", &[])

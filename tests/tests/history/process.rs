@@ -5,9 +5,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 use nix::mount::{MntFlags, umount2};
-use nix::sys::signal::{Signal, kill};
+use nix::sys::signal::Signal;
 use nix::unistd::Pid;
 use ozone_tests::daemons::is_mounted;
+use ozone_tests::signal::kill;
 use ozone_tests::wait::wait_for;
 
 use crate::TIMEOUT;

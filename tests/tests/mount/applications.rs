@@ -40,6 +40,11 @@ fn git_repositories_survive_kill() {
     git(&repository, &["fsck", "--strict"]);
     assert_eq!(git(&repository, &["status", "--porcelain"]), "");
     let head = git(&repository, &["rev-parse", "HEAD"]);
+    // Git does not fsync the renames of its lock files.
+    fs::File::open(repository.join(".git"))
+        .unwrap()
+        .sync_all()
+        .unwrap();
     cluster.kill9();
     cluster.restart();
     for name in ["repository", "clone"] {

@@ -94,6 +94,14 @@ fn assert_refused(result: Result<Value, String>, reason: &str) {
     assert!(error.contains(reason), "{error}");
 }
 
+/// Repeats a warmup that fails for another reason: a busy disk counts as unresponsive for a while.
+fn await_refusal(warmup: impl Fn() -> Result<Value, String>, reason: &str) {
+    wait_for(TIMEOUT, || {
+        let error = warmup().unwrap_err();
+        error.contains(reason).then_some(()).ok_or(error)
+    });
+}
+
 fn segments(cache: &Path) -> Vec<PathBuf> {
     find(cache, &|path| path.parent().unwrap().ends_with("segments"))
 }
@@ -244,8 +252,8 @@ fn eviction_and_a_failed_full_or_frozen_disk_only_cost_speed() {
         .into_iter()
         .map(|path| fs::metadata(path).unwrap().len());
     assert_eq!(sizes.sum::<u64>(), 64 << 20);
-    assert_refused(
-        warmup(&cluster, cached.path(), "vol"),
+    await_refusal(
+        || warmup(&cluster, cached.path(), "vol"),
         "a larger cache_size",
     );
 
@@ -273,8 +281,8 @@ fn eviction_and_a_failed_full_or_frozen_disk_only_cost_speed() {
 
     disk.fail();
     assert!(fetched(&cluster, &cached, &files[2..]) > 0);
-    assert_refused(
-        warmup(&cluster, cached.path(), "vol/bucket/a"),
+    await_refusal(
+        || warmup(&cluster, cached.path(), "vol/bucket/a"),
         "a write has failed",
     );
 }

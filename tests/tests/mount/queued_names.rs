@@ -7,9 +7,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use nix::errno::Errno;
-use nix::sys::signal::{Signal, kill};
+use nix::sys::signal::Signal;
 use nix::unistd::Pid;
 use ozone_tests::shell::{self, errno};
+use ozone_tests::signal::kill;
 use ozone_tests::tree::compare;
 use ozone_tests::wait::wait_for;
 use ozone_tests::{Cluster, ClusterOptions};

@@ -4,9 +4,10 @@ use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 use std::time::Duration;
 
-use nix::sys::signal::{Signal, kill};
+use nix::sys::signal::Signal;
 use nix::unistd::Pid;
 use ozone_tests::content::bytes;
+use ozone_tests::signal::kill;
 use ozone_tests::wait::wait_for;
 use ozone_tests::{Cluster, ClusterOptions, Daemon, DaemonOptions, Daemons, blocks, metrics};
 
@@ -32,8 +33,12 @@ fn uploaded_files_share_batches_and_survive_a_kill() {
             File::open(dir).unwrap().sync_all().unwrap();
         },
     );
-    let stored = blocks::used(&cluster.dir().join("datanode-1/data"));
-    assert!(stored >= FILES * SIZE as u64, "{stored} bytes in blocks");
+    // Any one replica may lag.
+    let stored = [1, 2, 3].map(|n| blocks::used(&cluster.dir().join(format!("datanode-{n}/data"))));
+    assert!(
+        stored.iter().any(|it| *it >= FILES * SIZE as u64),
+        "{stored:?} bytes in blocks"
+    );
     cluster.kill9();
     cluster.restart();
     for n in 0..FILES {

@@ -6,12 +6,13 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use nix::errno::Errno;
-use nix::sys::signal::{Signal, kill};
+use nix::sys::signal::Signal;
 use nix::sys::statvfs::statvfs;
 use nix::unistd::Pid;
 use ozone_tests::content::{number, rng};
 use ozone_tests::s3::S3;
 use ozone_tests::shell::errno;
+use ozone_tests::signal::kill;
 use ozone_tests::tree::Change;
 use ozone_tests::wait::wait_for;
 use ozone_tests::{Cluster, ClusterOptions};

@@ -275,7 +275,7 @@ fn a_check_survives_a_failover_and_finds_a_key_that_moves_behind_it() {
         let mut progress = BufReader::new(check.stderr.take().unwrap()).lines();
         assert!(progress.any(|line| line.unwrap().starts_with("Checked")));
         let pid = nix::unistd::Pid::from_raw(check.id().cast_signed());
-        nix::sys::signal::kill(pid, Signal::SIGSTOP).unwrap();
+        ozone_tests::signal::kill(pid, Signal::SIGSTOP).unwrap();
         cluster.kill9(Daemon::OmNode(leader));
         let renamed = cluster.ozone(&words("sh key rename /vol/bucket z a"));
         nix::sys::signal::kill(pid, Signal::SIGCONT).unwrap();

@@ -5,12 +5,13 @@ use std::io::Write;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
-use nix::mount::{MntFlags, umount2};
-use nix::sys::signal::{Signal, kill};
+use nix::mount::{MntFlags, MsFlags, umount2};
+use nix::sys::signal::Signal;
 use nix::unistd::Pid;
 use ozone_tests::content::{bytes, write_durably};
 use ozone_tests::daemons::is_mounted;
 use ozone_tests::refused::assert_refused;
+use ozone_tests::signal::kill;
 use ozone_tests::wait::wait_for;
 use ozone_tests::{Daemon, DaemonOptions, Daemons};
 
@@ -75,6 +76,11 @@ fn a_killed_mount_exits_while_an_invalidation_waits_for_a_read() {
             readers.push(read());
             last_start = std::time::Instant::now();
         }
+        let has_read = |dd: &mut Child| dd.try_wait().unwrap().is_some_and(|it| it.success());
+        assert!(
+            !readers.iter_mut().any(has_read),
+            "a read did not need the datanode"
+        );
         is_stuck(readers[readers.len() - 1].id(), "dd")?;
         // The OM notifies only lease holders, and the reader's own lease may be gone. `stat` takes a new one.
         fs::metadata(&path).unwrap();
@@ -142,6 +148,30 @@ fn a_successful_fsync_on_a_detached_mount_is_durable() {
     daemons.start_one(Daemon::Mount);
     let found = fs::read(&path).unwrap();
     assert!(!committed || found == expected);
+    daemons.stop_all();
+}
+
+#[test]
+fn a_stopped_mount_serves_its_copy_only_until_the_last_close() {
+    let mut daemons = Daemons::start(DaemonOptions::single_replica());
+    let (bucket, copy) = (daemons.bucket("vol", "bucket"), daemons.dir().join("copy"));
+    fs::create_dir(&copy).unwrap();
+    let none = None::<&str>;
+    nix::mount::mount(Some(&bucket), &copy, none, MsFlags::MS_BIND, none).unwrap();
+    let mut file = fs::File::create(copy.join("f")).unwrap();
+    signal(&daemons, Daemon::Mount, Signal::SIGTERM);
+    wait_for(TIMEOUT, || {
+        let log = daemons.log(Daemon::Mount);
+        log.contains("a bind mount").then_some(()).ok_or(log)
+    });
+    file.write_all(b"late").unwrap();
+    drop(file);
+    assert!(wait_for_mount_exit(&mut daemons).success());
+    umount2(&copy, MntFlags::MNT_DETACH).unwrap();
+    assert_eq!(
+        daemons.succeed(&["sh", "key", "cat", "vol/bucket/f"]),
+        "late"
+    );
     daemons.stop_all();
 }
 

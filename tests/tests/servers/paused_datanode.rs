@@ -10,10 +10,11 @@ use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use nix::sys::signal::{Signal, kill};
+use nix::sys::signal::Signal;
 use nix::unistd::Pid;
 use ozone_tests::content::{bytes, number, write_durably};
 use ozone_tests::ports::free_ports;
+use ozone_tests::signal::kill;
 use ozone_tests::wait::{SetOnDrop, wait_for};
 use ozone_tests::{Daemon, DaemonOptions, Daemons};
 

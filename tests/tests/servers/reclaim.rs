@@ -8,10 +8,11 @@ use std::sync::Barrier;
 use std::time::Duration;
 
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
-use nix::sys::signal::{Signal, kill};
+use nix::sys::signal::Signal;
 use nix::unistd::Pid;
 use ozone_tests::blocks;
 use ozone_tests::content::{bytes, write_durably};
+use ozone_tests::signal::kill;
 use ozone_tests::wait::wait_for;
 use ozone_tests::{Cluster, ClusterOptions, Daemon, DaemonOptions, Daemons};
 

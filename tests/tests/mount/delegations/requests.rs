@@ -89,7 +89,14 @@ fn a_mount_keeps_buffering_beside_other_clients() {
             });
         });
         assert_eq!(count() - before, DIRECTORIES * FILES_PER_DIRECTORY);
-        result
+        // Beyond the entries that come with a delegation, each new name would cost the next attempt a lookup.
+        result.inspect_err(|_| {
+            for dir in (0..DIRECTORIES).map(|dir| team.holder.join(format!("existing/{dir}"))) {
+                names(&dir)
+                    .iter()
+                    .for_each(|name| fs::remove_file(dir.join(name)).unwrap());
+            }
+        })
     });
 }
 

@@ -7,8 +7,9 @@ use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
 use nix::libc;
-use nix::sys::signal::{Signal, kill};
+use nix::sys::signal::Signal;
 use nix::unistd::Pid;
+use ozone_tests::signal::kill;
 use ozone_tests::wait::wait_for;
 
 /// After this time a test counts as hung.

@@ -3,9 +3,10 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
-use nix::sys::signal::{Signal, kill};
+use nix::sys::signal::Signal;
 use nix::unistd::Pid;
 use ozone_tests::scms::Scms;
+use ozone_tests::signal::kill;
 use ozone_tests::{Daemon, blocks};
 
 use super::*;

@@ -2,9 +2,10 @@
 
 use std::fs;
 
-use nix::sys::signal::{Signal, kill};
+use nix::sys::signal::Signal;
 use nix::unistd::Pid;
 use ozone_tests::metrics::await_delegation;
+use ozone_tests::signal::kill;
 use ozone_tests::wait::wait_for;
 use ozone_tests::{Daemon, Daemons};
 

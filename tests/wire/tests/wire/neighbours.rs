@@ -8,6 +8,7 @@ use ozone_client::proto::{GetExtentsRequest, Inode};
 use ozone_client::wire::om::{Status, om_request, om_response};
 use ozone_client::{Client, ClientConfig, Ofs};
 use ozone_common::caller::Caller;
+use ozone_tests::content::write_durably;
 use ozone_tests::{Cluster, ClusterOptions};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -47,7 +48,7 @@ async fn a_batch_has_only_current_files_of_one_bucket_that_the_caller_may_read()
             .await;
         files.push(status.unwrap().inode.unwrap());
     }
-    fs::write(bucket.join("changed"), "a-bucket/CHANGED").unwrap();
+    write_durably(&bucket.join("changed"), b"a-bucket/CHANGED").unwrap();
     files[2].r#ref.as_mut().unwrap().object_id += 1 << 30;
 
     let readers = client.data().readers(files.clone()).await.unwrap();
