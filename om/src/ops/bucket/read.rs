@@ -8,6 +8,7 @@ use crate::access::rights::{Access, NeedVisitor, Right};
 use crate::error::Result;
 use crate::ops::operation::{Operation, ReadOperation, RowBound, Visitor};
 use crate::state::reads::listing;
+use crate::state::snapshots;
 use crate::state::target::Target;
 use crate::store::rows::Rows;
 
@@ -20,9 +21,12 @@ impl Operation for InfoBucketRequest {
 
     fn targets(&self, visit: Visitor<'_>) {
         let (volume, bucket) = (&self.volume_name, &self.bucket_name);
-        visit(match self.key_to_write {
-            // An upload needs the bucket's ids, but not its usage.
-            Some(_) => Target::BucketMetadata(volume, bucket),
+        visit(match &self.key_to_write {
+            Some(key) if snapshots::reads::split(key).is_some() => {
+                Target::BucketMetadata(volume, bucket)
+            }
+            // An upload needs no usage, but its right depends on the directories of its path.
+            Some(key) => Target::Key(volume, bucket, key),
             None => Target::Bucket(volume, bucket),
         });
     }

@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use futures::future::join_all;
+use ozone_proto::om::om_request::Body;
 use ozone_proto::om::{OmRequest, ReadIndexRequest, ReadIndexResponse};
 
 use super::{Runner, client_body};
 use crate::error::{Result, refuse};
 use crate::leader::leases::{DirectoryId, Footprint};
 use crate::request::read;
-use crate::request::targets::RequestTargets;
+use crate::request::targets::{RequestTargets, directories};
 use crate::state::message::session_of;
 
 /// How long the other reads of a batch wait for the recalls of one. A slower read is repeated at the leader.
@@ -47,8 +48,14 @@ impl Runner {
         guard.recall().await;
         // Without delegations, all changes that were acknowledged before the read are in the log.
         while guard.meets_delegations() {
-            let (_, found) =
-                read::read_recorded(&self.leader, Box::new(body.clone()), None).await?;
+            let found = if matches!(body, Body::InfoBucketRequest(_)) {
+                // Only the follower's check of rights reads the path of the key to write.
+                directories::resolve(body, None, &self.leader).await?
+            } else {
+                read::read_recorded(&self.leader, Box::new(body.clone()), None)
+                    .await?
+                    .1
+            };
             // As if changed, so that no mount moves a delegated directory into them before the follower reads.
             let roots = guard.buckets().iter().copied().map(DirectoryId::root);
             let mut kept = Footprint::default();

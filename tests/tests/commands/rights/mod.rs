@@ -233,6 +233,19 @@ fn allowed(output: &Output, what: &str) -> bool {
 }
 
 #[test]
+fn an_upload_has_the_rights_that_a_mount_has_just_given() {
+    let secure = Secure::start_with(ClusterOptions::with_fso_buckets(), Login::Name);
+    let dir = secure.cluster.bucket("s3v", "bucket").join("inbox");
+    fs::create_dir(&dir).unwrap();
+    let (s3, content) = (S3::of(&secure.cluster, OTHER), vec![7; 100_000]);
+    assert_eq!(s3.call("PUT", "/bucket/inbox/key", b"").status, 403);
+    secure.cluster.await_delegation(&dir);
+    fs::File::open(&dir).unwrap().sync_all().unwrap();
+    fs::set_permissions(&dir, Permissions::from_mode(0o777)).unwrap();
+    assert_eq!(s3.call("PUT", "/bucket/inbox/key", &content).status, 200);
+}
+
+#[test]
 fn policies_grants_and_temporary_keys_work_with_boto3() {
     let secure = Secure::start();
     let other = secure.s3(OTHER);
