@@ -89,9 +89,11 @@ impl Vfs {
 
     /// [`Vfs::fsync_dir`] for the kernel. On the root, commits all buffered changes of the mount.
     pub(crate) async fn fsync_dir_node(&self, node: u64, handle: u64) -> Result<()> {
-        if node == ROOT {
-            return self.syncer.sync_all().await;
+        if node != ROOT {
+            return self.fsync_dir(handle).await;
         }
-        self.fsync_dir(handle).await
+        // The mount reports a loss only once. A directory reports its own to each of its handles.
+        let (all, own) = tokio::join!(self.syncer.sync_all(), self.fsync_dir(handle));
+        all.and(own)
     }
 }

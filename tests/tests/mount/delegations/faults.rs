@@ -47,6 +47,28 @@ fn the_late_changes_of_a_paused_holder_yield_to_those_that_the_next_holder_has_b
     });
 }
 
+#[test]
+fn each_handle_of_a_mounted_directory_reports_a_create_that_was_lost_there() {
+    let team = Team::start();
+    team.retry(|top| {
+        let there = team.neighbour.join(top);
+        fs::create_dir(&there).unwrap();
+        let mount = team
+            .cluster
+            .mount_again_with(&format!("subdir={BUCKET}/{top}"));
+        team.hold(mount.path());
+        fsync(mount.path());
+        let handles = [(); 2].map(|()| File::open(mount.path()).unwrap());
+        team.buffer(|| fs::create_dir(mount.path().join("taken")).unwrap())?;
+        mount.signal(Signal::SIGSTOP);
+        let taken = File::create_new(there.join("taken")).and_then(|file| file.sync_all());
+        mount.signal(Signal::SIGCONT);
+        ensure(taken.is_ok(), "the queue was sent before the pause")?;
+        assert_eq!(handles.map(|root| root.sync_all().is_err()), [true; 2]);
+        Ok(())
+    });
+}
+
 /// The directory of file `n`. The neighbour reads `watched`, and keeps changing `shared`.
 fn directory_of(n: usize) -> &'static str {
     match n % 10 {
