@@ -89,6 +89,20 @@ fn s3_requests_see_buffered_changes() {
         assert_eq!(s3.call("DELETE", &path(top), b"").status, 204);
         assert!(!team.holder.join(key(top)).exists());
     });
+    team.retry(|top| {
+        team.hold(&team.holder.join(top));
+        assert_eq!(s3.call("PUT", "/bucket/elsewhere", b"").status, 200);
+        let (recalls, keys) = (
+            team.recalls(),
+            b"<Delete><Object><Key>elsewhere</Key></Object></Delete>",
+        );
+        let deleted = s3.call_with_query("POST", ("/bucket", &[("delete", "")]), keys);
+        assert!(deleted.text.contains("<Deleted>"), "{}", deleted.text);
+        ensure(
+            team.recalls() == recalls,
+            "DeleteObjects has recalled another directory",
+        )
+    });
 }
 
 #[test]
