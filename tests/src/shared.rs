@@ -26,7 +26,7 @@ impl Bucket {
         }
     }
 
-    /// Yields a fresh bucket, then a delegated bucket in which the mount buffers changes.
+    /// Yields a fresh bucket, whose first change asks for a delegation, then one whose root the mount holds already.
     pub fn both(name: &str) -> impl Iterator<Item = Self> {
         let name = name.to_owned();
         [false, true].into_iter().map(move |alone| {
