@@ -4,6 +4,7 @@ import errno
 import os
 import signal
 import threading
+import time
 
 HERE, THERE = os.environ["HERE"], os.environ["THERE"]
 OLD, LATE, NEW = b"old", b"late" * 25_000, b"newer"
@@ -18,6 +19,13 @@ def store(path, data):
     with open(path, "wb", buffering=0) as file:
         file.write(data)
         os.fsync(file.fileno())
+
+
+def pause(pid):
+    """The other threads keep running until one has taken the signal."""
+    os.kill(pid, signal.SIGSTOP)
+    while b") T " not in content(f"/proc/{pid}/stat"):
+        time.sleep(0.0002)
 
 
 def fails(call, *args):
@@ -40,7 +48,7 @@ def paused_with_late_writes(names, also=lambda attempt: None):
         also(attempt)
         for fd in fds:
             os.write(fd, LATE)
-        os.kill(pid, signal.SIGSTOP)
+        pause(pid)
         try:
             if all(os.stat(f"{HERE}/{name}").st_size == len(OLD) for name in names):
                 yield fds
@@ -107,7 +115,7 @@ def read_after_pause():
         name = f"/file{attempt}"
         store(HERE + name, OLD)
         fd = os.open(THERE + name, os.O_RDONLY)
-        os.kill(pid, signal.SIGSTOP)
+        pause(pid)
         found = []
         reader = threading.Thread(target=lambda: found.append(os.pread(fd, len(OLD), 0)))
         try:
@@ -125,7 +133,7 @@ def opener_resumes():
     pid = int(os.environ["THERE_PID"])
     store(HERE + "/file", OLD)
     reader = os.open(THERE + "/file", os.O_RDONLY)
-    os.kill(pid, signal.SIGSTOP)
+    pause(pid)
     try:
         writer = os.open(HERE + "/file", os.O_RDWR)
         # Each write is a commit until the OM takes the reader for dead.
@@ -147,7 +155,7 @@ def late_write_after_a_recall():
     input("await the delegation\n")
     os.pwrite(fd, OLD, 0)
     os.pwrite(fd, NEW, 0)
-    os.kill(pid, signal.SIGSTOP)
+    pause(pid)
     try:
         seen = content(HERE + "/file")
     finally:
