@@ -132,8 +132,12 @@ impl Intake {
         let mut files = self.files.lock();
         let files = files.as_mut()?;
         let all = files.iter().map(Vec::as_slice).chain([pieces]);
-        let mut sizes = all.map(|file| file.iter().map(|(_, data)| data.len()).sum::<usize>());
-        if sizes.clone().sum::<usize>() > GROUP_BYTES || sizes.any(|size| size >= OWN_BLOCK_BYTES) {
+        let sizes: Vec<_> = all
+            .map(|file| file.iter().map(|(_, data)| data.len()).sum::<usize>())
+            .collect();
+        if sizes.iter().sum::<usize>() > GROUP_BYTES
+            || sizes.iter().any(|size| *size >= OWN_BLOCK_BYTES)
+        {
             return None;
         }
         files.push(pieces.to_vec());
