@@ -98,6 +98,8 @@ fn s3_requests_see_buffered_changes() {
         );
         let deleted = s3.call_with_query("POST", ("/bucket", &[("delete", "")]), keys);
         assert!(deleted.text.contains("<Deleted>"), "{}", deleted.text);
+        let missing = s3.call_with_query("POST", ("/missing", &[("delete", "")]), keys);
+        assert_eq!((missing.status, missing.code()), (404, "NoSuchBucket"));
         ensure(
             team.recalls() == recalls,
             "DeleteObjects has recalled another directory",
