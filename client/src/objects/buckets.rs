@@ -29,6 +29,12 @@ pub struct NewBucket {
     pub acls: Option<Vec<AclEntry>>,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Usage {
+    Exact,
+    MayLag,
+}
+
 impl Objects {
     /// Creates a bucket.
     pub async fn create_bucket(&self, volume: &str, bucket: &str, new: NewBucket) -> Result<()> {
@@ -60,7 +66,7 @@ impl Objects {
         let request = CreateBucketRequest { bucket_info };
         call!(self, CreateBucketRequest, CreateBucketResponse, request)?;
         // An older OM ignores the flag.
-        if wants_gdpr && !is_gdpr(&self.info_bucket(&volume, &bucket).await?) {
+        if wants_gdpr && !is_gdpr(&self.bucket_properties(&volume, &bucket).await?) {
             let what = format!(
                 "{volume}/{bucket} was created without GDPR: delete it, and upgrade the OMs"
             );
@@ -69,9 +75,19 @@ impl Objects {
         Ok(())
     }
 
-    /// Returns the metadata of a bucket.
+    /// Returns the metadata of a bucket. For the exact usage, every mount in the bucket first sends its buffered changes.
     pub async fn info_bucket(&self, volume: &str, bucket: &str) -> Result<BucketInfo> {
+        self.read_bucket(volume, bucket, Usage::Exact).await
+    }
+
+    /// Like [`info_bucket`](Self::info_bucket), but the usage omits the changes that mounts have buffered.
+    pub async fn bucket_properties(&self, volume: &str, bucket: &str) -> Result<BucketInfo> {
+        self.read_bucket(volume, bucket, Usage::MayLag).await
+    }
+
+    async fn read_bucket(&self, volume: &str, bucket: &str, usage: Usage) -> Result<BucketInfo> {
         let request = InfoBucketRequest {
+            usage_may_lag: Some(usage == Usage::MayLag),
             key_to_write: None,
             volume_name: volume.to_owned(),
             bucket_name: bucket.to_owned(),
@@ -85,20 +101,39 @@ impl Objects {
     pub async fn resolve_bucket(&self, volume: &str, bucket: &str) -> Result<(String, String)> {
         // Fails for a loop.
         self.bucket_dir(volume, bucket).await?;
-        let mut info = self.info_bucket(volume, bucket).await?;
+        let mut info = self.bucket_properties(volume, bucket).await?;
         for _ in 0..MAX_LINKS {
             let Some((volume, bucket)) = info.source_volume.take().zip(info.source_bucket.take())
             else {
                 break;
             };
-            info = self.info_bucket(&volume, &bucket).await?;
+            info = self.bucket_properties(&volume, &bucket).await?;
         }
         Ok((info.volume_name, info.bucket_name))
     }
 
     /// Lists buckets, sorted by name.
     pub async fn list_buckets(&self, volume: &str, page: &Page) -> Result<Vec<BucketInfo>> {
+        self.read_buckets(volume, page, Usage::Exact).await
+    }
+
+    /// Lists the [`bucket_properties`](Self::bucket_properties) of buckets, sorted by name.
+    pub async fn list_bucket_properties(
+        &self,
+        volume: &str,
+        page: &Page,
+    ) -> Result<Vec<BucketInfo>> {
+        self.read_buckets(volume, page, Usage::MayLag).await
+    }
+
+    async fn read_buckets(
+        &self,
+        volume: &str,
+        page: &Page,
+        usage: Usage,
+    ) -> Result<Vec<BucketInfo>> {
         let request = ListBucketsRequest {
+            usage_may_lag: Some(usage == Usage::MayLag),
             volume_name: volume.to_owned(),
             start_key: Some(page.start.clone()),
             prefix: Some(page.prefix.clone()),

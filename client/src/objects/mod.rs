@@ -173,6 +173,7 @@ impl Objects {
     /// Like [`bucket_dir`](Self::bucket_dir). With `key`, it fails unless the caller may write that key.
     async fn dir_for_key(&self, volume: &str, bucket: &str, key: Option<&str>) -> Result<DirRef> {
         let request = InfoBucketRequest {
+            usage_may_lag: Some(true),
             key_to_write: key.map(str::to_owned),
             volume_name: volume.to_owned(),
             bucket_name: bucket.to_owned(),

@@ -115,7 +115,7 @@ impl Ofs {
                 .ok()
                 .map(|it| it.owner_name),
             Level::Bucket => objects
-                .info_bucket(volume, path.bucket())
+                .bucket_properties(volume, path.bucket())
                 .await
                 .ok()
                 .and_then(|it| it.owner),
@@ -358,7 +358,7 @@ impl Ofs {
             return Ok(());
         }
         let objects = self.client.objects();
-        let info = objects.info_bucket(bucket.volume(), bucket.bucket());
+        let info = objects.bucket_properties(bucket.volume(), bucket.bucket());
         if info.await?.bucket_layout() == BucketLayoutProto::ObjectStore {
             return Err(OfsError::Layout {
                 bucket: bucket.bucket().to_owned(),

@@ -40,7 +40,7 @@ impl Gateway {
         };
         let mut found = Vec::new();
         loop {
-            let buckets = match objects.list_buckets(&self.volume, &page).await {
+            let buckets = match objects.list_bucket_properties(&self.volume, &page).await {
                 Err(error) if has_status(&error, Status::VolumeNotFound) => Vec::new(),
                 listed => listed.map_err(to_s3_error)?,
             };
@@ -138,7 +138,7 @@ impl Gateway {
     async fn reject_existing(&self, objects: &Objects, bucket: &str) -> S3Result<()> {
         let info = objects
             .as_process()
-            .info_bucket(&self.volume, bucket)
+            .bucket_properties(&self.volume, bucket)
             .await
             .map_err(to_s3_error)?;
         match info.owner.as_deref() == Some(objects.user()) {
@@ -162,7 +162,7 @@ impl Gateway {
         let objects = self
             .objects_for_bucket(&request, &input.bucket, owner)
             .await?;
-        let info = objects.info_bucket(&self.volume, &input.bucket).await;
+        let info = objects.bucket_properties(&self.volume, &input.bucket).await;
         info.map_err(to_s3_error)?;
         Ok(S3Response::new(HeadBucketOutput {
             bucket_region: Some(REGION.to_owned()),
@@ -195,7 +195,7 @@ impl Gateway {
             .await?;
         let info = objects
             .for_s3_action("getbucketlocation")
-            .info_bucket(&self.volume, &input.bucket)
+            .bucket_properties(&self.volume, &input.bucket)
             .await;
         info.map_err(to_s3_error)?;
         // An empty location constraint means us-east-1.
@@ -214,7 +214,7 @@ impl Gateway {
             .await?;
         let info = objects
             .for_s3_action("getbucketversioning")
-            .info_bucket(&self.volume, &input.bucket)
+            .bucket_properties(&self.volume, &input.bucket)
             .await;
         info.map_err(to_s3_error)?;
         Ok(S3Response::new(GetBucketVersioningOutput::default()))

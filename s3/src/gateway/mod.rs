@@ -52,7 +52,10 @@ impl Gateway {
         owner: Option<&String>,
     ) -> S3Result<()> {
         let Some(owner) = owner else { return Ok(()) };
-        let info = objects.as_process().info_bucket(&self.volume, bucket).await;
+        let info = objects
+            .as_process()
+            .bucket_properties(&self.volume, bucket)
+            .await;
         if info.map_err(to_s3_error)?.owner.as_ref() == Some(owner) {
             return Ok(());
         }

@@ -70,7 +70,7 @@ async fn checked<'a>(
     if let Err(reason) = path_check {
         let info = objects
             .as_process()
-            .info_bucket(volume, bucket)
+            .bucket_properties(volume, bucket)
             .await
             .map_err(to_s3_error)?;
         if info.bucket_layout() != BucketLayoutProto::ObjectStore {

@@ -160,6 +160,12 @@ impl Gateway {
             );
             return Err(error_with_message(s3s::S3ErrorCode::MalformedXML, message));
         }
+        // Report a missing bucket once rather than for each key.
+        let info = objects
+            .as_process()
+            .bucket_properties(&self.volume, &input.bucket)
+            .await;
+        info.map_err(to_s3_error)?;
         let delete_one = |item: &ObjectIdentifier| {
             let (key, etag) = (item.key.clone(), item.e_tag.as_ref());
             let etag = etag.map(|etag| etag.value().to_owned());
@@ -175,14 +181,6 @@ impl Gateway {
             .buffered(DELETE_CONCURRENCY)
             .collect()
             .await;
-        // Reports a missing bucket once rather than for each key. This request recalls all delegations in the bucket.
-        if outcomes.iter().all(Result::is_err) {
-            let info = objects
-                .as_process()
-                .info_bucket(&self.volume, &input.bucket)
-                .await;
-            info.map_err(to_s3_error)?;
-        }
         let quiet = input.delete.quiet == Some(true);
         let (mut deleted, mut errors) = (Vec::new(), Vec::new());
         for outcome in outcomes {

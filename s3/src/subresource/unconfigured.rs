@@ -227,7 +227,7 @@ impl Gateway {
                 Key::new(info, key)?;
             }
             None => {
-                let info = objects.info_bucket(&self.volume, &path).await;
+                let info = objects.bucket_properties(&self.volume, &path).await;
                 info.map_err(to_s3_error)?;
             }
         }

@@ -147,11 +147,12 @@ impl AccessGuard<'_> {
     }
 
     /// Counts the changes of a batch. Returns `None` unless all covered directories are delegated to the caller.
-    pub(crate) fn begin_batch(&self) -> Option<DelegatedBatch<'_>> {
+    /// `new_names` is `None` if the batch removes a name.
+    pub(crate) fn begin_batch(&self, new_names: Option<&Footprint>) -> Option<DelegatedBatch<'_>> {
         let mut covered = self.covered.lock();
         covered.is_batch = true;
         self.leases
-            .begin_batch(covered.footprint.clone(), self.session)
+            .begin_batch(covered.footprint.clone(), new_names, self.session)
     }
 
     /// Makes the caller a holder of the covered directories, after it has got leases. An offer of a directory thereby

@@ -59,6 +59,10 @@ impl Footprint {
         self.0.iter().map(|(dir, changes)| (*dir, *changes))
     }
 
+    pub(super) fn changes_in(&self, dir: DirectoryId) -> u32 {
+        self.0.get(&dir).copied().unwrap_or(0)
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

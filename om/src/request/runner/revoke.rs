@@ -18,6 +18,7 @@ use crate::leader::leases::{AccessGuard, Author, Files, Notice, Revocation};
 use crate::ops::operation::{LeaseEffects, WriteOperation};
 use crate::request::runner::Runner;
 use crate::request::state_machine::{self, digest};
+use crate::request::targets::directories;
 use crate::state::message::{decode, session_of};
 
 /// The outcome of a command, to be passed to [`Runner::send_invalidations`].
@@ -59,7 +60,15 @@ impl Runner {
         };
         if effects.queued
             && let Some(_batch) = guard
-                .and_then(|guard| guard.begin_batch())
+                .and_then(|guard| {
+                    guard.begin_batch(
+                        request
+                            .body
+                            .as_ref()
+                            .and_then(directories::new_names)
+                            .as_ref(),
+                    )
+                })
                 .filter(|_| !effects.system_call)
         {
             return Box::pin(self.log_delegated(request, author.session))

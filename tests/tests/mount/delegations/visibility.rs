@@ -100,9 +100,11 @@ fn s3_requests_see_buffered_changes() {
         assert!(deleted.text.contains("<Deleted>"), "{}", deleted.text);
         let missing = s3.call_with_query("POST", ("/missing", &[("delete", "")]), keys);
         assert_eq!((missing.status, missing.code()), (404, "NoSuchBucket"));
+        assert_eq!(s3.call("HEAD", "/bucket", b"").status, 200);
+        assert_eq!(s3.call("GET", "/", b"").status, 200);
         ensure(
             team.recalls() == recalls,
-            "DeleteObjects has recalled another directory",
+            "DeleteObjects, HeadBucket or ListBuckets has recalled another directory",
         )
     });
 }

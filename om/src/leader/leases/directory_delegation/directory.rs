@@ -8,8 +8,9 @@ use crate::leader::leases::LEASE_DURATION;
 pub(super) const READ_QUIET: Duration = Duration::from_millis(10);
 /// A delegation that another client recalls before this many changes has cost more than it saved.
 const USEFUL_CHANGES: u32 = 3;
-/// After a delegation with this many changes, the next mount may have its turn at once.
-const TURN_CHANGES: u32 = 8;
+/// After a delegation that has added this many names and removed none, the next mount may have its turn at once. Lock
+/// files and job queues remove names, and stay synchronous: a buffered claim would not bind others during a pause.
+const TURN_NAMES: u32 = 4;
 /// The pause after the second such delegation in a row. It doubles with each further one, so many times.
 const BACKOFF: Duration = Duration::from_millis(100);
 const MAX_DOUBLINGS: u32 = 5;
@@ -33,6 +34,8 @@ pub(super) struct Delegation {
     /// Number of batches that were proposed under it and are not applied yet.
     pub(super) batches: usize,
     pub(super) changes: u32,
+    /// `None` once a batch has removed a name.
+    pub(super) new_names: Option<u32>,
     /// Time of the grant or of the last batch.
     pub(super) used: Duration,
     /// When another client asked for this very directory.
@@ -98,7 +101,7 @@ impl Directory {
     /// Removes the delegation, and learns from its use.
     pub(super) fn take_delegation(&mut self) -> Option<Delegation> {
         let ended = self.delegation.take()?;
-        if (1..TURN_CHANGES).contains(&ended.changes) {
+        if ended.changes > 0 && ended.new_names.is_none_or(|count| count < TURN_NAMES) {
             self.enter(ended.session);
             self.leave(ended.session, true, ended.used);
         }

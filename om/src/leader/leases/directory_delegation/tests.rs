@@ -87,15 +87,17 @@ async fn a_change_by_another_client_delays_the_grant_for_a_lease() {
 }
 
 #[tokio::test]
-async fn a_directory_passes_to_the_next_mount_at_once_only_after_many_changes() {
-    for (changes, passes) in [(4, false), (40, true)] {
+async fn a_directory_passes_to_the_next_mount_at_once_only_after_many_new_names_and_no_removal() {
+    for (changes, only_adds, passes) in [(3, true, false), (40, false, false), (40, true, true)] {
         let (clock, leases) = leases();
         attach(&leases, &clock, 8).await;
         let seen = hold(&leases, &clock).await;
         let mut changed = Footprint::default();
         (0..changes).for_each(|_| changed.change(DIR));
         let batch = access(&leases, DIR, HOLDER).await;
-        assert!(batch.cover(&changed) && batch.begin_batch().is_some());
+        assert!(
+            batch.cover(&changed) && batch.begin_batch(only_adds.then_some(&changed)).is_some()
+        );
         drop(batch);
         assert!(leases.is_taken(DIR, 8) && !is_free(&leases, DIR, 8));
         leases.directories_returned(HOLDER, seen + 1);
@@ -143,11 +145,11 @@ async fn a_silent_holder_loses_all_directories_after_its_lease_and_its_batch() {
     let seen = hold(&leases, &clock).await;
     leases.inherit_delegations(HOLDER, &[(DIR, OTHER.object)]);
     let own = access(&leases, DIR, HOLDER).await;
-    let batch = own.begin_batch().unwrap();
+    let batch = own.begin_batch(None).unwrap();
     let mut foreign = Box::pin(access(&leases, OTHER, 8));
     assert!(poll!(&mut foreign).is_pending());
     clock.advance(LEASE_DURATION);
-    assert!(poll!(&mut foreign).is_pending() && own.begin_batch().is_none());
+    assert!(poll!(&mut foreign).is_pending() && own.begin_batch(None).is_none());
     drop(batch);
     assert!(poll!(&mut foreign).is_ready());
     assert!(renew(&leases, &clock, HOLDER, seen).await.invalidate_all);
