@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
+use crate::cluster::SecondMount;
 use crate::{Cluster, ClusterOptions};
 
 static SHARED: Mutex<Weak<Cluster>> = Mutex::new(Weak::new());
@@ -11,6 +12,7 @@ static SHARED: Mutex<Weak<Cluster>> = Mutex::new(Weak::new());
 pub struct Bucket {
     path: PathBuf,
     name: String,
+    own_mount: Option<SecondMount>,
     cluster: Arc<Cluster>,
 }
 
@@ -22,26 +24,27 @@ impl Bucket {
         Self {
             path,
             name: name.to_owned(),
+            own_mount: None,
             cluster,
         }
     }
 
-    /// Yields a fresh bucket, whose first change asks for a delegation, then one whose root the mount holds already.
-    pub fn both(name: &str) -> impl Iterator<Item = Self> {
-        let name = name.to_owned();
-        [false, true].into_iter().map(move |alone| {
-            let bucket = Self::new(&format!("{name}-{}", if alone { "alone" } else { "new" }));
-            if alone {
-                bucket.cluster.await_delegation(&bucket.path);
-            }
-            bucket
-        })
+    /// Returns a bucket in which the mount buffers changes, and one on a mount that sends each change to the OM.
+    pub fn both(name: &str) -> [Self; 2] {
+        let buffered = Self::new(&format!("{name}-buffered"));
+        buffered.cluster.await_delegation(&buffered.path);
+        let mut synchronous = Self::new(&format!("{name}-sync"));
+        let mount = synchronous.cluster.mount_again_with("sync");
+        synchronous.path = mount.path().join(synchronous.address());
+        synchronous.own_mount = Some(mount);
+        [buffered, synchronous]
     }
 
-    /// A second bucket of the same volume.
+    /// A second bucket of the same volume, on the same mount.
     pub fn sibling(&self) -> PathBuf {
-        self.cluster
-            .bucket("shared", &format!("{}-sibling", self.name))
+        let name = format!("{}-sibling", self.name);
+        self.cluster.bucket("shared", &name);
+        self.path.with_file_name(name)
     }
 
     /// The shared cluster.

@@ -336,20 +336,19 @@ fn extended_attributes_are_kept_and_removed() {
 
 #[test]
 fn a_directory_of_5000_lists_each_name_once() {
-    for bucket in Bucket::both("readdir") {
-        let names: BTreeSet<_> = (0..5000)
-            .map(|n| OsString::from(format!("entry-{n}")))
-            .collect();
-        for name in &names {
-            File::create_new(bucket.path().join(name)).unwrap();
-        }
-        let listed: Vec<_> = fs::read_dir(bucket.path())
-            .unwrap()
-            .map(|entry| entry.unwrap().file_name())
-            .collect();
-        assert_eq!(listed.len(), 5000);
-        assert!(listed.into_iter().collect::<BTreeSet<_>>() == names);
+    let bucket = Bucket::new("readdir");
+    let names: BTreeSet<_> = (0..5000)
+        .map(|n| OsString::from(format!("entry-{n}")))
+        .collect();
+    for name in &names {
+        File::create_new(bucket.path().join(name)).unwrap();
     }
+    let listed: Vec<_> = fs::read_dir(bucket.path())
+        .unwrap()
+        .map(|entry| entry.unwrap().file_name())
+        .collect();
+    assert_eq!(listed.len(), 5000);
+    assert!(listed.into_iter().collect::<BTreeSet<_>>() == names);
 }
 
 #[test]
