@@ -231,7 +231,14 @@ async fn open_disk_cache(
     mountpoint: &Path,
     options: &MountOptions,
 ) -> Result<Option<Arc<DiskCache>>, MountError> {
+    const DEFAULT_SIZE: u64 = 10 << 30;
     let Some(dir) = &options.cache_dir else {
+        if options.cache_size.is_some() {
+            return Err(MountError::Option {
+                option: "cache_size".to_owned(),
+                expected: "cache_dir=DIR beside it",
+            });
+        }
         return Ok(None);
     };
     if dir.starts_with(mountpoint) {
@@ -240,9 +247,8 @@ async fn open_disk_cache(
             expected: "a directory outside the mount point",
         });
     }
-    Ok(Some(
-        DiskCache::open(dir, options.cache_size, client.cluster_id()).await,
-    ))
+    let size = options.cache_size.unwrap_or(DEFAULT_SIZE);
+    Ok(Some(DiskCache::open(dir, size, client.cluster_id()).await))
 }
 
 /// A failure is only logged: the guard matters only if the mount is killed.

@@ -52,8 +52,8 @@ pub struct MountOptions {
     pub read_ahead: usize,
     /// `cache_dir=DIR`: keeps data that was read in a cache below this directory. Turns passthrough off.
     pub cache_dir: Option<PathBuf>,
-    /// `cache_size=SIZE`: the disk space of that cache, in bytes.
-    pub cache_size: u64,
+    /// `cache_size=SIZE`: the disk space of that cache, in bytes. The default is 10 GiB.
+    pub cache_size: Option<u64>,
     /// `verify=always`: verifies checksums on every read. With `verify=once` (default), a fully verified file on a
     /// local datanode is read by passthrough.
     pub verify_always: bool,
@@ -92,7 +92,7 @@ impl Default for MountOptions {
             cached_inodes: 160_000,
             read_ahead: 4 << 20,
             cache_dir: None,
-            cache_size: 10 << 30,
+            cache_size: None,
             verify_always: false,
             follower_reads: None,
             asks_om: false,
@@ -159,7 +159,7 @@ impl MountOptions {
             ("cached_inodes", Some(value)) => self.cached_inodes = at_least_one(option, value)?,
             ("read_ahead_mb", Some(value)) => self.read_ahead = mebibytes(option, value)?,
             ("cache_dir", Some(value)) => self.cache_dir = Some(absolute_path(option, value)?),
-            ("cache_size", Some(value)) => self.cache_size = cache_size(option, value)?,
+            ("cache_size", Some(value)) => self.cache_size = Some(cache_size(option, value)?),
             ("verify", Some("always")) => self.verify_always = true,
             ("verify", Some("once")) => self.verify_always = false,
             ("read", Some("follower")) => self.follower_reads = Some(true),
