@@ -36,13 +36,6 @@ use crate::error::{FAILED, fail};
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
-/// Adds to jemalloc's options in .cargo/config.toml. Buffers of 128 KiB and more share one arena, so that a thread
-/// reuses those that others have freed instead of faulting in new pages.
-// SAFETY: replaces a weak symbol of the type `const char *`, and the text ends with a zero byte.
-#[allow(unsafe_code)]
-#[unsafe(export_name = "malloc_conf")]
-static ALLOCATOR_OPTIONS: &[u8; 26] = b"oversize_threshold:131072\0";
-
 /// Exit code for a missing or unknown top-level command, as in Apache Ozone.
 const NO_COMMAND: u8 = 1;
 

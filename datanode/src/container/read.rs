@@ -202,7 +202,7 @@ impl ReadPlan {
     pub fn read(&self, container: &Container, index: usize) -> OpResult<Piece> {
         let (run, file) = self.piece(index)?;
         let (offset, end) = run.range();
-        file.before_network_read(offset, end);
+        file.prefetch(offset, end);
         let data = container.read_windows(file.file(), self.local, &run.chunk, offset..end)?;
         if self.shareable {
             container.record_verified(self.local, offset..end);

@@ -1,10 +1,8 @@
 //! Read-ahead for block files.
 //!
-//! A long block that a client on this host reads sequentially is prefetched into the page cache window by window, in
-//! large folios. The concurrent reads themselves would create small folios, which slow down later passthrough reads.
-//!
-//! Reads over the network use the kernel's read-ahead. They gain nothing from large folios, and would wait for each
-//! other's windows.
+//! A long block that is read sequentially is prefetched into the page cache window by window, in large folios. The
+//! concurrent reads themselves would create small folios, which slow down later reads of the file, including
+//! passthrough reads.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -43,14 +41,7 @@ impl ReadAhead {
         &*self.file
     }
 
-    /// Call before sending `[offset, end)` over the network. A client on this host makes its first, short read that way.
-    pub(super) fn before_network_read(&self, offset: u64, end: u64) {
-        if offset == 0 && end < MIN_READ_BYTES {
-            self.prefetch(offset, end);
-        }
-    }
-
-    /// Call before a short-circuit read of `[offset, end)`. Waits if another thread is prefetching the range.
+    /// Call before reading `[offset, end)`. Waits if another thread is prefetching the range.
     pub(super) fn prefetch(&self, offset: u64, end: u64) {
         let is_scattered = offset > 0 && end - offset < MIN_READ_BYTES;
         if is_scattered || self.is_prefetched(offset, end) {
@@ -137,18 +128,6 @@ mod tests {
             read_ahead.prefetch(mib << 20, (mib << 20) + 4096);
         }
         assert!(file.0.lock().is_empty());
-    }
-
-    #[test]
-    fn network_reads_prefetch_only_for_a_short_first_read() {
-        let file = Arc::new(RecordingFile::default());
-        let read_ahead = ReadAhead::new(file.clone());
-        for mib in 0..8 {
-            read_ahead.before_network_read(mib << 20, (mib + 1) << 20);
-        }
-        assert!(file.0.lock().is_empty());
-        read_ahead.before_network_read(0, 4096);
-        assert_eq!(*file.0.lock(), [0]);
     }
 
     #[test]

@@ -1,6 +1,4 @@
 //! ReadBlock: streams a range of a block in pieces of whole checksum windows, which the client verifies.
-//!
-//! A client that asks for pieces below the minimum size gets exactly its range, with checksums of its own.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -36,12 +34,12 @@ pub(super) async fn run(call: &Call, request: ReadBlockRequestProto) -> OpResult
     let container = call.node.containers.get(call.container)?;
     let (local, bcsid) = (block.local_id, block.block_commit_sequence_id());
     let range = (request.offset, request.length);
-    let wanted = request
+    let piece = request
         .response_data_size
-        .map_or(DEFAULT_PIECE_BYTES, u64::from);
-    let piece = wanted.clamp(MIN_PIECE_BYTES, MAX_PIECE_BYTES);
-    let delivery = if is_partial || wanted < MIN_PIECE_BYTES {
-        Delivery::Exact(request.offset, end)
+        .map_or(DEFAULT_PIECE_BYTES, u64::from)
+        .clamp(MIN_PIECE_BYTES, MAX_PIECE_BYTES);
+    let delivery = if is_partial {
+        Delivery::Masked(request.offset, end)
     } else if request.short_circuit() {
         Delivery::InPlace
     } else {
@@ -83,8 +81,8 @@ pub(super) async fn run(call: &Call, request: ReadBlockRequestProto) -> OpResult
 #[derive(Clone, Copy)]
 enum Delivery {
     Whole,
-    /// Only the bytes between two offsets. A partial token does not cover the rest of their checksum windows.
-    Exact(u64, u64),
+    /// Only the bytes between two offsets: the token does not cover the rest of their checksum windows.
+    Masked(u64, u64),
     /// Only the position and the checksums, for a short-circuit reader.
     InPlace,
 }
@@ -97,7 +95,9 @@ impl Delivery {
     fn load(self, container: &Container, plan: &ReadPlan, index: usize) -> OpResult<Loaded> {
         Ok(match self {
             Self::Whole => (plan.read(container, index)?, None),
-            Self::Exact(start, end) => (cut(plan.read(container, index)?, &(start..end))?, None),
+            Self::Masked(start, end) => {
+                (masked(plan.read(container, index)?, &(start..end))?, None)
+            }
             Self::InPlace => {
                 let (length, piece) = plan.prefetch(index)?;
                 (piece, Some(length))
@@ -145,9 +145,9 @@ impl Reader<'_> {
     }
 }
 
-/// Removes the bytes outside `range`, which may belong to other files. The writer's checksums are verified after the new
-/// ones are computed, so the data is never unprotected.
-fn cut(mut piece: Piece, range: &Range<u64>) -> OpResult<Piece> {
+/// Zeroes the bytes outside `range`, which may belong to other files. The client cannot verify the windows that change,
+/// so that is done here.
+fn masked(mut piece: Piece, range: &Range<u64>) -> OpResult<Piece> {
     let within = |offset: u64| {
         offset
             .saturating_sub(piece.offset)
@@ -162,17 +162,16 @@ fn cut(mut piece: Piece, range: &Range<u64>) -> OpResult<Piece> {
         let sums = Checksums::compute(data, window).to_be_bytes();
         sums.iter().map(|sum| Bytes::copy_from_slice(sum)).collect()
     };
-    let data = piece.data.slice(start..end);
-    let checksums = sums(&data);
     if sums(&piece.data) != piece.checksums.checksums {
         return Err(OpError::new(
             Code::IoException,
             "the data does not match its checksums",
         ));
     }
-    piece.offset += start as u64;
-    piece.checksums.checksums = checksums;
-    piece.data = data;
+    let mut data = vec![0; piece.data.len()];
+    data[start..end].copy_from_slice(&piece.data[start..end]);
+    piece.checksums.checksums = sums(&data);
+    piece.data = data.into();
     Ok(piece)
 }
 

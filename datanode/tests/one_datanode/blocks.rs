@@ -4,42 +4,13 @@ use ozone_proto::hdds::datanode::container_command_request_proto::Body as Reques
 use ozone_proto::hdds::datanode::container_command_response_proto::Body as Response;
 use ozone_proto::hdds::datanode::{
     BlockData, EchoRequestProto, GetBlockRequestProto, GetCommittedBlockLengthRequestProto,
-    ListBlockRequestProto, PutBlockRequestProto, ReadBlockRequestProto, ReadChunkRequestProto,
-    Result as Code, Type, WriteChunkRequestProto,
+    ListBlockRequestProto, PutBlockRequestProto, ReadChunkRequestProto, Result as Code, Type,
+    WriteChunkRequestProto,
 };
 
 use crate::common::client::{block_id, chunk_info};
 use crate::common::data;
 use crate::fixture::{BLOCK, Fixture};
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_read_in_small_pieces_gets_exactly_its_range() {
-    let fixture = Fixture::new().await;
-    let mut client = fixture.client().await;
-    let bytes = data(50_000, 1);
-    client.write(BLOCK, 0, &bytes).await.unwrap();
-    client
-        .put(BLOCK, vec![chunk_info(0, &bytes)])
-        .await
-        .unwrap();
-    for (offset, length) in [(0, 1), (4096, 4096), (16_000, 8000), (49_990, 10)] {
-        let read = ReadBlockRequestProto {
-            block_id: block_id(BLOCK.0, BLOCK.1),
-            offset,
-            length: Some(length),
-            response_data_size: Some(8 << 10),
-            short_circuit: None,
-        };
-        let request = client.request(Type::ReadBlock, BLOCK, Request::ReadBlock(read));
-        let response = client.call(request).await;
-        let Some(Response::ReadBlock(piece)) = response.body else {
-            panic!("{response:?}")
-        };
-        let wanted = &bytes[offset as usize..][..length as usize];
-        assert_eq!((piece.offset, &piece.data[..]), (offset, wanted));
-        assert_eq!(piece.checksum_data, chunk_info(0, wanted).checksum_data);
-    }
-}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn committed_data_is_read_back() {

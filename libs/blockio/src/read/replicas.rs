@@ -26,9 +26,6 @@ use crate::read::short_circuit::{LocalFileCache, ReplicaFile};
 
 /// Data bytes per response message.
 const MESSAGE_BYTES: u32 = 1 << 20;
-/// The same for a read of at most this length. The datanode then omits the rest of the checksum windows, which would
-/// take several more packets.
-const SHORT_MESSAGE_BYTES: u32 = 8 << 10;
 
 /// The replicas of a remote block take turns to serve this many bytes. A datanode reads a few MiB beyond each stripe.
 const STRIPE_BYTES: u64 = 32 << 20;
@@ -153,17 +150,12 @@ fn start(
     in_place: bool,
 ) -> PendingCall {
     let location = &range.location;
-    let message_bytes = if range.length <= u64::from(SHORT_MESSAGE_BYTES) {
-        SHORT_MESSAGE_BYTES
-    } else {
-        MESSAGE_BYTES
-    };
     let body = ReadBlockRequestProto {
         short_circuit: in_place.then_some(true),
         block_id: location.id(range.bcsid),
         offset: range.offset,
         length: Some(range.length),
-        response_data_size: Some(message_bytes),
+        response_data_size: Some(MESSAGE_BYTES),
     };
     let request = Request {
         cmd_type: Type::ReadBlock.into(),
