@@ -63,7 +63,7 @@ impl Server {
 
     fn config(&self) -> Config {
         // A killed process keeps its RocksDB lock, which is registered under the spelling of the path.
-        let dir = format!("{}{}", self.dir.display(), "/.".repeat(self.starts));
+        let dir = format!("{}{}", self.dir.display(), "/data/..".repeat(self.starts));
         let mut own = vec![
             ("hdds.datanode.dir", format!("{dir}/data")),
             ("ozone.metadata.dirs", dir),
