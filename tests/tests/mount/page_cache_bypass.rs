@@ -70,7 +70,7 @@ fn a_mapping_sees_writes_that_bypass_the_page_cache() {
         os.pwrite(file, bytes(12288), 0)\n\
         shown = mmap.mmap(reader, 0, prot=mmap.PROT_READ)\n\
         for n in range(1000):\n\
-        \x20   at, text = n * 7 % 12000, b'%04d' % n\n\
+        \x20   at, text = n % 12 * 4094 % 12000, b'%04d' % n\n\
         \x20   before = shown[at:at + 4]\n\
         \x20   os.pwrite(file, text, at)\n\
         \x20   assert shown[at:at + 4] == text, (n, before, shown[at:at + 4])\n";
