@@ -226,6 +226,7 @@ impl Metadata {
         let write_back = MetadataWriteBack::new(
             &base.settings,
             base.approvals.as_ref(),
+            &base.callers,
             &directories,
             &base.leases,
             &base.inodes,

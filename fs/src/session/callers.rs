@@ -87,19 +87,26 @@ impl Callers {
         Some(self.namespace_of(caller, gids).await)
     }
 
-    /// Returns `None` for the mount's own user. With an ordinary user's credentials, all processes are squashed to that one.
+    /// Whether the OM takes the caller for the ordinary user whose credentials the mount has. The kernel's checks then do
+    /// not predict the OM's, above all for root.
+    pub(crate) fn is_squashed(&self, caller: &Caller) -> bool {
+        let config = self.client.config();
+        config.is_single_user && caller.uid != config.caller.uid
+    }
+
+    /// Returns `None` for the mount's own user.
     async fn identity(
         &self,
         caller: &Caller,
         gids: Vec<u32>,
     ) -> Option<ozone_common::caller::Caller> {
-        let config = self.client.config();
-        match config.is_single_user && caller.uid != config.caller.uid {
-            true => None,
-            false => resolve_identity(caller, gids)
-                .await
-                .filter(|it| !config.is_single_user || it.user == config.caller.user),
+        if self.is_squashed(caller) {
+            return None;
         }
+        let config = self.client.config();
+        resolve_identity(caller, gids)
+            .await
+            .filter(|it| !config.is_single_user || it.user == config.caller.user)
     }
 
     async fn namespace_of(&self, caller: &Caller, gids: Vec<u32>) -> Namespace {

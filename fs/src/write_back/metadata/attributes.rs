@@ -24,9 +24,12 @@ impl MetadataWriteBack {
         inode: &Arc<Inode>,
         request: &SetAttrRequest,
     ) -> bool {
-        if let Some(approvals) = &self.approvals
-            && !Box::pin(approvals.set_attr(caller, inode, request)).await
-        {
+        let is_approved = if let Some(approvals) = &self.approvals {
+            Box::pin(approvals.set_attr(caller, inode, request)).await
+        } else {
+            !(may_need_privileges(request) && self.callers.is_squashed(caller))
+        };
+        if !is_approved {
             return false;
         }
         // In a commit, an mtime of 0 means the current time. Buffered data must therefore precede this change.
@@ -77,6 +80,10 @@ impl MetadataWriteBack {
         });
         queued.is_some()
     }
+}
+
+fn may_need_privileges(request: &SetAttrRequest) -> bool {
+    request.uid.or(request.gid).or(request.mode).is_some() || !request.set_xattrs.is_empty()
 }
 
 /// Adds `request` to the queued change `last` of the same inode, if both set only times, owner and permissions. `tar`

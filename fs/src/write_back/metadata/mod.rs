@@ -22,6 +22,7 @@ use crate::cache::names::CachedName;
 use crate::errno::Result;
 use crate::host::caller::Caller;
 use crate::kernel::entries::Entries;
+use crate::session::callers::Callers;
 use crate::settings::Settings;
 use crate::wire::batch_part::Change;
 use crate::wire::{self, CreateRequest, InodeKind, InodeRow};
@@ -43,6 +44,7 @@ pub(crate) struct OpenParams<'a> {
 pub(crate) struct MetadataWriteBack {
     sync: bool,
     approvals: Option<Arc<Approvals>>,
+    callers: Arc<Callers>,
     directories: Arc<DirectoryDelegations>,
     leases: Arc<Leases>,
     inodes: Arc<InodeTable>,
@@ -59,6 +61,7 @@ impl MetadataWriteBack {
     pub(crate) fn new(
         settings: &Settings,
         approvals: Option<&Arc<Approvals>>,
+        callers: &Arc<Callers>,
         directories: &Arc<DirectoryDelegations>,
         leases: &Arc<Leases>,
         inodes: &Arc<InodeTable>,
@@ -72,6 +75,7 @@ impl MetadataWriteBack {
         Arc::new(Self {
             sync: settings.sync,
             approvals: approvals.cloned(),
+            callers: callers.clone(),
             directories: directories.clone(),
             leases: leases.clone(),
             inodes: inodes.clone(),
@@ -92,6 +96,13 @@ impl MetadataWriteBack {
         request: &CreateRequest,
         opening: Option<OpenParams<'_>>,
     ) -> Option<Result<(AttrReply, Option<Opened>)>> {
+        let is_device = matches!(
+            request.kind(),
+            InodeKind::CharDevice | InodeKind::BlockDevice
+        );
+        if is_device && self.callers.is_squashed(caller) {
+            return None;
+        }
         if let Some(approvals) = &self.approvals
             && !Box::pin(approvals.create(caller, parent, request)).await
         {

@@ -233,6 +233,29 @@ fn allowed(output: &Output, what: &str) -> bool {
 }
 
 #[test]
+fn a_mount_with_the_login_of_a_user_buffers_no_privileged_change_of_root() {
+    let secure = Secure::start();
+    let bucket = secure.cluster.bucket("vol", "bucket");
+    std::os::unix::fs::chown(&bucket, Some(account(OWNER).uid.as_raw()), None).unwrap();
+    fs::write(bucket.join("foreign"), "").unwrap();
+    let mount = secure.mount(OWNER);
+    let dir = mount.path().join("vol/bucket");
+    for action in [
+        "chown lp .",
+        "chgrp lp foreign",
+        "chmod 600 foreign",
+        "mknod null c 1 3",
+    ] {
+        secure.cluster.await_delegation(&dir);
+        let output = Command::new("sh")
+            .args(["-c", action])
+            .current_dir(&dir)
+            .output();
+        assert!(!allowed(&output.unwrap(), action), "{action}");
+    }
+}
+
+#[test]
 fn an_upload_has_the_rights_that_a_mount_has_just_given() {
     let secure = Secure::start_with(ClusterOptions::with_fso_buckets(), Login::Name);
     let dir = secure.cluster.bucket("s3v", "bucket").join("inbox");
