@@ -15,6 +15,14 @@ use crate::store::rows::Rows;
 impl Operation for InfoBucketRequest {
     type Reply = InfoBucketResponse;
 
+    fn usage_may_lag(&self) -> bool {
+        self.usage_may_lag == Some(true)
+    }
+
+    fn checks_unread_path(&self) -> bool {
+        true
+    }
+
     fn access(&self) -> Access<'_> {
         Access::Right(Right::Read)
     }
@@ -58,6 +66,10 @@ impl ReadOperation for InfoBucketRequest {
 
 impl Operation for ListBucketsRequest {
     type Reply = ListBucketsResponse;
+
+    fn usage_may_lag(&self) -> bool {
+        self.usage_may_lag == Some(true)
+    }
 
     fn access(&self) -> Access<'_> {
         Access::Right(Right::List)

@@ -39,7 +39,7 @@ macro_rules! registry {
             use $crate::leader::write_delegation::Grantor;
             use $crate::leader::Leader;
             use $crate::replica::Replica;
-            use $crate::leader::leases::{DirectoryId, Leasable};
+            use $crate::leader::leases::{DirectoryId, Footprint, Leasable};
             use $crate::ops::operation::*;
             use $crate::state::retry_cache::RetryCache;
             use $crate::access::privileged_attributes::Owner;
@@ -97,6 +97,30 @@ macro_rules! registry {
             fn is_heartbeat(&self) -> bool {
                 match self {
                     $(Body::$verb(op) => op.is_heartbeat(),)*
+                }
+            }
+
+            fn usage_may_lag(&self) -> bool {
+                match self {
+                    $(Body::$verb(op) => Operation::usage_may_lag(op),)*
+                }
+            }
+
+            fn checks_unread_path(&self) -> bool {
+                match self {
+                    $(Body::$verb(op) => Operation::checks_unread_path(op),)*
+                }
+            }
+
+            fn wanted_delegation(&self) -> Option<(DirectoryId, u32)> {
+                match self {
+                    $(Body::$verb(op) => Operation::wanted_delegation(op),)*
+                }
+            }
+
+            fn new_names(&self) -> Option<Footprint> {
+                match self {
+                    $(Body::$verb(op) => Operation::new_names(op),)*
                 }
             }
 

@@ -20,7 +20,7 @@ use crate::access::privileged_attributes::Owner;
 use crate::access::rights::{Access, NeedVisitor};
 use crate::error::{Result, refuse};
 use crate::leader::Leader;
-use crate::leader::leases::{DirectoryId, Leasable};
+use crate::leader::leases::{DirectoryId, Footprint, Leasable};
 use crate::leader::write_delegation::Grantor;
 use crate::ops::inode::incremental_truncate::Steps;
 use crate::replica::Replica;
@@ -59,6 +59,26 @@ pub(crate) trait Operation {
 
     /// Returns the name of the request in the audit log, if that is not the one of its verb.
     fn audit_name(&self) -> Option<String> {
+        None
+    }
+
+    /// Whether the usage of the buckets in the reply may omit the changes that mounts have buffered.
+    fn usage_may_lag(&self) -> bool {
+        false
+    }
+
+    /// Whether only the check of rights reads the path of the target, and the request itself does not.
+    fn checks_unread_path(&self) -> bool {
+        false
+    }
+
+    /// Returns the directory whose delegation the request asks for, and the number of changes that wait for it.
+    fn wanted_delegation(&self) -> Option<(DirectoryId, u32)> {
+        None
+    }
+
+    /// For a batch that neither removes nor moves a name, returns the number of names that it creates in each directory.
+    fn new_names(&self) -> Option<Footprint> {
         None
     }
 

@@ -31,6 +31,10 @@ const SCAN: usize = 256;
 impl Operation for DelegateDirectoryRequest {
     type Reply = DelegateDirectoryResponse;
 
+    fn wanted_delegation(&self) -> Option<(DirectoryId, u32)> {
+        Some((DirectoryId::of(&self.page.as_ref()?.dir?), self.changes))
+    }
+
     fn access(&self) -> Access<'_> {
         Access::Right(Right::List)
     }

@@ -28,19 +28,13 @@ impl Runner {
         body: &Body,
         session: u64,
     ) -> ControlFlow<Box<Reply>, Option<MutexGuard<'_, ()>>> {
-        let Body::DelegateDirectory(request) = body else {
+        let Some((dir, changes)) = body.wanted_delegation().filter(|(dir, _)| dir.bucket != 0)
+        else {
             return ControlFlow::Continue(None);
         };
-        let dir = request.page.as_ref().and_then(|page| page.dir);
-        let (leases, dir) = (
-            &self.leader.leases,
-            DirectoryId::of(&dir.unwrap_or_default()),
-        );
-        if dir.bucket == 0 {
-            return ControlFlow::Continue(None);
-        }
+        let leases = &self.leader.leases;
         let turn = Box::pin(leases.delegation_turn(dir)).await;
-        if request.changes == 0 && leases.is_taken(dir, session) {
+        if changes == 0 && leases.is_taken(dir, session) {
             return ControlFlow::Break(Box::new(Reply::DelegateDirectory(
                 DelegateDirectoryResponse::default(),
             )));

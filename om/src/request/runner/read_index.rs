@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use futures::future::join_all;
-use ozone_proto::om::om_request::Body;
 use ozone_proto::om::{OmRequest, ReadIndexRequest, ReadIndexResponse};
 
 use super::{Runner, client_body};
 use crate::error::{Result, refuse};
 use crate::leader::leases::{DirectoryId, Footprint};
+use crate::ops::operation::Operation;
 use crate::request::read;
 use crate::request::targets::{RequestTargets, directories};
 use crate::state::message::session_of;
@@ -48,7 +48,7 @@ impl Runner {
         guard.recall().await;
         // Without delegations, all changes that were acknowledged before the read are in the log.
         while guard.meets_delegations() {
-            let found = if matches!(body, Body::InfoBucketRequest(_)) {
+            let found = if body.checks_unread_path() {
                 // Only the follower's check of rights reads the path of the key to write.
                 directories::resolve(body, None, &self.leader).await?
             } else {

@@ -15,10 +15,9 @@ use ozone_proto::om::{OmRequest, OmResponse};
 
 use crate::error::Result;
 use crate::leader::leases::{AccessGuard, Author, Files, Notice, Revocation};
-use crate::ops::operation::{LeaseEffects, WriteOperation};
+use crate::ops::operation::{LeaseEffects, Operation, WriteOperation};
 use crate::request::runner::Runner;
 use crate::request::state_machine::{self, digest};
-use crate::request::targets::directories;
 use crate::state::message::{decode, session_of};
 
 /// The outcome of a command, to be passed to [`Runner::send_invalidations`].
@@ -61,13 +60,7 @@ impl Runner {
         if effects.queued
             && let Some(_batch) = guard
                 .and_then(|guard| {
-                    guard.begin_batch(
-                        request
-                            .body
-                            .as_ref()
-                            .and_then(directories::new_names)
-                            .as_ref(),
-                    )
+                    guard.begin_batch(request.body.as_ref().and_then(Body::new_names).as_ref())
                 })
                 .filter(|_| !effects.system_call)
         {

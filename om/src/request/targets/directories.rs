@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use ozone_proto::namespace::batch_part::Change;
 use ozone_proto::namespace::{DirRef, InodeRef};
 use ozone_proto::om::om_request::Body;
 
@@ -21,14 +20,9 @@ use crate::store::rows::Rows;
 /// its root, which every check of rights reads, and the usage of all its directories.
 pub(crate) fn declared(body: &Body, buckets: &[u64], is_checked: bool) -> Footprint {
     let is_outside = |dir: Option<&DirRef>| dir.is_some_and(|dir| dir.bucket_id == 0);
-    let usage_may_lag = match body {
-        Body::InfoBucketRequest(request) => request.usage_may_lag(),
-        Body::ListBucketsRequest(request) => request.usage_may_lag(),
-        _ => false,
-    };
     let (mut all, mut root) = (false, is_checked);
     body.targets(&mut |target| match target {
-        Target::Bucket(..) | Target::BucketList(_) if usage_may_lag => root = true,
+        Target::Bucket(..) | Target::BucketList(_) if body.usage_may_lag() => root = true,
         Target::Bucket(..) | Target::BucketList(_) => all = true,
         Target::Key(..) => root = true,
         Target::Entry(dir, _) => root |= is_outside(dir),
@@ -70,22 +64,6 @@ pub(crate) async fn of_batch(body: &Body, session: u64, leader: &Leader) -> Resu
         return Ok(found);
     }
     resolve_except(body, None, held, leader).await
-}
-
-/// Returns the number of names that a batch creates in each directory, or `None` if it also removes or moves a name.
-pub(crate) fn new_names(body: &Body) -> Option<Footprint> {
-    let Body::Batch(batch) = body else {
-        return None;
-    };
-    let mut created = Footprint::default();
-    for change in batch.parts.iter().filter_map(|part| part.change.as_ref()) {
-        match change {
-            Change::Create(request) => created.change(DirectoryId::of(request.dir.as_ref()?)),
-            Change::Unlink(_) | Change::Rename(_) => return None,
-            Change::SetAttr(_) | Change::Commit(_) | Change::Link(_) => {}
-        }
-    }
-    Some(created)
 }
 
 /// Returns the directories that may cover a target, as the request names them. An inode may be a directory itself.

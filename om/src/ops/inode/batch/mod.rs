@@ -21,7 +21,7 @@ use crate::access::privileged_attributes::Owner;
 use crate::access::rights::{Access, NeedVisitor, Right};
 use crate::error::{OmError, Result, refuse};
 use crate::leader::Leader;
-use crate::leader::leases::{DirectoryId, Leasable};
+use crate::leader::leases::{DirectoryId, Footprint, Leasable};
 use crate::leader::write_delegation::Grantor;
 use crate::ops::inode::incremental_truncate::Steps;
 use crate::ops::operation::{
@@ -43,6 +43,18 @@ const MAX_PARTS: usize = 1000;
 
 impl Operation for BatchRequest {
     type Reply = BatchResponse;
+
+    fn new_names(&self) -> Option<Footprint> {
+        let mut created = Footprint::default();
+        for change in self.parts.iter().filter_map(|part| part.change.as_ref()) {
+            match change {
+                Part::Create(request) => created.change(DirectoryId::of(request.dir.as_ref()?)),
+                Part::Unlink(_) | Part::Rename(_) => return None,
+                Part::SetAttr(_) | Part::Commit(_) | Part::Link(_) => {}
+            }
+        }
+        Some(created)
+    }
 
     fn access(&self) -> Access<'_> {
         Access::Right(Right::Write)
