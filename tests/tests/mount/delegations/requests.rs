@@ -106,7 +106,8 @@ fn a_series_of_existing_directories_is_prefetched_and_stays_coherent() {
     let team = Team::start();
     team.retry(|name| {
         let [here, there] = [&team.holder, &team.neighbour].map(|bucket| bucket.join(name));
-        team.hold(&there);
+        // A removal here would keep the directory from the other mount for a second.
+        fs::create_dir(&there).unwrap();
         (0..=SIBLINGS).for_each(|dir| fs::create_dir(there.join(dir.to_string())).unwrap());
         assert_eq!(names(&here).len() as u64, SIBLINGS + 1);
         let before = team.requests(|op| op == "Lookup");
