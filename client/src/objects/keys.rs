@@ -139,7 +139,7 @@ impl Objects {
     pub async fn key_info(&self, name: KeyName<'_>) -> Result<KeyInfo> {
         let request = GetKeyInfoRequest {
             key_args: name.args(),
-            assume_s3_context: None,
+            ..Default::default()
         };
         let response = call!(self, GetKeyInfoRequest, GetKeyInfoResponse, request)?;
         let missing = || ClientError::protocol("OM", "missing key info");

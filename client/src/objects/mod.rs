@@ -175,6 +175,7 @@ impl Objects {
         let request = InfoBucketRequest {
             usage_may_lag: Some(true),
             key_to_write: key.map(str::to_owned),
+            properties_only: None,
             volume_name: volume.to_owned(),
             bucket_name: bucket.to_owned(),
         };

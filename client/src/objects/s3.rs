@@ -129,7 +129,7 @@ impl Objects {
                 head_op: Some(true),
                 ..name.args()
             },
-            assume_s3_context: None,
+            ..Default::default()
         };
         let response = call!(self, GetKeyInfoRequest, GetKeyInfoResponse, request)?;
         let missing = || ClientError::protocol("OM", "missing key info");

@@ -35,6 +35,7 @@ impl Operation for InfoBucketRequest {
             }
             // An upload needs no usage, but its right depends on the directories of its path.
             Some(key) => Target::Key(volume, bucket, key),
+            None if self.properties_only() => Target::BucketMetadata(volume, bucket),
             None => Target::Bucket(volume, bucket),
         });
     }

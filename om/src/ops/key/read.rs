@@ -20,7 +20,18 @@ impl Operation for GetKeyInfoRequest {
     type Reply = GetKeyInfoResponse;
 
     fn access(&self) -> Access<'_> {
-        Access::Right(Right::Read)
+        Access::Right(if self.status_only() {
+            Right::Stat
+        } else {
+            Right::Read
+        })
+    }
+
+    fn s3_action(&self) -> Option<&'static str> {
+        // Policies treat a status like a HEAD request.
+        let is_root = self.key_args.key_name.is_empty();
+        self.status_only()
+            .then_some(if is_root { "listbucket" } else { "getobject" })
     }
 
     fn targets(&self, visit: Visitor<'_>) {
@@ -36,21 +47,31 @@ impl Operation for GetKeyInfoRequest {
     }
 
     fn content_access(&self) -> Option<ContentAccess<'_>> {
-        (!self.key_args.head_op()).then_some(ContentAccess::ReadKey(&self.key_args))
+        (!self.key_args.head_op() && !self.status_only())
+            .then_some(ContentAccess::ReadKey(&self.key_args))
     }
 }
 
 impl ReadOperation for GetKeyInfoRequest {
     fn read(&self, rows: &impl Rows) -> Result<Self::Reply> {
+        let key = if self.status_only() {
+            keys::status(&self.key_args, rows)?
+        } else {
+            keys::info(&self.key_args, rows)?
+        };
         Ok(GetKeyInfoResponse {
-            key_info: Some(keys::info(&self.key_args, rows)?),
+            key_info: Some(key),
             ..Default::default()
         })
     }
 
     fn read_snapshot(&mut self, bucket: (&str, &str), rows: &impl Rows) -> Result<Self::Reply> {
+        let mut key = snapshots::reads::key(&mut self.key_args, bucket, rows)?;
+        if self.status_only() {
+            key.key_location_list.clear();
+        }
         Ok(GetKeyInfoResponse {
-            key_info: Some(snapshots::reads::key(&mut self.key_args, bucket, rows)?),
+            key_info: Some(key),
             ..Default::default()
         })
     }
@@ -61,7 +82,7 @@ impl ReadOperation for GetKeyInfoRequest {
         replica: &Replica,
         _: Option<&Principal>,
     ) -> Result<()> {
-        if self.key_args.head_op() {
+        if self.key_args.head_op() || self.status_only() {
             return Ok(());
         }
         locate_blocks(reply.key_info.as_mut(), replica).await

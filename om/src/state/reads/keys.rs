@@ -4,7 +4,7 @@
 //! An object-store bucket is listed in byte order.
 
 use ozone_proto::namespace::GetExtentsRequest;
-use ozone_proto::namespace::{BucketRow, DirRef, Inode};
+use ozone_proto::namespace::{BucketRow, DirRef, Inode, InodeRow};
 use ozone_proto::om::{
     KeyArgs, KeyInfo, ListKeysRequest, ListKeysResponse, ReadKeyRequest, ReadKeyResponse,
 };
@@ -48,6 +48,37 @@ pub fn info(args: &KeyArgs, rows: &impl Rows) -> Result<KeyInfo> {
         row.extents = file_map::read(rows, file, &row, 0, u64::MAX, MAX_PAGE)?.0;
     }
     Ok(key_info::of(names, row, Some(inode_ref)))
+}
+
+/// Returns the attributes of a key, without its blocks. The empty key is the root of the bucket.
+pub fn status(args: &KeyArgs, rows: &impl Rows) -> Result<KeyInfo> {
+    let (volume, bucket, key) = (&*args.volume_name, &*args.bucket_name, &*args.key_name);
+    let inode = if key.is_empty() {
+        let found = namespace::bucket(rows, volume, bucket)?;
+        let row = InodeRow {
+            owner: found.owner,
+            ..found.inode.unwrap_or_default()
+        };
+        namespace::inode(
+            &namespace::inside_volume(found.volume_id),
+            found.name.as_bytes(),
+            row,
+        )
+    } else {
+        let found = key_path::resolve(rows, &root_of(volume, bucket, rows)?, key)?;
+        let (dir, name, found) = found.ok_or_else(|| key_path::not_found(key))?;
+        namespace::inode(&dir, name, super::inode::without_map(found.row))
+    };
+    let row = inode.row.clone().unwrap_or_default();
+    Ok(key_info::of(
+        Names {
+            volume,
+            bucket,
+            key,
+        },
+        row,
+        Some(inode),
+    ))
 }
 
 /// Returns the bucket's root, tagged with the snapshot that `rows` belongs to.
