@@ -49,6 +49,16 @@ install_from_conda() (
     command install -D "$work/env/bin/${3:-$1}" "${CARGO_HOME:-$HOME/.cargo}/bin/${3:-$1}"
 )
 
+# Installs a JDK, Maven, and the jars of the given directories of tests/java.
+install_java() {
+  local set
+  command -v javac >/dev/null || install default-jdk-headless
+  command -v mvn >/dev/null || install maven
+  for set in "$@"; do
+    scripts/java.sh install "$set"
+  done
+}
+
 command -v cargo >/dev/null || fail "a Rust toolchain is needed: install rustup, then run this again"
 [[ -e /dev/fuse ]] ||
   echo "setup: mounts need /dev/fuse: load the module (modprobe fuse), or run the container with --device /dev/fuse" >&2
@@ -58,6 +68,9 @@ install g++ libclang-dev libkrb5-dev pkgconf mold fuse3
 [[ -n ${1:-} ]] || exit 0
 if [[ $1 == conformance ]]; then
   install_crates pjdfstest@0.2.2 fsx@0.3.2
+  install_java client contract spark
+  python3 -c 'import ensurepip' 2>/dev/null || install python3-venv
+  scripts/python.sh --install
   exit 0
 fi
 if [[ $1 == soak ]]; then
@@ -66,6 +79,7 @@ if [[ $1 == soak ]]; then
 fi
 if [[ $1 == bench ]]; then
   install iproute2 sqlite3
+  install_java client
   exit 0
 fi
 if [[ $1 == peers ]]; then
@@ -79,6 +93,7 @@ install dpkg-dev
 [[ $1 == test ]] || exit 0
 
 install acl attr e2fsprogs git iproute2 sqlite3 xz-utils krb5-kdc krb5-admin-server krb5-user
+install_java client
 # S3 clients: any installed version is sufficient.
 python3 -c 'import boto3' 2>/dev/null || install python3-boto3
 for client in aws:awscli s3cmd:s3cmd rclone:rclone; do

@@ -257,6 +257,11 @@ impl Daemons {
         self.dir().join(format!("datanode-{datanode}/data"))
     }
 
+    /// All properties of the site file.
+    pub fn properties(&self) -> &BTreeMap<String, String> {
+        &self.site
+    }
+
     /// The value of a property of the site file.
     pub fn property(&self, key: &str) -> &str {
         &self.site[key]

@@ -1,0 +1,1 @@
+//! hsync and lease recovery.

@@ -1,0 +1,12 @@
+//! Hadoop's clients: Apache Ozone's published jar on `ofs://`, and WebHDFS. `make conformance` also runs the ignored tests.
+
+#![allow(clippy::unwrap_used, clippy::expect_used)]
+
+mod defaults;
+mod hsync;
+mod httpfs;
+mod names;
+mod reads;
+mod rpc;
+mod security;
+mod writes;

@@ -1,0 +1,1 @@
+//! Reads, block locations and checksums.

@@ -1,0 +1,1 @@
+//! Hadoop RPC at the OM.

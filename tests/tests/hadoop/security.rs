@@ -1,0 +1,1 @@
+//! Kerberos, delegation tokens, TLS and listed networks.
