@@ -5,13 +5,15 @@ use std::time::Duration;
 
 use ozone_proto::namespace::{
     CancelDelegationTokenRequest, DelegationToken, GetDelegationTokenRequest,
-    RenewDelegationTokenRequest,
+    RenewDelegationTokenRequest, VerifyDelegationTokenRequest,
 };
 use ozone_proto::om::om_request::Body as Request;
 use ozone_proto::om::om_response::Body as Response;
 use ozone_security::credentials::Credentials;
+use ozone_security::delegation::hadoop_token;
 use ozone_security::identity::{Role, Subject};
 use ozone_security::signer::{CertificateSpec, Signer};
+use ozone_security::token::Token;
 
 use crate::objects::call;
 use crate::{Client, ClientError, Result};
@@ -102,6 +104,54 @@ impl Client {
         let file = file.to_owned();
         blocking(move || credentials.save_bundle(&file).map_err(failed)).await?;
         Ok(token)
+    }
+
+    /// Gets a token for the caller, as Hadoop's URL string. With an empty `renewer` it cannot be renewed.
+    pub async fn get_hadoop_token(
+        &self,
+        renewer: &str,
+        kind: &str,
+        service: &str,
+    ) -> Result<String> {
+        let request = GetDelegationTokenRequest {
+            renewer: renewer.to_owned(),
+            with_password: true,
+            ..Default::default()
+        };
+        let reply = call!(
+            self.objects(),
+            GetDelegationToken,
+            GetDelegationToken,
+            request
+        )?;
+        let row = reply.token.filter(|row| !row.password.is_empty());
+        let row = row
+            .ok_or_else(|| failed("the OM issues no tokens in Hadoop's format: upgrade all OMs"))?;
+        let token = Token {
+            kind: kind.to_owned(),
+            service: service.to_owned(),
+            ..hadoop_token(&row, "")
+        };
+        Ok(token.encode_text())
+    }
+
+    /// Returns the token of a URL string. The OM refuses a malformed, forged, expired or cancelled one with
+    /// `PERMISSION_DENIED`.
+    pub async fn verify_hadoop_token(&self, text: &str) -> Result<DelegationToken> {
+        let parts = |token: Token| VerifyDelegationTokenRequest {
+            identifier: token.identifier.into(),
+            password: token.password.into(),
+        };
+        let request = Token::decode_text(text).map(parts).unwrap_or_default();
+        let reply = call!(
+            self.objects(),
+            VerifyDelegationToken,
+            VerifyDelegationToken,
+            request
+        )?;
+        reply
+            .token
+            .ok_or_else(|| failed("the OM's reply has no token"))
     }
 
     /// Extends a token by its renewal interval, at most to its maximum date. Only its renewer may.

@@ -50,8 +50,10 @@ impl Guard {
             metrics::counter!(metric::RPC_REJECTED_CALLERS).increment(1);
             Err(Status::permission_denied(reason))
         };
-        let own = certificates.first();
-        let Some(subject) = own.and_then(|own| self.subject(own)) else {
+        let Some(own) = certificates.first() else {
+            return denied("this call needs a client certificate".to_owned());
+        };
+        let Some(subject) = self.subject(own) else {
             return denied("the certificate has no valid Ozone subject".to_owned());
         };
         if *subject.cluster_id != *self.cluster_id {

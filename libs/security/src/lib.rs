@@ -8,11 +8,13 @@
 //! - [`live`]: credentials that can be renewed at runtime; [`tls`]: TLS configuration.
 //! - [`enrol`]: certificate enrolment and renewal; [`signer`]: the client of SCM's CA.
 //! - [`kerberos`]: the GSS-API exchange; [`login`]: a client certificate for a Kerberos ticket.
+//! - For Hadoop clients: [`sasl`] mechanisms, [`delegation`] tokens, [`proxy_users`] and listed [`networks`].
 //! - [`settings`]: the security configuration.
 
 pub mod ca;
 pub mod chain;
 pub mod credentials;
+pub mod delegation;
 pub mod enrol;
 mod envelope;
 pub mod guard;
@@ -21,6 +23,9 @@ pub mod identity;
 pub mod kerberos;
 pub mod live;
 pub mod login;
+pub mod networks;
+pub mod proxy_users;
+pub mod sasl;
 pub mod secret_keys;
 pub mod settings;
 pub mod signer;

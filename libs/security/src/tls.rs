@@ -11,10 +11,10 @@ use ozone_rpc::channel::ClientIdentity;
 use ozone_rpc::server::ListenerIdentity;
 use rustls::client::Resumption;
 use rustls::crypto::CryptoProvider;
-use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
+use rustls::server::{ClientCertVerifierBuilder, NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::{ClientConfig, ServerConfig};
 
-use crate::credentials::CredentialError;
+use crate::credentials::{CredentialError, to_pem};
 use crate::identity::Subject;
 use crate::live::LiveCredentials;
 
@@ -58,6 +58,23 @@ impl Transport {
         })
     }
 
+    /// Returns the identity of a listener that also accepts clients without a certificate. Each of its services needs a
+    /// [`Guard`](crate::guard::Guard), or must authorize every request itself.
+    pub fn listener_for_anonymous(&self) -> Result<ListenerIdentity, CredentialError> {
+        let Some(live) = &self.live else {
+            return Ok(ListenerIdentity::Plaintext);
+        };
+        let verifier = WebPkiClientVerifier::builder_with_provider(live.roots()?, provider());
+        listener_config(live, verifier.allow_unauthenticated()).map(ListenerIdentity::Tls)
+    }
+
+    /// Returns the root certificate of the cluster as PEM, or `None` for plaintext.
+    pub fn root_pem(&self) -> Option<String> {
+        self.live
+            .as_ref()
+            .map(|live| to_pem(live.credentials().root()))
+    }
+
     /// Describes the server that has this transport, at its time `wall_ms`.
     pub fn report(&self, wall_ms: u64) -> ServerReport {
         ServerReport {
@@ -73,10 +90,18 @@ impl Transport {
 
 /// Returns a listener configuration that requires a client certificate of the cluster.
 pub fn server_config(live: &Arc<LiveCredentials>) -> Result<Arc<ServerConfig>, CredentialError> {
+    listener_config(
+        live,
+        WebPkiClientVerifier::builder_with_provider(live.roots()?, provider()),
+    )
+}
+
+fn listener_config(
+    live: &Arc<LiveCredentials>,
+    verifier: ClientCertVerifierBuilder,
+) -> Result<Arc<ServerConfig>, CredentialError> {
     let fail = |reason: String| CredentialError::crypto("set up TLS listener", reason);
-    let verifier = WebPkiClientVerifier::builder_with_provider(live.roots()?, provider())
-        .build()
-        .map_err(|e| fail(e.to_string()))?;
+    let verifier = verifier.build().map_err(|e| fail(e.to_string()))?;
     let mut config = ServerConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
         .map_err(|e| fail(e.to_string()))?

@@ -145,6 +145,7 @@ registry! {
         StatFs => StatFs,
         SubmitSnapshotDiffRequest => SubmitSnapshotDiffResponse,
         TransferLeadership => TransferLeadership,
+        VerifyDelegationToken => VerifyDelegationToken,
     }
 }
 

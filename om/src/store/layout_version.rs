@@ -41,6 +41,8 @@ pub enum Feature {
     OwnerUsage,
     /// Jobs can authenticate with delegation tokens.
     DelegationTokens,
+    /// Delegation tokens in Hadoop's format, whose rows hold a password.
+    TokenPasswords,
     /// An overwritten key keeps its first id.
     FirstObjectIds,
     /// GDPR buckets, whose block extents hold secrets.
@@ -78,6 +80,7 @@ impl Feature {
             Self::Quotas | Self::KeyGenerations => 3,
             Self::Acls | Self::S3Keys | Self::LegacyBuckets => 4,
             Self::OwnerUsage | Self::DelegationTokens | Self::FirstObjectIds => 5,
+            Self::TokenPasswords => 11,
             Self::Gdpr => 6,
             Self::UploadReservations => 7,
             Self::ExactAcls

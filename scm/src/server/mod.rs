@@ -233,9 +233,7 @@ impl ScmServer {
         )
         .await?;
         let mut serving = listeners.serve(&scm, audit.clone());
-        serving.extend(
-            logins.map(|listener| login::serve(listener, &options.config, scm.clone(), audit)),
-        );
+        serving.extend(logins.map(|bound| login::serve(bound, scm.clone(), audit)));
         let leadership = tokio::spawn(leadership::track(scm.clone()));
         start_workers(&scm);
         if let Some((own, live)) = renewal {

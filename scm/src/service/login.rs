@@ -1,7 +1,6 @@
 //! `ScmLoginService`: a short-lived client certificate for a Kerberos ticket. Every SCM serves it with its own sub-CA and
 //! stores nothing, so logins need no quorum.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use ozone_common::audit::{AuditLog, Event};
@@ -11,10 +10,9 @@ use ozone_common::net::Net;
 use ozone_proto::scm::scm_login_service_server::{ScmLoginService, ScmLoginServiceServer};
 use ozone_proto::scm::{LoginRequest, LoginResponse};
 use ozone_rpc::server::{Listener, PeerInfo, ServerHandle};
-use ozone_security::kerberos::{Accepted, use_keytab};
+use ozone_security::kerberos::{Accepted, Acceptor};
 use ozone_security::login::{self, ADDRESS};
 use ozone_security::settings::tls_enabled;
-use tokio::sync::Semaphore;
 use tonic::service::Routes;
 use tonic::{Request, Response, Status};
 
@@ -26,14 +24,11 @@ use crate::server::{blocking, resolve};
 const KEYTAB: &str = "hdds.scm.kerberos.keytab.file";
 /// Maximum size of a request in bytes. Tickets of Active Directory reach 48 KB.
 const MAX_REQUEST: usize = 64 << 10;
-/// Callers without credentials must not occupy all blocking threads.
-const CONCURRENCY: usize = 4;
 
 struct LoginService {
     scm: Arc<Scm>,
     audit: Option<AuditLog>,
-    principal: Arc<str>,
-    slots: Arc<Semaphore>,
+    acceptor: Acceptor,
 }
 
 /// Reads the keytab and binds the listener, if Kerberos is on.
@@ -41,52 +36,40 @@ pub(crate) async fn bind(
     net: &dyn Net,
     config: &Config,
     members: &Members,
-) -> Result<Option<Listener>, StartError> {
+) -> Result<Option<(Listener, Acceptor)>, StartError> {
     if !(login::is_enabled(config) && tls_enabled(config)?) {
         return Ok(None);
     }
-    let keytab = config
-        .get(KEYTAB)
-        .filter(|path| !path.is_empty())
-        .map(PathBuf::from);
-    let address = members.listener(config, ADDRESS)?;
+    let (address, config) = (members.listener(config, ADDRESS)?, config.clone());
     let prepare = move || {
-        use_keytab(keytab.as_deref())
-            .map_err(|error| StartError::Keytab(format!("{KEYTAB}: {error}")))?;
-        resolve(ADDRESS, &address)
+        let acceptor = Acceptor::from_config(&config, login::PRINCIPAL, KEYTAB)
+            .map_err(|error| StartError::Keytab(error.to_string()))?;
+        resolve(ADDRESS, &address).map(|address| (address, acceptor))
     };
-    let bound = Listener::bind_for_sealed_messages(net, blocking(prepare).await?).await;
+    let (address, acceptor) = blocking(prepare).await?;
+    let bound = Listener::bind_for_sealed_messages(net, address).await;
     let failed = |error: ozone_rpc::server::ListenError| StartError::Bind {
         what: "the listener for Kerberos logins",
         reason: error.hint(ADDRESS),
     };
-    bound.map(Some).map_err(failed)
+    Ok(Some((bound.map_err(failed)?, acceptor)))
 }
 
 pub(crate) fn serve(
-    listener: Listener,
-    config: &Config,
+    (listener, acceptor): (Listener, Acceptor),
     scm: Arc<Scm>,
     audit: Option<AuditLog>,
 ) -> ServerHandle {
-    let slots = Arc::new(Semaphore::new(CONCURRENCY));
-    let principal = config.get(login::PRINCIPAL).unwrap_or_default().into();
     let service = ScmLoginServiceServer::new(LoginService {
         scm,
         audit,
-        principal,
-        slots,
+        acceptor,
     });
     listener.serve(Routes::new(service.max_decoding_message_size(MAX_REQUEST)))
 }
 
 /// Returns the user and the reply, or the reason for a refusal. Blocks.
-fn exchange(
-    scm: &Scm,
-    principal: &str,
-    request: &LoginRequest,
-) -> anyhow::Result<(String, LoginResponse)> {
-    let ticket = Accepted::new(request, principal)?;
+fn exchange(scm: &Scm, ticket: Accepted) -> anyhow::Result<(String, LoginResponse)> {
     let issued = scm.login_credentials(&ticket.user, ticket.lifetime)?;
     Ok((ticket.user.clone(), ticket.reply(&issued.to_bundle())?))
 }
@@ -101,15 +84,13 @@ impl ScmLoginService for LoginService {
             .extensions()
             .get::<PeerInfo>()
             .map(|peer| peer.address.ip());
-        let (scm, slot) = (self.scm.clone(), self.slots.clone().acquire_owned().await);
-        let principal = self.principal.clone();
-        let work = move || {
-            let _slot = slot;
-            exchange(&scm, &principal, request.get_ref())
+        let (scm, token) = (self.scm.clone(), request.get_ref().token.to_vec());
+        let outcome = match self.acceptor.accept(token).await {
+            Ok(ticket) => ozone_kv::blocking(move || exchange(&scm, ticket))
+                .await
+                .map_err(|error| Status::unavailable(error.to_string()))?,
+            Err(error) => Err(error.into()),
         };
-        let outcome = ozone_kv::blocking(work)
-            .await
-            .map_err(|error| Status::unavailable(error.to_string()))?;
         if let Some(log) = &self.audit {
             let event = Event {
                 user: outcome

@@ -153,8 +153,6 @@ pub const IGNORED: &[&str] = &[
     "ozone.om.http.enabled",
     "ozone.om.https-address",
     "ozone.om.https-bind-host",
-    "ozone.om.kerberos.keytab.file",
-    "ozone.om.kerberos.principal",
     "ozone.om.key.path.lock.enabled",
     "ozone.om.keyname.character.check.enabled",
     "ozone.om.listener.nodes",

@@ -68,7 +68,7 @@ impl Config {
             Some(spec) => {
                 !spec.has_effect && entry.value.trim() != spec.default.unwrap_or_default()
             }
-            None => true,
+            None => !key.contains(".proxyuser."),
         };
         let idle = self.set.iter().filter(idle);
         let named: Vec<_> = idle

@@ -25,7 +25,7 @@ const RESTRICTIONS: &[(&str, &[&str], &str)] = &[
     ("ozone.om.user.rights", &["ALL"], USE_ACLS),
     ("ozone.om.volume.listall.allowed", &["true"], "keep secrets out of the names of volumes"),
     ("fs.permissions.umask-mode", &["022", "0022", "002", "0002", "000", "0000"], USE_ACLS),
-    ("hadoop.security.auth_to_local", &["DEFAULT"], "put the rules into krb5.conf on the hosts of SCM"),
+    ("hadoop.security.auth_to_local", &["DEFAULT"], "put the rules into krb5.conf on the hosts of SCM, the OM and HttpFS"),
     ("hadoop.security.key.provider.path", &[], USE_DISKS),
     ("ozone.secret.s3.store.provider", &["org.apache.hadoop.ozone.om.s3.LocalS3StoreProvider"], USE_DISKS),
     ("ozone.security.crypto.compliance.mode", &["unrestricted"], "check the algorithms in docs/operations/security.md"),

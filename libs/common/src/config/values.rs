@@ -173,7 +173,8 @@ impl Config {
         })
     }
 
-    fn bad(&self, key: &str, value: &str, expected: &str) -> ConfigError {
+    /// Returns the error for an invalid `value` of `key`. `expected` describes the valid values.
+    pub fn bad(&self, key: &str, value: &str, expected: &str) -> ConfigError {
         ConfigError::bad_value(key, value, self.source(key), expected)
     }
 }

@@ -1,20 +1,26 @@
-//! GetDelegationToken, RenewDelegationToken and CancelDelegationToken (docs/operations/security.md).
+//! GetDelegationToken, VerifyDelegationToken, RenewDelegationToken and CancelDelegationToken
+//! (docs/operations/security.md).
 //!
-//! A job authenticates with a certificate that names a token. The token's row decides whether that is still valid.
+//! A job authenticates with a certificate that names a token, or with the token's password. The token's row decides
+//! whether that is still valid.
 
 use ozone_kv::Keys;
 use ozone_proto::namespace::{
     CancelDelegationTokenRequest, DelegationToken, DelegationTokenResponse,
-    GetDelegationTokenRequest, RenewDelegationTokenRequest,
+    GetDelegationTokenRequest, RenewDelegationTokenRequest, VerifyDelegationTokenRequest,
 };
 use ozone_proto::om::{OmRequest, Status};
+use ozone_security::delegation::{Identifier, has_password};
 use ozone_security::identity::Subject;
 use ozone_tables::TokenKey;
+use prost::Message;
 
 use crate::access::rights::Access;
 use crate::error::{OmError, Result, refuse};
 use crate::leader::Leader;
-use crate::ops::operation::{Operation, Prepare, RowBound, Space, Visitor, WriteOperation};
+use crate::ops::operation::{
+    LeaderOperation, Operation, Prepare, RowBound, Serve, Space, Visitor, WriteOperation,
+};
 use crate::state::apply::Apply;
 use crate::state::limits;
 use crate::store::layout_version::{Feature, LayoutVersion};
@@ -27,6 +33,7 @@ const ENDED_PER_TOKEN: usize = 8;
 /// credentials must not guess one.
 const RANDOM_BITS: u32 = 43;
 const HOUR_MS: u64 = 3_600_000;
+const PASSWORD_BYTES: usize = 32;
 
 fn refused(message: String) -> OmError {
     OmError::refused(Status::PermissionDenied, message)
@@ -42,6 +49,31 @@ fn find(rows: &impl Rows, id: u64, now_ms: i64) -> Result<DelegationToken> {
     })
 }
 
+async fn look_up(leader: &Leader, id: u64) -> Result<DelegationToken> {
+    let now_ms = leader.clock.wall_ms().cast_signed();
+    let read = || leader.read_cached(move |rows| find(rows, id, now_ms));
+    if let Ok(token) = read().await {
+        return Ok(token);
+    }
+    // A newer leader may have issued or renewed it.
+    leader.tenure.read_barrier().await?;
+    read().await
+}
+
+/// Returns the valid token that an identifier in Hadoop's format names. The caller must check the password.
+pub(crate) async fn identify(leader: &Leader, identifier: &[u8]) -> Result<DelegationToken> {
+    let identifier = Identifier::decode(identifier).map_err(|_| forged())?;
+    let token = look_up(leader, identifier.id()).await?;
+    identifier
+        .matches(&token)
+        .then_some(token)
+        .ok_or_else(forged)
+}
+
+fn forged() -> OmError {
+    refused("this cluster has not issued the delegation token: get a new one".to_owned())
+}
+
 /// Refuses a request that comes with the certificate of an invalid token, or that would obtain credentials which
 /// outlast the token.
 pub(crate) async fn admit(leader: &Leader, holder: &Subject, request: &OmRequest) -> Result<()> {
@@ -52,16 +84,7 @@ pub(crate) async fn admit(leader: &Leader, holder: &Subject, request: &OmRequest
         return Err(refused(message.to_owned()));
     }
     let id = holder.token_id().unwrap_or_default();
-    let now_ms = leader.clock.wall_ms().cast_signed();
-    let read = || leader.read_cached(move |rows| find(rows, id, now_ms));
-    let token = match read().await {
-        Ok(token) => token,
-        // A newer leader may have issued or renewed it.
-        Err(_) => {
-            leader.tenure.read_barrier().await?;
-            read().await?
-        }
-    };
+    let token = look_up(leader, id).await?;
     match token.owner == holder.id {
         true => Ok(()),
         false => Err(refused(format!(
@@ -71,12 +94,18 @@ pub(crate) async fn admit(leader: &Leader, holder: &Subject, request: &OmRequest
     }
 }
 
-fn store(apply: &mut Apply<'_>, mut token: DelegationToken) -> DelegationTokenResponse {
+fn store(apply: &mut Apply<'_>, mut token: DelegationToken) -> DelegationToken {
     token.expires_ms = apply
         .time_ms()
         .saturating_add(token.renewal_ms)
         .min(token.max_ms);
     apply.put(tables::TOKEN, &TokenKey::new(token.id), &token);
+    token
+}
+
+/// A renewer or an administrator needs only the id of a token, and must not learn its password.
+fn without_password(mut token: DelegationToken) -> DelegationTokenResponse {
+    token.password.clear();
     DelegationTokenResponse { token: Some(token) }
 }
 
@@ -101,8 +130,19 @@ macro_rules! token_operations {
 token_operations!(
     GetDelegationTokenRequest => OwnCredentials,
     RenewDelegationTokenRequest => OwnCredentials,
-    CancelDelegationTokenRequest => Authenticated
+    CancelDelegationTokenRequest => Authenticated,
+    VerifyDelegationTokenRequest => Authenticated
 );
+
+impl LeaderOperation for VerifyDelegationTokenRequest {
+    async fn serve(&self, ctx: &Serve<'_>) -> Result<Self::Reply> {
+        let token = identify(ctx.leader, &self.identifier).await?;
+        if !has_password(&token, &self.password) {
+            return Err(forged());
+        }
+        Ok(without_password(token))
+    }
+}
 
 impl WriteOperation for GetDelegationTokenRequest {
     fn space(&self) -> Space {
@@ -110,7 +150,11 @@ impl WriteOperation for GetDelegationTokenRequest {
     }
 
     fn since_layout(&self) -> LayoutVersion {
-        Feature::DelegationTokens.layout()
+        if self.with_password {
+            Feature::TokenPasswords.layout()
+        } else {
+            Feature::DelegationTokens.layout()
+        }
     }
 
     fn validate(&self) -> Result<()> {
@@ -122,6 +166,12 @@ impl WriteOperation for GetDelegationTokenRequest {
         (self.renewal_ms, self.lifetime_ms) = (periods.renewal_ms, periods.lifetime_ms);
         let hour = ctx.leader.clock.wall_ms() / HOUR_MS;
         self.id = hour << RANDOM_BITS | ctx.leader.rng.u64() >> (u64::BITS - RANDOM_BITS);
+        self.password.clear();
+        if self.with_password {
+            let mut password = vec![0; PASSWORD_BYTES];
+            ctx.leader.rng.fill(&mut password);
+            self.password = password.into();
+        }
         Ok(())
     }
 
@@ -137,7 +187,7 @@ impl WriteOperation for GetDelegationTokenRequest {
             ));
         }
         let owner = apply.command.caller.user.clone();
-        let renewer = Some(&self.renewer).filter(|name| !name.is_empty());
+        let renewer = Some(&self.renewer).filter(|name| self.with_password || !name.is_empty());
         let token = DelegationToken {
             id: self.id,
             renewer: renewer.unwrap_or(&owner).clone(),
@@ -146,8 +196,11 @@ impl WriteOperation for GetDelegationTokenRequest {
             max_ms: apply.time_ms().saturating_add(self.lifetime_ms),
             renewal_ms: self.renewal_ms,
             expires_ms: 0,
+            password: self.password.clone(),
         };
-        Ok(store(apply, token))
+        Ok(DelegationTokenResponse {
+            token: Some(store(apply, token)),
+        })
     }
 }
 
@@ -169,7 +222,7 @@ impl WriteOperation for RenewDelegationTokenRequest {
                 "{user} tries to renew token {id} with non-matching renewer {renewer}"
             )));
         }
-        Ok(store(apply, token))
+        Ok(without_password(store(apply, token)))
     }
 }
 
@@ -192,6 +245,6 @@ impl WriteOperation for CancelDelegationTokenRequest {
             )));
         }
         apply.delete(tables::TOKEN, &TokenKey::new(self.id));
-        Ok(DelegationTokenResponse { token: Some(token) })
+        Ok(without_password(token))
     }
 }

@@ -18,6 +18,8 @@ use ozone_proto::monitor::{
 use ozone_raft::Directories;
 use ozone_security::guard::Guard;
 use ozone_security::identity::Role;
+use ozone_security::networks::Networks;
+use ozone_security::settings::tls_enabled;
 use ozone_security::tls::Transport;
 use tonic::{Request, Response, Status};
 
@@ -40,6 +42,7 @@ pub(crate) struct MonitorService {
     guard: Guard,
     transport: Transport,
     cluster_id: String,
+    simple_networks: Networks,
     directories: Directories,
     /// The parts of the leader's report. Both read the database, and the second scans tables.
     clients: Sampler<LeaderReport>,
@@ -108,7 +111,13 @@ impl MonitorService {
         let expiry = options
             .config
             .get_duration("ozone.om.open.mpu.expire.threshold");
+        let simple_networks = if tls_enabled(&options.config).map_err(crate::server::start)? {
+            Networks::simple(&options.config).map_err(crate::server::start)?
+        } else {
+            Networks::default()
+        };
         Ok(Self {
+            simple_networks,
             replica: replica.clone(),
             serving: serving.clone(),
             activity,
@@ -165,6 +174,7 @@ impl MonitorService {
         let replica = ReplicaReport {
             server: Some(self.transport.report(self.replica.clock.wall_ms())),
             cluster_id: self.cluster_id.clone(),
+            simple_networks: self.simple_networks.to_string(),
             ..member
         };
         OmReport {

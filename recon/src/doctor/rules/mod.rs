@@ -34,6 +34,7 @@ mod quota;
 mod replica_diverged;
 mod replication_stopped;
 mod safe_mode;
+mod simple_authentication;
 mod single_copy;
 mod snapshot_space;
 mod stale_uploads;
@@ -65,6 +66,7 @@ pub(super) const ALL: &[Rule] = rules![
     metadata_disk_full,
     clock_skew,
     certificate_expiry,
+    simple_authentication,
     datanode_silent,
     datanode_unreachable,
     datanode_dead,

@@ -73,7 +73,7 @@ fn a_login_needs_a_ticket_of_a_user_and_the_right_server() {
     refused(
         OWNER,
         "sh volume list --set hdds.scm.kerberos.principal=HTTP/127.0.0.1",
-        "not the principal of SCM",
+        "not the principal of this server (scm/_HOST)",
     );
     kdc.kdestroy(OWNER);
     refused(OWNER, "sh volume list", "run kinit");
