@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use clap::{Args as ClapArgs, Parser, Subcommand, ValueEnum};
 
 use crate::deployed::DeployedArgs;
+use crate::hadoop::HadoopArgs;
 use crate::scale::ScaleArgs;
 
 /// Compares a cluster with its peers, the mount with the raw disk and an in-memory FUSE filesystem, Raft with fsync, and S3 with MinIO.
@@ -71,6 +72,8 @@ pub(crate) enum Part {
     Aged,
     /// Objects through the S3 gateway.
     S3,
+    /// Apache Ozone's Hadoop client, with three copies. Runs only if it is named.
+    Hadoop,
     /// One OM with up to 50 million keys. Runs only if it is named.
     Scale,
 }
@@ -128,6 +131,8 @@ pub(crate) struct RunArgs {
     /// Seconds for each row of the Raft table
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
     seconds: Option<u64>,
+    #[command(flatten)]
+    pub(crate) hadoop: HadoopArgs,
     #[command(flatten)]
     pub(crate) scale: ScaleArgs,
     #[command(flatten)]

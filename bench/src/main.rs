@@ -9,6 +9,7 @@ mod args;
 mod commits;
 mod deployed;
 mod error;
+mod hadoop;
 mod machine;
 mod measure;
 mod memfs;
@@ -79,7 +80,7 @@ fn bench(args: &RunArgs) -> Result<()> {
     } else if args.wants(Part::Deployed) {
         deployed::sandbox::run(&base)?;
     }
-    if args.only != [Part::Deployed] {
+    if args.only != [Part::Deployed] && args.only != [Part::Hadoop] {
         println!("{}\n", machine::conditions(args, &sizes));
     }
     if [
@@ -118,6 +119,9 @@ fn bench(args: &RunArgs) -> Result<()> {
         let dir = dir.path().join("s3");
         fs::create_dir(&dir).map_err(io_error("create", &dir))?;
         s3::run(&dir, args, &sizes)?;
+    }
+    if args.only.contains(&Part::Hadoop) {
+        hadoop::run(&dir.path().join("hadoop"), &args.hadoop, &sizes)?;
     }
     if args.only.contains(&Part::Scale) {
         scale::run(&dir.path().join("scale"), &args.scale)?;
