@@ -22,7 +22,7 @@ help:
 	@echo '             PROFILE=release   as in packages: faster, but compiled separately'
 	@echo 'make demo    run nine servers as separate processes, and kill the leaders during a copy'
 	@echo 'make test    set up, and run every check and test; without root, it names the tests that it skips'
-	@echo 'make conformance   run pjdfstest and fsx on a mount; needs root   (OPERATIONS=10000 SEED=)'
+	@echo 'make conformance   run pjdfstest, fsx, the contract tests of Hadoop, Spark and DistCp; needs root   (OPERATIONS=10000 SEED=)'
 	@echo 'make one     run selected cluster tests   (TEST="--test mount posix::")'
 	@echo '             OPTIMIZE=no   builds the servers without optimisation: the fastest way from a change to a test'
 	@echo 'make simulate   print the simulated run of one seed   (SEED=1)'
@@ -105,9 +105,10 @@ simulate: setup
 test: tools test-binaries
 	@scripts/test.sh
 
-conformance: root build
+conformance: root tools build
 	@scripts/setup.sh conformance
 	@scripts/conformance.sh "$(BIN)"
+	cargo nextest run --cargo-profile $(PROFILE) -p ozone-tests --test hadoop --run-ignored all --test-threads 2
 
 soak: root tools test-binaries
 	@scripts/setup.sh soak

@@ -25,7 +25,7 @@ finish() {
     exit 1
   fi
   rm -rf "$work"
-  echo 'make conformance: all passed'
+  echo 'make conformance: pjdfstest and fsx passed'
 }
 trap finish EXIT
 

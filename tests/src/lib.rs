@@ -25,6 +25,7 @@ pub mod metrics;
 pub mod network;
 pub mod oms;
 pub mod ozone_fs;
+pub mod pages;
 pub mod panics;
 pub mod ports;
 pub mod power;

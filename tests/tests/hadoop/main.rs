@@ -2,11 +2,14 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+mod contract;
 mod defaults;
+mod distcp;
 mod hsync;
 mod httpfs;
 mod names;
 mod reads;
 mod rpc;
 mod security;
+mod spark;
 mod writes;
