@@ -14,6 +14,7 @@ use uuid::Uuid;
 
 use crate::container::{Container, ContainerSet, NewContainer};
 use crate::error::{OpError, OpResult};
+use crate::hadoop::write::PendingChunks;
 use crate::io::Lane;
 use crate::peer::Peers;
 use crate::pipeline::Pipelines;
@@ -52,6 +53,7 @@ pub(crate) struct Node {
     pub(crate) volumes: OnceLock<VolumeSet>,
     pub(crate) pipelines: Pipelines,
     pub(crate) peers: Peers,
+    pub(crate) hadoop_writes: PendingChunks,
     /// The connections over which this datanode copies blocks.
     pub(crate) datanodes: Arc<Datanodes>,
     /// One permit for each running copy.

@@ -29,6 +29,7 @@ use uuid::Uuid;
 use crate::container::ContainerSet;
 use crate::error::StartError;
 use crate::footprint::{FootprintMeter, Part};
+use crate::hadoop::write::PendingChunks;
 use crate::heartbeat::{Heartbeats, Membership};
 use crate::identity;
 use crate::join::{Join, JoinSettings};
@@ -286,6 +287,7 @@ async fn build_node(
             BlockConfig::default(),
             Arc::new(Channels::new(options.net.clone(), transport.client.clone())),
         ),
+        hadoop_writes: PendingChunks::default(),
         copies: tokio::sync::Semaphore::new(crate::node::CONCURRENT_COPIES),
         container_size: settings.container_size,
         clock: options.clock.clone(),

@@ -104,8 +104,23 @@ impl Tokens {
             modes: vec![AccessMode::Copy],
             max_length: 0,
             readable: Vec::new(),
+            pipeline: None,
         };
         Some(secret.sign(key).encode_text())
+    }
+
+    /// Exchanges the token of a Hadoop writer for the id of the block's pipeline and a write token. Returns `None` for
+    /// any other token.
+    pub(crate) fn exchange(&self, token: &str, block: BlockId) -> Option<(String, String)> {
+        let now_ms = self.clock.wall_ms();
+        let mut secret = self
+            .verifier
+            .verify_text(token, block, AccessMode::Read, now_ms)
+            .ok()?;
+        let pipeline = secret.pipeline.take()?;
+        secret.modes.push(AccessMode::Write);
+        let keys = self.keys.keys();
+        Some((pipeline, secret.sign(keys.current(now_ms)?).encode_text()))
     }
 
     /// Fails unless the token grants `access` to the block.

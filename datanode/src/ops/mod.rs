@@ -12,12 +12,12 @@ mod get_block;
 mod get_committed_block_length;
 mod list_block;
 mod list_stored;
-mod put_block;
+pub(crate) mod put_block;
 mod read_block;
 mod read_chunk;
 mod read_container;
 mod read_ranges;
-mod write_chunk;
+pub(crate) mod write_chunk;
 
 use std::sync::Arc;
 
@@ -32,9 +32,10 @@ use ozone_proto::hdds::datanode::{
 use tokio::sync::mpsc;
 
 use crate::error::{OpError, OpResult};
+use crate::hadoop;
 use crate::node::Node;
 use crate::sequence::Turn;
-use crate::tokens::{Access, Grant};
+use crate::tokens::{Access, Grant, block_of};
 
 pub(crate) type ResponseSender = mpsc::Sender<Result<ContainerCommandResponseProto, tonic::Status>>;
 
@@ -80,6 +81,24 @@ impl Call {
         self.node
             .tokens
             .check_container(self.token.as_deref(), self.container, access)
+    }
+
+    /// If a Hadoop writer has sent the command, returns the context in which this datanode writes `block` for it.
+    pub(crate) fn with_write_grant(&self, block: &DatanodeBlockId) -> Option<Self> {
+        let token = self.token.as_deref().filter(|_| self.pipeline.is_empty())?;
+        let (pipeline, token) = self
+            .node
+            .tokens
+            .exchange(token, block_of(block.container_id, block.local_id))?;
+        Some(Self {
+            node: self.node.clone(),
+            container: self.container,
+            pipeline,
+            token: Some(token),
+            head: ContainerCommandResponseProto::default(),
+            // A write in the background must not keep the client's stream open.
+            responses: mpsc::channel(1).0,
+        })
     }
 
     /// Sends a non-final part of the response. Returns false if the client has disconnected.
@@ -203,8 +222,21 @@ fn name(command: i32) -> &'static str {
 
 async fn run(call: &Call, body: Request, turn: Turn) -> OpResult<Response> {
     match body {
-        Request::WriteChunk(request) => write_chunk::run(call, request, turn).await,
-        Request::PutBlock(request) => put_block::run(call, request, turn).await,
+        Request::WriteChunk(request) => match call.with_write_grant(&request.block_id) {
+            Some(call) => Box::pin(hadoop::write::write_chunk(call, request)).await,
+            None => write_chunk::run(call, request, turn).await,
+        },
+        Request::PutBlock(request) => match call.with_write_grant(&request.block_data.block_id) {
+            Some(granted) => {
+                Box::pin(hadoop::write::put_block(
+                    &granted,
+                    call.token.as_deref(),
+                    request,
+                ))
+                .await
+            }
+            None => put_block::run(call, request, turn).await,
+        },
         Request::GetBlock(request) => get_block::run(call, request).await,
         Request::ReadBlock(request) => read_block::run(call, request).await,
         Request::ReadChunk(request) => read_chunk::run(call, request).await,

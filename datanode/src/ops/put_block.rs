@@ -15,7 +15,7 @@ use crate::pipeline::Proposal;
 use crate::sequence::Turn;
 use crate::tokens::Access;
 
-pub(super) async fn run(
+pub(crate) async fn run(
     call: &Call,
     request: PutBlockRequestProto,
     turn: Turn,

@@ -17,7 +17,7 @@ use ozone_proto::hdds::datanode::{
 };
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::link::{Link, Reply};
+use super::link::Reply;
 use super::{CLIENT_PORT, RPC_TIMEOUT, address};
 use crate::node::Node;
 
@@ -70,7 +70,7 @@ impl Forward {
             let sent_at = Instant::now();
             let queued = tokio::select! {
                 biased;
-                queued = timeout(RPC_TIMEOUT, self.send(&address, request)) => queued,
+                queued = timeout(RPC_TIMEOUT, self.node.peers.send(&address, request)) => queued,
                 () = self.node.peers.wait_unresponsive(&address, sent_at) => Ok(None),
             };
             match queued {
@@ -122,24 +122,6 @@ impl Forward {
             self.node.peers.wait_unresponsive(&address, sent_at).await;
         }
         std::future::pending().await
-    }
-
-    async fn send(&self, address: &str, request: ContainerCommandRequestProto) -> Option<Reply> {
-        let peers = &self.node.peers;
-        let alive = peers
-            .links
-            .get(address)
-            .map(|link| link.clone())
-            .filter(|l| l.is_alive());
-        let link = match alive {
-            Some(link) => link,
-            None => {
-                let link = Link::open(peers.channels.get(address).ok()?);
-                peers.links.insert(address.to_owned(), link.clone());
-                link
-            }
-        };
-        link.send(request).await
     }
 
     fn request(
@@ -229,5 +211,5 @@ fn is_out_of_order(
 async fn resend(forward: &Forward, address: &str, rest: &[DatanodeDetailsProto]) -> Option<Reply> {
     // The receiver ignores the UUID; the address identifies it.
     let request = forward.request(&DatanodeDetailsProto::default(), rest.to_vec());
-    forward.send(address, request).await
+    forward.node.peers.send(address, request).await
 }

@@ -16,6 +16,7 @@ use ozone_blockio::fetch_from_peer;
 use ozone_common::clock::Clock;
 use ozone_common::metric;
 use ozone_proto::hdds::DatanodeDetailsProto;
+use ozone_proto::hdds::datanode::{ContainerCommandRequestProto, ContainerCommandResponseProto};
 use ozone_proto::scm::datanode_peer_service_client::DatanodePeerServiceClient;
 use ozone_proto::scm::{FetchBlockResponse, ListCommitsRequest, ListCommitsResponse};
 use ozone_rpc::channel::Channels;
@@ -31,7 +32,7 @@ pub(crate) use service::PeerService;
 
 pub(crate) use ozone_proto::address::{CLIENT_PORT, PEER_PORT};
 
-use self::link::Link;
+use self::link::{Link, Reply};
 use crate::chunk::Chunk;
 use crate::container::{DataStatus, ExpectedData};
 use crate::error::{OpError, OpResult};
@@ -184,6 +185,37 @@ impl Peers {
                 "{address}: no response within {RPC_TIMEOUT:?}"
             ))),
         }
+    }
+
+    /// Runs a client command on `member`. Returns `None` if the member is unreachable or fails its liveness probe.
+    pub(crate) async fn command(
+        &self,
+        member: &DatanodeDetailsProto,
+        request: ContainerCommandRequestProto,
+    ) -> Option<ContainerCommandResponseProto> {
+        let address = member.address(CLIENT_PORT)?;
+        tokio::select! {
+            biased;
+            () = self.wait_unresponsive(&address, Instant::now()) => None,
+            response = async { self.send(&address, request).await?.await.ok() } => response,
+        }
+    }
+
+    async fn send(&self, address: &str, request: ContainerCommandRequestProto) -> Option<Reply> {
+        let alive = self
+            .links
+            .get(address)
+            .map(|link| link.clone())
+            .filter(|link| link.is_alive());
+        let link = match alive {
+            Some(link) => link,
+            None => {
+                let link = Link::open(self.channels.get(address).ok()?);
+                self.links.insert(address.to_owned(), link.clone());
+                link
+            }
+        };
+        link.send(request).await
     }
 
     fn is_unresponsive(&self, address: &str) -> bool {

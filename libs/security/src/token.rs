@@ -138,6 +138,8 @@ pub struct BlockTokenSecret {
     pub block: BlockId,
     /// Expiry time in ms since the epoch.
     pub expires_ms: u64,
+    /// The pipeline whose members write the block on behalf of the holder, which needs no write mode.
+    pub pipeline: Option<String>,
     /// The allowed access modes.
     pub modes: Vec<AccessMode>,
     /// Maximum block length for writes, in bytes.
@@ -155,6 +157,7 @@ impl BlockTokenSecret {
             owner_id: self.owner.clone(),
             block_id: service.clone(),
             expiry_date: self.expires_ms,
+            pipeline: self.pipeline.clone(),
             modes: modes.collect(),
             max_length: self.max_length,
             secret_key_id: Some(uuid_to_proto(key.id)),
@@ -273,6 +276,7 @@ impl TokenVerifier {
             owner,
             block,
             expires_ms: proto.expiry_date,
+            pipeline: proto.pipeline,
             modes,
             max_length: proto.max_length,
             readable: proto
@@ -351,6 +355,7 @@ mod tests {
     fn secret() -> BlockTokenSecret {
         BlockTokenSecret {
             readable: Vec::new(),
+            pipeline: None,
             owner: "alice".to_owned(),
             block: BLOCK,
             expires_ms: NOW + 1000,

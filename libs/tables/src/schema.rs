@@ -121,6 +121,8 @@ pub const CHANGE_LOG: Table<ChangeLogKey, bool> = Table::queue("changeLogTable")
 
 /// Keys that are not committed yet.
 pub const OPEN_KEY: Table<OpenKey, OpenKeyRow> = Table::new("openKeyTable");
+/// The blocks of writers without a session, each with the number of earlier ones. They are in [`OPEN_BLOCK`] too.
+pub const OPEN_KEY_BLOCK: Table<OpenKeyBlockKey, Counter> = Table::new(META.name);
 /// Unfinished multipart uploads.
 pub const MULTIPART_INFO: Table<UploadKey, MultipartRow> = Table::new("multipartInfoTable");
 /// Their parts.

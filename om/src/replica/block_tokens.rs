@@ -9,14 +9,14 @@ use async_trait::async_trait;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use ozone_common::clock::Clock;
-use ozone_common::ids::{BlockId, ContainerId, LocalId};
+use ozone_common::ids::BlockId;
 use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_proto::om::Status;
 use ozone_proto::scm::scm_security_service_client::ScmSecurityServiceClient;
 use ozone_proto::scm::{GetSecretKeysRequest, GetSecretKeysResponse};
 use ozone_rpc::channel::Channels;
 use ozone_security::secret_keys::{KeyStore, SecretKey, SecretKeys};
-use ozone_security::token::{AccessMode, BlockTokenSecret};
+use ozone_security::token::{AccessMode, BlockTokenSecret, Token};
 use tokio_util::sync::CancellationToken;
 use tonic::metadata::AsciiMetadataValue;
 use uuid::Uuid;
@@ -124,6 +124,21 @@ impl Tokens {
         )
     }
 
+    /// A token with which a member of `pipeline` writes the block for a Hadoop client. It lacks the write mode, so an
+    /// older datanode, which would neither replicate nor fsync the data, refuses it.
+    pub(crate) fn hadoop_write(
+        &self,
+        block: BlockId,
+        length: u64,
+        pipeline: String,
+    ) -> Result<Token> {
+        self.signed(&BlockTokenSecret {
+            max_length: length,
+            pipeline: Some(pipeline),
+            ..self.claims(block)
+        })
+    }
+
     /// A token to fill the block with a copy of `length` bytes, even on a full disk. Clients never get one.
     pub(crate) fn copy(&self, container: u64, local: u64, length: u64) -> Result<String> {
         self.sign(
@@ -143,6 +158,30 @@ impl Tokens {
         max_length: u64,
         readable: Vec<Range<u64>>,
     ) -> Result<String> {
+        let secret = BlockTokenSecret {
+            modes,
+            max_length,
+            readable,
+            ..self.claims(BlockId::new(container, local))
+        };
+        Ok(self.signed(&secret)?.encode_text())
+    }
+
+    /// Returns the claims of a token to read a whole block.
+    fn claims(&self, block: BlockId) -> BlockTokenSecret {
+        let lifetime = u64::try_from(self.lifetime.as_millis()).unwrap_or(u64::MAX);
+        BlockTokenSecret {
+            owner: "om".to_owned(),
+            block,
+            expires_ms: self.clock.wall_ms().saturating_add(lifetime),
+            pipeline: None,
+            modes: vec![AccessMode::Read],
+            max_length: ANY_LENGTH,
+            readable: Vec::new(),
+        }
+    }
+
+    fn signed(&self, secret: &BlockTokenSecret) -> Result<Token> {
         let now = self.clock.wall_ms();
         let keys = self.keys.keys();
         let key = keys.current(now).ok_or_else(|| {
@@ -152,19 +191,7 @@ impl Tokens {
                 "no signing key for block tokens has been received from SCM yet",
             )
         })?;
-        let lifetime = u64::try_from(self.lifetime.as_millis()).unwrap_or(u64::MAX);
-        let secret = BlockTokenSecret {
-            owner: "om".to_owned(),
-            block: BlockId {
-                container: ContainerId(container),
-                local: LocalId(local),
-            },
-            expires_ms: now.saturating_add(lifetime),
-            modes,
-            max_length,
-            readable,
-        };
-        Ok(secret.sign(key).encode_text())
+        Ok(secret.sign(key))
     }
 }
 

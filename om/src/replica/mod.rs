@@ -1,5 +1,6 @@
 //! The parts of an OM that every member has, whether it leads or not.
 
+pub(crate) mod block_pool;
 pub mod block_tokens;
 pub mod cluster_id;
 pub mod diff_jobs;
@@ -19,6 +20,7 @@ use ozone_raft::Group;
 use crate::access::admins::Admins;
 use crate::access::users::Users;
 use crate::error::{OmError, Result};
+use crate::replica::block_pool::BlockPool;
 use crate::replica::diff_jobs::Jobs;
 use crate::replica::scm_client::Blocks;
 use crate::replica::state::OmState;
@@ -32,6 +34,7 @@ pub struct Replica {
     pub group: Arc<Group>,
     /// The client of SCM, which also signs block tokens.
     pub blocks: Blocks,
+    pub(crate) block_pool: BlockPool,
     /// Used if neither the bucket nor the key sets a replication.
     pub default_replication: Redundancy,
     pub snapshots: snapshots::Settings,

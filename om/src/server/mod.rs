@@ -39,6 +39,7 @@ use crate::access::admins::Admins;
 use crate::access::users::Users;
 use crate::error::{OmError, Result};
 use crate::replica::Replica;
+use crate::replica::block_pool::BlockPool;
 use crate::replica::block_tokens::{KeyRefresh, KeySource, Tokens};
 use crate::replica::cluster_id::{self, Cluster, ClusterWatch};
 use crate::replica::diff_jobs::Jobs;
@@ -404,6 +405,7 @@ fn replica(
         state,
         group,
         blocks,
+        block_pool: BlockPool::new(&options.config, options.clock.clone()).map_err(start)?,
         default_replication: default_replication(&options.config)?,
         snapshots: snapshot_settings(&options.config)?,
         diffs: Jobs::new(reports),

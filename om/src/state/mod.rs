@@ -7,6 +7,7 @@ pub mod limits;
 pub mod locks;
 pub(crate) mod message;
 pub mod namespace;
+pub(crate) mod open_keys;
 pub mod principal;
 pub mod reads;
 pub(crate) mod retained_sessions;

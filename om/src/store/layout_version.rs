@@ -10,7 +10,7 @@ impl LayoutVersion {
     /// The oldest layout that this software can open. It added bucket ids to keys (docs/adr/0009).
     pub const FIRST: Self = Self(2);
     /// The layout that this software writes: that of the newest [`Feature`].
-    pub const CURRENT: Self = Self(10);
+    pub const CURRENT: Self = Self(11);
 
     /// Returns whether commands of this layout follow the rules of `feature`.
     pub const fn has(self, feature: Feature) -> bool {
@@ -71,6 +71,8 @@ pub enum Feature {
     TrailingCreates,
     /// Mounts reserve the quotas of directories.
     DirectoryReservations,
+    /// Open keys hold the blocks of writers without a session.
+    HadoopWrites,
 }
 
 impl Feature {
@@ -91,6 +93,7 @@ impl Feature {
             | Self::DirectorySettings => 8,
             Self::Compaction | Self::SharedCopies => 9,
             Self::DirectoryReservations | Self::NetChanges | Self::TrailingCreates => 10,
+            Self::HadoopWrites => 11,
         })
     }
 }

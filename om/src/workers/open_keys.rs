@@ -1,5 +1,4 @@
-//! Cleanup of keys that were opened for writing and never committed. Their blocks were freed with the writer's session,
-//! so only the row remains.
+//! Cleanup of keys that were opened for writing and never committed, and of the blocks that they hold.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,7 +6,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_kv::EncodeKey;
-use ozone_proto::namespace::{OpenKeyRow, PurgeRequest};
+use ozone_proto::namespace::PurgeRequest;
 use ozone_proto::om::om_request::Body;
 use tokio_util::sync::CancellationToken;
 
@@ -16,7 +15,11 @@ use crate::error::Result;
 use crate::ops::operation::Proposer;
 use crate::request::runner::Runner;
 use crate::state::message::internal_request;
+use crate::state::open_keys;
 use crate::tables;
+
+/// Delay of the scan after one that has found keys. A command skips keys once it has freed many blocks.
+const RESCAN_DELAY: Duration = Duration::from_secs(60);
 
 /// Removes abandoned open keys.
 pub struct OpenKeyCleanup {
@@ -35,8 +38,8 @@ impl Worker for OpenKeyCleanup {
 
     async fn work(&mut self, gate: &CancellationToken) -> Result<Next, WorkError> {
         let leader = &self.runner.leader;
-        let opened = |row: &OpenKeyRow| row.opened_ms;
-        let mut old = ExpiredRows::new(leader, tables::OPEN_KEY, self.age, opened);
+        let mut pause = self.interval;
+        let mut old = ExpiredRows::new(leader, tables::OPEN_KEY, self.age, open_keys::last_used_ms);
         while let Some(keys) = old.next(gate).await? {
             tracing::info!(keys = keys.len(), "removing abandoned open keys");
             let request = PurgeRequest {
@@ -45,7 +48,8 @@ impl Worker for OpenKeyCleanup {
             };
             let request = internal_request(Body::Purge(request));
             self.runner.propose(request).await?;
+            pause = pause.min(RESCAN_DELAY);
         }
-        Ok(Next::After(self.interval))
+        Ok(Next::After(pause))
     }
 }

@@ -62,6 +62,9 @@ binary_keys! {
     /// A block that a session writes to.
     struct OpenBlockKey { session: SessionId, block: BlockId }
 
+    /// A block that the open key with the id `client` holds.
+    struct OpenKeyBlockKey tag(b"#OPENKEYBLOCK/") { client: u64, block: BlockId }
+
     /// A block without references.
     struct FreedBlockKey {
         /// The log time at which it lost the last one.
@@ -196,6 +199,13 @@ impl PinnedBlockKey {
     /// Selects the blocks that wait for a snapshot.
     pub fn of_snapshot(bucket: BucketId, snapshot: u64) -> Keys<Self> {
         select((bucket, snapshot))
+    }
+}
+
+impl OpenKeyBlockKey {
+    /// Selects the blocks of an open key.
+    pub fn of_client(client: u64) -> Keys<Self> {
+        select(client)
     }
 }
 

@@ -15,7 +15,7 @@ use crate::state::apply::Apply;
 use crate::state::content::block_refs::Referrer;
 use crate::state::content::{block_usage, file_map};
 use crate::state::namespace::{self, unlink};
-use crate::state::usage;
+use crate::state::{open_keys, usage};
 use crate::tables;
 
 impl Operation for PurgeRequest {
@@ -63,9 +63,7 @@ pub fn apply(request: &PurgeRequest, apply: &mut Apply<'_>) -> Result<PurgeRespo
         apply.delete(tables::FREED_RANGES, &key);
         block_usage::sent(apply, row.bytes)?;
     }
-    for key in decoded(&request.open_keys) {
-        apply.delete(tables::OPEN_KEY, &key);
-    }
+    open_keys::expire(apply, decoded(&request.open_keys))?;
     for key in decoded(&request.uploads) {
         multipart::expire(&key, apply)?;
     }

@@ -5,9 +5,10 @@ use ozone_model::{PosixAcl, acl};
 use ozone_proto::namespace::extent::Source;
 use ozone_proto::namespace::{BlockSource, DirRef, Extent, InodeKind, InodeRow};
 use ozone_proto::om::{CommitKeyRequest, CommitKeyResponse, KeyArgs, KeyLocation, Status};
-use ozone_tables::{FileId, OpenKey};
+use ozone_tables::FileId;
 
 use super::create::check_path;
+use super::file;
 use crate::access::new_objects;
 use crate::access::privileged_attributes::{Owner, PRIVILEGED};
 use crate::access::rights::{Access, Right};
@@ -23,6 +24,7 @@ use crate::state::content::file_map::{self, Change};
 use crate::state::content::{etag, extents, packing_queue};
 use crate::state::limits;
 use crate::state::namespace::{self, key_path, unlink};
+use crate::state::open_keys::OpenedKey;
 use crate::state::target::Target;
 use crate::store::layout_version::{Feature, LayoutVersion};
 use crate::tables;
@@ -62,6 +64,9 @@ impl WriteOperation for CommitKeyRequest {
     }
 
     fn since_layout(&self) -> LayoutVersion {
+        if self.abandon() {
+            return Feature::HadoopWrites.layout();
+        }
         etag::expected_generation(&self.key_args)
             .map_or(LayoutVersion::FIRST, |_| Feature::KeyGenerations.layout())
     }
@@ -84,23 +89,12 @@ impl WriteOperation for CommitKeyRequest {
 pub fn apply(request: &CommitKeyRequest, apply: &mut Apply<'_>) -> Result<CommitKeyResponse> {
     let args = &request.key_args;
     inode::commit::check_session(apply, args.session.unwrap_or(0))?;
-    let bucket = namespace::bucket(apply, &args.volume_name, &args.bucket_name)?;
-    let open = OpenKey::new(
-        &bucket.volume,
-        &bucket.name,
-        &args.key_name,
-        request.client_id,
-    );
-    let opened = tables::OPEN_KEY.get(apply, &open)?.ok_or_else(|| {
-        OmError::refused(
-            Status::KeyNotFound,
-            format!("Failed to commit key, as {} was not opened", args.key_name),
-        )
-    })?;
-    if let (Some(principal), Some(inode)) = (&apply.command.principal, &opened.inode) {
-        principal.check_uploader(apply, &bucket, &inode.owner)?;
+    let opened = own_key(apply, args, request.client_id)?;
+    if opened.row.writer.is_some() || request.abandon() {
+        file::commit::apply(request, opened, apply)?;
+        return Ok(CommitKeyResponse {});
     }
-    let root = namespace::bucket_root(&bucket);
+    let root = opened.root;
     if let Some(expected) = etag::expected_generation(args)
         .filter(|_| apply.command.layout.has(Feature::KeyGenerations))
     {
@@ -117,9 +111,19 @@ pub fn apply(request: &CommitKeyRequest, apply: &mut Apply<'_>) -> Result<Commit
             ));
         }
     }
-    store_key(args, &root, opened.inode.unwrap_or_default(), apply)?;
-    apply.delete(tables::OPEN_KEY, &open);
+    store_key(args, &root, opened.row.inode.unwrap_or_default(), apply)?;
+    apply.delete(tables::OPEN_KEY, &opened.key);
     Ok(CommitKeyResponse {})
+}
+
+/// Returns the key that `client` has opened, if the caller may continue it.
+pub(crate) fn own_key(apply: &Apply<'_>, args: &KeyArgs, client: u64) -> Result<OpenedKey> {
+    let opened = OpenedKey::find(apply, args, client)?;
+    if let (Some(principal), Some(inode)) = (&apply.command.principal, &opened.row.inode) {
+        let bucket = namespace::bucket(apply, &args.volume_name, &args.bucket_name)?;
+        principal.check_uploader(apply, &bucket, &inode.owner)?;
+    }
+    Ok(opened)
 }
 
 /// Stores a key with the request's content in the bucket of `root`, replacing any existing key.
@@ -292,7 +296,7 @@ pub fn with_content(
 
 /// Converts Apache Ozone's list of consecutive blocks to extents. Offsets saturate, so the later range check refuses an
 /// oversized key.
-fn from_locations(locations: &[KeyLocation]) -> Vec<Extent> {
+pub(crate) fn from_locations(locations: &[KeyLocation]) -> Vec<Extent> {
     let mut at: u64 = 0;
     locations
         .iter()

@@ -4,16 +4,20 @@ use ozone_proto::namespace::{BucketRow, DirRef, InodeRow, OpenKeyRow, Replicatio
 use ozone_proto::om::{CreateKeyRequest, CreateKeyResponse, KeyArgs, OzoneAclInfo, Status};
 use ozone_tables::OpenKey;
 
+use super::file;
 use crate::access::new_objects;
 use crate::access::privileged_attributes::Owner;
 use crate::access::rights::{Access, NeedVisitor, Right};
 use crate::error::{OmError, Result};
-use crate::ops::operation::{Operation, RowBound, Space, Visitor, WriteOperation, visit_key};
+use crate::ops::operation::{
+    Operation, Prepare, RowBound, Space, Visitor, WriteOperation, visit_key,
+};
 use crate::state::apply::Apply;
 use crate::state::limits;
 use crate::state::namespace::{self, ROW_VERSION, key_path};
+use crate::state::open_keys::OpenedKey;
 use crate::state::reads::key_info;
-use crate::store::layout_version::LayoutVersion;
+use crate::store::layout_version::{Feature, LayoutVersion};
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -32,6 +36,10 @@ impl Operation for CreateKeyRequest {
         new_objects::key_needs(&self.key_args, visit);
     }
 
+    fn audit_name(&self) -> Option<String> {
+        self.file.map(|_| "CREATE_FILE".to_owned())
+    }
+
     fn row_bound(&self) -> RowBound {
         RowBound::PerItem(limits::key_pieces(&self.key_args))
     }
@@ -47,6 +55,9 @@ impl WriteOperation for CreateKeyRequest {
     }
 
     fn since_layout(&self) -> LayoutVersion {
+        if self.file.is_some() {
+            return Feature::HadoopWrites.layout();
+        }
         new_objects::since_layout(&self.key_args.acls)
     }
 
@@ -63,6 +74,13 @@ impl WriteOperation for CreateKeyRequest {
         limits::check_key(&self.key_args)
     }
 
+    async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
+        if self.file.is_some() {
+            Box::pin(file::create::prepare(&mut self.key_args, ctx.leader)).await?;
+        }
+        Ok(())
+    }
+
     fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
         apply(self, ctx)
     }
@@ -70,6 +88,19 @@ impl WriteOperation for CreateKeyRequest {
 
 pub fn apply(request: &CreateKeyRequest, apply: &mut Apply<'_>) -> Result<CreateKeyResponse> {
     let args = &request.key_args;
+    if let Some(options) = request.file {
+        return file::create::apply(args, options, apply);
+    }
+    let (opened, reply) = open(args, apply)?;
+    apply.put(tables::OPEN_KEY, &opened.key, &opened.row);
+    Ok(reply)
+}
+
+/// Builds a new open key and its reply. The caller stores the row.
+pub(super) fn open(
+    args: &KeyArgs,
+    apply: &mut Apply<'_>,
+) -> Result<(OpenedKey, CreateKeyResponse)> {
     let bucket = namespace::bucket(apply, &args.volume_name, &args.bucket_name)?;
     let root = namespace::bucket_root(&bucket);
     let path = key_path::split(&root, &args.key_name)?;
@@ -84,23 +115,21 @@ pub fn apply(request: &CreateKeyRequest, apply: &mut Apply<'_>) -> Result<Create
         client_id: client,
         opened_ms: apply.time_ms(),
         key_name: args.key_name.clone(),
+        writer: None,
     };
-    apply.put(
-        tables::OPEN_KEY,
-        &OpenKey::new(&bucket.volume, &bucket.name, &args.key_name, client),
-        &row,
-    );
+    let key = OpenKey::new(&bucket.volume, &bucket.name, &args.key_name, client);
     let names = key_info::Names {
         volume: &args.volume_name,
         bucket: &args.bucket_name,
         key: &args.key_name,
     };
     let info = key_info::of(names, inode, None);
-    Ok(CreateKeyResponse {
+    let reply = CreateKeyResponse {
         key_info: Some(info),
         id: Some(client),
         open_version: Some(0),
-    })
+    };
+    Ok((OpenedKey { key, row, root }, reply))
 }
 
 /// Returns the replication of a new key: the requested one, or the default of the bucket or the cluster.

@@ -4,6 +4,7 @@ pub mod commit;
 pub mod create;
 pub mod delete;
 pub(crate) mod delete_many;
+pub(crate) mod file;
 pub(crate) mod list;
 pub mod put;
 pub(crate) mod read;

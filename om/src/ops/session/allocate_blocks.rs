@@ -4,7 +4,6 @@
 use ozone_common::ids::BlockId;
 use ozone_model::Redundancy;
 use ozone_proto::namespace::{AllocateBlocksRequest, AllocateBlocksResponse};
-use ozone_proto::om::{AllocateBlockRequest, AllocateBlockResponse};
 
 use crate::access::rights::{Access, Right};
 use crate::error::{Result, refuse};
@@ -47,33 +46,6 @@ impl WriteOperation for AllocateBlocksRequest {
 
     fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
         apply(self, ctx)
-    }
-}
-
-impl Operation for AllocateBlockRequest {
-    type Reply = AllocateBlockResponse;
-
-    fn access(&self) -> Access<'_> {
-        Access::Right(Right::Put)
-    }
-
-    fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::upload(&self.key_args));
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Few
-    }
-}
-
-impl WriteOperation for AllocateBlockRequest {
-    fn space(&self) -> Space {
-        Space::Takes
-    }
-
-    fn apply(&self, _ctx: &mut Apply<'_>) -> Result<Self::Reply> {
-        // Apache Ozone's allocation for an open key is not supported.
-        Err(refuse::not_applicable())
     }
 }
 

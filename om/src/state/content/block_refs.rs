@@ -247,7 +247,7 @@ fn free_if_unused(apply: &mut Apply<'_>, block: BlockId) -> Result<()> {
     Ok(())
 }
 
-/// Records that `session` writes to the block.
+/// Records that `session` writes to the block, or for 0 an open key.
 pub fn open_block(apply: &mut Apply<'_>, session: u64, block: BlockId) -> Result<()> {
     let row = OpenBlockRow {
         version: ROW_VERSION,
@@ -282,6 +282,11 @@ pub fn close_block(
         tables::OPEN_BLOCK,
         &OpenBlockKey::new(SessionId(session), block),
     );
+    seal_block(apply, block, length)
+}
+
+/// Like [`close_block`], once the session or the open key has given up the block.
+pub(crate) fn seal_block(apply: &mut Apply<'_>, block: BlockId, length: Option<u64>) -> Result<()> {
     apply.delete(tables::OPEN_BLOCK, &OpenBlockKey::of_any_session(block));
     block_usage::seal(apply, block, length)?;
     free_if_unused(apply, block)
@@ -297,7 +302,7 @@ pub(crate) fn is_referenced(rows: &impl Rows, block: BlockId) -> Result<bool> {
     tables::BLOCK_REF.any(rows, &BlockRefKey::of_block(block))
 }
 
-/// Whether any session writes to the block.
+/// Whether a session or an open key writes to the block.
 pub(crate) fn is_open(rows: &impl Rows, block: BlockId) -> Result<bool> {
     tables::OPEN_BLOCK.contains(rows, &OpenBlockKey::of_any_session(block))
 }

@@ -1,0 +1,3 @@
+//! Translates the commands of Apache Ozone's Hadoop client.
+
+pub(crate) mod write;

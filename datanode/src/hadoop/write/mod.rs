@@ -1,0 +1,148 @@
+//! Writes a block through its pipeline for a Hadoop client, which talks to one datanode only (docs/adr/0033).
+//!
+//! The client has one request in flight, and keeps all data until a PutBlock succeeds. WriteChunk therefore responds
+//! before the chunk is stored, and PutBlock after a quorum has fsynced and committed all chunks.
+
+mod checksums;
+mod pending;
+mod relay;
+
+use std::time::Duration;
+
+use ozone_proto::hdds::datanode::container_command_response_proto::Body as Response;
+use ozone_proto::hdds::datanode::{
+    BlockData, ChunkInfo, PutBlockRequestProto, Result as Code, WriteChunkRequestProto,
+    WriteChunkResponseProto,
+};
+use tracing::Instrument;
+
+pub(crate) use self::pending::PendingChunks;
+use crate::error::{OpError, OpResult};
+use crate::node::run_blocking;
+use crate::ops::write_chunk::MAX_INLINE_VERIFY_BYTES;
+use crate::ops::{self, Call};
+use crate::tokens::Access;
+
+/// Maximum number of chunks in a block. Each hsync adds one, and each PutBlock lists them all.
+const MAX_CHUNKS: usize = 4096;
+/// Delay of the error about a new block. The client tries only five more, and does not wait between them.
+const FAILURE_DELAY: Duration = Duration::from_millis(1500);
+
+/// Verifies a chunk, and starts to write it to all members.
+pub(crate) async fn write_chunk(call: Call, request: WriteChunkRequestProto) -> OpResult<Response> {
+    let (Some(info), Some(data), None) = (request.chunk_data, request.data, request.block) else {
+        return Err(OpError::malformed(
+            "expected a chunk with data and without a commit",
+        ));
+    };
+    let (node, block_id) = (call.node.clone(), request.block_id);
+    call.authorize_block(
+        &block_id,
+        Access::Write(info.offset.saturating_add(info.len)),
+    )?;
+    check_count(&info)?;
+    let pipeline = node.pipelines.get(&call.pipeline).map_err(for_client)?;
+    let (digest, content) = (checksums::digest(&info), data.clone());
+    let chunk = if data.len() <= MAX_INLINE_VERIFY_BYTES {
+        checksums::convert(&info, &content)?
+    } else {
+        run_blocking(move || checksums::convert(&info, &content)).await?
+    };
+    let mut forward: Vec<_> = pipeline
+        .members
+        .iter()
+        .map(|member| member.details.clone())
+        .collect();
+    // Chains with different entries share the streams between members, and could otherwise fill them in a cycle.
+    forward.sort_by(|a, b| a.uuid.cmp(&b.uuid));
+    let request = WriteChunkRequestProto {
+        block_id,
+        chunk_data: Some(chunk.to_info(block_id.local_id)),
+        data: Some(data),
+        forward,
+        ..Default::default()
+    };
+    let write = move |turn| {
+        Box::pin(async move { ops::write_chunk::run(&call, request, turn).await.map(drop) })
+            .in_current_span()
+    };
+    node.hadoop_writes
+        .start(&block_id, (chunk, digest), write)
+        .await?;
+    Ok(Response::WriteChunk(WriteChunkResponseProto::default()))
+}
+
+/// Moves the client to a new block after [`MAX_CHUNKS`]. The name of a chunk ends with its number.
+fn check_count(info: &ChunkInfo) -> OpResult<()> {
+    let number = info
+        .chunk_name
+        .rsplit_once('_')
+        .and_then(|(_, number)| number.parse::<usize>().ok());
+    if number.is_some_and(|number| number > MAX_CHUNKS) {
+        let text = format!(
+            "the block has reached its limit of {MAX_CHUNKS} chunks: continue in a new block"
+        );
+        return Err(OpError::new(Code::ClosedContainerIo, text));
+    }
+    Ok(())
+}
+
+/// Commits the chunks since the last PutBlock durably. Idempotent. `token` is that of the client.
+pub(crate) async fn put_block(
+    call: &Call,
+    token: Option<&str>,
+    request: PutBlockRequestProto,
+) -> OpResult<Response> {
+    if request.incremental() {
+        // Another member has relayed the commit.
+        return relay::here(call, request).await;
+    }
+    let BlockData {
+        block_id,
+        chunks: listed,
+        ..
+    } = request.block_data;
+    let size = listed
+        .last()
+        .map_or(0, |last| last.offset.saturating_add(last.len));
+    call.authorize_block(&block_id, Access::Write(size))?;
+    let commit = async {
+        let new = call.node.hadoop_writes.finish(&block_id, &listed).await?;
+        // The leader refuses the commit unless the new chunks extend the block to `size`.
+        let put = PutBlockRequestProto {
+            block_data: BlockData {
+                block_id,
+                chunks: new
+                    .iter()
+                    .map(|chunk| chunk.to_info(block_id.local_id))
+                    .collect(),
+                size: Some(size.cast_signed()),
+                ..Default::default()
+            },
+            eof: request.eof,
+            incremental: Some(true),
+            ..Default::default()
+        };
+        relay::to_leader(call, token, put).await
+    };
+    let outcome = commit.await.map_err(for_client);
+    if listed.len() == 1
+        && outcome
+            .as_ref()
+            .is_err_and(|error| error.code == Code::IoException)
+    {
+        call.node.clock.sleep(FAILURE_DELAY).await;
+    }
+    outcome
+}
+
+/// Replaces the result codes that the client cannot parse.
+pub(crate) fn for_client(error: OpError) -> OpError {
+    match error.code {
+        Code::PipelineNotFound => OpError::new(Code::ClosedContainerIo, error.message),
+        Code::PipelineNotLeader | Code::LogNotReplayed | Code::RangeTrimmed => {
+            OpError::new(Code::IoException, error.message)
+        }
+        _ => error,
+    }
+}

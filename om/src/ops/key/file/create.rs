@@ -1,0 +1,100 @@
+//! CreateKey for a file: creates its parents at once, and gives it a first block.
+
+use ozone_model::Redundancy;
+use ozone_proto::hdds::{ExcludeListProto, ReplicationFactor};
+use ozone_proto::namespace::{DirRef, FileWriter, Replication};
+use ozone_proto::om::{CreateKeyResponse, FileOptions, KeyArgs, Status};
+
+use super::{allocated, check_quotas};
+use crate::error::{OmError, Result, refuse};
+use crate::leader::Leader;
+use crate::ops::key::commit::create_parents;
+use crate::ops::key::create::open;
+use crate::state::apply::Apply;
+use crate::state::namespace::{self, bucket_layout, implied, key_path};
+
+/// Decides the replication, and adds the first block.
+pub(crate) async fn prepare(args: &mut KeyArgs, leader: &Leader) -> Result<()> {
+    // A client without settings asks for THREE, even of a cluster with one datanode.
+    let has_no_choice = args.ec_replication_config.is_none()
+        && (args.factor() == ReplicationFactor::Zero
+            || (args.factor() == ReplicationFactor::Three
+                && leader.default_replication == Redundancy::ONE));
+    let replication = if has_no_choice {
+        let (volume, name) = (args.volume_name.clone(), args.bucket_name.clone());
+        let bucket = leader
+            .read_cached(move |rows| namespace::bucket(rows, &volume, &name))
+            .await?;
+        bucket
+            .replication
+            .unwrap_or(leader.default_replication.into())
+    } else {
+        Replication {
+            r#type: args.r#type.unwrap_or_default(),
+            factor: args.factor.unwrap_or_default(),
+        }
+    };
+    let redundancy =
+        Redundancy::try_from(replication).map_err(|error| refuse::invalid(error.to_string()))?;
+    args.set_type(redundancy.kind());
+    args.set_factor(redundancy.factor());
+    let block = leader
+        .block_pool
+        .take(&leader.blocks, redundancy, ExcludeListProto::default());
+    args.key_locations = vec![block.await?];
+    Ok(())
+}
+
+pub(crate) fn apply(
+    args: &KeyArgs,
+    options: FileOptions,
+    apply: &mut Apply<'_>,
+) -> Result<CreateKeyResponse> {
+    let (mut opened, mut reply) = open(args, apply).map_err(|error| match error.status() {
+        Status::FileAlreadyExists => OmError::refused(Status::NotAFile, error.message()),
+        _ => error,
+    })?;
+    bucket_layout::of(&opened.root).check_filesystem()?;
+    if opened.root.bucket().is_gdpr() {
+        let message = "a Hadoop client cannot encrypt the files of a GDPR bucket: use a mount, S3 or `ozone fs`";
+        return Err(OmError::refused(Status::NotSupportedOperation, message));
+    }
+    let dir = parent(args, &opened.root, options.recursive, apply)?;
+    if !options.overwrite && namespace::child(apply, &dir, &opened.row.name)?.is_some() {
+        return Err(refuse::exists(args.key_name.as_bytes()));
+    }
+    check_quotas(apply, &opened, &dir, 0)?;
+    opened.row.writer = Some(FileWriter {
+        parent_id: dir.parent_id,
+        exclusive: !options.overwrite,
+        ..Default::default()
+    });
+    opened.hold(apply, allocated(args.key_locations.first())?)?;
+    for list in reply
+        .key_info
+        .iter_mut()
+        .flat_map(|info| &mut info.key_location_list)
+    {
+        list.key_locations.clone_from(&args.key_locations);
+    }
+    Ok(reply)
+}
+
+/// Returns the directory of the file. No deletion by S3 removes it from now on.
+fn parent(args: &KeyArgs, root: &DirRef, creates: bool, apply: &mut Apply<'_>) -> Result<DirRef> {
+    let path = key_path::split(root, &args.key_name)?;
+    let dir = if creates {
+        create_parents(apply, root, &path, args)?
+    } else {
+        key_path::parent(apply, root, &path)?.ok_or_else(|| {
+            let message = format!(
+                "the directory of {} does not exist: create it first",
+                args.key_name
+            );
+            OmError::refused(Status::DirectoryNotFound, message)
+        })?
+    };
+    let row = namespace::directory(apply, &dir)?.row;
+    implied::keep(apply, &dir, &row)?;
+    Ok(dir)
+}

@@ -1,0 +1,198 @@
+//! New blocks for Hadoop clients (docs/adr/0033).
+//!
+//! Such a client sends all data of a block to one member of its pipeline, the entry datanode. SCM does not record
+//! allocations, so blocks that stay in the pool leak nothing.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ozone_common::clock::Clock;
+use ozone_common::config::{Config, ConfigError};
+use ozone_common::ids::BlockId;
+use ozone_model::Redundancy;
+use ozone_proto::address::CLIENT_PORT;
+use ozone_proto::hdds::{
+    self, ContainerBlockId, DatanodeDetailsProto, ExcludeListProto, Pipeline, PipelineId,
+    PipelineState, ReplicationFactor, ReplicationType,
+};
+use ozone_proto::namespace::BlockLocation;
+use ozone_proto::om::KeyLocation;
+use parking_lot::Mutex;
+use uuid::Uuid;
+
+use crate::error::{OmError, Result};
+use crate::replica::scm_client::Blocks;
+
+/// Blocks in one request to SCM.
+const BATCH: u32 = 32;
+/// Age at which a block leaves the pool, because its container may have closed.
+const MAX_AGE: Duration = Duration::from_secs(2);
+/// The client counts the rest of a block in 31 bits.
+const MAX_BLOCK_BYTES: u64 = 1 << 30;
+/// Number of further pipelines to try if no member of the first is usable.
+const MAX_DETOURS: usize = 3;
+
+/// Blocks that SCM has allocated in advance.
+pub(crate) struct BlockPool {
+    block_bytes: u64,
+    /// The space that a block needs in its container. More would strand containers before SCM closes them.
+    needed_bytes: u64,
+    clock: Arc<dyn Clock>,
+    spare: Mutex<Vec<Spare>>,
+}
+
+struct Spare {
+    redundancy: Redundancy,
+    expires: Duration,
+    block: BlockLocation,
+}
+
+impl BlockPool {
+    pub(crate) fn new(config: &Config, clock: Arc<dyn Clock>) -> Result<Self, ConfigError> {
+        let block_bytes = config
+            .get_size("ozone.scm.block.size")?
+            .min(MAX_BLOCK_BYTES);
+        let container_bytes = config.get_size("ozone.scm.container.size")?;
+        Ok(Self {
+            block_bytes,
+            needed_bytes: block_bytes.min(container_bytes / 10).max(1),
+            clock,
+            spare: Mutex::default(),
+        })
+    }
+
+    /// Returns an empty block with its entry datanode and token. `failed` lists the failures that the writer has seen.
+    pub(crate) async fn take(
+        &self,
+        scm: &Blocks,
+        redundancy: Redundancy,
+        mut failed: ExcludeListProto,
+    ) -> Result<KeyLocation> {
+        let mut detours = 0;
+        loop {
+            let block = self.next(scm, redundancy, &failed).await?;
+            let pipeline = block.pipeline.unwrap_or_default();
+            let (entry, is_usable) = choose_entry(scm, &pipeline, &failed)
+                .await
+                .ok_or_else(no_block)?;
+            if !is_usable && detours < MAX_DETOURS {
+                detours += 1;
+                failed.pipeline_ids.push(pipeline.id.clone());
+                continue;
+            }
+            let id = BlockId::new(block.container, block.local);
+            let token = scm
+                .tokens
+                .hadoop_write(id, self.block_bytes, pipeline.id.text())?;
+            return Ok(KeyLocation {
+                block_id: hdds::BlockId {
+                    container_block_id: ContainerBlockId {
+                        container_id: block.container.cast_signed(),
+                        local_id: block.local.cast_signed(),
+                    },
+                    block_commit_sequence_id: None,
+                },
+                length: self.block_bytes,
+                token: Some(token.to_proto()),
+                pipeline: Some(entry_pipeline(entry)),
+                ..Default::default()
+            });
+        }
+    }
+
+    async fn next(
+        &self,
+        scm: &Blocks,
+        redundancy: Redundancy,
+        failed: &ExcludeListProto,
+    ) -> Result<BlockLocation> {
+        let has_failed = *failed != ExcludeListProto::default();
+        if has_failed {
+            self.spare.lock().retain(|it| it.redundancy != redundancy);
+        } else if let Some(block) = self.pop(redundancy) {
+            return Ok(block);
+        }
+        let count = if has_failed { 1 } else { BATCH };
+        let sizes = (self.needed_bytes, self.block_bytes);
+        let mut blocks = scm
+            .allocate(count, sizes, redundancy, Some(failed.clone()))
+            .await?;
+        let block = blocks.pop().ok_or_else(no_block)?;
+        let expires = self.clock.monotonic() + MAX_AGE;
+        self.spare
+            .lock()
+            .extend(blocks.into_iter().map(|block| Spare {
+                redundancy,
+                expires,
+                block,
+            }));
+        Ok(block)
+    }
+
+    fn pop(&self, redundancy: Redundancy) -> Option<BlockLocation> {
+        let (now, mut spare) = (self.clock.monotonic(), self.spare.lock());
+        spare.retain(|it| now < it.expires);
+        let at = spare.iter().rposition(|it| it.redundancy == redundancy)?;
+        Some(spare.swap_remove(at).block)
+    }
+}
+
+fn no_block() -> OmError {
+    OmError::Scm("no block could be allocated".into())
+}
+
+/// Returns the best member, and whether it responds and has never failed the writer. The leader needs no relay.
+async fn choose_entry<'p>(
+    scm: &Blocks,
+    pipeline: &'p Pipeline,
+    failed: &ExcludeListProto,
+) -> Option<(&'p DatanodeDetailsProto, bool)> {
+    let excluded: Vec<String> = failed.pipeline_ids.iter().map(PipelineId::text).collect();
+    let is_excluded = |member: &DatanodeDetailsProto| {
+        !excluded.is_empty() && excluded.contains(&entry_id(member).text())
+    };
+    let mut members: Vec<_> = pipeline.members.iter().collect();
+    members.sort_by_key(|member| member.uuid() != pipeline.leader_id());
+    // The client blames the container for every error result, although the entry datanode may be at fault.
+    let turn = failed.container_ids.len().checked_rem(members.len())?;
+    members.rotate_left(turn);
+    members.sort_by_key(|member| is_excluded(member));
+    for member in &members {
+        if let Some(address) = member.address(CLIENT_PORT)
+            && scm.is_responsive(&address).await
+        {
+            return Some((*member, !is_excluded(member)));
+        }
+    }
+    members.first().map(|member| (*member, false))
+}
+
+/// The client caches connections and excludes datanodes by pipeline id, so the id stands for one datanode at one address.
+fn entry_id(member: &DatanodeDetailsProto) -> PipelineId {
+    let name = format!(
+        "entry {} {}",
+        member.uuid(),
+        member.address(CLIENT_PORT).unwrap_or_default()
+    );
+    PipelineId {
+        id: Some(Uuid::new_v5(&Uuid::NAMESPACE_OID, name.as_bytes()).to_string()),
+        uuid128: None,
+    }
+}
+
+/// Without a version of the datanode, the client uses neither piggybacked nor incremental commits.
+fn entry_pipeline(member: &DatanodeDetailsProto) -> Pipeline {
+    let mut entry = DatanodeDetailsProto {
+        current_version: None,
+        ..member.clone()
+    };
+    entry.ports.retain(|port| port.name == CLIENT_PORT);
+    Pipeline {
+        id: entry_id(member),
+        members: vec![entry],
+        state: Some(PipelineState::PipelineOpen.into()),
+        r#type: Some(ReplicationType::StandAlone.into()),
+        factor: Some(ReplicationFactor::One.into()),
+        ..Default::default()
+    }
+}
