@@ -52,8 +52,14 @@ struct Group {
 /// Collects the files of a group.
 struct Intake {
     /// `None` once they are being written.
-    files: Mutex<Option<Vec<Vec<Piece>>>>,
+    files: Mutex<Option<Files>>,
     due: Notify,
+}
+
+struct Files {
+    contents: Vec<Vec<Piece>>,
+    /// Bytes that still fit.
+    room: usize,
 }
 
 /// The upload of one file.
@@ -106,7 +112,10 @@ impl Uploader {
             group.intake.due.notify_one();
         }
         let intake = Arc::new(Intake {
-            files: Mutex::new(Some(vec![pieces.clone()])),
+            files: Mutex::new(Some(Files {
+                contents: vec![pieces.clone()],
+                room: GROUP_BYTES - space_for(&pieces),
+            })),
             due: Notify::new(),
         });
         let task = write_group(intake.clone(), writer(), self.failed.clone());
@@ -131,22 +140,25 @@ impl Intake {
     fn add(&self, pieces: &[Piece]) -> Option<usize> {
         let mut files = self.files.lock();
         let files = files.as_mut()?;
-        let all = files.iter().map(Vec::as_slice).chain([pieces]);
-        let sizes: Vec<_> = all
-            .map(|file| file.iter().map(|(_, data)| data.len()).sum::<usize>())
-            .collect();
-        if sizes.iter().sum::<usize>() > GROUP_BYTES
-            || sizes.iter().any(|size| *size >= OWN_BLOCK_BYTES)
-        {
-            return None;
-        }
-        files.push(pieces.to_vec());
-        Some(files.len() - 1)
+        files.room = files.room.checked_sub(space_for(pieces))?;
+        files.contents.push(pieces.to_vec());
+        Some(files.contents.len() - 1)
     }
 
     async fn close(&self) -> Vec<Vec<Piece>> {
         let _ = timeout(LINGER, self.due.notified()).await;
-        self.files.lock().take().unwrap_or_default()
+        let files = self.files.lock().take();
+        files.map(|files| files.contents).unwrap_or_default()
+    }
+}
+
+/// Returns the bytes of a group's capacity that a file takes.
+fn space_for(pieces: &[Piece]) -> usize {
+    let size = pieces.iter().map(|(_, data)| data.len()).sum();
+    if size < OWN_BLOCK_BYTES {
+        size
+    } else {
+        GROUP_BYTES
     }
 }
 

@@ -147,12 +147,12 @@ impl AccessGuard<'_> {
     }
 
     /// Counts the changes of a batch. Returns `None` unless all covered directories are delegated to the caller.
-    /// `new_names` is `None` if the batch removes a name.
-    pub(crate) fn begin_batch(&self, new_names: Option<&Footprint>) -> Option<DelegatedBatch<'_>> {
+    /// `new_files` is `None` if the batch removes a name.
+    pub(crate) fn begin_batch(&self, new_files: Option<&Footprint>) -> Option<DelegatedBatch<'_>> {
         let mut covered = self.covered.lock();
         covered.is_batch = true;
         self.leases
-            .begin_batch(covered.footprint.clone(), new_names, self.session)
+            .begin_batch(covered.footprint.clone(), new_files, self.session)
     }
 
     /// Makes the caller a holder of the covered directories, after it has got leases. An offer of a directory thereby

@@ -63,7 +63,7 @@ impl Footprint {
         self.0.get(&dir).copied().unwrap_or(0)
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 

@@ -118,9 +118,9 @@ macro_rules! registry {
                 }
             }
 
-            fn new_names(&self) -> Option<Footprint> {
+            fn new_files(&self) -> Option<Footprint> {
                 match self {
-                    $(Body::$verb(op) => Operation::new_names(op),)*
+                    $(Body::$verb(op) => Operation::new_files(op),)*
                 }
             }
 

@@ -77,8 +77,9 @@ pub(crate) trait Operation {
         None
     }
 
-    /// For a batch that neither removes nor moves a name, returns the number of names that it creates in each directory.
-    fn new_names(&self) -> Option<Footprint> {
+    /// For a batch that neither removes nor moves a name, returns the number of files that it creates and fills in each
+    /// directory.
+    fn new_files(&self) -> Option<Footprint> {
         None
     }
 

@@ -60,7 +60,7 @@ impl Runner {
         if effects.queued
             && let Some(_batch) = guard
                 .and_then(|guard| {
-                    guard.begin_batch(request.body.as_ref().and_then(Body::new_names).as_ref())
+                    guard.begin_batch(request.body.as_ref().and_then(Body::new_files).as_ref())
                 })
                 .filter(|_| !effects.system_call)
         {

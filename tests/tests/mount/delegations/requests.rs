@@ -103,13 +103,15 @@ fn a_mount_keeps_buffering_beside_other_clients() {
 #[test]
 fn a_series_of_existing_directories_is_prefetched_and_stays_coherent() {
     const SIBLINGS: u64 = 24;
+    const FILES: u64 = 6;
     let team = Team::start();
     team.retry(|name| {
         let [here, there] = [&team.holder, &team.neighbour].map(|bucket| bucket.join(name));
-        // A removal here would keep the directory from the other mount for a second.
         fs::create_dir(&there).unwrap();
+        // Without new content, the other mount would not get the directory for a second.
+        (0..FILES).for_each(|n| fs::write(there.join(format!("f{n}")), [0; 500]).unwrap());
         (0..=SIBLINGS).for_each(|dir| fs::create_dir(there.join(dir.to_string())).unwrap());
-        assert_eq!(names(&here).len() as u64, SIBLINGS + 1);
+        assert_eq!(names(&here).len() as u64, FILES + SIBLINGS + 1);
         let before = team.requests(|op| op == "Lookup");
         (0..SIBLINGS).for_each(|dir| fs::write(here.join(format!("{dir}/file")), name).unwrap());
         let lookups = team.requests(|op| op == "Lookup") - before;

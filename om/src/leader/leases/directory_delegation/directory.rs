@@ -8,9 +8,9 @@ use crate::leader::leases::LEASE_DURATION;
 pub(super) const READ_QUIET: Duration = Duration::from_millis(10);
 /// A delegation that another client recalls before this many changes has cost more than it saved.
 const USEFUL_CHANGES: u32 = 3;
-/// After a delegation that has added this many names and removed none, the next mount may have its turn at once. Lock
-/// files and job queues remove names, and stay synchronous: a buffered claim would not bind others during a pause.
-const TURN_NAMES: u32 = 4;
+/// After a delegation that has filled this many new files and removed no name, the next mount may have its turn at once.
+/// Lock files and job queues thus stay synchronous: a buffered claim would not bind others during a pause.
+const TURN_FILES: u32 = 4;
 /// The pause after the second such delegation in a row. It doubles with each further one, so many times.
 const BACKOFF: Duration = Duration::from_millis(100);
 const MAX_DOUBLINGS: u32 = 5;
@@ -35,7 +35,7 @@ pub(super) struct Delegation {
     pub(super) batches: usize,
     pub(super) changes: u32,
     /// `None` once a batch has removed a name.
-    pub(super) new_names: Option<u32>,
+    pub(super) new_files: Option<u32>,
     /// Time of the grant or of the last batch.
     pub(super) used: Duration,
     /// When another client asked for this very directory.
@@ -101,7 +101,7 @@ impl Directory {
     /// Removes the delegation, and learns from its use.
     pub(super) fn take_delegation(&mut self) -> Option<Delegation> {
         let ended = self.delegation.take()?;
-        if ended.changes > 0 && ended.new_names.is_none_or(|count| count < TURN_NAMES) {
+        if ended.changes > 0 && ended.new_files.is_none_or(|count| count < TURN_FILES) {
             self.enter(ended.session);
             self.leave(ended.session, true, ended.used);
         }

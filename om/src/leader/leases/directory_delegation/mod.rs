@@ -209,14 +209,14 @@ impl Leases {
     pub(super) fn begin_batch(
         &self,
         footprint: Footprint,
-        new_names: Option<&Footprint>,
+        new_files: Option<&Footprint>,
         session: u64,
     ) -> Option<DelegatedBatch<'_>> {
         let now = self.clock.monotonic();
         if !self
             .delegations
             .lock()
-            .begin_batch(&footprint, new_names, session, now)
+            .begin_batch(&footprint, new_files, session, now)
         {
             return None;
         }

@@ -326,7 +326,7 @@ impl Table {
     pub(super) fn begin_batch(
         &mut self,
         footprint: &Footprint,
-        new_names: Option<&Footprint>,
+        new_files: Option<&Footprint>,
         session: u64,
         now: Duration,
     ) -> bool {
@@ -336,9 +336,9 @@ impl Table {
             if let Some(held) = self.delegation(dir).filter(|it| it.session == session) {
                 held.batches += usize::from(holds_all);
                 (held.changes, held.used) = (held.changes.saturating_add(changes), now);
-                held.new_names = held
-                    .new_names
-                    .zip(new_names)
+                held.new_files = held
+                    .new_files
+                    .zip(new_files)
                     .map(|(count, more)| count.saturating_add(more.changes_in(dir)));
             }
         }
@@ -424,7 +424,7 @@ impl Table {
             phase,
             batches: 0,
             changes: 0,
-            new_names: Some(0),
+            new_files: Some(0),
             used: now,
             contested: None,
         });

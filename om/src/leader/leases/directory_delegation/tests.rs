@@ -87,7 +87,7 @@ async fn a_change_by_another_client_delays_the_grant_for_a_lease() {
 }
 
 #[tokio::test]
-async fn a_directory_passes_to_the_next_mount_at_once_only_after_many_new_names_and_no_removal() {
+async fn a_directory_passes_to_the_next_mount_at_once_only_after_many_new_files_and_no_removal() {
     for (changes, only_adds, passes) in [(3, true, false), (40, false, false), (40, true, true)] {
         let (clock, leases) = leases();
         attach(&leases, &clock, 8).await;

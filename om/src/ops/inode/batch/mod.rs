@@ -7,7 +7,7 @@
 mod precondition;
 mod trailing_create;
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 
 use ozone_proto::namespace::batch_part::Change as Part;
 use ozone_proto::namespace::{
@@ -40,20 +40,31 @@ const MAX_ITEMS_READ: usize = 100_000;
 const CHECK_COST: usize = 500;
 /// Maximum number of parts. Each reads, writes and returns a whole inode, however small the part is.
 const MAX_PARTS: usize = 1000;
+/// A file of up to this size may only claim its name for a host and a process.
+const MAX_CLAIM_BYTES: u64 = 256;
 
 impl Operation for BatchRequest {
     type Reply = BatchResponse;
 
-    fn new_names(&self) -> Option<Footprint> {
-        let mut created = Footprint::default();
+    fn new_files(&self) -> Option<Footprint> {
+        let (mut created, mut filled) = (HashMap::new(), Footprint::default());
         for change in self.parts.iter().filter_map(|part| part.change.as_ref()) {
             match change {
-                Part::Create(request) => created.change(DirectoryId::of(request.dir.as_ref()?)),
+                Part::Create(request) => {
+                    created.insert(request.object_id, DirectoryId::of(request.dir.as_ref()?));
+                }
+                Part::Commit(request)
+                    if request.extents.iter().any(|it| it.length > MAX_CLAIM_BYTES) =>
+                {
+                    if let Some(dir) = created.remove(&request.r#ref.as_ref()?.object_id) {
+                        filled.change(dir);
+                    }
+                }
                 Part::Unlink(_) | Part::Rename(_) => return None,
                 Part::SetAttr(_) | Part::Commit(_) | Part::Link(_) => {}
             }
         }
-        Some(created)
+        Some(filled)
     }
 
     fn access(&self) -> Access<'_> {
@@ -404,4 +415,42 @@ fn deduplicate(mut changes: Vec<Change>) -> Vec<Change> {
     let mut known = HashSet::new();
     changes.retain(|change| known.insert(change.clone()));
     changes
+}
+
+#[cfg(test)]
+mod tests {
+    use ozone_proto::namespace::{CommitRequest, DirRef, Extent, InodeRef};
+
+    use super::*;
+
+    #[test]
+    fn files_that_only_claim_a_name_earn_no_turn() {
+        for (length, counts) in [(0, false), (20, false), (500, true)] {
+            let create = Part::Create(CreateRequest {
+                dir: Some(DirRef::default()),
+                object_id: 9,
+                ..Default::default()
+            });
+            let commit = Part::Commit(CommitRequest {
+                r#ref: Some(InodeRef {
+                    object_id: 9,
+                    ..Default::default()
+                }),
+                extents: vec![Extent {
+                    length,
+                    ..Default::default()
+                }],
+                ..Default::default()
+            });
+            let parts = [create, commit].map(|change| BatchPart {
+                change: Some(change),
+                ..Default::default()
+            });
+            let batch = BatchRequest {
+                parts: parts.to_vec(),
+                ..Default::default()
+            };
+            assert_eq!(!batch.new_files().unwrap().is_empty(), counts, "{length}");
+        }
+    }
 }
