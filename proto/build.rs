@@ -2,6 +2,9 @@
 
 use std::path::Path;
 
+use protox::prost_reflect::prost_types::FileDescriptorSet;
+use protox::prost_reflect::prost_types::field_descriptor_proto::Type;
+
 const FILES: &[&str] = &[
     "hdds.proto",
     "fsck.proto",
@@ -14,11 +17,27 @@ const FILES: &[&str] = &[
     "local.proto",
 ];
 
+/// Message, field and enum of `hdds.proto`. `protoc` allows no proto2 enum in a proto3 message, so the files declare
+/// these fields as `int32`. An absent field has the first value of its enum.
+const ENUM_FIELDS: &[(&str, &str, &str)] = &[
+    ("Replication", "type", "ReplicationType"),
+    ("Replication", "factor", "ReplicationFactor"),
+    (
+        "SetOperationalStateRequest",
+        "state",
+        "NodeOperationalState",
+    ),
+    ("CreateContainerRequest", "factor", "ReplicationFactor"),
+    ("CreatePipelineRequest", "factor", "ReplicationFactor"),
+    ("SetPipelineStateRequest", "state", "PipelineState"),
+];
+
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let root = Path::new("protos");
     println!("cargo:rerun-if-changed=protos");
     let files: Vec<_> = FILES.iter().map(|f| root.join(f)).collect();
-    let descriptors = protox::compile(&files, [root])?;
+    let mut descriptors = protox::compile(&files, [root])?;
+    type_enum_fields(&mut descriptors)?;
     let messages = descriptors.file.iter().flat_map(|file| &file.message_type);
     let verbs = messages
         .filter(|message| message.name() == "OMRequest")
@@ -38,6 +57,24 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .boxed(".ozone.namespace.CopyRangeRequest.page")
         .skip_debug([".ozone.namespace.Secret"])
         .compile_fds(descriptors)?;
+    Ok(())
+}
+
+/// Gives the [`ENUM_FIELDS`] their types in the generated code.
+fn type_enum_fields(descriptors: &mut FileDescriptorSet) -> Result<(), String> {
+    for &(message, name, kind) in ENUM_FIELDS {
+        let messages = descriptors
+            .file
+            .iter_mut()
+            .flat_map(|file| &mut file.message_type);
+        let field = messages
+            .filter(|it| it.name() == message)
+            .flat_map(|it| &mut it.field)
+            .find(|it| it.name() == name)
+            .ok_or_else(|| format!("{message}.{name} does not exist"))?;
+        field.set_type(Type::Enum);
+        field.type_name = Some(format!(".hadoop.hdds.{kind}"));
+    }
     Ok(())
 }
 

@@ -51,7 +51,11 @@ pub fn of_status(status: Status) -> i32 {
         S::NotADirectory => libc::ENOTDIR,
         S::IsADirectory | S::NotAFile => libc::EISDIR,
         S::Stale => libc::ESTALE,
-        S::AccessDenied => libc::EACCES,
+        S::AccessDenied
+        | S::InvalidAuthMethod
+        | S::InvalidToken
+        | S::TokenExpired
+        | S::TokenErrorOther => libc::EACCES,
         S::PermissionDenied | S::CannotCreateDirectoryAtRoot => libc::EPERM,
         S::CrossDevice => libc::EXDEV,
         S::NoSpace => libc::ENOSPC,
@@ -67,13 +71,17 @@ pub fn of_status(status: Status) -> i32 {
         | S::InvalidPartOrder
         | S::EntityTooSmall
         | S::MalformedPolicy
+        | S::KeyAlreadyClosed
         | S::InvalidLoop => libc::EINVAL,
         S::TooManyLinks => libc::EMLINK,
         S::DetectedLoopInBucketLinks => libc::ELOOP,
         S::NoData => libc::ENODATA,
         S::NotSupportedOperation | S::FeatureNotEnabled => libc::EOPNOTSUPP,
         S::ReadOnly => libc::EROFS,
-        S::ContainsSnapshot => libc::EBUSY,
+        S::ContainsSnapshot
+        | S::RenameOpenFile
+        | S::KeyUnderLeaseRecovery
+        | S::KeyUnderLeaseSoftLimitPeriod => libc::EBUSY,
         S::AtomicWriteConflict
         | S::EtagMismatch
         | S::NotLeader
@@ -86,6 +94,8 @@ pub fn of_status(status: Status) -> i32 {
         | S::KeyAllocationError
         | S::KeyDeletionError
         | S::KeyRenameError
+        | S::PartialDelete
+        | S::PartialRename
         | S::MetadataError
         | S::RatisError => libc::EIO,
     }

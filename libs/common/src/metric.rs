@@ -129,6 +129,14 @@ table! {
         "Directory delegations that were recalled for a request of another client.";
     OM_TRIAL_APPLIES = Counter("om_trial_applies_total", "commands", []):
         "Trial applies, which find the leases to revoke before a change in a shared bucket.";
+    OM_HADOOP_CALLS = Counter("om_hadoop_calls_total", "calls", [op, status]):
+        "Hadoop RPC calls that have got a reply. Their native requests count as OM requests.";
+    OM_HADOOP_CALL_SECONDS = Summary("om_hadoop_call_seconds", "seconds", [op]):
+        "Latency of Hadoop RPC calls.";
+    OM_HADOOP_CONNECTIONS = Gauge("om_hadoop_connections", "connections", []):
+        "Open Hadoop RPC connections.";
+    OM_HADOOP_EXCEPTIONS = Counter("om_hadoop_exceptions_total", "exceptions", [exception]):
+        "Hadoop RPC calls and connections that have ended with an exception, as a follower sends.";
     OM_FOLLOWER_READS = Counter("om_follower_reads_total", "requests", []):
         "Reads that this OM has served as a follower.";
     RAFT_CHECKPOINT_SENT_BYTES = Counter("raft_checkpoint_sent_bytes_total", "bytes", []):

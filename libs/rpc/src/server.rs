@@ -3,6 +3,7 @@
 use std::fmt;
 use std::io;
 use std::net::SocketAddr;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,6 +17,7 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
 use tonic::service::Routes;
 use tonic::transport::Server;
 
@@ -78,11 +80,26 @@ impl ListenError {
     }
 }
 
+/// A protocol that shares its port with gRPC. It bypasses the listener's TLS, so it must authenticate its clients.
+pub trait Protocol: Send + Sync {
+    /// Returns the byte with which its clients start. HTTP/2 and TLS start with other ones.
+    fn first_byte(&self) -> u8;
+
+    /// Serves a connection. After `stop`, it only completes the calls in flight.
+    fn serve(
+        self: Arc<Self>,
+        stream: BoxStream,
+        address: SocketAddr,
+        stop: CancellationToken,
+    ) -> Pin<Box<dyn Future<Output = ()> + Send>>;
+}
+
 /// A bound socket that is not serving yet.
 pub struct Listener {
     socket: Box<dyn NetListener>,
     address: SocketAddr,
     identity: ListenerIdentity,
+    other: Option<Arc<dyn Protocol>>,
 }
 
 impl fmt::Debug for Listener {
@@ -122,12 +139,19 @@ impl Listener {
             socket,
             address,
             identity,
+            other: None,
         })
     }
 
     /// Returns the bound address, with the actual port.
     pub fn address(&self) -> SocketAddr {
         self.address
+    }
+
+    /// Passes the connections of `protocol` to it.
+    pub fn also_serving(mut self, protocol: Arc<dyn Protocol>) -> Self {
+        self.other = Some(protocol);
+        self
     }
 
     /// Starts serving `routes` in the background.
@@ -140,7 +164,7 @@ impl Listener {
             sender,
             abort: abort.clone(),
         };
-        let accepting = acceptor.run(self.socket, stop.clone());
+        let accepting = acceptor.run(self.socket, self.other, stop.clone());
         let server = Server::builder()
             .initial_stream_window_size(STREAM_WINDOW)
             .initial_connection_window_size(CONNECTION_WINDOW)
@@ -203,6 +227,7 @@ impl Drop for ServerHandle {
 }
 
 /// Turns connections into [`Accepted`] streams.
+#[derive(Clone)]
 struct Acceptor {
     identity: ListenerIdentity,
     sender: mpsc::Sender<io::Result<Accepted>>,
@@ -210,19 +235,57 @@ struct Acceptor {
 }
 
 impl Acceptor {
-    async fn run(self, socket: Box<dyn NetListener>, stop: CancellationToken) {
+    async fn run(
+        self,
+        socket: Box<dyn NetListener>,
+        other: Option<Arc<dyn Protocol>>,
+        stop: CancellationToken,
+    ) {
+        let routed = TaskTracker::new();
         loop {
             let accepted = tokio::select! {
-                () = stop.cancelled() => return,
+                () = stop.cancelled() => break,
                 accepted = socket.accept() => accepted,
             };
-            match accepted {
-                Ok((stream, address)) => self.admit(stream, address).await,
-                Err(error) => {
+            match (accepted, &other) {
+                (Ok((stream, address)), None) => self.admit(stream, address).await,
+                (Ok(connection), Some(other)) => {
+                    routed.spawn(self.clone().route(connection, other.clone(), stop.clone()));
+                }
+                (Err(error), _) => {
                     tracing::warn!(%error, "accept failed");
                     tokio::time::sleep(ACCEPT_BACKOFF).await;
                 }
             }
+        }
+        drop((self, socket));
+        routed.close();
+        routed.wait().await;
+    }
+
+    /// Chooses between `other` and gRPC by the first byte. A silent client gets gRPC.
+    async fn route(
+        self,
+        (mut stream, address): (BoxStream, SocketAddr),
+        other: Arc<dyn Protocol>,
+        stop: CancellationToken,
+    ) {
+        let mut first = BytesMut::with_capacity(PEEK_BYTES);
+        let read = tokio::time::timeout(HANDSHAKE_TIMEOUT, stream.read_buf(&mut first));
+        if matches!(
+            stop.run_until_cancelled(read).await,
+            None | Some(Ok(Ok(0) | Err(_)))
+        ) {
+            return;
+        }
+        let is_other = first.first() == Some(&other.first_byte());
+        let stream: BoxStream = Box::new(Prefixed::new(first.freeze(), stream));
+        if is_other {
+            self.abort
+                .run_until_cancelled(other.serve(stream, address, stop))
+                .await;
+        } else {
+            stop.run_until_cancelled(self.admit(stream, address)).await;
         }
     }
 

@@ -44,7 +44,7 @@ impl Entry {
         });
         let user = match peer.trust() {
             Trust::AnyUser => request.user_info.as_ref().map_or("", |it| it.user_name()),
-            Trust::Only(subject) => &subject.id,
+            Trust::Only(user) => user,
         };
         let line = |targets| {
             log.begin(Event {

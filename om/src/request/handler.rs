@@ -32,19 +32,25 @@ pub(crate) struct Handler {
 impl Handler {
     /// `channels` connect a follower to the leader.
     pub(crate) fn new(
-        replica: Arc<Replica>,
-        serving: Serving,
-        activity: Arc<Activity>,
+        replica: &Arc<Replica>,
+        serving: &Serving,
+        activity: &Arc<Activity>,
         channels: Arc<Channels>,
         audit: Option<AuditLog>,
     ) -> Self {
         Self {
             follower: Follower::start(replica.clone(), channels),
-            replica,
-            serving,
-            activity,
+            replica: replica.clone(),
+            serving: serving.clone(),
+            activity: activity.clone(),
             audit,
         }
+    }
+
+    /// Returns the runner of the current tenure, or the refusal that sends a client to the leader.
+    pub(crate) async fn runner(&self) -> crate::error::Result<Arc<Runner>> {
+        let runner = self.serving.runner_soon(&self.replica).await;
+        runner.ok_or_else(|| self.replica.not_leader())
     }
 
     /// Executes a request. Refusals and faults are part of the response. Fails only if the request's task panics or

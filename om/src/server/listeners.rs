@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use ozone_common::config::{HostPort, ServiceNode};
 use ozone_common::http::{Health, HttpServer, Monitoring, health_check};
+use ozone_hadoop::{Limits, Server};
 use ozone_proto::monitor::om_monitor_service_server::OmMonitorServiceServer;
 use ozone_proto::om::ozone_manager_peer_service_server::OzoneManagerPeerServiceServer;
 use ozone_proto::om::ozone_manager_service_server::OzoneManagerServiceServer;
@@ -21,6 +22,7 @@ use crate::replica::Replica;
 use crate::request::serving::Serving;
 use crate::server::monitor::MonitorService;
 use crate::server::transport::grpc::{OmService, PeerService};
+use crate::server::transport::hadoop::HadoopService;
 use crate::server::{OmOptions, blocking};
 
 fn start(error: impl std::fmt::Display) -> OmError {
@@ -52,11 +54,14 @@ pub(crate) fn serve_clients(
     listener: Listener,
     service: &Arc<OmService>,
     monitor: MonitorService,
+    hadoop: HadoopService,
 ) -> ServerHandle {
     let routes = OzoneManagerServiceServer::from_arc(service.clone())
         .max_decoding_message_size(ozone_rpc::MAX_MESSAGE)
         .max_encoding_message_size(ozone_rpc::MAX_MESSAGE);
-    listener.serve(Routes::new(routes).add_service(OmMonitorServiceServer::new(monitor)))
+    listener
+        .also_serving(Server::new(hadoop, Limits::default()))
+        .serve(Routes::new(routes).add_service(OmMonitorServiceServer::new(monitor)))
 }
 
 /// Serves the requests of the other OMs.

@@ -56,6 +56,7 @@ use crate::server::security::enrolment;
 use crate::server::settings::{default_replication, namespace_cache, number, snapshot_settings};
 use crate::server::tenures::Tenures;
 use crate::server::transport::grpc::{InProcessService, OmService};
+use crate::server::transport::hadoop::HadoopService;
 use crate::state::snapshots::diff::store::ReportStore;
 use crate::store::storage_dirs::{ClusterIdentity, StorageDirs};
 use crate::workers::defrag::DefragmentSnapshots;
@@ -264,12 +265,8 @@ impl OmServer {
         let (context, serving) = ((&options, &transport), Serving::default());
         let raft = serve_raft(context, &nodes.own, (&host, &serving), guard).await?;
         let listener = listen(context, "ozone.om.address", nodes.own.address.clone()).await?;
-        let audit = AuditLog::open(
-            &options.config,
-            ("om", "OMAudit"),
-            listener.address().port(),
-        )
-        .await;
+        let port = listener.address().port();
+        let audit = AuditLog::open(&options.config, ("om", "OMAudit"), port).await;
         let audit = audit.map_err(start)?;
         let group_options = GroupOptions {
             options: &options,
@@ -306,16 +303,17 @@ impl OmServer {
                 }
             }
         }
+        let handler = Arc::new(Handler::new(&replica, &serving, &activity, channels, audit));
+        let hadoop = HadoopService::new(context, handler.clone(), &replica, &serving)?;
         let monitor = MonitorService::new(
             (&options, transport),
             (&dirs, &version),
             (&replica, &serving),
-            activity.clone(),
+            activity,
         )?;
-        let handler = Handler::new(replica.clone(), serving.clone(), activity, channels, audit);
         let service = OmService::new(handler, replica.clone(), &version.cluster_id);
         let service = Arc::new(service.map_err(start)?);
-        let client = serve_clients(listener, &service, monitor);
+        let client = serve_clients(listener, &service, monitor, hadoop);
         Ok(Self {
             service,
             replica,

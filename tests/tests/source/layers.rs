@@ -6,7 +6,7 @@ use std::process::Command;
 use serde_json::Value;
 
 const FOUNDATIONS: &[&str] = &[
-    "proto", "common", "kv", "rpc", "raft", "security", "tables", "model", "blockio",
+    "proto", "common", "kv", "rpc", "raft", "security", "tables", "model", "blockio", "hadoop",
 ];
 const ANYTHING: &[&str] = &["ozone", "tests-wire", "simulation"];
 
@@ -16,7 +16,7 @@ fn allowed(name: &str) -> Option<&'static [&'static str]> {
         "workspace-hack" | "proto" | "common" | "lease-model" => Some(&[]),
         "tables" => Some(&["proto", "common", "kv"]),
         "model" => Some(&["proto"]),
-        "blockio" => Some(&["proto", "common", "rpc"]),
+        "blockio" | "hadoop" => Some(&["proto", "common", "rpc"]),
         "kv" => Some(&["common"]),
         "rpc" => Some(&["proto", "common"]),
         "raft" => Some(&["proto", "common", "rpc"]),

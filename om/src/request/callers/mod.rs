@@ -139,14 +139,14 @@ fn check_user(trust: Trust<'_>, request: &OmRequest) -> Result<()> {
         Trust::Only(caller) => caller,
     };
     let uid = request.context.as_ref().and_then(|context| context.uid);
-    if claimed == caller.id && uid != Some(0) {
+    if claimed == caller && uid != Some(0) {
         return Ok(());
     }
     let uid = uid.map_or_else(String::new, |uid| format!(" (uid {uid})"));
     Err(OmError::refused(
         Status::PermissionDenied,
         format!(
-            "{caller} may not act as user {claimed}{uid}: only {SUPERUSER} may act for other users"
+            "user {caller} may not act as user {claimed}{uid}: only {SUPERUSER} may act for other users"
         ),
     ))
 }

@@ -291,6 +291,19 @@ impl Runner {
         guard.register_directories();
     }
 
+    /// Returns the reply to a repeated call from the retry cache, once mounts have seen its effect.
+    pub(crate) async fn replay(&self, request: &OmRequest) -> Result<Option<OmResponse>> {
+        let Some(response) = self.leader.state.cached_reply(request)? else {
+            return Ok(None);
+        };
+        let mut response = decode(response)?;
+        // The reply may come from an earlier leader, whose soft state is lost.
+        self.register_opens(request, &response);
+        self.send_invalidations(&mut response, session_of(request), &[])
+            .await;
+        Ok(Some(response))
+    }
+
     async fn write(
         &self,
         request: &OmRequest,
@@ -298,11 +311,7 @@ impl Runner {
         guard: &AccessGuard<'_>,
     ) -> Result<Option<OmResponse>> {
         let session = guard.session();
-        if let Some(response) = self.leader.state.cached_reply(request)? {
-            let mut response = decode(response)?;
-            // The reply may come from an earlier leader, whose soft state is lost.
-            self.register_opens(request, &response);
-            self.send_invalidations(&mut response, session, &[]).await;
+        if let Some(response) = self.replay(request).await? {
             return Ok(Some(response));
         }
         let mut preparation = Prepare::new(&self.leader, self, request, session);

@@ -21,7 +21,7 @@ use crate::request::serving::Serving;
 
 /// The gRPC service for clients.
 pub(crate) struct OmService {
-    handler: Handler,
+    handler: Arc<Handler>,
     replica: Arc<Replica>,
     members: ClientAddresses,
     /// Checks the role and cluster in the peer's certificate.
@@ -59,7 +59,7 @@ impl OzoneManagerService for InProcessService {
 
 impl OmService {
     pub(crate) fn new(
-        handler: Handler,
+        handler: Arc<Handler>,
         replica: Arc<Replica>,
         cluster_id: &str,
     ) -> Result<Self, InvalidMetadataValue> {

@@ -6,6 +6,8 @@
 //!
 //! Eviction depends only on the log and not on a clock, so all replicas refuse the same calls.
 
+pub(crate) mod unacknowledged;
+
 use std::collections::{BTreeSet, HashMap, VecDeque};
 
 use bytes::Bytes;
@@ -138,6 +140,16 @@ impl RetryCache {
             true => Err(late(call, client.mark)),
             false => Ok(None),
         }
+    }
+
+    /// Returns the client's highest call id, or its mark if that is higher.
+    pub(crate) fn newest_call(&self, client: &ClientId) -> Option<u64> {
+        let client = self.clients.get(client)?;
+        Some(
+            client
+                .mark
+                .max(client.replies.back().map_or(0, |reply| reply.id)),
+        )
     }
 
     /// Caches the reply to a call that was applied at `index`, and evicts old entries. The caller must write the

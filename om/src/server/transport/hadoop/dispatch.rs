@@ -1,0 +1,30 @@
+//! Selects the translator of a request.
+
+use ozone_hadoop::om::{om_request, om_response};
+
+use super::call::Call;
+use super::errors::unsupported;
+use crate::error::Result;
+
+pub(super) type Request = om_request::Body;
+pub(super) type Response = om_response::Body;
+
+/// `light` asks for a listing without block locations.
+#[allow(unused_variables)]
+pub(super) async fn dispatch(call: &Call<'_>, request: Request, light: bool) -> Result<Response> {
+    Ok(match request {
+        Request::ServiceList(_) => Response::ServiceList(super::service_list::list(call).await?),
+        Request::SetSafeMode(r) => Response::SetSafeMode(super::service_list::safe_mode(r)?),
+
+        // Delegation tokens.
+
+        // Writes.
+
+        // Lease recovery.
+
+        // Reads.
+
+        // The namespace.
+        _ => return Err(unsupported("this request")),
+    })
+}

@@ -1,0 +1,11 @@
+//! Hadoop RPC, for Apache Ozone's Java client (docs/adr/0032). [`dispatch`] translates each request into native ones.
+
+mod authentication;
+mod call;
+mod dispatch;
+mod errors;
+mod in_flight;
+mod service;
+mod service_list;
+
+pub(crate) use self::service::HadoopService;
