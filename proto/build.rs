@@ -15,6 +15,7 @@ const FILES: &[&str] = &[
     "monitor.proto",
     "scm.proto",
     "local.proto",
+    "virtual_block.proto",
 ];
 
 /// Message, field and enum of `hdds.proto`. `protoc` allows no proto2 enum in a proto3 message, so the files declare

@@ -98,6 +98,7 @@ impl Tokens {
         let keys = self.keys.keys();
         let key = keys.current(now_ms)?;
         let secret = BlockTokenSecret {
+            virtual_block: None,
             owner: own_id.to_owned(),
             block,
             expires_ms: now_ms.saturating_add(PEER_TOKEN_MS),

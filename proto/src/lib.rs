@@ -42,6 +42,9 @@ mod generated {
         pub mod scm {
             tonic::include_proto!("ozone.scm");
         }
+        pub mod virtual_block {
+            tonic::include_proto!("ozone.virtual_block");
+        }
     }
 }
 
@@ -57,6 +60,7 @@ pub mod ranges;
 mod secret;
 pub mod space;
 mod verbs;
+pub mod virtual_block;
 
 pub use generated::hadoop::hdds;
 /// Client to OM (`hadoop.ozone`).

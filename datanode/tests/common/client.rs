@@ -33,6 +33,7 @@ pub fn token(key: &SecretKey, container: i64, local: i64) -> String {
 
 pub fn sign(key: &SecretKey, block: (i64, i64), expires_ms: u64, modes: Vec<AccessMode>) -> String {
     let secret = BlockTokenSecret {
+        virtual_block: None,
         readable: Vec::new(),
         pipeline: None,
         owner: "tester".to_owned(),

@@ -66,6 +66,17 @@ pub fn end_of(extent: &Extent) -> u64 {
     extent.file_offset.saturating_add(extent.length)
 }
 
+/// Clips ascending extents to the file range `from..to`.
+pub fn parts(extents: &[Extent], from: u64, to: u64) -> Vec<Extent> {
+    let first = extents.partition_point(|extent| end_of(extent) <= from);
+    let overlapping = extents[first..]
+        .iter()
+        .take_while(|extent| extent.file_offset < to);
+    overlapping
+        .filter_map(|extent| part(extent, from, to))
+        .collect()
+}
+
 /// Clips an extent to the file range `from..to`.
 pub fn part(extent: &Extent, from: u64, to: u64) -> Option<Extent> {
     let start = extent.file_offset.max(from);

@@ -3,6 +3,7 @@
 
 pub mod audit;
 pub mod backoff;
+pub mod cache;
 pub mod caller;
 pub mod checksum;
 pub mod clock;

@@ -63,6 +63,8 @@ table! {
         "Client requests that failed.";
     DATANODE_REQUEST_SECONDS = Summary("datanode_request_seconds", "seconds", [op]):
         "Latency of client requests.";
+    DATANODE_CHECKSUM_READ_BYTES = Counter("datanode_checksum_read_bytes_total", "bytes", []):
+        "Data read to compute the checksums of virtual blocks.";
     DATANODE_READ_BYTES = Counter("datanode_read_bytes_total", "bytes", []):
         "Data read and sent over the network.";
     DATANODE_WRITE_BYTES = Counter("datanode_write_bytes_total", "bytes", []):

@@ -9,6 +9,7 @@ use std::ops::Range;
 use ozone_common::ids::BlockId;
 use ozone_proto::hdds::block_token_secret_proto::AccessModeProto;
 use ozone_proto::hdds::{BlockTokenSecretProto, Uuid as UuidProto};
+use ozone_proto::virtual_block::VirtualBlock;
 use prost::Message;
 use uuid::Uuid;
 
@@ -131,7 +132,7 @@ pub enum Forgery {
 }
 
 /// The claims of a block token.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq)]
 pub struct BlockTokenSecret {
     /// Short name of the user.
     pub owner: String,
@@ -140,6 +141,8 @@ pub struct BlockTokenSecret {
     pub expires_ms: u64,
     /// The pipeline whose members write the block on behalf of the holder, which needs no write mode.
     pub pipeline: Option<String>,
+    /// The content of the block, if it is virtual.
+    pub virtual_block: Option<Box<VirtualBlock>>,
     /// The allowed access modes.
     pub modes: Vec<AccessMode>,
     /// Maximum block length for writes, in bytes.
@@ -158,6 +161,10 @@ impl BlockTokenSecret {
             block_id: service.clone(),
             expiry_date: self.expires_ms,
             pipeline: self.pipeline.clone(),
+            virtual_block: self
+                .virtual_block
+                .as_ref()
+                .map(|block| block.encode_to_vec().into()),
             modes: modes.collect(),
             max_length: self.max_length,
             secret_key_id: Some(uuid_to_proto(key.id)),
@@ -277,6 +284,11 @@ impl TokenVerifier {
             block,
             expires_ms: proto.expiry_date,
             pipeline: proto.pipeline,
+            virtual_block: proto
+                .virtual_block
+                .map(Box::<VirtualBlock>::decode)
+                .transpose()
+                .map_err(malformed)?,
             modes,
             max_length: proto.max_length,
             readable: proto
@@ -354,6 +366,7 @@ mod tests {
 
     fn secret() -> BlockTokenSecret {
         BlockTokenSecret {
+            virtual_block: None,
             readable: Vec::new(),
             pipeline: None,
             owner: "alice".to_owned(),

@@ -175,6 +175,7 @@ impl Tokens {
             block,
             expires_ms: self.clock.wall_ms().saturating_add(lifetime),
             pipeline: None,
+            virtual_block: None,
             modes: vec![AccessMode::Read],
             max_length: ANY_LENGTH,
             readable: Vec::new(),

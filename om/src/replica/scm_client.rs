@@ -439,7 +439,10 @@ impl Blocks {
         &self,
         container_i_ds: Vec<i64>,
     ) -> Result<GetContainerLocationsResponse> {
-        let request = GetContainerLocationsRequest { container_i_ds };
+        let request = GetContainerLocationsRequest {
+            container_i_ds,
+            any_datanodes: None,
+        };
         match self
             .send(
                 Type::GetContainerLocations,

@@ -251,7 +251,24 @@ impl BlockService {
             capacity: Some(space.capacity),
             used: Some(space.used),
             remaining: Some(space.remaining),
+            any_datanodes: body
+                .any_datanodes
+                .map(|count| self.any_datanodes(count))
+                .unwrap_or_default(),
         })
+    }
+
+    fn any_datanodes(&self, count: u32) -> Vec<hdds::DatanodeDetailsProto> {
+        let healthy = self
+            .0
+            .nodes
+            .views()
+            .into_iter()
+            .filter(|node| node.is_usable());
+        healthy
+            .filter_map(|node| self.0.details(node.id))
+            .take(count as usize)
+            .collect()
     }
 
     /// Returns the pipeline of an open container, or else the datanodes that report a replica. Returns `None` if the

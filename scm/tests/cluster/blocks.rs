@@ -134,6 +134,7 @@ async fn containers_close_when_full_or_on_request_and_are_replaced() {
     // Both open and closed containers have a location.
     let request = GetContainerLocationsRequest {
         container_i_ds: vec![first, third, 999],
+        any_datanodes: None,
     };
     let response = om
         .call(

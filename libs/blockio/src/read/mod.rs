@@ -21,7 +21,7 @@ use short_circuit::LocalFileCache;
 
 pub use passthrough::{MIN_PASSTHROUGH_SIZE, ShareOutcome, SharedBlockFile};
 pub use peer::fetch_from_peer;
-pub use ranges::read_ranges;
+pub use ranges::{read_chunks, read_ranges};
 
 /// Reads the blocks of one file, and keeps a few local block files open. Reads may run concurrently.
 #[derive(Debug)]

@@ -1,4 +1,4 @@
-//! Reads many small ranges of a block with one request. The datanode verifies the stored checksums.
+//! Reads many small ranges of a block, or its chunk list, with one request. The datanode verifies the stored checksums.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use bytes::Bytes;
 use ozone_common::checksum::crc32c;
 use ozone_proto::hdds::datanode::container_command_request_proto::Body;
 use ozone_proto::hdds::datanode::container_command_response_proto::Body as Reply;
-use ozone_proto::hdds::datanode::{ReadRangesRequest, Type};
+use ozone_proto::hdds::datanode::{ChunkInfo, GetBlockRequestProto, ReadRangesRequest, Type};
 use ozone_proto::ranges::to_bounds;
 
 use crate::datanodes::Datanodes;
@@ -22,23 +22,52 @@ pub async fn read_ranges(
     ranges: &[Range<u64>],
 ) -> Result<Bytes> {
     let length: u64 = ranges.iter().map(|range| range.end - range.start).sum();
-    let mut failures = Vec::new();
-    for member in datanodes.by_preference(block) {
-        let body = Body::ReadRanges(ReadRangesRequest {
-            block_id: block.id(bcsid),
-            bounds: to_bounds(ranges),
-        });
-        let timeout = datanodes.config.read_timeout;
-        match datanodes
-            .call(block, member, (Type::ReadRanges, body), timeout)
-            .await
+    let body = Body::ReadRanges(ReadRangesRequest {
+        block_id: block.id(bcsid),
+        bounds: to_bounds(ranges),
+    });
+    let accept = |reply| match reply {
+        Reply::ReadRanges(read)
+            if read.data.len() as u64 == length && crc32c(&read.data) == read.crc32c =>
         {
-            Ok(Reply::ReadRanges(read))
-                if read.data.len() as u64 == length && crc32c(&read.data) == read.crc32c =>
-            {
-                return Ok(read.data);
-            }
-            Ok(_) => failures.push(format!("{}: the response is damaged", member.address)),
+            Some(read.data)
+        }
+        _ => None,
+    };
+    call_any(datanodes, block, (Type::ReadRanges, body), accept).await
+}
+
+/// Returns the chunks of a block with their checksums, from any replica that has the commit `bcsid`.
+pub async fn read_chunks(
+    datanodes: &Arc<Datanodes>,
+    block: &LocatedBlock,
+    bcsid: u64,
+) -> Result<Vec<ChunkInfo>> {
+    let body = Body::GetBlock(GetBlockRequestProto {
+        block_id: block.id(bcsid),
+    });
+    let accept = |reply| match reply {
+        Reply::GetBlock(found) => Some(found.block_data.chunks),
+        _ => None,
+    };
+    call_any(datanodes, block, (Type::GetBlock, body), accept).await
+}
+
+/// Sends a command to the replicas in turn, until `accept` takes a reply.
+async fn call_any<T>(
+    datanodes: &Arc<Datanodes>,
+    block: &LocatedBlock,
+    command: (Type, Body),
+    accept: impl Fn(Reply) -> Option<T>,
+) -> Result<T> {
+    let (mut failures, timeout) = (Vec::new(), datanodes.config.read_timeout);
+    for member in datanodes.by_preference(block) {
+        let reply = datanodes
+            .call(block, member, command.clone(), timeout)
+            .await;
+        match reply.map(&accept) {
+            Ok(Some(found)) => return Ok(found),
+            Ok(None) => failures.push(format!("{}: the response is damaged", member.address)),
             Err(error) => failures.push(error.to_string()),
         }
     }
