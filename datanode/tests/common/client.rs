@@ -32,7 +32,11 @@ pub fn token(key: &SecretKey, container: i64, local: i64) -> String {
 }
 
 pub fn sign(key: &SecretKey, block: (i64, i64), expires_ms: u64, modes: Vec<AccessMode>) -> String {
-    let secret = BlockTokenSecret {
+    claims(block, expires_ms, modes).sign(key).encode_text()
+}
+
+pub fn claims(block: (i64, i64), expires_ms: u64, modes: Vec<AccessMode>) -> BlockTokenSecret {
+    BlockTokenSecret {
         virtual_block: None,
         readable: Vec::new(),
         pipeline: None,
@@ -41,8 +45,7 @@ pub fn sign(key: &SecretKey, block: (i64, i64), expires_ms: u64, modes: Vec<Acce
         expires_ms,
         modes,
         max_length: 256 << 20,
-    };
-    secret.sign(key).encode_text()
+    }
 }
 
 pub fn chunk_info(offset: u64, data: &[u8]) -> ChunkInfo {

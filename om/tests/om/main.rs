@@ -18,6 +18,7 @@ mod multipart;
 mod object_store;
 mod object_view;
 mod objects;
+mod open_keys;
 mod other_cluster;
 mod privileges;
 mod quotas;

@@ -19,6 +19,15 @@ pub(super) async fn dispatch(call: &Call<'_>, request: Request, light: bool) -> 
         // Delegation tokens.
 
         // Writes.
+        Request::CreateFile(r) => {
+            Response::CreateFile(Box::pin(super::write::create_file(call, r)).await?)
+        }
+        Request::AllocateBlock(r) => {
+            Response::AllocateBlock(Box::pin(super::write::allocate_block(call, r)).await?)
+        }
+        Request::CommitKey(r) => {
+            Response::CommitKey(Box::pin(super::write::commit_key(call, r)).await?)
+        }
 
         // Lease recovery.
 

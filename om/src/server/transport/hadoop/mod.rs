@@ -7,5 +7,6 @@ mod errors;
 mod in_flight;
 mod service;
 mod service_list;
+mod write;
 
 pub(crate) use self::service::HadoopService;

@@ -1,0 +1,99 @@
+//! CreateFile, AllocateBlock and CommitKey (docs/adr/0033).
+
+use ozone_hadoop::om::{CreateFileRequest, CreateFileResponse};
+use ozone_proto::hdds::ReplicationFactor;
+use ozone_proto::om::om_request::Body;
+use ozone_proto::om::{
+    AllocateBlockRequest, AllocateBlockResponse, CommitKeyRequest, CommitKeyResponse,
+    CreateKeyRequest, FileOptions, KeyArgs, Status,
+};
+
+use super::call::{Call, reply_of};
+use crate::error::Result;
+
+pub(super) async fn create_file(
+    call: &Call<'_>,
+    request: CreateFileRequest,
+) -> Result<CreateFileResponse> {
+    let create = CreateKeyRequest {
+        file: Some(FileOptions {
+            overwrite: request.is_overwrite,
+            recursive: request.is_recursive,
+        }),
+        key_args: KeyArgs {
+            owner_name: None,
+            ..request.key_args
+        },
+        ..Default::default()
+    };
+    let mut created = reply_of!(
+        call.write(Body::CreateKeyRequest(create)).await?,
+        CreateKeyResponse
+    )?;
+    if let Some(info) = &mut created.key_info {
+        // The stream uses the factor only to refuse hsync with one replica.
+        info.set_factor(ReplicationFactor::Three);
+    }
+    Ok(CreateFileResponse {
+        key_info: created.key_info,
+        id: created.id,
+        open_version: created.open_version,
+    })
+}
+
+pub(super) async fn allocate_block(
+    call: &Call<'_>,
+    mut request: AllocateBlockRequest,
+) -> Result<AllocateBlockResponse> {
+    request.key_args = name_of(&request.key_args);
+    reply_of!(
+        call.write(Body::AllocateBlockRequest(request)).await?,
+        AllocateBlockResponse
+    )
+}
+
+pub(super) async fn commit_key(
+    call: &Call<'_>,
+    mut request: CommitKeyRequest,
+) -> Result<CommitKeyResponse> {
+    for location in &mut request.key_args.key_locations {
+        (location.token, location.pipeline) = (None, None);
+    }
+    let is_close = !request.hsync() && !request.recovery();
+    let abandon = CommitKeyRequest {
+        key_args: name_of(&request.key_args),
+        client_id: request.client_id,
+        abandon: Some(true),
+        ..Default::default()
+    };
+    let outcome = call.write(Body::CommitKeyRequest(request)).await;
+    // The client never repeats a refused close, so the blocks need not wait for the expiry of the open key.
+    if is_close
+        && outcome
+            .as_ref()
+            .is_err_and(|error| is_final(error.status()))
+        && let Err(error) = call.write_step(1, Body::CommitKeyRequest(abandon)).await
+    {
+        tracing::debug!(%error, "an open key stays after its refused commit");
+    }
+    reply_of!(outcome?, CommitKeyResponse)
+}
+
+fn is_final(status: Status) -> bool {
+    matches!(
+        status,
+        Status::FileAlreadyExists
+            | Status::NotAFile
+            | Status::DirectoryNotFound
+            | Status::QuotaExceeded
+    )
+}
+
+fn name_of(args: &KeyArgs) -> KeyArgs {
+    KeyArgs {
+        volume_name: args.volume_name.clone(),
+        bucket_name: args.bucket_name.clone(),
+        key_name: args.key_name.clone(),
+        ..Default::default()
+    }
+}

@@ -1,0 +1,146 @@
+//! A writer outlasts the failure of any one server.
+
+use nix::sys::signal::Signal;
+use ozone_tests::content::bytes;
+use ozone_tests::hadoop::Stream;
+use ozone_tests::java::Jvm;
+use ozone_tests::power::PowerDisk;
+use ozone_tests::wait::wait_for;
+use ozone_tests::{Cluster, ClusterOptions, Daemon, DaemonOptions, Daemons};
+use serde_json::Value;
+
+use super::{BLOCK, CHUNK, Site, TIMEOUT, small_blocks};
+
+/// Files that stay open through all faults of a test, and new ones after each.
+struct Writers {
+    streams: Vec<Stream>,
+    written: Vec<u8>,
+    closed: Vec<(String, Vec<u8>)>,
+}
+
+impl Writers {
+    fn start(site: &Site) -> Self {
+        let open = |n| {
+            site.ofs
+                .create(&format!("/vol/bucket/long-{n}"), false)
+                .unwrap()
+        };
+        let mut writers = Self {
+            streams: (0..2).map(open).collect(),
+            written: Vec::new(),
+            closed: Vec::new(),
+        };
+        writers.advance(site);
+        writers
+    }
+
+    /// Leaves committed, uncommitted and unsent bytes in each stream.
+    fn advance(&mut self, site: &Site) {
+        let round = self.closed.len();
+        let (path, piece) = (
+            format!("/vol/bucket/short-{round}"),
+            bytes(round as u64, 5 * CHUNK + 7),
+        );
+        for stream in &self.streams {
+            stream.write(&piece).unwrap();
+        }
+        self.written.extend(&piece);
+        site.ofs.write(&path, &piece).unwrap();
+        self.closed.push((path, piece));
+    }
+
+    fn finish(mut self, site: &Site) {
+        for (n, stream) in self.streams.iter().enumerate() {
+            stream.close().unwrap();
+            self.closed
+                .push((format!("/vol/bucket/long-{n}"), self.written.clone()));
+        }
+        for (path, content) in &self.closed {
+            assert!(site.ofs.read(path).unwrap() == *content, "{path}");
+            site.wait_for_copies(path, content, 3);
+        }
+    }
+}
+
+#[test]
+#[ignore = "part of make conformance"]
+fn a_writer_survives_the_kill_of_each_datanode() {
+    let mut site = Site::start(DaemonOptions::default());
+    let mut writers = Writers::start(&site);
+    for datanode in [1, 2, 3, 1].map(Daemon::Datanode) {
+        site.cluster.kill9(datanode);
+        writers.advance(&site);
+        site.cluster.start_one(datanode);
+    }
+    writers.finish(&site);
+}
+
+#[test]
+#[ignore = "part of make conformance"]
+fn a_writer_survives_a_pause_of_each_datanode() {
+    let mut site = Site::start(DaemonOptions::default());
+    site.ofs = site.client_with("ozone.client.read.timeout", "8s");
+    let mut writers = Writers::start(&site);
+    for datanode in [1, 2, 3].map(Daemon::Datanode) {
+        site.cluster.signal(datanode, Signal::SIGSTOP);
+        writers.advance(&site);
+        site.cluster.signal(datanode, Signal::SIGCONT);
+    }
+    writers.finish(&site);
+}
+
+#[test]
+#[ignore = "part of make conformance"]
+fn a_writer_survives_closed_containers_and_pipelines_and_new_om_leaders() {
+    let mut site = Site::of(
+        &Jvm::start(),
+        Daemons::with_oms(small_blocks(DaemonOptions::default()), 3),
+    );
+    let mut writers = Writers::start(&site);
+    let list = |line: &str| serde_json::from_str::<Vec<Value>>(&site.run(line)).unwrap();
+    let open = list("admin container list --state OPEN");
+    for container in &open {
+        site.run(&format!(
+            "admin container close {}",
+            container["containerID"]
+        ));
+    }
+    wait_for(TIMEOUT, || {
+        list("admin container list --state CLOSED")
+            .pop()
+            .ok_or("none is closed".to_owned())
+    });
+    writers.advance(&site);
+    site.run("admin pipeline close --all");
+    writers.advance(&site);
+    for _ in 0..2 {
+        let leader = Daemon::OmNode(site.cluster.om_leader());
+        site.cluster.kill9(leader);
+        writers.advance(&site);
+        site.cluster.start_one(leader);
+    }
+    writers.finish(&site);
+    site.cluster.assert_equal_oms();
+}
+
+#[test]
+#[ignore = "part of make conformance"]
+fn closed_files_survive_a_power_cut() {
+    let (jvm, disk) = (Jvm::start(), PowerDisk::new());
+    let mut cluster = Cluster::start(ClusterOptions {
+        dir: Some(disk.path().join("cluster")),
+        ..ClusterOptions::default()
+    });
+    let ofs = jvm.connect(&cluster.ofs());
+    let sizes = [0, 5 * BLOCK, 100];
+    for len in sizes {
+        ofs.write(&format!("/vol/bucket/dir/{len}"), &bytes(1, len))
+            .unwrap();
+    }
+    disk.power_cut(&mut cluster);
+    cluster.restart();
+    for len in sizes {
+        let path = cluster.mountpoint().join(format!("vol/bucket/dir/{len}"));
+        assert!(std::fs::read(path).unwrap() == bytes(1, len), "{len}");
+    }
+}
