@@ -232,7 +232,7 @@ impl FileReader {
     /// Updates the inode, and invalidates the caches if the content has changed.
     pub fn set_inode(&self, inode: Inode) {
         let mut state = self.shared.state.lock();
-        let same = state.content() == content(&inode);
+        let same = state.is_preserved_in(&inode);
         state.inode = inode;
         if !same {
             self.shared.invalidate(&mut state);
@@ -443,7 +443,7 @@ impl Shared {
                 "GetExtents response has no inode",
             ));
         };
-        let changed = content(inode) != state.content();
+        let changed = !state.is_preserved_in(inode);
         if changed && matches!(self.purpose, Purpose::Download(_)) {
             // The download would mix two versions.
             return Err(ClientError::om(
@@ -531,8 +531,15 @@ impl State {
         self.inode.row.as_ref().map(|row| row.size)
     }
 
-    fn content(&self) -> Option<(u64, u64)> {
-        content(&self.inode)
+    /// Whether `newer` has all bytes that this reader knows. Appends under hsync leave no stamp; other writes do.
+    fn is_preserved_in(&self, newer: &Inode) -> bool {
+        let rows = self.inode.row.as_ref().zip(newer.row.as_ref());
+        content(&self.inode) == content(newer)
+            || rows.is_some_and(|(old, new)| {
+                old.hsync_client != 0
+                    && old.content_stamp == new.content_stamp
+                    && old.size <= new.size
+            })
     }
 }
 

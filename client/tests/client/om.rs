@@ -245,7 +245,7 @@ impl FakeOm {
             Request::CommitKeyRequest(request) => {
                 assert_eq!(request.client_id, 5);
                 self.commit_key(request.key_args);
-                ResponseBody::CommitKeyResponse(CommitKeyResponse {})
+                ResponseBody::CommitKeyResponse(CommitKeyResponse::default())
             }
             Request::PutKey(request) => {
                 self.commit_key(request.key_args);

@@ -40,6 +40,8 @@ pub struct Committed {
     pub bcsid: u64,
     /// This replica is missing committed data and must fetch it.
     pub incomplete: bool,
+    /// The block was finalized before this commit, which must not be acknowledged.
+    pub late: bool,
 }
 
 /// The data that a member must have to count towards the quorum of a commit.
@@ -329,6 +331,8 @@ impl Container {
         let rows_guard = self.rows_lock.lock();
         let counters = self.counters();
         let old = self.db().block(self.id, commit.local)?;
+        let late =
+            old.is_some_and(BlockRow::is_finalized) && commit.flags & BlockRow::FINALIZED == 0;
         if commit.bcsid <= counters.bcsid {
             let row = old.unwrap_or(BlockRow {
                 size: 0,
@@ -341,6 +345,7 @@ impl Container {
                 length: row.size,
                 bcsid: row.bcsid,
                 incomplete,
+                late,
             });
         }
         if !matches!(self.state(), State::Open | State::Closing) {
@@ -373,7 +378,7 @@ impl Container {
             &BlockRow {
                 size,
                 bcsid: commit.bcsid,
-                flags: commit.flags,
+                flags: commit.flags | old.map_or(0, |row| row.flags & BlockRow::FINALIZED),
                 trimmed: old.map_or(0, |row| row.trimmed),
             },
         );
@@ -413,6 +418,7 @@ impl Container {
             length: size,
             bcsid: commit.bcsid,
             incomplete,
+            late,
         })
     }
 

@@ -12,6 +12,7 @@ mod get_block;
 mod get_committed_block_length;
 mod list_block;
 mod list_stored;
+mod measure_block;
 pub(crate) mod put_block;
 mod read_block;
 mod read_chunk;
@@ -193,6 +194,7 @@ fn is_read(body: &Request) -> bool {
         Request::WriteChunk(_)
         | Request::PutBlock(_)
         | Request::CopyRanges(_)
+        | Request::MeasureBlock(_)
         | Request::CreateContainer(_)
         | Request::CloseContainer(_)
         | Request::DeleteContainer(_)
@@ -250,6 +252,7 @@ async fn run(call: &Call, body: Request, turn: Turn) -> OpResult<Response> {
         Request::DeleteContainer(request) => delete_container::run(call, request).await,
         Request::ReadRanges(request) => read_ranges::run(call, request).await,
         Request::CopyRanges(request) => Box::pin(copy_ranges::run(call, request)).await,
+        Request::MeasureBlock(request) => Box::pin(measure_block::run(call, request)).await,
         Request::Echo(request) => Ok(echo::run(request)),
     }
 }

@@ -19,6 +19,7 @@ use crate::container::{Committed, Container, DataStatus, ExpectedData, State};
 use crate::error::{OpError, OpResult};
 use crate::io::Lane;
 use crate::node::{Node, on_container, run_blocking};
+use crate::rows::BlockRow;
 
 /// A client's request to commit a block.
 #[derive(Debug, Clone)]
@@ -86,6 +87,9 @@ async fn commit_as_leader(
         ))
     })
     .await?;
+    if row.is_some_and(BlockRow::is_finalized) {
+        return Err(super::measure::finalized(proposal.container, local));
+    }
     let expected = ExpectedData {
         committed: row.map_or(0, |row| row.size),
         chunks: new.clone(),
@@ -103,13 +107,14 @@ async fn commit_as_leader(
             length: row.size,
             bcsid: row.bcsid,
             incomplete: false,
+            late: false,
         });
     }
     let entry = Entry::CommitBlock(CommitBlock {
         container_id: proposal.container,
         local_id: local,
         size,
-        flags: proposal.flags,
+        flags: proposal.flags & !BlockRow::FINALIZED,
         chunks: new.iter().map(Chunk::to_stored).collect(),
         replicas,
         eof: proposal.eof,
@@ -121,6 +126,7 @@ async fn commit_as_leader(
         length: reply.length,
         bcsid: reply.bcsid,
         incomplete: false,
+        late: false,
     })
 }
 
@@ -218,7 +224,7 @@ pub(crate) async fn close_in_log(pipeline: &Pipeline, container: i64) -> OpResul
     propose(pipeline, entry).await.map(drop)
 }
 
-async fn propose(pipeline: &Pipeline, command: Entry) -> OpResult<CommitReply> {
+pub(super) async fn propose(pipeline: &Pipeline, command: Entry) -> OpResult<CommitReply> {
     let entry = PipelineEntry {
         version: ENTRY_VERSION,
         command: Some(command),
@@ -240,7 +246,7 @@ async fn propose(pipeline: &Pipeline, command: Entry) -> OpResult<CommitReply> {
     }
 }
 
-fn propose_error(pipeline: &Pipeline, error: RaftError) -> OpError {
+pub(super) fn propose_error(pipeline: &Pipeline, error: RaftError) -> OpError {
     match error {
         RaftError::NotLeader { leader } | RaftError::LeaderChanged { leader } => not_leader(leader),
         RaftError::ShuttingDown => OpError::new(

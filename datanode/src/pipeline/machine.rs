@@ -220,6 +220,10 @@ impl PipelineStateMachine {
         if is_first || (container.is_full() && !was_full) {
             node.containers.mark_changed(container.id());
         }
+        // The commit is stored all the same, so that replicas with older software stay equal.
+        if done.late {
+            return Err(super::measure::finalized(container.id(), local));
+        }
         Ok(success(done.length, done.bcsid))
     }
 }

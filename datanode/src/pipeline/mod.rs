@@ -9,6 +9,7 @@ mod leader_transfer;
 mod leave;
 mod log_format;
 mod machine;
+mod measure;
 mod recovery;
 mod replay;
 mod store;
@@ -29,6 +30,7 @@ use uuid::Uuid;
 pub(crate) use commit::{Proposal, close_in_log, commit_block};
 pub(crate) use expiry::RowExpiry;
 pub(crate) use leave::leave;
+pub(crate) use measure::measure_block;
 pub(crate) use recovery::{attach_volume, attach_volume_at_start};
 pub(crate) use store::PipelineStore;
 

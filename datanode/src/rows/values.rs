@@ -16,13 +16,20 @@ pub struct BlockRow {
     pub size: u64,
     /// Sequence id of the block's latest commit.
     pub bcsid: u64,
-    /// Opaque client flags.
+    /// Opaque client flags, and one bit that marks a finalized block.
     pub flags: i64,
     /// Bytes in dead checksum windows.
     pub trimmed: u64,
 }
 
 impl BlockRow {
+    /// The flag of a block for which no further commit is acknowledged. Older software stores it like a client's.
+    pub(crate) const FINALIZED: i64 = 1 << 62;
+
+    pub(crate) fn is_finalized(self) -> bool {
+        self.flags & Self::FINALIZED != 0
+    }
+
     /// Returns the bytes that take space.
     pub(crate) fn live_len(self) -> u64 {
         self.size.saturating_sub(self.trimmed)

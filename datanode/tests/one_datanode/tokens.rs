@@ -9,8 +9,8 @@ use ozone_proto::hdds::datanode::container_command_request_proto::Body as Reques
 use ozone_proto::hdds::datanode::{
     CloseContainerRequestProto, ContainerCommandRequestProto, CreateContainerRequestProto,
     DeleteContainerRequestProto, GetBlockRequestProto, GetCommittedBlockLengthRequestProto,
-    ListBlockRequestProto, ReadBlockRequestProto, ReadChunkRequestProto, ReadContainerRequestProto,
-    ReadRangesRequest, Result as Code, Type,
+    ListBlockRequestProto, MeasureBlockRequest, ReadBlockRequestProto, ReadChunkRequestProto,
+    ReadContainerRequestProto, ReadRangesRequest, Result as Code, Type,
 };
 use ozone_proto::local::{
     LocalReply, LocalRequest, OpenForRead, OpenForWrite, Share, local_request,
@@ -48,7 +48,7 @@ fn required_access(body: &Request) -> Option<((i64, i64), AccessMode)> {
         | Request::ReadContainer(_) => (CONTAINER, AccessMode::Read),
         Request::CreateContainer(_) | Request::CloseContainer(_) => (CONTAINER, AccessMode::Write),
         Request::DeleteContainer(_) => (CONTAINER, AccessMode::Delete),
-        Request::CopyRanges(_) => (BLOCK, AccessMode::Copy),
+        Request::CopyRanges(_) | Request::MeasureBlock(_) => (BLOCK, AccessMode::Copy),
         Request::Echo(_) => return None,
     })
 }
@@ -94,6 +94,13 @@ fn commands(client: &Client, bytes: &[u8]) -> Vec<ContainerCommandRequestProto> 
         command(
             Type::GetCommittedBlockLength,
             Request::GetCommittedBlockLength(length),
+        ),
+        command(
+            Type::MeasureBlock,
+            Request::MeasureBlock(MeasureBlockRequest {
+                block_id: block,
+                ..Default::default()
+            }),
         ),
         command(Type::ListBlock, Request::ListBlock(list)),
         command(Type::CheckBlocks, Request::CheckBlocks(Default::default())),

@@ -12,6 +12,7 @@ mod error;
 pub mod extents;
 mod inspect;
 mod location;
+mod measure;
 mod read;
 mod write;
 
@@ -22,6 +23,7 @@ pub use datanodes::{Datanodes, ExcludeList};
 pub use error::BlockError;
 pub use inspect::{BlockReplica, ContainerReplica, block_replicas};
 pub use location::{BlockRange, LocatedBlock};
+pub use measure::measure_block;
 pub use read::{
     BlockReader, MIN_PASSTHROUGH_SIZE, ShareOutcome, SharedBlockFile, fetch_from_peer, read_chunks,
     read_ranges,

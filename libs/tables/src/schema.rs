@@ -7,7 +7,7 @@ use ozone_proto::namespace::{
     DeletedRow, ExtentSegment, FileLocksRow, FragmentedRow, FreedBlockRow, GarbageTotals, InodeRef,
     InodeRow, LocationRow, MultipartRow, OpenBlockRow, OpenKeyRow, OrphanRow, OwnerUsage,
     PackQueueRow, PartRow, RetryCacheClientRow, RetryCacheRow, S3SecretRow, SessionRow,
-    SnapshotRow, TrimRow, VolumeRow,
+    SnapshotRow, TrimRow, VolumeRow, WriteLeaseRow,
 };
 
 use crate::keys::binary::*;
@@ -123,6 +123,8 @@ pub const CHANGE_LOG: Table<ChangeLogKey, bool> = Table::queue("changeLogTable")
 pub const OPEN_KEY: Table<OpenKey, OpenKeyRow> = Table::new("openKeyTable");
 /// The blocks of writers without a session, each with the number of earlier ones. They are in [`OPEN_BLOCK`] too.
 pub const OPEN_KEY_BLOCK: Table<OpenKeyBlockKey, Counter> = Table::new(META.name);
+/// The files that hsync has published, while their keys stay open.
+pub const WRITE_LEASE: Table<WriteLeaseKey, WriteLeaseRow> = Table::new(META.name);
 /// Unfinished multipart uploads.
 pub const MULTIPART_INFO: Table<UploadKey, MultipartRow> = Table::new("multipartInfoTable");
 /// Their parts.

@@ -84,6 +84,17 @@ pub struct InodeId {
 
 impl Projection<InodeRow> for InodeId {}
 
+/// The fields of an [`InodeRow`] that show a write lease.
+#[derive(prost::Message)]
+pub struct InodeWriter {
+    #[prost(uint64, tag = "2")]
+    pub id: u64,
+    #[prost(uint64, tag = "400")]
+    pub hsync_client: u64,
+}
+
+impl Projection<InodeRow> for InodeWriter {}
+
 /// The fields of an [`InodeRow`] that count for its owner.
 #[derive(Debug, PartialEq)]
 pub struct OwnerShare(pub InodeShare);

@@ -1,6 +1,7 @@
 //! The leader's soft state: leases, delegations, lock waits and open files.
 
 pub(crate) mod comparisons;
+mod leased_buckets;
 pub mod leases;
 pub(crate) mod locks;
 pub mod open_files;
@@ -22,6 +23,7 @@ use tokio::sync::Notify;
 
 use crate::error::Result;
 use crate::leader::comparisons::Comparisons;
+use crate::leader::leased_buckets::LeasedBuckets;
 use crate::leader::leases::Leases;
 use crate::leader::locks::Locks;
 use crate::leader::open_files::OpenFiles;
@@ -48,6 +50,7 @@ pub struct Leader {
     pub leases: Leases,
     /// Requests that wait for file locks.
     pub locks: Locks,
+    pub(crate) leased_buckets: LeasedBuckets,
     pub(crate) comparisons: Comparisons,
     pub(crate) waits: Waits,
     pub(crate) reservation_pauses: ReservationPauses,
@@ -74,6 +77,7 @@ impl Leader {
             Ok(rows.into_iter().map(|(_, row)| row).collect())
         });
         let sessions: Vec<SessionRow> = sessions.await?;
+        let leased_buckets = replica.read(LeasedBuckets::load).await?;
         let leader = Self {
             tenure,
             delegations: Delegations::default(),
@@ -81,6 +85,7 @@ impl Leader {
             pending_unlinks: PendingUnlinks::default(),
             leases: Leases::new(replica.clock.clone()),
             locks: Locks::default(),
+            leased_buckets,
             comparisons: Comparisons::default(),
             waits: Waits::default(),
             reservation_pauses: ReservationPauses::default(),

@@ -17,6 +17,7 @@ pub mod rights;
 pub mod session;
 pub mod snapshot;
 pub mod volume;
+pub(crate) mod write_lease;
 
 use ozone_proto::om::OmRequest;
 use ozone_proto::om::om_request::Body;
@@ -95,6 +96,7 @@ registry! {
         SetVolumePropertyRequest => SetVolumePropertyResponse,
         SettleCompaction => SettleCompaction,
         Unlink => Unlink,
+        UpdateWriteLease => UpdateWriteLease,
     }
     read {
         CheckAccess => CheckAccess,
@@ -135,6 +137,7 @@ registry! {
         ListOpenFiles => ListOpenFiles,
         ListSnapshotDiffJobRequest => ListSnapshotDiffJobResponse,
         QueryLock => QueryLock,
+        RecoverWriteLease => RecoverWriteLease,
         RefetchSecretKey => RefetchSecretKey,
         Release => Release,
         RemoveOm => RemoveOm,

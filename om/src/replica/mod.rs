@@ -7,11 +7,13 @@ pub mod diff_jobs;
 pub(crate) mod members;
 pub mod scm_client;
 pub mod state;
+mod tails;
 pub(crate) mod token_periods;
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use ozone_blockio::Datanodes;
 use ozone_common::clock::Clock;
 use ozone_common::rng::Rng;
 use ozone_model::Redundancy;
@@ -45,6 +47,10 @@ pub struct Replica {
     pub admins: Admins,
     pub users: Users,
     pub(crate) token_periods: Periods,
+    /// The connections through which the leader measures the tails of files under hsync.
+    pub(crate) datanodes: Arc<Datanodes>,
+    /// For this long after a writer's last command, only a forced recovery ends its write lease.
+    pub(crate) lease_soft_limit: Duration,
 }
 
 impl Replica {

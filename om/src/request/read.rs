@@ -54,7 +54,11 @@ pub(crate) async fn read_recorded(
     on_view(replica, bound, read).await
 }
 
-fn read_checked(body: &Body, principal: Option<&Principal>, rows: &dyn Rows) -> Result<Reply> {
+pub(crate) fn read_checked(
+    body: &Body,
+    principal: Option<&Principal>,
+    rows: &dyn Rows,
+) -> Result<Reply> {
     let Some(principal) = principal else {
         return ops::read(body, &rows);
     };
@@ -63,7 +67,7 @@ fn read_checked(body: &Body, principal: Option<&Principal>, rows: &dyn Rows) -> 
     ops::read(body, &Visible::new(&rows, Some((principal, filter))))
 }
 
-async fn on_view<T: Send + 'static>(
+pub(crate) async fn on_view<T: Send + 'static>(
     replica: &Replica,
     bound: RowBound,
     read: impl Fn(&View<'_>) -> Result<T> + Send + 'static,

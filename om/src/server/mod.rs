@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use ozone_blockio::{BlockConfig, Datanodes};
 use ozone_common::audit::AuditLog;
 use ozone_common::clock::Clock;
 use ozone_common::config::{Config, scm_addresses};
@@ -277,7 +278,13 @@ impl OmServer {
         };
         let group = group::open(group_options, &host, state.clone()).await?;
         let is_alone = nodes.is_single() && group.members().len() == 1;
-        let replica = Arc::new(replica(&options, (state, reports), group, blocks)?);
+        let replica = Arc::new(replica(
+            &options,
+            (state, reports),
+            group,
+            blocks,
+            &channels,
+        )?);
         let http = serve_http(&options, &nodes.own, &replica).await?;
         let (workers, metrics) = start_workers(&options, &dirs, &replica)?;
         workers.spawn(keeper);
@@ -398,12 +405,18 @@ fn replica(
     (state, reports): (Arc<OmState>, ReportStore),
     group: Arc<Group>,
     blocks: Blocks,
+    channels: &Arc<Channels>,
 ) -> Result<Replica> {
     Ok(Replica {
         state,
         group,
         blocks,
         block_pool: BlockPool::new(&options.config, options.clock.clone()).map_err(start)?,
+        datanodes: Datanodes::new(BlockConfig::default(), channels.clone()),
+        lease_soft_limit: options
+            .config
+            .get_duration("ozone.om.lease.soft.limit")
+            .map_err(start)?,
         default_replication: default_replication(&options.config)?,
         snapshots: snapshot_settings(&options.config)?,
         diffs: Jobs::new(reports),

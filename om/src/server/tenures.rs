@@ -19,6 +19,7 @@ use crate::server::start;
 use crate::workers::compaction::worker::{Compactor, Settings};
 use crate::workers::inline_packing::worker::InlinePacker;
 use crate::workers::recount::Recount;
+use crate::workers::write_leases::WriteLeaseWatch;
 use crate::workers::{
     EmptyTrash, OpenKeyCleanup, Reclaim, ReclaimSnapshots, RetainedSessions, SessionWatch,
     SteadyClock, UploadCleanup, bootstrap,
@@ -140,6 +141,10 @@ impl Tenures {
             interval: duration("ozone.om.open.mpu.cleanup.service.interval")?,
             age: duration("ozone.om.open.mpu.expire.threshold")?,
         });
+        workers.spawn(WriteLeaseWatch::new(
+            runner.clone(),
+            duration("ozone.om.lease.hard.limit")?,
+        ));
         workers.spawn(Recount(runner.clone()));
         if let Some(emptier) = EmptyTrash::from_config(&self.config, runner)? {
             workers.spawn(emptier);

@@ -1,12 +1,14 @@
 //! Open keys, and the blocks that they hold for writers without a session (docs/adr/0033).
 
 use ozone_common::ids::BlockId;
+use ozone_proto::ids::ObjectId;
 use ozone_proto::namespace::{DirRef, Extent, OpenKeyRow};
 use ozone_proto::om::{KeyArgs, Status};
-use ozone_tables::{Counter, OpenKey, OpenKeyBlockKey};
+use ozone_tables::{Counter, FileId, OpenKey, OpenKeyBlockKey};
 
 use crate::error::{OmError, Result, refuse};
 use crate::state::apply::Apply;
+use crate::state::content::write_lease::WriteLease;
 use crate::state::content::{block_refs, extents};
 use crate::state::namespace;
 use crate::store::rows::Rows;
@@ -31,7 +33,10 @@ impl OpenedKey {
         let row = tables::OPEN_KEY.get(rows, &key)?.ok_or_else(|| {
             OmError::refused(
                 Status::KeyNotFound,
-                format!("Failed to commit key, as {} was not opened", args.key_name),
+                format!(
+                    "Failed to commit key, as {} was not opened, has expired or has lost its lease",
+                    args.key_name
+                ),
             )
         })?;
         Ok(Self {
@@ -39,6 +44,30 @@ impl OpenedKey {
             row,
             root: namespace::bucket_root(&bucket),
         })
+    }
+
+    /// Returns the open key with this row key, whether or not its bucket still exists.
+    pub(crate) fn get(rows: &impl Rows, key: OpenKey) -> Result<Option<Self>> {
+        let row = tables::OPEN_KEY.get(rows, &key)?;
+        Ok(row.map(|row| Self {
+            key,
+            root: row.dir.unwrap_or_default(),
+            row,
+        }))
+    }
+
+    /// Returns the id that the file has once it is published.
+    pub(crate) fn file(&self) -> FileId {
+        let object = self.row.inode.as_ref().map_or(0, |inode| inode.object_id);
+        FileId::new(self.row.dir.unwrap_or_default().bucket(), ObjectId(object))
+    }
+
+    /// Returns the key's write lease, if an hsync has published the file.
+    pub(crate) fn lease(&self, rows: &impl Rows) -> Result<Option<WriteLease>> {
+        if !is_published(&self.row) {
+            return Ok(None);
+        }
+        WriteLease::find(rows, self.file())
     }
 
     /// Gives the key a new block, and stores its row.
@@ -113,8 +142,17 @@ impl OpenedKey {
     }
 }
 
-/// Returns the time of the writer's last command, in ms since the epoch.
+fn is_published(row: &OpenKeyRow) -> bool {
+    row.inode
+        .as_ref()
+        .is_some_and(|inode| inode.hsync_client != 0)
+}
+
+/// Returns the time of the writer's last command, in ms since the epoch. A published key ends only with its lease.
 pub(crate) fn last_used_ms(row: &OpenKeyRow) -> i64 {
+    if is_published(row) {
+        return i64::MAX;
+    }
     row.writer
         .as_ref()
         .map_or(row.opened_ms, |writer| writer.renewed_ms)
@@ -124,13 +162,8 @@ pub(crate) fn last_used_ms(row: &OpenKeyRow) -> i64 {
 pub(crate) fn expire(apply: &mut Apply<'_>, keys: impl Iterator<Item = OpenKey>) -> Result<()> {
     let mut freed = 0;
     for key in keys {
-        let Some(row) = tables::OPEN_KEY.get(apply, &key)? else {
+        let Some(opened) = OpenedKey::get(apply, key)?.filter(|it| !is_published(&it.row)) else {
             continue;
-        };
-        let opened = OpenedKey {
-            key,
-            root: row.dir.unwrap_or_default(),
-            row,
         };
         opened.remove(apply, &[])?;
         freed += opened.blocks();

@@ -15,6 +15,7 @@ mod snapshots;
 mod steady_clock;
 mod trash;
 mod uploads;
+pub(crate) mod write_leases;
 
 use std::sync::Arc;
 use std::time::Duration;

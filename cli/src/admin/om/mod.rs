@@ -1,5 +1,6 @@
 //! `ozone admin om`: administration of the Ozone Managers. Options and output follow Apache Ozone.
 
+mod lease;
 mod open_files;
 
 use std::process::ExitCode;
@@ -17,6 +18,7 @@ use ozone_common::config::Config;
 use ozone_common::request;
 use serde_json::json;
 
+use self::lease::LeaseCommand;
 use self::open_files::ListOpenFiles;
 use crate::admin::replicas::{ReplicaReport, ReplicaSummary, TableSummary};
 use crate::admin::table::format_table;
@@ -76,6 +78,9 @@ pub enum AdminOmCommand {
     /// Lists the keys that are being written, and the files that mounts have open (administrators only)
     #[command(visible_alias = "lof", aliases = ["list-open-keys", "lok"])]
     ListOpenFiles(ListOpenFiles),
+    /// Manages the leases of files that Hadoop clients write with hsync
+    #[command(subcommand)]
+    Lease(LeaseCommand),
     /// Makes the leader fetch the current secret key from SCM now (administrators only)
     FetchKey(NamedOm),
 }
@@ -180,6 +185,7 @@ async fn run(command: AdminOmCommand, config: &Config) -> Result<()> {
         }
         AdminOmCommand::Checksum { service } => compare(&service.connect(config).await?).await,
         AdminOmCommand::ListOpenFiles(list) => list.run(config).await,
+        AdminOmCommand::Lease(lease) => lease.run(config).await,
         AdminOmCommand::FetchKey(om) => {
             let id = fetch_key(&om.connect(config).await?).await?;
             om.service

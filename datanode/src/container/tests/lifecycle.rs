@@ -118,3 +118,33 @@ fn old_changes_give_way_to_a_full_report() {
     assert!(!set.has_forgotten_changes(15_000));
     assert_eq!(set.changes_since(15_000).0.len(), 5_000);
 }
+
+#[test]
+fn commits_after_a_finalization_are_stored_but_late_also_after_a_restart() {
+    let append = |container: &Container, offset: u64, bcsid| {
+        let chunk = chunk_of(offset, b"bytes");
+        container.write_chunk(7, &chunk, b"bytes").unwrap();
+        let commit = Commit {
+            local: 7,
+            size: offset + 5,
+            flags: 0,
+            chunks: vec![chunk],
+            bcsid,
+        };
+        let done = container.commit(&commit).unwrap();
+        (done.length, done.late)
+    };
+    let mut fixture = Fixture::real();
+    assert_eq!(append(&fixture.container(), 0, 1), (5, false));
+    let finalize = Commit {
+        local: 7,
+        size: 0,
+        flags: crate::rows::BlockRow::FINALIZED,
+        chunks: Vec::new(),
+        bcsid: 2,
+    };
+    assert_eq!(fixture.container().commit(&finalize).unwrap().length, 5);
+    assert_eq!(append(&fixture.container(), 5, 3), (10, true));
+    fixture.restart();
+    assert_eq!(append(&fixture.container(), 10, 4), (15, true));
+}

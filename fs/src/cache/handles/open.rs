@@ -79,15 +79,16 @@ impl HandleTable {
             flags & libc::O_APPEND != 0 && is_writable(flags) && (write_only || direct_mmap);
         let direct = passthrough || appends || (is_direct(flags) && !inode.uses_page_cache());
         inode.add_handle(passthrough || (direct && write_only));
-        let version = inode.with_row(|row| row.data_version);
+        let (version, grows) = inode.with_row(|row| (row.data_version, row.hsync_client != 0));
         let empty = inode.attr().size == 0;
         let size_stale = inode.has_unreported_size();
         let overtakes = inode.open_may_find_old_pages();
         let keep_cache = !size_stale && inode.cache(version) && !overtakes;
         // Cached reads stop at the kernel's file size, which may be stale: the kernel discards a size that an
         // invalidation has overtaken. Direct reads ignore that size.
-        let size_uncertain =
-            !is_writable(flags) && direct_mmap && (size_stale || empty || inode.recently_resized());
+        let size_uncertain = !is_writable(flags)
+            && direct_mmap
+            && (size_stale || empty || grows || inode.recently_resized());
         let by_kernel = matches!(io_path, IoPath::Passthrough(_));
         // Earlier losses are reported by the handles that were open then, if any is left.
         let failures = match inode.is_open_once() {

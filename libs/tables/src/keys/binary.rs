@@ -48,6 +48,9 @@ binary_keys! {
     /// A block that is open or referenced.
     struct BlockKey tag(b"#BLOCK/") { block: BlockId }
 
+    /// A file with a write lease.
+    struct WriteLeaseKey tag(b"#WRITELEASE/") { file: FileId }
+
     /// A block with trimmed ranges.
     struct TrimmedKey tag(b"#TRIMMED/") { block: BlockId }
 
@@ -192,6 +195,13 @@ impl FragmentedDueKey {
     /// Selects one queue, the oldest entry first.
     pub fn in_queue(urgency: Urgency) -> Keys<Self> {
         select(urgency)
+    }
+}
+
+impl WriteLeaseKey {
+    /// Selects the files of a bucket.
+    pub fn in_bucket(bucket: BucketId) -> Keys<Self> {
+        select(bucket)
     }
 }
 

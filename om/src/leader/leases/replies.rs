@@ -68,6 +68,12 @@ impl<'r> Leasable<'r> {
         self.inodes.iter().map(|inode| id_of(inode))
     }
 
+    /// Whether one of the files has a write lease, and so grows without a revocation.
+    pub(crate) fn has_growing_file(&self) -> bool {
+        let mut rows = self.inodes.iter().filter_map(|inode| inode.row.as_ref());
+        rows.any(|row| row.hsync_client != 0)
+    }
+
     /// Returns the directories whose names or rows the reply shows. The request may have created them.
     pub(crate) fn directories(&self, buckets: &[u64]) -> Footprint {
         let subdirectory = |inode: &Inode| {

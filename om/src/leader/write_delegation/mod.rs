@@ -92,6 +92,7 @@ impl Leader {
         let mut others = self.open_files.holders(guard.object);
         others.retain(|other| *other != session && !self.open_files.only_downloads(*other));
         let shared = others.iter().any(|other| responsive(*other));
+        let inode = inode.filter(|it| it.row.as_ref().is_none_or(|row| row.hsync_client == 0));
         if let Some(inode) = inode.filter(|_| !shared && responsive(session)) {
             let bypassing = !others.is_empty() || self.has_silent_reader(guard.object, session);
             self.delegations.grant(session, guard.object, bypassing);

@@ -1,7 +1,6 @@
 //! ListOpenFiles: the keys that are not committed yet, and then the files that sessions have open.
 
 use ozone_kv::Keys;
-use ozone_proto::hdds::KeyValue;
 use ozone_proto::namespace::{InodeRow, LocateRequest};
 use ozone_proto::om::{KeyInfo, ListOpenFilesRequest, ListOpenFilesResponse};
 use ozone_tables::OpenKey;
@@ -20,8 +19,6 @@ use crate::tables;
 const PAGE: usize = 1000;
 /// Maximum number of open keys that a request counts, and of open files that it compares with the prefix.
 const MAX_VISITED: usize = 10_000;
-/// Marks a file whose content is visible while it is open, as after Ozone's `hsync`.
-const HSYNC_CLIENT_ID: &str = "hsyncClientId";
 
 /// An object id, and a session that has the object open. Its token is `object:session`.
 type Open = (u64, u64);
@@ -113,7 +110,19 @@ impl Page {
         for (key, row) in tables::OPEN_KEY.scan(rows, &keys, self.limit + 1)? {
             let token = key.to_string();
             let path = token.rsplit_once('/').unwrap_or_default().0;
-            if self.add(row.client_id, describe(path, row.inode.unwrap_or_default())) {
+            let inode = row.inode.unwrap_or_default();
+            let info = if inode.hsync_client == 0 {
+                describe(path, inode)
+            } else {
+                // The file may have been renamed.
+                let (path, inode) =
+                    find(rows, inode.object_id)?.unwrap_or_else(|| (path.to_owned(), inode));
+                KeyInfo {
+                    metadata: vec![key_info::hsync_mark(row.client_id)],
+                    ..describe(&path, inode)
+                }
+            };
+            if self.add(row.client_id, info) {
                 self.reply.continuation_token = Some(token);
             }
         }
@@ -129,10 +138,7 @@ impl Page {
                 find(rows, object)?.filter(|(path, _)| path.starts_with(&self.prefix))
             {
                 let mut info = describe(&path, row);
-                info.metadata.push(KeyValue {
-                    key: HSYNC_CLIENT_ID.to_owned(),
-                    value: Some(session.to_string()),
-                });
+                info.metadata.push(key_info::hsync_mark(session));
                 if !self.add(session, info) {
                     return Ok(());
                 }

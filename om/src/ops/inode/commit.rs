@@ -22,7 +22,9 @@ use crate::ops::operation::{
 };
 use crate::state::apply::Apply;
 use crate::state::content::file_map::{self, Change};
-use crate::state::content::{block_refs, block_usage, extents, fencing, packing_queue};
+use crate::state::content::{
+    block_refs, block_usage, extents, fencing, packing_queue, write_lease,
+};
 use crate::state::namespace::{self, bucket_layout, unlink};
 use crate::state::target::Target;
 use crate::state::{gdpr, limits};
@@ -130,6 +132,7 @@ pub(crate) fn write(
             "only a regular file can be written",
         ));
     }
+    write_lease::check_absent(&row)?;
     // Only an upload has content or metadata before its first commit.
     if row.content_stamp.is_none() && (row.size > 0 || !row.metadata.is_empty()) {
         namespace::implied::keep_parent(apply, dir, &found.slot)?;

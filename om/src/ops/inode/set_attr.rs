@@ -16,8 +16,8 @@ use crate::ops::operation::{
     ContentAccess, LeaseEffects, Operation, Prepare, RowBound, Space, Visitor, WriteOperation,
 };
 use crate::state::apply::{Apply, CommandContext};
-use crate::state::content::fencing;
 use crate::state::content::file_map::{self, Change};
+use crate::state::content::{fencing, write_lease};
 use crate::state::limits;
 use crate::state::namespace::{self, Slot, bucket_layout, implied, unlink};
 use crate::state::target::Target;
@@ -162,6 +162,7 @@ fn check_fencing(
         fencing::check_and_stamp(&mut row.attribute_stamp, request.fencing_token, command)?;
     }
     if request.size.is_some() {
+        write_lease::check_absent(row)?;
         fencing::check_and_stamp(&mut row.content_stamp, None, command)?;
     }
     Ok(())

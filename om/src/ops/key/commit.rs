@@ -13,6 +13,7 @@ use crate::access::new_objects;
 use crate::access::privileged_attributes::{Owner, PRIVILEGED};
 use crate::access::rights::{Access, Right};
 use crate::error::{OmError, Result, refuse};
+use crate::leader::Leader;
 use crate::ops::inode;
 use crate::ops::inode::create::{Attributes, initial_row, insert_entry};
 use crate::ops::operation::{
@@ -84,6 +85,12 @@ impl WriteOperation for CommitKeyRequest {
     fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
         apply(self, ctx)
     }
+
+    fn register_opens(&self, reply: &Self::Reply, leader: &Leader) {
+        if let Some(bucket) = reply.leased_bucket {
+            leader.leased_buckets.add(bucket);
+        }
+    }
 }
 
 pub fn apply(request: &CommitKeyRequest, apply: &mut Apply<'_>) -> Result<CommitKeyResponse> {
@@ -91,8 +98,7 @@ pub fn apply(request: &CommitKeyRequest, apply: &mut Apply<'_>) -> Result<Commit
     inode::commit::check_session(apply, args.session.unwrap_or(0))?;
     let opened = own_key(apply, args, request.client_id)?;
     if opened.row.writer.is_some() || request.abandon() {
-        file::commit::apply(request, opened, apply)?;
-        return Ok(CommitKeyResponse {});
+        return file::commit::apply(request, opened, apply);
     }
     let root = opened.root;
     if let Some(expected) = etag::expected_generation(args)
@@ -113,7 +119,7 @@ pub fn apply(request: &CommitKeyRequest, apply: &mut Apply<'_>) -> Result<Commit
     }
     store_key(args, &root, opened.row.inode.unwrap_or_default(), apply)?;
     apply.delete(tables::OPEN_KEY, &opened.key);
-    Ok(CommitKeyResponse {})
+    Ok(CommitKeyResponse::default())
 }
 
 /// Returns the key that `client` has opened, if the caller may continue it.

@@ -10,6 +10,7 @@ mod reservations;
 mod revoke;
 mod rights;
 mod sessions;
+mod tails;
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -173,6 +174,9 @@ impl Runner {
             repeated = Box::pin(self.check_early(principal, request, body)).await?;
         }
         self.recall_rows(body, guard).await;
+        if !repeated && self.meets_write_leases(guard) {
+            Box::pin(self.recall_tails(body, principal.clone(), guard)).await?;
+        }
         let file = match repeated || body.content_access().is_none() {
             true => None,
             false => Box::pin(self.access_file(body, guard.session())).await?,
@@ -274,12 +278,14 @@ impl Runner {
         // Invariant: no directory is delegated while another session holds a lease on it.
         let late = leases.enter_during_grace(late, session).await;
         let roots = late.buckets().iter().copied().map(DirectoryId::root);
+        let grows = leasable.has_growing_file();
         if is_bypassed
+            || grows
             || !late.cover(&roots.collect())
             || !guard.cover(&leasable.directories(guard.buckets()))
         {
-            if body.lease_effects().queued {
-                // The mount has cached its new inodes since it created them, so it must hear of their changes.
+            if body.lease_effects().queued || grows {
+                // The mount caches its new inodes, and the pages of a growing file, so it must hear of their changes.
                 leases.grant(session, read_stamp, &Vec::from_iter(leasable.inode_ids()));
                 guard.register_directories();
             }

@@ -69,6 +69,9 @@ impl Runner {
             guard.recall().await;
         }
         self.recall_rows(body, &guard).await;
+        if self.meets_write_leases(&guard) {
+            Box::pin(self.recall_tails(body, None, &guard)).await?;
+        }
         self.access_file(body, guard.session()).await.map(drop)
     }
 }

@@ -4,6 +4,7 @@ pub(crate) mod buckets;
 pub(crate) mod directories;
 pub(crate) mod files;
 pub(crate) mod recorder;
+pub(crate) mod write_leases;
 
 use ozone_proto::namespace::{DirRef, InodeRef, ReadDirRequest};
 use ozone_proto::om::ListBucketsRequest;

@@ -11,6 +11,7 @@ use ozone_tables::FileId;
 use super::snapshots;
 use crate::error::{Result, refuse};
 use crate::state::content::file_map;
+use crate::state::content::write_lease;
 use crate::state::namespace::{self, Slot, unlink};
 use crate::store::rows::Rows;
 
@@ -105,6 +106,9 @@ pub fn get_attr(request: &GetAttrRequest, rows: &impl Rows) -> Result<GetAttrRes
 pub fn open(request: &OpenRequest, rows: &impl Rows) -> Result<OpenResponse> {
     let (location, dir) = namespace::ref_of(request.r#ref.as_ref())?;
     let found = namespace::find(rows, location)?;
+    if request.write {
+        write_lease::check_absent(&found.row)?;
+    }
     if matches!(found.slot, Slot::Orphan(_))
         && request.session != 0
         && unlink::session_orphans(rows, request.session, ObjectId(location.object_id))?.is_empty()

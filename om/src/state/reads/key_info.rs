@@ -95,6 +95,14 @@ fn location(extent: &Extent) -> Option<KeyLocation> {
     })
 }
 
+/// The metadata of a file whose content is visible while `client` has it open.
+pub(crate) fn hsync_mark(client: u64) -> KeyValue {
+    KeyValue {
+        key: "hsyncClientId".to_owned(),
+        value: Some(client.to_string()),
+    }
+}
+
 /// Converts a volume's row.
 pub fn volume(row: VolumeRow) -> VolumeInfo {
     let inode = row.inode.unwrap_or_default();

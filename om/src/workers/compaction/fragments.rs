@@ -70,6 +70,10 @@ impl Batch {
         let Some(found) = locations::find_file(rows, file)? else {
             return Ok(step);
         };
+        if found.row.hsync_client != 0 {
+            // Each growth maps the whole tail again.
+            return Ok(step);
+        }
         let is_requested = queued.urgency() == Urgency::Requested;
         let is_busy = !is_requested && now_ms.abs_diff(found.row.ctime_ns / 1_000_000) < delay_ms;
         step.postponed = is_busy && now_ms.abs_diff(queued.first_ms) / BUSY_DELAYS < delay_ms;

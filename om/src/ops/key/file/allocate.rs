@@ -70,10 +70,12 @@ impl WriteOperation for AllocateBlockRequest {
             return Err(refuse::not_applicable());
         }
         let mut opened = own_key(apply, &self.key_args, self.client_id)?;
-        // Without failures, all earlier blocks are full.
-        if let (None, Some(block)) = (&self.exclude_list, &self.key_location)
+        if let Some(lease) = opened.lease(apply)? {
+            lease.check_held(apply, &self.key_args.key_name)?;
+        } else if let (None, Some(block)) = (&self.exclude_list, &self.key_location)
             && let Some(dir) = unmoved_parent(apply, &opened)?
         {
+            // Without failures, all earlier blocks are full.
             let size = opened
                 .blocks()
                 .saturating_mul(block.length)

@@ -1,8 +1,9 @@
 //! CommitKey for a file: publishes it in the directory in which it was opened.
 
 use ozone_proto::namespace::{DirRef, Extent, InodeRow};
-use ozone_proto::om::{CommitKeyRequest, KeyArgs, Status};
+use ozone_proto::om::{CommitKeyRequest, CommitKeyResponse, KeyArgs, Status};
 
+use super::hsync;
 use crate::error::{OmError, Result, refuse};
 use crate::ops::key::commit::{self, from_locations, with_content};
 use crate::state::apply::Apply;
@@ -15,15 +16,30 @@ pub(crate) fn apply(
     request: &CommitKeyRequest,
     opened: OpenedKey,
     apply: &mut Apply<'_>,
-) -> Result<()> {
-    if request.abandon() {
-        return opened.remove(apply, &[]);
-    }
-    if request.hsync() || request.recovery() {
-        return Err(refuse::not_supported());
+) -> Result<CommitKeyResponse> {
+    if request.recovery() {
+        return Err(refuse::invalid(
+            "the OM closes a recovered file itself: use RecoverLease",
+        ));
     }
     let args = &request.key_args;
-    let content = content(args, &opened, apply)?;
+    if let Some(lease) = opened.lease(apply)? {
+        hsync::proceed(request, &opened, lease, apply)?;
+    } else if request.abandon() {
+        opened.remove(apply, &[])?;
+    } else if request.hsync() {
+        return hsync::begin(args, opened, apply);
+    } else {
+        let content = content(args, &opened, apply)?;
+        check_size(args, &content)?;
+        publish(args, &opened, content.clone(), apply)?;
+        opened.remove(apply, &content)?;
+    }
+    Ok(CommitKeyResponse::default())
+}
+
+/// Refuses a close whose blocks do not add up to its size.
+pub(super) fn check_size(args: &KeyArgs, content: &[Extent]) -> Result<()> {
     let size = content.last().map_or(0, extents::end);
     if size != args.data_size() {
         return Err(refuse::invalid(format!(
@@ -31,8 +47,7 @@ pub(crate) fn apply(
             args.data_size()
         )));
     }
-    publish(args, &opened, content.clone(), apply)?;
-    opened.remove(apply, &content)
+    Ok(())
 }
 
 /// Returns the validated extents of the blocks in `args`.

@@ -3,6 +3,7 @@
 mod allocate;
 pub(crate) mod commit;
 pub(super) mod create;
+mod hsync;
 
 use ozone_common::ids::BlockId;
 use ozone_model::ContentUsage;

@@ -30,6 +30,7 @@ pub(super) async fn dispatch(call: &Call<'_>, request: Request, light: bool) -> 
         }
 
         // Lease recovery.
+        Request::RecoverLease(r) => Response::RecoverLease(super::lease::recover(call, r).await?),
 
         // Reads.
 

@@ -5,6 +5,7 @@ mod call;
 mod dispatch;
 mod errors;
 mod in_flight;
+mod lease;
 mod service;
 mod service_list;
 mod write;

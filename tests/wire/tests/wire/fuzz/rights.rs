@@ -111,6 +111,7 @@ impl Rights {
         let allowed = match request.body.as_ref().unwrap() {
             Body::Purge(_)
             | Body::Fence(_)
+            | Body::UpdateWriteLease(_)
             | Body::PackInline(_)
             | Body::RewriteExtents(_)
             | Body::SettleCompaction(_)

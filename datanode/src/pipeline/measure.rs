@@ -1,0 +1,81 @@
+//! The length of a block that its writer may still extend, and the fencing of that writer (docs/adr/0034).
+
+use std::sync::Arc;
+
+use ozone_proto::hdds::datanode::{MeasureBlockRequest, Result as Code};
+use ozone_proto::scm::CommitBlock;
+use ozone_proto::scm::pipeline_entry::Command as Entry;
+
+use super::commit::{propose, propose_error};
+use crate::container::{Container, State};
+use crate::error::{OpError, OpResult};
+use crate::io::Lane;
+use crate::node::{Node, on_container, run_blocking};
+use crate::rows::BlockRow;
+
+/// Returns the committed length and its sequence id, or `None` if this datanode cannot know them. A follower may lag,
+/// and a quasi-closed replica may also have commits that SCM will discard.
+pub(crate) async fn measure_block(
+    node: &Arc<Node>,
+    request: &MeasureBlockRequest,
+) -> OpResult<Option<(u64, u64)>> {
+    let (id, local) = (request.block_id.container_id, request.block_id.local_id);
+    let name = match node.containers.find(id) {
+        Some(container) => match container.state() {
+            State::Closed => return stored(&container, local).await,
+            State::Open | State::Closing => container.pipeline_id(),
+            _ => return Ok(None),
+        },
+        None => request.pipeline_id.clone(),
+    };
+    let pipeline = node.pipelines.get(&name)?;
+    if !pipeline.group.is_leader() {
+        return Ok(None);
+    }
+    if request.finalize && !is_finalized(node, id, local).await? {
+        let entry = Entry::CommitBlock(CommitBlock {
+            container_id: id,
+            local_id: local,
+            flags: BlockRow::FINALIZED,
+            eof: true,
+            ..Default::default()
+        });
+        let reply = propose(&pipeline, entry).await?;
+        return Ok(Some((reply.length, reply.bcsid)));
+    }
+    let barrier = pipeline.group.read_barrier().await;
+    barrier.map_err(|error| propose_error(&pipeline, error))?;
+    if let Some(container) = node.containers.find(id) {
+        return stored(&container, local).await;
+    }
+    let store = node.pipelines.store.clone();
+    let is_lost = run_blocking(move || store.has_created(&name, id)).await?;
+    Ok((!is_lost).then_some((0, 0)))
+}
+
+async fn is_finalized(node: &Node, id: i64, local: i64) -> OpResult<bool> {
+    let Some(container) = node.containers.find(id) else {
+        return Ok(false);
+    };
+    let row = on_container(&container, Lane::Read, move |container| {
+        container.block(local)
+    })
+    .await?;
+    Ok(row.is_some_and(BlockRow::is_finalized))
+}
+
+async fn stored(container: &Arc<Container>, local: i64) -> OpResult<Option<(u64, u64)>> {
+    on_container(container, Lane::Read, move |container| {
+        let found = container
+            .block(local)?
+            .map_or((0, 0), |row| (row.size, row.bcsid));
+        container.check_readable()?;
+        Ok((container.state() != State::QuasiClosed).then_some(found))
+    })
+    .await
+}
+
+pub(super) fn finalized(container: i64, local: i64) -> OpError {
+    let text = format!("the OM has finalized block {container}/{local}: allocate another block");
+    OpError::new(Code::BlockAlreadyFinalized, text)
+}

@@ -1,1 +1,0 @@
-//! hsync and lease recovery.

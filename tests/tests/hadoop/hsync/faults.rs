@@ -1,0 +1,101 @@
+//! Hsynced bytes and fences under power cuts, kills and pauses.
+
+use std::fs;
+
+use nix::sys::signal::Signal;
+use ozone_tests::java::Jvm;
+use ozone_tests::power::PowerDisk;
+use ozone_tests::{Cluster, ClusterOptions, Daemon, DaemonOptions, Daemons};
+
+use super::Journal;
+
+const RECOVER: [&str; 6] = [
+    "admin",
+    "om",
+    "lease",
+    "recover",
+    "--force",
+    "--path=/vol/logs/wal",
+];
+
+#[test]
+#[ignore = "make conformance"]
+fn hsynced_bytes_survive_a_power_cut_of_all_servers() {
+    let (jvm, disk) = (Jvm::start(), PowerDisk::new());
+    let mut cluster = Cluster::start(ClusterOptions {
+        dir: Some(disk.path().join("data")),
+        ..ClusterOptions::default()
+    });
+    let path = cluster.bucket("vol", "logs").join("wal");
+    let mut wal = Journal::create(&jvm.connect(&cluster.ofs().with_hsync()), "/vol/logs/wal");
+    wal.try_grow(300_000).unwrap();
+    wal.grow();
+    disk.power_cut(&mut cluster);
+    cluster.restart();
+    wal.assert_is(&fs::read(&path).unwrap());
+    assert!(cluster.ozone(&RECOVER).status.success());
+    disk.power_cut(&mut cluster);
+    cluster.restart();
+    wal.assert_is(&fs::read(&path).unwrap());
+    fs::File::options().append(true).open(&path).unwrap();
+    cluster.stop();
+}
+
+#[test]
+#[ignore = "make conformance"]
+fn hsynced_bytes_and_fences_survive_the_loss_of_leaders() {
+    let jvm = Jvm::start();
+    let mut cluster = Daemons::with_oms(DaemonOptions::default(), 3);
+    cluster.start_one(Daemon::Mount);
+    let path = cluster.bucket("vol", "logs").join("wal");
+    let mut wal = Journal::create(&jvm.connect(&cluster.ofs().with_hsync()), "/vol/logs/wal");
+
+    let leader = Daemon::OmNode(cluster.om_leader());
+    cluster.kill9(leader);
+    for _ in 0..2 {
+        wal.grow();
+        wal.assert_is(&fs::read(&path).unwrap());
+    }
+    cluster.start_one(leader);
+
+    for datanode in (1..=3).map(Daemon::Datanode) {
+        wal.grow();
+        cluster.signal(datanode, Signal::SIGSTOP);
+        wal.assert_is(&fs::read(&path).unwrap());
+        cluster.signal(datanode, Signal::SIGCONT);
+    }
+    for datanode in (1..=3).map(Daemon::Datanode) {
+        wal.grow();
+        cluster.kill9(datanode);
+        wal.assert_is(&fs::read(&path).unwrap());
+        wal.grow();
+        cluster.start_one(datanode);
+    }
+
+    cluster.succeed(&RECOVER);
+    wal.try_grow(10).unwrap_err();
+    wal.assert_is(&fs::read(&path).unwrap());
+    cluster.assert_equal_oms();
+}
+
+#[test]
+#[ignore = "make conformance"]
+fn without_a_quorum_of_datanodes_an_administrator_can_close_the_file() {
+    let jvm = Jvm::start();
+    let mut cluster = Daemons::start(DaemonOptions::default());
+    let path = cluster.bucket("vol", "logs").join("wal");
+    let ofs = jvm.connect(&cluster.ofs().with_hsync());
+    let wal = Journal::create(&ofs, "/vol/logs/wal");
+    wal.assert_is(&fs::read(&path).unwrap());
+    let lost = [1, 2].map(Daemon::Datanode);
+    for datanode in lost {
+        cluster.kill9(datanode);
+    }
+    assert_eq!(ofs.list("/vol/logs").unwrap(), ["wal"]);
+    cluster.succeed(&[&RECOVER[..], &["--accept-loss"]].concat());
+    for datanode in lost {
+        cluster.start_one(datanode);
+    }
+    wal.assert_is(&fs::read(&path).unwrap());
+    fs::File::options().append(true).open(&path).unwrap();
+}
