@@ -93,7 +93,7 @@ fn apply_one(state: &OmState, command: &Command, rows: &mut BatchOverlay) -> Res
     }
     let mut cache = state.retry_cache();
     if let Some(call) = call_of(&request) {
-        rows.apply(cache.insert(&call, command.index, encoded.clone()));
+        rows.apply(cache.insert(&call, command.index, encoded.clone(), LayoutVersion(layout)));
     }
     if let (Some(body), Some(reply)) = (&request.body, &response.body) {
         body.update_retry_cache(reply, client_of(&request), &mut cache);

@@ -11,6 +11,7 @@ mod metrics;
 mod mount_router;
 mod om_dispatch;
 mod phrases;
+mod protoc;
 
 use std::fs;
 use std::path::Path;

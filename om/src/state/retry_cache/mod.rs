@@ -15,8 +15,10 @@ use ozone_kv::{Batch, Keys};
 use ozone_proto::namespace::{RetryCacheClientRow, RetryCacheRow};
 use ozone_tables::{ReplyClientKey, ReplyKey};
 
+use self::unacknowledged::Unacknowledged;
 use crate::error::{OmError, Result, refuse};
 use crate::state::namespace::ROW_VERSION;
+use crate::store::layout_version::{Feature, LayoutVersion};
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -53,6 +55,7 @@ pub struct RetryCache {
     by_index: BTreeSet<(u64, ClientId, u64)>,
     /// Clients with cached replies, by total size.
     by_size: BTreeSet<(usize, ClientId)>,
+    unacknowledged: Unacknowledged,
     /// The clients of live sessions.
     sessions: HashMap<u64, ClientId>,
     bytes: usize,
@@ -93,6 +96,7 @@ impl RetryCache {
             idle: BTreeSet::new(),
             by_index: BTreeSet::new(),
             by_size: BTreeSet::new(),
+            unacknowledged: Unacknowledged::default(),
             sessions: HashMap::new(),
             bytes: 0,
             max_clients,
@@ -154,7 +158,13 @@ impl RetryCache {
 
     /// Caches the reply to a call that was applied at `index`, and evicts old entries. The caller must write the
     /// returned changes.
-    pub fn insert(&mut self, call: &Call, index: u64, response: Bytes) -> Batch {
+    pub fn insert(
+        &mut self,
+        call: &Call,
+        index: u64,
+        response: Bytes,
+        layout: LayoutVersion,
+    ) -> Batch {
         let mut changes = Batch::new();
         let client = self.clients.entry(call.client).or_default();
         debug_assert!(index > client.last, "log index {index} does not grow");
@@ -174,7 +184,7 @@ impl RetryCache {
         tables::REPLY.put(&mut changes, &ReplyKey::new(call.client, call.id), &row);
         let mut marked = BTreeSet::from([call.client]);
         // Evict first, so that even a very large reply displaces no other.
-        self.evict(&mut changes, &mut marked);
+        self.evict(layout, &mut changes, &mut marked);
         self.add_reply(call.client, call.id, index, response);
         self.evict_idle_clients(&mut changes, &mut marked);
         for id in marked {
@@ -196,6 +206,8 @@ impl RetryCache {
 
     fn add_reply(&mut self, client: ClientId, id: u64, index: u64, response: Bytes) {
         self.by_index.insert((index, client, id));
+        self.unacknowledged
+            .add((index, client, id), response.len() + OVERHEAD);
         self.bytes += response.len() + OVERHEAD;
         let Client { bytes, replies, .. } = self.clients.entry(client).or_default();
         self.by_size.remove(&(*bytes, client));
@@ -227,6 +239,8 @@ impl RetryCache {
             };
             let indexed = self.by_index.remove(&(reply.index, id, reply.id));
             debug_assert!(indexed, "reply {} is missing from the index", reply.id);
+            self.unacknowledged
+                .remove((reply.index, id, reply.id), reply.response.len() + OVERHEAD);
             self.bytes -= reply.response.len() + OVERHEAD;
             self.by_size.remove(&(client.bytes, id));
             client.bytes -= reply.response.len() + OVERHEAD;
@@ -243,7 +257,16 @@ impl RetryCache {
 
     /// The call whose reply is evicted next: the first of the largest client, if that exceeds its share. Otherwise
     /// the oldest, because the last replies of clients that have exited must go before those of a busy mount.
-    fn victim(&self) -> Option<(ClientId, u64)> {
+    /// Clients without a low-water mark get half the capacity together.
+    fn victim(&self, layout: LayoutVersion) -> Option<(ClientId, u64)> {
+        if layout.has(Feature::HadoopWrites)
+            && let Some(oldest) = self.unacknowledged.excess(self.max_bytes / 2)
+        {
+            return Some(oldest);
+        }
+        if self.bytes <= self.max_bytes {
+            return None;
+        }
         let (bytes, largest) = self.by_size.last()?;
         if *bytes > self.max_bytes / SHARES {
             return Some((*largest, self.clients.get(largest)?.replies.front()?.id));
@@ -252,12 +275,14 @@ impl RetryCache {
     }
 
     /// Evicts replies while the cache exceeds its capacity.
-    fn evict(&mut self, changes: &mut Batch, marked: &mut BTreeSet<ClientId>) {
+    fn evict(
+        &mut self,
+        layout: LayoutVersion,
+        changes: &mut Batch,
+        marked: &mut BTreeSet<ClientId>,
+    ) {
         for _ in 0..MAX_DROPS {
-            if self.bytes <= self.max_bytes {
-                return;
-            }
-            let Some((id, call)) = self.victim() else {
+            let Some((id, call)) = self.victim(layout) else {
                 return;
             };
             if let Some(client) = self.clients.get_mut(&id) {

@@ -90,7 +90,9 @@ impl Fixture {
     fn reply(&mut self, call: Call, response: &str) {
         self.index += 1;
         let response = Bytes::from(response.to_owned());
-        let changes = self.cache.insert(&call, self.index, response);
+        let changes = self
+            .cache
+            .insert(&call, self.index, response, LayoutVersion::CURRENT);
         self.db.write(changes);
     }
 
@@ -100,6 +102,7 @@ impl Fixture {
         cache.read(&self.db).unwrap();
         assert_eq!(cache.idle, self.cache.idle);
         assert_eq!(cache.by_index, self.cache.by_index);
+        assert_eq!(cache.unacknowledged, self.cache.unacknowledged);
         assert_eq!(cache.by_size, self.cache.by_size);
         assert_eq!(cache.bytes, self.cache.bytes);
         self.cache = cache;
@@ -213,4 +216,40 @@ fn a_client_with_many_replies_is_evicted_incrementally() {
         fixture.restart();
     }
     assert_eq!(fixture.db.rows(), 2);
+}
+
+#[test]
+fn clients_without_a_mark_evict_only_each_other() {
+    let mut fixture = Fixture::new(100, 40 * OVERHEAD);
+    fixture.reply(call(0, 1, 1), "awaited");
+    let id = unacknowledged::call_id(None, 5, 0);
+    for of in 1..=90 {
+        fixture.reply(call(of, id, 0), "");
+        fixture.restart();
+    }
+    assert_eq!(fixture.find(0, 1).unwrap(), "awaited");
+    assert!(fixture.is_late(69, id));
+    assert!(fixture.find(70, id).is_some());
+}
+
+#[test]
+fn call_numbers_may_wrap_around() {
+    let mut fixture = Fixture::new(10, 10 * OVERHEAD);
+    let id_of = |fixture: &Fixture, round: u32, step| {
+        let newest = fixture.cache.newest_call(&client(1));
+        unacknowledged::call_id(newest, (round % 16) << 27, step)
+    };
+    for round in 0..40 {
+        for step in [1, 0] {
+            let id = id_of(&fixture, round, step);
+            assert_eq!(fixture.find(1, id), None);
+            fixture.reply(call(1, id, 0), &format!("{round}.{step}"));
+        }
+        fixture.restart();
+        let earlier = round.saturating_sub(1);
+        assert_eq!(
+            fixture.find(1, id_of(&fixture, earlier, 1)).unwrap(),
+            format!("{earlier}.1")
+        );
+    }
 }

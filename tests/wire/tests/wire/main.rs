@@ -9,6 +9,7 @@ mod diverged_om;
 mod doctor;
 mod expensive_requests;
 mod fuzz;
+mod hadoop;
 mod incremental;
 mod neighbours;
 mod older_client;

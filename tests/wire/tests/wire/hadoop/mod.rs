@@ -1,0 +1,5 @@
+//! Hadoop RPC, frame by frame.
+
+pub(crate) mod client;
+mod om;
+mod server;
