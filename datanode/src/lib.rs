@@ -16,6 +16,7 @@ pub mod chunk;
 pub mod container;
 mod error;
 mod footprint;
+mod gather;
 mod hadoop;
 mod heartbeat;
 mod identity;

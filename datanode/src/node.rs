@@ -14,6 +14,7 @@ use uuid::Uuid;
 
 use crate::container::{Container, ContainerSet, NewContainer};
 use crate::error::{OpError, OpResult};
+use crate::hadoop::read::VirtualBlocks;
 use crate::hadoop::write::PendingChunks;
 use crate::io::Lane;
 use crate::peer::Peers;
@@ -56,6 +57,7 @@ pub(crate) struct Node {
     pub(crate) hadoop_writes: PendingChunks,
     /// The connections over which this datanode copies blocks.
     pub(crate) datanodes: Arc<Datanodes>,
+    pub(crate) virtual_blocks: VirtualBlocks,
     /// One permit for each running copy.
     pub(crate) copies: Semaphore,
     pub(crate) tokens: Arc<Tokens>,

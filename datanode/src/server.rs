@@ -29,6 +29,7 @@ use uuid::Uuid;
 use crate::container::ContainerSet;
 use crate::error::StartError;
 use crate::footprint::{FootprintMeter, Part};
+use crate::hadoop::read::VirtualBlocks;
 use crate::hadoop::write::PendingChunks;
 use crate::heartbeat::{Heartbeats, Membership};
 use crate::identity;
@@ -288,6 +289,10 @@ async fn build_node(
             Arc::new(Channels::new(options.net.clone(), transport.client.clone())),
         ),
         hadoop_writes: PendingChunks::default(),
+        virtual_blocks: VirtualBlocks::new(Channels::new(
+            options.net.clone(),
+            transport.client.clone(),
+        )),
         copies: tokio::sync::Semaphore::new(crate::node::CONCURRENT_COPIES),
         container_size: settings.container_size,
         clock: options.clock.clone(),

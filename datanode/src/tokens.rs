@@ -7,6 +7,7 @@ use ozone_common::clock::Clock;
 use ozone_common::ids::BlockId;
 use ozone_common::metric;
 use ozone_proto::hdds::datanode::Result as Code;
+use ozone_proto::virtual_block::VirtualBlock;
 use ozone_security::secret_keys::{KeyStore, SecretKey, SecretKeys};
 use ozone_security::token::{AccessMode, BlockTokenSecret, TokenVerifier};
 use uuid::Uuid;
@@ -49,8 +50,10 @@ impl Access {
 }
 
 /// The properties of a verified token.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub(crate) struct Grant {
+    /// The content of the block, if it is virtual.
+    pub(crate) virtual_block: Option<Box<VirtualBlock>>,
     /// It covers only parts of the block.
     pub(crate) is_partial: bool,
     /// Its writes serve compaction, and may use reserved space.
@@ -94,6 +97,15 @@ impl Tokens {
 
     /// Signs a peer token for `block` with `own_id` as its owner. Returns `None` until SCM has sent a key.
     pub(crate) fn peer_token(&self, own_id: &str, block: BlockId) -> Option<String> {
+        self.own_token(own_id, block, AccessMode::Copy)
+    }
+
+    /// Like [`Self::peer_token`], to read the block as a client.
+    pub(crate) fn read_token(&self, own_id: &str, block: BlockId) -> Option<String> {
+        self.own_token(own_id, block, AccessMode::Read)
+    }
+
+    fn own_token(&self, own_id: &str, block: BlockId, mode: AccessMode) -> Option<String> {
         let now_ms = self.clock.wall_ms();
         let keys = self.keys.keys();
         let key = keys.current(now_ms)?;
@@ -102,7 +114,7 @@ impl Tokens {
             owner: own_id.to_owned(),
             block,
             expires_ms: now_ms.saturating_add(PEER_TOKEN_MS),
-            modes: vec![AccessMode::Copy],
+            modes: vec![mode],
             max_length: 0,
             readable: Vec::new(),
             pipeline: None,
@@ -146,6 +158,7 @@ impl Tokens {
                     Access::Delete | Access::Copy => Ok(()),
                 }
                 .map(|()| Grant {
+                    virtual_block: secret.virtual_block,
                     is_partial: !secret.readable.is_empty(),
                     is_copy: secret.modes.contains(&AccessMode::Copy),
                 })

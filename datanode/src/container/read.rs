@@ -9,7 +9,7 @@ use ozone_proto::hdds::datanode::{ChecksumData, Result as Code};
 
 use super::Container;
 use super::shared_files::{BlockReader, MIN_SHARED_LEN};
-use crate::chunk::Chunk;
+use crate::chunk::{Chunk, MAX_CHUNK};
 use crate::error::{OpError, OpResult};
 use crate::rows::BlockRow;
 
@@ -84,7 +84,30 @@ impl Container {
 
     /// Returns all committed chunks of a block, in order.
     pub fn chunks(&self, local: i64) -> OpResult<Vec<Chunk>> {
-        self.db().chunks(self.id, local, 0, u64::MAX)
+        self.chunks_over(local, 0..u64::MAX)
+    }
+
+    /// Returns the committed chunks that overlap a range of a block, in order.
+    pub fn chunks_over(&self, local: i64, range: Range<u64>) -> OpResult<Vec<Chunk>> {
+        self.db().chunks(self.id, local, range.start, range.end)
+    }
+
+    /// Returns `len` verified bytes at `offset` of a block. A range within one chunk is not copied.
+    pub fn read_range(&self, local: i64, bcsid: u64, (offset, len): (u64, u64)) -> OpResult<Bytes> {
+        let row = self.readable_block(local, bcsid)?;
+        let plan = self.plan_read(local, row, (offset, Some(len)), MAX_CHUNK)?;
+        let mut pieces = Vec::with_capacity(plan.len());
+        for index in 0..plan.len() {
+            let piece = plan.read(self, index)?;
+            let within = |at: u64| {
+                piece
+                    .data
+                    .len()
+                    .min(at.saturating_sub(piece.offset) as usize)
+            };
+            pieces.push(piece.data.slice(within(offset)..within(offset + len)));
+        }
+        Ok(ozone_blockio::join(pieces, len as usize))
     }
 
     /// Plans a read of `range` (offset and length; `None` reads to the end) in pieces of up to about `piece` bytes.

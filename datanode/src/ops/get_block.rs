@@ -6,6 +6,7 @@ use ozone_proto::hdds::datanode::{BlockData, GetBlockRequestProto, GetBlockRespo
 use super::{Call, block_id};
 use crate::container::Container;
 use crate::error::OpResult;
+use crate::hadoop::read;
 use crate::io::Lane;
 use crate::node::on_container;
 use crate::rows::BlockRow;
@@ -13,6 +14,13 @@ use crate::tokens::Access;
 
 pub(super) async fn run(call: &Call, request: GetBlockRequestProto) -> OpResult<Response> {
     let block = request.block_id;
+    if read::is_virtual(&block) {
+        let block_data = Box::pin(read::describe(call, block)).await?;
+        return Ok(Response::GetBlock(GetBlockResponseProto {
+            block_data,
+            file: None,
+        }));
+    }
     call.authorize_block(&block, Access::Read)?;
     let container = call.node.containers.get(call.container)?;
     let bcsid = block.block_commit_sequence_id();

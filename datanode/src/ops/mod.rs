@@ -46,6 +46,8 @@ pub(crate) struct Call {
     pub(crate) container: i64,
     pub(crate) pipeline: String,
     pub(crate) token: Option<String>,
+    /// The UUID of the datanode that the client has tried first.
+    addressee: String,
     /// The response template, without result and body.
     head: ContainerCommandResponseProto,
     responses: ResponseSender,
@@ -96,10 +98,16 @@ impl Call {
             container: self.container,
             pipeline,
             token: Some(token),
+            addressee: String::new(),
             head: ContainerCommandResponseProto::default(),
             // A write in the background must not keep the client's stream open.
             responses: mpsc::channel(1).0,
         })
+    }
+
+    /// Returns whether the client sends the command here because another datanode has failed it.
+    pub(crate) fn is_for_another_datanode(&self) -> bool {
+        uuid::Uuid::parse_str(&self.addressee).is_ok_and(|id| id != self.node.uuid)
     }
 
     /// Sends a non-final part of the response. Returns false if the client has disconnected.
@@ -143,6 +151,7 @@ async fn execute(
         container: request.container_id,
         pipeline: request.pipeline_id.unwrap_or_default(),
         token: request.encoded_token,
+        addressee: request.datanode_uuid,
         head,
         responses,
     };

@@ -2,22 +2,16 @@
 
 use std::ops::Range;
 
-use bytes::Bytes;
 use ozone_common::checksum::crc32c;
 use ozone_common::metric;
 use ozone_proto::hdds::datanode::container_command_response_proto::Body as Response;
-use ozone_proto::hdds::datanode::{DatanodeBlockId, ReadRangesRequest, ReadRangesResponse};
+use ozone_proto::hdds::datanode::{ReadRangesRequest, ReadRangesResponse};
 use ozone_proto::ranges::from_bounds;
 
 use super::Call;
 use crate::error::{OpError, OpResult};
-use crate::io::Lane;
-use crate::node::{Node, on_container};
+use crate::gather::{MAX_BYTES, MAX_RANGES, read_local};
 use crate::tokens::Access;
-
-/// The limits of one request, which is one unit of disk work. Each range may cost a seek.
-pub(super) const MAX_RANGES: usize = 64;
-pub(super) const MAX_BYTES: u64 = 2 << 20;
 
 pub(super) async fn run(call: &Call, request: ReadRangesRequest) -> OpResult<Response> {
     let fits = |ranges: &Vec<Range<u64>>| {
@@ -34,31 +28,11 @@ pub(super) async fn run(call: &Call, request: ReadRangesRequest) -> OpResult<Res
         ))
     })?;
     call.authorize_block(&request.block_id, Access::Read)?;
-    let data = read(&call.node, request.block_id, ranges).await?;
+    let data = read_local(&call.node, request.block_id, ranges).await?;
     metrics::counter!(metric::DATANODE_READ_BYTES).increment(data.len() as u64);
     call.node.traffic.count_read(data.len() as u64);
     Ok(Response::ReadRanges(ReadRangesResponse {
         crc32c: crc32c(&data),
         data,
     }))
-}
-
-/// Reads from the replica on this datanode, and starts the repair of damage that it finds.
-pub(super) async fn read(
-    node: &Node,
-    block: DatanodeBlockId,
-    ranges: Vec<Range<u64>>,
-) -> OpResult<Bytes> {
-    let container = node.containers.get(block.container_id)?;
-    let (local, bcsid) = (block.local_id, block.block_commit_sequence_id());
-    let gap = container.missing_from(local);
-    let read = on_container(&container, Lane::Read, move |c| {
-        c.read_ranges(local, bcsid, &ranges)
-    })
-    .await;
-    if container.missing_from(local) != gap {
-        node.containers.mark_changed(container.id());
-        node.trigger_repair();
-    }
-    read
 }

@@ -14,9 +14,10 @@ use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_proto::om::Status;
 use ozone_proto::scm::scm_security_service_client::ScmSecurityServiceClient;
 use ozone_proto::scm::{GetSecretKeysRequest, GetSecretKeysResponse};
+use ozone_proto::virtual_block::VirtualBlock;
 use ozone_rpc::channel::Channels;
 use ozone_security::secret_keys::{KeyStore, SecretKey, SecretKeys};
-use ozone_security::token::{AccessMode, BlockTokenSecret, Token};
+use ozone_security::token::{AccessMode, BlockTokenSecret, Token, TokenVerifier};
 use tokio_util::sync::CancellationToken;
 use tonic::metadata::AsciiMetadataValue;
 use uuid::Uuid;
@@ -111,6 +112,29 @@ impl Tokens {
             ANY_LENGTH,
             readable,
         )
+    }
+
+    /// A token to read a virtual block, which it describes.
+    pub(crate) fn read_virtual(&self, id: BlockId, block: VirtualBlock) -> Result<Token> {
+        self.signed(&BlockTokenSecret {
+            virtual_block: Some(Box::new(block)),
+            ..self.claims(id)
+        })
+    }
+
+    /// Verifies a token of [`Self::read_virtual`], and returns its block.
+    pub(crate) fn verify_virtual(&self, token: &str, id: BlockId) -> Result<Box<VirtualBlock>> {
+        let denied = |reason: String| OmError::refused(Status::PermissionDenied, reason);
+        let verified = TokenVerifier::new(self.keys.clone()).verify_text(
+            token,
+            id,
+            AccessMode::Read,
+            self.clock.wall_ms(),
+        );
+        let secret = verified.map_err(|error| denied(error.to_string()))?;
+        secret
+            .virtual_block
+            .ok_or_else(|| denied(format!("block {id} is not virtual")))
     }
 
     /// A token to write the block, `length` bytes at most, and to read it.

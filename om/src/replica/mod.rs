@@ -9,14 +9,18 @@ pub mod scm_client;
 pub mod state;
 mod tails;
 pub(crate) mod token_periods;
+pub(crate) mod virtual_blocks;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use ozone_blockio::Datanodes;
+use ozone_common::cache::Cache;
 use ozone_common::clock::Clock;
+use ozone_common::ids::BlockId;
 use ozone_common::rng::Rng;
 use ozone_model::Redundancy;
+use ozone_proto::virtual_block::MapPage;
 use ozone_raft::Group;
 
 use crate::access::admins::Admins;
@@ -40,6 +44,8 @@ pub struct Replica {
     /// Used if neither the bucket nor the key sets a replication.
     pub default_replication: Redundancy,
     pub snapshots: snapshots::Settings,
+    /// The maps of recently opened virtual blocks that are too large for their tokens. They outlast a change of the file.
+    pub(crate) opened_maps: Cache<BlockId, Arc<MapPage>>,
     /// Snapshot diff jobs.
     pub diffs: Jobs,
     pub clock: Arc<dyn Clock>,

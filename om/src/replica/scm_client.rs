@@ -19,7 +19,9 @@ use ozone_proto::hdds::block::{
     GetScmInfoResponseProto, KeyBlocks, ScmBlockLocationRequest, ScmBlockLocationResponse, Status,
     TrimBlocksRequest, Type, UserInfo,
 };
-use ozone_proto::hdds::{BlockId, BlockRanges, ContainerBlockId, ExcludeListProto, Pipeline};
+use ozone_proto::hdds::{
+    BlockId, BlockRanges, ContainerBlockId, DatanodeDetailsProto, ExcludeListProto, Pipeline,
+};
 use ozone_proto::namespace::extent::Source;
 use ozone_proto::namespace::{BlockLocation, BlockSource, Extent, StatFsResponse};
 use ozone_proto::om::KeyLocation;
@@ -45,6 +47,8 @@ const REFRESH_TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// How long the totals for statfs are cached.
 const SPACE_TTL: Duration = Duration::from_secs(1);
+/// The number of datanodes that share the reads of inline data and holes.
+const ANY_DATANODES: u32 = 16;
 /// Protocol version, as sent by Apache Ozone's clients.
 const VERSION: u32 = 3;
 
@@ -111,6 +115,7 @@ pub struct Blocks {
     pub(crate) tokens: Arc<Tokens>,
     cluster: Option<Arc<Cluster>>,
     locations: Mutex<HashMap<u64, (Duration, Pipeline)>>,
+    datanodes: Mutex<(Duration, Arc<[DatanodeDetailsProto]>)>,
     space: Mutex<Option<(Duration, StatFsResponse)>>,
 }
 
@@ -150,6 +155,7 @@ impl Blocks {
             tokens,
             cluster,
             locations: Mutex::default(),
+            datanodes: Mutex::default(),
             space: Mutex::default(),
         }
     }
@@ -420,10 +426,67 @@ impl Blocks {
         Ok(known)
     }
 
+    /// Like [`Self::pipelines`], but `fresh` falls back to the cache if SCM is unreachable.
+    pub(crate) async fn best_pipelines(
+        &self,
+        containers: BTreeSet<u64>,
+        fresh: bool,
+    ) -> Result<HashMap<u64, Pipeline>> {
+        if fresh
+            && let Ok(Ok(found)) =
+                tokio::time::timeout(REFRESH_TIMEOUT, self.pipelines(containers.clone(), true))
+                    .await
+        {
+            return Ok(found);
+        }
+        self.pipelines(containers, false).await
+    }
+
+    /// Returns some healthy datanodes, or the last known ones if SCM is unreachable.
+    pub(crate) async fn any_datanodes(&self, fresh: bool) -> Result<Arc<[DatanodeDetailsProto]>> {
+        let now = self.clock.monotonic();
+        let (at, mut known) = self.datanodes.lock().clone();
+        if !fresh && !known.is_empty() && now.saturating_sub(at) < LOCATION_TTL {
+            return Ok(known);
+        }
+        if known.is_empty() {
+            known = self.find_datanodes().await?;
+        } else if let Ok(Ok(found)) =
+            tokio::time::timeout(REFRESH_TIMEOUT, self.find_datanodes()).await
+        {
+            known = found;
+        }
+        *self.datanodes.lock() = (now, known.clone());
+        Ok(known)
+    }
+
+    async fn find_datanodes(&self) -> Result<Arc<[DatanodeDetailsProto]>> {
+        loop {
+            let found = self.locations_of(Vec::new(), Some(ANY_DATANODES)).await?;
+            if !found.any_datanodes.is_empty() {
+                return Ok(found.any_datanodes.into());
+            }
+            if !found.awaiting_reports() {
+                return Err(OmError::Scm(
+                    "no healthy datanode is known: start one, or upgrade SCM".into(),
+                ));
+            }
+            self.clock.sleep(RETRY_INTERVAL).await;
+        }
+    }
+
+    /// Returns whether the datanode at `address` answers a probe, or has just done so.
+    pub(crate) async fn responds(&self, address: &str) -> bool {
+        match self.channels.liveness(address) {
+            Ok(liveness) => liveness.responds().await,
+            Err(_) => false,
+        }
+    }
+
     /// Fetches the container locations. Retries while some are missing and SCM is still collecting reports.
     async fn find(&self, containers: Vec<i64>) -> Result<Vec<ContainerLocation>> {
         loop {
-            let found = self.locations_of(containers.clone()).await?;
+            let found = self.locations_of(containers.clone(), None).await?;
             let all = found
                 .locations
                 .iter()
@@ -438,10 +501,11 @@ impl Blocks {
     async fn locations_of(
         &self,
         container_i_ds: Vec<i64>,
+        any_datanodes: Option<u32>,
     ) -> Result<GetContainerLocationsResponse> {
         let request = GetContainerLocationsRequest {
             container_i_ds,
-            any_datanodes: None,
+            any_datanodes,
         };
         match self
             .send(
@@ -463,7 +527,7 @@ impl Blocks {
         {
             return Ok(*space);
         }
-        let found = self.locations_of(Vec::new()).await?;
+        let found = self.locations_of(Vec::new(), None).await?;
         let space = StatFsResponse {
             capacity: found.capacity(),
             used: found.used(),

@@ -9,6 +9,7 @@ use ozone_hadoop::{Limits, Server};
 use ozone_proto::monitor::om_monitor_service_server::OmMonitorServiceServer;
 use ozone_proto::om::ozone_manager_peer_service_server::OzoneManagerPeerServiceServer;
 use ozone_proto::om::ozone_manager_service_server::OzoneManagerServiceServer;
+use ozone_proto::virtual_block::virtual_block_service_server::VirtualBlockServiceServer;
 use ozone_raft::{Group, LogPosition, RaftHost};
 use ozone_rpc::server::{Listener, ServerHandle};
 use ozone_security::guard::Guard;
@@ -22,7 +23,7 @@ use crate::replica::Replica;
 use crate::request::serving::Serving;
 use crate::server::monitor::MonitorService;
 use crate::server::transport::grpc::{OmService, PeerService};
-use crate::server::transport::hadoop::HadoopService;
+use crate::server::transport::hadoop::{HadoopService, MapService};
 use crate::server::{OmOptions, blocking};
 
 fn start(error: impl std::fmt::Display) -> OmError {
@@ -55,13 +56,18 @@ pub(crate) fn serve_clients(
     service: &Arc<OmService>,
     monitor: MonitorService,
     hadoop: HadoopService,
+    maps: MapService,
 ) -> ServerHandle {
     let routes = OzoneManagerServiceServer::from_arc(service.clone())
         .max_decoding_message_size(ozone_rpc::MAX_MESSAGE)
         .max_encoding_message_size(ozone_rpc::MAX_MESSAGE);
     listener
         .also_serving(Server::new(hadoop, Limits::default()))
-        .serve(Routes::new(routes).add_service(OmMonitorServiceServer::new(monitor)))
+        .serve(
+            Routes::new(routes)
+                .add_service(OmMonitorServiceServer::new(monitor))
+                .add_service(VirtualBlockServiceServer::new(maps)),
+        )
 }
 
 /// Serves the requests of the other OMs.

@@ -15,6 +15,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use ozone_blockio::{BlockConfig, Datanodes};
 use ozone_common::audit::AuditLog;
+use ozone_common::cache::Cache;
 use ozone_common::clock::Clock;
 use ozone_common::config::{Config, scm_addresses};
 use ozone_common::disk::Disk;
@@ -47,6 +48,7 @@ use crate::replica::diff_jobs::Jobs;
 use crate::replica::scm_client::{Blocks, BlocksOptions};
 use crate::replica::state::OmState;
 use crate::replica::token_periods::Periods;
+use crate::replica::virtual_blocks::OPENED_MAP_BYTES;
 use crate::request::activity::Activity;
 use crate::request::handler::Handler;
 use crate::request::serving::Serving;
@@ -57,7 +59,7 @@ use crate::server::security::enrolment;
 use crate::server::settings::{default_replication, namespace_cache, number, snapshot_settings};
 use crate::server::tenures::Tenures;
 use crate::server::transport::grpc::{InProcessService, OmService};
-use crate::server::transport::hadoop::HadoopService;
+use crate::server::transport::hadoop::{HadoopService, MapService};
 use crate::state::snapshots::diff::store::ReportStore;
 use crate::store::storage_dirs::{ClusterIdentity, StorageDirs};
 use crate::workers::defrag::DefragmentSnapshots;
@@ -320,7 +322,13 @@ impl OmServer {
         )?;
         let service = OmService::new(handler, replica.clone(), &version.cluster_id);
         let service = Arc::new(service.map_err(start)?);
-        let client = serve_clients(listener, &service, monitor, hadoop);
+        let client = serve_clients(
+            listener,
+            &service,
+            monitor,
+            hadoop,
+            MapService(replica.clone()),
+        );
         Ok(Self {
             service,
             replica,
@@ -419,6 +427,7 @@ fn replica(
             .map_err(start)?,
         default_replication: default_replication(&options.config)?,
         snapshots: snapshot_settings(&options.config)?,
+        opened_maps: Cache::new(OPENED_MAP_BYTES),
         diffs: Jobs::new(reports),
         clock: options.clock.clone(),
         rng: options.rng.clone(),

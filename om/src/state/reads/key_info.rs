@@ -77,6 +77,7 @@ fn metadata(row: &InodeRow, inode: Option<&Inode>) -> Vec<KeyValue> {
     metadata
 }
 
+/// Only for `ozone sh key info`. These locations omit inline data and holes, so they have no tokens, and no reader uses them.
 fn location(extent: &Extent) -> Option<KeyLocation> {
     let Some(Source::Block(block)) = &extent.source else {
         return None;

@@ -29,6 +29,10 @@ const PREFETCH_LEVELS: usize = 32;
 
 /// GetKeyInfo and LookupKey. As in Apache Ozone, a trailing slash is optional for a directory and never matches a file.
 pub fn info(args: &KeyArgs, rows: &impl Rows) -> Result<KeyInfo> {
+    describe(args, !args.head_op(), rows)
+}
+
+fn describe(args: &KeyArgs, with_locations: bool, rows: &impl Rows) -> Result<KeyInfo> {
     let root = root_of(&args.volume_name, &args.bucket_name, rows)?;
     let (dir, name, found) = key_path::resolve(rows, &root, &args.key_name)?
         .filter(|(.., found)| {
@@ -43,7 +47,9 @@ pub fn info(args: &KeyArgs, rows: &impl Rows) -> Result<KeyInfo> {
         bucket: &args.bucket_name,
         key: &args.key_name,
     };
-    if row.extents_in_table {
+    if !with_locations {
+        row.extents.clear();
+    } else if row.extents_in_table {
         let file = FileId::of(&dir, &row);
         row.extents = file_map::read(rows, file, &row, 0, u64::MAX, MAX_PAGE)?.0;
     }
@@ -104,7 +110,7 @@ pub fn root(args: &KeyArgs, rows: &impl Rows) -> Result<KeyInfo> {
 
 /// ReadKey: the key, and as much of its extent map as fits into one reply.
 pub fn read(request: &ReadKeyRequest, rows: &impl Rows) -> Result<ReadKeyResponse> {
-    let mut key = info(&request.key_args, rows)?;
+    let mut key = describe(&request.key_args, false, rows)?;
     key.key_location_list.clear();
     let inode_ref = key.inode.as_ref().and_then(|inode| inode.r#ref.clone());
     let map = match key.is_file() {

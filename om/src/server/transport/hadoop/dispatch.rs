@@ -33,6 +33,15 @@ pub(super) async fn dispatch(call: &Call<'_>, request: Request, light: bool) -> 
         Request::RecoverLease(r) => Response::RecoverLease(super::lease::recover(call, r).await?),
 
         // Reads.
+        Request::GetKeyInfo(r) => {
+            Response::GetKeyInfo(super::reads::get_key_info(call, r.key_args).await?)
+        }
+        Request::LookupKey(r) => {
+            Response::LookupKey(super::reads::lookup_key(call, r.key_args).await?)
+        }
+        Request::LookupFile(r) => {
+            Response::LookupFile(super::reads::lookup_file(call, r.key_args).await?)
+        }
 
         // The namespace.
         _ => return Err(unsupported("this request")),

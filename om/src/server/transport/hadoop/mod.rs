@@ -6,8 +6,10 @@ mod dispatch;
 mod errors;
 mod in_flight;
 mod lease;
+mod reads;
 mod service;
 mod service_list;
 mod write;
 
+pub(crate) use self::reads::MapService;
 pub(crate) use self::service::HadoopService;

@@ -1,0 +1,152 @@
+//! Chooses the datanodes that serve a virtual block. Any can, but one that stores the data saves a hop.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use futures::future::join_all;
+use ozone_proto::address::CLIENT_PORT;
+use ozone_proto::hdds::{
+    DatanodeDetailsProto, Pipeline, PipelineId, PipelineState, ReplicationType,
+};
+use ozone_proto::namespace::Extent;
+use ozone_proto::namespace::extent::Source;
+use uuid::Uuid;
+
+use super::locations::digest;
+use crate::replica::scm_client::Blocks;
+use crate::replica::virtual_blocks::containers;
+
+const MEMBERS: usize = 3;
+
+/// The candidates for the blocks of one reply.
+pub(super) struct Hosts {
+    pipelines: HashMap<u64, Pipeline>,
+    /// For blocks without stored data.
+    spares: Arc<[DatanodeDetailsProto]>,
+    /// The addresses that have not answered a probe.
+    silent: BTreeSet<String>,
+    client: String,
+}
+
+impl Hosts {
+    /// `pipelines` are by container.
+    pub(super) fn new(pipelines: HashMap<u64, Pipeline>, client: IpAddr) -> Self {
+        Self {
+            pipelines,
+            spares: Arc::default(),
+            silent: BTreeSet::new(),
+            client: client.to_canonical().to_string(),
+        }
+    }
+
+    /// Returns whether a known datanode stores any of `extents`.
+    pub(super) fn hold(&self, extents: &[Extent]) -> bool {
+        containers(extents)
+            .iter()
+            .any(|id| self.pipelines.contains_key(id))
+    }
+
+    pub(super) fn add_spares(&mut self, spares: Arc<[DatanodeDetailsProto]>) {
+        self.spares = spares;
+    }
+
+    /// Finds the dead and paused datanodes, for which the client would wait in each read. Requests share their probes.
+    pub(super) async fn probe(&mut self, blocks: &Blocks) {
+        let addresses = self.addresses();
+        let probes: Vec<_> = addresses
+            .iter()
+            .map(|address| blocks.responds(address))
+            .collect();
+        let outcomes = join_all(probes).await;
+        self.silent = addresses
+            .into_iter()
+            .zip(outcomes)
+            .filter_map(|(address, responds)| (!responds).then_some(address))
+            .collect();
+    }
+
+    fn addresses(&self) -> BTreeSet<String> {
+        let members = self
+            .pipelines
+            .values()
+            .flat_map(|pipeline| &pipeline.members);
+        members
+            .chain(self.spares.iter())
+            .filter_map(|node| node.address(CLIENT_PORT))
+            .collect()
+    }
+
+    /// Returns the best datanodes for a block, in the order in which the client tries them. `turn` spreads the load.
+    pub(super) fn pipeline(&self, extents: &[Extent], turn: u64) -> Pipeline {
+        let mut stored: BTreeMap<u64, u64> = BTreeMap::new();
+        for extent in extents {
+            if let Some(Source::Block(block)) = &extent.source {
+                *stored.entry(block.container).or_default() += extent.length;
+            }
+        }
+        let mut holders = BTreeMap::new();
+        for (container, bytes) in stored {
+            for node in self
+                .pipelines
+                .get(&container)
+                .into_iter()
+                .flat_map(|it| &it.members)
+            {
+                holders.entry(node.uuid_text()).or_insert((node, 0_u64)).1 += bytes;
+            }
+        }
+        let mut nodes: Vec<_> = holders.into_values().collect();
+        if nodes.is_empty() {
+            nodes.extend(self.spares.iter().map(|node| (node, 0)));
+        }
+        let first = turn.checked_rem(nodes.len() as u64).unwrap_or(0);
+        nodes.rotate_left(first as usize);
+        nodes.sort_by_cached_key(|(node, bytes)| {
+            let is_silent = node
+                .address(CLIENT_PORT)
+                .is_none_or(|address| self.silent.contains(&address));
+            (is_silent, Reverse(*bytes), node.ip_address != self.client)
+        });
+        pipeline_of(
+            nodes
+                .iter()
+                .take(MEMBERS)
+                .map(|(node, _)| member(node))
+                .collect(),
+        )
+    }
+}
+
+/// Omits the version, so that the client sends only GetBlock and ReadChunk.
+fn member(node: &DatanodeDetailsProto) -> DatanodeDetailsProto {
+    DatanodeDetailsProto {
+        uuid: Some(node.uuid_text()),
+        ip_address: node.ip_address.clone(),
+        host_name: node.host_name.clone(),
+        ports: node
+            .ports
+            .iter()
+            .filter(|port| port.name == CLIENT_PORT)
+            .cloned()
+            .collect(),
+        ..Default::default()
+    }
+}
+
+/// The client caches members by the pipeline's id, so the id follows from their order and addresses.
+fn pipeline_of(members: Vec<DatanodeDetailsProto>) -> Pipeline {
+    let mut pipeline = Pipeline {
+        members,
+        state: Some(PipelineState::PipelineOpen.into()),
+        r#type: Some(ReplicationType::StandAlone.into()),
+        ..Default::default()
+    };
+    let id = Uuid::from_u128(digest(&prost::Message::encode_to_vec(&pipeline)));
+    pipeline.id = PipelineId {
+        id: Some(id.to_string()),
+        uuid128: None,
+    };
+    pipeline
+}
