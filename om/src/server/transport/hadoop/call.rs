@@ -118,6 +118,12 @@ impl<'a> Call<'a> {
             .await
     }
 
+    /// Sends a write that is safe to repeat, and so needs no entry in the retry cache.
+    pub(super) async fn write_unrecorded(&self, body: Body) -> Result<Reply> {
+        self.send(self.request(Some(body), CallContext::default()))
+            .await
+    }
+
     /// Returns the outcome of `step` in an earlier attempt. A translator asks before a read that the write would change.
     pub(super) async fn replayed(&self, step: u16) -> Result<Option<Reply>> {
         if self.id.is_retry {

@@ -3,14 +3,12 @@
 use ozone_hadoop::om::{om_request, om_response};
 
 use super::call::Call;
-use super::errors::unsupported;
 use crate::error::Result;
 
 pub(super) type Request = om_request::Body;
 pub(super) type Response = om_response::Body;
 
 /// `light` asks for a listing without block locations.
-#[allow(unused_variables)]
 pub(super) async fn dispatch(call: &Call<'_>, request: Request, light: bool) -> Result<Response> {
     Ok(match request {
         Request::ServiceList(_) => Response::ServiceList(super::service_list::list(call).await?),
@@ -44,6 +42,6 @@ pub(super) async fn dispatch(call: &Call<'_>, request: Request, light: bool) -> 
         }
 
         // The namespace.
-        _ => return Err(unsupported("this request")),
+        other => Box::pin(super::namespace::dispatch(call, other, light)).await?,
     })
 }

@@ -6,6 +6,7 @@ mod dispatch;
 mod errors;
 mod in_flight;
 mod lease;
+mod namespace;
 mod reads;
 mod service;
 mod service_list;
