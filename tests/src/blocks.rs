@@ -9,8 +9,10 @@ use crate::corrupt::find;
 /// A byte range of a block that holds part of a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BlockLocation {
-    container: i64,
-    local: i64,
+    /// The id of the container.
+    pub container: i64,
+    /// The id within the container.
+    pub local: i64,
     /// The first byte in the block.
     pub offset: u64,
     /// The number of bytes.

@@ -1,1 +1,0 @@
-//! Reads, block locations and checksums.
