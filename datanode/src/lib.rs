@@ -12,6 +12,7 @@
 //! - `peer`: calls between datanodes
 //! - `heartbeat`: reports to SCM and commands from SCM
 
+mod anonymous;
 pub mod chunk;
 pub mod container;
 mod error;

@@ -19,6 +19,7 @@ use ozone_rpc::channel::Channels;
 use ozone_rpc::server::{Listener, ServerHandle};
 use ozone_security::guard::Guard;
 use ozone_security::identity::Role;
+use ozone_security::networks::Networks;
 use ozone_security::tls::Transport;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -110,10 +111,7 @@ impl DatanodeServer {
             let join = Arc::new(build_join(&settings, opener, &workers));
             let owner = join.await_dirs(uuid, &*options.clock).await?;
             let (transport, keeper) = security::enrol(&options, &settings, uuid).await?;
-            let listeners = Listeners {
-                client: listen(&options, &transport, (CLIENT_KEY, settings.client_address)).await?,
-                peer: listen(&options, &transport, (PEER_KEY, settings.peer_address)).await?,
-            };
+            let listeners = listen(&options, &settings, &transport).await?;
             workers.spawn(keeper);
             let node =
                 build_node(&options, &settings, &cache, &workers, (uuid, &transport)).await?;
@@ -239,13 +237,28 @@ async fn own_uuid(options: &DatanodeOptions, settings: &Settings) -> Result<Uuid
     blocking(move || identity::load_or_create(&*disk, &dir, &data, &*rng)).await
 }
 
+/// Hadoop clients have no certificate. On listed networks they need no TLS either.
 async fn listen(
     options: &DatanodeOptions,
+    settings: &Settings,
     transport: &Transport,
-    (key, address): (&str, SocketAddr),
-) -> Result<Listener, StartError> {
-    let listener = Listener::bind(&*options.net, address, transport.listener.clone()).await;
-    listener.map_err(|error| StartError::Listen(error.hint(key)))
+) -> Result<Listeners, StartError> {
+    let networks = Networks::simple(&options.config)?;
+    let identity = transport
+        .listener_for_anonymous()
+        .map_err(|error| StartError::Listen(error.to_string()))?;
+    let client = Listener::bind(&*options.net, settings.client_address, identity).await;
+    let client = client.map_err(|error| StartError::Listen(error.hint(CLIENT_KEY)))?;
+    let peer = Listener::bind(
+        &*options.net,
+        settings.peer_address,
+        transport.listener.clone(),
+    )
+    .await;
+    Ok(Listeners {
+        client: client.with_plaintext_from(move |address| networks.contains(address)),
+        peer: peer.map_err(|error| StartError::Listen(error.hint(PEER_KEY)))?,
+    })
 }
 
 async fn build_node(
@@ -381,13 +394,15 @@ fn serve(
     transport: &Transport,
 ) -> (ServerHandle, ServerHandle) {
     let guard = |roles| Guard::new(&transport.cluster_id, roles);
-    let commands = XceiverClientProtocolServiceServer::new(ClientService::new(node.clone()))
-        .max_decoding_message_size(ozone_rpc::MAX_MESSAGE)
-        .max_encoding_message_size(ozone_rpc::MAX_MESSAGE);
+    let commands = XceiverClientProtocolServiceServer::new(ClientService::new(
+        node.clone(),
+        guard(BLOCK_CALLERS),
+    ))
+    .max_decoding_message_size(ozone_rpc::MAX_MESSAGE)
+    .max_encoding_message_size(ozone_rpc::MAX_MESSAGE);
     let peers = DatanodePeerServiceServer::new(PeerService::new(node.clone()))
         .max_decoding_message_size(ozone_rpc::MAX_MESSAGE)
         .max_encoding_message_size(ozone_rpc::MAX_MESSAGE);
-    let commands = InterceptedService::new(commands, guard(BLOCK_CALLERS));
     let peers = InterceptedService::new(peers, guard(&[Role::Datanode]));
     let probes = DatanodeMonitorServiceServer::new(ProbeService(node.clone()));
     let probes = InterceptedService::new(probes, guard(&[Role::Scm]));

@@ -8,10 +8,13 @@ use std::sync::Arc;
 use ozone_proto::hdds::datanode::container_command_request_proto::Body as Request;
 use ozone_proto::hdds::datanode::xceiver_client_protocol_service_server::XceiverClientProtocolService;
 use ozone_proto::hdds::datanode::{ContainerCommandRequestProto, ContainerCommandResponseProto};
+use ozone_rpc::server::{PeerInfo, Probation};
+use ozone_security::guard::Guard;
 use tokio::sync::{Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Response, Status, Streaming};
 
+use crate::anonymous;
 use crate::node::Node;
 use crate::ops;
 use crate::sequence::{Sequencer, Turn};
@@ -26,11 +29,13 @@ const PRUNE_INTERVAL: u64 = 1024;
 #[derive(Clone)]
 pub(crate) struct ClientService {
     node: Arc<Node>,
+    /// Checks the callers that have a certificate.
+    guard: Guard,
 }
 
 impl ClientService {
-    pub(crate) fn new(node: Arc<Node>) -> Self {
-        Self { node }
+    pub(crate) fn new(node: Arc<Node>, guard: Guard) -> Self {
+        Self { node, guard }
     }
 }
 
@@ -42,8 +47,24 @@ impl XceiverClientProtocolService for ClientService {
         &self,
         request: tonic::Request<Streaming<ContainerCommandRequestProto>>,
     ) -> Result<Response<Self::sendStream>, Status> {
+        let probation = request
+            .extensions()
+            .get::<PeerInfo>()
+            .and_then(|peer| peer.probation.clone());
+        if let Some(probation) = &probation {
+            probation
+                .admit_call()
+                .map_err(|error| Status::unavailable(error.to_string()))?;
+        } else {
+            self.guard.admit(&request)?;
+        }
         let (responses, stream) = mpsc::channel(RESPONSE_QUEUE_CAPACITY);
-        tokio::spawn(serve(self.node.clone(), request.into_inner(), responses));
+        tokio::spawn(serve(
+            self.node.clone(),
+            request.into_inner(),
+            responses,
+            probation,
+        ));
         Ok(Response::new(ReceiverStream::new(stream)))
     }
 }
@@ -52,6 +73,7 @@ async fn serve(
     node: Arc<Node>,
     mut requests: Streaming<ContainerCommandRequestProto>,
     responses: ops::ResponseSender,
+    probation: Option<Arc<Probation>>,
 ) {
     let permits = Arc::new(Semaphore::new(MAX_IN_FLIGHT));
     let mut sequencer = Sequencer::default();
@@ -69,6 +91,14 @@ async fn serve(
                 return;
             }
         };
+        if let Some(probation) = &probation {
+            if let Some(refusal) = anonymous::refusal(&node.tokens, &request) {
+                // The client may have disconnected.
+                let _ = responses.send(Ok(refusal)).await;
+                return;
+            }
+            probation.pass();
+        }
         let turn = enter(&mut sequencer, &request);
         count += 1;
         if count.is_multiple_of(PRUNE_INTERVAL) {

@@ -27,6 +27,8 @@ pub(crate) fn block_of(container: i64, local: i64) -> BlockId {
 /// The access that a command needs to a block or container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Access {
+    /// Any part of the block. Each token of a client grants this, and no token for copies does.
+    AsClient,
     /// The whole block.
     Read,
     /// The bytes from one offset to another.
@@ -41,7 +43,7 @@ pub(crate) enum Access {
 impl Access {
     fn mode(self) -> AccessMode {
         match self {
-            Self::Read | Self::ReadRange(..) => AccessMode::Read,
+            Self::AsClient | Self::Read | Self::ReadRange(..) => AccessMode::Read,
             Self::Write(_) => AccessMode::Write,
             Self::Delete => AccessMode::Delete,
             Self::Copy => AccessMode::Copy,
@@ -155,7 +157,7 @@ impl Tokens {
                     Access::Write(end) => secret.check_length(end),
                     Access::Read => secret.check_range(0, u64::MAX),
                     Access::ReadRange(start, end) => secret.check_range(start, end),
-                    Access::Delete | Access::Copy => Ok(()),
+                    Access::AsClient | Access::Delete | Access::Copy => Ok(()),
                 }
                 .map(|()| Grant {
                     virtual_block: secret.virtual_block,

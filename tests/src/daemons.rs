@@ -102,6 +102,8 @@ impl DaemonOptions {
 
 /// The processes of a cluster. On drop it must pass fsck if all servers run, and is killed and unmounted.
 pub struct Daemons {
+    /// Further variables of all processes.
+    pub environment: Vec<(&'static str, PathBuf)>,
     options: DaemonOptions,
     temp: TempDir,
     site: BTreeMap<String, String>,
@@ -120,6 +122,7 @@ impl Daemons {
         fs::create_dir(temp.path().join("mnt")).expect("a mount point");
         fs::create_dir(temp.path().join("logs")).expect("a directory for logs");
         let mut cluster = Self {
+            environment: Vec::new(),
             options,
             temp,
             site,
@@ -320,6 +323,7 @@ impl Daemons {
     pub fn command(&self, args: &[&str]) -> Command {
         let mut command = Command::new(self.options.old_binary.clone().unwrap_or_else(binary));
         command.arg("--conf").arg(self.site_file()).args(args);
+        command.envs(self.environment.clone());
         command
     }
 

@@ -1,6 +1,7 @@
-//! A real MIT Kerberos KDC on loopback, with its own realm in a temporary directory.
+//! A real MIT Kerberos KDC, with its own realm in a temporary directory.
 
 use std::fs;
+use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -22,8 +23,13 @@ pub struct Kdc {
 }
 
 impl Kdc {
-    /// Creates the realm and starts its KDC.
+    /// Creates the realm and starts its KDC on loopback.
     pub fn start() -> Self {
+        Self::start_on(Ipv4Addr::LOCALHOST)
+    }
+
+    /// Like [`start`](Self::start), on an address of a private network.
+    pub fn start_on(address: Ipv4Addr) -> Self {
         let mut kdc = Self {
             dir: tempfile::tempdir().expect("a directory"),
             server: None,
@@ -31,10 +37,10 @@ impl Kdc {
         let (dir, port) = (kdc.dir.path().display(), free_ports(1)[0]);
         let settings = format!(
             "[libdefaults]\ndefault_realm = {REALM}\ndns_lookup_kdc = false\nudp_preference_limit = 1\n\
-             [realms]\n{REALM} = {{\nkdc = 127.0.0.1:{port}\ndatabase_name = {dir}/principals\nkey_stash_file = {dir}/stash\n\
-             kdc_listen = \"\"\nkdc_tcp_listen = 127.0.0.1:{port}\n}}\n[logging]\ndefault = FILE:{dir}/log\n"
+             [realms]\n{REALM} = {{\nkdc = {address}:{port}\ndatabase_name = {dir}/principals\nkey_stash_file = {dir}/stash\n\
+             kdc_listen = \"\"\nkdc_tcp_listen = {address}:{port}\n}}\n[logging]\ndefault = FILE:{dir}/log\n"
         );
-        fs::write(kdc.dir.path().join("krb5.conf"), settings).expect("the configuration");
+        fs::write(kdc.settings_file(), settings).expect("the configuration");
         kdc.run("kdb5_util", &["create", "-s", "-r", REALM, "-P", "master"]);
         let mut server = kdc.command("krb5kdc", "");
         kdc.server = Some(
@@ -45,7 +51,7 @@ impl Kdc {
                 .expect(INSTALL_HINT),
         );
         wait_for(Duration::from_secs(60), || {
-            std::net::TcpStream::connect(("127.0.0.1", port)).map_err(|e| e.to_string())
+            std::net::TcpStream::connect((address, port)).map_err(|e| e.to_string())
         });
         kdc
     }
@@ -56,9 +62,19 @@ impl Kdc {
             .join(format!("{}.{extension}", principal.replace('/', "_")))
     }
 
+    /// The realm's `krb5.conf`.
+    pub fn settings_file(&self) -> PathBuf {
+        self.dir.path().join("krb5.conf")
+    }
+
+    /// The file that [`add`](Self::add) writes.
+    pub fn keytab(&self, principal: &str) -> PathBuf {
+        self.file(principal, "keytab")
+    }
+
     /// Returns the variables with which a process uses this realm, and the ticket cache of `principal`.
     pub fn environment(&self, principal: &str) -> Vec<(&'static str, PathBuf)> {
-        let settings = self.dir.path().join("krb5.conf");
+        let settings = self.settings_file();
         vec![
             ("KRB5_CONFIG", settings.clone()),
             ("KRB5_KDC_PROFILE", settings),
@@ -82,7 +98,7 @@ impl Kdc {
 
     /// Creates a principal, and returns its keytab.
     pub fn add(&self, principal: &str) -> PathBuf {
-        let keytab = self.file(principal, "keytab");
+        let keytab = self.keytab(principal);
         self.add_to(principal, &keytab);
         keytab
     }
@@ -106,7 +122,7 @@ impl Kdc {
         succeed(
             self.command("kinit", principal)
                 .arg("-kt")
-                .arg(self.file(principal, "keytab"))
+                .arg(self.keytab(principal))
                 .arg(principal),
         );
     }

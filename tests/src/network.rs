@@ -12,7 +12,7 @@ use std::thread;
 use nix::sched::{CloneFlags, setns, unshare};
 
 /// The host of the test, its clients and the bridge.
-const HUB: usize = 254;
+pub const HUB: usize = 254;
 /// No interface has this hardware address, so packets for it vanish without an error.
 const NOWHERE: usize = 0;
 

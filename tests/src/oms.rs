@@ -25,6 +25,11 @@ impl Daemons {
         self.configure_oms(1..=count);
         self.succeed(&["scm", "--init"]);
         self.start_one(Daemon::Scm);
+        self.start_datanodes_and_oms(count);
+    }
+
+    /// Starts the datanodes and the configured OMs while SCM runs.
+    pub fn start_datanodes_and_oms(&mut self, count: usize) {
         self.datanode_numbers()
             .for_each(|n| self.spawn(Daemon::Datanode(n)));
         for n in 1..=count {
@@ -89,8 +94,13 @@ impl Daemons {
         if !output.status.success() {
             return Err(String::from_utf8_lossy(&output.stderr).into_owned());
         }
+        let host = self
+            .properties()
+            .get("ozone.om.address")
+            .and_then(|it| it.split_once(':'))
+            .map_or("127.0.0.1", |(host, _)| host);
         let role = |line: &str| match line.split(' ').collect::<Vec<_>>()[..] {
-            [node, ":", role, "(127.0.0.1)"] => {
+            [node, ":", role, shown] if shown == format!("({host})") => {
                 (node[2..].parse().expect("a node id"), role.to_owned())
             }
             _ => panic!("{line:?} is not a role"),

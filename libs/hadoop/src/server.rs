@@ -53,6 +53,12 @@ pub trait Service: Send + Sync + 'static {
     /// Completes the handshake, up to its [`context`](Handshake::context). An error ends the connection.
     async fn authenticate(&self, handshake: &mut Handshake) -> Result<Self::Peer, RpcError>;
 
+    /// Whether the credentials of the handshake have ended. The connection then closes before its next call, so that
+    /// the client authenticates with its newest ones.
+    async fn has_expired(&self, _peer: &Self::Peer) -> bool {
+        false
+    }
+
     /// Executes a call, and returns the encoded reply. It runs to its end even if the client disconnects.
     async fn call(
         &self,
@@ -166,6 +172,11 @@ impl<S: Service> Server<S> {
             let Some(call) = self.in_time(self.receive(reader)).await? else {
                 continue;
             };
+            if self.service.has_expired(&peer).await {
+                return Err(RpcError::retriable(
+                    "the credentials of the connection have ended: connect again",
+                ));
+            }
             let running = self.calls.clone().acquire_owned().await;
             let (server, peer) = (self.clone(), peer.clone());
             tokio::spawn(async move {

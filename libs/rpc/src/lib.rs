@@ -13,6 +13,7 @@ pub mod channel;
 pub mod failover;
 pub mod liveness;
 pub mod local;
+mod probation;
 pub mod server;
 mod stream;
 pub mod trust;

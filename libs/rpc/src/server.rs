@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,16 +11,16 @@ use bytes::BytesMut;
 use ozone_common::config::{UnsafeListener, check_listener, listener_hint};
 use ozone_common::net::{BoxStream, Net, NetListener};
 use tokio::io::AsyncReadExt;
-use tokio::sync::mpsc;
+use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinHandle;
 use tokio_rustls::TlsAcceptor;
-use tokio_rustls::server::TlsStream;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tonic::service::Routes;
 use tonic::transport::Server;
 
+pub use crate::probation::Probation;
 pub use crate::stream::PeerInfo;
 
 use crate::stream::{Accepted, PEEK_BYTES, Prefixed, TLS_SEND_BUFFER, buffered};
@@ -94,12 +94,15 @@ pub trait Protocol: Send + Sync {
     ) -> Pin<Box<dyn Future<Output = ()> + Send>>;
 }
 
+type AddressFilter = Arc<dyn Fn(IpAddr) -> bool + Send + Sync>;
+
 /// A bound socket that is not serving yet.
 pub struct Listener {
     socket: Box<dyn NetListener>,
     address: SocketAddr,
     identity: ListenerIdentity,
     other: Option<Arc<dyn Protocol>>,
+    allows_plaintext: AddressFilter,
 }
 
 impl fmt::Debug for Listener {
@@ -140,6 +143,7 @@ impl Listener {
             address,
             identity,
             other: None,
+            allows_plaintext: Arc::new(|_| false),
         })
     }
 
@@ -154,6 +158,15 @@ impl Listener {
         self
     }
 
+    /// Makes a TLS listener accept plaintext from some addresses. Those clients are anonymous, also on loopback.
+    pub fn with_plaintext_from(
+        mut self,
+        allowed: impl Fn(IpAddr) -> bool + Send + Sync + 'static,
+    ) -> Self {
+        self.allows_plaintext = Arc::new(allowed);
+        self
+    }
+
     /// Starts serving `routes` in the background.
     pub fn serve(self, routes: Routes) -> ServerHandle {
         let address = self.address;
@@ -161,6 +174,8 @@ impl Listener {
         let (sender, incoming) = mpsc::channel(64);
         let acceptor = Acceptor {
             identity: self.identity,
+            allows_plaintext: self.allows_plaintext,
+            probation_budget: Arc::new(Semaphore::new(crate::probation::BUDGET)),
             sender,
             abort: abort.clone(),
         };
@@ -230,6 +245,8 @@ impl Drop for ServerHandle {
 #[derive(Clone)]
 struct Acceptor {
     identity: ListenerIdentity,
+    allows_plaintext: AddressFilter,
+    probation_budget: Arc<Semaphore>,
     sender: mpsc::Sender<io::Result<Accepted>>,
     abort: CancellationToken,
 }
@@ -290,61 +307,81 @@ impl Acceptor {
     }
 
     async fn admit(&self, stream: BoxStream, address: SocketAddr) {
-        let (sender, abort) = (self.sender.clone(), self.abort.clone());
-        match &self.identity {
-            ListenerIdentity::Plaintext => {
-                let peer = PeerInfo {
-                    address,
-                    certificates: None,
-                };
-                // The receiver is gone only when the server has stopped.
-                let _ = sender.send(Ok(Accepted::new(stream, peer, abort))).await;
+        let ListenerIdentity::Tls(config) = &self.identity else {
+            let peer = PeerInfo {
+                address,
+                certificates: None,
+                probation: None,
+            };
+            // The receiver is gone only when the server has stopped.
+            let _ = self
+                .sender
+                .send(Ok(Accepted::new(stream, peer, self.abort.clone())))
+                .await;
+            return;
+        };
+        let (acceptor, config) = (self.clone(), config.clone());
+        tokio::spawn(async move {
+            let accepted = tokio::time::timeout(
+                HANDSHAKE_TIMEOUT,
+                acceptor.handshake(config, stream, address),
+            )
+            .await;
+            match accepted.unwrap_or_else(|elapsed| Err(elapsed.into())) {
+                Ok(accepted) => {
+                    let _ = acceptor.sender.send(Ok(accepted)).await;
+                }
+                Err(error) => {
+                    tracing::warn!(peer = %address, %error, "connection refused: TLS handshake failed");
+                }
             }
-            ListenerIdentity::Tls(config) => {
-                let config = config.clone();
-                tokio::spawn(async move {
-                    match handshake(config, stream, address).await {
-                        Ok((stream, peer)) => {
-                            let _ = sender.send(Ok(Accepted::new(stream, peer, abort))).await;
-                        }
-                        Err(error) => {
-                            tracing::warn!(peer = %address, %error, "connection refused: TLS handshake failed");
-                        }
-                    }
-                });
+        });
+    }
+
+    /// Performs the TLS handshake. A plaintext client that is not allowed receives an explanatory error.
+    async fn handshake(
+        &self,
+        config: Arc<rustls::ServerConfig>,
+        mut stream: BoxStream,
+        address: SocketAddr,
+    ) -> io::Result<Accepted> {
+        let mut first = BytesMut::with_capacity(PEEK_BYTES);
+        stream.read_buf(&mut first).await?;
+        if first.first().is_some_and(|kind| *kind != TLS_HANDSHAKE) {
+            if (self.allows_plaintext)(address.ip()) {
+                return self.anonymous(Box::new(Prefixed::new(first.freeze(), stream)), address);
             }
+            reject_plaintext(stream).await?;
+            return Err(io::Error::other("the caller does not speak TLS"));
         }
+        let stream = Prefixed::new(first.freeze(), buffered(stream));
+        let mut stream = TlsAcceptor::from(config).accept(stream).await?;
+        stream.get_mut().1.set_buffer_limit(Some(TLS_SEND_BUFFER));
+        let certificates = stream
+            .get_ref()
+            .1
+            .peer_certificates()
+            .unwrap_or_default()
+            .to_vec();
+        if certificates.is_empty() {
+            return self.anonymous(Box::new(stream), address);
+        }
+        let peer = PeerInfo {
+            address,
+            certificates: Some(Arc::new(certificates)),
+            probation: None,
+        };
+        Ok(Accepted::new(Box::new(stream), peer, self.abort.clone()))
     }
-}
 
-/// Performs the TLS handshake. A plaintext client receives an explanatory error.
-async fn accept(
-    config: Arc<rustls::ServerConfig>,
-    mut stream: BoxStream,
-) -> io::Result<TlsStream<Prefixed>> {
-    let mut first = BytesMut::with_capacity(PEEK_BYTES);
-    stream.read_buf(&mut first).await?;
-    if first.first().is_some_and(|kind| *kind != TLS_HANDSHAKE) {
-        reject_plaintext(stream).await?;
-        return Err(io::Error::other("the caller does not speak TLS"));
+    fn anonymous(&self, stream: BoxStream, address: SocketAddr) -> io::Result<Accepted> {
+        let abort = self.abort.child_token();
+        let probation = Probation::begin(&self.probation_budget, abort.clone())?;
+        let peer = PeerInfo {
+            address,
+            certificates: Some(Arc::default()),
+            probation: Some(probation),
+        };
+        Ok(Accepted::new(stream, peer, abort))
     }
-    let stream = Prefixed::new(first.freeze(), buffered(stream));
-    let mut stream = TlsAcceptor::from(config).accept(stream).await?;
-    stream.get_mut().1.set_buffer_limit(Some(TLS_SEND_BUFFER));
-    Ok(stream)
-}
-
-async fn handshake(
-    config: Arc<rustls::ServerConfig>,
-    stream: BoxStream,
-    address: SocketAddr,
-) -> io::Result<(BoxStream, PeerInfo)> {
-    let stream = tokio::time::timeout(HANDSHAKE_TIMEOUT, accept(config, stream)).await??;
-    let certificates = stream.get_ref().1.peer_certificates();
-    let certificates = certificates.map(|certificates| Arc::new(certificates.to_vec()));
-    let peer = PeerInfo {
-        address,
-        certificates,
-    };
-    Ok((Box::new(stream), peer))
 }

@@ -14,12 +14,17 @@ use tokio::io::{AsyncRead, AsyncWrite, BufReader, ReadBuf};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tonic::transport::server::Connected;
 
+use crate::probation::Probation;
+
 /// The peer of a connection, available as an extension of every request.
 #[derive(Debug, Clone)]
 pub struct PeerInfo {
     pub address: SocketAddr,
-    /// The peer's certificate chain, leaf first; `None` without TLS client authentication.
+    /// The peer's certificate chain, leaf first. `None` only on a plaintext listener; empty for an anonymous
+    /// client of a TLS listener.
     pub certificates: Option<Arc<Vec<CertificateDer<'static>>>>,
+    /// Present for an anonymous client of a TLS listener.
+    pub probation: Option<Arc<Probation>>,
 }
 
 /// A connection that ends when its token is cancelled.
@@ -56,7 +61,10 @@ impl AsyncRead for Accepted {
         if self.abort.as_mut().poll(cx).is_ready() {
             return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
         }
-        Pin::new(&mut self.stream).poll_read(cx, buffer)
+        let before = buffer.filled().len();
+        std::task::ready!(Pin::new(&mut self.stream).poll_read(cx, buffer))?;
+        let (probation, bytes) = (self.peer.probation.as_ref(), buffer.filled().len() - before);
+        Poll::Ready(probation.map_or(Ok(()), |probation| probation.charge(bytes)))
     }
 }
 

@@ -97,6 +97,7 @@ mod tests {
         let caller = Cluster::new(NOW).issue_as(&grant);
         let mut request = Request::new(());
         request.extensions_mut().insert(PeerInfo {
+            probation: None,
             address: "127.0.0.1:1".parse().unwrap(),
             certificates: Some(Arc::new(vec![caller.certificate().clone()])),
         });

@@ -47,11 +47,19 @@ impl Entry {
             Trust::Only(user) => user,
         };
         let line = |targets| {
+            let mut params = json!({ "targets": targets, "requestId": shortened(ozone_common::request::split(request.trace_id()).0) });
+            if let Peer::Hadoop {
+                real_user: Some(real),
+                ..
+            } = peer
+            {
+                params["realUser"] = json!(shortened(real));
+            }
             log.begin(Event {
                 user: shortened(user),
                 ip: peer.address(),
                 op: op_name(body),
-                params: json!({ "targets": targets, "requestId": shortened(ozone_common::request::split(request.trace_id()).0) }),
+                params,
                 failure: None,
             })
         };

@@ -90,7 +90,7 @@ impl Handler {
             return Ok(entry.finish(build_response(&request, Err(error))));
         }
         let runner = self.serving.runner_soon(&self.replica).await;
-        if let Some(holder) = peer.token_holder() {
+        if let Some(holder) = peer.token() {
             let admitted = match &runner {
                 Some(runner) => {
                     Box::pin(delegation_tokens::admit(&runner.leader, holder, &request)).await

@@ -17,7 +17,23 @@ pub(crate) enum Peer {
     /// A client with a verified certificate of this cluster.
     Certificate { subject: Subject, address: IpAddr },
     /// A Hadoop client. It acts only for the user of its connection, even as root or from loopback.
-    Hadoop { user: String, address: IpAddr },
+    Hadoop {
+        user: String,
+        address: IpAddr,
+        proof: Proof,
+        /// The service that has authenticated, if it acts for `user` as a proxy user.
+        real_user: Option<String>,
+    },
+}
+
+/// How a Hadoop client has proved its name.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Proof {
+    /// It is on a listed network, or on loopback while security is off.
+    None,
+    Ticket,
+    /// With the password of the delegation token that has this id.
+    Token(u64),
 }
 
 /// The users for which a peer may act.
@@ -46,11 +62,16 @@ impl Peer {
         }
     }
 
-    /// Returns the subject of a certificate that is valid only as long as its delegation token.
-    pub(super) fn token_holder(&self) -> Option<&Subject> {
+    /// Returns the user and the id of the delegation token on which the peer's rights depend.
+    pub(crate) fn token(&self) -> Option<(&str, u64)> {
         match self {
-            Self::InProcess | Self::Loopback(_) | Self::Hadoop { .. } => None,
-            Self::Certificate { subject, .. } => (subject.role == Role::Token).then_some(subject),
+            Self::InProcess | Self::Loopback(_) => None,
+            Self::Certificate { subject, .. } => (subject.role == Role::Token)
+                .then(|| (subject.id.as_str(), subject.token_id().unwrap_or_default())),
+            Self::Hadoop { user, proof, .. } => match proof {
+                Proof::None | Proof::Ticket => None,
+                Proof::Token(id) => Some((user.as_str(), *id)),
+            },
         }
     }
 }

@@ -59,7 +59,7 @@ use crate::server::security::enrolment;
 use crate::server::settings::{default_replication, namespace_cache, number, snapshot_settings};
 use crate::server::tenures::Tenures;
 use crate::server::transport::grpc::{InProcessService, OmService};
-use crate::server::transport::hadoop::{HadoopService, MapService};
+use crate::server::transport::hadoop::{HadoopService, MapService, Methods};
 use crate::state::snapshots::diff::store::ReportStore;
 use crate::store::storage_dirs::{ClusterIdentity, StorageDirs};
 use crate::workers::defrag::DefragmentSnapshots;
@@ -239,6 +239,7 @@ impl OmServer {
     ) -> Result<Self> {
         let started = options.clock.monotonic();
         let nodes = Nodes::find(&options.config, may_found).await?;
+        let methods = Methods::read(&options).await?;
         let dirs = StorageDirs::from_config(&options.config)?;
         let (version, state, reports) = open_state(&options, &dirs).await?;
         let state = Arc::new(state);
@@ -313,7 +314,7 @@ impl OmServer {
             }
         }
         let handler = Arc::new(Handler::new(&replica, &serving, &activity, channels, audit));
-        let hadoop = HadoopService::new(context, handler.clone(), &replica, &serving)?;
+        let hadoop = HadoopService::new((methods, &transport), handler.clone(), &replica, &serving);
         let monitor = MonitorService::new(
             (&options, transport),
             (&dirs, &version),

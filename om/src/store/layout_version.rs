@@ -82,7 +82,6 @@ impl Feature {
             Self::Quotas | Self::KeyGenerations => 3,
             Self::Acls | Self::S3Keys | Self::LegacyBuckets => 4,
             Self::OwnerUsage | Self::DelegationTokens | Self::FirstObjectIds => 5,
-            Self::TokenPasswords => 11,
             Self::Gdpr => 6,
             Self::UploadReservations => 7,
             Self::ExactAcls
@@ -93,7 +92,7 @@ impl Feature {
             | Self::DirectorySettings => 8,
             Self::Compaction | Self::SharedCopies => 9,
             Self::DirectoryReservations | Self::NetChanges | Self::TrailingCreates => 10,
-            Self::HadoopWrites => 11,
+            Self::HadoopWrites | Self::TokenPasswords => 11,
         })
     }
 }

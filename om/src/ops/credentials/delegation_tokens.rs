@@ -11,7 +11,6 @@ use ozone_proto::namespace::{
 };
 use ozone_proto::om::{OmRequest, Status};
 use ozone_security::delegation::{Identifier, has_password};
-use ozone_security::identity::Subject;
 use ozone_tables::TokenKey;
 use prost::Message;
 
@@ -49,7 +48,8 @@ fn find(rows: &impl Rows, id: u64, now_ms: i64) -> Result<DelegationToken> {
     })
 }
 
-async fn look_up(leader: &Leader, id: u64) -> Result<DelegationToken> {
+/// Refuses with `PERMISSION_DENIED` unless the token is valid now.
+pub(crate) async fn look_up(leader: &Leader, id: u64) -> Result<DelegationToken> {
     let now_ms = leader.clock.wall_ms().cast_signed();
     let read = || leader.read_cached(move |rows| find(rows, id, now_ms));
     if let Ok(token) = read().await {
@@ -74,24 +74,25 @@ fn forged() -> OmError {
     refused("this cluster has not issued the delegation token: get a new one".to_owned())
 }
 
-/// Refuses a request that comes with the certificate of an invalid token, or that would obtain credentials which
+/// Refuses a request that comes with an invalid token, or that would obtain credentials which
 /// outlast the token.
-pub(crate) async fn admit(leader: &Leader, holder: &Subject, request: &OmRequest) -> Result<()> {
+pub(crate) async fn admit(
+    leader: &Leader,
+    (user, id): (&str, u64),
+    request: &OmRequest,
+) -> Result<()> {
     let access = request.body.as_ref().map(Operation::access);
     if let Some(Access::OwnCredentials | Access::SecretOwner(_) | Access::AllSecrets) = access {
         let message = "Delegation tokens and S3 secrets are issued and renewed only with kerberos or a client \
                        certificate, not with a delegation token: unset HADOOP_TOKEN_FILE_LOCATION";
         return Err(refused(message.to_owned()));
     }
-    let id = holder.token_id().unwrap_or_default();
-    let token = look_up(leader, id).await?;
-    match token.owner == holder.id {
-        true => Ok(()),
-        false => Err(refused(format!(
-            "delegation token {id} is not that of {}",
-            holder.id
-        ))),
+    if look_up(leader, id).await?.owner != user {
+        return Err(refused(format!(
+            "delegation token {id} is not that of {user}"
+        )));
     }
+    Ok(())
 }
 
 fn store(apply: &mut Apply<'_>, mut token: DelegationToken) -> DelegationToken {

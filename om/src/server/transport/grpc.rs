@@ -149,6 +149,7 @@ mod tests {
             let mut request = Request::new(());
             let address = "127.0.0.1:1".parse().unwrap();
             request.extensions_mut().insert(PeerInfo {
+                probation: None,
                 address,
                 certificates,
             });

@@ -15,6 +15,15 @@ pub(super) async fn dispatch(call: &Call<'_>, request: Request, light: bool) -> 
         Request::SetSafeMode(r) => Response::SetSafeMode(super::service_list::safe_mode(r)?),
 
         // Delegation tokens.
+        Request::GetDelegationToken(r) => {
+            Response::GetDelegationToken(super::tokens::get(call, &r.renewer).await?)
+        }
+        Request::RenewDelegationToken(r) => {
+            Response::RenewDelegationToken(super::tokens::renew(call, r.token).await?)
+        }
+        Request::CancelDelegationToken(r) => {
+            Response::CancelDelegationToken(super::tokens::cancel(call, r.token).await?)
+        }
 
         // Writes.
         Request::CreateFile(r) => {

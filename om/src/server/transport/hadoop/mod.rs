@@ -10,7 +10,9 @@ mod namespace;
 mod reads;
 mod service;
 mod service_list;
+mod tokens;
 mod write;
 
+pub(crate) use self::authentication::Methods;
 pub(crate) use self::reads::MapService;
 pub(crate) use self::service::HadoopService;

@@ -11,7 +11,7 @@ use ozone_hadoop::{CallId, Handshake, RpcError, Service};
 use ozone_proto::om::Status;
 use ozone_security::tls::Transport;
 
-use super::authentication::Authenticator;
+use super::authentication::{Authenticator, Methods};
 use super::call::{Call, INTERFACE};
 use super::dispatch::{Response, dispatch};
 use super::errors;
@@ -21,7 +21,6 @@ use crate::replica::Replica;
 use crate::request::handler::Handler;
 use crate::request::peer::Peer;
 use crate::request::serving::Serving;
-use crate::server::OmOptions;
 
 /// How long a call waits for SCM here. The client's own pause grows with each retry in its life.
 const SCM_WAIT: Duration = Duration::from_secs(10);
@@ -37,17 +36,17 @@ pub(crate) struct HadoopService {
 
 impl HadoopService {
     pub(crate) fn new(
-        (options, transport): (&OmOptions, &Transport),
+        (methods, transport): (Methods, &Transport),
         handler: Arc<Handler>,
         replica: &Arc<Replica>,
         serving: &Serving,
-    ) -> Result<Self> {
-        Ok(Self {
-            authenticator: Authenticator::new(options, transport, replica, serving)?,
+    ) -> Self {
+        Self {
+            authenticator: Authenticator::new(methods, transport, replica, serving),
             handler,
             replica: replica.clone(),
             in_flight: InFlight::default(),
-        })
+        }
     }
 
     async fn execute(
@@ -107,6 +106,10 @@ impl Service for HadoopService {
 
     async fn authenticate(&self, handshake: &mut Handshake) -> Result<Peer, RpcError> {
         self.authenticator.authenticate(handshake).await
+    }
+
+    async fn has_expired(&self, peer: &Peer) -> bool {
+        self.authenticator.has_expired(peer).await
     }
 
     async fn call(&self, peer: &Peer, id: CallId, request: Bytes) -> Result<Vec<u8>, RpcError> {

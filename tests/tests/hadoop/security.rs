@@ -1,1 +1,0 @@
-//! Kerberos, delegation tokens, TLS and listed networks.

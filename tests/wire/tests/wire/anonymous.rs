@@ -1,0 +1,199 @@
+//! With security on, a caller without a certificate gets only the block of its token, also on loopback.
+
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::sync::Arc;
+
+use ozone_proto::hdds::datanode::container_command_request_proto::Body as Command;
+use ozone_proto::hdds::datanode::xceiver_client_protocol_service_client::XceiverClientProtocolServiceClient;
+use ozone_proto::hdds::datanode::{
+    ContainerCommandRequestProto, ContainerCommandResponseProto, DatanodeBlockId,
+    GetBlockRequestProto, Result as Code,
+};
+use ozone_proto::monitor::ProbeRequest;
+use ozone_proto::monitor::datanode_monitor_service_client::DatanodeMonitorServiceClient;
+use ozone_proto::namespace::{
+    BlockLocation, CancelDelegationTokenRequest, GetDelegationTokenRequest,
+    RenewDelegationTokenRequest, VerifyDelegationTokenRequest,
+};
+use ozone_proto::om::Status;
+use ozone_proto::om::om_request::Body;
+use ozone_proto::om::om_response::Body as Reply;
+use ozone_proto::om::ozone_manager_service_client::OzoneManagerServiceClient;
+use ozone_rpc::channel::ClientIdentity;
+use ozone_security::credentials::Credentials;
+use ozone_security::delegation::hadoop_token;
+use ozone_tests::{Daemon, Daemons};
+use tonic::transport::Channel;
+
+use crate::secure::{self, TIMEOUT, UNPRIVILEGED_USER, User, channels};
+
+fn without_certificate(cluster: &Daemons) -> ClientIdentity {
+    let bundle = Credentials::load_bundle(&cluster.dir().join("shell.pem")).unwrap();
+    let mut roots = rustls::RootCertStore::empty();
+    roots.add(bundle.root().clone()).unwrap();
+    let mut config = rustls::ClientConfig::builder_with_provider(Arc::new(
+        rustls::crypto::ring::default_provider(),
+    ))
+    .with_safe_default_protocol_versions()
+    .unwrap()
+    .with_root_certificates(roots)
+    .with_no_client_auth();
+    config.alpn_protocols = vec![b"h2".to_vec()];
+    ClientIdentity::Tls(Arc::new(config))
+}
+
+async fn send(
+    channel: &Channel,
+    block: &BlockLocation,
+    token: &str,
+    command: Command,
+) -> ContainerCommandResponseProto {
+    let request = ContainerCommandRequestProto {
+        container_id: block.container.cast_signed(),
+        encoded_token: Some(token.to_owned()),
+        body: Some(command),
+        ..Default::default()
+    };
+    let mut client = XceiverClientProtocolServiceClient::new(channel.clone());
+    let mut replies = client
+        .send(tokio_stream::once(request))
+        .await
+        .unwrap()
+        .into_inner();
+    replies.message().await.unwrap().unwrap()
+}
+
+async fn probe(channel: Channel) -> tonic::Status {
+    DatanodeMonitorServiceClient::new(channel)
+        .probe(ProbeRequest::default())
+        .await
+        .unwrap_err()
+}
+
+async fn assert_serves_only(channel: Channel, block: &BlockLocation) {
+    for (local, token, is_refused) in [
+        (block.local, block.token.as_str(), false),
+        (block.local, "", true),
+        (block.local + 1, block.token.as_str(), true),
+    ] {
+        let block_id = DatanodeBlockId {
+            container_id: block.container.cast_signed(),
+            local_id: local.cast_signed(),
+            ..Default::default()
+        };
+        let reply = send(
+            &channel,
+            block,
+            token,
+            Command::GetBlock(GetBlockRequestProto { block_id }),
+        )
+        .await;
+        assert_eq!(
+            reply.result() == Code::BlockTokenVerificationFailed,
+            is_refused,
+            "{reply:?}"
+        );
+    }
+    for command in [
+        Command::Echo(Default::default()),
+        Command::CreateContainer(Default::default()),
+        Command::ReadContainer(Default::default()),
+        Command::CloseContainer(Default::default()),
+        Command::DeleteContainer(Default::default()),
+        Command::ListBlock(Default::default()),
+        Command::ListStored(Default::default()),
+        Command::CheckBlocks(Default::default()),
+        Command::CopyRanges(Default::default()),
+    ] {
+        let reply = send(&channel, block, &block.token, command).await;
+        assert!(
+            reply.message().contains("needs a client certificate"),
+            "{reply:?}"
+        );
+    }
+    assert_eq!(probe(channel).await.code(), tonic::Code::PermissionDenied);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_caller_without_a_certificate_gets_only_the_block_of_its_token() {
+    let mut cluster = secure::start(1);
+    let user = User::new(&cluster, UNPRIVILEGED_USER);
+    let (_, block) = user.allocate(user.bucket("tree").await).await;
+    let (tls, plaintext) = (without_certificate(&cluster), ClientIdentity::Plaintext);
+    let connect =
+        |identity: &ClientIdentity, address: &str| channels(identity).get(address).unwrap();
+    let [clients, peers] = [
+        "hdds.container.ipc.port",
+        "hdds.container.ratis.server.port",
+    ]
+    .map(|key| format!("127.0.0.1:{}", cluster.datanode_property(1, key)));
+    let om = cluster.property("ozone.om.address").to_owned();
+
+    assert_serves_only(connect(&tls, &clients), &block).await;
+    // The connection fails before it reaches a service.
+    assert_ne!(
+        probe(connect(&plaintext, &clients)).await.code(),
+        tonic::Code::PermissionDenied
+    );
+    let (mut simple, mut refusal) = (TcpStream::connect(&om).unwrap(), Vec::new());
+    simple.set_read_timeout(Some(TIMEOUT)).unwrap();
+    simple.write_all(b"hrpc\x09\0\0").unwrap();
+    simple.read_to_end(&mut refusal).unwrap();
+    assert!(
+        String::from_utf8_lossy(&refusal)
+            .contains("SIMPLE authentication is not enabled for 127.0.0.1")
+    );
+
+    cluster.set("ozone.security.simple.networks", "127.0.0.0/8");
+    for server in [Daemon::Datanode(1), Daemon::Om] {
+        cluster.stop(server);
+        cluster.start_one(server);
+    }
+    assert_serves_only(connect(&plaintext, &clients), &block).await;
+    for identity in [&tls, &plaintext] {
+        assert_ne!(
+            probe(connect(identity, &peers)).await.code(),
+            tonic::Code::Unimplemented
+        );
+        let mut om = OzoneManagerServiceClient::new(connect(identity, &om));
+        om.submit_request(user.request(None)).await.unwrap_err();
+    }
+    only_the_first_reply_has_the_password_of_a_token(&user).await;
+}
+
+async fn only_the_first_reply_has_the_password_of_a_token(user: &User) {
+    let row_of = async |body: Body| match user.succeed(body).await {
+        Reply::GetDelegationToken(reply)
+        | Reply::VerifyDelegationToken(reply)
+        | Reply::RenewDelegationToken(reply)
+        | Reply::CancelDelegationToken(reply) => reply.token.unwrap(),
+        other => panic!("{other:?}"),
+    };
+    for with_password in [false, true] {
+        let request = GetDelegationTokenRequest {
+            renewer: UNPRIVILEGED_USER.to_owned(),
+            with_password,
+            password: b"chosen".to_vec().into(),
+            ..Default::default()
+        };
+        let row = row_of(Body::GetDelegationToken(request)).await;
+        assert_eq!(row.password.len(), if with_password { 32 } else { 0 });
+        let (id, token) = (row.id, hadoop_token(&row, "").to_proto());
+        let verify = Body::VerifyDelegationToken(VerifyDelegationTokenRequest {
+            identifier: token.identifier,
+            password: token.password,
+        });
+        if with_password {
+            let renew = Body::RenewDelegationToken(RenewDelegationTokenRequest { id });
+            for body in [
+                verify.clone(),
+                renew,
+                Body::CancelDelegationToken(CancelDelegationTokenRequest { id }),
+            ] {
+                assert!(row_of(body).await.password.is_empty());
+            }
+        }
+        assert_eq!(user.call(verify).await.status(), Status::PermissionDenied);
+    }
+}
