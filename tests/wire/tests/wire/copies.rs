@@ -19,7 +19,7 @@ async fn file(owner: &User, dir: DirRef, name: &str, mode: u32) -> InodeRef {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_source_must_be_readable_and_kept_by_its_snapshot() {
-    let cluster = secure::start_with(0, true);
+    let cluster = secure::start_with(0, true, "");
     let root = User::new(&cluster, "root");
     let user = User::new(&cluster, UNPRIVILEGED_USER);
     let tree = root.bucket("tree").await;

@@ -32,11 +32,12 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// Starts SCM, the OM and `datanodes` datanodes. Commands of the cluster run as root. The bucket `vol/tree` exists.
 /// ACLs are off, so that the user reaches every operation.
 pub(crate) fn start(datanodes: usize) -> Daemons {
-    start_with(datanodes, false)
+    start_with(datanodes, false, "")
 }
 
 /// Like [`start`]. Under ACLs, the unprivileged user may read and create in the volume and the bucket.
-pub(crate) fn start_with(datanodes: usize, acls: bool) -> Daemons {
+/// Hadoop clients in `simple_networks` need no credentials.
+pub(crate) fn start_with(datanodes: usize, acls: bool, simple_networks: &str) -> Daemons {
     let mut cluster = Daemons::new(DaemonOptions {
         datanodes,
         replication: if datanodes < 3 { "ONE" } else { "THREE" },
@@ -49,6 +50,7 @@ pub(crate) fn start_with(datanodes: usize, acls: bool) -> Daemons {
         ],
         ..DaemonOptions::default()
     });
+    cluster.set("ozone.security.simple.networks", simple_networks);
     cluster.start_secure_scm();
     cluster.succeed(&["om", "--init"]);
     cluster.start_one(Daemon::Om);

@@ -20,7 +20,7 @@ use crate::secure::{UNPRIVILEGED_USER, User, byte_at, create_request, dir_ref, k
 /// Size of root's key `data`, above the inline limit.
 const DATA_BYTES: usize = 100 << 10;
 /// Content of the user's blocks.
-const CHUNK: &[u8] = &[7; 1000];
+pub(super) const CHUNK: &[u8] = &[7; 1000];
 
 /// Gives root an S3 secret, and a key in the snapshot `kept`.
 pub(super) async fn set_up(cluster: &Daemons, root: &User) {

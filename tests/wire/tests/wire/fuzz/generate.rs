@@ -37,6 +37,7 @@ const TEXTS: &[(&[&str], &[&str])] = &[
             "d",
             "d/a",
             "d/e/",
+            "log",
             "program",
             "data",
             ".snapshot/kept/data",
@@ -219,7 +220,7 @@ impl Generator {
             Kind::Bytes => Value::Bytes(text.into()),
             _ => number(
                 &kind,
-                *[0, 0, 1, 1, 2, 7, 4096, 0o6755]
+                *[0, 0, 1, 1, 2, 3, 7, 4096, 0o6755]
                     .choose(&mut self.rng)
                     .unwrap(),
             )

@@ -8,6 +8,7 @@
 
 mod fixture;
 mod generate;
+mod hadoop;
 mod protocol;
 mod rights;
 mod victim;
@@ -31,7 +32,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Interval, MissedTickBehavior};
 
 use self::generate::Generator;
-use self::protocol::{DATANODE, OM, Verb};
+use self::protocol::{DATANODE, HADOOP, OM, Verb};
 use self::rights::Rights;
 use self::victim::Victim;
 use crate::probe::Probes;
@@ -89,7 +90,7 @@ struct Fuzzer {
 
 impl Fuzzer {
     async fn new(acls: bool) -> Self {
-        let cluster = secure::start_with(3, acls);
+        let cluster = secure::start_with(3, acls, "127.0.0.0/8");
         let (root, user) = (
             User::new(&cluster, "root"),
             User::new(&cluster, UNPRIVILEGED_USER),
@@ -165,6 +166,7 @@ impl Fuzzer {
         for command in self.blocks.clone().iter().flat_map(fixture::datanode_seeds) {
             self.send_seed(COMMAND, &command).await;
         }
+        self.send_hadoop_seeds().await;
         self.send_seed("ozone.scm.SignCertificateRequest", &fixture::renewal())
             .await;
     }
@@ -192,8 +194,14 @@ impl Fuzzer {
         self.begin_round().await;
         let mut verbs = Vec::new();
         for verb in &self.verbs {
-            let is_open =
-                [OM, DATANODE, "ScmSecurityService", "ScmAdminService"].contains(&&*verb.service());
+            let is_open = [
+                OM,
+                HADOOP,
+                DATANODE,
+                "ScmSecurityService",
+                "ScmAdminService",
+            ]
+            .contains(&&*verb.service());
             verbs.extend(vec![verb.clone(); if is_open { REPEATS } else { 1 }]);
         }
         verbs.shuffle(&mut self.generator.rng);
@@ -212,6 +220,7 @@ impl Fuzzer {
         for exchange in calls.join_all().await {
             self.check_exchange(&exchange);
         }
+        self.send_damaged_frames().await;
         self.assert_servers_live();
         self.audit(4).await;
     }
@@ -261,6 +270,9 @@ impl Fuzzer {
         {
             self.generator.mutate(&mut request);
         }
+        if verb.service() == HADOOP && self.generator.rng.random_bool(0.95) {
+            hadoop::remove_extensions(&mut request);
+        }
         let mut bytes = request.encode_to_vec();
         if self.generator.rng.random_bool(0.02) {
             self.generator.corrupt(&mut bytes);
@@ -288,7 +300,9 @@ impl Fuzzer {
         let datanode = members.choose(rng).unwrap();
         let local = |key| format!("127.0.0.1:{}", cluster.property(key));
         match (verb.service().as_str(), rng.random_range(0..3)) {
-            (OM | "OmMonitorService", _) => cluster.property("ozone.om.address").to_owned(),
+            (OM | HADOOP | "VirtualBlockService" | "OmMonitorService", _) => {
+                cluster.property("ozone.om.address").to_owned()
+            }
             (DATANODE | "DatanodeMonitorService", _) => datanode.address(CLIENT_PORT).unwrap(),
             ("RaftService", 0) | ("OzoneManagerPeerService", _) => local("ozone.om.ratis.port"),
             ("RaftService", 1) => local("ozone.scm.ratis.port"),
@@ -305,7 +319,13 @@ impl Fuzzer {
         let channel = self.user.channels.get(&address).unwrap();
         async move {
             let (request, start) = (Bytes::from(request), Instant::now());
-            let call = protocol::call(channel, &verb.method, request.clone());
+            let call = async {
+                if verb.service() == HADOOP {
+                    hadoop::call(&address, &request).await
+                } else {
+                    protocol::call(channel, &verb.method, request.clone()).await
+                }
+            };
             let Ok(replies) = tokio::time::timeout(TIMEOUT, call).await else {
                 panic!("no reply to {}", describe(&verb, &request));
             };
@@ -443,6 +463,12 @@ async fn fuzz(mut fuzzer: Fuzzer) {
         reached > 25,
         "the requests do not get past the first checks"
     );
+    for verb in ["createFile", "getKeyInfo"] {
+        assert!(
+            fuzzer.counts[&format!("{HADOOP}.{verb}")].succeeded > 0,
+            "{verb}"
+        );
+    }
     if number("MINUTES", 0) > 0 {
         assert!(hang <= Duration::from_secs(1), "a server hung for {hang:?}");
     }

@@ -11,9 +11,10 @@ use tonic::transport::Channel;
 use tonic::{Request, Status};
 
 pub(super) const OM: &str = "OzoneManagerService";
+pub(super) const HADOOP: &str = "HadoopRpcService";
 pub(super) const DATANODE: &str = "XceiverClientProtocolService";
 
-/// A gRPC method, and one alternative of the request's `body` if it has one.
+/// A method, and one alternative of the request's `body` if it has one.
 #[derive(Debug, Clone)]
 pub(super) struct Verb {
     pub(super) method: MethodDescriptor,
@@ -49,7 +50,7 @@ pub(super) fn descriptors() -> DescriptorPool {
         .ancestors()
         .nth(2)
         .unwrap();
-    let dirs = [root.join("proto/protos"), root.join("libs/raft/proto")];
+    let dirs = ["proto/protos", "libs/raft/proto", "libs/hadoop/protos"].map(|dir| root.join(dir));
     let entries = dirs.iter().flat_map(|dir| dir.read_dir().unwrap());
     let mut files: Vec<_> = entries.map(|entry| entry.unwrap().path()).collect();
     files.sort();

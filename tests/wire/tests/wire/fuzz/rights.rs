@@ -18,13 +18,23 @@ use ozone_security::token::Token;
 use prost::Message;
 use protox::prost_reflect::{DynamicMessage, ReflectMessage};
 
-use super::protocol::{DATANODE, OM, Verb, visit};
+use super::hadoop::{FIRST_EXTENSION, block_of};
+use super::protocol::{DATANODE, HADOOP, OM, Verb, visit};
 use crate::secure::UNPRIVILEGED_USER;
 
 /// Root's S3 secret.
 pub(super) const SECRET: &str = "the-s3-secret-of-root";
 /// Set-uid and set-gid.
 const PRIVILEGED: u32 = 0o6000;
+
+/// The replies with tokens that allow writes.
+const ALLOCATIONS: [&str; 5] = [
+    "allocateBlocks",
+    "allocateBlockResponse",
+    "createKeyResponse",
+    "allocateBlock",
+    "createFile",
+];
 
 /// An error describes a right that the user has gained.
 pub(super) type Verdict = Result<(), String>;
@@ -78,6 +88,21 @@ impl Rights {
                     return Ok(false);
                 }
                 self.check_om(&OmRequest::decode(request).unwrap(), parsed)?;
+            }
+            (HADOOP, _) => {
+                let status = ozone_hadoop::om::OmResponse::decode(reply).unwrap().status;
+                let mut highest = status.cast_unsigned();
+                visit(parsed, &mut |field, _| {
+                    highest = highest.max(field.number())
+                });
+                require(
+                    highest < FIRST_EXTENSION,
+                    "got an extension over Hadoop RPC",
+                )?;
+                if status != i32::from(Status::Ok) {
+                    return Ok(false);
+                }
+                self.check_reply(parsed)?;
             }
             (DATANODE, _) => {
                 if ContainerCommandResponseProto::decode(reply)
@@ -145,7 +170,12 @@ impl Rights {
             allowed,
             "acted for the OM, an administrator or another user",
         )?;
-        let writes = reply.has_field_by_name("allocateBlocks");
+        self.check_reply(reply)
+    }
+
+    /// Checks the inodes and blocks in a reply of the OM, and records its tokens.
+    fn check_reply(&mut self, reply: &DynamicMessage) -> Verdict {
+        let writes = ALLOCATIONS.iter().any(|name| reply.has_field_by_name(name));
         let mut verdict = Ok(());
         visit(reply, &mut |_, value| {
             let Some(message) = value.as_message().filter(|_| verdict.is_ok()) else {
@@ -160,6 +190,17 @@ impl Rights {
                             .forbidden_blocks
                             .contains(&(block.container, block.local)),
                         "located a private block",
+                    );
+                    self.note_token(&block, writes);
+                }
+                "KeyLocation" => {
+                    let block = block_of(&message.transcode_to().unwrap());
+                    let is_private = self
+                        .forbidden_blocks
+                        .contains(&(block.container, block.local));
+                    verdict = require(
+                        !is_private || block.token.is_empty(),
+                        "got the token of a private block",
                     );
                     self.note_token(&block, writes);
                 }
