@@ -10,7 +10,6 @@ use ozone_common::net::TcpNet;
 use ozone_common::rng::OsRng;
 use ozone_datanode::{DatanodeOptions, DatanodeServer};
 use ozone_om::{OmError, OmOptions, OmServer};
-use ozone_s3::S3Server;
 use ozone_scm::{ScmOptions, ScmServer};
 use std::sync::Arc;
 use std::time::Duration;
@@ -184,7 +183,7 @@ pub(crate) async fn datanode(config: Config) -> Result<()> {
 pub(crate) async fn s3g(config: Config) -> Result<()> {
     let client = ClientConfig::from_config(&config)?;
     let client = Client::connect(client).await?;
-    let started = S3Server::start(&config, &*TcpNet::shared(), client.clone()).await;
+    let started = ozone_s3::start(&config, &*TcpNet::shared(), client.clone()).await;
     let server = started?;
     tracing::info!(address = %server.address(), "S3 gateway is listening");
     signals::stop().await?;

@@ -3,6 +3,7 @@
 use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode};
 use ozone_client::ClientError;
 use ozone_client::wire::om::Status;
+use ozone_common::gateway::NoMemory;
 use s3s::{Body, S3Error, S3ErrorCode};
 
 /// Maximum clock skew between client and server, in seconds.
@@ -17,6 +18,11 @@ pub(crate) fn is_xml_char(character: char) -> bool {
 pub(crate) fn error_with_message(code: S3ErrorCode, message: impl Into<String>) -> S3Error {
     let message = message.into();
     S3Error::with_message(code, message.replace(|c| !is_xml_char(c), "\u{fffd}"))
+}
+
+/// Builds the error of a request that has found no memory.
+pub(crate) fn slow_down(error: NoMemory) -> S3Error {
+    S3Error::with_message(S3ErrorCode::SlowDown, error.to_string())
 }
 
 /// Builds an error with a code that `s3s` does not define.

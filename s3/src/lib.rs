@@ -16,11 +16,10 @@ mod bucket;
 mod error;
 mod gateway;
 mod http;
-mod memory;
 mod multipart;
 mod object;
 mod server;
 mod sts;
 mod subresource;
 
-pub use server::{S3Error, S3Server};
+pub use server::start;

@@ -11,6 +11,7 @@ pub mod config;
 pub mod coverage;
 pub mod descriptors;
 pub mod disk;
+pub mod gateway;
 pub mod http;
 pub mod ids;
 pub mod json;

@@ -15,12 +15,12 @@ use anyhow::{Error, Result, anyhow, bail};
 use clap::Args;
 use ozone_client::Client;
 use ozone_common::config::Config;
+use ozone_common::gateway::Server;
 use ozone_common::telemetry::TelemetryError;
 use ozone_datanode::DatanodeServer;
 use ozone_fs::{MountOptions, MountedFs};
 use ozone_model::Redundancy;
 use ozone_recon::ReconServer;
-use ozone_s3::S3Server;
 
 use self::plan::{Plan, plan, shared_config};
 use self::probe::Readiness;
@@ -93,7 +93,7 @@ pub(crate) fn explain(dir: &Path, error: Error) -> Error {
 struct Cluster {
     servers: start::Servers,
     client: Client,
-    s3: S3Server,
+    s3: Server,
     /// `None` with `--no-recon`. The cluster also runs if Recon has failed to start.
     recon: Option<Result<ReconServer>>,
     om_address: String,

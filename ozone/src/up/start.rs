@@ -8,12 +8,12 @@ use futures::future::{join_all, select_all, try_join_all};
 use ozone_client::{Client, ClientConfig, LocalOm};
 use ozone_common::caller::Caller;
 use ozone_common::config::Config;
+use ozone_common::gateway::Server;
 use ozone_common::net::TcpNet;
 use ozone_datanode::DatanodeServer;
 use ozone_om::OmServer;
 use ozone_om::store::storage_dirs::StorageDirs;
 use ozone_recon::ReconServer;
-use ozone_s3::S3Server;
 use ozone_scm::{CertificateFor, ScmOptions, ScmServer};
 use ozone_security::settings::{CLIENT_FILE, JOIN_FILE, tls_enabled};
 
@@ -147,7 +147,7 @@ async fn start_gateway(
     config: &Config,
     oms: &[OmServer],
     local_calls: bool,
-) -> Result<(Client, S3Server)> {
+) -> Result<(Client, Server)> {
     let mut client = ClientConfig::from_config(config)?;
     client.om = oms
         .iter()
@@ -161,7 +161,7 @@ async fn start_gateway(
         client.local_om = Some(LocalOm(only.service()));
     }
     let client = Client::connect(client).await?;
-    let s3 = S3Server::start(config, &*TcpNet::shared(), client.clone()).await;
+    let s3 = ozone_s3::start(config, &*TcpNet::shared(), client.clone()).await;
     Ok((client, s3?))
 }
 

@@ -1,79 +1,39 @@
 //! Streams a byte range of an object to the client.
 
 use std::ops::Range;
+use std::sync::Arc;
 
-use bytes::Bytes;
 use ozone_client::FileReader;
-use ozone_common::request;
+use ozone_common::gateway::{Download, DownloadError, Memory};
 use s3s::dto::StreamingBlob;
-use s3s::{Body, S3Result, s3_error};
-use tokio::sync::mpsc;
+use s3s::{Body, S3ErrorCode, S3Result};
 use tokio_stream::wrappers::ReceiverStream;
 
-use crate::error::to_s3_error;
-use crate::memory::{Memory, counted};
+use crate::error::{error_with_message, slow_down, to_s3_error};
 
-/// Bytes per read.
-const PIECE_SIZE: u64 = 1 << 20;
-/// Bytes per read when memory is short.
-const SMALL_PIECE_SIZE: usize = 64 << 10;
-/// Maximum number of pieces prefetched for the client.
-const MAX_QUEUED_PIECES: usize = 2;
-
-/// Returns the response body for `range`. The first piece is read before the response starts, so that an unreadable
-/// object yields an error status instead of a truncated body. The rest is streamed through a bounded queue.
+/// Returns the response body for `range`.
 pub(crate) async fn content(
     reader: Option<FileReader>,
     range: Range<u64>,
     memory: Memory,
 ) -> S3Result<Body> {
-    let Some(reader) = reader.filter(|_| !range.is_empty()) else {
+    let Some(reader) = reader.filter(|_| !range.is_empty()).map(Arc::new) else {
         return Ok(Body::empty());
     };
-    let first = piece(&reader, &range, &memory).await?;
-    let read = first.len() as u64;
-    if read == range.end - range.start {
-        return Ok(Body::from(first));
-    }
-    let (sender, receiver) = mpsc::channel(MAX_QUEUED_PIECES);
-    let rest = range.start + read..range.end;
-    tokio::spawn(request::carry(async move {
-        let mut data = Ok(first);
-        let mut rest = rest;
-        loop {
-            let failed = data.is_err();
-            let sent = sender.send(data.map_err(std::io::Error::other)).await;
-            // The send fails if the client has disconnected.
-            if sent.is_err() || failed || rest.is_empty() {
-                return;
-            }
-            data = piece(&reader, &rest, &memory).await;
-            rest.start += data.as_ref().map_or(0, |data| data.len() as u64);
-        }
-    }));
-    let rest = StreamingBlob::wrap(ReceiverStream::new(receiver));
-    Ok(Body::from(rest))
-}
-
-async fn piece(reader: &FileReader, range: &Range<u64>, memory: &Memory) -> S3Result<Bytes> {
-    debug_assert!(!range.is_empty(), "read of the empty range {range:?}");
-    let wanted = usize::try_from(PIECE_SIZE.min(range.end - range.start)).unwrap_or(usize::MAX);
-    let small = wanted.min(SMALL_PIECE_SIZE);
-    let (length, permit) = match memory.piece(wanted) {
-        Some(permit) => (wanted, permit),
-        None => (small, memory.small_piece(small).await?),
+    let read = move |offset, length| {
+        let reader = reader.clone();
+        async move { reader.read(offset, length).await }
     };
-    let data = reader
-        .read(range.start, length)
-        .await
-        .map_err(to_s3_error)?;
-    let data = counted(data, permit);
-    match data.is_empty() {
-        // The object was truncated during the read.
-        true => Err(s3_error!(
-            InternalError,
-            "the key changed while it was read"
+    match Download::start(read, range, memory).await {
+        Ok(Download::Whole(data)) => Ok(Body::from(data)),
+        Ok(Download::Streamed(pieces)) => {
+            Ok(Body::from(StreamingBlob::wrap(ReceiverStream::new(pieces))))
+        }
+        Err(DownloadError::Read(error)) => Err(to_s3_error(error)),
+        Err(DownloadError::Memory(error)) => Err(slow_down(error)),
+        Err(error @ DownloadError::Truncated) => Err(error_with_message(
+            S3ErrorCode::InternalError,
+            error.to_string(),
         )),
-        false => Ok(data),
     }
 }

@@ -1,22 +1,18 @@
 //! Streams an upload to the datanodes and verifies every digest that the client sent. A truncated or mismatching body
 //! is never committed.
 
-use std::time::Duration;
-
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use futures::StreamExt;
 use ozone_client::objects::Upload;
+use ozone_common::gateway::{BODY_TIMEOUT, UploadReservation};
 use s3s::checksum::ChecksumHasher;
 use s3s::crypto::{Checksum as _, Crc32, Crc32c, Crc64Nvme, Md5, Sha1, Sha256};
 use s3s::dto::{Checksum, StreamingBlob};
 use s3s::{S3Error, S3ErrorCode, S3Result, TrailingHeaders, s3_error};
 
-use crate::error::{error_with_message, to_s3_error};
-use crate::memory::UploadReservation;
+use crate::error::{error_with_message, slow_down, to_s3_error};
 
-/// Maximum pause in the middle of a request body.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 /// The header that announces trailers.
 const TRAILER: &str = "x-amz-trailer";
 /// The prefix of checksum header names.
@@ -144,7 +140,7 @@ pub(crate) async fn receive(
     let mut digests = Digests::new(&mut declared);
     let mut body = body.unwrap_or_else(empty);
     loop {
-        let next = tokio::time::timeout(IDLE_TIMEOUT, body.next()).await;
+        let next = tokio::time::timeout(BODY_TIMEOUT, body.next()).await;
         let next =
             next.map_err(|_| s3_error!(RequestTimeout, "timed out reading the request body"))?;
         let Some(data) = next else { break };
@@ -152,7 +148,10 @@ pub(crate) async fn receive(
         digests.update(&data);
         if !reservation.resize(upload.pending() + data.len()) {
             upload.drain().await.map_err(to_s3_error)?;
-            reservation.wait(upload.pending() + data.len()).await?;
+            reservation
+                .wait(upload.pending() + data.len())
+                .await
+                .map_err(slow_down)?;
         }
         upload.write(data).await.map_err(to_s3_error)?;
         reservation.resize(upload.pending());

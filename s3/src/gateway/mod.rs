@@ -5,12 +5,12 @@ pub(crate) mod query_params;
 
 use ozone_client::Objects;
 use ozone_client::wire::om::BucketLayoutProto;
+use ozone_common::gateway::Memory;
 use s3s::{S3Request, S3Response, S3Result};
 
 use crate::auth::users::Users;
 use crate::error::to_s3_error;
 use crate::gateway::deletions::Deletions;
-use crate::memory::Memory;
 
 /// The gateway to the buckets of one volume.
 #[derive(Clone)]

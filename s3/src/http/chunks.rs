@@ -8,9 +8,8 @@ use futures::StreamExt;
 use http::HeaderMap;
 use http_body_util::{BodyDataStream, StreamBody};
 use hyper::body::Frame;
+use ozone_common::gateway::RequestBody;
 use s3s::Body;
-
-use crate::http::request_body::RequestBody;
 
 /// Maximum size of a forwarded unsigned chunk, in bytes.
 const MAX_UNSIGNED: u64 = 256 << 10;

@@ -1,8 +1,6 @@
-//! Connections, URIs, headers and framing. Nothing here calls the cluster.
+//! URIs, headers and framing. Nothing here calls the cluster.
 
 pub(crate) mod allowed_headers;
 pub(crate) mod chunks;
 pub(crate) mod fields;
-pub(crate) mod request_body;
-pub(crate) mod stalled;
 pub(crate) mod uri;

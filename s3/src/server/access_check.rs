@@ -1,12 +1,13 @@
 //! The checks between the verification of the signature and the parsing of the request.
 
+use ozone_common::gateway::Memory;
 use s3s::S3Result;
 use s3s::access::{S3Access, S3AccessContext};
 
 use crate::auth::unsigned::unsigned;
 use crate::body::xml_digests;
+use crate::error::slow_down;
 use crate::http::allowed_headers;
-use crate::memory::Memory;
 use crate::server::operations;
 
 /// The operations that an ACL or a policy can open to unsigned requests, besides GetObject and HeadObject.
@@ -44,7 +45,7 @@ impl S3Access for AccessCheck {
         operations::check(operation, request.uri())?;
         allowed_headers::check(operation, request.method(), request.headers())?;
         if bytes > 0 {
-            let reservation = self.0.reservation(bytes).await?;
+            let reservation = self.0.reservation(bytes).await.map_err(slow_down)?;
             request.extensions_mut().insert(reservation);
         }
         Ok(())

@@ -1,4 +1,4 @@
-//! The HTTP/1.1 listener. It limits the number of connections and passes requests to `s3s`.
+//! Starts the gateway, and passes its requests to `s3s`.
 
 mod access_check;
 mod audit;
@@ -7,30 +7,24 @@ mod preflight;
 mod route;
 mod unsupported_headers;
 
-use std::net::SocketAddr;
-use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use futures::future::BoxFuture;
 use http::request::Parts;
 use http::{HeaderValue, Request, Response};
 use hyper::body::{Body as _, Incoming};
-use hyper::server::conn::http1;
-use hyper::service::service_fn;
-use hyper_util::rt::{TokioIo, TokioTimer};
 use ozone_client::Client;
 use ozone_client::wire::om::BucketLayoutProto;
 use ozone_common::audit::AuditLog;
-use ozone_common::config::{Config, check_listener, listener_hint};
+use ozone_common::config::Config;
+use ozone_common::gateway::{
+    Listener, Memory, NoResponse, RequestBody, ResponsePending, Server, StartError,
+};
 use ozone_common::metric;
-use ozone_common::net::{BoxStream, Net, NetListener};
+use ozone_common::net::Net;
 use ozone_common::request;
 use s3s::service::{S3Service, S3ServiceBuilder};
 use s3s::{Body, HttpError, StdError};
-use tokio::sync::Semaphore;
-use tokio::task::JoinHandle;
-use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 
 use crate::auth::unsigned::{Admission, unsigned};
 use crate::auth::users::{SourceAddress, Users};
@@ -40,124 +34,36 @@ use crate::error::{add_error_details, is_outcome_unknown};
 use crate::gateway::Gateway;
 use crate::gateway::deletions::Deletions;
 use crate::http::chunks;
-use crate::http::request_body::{RequestBody, ResponsePending};
-use crate::http::stalled::StallGuard;
-use crate::memory::Memory;
 use crate::object::names::AnyBucketName;
 use crate::server::access_check::AccessCheck;
 use crate::server::audit::Audit;
 use crate::server::route::CustomRoute;
 
 const ADDRESS_KEY: &str = "ozone.s3g.http-address";
-const MAX_CONNECTIONS: usize = 4096;
-/// Time allowed for a request's headers, including idle time between requests.
-const HEADER_TIMEOUT: Duration = Duration::from_secs(30);
-/// Pause after a failed accept, for example at the file descriptor limit.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-/// How long transfers may continue after shutdown starts.
-const SHUTDOWN_GRACE: Duration = Duration::from_secs(5);
-/// How much longer shutdown waits for the response to a fully received request.
-const LAST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Why a gateway could not start.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub struct S3Error(String);
-
-/// Closes a connection without a response.
-#[derive(Debug, thiserror::Error)]
-#[error("the outcome of a change is unknown")]
-struct NoResponse;
-
-fn start_error(error: impl std::fmt::Display) -> S3Error {
-    S3Error(error.to_string())
-}
-
-/// A running gateway.
-#[derive(Debug)]
-pub struct S3Server {
-    address: SocketAddr,
-    stop: CancellationToken,
-    abort: CancellationToken,
-    connections: TaskTracker,
-    accepting: JoinHandle<()>,
-}
-
-impl S3Server {
-    /// Listens on `ozone.s3g.http-address` and serves requests through `client`, whose user must be an S3
-    /// administrator. Fails if the configuration is invalid or the address cannot be bound.
-    pub fn start<'a>(
-        config: &'a Config,
-        net: &'a dyn Net,
-        client: Client,
-    ) -> BoxFuture<'a, Result<Self, S3Error>> {
-        Box::pin(async move {
-            let wanted = config.get_address(ADDRESS_KEY).map_err(start_error)?;
-            let resolving = wanted.clone();
-            let resolved = tokio::task::spawn_blocking(move || resolving.resolve()).await;
-            let address = resolved.map_err(start_error)?;
-            let address = address.map_err(|e| S3Error(format!("{ADDRESS_KEY}: {wanted}: {e}")))?;
-            let secure = config
-                .get_bool("ozone.security.enabled")
-                .map_err(start_error)?;
-            check_listener(address, secure).map_err(|e| S3Error(format!("{ADDRESS_KEY}: {e}")))?;
-            let fail = |e: std::io::Error| {
-                let hint = listener_hint(ADDRESS_KEY, &e);
-                S3Error(format!("cannot listen on {address} for S3: {e}: {hint}"))
-            };
-            let listener = net.bind(address).await.map_err(fail)?;
-            let address = listener.local_addr().map_err(fail)?;
-            let volume = config
-                .get_str("ozone.s3g.volume.name")
-                .map_err(start_error)?;
-            let layout = config.get_str("ozone.s3g.default.bucket.layout");
-            let layout = BucketLayoutProto::from_str_name(layout.map_err(start_error)?);
-            let layout = layout.unwrap_or(BucketLayoutProto::ObjectStore);
-            let memory = Memory::new(config.get_size("ozone.s3g.memory").map_err(start_error)?);
-            let service = service(client, volume.to_owned(), layout, memory.clone());
-            let (stop, abort) = (CancellationToken::new(), CancellationToken::new());
-            let connections = TaskTracker::new();
-            let audit = AuditLog::open(config, ("s3g", "S3GAudit"), address.port()).await;
-            let acceptor = Acceptor {
-                audit: audit.map_err(start_error)?,
-                memory,
-                service,
-                stop: stop.clone(),
-                abort: abort.clone(),
-                connections: connections.clone(),
-            };
-            Ok(Self {
-                address,
-                stop,
-                abort,
-                connections,
-                accepting: tokio::spawn(acceptor.run(listener)),
-            })
-        })
-    }
-
-    /// Returns the bound address.
-    pub fn address(&self) -> SocketAddr {
-        self.address
-    }
-
-    /// Stops accepting connections and finishes the requests already received. A client that lost the response to a
-    /// write would repeat the write.
-    pub fn shutdown(self) -> BoxFuture<'static, ()> {
-        Box::pin(async move {
-            self.stop.cancel();
-            // The accept loop exits on `stop`.
-            let _ = self.accepting.await;
-            self.connections.close();
-            if tokio::time::timeout(SHUTDOWN_GRACE, self.connections.wait())
-                .await
-                .is_err()
-            {
-                self.abort.cancel();
-                self.connections.wait().await;
-            }
-        })
-    }
+/// Listens on `ozone.s3g.http-address` and serves requests through `client`, whose user must be an S3
+/// administrator. Fails if the configuration is invalid or the address cannot be bound.
+pub fn start<'a>(
+    config: &'a Config,
+    net: &'a dyn Net,
+    client: Client,
+) -> BoxFuture<'a, Result<Server, StartError>> {
+    Box::pin(async move {
+        let listener = Listener::bind(config, net, ADDRESS_KEY, "S3").await?;
+        let volume = config.get_str("ozone.s3g.volume.name")?;
+        let layout =
+            BucketLayoutProto::from_str_name(config.get_str("ozone.s3g.default.bucket.layout")?);
+        let layout = layout.unwrap_or(BucketLayoutProto::ObjectStore);
+        let memory = Memory::new(config.get_size("ozone.s3g.memory")?);
+        let service = service(client, volume.to_owned(), layout, memory.clone());
+        let audit = AuditLog::open(config, ("s3g", "S3GAudit"), listener.address().port()).await;
+        let audit = audit.map_err(StartError::new)?;
+        Ok(listener.serve(memory, move |mut request, ip, pending| {
+            request.extensions_mut().insert(SourceAddress(ip));
+            let audit = audit.clone().map(|log| Audit { log, ip });
+            handle(service.clone(), request, pending, audit)
+        }))
+    })
 }
 
 fn service(client: Client, volume: String, layout: BucketLayoutProto, memory: Memory) -> S3Service {
@@ -175,83 +81,6 @@ fn service(client: Client, volume: String, layout: BucketLayoutProto, memory: Me
     builder.set_route(CustomRoute(gateway));
     builder.set_validation(AnyBucketName);
     builder.build()
-}
-
-struct Acceptor {
-    audit: Option<AuditLog>,
-    memory: Memory,
-    service: S3Service,
-    stop: CancellationToken,
-    abort: CancellationToken,
-    connections: TaskTracker,
-}
-
-impl Acceptor {
-    async fn run(self, listener: Box<dyn NetListener>) {
-        let slots = Arc::new(Semaphore::new(MAX_CONNECTIONS));
-        loop {
-            let accepted = async {
-                let permit = slots.clone().acquire_owned().await;
-                (permit, listener.accept().await)
-            };
-            let (permit, accepted) = tokio::select! {
-                () = self.stop.cancelled() => return,
-                accepted = accepted => accepted,
-            };
-            match accepted {
-                Ok((stream, peer)) => {
-                    let serving = self.serve(stream, peer);
-                    self.connections.spawn(async move {
-                        let _permit = permit;
-                        serving.await;
-                    });
-                }
-                Err(error) => {
-                    tracing::warn!(%error, "S3 accept failed");
-                    tokio::time::sleep(ACCEPT_PAUSE).await;
-                }
-            }
-        }
-    }
-
-    fn serve(&self, stream: BoxStream, peer: SocketAddr) -> impl Future<Output = ()> + use<> {
-        let audit = self.audit.clone().map(|log| Audit { log, ip: peer.ip() });
-        let stream = StallGuard::new(stream, self.memory.clone());
-        let service = self.service.clone();
-        let (stop, abort) = (self.stop.clone(), self.abort.clone());
-        async move {
-            let response_pending = ResponsePending::default();
-            let pending = response_pending.clone();
-            let handler = service_fn(move |mut request: Request<Incoming>| {
-                request.extensions_mut().insert(SourceAddress(peer.ip()));
-                handle(service.clone(), request, pending.clone(), audit.clone())
-            });
-            let connection = http1::Builder::new()
-                .timer(TokioTimer::new())
-                .header_read_timeout(HEADER_TIMEOUT)
-                .serve_connection(TokioIo::new(stream), handler);
-            tokio::pin!(connection);
-            let served = tokio::select! {
-                served = &mut connection => served,
-                () = stop.cancelled() => {
-                    connection.as_mut().graceful_shutdown();
-                    tokio::select! {
-                        served = &mut connection => served,
-                        () = abort.cancelled() => {
-                            if !response_pending.get() {
-                                return;
-                            }
-                            let last = tokio::time::timeout(LAST_RESPONSE_TIMEOUT, connection).await;
-                            last.unwrap_or(Ok(()))
-                        }
-                    }
-                }
-            };
-            if let Err(error) = served {
-                tracing::debug!(%error, "S3 connection ended");
-            }
-        }
-    }
 }
 
 async fn handle(

@@ -27,7 +27,6 @@ const S3: &[&str] = &[
     "auth",
     "body",
     "http",
-    "memory",
     "error",
 ];
 

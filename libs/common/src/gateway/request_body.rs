@@ -10,6 +10,8 @@ use bytes::Bytes;
 use http_body_util::BodyExt;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 
+/// Maximum pause in the middle of a request body.
+pub const BODY_TIMEOUT: Duration = Duration::from_secs(120);
 /// Maximum time spent draining the body of a rejected request.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum wait for more data while draining.
@@ -17,21 +19,21 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Set while a connection must still respond to a fully received request, which may have taken effect.
 #[derive(Clone, Default)]
-pub(crate) struct ResponsePending(Arc<AtomicBool>);
+pub struct ResponsePending(Arc<AtomicBool>);
 
 impl ResponsePending {
-    pub(crate) fn set(&self, response_pending: bool) {
+    pub fn set(&self, response_pending: bool) {
         self.0.store(response_pending, Ordering::Relaxed);
     }
 
-    pub(crate) fn get(&self) -> bool {
+    pub(super) fn get(&self) -> bool {
         self.0.load(Ordering::Relaxed)
     }
 }
 
 /// A body that is drained when dropped. Many clients read the response only after sending the whole request. If the
 /// connection closed earlier, they would see a broken connection instead of the error.
-pub(crate) struct RequestBody {
+pub struct RequestBody {
     inner: Option<Incoming>,
     /// The client sends nothing before the body is read for the first time (`Expect: 100-continue`).
     awaits_continue: bool,
@@ -39,11 +41,7 @@ pub(crate) struct RequestBody {
 }
 
 impl RequestBody {
-    pub(crate) fn new(
-        inner: Incoming,
-        awaits_continue: bool,
-        response_pending: ResponsePending,
-    ) -> Self {
+    pub fn new(inner: Incoming, awaits_continue: bool, response_pending: ResponsePending) -> Self {
         response_pending.set(inner.is_end_stream());
         Self {
             inner: Some(inner),

@@ -1,10 +1,9 @@
-//! One memory limit for the buffered data of all requests: uploads, downloads and XML bodies.
+//! One memory limit for the buffered data of all requests: uploads, downloads and documents.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use s3s::{S3Result, s3_error};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// How long a request waits for memory.
@@ -12,9 +11,14 @@ const ACQUIRE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Bytes per semaphore permit.
 const UNIT: usize = 1024;
 
+/// A request has waited too long for memory.
+#[derive(Debug, thiserror::Error)]
+#[error("Please reduce your request rate: the gateway has no memory for this request")]
+pub struct NoMemory;
+
 /// The memory that requests share. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct Memory {
+pub struct Memory {
     free: Arc<Semaphore>,
     total: usize,
     /// An eighth of the limit, reserved for small pieces of downloads. This prevents a deadlock: an upload that holds
@@ -25,12 +29,12 @@ pub(crate) struct Memory {
 
 /// A fixed-size memory reservation, released when the last clone is dropped.
 #[derive(Clone)]
-pub(crate) struct Reservation {
+pub struct Reservation {
     _permit: Arc<OwnedSemaphorePermit>,
 }
 
 /// The resizable memory reservation of an upload.
-pub(crate) struct UploadReservation {
+pub struct UploadReservation {
     memory: Memory,
     permit: Option<OwnedSemaphorePermit>,
 }
@@ -48,7 +52,7 @@ impl AsRef<[u8]> for Counted {
 }
 
 impl Memory {
-    pub(crate) fn new(bytes: u64) -> Self {
+    pub fn new(bytes: u64) -> Self {
         let units = usize::try_from(bytes).unwrap_or(usize::MAX) / UNIT;
         let units = units.clamp(2, u32::MAX as usize >> 1);
         let reserved = (units / 8).max(1);
@@ -73,19 +77,16 @@ impl Memory {
         self.free.clone().try_acquire_many_owned(units).ok()
     }
 
-    async fn take(pool: &Arc<Semaphore>, units: u32) -> S3Result<OwnedSemaphorePermit> {
+    async fn take(pool: &Arc<Semaphore>, units: u32) -> Result<OwnedSemaphorePermit, NoMemory> {
         let taking = pool.clone().acquire_many_owned(units);
         match tokio::time::timeout(ACQUIRE_TIMEOUT, taking).await {
             Ok(Ok(permit)) => Ok(permit),
-            _ => Err(s3_error!(
-                SlowDown,
-                "Please reduce your request rate: the gateway has no memory for this request"
-            )),
+            _ => Err(NoMemory),
         }
     }
 
-    /// Waits for `bytes` of memory. Fails with `SlowDown` after [`ACQUIRE_TIMEOUT`].
-    pub(crate) async fn reservation(&self, bytes: usize) -> S3Result<Reservation> {
+    /// Waits for `bytes` of memory. Fails after a minute.
+    pub async fn reservation(&self, bytes: usize) -> Result<Reservation, NoMemory> {
         let permit = Self::take(&self.free, self.units(bytes)).await?;
         Ok(Reservation {
             _permit: Arc::new(permit),
@@ -93,7 +94,7 @@ impl Memory {
     }
 
     /// Returns an empty reservation for an upload.
-    pub(crate) fn upload_reservation(&self) -> UploadReservation {
+    pub fn upload_reservation(&self) -> UploadReservation {
         UploadReservation {
             memory: self.clone(),
             permit: None,
@@ -102,26 +103,35 @@ impl Memory {
 
     /// Reserves memory for a piece of a download, without waiting. Leaves half of the pool to uploads, because a slow
     /// client holds its pieces for a long time.
-    pub(crate) fn piece(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
+    pub(super) fn piece(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
         let units = self.units(bytes);
         let left = self.free.available_permits().checked_sub(units as usize);
         left.filter(|left| *left >= self.total / 2)
             .and_then(|_| self.try_take(units))
     }
 
-    /// Waits for memory for a small piece of a download. Fails with `SlowDown` after [`ACQUIRE_TIMEOUT`].
-    pub(crate) async fn small_piece(&self, bytes: usize) -> S3Result<OwnedSemaphorePermit> {
+    /// Waits for memory for a small piece of a download. Fails after a minute.
+    pub(super) async fn small_piece(&self, bytes: usize) -> Result<OwnedSemaphorePermit, NoMemory> {
         Self::take(&self.reserve, self.units(bytes.min(self.reserved * UNIT))).await
     }
 
+    /// Waits until a part of a generated response fits the limit, and counts it until it is sent.
+    pub async fn count(&self, data: Bytes) -> Result<Bytes, NoMemory> {
+        let permit = match self.piece(data.len()) {
+            Some(permit) => permit,
+            None => self.small_piece(data.len()).await?,
+        };
+        Ok(counted(data, permit))
+    }
+
     /// Whether downloads have to wait for memory.
-    pub(crate) fn is_exhausted(&self) -> bool {
+    pub(super) fn is_exhausted(&self) -> bool {
         self.reserve.available_permits() == 0
     }
 }
 
 /// Attaches `permit` to `data`, so that the memory is released with the last reference.
-pub(crate) fn counted(data: Bytes, permit: OwnedSemaphorePermit) -> Bytes {
+pub(super) fn counted(data: Bytes, permit: OwnedSemaphorePermit) -> Bytes {
     Bytes::from_owner(Counted {
         data,
         _permit: permit,
@@ -130,7 +140,7 @@ pub(crate) fn counted(data: Bytes, permit: OwnedSemaphorePermit) -> Bytes {
 
 impl UploadReservation {
     /// Resizes the reservation without waiting. Returns `false` if too little memory is free.
-    pub(crate) fn resize(&mut self, bytes: usize) -> bool {
+    pub fn resize(&mut self, bytes: usize) -> bool {
         let wanted = self.memory.units(bytes) as usize;
         let have = self.permit.as_ref().map_or(0, |p| p.num_permits());
         debug_assert!(
@@ -154,7 +164,7 @@ impl UploadReservation {
     }
 
     /// Releases the reservation, then waits for `bytes`. Waiting uploads hold no memory, so they cannot deadlock.
-    pub(crate) async fn wait(&mut self, bytes: usize) -> S3Result<()> {
+    pub async fn wait(&mut self, bytes: usize) -> Result<(), NoMemory> {
         self.permit = None;
         let units = self.memory.units(bytes);
         self.permit = Some(Memory::take(&self.memory.free, units).await?);

@@ -8,13 +8,13 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Sleep, sleep};
 
-use crate::memory::Memory;
+use super::memory::Memory;
 
 /// How long a write may be blocked. Well below the time for which a request waits for memory.
 const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A stream whose writes fail with `TimedOut` if they are blocked for [`STALL_TIMEOUT`] and memory is exhausted.
-pub(crate) struct StallGuard<S> {
+pub(super) struct StallGuard<S> {
     stream: S,
     memory: Memory,
     limit: Duration,
@@ -22,7 +22,7 @@ pub(crate) struct StallGuard<S> {
 }
 
 impl<S> StallGuard<S> {
-    pub(crate) fn new(stream: S, memory: Memory) -> Self {
+    pub(super) fn new(stream: S, memory: Memory) -> Self {
         Self {
             stream,
             memory,
