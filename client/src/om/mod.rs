@@ -50,6 +50,8 @@ pub struct Claims {
     pub s3_action: Option<&'static str>,
     /// The S3 request names a version of its key.
     pub s3_versioned: bool,
+    /// The OM must protect owners, modes and set-uid bits from the caller, as on a connection of the caller's own.
+    pub unprivileged: bool,
 }
 
 /// A client of the OM service for one caller. Cheap to clone.
@@ -283,6 +285,7 @@ impl OmClient {
             session_policy: self.claims.session_policy.clone(),
             s3_action: self.claims.s3_action.map(str::to_owned),
             s3_versioned: self.claims.s3_versioned.then_some(true),
+            unprivileged: self.claims.unprivileged.then_some(true),
         };
         let user = UserInfo {
             user_name: Some(caller.user.clone()),

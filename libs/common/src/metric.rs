@@ -157,6 +157,12 @@ table! {
         "Age of Recon's copy of the namespace.";
     RPC_REJECTED_CALLERS = Counter("rpc_rejected_callers_total", "requests", []):
         "Requests rejected because of the caller's certificate.";
+    HTTPFS_REQUEST_SECONDS = Summary("httpfs_request_seconds", "seconds", [op]):
+        "Latency of WebHDFS requests, until the response headers are ready.";
+    HTTPFS_REQUESTS = Counter("httpfs_requests_total", "requests", [op, status]):
+        "WebHDFS requests, by operation and HTTP status.";
+    HTTPFS_FALSE_RENAMES = Counter("httpfs_false_renames_total", "renames", []):
+        "Renames that had no effect and were answered with `false`. Some clients take that for a success.";
     S3_REQUEST_SECONDS = Summary("s3_request_seconds", "seconds", []):
         "Latency of S3 requests, until the response headers are ready.";
     S3_REQUESTS = Counter("s3_requests_total", "requests", [status]):

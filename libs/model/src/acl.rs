@@ -46,8 +46,8 @@ pub(crate) enum Class {
     Other,
 }
 
-/// The subject of an entry.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// The subject of an entry, in the order of an ACL.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Tag {
     /// The file's owner.
     Owner,
@@ -114,6 +114,30 @@ impl Acl {
         Self(entries)
     }
 
+    /// The inverse of [`entries`](Self::entries). Returns `None` if a required entry is missing.
+    pub fn from_entries(entries: &BTreeMap<Tag, u32>) -> Option<Self> {
+        let entry = |(tag, bits): (&Tag, &u32)| {
+            let (tag, id) = match *tag {
+                Tag::Owner => (OWNER, NO_ID),
+                Tag::User(uid) => (USER, uid),
+                Tag::OwningGroup => (OWNING_GROUP, NO_ID),
+                Tag::Group(gid) => (GROUP, gid),
+                Tag::Mask => (MASK, NO_ID),
+                Tag::Other => (OTHER, NO_ID),
+            };
+            Entry {
+                tag,
+                permissions: (bits & 7) as u16,
+                id,
+            }
+        };
+        Self::parse(
+            &Self(entries.iter().map(entry).collect())
+                .attribute(ACCESS)
+                .value,
+        )
+    }
+
     /// The minimal ACL with these permission bits.
     pub fn of_mode(mode: u32) -> Self {
         let classes = [(Class::OwningGroup, mode >> 3 & 7), (Class::Other, mode)];
@@ -150,7 +174,8 @@ impl Acl {
         self.0.iter().filter_map(class).collect()
     }
 
-    pub(crate) fn attribute(&self, name: &'static [u8]) -> XAttr {
+    /// Encodes the ACL as the attribute [`ACCESS`] or [`DEFAULT`].
+    pub fn attribute(&self, name: &'static [u8]) -> XAttr {
         let mut value = VERSION.to_vec();
         for entry in &self.0 {
             value.extend(entry.tag.to_le_bytes());

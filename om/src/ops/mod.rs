@@ -47,6 +47,7 @@ registry! {
         CopyKey => CopyKey,
         CopyKeyPage => CopyKeyPage,
         CopyRange => CopyRange,
+        Concat => Concat,
         CorrectUsage => CorrectUsage,
         Create => Create,
         CreateBucketRequest => CreateBucketResponse,

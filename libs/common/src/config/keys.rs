@@ -317,6 +317,14 @@ pub const KEYS: &[KeySpec] = &[
     KeySpec::new("ozone.s3g.default.bucket.layout", "OBJECT_STORE", Kind::Choice(&["FILE_SYSTEM_OPTIMIZED", "OBJECT_STORE"]), "Layout of buckets created through S3."),
     KeySpec::new("ozone.s3g.memory", "512MB", Kind::Size, "Total memory for request and response bodies: uploads, downloads and XML documents."),
     KeySpec::new("ozone.s3g.volume.name", "s3v", Kind::Text, "The volume that holds the S3 buckets."),
+
+    // HttpFS.
+    KeySpec::address("ozone.httpfs.http-address", "127.0.0.1:14000", 14000, "Address of HttpFS, the gateway for WebHDFS."),
+    KeySpec::new("ozone.httpfs.hosts", "", Kind::List, "Further host names under which HttpFS serves clients that only state their user's name."),
+    KeySpec::new("ozone.httpfs.memory", "512MB", Kind::Size, "Total memory for the uploads, downloads and listings of HttpFS."),
+    KeySpec::new("ozone.httpfs.kerberos.principal", "HTTP/_HOST", Kind::Text, "The principal of HttpFS. _HOST stands for any host."),
+    KeySpec::new("ozone.httpfs.kerberos.keytab.file", "", Kind::Text, "The keytab with that principal's key. HttpFS accepts Kerberos tickets only if it is set."),
+    KeySpec::new("httpfs.access.mode", "read-write", Kind::Choice(&["read-write", "read-only"]), "Whether HttpFS accepts changes."),
 ];
 
 /// Looks up a key by name or alias. `name.<service>[.<node>]` matches a per-node key.

@@ -3,6 +3,7 @@
 //! Invariant: a command shares only ranges that a live file or an existing snapshot needs when the command is applied.
 //! No such range has been freed.
 
+mod concat;
 mod key;
 mod key_page;
 pub(crate) mod page;

@@ -47,7 +47,8 @@ pub(crate) async fn authenticate(
         claims.user_name = Some(ANONYMOUS.to_owned());
     }
     let is_narrowed = context.anonymous() || context.session_policy.is_some();
-    if is_trusted
+    let checks_privileges = is_trusted && !context.unprivileged();
+    if checks_privileges
         && !is_narrowed
         && (context.kernel_checked()
             || !admins.enforces_acls
@@ -84,7 +85,7 @@ pub(crate) async fn authenticate(
     if claims.remote_address.is_none() && is_checked {
         claims.remote_address = peer.address().map(|address| address.to_string());
     }
-    let is_unprivileged = !is_admin && (!is_trusted || standing != Standing::Exempt);
+    let is_unprivileged = !is_admin && (!checks_privileges || standing != Standing::Exempt);
     request.leader_context = Some(LeaderContext {
         unprivileged_caller: is_unprivileged.then_some(true),
         standing: is_checked.then_some(standing.into()),
