@@ -42,6 +42,13 @@ pub use ozone_model::acl;
 pub use ozone_model::native_acl;
 pub use session::Session;
 
+/// The means by which a gateway authenticates its users.
+pub mod authentication {
+    pub use ozone_security::kerberos::Acceptor;
+    pub use ozone_security::networks::Networks;
+    pub use ozone_security::proxy_users::ProxyUsers;
+}
+
 /// The protocol types for volumes, buckets and keys.
 pub mod wire {
     pub use ozone_proto::{UNFENCED, bucket, hdds, om};

@@ -377,6 +377,19 @@ impl Namespace {
         call!(self.om, CopyRange, request)
     }
 
+    /// Moves the content of `sources` to the end of `target` and removes them, atomically.
+    pub async fn concat(&self, target: InodeRef, sources: Vec<InodeRef>) -> Result<()> {
+        let request = ozone_proto::namespace::ConcatRequest {
+            target: Some(target),
+            sources,
+            holders: Vec::new(),
+        };
+        self.om
+            .call_until_resolved(Request::Concat(request))
+            .await
+            .map(drop)
+    }
+
     /// Applies several changes in order, as one command, and returns a separate outcome for each. The OM stops when its
     /// reply is full, after at least one part. Parts without an outcome had no effect and must be sent again. An
     /// unlink returns no inode.

@@ -1,7 +1,7 @@
 #!/bin/sh
 # Runs one machine's servers in a secure cluster, until the script is stopped or a server exits.
 #
-#   OZONE_ROLES      services to run, any of: scm datanode om s3g mount
+#   OZONE_ROLES      services to run, any of: scm datanode om s3g httpfs mount
 #   OZONE_SCM_HOST   host name or address of the machine with the role scm
 #   OZONE_OM_HOST    host name or address of the machine with the role om
 #   OZONE_HOST       host name or address of this machine, where its servers listen (its host name)
@@ -41,6 +41,7 @@ site() {
   property hdds.datanode.hostname "$host"
   property hdds.datanode.http-address "$host"
   property ozone.s3g.http-address "$host"
+  property ozone.httpfs.http-address "$host"
   property ozone.server.default.replication THREE
   property hdds.scm.safemode.min.datanode "${OZONE_DATANODES:-3}"
   echo '</configuration>'
@@ -95,6 +96,7 @@ if has om; then
   start om
 fi
 if has s3g; then start s3g; fi
+if has httpfs; then start httpfs; fi
 if has mount; then
   mkdir -p "$mountpoint"
   start mount "$OZONE_OM_HOST" "$mountpoint"

@@ -1,4 +1,4 @@
-//! Standalone servers: `ozone scm`, `ozone om`, `ozone datanode` and `ozone s3g`.
+//! Standalone servers: `ozone scm`, `ozone om`, `ozone datanode` and the gateways.
 
 use anyhow::{Result, anyhow};
 use clap::Args;
@@ -6,6 +6,7 @@ use ozone_client::{Client, ClientConfig};
 use ozone_common::clock::SystemClock;
 use ozone_common::config::{Config, scm_addresses};
 use ozone_common::disk::RealDisk;
+use ozone_common::gateway::Server;
 use ozone_common::net::TcpNet;
 use ozone_common::rng::OsRng;
 use ozone_datanode::{DatanodeOptions, DatanodeServer};
@@ -181,11 +182,20 @@ pub(crate) async fn datanode(config: Config) -> Result<()> {
 
 /// `ozone s3g`.
 pub(crate) async fn s3g(config: Config) -> Result<()> {
-    let client = ClientConfig::from_config(&config)?;
-    let client = Client::connect(client).await?;
-    let started = ozone_s3::start(&config, &*TcpNet::shared(), client.clone()).await;
-    let server = started?;
-    tracing::info!(address = %server.address(), "S3 gateway is listening");
+    let client = Client::connect(ClientConfig::from_config(&config)?).await?;
+    let server = ozone_s3::start(&config, &TcpNet, client.clone()).await?;
+    run_gateway("S3 gateway", server, client).await
+}
+
+/// `ozone httpfs`.
+pub(crate) async fn httpfs(config: Config) -> Result<()> {
+    let client = Client::connect(ClientConfig::from_config(&config)?).await?;
+    let server = ozone_httpfs::start(&config, &TcpNet, client.clone()).await?;
+    run_gateway("HttpFS", server, client).await
+}
+
+async fn run_gateway(name: &str, server: Server, client: Client) -> Result<()> {
+    tracing::info!(address = %server.address(), "{name} is listening");
     signals::stop().await?;
     server.shutdown().await;
     client.close().await;

@@ -97,6 +97,8 @@ enum Command {
     Datanode,
     /// Runs an S3 gateway.
     S3g,
+    /// Runs HttpFS, a gateway for WebHDFS clients.
+    Httpfs,
     /// Runs Recon, which serves the console and a REST API.
     Recon,
     /// Names the problems of a cluster, each with its cause, its effect and the next command.
@@ -266,6 +268,7 @@ async fn run(mut args: Args) -> Result<ExitCode> {
             | Command::Om(_)
             | Command::Datanode
             | Command::S3g
+            | Command::Httpfs
             | Command::Recon
     ) {
         config.check_for_server()?;
@@ -329,6 +332,7 @@ async fn dispatch(command: Command, config: Config, format: LogFormat) -> Result
                 Command::Om(om) => daemon::om(om, config).await,
                 Command::Datanode => daemon::datanode(config).await,
                 Command::S3g => daemon::s3g(config).await,
+                Command::Httpfs => daemon::httpfs(config).await,
                 Command::Recon => daemon::recon(config).await,
                 Command::Mount(mount) => mount::run(mount, config).await,
                 _ => Ok(()),

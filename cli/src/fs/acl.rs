@@ -1,18 +1,17 @@
-//! `-getfacl`: the mode and the POSIX ACLs that a mount shows.
+//! `-getfacl`, `-setfacl`: the mode and the POSIX ACLs that a mount shows.
 
 use ozone_client::acl::{ACCESS, Acl, DEFAULT, Tag};
 use ozone_client::model::PosixAcl;
-use ozone_client::ofs::FileStatus;
-use ozone_common::caller::{group_name, user_name};
+use ozone_client::ofs::{AclChange, AclSpec, FileStatus, acl_subject, rwx};
 
 use super::attributes::apply_to_all;
-use super::display::permission;
-use super::error::Result;
+use super::error::{FsError, Result};
 use super::item::Item;
 use super::options::CommandFormat;
 use super::run::Run;
 
 const GETFACL: CommandFormat = CommandFormat::new(&["R"], (1, 1));
+const SETFACL: CommandFormat = CommandFormat::new(&["R", "b", "k", "m", "x", "-set"], (1, 2));
 const STICKY: u32 = 0o1000;
 
 pub(super) async fn getfacl(run: &mut Run<'_>, words: Vec<String>) -> Result<()> {
@@ -21,6 +20,39 @@ pub(super) async fn getfacl(run: &mut Run<'_>, words: Vec<String>) -> Result<()>
         run.line(&describe(&item.text, item.status()?)).await
     };
     apply_to_all(run, &args.arguments, args.has("R"), print).await
+}
+
+pub(super) async fn setfacl(run: &mut Run<'_>, words: Vec<String>) -> Result<()> {
+    let mut args = SETFACL.parse(words)?;
+    let paths = args.arguments.split_off(args.arguments.len() - 1);
+    let (recursive, mut flags) = (args.has("R"), args.flags());
+    flags.retain(|flag| *flag != "R");
+    let change = match (flags.as_slice(), args.arguments.as_slice()) {
+        (["b"], []) => Ok(AclChange::RemoveAll),
+        (["k"], []) => Ok(AclChange::RemoveDefault),
+        (["m"], [spec]) => AclSpec::parse(spec, true).await.map(AclChange::Modify),
+        (["x"], [spec]) => AclSpec::parse(spec, false).await.map(AclChange::Remove),
+        (["-set"], [spec]) => AclSpec::parse(spec, true).await.map(AclChange::Set),
+        _ => {
+            return Err(FsError::argument(
+                "Expected -b or -k, or one of -m, -x and --set with <acl_spec>",
+            ));
+        }
+    };
+    let whole = change.map_err(FsError::argument)?;
+    let for_files = whole.clone().without_defaults();
+    let apply = async |_: &mut Run<'_>, item: &Item| {
+        let (ofs, path) = item.in_cluster()?;
+        let change = if recursive && !item.is_directory() {
+            &for_files
+        } else {
+            &whole
+        };
+        ofs.change_acl(&path, change)
+            .await
+            .map_err(|error| item.failed(error))
+    };
+    apply_to_all(run, &paths, recursive, apply).await
 }
 
 fn describe(path: &str, status: &FileStatus) -> String {
@@ -35,23 +67,19 @@ fn describe(path: &str, status: &FileStatus) -> String {
             "# flags: --t\n"
         };
     }
-    let stored = |name| status.inode.as_ref()?.row.as_ref()?.acl(name);
+    let stored = |name| status.row()?.acl(name);
     text += &lines("", &stored(ACCESS).unwrap_or_else(|| Acl::of_mode(*mode)));
     text.extend(stored(DEFAULT).map(|acl| lines("default:", &acl)));
     text
 }
 
 fn lines(scope: &str, acl: &Acl) -> String {
-    let rwx = |bits| permission(bits).split_off(6);
     let mask = acl.mode() >> 3 & 7;
     let line = |(tag, bits): (Tag, u32)| {
-        let (name, effective) = match tag {
-            Tag::Owner => ("user:".to_owned(), bits),
-            Tag::User(uid) => (format!("user:{}", user_name(uid)), bits & mask),
-            Tag::OwningGroup => ("group:".to_owned(), bits & mask),
-            Tag::Group(gid) => (format!("group:{}", group_name(gid)), bits & mask),
-            Tag::Mask => ("mask:".to_owned(), bits),
-            Tag::Other => ("other:".to_owned(), bits),
+        let name = acl_subject(tag);
+        let effective = match tag {
+            Tag::User(_) | Tag::OwningGroup | Tag::Group(_) => bits & mask,
+            Tag::Owner | Tag::Mask | Tag::Other => bits,
         };
         match effective == bits {
             true => format!("{scope}{name}:{}\n", rwx(bits)),

@@ -4,7 +4,7 @@ use super::error::Result;
 use super::run::Run;
 use super::{
     acl, attributes, copy, create, disk_usage, find, help, list, merge, remove, show, snapshots,
-    stat, text,
+    stat, text, xattr,
 };
 
 #[derive(Debug)]
@@ -119,6 +119,11 @@ pub(super) const COMMANDS: &[Command] = &[
         "Displays the POSIX ACL of a file or directory, and the default ACL of a directory. -R includes all files and directories below it.",
     ),
     command(
+        "getfattr",
+        "[-R] {-n name | -d} [-e en] <path>",
+        "Displays one extended attribute (-n) or all in the namespace user (-d). -e encodes values as text, hex or base64, -R includes all files and directories below the path.",
+    ),
+    command(
         "getmerge",
         "[-nl] [-skip-empty-file] <src> <localdst>",
         "Get all the files in the directories that match the source file pattern and merge them to only one file on local fs. -nl adds a newline character at the end of each file, -skip-empty-file leaves empty ones out.",
@@ -169,6 +174,16 @@ pub(super) const COMMANDS: &[Command] = &[
         "rmdir",
         "[--ignore-fail-on-non-empty] <dir> ...",
         "Removes the directory entry specified by each directory argument, provided it is empty.",
+    ),
+    command(
+        "setfacl",
+        "[-R] [{-b|-k} {-m|-x <acl_spec>} <path>]|[--set <acl_spec> <path>]",
+        "Changes POSIX ACLs. <acl_spec> is a list such as user:ann:rw-,default:group::r-x. -m adds or changes entries, -x removes them, --set replaces the ACL, -k removes the default ACL, -b all but the base entries, -R includes all files and directories below the path.",
+    ),
+    command(
+        "setfattr",
+        "{-n name [-v value] | -x name} <path>",
+        "Sets (-n) or removes (-x) an extended attribute in the namespace user. A value is text, hex after 0x, or base64 after 0s.",
     ),
     command(
         "setrep",
@@ -238,6 +253,7 @@ pub(super) async fn run(command: &Command, run: &mut Run<'_>, words: Vec<String>
         "expunge" => remove::expunge(run, words).await,
         "find" => find::find(run, words).await,
         "getfacl" => acl::getfacl(run, words).await,
+        "getfattr" => xattr::getfattr(run, words).await,
         "getmerge" => merge::getmerge(run, words).await,
         "head" => show::head(run, words).await,
         "help" => help::help(run, words).await,
@@ -249,6 +265,8 @@ pub(super) async fn run(command: &Command, run: &mut Run<'_>, words: Vec<String>
         "renameSnapshot" => snapshots::rename(run, words).await,
         "rm" => remove::rm(run, words).await,
         "rmdir" => remove::rmdir(run, words).await,
+        "setfacl" => acl::setfacl(run, words).await,
+        "setfattr" => xattr::setfattr(run, words).await,
         "setrep" => attributes::setrep(run, words).await,
         "stat" => stat::stat(run, words).await,
         "tail" => show::tail(run, words).await,

@@ -40,6 +40,10 @@ pub(super) enum BackendError {
 pub(super) type Result<T, E = FsError> = std::result::Result<T, E>;
 
 impl FsError {
+    pub(super) fn argument(reason: impl std::fmt::Display) -> Self {
+        Self::Argument(reason.to_string())
+    }
+
     pub(super) fn path(path: &str, reason: impl Into<String>) -> Self {
         Self::Path {
             path: path.to_owned(),
@@ -122,9 +126,10 @@ fn from_ofs(error: OfsError, path: &str) -> FsError {
         | OfsError::NotRegular
         | OfsError::ReadOnly => FsError::path(path, error.to_string()),
         OfsError::Layout { .. } => FsError::Layout(error.to_string()),
-        OfsError::OtherBucket | OfsError::Refused(_) | OfsError::Unknown { .. } => {
-            FsError::Other(error.to_string())
-        }
+        OfsError::OtherBucket
+        | OfsError::Refused(_)
+        | OfsError::Invalid(_)
+        | OfsError::Unknown { .. } => FsError::Other(error.to_string()),
         OfsError::Client(error) => CliError::from(error).into(),
     }
 }

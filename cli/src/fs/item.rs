@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use ozone_client::ofs::FileStatus;
+use ozone_client::ofs::{FileStatus, Ofs, OfsError, OfsPath};
 
-use super::error::{FsError, Result};
+use super::error::{BackendError, FsError, Result};
 use super::filesystem::FileSystem;
 use super::location::{join, name_of, parent_of};
 
@@ -32,6 +32,27 @@ impl Item {
     /// Returns the status, or a not-found error.
     pub(super) fn status(&self) -> Result<&FileStatus> {
         self.status.as_ref().ok_or_else(|| self.missing())
+    }
+
+    /// Returns the filesystem and the path in it, for an operation that local files lack.
+    pub(super) fn in_cluster(&self) -> Result<(&Ofs, OfsPath)> {
+        let FileSystem::Cluster(cluster) = &*self.system else {
+            return Err(FsError::path(
+                &self.text,
+                "Not supported on the local filesystem",
+            ));
+        };
+        Ok((
+            &cluster.ofs,
+            cluster
+                .path(&self.path)
+                .map_err(|error| self.failed(error))?,
+        ))
+    }
+
+    /// Converts `error` into an error about this item.
+    pub(super) fn failed(&self, error: OfsError) -> FsError {
+        BackendError::from(error).at(&self.text)
     }
 
     /// Builds a not-found error.

@@ -57,7 +57,8 @@ pub(super) async fn append(run: &mut Run<'_>, words: Vec<String>) -> Result<()> 
             let mut file = cluster.ofs.append(&path).await.map_err(failed)?;
             for (text, mut source) in sources {
                 while let Some(data) = next(&text, &mut source).await? {
-                    file.write(data.freeze()).await.map_err(failed)?;
+                    let written = file.upload().write(data.freeze()).await;
+                    written.map_err(|error| failed(error.into()))?;
                 }
             }
             file.close().await.map_err(failed)

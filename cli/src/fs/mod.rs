@@ -32,6 +32,7 @@ mod show;
 mod snapshots;
 mod stat;
 mod text;
+mod xattr;
 
 use std::process::ExitCode;
 

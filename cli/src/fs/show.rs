@@ -92,7 +92,11 @@ pub(super) async fn checksum(run: &mut Run<'_>, words: Vec<String>) -> Result<()
             super::error::BackendError::from(error).at(&item.text)
         };
         let path = cluster.path(&item.path).map_err(failed)?;
-        let sum = cluster.ofs.checksum(&path).await.map_err(failed)?;
+        let sum = cluster
+            .ofs
+            .checksum(&path, ozone_client::ofs::CrcKind::Crc32)
+            .await
+            .map_err(failed)?;
         let hex = hex::encode(sum.bytes);
         let block = match verbose {
             true => format!("\tBlockSize={}", item.status()?.block_size),

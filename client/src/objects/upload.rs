@@ -4,8 +4,9 @@
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use ozone_model::Redundancy;
-use ozone_proto::namespace::Extent;
+use ozone_proto::namespace::{CommitRequest, Extent, InodeRef, WriteMode};
 use ozone_proto::om::KeyArgs;
+use ozone_proto::om::om_request::Body as Request;
 
 use super::reservation::Reservation;
 use super::{KeyName, Objects, replication_fields};
@@ -174,6 +175,40 @@ impl Upload {
             }
             Ok(())
         })
+    }
+
+    /// Commits the data as a whole at the end of `file`, wherever that is by now, instead of as a new key.
+    pub async fn append_to(self, file: InodeRef) -> Result<()> {
+        if self.size == 0 {
+            return Ok(());
+        }
+        let (objects, written) = self.finish().await?;
+        let request = CommitRequest {
+            r#ref: Some(file),
+            session: written.args.session(),
+            extents: written.args.extents,
+            mode: WriteMode::Append.into(),
+            ..Default::default()
+        };
+        let committed = objects.call_until_resolved(Request::Commit(request)).await;
+        if let Some(writer) = written.writer {
+            writer.close().await;
+        }
+        committed.map(drop)
+    }
+
+    /// Fails if the caller may not write the key, without writing anything.
+    pub async fn check(&mut self) -> Result<()> {
+        let KeyArgs {
+            volume_name,
+            bucket_name,
+            key_name,
+            ..
+        } = &self.args;
+        self.objects
+            .dir_for_key(volume_name, bucket_name, Some(key_name))
+            .await
+            .map(drop)
     }
 
     /// Flushes all data.

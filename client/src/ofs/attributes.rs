@@ -2,13 +2,12 @@
 
 use ozone_common::caller::{group_id, user_id};
 use ozone_model::native_acl::UNMAPPED;
-use ozone_proto::namespace::SetAttrRequest;
+use ozone_proto::namespace::{Inode, SetAttrRequest};
 
-use super::Ofs;
 use super::error::{OfsError, Result};
 use super::path::{Level, OfsPath};
 use super::status::FileStatus;
-use crate::ClientError;
+use super::{Ofs, with_user_database};
 use crate::namespace::location_of;
 
 /// New timestamps in milliseconds since the epoch. `None` leaves a timestamp unchanged.
@@ -69,6 +68,11 @@ impl Ofs {
     }
 
     async fn set(&self, path: &OfsPath, change: SetAttrRequest) -> Result<()> {
+        self.set_on(&self.changeable(path).await?, change).await
+    }
+
+    /// Resolves a path whose attributes can change.
+    pub(super) async fn changeable(&self, path: &OfsPath) -> Result<Inode> {
         if path.is_snapshot_path() {
             return Err(OfsError::ReadOnly);
         }
@@ -77,9 +81,12 @@ impl Ofs {
                 "Cannot change the attributes of the root directory",
             ));
         }
-        let inode = self.inode(path).await?;
+        self.inode(path).await
+    }
+
+    pub(super) async fn set_on(&self, inode: &Inode, change: SetAttrRequest) -> Result<()> {
         let change = SetAttrRequest {
-            r#ref: Some(location_of(&inode)?.clone()),
+            r#ref: Some(location_of(inode)?.clone()),
             ..change
         };
         let owner = change.owner_name.clone();
@@ -105,9 +112,7 @@ async fn id_of(
 ) -> Result<Option<u32>> {
     let Some(name) = name else { return Ok(None) };
     let query = name.clone();
-    let looked_up = tokio::task::spawn_blocking(move || look_up(&query)).await;
-    let failed = |e| ClientError::unavailable("user database", format!("{e}"));
-    match looked_up.map_err(failed)? {
+    match with_user_database(move || look_up(&query)).await? {
         Some(id) => Ok(Some(id)),
         None => Err(OfsError::Unknown { kind, name }),
     }

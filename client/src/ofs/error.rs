@@ -45,6 +45,9 @@ pub enum OfsError {
     /// A request that the rules of `ofs` do not allow.
     #[error("{0}")]
     Refused(&'static str),
+    /// An argument that is malformed or out of range.
+    #[error("{0}")]
+    Invalid(String),
     /// An unknown user or group.
     #[error("invalid {kind}: {name}")]
     Unknown {

@@ -33,6 +33,16 @@ impl Listing {
         }
     }
 
+    /// Skips the entries up to and including `name`, which need not exist.
+    pub fn start_after(&mut self, name: &str) {
+        self.after = name.as_bytes().to_vec();
+    }
+
+    /// Whether another page may follow.
+    pub fn has_more(&self) -> bool {
+        self.more
+    }
+
     /// Returns the next page, which is empty at the end.
     pub async fn next_page(&mut self) -> Result<Vec<FileStatus>> {
         if !self.more {

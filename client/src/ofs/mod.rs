@@ -5,14 +5,19 @@
 //! within its bucket, and `.snapshot` is read-only. An operation that breaks these rules fails before it changes
 //! anything.
 
+mod access;
+mod acl;
 mod attributes;
 mod error;
 mod listing;
+mod locations;
 mod path;
+mod snapshots;
 mod status;
 mod summary;
 mod trash;
 mod write;
+mod xattr;
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -27,17 +32,20 @@ use ozone_proto::om::Status;
 use parking_lot::Mutex;
 
 use crate::namespace::{ROOT, dir_of, location_of, snapshots_of};
-use crate::objects::{BucketName, KeyName, NewSnapshot};
+use crate::objects::{BucketName, KeyName};
 use crate::{Client, ClientError, FileReader};
 
+pub use acl::{AclChange, AclSpec, acl_subject, parse_rwx, rwx};
 pub use attributes::Times;
 pub use error::{OfsError, Result};
 pub use listing::Listing;
+pub use locations::LocatedRange;
 pub use path::{Level, OfsPath, SNAPSHOTS};
 pub use status::{FileStatus, Kind};
-pub use summary::{Checksum, ContentSummary};
+pub use summary::{Checksum, ContentSummary, CrcKind};
 pub use trash::{Trash, TrashOutcome};
-pub use write::{Appender, NewFile};
+pub use write::{NewFile, NewMode, OutputStream};
+pub use xattr::{XAttrEncoding, XAttrFlags};
 
 use status::StatusBuilder;
 
@@ -158,6 +166,11 @@ impl Ofs {
 
     /// Creates a directory and its missing ancestors, including the volume and the bucket.
     pub async fn mkdirs(&self, path: &OfsPath) -> Result<()> {
+        self.mkdirs_with(path, None).await
+    }
+
+    /// Like [`mkdirs`](Self::mkdirs), with the permission bits of the innermost directory.
+    pub async fn mkdirs_with(&self, path: &OfsPath, mode: Option<NewMode>) -> Result<()> {
         match self.status(path).await {
             Ok(found) if found.is_directory() => return Ok(()),
             Ok(_) => return Err(OfsError::Exists),
@@ -167,7 +180,9 @@ impl Ofs {
         }
         let mut dir = ROOT;
         for above in path.prefixes() {
-            let inode = self.directory(dir, &above).await?;
+            let inode = self
+                .directory(dir, &above, mode.filter(|_| above == *path))
+                .await?;
             dir = dir_of(&inode)?;
         }
         Ok(())
@@ -175,18 +190,19 @@ impl Ofs {
 
     /// Renames a file or directory without replacing anything. If `to` is a directory, moves `from` into it.
     pub async fn rename(&self, from: &OfsPath, to: &OfsPath) -> Result<()> {
-        if !from.same_bucket(to) {
-            return Err(OfsError::OtherBucket);
-        }
-        if from.is_snapshot_path() || to.is_snapshot_path() {
-            return Err(OfsError::ReadOnly);
-        }
+        check_rename(from, &to.child(from.name()))?;
         let to = match self.status(to).await {
             Ok(found) if found.is_directory() => to.child(from.name()),
             Ok(_) => return Err(OfsError::Exists),
             Err(OfsError::NotFound) => to.clone(),
             Err(error) => return Err(error),
         };
+        self.rename_exactly(from, &to, false).await
+    }
+
+    /// Gives `from` the name `to`. With `replace`, a file replaces a file, and a directory an empty one, atomically.
+    pub async fn rename_exactly(&self, from: &OfsPath, to: &OfsPath, replace: bool) -> Result<()> {
+        check_rename(from, to)?;
         if to.is_within(from) {
             return Err(OfsError::Refused("is a subdirectory of itself"));
         }
@@ -195,7 +211,7 @@ impl Ofs {
             from_name: from.name().as_bytes().to_vec().into(),
             to_dir: Some(self.dir(&to.parent()).await?),
             to_name: to.name().as_bytes().to_vec().into(),
-            no_replace: true,
+            no_replace: !replace,
             ..Default::default()
         };
         self.client.namespace().rename(request).await?;
@@ -253,31 +269,6 @@ impl Ofs {
         Ok(())
     }
 
-    /// Creates a snapshot of a bucket and returns its path. If `name` is empty, the server generates one.
-    pub async fn create_snapshot(&self, path: &OfsPath, name: &str) -> Result<OfsPath> {
-        let objects = self.client.objects();
-        let new = NewSnapshot {
-            name,
-            no_flush: false,
-        };
-        let created = objects.create_snapshot(snapshots_in(path)?, new).await?;
-        Ok(path.child(SNAPSHOTS).child(created.name()))
-    }
-
-    /// Removes a snapshot of a bucket.
-    pub async fn delete_snapshot(&self, path: &OfsPath, name: &str) -> Result<()> {
-        let objects = self.client.objects();
-        Ok(objects.delete_snapshot(snapshots_in(path)?, name).await?)
-    }
-
-    /// Renames a snapshot of a bucket.
-    pub async fn rename_snapshot(&self, path: &OfsPath, from: &str, to: &str) -> Result<()> {
-        let objects = self.client.objects();
-        Ok(objects
-            .rename_snapshot(snapshots_in(path)?, from, to)
-            .await?)
-    }
-
     /// Removes the contents of a bucket. Fails if it has snapshots.
     async fn empty(&self, bucket: &OfsPath) -> Result<()> {
         let objects = self.client.objects();
@@ -295,6 +286,19 @@ impl Ofs {
             for entry in page {
                 self.delete(&dir.child(&entry.name), true).await?;
             }
+        }
+    }
+
+    /// Resolves a regular file.
+    async fn file(&self, path: &OfsPath) -> Result<Inode> {
+        if path.level() == Level::Root {
+            return Err(OfsError::IsADirectory);
+        }
+        let inode = self.inode(path).await?;
+        match inode.row.as_ref().map(InodeRow::kind) {
+            Some(InodeKind::File) => Ok(inode),
+            Some(InodeKind::Directory) => Err(OfsError::IsADirectory),
+            _ => Err(OfsError::NotRegular),
         }
     }
 
@@ -370,10 +374,10 @@ impl Ofs {
     }
 
     /// Looks up a directory, and creates it if it is missing.
-    async fn directory(&self, dir: DirRef, path: &OfsPath) -> Result<Inode> {
+    async fn directory(&self, dir: DirRef, path: &OfsPath, mode: Option<NewMode>) -> Result<Inode> {
         let (namespace, name) = (self.client.namespace(), path.name());
         let found = match namespace.lookup_bucket(dir, name.as_bytes()).await {
-            Err(error) if error.is_not_found() => self.new_directory(dir, path).await?,
+            Err(error) if error.is_not_found() => self.new_directory(dir, path, mode).await?,
             found => found?,
         };
         match is_directory(&found) {
@@ -382,18 +386,31 @@ impl Ofs {
         }
     }
 
-    async fn new_directory(&self, dir: DirRef, path: &OfsPath) -> Result<Inode> {
+    async fn new_directory(
+        &self,
+        dir: DirRef,
+        path: &OfsPath,
+        mode: Option<NewMode>,
+    ) -> Result<Inode> {
         let (caller, name) = (self.client.caller(), path.name());
-        // A file in the trash is no longer protected by the directories that it came from.
-        let is_trash = path.level() == Level::Key
-            && path.parent() == path.bucket_path().child(ozone_common::trash::TRASH);
+        let trash = path.bucket_path().child(ozone_common::trash::TRASH);
+        let mode = if path.level() == Level::Key && path.parent() == trash {
+            // A file in the trash is no longer protected by the directories that it came from.
+            Some(NewMode {
+                bits: 0o700,
+                umask: UMASK,
+            })
+        } else {
+            // All users share `.Trash` itself.
+            mode.filter(|_| *path != trash)
+        };
         let request = CreateRequest {
             dir: Some(dir),
             name: name.as_bytes().to_vec().into(),
             kind: InodeKind::Directory.into(),
-            mode: if is_trash { 0o700 } else { 0o777 },
-            umask: UMASK,
-            as_key: !is_trash,
+            mode: mode.map_or(0o777, |mode| mode.bits),
+            umask: mode.map_or(UMASK, |mode| mode.umask),
+            as_key: mode.is_none(),
             uid: caller.uid,
             gid: caller.gid,
             ..Default::default()
@@ -402,6 +419,24 @@ impl Ofs {
         let missing = || ClientError::protocol("OM", "Create response has no inode");
         Ok(created.ok_or_else(missing)?)
     }
+}
+
+fn check_rename(from: &OfsPath, to: &OfsPath) -> Result<()> {
+    if !from.same_bucket(to) {
+        return Err(OfsError::OtherBucket);
+    }
+    if from.is_snapshot_path() || to.is_snapshot_path() {
+        return Err(OfsError::ReadOnly);
+    }
+    Ok(())
+}
+
+/// Runs lookups in the user database on a blocking thread.
+async fn with_user_database<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T> {
+    let done = tokio::task::spawn_blocking(work).await;
+    done.map_err(|error| ClientError::unavailable("user database", error.to_string()).into())
 }
 
 fn is_directory(inode: &Inode) -> bool {

@@ -55,6 +55,11 @@ pub struct FileStatus {
 }
 
 impl FileStatus {
+    /// Returns the row of the inode; none for the root.
+    pub fn row(&self) -> Option<&InodeRow> {
+        self.inode.as_ref()?.row.as_ref()
+    }
+
     /// Whether this is a directory, a bucket, a volume or the root.
     pub fn is_directory(&self) -> bool {
         self.kind == Kind::Directory

@@ -1,11 +1,12 @@
 //! Content summaries of trees, and file checksums.
 
 use ozone_common::checksum::RunningCrc;
+use ozone_proto::namespace::Quota;
 
-use super::Ofs;
 use super::error::{OfsError, Result};
-use super::path::OfsPath;
+use super::path::{Level, OfsPath};
 use super::status::FileStatus;
+use super::{Ofs, key_name};
 
 /// Bytes read at a time for a checksum.
 const READ_SIZE: usize = 4 << 20;
@@ -32,6 +33,15 @@ pub struct Checksum {
     pub bytes: [u8; 4],
 }
 
+/// The polynomial of a [`Checksum`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum CrcKind {
+    /// As on Apache Ozone.
+    Crc32,
+    /// As Ozone's Java client computes it from our datanodes, and as on HDFS.
+    Crc32c,
+}
+
 impl ContentSummary {
     /// Counts one more file or directory.
     pub fn add(&mut self, status: &FileStatus) {
@@ -39,9 +49,20 @@ impl ContentSummary {
             self.directories += 1;
             return;
         }
-        self.files += 1;
-        self.length += status.length;
-        self.consumed += status.length * u64::from(status.replication);
+        self.merge(Self {
+            directories: 0,
+            files: 1,
+            length: status.length,
+            consumed: status.length.saturating_mul(status.replication.into()),
+        });
+    }
+
+    /// Sizes saturate, because sparse files can have any length.
+    fn merge(&mut self, other: Self) {
+        self.directories += other.directories;
+        self.files += other.files;
+        self.length = self.length.saturating_add(other.length);
+        self.consumed = self.consumed.saturating_add(other.consumed);
     }
 }
 
@@ -77,10 +98,74 @@ impl Ofs {
         Ok(sum)
     }
 
+    /// Like [`content_summary`](Self::content_summary), with the quota. It takes the OM's counters, at one request for each
+    /// bucket, and walks only a tree that has none. The content of a file with several names counts once.
+    pub async fn usage(&self, path: &OfsPath) -> Result<(ContentSummary, Quota)> {
+        let is_directory = self.status(path).await?.is_directory();
+        if !is_directory || path.is_snapshot_path() {
+            return Ok((self.content_summary(path).await?, Quota::default()));
+        }
+        if matches!(path.level(), Level::Bucket | Level::Key) {
+            return self.counted_usage(path).await;
+        }
+        let (mut sum, mut todo) = (ContentSummary::default(), vec![path.clone()]);
+        while let Some(dir) = todo.pop() {
+            sum.directories += 1;
+            let mut listing = self.list(&dir).await?;
+            while listing.has_more() {
+                for entry in listing.next_page().await? {
+                    let child = dir.child(&entry.name);
+                    if child.level() == Level::Volume {
+                        todo.push(child);
+                        continue;
+                    }
+                    match self.counted_usage(&child).await {
+                        Ok((bucket, _)) => sum.merge(bucket),
+                        Err(OfsError::NotFound | OfsError::Layout { .. }) => sum.directories += 1,
+                        Err(error) => return Err(error),
+                    }
+                }
+            }
+        }
+        // The other quota of a volume counts buckets, and not names.
+        let mut quota = Quota::default();
+        if path.level() == Level::Volume {
+            let volume = self.client.objects().info_volume(path.volume()).await?;
+            quota.space = Some(volume.quota_in_bytes()).filter(|bytes| bytes.cast_signed() > 0);
+        }
+        Ok((sum, quota))
+    }
+
+    async fn counted_usage(&self, dir: &OfsPath) -> Result<(ContentSummary, Quota)> {
+        let found = self
+            .client
+            .objects()
+            .usage(key_name(dir, &dir.key()))
+            .await?;
+        let (usage, quota) = (
+            found.usage.unwrap_or_default(),
+            found.quota.unwrap_or_default(),
+        );
+        if found.recount_due {
+            return Ok((self.content_summary(dir).await?, quota));
+        }
+        let count = |number: i64| u64::try_from(number).unwrap_or(0);
+        let sum = ContentSummary {
+            directories: count(usage.directories) + 1,
+            files: count(usage.names - usage.directories),
+            length: count(usage.size),
+            consumed: count(usage.space),
+        };
+        Ok((sum, quota))
+    }
+
     /// Reads a file and returns the checksum of its content.
-    pub async fn checksum(&self, path: &OfsPath) -> Result<Checksum> {
+    pub async fn checksum(&self, path: &OfsPath, kind: CrcKind) -> Result<Checksum> {
         let (reader, length) = self.open(path).await?;
-        let mut crc = RunningCrc::ieee();
+        let (algorithm, mut crc) = match kind {
+            CrcKind::Crc32 => ("COMPOSITE-CRC32", RunningCrc::ieee()),
+            CrcKind::Crc32c => ("COMPOSITE-CRC32C", RunningCrc::default()),
+        };
         let mut at = 0;
         while at < length {
             let pieces = reader.read_pieces(at, READ_SIZE).await?;
@@ -93,7 +178,7 @@ impl Ofs {
             }
         }
         Ok(Checksum {
-            algorithm: "COMPOSITE-CRC32",
+            algorithm,
             bytes: crc.value().to_be_bytes(),
         })
     }

@@ -1,18 +1,14 @@
-//! Atomic file creation and append.
+//! Changes of content: atomic creation, append, truncation and concatenation.
 
-use std::sync::Arc;
-
-use bytes::Bytes;
-use ozone_model::Redundancy;
-use ozone_proto::namespace::{CommitRequest, Inode, WriteMode};
+use ozone_model::{PosixAcl, Redundancy, acl};
+use ozone_proto::namespace::{Inode, InodeRef, SetAttrRequest};
 use tokio::io::AsyncRead;
 
 use super::error::{OfsError, Result};
 use super::path::{Level, OfsPath};
 use super::{Ofs, key_name};
-use crate::namespace::{dir_of, location_of};
-use crate::objects::{NewCopy, NewKey};
-use crate::{FileWriter, Session};
+use crate::namespace::location_of;
+use crate::objects::{NewCopy, NewKey, S3Key, Upload};
 
 /// Options for a new file.
 #[derive(Debug, Clone, Default)]
@@ -23,15 +19,26 @@ pub struct NewFile {
     pub replication: Option<Redundancy>,
 }
 
-/// Appends to a file. The data is invisible until `close`.
+/// The permission bits of a new file or directory.
+#[derive(Debug, Clone, Copy)]
+pub struct NewMode {
+    /// The requested bits.
+    pub bits: u32,
+    /// The bits to clear, unless the parent has a default ACL.
+    pub umask: u32,
+}
+
+/// The data of a new file or of an append. It is invisible until `close`, and a dropped stream leaves nothing.
 #[derive(Debug)]
-pub struct Appender {
-    ofs: Ofs,
-    inode: Inode,
-    /// Bytes written so far.
-    size: u64,
-    writer: FileWriter,
-    session: Arc<Session>,
+pub struct OutputStream {
+    upload: Upload,
+    target: Target,
+}
+
+#[derive(Debug)]
+enum Target {
+    NewFile { overwrite: bool },
+    EndOf(InodeRef),
 }
 
 impl Ofs {
@@ -89,58 +96,143 @@ impl Ofs {
         Ok(())
     }
 
-    /// Opens a file for appending.
-    pub async fn append(&self, path: &OfsPath) -> Result<Appender> {
+    /// Like [`create`](Self::create), for a caller that pushes the data. Without `make_parents`, the parent must exist. A
+    /// replaced file keeps its mode.
+    pub async fn create_stream(
+        &self,
+        path: &OfsPath,
+        new: NewFile,
+        mode: Option<NewMode>,
+        make_parents: bool,
+    ) -> Result<OutputStream> {
+        self.check_target(path, &new).await?;
+        let parent = match self.status(&path.parent()).await {
+            Err(OfsError::NotFound) if make_parents => {
+                self.mkdirs(&path.parent()).await?;
+                self.status(&path.parent()).await?
+            }
+            found => found?,
+        };
+        if !parent.is_directory() {
+            return Err(OfsError::NotADirectory);
+        }
+        let mut upload = self
+            .client
+            .objects()
+            .upload(key_name(path, &path.key()), new.replication);
+        if let Some(NewMode { bits, umask }) = mode {
+            let inherits = parent
+                .row()
+                .is_some_and(|row| row.acl(acl::DEFAULT).is_some());
+            upload.set_mode(if inherits { bits } else { bits & !umask });
+        }
+        Ok(OutputStream {
+            upload,
+            target: Target::NewFile {
+                overwrite: new.overwrite,
+            },
+        })
+    }
+
+    /// Opens a file for appending. The stream follows the file if it is renamed.
+    pub async fn append(&self, path: &OfsPath) -> Result<OutputStream> {
+        self.append_to(path, &self.writable_file(path).await?)
+    }
+
+    /// Like [`append`](Self::append), for the file with the [id](OutputStream::file_id) of an earlier stream of `path`.
+    pub async fn append_again(&self, path: &OfsPath, object_id: u64) -> Result<OutputStream> {
+        match self.append(path).await {
+            Ok(stream) if stream.file_id() == Some(object_id) => return Ok(stream),
+            Ok(_) | Err(OfsError::NotFound) => {}
+            Err(error) => return Err(error),
+        }
+        // The OM finds a renamed file by its id.
+        let renamed = InodeRef {
+            dir: Some(self.dir(&path.bucket_path()).await?),
+            name: path.name().as_bytes().to_vec().into(),
+            object_id,
+        };
+        self.append_to(path, &self.client.namespace().get_attr(renamed).await?)
+    }
+
+    fn append_to(&self, path: &OfsPath, file: &Inode) -> Result<OutputStream> {
+        let replication = file.row.as_ref().and_then(|row| row.replication);
+        let replication = replication.map(|it| Redundancy::of_row(Some(it)));
+        Ok(OutputStream {
+            upload: self
+                .client
+                .objects()
+                .upload(key_name(path, &path.key()), replication),
+            target: Target::EndOf(location_of(file)?.clone()),
+        })
+    }
+
+    /// Shortens a file to `length` bytes.
+    pub async fn truncate(&self, path: &OfsPath, length: u64) -> Result<()> {
+        let file = self.writable_file(path).await?;
+        let size = file.row.as_ref().map_or(0, |row| row.size);
+        if length > size {
+            return Err(OfsError::Invalid(format!(
+                "Cannot truncate {size} bytes to the larger size {length}"
+            )));
+        }
+        self.set_on(
+            &file,
+            SetAttrRequest {
+                size: Some(length),
+                ..Default::default()
+            },
+        )
+        .await
+    }
+
+    /// Moves the content of `sources` to the end of `target` and removes them, atomically. No block is copied.
+    pub async fn concat(&self, target: &OfsPath, sources: &[OfsPath]) -> Result<()> {
+        let target = location_of(&self.writable_file(target).await?)?.clone();
+        let mut files = Vec::new();
+        for source in sources {
+            let file = location_of(&self.writable_file(source).await?)?.clone();
+            if files.contains(&file) {
+                return Err(OfsError::Invalid(format!("{source} is named twice")));
+            }
+            files.push(file);
+        }
+        Ok(self.client.namespace().concat(target, files).await?)
+    }
+
+    async fn writable_file(&self, path: &OfsPath) -> Result<Inode> {
         if path.is_snapshot_path() {
             return Err(OfsError::ReadOnly);
         }
-        let status = self.status(path).await?;
-        let inode = match (status.kind, status.inode) {
-            (super::Kind::File, Some(inode)) => inode,
-            (super::Kind::Directory, _) => return Err(OfsError::IsADirectory),
-            _ => return Err(OfsError::Refused("Is not a regular file")),
-        };
-        let within = self.inode(&path.bucket_path()).await?;
-        let session = self.client.session().await?;
-        let writer = self.client.data().writer(dir_of(&within)?, &session);
-        Ok(Appender {
-            ofs: self.clone(),
-            inode,
-            size: 0,
-            writer,
-            session,
-        })
+        self.file(path).await
     }
 }
 
-impl Appender {
-    /// Adds data to the pending append.
-    pub async fn write(&mut self, data: Bytes) -> Result<()> {
-        let at = self.size;
-        self.size += data.len() as u64;
-        Ok(self.writer.write(at, data).await?)
+impl OutputStream {
+    /// Returns the upload that takes the data.
+    pub fn upload(&mut self) -> &mut Upload {
+        &mut self.upload
     }
 
-    /// Makes the bytes durable and appends them as a whole, after the appends that other clients made meanwhile.
-    pub async fn close(mut self) -> Result<()> {
-        let outcome = self.commit().await;
-        self.writer.close().await;
-        outcome
-    }
-
-    async fn commit(&mut self) -> Result<()> {
-        let extents = self.writer.flush().await?;
-        if extents.is_empty() {
-            return Ok(());
+    /// Returns the object id of the file that an append extends.
+    pub fn file_id(&self) -> Option<u64> {
+        match &self.target {
+            Target::NewFile { .. } => None,
+            Target::EndOf(file) => Some(file.object_id),
         }
-        let request = CommitRequest {
-            r#ref: Some(location_of(&self.inode)?.clone()),
-            extents,
-            session: self.session.id(),
-            mode: WriteMode::Append.into(),
-            ..Default::default()
-        };
-        self.ofs.client.namespace().commit(request).await?;
-        Ok(())
+    }
+
+    /// Makes the data durable and visible as a whole. An append follows those that other clients have made meanwhile.
+    pub async fn close(self) -> Result<()> {
+        match self.target {
+            Target::NewFile { overwrite } => {
+                let key = S3Key {
+                    if_absent: !overwrite,
+                    ..S3Key::default()
+                };
+                Ok(self.upload.put(key).await.map(drop)?)
+            }
+            Target::EndOf(file) => Ok(self.upload.append_to(file).await?),
+        }
     }
 }

@@ -63,6 +63,8 @@ pub enum Feature {
     DirectorySettings,
     /// Copies share extents by pages and out of snapshots, and have the redundancy of their target.
     SharedCopies,
+    /// Files can be concatenated.
+    Concat,
     /// Blocks count their garbage, and are trimmed and rewritten.
     Compaction,
     /// The change log has one entry for each name and snapshot, not for each command.
@@ -92,7 +94,7 @@ impl Feature {
             | Self::DirectorySettings => 8,
             Self::Compaction | Self::SharedCopies => 9,
             Self::DirectoryReservations | Self::NetChanges | Self::TrailingCreates => 10,
-            Self::HadoopWrites | Self::TokenPasswords => 11,
+            Self::Concat | Self::HadoopWrites | Self::TokenPasswords => 11,
         })
     }
 }

@@ -1,4 +1,4 @@
-//! `ozone up`: SCMs, OMs, datanodes, the S3 gateway and Recon in one process. They use the same sockets and disk
+//! `ozone up`: SCMs, OMs, datanodes, the gateways and Recon in one process. They use the same sockets and disk
 //! formats as standalone servers. The first start formats the directory, and later starts reuse it.
 
 mod plan;
@@ -57,7 +57,7 @@ pub(crate) struct UpArgs {
     /// Runs no Recon, and so no console. `ozone doctor` still works.
     #[arg(long)]
     no_recon: bool,
-    /// Makes the mount and the S3 gateway call the OM over the network, as they do from another host.
+    /// Makes the mount and the gateways call the OM over the network, as they do from another host.
     #[arg(long)]
     no_local_calls: bool,
 }
@@ -94,6 +94,7 @@ struct Cluster {
     servers: start::Servers,
     client: Client,
     s3: Server,
+    httpfs: Server,
     /// `None` with `--no-recon`. The cluster also runs if Recon has failed to start.
     recon: Option<Result<ReconServer>>,
     om_address: String,
@@ -263,7 +264,7 @@ async fn bring_up(
 }
 
 async fn stop(cluster: Cluster) {
-    cluster.s3.shutdown().await;
+    tokio::join!(cluster.s3.shutdown(), cluster.httpfs.shutdown());
     cluster.client.close().await;
     if let Some(Ok(recon)) = cluster.recon {
         recon.shutdown().await;

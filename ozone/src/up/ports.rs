@@ -28,6 +28,7 @@ const SERVERS: &[(&str, u16)] = &[
     ("ozone.scm.ratis.port", 9894),
     ("ozone.scm.http-address", 9876),
     ("ozone.s3g.http-address", 9878),
+    ("ozone.httpfs.http-address", 14_000),
     (RECON, 9888),
 ];
 const DATANODE: &[&str] = &[

@@ -104,16 +104,17 @@ pub(super) async fn start(
         let config = servers.start(dir, config, ports, counts).await?;
         write_site_file(dir, &config).await?;
         Ok((
-            start_gateway(&config, &servers.oms, local_calls).await?,
+            start_gateways(&config, &servers.oms, local_calls).await?,
             config,
         ))
     };
     match started.await {
-        Ok(((client, s3), config)) => Ok(Cluster {
+        Ok(((client, s3, httpfs), config)) => Ok(Cluster {
             om_address: client.config().om[0].clone(),
             servers,
             client,
             s3,
+            httpfs,
             recon: None,
             config,
         }),
@@ -142,12 +143,12 @@ async fn write_site_file(dir: &Path, config: &Config) -> Result<()> {
     Ok(())
 }
 
-/// Connects the client of this process and starts the S3 gateway on it.
-async fn start_gateway(
+/// Connects the client of this process and starts the S3 gateway and HttpFS on it.
+async fn start_gateways(
     config: &Config,
     oms: &[OmServer],
     local_calls: bool,
-) -> Result<(Client, Server)> {
+) -> Result<(Client, Server, Server)> {
     let mut client = ClientConfig::from_config(config)?;
     client.om = oms
         .iter()
@@ -161,8 +162,14 @@ async fn start_gateway(
         client.local_om = Some(LocalOm(only.service()));
     }
     let client = Client::connect(client).await?;
-    let s3 = ozone_s3::start(config, &*TcpNet::shared(), client.clone()).await;
-    Ok((client, s3?))
+    let s3 = ozone_s3::start(config, &TcpNet, client.clone()).await?;
+    match ozone_httpfs::start(config, &TcpNet, client.clone()).await {
+        Ok(httpfs) => Ok((client, s3, httpfs)),
+        Err(error) => {
+            s3.shutdown().await;
+            Err(error.into())
+        }
+    }
 }
 
 /// Starts Recon, with a client of its own.

@@ -67,6 +67,11 @@ fn servers(cluster: &Cluster) -> Vec<String> {
     }
     let replication = cluster.config.get("ozone.server.default.replication");
     lines.push(format!("  {:<11} http://{}", "S3", cluster.s3.address()));
+    lines.push(format!(
+        "  {:<11} http://{}/webhdfs/v1",
+        "HttpFS",
+        cluster.httpfs.address()
+    ));
     lines.extend(cluster.recon.as_ref().map(|recon| match recon {
         Ok(recon) => format!("  {:<11} http://{}", "console", recon.address()),
         Err(error) => format!("  {:<11} not running: {}", "console", describe(error)),

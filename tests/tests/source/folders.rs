@@ -10,7 +10,13 @@ use ozone_tests::corrupt::find;
 use crate::root;
 
 /// Each crate with its top modules, the highest first.
-const ORDERS: &[(&str, &[&str])] = &[("om", OM), ("fs", FS), ("cli", CLI), ("s3", S3)];
+const ORDERS: &[(&str, &[&str])] = &[
+    ("om", OM),
+    ("fs", FS),
+    ("cli", CLI),
+    ("s3", S3),
+    ("httpfs", HTTPFS),
+];
 
 const CLI: &[&str] = &[
     "admin", "freon", "fs", "s3", "sh", "content", "shell", "args", "output", "error",
@@ -29,6 +35,8 @@ const S3: &[&str] = &[
     "http",
     "error",
 ];
+
+const HTTPFS: &[&str] = &["server", "ops", "call", "auth", "reply", "query", "error"];
 
 const OM: &[&str] = &[
     "server", "workers", "request", "ops", "leader", "replica", "access", "state", "store",

@@ -15,6 +15,7 @@ use crate::ops::operation::{
     ContentAccess, Operation, Prepare, RowBound, Space, Visitor, WriteOperation,
 };
 use crate::state::apply::Apply;
+use crate::state::content::write_lease;
 use crate::state::limits;
 use crate::state::namespace::{self, StoredInode, bucket_layout, unlink};
 use crate::state::target::Target;
@@ -143,6 +144,7 @@ fn named_file(
         .filter(|found| found.row.object_id == file.object_id);
     let found = found.ok_or_else(|| refuse::stale(file.object_id))?;
     page::check_file(&found.row)?;
+    write_lease::check_absent(&found.row)?;
     apply.check_reachable(&dir)?;
     Ok((dir, found))
 }

@@ -1,0 +1,126 @@
+//! The bodies of responses.
+
+use std::io;
+
+use axum::body::Body;
+use futures::stream::{self, Stream, StreamExt, TryStreamExt};
+use http::{HeaderValue, header};
+use ozone_client::acl::is_acl;
+use ozone_client::ofs::{FileStatus, Kind};
+use ozone_common::caller::NOBODY;
+use ozone_common::gateway::Memory;
+use serde_json::{Value, json};
+
+use crate::error::{RemoteError, Result};
+use crate::query::MODE_BITS;
+
+pub(crate) type Reply = http::Response<Body>;
+
+pub(crate) const JSON: &str = "application/json";
+
+pub(crate) fn typed(content_type: &'static str, body: impl Into<Body>) -> Reply {
+    let mut reply = Reply::new(body.into());
+    reply
+        .headers_mut()
+        .insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type));
+    reply
+}
+
+pub(crate) fn empty() -> Reply {
+    Reply::new(Body::empty())
+}
+
+pub(crate) fn document(value: &Value) -> Reply {
+    typed(JSON, value.to_string())
+}
+
+/// Like [`document`], for one that is large enough to count against the memory limit.
+pub(crate) async fn counted(value: Value, memory: &Memory) -> Result<Reply> {
+    let text = value.to_string();
+    drop(value);
+    Ok(typed(JSON, memory.count(text.into()).await?))
+}
+
+pub(crate) fn boolean(value: bool) -> Reply {
+    document(&json!({ "boolean": value }))
+}
+
+pub(crate) fn path(path: impl ToString) -> Reply {
+    document(&json!({ "Path": path.to_string() }))
+}
+
+/// Streams `frame`, with the items of `pages` in the empty array at its end. The failure of the first page is an error
+/// status. That of a later one breaks the connection, in the middle of the document.
+pub(crate) async fn paged(
+    frame: Value,
+    pages: impl Stream<Item = Result<Vec<Value>>> + Send + 'static,
+    memory: Memory,
+) -> Result<Reply> {
+    let mut head = frame.to_string();
+    let tail = head.split_off(head.rfind(']').unwrap_or(0));
+    let mut is_first = true;
+    let texts = pages.map_ok(move |page| {
+        let mut text = String::new();
+        for item in page {
+            text.extend((!std::mem::take(&mut is_first)).then_some(','));
+            text += &item.to_string();
+        }
+        text
+    });
+    let mut texts = Box::pin(texts.fuse());
+    head.extend(texts.next().await.transpose()?);
+    let all = stream::iter([Ok(head)])
+        .chain(texts)
+        .chain(stream::iter([Ok(tail)]));
+    let counted = all.and_then(move |text: String| {
+        let memory = memory.clone();
+        async move { memory.count(text.into()).await.map_err(RemoteError::from) }
+    });
+    Ok(typed(
+        JSON,
+        Body::from_stream(counted.map_err(|error| io::Error::other(error.message))),
+    ))
+}
+
+/// The users without an account on this host share one uid, so their files show the stored name.
+pub(crate) fn owner(status: &FileStatus) -> &str {
+    let named = status
+        .row()
+        .filter(|row| row.uid == NOBODY && row.owner.contains(char::is_alphabetic));
+    named.map_or(status.owner.as_str(), |row| row.owner.as_str())
+}
+
+pub(crate) fn permission(status: &FileStatus) -> String {
+    format!("{:o}", status.mode & MODE_BITS)
+}
+
+/// `suffix` is the name in a listing of a directory, and otherwise empty.
+pub(crate) fn file_status(status: &FileStatus, suffix: &str) -> Value {
+    let (kind, replication, block_size) = match status.kind {
+        Kind::Directory => ("DIRECTORY", 0, 0),
+        Kind::Symlink => ("SYMLINK", 0, 0),
+        Kind::File | Kind::Special => ("FILE", status.replication, status.block_size),
+    };
+    let mut value = json!({
+        "pathSuffix": suffix,
+        "type": kind,
+        "length": status.length,
+        "owner": owner(status),
+        "group": status.group,
+        "permission": permission(status),
+        "accessTime": status.accessed_ms,
+        "modificationTime": status.modified_ms,
+        "blockSize": block_size,
+        "replication": replication,
+    });
+    if let Some(row) = status.row() {
+        value["fileId"] = row.object_id.into();
+        if row.xattrs.iter().any(|xattr| is_acl(&xattr.name)) {
+            value["aclBit"] = true.into();
+        }
+        if status.kind == Kind::Symlink {
+            value["symlink"] = String::from_utf8_lossy(&row.symlink_target).into();
+        }
+    }
+    value
+}
