@@ -10,6 +10,8 @@ pub use crate::generated::om::*;
 
 /// Maximum number of messages and strings in a request. An empty one takes two bytes, but up to 500 once decoded.
 const MAX_ITEMS: usize = 100_000;
+/// The field numbers that lead to an encryption key in CreateBucket and SetBucketProperty. Decoding would drop the key.
+const ENCRYPTION_KEYS: [[u32; 3]; 2] = [[21, 1, 8], [23, 1, 12]];
 
 /// The numbers and shapes of those fields of a message that are messages.
 #[derive(Clone, Copy)]
@@ -26,12 +28,33 @@ pub enum InvalidRequest {
     Extension(u32),
     #[error("the request has more than {} items: split it", MAX_ITEMS)]
     TooManyItems,
+    #[error(
+        "buckets with an encryption key are not supported: omit the key, and encrypt the disks"
+    )]
+    EncryptionKey,
 }
 
 /// Decodes a request that has no extension.
 pub fn decode_request(bytes: &[u8]) -> Result<OmRequest, InvalidRequest> {
     check(HADOOP_OM_OMREQUEST, bytes, &mut 0)?;
+    if ENCRYPTION_KEYS.iter().any(|path| contains(bytes, path)) {
+        return Err(InvalidRequest::EncryptionKey);
+    }
     Ok(OmRequest::decode(bytes)?)
+}
+
+fn contains(mut message: &[u8], path: &[u32]) -> bool {
+    let Some((number, rest)) = path.split_first() else {
+        return true;
+    };
+    while !message.is_empty()
+        && let Ok(field) = Field::take(&mut message)
+    {
+        if field.number == *number && field.content.is_some_and(|inner| contains(inner, rest)) {
+            return true;
+        }
+    }
+    false
 }
 
 /// Encodes a response without its extensions.
