@@ -39,6 +39,7 @@ pub mod site;
 pub mod sources;
 pub mod tree;
 pub mod wait;
+pub mod webhdfs;
 
 pub use cluster::{Cluster, ClusterOptions};
 pub use daemons::{Daemon, DaemonOptions, Daemons};

@@ -21,8 +21,8 @@ use crate::error::{Exception, RemoteError, Result};
 use crate::query::{Query, invalid};
 
 const KEYTAB_KEY: &str = "ozone.httpfs.kerberos.keytab.file";
-/// Hadoop's name for a caller that states none, while security is off.
-const GUEST: &str = "dr.who";
+/// The name of a caller that states none, while security is off.
+const GUEST: &str = "webuser";
 /// Maximum bytes of a user name.
 const MAX_NAME: usize = 256;
 /// A cookie also ends with its ticket.
@@ -61,11 +61,7 @@ impl Authenticator {
     pub(crate) fn new(config: &Config, client: Client, host: String) -> Result<Self, StartError> {
         let is_secure = config.get_bool("ozone.security.enabled")?;
         let has_keytab = config.get(KEYTAB_KEY).is_some_and(|file| !file.is_empty());
-        if has_keytab && !is_secure {
-            return Err(StartError::new(format!(
-                "{KEYTAB_KEY} protects nothing without ozone.security.enabled=true"
-            )));
-        }
+        check_enforced(config, is_secure, has_keytab)?;
         let kerberos = has_keytab
             .then(|| Acceptor::from_config(config, "ozone.httpfs.kerberos.principal", KEYTAB_KEY));
         let mut own_names = config.get_list(browsers::HOSTS_KEY)?;
@@ -227,6 +223,26 @@ impl Authenticator {
         };
         Ok(self.client.with_claims(&caller, claims))
     }
+}
+
+/// Refuses the settings that ask for a protection which the gateway would not give (docs/adr/0021).
+fn check_enforced(config: &Config, is_secure: bool, has_keytab: bool) -> Result<(), StartError> {
+    let differs = |key: &str, harmless: &str| {
+        config
+            .get(key)
+            .is_some_and(|value| !value.trim().eq_ignore_ascii_case(harmless))
+    };
+    let remedy = if has_keytab && !is_secure {
+        format!("{KEYTAB_KEY} protects nothing without ozone.security.enabled=true")
+    } else if !has_keytab && differs("httpfs.authentication.type", "simple") {
+        format!("httpfs.authentication.type has no effect: set {KEYTAB_KEY}")
+    } else if differs("httpfs.ssl.enabled", "false") {
+        "httpfs.ssl.enabled has no effect: put a proxy that terminates TLS in front of HttpFS"
+            .to_owned()
+    } else {
+        return Ok(());
+    };
+    Err(StartError::new(remedy))
 }
 
 /// A malformed ticket is empty, and fails like a wrong one.

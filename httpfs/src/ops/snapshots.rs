@@ -104,10 +104,9 @@ async fn diff_page((call, token): DiffCursor) -> Result<Option<(Vec<Value>, Diff
 }
 
 fn diff_entry(entry: &DiffReportEntryProto) -> Value {
-    let mut value =
-        json!({ "type": entry.diff_type().as_str_name(), "sourcePath": entry.source_path() });
+    let mut value = json!({ "type": entry.diff_type().as_str_name(), "sourcePath": entry.source_path().trim_start_matches("./") });
     if let Some(target) = &entry.target_path {
-        value["targetPath"] = target.as_str().into();
+        value["targetPath"] = target.trim_start_matches("./").into();
     }
     value
 }

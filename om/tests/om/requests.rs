@@ -258,6 +258,11 @@ impl Fixture {
             ..Default::default()
         };
         vec![
+            Body::Concat(ozone_proto::namespace::ConcatRequest {
+                target: self.file.r#ref.clone(),
+                sources: self.many.r#ref.iter().cloned().collect(),
+                holders: Vec::new(),
+            }),
             Body::Rename(rename),
             Body::RenameKeyRequest(RenameKeyRequest {
                 key_args: args("file"),

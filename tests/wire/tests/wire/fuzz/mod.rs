@@ -12,6 +12,7 @@ mod hadoop;
 mod protocol;
 mod rights;
 mod victim;
+mod webhdfs;
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::{Duration, Instant};

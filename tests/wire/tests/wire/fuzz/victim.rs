@@ -106,6 +106,10 @@ impl Victim {
 
     /// Returns requests that would be valid if the user had the rights.
     pub(super) async fn attacks(&self, root: &User, user: &User, session: u64) -> Vec<Body> {
+        // The requests of earlier rounds may have taken any fixed name.
+        let own = root
+            .create(root.bucket("tree").await, &format!("open-{session}"), 0o666)
+            .await;
         let mut bodies = Vec::new();
         for file in self
             .files
@@ -122,6 +126,11 @@ impl Victim {
                 r#ref,
                 length: 1 << 20,
                 ..Default::default()
+            }));
+            bodies.push(Body::Concat(ConcatRequest {
+                target: own.r#ref.clone(),
+                sources: file.r#ref.iter().cloned().collect(),
+                holders: Vec::new(),
             }));
             bodies.extend(changes_of(Some(file.clone())));
         }
