@@ -35,9 +35,23 @@ download() {
     org.apache.maven.plugins:maven-dependency-plugin:3.6.1:copy-dependencies -DoutputDirectory="$1"
 }
 
+class_path() { (IFS=: && set -- "$cache"/jars/*.jar && echo "$*"); }
+
+# Class data sharing. Runs list their classes. The next installation archives those of a run that has read a file.
+archive=$cache/$(stat -L -c %Y "$(command -v java)").jsa
+dump() {
+  # The last line may be incomplete.
+  sed -i '$d' "$1"
+  java "${quick[@]}" -Xshare:dump -XX:SharedClassListFile="$1" -XX:SharedArchiveFile="$2" \
+    -cp "$(class_path)" >"$cache/dump.log" 2>&1
+}
+
 if [[ $action == install ]]; then
   mkdir -p "$cache"
   create "$cache/jars" download
+  list=$(grep -ls storage/ChunkInputStream /dev/null "$cache"/*.list | head -1) || true
+  [[ -z $list ]] || create "$archive" dump "$list" || true
+  rm -f "$cache"/*.list
   find "$cache" -maxdepth 1 -name 'classes-*' -mtime +30 -exec rm -r {} +
   exit 0
 fi
@@ -47,24 +61,12 @@ if [[ ! -d $cache/jars ]]; then
 fi
 [[ $action == run ]] || exec echo "$cache/jars"
 
-jars=$(printf '%s:' "$cache"/jars/*.jar)
 classes=$cache/classes-$(digest "$sources"/*.java)
-create "$classes" javac "${quick[@]/#/-J}" --release 17 -proc:none -cp "${jars%:}" "$sources"/*.java -d
+create "$classes" javac "${quick[@]/#/-J}" --release 17 -proc:none -cp "$(class_path)" "$sources"/*.java -d
 
-# Class data sharing. Each run lists its classes, until one has read from a datanode. That list becomes the archive.
-archive=$cache/$(stat -L -c %Y "$(command -v java)").jsa
-dump() {
-  # The last line may be incomplete.
-  sed '$d' "$1" >"$cache/archived"
-  rm -f "$cache"/*.list
-  java "${quick[@]}" -Xshare:dump -XX:SharedClassListFile="$cache/archived" -XX:SharedArchiveFile="$2" \
-    -cp "${jars%:}" >"$cache/dump.log" 2>&1
-}
-list=$(grep -ls storage/ChunkInputStream /dev/null "$cache"/*.list | head -1) || true
-[[ -z $list ]] || create "$archive" dump "$list" || true
 sharing=-XX:SharedArchiveFile=$archive
 [[ -e $archive ]] || sharing=-XX:DumpLoadedClassList=$cache/$$.list
 
 exec java "${quick[@]}" "$sharing" -Xlog:disable -Xlog:all=error:stderr -Djava.io.tmpdir="${TMPDIR:-/tmp}" \
   -Dlog4j.configuration="file:$root/log4j.properties" -Dtests.log.level="${JAVA_LOGLEVEL:-WARN}" \
-  -cp "$jars$classes${HADOOP_CONF_DIR:+:$HADOOP_CONF_DIR}" "$@"
+  -cp "$(class_path):$classes${HADOOP_CONF_DIR:+:$HADOOP_CONF_DIR}" "$@"

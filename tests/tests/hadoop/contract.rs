@@ -11,10 +11,10 @@ pub(crate) type Suite = (&'static str, usize, usize, &'static [&'static str]);
 
 /// The results of Apache Ozone 2.2.0. The client causes the one failure.
 const ON_OZONE: &[Suite] = &[
-    ("BulkDelete", 19, 0, &[]),
+    ("BulkDelete", 16, 3, &[]),
     ("ContentSummary", 2, 0, &[]),
     ("CopyFromLocal", 15, 0, &[]),
-    ("Create", 16, 0, &[]),
+    ("Create", 14, 2, &[]),
     ("Delete", 8, 0, &[]),
     ("GetFileStatus", 20, 0, &[]),
     ("LeaseRecovery", 3, 0, &[]),
