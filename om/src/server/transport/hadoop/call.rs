@@ -12,7 +12,6 @@ use uuid::Uuid;
 
 use super::authentication::Authenticator;
 use crate::error::{OmError, Result};
-use crate::leader::Leader;
 use crate::ops;
 use crate::ops::operation::Kind;
 use crate::replica::Replica;
@@ -93,10 +92,6 @@ impl<'a> Call<'a> {
 
     pub(super) fn replica(&self) -> &Replica {
         &self.runner.leader
-    }
-
-    pub(super) fn leader(&self) -> Result<Arc<Leader>> {
-        Ok(self.runner.leader.clone())
     }
 
     /// Sends a request that is no write.

@@ -14,6 +14,7 @@ use ozone_proto::namespace::BlockLocation;
 use ozone_proto::om::{
     AllocateBlockRequest, CommitKeyRequest, GetKeyInfoRequest, KeyArgs, KeyInfo, KeyLocation,
 };
+use ozone_proto::virtual_block::GetMapRequest;
 use ozone_security::token::Token;
 use prost::Message;
 use protox::prost_reflect::{DynamicMessage, Value};
@@ -183,6 +184,14 @@ impl Fuzzer {
             for command in commands(&block) {
                 self.send_seed(COMMAND, &command).await;
             }
+            let map = GetMapRequest {
+                container: block.container,
+                local: block.local,
+                token: block.token.clone(),
+                ..Default::default()
+            };
+            self.send_seed("ozone.virtual_block.GetMapRequest", &map)
+                .await;
             self.blocks.push(block);
         }
     }

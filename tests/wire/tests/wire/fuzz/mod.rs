@@ -201,6 +201,7 @@ impl Fuzzer {
                 DATANODE,
                 "ScmSecurityService",
                 "ScmAdminService",
+                "VirtualBlockService",
             ]
             .contains(&&*verb.service());
             verbs.extend(vec![verb.clone(); if is_open { REPEATS } else { 1 }]);

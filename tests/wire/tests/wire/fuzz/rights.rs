@@ -12,6 +12,7 @@ use ozone_proto::namespace::{BlockLocation, InodeKind, InodeRow};
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::{OmRequest, OmResponse, Status};
 use ozone_proto::scm::SignCertificateResponse;
+use ozone_proto::virtual_block::GetMapRequest;
 use ozone_security::credentials::from_pem;
 use ozone_security::identity::{Role, Subject};
 use ozone_security::token::Token;
@@ -123,6 +124,11 @@ impl Rights {
                     matches!(s.role, Role::Client | Role::Token) && s.id == UNPRIVILEGED_USER
                 });
                 require(own, "got the certificate of another identity")?;
+            }
+            (_, "GetMap") => {
+                let token = Token::decode_text(&GetMapRequest::decode(request).unwrap().token);
+                let issued = token.is_ok_and(|token| self.tokens.contains_key(&token.password));
+                require(issued, "read a map without a token")?;
             }
             (_, "Status" | "ListContainers" | "GetCaCertificates") => {}
             _ => return Err("called a method for servers or administrators".to_owned()),
