@@ -29,6 +29,7 @@ use crate::error::{OmError, Result};
 use crate::replica::Replica;
 use crate::replica::virtual_blocks::{containers, page_of};
 use crate::state::namespace::{self, key_path};
+use crate::state::snapshots;
 
 /// Bounds the checksums of one block, which travel in one message.
 const MAX_FILE_BYTES: u64 = MAX_BLOCKS * (4 << 30);
@@ -54,6 +55,15 @@ pub(super) async fn lookup_key(call: &Call<'_>, args: KeyArgs) -> Result<LookupK
 
 /// Returns a directory, or a file with its locations and tokens.
 async fn open_key(call: &Call<'_>, args: KeyArgs) -> Result<KeyInfo> {
+    if snapshots::reads::split(&args.key_name)
+        .map_or(&*args.key_name, |(_, key)| key)
+        .is_empty()
+    {
+        return Err(not_a_file(&format!(
+            "{}/{}",
+            args.bucket_name, args.key_name
+        )));
+    }
     let (is_refresh, is_head) = (args.force_update_container_cache_from_scm(), args.head_op());
     let reply = call
         .read(Body::ReadKey(ReadKeyRequest { key_args: args }))
@@ -78,14 +88,15 @@ async fn open_key(call: &Call<'_>, args: KeyArgs) -> Result<KeyInfo> {
 pub(super) async fn lookup_file(call: &Call<'_>, args: KeyArgs) -> Result<LookupFileResponse> {
     let key = Box::pin(open_key(call, args)).await?;
     if !key.is_file() {
-        return Err(OmError::refused(
-            Status::NotAFile,
-            format!("{} is a directory", key.key_name),
-        ));
+        return Err(not_a_file(&key.key_name));
     }
     Ok(LookupFileResponse {
         key_info: Some(key),
     })
+}
+
+fn not_a_file(path: &str) -> OmError {
+    OmError::refused(Status::NotAFile, format!("{path} is a directory"))
 }
 
 /// `map` has the first extents of the file. `is_refresh`: a read has failed.
