@@ -105,7 +105,8 @@ impl Site {
     }
 
     fn open_files(&self) -> String {
-        self.run("admin om list-open-files")
+        let om = self.cluster.property("ozone.om.address");
+        self.run(&format!("admin om list-open-files --service-host {om}"))
     }
 }
 
