@@ -84,7 +84,7 @@ pub(super) fn quotas_are_set_and_enforced(site: &Site) {
     let quota = site
         .jvm
         .class("org.apache.hadoop.hdds.client.OzoneQuota")
-        .object("getOzoneQuota", json!([-1, 2]));
+        .object("getOzoneQuota", json!([1 << 30, 2]));
     bucket.call("setQuota", json!([quota.handle()]));
     ofs.mkdirs("/vol/small/two").unwrap();
     assert_throws(ofs.mkdirs("/vol/small/three"), "QUOTA_EXCEEDED");

@@ -2,16 +2,22 @@
 
 use ozone_model::Redundancy;
 use ozone_proto::hdds::{ExcludeListProto, ReplicationFactor};
-use ozone_proto::namespace::{DirRef, FileWriter, Replication};
+use ozone_proto::namespace::{CreateRequest, DirRef, FileWriter, InodeKind, Replication};
 use ozone_proto::om::{CreateKeyResponse, FileOptions, KeyArgs, Status};
 
 use super::{allocated, check_quotas};
+use crate::access::rights::Right;
 use crate::error::{OmError, Result, refuse};
 use crate::leader::Leader;
+use crate::ops::inode;
 use crate::ops::key::commit::create_parents;
 use crate::ops::key::create::open;
 use crate::state::apply::Apply;
 use crate::state::namespace::{self, bucket_layout, implied, key_path};
+use crate::state::target::Target;
+
+/// Deeper parents are created as for an upload, because the check of each level reads all above it.
+const MAX_CHECKED_LEVELS: usize = 64;
 
 /// Decides the replication, and adds the first block.
 pub(crate) async fn prepare(args: &mut KeyArgs, leader: &Leader) -> Result<()> {
@@ -84,7 +90,11 @@ pub(crate) fn apply(
 fn parent(args: &KeyArgs, root: &DirRef, creates: bool, apply: &mut Apply<'_>) -> Result<DirRef> {
     let path = key_path::split(root, &args.key_name)?;
     let dir = if creates {
-        create_parents(apply, root, &path, args)?
+        let (upper, rest) = path.split_at((path.len() - 1).min(MAX_CHECKED_LEVELS));
+        let dir = upper
+            .iter()
+            .try_fold(*root, |dir, name| subdirectory(args, &dir, name, apply))?;
+        create_parents(apply, &dir, rest, args)?
     } else {
         key_path::parent(apply, root, &path)?.ok_or_else(|| {
             let message = format!(
@@ -97,4 +107,41 @@ fn parent(args: &KeyArgs, root: &DirRef, creates: bool, apply: &mut Apply<'_>) -
     let row = namespace::directory(apply, &dir)?.row;
     implied::keep(apply, &dir, &row)?;
     Ok(dir)
+}
+
+/// Finds or creates a parent. A job renames the directories of its files, so it must own them as after `mkdirs`. Without
+/// the right to that, the directory is a shared one, as for an upload.
+fn subdirectory(
+    args: &KeyArgs,
+    dir: &DirRef,
+    name: &[u8],
+    apply: &mut Apply<'_>,
+) -> Result<DirRef> {
+    if let Some(parent_id) = namespace::subdirectory_id(apply, dir, name)? {
+        return Ok(DirRef { parent_id, ..*dir });
+    }
+    let request = CreateRequest {
+        dir: Some(*dir),
+        name: name.to_vec().into(),
+        kind: InodeKind::Directory.into(),
+        mode: 0o777,
+        umask: apply.command.umask(),
+        as_key: true,
+        uid: apply.command.caller.uid,
+        gid: apply.command.caller.gid,
+        ..Default::default()
+    };
+    if let Some(principal) = &apply.command.principal {
+        let entry = Target::EntryInBucket(Some(dir), &request.name);
+        match principal.check_need(Right::Create, entry, None, apply) {
+            Err(error) if error.status() == Status::PermissionDenied => {
+                return create_parents(apply, dir, &[name, &[]], args);
+            }
+            outcome => outcome?,
+        };
+    }
+    let created = inode::create::apply(&request, apply)?
+        .inode
+        .and_then(|inode| inode.row);
+    Ok(dir.with_parent(created.ok_or_else(|| refuse::not_found(name))?.id()))
 }
