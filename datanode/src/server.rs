@@ -19,7 +19,8 @@ use ozone_rpc::channel::Channels;
 use ozone_rpc::server::{Listener, ServerHandle};
 use ozone_security::guard::Guard;
 use ozone_security::identity::Role;
-use ozone_security::networks::Networks;
+use ozone_security::login;
+use ozone_security::networks::{Networks, SIMPLE_NETWORKS};
 use ozone_security::tls::Transport;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -244,9 +245,15 @@ async fn listen(
     transport: &Transport,
 ) -> Result<Listeners, StartError> {
     let networks = Networks::simple(&options.config)?;
-    let identity = transport
-        .listener_for_anonymous()
-        .map_err(|error| StartError::Listen(error.to_string()))?;
+    let has_hadoop_clients =
+        login::is_enabled(&options.config) || !options.config.get_list(SIMPLE_NETWORKS)?.is_empty();
+    let identity = if has_hadoop_clients {
+        transport
+            .listener_for_anonymous()
+            .map_err(|error| StartError::Listen(error.to_string()))?
+    } else {
+        transport.listener.clone()
+    };
     let client = Listener::bind(&*options.net, settings.client_address, identity).await;
     let client = client.map_err(|error| StartError::Listen(error.hint(CLIENT_KEY)))?;
     let peer = Listener::bind(

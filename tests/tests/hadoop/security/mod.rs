@@ -273,7 +273,7 @@ fn a_listed_network_needs_no_client_settings_and_the_doctor_warns() {
     );
     assert_refused(
         task(&unlisted).try_connect(&ofs),
-        "cannot authenticate via:[TOKEN]",
+        "SIMPLE authentication is not enabled for 10.9.0.2",
     );
 
     let tls = ofs

@@ -115,6 +115,14 @@ async fn assert_serves_only(channel: Channel, block: &BlockLocation) {
     assert_eq!(probe(channel).await.code(), tonic::Code::PermissionDenied);
 }
 
+fn list_network(cluster: &mut Daemons, network: &str) {
+    cluster.set("ozone.security.simple.networks", network);
+    for server in [Daemon::Datanode(1), Daemon::Om] {
+        cluster.stop(server);
+        cluster.start_one(server);
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_caller_without_a_certificate_gets_only_the_block_of_its_token() {
     let mut cluster = secure::start(1);
@@ -130,8 +138,14 @@ async fn a_caller_without_a_certificate_gets_only_the_block_of_its_token() {
     .map(|key| format!("127.0.0.1:{}", cluster.datanode_property(1, key)));
     let om = cluster.property("ozone.om.address").to_owned();
 
+    // Without settings for Hadoop, the connection fails before it reaches the guard of a service.
+    assert_ne!(
+        probe(connect(&tls, &clients)).await.code(),
+        tonic::Code::PermissionDenied
+    );
+
+    list_network(&mut cluster, "10.0.0.0/8");
     assert_serves_only(connect(&tls, &clients), &block).await;
-    // The connection fails before it reaches a service.
     assert_ne!(
         probe(connect(&plaintext, &clients)).await.code(),
         tonic::Code::PermissionDenied
@@ -145,11 +159,7 @@ async fn a_caller_without_a_certificate_gets_only_the_block_of_its_token() {
             .contains("SIMPLE authentication is not enabled for 127.0.0.1")
     );
 
-    cluster.set("ozone.security.simple.networks", "127.0.0.0/8");
-    for server in [Daemon::Datanode(1), Daemon::Om] {
-        cluster.stop(server);
-        cluster.start_one(server);
-    }
+    list_network(&mut cluster, "127.0.0.0/8");
     assert_serves_only(connect(&plaintext, &clients), &block).await;
     for identity in [&tls, &plaintext] {
         assert_ne!(

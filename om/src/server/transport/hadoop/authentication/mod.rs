@@ -15,7 +15,7 @@ use ozone_security::sasl::Qop;
 use ozone_security::settings::tls_enabled;
 use ozone_security::tls::Transport;
 
-use self::sasl::Kerberos;
+use self::sasl::{KEYTAB, Kerberos};
 use super::errors::exception_of;
 use crate::error::{OmError, Result};
 use crate::ops::credentials::delegation_tokens;
@@ -106,15 +106,17 @@ impl Authenticator {
 
     pub(super) async fn authenticate(&self, handshake: &mut Handshake) -> Result<Peer, RpcError> {
         let address = handshake.address().ip().to_canonical();
-        let login = if handshake.wants_sasl() {
+        // Tokens are issued only for tickets. Without a keytab, the OM therefore parses no frame of an unlisted host.
+        let has_method = self.methods.kerberos.is_some() || self.methods.allows_simple(address);
+        let login = if handshake.wants_sasl() && has_method {
             sasl::negotiate(self, handshake, address).await?
         } else {
             Login::None
         };
         if matches!(login, Login::None) && !self.methods.allows_simple(address) {
             return Err(denied(format!(
-                "SIMPLE authentication is not enabled for {address}: use Kerberos or a delegation token, or list the \
-                 network in {SIMPLE_NETWORKS} on the servers"
+                "SIMPLE authentication is not enabled for {address}: use Kerberos, for which the OM needs \
+                 {KEYTAB}, or list the network in {SIMPLE_NETWORKS} on the servers"
             )));
         }
         let claims = handshake.context().await?.user_info.unwrap_or_default();

@@ -19,7 +19,7 @@ use crate::ops::credentials::delegation_tokens;
 use crate::server::{group, start};
 
 const PRINCIPAL: &str = "ozone.om.kerberos.principal";
-const KEYTAB: &str = "ozone.om.kerberos.keytab.file";
+pub(super) const KEYTAB: &str = "ozone.om.kerberos.keytab.file";
 const TOKEN: &str = "TOKEN";
 const KERBEROS: &str = "KERBEROS";
 const SIMPLE: &str = "SIMPLE";
