@@ -1,15 +1,16 @@
 //! The leader's soft state: leases, delegations, lock waits and open files.
 
 pub(crate) mod comparisons;
-mod leased_buckets;
 pub mod leases;
 pub(crate) mod locks;
 pub mod open_files;
 pub mod pending_unlinks;
 pub(crate) mod reservation_pauses;
+mod silent_tails;
 mod space_pressure;
 pub(crate) mod waits;
 pub mod write_delegation;
+mod write_lease_buckets;
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -23,15 +24,16 @@ use tokio::sync::Notify;
 
 use crate::error::Result;
 use crate::leader::comparisons::Comparisons;
-use crate::leader::leased_buckets::LeasedBuckets;
 use crate::leader::leases::Leases;
 use crate::leader::locks::Locks;
 use crate::leader::open_files::OpenFiles;
 use crate::leader::pending_unlinks::{PendingUnlink, PendingUnlinks};
 use crate::leader::reservation_pauses::ReservationPauses;
+use crate::leader::silent_tails::SilentTails;
 use crate::leader::space_pressure::SpacePressure;
 use crate::leader::waits::Waits;
 use crate::leader::write_delegation::Delegations;
+use crate::leader::write_lease_buckets::WriteLeaseBuckets;
 use crate::replica::Replica;
 use crate::state::namespace::{self, key_path};
 use crate::tables;
@@ -50,7 +52,8 @@ pub struct Leader {
     pub leases: Leases,
     /// Requests that wait for file locks.
     pub locks: Locks,
-    pub(crate) leased_buckets: LeasedBuckets,
+    pub(crate) write_lease_buckets: WriteLeaseBuckets,
+    pub(crate) silent_tails: SilentTails,
     pub(crate) comparisons: Comparisons,
     pub(crate) waits: Waits,
     pub(crate) reservation_pauses: ReservationPauses,
@@ -77,7 +80,7 @@ impl Leader {
             Ok(rows.into_iter().map(|(_, row)| row).collect())
         });
         let sessions: Vec<SessionRow> = sessions.await?;
-        let leased_buckets = replica.read(LeasedBuckets::load).await?;
+        let write_lease_buckets = replica.read(WriteLeaseBuckets::load).await?;
         let leader = Self {
             tenure,
             delegations: Delegations::default(),
@@ -85,7 +88,8 @@ impl Leader {
             pending_unlinks: PendingUnlinks::default(),
             leases: Leases::new(replica.clock.clone()),
             locks: Locks::default(),
-            leased_buckets,
+            write_lease_buckets,
+            silent_tails: SilentTails::default(),
             comparisons: Comparisons::default(),
             waits: Waits::default(),
             reservation_pauses: ReservationPauses::default(),

@@ -38,9 +38,13 @@ impl Worker for WriteLeaseWatch {
     }
 
     async fn work(&mut self, gate: &CancellationToken) -> Result<Next, WorkError> {
-        if !self.runner.leader.leased_buckets.is_empty() {
+        if !self.runner.leader.write_lease_buckets.is_empty() {
             gate.run_until_cancelled(self.round()).await.transpose()?;
         }
+        self.runner
+            .leader
+            .silent_tails
+            .prune(self.runner.leader.now());
         Ok(Next::After(INTERVAL))
     }
 }
@@ -58,7 +62,7 @@ impl WriteLeaseWatch {
         let (leader, after) = (self.runner.leader.clone(), self.after.take());
         let page = self.runner.leader.read(move |rows| {
             if after.is_none() {
-                leader.leased_buckets.prune(rows)?;
+                leader.write_lease_buckets.prune(rows)?;
             }
             tables::WRITE_LEASE.scan(rows, &Keys::all().after(&after), PAGE)
         });

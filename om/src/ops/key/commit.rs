@@ -88,7 +88,7 @@ impl WriteOperation for CommitKeyRequest {
 
     fn register_opens(&self, reply: &Self::Reply, leader: &Leader) {
         if let Some(bucket) = reply.leased_bucket {
-            leader.leased_buckets.add(bucket);
+            leader.write_lease_buckets.add(bucket);
         }
     }
 }

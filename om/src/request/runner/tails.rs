@@ -1,6 +1,7 @@
 //! Commits the bytes that writers have hsynced, before a request reads their files (docs/adr/0034).
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::join_all;
 use ozone_proto::ids::BucketId;
@@ -23,13 +24,15 @@ use crate::tables;
 
 /// Files that a snapshot measures at a time.
 const PAGE: usize = 256;
+/// How long a request for a size waits for a pipeline that has failed before.
+const SILENT_TIMEOUT: Duration = Duration::from_millis(100);
 
 impl Runner {
     pub(super) fn meets_write_leases(&self, guard: &AccessGuard<'_>) -> bool {
         guard
             .buckets()
             .iter()
-            .any(|bucket| self.leader.leased_buckets.contains(*bucket))
+            .any(|bucket| self.leader.write_lease_buckets.contains(*bucket))
     }
 
     /// While a pipeline is unavailable, a request for content fails. Others get the last known size, so that the file
@@ -58,10 +61,7 @@ impl Runner {
         let request = Box::new(body.clone());
         let find = move |rows: &View<'_>| write_leases::of(&request, principal.as_deref(), rows);
         let leases = on_view(&self.leader, body.row_bound(), find).await?;
-        match self.recall_each(leases).await {
-            Err(error) if error.status() == Status::Timeout && !needs_content => Ok(()),
-            outcome => outcome,
-        }
+        self.recall_each(leases, needs_content).await
     }
 
     async fn recall_bucket(&self, bucket: BucketId) -> Result<()> {
@@ -76,16 +76,32 @@ impl Runner {
                 return Ok(());
             };
             after = Some(last.clone());
-            self.recall_each(page.into_iter().map(WriteLease::from).collect())
+            self.recall_each(page.into_iter().map(WriteLease::from).collect(), true)
                 .await?;
         }
     }
 
-    async fn recall_each(&self, leases: Vec<WriteLease>) -> Result<()> {
+    async fn recall_each(&self, leases: Vec<WriteLease>, needs_content: bool) -> Result<()> {
+        let recalls: Vec<_> = leases
+            .iter()
+            .map(|lease| self.recall_tail(lease, needs_content))
+            .collect();
+        join_all(recalls).await.into_iter().collect()
+    }
+
+    async fn recall_tail(&self, lease: &WriteLease, needs_content: bool) -> Result<()> {
         let tails = Tails::new(&self.leader, self);
-        let recalled = join_all(leases.iter().map(|lease| tails.recall(lease))).await;
-        recalled
-            .into_iter()
-            .try_for_each(|outcome| outcome.map(drop))
+        let give_up = async {
+            self.leader.clock.sleep(SILENT_TIMEOUT).await;
+            self.leader.silent_tails.contains(lease.file)
+        };
+        tokio::select! {
+            biased;
+            outcome = tails.recall(lease) => match outcome {
+                Err(error) if error.status() == Status::Timeout && !needs_content => Ok(()),
+                outcome => outcome.map(drop),
+            },
+            true = give_up, if !needs_content => Ok(()),
+        }
     }
 }

@@ -1,13 +1,16 @@
 //! Hsynced bytes and fences under power cuts, kills and pauses.
 
 use std::fs;
+use std::path::Path;
 
 use nix::sys::signal::Signal;
+use ozone_tests::corrupt::find;
 use ozone_tests::java::Jvm;
 use ozone_tests::power::PowerDisk;
+use ozone_tests::wait::wait_for;
 use ozone_tests::{Cluster, ClusterOptions, Daemon, DaemonOptions, Daemons};
 
-use super::Journal;
+use super::{Journal, TIMEOUT};
 
 const RECOVER: [&str; 6] = [
     "admin",
@@ -98,4 +101,36 @@ fn without_a_quorum_of_datanodes_an_administrator_can_close_the_file() {
     }
     wal.assert_is(&fs::read(&path).unwrap());
     fs::File::options().append(true).open(&path).unwrap();
+}
+
+#[test]
+#[ignore = "make conformance"]
+fn the_file_of_a_dead_writer_outlives_its_pipeline() {
+    let jvm = Jvm::start();
+    let mut cluster = Daemons::start(DaemonOptions::default());
+    let path = cluster.bucket("vol", "logs").join("wal");
+    let mut wal = Journal::create(&jvm.connect(&cluster.ofs().with_hsync()), "/vol/logs/wal");
+    // The OM learns of the last bytes only from the copy of the container.
+    cluster.kill9(Daemon::Om);
+    wal.grow();
+    jvm.kill9();
+    cluster.retire_datanode(1);
+    let spare = cluster.add_datanode();
+    cluster.start_one(Daemon::Datanode(spare));
+    wait_for(TIMEOUT, || {
+        let is_closed = |path: &Path| {
+            path.extension().is_some_and(|it| it == "container")
+                && fs::read_to_string(path).is_ok_and(|text| text.contains("state: CLOSED"))
+        };
+        find(&cluster.data_dir(spare), &is_closed)
+            .pop()
+            .ok_or("no closed copy".to_owned())
+    });
+    for datanode in [2, 3].map(Daemon::Datanode) {
+        cluster.kill9(datanode);
+    }
+    cluster.start_one(Daemon::Om);
+    wal.assert_is(&fs::read(&path).unwrap());
+    cluster.succeed(&RECOVER);
+    wal.assert_is(&fs::read(&path).unwrap());
 }

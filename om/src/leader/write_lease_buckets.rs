@@ -10,9 +10,9 @@ use crate::store::rows::Rows;
 use crate::tables;
 
 /// Counts the calls of [`add`](Self::add) by bucket id.
-pub(crate) struct LeasedBuckets(DashMap<u64, u64>);
+pub(crate) struct WriteLeaseBuckets(DashMap<u64, u64>);
 
-impl LeasedBuckets {
+impl WriteLeaseBuckets {
     /// Reads one row for each bucket.
     pub(crate) fn load(rows: &impl Rows) -> Result<Self> {
         let (buckets, mut rest) = (Self(DashMap::new()), Keys::all());
