@@ -37,6 +37,12 @@ pub(super) fn start(users: &[&str]) -> Secure {
         .sets
         .push("hadoop.security.authentication=kerberos".into());
     options.sets.push(format!("{KEYTAB}={}", keytab.display()));
+    // The keytab of the OM must not replace that of SCM, which is in the same process.
+    let keytab = kdc.add("om/127.0.0.1");
+    options.sets.push(format!(
+        "ozone.om.kerberos.keytab.file={}",
+        keytab.display()
+    ));
     Secure::start_with(options, Login::Ticket(kdc))
 }
 

@@ -71,6 +71,11 @@ async fn probe(channel: Channel) -> tonic::Status {
         .unwrap_err()
 }
 
+/// Whether the guard of the service refuses a probe, and not the listener.
+async fn reaches_guard(channel: Channel) -> bool {
+    probe(channel).await.message() == "this call needs a client certificate"
+}
+
 async fn assert_serves_only(channel: Channel, block: &BlockLocation) {
     for (local, token, is_refused) in [
         (block.local, block.token.as_str(), false),
@@ -112,7 +117,7 @@ async fn assert_serves_only(channel: Channel, block: &BlockLocation) {
             "{reply:?}"
         );
     }
-    assert_eq!(probe(channel).await.code(), tonic::Code::PermissionDenied);
+    assert!(reaches_guard(channel).await);
 }
 
 fn list_network(cluster: &mut Daemons, network: &str) {
@@ -139,17 +144,11 @@ async fn a_caller_without_a_certificate_gets_only_the_block_of_its_token() {
     let om = cluster.property("ozone.om.address").to_owned();
 
     // Without settings for Hadoop, the connection fails before it reaches the guard of a service.
-    assert_ne!(
-        probe(connect(&tls, &clients)).await.code(),
-        tonic::Code::PermissionDenied
-    );
+    assert!(!reaches_guard(connect(&tls, &clients)).await);
 
     list_network(&mut cluster, "10.0.0.0/8");
     assert_serves_only(connect(&tls, &clients), &block).await;
-    assert_ne!(
-        probe(connect(&plaintext, &clients)).await.code(),
-        tonic::Code::PermissionDenied
-    );
+    assert!(!reaches_guard(connect(&plaintext, &clients)).await);
     let (mut simple, mut refusal) = (TcpStream::connect(&om).unwrap(), Vec::new());
     simple.set_read_timeout(Some(TIMEOUT)).unwrap();
     simple.write_all(b"hrpc\x09\0\0").unwrap();
