@@ -106,7 +106,7 @@ impl Chunk {
     /// Converts to the wire format for clients.
     pub fn to_info(&self, local: i64) -> ChunkInfo {
         ChunkInfo {
-            chunk_name: format!("{local}_chunk_{}", self.offset),
+            chunk_name: chunk_name(local, self.offset),
             offset: self.offset,
             len: u64::from(self.len),
             metadata: Vec::new(),
@@ -262,6 +262,11 @@ impl Chunk {
         }
         Ok(())
     }
+}
+
+/// Returns the name under which clients know the chunk that starts at `offset` of a block.
+pub(crate) fn chunk_name(local: i64, offset: u64) -> String {
+    format!("{local}_chunk_{offset}")
 }
 
 /// Returns the dead ranges of ascending chunks.

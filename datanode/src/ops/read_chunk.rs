@@ -23,7 +23,7 @@ pub(super) async fn run(call: &Call, request: ReadChunkRequestProto) -> OpResult
         )));
     }
     let data = if read::is_virtual(&block) {
-        Box::pin(read::read(call, block, (offset, len))).await?
+        Box::pin(read::read(call, block, &request.chunk_data)).await?
     } else {
         read_stored(call, block, (offset, len)).await?
     };

@@ -114,9 +114,15 @@ impl Tokens {
         )
     }
 
-    /// A token to read a virtual block, which it describes.
-    pub(crate) fn read_virtual(&self, id: BlockId, block: VirtualBlock) -> Result<Token> {
+    /// A token to read a virtual block, which it describes. `nonce` lets datanodes tell its readers apart.
+    pub(crate) fn read_virtual(
+        &self,
+        id: BlockId,
+        block: VirtualBlock,
+        nonce: u64,
+    ) -> Result<Token> {
         self.signed(&BlockTokenSecret {
+            owner: format!("reader-{nonce:x}"),
             virtual_block: Some(Box::new(block)),
             ..self.claims(id)
         })

@@ -6,26 +6,26 @@
 mod checksums;
 mod layout;
 mod reader;
+mod retries;
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use ozone_common::cache::Cache;
 use ozone_common::ids::BlockId;
-use ozone_proto::hdds::datanode::{BlockData, DatanodeBlockId, Result as Code};
+use ozone_proto::hdds::datanode::{BlockData, ChunkInfo, DatanodeBlockId};
 use ozone_proto::virtual_block::{FIRST_CONTAINER, MapPage};
 use ozone_rpc::channel::Channels;
-use sha2::{Digest, Sha256};
 use tokio::sync::OnceCell;
 
 use self::reader::Reader;
-use crate::chunk::Chunk;
+use self::retries::Retries;
+use crate::chunk::{Chunk, chunk_name};
 use crate::error::{OpError, OpResult};
 use crate::ops::Call;
 
 const MAP_CACHE_BYTES: usize = 64 << 20;
 const CHUNK_CACHE_BYTES: usize = 16 << 20;
-const REDIRECT_CACHE_BYTES: usize = 1 << 20;
 
 /// The state that all reads of virtual blocks share.
 pub(crate) struct VirtualBlocks {
@@ -34,8 +34,7 @@ pub(crate) struct VirtualBlocks {
     pages: Cache<(BlockId, u64), Arc<MapPage>>,
     /// A request that is repeated after a timeout joins the running computation.
     chunks: Cache<BlockId, Arc<OnceCell<Vec<Chunk>>>>,
-    /// The digests of the tokens that [`redirect`] has refused.
-    redirected: Cache<Vec<u8>, ()>,
+    retries: Retries,
 }
 
 impl VirtualBlocks {
@@ -45,7 +44,7 @@ impl VirtualBlocks {
             channels,
             pages: Cache::new(MAP_CACHE_BYTES),
             chunks: Cache::new(CHUNK_CACHE_BYTES),
-            redirected: Cache::new(REDIRECT_CACHE_BYTES),
+            retries: Retries::new(),
         }
     }
 }
@@ -58,6 +57,7 @@ pub(crate) fn is_virtual(block: &DatanodeBlockId) -> bool {
 /// Returns the chunks of a virtual block with their checksums.
 pub(crate) async fn describe(call: &Call, block: DatanodeBlockId) -> OpResult<BlockData> {
     let reader = Reader::authorize(call, &block)?;
+    call.node.virtual_blocks.retries.allow(call, &reader.block);
     let cache = &call.node.virtual_blocks.chunks;
     let cell = cache.get(&reader.id).unwrap_or_else(|| {
         let cell = Arc::new(OnceCell::new());
@@ -81,42 +81,25 @@ pub(crate) async fn describe(call: &Call, block: DatanodeBlockId) -> OpResult<Bl
     })
 }
 
-/// Returns `length` verified bytes at `offset` of a virtual block.
-pub(crate) async fn read(
-    call: &Call,
-    block: DatanodeBlockId,
-    (offset, length): (u64, u64),
-) -> OpResult<Bytes> {
+/// Returns the verified bytes of a part of a chunk of a virtual block.
+pub(crate) async fn read(call: &Call, block: DatanodeBlockId, part: &ChunkInfo) -> OpResult<Bytes> {
     let reader = Reader::authorize(call, &block)?;
-    let (end, size) = (offset.saturating_add(length), reader.block.length);
+    let offset = part.offset;
+    let (end, size) = (offset.saturating_add(part.len), reader.block.length);
     if end > size {
         return Err(OpError::malformed(format!(
             "block {} has {size} bytes, requested {offset} to {end}",
             reader.id
         )));
     }
-    if call.is_for_another_datanode() {
-        redirect(call, &reader.block.first_datanode).await?;
+    let retries = &call.node.virtual_blocks.retries;
+    if part.chunk_name == chunk_name(block.local_id, offset) {
+        retries.allow(call, &reader.block);
+        retries
+            .avoid_paused_datanode(call, &reader.block, &call.node.virtual_blocks.channels)
+            .await?;
+    } else {
+        retries.check(call, &reader.block)?;
     }
     reader.read(offset..end).await
-}
-
-/// Refuses a token once if the datanode at `first` is paused, so that the client fetches a new location. Otherwise it
-/// would try that datanode first for each read, and wait for its whole timeout.
-async fn redirect(call: &Call, first: &str) -> OpResult<()> {
-    let state = &call.node.virtual_blocks;
-    let Ok(liveness) = state.channels.liveness(first) else {
-        return Ok(());
-    };
-    if liveness.responds().await || !liveness.is_unresponsive() {
-        return Ok(());
-    }
-    let token = Sha256::digest(call.token.as_deref().unwrap_or_default()).to_vec();
-    if state.redirected.get(&token).is_some() {
-        return Ok(());
-    }
-    state.redirected.insert(token, (), 0);
-    // After any other result the client tries all datanodes again before it calls the OM.
-    let text = format!("datanode {first} does not respond: fetch the block's location again");
-    Err(OpError::new(Code::BlockTokenVerificationFailed, text))
 }

@@ -127,7 +127,7 @@ fn a_stream_keeps_its_content_through_packing_compaction_and_changes() {
 #[ignore = "part of make conformance"]
 fn reads_pass_over_corrupt_paused_dead_and_lagging_replicas() {
     let (jvm, mut cluster) = (Jvm::start(), Daemons::start(DaemonOptions::default()));
-    let (dir, content) = (cluster.bucket("vol", "bucket"), bytes(1, 2 * MIB));
+    let (dir, content) = (cluster.bucket("vol", "bucket"), bytes(1, 5 * MIB));
     let ofs = jvm.connect(&cluster.ofs().with("ozone.client.read.timeout", "5s"));
     let client = RawClient::new(&ofs, cluster.property("ozone.om.address"));
     write_unsplit(&dir.join("file"), &content).unwrap();
@@ -150,7 +150,9 @@ fn reads_pass_over_corrupt_paused_dead_and_lagging_replicas() {
     intact_file(&cluster, first);
 
     let stream = ofs.open("/vol/bucket/file").unwrap();
-    assert!(stream.read(MIB).unwrap() == content[..MIB]);
+    // The next read begins in the client's buffer, and the one after it reaches a new chunk.
+    let at = 4 * MIB - 100_000;
+    assert!(stream.read(at).unwrap() == content[..at]);
     let opens = || {
         metrics::sum(
             cluster.http_port(Daemon::Om),
@@ -160,7 +162,7 @@ fn reads_pass_over_corrupt_paused_dead_and_lagging_replicas() {
     };
     let before = opens();
     cluster.signal(Daemon::Datanode(first), Signal::SIGSTOP);
-    for part in content[MIB..].chunks(MIB / 16) {
+    for part in content[at..].chunks(MIB / 16) {
         assert!(stream.read(part.len()).unwrap() == part);
     }
     assert!(opens() > before, "the stream has kept the paused datanode");
@@ -184,7 +186,7 @@ fn reads_pass_over_corrupt_paused_dead_and_lagging_replicas() {
 
 #[test]
 #[ignore = "part of make conformance"]
-fn a_stream_over_the_blocks_of_several_datanodes_outlives_its_token() {
+fn a_stream_over_several_datanodes_renews_its_token_only_where_it_skips_nothing() {
     let jvm = Jvm::start();
     let cluster = Daemons::start(DaemonOptions {
         replication: "ONE",
@@ -216,6 +218,7 @@ fn a_stream_over_the_blocks_of_several_datanodes_outlives_its_token() {
     let ofs = jvm.connect(&cluster.ofs());
     let stream = ofs.open("/vol/bucket/file").unwrap();
     assert!(stream.read(100).unwrap() == content[..100]);
+    let unread = ofs.open("/vol/bucket/file").unwrap();
     assert!(cluster.datanode_metric("datanode_checksum_read_bytes_total") < 300_000);
     let client = RawClient::new(&ofs, cluster.property("ozone.om.address"));
     let later = client.first_block("file");
@@ -223,6 +226,13 @@ fn a_stream_over_the_blocks_of_several_datanodes_outlives_its_token() {
         code if code == "BLOCK_TOKEN_VERIFICATION_FAILED" => Ok(()),
         code => Err(code),
     });
-    assert!(stream.read(content.len()).unwrap() == content[100..]);
+    for part in content.chunks(100_000) {
+        assert!(unread.read(part.len()).unwrap() == part);
+    }
+    let refused = format!(
+        "{:?}",
+        stream.read(100_000).map(|data| data.len()).unwrap_err()
+    );
+    assert!(refused.contains("open it again"), "{refused}");
     assert_content(&ofs, "bucket/file", &content);
 }

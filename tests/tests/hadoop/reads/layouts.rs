@@ -157,6 +157,7 @@ fn the_checksum_does_not_depend_on_the_writer() {
     let (cluster, ofs) = start();
     cluster.bucket("vol", "bucket");
     let (s3, content) = (S3::of(&cluster, "root"), bytes(1, 6 * MIB));
+    cluster.sh("volume create s3v");
     cluster.sh("bucket link vol/bucket s3v/bucket");
     let started = s3.call_with_query("POST", ("/bucket/parts", &[("uploads", "")]), b"");
     let (id, mut parts) = (("uploadId", started.element("UploadId")), String::new());

@@ -139,7 +139,7 @@ async fn locate(
         hosts.add_spares(replica.blocks.any_datanodes(is_refresh).await?);
     }
     hosts.probe(&replica.blocks).await;
-    let oms = om_addresses(replica);
+    let (oms, nonce) = (om_addresses(replica), replica.rng.u64());
     let sign = |(range, page): (Range<u64>, MapPage)| {
         let (id, length) = (block_id(row, range.start), range.end - range.start);
         let pipeline = hosts.pipeline(&page.extents, id.local.0);
@@ -166,7 +166,7 @@ async fn locate(
             let weight = page.weight();
             replica.opened_maps.insert(id, Arc::new(page), weight);
         }
-        let token = replica.blocks.tokens.read_virtual(id, block)?;
+        let token = replica.blocks.tokens.read_virtual(id, block, nonce)?;
         Ok(KeyLocation {
             token: Some(token.to_proto()),
             ..location(id, length, pipeline)
