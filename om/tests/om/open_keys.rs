@@ -1,8 +1,9 @@
 //! The blocks that open keys hold for writers without a session.
 
+use ozone_kv::Keys;
 use ozone_om::ops::session::lifecycle::find_incomplete_cleanup;
 use ozone_om::tables;
-use ozone_proto::namespace::PurgeRequest;
+use ozone_proto::namespace::{LeaseStep, PurgeRequest, UpdateWriteLeaseRequest};
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
 use ozone_proto::om::{
@@ -10,7 +11,7 @@ use ozone_proto::om::{
     Status,
 };
 
-use crate::support::Om;
+use crate::support::{Om, extent};
 
 /// Names the key with ten bytes in each of `blocks`.
 fn args(blocks: &[i64]) -> KeyArgs {
@@ -95,4 +96,77 @@ fn an_open_key_commits_only_its_own_blocks_and_frees_the_others() {
     assert_eq!(commit(&mut om, other, &[4]), Status::KeyNotFound);
     assert_eq!(freed_and_open(&om), (3, 0));
     assert!(om.keys(tables::OPEN_KEY_BLOCK).is_empty());
+}
+
+#[test]
+fn bytes_that_a_writer_repeats_after_a_lost_reply_are_in_the_file_once() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut om = Om::open(dir.path());
+    let bucket_id = om.bucket().0.bucket_id;
+    let client_id = open(&mut om, &[1, 2, 3]);
+    let hsync = |om: &mut Om, blocks: &[i64], size| {
+        let key_args = KeyArgs {
+            data_size: Some(size),
+            ..args(blocks)
+        };
+        let request = CommitKeyRequest {
+            key_args,
+            client_id,
+            hsync: Some(true),
+            ..Default::default()
+        };
+        om.call(Body::CommitKeyRequest(request)).status()
+    };
+    let file = |om: &Om| {
+        tables::FILE
+            .scan(&*om.state.store().unwrap(), &Keys::all(), 1)
+            .unwrap()
+            .remove(0)
+            .1
+    };
+    let update = |om: &mut Om, tail, step: LeaseStep| {
+        let request = UpdateWriteLeaseRequest {
+            bucket_id,
+            object_id: file(om).object_id,
+            tail,
+            step: step.into(),
+        };
+        assert_eq!(
+            om.call(Body::UpdateWriteLease(request)).status(),
+            Status::Ok
+        );
+        file(om).size
+    };
+    assert_eq!(hsync(&mut om, &[1], 4), Status::Ok);
+    assert_eq!(file(&om).size, 4, "the other bytes are still buffered");
+    assert_eq!(
+        update(&mut om, Some(extent(0, 15, 1, 0)), LeaseStep::Keep),
+        15
+    );
+    assert_eq!(hsync(&mut om, &[1, 2], 12), Status::Ok);
+    assert_eq!(
+        update(&mut om, Some(extent(0, 18, 1, 0)), LeaseStep::Keep),
+        15
+    );
+
+    let open_keys = om.keys(tables::OPEN_KEY);
+    om.call(Body::Purge(PurgeRequest {
+        open_keys,
+        ..Default::default()
+    }));
+    update(&mut om, None, LeaseStep::Fence);
+    assert_eq!(
+        hsync(&mut om, &[1, 2, 3], 30),
+        Status::KeyUnderLeaseRecovery
+    );
+    assert_eq!(
+        update(&mut om, Some(extent(10, 9, 2, 0)), LeaseStep::End),
+        19
+    );
+    assert_eq!(file(&om).extents[1..], [extent(10, 9, 2, 0)]);
+    assert_eq!(commit(&mut om, client_id, &[1, 2]), Status::KeyNotFound);
+    assert_eq!(
+        (om.rows(tables::FREED_BLOCK), om.rows(tables::OPEN_BLOCK)),
+        (1, 0)
+    );
 }

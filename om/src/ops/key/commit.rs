@@ -22,7 +22,7 @@ use crate::ops::operation::{
 use crate::state::apply::Apply;
 use crate::state::content::block_refs::Referrer;
 use crate::state::content::file_map::{self, Change};
-use crate::state::content::{etag, extents, packing_queue};
+use crate::state::content::{etag, extents, packing_queue, write_lease};
 use crate::state::limits;
 use crate::state::namespace::{self, key_path, unlink};
 use crate::state::open_keys::OpenedKey;
@@ -105,6 +105,10 @@ pub fn apply(request: &CommitKeyRequest, apply: &mut Apply<'_>) -> Result<Commit
         .filter(|_| apply.command.layout.has(Feature::KeyGenerations))
     {
         let old = key_path::resolve(apply, &root, &args.key_name)?;
+        if let Some((_, _, old)) = &old {
+            // Such a file grows without a new generation.
+            write_lease::check_absent(&old.row)?;
+        }
         if old.is_none_or(|(_, _, old)| {
             old.row.update_id != expected
                 || args

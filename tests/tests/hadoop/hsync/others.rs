@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
 use nix::errno::Errno;
+use ozone_tests::content;
 use ozone_tests::wait::wait_for;
 use serde_json::json;
 
@@ -22,6 +23,7 @@ fn other_clients_cause_no_silent_loss_under_hsync() {
     a_removal_stops_the_writer(&fixture);
     the_first_hsync_decides_an_exclusive_create(&fixture);
     a_recovery_among_hsyncs_keeps_the_acknowledged_ones(&fixture);
+    threads_share_a_stream_across_blocks(&fixture);
     a_quota_stops_the_writer_and_keeps_its_bytes(&fixture);
 }
 
@@ -79,6 +81,20 @@ fn a_mount_cannot_write_or_truncate(fixture: &Fixture) {
         assert_eq!(opened.unwrap_err().kind(), ErrorKind::ResourceBusy);
     }
     assert_eq!(nix::unistd::truncate(&path, 1), Err(Errno::EBUSY));
+    let rewrite = fixture.cluster.ozone(&[
+        "sh",
+        "key",
+        "rewrite",
+        "-t",
+        "RATIS",
+        "-r",
+        "ONE",
+        "/s3v/logs/busy",
+    ]);
+    assert!(
+        String::from_utf8_lossy(&rewrite.stderr).contains("still writing"),
+        "{rewrite:?}"
+    );
     wal.grow();
     wal.assert_is(&fixture.read("busy"));
     wal.stream.close().unwrap();
@@ -155,6 +171,26 @@ fn a_recovery_among_hsyncs_keeps_the_acknowledged_ones(fixture: &Fixture) {
             assert!(read.len() >= acknowledged && recovered.starts_with(&read));
         }
     }
+}
+
+fn threads_share_a_stream_across_blocks(fixture: &Fixture) {
+    let stream = fixture.ofs.create("/s3v/logs/shared", true).unwrap();
+    let (record, synced) = (content::bytes(1, BLOCK / 13), AtomicUsize::new(0));
+    thread::scope(|scope| {
+        for _ in 0..4 {
+            scope.spawn(|| {
+                for _ in 0..4 {
+                    stream.write(&record).unwrap();
+                    stream.hsync().unwrap();
+                    let records = synced.fetch_add(1, Ordering::SeqCst) + 1;
+                    let size = fixture.ofs.status("/s3v/logs/shared").unwrap()["len"].as_u64();
+                    assert!(size >= Some((records * record.len()) as u64));
+                }
+            });
+        }
+    });
+    assert!(fixture.read("shared") == record.repeat(16));
+    stream.close().unwrap();
 }
 
 fn a_quota_stops_the_writer_and_keeps_its_bytes(fixture: &Fixture) {
