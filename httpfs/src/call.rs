@@ -85,8 +85,7 @@ impl Call {
     /// Answers with the URL of the path, followed by `query`.
     pub(crate) fn location(&self, status: StatusCode, query: &str) -> Result<Reply> {
         let scheme = if self.is_https() { "https" } else { "http" };
-        // fsspec derives the URL of its appends by replacing this word everywhere, and would reach another file.
-        let path = self.head.uri.path().replace("CREATE", "CREAT%45");
+        let path = self.head.uri.path();
         let url = format!("{scheme}://{}{path}{query}", self.authority()?);
         let mut reply = reply::document(&json!({ "Location": url }));
         let url =

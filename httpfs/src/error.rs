@@ -21,7 +21,6 @@ pub(crate) enum Exception {
     FileAlreadyExists,
     ParentNotDirectory,
     NotEmpty,
-    EndOfFile,
     QuotaExceeded,
     /// Any other refusal.
     Io,
@@ -69,7 +68,6 @@ impl Exception {
             Self::FileAlreadyExists => "org.apache.hadoop.fs.FileAlreadyExistsException",
             Self::ParentNotDirectory => "org.apache.hadoop.fs.ParentNotDirectoryException",
             Self::NotEmpty => "org.apache.hadoop.fs.PathIsNotEmptyDirectoryException",
-            Self::EndOfFile => "java.io.EOFException",
             Self::QuotaExceeded => "org.apache.hadoop.hdfs.protocol.QuotaExceededException",
             Self::Io | Self::Unavailable | Self::Internal | Self::UnknownOutcome => {
                 "java.io.IOException"

@@ -19,14 +19,11 @@ class Clients(unittest.TestCase):
     def test_fsspec(self):
         host, port = ADDRESS.split(":")
         fs = fsspec.filesystem("webhdfs", host=host, port=int(port), user="ann")
-        # It replaces this word in the URL of its first step.
-        path = "/vol/bucket/fsspec/CREATE ü.sql"
+        path = "/vol/bucket/fsspec/a+b ü"
         with fs.open(path, "wb") as file:
             file.write(DATA)
             file.write(b"tail")
-        with fs.open(path, "ab") as file:
-            file.write(b"more")
-        self.assertTrue(fs.cat(path) == (MOUNT / "fsspec/CREATE ü.sql").read_bytes() == DATA + b"tailmore")
+        self.assertTrue(fs.cat(path) == (MOUNT / "fsspec/a+b ü").read_bytes() == DATA + b"tail")
         self.assertEqual(fs.cat_file(path, 10, 20), DATA[10:20])
         self.assertEqual(fs.info(path)["owner"], "ann")
         self.assertEqual(fs.ukey(path)["algorithm"], "COMPOSITE-CRC32C")

@@ -28,18 +28,16 @@ const EMPTY_CHECKSUM: (&str, &str) = (
 pub(super) async fn open(call: Call) -> Result<Reply> {
     let wanted = call.query.range()?;
     let (reader, length) = call.ofs.open(&call.path).await?;
-    if wanted.start > length {
-        return Err(Exception::EndOfFile.with(format!(
-            "Offset={} out of the range [0, {length}]",
-            wanted.start
-        )));
-    }
     if !call.has_data()?
         && (call.query.flag("noredirect", false)? || call.head.headers.contains_key(HADOOP_HEADER))
     {
         return call.redirect();
     }
-    let (reader, range) = (Arc::new(reader), wanted.start..wanted.end.min(length));
+    // A range beyond the end is empty. After an error, Hadoop's stream would take the whole file for empty.
+    let (reader, range) = (
+        Arc::new(reader),
+        wanted.start.min(length)..wanted.end.min(length),
+    );
     let read = move |offset, length| {
         let reader = reader.clone();
         async move { reader.read(offset, length).await }

@@ -35,8 +35,10 @@ pub(super) fn files_larger_than_the_memory_limit_are_streamed(cluster: &Cluster,
         "POST /vol/stream/f?op=TRUNCATE&newlength=101",
         "IllegalArgument",
     );
-    web.ok("GET /vol/stream/f?op=OPEN&offset=100");
-    web.throws("GET /vol/stream/f?op=OPEN&offset=101", "EOF");
+    assert_eq!(
+        web.send("GET /vol/stream/f?op=OPEN&offset=101", b"").body,
+        b""
+    );
     web.throws("GET /vol/stream/new?op=OPEN", "FileNotFound");
     web.throws("PUT /vol/stream/f/a/b?op=CREATE", "ParentNotDirectory");
     web.throws(
