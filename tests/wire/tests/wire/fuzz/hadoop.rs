@@ -180,6 +180,7 @@ impl Fuzzer {
     }
 
     async fn use_blocks(&mut self, locations: &[KeyLocation]) {
+        self.entry = Some(self.generator.rng.random_range(0..3));
         for block in locations.iter().map(block_of) {
             for command in commands(&block) {
                 self.send_seed(COMMAND, &command).await;
@@ -194,6 +195,7 @@ impl Fuzzer {
                 .await;
             self.blocks.push(block);
         }
+        self.entry = None;
     }
 
     /// Damages handshakes and frames. The OM must send only valid frames, and end each connection.

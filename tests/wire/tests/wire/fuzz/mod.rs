@@ -84,6 +84,8 @@ struct Fuzzer {
     session: u64,
     /// The blocks of this round: the user's, then those with read tokens.
     blocks: Vec<BlockLocation>,
+    /// The datanode that gets all commands for now, as from a Hadoop writer.
+    entry: Option<usize>,
     /// The seeds and successful requests of this round, by verb.
     corpus: HashMap<String, Vec<DynamicMessage>>,
     counts: BTreeMap<String, Counts>,
@@ -119,6 +121,7 @@ impl Fuzzer {
             victim,
             session: 0,
             blocks: Vec::new(),
+            entry: None,
             corpus: HashMap::new(),
             counts: BTreeMap::new(),
             cluster,
@@ -299,7 +302,9 @@ impl Fuzzer {
     fn address(&mut self, verb: &Verb) -> String {
         let (cluster, rng) = (&self.cluster, &mut self.generator.rng);
         let members = &self.blocks[0].pipeline.as_ref().unwrap().members;
-        let datanode = members.choose(rng).unwrap();
+        let datanode = &members[self
+            .entry
+            .unwrap_or_else(|| rng.random_range(0..members.len()))];
         let local = |key| format!("127.0.0.1:{}", cluster.property(key));
         match (verb.service().as_str(), rng.random_range(0..3)) {
             (OM | HADOOP | "VirtualBlockService" | "OmMonitorService", _) => {

@@ -107,7 +107,7 @@ impl Victim {
     /// Returns requests that would be valid if the user had the rights.
     pub(super) async fn attacks(&self, root: &User, user: &User, session: u64) -> Vec<Body> {
         // The requests of earlier rounds may have taken any fixed name.
-        let own = root
+        let own = user
             .create(root.bucket("tree").await, &format!("open-{session}"), 0o666)
             .await;
         let mut bodies = Vec::new();
