@@ -14,7 +14,9 @@ use crate::state::reads::paths::Place;
 use crate::store::rows::Rows;
 
 /// The last one stands for all others.
-const INTERFACES: [&str; 6] = ["mount", "s3", "hadoop", "shell", "console", "other"];
+const INTERFACES: [&str; 7] = [
+    "mount", "s3", "hadoop", "httpfs", "shell", "console", "other",
+];
 /// Faster requests are not listed.
 const SLOW: Duration = Duration::from_millis(2);
 const LISTED: usize = 10;

@@ -281,13 +281,8 @@ impl OmServer {
         };
         let group = group::open(group_options, &host, state.clone()).await?;
         let is_alone = nodes.is_single() && group.members().len() == 1;
-        let replica = Arc::new(replica(
-            &options,
-            (state, reports),
-            group,
-            blocks,
-            &channels,
-        )?);
+        let replica = replica(&options, (state, reports), group, blocks, &channels)?;
+        let replica = Arc::new(replica);
         let http = serve_http(&options, &nodes.own, &replica).await?;
         let (workers, metrics) = start_workers(&options, &dirs, &replica)?;
         workers.spawn(keeper);
@@ -323,13 +318,8 @@ impl OmServer {
         )?;
         let service = OmService::new(handler, replica.clone(), &version.cluster_id);
         let service = Arc::new(service.map_err(start)?);
-        let client = serve_clients(
-            listener,
-            &service,
-            monitor,
-            hadoop,
-            MapService(replica.clone()),
-        );
+        let maps = MapService(replica.clone());
+        let client = serve_clients(listener, &service, monitor, hadoop, maps);
         Ok(Self {
             service,
             replica,

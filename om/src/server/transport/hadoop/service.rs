@@ -83,10 +83,7 @@ impl HadoopService {
                 "a request of Apache Ozone's S3 gateway",
             ));
         }
-        let light = matches!(
-            request.cmd_type(),
-            Verb::ListKeysLight | Verb::ListStatusLight
-        );
+        let light = request.cmd_type() == Verb::ListStatusLight;
         let Some(body) = request.body else {
             return Err(errors::unsupported(&format!(
                 "request type {}",
