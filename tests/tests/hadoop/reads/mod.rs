@@ -38,7 +38,11 @@ fn assert_content(ofs: &FileSystem, path: &str, content: &[u8]) {
 }
 
 /// Writes `count` pieces of `len` bytes, one every `step`, with an fsync after each `batch`. Returns the content.
-fn write_pieces(path: &Path, (count, len, step): (usize, usize, usize), batch: usize) -> Vec<u8> {
+pub(crate) fn write_pieces(
+    path: &Path,
+    (count, len, step): (usize, usize, usize),
+    batch: usize,
+) -> Vec<u8> {
     let (file, mut content) = (File::create(path).unwrap(), vec![0; count * step]);
     file.set_len(content.len() as u64).unwrap();
     for (n, piece) in bytes(step as u64, count * len).chunks(len).enumerate() {

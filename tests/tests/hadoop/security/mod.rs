@@ -315,3 +315,27 @@ fn an_ordinary_user_with_a_ticket_syncs_and_recovers_a_file() {
     assert_eq!(successor.read(path).unwrap(), b"onetwo");
     successor.object("getFileChecksum", json!([path]));
 }
+
+#[test]
+#[ignore = "make conformance"]
+fn datanodes_fetch_a_large_map_over_tls_while_the_leader_is_paused() {
+    let mut site = Site::start(3, &[]);
+    let jvm = site.jvm(1, &mut site.java("none"));
+    let fs = jvm
+        .as_ugi(&site.login(&jvm, OWNER))
+        .connect(&site.ofs("privacy"));
+    fs.write("/vol/bucket/file", b"").unwrap();
+    site.cluster.start_one(Daemon::Mount);
+    let content = crate::reads::write_pieces(
+        &site.cluster.mountpoint().join("vol/bucket/file"),
+        (300, 1000, 1500),
+        300,
+    );
+    site.cluster.stop(Daemon::Mount);
+    let stream = fs.open("/vol/bucket/file").unwrap();
+    let leader = Daemon::OmNode(site.cluster.om_leader());
+    site.cluster
+        .signal(leader, nix::sys::signal::Signal::SIGSTOP);
+    assert!(stream.read(content.len()).unwrap() == content);
+    site.cluster.kill9(leader);
+}
