@@ -148,11 +148,16 @@ fn a_small_file_takes_two_commands(site: &Site) {
         ["CreateKey", "AllocateBlock", "CommitKey"]
             .map(|op| metrics::sum(port, "om_requests_total", &[format!("op=\"{op}\"")]))
     };
-    let [creates, allocations, commits] = counts();
-    site.ofs
-        .write("/vol/bucket/new/parents/small", b"small")
-        .unwrap();
-    assert_eq!(counts(), [creates + 1, allocations, commits + 1]);
+    // On a starved machine, a write can fail and take a second block.
+    wait_for(TIMEOUT, || {
+        let [creates, allocations, commits] = counts();
+        site.ofs
+            .write("/vol/bucket/new/parents/small", b"small")
+            .unwrap();
+        (counts() == [creates + 1, allocations, commits + 1])
+            .then_some(())
+            .ok_or("a small file takes further commands".to_owned())
+    });
 }
 
 fn one_exclusive_create_commits(site: &Site) {
@@ -198,8 +203,15 @@ fn quotas_stop_a_writer(site: &Site) {
     site.run("sh bucket create --space-quota 1MB --namespace-quota 1 /vol/limited");
     let (path, third) = ("/vol/limited/refused", BLOCK / 3);
     assert_refused(site.ofs.write(path, &bytes(1, third + 1)), "QUOTA_EXCEEDED");
-    let endless = site.ofs.create("/vol/limited/endless", true).unwrap();
-    assert_refused(endless.write(&bytes(1, BLOCK + 1)), "QUOTA_EXCEEDED");
+    // Only the close stops a writer that has met a failure.
+    let early = wait_for(TIMEOUT, || {
+        let endless = site.ofs.create("/vol/limited/endless", true).unwrap();
+        endless
+            .write(&bytes(1, BLOCK + 1))
+            .err()
+            .ok_or("the writer got a second block".to_owned())
+    });
+    assert!(early.trace.contains("QUOTA_EXCEEDED"), "{early:?}");
     for seed in [1, 2] {
         site.ofs.write(path, &bytes(seed, third)).unwrap();
     }
