@@ -1,49 +1,175 @@
 //! The commands of callers without a certificate, such as Apache Ozone's Java client (docs/adr/0036).
+//!
+//! A command must be for one block, and have a client's token for that block. The command itself checks the token's mode
+//! and ranges. The token is verified before the command is decoded, which can take a hundred times its size in memory.
 
+use std::sync::Arc;
+
+use bytes::{Buf, Bytes};
 use ozone_proto::hdds::datanode::container_command_request_proto::Body as Request;
 use ozone_proto::hdds::datanode::{
-    ContainerCommandRequestProto, ContainerCommandResponseProto, Result as Code,
+    ContainerCommandRequestProto, ContainerCommandResponseProto, DatanodeBlockId, Result as Code,
 };
+use ozone_rpc::server::Probation;
+use prost::Message;
+use tonic::Status;
+use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 
 use crate::error::{OpError, OpResult};
+use crate::ops::ResponseSender;
 use crate::tokens::{Access, Tokens};
 
-/// Returns the refusal of a command, unless it is for one block and has a client's token for that block. The command
-/// itself checks the token's mode and ranges.
-pub(crate) fn refusal(
-    tokens: &Tokens,
-    request: &ContainerCommandRequestProto,
-) -> Option<ContainerCommandResponseProto> {
-    let error = check(tokens, request).err()?;
-    Some(ContainerCommandResponseProto {
-        cmd_type: request.cmd_type,
-        call_id: request.call_id,
-        result: error.code.into(),
-        message: Some(error.message),
-        ..Default::default()
-    })
+/// A longer token is not parsed. The OM's longest ones, with an inline file, have about 30 KiB.
+const MAX_TOKEN_BYTES: usize = 128 << 10;
+
+/// The fields of a [`ContainerCommandRequestProto`] that authorize it. None is a list.
+#[derive(Message)]
+struct Outline {
+    #[prost(int32, tag = "1")]
+    cmd_type: i32,
+    #[prost(message, optional, tag = "12")]
+    put_block: Option<PutBlockOutline>,
+    #[prost(message, optional, tag = "13")]
+    get_block: Option<BlockOutline>,
+    #[prost(message, optional, tag = "16")]
+    read_chunk: Option<BlockOutline>,
+    #[prost(message, optional, tag = "17")]
+    write_chunk: Option<BlockOutline>,
+    #[prost(message, optional, tag = "22")]
+    get_length: Option<BlockOutline>,
+    #[prost(string, optional, tag = "23")]
+    token: Option<String>,
+    #[prost(uint64, optional, tag = "101")]
+    call_id: Option<u64>,
 }
 
-fn check(tokens: &Tokens, request: &ContainerCommandRequestProto) -> OpResult<()> {
-    let block = match &request.body {
-        Some(Request::WriteChunk(write)) => &write.block_id,
-        Some(Request::PutBlock(put)) => &put.block_data.block_id,
-        Some(Request::GetBlock(get)) => &get.block_id,
-        Some(Request::ReadChunk(read)) => &read.block_id,
-        Some(Request::GetCommittedBlockLength(get)) => &get.block_id,
-        _ => {
-            return Err(OpError::new(
-                Code::BlockTokenVerificationFailed,
-                "this command needs a client certificate",
-            ));
-        }
-    };
-    tokens
-        .check_block(
-            request.encoded_token.as_deref(),
+#[derive(Clone, Copy, Message)]
+struct PutBlockOutline {
+    #[prost(message, optional, tag = "1")]
+    data: Option<BlockOutline>,
+}
+
+#[derive(Clone, Copy, Message)]
+struct BlockOutline {
+    #[prost(message, optional, tag = "1")]
+    id: Option<DatanodeBlockId>,
+}
+
+impl Outline {
+    fn block(&self) -> Option<DatanodeBlockId> {
+        let put_block = self.put_block.and_then(|put| put.data);
+        let bodies = [
+            put_block,
+            self.get_block,
+            self.read_chunk,
+            self.write_chunk,
+            self.get_length,
+        ];
+        bodies.into_iter().find_map(|body| body?.id)
+    }
+}
+
+fn block_of(request: &ContainerCommandRequestProto) -> Option<DatanodeBlockId> {
+    match request.body.as_ref()? {
+        Request::WriteChunk(write) => Some(write.block_id),
+        Request::PutBlock(put) => Some(put.block_data.block_id),
+        Request::GetBlock(get) => Some(get.block_id),
+        Request::ReadChunk(read) => Some(read.block_id),
+        Request::GetCommittedBlockLength(get) => Some(get.block_id),
+        _ => None,
+    }
+}
+
+fn needs_certificate() -> OpError {
+    OpError::new(
+        Code::BlockTokenVerificationFailed,
+        "this command needs a client certificate",
+    )
+}
+
+/// The codec of one stream. It responds to the first unauthorized command itself, and then fails.
+#[derive(Clone)]
+pub(crate) struct AuthorizingCodec {
+    pub(crate) tokens: Arc<Tokens>,
+    pub(crate) probation: Arc<Probation>,
+    pub(crate) responses: ResponseSender,
+}
+
+impl AuthorizingCodec {
+    fn authorize(
+        &self,
+        outline: &Outline,
+        message: Bytes,
+    ) -> OpResult<ContainerCommandRequestProto> {
+        let block = outline.block().ok_or_else(needs_certificate)?;
+        self.tokens.check_block(
+            outline
+                .token
+                .as_deref()
+                .filter(|token| token.len() <= MAX_TOKEN_BYTES),
             block.container_id,
             block.local_id,
             Access::AsClient,
-        )
-        .map(drop)
+        )?;
+        let request = ContainerCommandRequestProto::decode(message)
+            .map_err(|error| OpError::malformed(error.to_string()))?;
+        // Of several bodies in a message, the last one counts.
+        if block_of(&request) != Some(block) {
+            return Err(needs_certificate());
+        }
+        self.probation.pass();
+        Ok(request)
+    }
+}
+
+impl Codec for AuthorizingCodec {
+    type Encode = ContainerCommandResponseProto;
+    type Decode = ContainerCommandRequestProto;
+    type Encoder = ResponseEncoder;
+    type Decoder = Self;
+
+    fn encoder(&mut self) -> ResponseEncoder {
+        ResponseEncoder
+    }
+
+    fn decoder(&mut self) -> Self {
+        self.clone()
+    }
+}
+
+impl Decoder for AuthorizingCodec {
+    type Item = ContainerCommandRequestProto;
+    type Error = Status;
+
+    fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<Self::Item>, Status> {
+        let message = buffer.copy_to_bytes(buffer.remaining());
+        let outline = Outline::decode(&message[..])
+            .map_err(|error| Status::invalid_argument(error.to_string()))?;
+        self.authorize(&outline, message)
+            .map(Some)
+            .map_err(|error| {
+                // The client may have disconnected, or stopped reading.
+                let _ = self.responses.try_send(Ok(ContainerCommandResponseProto {
+                    cmd_type: outline.cmd_type,
+                    call_id: outline.call_id,
+                    result: error.code.into(),
+                    message: Some(error.message.clone()),
+                    ..Default::default()
+                }));
+                Status::permission_denied(error.message)
+            })
+    }
+}
+
+pub(crate) struct ResponseEncoder;
+
+impl Encoder for ResponseEncoder {
+    type Item = ContainerCommandResponseProto;
+    type Error = Status;
+
+    fn encode(&mut self, item: Self::Item, buffer: &mut EncodeBuf<'_>) -> Result<(), Status> {
+        buffer.reserve(item.encoded_len());
+        item.encode_raw(buffer);
+        Ok(())
+    }
 }

@@ -10,7 +10,6 @@ use ozone_common::http::{Health, HttpServer, Monitoring, health_check};
 use ozone_common::worker::Workers;
 use ozone_kv::BlockCache;
 use ozone_proto::address::HTTP_PORT;
-use ozone_proto::hdds::datanode::xceiver_client_protocol_service_server::XceiverClientProtocolServiceServer;
 use ozone_proto::hdds::{DatanodeDetailsProto, Port};
 use ozone_proto::monitor::datanode_monitor_service_server::DatanodeMonitorServiceServer;
 use ozone_proto::scm::datanode_peer_service_server::DatanodePeerServiceServer;
@@ -401,12 +400,7 @@ fn serve(
     transport: &Transport,
 ) -> (ServerHandle, ServerHandle) {
     let guard = |roles| Guard::new(&transport.cluster_id, roles);
-    let commands = XceiverClientProtocolServiceServer::new(ClientService::new(
-        node.clone(),
-        guard(BLOCK_CALLERS),
-    ))
-    .max_decoding_message_size(ozone_rpc::MAX_MESSAGE)
-    .max_encoding_message_size(ozone_rpc::MAX_MESSAGE);
+    let commands = ClientService::new(node.clone(), guard(BLOCK_CALLERS));
     let peers = DatanodePeerServiceServer::new(PeerService::new(node.clone()))
         .max_decoding_message_size(ozone_rpc::MAX_MESSAGE)
         .max_encoding_message_size(ozone_rpc::MAX_MESSAGE);

@@ -3,18 +3,27 @@
 //! The commands of a stream run concurrently, except that writes to the same block keep their arrival order. Responses
 //! carry the call id of their request and may be reordered.
 
+use std::convert::Infallible;
+use std::future::{Ready, ready};
 use std::sync::Arc;
+use std::task::{Context, Poll};
 
 use ozone_proto::hdds::datanode::container_command_request_proto::Body as Request;
-use ozone_proto::hdds::datanode::xceiver_client_protocol_service_server::XceiverClientProtocolService;
+use ozone_proto::hdds::datanode::xceiver_client_protocol_service_server::{
+    XceiverClientProtocolService, XceiverClientProtocolServiceServer,
+};
 use ozone_proto::hdds::datanode::{ContainerCommandRequestProto, ContainerCommandResponseProto};
-use ozone_rpc::server::{PeerInfo, Probation};
+use ozone_rpc::MAX_MESSAGE;
+use ozone_rpc::server::PeerInfo;
 use ozone_security::guard::Guard;
 use tokio::sync::{Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
+use tonic::body::Body;
+use tonic::codegen::{BoxFuture, Service, http};
+use tonic::server::{Grpc, NamedService, StreamingService};
 use tonic::{Response, Status, Streaming};
 
-use crate::anonymous;
+use crate::anonymous::AuthorizingCodec;
 use crate::node::Node;
 use crate::ops;
 use crate::sequence::{Sequencer, Turn};
@@ -26,46 +35,108 @@ const RESPONSE_QUEUE_CAPACITY: usize = 8;
 /// Commands between cleanups of the sequencer.
 const PRUNE_INTERVAL: u64 = 1024;
 
+type Commands = tonic::Request<Streaming<ContainerCommandRequestProto>>;
+type Responses = ReceiverStream<Result<ContainerCommandResponseProto, Status>>;
+
+/// Chooses the codec of a stream by the credentials of its connection.
 #[derive(Clone)]
 pub(crate) struct ClientService {
     node: Arc<Node>,
-    /// Checks the callers that have a certificate.
-    guard: Guard,
+    guarded: XceiverClientProtocolServiceServer<GuardedService>,
 }
 
 impl ClientService {
+    /// `guard` checks the callers that have a certificate.
     pub(crate) fn new(node: Arc<Node>, guard: Guard) -> Self {
-        Self { node, guard }
+        let guarded = XceiverClientProtocolServiceServer::new(GuardedService {
+            node: node.clone(),
+            guard,
+        })
+        .max_decoding_message_size(MAX_MESSAGE)
+        .max_encoding_message_size(MAX_MESSAGE);
+        Self { node, guarded }
     }
 }
 
-#[tonic::async_trait]
-impl XceiverClientProtocolService for ClientService {
-    type sendStream = ReceiverStream<Result<ContainerCommandResponseProto, Status>>;
+impl NamedService for ClientService {
+    const NAME: &'static str = XceiverClientProtocolServiceServer::<GuardedService>::NAME;
+}
 
-    async fn send(
-        &self,
-        request: tonic::Request<Streaming<ContainerCommandRequestProto>>,
-    ) -> Result<Response<Self::sendStream>, Status> {
-        let probation = request
-            .extensions()
-            .get::<PeerInfo>()
-            .and_then(|peer| peer.probation.clone());
-        if let Some(probation) = &probation {
-            probation
-                .admit_call()
-                .map_err(|error| Status::unavailable(error.to_string()))?;
-        } else {
-            self.guard.admit(&request)?;
-        }
-        let (responses, stream) = mpsc::channel(RESPONSE_QUEUE_CAPACITY);
+impl Service<http::Request<Body>> for ClientService {
+    type Response = http::Response<Body>;
+    type Error = Infallible;
+    type Future = BoxFuture<Self::Response, Infallible>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: http::Request<Body>) -> Self::Future {
+        let peer = request.extensions().get::<PeerInfo>();
+        let Some(probation) = peer.and_then(|peer| peer.probation.clone()) else {
+            return Service::call(&mut self.guarded, request);
+        };
+        let node = self.node.clone();
+        Box::pin(async move {
+            if let Err(error) = probation.admit_call() {
+                return Ok(Status::unavailable(error.to_string()).into_http());
+            }
+            let (responses, queue) = mpsc::channel(RESPONSE_QUEUE_CAPACITY);
+            let codec = AuthorizingCodec {
+                tokens: node.tokens.clone(),
+                probation,
+                responses: responses.clone(),
+            };
+            let stream = AnonymousStream {
+                node,
+                responses,
+                queue: Some(ReceiverStream::new(queue)),
+            };
+            let mut grpc = Grpc::new(codec)
+                .max_decoding_message_size(MAX_MESSAGE)
+                .max_encoding_message_size(MAX_MESSAGE);
+            Ok(grpc.streaming(stream, request).await)
+        })
+    }
+}
+
+struct GuardedService {
+    node: Arc<Node>,
+    guard: Guard,
+}
+
+#[tonic::async_trait]
+impl XceiverClientProtocolService for GuardedService {
+    type sendStream = Responses;
+
+    async fn send(&self, request: Commands) -> Result<Response<Responses>, Status> {
+        self.guard.admit(&request)?;
+        let (responses, queue) = mpsc::channel(RESPONSE_QUEUE_CAPACITY);
+        tokio::spawn(serve(self.node.clone(), request.into_inner(), responses));
+        Ok(Response::new(ReceiverStream::new(queue)))
+    }
+}
+
+/// One stream, whose commands an [`AuthorizingCodec`] has admitted.
+struct AnonymousStream {
+    node: Arc<Node>,
+    responses: ops::ResponseSender,
+    queue: Option<Responses>,
+}
+
+impl StreamingService<ContainerCommandRequestProto> for AnonymousStream {
+    type Response = ContainerCommandResponseProto;
+    type ResponseStream = Responses;
+    type Future = Ready<Result<Response<Responses>, Status>>;
+
+    fn call(&mut self, request: Commands) -> Self::Future {
         tokio::spawn(serve(
             self.node.clone(),
             request.into_inner(),
-            responses,
-            probation,
+            self.responses.clone(),
         ));
-        Ok(Response::new(ReceiverStream::new(stream)))
+        let queue = self.queue.take().map(Response::new);
+        ready(queue.ok_or_else(|| Status::internal("the stream has started already")))
     }
 }
 
@@ -73,7 +144,6 @@ async fn serve(
     node: Arc<Node>,
     mut requests: Streaming<ContainerCommandRequestProto>,
     responses: ops::ResponseSender,
-    probation: Option<Arc<Probation>>,
 ) {
     let permits = Arc::new(Semaphore::new(MAX_IN_FLIGHT));
     let mut sequencer = Sequencer::default();
@@ -91,14 +161,6 @@ async fn serve(
                 return;
             }
         };
-        if let Some(probation) = &probation {
-            if let Some(refusal) = anonymous::refusal(&node.tokens, &request) {
-                // The client may have disconnected.
-                let _ = responses.send(Ok(refusal)).await;
-                return;
-            }
-            probation.pass();
-        }
         let turn = enter(&mut sequencer, &request);
         count += 1;
         if count.is_multiple_of(PRUNE_INTERVAL) {

@@ -8,7 +8,7 @@ use ozone_proto::hdds::datanode::container_command_request_proto::Body as Comman
 use ozone_proto::hdds::datanode::xceiver_client_protocol_service_client::XceiverClientProtocolServiceClient;
 use ozone_proto::hdds::datanode::{
     ContainerCommandRequestProto, ContainerCommandResponseProto, DatanodeBlockId,
-    GetBlockRequestProto, Result as Code,
+    GetBlockRequestProto, Result as Code, WriteChunkRequestProto,
 };
 use ozone_proto::monitor::ProbeRequest;
 use ozone_proto::monitor::datanode_monitor_service_client::DatanodeMonitorServiceClient;
@@ -24,6 +24,7 @@ use ozone_rpc::channel::ClientIdentity;
 use ozone_security::credentials::Credentials;
 use ozone_security::delegation::hadoop_token;
 use ozone_tests::{Daemon, Daemons};
+use prost::Message;
 use tonic::transport::Channel;
 
 use crate::secure::{self, TIMEOUT, UNPRIVILEGED_USER, User, channels};
@@ -117,7 +118,61 @@ async fn assert_serves_only(channel: Channel, block: &BlockLocation) {
             "{reply:?}"
         );
     }
+    a_command_is_decoded_only_after_its_token_is_verified(&channel, block).await;
     assert!(reaches_guard(channel).await);
+}
+
+/// A command with encoded bodies, of which it may have two.
+#[derive(prost::Message)]
+struct RawCommand {
+    #[prost(bytes = "vec", tag = "17")]
+    write_chunk: Vec<u8>,
+    #[prost(string, tag = "23")]
+    token: String,
+    #[prost(bytes = "vec", optional, tag = "26")]
+    echo: Option<Vec<u8>>,
+}
+
+async fn a_command_is_decoded_only_after_its_token_is_verified(
+    channel: &Channel,
+    block: &BlockLocation,
+) {
+    const METHOD: &str = "/hadoop.hdds.datanode.XceiverClientProtocolService/send";
+    let block_id = DatanodeBlockId {
+        container_id: block.container.cast_signed(),
+        local_id: block.local.cast_signed(),
+        ..Default::default()
+    };
+    let intact = WriteChunkRequestProto {
+        block_id,
+        ..Default::default()
+    }
+    .encode_to_vec();
+    // Only decoding finds the fault inside `chunkData`.
+    let damaged = [&intact[..], &[0x12, 1, 0xff]].concat();
+    for (body, token, echo, expected) in [
+        (&damaged, "", None, Code::BlockTokenVerificationFailed),
+        (&damaged, block.token.as_str(), None, Code::MalformedRequest),
+        (
+            &intact,
+            block.token.as_str(),
+            Some(Vec::new()),
+            Code::BlockTokenVerificationFailed,
+        ),
+    ] {
+        let command = RawCommand {
+            write_chunk: body.clone(),
+            token: token.to_owned(),
+            echo,
+        };
+        let codec = tonic_prost::ProstCodec::<RawCommand, ContainerCommandResponseProto>::default();
+        let mut client = tonic::client::Grpc::new(channel.clone());
+        client.ready().await.unwrap();
+        let reply = client
+            .unary(tonic::Request::new(command), METHOD.parse().unwrap(), codec)
+            .await;
+        assert_eq!(reply.unwrap().get_ref().result(), expected);
+    }
 }
 
 fn list_network(cluster: &mut Daemons, network: &str) {
