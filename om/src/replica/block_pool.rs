@@ -159,7 +159,7 @@ async fn choose_entry<'p>(
     members.sort_by_key(|member| is_excluded(member));
     for member in &members {
         if let Some(address) = member.address(CLIENT_PORT)
-            && scm.is_responsive(&address).await
+            && scm.responds(&address).await
         {
             return Some((*member, !is_excluded(member)));
         }

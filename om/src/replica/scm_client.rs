@@ -317,14 +317,6 @@ impl Blocks {
         Ok(blocks)
     }
 
-    /// Returns whether the datanode at `address` answers a liveness probe, or has just answered one.
-    pub(crate) async fn is_responsive(&self, address: &str) -> bool {
-        match self.channels.liveness(address) {
-            Ok(liveness) => liveness.responds().await,
-            Err(_) => false,
-        }
-    }
-
     fn cache_location(&self, container: u64, pipeline: Pipeline) {
         let mut locations = self.locations.lock();
         if locations.len() >= MAX_LOCATIONS {
