@@ -2,13 +2,16 @@
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::time::Duration;
 
 use ozone_tests::hadoop::FileSystem;
 use ozone_tests::s3::S3;
+use ozone_tests::wait::wait_for;
 use serde_json::json;
 
 use super::{Site, assert_throws};
 
+const TIMEOUT: Duration = Duration::from_secs(180);
 const DENIED: &str = "PERMISSION_DENIED";
 
 #[test]
@@ -42,6 +45,7 @@ fn other_users_have_only_the_rights_that_they_were_granted() {
 
     a_reader_changes_nothing(&games, &sync);
     a_tree_is_deleted_only_as_far_as_the_rights_reach(&site, &games);
+    a_directory_that_leaves_a_tree_during_its_deletion_keeps_its_files(&site, &games);
     the_trash_is_private(&site, &games, &sync);
     a_policy_opens_and_closes_keys(&site, &sync);
     assert_eq!(bucket.call("removeAcl", acl("user:sync:rl")), true);
@@ -83,6 +87,35 @@ fn a_tree_is_deleted_only_as_far_as_the_rights_reach(site: &Site, user: &FileSys
     site.create("/vol/team/job", &["roots/file"]);
     assert!(!user.delete("/vol/team/job", true).unwrap());
     assert_eq!(site.content("/vol/team/job/roots/file"), "roots/file");
+}
+
+fn a_directory_that_leaves_a_tree_during_its_deletion_keeps_its_files(
+    site: &Site,
+    user: &FileSystem,
+) {
+    let mut round = 0;
+    wait_for(TIMEOUT, || {
+        round += 1;
+        let (tree, saved) = (
+            format!("/vol/team/tree{round}"),
+            format!("/vol/team/saved{round}"),
+        );
+        // The OM empties the last directory of a page first.
+        let (waiting, first) = (format!("{tree}/a"), format!("{tree}/z"));
+        user.write(&format!("{waiting}/file"), b"kept").unwrap();
+        user.mkdirs(&first).unwrap();
+        site.create(&first, &Vec::from_iter((0..1000).map(|n| n.to_string())));
+        let is_in_time = std::thread::scope(|scope| {
+            let deletion = scope.spawn(|| assert!(user.delete(&tree, true).unwrap()));
+            while !deletion.is_finished() && site.ofs.status(&format!("{first}/0")).is_ok() {}
+            user.rename(&waiting, &saved).unwrap() && site.ofs.status(&first).is_ok()
+        });
+        if !is_in_time {
+            return Err("the deletion was faster than the rename".to_owned());
+        }
+        assert_eq!(site.content(&format!("{saved}/file")), "kept");
+        Ok(())
+    });
 }
 
 fn the_trash_is_private(site: &Site, user: &FileSystem, other: &FileSystem) {

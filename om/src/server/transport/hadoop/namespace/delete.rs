@@ -10,7 +10,7 @@ use ozone_proto::namespace::UnlinkRequest;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::{DeleteKeyRequest, DeleteKeyResponse, KeyArgs, Status};
 
-use super::entry::{Entry, key_in};
+use super::entry::{Entry, join, key_in};
 use crate::error::{OmError, Result, refuse};
 use crate::server::transport::hadoop::call::Call;
 
@@ -20,6 +20,8 @@ const STEPS: u16 = 3;
 const MAX_KEYS: usize = 20_000;
 /// The number of deletions that run together, and so share an fsync.
 const CONCURRENCY: u32 = 64;
+/// Maximum length of a [`Place`] below the top of a tree, which bounds the cost of its check.
+const MAX_PLACE_BYTES: usize = 1024;
 
 pub(super) async fn one(call: &Call<'_>, request: DeleteKeyRequest) -> Result<DeleteKeyResponse> {
     let args = &request.key_args;
@@ -104,17 +106,52 @@ async fn delete_tree(call: &Call<'_>, bucket: &KeyArgs, key: &str, step: u16) ->
         .await?
         .filter(Entry::is_directory)
     {
-        delete_entries(call, directory).await?;
+        delete_entries(call, bucket, key, directory).await?;
     }
     call.write_step(after_entries, deletion(bucket, key, false))
         .await
         .map(drop)
 }
 
-/// Empties a directory, depth first. Holds at most one page for each level.
-async fn delete_entries(call: &Call<'_>, top: Entry) -> Result<()> {
-    let mut pending = vec![(top, Bytes::new())];
-    while let Some((directory, after)) = pending.pop() {
+/// The key under which a directory was found, or its nearest ancestor that a short key can name.
+#[derive(Clone)]
+struct Place {
+    key: String,
+    object_id: u64,
+}
+
+impl Place {
+    fn of_child(&self, parent_id: u64, child: &Entry) -> Self {
+        let name = std::str::from_utf8(&child.location.name).ok();
+        name.map(|name| join(&self.key, name))
+            .filter(|key| parent_id == self.object_id && key.len() <= MAX_PLACE_BYTES)
+            .map_or_else(
+                || self.clone(),
+                |key| Self {
+                    key,
+                    object_id: child.row.object_id,
+                },
+            )
+    }
+
+    async fn is_current(&self, call: &Call<'_>, bucket: &KeyArgs) -> Result<bool> {
+        let found = Entry::find(call, bucket, &self.key).await?;
+        Ok(found.is_some_and(|entry| entry.row.object_id == self.object_id))
+    }
+}
+
+/// Empties the directory `top` at `key`, depth first. Holds at most one page for each level. Spares a directory that
+/// another client has renamed meanwhile.
+async fn delete_entries(call: &Call<'_>, bucket: &KeyArgs, key: &str, top: Entry) -> Result<()> {
+    let place = Place {
+        key: key.trim_matches('/').to_owned(),
+        object_id: top.row.object_id,
+    };
+    let mut pending = vec![(top, place, Bytes::new())];
+    while let Some((directory, place, after)) = pending.pop() {
+        if !place.is_current(call, bucket).await? {
+            continue;
+        }
         let (entries, _) = ignore_missing(directory.children(call, after, CONCURRENCY).await)?;
         let Some(last) = entries.last() else {
             if !pending.is_empty() {
@@ -122,11 +159,13 @@ async fn delete_entries(call: &Call<'_>, top: Entry) -> Result<()> {
             }
             continue;
         };
-        pending.push((directory, last.location.name.clone()));
+        let parent_id = directory.row.object_id;
+        pending.push((directory, place.clone(), last.location.name.clone()));
         let mut unlinks = Vec::new();
         for entry in entries {
             if entry.is_directory() {
-                pending.push((entry, Bytes::new()));
+                let inner = place.of_child(parent_id, &entry);
+                pending.push((entry, inner, Bytes::new()));
             } else {
                 unlinks.push(unlink(call, entry));
             }
