@@ -4,8 +4,10 @@ use std::ffi::OsStr;
 use std::fs;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::symlink;
+use std::time::Duration;
 
 use nix::sys::stat::Mode;
+use ozone_tests::wait::wait_for;
 use serde_json::json;
 
 use super::{Site, assert_throws};
@@ -76,7 +78,29 @@ pub(super) fn entries_that_hadoop_cannot_address_break_no_listing(site: &Site) {
         site.ofs.status("/vol/odd/dir/link0"),
         "FileNotFoundException",
     );
+    wait_for(Duration::from_secs(120), || {
+        let log = site.cluster.log();
+        log.contains("a listing omits entries")
+            .then_some(())
+            .ok_or(log)
+    });
     assert!(site.ofs.delete(DIR, true).unwrap());
     assert!(!dir.exists());
     assert_eq!(site.ofs.status("/vol/odd/second").unwrap()["len"], 4);
+}
+
+#[test]
+#[ignore = "make conformance"]
+fn a_call_passes_over_a_bounded_number_of_hidden_entries() {
+    let site = Site::start(&[]);
+    let dir = site.cluster.bucket("vol", "links");
+    site.cluster.await_delegation(&dir);
+    for n in 10_000..30_500 {
+        symlink("target", dir.join(n.to_string())).unwrap();
+    }
+    assert_throws(site.ofs.list("/vol/links"), "over 20000 entries in a row");
+    site.create("/vol/links", &["2"]);
+    let reads = site.cluster.om_requests("ReadDir");
+    assert_eq!(site.ofs.list("/vol/links").unwrap(), ["2"]);
+    assert!(site.cluster.om_requests("ReadDir") - reads < 200);
 }

@@ -2,9 +2,11 @@
 //!
 //! The client drops the first entry of each later page unseen, and stops at a page without further entries.
 
+use std::sync::atomic::{AtomicU64, Ordering};
+
 use bytes::Bytes;
 use ozone_hadoop::om::{ListStatusLightResponse, ListStatusRequest, ListStatusResponse};
-use ozone_proto::om::Status;
+use ozone_proto::om::{KeyArgs, Status};
 
 use super::entry::{Entry, join, split};
 use super::status;
@@ -16,6 +18,10 @@ use crate::server::transport::hadoop::errors::unsupported;
 const MAX_NAME: usize = 255;
 /// The client refuses a colon, and `java.net.URI` replaces these two spaces with others.
 const UNADDRESSABLE: [char; 3] = [':', '\u{2000}', '\u{2001}'];
+/// The hidden entries that one call passes over. The client cannot continue from one of them.
+const MAX_HIDDEN: usize = 20_000;
+/// The least number of entries in a further read of a call.
+const SEARCH_PAGE: u32 = 256;
 
 pub(super) async fn located(
     call: &Call<'_>,
@@ -64,28 +70,59 @@ async fn page(call: &Call<'_>, request: &ListStatusRequest) -> Result<Vec<(Strin
         .unwrap_or(u32::MAX)
         .max(2);
     let (mut page, mut after) = (Vec::new(), predecessor(start_name));
+    let (mut wanted, mut hidden) = (limit, 0);
     loop {
         let (entries, more) = listed
-            .children(call, after, limit)
+            .children(call, after, wanted)
             .await
             .map_err(as_missing)?;
         after = entries
             .last()
             .map(|last| last.location.name.clone())
             .unwrap_or_default();
-        page.extend(
-            entries
-                .into_iter()
-                .filter_map(|entry| Some((join(key, shown_name(&entry)?), entry))),
-        );
+        for entry in entries {
+            if let Some(name) = shown_name(&entry) {
+                page.push((join(key, name), entry));
+            } else {
+                hidden += 1;
+            }
+        }
         if !more || page.last().is_some_and(|(last, _)| last != start) {
             break;
         }
+        if hidden > MAX_HIDDEN {
+            let message = format!(
+                "/{key} has over {MAX_HIDDEN} entries in a row that this client cannot address: use HttpFS or a mount"
+            );
+            return Err(OmError::refused(Status::NotSupportedOperation, message));
+        }
+        wanted = limit.max(SEARCH_PAGE);
     }
+    if hidden > 0 {
+        warn_of_hidden_entries(call, &request.key_args);
+    }
+    page.truncate(limit as usize);
     if !start.is_empty() && page.first().is_some_and(|(first, _)| first != start) {
         page.insert(0, (start.to_owned(), Entry::default()));
     }
     Ok(page)
+}
+
+/// Logs at most one line in a minute.
+fn warn_of_hidden_entries(call: &Call<'_>, directory: &KeyArgs) {
+    static LAST_MINUTE: AtomicU64 = AtomicU64::new(u64::MAX);
+    let minute = call.replica().now().as_secs() / 60;
+    if LAST_MINUTE.swap(minute, Ordering::Relaxed) != minute {
+        let path = format!(
+            "/{}/{}/{}",
+            directory.volume_name, directory.bucket_name, directory.key_name
+        );
+        tracing::warn!(
+            ?path,
+            user = call.user(),
+            "a listing omits entries that Hadoop's client cannot address: use HttpFS or a mount"
+        );
+    }
 }
 
 /// The directory was deleted after its lookup.
