@@ -126,6 +126,7 @@ fn the_five_lines_of_the_guide_run_verbatim() {
         .env("HOME", &home)
         .envs(["PATH", "PYTHONPATH"].into_iter().zip(paths.lines()))
         .env("JAVA_TOOL_OPTIONS", "-XX:TieredStopAtLevel=1")
+        .env("SPARK_LOCAL_IP", "127.0.0.1")
         .stderr(Stdio::inherit())
         .output()
         .unwrap();
