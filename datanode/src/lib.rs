@@ -18,7 +18,6 @@ pub mod container;
 mod error;
 mod footprint;
 mod gather;
-mod hadoop;
 mod heartbeat;
 mod identity;
 mod io;

@@ -14,9 +14,9 @@ use uuid::Uuid;
 
 use crate::container::{Container, ContainerSet, NewContainer};
 use crate::error::{OpError, OpResult};
-use crate::hadoop::read::VirtualBlocks;
-use crate::hadoop::write::PendingChunks;
 use crate::io::Lane;
+use crate::ops::hadoop::read::VirtualBlocks;
+use crate::ops::hadoop::write::PendingChunks;
 use crate::peer::Peers;
 use crate::pipeline::Pipelines;
 use crate::tokens::Tokens;

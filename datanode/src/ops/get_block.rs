@@ -3,10 +3,10 @@
 use ozone_proto::hdds::datanode::container_command_response_proto::Body as Response;
 use ozone_proto::hdds::datanode::{BlockData, GetBlockRequestProto, GetBlockResponseProto};
 
+use super::hadoop::read;
 use super::{Call, block_id};
 use crate::container::Container;
 use crate::error::OpResult;
-use crate::hadoop::read;
 use crate::io::Lane;
 use crate::node::on_container;
 use crate::rows::BlockRow;

@@ -10,15 +10,16 @@ mod delete_container;
 mod echo;
 mod get_block;
 mod get_committed_block_length;
+pub(crate) mod hadoop;
 mod list_block;
 mod list_stored;
 mod measure_block;
-pub(crate) mod put_block;
+mod put_block;
 mod read_block;
 mod read_chunk;
 mod read_container;
 mod read_ranges;
-pub(crate) mod write_chunk;
+mod write_chunk;
 
 use std::sync::Arc;
 
@@ -33,7 +34,6 @@ use ozone_proto::hdds::datanode::{
 use tokio::sync::mpsc;
 
 use crate::error::{OpError, OpResult};
-use crate::hadoop;
 use crate::node::Node;
 use crate::sequence::Turn;
 use crate::tokens::{Access, Grant, block_of};

@@ -15,7 +15,7 @@ use crate::pipeline::Proposal;
 use crate::sequence::Turn;
 use crate::tokens::Access;
 
-pub(crate) async fn run(
+pub(super) async fn run(
     call: &Call,
     request: PutBlockRequestProto,
     turn: Turn,

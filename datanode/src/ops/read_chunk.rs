@@ -6,10 +6,10 @@ use ozone_proto::hdds::datanode::container_command_response_proto::Body as Respo
 use ozone_proto::hdds::datanode::{DatanodeBlockId, ReadChunkRequestProto, ReadChunkResponseProto};
 
 use super::Call;
+use super::hadoop::read;
 use crate::chunk::MAX_CHUNK;
 use crate::container::Container;
 use crate::error::{OpError, OpResult};
-use crate::hadoop::read;
 use crate::io::Lane;
 use crate::node::on_container;
 use crate::tokens::Access;

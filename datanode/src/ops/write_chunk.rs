@@ -29,9 +29,9 @@ use crate::sequence::Turn;
 use crate::tokens::{Access, Grant};
 
 /// Chunks up to this size are verified on the async thread.
-pub(crate) const MAX_INLINE_VERIFY_BYTES: usize = 64 << 10;
+pub(super) const MAX_INLINE_VERIFY_BYTES: usize = 64 << 10;
 
-pub(crate) async fn run(
+pub(super) async fn run(
     call: &Call,
     request: WriteChunkRequestProto,
     turn: Turn,
