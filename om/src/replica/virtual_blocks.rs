@@ -10,9 +10,10 @@ use ozone_blockio::extents::{end_of, parts};
 use ozone_common::checksum::crc32c;
 use ozone_common::ids::BlockId;
 use ozone_proto::namespace::extent::Source;
-use ozone_proto::namespace::{DirRef, Extent, GetExtentsRequest};
+use ozone_proto::namespace::{DirRef, Extent, GetExtentsRequest, InodeRow};
 use ozone_proto::om::Status;
-use ozone_proto::virtual_block::{GetMapRequest, MapPage, VirtualBlock};
+use ozone_proto::virtual_block::{FIRST_CONTAINER, GetMapRequest, MapPage, VirtualBlock};
+use sha2::{Digest, Sha256};
 
 use crate::error::{OmError, Result, refuse};
 use crate::replica::Replica;
@@ -36,7 +37,7 @@ impl Replica {
             )));
         }
         let range = request.offset..block.range().end;
-        let mut page = match self.current_map(&block, range.clone()).await? {
+        let mut page = match self.current_map(id, &block, range.clone()).await? {
             Some(page) => page,
             // The blocks of an older version stay for the grace period at least.
             None => {
@@ -57,9 +58,10 @@ impl Replica {
         Ok(page)
     }
 
-    /// Returns `None` if the file is gone or has another version.
+    /// Returns `None` if the file is gone, or may have other bytes in `range`.
     async fn current_map(
         &self,
+        id: BlockId,
         block: &VirtualBlock,
         range: Range<u64>,
     ) -> Result<Option<MapPage>> {
@@ -82,10 +84,7 @@ impl Replica {
             Err(error) if error.is_refusal() => return Ok(None),
             found => found?,
         };
-        let version = found
-            .inode
-            .and_then(|inode| inode.row)
-            .map(|row| row.data_version);
+        let row = found.inode.and_then(|inode| inode.row).unwrap_or_default();
         let end = found
             .extents
             .last()
@@ -96,7 +95,13 @@ impl Replica {
             end,
             ..Default::default()
         };
-        Ok((version == Some(block.data_version)).then_some(page))
+        let is_same_file = id == block_id(&row, block.data_version, &block.range());
+        // Appends under hsync leave no stamp and no hole. Other writes leave a stamp, and a purge leaves holes.
+        let has_only_grown = row.data_version > block.data_version
+            && row.content_stamp.is_none()
+            && covers(&page.extents, range.start..end);
+        let has_same_bytes = row.data_version == block.data_version || has_only_grown;
+        Ok((is_same_file && has_same_bytes).then_some(page))
     }
 
     /// Reads the live tree or the snapshot that `dir` belongs to, on a blocking thread.
@@ -116,6 +121,35 @@ impl Replica {
         })
         .await
     }
+}
+
+fn covers(extents: &[Extent], range: Range<u64>) -> bool {
+    let mapped = parts(extents, range.start, range.end);
+    mapped.iter().map(|part| part.length).sum::<u64>() == range.end - range.start
+}
+
+/// Returns the id of a range of one version of `file`. After a failed read the client looks for the same id.
+pub(crate) fn block_id(file: &InodeRow, data_version: u64, range: &Range<u64>) -> BlockId {
+    // The birth time tells files apart if a restored OM assigns the other numbers again.
+    let content = [
+        file.object_id,
+        file.btime_ns,
+        data_version,
+        range.start,
+        range.end,
+    ];
+    let hash = digest(content.map(u64::to_be_bytes).as_flattened());
+    BlockId::new(
+        FIRST_CONTAINER.cast_unsigned() | (hash >> 66) as u64,
+        hash as u64 >> 1,
+    )
+}
+
+/// A hash that all OMs compute alike.
+pub(crate) fn digest(data: &[u8]) -> u128 {
+    Sha256::digest(data)
+        .iter()
+        .fold(0, |hash: u128, byte| hash << 8 | u128::from(*byte))
 }
 
 /// Returns the page for a range of the file. `extents` must be complete in that range.

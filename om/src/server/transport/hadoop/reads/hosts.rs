@@ -14,9 +14,8 @@ use ozone_proto::namespace::Extent;
 use ozone_proto::namespace::extent::Source;
 use uuid::Uuid;
 
-use super::locations::digest;
 use crate::replica::scm_client::Blocks;
-use crate::replica::virtual_blocks::containers;
+use crate::replica::virtual_blocks::{containers, digest};
 
 const MEMBERS: usize = 3;
 

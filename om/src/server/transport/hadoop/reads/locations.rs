@@ -10,7 +10,6 @@ use ozone_proto::namespace::{Extent, InodeRef};
 use ozone_proto::om::{KeyInfo, KeyLocation, KeyLocationList};
 use ozone_proto::virtual_block::FIRST_CONTAINER;
 use ozone_tables::FileId;
-use sha2::{Digest, Sha256};
 
 use super::hosts::Hosts;
 use crate::error::Result;
@@ -140,11 +139,4 @@ pub(super) fn set_locations(key: &mut KeyInfo, key_locations: Vec<KeyLocation>) 
         key_locations,
         is_multipart_key: None,
     }];
-}
-
-/// A hash that all OMs compute alike.
-pub(super) fn digest(data: &[u8]) -> u128 {
-    Sha256::digest(data)
-        .iter()
-        .fold(0, |hash: u128, byte| hash << 8 | u128::from(*byte))
 }

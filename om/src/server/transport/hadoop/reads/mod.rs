@@ -8,7 +8,6 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use ozone_blockio::extents::end_of;
-use ozone_common::ids::BlockId;
 use ozone_hadoop::om::LookupFileResponse;
 use ozone_proto::address::CLIENT_PORT;
 use ozone_proto::namespace::{GetExtentsResponse, InodeRow};
@@ -16,18 +15,18 @@ use ozone_proto::om::om_request::Body;
 use ozone_proto::om::{
     GetKeyInfoResponse, KeyArgs, KeyInfo, KeyLocation, LookupKeyResponse, ReadKeyRequest, Status,
 };
-use ozone_proto::virtual_block::{FIRST_CONTAINER, MapPage, VirtualBlock};
+use ozone_proto::virtual_block::{MapPage, VirtualBlock};
 use ozone_security::settings::local_hostname;
 use prost::Message;
 
 use self::hosts::Hosts;
 pub(super) use self::locations::add_hosts;
-use self::locations::{MAX_BLOCKS, block_ranges, digest, location, set_locations};
+use self::locations::{MAX_BLOCKS, block_ranges, location, set_locations};
 pub(crate) use self::service::MapService;
 use super::call::{Call, reply_of};
 use crate::error::{OmError, Result};
 use crate::replica::Replica;
-use crate::replica::virtual_blocks::{containers, page_of};
+use crate::replica::virtual_blocks::{block_id, containers, page_of};
 use crate::state::namespace::{self, key_path};
 use crate::state::snapshots;
 
@@ -141,7 +140,10 @@ async fn locate(
     hosts.probe(&replica.blocks).await;
     let (oms, nonce) = (om_addresses(replica), replica.rng.u64());
     let sign = |(range, page): (Range<u64>, MapPage)| {
-        let (id, length) = (block_id(row, range.start), range.end - range.start);
+        let (id, length) = (
+            block_id(row, row.data_version, &range),
+            range.end - range.start,
+        );
         let pipeline = hosts.pipeline(&page.extents, id.local.0);
         let first = pipeline.members.first().filter(|_| !is_refresh);
         let mut block = VirtualBlock {
@@ -173,23 +175,6 @@ async fn locate(
         })
     };
     ranges.into_iter().zip(pages).map(sign).collect()
-}
-
-/// After a failed read the client looks for the same id. It therefore changes with the content, and only with that.
-fn block_id(row: &InodeRow, offset: u64) -> BlockId {
-    // The birth time tells files apart if a restored OM assigns the other numbers again.
-    let content = [
-        row.object_id,
-        row.btime_ns,
-        row.data_version,
-        row.size,
-        offset,
-    ];
-    let hash = digest(content.map(u64::to_be_bytes).as_flattened());
-    BlockId::new(
-        FIRST_CONTAINER.cast_unsigned() | (hash >> 66) as u64,
-        hash as u64 >> 1,
-    )
 }
 
 /// Returns the client addresses of the OMs, the leader first.
