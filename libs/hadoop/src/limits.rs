@@ -1,6 +1,6 @@
 //! The bounds on the connections, memory and time that clients can take.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,6 +9,7 @@ use bytes::Bytes;
 use ozone_common::metric;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio_util::sync::CancellationToken;
 
 use crate::error::RpcError;
 
@@ -22,6 +23,8 @@ pub struct Limits {
     pub connections: usize,
     /// Open connections from one address.
     pub connections_per_host: usize,
+    /// Open connections that have not authenticated. A further one evicts the oldest.
+    pub handshakes: usize,
     /// Calls that the service executes at once. Further calls wait.
     pub calls: usize,
     /// Calls of one connection whose replies are not sent yet. Further calls wait.
@@ -41,6 +44,8 @@ impl Default for Limits {
         Self {
             connections: 16_384,
             connections_per_host: 2048,
+            // More than one address can open.
+            handshakes: 4096,
             calls: 2048,
             calls_per_connection: 64,
             request: 8 << 20,
@@ -125,12 +130,26 @@ pub(crate) struct Connections(Mutex<Counts>);
 struct Counts {
     total: usize,
     by_host: HashMap<IpAddr, usize>,
+    /// The connections that have not authenticated, by their numbers.
+    handshakes: BTreeMap<u64, CancellationToken>,
+    last_number: u64,
 }
 
 /// Counts as a connection until it is dropped.
 pub(crate) struct Admitted<'a> {
     connections: &'a Connections,
     host: IpAddr,
+    number: u64,
+    evicted: CancellationToken,
+}
+
+impl Admitted<'_> {
+    /// Runs the handshake. Returns `None` if newer connections evict this one first.
+    pub(crate) async fn unless_evicted<T>(&self, handshake: impl Future<Output = T>) -> Option<T> {
+        let outcome = self.evicted.run_until_cancelled(handshake).await;
+        self.connections.0.lock().handshakes.remove(&self.number);
+        outcome
+    }
 }
 
 impl Connections {
@@ -145,12 +164,22 @@ impl Connections {
                 "too many connections ({total}, of which {own} from {host}): close unused filesystems"
             )));
         }
+        if counts.handshakes.len() >= limits.handshakes
+            && let Some((_, oldest)) = counts.handshakes.pop_first()
+        {
+            oldest.cancel();
+        }
+        counts.last_number += 1;
+        let (number, evicted) = (counts.last_number, CancellationToken::new());
+        counts.handshakes.insert(number, evicted.clone());
         counts.total += 1;
         counts.by_host.insert(host, own + 1);
         metrics::gauge!(metric::OM_HADOOP_CONNECTIONS).increment(1.0);
         Ok(Admitted {
             connections: self,
             host,
+            number,
+            evicted,
         })
     }
 }
@@ -159,6 +188,7 @@ impl Drop for Admitted<'_> {
     fn drop(&mut self) {
         let mut counts = self.connections.0.lock();
         counts.total -= 1;
+        counts.handshakes.remove(&self.number);
         if let Some(own) = counts.by_host.remove(&self.host).filter(|own| *own > 1) {
             counts.by_host.insert(self.host, own - 1);
         }

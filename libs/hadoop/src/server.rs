@@ -128,21 +128,14 @@ impl<S: Service> Server<S> {
         stop: CancellationToken,
     ) {
         let stream = stream::split(stream, self.packets.clone());
-        let _admitted = match self.connections.admit(address.ip(), &self.limits) {
+        let admitted = match self.connections.admit(address.ip(), &self.limits) {
             Ok(admitted) => admitted,
             Err(error) => return fail(stream, address, error).await,
         };
-        let mut handshake = Handshake::new(stream, address, self.handshakes.clone());
-        let authenticated = self.in_time(async {
-            handshake.read_preamble().await?;
-            self.service.authenticate(&mut handshake).await
-        });
-        let peer = stop.run_until_cancelled(authenticated).await;
-        let (mut reader, mut writer) = handshake.into_stream();
-        let peer = match peer {
-            Some(Ok(peer)) => Arc::new(peer),
-            Some(Err(error)) => return fail((reader, writer), address, error).await,
-            None => return,
+        let handshake = Handshake::new(stream, address, self.handshakes.clone());
+        let authenticated = admitted.unless_evicted(Box::pin(self.authenticate(handshake, &stop)));
+        let Some((peer, (mut reader, mut writer))) = authenticated.await.flatten() else {
+            return;
         };
         // Each call reserves the place of its reply, so a client that does not read cannot start further calls.
         let (replies, queue) = mpsc::channel(self.limits.calls_per_connection);
@@ -152,6 +145,27 @@ impl<S: Service> Server<S> {
                 .await;
         if let Ok((Some(Err(error)), ())) = ended {
             fail((reader, writer), address, error).await;
+        }
+    }
+
+    /// Returns `None` after it has ended the connection.
+    async fn authenticate(
+        &self,
+        mut handshake: Handshake,
+        stop: &CancellationToken,
+    ) -> Option<(Arc<S::Peer>, (Reader, Writer))> {
+        let address = handshake.address();
+        let authenticated = self.in_time(async {
+            handshake.read_preamble().await?;
+            self.service.authenticate(&mut handshake).await
+        });
+        let peer = stop.run_until_cancelled(authenticated).await?;
+        match peer {
+            Ok(peer) => Some((Arc::new(peer), handshake.into_stream())),
+            Err(error) => {
+                fail(handshake.into_stream(), address, error).await;
+                None
+            }
         }
     }
 

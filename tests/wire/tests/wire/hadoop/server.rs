@@ -243,6 +243,34 @@ async fn a_connection_beyond_the_limit_is_refused_until_another_ends() {
 }
 
 #[tokio::test]
+async fn connections_that_do_not_authenticate_evict_only_each_other() {
+    let fixture = Fixture::start(Limits {
+        connections: 4,
+        handshakes: 1,
+        transfer: 2 * TIMEOUT,
+        ..Limits::default()
+    })
+    .await;
+    let mut member = fixture.send(&["wait", "hello"]).await;
+    next(&mut member).await;
+    let mut stranger = fixture.open(PREAMBLE).await;
+    for _ in 0..10 {
+        let mut other = fixture.open(PREAMBLE).await;
+        // The server may admit the first two in either order.
+        let (reply, survivor) = tokio::select! {
+            reply = stranger.receive() => (reply, other),
+            reply = other.receive() => (reply, stranger),
+        };
+        assert!(reply.is_none());
+        stranger = survivor;
+    }
+    fixture.assert_serves().await;
+    assert!(stranger.receive().await.is_none());
+    fixture.gate.add_permits(1);
+    assert_eq!(next(&mut member).await, "0 wait");
+}
+
+#[tokio::test]
 async fn a_shutdown_completes_the_calls_in_flight_and_waits_for_no_idle_client() {
     let fixture = Fixture::start(Limits::default()).await;
     let _silent = [fixture.open(b"").await, fixture.open(b"hr").await];
