@@ -10,9 +10,6 @@ use crate::ipc::{IpcConnectionContextProto, RpcSaslProto};
 use crate::limits::Budget;
 use crate::stream::{self, Protection, Reader, Writer};
 
-/// The largest frame before authentication, in bytes. A Kerberos ticket with many groups has up to 64 KiB.
-pub(crate) const MAX_FRAME: usize = 128 << 10;
-
 /// A connection that is not authenticated yet.
 pub struct Handshake {
     reader: Reader,

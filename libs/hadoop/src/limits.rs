@@ -15,6 +15,10 @@ use crate::error::RpcError;
 
 /// A frame up to this size needs no [`Budget`], so large frames never delay ordinary calls.
 pub(crate) const SMALL_FRAME: usize = 16 << 10;
+/// The largest frame before authentication, in bytes. A Kerberos ticket with many groups has up to 64 KiB.
+const MAX_HANDSHAKE_FRAME: usize = 128 << 10;
+/// It takes this many addresses to use up a [`Budget`].
+const HOSTS_PER_BUDGET: usize = 4;
 
 /// The limits of a server. Sizes are in bytes.
 #[derive(Debug, Clone, Copy)]
@@ -56,17 +60,48 @@ impl Default for Limits {
     }
 }
 
-/// The memory that all connections share for one kind of frame.
+/// Separate budgets, because a connection holds memory of one kind while it waits for the next.
+#[derive(Clone)]
+pub(crate) struct Budgets {
+    pub(crate) handshakes: Budget,
+    pub(crate) packets: Budget,
+    pub(crate) requests: Budget,
+    pub(crate) replies: Budget,
+}
+
+impl Budgets {
+    pub(crate) fn new(limits: &Limits) -> Self {
+        Self {
+            handshakes: Budget::new(64, MAX_HANDSHAKE_FRAME),
+            packets: Budget::new(2, limits.request + SMALL_FRAME),
+            requests: Budget::new(4, limits.request),
+            replies: Budget::new(1, limits.reply + SMALL_FRAME),
+        }
+    }
+
+    fn for_another_host(&self) -> Self {
+        Self {
+            handshakes: self.handshakes.for_another_host(),
+            packets: self.packets.for_another_host(),
+            requests: self.requests.for_another_host(),
+            replies: self.replies.for_another_host(),
+        }
+    }
+}
+
+/// The memory for one kind of frame: that of all connections, and the part that one address may take.
 #[derive(Clone)]
 pub(crate) struct Budget {
     free: Arc<Semaphore>,
+    free_for_host: Arc<Semaphore>,
+    bytes_per_host: usize,
     max_frame: usize,
 }
 
 /// A buffer that returns its share of a [`Budget`] when it is dropped.
 pub(crate) struct Buffer {
     pub(crate) bytes: Vec<u8>,
-    _share: Option<OwnedSemaphorePermit>,
+    _share: Option<(OwnedSemaphorePermit, OwnedSemaphorePermit)>,
 }
 
 impl AsRef<[u8]> for Buffer {
@@ -76,16 +111,22 @@ impl AsRef<[u8]> for Buffer {
 }
 
 impl Budget {
-    /// A budget for `frames` frames of the largest size.
-    pub(crate) fn new(frames: usize, max_frame: usize) -> Self {
+    /// Each address may hold `frames` frames of the largest size.
+    fn new(frames: usize, max_frame: usize) -> Self {
+        let bytes_per_host = frames * max_frame;
         Self {
-            free: Arc::new(Semaphore::new(frames * max_frame)),
+            free: Arc::new(Semaphore::new(HOSTS_PER_BUDGET * bytes_per_host)),
+            free_for_host: Arc::new(Semaphore::new(bytes_per_host)),
+            bytes_per_host,
             max_frame,
         }
     }
 
-    pub(crate) fn max_frame(&self) -> usize {
-        self.max_frame
+    fn for_another_host(&self) -> Self {
+        Self {
+            free_for_host: Arc::new(Semaphore::new(self.bytes_per_host)),
+            ..self.clone()
+        }
     }
 
     /// Waits for a zeroed buffer.
@@ -98,7 +139,10 @@ impl Budget {
             )));
         }
         let share = if size > SMALL_FRAME {
-            self.free.clone().acquire_many_owned(length).await.ok()
+            // In this order, an address that has used up its part does not queue before others.
+            let own = self.free_for_host.clone().acquire_many_owned(length).await;
+            let shared = self.free.clone().acquire_many_owned(length).await;
+            own.ok().zip(shared.ok())
         } else {
             None
         };
@@ -114,10 +158,15 @@ impl Budget {
             return Some(bytes.into());
         }
         let length = u32::try_from(bytes.len()).ok()?;
-        let share = self.free.clone().try_acquire_many_owned(length).ok()?;
+        let own = self
+            .free_for_host
+            .clone()
+            .try_acquire_many_owned(length)
+            .ok()?;
+        let shared = self.free.clone().try_acquire_many_owned(length).ok()?;
         Some(Bytes::from_owner(Buffer {
             bytes,
-            _share: Some(share),
+            _share: Some((own, shared)),
         }))
     }
 }
@@ -129,10 +178,15 @@ pub(crate) struct Connections(Mutex<Counts>);
 #[derive(Default)]
 struct Counts {
     total: usize,
-    by_host: HashMap<IpAddr, usize>,
+    by_host: HashMap<IpAddr, Host>,
     /// The connections that have not authenticated, by their numbers.
     handshakes: BTreeMap<u64, CancellationToken>,
     last_number: u64,
+}
+
+struct Host {
+    connections: usize,
+    budgets: Arc<Budgets>,
 }
 
 /// Counts as a connection until it is dropped.
@@ -141,6 +195,7 @@ pub(crate) struct Admitted<'a> {
     host: IpAddr,
     number: u64,
     evicted: CancellationToken,
+    pub(crate) budgets: Arc<Budgets>,
 }
 
 impl Admitted<'_> {
@@ -153,11 +208,16 @@ impl Admitted<'_> {
 }
 
 impl Connections {
-    pub(crate) fn admit(&self, host: IpAddr, limits: &Limits) -> Result<Admitted<'_>, RpcError> {
+    pub(crate) fn admit(
+        &self,
+        host: IpAddr,
+        limits: &Limits,
+        budgets: &Budgets,
+    ) -> Result<Admitted<'_>, RpcError> {
         let mut counts = self.0.lock();
         let (total, own) = (
             counts.total,
-            counts.by_host.get(&host).copied().unwrap_or(0),
+            counts.by_host.get(&host).map_or(0, |it| it.connections),
         );
         if total >= limits.connections || own >= limits.connections_per_host {
             return Err(RpcError::retriable(format!(
@@ -173,11 +233,16 @@ impl Connections {
         let (number, evicted) = (counts.last_number, CancellationToken::new());
         counts.handshakes.insert(number, evicted.clone());
         counts.total += 1;
-        counts.by_host.insert(host, own + 1);
+        let entry = counts.by_host.entry(host).or_insert_with(|| Host {
+            connections: 0,
+            budgets: Arc::new(budgets.for_another_host()),
+        });
+        entry.connections += 1;
         metrics::gauge!(metric::OM_HADOOP_CONNECTIONS).increment(1.0);
         Ok(Admitted {
             connections: self,
             host,
+            budgets: entry.budgets.clone(),
             number,
             evicted,
         })
@@ -189,8 +254,13 @@ impl Drop for Admitted<'_> {
         let mut counts = self.connections.0.lock();
         counts.total -= 1;
         counts.handshakes.remove(&self.number);
-        if let Some(own) = counts.by_host.remove(&self.host).filter(|own| *own > 1) {
-            counts.by_host.insert(self.host, own - 1);
+        if let Some(mut own) = counts
+            .by_host
+            .remove(&self.host)
+            .filter(|own| own.connections > 1)
+        {
+            own.connections -= 1;
+            counts.by_host.insert(self.host, own);
         }
         metrics::gauge!(metric::OM_HADOOP_CONNECTIONS).decrement(1.0);
     }

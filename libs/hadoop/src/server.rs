@@ -18,10 +18,10 @@ use tokio_util::sync::CancellationToken;
 
 use crate::error::RpcError;
 use crate::frame;
-use crate::handshake::{self, Handshake};
+use crate::handshake::Handshake;
 use crate::ipc::rpc_request_header_proto::OperationProto;
 use crate::ipc::{RequestHeaderProto, RpcKindProto, RpcRequestHeaderProto};
-use crate::limits::{Budget, Connections, Limits, SMALL_FRAME};
+use crate::limits::{Budget, Budgets, Connections, Limits};
 use crate::stream::{self, Reader, Writer};
 
 /// An oversized frame up to this size fails only its own call. A larger one ends the connection.
@@ -77,11 +77,7 @@ pub struct Server<S> {
     limits: Limits,
     connections: Connections,
     calls: Arc<Semaphore>,
-    // Separate budgets, because a connection holds memory of one kind while it waits for the next.
-    handshakes: Budget,
-    packets: Budget,
-    requests: Budget,
-    replies: Budget,
+    budgets: Budgets,
 }
 
 struct Call {
@@ -114,10 +110,7 @@ impl<S: Service> Server<S> {
             limits,
             connections: Connections::default(),
             calls: Arc::new(Semaphore::new(limits.calls)),
-            handshakes: Budget::new(256, handshake::MAX_FRAME),
-            packets: Budget::new(8, limits.request + SMALL_FRAME),
-            requests: Budget::new(16, limits.request),
-            replies: Budget::new(4, limits.reply),
+            budgets: Budgets::new(&limits),
         })
     }
 
@@ -127,19 +120,27 @@ impl<S: Service> Server<S> {
         address: SocketAddr,
         stop: CancellationToken,
     ) {
-        let stream = stream::split(stream, self.packets.clone());
-        let admitted = match self.connections.admit(address.ip(), &self.limits) {
+        let admitted = match self
+            .connections
+            .admit(address.ip(), &self.limits, &self.budgets)
+        {
             Ok(admitted) => admitted,
-            Err(error) => return fail(stream, address, error).await,
+            Err(error) => {
+                let stream = stream::split(stream, self.budgets.packets.clone());
+                return fail(stream, address, error).await;
+            }
         };
-        let handshake = Handshake::new(stream, address, self.handshakes.clone());
+        let budgets = &admitted.budgets;
+        let stream = stream::split(stream, budgets.packets.clone());
+        let handshake = Handshake::new(stream, address, budgets.handshakes.clone());
         let authenticated = admitted.unless_evicted(Box::pin(self.authenticate(handshake, &stop)));
         let Some((peer, (mut reader, mut writer))) = authenticated.await.flatten() else {
             return;
         };
         // Each call reserves the place of its reply, so a client that does not read cannot start further calls.
         let (replies, queue) = mpsc::channel(self.limits.calls_per_connection);
-        let receiving = stop.run_until_cancelled(self.start_calls(&mut reader, peer, replies));
+        let receiving =
+            stop.run_until_cancelled(self.start_calls(&mut reader, peer, budgets, replies));
         let ended =
             futures::future::try_join(receiving.map(Ok), self.send_replies(&mut writer, queue))
                 .await;
@@ -174,6 +175,7 @@ impl<S: Service> Server<S> {
         self: &Arc<Self>,
         reader: &mut Reader,
         peer: Arc<S::Peer>,
+        budgets: &Arc<Budgets>,
         replies: mpsc::Sender<Bytes>,
     ) -> Result<(), RpcError> {
         while let Ok(place) = replies.clone().reserve_owned().await {
@@ -183,7 +185,10 @@ impl<S: Service> Server<S> {
             {
                 break;
             }
-            let Some(call) = self.in_time(self.receive(reader)).await? else {
+            let Some(call) = self
+                .in_time(self.receive(reader, &budgets.requests))
+                .await?
+            else {
                 continue;
             };
             if self.service.has_expired(&peer).await {
@@ -192,11 +197,11 @@ impl<S: Service> Server<S> {
                 ));
             }
             let running = self.calls.clone().acquire_owned().await;
-            let (server, peer) = (self.clone(), peer.clone());
+            let (server, peer, budgets) = (self.clone(), peer.clone(), budgets.clone());
             tokio::spawn(async move {
                 let number = call.id.number.cast_signed();
                 let reply = frame::reply(number, server.execute(&peer, call).await);
-                place.send(server.replies.adopt(reply).unwrap_or_else(|| {
+                place.send(budgets.replies.adopt(reply).unwrap_or_else(|| {
                     let error = RpcError::retriable(
                         "too many large replies wait for their clients: try again",
                     );
@@ -209,14 +214,18 @@ impl<S: Service> Server<S> {
     }
 
     /// Reads a frame. Returns `None` for a ping.
-    async fn receive(&self, reader: &mut Reader) -> Result<Option<Call>, RpcError> {
+    async fn receive(
+        &self,
+        reader: &mut Reader,
+        budget: &Budget,
+    ) -> Result<Option<Call>, RpcError> {
         let length = reader.length().await?;
         let size = length as usize;
-        let is_oversized = size > self.requests.max_frame();
+        let is_oversized = size > self.limits.request;
         let mut frame = if is_oversized && size <= MAX_SKIPPED {
             reader.truncated(size).await?
         } else {
-            reader.bytes(length, &self.requests).await?
+            reader.bytes(length, budget).await?
         };
         let header: RpcRequestHeaderProto = frame::take(&mut frame)?;
         if header.call_id == frame::PING {

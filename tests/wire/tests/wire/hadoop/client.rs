@@ -5,7 +5,7 @@ use ozone_hadoop::ipc::rpc_response_header_proto::RpcStatusProto;
 use ozone_hadoop::ipc::*;
 use prost::Message;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
+use tokio::net::{TcpSocket, TcpStream};
 
 use crate::secure::TIMEOUT;
 
@@ -78,6 +78,13 @@ impl Connection {
         connection.0.set_nodelay(true).unwrap();
         connection.send(bytes).await;
         connection
+    }
+
+    /// Connects from another loopback address.
+    pub(crate) async fn from_another_host(address: std::net::SocketAddr) -> Self {
+        let socket = TcpSocket::new_v4().unwrap();
+        socket.bind("127.0.0.2:0".parse().unwrap()).unwrap();
+        Self(socket.connect(address).await.unwrap())
     }
 
     pub(crate) async fn send(&mut self, bytes: &[u8]) {

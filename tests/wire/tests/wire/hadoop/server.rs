@@ -202,6 +202,30 @@ async fn stalled_clients_delay_no_ordinary_call() {
 }
 
 #[tokio::test]
+async fn the_stalled_frames_of_one_host_delay_no_large_frame_of_another() {
+    let fixture = Fixture::start(Limits {
+        request: 100_000,
+        transfer: 2 * TIMEOUT,
+        ..Limits::default()
+    })
+    .await;
+    let mut stalled = Vec::new();
+    for _ in 0..20 {
+        let mut connection = Connection::from_another_host(fixture.server.address()).await;
+        let bytes = [
+            client::call(1, 0, b"hello"),
+            100_000_u32.to_be_bytes().to_vec(),
+        ];
+        connection.send(&after_login(bytes.concat())).await;
+        next(&mut connection).await;
+        stalled.push(connection);
+    }
+    let large = "x".repeat(90_000);
+    let mut other = fixture.send(&[large.as_str()]).await;
+    assert!(next(&mut other).await.ends_with(&large));
+}
+
+#[tokio::test]
 async fn silent_connections_are_closed() {
     let short = Duration::from_millis(20);
     let fixture = Fixture::start(Limits {
