@@ -48,7 +48,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// How long the totals for statfs are cached.
 const SPACE_TTL: Duration = Duration::from_secs(1);
 /// The number of datanodes that share the reads of inline data and holes.
-const ANY_DATANODES: u32 = 16;
+const ANY_DATANODES: u32 = 1024;
 /// Protocol version, as sent by Apache Ozone's clients.
 const VERSION: u32 = 3;
 

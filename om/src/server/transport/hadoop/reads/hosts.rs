@@ -3,7 +3,6 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::IpAddr;
-use std::sync::Arc;
 
 use futures::future::join_all;
 use ozone_proto::address::CLIENT_PORT;
@@ -18,12 +17,14 @@ use crate::replica::scm_client::Blocks;
 use crate::replica::virtual_blocks::{containers, digest};
 
 const MEMBERS: usize = 3;
+/// An open probes all its spares.
+const SPARES: usize = 8;
 
 /// The candidates for the blocks of one reply.
 pub(super) struct Hosts {
     pipelines: HashMap<u64, Pipeline>,
     /// For blocks without stored data.
-    spares: Arc<[DatanodeDetailsProto]>,
+    spares: Vec<DatanodeDetailsProto>,
     /// The addresses that have not answered a probe.
     silent: BTreeSet<String>,
     client: String,
@@ -34,7 +35,7 @@ impl Hosts {
     pub(super) fn new(pipelines: HashMap<u64, Pipeline>, client: IpAddr) -> Self {
         Self {
             pipelines,
-            spares: Arc::default(),
+            spares: Vec::new(),
             silent: BTreeSet::new(),
             client: client.to_canonical().to_string(),
         }
@@ -47,8 +48,11 @@ impl Hosts {
             .any(|id| self.pipelines.contains_key(id))
     }
 
-    pub(super) fn add_spares(&mut self, spares: Arc<[DatanodeDetailsProto]>) {
-        self.spares = spares;
+    /// Chooses a few of the `healthy` datanodes by the id of the file, which spreads the load.
+    pub(super) fn add_spares(&mut self, healthy: &[DatanodeDetailsProto], file: u64) {
+        let first = digest(&file.to_be_bytes()).checked_rem(healthy.len() as u128);
+        let (before, after) = healthy.split_at(first.unwrap_or(0) as usize);
+        self.spares = after.iter().chain(before).take(SPARES).cloned().collect();
     }
 
     /// Finds the dead and paused datanodes, for which the client would wait in each read. Requests share their probes.

@@ -135,7 +135,10 @@ async fn locate(
         .map(|range| page_of(&map.extents, range.clone()))
         .collect();
     if !pages.iter().all(|page| hosts.hold(&page.extents)) {
-        hosts.add_spares(replica.blocks.any_datanodes(is_refresh).await?);
+        hosts.add_spares(
+            &replica.blocks.any_datanodes(is_refresh).await?,
+            row.object_id,
+        );
     }
     hosts.probe(&replica.blocks).await;
     let (oms, nonce) = (om_addresses(replica), replica.rng.u64());
