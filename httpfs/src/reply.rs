@@ -3,12 +3,14 @@
 use std::io;
 
 use axum::body::Body;
-use futures::stream::{self, Stream, StreamExt, TryStreamExt};
+use futures::future::BoxFuture;
+use futures::stream::{self, BoxStream, Stream, StreamExt, TryStreamExt};
 use http::{HeaderValue, header};
 use ozone_client::acl::is_acl;
 use ozone_client::ofs::{FileStatus, Kind};
 use ozone_common::caller::NOBODY;
 use ozone_common::gateway::Memory;
+use ozone_common::request;
 use serde_json::{Value, json};
 
 use crate::error::{RemoteError, Result};
@@ -78,8 +80,26 @@ pub(crate) async fn paged(
     });
     Ok(typed(
         JSON,
-        Body::from_stream(counted.map_err(|error| io::Error::other(error.message))),
+        Body::from_stream(in_request(counted).map_err(|error| io::Error::other(error.message))),
     ))
+}
+
+/// Keeps the request's id and interface for a body, which the connection polls after the handler has returned.
+fn in_request<T: Send + 'static>(
+    items: impl Stream<Item = T> + Send + 'static,
+) -> BoxStream<'static, T> {
+    struct Step<T>(BoxFuture<'static, Option<(T, Step<T>)>>);
+
+    fn step<T: Send + 'static>(mut items: BoxStream<'static, T>) -> Step<T> {
+        Step(Box::pin(request::carry(async move {
+            let item = items.next().await?;
+            Some((item, step(items)))
+        })))
+    }
+
+    stream::unfold(step(items.boxed()), |next| next.0)
+        .fuse()
+        .boxed()
 }
 
 /// The users without an account on this host share one uid, so their files show the stored name.
@@ -123,4 +143,17 @@ pub(crate) fn file_status(status: &FileStatus, suffix: &str) -> Value {
         }
     }
     value
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn all_pages_of_a_listing_are_fetched_for_its_interface() {
+        let pages = stream::iter(0..3).map(|_| Ok(vec![json!(request::current_service())]));
+        let reply = request::begin("httpfs", paged(json!([]), pages, Memory::new(64 << 20))).await;
+        let body = axum::body::to_bytes(reply.unwrap().into_body(), usize::MAX).await;
+        assert_eq!(body.unwrap(), r#"["httpfs","httpfs","httpfs"]"#);
+    }
 }
