@@ -125,6 +125,39 @@ fn a_stream_keeps_its_content_through_packing_compaction_and_changes() {
 
 #[test]
 #[ignore = "part of make conformance"]
+fn a_stream_opened_under_hsync_outlasts_growth_and_compaction_but_no_overwrite() {
+    let jvm = Jvm::start();
+    let cluster = Daemons::start(DaemonOptions {
+        properties: [&EAGER[..], &[("ozone.scm.block.size", "256KB")]].concat(),
+        ..DaemonOptions::default()
+    });
+    let (dir, path) = (cluster.bucket("vol", "bucket"), "/vol/bucket/wal");
+    let endpoint = cluster.ofs().with_hsync().with(RETRIES, "0");
+    // The client must not be the one that notices other content.
+    let ofs = jvm.connect(&endpoint.with("ozone.client.verify.checksum", "false"));
+    let (writer, content) = (ofs.create(path, false).unwrap(), bytes(1, 3 * MIB));
+    let [begun, unread, late] = [0, 1, 2].map(|n| {
+        writer.write(&content[n * 200_000..][..200_000]).unwrap();
+        writer.hsync().unwrap();
+        ofs.open(path).unwrap()
+    });
+    assert!(begun.read(100).unwrap() == content[..100]);
+    let old = stored(&cluster, "wal");
+    writer.write(&content[600_000..]).unwrap();
+    writer.close().unwrap();
+    cluster.succeed(&["admin", "compact", "/vol"]);
+    await_deletion(&cluster, &old);
+    assert!(begun.read(MIB).unwrap() == content[100..200_000]);
+    assert!(unread.read(MIB).unwrap() == content[..400_000]);
+
+    let file = File::options().write(true).open(dir.join("wal")).unwrap();
+    file.write_all_at(b"changed", 0).unwrap();
+    file.sync_all().unwrap();
+    assert!(late.read(MIB).is_err());
+}
+
+#[test]
+#[ignore = "part of make conformance"]
 fn reads_pass_over_corrupt_paused_dead_and_lagging_replicas() {
     let (jvm, mut cluster) = (Jvm::start(), Daemons::start(DaemonOptions::default()));
     let (dir, content) = (cluster.bucket("vol", "bucket"), bytes(1, 5 * MIB));

@@ -3,13 +3,16 @@
 use nix::sys::signal::Signal;
 use ozone_tests::content::bytes;
 use ozone_tests::hadoop::Stream;
-use ozone_tests::java::Jvm;
+use ozone_tests::java::{self, Jvm, Object};
+use ozone_tests::ports::free_ports;
 use ozone_tests::power::PowerDisk;
 use ozone_tests::wait::wait_for;
 use ozone_tests::{Cluster, ClusterOptions, Daemon, DaemonOptions, Daemons};
-use serde_json::Value;
+use serde_json::{Value, json};
 
-use super::{BLOCK, CHUNK, Site, TIMEOUT, small_blocks};
+use super::{BLOCK, CHUNK, Site, TIMEOUT, small_blocks, small_chunks};
+
+const CLIENT_PORT: &str = "hdds.container.ipc.port";
 
 /// Files that stay open through all faults of a test, and new ones after each.
 struct Writers {
@@ -143,4 +146,117 @@ fn closed_files_survive_a_power_cut() {
         let path = cluster.mountpoint().join(format!("vol/bucket/dir/{len}"));
         assert!(std::fs::read(path).unwrap() == bytes(1, len), "{len}");
     }
+}
+
+/// A writer that shows its entry datanode, and can lose replies.
+struct TappedWriter {
+    tap: Object,
+    stream: Object,
+    path: String,
+    written: Vec<u8>,
+}
+
+impl TappedWriter {
+    fn create(site: &Site, key: &str) -> Self {
+        let (jvm, om) = (site.ofs.jvm(), site.cluster.property("ozone.om.address"));
+        let endpoint = small_chunks(site.cluster.ofs())
+            .with_hsync()
+            .with("ozone.om.address", om);
+        let tap = jvm.class("Writes");
+        Self {
+            stream: tap.object(
+                "create",
+                json!([jvm.configuration(&endpoint).handle(), key]),
+            ),
+            tap,
+            path: format!("/vol/bucket/{key}"),
+            written: Vec::new(),
+        }
+    }
+
+    /// Writes `len` bytes, and calls `method` of the stream.
+    fn write_and(&mut self, method: &str, len: usize) {
+        let piece = bytes(self.written.len() as u64, len);
+        self.stream.call("write", json!([java::bytes(&piece)]));
+        self.stream.call(method, json!([]));
+        self.written.extend(piece);
+    }
+
+    fn entry(&self, cluster: &Daemons) -> usize {
+        let port = self.tap.call("entryPort", json!([])).to_string();
+        cluster
+            .datanode_numbers()
+            .find(|n| cluster.datanode_property(*n, CLIENT_PORT) == port)
+            .unwrap()
+    }
+
+    #[track_caller]
+    fn assert_stored(&self, site: &Site) {
+        site.assert_content(&self.path, &self.written);
+        assert!(site.ofs.read(&self.path).unwrap() == self.written);
+    }
+}
+
+#[test]
+#[ignore = "part of make conformance"]
+fn hsynced_and_closed_bytes_survive_a_power_cut_and_the_loss_of_their_entry_datanode() {
+    let jvm = Jvm::start();
+    // Separate clusters, because one fsync could save the bytes of the other.
+    for method in ["hsync", "close"] {
+        let disk = PowerDisk::new();
+        let options = DaemonOptions {
+            datanodes_in: Some(disk.path()),
+            ..DaemonOptions::default()
+        };
+        let mut site = Site::of(&jvm, Daemons::start(small_blocks(options)));
+        let mut writer = TappedWriter::create(&site, "file");
+        writer.write_and(if method == "hsync" { method } else { "flush" }, 1000);
+        writer.write_and(method, 5 * CHUNK + 7);
+        let entry = writer.entry(&site.cluster);
+        site.cluster.retire_datanode(entry);
+        let others = || (1..=3).filter(|n| *n != entry).map(Daemon::Datanode);
+        others().for_each(|datanode| site.cluster.kill9(datanode));
+        disk.cut();
+        others().for_each(|datanode| site.cluster.start_one(datanode));
+        writer.assert_stored(&site);
+        // The final fsck would miss the third replica.
+        site.cluster.stop_all();
+    }
+}
+
+#[test]
+#[ignore = "part of make conformance"]
+fn a_lost_reply_of_a_datanode_neither_drops_nor_repeats_bytes() {
+    let site = Site::start(DaemonOptions::default());
+    for command in ["WriteChunk", "PutBlock"] {
+        for method in ["flush", "hsync"] {
+            let mut writer = TappedWriter::create(&site, &format!("{command}-{method}"));
+            writer.write_and(method, 2 * CHUNK);
+            for (step, len) in [(method, 3 * CHUNK + 7), (method, CHUNK + 1), ("close", 100)] {
+                writer.tap.call("loseReply", json!([command]));
+                writer.write_and(step, len);
+                assert_eq!(writer.tap.call("hasLostReply", json!([])), true);
+                if step != "flush" {
+                    writer.assert_stored(&site);
+                }
+            }
+        }
+    }
+}
+
+#[test]
+#[ignore = "part of make conformance"]
+fn a_client_follows_datanodes_that_return_on_other_ports() {
+    let mut site = Site::start(DaemonOptions::default());
+    let mut writers = Writers::start(&site);
+    for (n, port) in (1..=3).zip(free_ports(3)) {
+        site.cluster.kill9(Daemon::Datanode(n));
+        site.cluster
+            .set_datanode_property(n, CLIENT_PORT, &port.to_string());
+        site.cluster.start_one(Daemon::Datanode(n));
+        writers.advance(&site);
+        let (path, content) = &writers.closed[0];
+        assert!(site.ofs.read(path).unwrap() == *content);
+    }
+    writers.finish(&site);
 }
