@@ -26,7 +26,8 @@ fn start() -> (Cluster, FileSystem) {
 fn files_of_a_mount_have_their_content_and_its_checksum() {
     let (cluster, ofs) = start();
     let dir = cluster.bucket("vol", "bucket");
-    let mut plain = bytes(1, MIB + 12_345);
+    // A slow mount stores the last write apart. It must then exceed a checksum window.
+    let mut plain = bytes(1, MIB + 112_345);
     let file = write_unsplit(&dir.join("plain"), &plain).unwrap();
     assert_content(&ofs, "bucket/plain", &plain);
     assert_eq!(cluster.metric_sum(CHECKSUM_READS), 0);
