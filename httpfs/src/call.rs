@@ -8,6 +8,7 @@ use http::{HeaderValue, StatusCode, header};
 use ozone_client::Ofs;
 use ozone_client::ofs::OfsPath;
 use ozone_common::gateway::{Memory, RequestBody};
+use percent_encoding::{CONTROLS, utf8_percent_encode};
 use serde_json::{Value, json};
 
 use crate::auth::{Authenticator, Proof};
@@ -85,7 +86,8 @@ impl Call {
     /// Answers with the URL of the path, followed by `query`.
     pub(crate) fn location(&self, status: StatusCode, query: &str) -> Result<Reply> {
         let scheme = if self.is_https() { "https" } else { "http" };
-        let path = self.head.uri.path();
+        // Hadoop's client sends a path in raw UTF-8, but reads headers as Latin-1.
+        let path = utf8_percent_encode(self.head.uri.path(), CONTROLS);
         let url = format!("{scheme}://{}{path}{query}", self.authority()?);
         let mut reply = reply::document(&json!({ "Location": url }));
         let url =

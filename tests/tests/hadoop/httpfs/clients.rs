@@ -77,9 +77,11 @@ fn hadoop_parses_the_replies_that_no_contract_suite_covers() {
     let (fs, bucket, file) = (
         jvm.connect(&cluster.webhdfs().endpoint()),
         "/vol/bucket",
-        "/vol/bucket/a+b %c",
+        "/vol/bucket/a+b %cé",
     );
     fs.write(file, &bytes(1, 100_000)).unwrap();
+    assert_eq!(fs.list(bucket).unwrap(), ["a+b %cé"]);
+    assert!(fs.read(file).unwrap() == bytes(1, 100_000));
     fs.call("createSnapshot", json!([bucket, "one"]));
     assert_eq!(fs.call("truncate", json!([file, 70_000])), true);
     fs.call("setXAttr", json!([file, "user.a", java::bytes(&[0, 255])]));
@@ -106,7 +108,7 @@ fn hadoop_parses_the_replies_that_no_contract_suite_covers() {
     let diff = fs
         .object("getSnapshotDiffReport", json!([bucket, "one", "two"]))
         .call("toString", json!([]));
-    assert!(diff.as_str().unwrap().contains("M\t./a+b %c"), "{diff}");
+    assert!(diff.as_str().unwrap().contains("M\t./a+b %cé"), "{diff}");
 
     let (web, ofs) = (cluster.webhdfs(), jvm.connect(&cluster.ofs()));
     for size in [0, 100, 100_000] {
