@@ -76,7 +76,6 @@ pub(super) fn block_of(location: &KeyLocation) -> BlockLocation {
         local: id.local_id.cast_unsigned(),
         token: token.map(|token| token.encode_text()).unwrap_or_default(),
         pipeline: location.pipeline.clone(),
-        ..Default::default()
     }
 }
 
