@@ -3,6 +3,7 @@
 //! Such a client sends all data of a block to one member of its pipeline, the entry datanode. SCM does not record
 //! allocations, so blocks that stay in the pool leak nothing.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -72,10 +73,11 @@ impl BlockPool {
         loop {
             let block = self.next(scm, redundancy, &failed).await?;
             let pipeline = block.pipeline.unwrap_or_default();
-            let (entry, is_usable) = choose_entry(scm, &pipeline, &failed)
+            let (entry, responds) = choose_entry(scm, &pipeline, &failed)
                 .await
                 .ok_or_else(no_block)?;
-            if !is_usable && detours < MAX_DETOURS {
+            let failures = failures_of(entry, &failed);
+            if (!responds || failures > 0) && detours < MAX_DETOURS {
                 detours += 1;
                 failed.pipeline_ids.push(pipeline.id.clone());
                 continue;
@@ -94,7 +96,7 @@ impl BlockPool {
                 },
                 length: self.block_bytes,
                 token: Some(token.to_proto()),
-                pipeline: Some(entry_pipeline(entry)),
+                pipeline: Some(entry_pipeline(entry, failures)),
                 ..Default::default()
             });
         }
@@ -141,36 +143,41 @@ fn no_block() -> OmError {
     OmError::Scm("no block could be allocated".into())
 }
 
-/// Returns the best member, and whether it responds and has never failed the writer. The leader needs no relay.
+/// Returns the best member, and whether it responds. The leader needs no relay.
 async fn choose_entry<'p>(
     scm: &Blocks,
     pipeline: &'p Pipeline,
     failed: &ExcludeListProto,
 ) -> Option<(&'p DatanodeDetailsProto, bool)> {
-    let excluded: Vec<String> = failed.pipeline_ids.iter().map(PipelineId::text).collect();
-    let is_excluded = |member: &DatanodeDetailsProto| {
-        !excluded.is_empty() && excluded.contains(&entry_id(member).text())
-    };
     let mut members: Vec<_> = pipeline.members.iter().collect();
     members.sort_by_key(|member| member.uuid() != pipeline.leader_id());
     // The client blames the container for every error result, although the entry datanode may be at fault.
     let turn = failed.container_ids.len().checked_rem(members.len())?;
     members.rotate_left(turn);
-    members.sort_by_key(|member| is_excluded(member));
+    members.sort_by_cached_key(|member| failures_of(member, failed));
     for member in &members {
         if let Some(address) = member.address(CLIENT_PORT)
             && scm.responds(&address).await
         {
-            return Some((*member, !is_excluded(member)));
+            return Some((*member, true));
         }
     }
     members.first().map(|member| (*member, false))
 }
 
+/// Returns how often the writer has lost its connection to `member`.
+fn failures_of(member: &DatanodeDetailsProto, failed: &ExcludeListProto) -> usize {
+    let excluded: HashSet<String> = failed.pipeline_ids.iter().map(PipelineId::text).collect();
+    (0..excluded.len())
+        .take_while(|failures| excluded.contains(&entry_id(member, *failures).text()))
+        .count()
+}
+
 /// The client caches connections and excludes datanodes by pipeline id, so the id stands for one datanode at one address.
-fn entry_id(member: &DatanodeDetailsProto) -> PipelineId {
+/// It changes after each failure: the cached connection fails all calls during its backoff, even if the datanode is back.
+fn entry_id(member: &DatanodeDetailsProto, failures: usize) -> PipelineId {
     let name = format!(
-        "entry {} {}",
+        "entry {} {} {failures}",
         member.uuid(),
         member.address(CLIENT_PORT).unwrap_or_default()
     );
@@ -181,14 +188,14 @@ fn entry_id(member: &DatanodeDetailsProto) -> PipelineId {
 }
 
 /// Without a version of the datanode, the client uses neither piggybacked nor incremental commits.
-fn entry_pipeline(member: &DatanodeDetailsProto) -> Pipeline {
+fn entry_pipeline(member: &DatanodeDetailsProto, failures: usize) -> Pipeline {
     let mut entry = DatanodeDetailsProto {
         current_version: None,
         ..member.clone()
     };
     entry.ports.retain(|port| port.name == CLIENT_PORT);
     Pipeline {
-        id: entry_id(member),
+        id: entry_id(member, failures),
         members: vec![entry],
         state: Some(PipelineState::PipelineOpen.into()),
         r#type: Some(ReplicationType::StandAlone.into()),
