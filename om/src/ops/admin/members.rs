@@ -1,5 +1,7 @@
 //! ServiceList, TransferLeadership and RemoveOm: the OMs of the service.
 
+use std::time::Duration;
+
 use ozone_common::config::HostPort;
 use ozone_proto::hdds::NodeType;
 use ozone_proto::om::{
@@ -12,6 +14,9 @@ use ozone_raft::{Member, RaftError};
 use crate::access::rights::Access;
 use crate::error::{OmError, Result, refuse};
 use crate::ops::operation::{LeaderOperation, Operation, RowBound, Serve, Visitor};
+
+const RECORD_POLL_INTERVAL: Duration = Duration::from_millis(10);
+const RECORD_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Operation for ServiceListRequest {
     type Reply = ServiceListResponse;
@@ -29,9 +34,22 @@ impl Operation for ServiceListRequest {
 
 impl LeaderOperation for ServiceListRequest {
     async fn serve(&self, ctx: &Serve<'_>) -> Result<Self::Reply> {
-        let members = ctx.leader.group.members();
+        let list = || {
+            ctx.leader
+                .group
+                .members()
+                .into_iter()
+                .filter_map(service_info)
+        };
+        // The founder of a group serves just before it has recorded its own address.
+        let recorded = async {
+            while list().next().is_none() {
+                ctx.leader.clock.sleep(RECORD_POLL_INTERVAL).await;
+            }
+        };
+        let _ = Box::pin(tokio::time::timeout(RECORD_TIMEOUT, recorded)).await;
         Ok(ServiceListResponse {
-            service_info: members.into_iter().filter_map(service_info).collect(),
+            service_info: list().collect(),
             ..Default::default()
         })
     }
