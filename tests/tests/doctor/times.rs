@@ -1,4 +1,4 @@
-//! Clocks that differ, and certificates that expire.
+//! Clocks that differ, and certificates that expire or are not required.
 
 use ozone_tests::wait::wait_for;
 use ozone_tests::{Daemon, Daemons};
@@ -84,4 +84,13 @@ fn an_ordinary_user_gets_the_exit_code_for_unknown() {
         String::from_utf8_lossy(&output.stderr).contains("administrator"),
         "{output:?}"
     );
+}
+
+#[test]
+fn a_network_that_needs_no_certificate_is_named() {
+    let mut cluster = secure_scm(&[("ozone.security.simple.networks", "192.0.2.0/24")]);
+    cluster.start_one(Daemon::Om);
+    cluster
+        .doctor()
+        .finds("simple_authentication", &["192.0.2.0/24", "any user"]);
 }
