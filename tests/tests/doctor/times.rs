@@ -90,7 +90,8 @@ fn an_ordinary_user_gets_the_exit_code_for_unknown() {
 fn a_network_that_needs_no_certificate_is_named() {
     let mut cluster = secure_scm(&[("ozone.security.simple.networks", "192.0.2.0/24")]);
     cluster.start_one(Daemon::Om);
-    cluster
-        .doctor()
-        .finds("simple_authentication", &["192.0.2.0/24", "any user"]);
+    cluster.doctor().finds(
+        "simple_authentication",
+        &["192.0.2.0/24", "ozone.security.simple.networks"],
+    );
 }
