@@ -10,7 +10,7 @@ impl LayoutVersion {
     /// The oldest layout that this software can open. It added bucket ids to keys (docs/adr/0009).
     pub const FIRST: Self = Self(2);
     /// The layout that this software writes: that of the newest [`Feature`].
-    pub const CURRENT: Self = Self(11);
+    pub const CURRENT: Self = Self(12);
 
     /// Returns whether commands of this layout follow the rules of `feature`.
     pub const fn has(self, feature: Feature) -> bool {

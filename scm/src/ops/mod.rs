@@ -52,7 +52,7 @@ pub(crate) use store_certificate::StoreCertificate;
 use crate::model::{Change, QueueError, View};
 
 /// Newest version of commands that this software applies. A newer entry stops the state machine.
-pub(crate) const COMMAND_VERSION: u32 = 6;
+pub(crate) const COMMAND_VERSION: u32 = 7;
 /// The version that trims blocks and removes emptied containers.
 pub(crate) const RECLAIM_VERSION: u32 = 6;
 /// The version that every release can apply.
