@@ -33,18 +33,20 @@ impl Passthrough {
         else {
             return Ok(());
         };
+        // A collection in progress has reset the tracker, but may not have buffered the caller's pages yet.
+        let mut is_unfinished = backing_file.collection.lock().await;
         let mut mirror = backing_file.mirror.lock().await;
         let detached = backing_file
             .take_over(&mut mirror, self.clock.monotonic())
             .await?;
-        if !detached.collect_mmap_writes().await? {
+        let was_unfinished = std::mem::replace(&mut *is_unfinished, true);
+        *is_unfinished = detached.collect_mmap_writes().await? || was_unfinished;
+        if !*is_unfinished {
             return Ok(());
         }
         drop(mirror);
         let taken = self.compare(inode, &backing_file).await;
-        if taken.is_err() {
-            backing_file.mmap_tracker.mark_dirty();
-        }
+        *is_unfinished = taken.is_err();
         // The kernel's cached modification time is now stale.
         drop(
             self.invalidator

@@ -209,6 +209,32 @@ fn a_store_survives_the_growth_of_a_file_whose_data_has_a_new_address() {
 }
 
 #[test]
+fn each_of_two_concurrent_fsyncs_commits_an_earlier_store() {
+    let (cluster, bucket) = single_replica();
+    let second = cluster.mount_again();
+    let path = bucket.join("f");
+    create_verified(&path, 11);
+    let _reader = open_passthrough(&cluster, &path);
+    let there = open_to_write(&second.path().join("vol/bucket/f"));
+    let here = open_to_write(&path);
+    let mut mapping = Mapping::of(&path);
+    for at in (3_000_000..).step_by(4096).take(20) {
+        mapping.store(at);
+        let sync_and_read = || {
+            here.sync_all().unwrap();
+            let mut found = [0; 4];
+            there.read_exact_at(&mut found, at as u64).unwrap();
+            assert_eq!(&found, b"MMAP", "at {at}");
+        };
+        std::thread::scope(|scope| {
+            scope.spawn(sync_and_read);
+            sync_and_read();
+        });
+    }
+    mapping.end();
+}
+
+#[test]
 fn stores_survive_when_their_pages_move_during_a_change_by_another_mount() {
     let (cluster, bucket) = single_replica();
     let second = cluster.mount_again();

@@ -56,6 +56,8 @@ pub(crate) struct BackingFile {
     pub(crate) writer_closed: Notify,
     /// Whether a task polls for mmap writes.
     pub(crate) watched: AtomicBool,
+    /// Held while mmap writes are collected. True after a collection that has failed or was cancelled.
+    pub(crate) collection: tokio::sync::Mutex<bool>,
     /// Held while the file is changed.
     pub(crate) mirror: tokio::sync::Mutex<Mirror>,
 }
@@ -127,6 +129,7 @@ impl BackingFile {
             writers: AtomicU32::new(0),
             writer_closed: Notify::new(),
             watched: AtomicBool::new(false),
+            collection: tokio::sync::Mutex::new(false),
             mirror: tokio::sync::Mutex::new(Mirror {
                 version,
                 map,
