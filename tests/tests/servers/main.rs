@@ -9,6 +9,7 @@ mod bounds;
 mod corrupt_logs;
 mod daemons;
 mod diagnostics;
+mod disasters;
 mod durability;
 mod earlier_data;
 mod fsck;

@@ -7,6 +7,7 @@
 mod direct;
 mod faulty;
 mod huge_pages;
+mod keep;
 mod real;
 mod replace;
 
@@ -19,6 +20,7 @@ use std::time::SystemTime;
 
 pub use direct::{UNCACHED_WRITE_OFFSET, aligned_copy, is_direct_io_aligned};
 pub use faulty::{FaultyDisk, PowerCut};
+pub use keep::{keep_copy, kept_path, set_aside};
 pub use real::RealDisk;
 pub use replace::{TMP_SUFFIX, create_dir_durably, replace_file};
 

@@ -1,0 +1,1 @@
+//! An OM that goes back in time, or is lost.

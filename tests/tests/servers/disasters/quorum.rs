@@ -1,0 +1,1 @@
+//! The loss of a majority of the OMs or SCMs.

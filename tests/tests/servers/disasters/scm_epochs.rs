@@ -1,0 +1,1 @@
+//! An SCM that goes back in time, or is lost.
