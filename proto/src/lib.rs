@@ -27,6 +27,9 @@ mod generated {
         }
     }
     pub mod ozone {
+        pub mod backup {
+            tonic::include_proto!("ozone.backup");
+        }
         pub mod fsck {
             tonic::include_proto!("ozone.fsck");
         }
@@ -65,6 +68,8 @@ pub mod virtual_block;
 pub use generated::hadoop::hdds;
 /// Client to OM (`hadoop.ozone`).
 pub use generated::hadoop::ozone as om;
+/// Backups of metadata.
+pub use generated::ozone::backup;
 /// The short-circuit protocol between a client and a datanode on the same host.
 pub use generated::ozone::local;
 /// The reports of servers, and the OM's change feed.

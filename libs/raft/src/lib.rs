@@ -27,6 +27,7 @@ mod net;
 mod types;
 mod wire;
 
+pub use checkpoint::Checkpoint;
 pub use config::{
     GroupConfig, HostConfig, MemberInfo, Peer, RaftOptions, ScrubConfig, ServiceConfig,
 };
@@ -40,3 +41,4 @@ pub use host::{CloseMode, RaftHost};
 pub use log::check_log_format;
 pub use machine::{ApplyBatch, Command, StateMachine, StateMachineError, TableChecksum};
 pub use net::{RaftService, RaftServiceServer};
+pub use wire::CheckpointFile;

@@ -8,6 +8,7 @@ mod generated {
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+pub use generated::CheckpointFile;
 pub(crate) use generated::*;
 use openraft::EntryPayload;
 use uuid::Uuid;

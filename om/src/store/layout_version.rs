@@ -75,6 +75,8 @@ pub enum Feature {
     DirectoryReservations,
     /// Open keys hold the blocks of writers without a session.
     HadoopWrites,
+    /// Blocks record that data has moved out of them, and are kept until a backup has the move.
+    MovedBlocks,
 }
 
 impl Feature {
@@ -95,6 +97,7 @@ impl Feature {
             Self::Compaction | Self::SharedCopies => 9,
             Self::DirectoryReservations | Self::NetChanges | Self::TrailingCreates => 10,
             Self::Concat | Self::HadoopWrites | Self::TokenPasswords => 11,
+            Self::MovedBlocks => 12,
         })
     }
 }

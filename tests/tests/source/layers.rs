@@ -7,6 +7,7 @@ use serde_json::Value;
 
 const FOUNDATIONS: &[&str] = &[
     "proto", "common", "kv", "rpc", "raft", "security", "tables", "model", "blockio", "hadoop",
+    "backup",
 ];
 const ANYTHING: &[&str] = &["ozone", "tests-wire", "simulation"];
 
@@ -20,7 +21,7 @@ fn allowed(name: &str) -> Option<&'static [&'static str]> {
         "kv" => Some(&["common"]),
         "rpc" => Some(&["proto", "common"]),
         "raft" => Some(&["proto", "common", "rpc"]),
-
+        "backup" => Some(&["proto", "common", "raft"]),
         "security" => Some(&["proto", "common", "rpc"]),
         "om" | "scm" | "datanode" => Some(FOUNDATIONS),
         "client" => Some(&["proto", "common", "rpc", "security", "model", "blockio"]),

@@ -30,7 +30,7 @@ const FINGERPRINT_BYTES: u64 = 32 << 10;
 
 /// The directory of one checkpoint. Dropping the last handle removes it.
 #[derive(Debug, Clone)]
-pub(crate) struct Checkpoint(Arc<Owned>);
+pub struct Checkpoint(Arc<Owned>);
 
 #[derive(Debug)]
 struct Owned {
@@ -54,12 +54,12 @@ impl Drop for Owned {
 }
 
 impl Checkpoint {
-    pub(crate) fn dir(&self) -> &Path {
+    pub fn dir(&self) -> &Path {
         &self.0.dir
     }
 
     /// Lists all files, and reads each only once, however many links it has. Blocks.
-    fn files(&self) -> io::Result<Vec<CheckpointFile>> {
+    pub fn files(&self) -> io::Result<Vec<CheckpointFile>> {
         let (mut files, mut dirs) = (Vec::new(), vec![String::new()]);
         let mut by_inode = HashMap::<u64, Bytes>::new();
         while let Some(prefix) = dirs.pop() {

@@ -15,21 +15,29 @@ use crate::wire::{self, CheckpointPart, FetchRequest};
 /// The verification of a copy ends after rows of this many times its size. That covers the compressed live state, and
 /// bounds the time for bucket snapshots, which overlap. The scrubber reads the rest.
 const VERIFIED_SIZES: u64 = 32;
+const DAMAGED: &str = "this replica is corrupt or differs from the majority";
 
 fn unavailable(cause: impl std::fmt::Display) -> Status {
     Status::unavailable(cause.to_string())
 }
 
 impl Group {
+    /// Returns a copy of this member's state, and the index of its last entry. Fails if the state is damaged.
+    pub async fn checkpoint(&self) -> std::io::Result<(Checkpoint, u64)> {
+        if self.is_damaged() {
+            return Err(std::io::Error::other(DAMAGED));
+        }
+        let (files, position) = self.adapter.checkpoint().await?;
+        Ok((files, position.next().saturating_sub(1)))
+    }
+
     /// Creates a checkpoint and streams it.
     pub(crate) async fn serve_checkpoint(
         &self,
         requests: Streaming<FetchRequest>,
     ) -> Result<BoxStream<'static, Result<CheckpointPart, Status>>, Status> {
         if self.is_damaged() {
-            return Err(unavailable(
-                "this replica is corrupt or differs from the majority",
-            ));
+            return Err(unavailable(DAMAGED));
         }
         let created = self.adapter.checkpoint().await.map_err(unavailable)?;
         Ok(checkpoint::serve(created, requests))

@@ -3,6 +3,8 @@
 //! Each range names its old source, so bytes that were overwritten in the meantime are not affected. Clients see no
 //! change: times, `update_id` and `data_version` stay the same.
 
+use std::collections::BTreeSet;
+
 use ozone_common::ids::BlockId;
 use ozone_proto::ids::{BucketId, ObjectId};
 use ozone_proto::namespace::{MovedRange, RewriteExtentsRequest, RewriteExtentsResponse};
@@ -10,6 +12,7 @@ use ozone_tables::FileId;
 
 use crate::access::rights::Access;
 use crate::error::{Result, refuse};
+use crate::ops::compaction::settle::adopt_if_sealed;
 use crate::ops::operation::{Operation, RowBound, Space, Visitor, WriteOperation};
 use crate::state::apply::Apply;
 use crate::state::content::{block_refs, block_usage, file_map};
@@ -54,6 +57,13 @@ impl WriteOperation for RewriteExtentsRequest {
         block_usage::fill(apply, block, self.length)?;
         if self.shared {
             block_usage::share(apply, block)?;
+        }
+        if apply.command.layout.has(Feature::MovedBlocks) {
+            let source_of = |range: &MovedRange| BlockId::new(range.container, range.local);
+            for source in self.ranges.iter().map(source_of).collect::<BTreeSet<_>>() {
+                adopt_if_sealed(apply, source)?;
+                block_usage::mark_moved(apply, source)?;
+            }
         }
         let file_of =
             |range: &MovedRange| FileId::new(BucketId(range.bucket_id), ObjectId(range.object_id));

@@ -58,7 +58,7 @@ impl WriteOperation for SettleCompactionRequest {
     }
 }
 
-fn adopt_if_sealed(apply: &mut Apply<'_>, block: BlockId) -> Result<()> {
+pub(super) fn adopt_if_sealed(apply: &mut Apply<'_>, block: BlockId) -> Result<()> {
     if block_refs::is_open(apply, block)? || !block_refs::is_referenced(apply, block)? {
         return Ok(());
     }

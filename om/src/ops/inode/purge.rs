@@ -63,6 +63,11 @@ pub fn apply(request: &PurgeRequest, apply: &mut Apply<'_>) -> Result<PurgeRespo
         apply.delete(tables::FREED_RANGES, &key);
         block_usage::sent(apply, row.bytes)?;
     }
+    if request.unrecorded_move > 0 {
+        block_usage::update_totals(apply, |totals| {
+            totals.unrecorded_move = totals.unrecorded_move.max(request.unrecorded_move);
+        })?;
+    }
     open_keys::expire(apply, decoded(&request.open_keys))?;
     for key in decoded(&request.uploads) {
         multipart::expire(&key, apply)?;

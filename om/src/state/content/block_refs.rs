@@ -237,10 +237,12 @@ fn free_if_unused(apply: &mut Apply<'_>, block: BlockId) -> Result<()> {
     if is_referenced(apply, block)? || is_open(apply, block)? {
         return Ok(());
     }
+    let usage = block_usage::remove(apply, block)?;
     let row = FreedBlockRow {
         version: ROW_VERSION,
         freed_ms: apply.time_ms(),
-        bytes: block_usage::remove(apply, block)?,
+        bytes: block_usage::stored(&usage),
+        moved: usage.moved,
     };
     let key = FreedBlockKey::new(u64::try_from(row.freed_ms).unwrap_or(0), block);
     apply.put(tables::FREED_BLOCK, &key, &row);

@@ -310,10 +310,19 @@ pub(crate) fn fill(apply: &mut Apply<'_>, block: BlockId, length: u64) -> Result
     })
 }
 
-/// Stops counting a block that is freed, and returns its stored bytes.
-pub(super) fn remove(apply: &mut Apply<'_>, block: BlockId) -> Result<u64> {
+/// Records that this command moves data out of a block.
+pub(crate) fn mark_moved(apply: &mut Apply<'_>, block: BlockId) -> Result<()> {
+    let moved = apply.index;
+    match find(apply, block)? {
+        Some(old) => replace(apply, block, &old, Some(BlockRow { moved, ..old })),
+        None => Ok(()),
+    }
+}
+
+/// Stops counting a block that is freed, and returns its last row.
+pub(super) fn remove(apply: &mut Apply<'_>, block: BlockId) -> Result<BlockRow> {
     let Some(old) = find(apply, block)? else {
-        return Ok(0);
+        return Ok(BlockRow::default());
     };
     if old.trimmed > 0 {
         apply.delete(tables::TRIMMED, &TrimmedKey::new(block));
@@ -322,7 +331,7 @@ pub(super) fn remove(apply: &mut Apply<'_>, block: BlockId) -> Result<u64> {
     update_totals(apply, |totals| {
         totals.freed = totals.freed.saturating_add(stored(&old))
     })?;
-    Ok(stored(&old))
+    Ok(old)
 }
 
 /// Records that SCM has accepted the deletion of freed `bytes`.
@@ -433,6 +442,7 @@ fn trim(apply: &mut Apply<'_>, block: BlockId, row: &mut BlockRow, dead: &RangeS
         version: ROW_VERSION,
         ranges: all.to_proto(),
         bytes,
+        moved: row.moved,
     };
     let key = FreedRangesKey::new(apply.time_ms().cast_unsigned(), apply.index, block);
     apply.put(tables::FREED_RANGES, &key, &ranges);

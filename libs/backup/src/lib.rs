@@ -1,0 +1,1 @@
+//! Backups of the metadata of an OM or SCM.
