@@ -63,13 +63,13 @@ impl Log {
         }
     }
 
-    /// Fails if a member's software cannot apply commands of `version`.
+    /// Fails if the layout `version` is not finalized.
     pub(crate) fn require_version(&self, version: u32) -> Result<(), ScmError> {
         let common = self.group.common_layout().max(FIRST_VERSION);
         match version <= common {
             true => Ok(()),
             false => Err(ScmError::Refused(format!(
-                "this command has version {version}, but an SCM applies only those up to {common}: upgrade or decommission it"
+                "this command needs layout {version}, but the SCMs have {common}: upgrade all servers, and run `ozone admin upgrade finalize`"
             ))),
         }
     }

@@ -9,6 +9,7 @@ use ozone_common::clock::Clock;
 use ozone_common::ids::{ContainerId, DatanodeId};
 use ozone_common::rng::Rng;
 use ozone_common::worker::Workers;
+use ozone_model::Redundancy;
 use ozone_proto::hdds::{self, DatanodeDetailsProto, LifeCycleState};
 use ozone_proto::scm as wire;
 use ozone_raft::MemberRole;
@@ -24,6 +25,7 @@ use crate::deleted_blocks::Deletions;
 use crate::lock::Mutex;
 use crate::log::Log;
 use crate::node::{NodeView, Nodes, OperationalState};
+use crate::ops::RaiseReplication;
 use crate::pipeline::reports::PipelineReports;
 use crate::pipeline::{Pipeline, wire as pipeline_wire};
 use crate::replication::{self, Move};
@@ -144,6 +146,21 @@ impl Scm {
         self.replication_queue.mark(&containers);
         self.work_queue.mark(containers);
         self.workers.wake(replication::NAME);
+    }
+
+    /// Returns the least redundancy of all data. The configured one holds once enough datanodes have registered.
+    pub(crate) fn min_replication(&self) -> Redundancy {
+        let min = self.settings.min_replication;
+        let has_datanodes = self
+            .store
+            .model()
+            .datanodes()
+            .nth(min.nodes() - 1)
+            .is_some();
+        match has_datanodes && self.log.require_version(RaiseReplication::VERSION).is_ok() {
+            true => min,
+            false => Redundancy::ONE,
+        }
     }
 
     /// Requests a replication check of all containers, for example after a datanode has registered or died.

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use ozone_common::config::{Config, ConfigError};
+use ozone_model::Redundancy;
 use ozone_security::secret_keys::RotationPolicy;
 
 use crate::node::health::HealthTimeouts;
@@ -17,6 +18,7 @@ pub(crate) struct Settings {
     /// Target number of open containers per data disk. The pipelines of a datanode share them.
     pub(crate) containers_per_disk: usize,
     pub(crate) pipelines: Limits,
+    pub(crate) min_replication: Redundancy,
     pub(crate) health_timeouts: HealthTimeouts,
     /// Interval between checks for missed heartbeats.
     pub(crate) health_interval: Duration,
@@ -43,7 +45,12 @@ impl Settings {
             let number = config.get_int(key)?;
             Ok::<_, ConfigError>(usize::try_from(number).unwrap_or(usize::MAX))
         };
+        const MIN_REPLICATION: &str = "ozone.scm.min.replication";
+        let min = config.get_str(MIN_REPLICATION)?;
         Ok(Self {
+            min_replication: min
+                .parse()
+                .map_err(|_| config.bad(MIN_REPLICATION, min, "ONE or THREE"))?,
             container_size: config.get_size("ozone.scm.container.size")?,
             containers_per_disk: count("ozone.scm.pipeline.owner.container.count")?.max(1),
             pipelines: Limits {

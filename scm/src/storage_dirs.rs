@@ -21,8 +21,8 @@ use uuid::Uuid;
 use crate::error::StartError;
 use crate::members::Members;
 
-/// Newest on-disk layout version that this software supports.
-pub const LAYOUT_VERSION: u32 = 1;
+/// The newest layout of SCM and datanodes that this software supports. Before layout 7, `VERSION` always held 1.
+pub const LAYOUT_VERSION: u32 = crate::ops::COMMAND_VERSION;
 
 /// The property of `VERSION` with the id of the SCM that created the cluster.
 const PRIMARY_PROPERTY: &str = "primaryScmNodeId";
@@ -40,8 +40,6 @@ pub struct Identity {
     pub group: Uuid,
     /// Creation time of the cluster, in ms since the epoch.
     pub c_time: u64,
-    /// On-disk layout version.
-    pub layout_version: u32,
     /// Whether this SCM created the cluster. It founds the Raft group, which the others join.
     pub is_primary: bool,
 }
@@ -53,7 +51,6 @@ impl Identity {
             scm_id: file.uuid,
             group: group_of(&file.cluster_id)?,
             c_time: file.c_time,
-            layout_version: file.layout_version,
             is_primary: file
                 .extra
                 .get(PRIMARY_PROPERTY)

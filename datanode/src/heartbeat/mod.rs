@@ -27,7 +27,7 @@ use self::report::StorageReporter;
 use crate::error::StartError;
 use crate::join::Join;
 use crate::node::Node;
-use crate::storage_dirs::LAYOUT_VERSION;
+use crate::storage_dirs::{LAYOUT_VERSION, MAX_SCM_LAYOUT};
 
 const RPC_TIMEOUT: Duration = Duration::from_secs(10);
 /// Initial backoff after a failed call; doubles with each failure.
@@ -205,7 +205,7 @@ impl Endpoint {
                 .map_or_else(String::new, |c| c.cluster_id.clone()),
             c_time: cluster.map_or(0, |c| i64::try_from(c.c_time).unwrap_or(0)),
             layout_version: LAYOUT_VERSION,
-            max_layout_version: LAYOUT_VERSION,
+            max_layout_version: MAX_SCM_LAYOUT,
             storage: self.disks.report(node).await,
             containers,
             pipelines: node.pipelines.report(),

@@ -111,6 +111,7 @@ pub(super) fn datanode(heartbeats: &Heartbeats, heartbeat_ticket: u64) -> Datano
         log_bytes: node.traffic.log_bytes.load(Ordering::Relaxed),
         started_ms: node.started_ms,
         supports_trim: true,
+        max_layout_version: crate::storage_dirs::MAX_SCM_LAYOUT,
         heartbeat_ticket,
         revision: heartbeats.revision.to_owned(),
         layout_version: crate::storage_dirs::LAYOUT_VERSION,

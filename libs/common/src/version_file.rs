@@ -159,13 +159,33 @@ impl VersionFile {
         property: &str,
         value: &str,
     ) -> Result<(), VersionError> {
+        Self::update(disk, dir, |file| {
+            file.extra.insert(property.to_owned(), value.to_owned());
+        })
+    }
+
+    /// Raises the layout in `<dir>/VERSION`, unless it is that high already. Blocks.
+    pub fn raise_layout(disk: &dyn Disk, dir: &Path, layout: u32) -> Result<(), VersionError> {
+        Self::update(disk, dir, |file| {
+            file.layout_version = file.layout_version.max(layout)
+        })
+    }
+
+    fn update(
+        disk: &dyn Disk,
+        dir: &Path,
+        change: impl FnOnce(&mut Self),
+    ) -> Result<(), VersionError> {
+        static UPDATING: parking_lot::Mutex<()> = parking_lot::Mutex::new(());
+        let _updating = UPDATING.lock();
         let path = dir.join(FILE_NAME);
         let mut file = Self::read(disk, dir)?.ok_or_else(|| VersionError::Io {
             path,
             source: io::ErrorKind::NotFound.into(),
         })?;
-        let old = file.extra.insert(property.to_owned(), value.to_owned());
-        match old.as_deref() == Some(value) {
+        let old = file.clone();
+        change(&mut file);
+        match file == old {
             true => Ok(()),
             false => file.write(disk, dir),
         }

@@ -1,5 +1,6 @@
 //! Configuration of hosts and groups.
 
+use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,7 +29,7 @@ pub struct MemberInfo {
     pub address: String,
     /// `host:port` at which clients reach the member.
     pub client_address: String,
-    /// The newest layout whose commands the member's software can apply.
+    /// In the membership, the finalized layout. In a [`ServiceConfig`], the newest that the software can apply.
     pub layout_version: u32,
 }
 
@@ -45,6 +46,7 @@ impl From<&Peer> for MemberInfo {
 #[derive(Debug, Clone)]
 pub struct ServiceConfig {
     pub own: MemberInfo,
+    pub layout: LayoutConfig,
     /// The Raft addresses of the other configured members.
     pub others: Vec<String>,
     /// Whether to found the group once all configured members report that they are empty.
@@ -53,6 +55,42 @@ pub struct ServiceConfig {
     pub checksum_interval: Duration,
     /// `None` for a state machine without files to verify.
     pub scrub: Option<ScrubConfig>,
+}
+
+/// Where the layout of a service starts, and where this member records it.
+#[derive(Debug, Clone, Default)]
+pub struct LayoutConfig {
+    /// The layout of a service that this member founds.
+    pub initial: u32,
+    /// The directory of this member's `VERSION` file, if it has one.
+    pub version_dir: Option<PathBuf>,
+}
+
+impl LayoutConfig {
+    /// Reads the initial layout from `key`, where 0 stands for the newest of the `supported` ones.
+    pub fn from_config(
+        config: &Config,
+        key: &str,
+        supported: RangeInclusive<u32>,
+        version_dir: PathBuf,
+    ) -> Result<Self, ConfigError> {
+        let (first, last) = (*supported.start(), *supported.end());
+        let initial = match u32::try_from(config.get_int(key)?) {
+            Ok(0) => last,
+            Ok(layout) if supported.contains(&layout) => layout,
+            _ => {
+                return Err(config.bad(
+                    key,
+                    config.get_str(key)?,
+                    &format!("0, or {first} to {last}"),
+                ));
+            }
+        };
+        Ok(Self {
+            initial,
+            version_dir: Some(version_dir),
+        })
+    }
 }
 
 /// The pace at which a member verifies the files of its state.

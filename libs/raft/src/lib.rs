@@ -29,7 +29,8 @@ mod wire;
 
 pub use checkpoint::Checkpoint;
 pub use config::{
-    GroupConfig, HostConfig, MemberInfo, Peer, RaftOptions, ScrubConfig, ServiceConfig,
+    GroupConfig, HostConfig, LayoutConfig, MemberInfo, Peer, RaftOptions, ScrubConfig,
+    ServiceConfig,
 };
 pub use connect::{ChannelConnect, Connect, PlainConnect};
 pub use error::{RaftError, Result};

@@ -142,6 +142,7 @@ registry! {
         RefetchSecretKey => RefetchSecretKey,
         Release => Release,
         RemoveOm => RemoveOm,
+        FinalizeLayout => FinalizeLayout,
         RenewLeases => RenewLeases,
         ReturnDelegation => ReturnDelegation,
         ServiceListRequest => ServiceListResponse,

@@ -29,8 +29,7 @@ impl ClientAddresses {
 }
 
 impl Replica {
-    /// Returns the newest layout that all members can apply. During a rolling upgrade it is the old one, until the last
-    /// member runs the new release. A member that has not announced its layout counts as the oldest.
+    /// Returns the layout of new commands. After an upgrade it is the old one, until the finalization.
     pub(crate) fn common_layout(&self) -> LayoutVersion {
         LayoutVersion(self.group.common_layout())
             .clamp(LayoutVersion::FIRST, LayoutVersion::CURRENT)
@@ -43,7 +42,7 @@ pub(crate) fn check_layout(common: LayoutVersion, needed: LayoutVersion) -> Resu
         return Ok(());
     }
     let message = format!(
-        "this request needs layout {needed}, but an OM supports only {common}: upgrade or decommission it"
+        "this request needs layout {needed}, but the OMs have {common}: upgrade all servers, and run `ozone admin upgrade finalize`"
     );
     Err(OmError::refused(Status::NotSupportedOperation, message))
 }
@@ -53,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_oldest_member_limits_the_commands() {
+    fn the_finalized_layout_limits_the_commands() {
         assert!(check_layout(LayoutVersion::FIRST, LayoutVersion::FIRST).is_ok());
         let refused = check_layout(
             LayoutVersion::FIRST,

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use ozone_common::config::{Config, ServiceNode, om_nodes, own_node};
 use ozone_common::disk::Disk;
 use ozone_raft::{
-    Group, GroupConfig, MemberInfo, Peer, RaftError, RaftHost, RaftOptions, ScrubConfig,
-    ServiceConfig,
+    Group, GroupConfig, LayoutConfig, MemberInfo, Peer, RaftError, RaftHost, RaftOptions,
+    ScrubConfig, ServiceConfig,
 };
 
 use crate::error::{OmError, Result};
@@ -77,7 +77,14 @@ impl GroupOptions<'_> {
             .options
             .config
             .get_duration("ozone.om.checksum.interval");
+        let layout = LayoutConfig::from_config(
+            &self.options.config,
+            "ozone.om.init.default.layout.version",
+            LayoutVersion::FIRST.0..=LayoutVersion::CURRENT.0,
+            self.dirs.current(),
+        );
         Ok(ServiceConfig {
+            layout: layout.map_err(start)?,
             own: MemberInfo {
                 name: if own.id.is_empty() {
                     DEFAULT_NODE_ID

@@ -24,7 +24,7 @@ impl fmt::Display for LayoutVersion {
     }
 }
 
-/// A change to the result of apply. It takes effect once all OMs support its layout.
+/// A change to the result of apply. It takes effect once its layout is finalized.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Feature {
     /// Directories count their usage, and quotas are enforced.

@@ -12,6 +12,7 @@ mod pipeline;
 mod safemode;
 mod scm;
 mod target;
+mod upgrade;
 mod usage;
 mod view;
 
@@ -77,6 +78,8 @@ enum AdminCommand {
     Safemode(safemode::SafeModeArgs),
     /// Administers the Storage Container Managers.
     Scm(scm::ScmAdminArgs),
+    /// Shows and finalizes a rolling upgrade.
+    Upgrade(OnScm<upgrade::Command>),
 }
 
 #[derive(Subcommand)]
@@ -139,6 +142,12 @@ pub(crate) async fn run(args: AdminArgs, config: Config) -> ExitCode {
         AdminCommand::ReplicationManager(args) => args.run(config, balancer::run_replication).await,
         AdminCommand::Fsck(args) => return fsck::run(args, config).await,
         AdminCommand::Scm(args) => scm::run(args, config).await,
+        AdminCommand::Upgrade(args) => {
+            args.run(config.clone(), async |command, admin| {
+                upgrade::run(command, admin, config).await
+            })
+            .await
+        }
         AdminCommand::Safemode(args) => {
             return safemode::run(args, config).await.unwrap_or_else(fail);
         }

@@ -3,6 +3,7 @@
 mod meter;
 mod probe;
 mod tasks;
+mod upgrade;
 
 use std::fmt;
 use std::sync::Arc;
@@ -20,6 +21,7 @@ use utoipa::ToSchema;
 pub use self::meter::{InterfaceRate, Meter, Rates};
 pub use self::probe::{Freshness, Probe};
 pub use self::tasks::Task;
+pub use self::upgrade::{ServerRelease, ServiceLayout, Upgrade, UpgradeState};
 
 /// A datanode counts as silent this long after a heartbeat was due.
 const HEARTBEAT_GRACE_MS: u64 = 1500;

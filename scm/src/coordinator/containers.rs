@@ -30,15 +30,16 @@ impl Coordinator {
                 .filter_map(|id| self.first_commit(*id))
                 .collect();
             self.propose_all(first_commits).await?;
-            let mut moves = Vec::new();
-            for id in changed {
-                moves.extend(self.reconcile_container(id, now));
-            }
-            if moves.is_empty() {
+            let steps = changed.into_iter().filter_map(|id| {
+                let moved = self
+                    .reconcile_container(id, now)
+                    .map(Command::MoveContainer);
+                Some((id, moved.or_else(|| self.raise_replication(id))?))
+            });
+            let (moved, commands): (Vec<_>, Vec<_>) = steps.unzip();
+            if moved.is_empty() {
                 return Ok(());
             }
-            let moved: Vec<_> = moves.iter().map(|to| ContainerId(to.id)).collect();
-            let commands = moves.into_iter().map(Command::MoveContainer).collect();
             self.propose_all(commands).await?;
             self.scm.replicas_changed(moved);
         }
@@ -86,7 +87,8 @@ impl Coordinator {
             members: members.as_deref(),
             pipeline: self.pipeline_status(&container, now),
             size_limit: self.scm.settings.container_size,
-            close_requested: self.scm.work_queue.is_close_requested(id),
+            close_requested: self.scm.work_queue.is_close_requested(id)
+                || container.replication < self.min_replication,
         });
         let mut moved = None;
         for action in actions {

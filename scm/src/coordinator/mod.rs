@@ -6,6 +6,7 @@
 
 mod containers;
 mod lag;
+mod min_replication;
 mod pipelines;
 mod renewal;
 mod replacement;
@@ -18,6 +19,7 @@ use async_trait::async_trait;
 use futures::future::join_all;
 use ozone_common::ids::{ContainerId, DatanodeId};
 use ozone_common::worker::{Next, WorkError, Worker};
+use ozone_model::Redundancy;
 use ozone_proto::hdds::DatanodeDetailsProto;
 use ozone_security::secret_keys::{SecretKey, SecretKeys};
 use tokio_util::sync::CancellationToken;
@@ -43,6 +45,8 @@ pub(crate) struct Coordinator {
     /// The number of forced exits from safe mode when this SCM first caught up with the log. `None` before that.
     forced_exits: Option<u64>,
     lag: lag::LagTracker,
+    /// The minimum of the last pass.
+    min_replication: Redundancy,
     /// Containers that the next sweep checks again, in case their last action had no effect.
     unfinished: BTreeSet<ContainerId>,
 }
@@ -74,6 +78,7 @@ impl Coordinator {
             last_sweep: None,
             term: None,
             forced_exits: None,
+            min_replication: Redundancy::ONE,
             lag: lag::LagTracker::default(),
             unfinished: BTreeSet::new(),
         }
@@ -92,6 +97,7 @@ impl Coordinator {
         self.refresh_health(now);
         self.forget_lost_replicas();
         if term.is_some() {
+            self.follow_min_replication(is_new_leader);
             let interval = self.scm.settings.health_interval;
             let sweep = self.last_sweep.is_none_or(|last| now - last >= interval);
             if sweep {

@@ -85,7 +85,7 @@ impl Scm {
                 "dead ranges must be ascending, disjoint and not empty".to_owned(),
             ));
         }
-        if let Some(node) = self.nodes.find_without_trim() {
+        if let Some(node) = self.nodes.find_without(|it| it.supports_trim) {
             return Err(ScmError::Refused(format!(
                 "datanode {node} cannot store trimmed blocks: upgrade it"
             )));

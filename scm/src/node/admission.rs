@@ -63,8 +63,16 @@ pub(crate) enum AdmissionError {
     },
 }
 
-/// Checks that a datanode may join. A datanode without a cluster id is new and adopts this cluster's.
-pub(crate) fn admit(scm: &Identity, request: &RegisterRequest) -> Result<(), AdmissionError> {
+/// Older datanodes announce no layout of SCM, and work with all earlier ones.
+const FIRST_ANNOUNCED_LAYOUT: u32 = 7;
+
+/// Checks that a datanode may join a cluster with the finalized `layout`. A datanode without a cluster id is new and
+/// adopts this cluster's.
+pub(crate) fn admit(
+    scm: &Identity,
+    layout: u32,
+    request: &RegisterRequest,
+) -> Result<(), AdmissionError> {
     let details = request.datanode.as_ref();
     let Some(id) = details.and_then(datanode_id) else {
         let found = details.and_then(|d| d.uuid.clone()).unwrap_or_default();
@@ -92,11 +100,11 @@ pub(crate) fn admit(scm: &Identity, request: &RegisterRequest) -> Result<(), Adm
             ours: LAYOUT_VERSION,
         });
     }
-    if request.max_layout_version < scm.layout_version {
+    if layout >= FIRST_ANNOUNCED_LAYOUT && request.max_layout_version < layout {
         return Err(AdmissionError::OlderSoftware {
             node,
             theirs: request.max_layout_version,
-            ours: scm.layout_version,
+            ours: layout,
         });
     }
     Ok(())
@@ -116,7 +124,6 @@ mod tests {
             group: Uuid::nil(),
             c_time: 77,
             is_primary: true,
-            layout_version: LAYOUT_VERSION,
         }
     }
 
@@ -133,13 +140,13 @@ mod tests {
 
     #[test]
     fn members_and_new_datanodes_are_admitted() {
-        admit(&scm(), &request()).unwrap();
+        admit(&scm(), LAYOUT_VERSION, &request()).unwrap();
         let new = RegisterRequest {
             cluster_id: String::new(),
             c_time: 0,
             ..request()
         };
-        admit(&scm(), &new).unwrap();
+        admit(&scm(), LAYOUT_VERSION, &new).unwrap();
     }
 
     #[test]
@@ -169,30 +176,31 @@ mod tests {
             ),
         ];
         for (request, values) in cases {
-            let text = admit(&scm(), &request).unwrap_err().to_string();
+            let text = admit(&scm(), LAYOUT_VERSION, &request)
+                .unwrap_err()
+                .to_string();
             assert!(values.iter().all(|value| text.contains(value)), "{text}");
         }
     }
 
     #[test]
     fn software_older_than_the_cluster_is_refused() {
-        let scm = Identity {
-            layout_version: 3,
-            ..scm()
-        };
         let old = RegisterRequest {
             max_layout_version: 2,
             ..request()
         };
-        let text = admit(&scm, &old).unwrap_err().to_string();
-        assert!(text.contains('2') && text.contains('3'), "{text}");
+        admit(&scm(), 6, &old).unwrap();
+        let text = admit(&scm(), 7, &old).unwrap_err().to_string();
+        assert!(text.contains("up to 2, this cluster has 7"), "{text}");
     }
 
     #[test]
     fn a_datanode_without_a_uuid_is_refused() {
         let mut request = request();
         request.datanode.as_mut().unwrap().uuid = Some("nonsense".to_owned());
-        let text = admit(&scm(), &request).unwrap_err().to_string();
+        let text = admit(&scm(), LAYOUT_VERSION, &request)
+            .unwrap_err()
+            .to_string();
         assert!(text.contains("nonsense"), "{text}");
     }
 }

@@ -498,11 +498,11 @@ impl Nodes {
         })
     }
 
-    /// Returns a datanode that is not dead, and whose software cannot store trimmed blocks.
-    pub(crate) fn find_without_trim(&self) -> Option<DatanodeId> {
+    /// Returns a datanode that is not dead, and whose software lacks a capability.
+    pub(crate) fn find_without(&self, has: impl Fn(&DatanodeReport) -> bool) -> Option<DatanodeId> {
         let is_old = |node: &Node| {
             let heard = node.report.as_ref().filter(|_| node.health != Health::Dead);
-            heard.is_some_and(|(report, _)| !report.as_ref().is_some_and(|it| it.supports_trim))
+            heard.is_some_and(|(report, _)| !report.as_ref().is_some_and(&has))
         };
         let state = self.state.read();
         state

@@ -14,6 +14,7 @@ pub(crate) mod condemn_replica;
 pub(crate) mod container_state;
 pub(crate) mod deactivate_pipeline;
 pub(crate) mod open_pipeline;
+pub(crate) mod raise_replication;
 pub(crate) mod record_commit;
 pub(crate) mod remove_containers;
 pub(crate) mod remove_deleted_blocks;
@@ -38,6 +39,7 @@ pub(crate) use condemn_replica::CondemnReplica;
 pub(crate) use container_state::MoveContainer;
 pub(crate) use deactivate_pipeline::DeactivatePipeline;
 pub(crate) use open_pipeline::OpenPipeline;
+pub(crate) use raise_replication::RaiseReplication;
 pub(crate) use record_commit::RecordCommit;
 pub(crate) use remove_containers::RemoveContainers;
 pub(crate) use remove_deleted_blocks::RemoveDeletedBlocks;
@@ -76,7 +78,7 @@ pub(crate) struct Entry {
     pub(crate) version: u32,
     #[prost(
         oneof = "Command",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 25, 26, 30"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 25, 26, 30"
     )]
     pub(crate) command: Option<Command>,
 }
@@ -122,6 +124,8 @@ pub(crate) enum Command {
     SetBalancer(SetBalancer),
     #[prost(message, tag = "20")]
     CondemnReplica(CondemnReplica),
+    #[prost(message, tag = "21")]
+    RaiseReplication(RaiseReplication),
     #[prost(message, tag = "25")]
     RecordCommit(RecordCommit),
     #[prost(message, tag = "26")]
@@ -153,6 +157,7 @@ impl Command {
             Self::SetReplicationManager(op) => op,
             Self::SetBalancer(op) => op,
             Self::CondemnReplica(op) => op,
+            Self::RaiseReplication(op) => op,
             Self::RecordCommit(op) => op,
             Self::AbandonCommits(op) => op,
             Self::RemoveContainers(op) => op,
@@ -163,6 +168,7 @@ impl Command {
     pub(crate) fn version(&self) -> u32 {
         match self {
             Self::SetSafeMode(_) => 3,
+            Self::RaiseReplication(_) => RaiseReplication::VERSION,
             Self::SetOperationalState(_)
             | Self::DeactivatePipeline(_)
             | Self::SetReplicationManager(_)

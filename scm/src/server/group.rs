@@ -4,13 +4,13 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use ozone_raft::{
-    Group, GroupConfig, MemberInfo, Peer, RaftError, RaftHost, RaftOptions, ScrubConfig,
-    ServiceConfig,
+    Group, GroupConfig, LayoutConfig, MemberInfo, Peer, RaftError, RaftHost, RaftOptions,
+    ScrubConfig, ServiceConfig,
 };
 
 use super::{ScmOptions, StartupState, blocking};
 use crate::error::StartError;
-use crate::ops::COMMAND_VERSION;
+use crate::ops::{COMMAND_VERSION, FIRST_VERSION};
 
 /// Opens the Raft group. The primary founds it alone, and any other SCM joins it. `ratis` is the bound Raft address.
 pub(super) async fn open(
@@ -57,6 +57,12 @@ pub(super) async fn open(
         blocking(move || layout.mark_member(disk.as_ref())).await?;
     }
     group.maintain(ServiceConfig {
+        layout: LayoutConfig::from_config(
+            &options.config,
+            "hdds.scm.init.default.layout.version",
+            FIRST_VERSION..=COMMAND_VERSION,
+            layout.version.clone(),
+        )?,
         own: MemberInfo {
             name: members.name().to_owned(),
             address,

@@ -11,9 +11,10 @@ use ozone_proto::monitor::InspectRequest;
 use ozone_proto::scm::scm_admin_service_server::ScmAdminService;
 use ozone_proto::scm::{
     self as wire, CloseContainerRequest, CloseContainerResponse, CompareReplicasRequest,
-    CompareReplicasResponse, DecommissionScmRequest, DecommissionScmResponse, GetRolesRequest,
-    GetRolesResponse, GetSafeModeRequest, GetSafeModeResponse, ListContainersRequest,
-    ListContainersResponse, SetSafeModeRequest, SetSafeModeResponse, StatusRequest, StatusResponse,
+    CompareReplicasResponse, DecommissionScmRequest, DecommissionScmResponse,
+    FinalizeLayoutRequest, FinalizeLayoutResponse, GetRolesRequest, GetRolesResponse,
+    GetSafeModeRequest, GetSafeModeResponse, ListContainersRequest, ListContainersResponse,
+    SetSafeModeRequest, SetSafeModeResponse, StatusRequest, StatusResponse,
     TransferLeadershipRequest, TransferLeadershipResponse,
 };
 use ozone_rpc::server::PeerInfo;
@@ -149,6 +150,14 @@ impl ScmAdminService for AdminService {
     ) -> Result<Response<GetRolesResponse>, Status> {
         self.admit_administrator(&request)?;
         self.reply(self.0.roles().map(|members| GetRolesResponse { members }))
+    }
+
+    async fn finalize_layout(
+        &self,
+        request: Request<FinalizeLayoutRequest>,
+    ) -> Result<Response<FinalizeLayoutResponse>, Status> {
+        let finalized = self.0.finalize().map_ok(|()| FinalizeLayoutResponse {});
+        self.change("FINALIZE_LAYOUT", &request, finalized).await
     }
 
     async fn transfer_leadership(

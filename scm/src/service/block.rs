@@ -147,7 +147,7 @@ impl BlockService {
         let request = BlockRequest {
             size: body.size,
             count: u64::from(body.num_blocks),
-            replication,
+            replication: replication.max(self.0.min_replication()),
             owner: body.owner,
             excluded: excluded.unwrap_or_default(),
         };

@@ -5,6 +5,7 @@ use ozone_raft::{Member, MemberRole, RaftError, TableChecksum};
 
 use crate::error::ScmError;
 use crate::scm::Scm;
+use crate::storage_dirs::LAYOUT_VERSION;
 
 fn to_wire(member: &Member) -> ScmMember {
     ScmMember {
@@ -66,6 +67,21 @@ impl Scm {
             )));
         };
         group.transfer_leadership(chosen.id).await.map_err(refusal)
+    }
+
+    /// Raises the layout of the SCMs and datanodes to that of this software.
+    pub(super) async fn finalize(&self) -> Result<(), ScmError> {
+        self.log.require_leader()?;
+        // A dead datanode is checked when it registers again.
+        if let Some(node) = self
+            .nodes
+            .find_without(|it| it.max_layout_version >= LAYOUT_VERSION)
+        {
+            return Err(ScmError::Refused(format!(
+                "datanode {node} runs an older release: upgrade it, or stop it and wait until it counts as dead"
+            )));
+        }
+        self.log.group().finalize().await.map_err(refusal)
     }
 
     pub(super) async fn decommission(&self, id: &str) -> Result<(), ScmError> {

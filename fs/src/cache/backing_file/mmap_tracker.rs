@@ -80,7 +80,7 @@ impl MmapTracker {
     }
 
     /// Makes the next [`take`](Self::take) return true.
-    pub(crate) fn mark_dirty(&self) {
+    fn mark_dirty(&self) {
         self.dirty.store(true, Ordering::Release);
     }
 

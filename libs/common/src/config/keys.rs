@@ -141,6 +141,7 @@ pub const KEYS: &[KeySpec] = &[
     KeySpec::unset("ozone.om.db.cache.size", Kind::Size, "Block cache of the OM's database; defaults to an eighth of the host's memory or of the cgroup's limit."),
     KeySpec::address("ozone.om.address", "127.0.0.1:9862", 9862, "The OM's address for clients."),
     KeySpec::address("ozone.om.http-address", "127.0.0.1:9874", 9874, "Metrics and health of the OM."),
+    KeySpec::new("ozone.om.init.default.layout.version", "0", Kind::Int, "The layout of a new OM service, to rehearse a finalization. 0: the newest."),
     KeySpec::new("ozone.om.service.ids", "", Kind::List, "Names of the OM services of this cluster."),
     KeySpec::new("ozone.om.internal.service.id", "", Kind::Text, "The OM service of this cluster, when several are named."),
     KeySpec::new("ozone.om.nodes", "", Kind::List, "ozone.om.nodes.<service>: node ids of that OM service.").per_node(),
@@ -196,6 +197,7 @@ pub const KEYS: &[KeySpec] = &[
     KeySpec::new("ozone.om.snapshot.defrag.interval", "60s", Kind::Duration, "How often an OM reduces the checkpoints of snapshots to the rows of their buckets; 0 never does."),
 
     // The SCM.
+    KeySpec::new("ozone.scm.min.replication", "ONE", Kind::Text, "With THREE, all data gets three copies once three datanodes have registered, also that of files with the replication ONE."),
     KeySpec::new("ozone.scm.names", "", Kind::List, "Hosts of the SCMs, for clusters without a service id."),
     KeySpec::new("ozone.scm.service.ids", "", Kind::List, "Names of the SCM services."),
     KeySpec::new("ozone.scm.default.service.id", "", Kind::Text, "The SCM service of this cluster, when several are named."),
@@ -226,6 +228,7 @@ pub const KEYS: &[KeySpec] = &[
     KeySpec::new("ozone.scm.pipeline.owner.container.count", "3", Kind::Int, "Open containers per data disk. A pipeline gets its share by ozone.scm.datanode.pipeline.limit, rounded up.").above_zero(),
     KeySpec::new("ozone.scm.pipeline.creation.interval", "120s", Kind::Duration, "How often missing pipelines are created.").unused(),
     KeySpec::new("ozone.scm.pipeline.creation.auto.factor.one", "true", Kind::Bool, "Whether single-node pipelines are created automatically."),
+    KeySpec::new("hdds.scm.init.default.layout.version", "0", Kind::Int, "The layout of a new SCM service, to rehearse a finalization. 0: the newest."),
     KeySpec::new("hdds.scm.safemode.enabled", "true", Kind::Bool, "Whether the SCM waits for reports before it allocates blocks."),
     KeySpec::new("hdds.scm.safemode.min.datanode", "1", Kind::Int, "Datanodes that must have registered before safe mode ends."),
     KeySpec::new("hdds.scm.safemode.threshold.pct", "0.99", Kind::Fraction, "Share of containers with a reported replica before safe mode ends."),

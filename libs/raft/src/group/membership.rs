@@ -101,15 +101,6 @@ impl Group {
         members
     }
 
-    /// Returns the newest layout that all other members can apply, including those that are down. It is 0 while one has
-    /// not announced its layout yet.
-    pub fn common_layout(&self) -> u32 {
-        let stored = self.membership();
-        let others = stored.nodes().filter(|(id, _)| **id != self.me);
-        let layouts = others.map(|(_, info)| info.layout_version);
-        layouts.min().unwrap_or(u32::MAX)
-    }
-
     /// Returns when this leader sent the last request that a member has answered.
     fn last_answer(&self, id: MemberId) -> Option<RaftInstant> {
         let metrics = self.raft.metrics();
@@ -169,7 +160,14 @@ impl Group {
     /// Takes the next step towards a membership in which the server `id` is a voter described by `info`. A member with
     /// its name or address is its predecessor, which lost its disk, and leaves when the new one can vote.
     pub(super) async fn admit(&self, id: MemberId, info: MemberInfo) -> Result<()> {
-        let stored = self.membership();
+        let layout = self.common_layout();
+        if info.layout_version < layout {
+            return Err(RaftError::Members(format!(
+                "{} at {} supports layout {}, but the service has {layout}: upgrade it",
+                info.name, info.address, info.layout_version
+            )));
+        }
+        let (stored, info) = (self.membership(), self.at_common_layout(&info));
         let old = stored
             .nodes()
             .filter(|(other, old)| **other != id && replaces(&info, old));
@@ -235,7 +233,7 @@ impl Group {
         self.change(ChangeMembers::ReplaceAllVoters(voters)).await
     }
 
-    async fn change(&self, change: ChangeMembers<MemberId, MemberInfo>) -> Result<()> {
+    pub(super) async fn change(&self, change: ChangeMembers<MemberId, MemberInfo>) -> Result<()> {
         let limit = self.options.propose_timeout;
         match tokio::time::timeout(limit, self.raft.change_membership(change, false)).await {
             Ok(changed) => changed.map(drop).map_err(|error| self.write_error(error)),

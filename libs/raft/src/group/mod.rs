@@ -7,6 +7,7 @@ mod consistency;
 mod damage;
 mod disk_space;
 mod handover;
+mod layout;
 mod membership;
 mod open;
 mod report;

@@ -93,6 +93,8 @@ impl Group {
         ReplicaReport {
             name: own.map(|own| own.info.name.clone()).unwrap_or_default(),
             lagging: !follows,
+            finalized_layout: self.common_layout(),
+            software_layout: self.software_layout(),
             in_quorum: self.is_in_quorum(),
             diverged: self.is_diverged(),
             corruption: self.corruption().unwrap_or_default(),

@@ -2,7 +2,7 @@
 //!
 //! The configuration names addresses, but a Raft id belongs to a disk: a server that lost its disk no longer knows its
 //! votes, and returns under a new id. Each member therefore announces its id to all configured addresses. The leader
-//! admits newcomers, and records changed addresses and versions.
+//! admits newcomers, and records changed addresses.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
@@ -30,7 +30,7 @@ const NOTICE_INTERVAL: Duration = Duration::from_secs(5);
 /// A group's state as a member of a service.
 #[derive(Default)]
 pub(super) struct ServiceState {
-    own: OnceLock<MemberInfo>,
+    config: OnceLock<ServiceConfig>,
     /// Whether the leader has reported that this server is no longer a member.
     pub(super) removed: watch::Sender<bool>,
     pub(super) scrub_due: Notify,
@@ -47,7 +47,11 @@ pub(super) struct ServiceState {
 
 impl ServiceState {
     pub(super) fn is_maintained(&self) -> bool {
-        self.own.get().is_some()
+        self.config.get().is_some()
+    }
+
+    pub(super) fn config(&self) -> Option<&ServiceConfig> {
+        self.config.get()
     }
 
     /// Returns whether this member has recently had a request from a leader.
@@ -62,7 +66,7 @@ impl Group {
     /// Runs this group as a service until it is closed: founds or joins it, admits other servers, verifies the
     /// replicas, and replaces this one if it is damaged.
     pub fn maintain(self: &Arc<Self>, config: ServiceConfig) {
-        let first = self.service.own.set(config.own.clone());
+        let first = self.service.config.set(config.clone());
         debug_assert!(first.is_ok(), "a group is maintained once");
         self.connections.relocate(Peer {
             id: self.me.0,
@@ -72,7 +76,9 @@ impl Group {
         let task = tokio::spawn(async move {
             let comparing = group.compare_periodically(config.checksum_interval);
             let scrubbing = config.scrub.map(|pace| group.scrub_periodically(pace));
+            let version_dir = config.layout.version_dir.as_deref();
             tokio::join!(
+                OptionFuture::from(version_dir.map(|dir| group.record_finalization(dir))),
                 group.step_down_when_impaired(),
                 group.watch_disk_space(),
                 group.watch_space_of_followers(),
@@ -150,12 +156,13 @@ impl Group {
                 next_notice = Instant::now() + NOTICE_INTERVAL;
                 explain_wait(is_empty, addresses.iter().zip(&replies));
             }
-            let is_settled = is_voter && stored.get_node(&self.me) == Some(&config.own);
+            let is_settled =
+                is_voter && stored.get_node(&self.me) == Some(&self.at_common_layout(&config.own));
             sleep(if is_settled { INTERVALS.1 } else { INTERVALS.0 }).await;
         }
     }
 
-    async fn announce(
+    pub(super) async fn announce(
         &self,
         address: &str,
         own: &MemberInfo,
@@ -163,7 +170,8 @@ impl Group {
     ) -> Option<AnnounceReply> {
         let request = AnnounceRequest {
             group: wire::write_id(self.id),
-            sender: Some(wire::write_node(self.me, own)),
+            sender: Some(wire::write_node(self.me, &self.at_common_layout(own))),
+            software_layout: own.layout_version,
             joining,
         };
         let peer = Peer {
@@ -223,7 +231,7 @@ impl Group {
         {
             return;
         }
-        members.insert(self.me, config.own.clone());
+        members.insert(self.me, self.at_common_layout(&config.own));
         if let Err(cause) = self.raft.initialize(members).await {
             tracing::debug!(%cause, "the Raft group is already initialized");
         }
@@ -238,8 +246,8 @@ impl Group {
     ) -> Result<AnnounceReply, Status> {
         let own = self
             .service
-            .own
-            .get()
+            .config()
+            .map(|config| &config.own)
             .ok_or_else(|| Status::unavailable("the service is starting"))?;
         let stored = self.membership();
         let known = stored.get_node(&id);
@@ -247,7 +255,8 @@ impl Group {
             id: id.0,
             address: info.address.clone(),
         });
-        let needs_change = joining || known.is_some_and(|known| *known != info);
+        let needs_change =
+            joining || known.is_some_and(|known| *known != self.at_common_layout(&info));
         if needs_change && self.is_leader() {
             // In a task of its own, so that the end of the call cannot interrupt a change between its two entries.
             let group = self.clone();
@@ -260,7 +269,8 @@ impl Group {
             });
         }
         Ok(AnnounceReply {
-            receiver: Some(wire::write_node(self.me, own)),
+            receiver: Some(wire::write_node(self.me, &self.at_common_layout(own))),
+            software_layout: own.layout_version,
             initialized: stored.log_id().is_some(),
             removed: !joining && known.is_none() && self.has_quorum(),
         })

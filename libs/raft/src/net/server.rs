@@ -184,7 +184,8 @@ impl wire::raft_service_server::RaftService for RaftService {
     ) -> Result<Response<wire::AnnounceReply>, Status> {
         let message = request.into_inner();
         let group = self.group(&message.group, self.registry.node_id.as_bytes())?;
-        let (id, info) = wire::read_node(message.sender)?;
+        let (id, mut info) = wire::read_node(message.sender)?;
+        info.layout_version = info.layout_version.max(message.software_layout);
         Ok(Response::new(group.on_announcement(
             id,
             info,

@@ -26,6 +26,7 @@ async fn serve(cluster: &mut Cluster, at: usize, size: usize) {
         ..MemberInfo::default()
     };
     let config = ServiceConfig {
+        layout: Default::default(),
         own,
         others,
         may_found: true,

@@ -1,13 +1,13 @@
-//! ServiceList, TransferLeadership and RemoveOm: the OMs of the service.
+//! ServiceList, TransferLeadership, RemoveOm and FinalizeLayout: the OMs of the service.
 
 use std::time::Duration;
 
 use ozone_common::config::HostPort;
 use ozone_proto::hdds::NodeType;
 use ozone_proto::om::{
-    OmRoleInfo, RemoveOmRequest, RemoveOmResponse, ServiceInfo, ServiceListRequest,
-    ServiceListResponse, ServicePort, TransferLeadershipRequest, TransferLeadershipResponse,
-    service_port,
+    FinalizeLayoutRequest, FinalizeLayoutResponse, OmRoleInfo, RemoveOmRequest, RemoveOmResponse,
+    ServiceInfo, ServiceListRequest, ServiceListResponse, ServicePort, TransferLeadershipRequest,
+    TransferLeadershipResponse, service_port,
 };
 use ozone_raft::{Member, RaftError};
 
@@ -135,6 +135,30 @@ impl LeaderOperation for RemoveOmRequest {
                 .map_err(|error| refusal(error, member))?;
         }
         Ok(RemoveOmResponse {})
+    }
+}
+
+impl Operation for FinalizeLayoutRequest {
+    type Reply = FinalizeLayoutResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Admin
+    }
+
+    fn targets(&self, _visit: Visitor<'_>) {}
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Few
+    }
+}
+
+impl LeaderOperation for FinalizeLayoutRequest {
+    async fn serve(&self, ctx: &Serve<'_>) -> Result<Self::Reply> {
+        match ctx.leader.group.finalize().await {
+            Ok(()) => Ok(FinalizeLayoutResponse {}),
+            Err(RaftError::Members(why)) => Err(refuse::invalid(why)),
+            Err(other) => Err(other.into()),
+        }
     }
 }
 

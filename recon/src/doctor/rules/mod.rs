@@ -39,6 +39,7 @@ mod single_copy;
 mod snapshot_space;
 mod stale_uploads;
 mod under_replicated;
+mod upgrade_pending;
 
 use std::time::Duration;
 
@@ -88,6 +89,7 @@ pub(super) const ALL: &[Rule] = rules![
     drain_blocked,
     single_copy,
     old_server,
+    upgrade_pending,
     mount_silent,
     lease_wait,
     lock_wait,

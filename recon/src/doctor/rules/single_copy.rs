@@ -20,7 +20,7 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
     let cause = format!(
         "ozone.server.default.replication is ONE, although {datanodes} datanodes are in service"
     );
-    let effect = "the loss of one disk loses data. Set the key to THREE and restart the OMs; then copy existing files anew";
+    let effect = "the loss of one disk loses data. Set this key and ozone.scm.min.replication to THREE, and restart the OMs and SCMs";
     let command =
         "ozone getconf confKey ozone.server.default.replication   # on the host of each OM";
     let finding = Finding::new(Warning, "new files are stored only once").cause(cause);
@@ -34,7 +34,7 @@ fn stored_once(seen: &Observation) -> Option<Finding> {
     (survey.fewest_copies == Some(1) && !lacks_copies).then(|| {
         Finding::new(Notice, "some files are stored only once")
             .cause("they were written with the replication ONE")
-            .effect("the loss of one disk loses them. Copy them anew with the replication THREE")
+            .effect("the loss of one disk loses them. Set ozone.scm.min.replication to THREE, and restart the SCMs")
             .command("ozone admin container list")
     })
 }

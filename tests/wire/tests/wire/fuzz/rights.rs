@@ -156,6 +156,7 @@ impl Rights {
             | Body::ListOpenFiles(_)
             | Body::RefetchSecretKey(_)
             | Body::RemoveOm(_)
+            | Body::FinalizeLayout(_)
             | Body::TransferLeadership(_)
             | Body::LookupS3Secret(_) => false,
             Body::CloseSession(r) => !r.expired,
