@@ -15,6 +15,7 @@ const FILES: &[&str] = &[
     "ScmServerProtocol.proto",
     "monitor.proto",
     "scm.proto",
+    "discovery.proto",
     "local.proto",
     "virtual_block.proto",
 ];

@@ -146,9 +146,7 @@ impl DatanodeServer {
                 term: 0.into(),
             };
             let heartbeats = Arc::new(heartbeats);
-            for scm in settings.scm {
-                tokio::spawn(heartbeats.clone().run(scm));
-            }
+            heartbeats.start(settings.scm);
             tracing::info!(uuid = %node.uuid, ?addresses, "datanode started");
             let servers = Some(Servers { client, peer, http });
             Ok(Self {

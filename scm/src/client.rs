@@ -4,11 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ozone_common::config::scm_addresses;
+use ozone_proto::scm::discovery_service_client::DiscoveryServiceClient;
 use ozone_proto::scm::scm_admin_service_client::ScmAdminServiceClient;
 use ozone_proto::scm::{
-    CompareReplicasRequest, CompareReplicasResponse, DecommissionScmRequest, GetRolesRequest,
-    GetSafeModeRequest, GetSafeModeResponse, ScmMember, SetSafeModeRequest,
-    TransferLeadershipRequest,
+    CompareReplicasRequest, CompareReplicasResponse, DecommissionScmRequest, GetMembersRequest,
+    GetMembersResponse, GetRolesRequest, GetSafeModeRequest, GetSafeModeResponse, ScmMember,
+    SetSafeModeRequest, TransferLeadershipRequest,
 };
 use ozone_rpc::channel::{Channels, ClientIdentity};
 use ozone_rpc::failover::{Failover, FailoverError, FailoverPolicy, StatusError};
@@ -61,6 +62,35 @@ impl Caller {
             }
         };
         self.failover.call(attempt).await
+    }
+}
+
+/// Asks SCM's leader for the hosts of the SCMs and the OMs.
+pub struct DiscoveryClient(Caller);
+
+impl DiscoveryClient {
+    /// `servers` has the `host:port` of any listener of some SCMs. Each call gives up after `deadline`.
+    pub fn new(
+        options: &ScmOptions,
+        servers: Vec<String>,
+        identity: ClientIdentity,
+        deadline: Duration,
+    ) -> Self {
+        Self(Caller::new(options, servers, identity, deadline))
+    }
+
+    /// The leader of the OMs passes their hosts in `oms`.
+    pub async fn members(
+        &self,
+        oms: Vec<String>,
+    ) -> Result<GetMembersResponse, FailoverError<StatusError>> {
+        let request = &GetMembersRequest { oms };
+        let call = self.0.call(|channel| async move {
+            DiscoveryServiceClient::new(channel)
+                .get_members(request.clone())
+                .await
+        });
+        call.await.map(Response::into_inner)
     }
 }
 

@@ -46,7 +46,7 @@ mod survey;
 mod tables;
 mod transport;
 
-pub use client::{AdminClient, AdminError};
+pub use client::{AdminClient, AdminError, DiscoveryClient};
 pub use error::{ScmError, StartError};
 pub use issue::{CertificateFor, issue};
 #[doc(hidden)]

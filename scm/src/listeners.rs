@@ -8,6 +8,7 @@ use ozone_common::audit::AuditLog;
 use ozone_common::config::{Config, HostPort};
 use ozone_common::net::Net;
 use ozone_proto::hdds::block::scm_block_location_protocol_service_server::ScmBlockLocationProtocolServiceServer;
+use ozone_proto::scm::discovery_service_server::DiscoveryServiceServer;
 use ozone_proto::scm::scm_admin_service_server::ScmAdminServiceServer;
 use ozone_proto::scm::scm_datanode_service_server::ScmDatanodeServiceServer;
 use ozone_proto::scm::scm_peer_service_server::ScmPeerServiceServer;
@@ -24,6 +25,7 @@ use crate::server::{Addresses, blocking, resolve};
 use crate::service::admin::AdminService;
 use crate::service::block::BlockService;
 use crate::service::datanode::DatanodeService;
+use crate::service::discovery::Discovery;
 use crate::service::security::SecurityService;
 
 /// The kind of caller that an address is meant for.
@@ -68,6 +70,7 @@ fn routes(scm: &Arc<Scm>, audit: Option<AuditLog>) -> Routes {
     let block = ScmBlockLocationProtocolServiceServer::new(BlockService(scm.clone()));
     let datanode = ScmDatanodeServiceServer::new(DatanodeService(scm.clone()));
     Routes::new(block.max_decoding_message_size(MAX_MESSAGE))
+        .add_service(DiscoveryServiceServer::new(Discovery::new(scm.clone())))
         .add_service(datanode.max_decoding_message_size(MAX_MESSAGE))
         .add_service(ScmAdminServiceServer::new(AdminService(scm.clone(), audit)))
         .add_service(ScmPeerServiceServer::new(SecurityService(scm.clone())))

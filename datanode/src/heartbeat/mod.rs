@@ -76,8 +76,27 @@ pub(crate) struct Heartbeats {
 }
 
 impl Heartbeats {
+    /// Starts the heartbeats to the `known` SCMs, and to each that joins later.
+    pub(crate) fn start(self: Arc<Self>, mut known: Vec<String>) {
+        for address in &known {
+            tokio::spawn(self.clone().run(address.clone()));
+        }
+        tokio::spawn(async move {
+            loop {
+                let joined = ozone_rpc::discovery::wait_beyond(&known);
+                let Some(joined) = self.node.shutdown.run_until_cancelled(joined).await else {
+                    return;
+                };
+                for address in joined {
+                    tokio::spawn(self.clone().run(address.clone()));
+                    known.push(address);
+                }
+            }
+        });
+    }
+
     /// Sends heartbeats to the SCM at `address` until shutdown.
-    pub(crate) async fn run(self: Arc<Self>, address: String) {
+    async fn run(self: Arc<Self>, address: String) {
         let commands = Commands::new(self.node.clone(), self.replication_limit);
         let mut endpoint = Endpoint {
             shared: self.clone(),

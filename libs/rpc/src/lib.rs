@@ -3,6 +3,7 @@
 //! - [`server`] serves tonic services (plaintext on loopback, or TLS) with graceful shutdown.
 //! - [`channel`] keeps one channel per address.
 //! - [`failover`] finds the leader among several servers and retries within a deadline.
+//! - [`discovery`] lists the SCMs that have joined since the start of the process.
 //! - [`liveness`] distinguishes an unresponsive server from a slow one.
 //! - [`trust`] turns TLS failures into readable errors.
 //! - [`local`] passes file descriptors to clients on the same host.
@@ -10,6 +11,7 @@
 
 pub mod call;
 pub mod channel;
+pub mod discovery;
 pub mod failover;
 pub mod liveness;
 pub mod local;

@@ -238,9 +238,11 @@ pub struct KeySource {
 impl KeySource {
     /// Calls all SCMs at once, so that a silent one causes no delay. Returns the first keys, or else the last error.
     async fn fetch(&self, clock: &dyn Clock) -> Result<GetSecretKeysResponse, WorkError> {
+        let joined = ozone_rpc::discovery::beyond(&self.scm);
         let mut calls: FuturesUnordered<_> = self
             .scm
             .iter()
+            .chain(&joined)
             .map(|scm| self.fetch_from(scm, clock))
             .collect();
         let mut outcome = Err("no SCM is configured".into());

@@ -362,6 +362,16 @@ impl OmServer {
         Arc::new(InProcessService(self.service.clone()))
     }
 
+    /// Returns the client addresses of all OMs if this one leads them, and otherwise none.
+    pub fn led_members(&self) -> Vec<String> {
+        let group = &self.replica.group;
+        if !(group.is_leader() && group.is_in_quorum()) {
+            return Vec::new();
+        }
+        let members = group.members().into_iter();
+        members.map(|member| member.info.client_address).collect()
+    }
+
     /// Returns the bound addresses.
     pub fn addresses(&self) -> OmAddresses {
         OmAddresses {

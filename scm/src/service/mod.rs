@@ -3,6 +3,7 @@
 pub(crate) mod admin;
 pub(crate) mod block;
 pub(crate) mod datanode;
+pub(crate) mod discovery;
 pub(crate) mod login;
 mod members;
 pub(crate) mod security;

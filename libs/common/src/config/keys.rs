@@ -137,6 +137,12 @@ pub const KEYS: &[KeySpec] = &[
     KeySpec::dirs("hdds.container.ratis.datanode.storage.dir", "ozone.metadata.dirs", "datanode/ratis", "The Raft logs of a datanode's pipelines."),
     KeySpec::dirs("hdds.datanode.container.db.dir", "hdds.datanode.dir", "", "Block metadata of a datanode, if it is not stored on the data disks.").unused(),
 
+    // Written by `ozone init` and `ozone join`.
+    KeySpec::new("ozone.host.address", "", Kind::Text, "The name or address under which this host has joined."),
+    KeySpec::new("ozone.host.services", "", Kind::List, "The services that `ozone host start` runs."),
+    KeySpec::new("ozone.host.dir", "", Kind::Text, "Holds this host's `credentials`, which commands use unless a client file is set, and without systemd its `log` and `run`."),
+    KeySpec::new("ozone.host.members.file", "", Kind::Text, "The included file that lists the OMs and SCMs. Servers and mounts keep it up to date."),
+
     // The OM.
     KeySpec::unset("ozone.om.db.cache.size", Kind::Size, "Block cache of the OM's database; defaults to an eighth of the host's memory or of the cgroup's limit."),
     KeySpec::address("ozone.om.address", "127.0.0.1:9862", 9862, "The OM's address for clients."),

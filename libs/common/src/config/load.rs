@@ -11,7 +11,8 @@ const ENV_PREFIX: &str = "OZONE-SITE.XML_";
 const SITE_FILE: &str = "ozone-site.xml";
 /// Names the directory of the site file.
 pub(super) const DIR_VARIABLE: &str = "OZONE_CONF_DIR";
-const SYSTEM_DIR: &str = "/etc/hadoop";
+/// The directories to search without that variable: Apache Ozone's, then that of the packages.
+const SYSTEM_DIRS: [&str; 2] = ["/etc/hadoop", "/etc/ozone"];
 /// Limit on variable expansions per value, which detects circular references.
 const MAX_EXPANSIONS: usize = 20;
 
@@ -48,12 +49,13 @@ impl ConfigSources {
         if let Some(conf) = &self.conf {
             return Ok(Some(conf.clone()));
         }
-        let dir = match self.var(DIR_VARIABLE).map(PathBuf::from) {
+        let dirs = match self.var(DIR_VARIABLE).map(PathBuf::from) {
             Some(dir) if !dir.is_dir() => return Err(ConfigError::NoDirectory { dir }),
-            Some(dir) => dir,
-            None => PathBuf::from(SYSTEM_DIR),
+            Some(dir) => vec![dir],
+            None => SYSTEM_DIRS.map(PathBuf::from).to_vec(),
         };
-        Ok(Some(dir.join(SITE_FILE)).filter(|path| path.exists()))
+        let mut files = dirs.into_iter().map(|dir| dir.join(SITE_FILE));
+        Ok(files.find(|path| path.exists()))
     }
 }
 

@@ -33,7 +33,8 @@ impl Failover {
     /// Returns `None` if there is no other server to turn to.
     fn liveness(&self, server: &str) -> Option<Arc<Liveness>> {
         let channels = self.channels.as_ref()?;
-        (self.servers.lock().len() > 1).then(|| channels.liveness(server).ok())?
+        let is_replicated = self.configured.len() > 1 || self.servers().len() > 1;
+        is_replicated.then(|| channels.liveness(server).ok())?
     }
 
     /// Runs beside an attempt at `server`. Returns another server and its reply, or `None` when `server` is unresponsive.

@@ -218,7 +218,12 @@ impl Failover {
 
     /// Returns the configured servers, then the other known members.
     pub fn servers(&self) -> Arc<[String]> {
-        self.servers.lock().clone()
+        let known = self.servers.lock().clone();
+        let new = crate::discovery::beyond(&known);
+        match new.is_empty() {
+            true => known,
+            false => known.iter().cloned().chain(new).collect(),
+        }
     }
 
     /// Records the service's current members, so that one configured address is enough to survive its failure.
