@@ -145,6 +145,12 @@ pub struct GroupConfig {
     pub options: RaftOptions,
 }
 
+impl GroupConfig {
+    pub(crate) fn dir(&self) -> PathBuf {
+        self.storage_dir.join(self.group_id.to_string())
+    }
+}
+
 /// Timing and storage options of a group.
 #[derive(Debug, Clone)]
 pub struct RaftOptions {
@@ -170,8 +176,9 @@ pub struct RaftOptions {
     pub max_log_bytes: Option<u64>,
     /// Size of the cache of recent entries, used for replication and apply.
     pub cache_bytes: usize,
-    /// Whether the leader sends entries again that a member has acknowledged and lost, as after a restore of a backup.
-    pub resend_lost_entries: bool,
+    /// Whether a member may return with an old copy of its directory. The leader then sends the lost entries again, and
+    /// members compare their histories. Such a group must be [maintained](crate::Group::maintain).
+    pub tolerate_old_copies: bool,
     /// The disk that holds the log.
     pub disk: Arc<dyn Disk>,
 }
@@ -188,7 +195,7 @@ impl RaftOptions {
             election_min: Duration::from_millis(300),
             election_max: Duration::from_millis(600),
             commit_delay: Duration::from_millis(10),
-            resend_lost_entries: true,
+            tolerate_old_copies: true,
             ..defaults
         }
     }
@@ -212,7 +219,7 @@ impl Default for RaftOptions {
             retain_entries: 20_000,
             max_log_bytes: Some(256 << 20),
             cache_bytes: 4 << 20,
-            resend_lost_entries: false,
+            tolerate_old_copies: false,
             disk: Arc::new(RealDisk),
         }
     }

@@ -57,6 +57,12 @@ pub enum RaftError {
          and bootstrap it"
     )]
     Removed,
+    /// This member's history is no longer that of its group.
+    #[error(
+        "this server is fenced, because {0}; its data is unchanged: to add it again, move its directories away and \
+         bootstrap it; to continue from its data instead, stop the other members and run it with --recover"
+    )]
+    Fenced(String),
     /// The options are inconsistent.
     #[error("invalid Raft options: {0}")]
     Options(String),

@@ -7,6 +7,7 @@
 
 use std::path::Path;
 
+use super::damage::Damage;
 use crate::apply::Adapter;
 use crate::error::io_error;
 use crate::log::LogStore;
@@ -42,6 +43,17 @@ impl LogAndState<'_> {
             last: last.map(|id| id.index()),
             applied: applied.map(|id| id.index()),
         })
+    }
+
+    /// Fails if this replica needs a copy of another, and so cannot become the only one.
+    pub(super) fn check_recoverable(&self, dir: &Path, damage: &Damage) -> Result<()> {
+        if self.adapter.is_halted() || damage.diverged.is_set() {
+            let differs = || "it differed from the other members".to_owned();
+            return Err(RaftError::StateCorrupt(
+                self.adapter.corruption().unwrap_or_else(differs),
+            ));
+        }
+        self.check_state(dir, true)
     }
 
     /// Fails if the state needs purged entries and there is no other member to send a snapshot.

@@ -64,7 +64,7 @@ impl Mark {
 
 /// The marks of a damaged replica.
 pub(super) struct Damage {
-    diverged: Mark,
+    pub(super) diverged: Mark,
     pub(super) corrupt: Mark,
 }
 
@@ -115,6 +115,7 @@ impl Group {
     /// Returns whether a read of this replica could be wrong. One that is only corrupt answers rightly or fails.
     pub(crate) fn is_unusable(&self) -> bool {
         self.is_diverged()
+            || self.history.as_ref().is_some_and(|own| own.is_fenced())
             || self.adapter.is_rebuilding()
             || (self.adapter.is_halted() && !self.is_read_only())
     }

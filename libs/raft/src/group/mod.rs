@@ -44,9 +44,10 @@ pub use self::report::Directories;
 pub use self::status::{GroupStatus, Leadership, LogPosition};
 pub use self::tenure::Tenure;
 use crate::apply::Adapter;
+use crate::history::History;
 use crate::log::LogStore;
 use crate::net::{CommitDelay, Connections, Contacts};
-use crate::types::{MemberId, Proposal, Types};
+use crate::types::{MemberId, Proposal, Types, Vote};
 use crate::{Peer, RaftError, RaftOptions, Result, wire};
 
 pub(crate) type Raft = openraft::Raft<Types, Adapter>;
@@ -73,6 +74,8 @@ pub struct Group {
     contacts: Contacts,
     service: service::ServiceState,
     damage: damage::Damage,
+    /// Only the members of a service have one.
+    history: Option<Arc<History>>,
     space: disk_space::DiskSpace,
     tasks: Mutex<Vec<AbortHandle>>,
 }
@@ -245,9 +248,25 @@ impl Group {
         &self.raft
     }
 
+    /// Rejects a message with `vote` if its sender or this member is fenced.
+    pub(crate) fn check_sender(&self, vote: &Vote) -> Result<(), Status> {
+        self.history
+            .as_ref()
+            .map_or(Ok(()), |own| own.check_sender(vote))
+    }
+
     /// Rejects a vote request while the leader from before the restart may hold a read lease, unless that leader is the
-    /// candidate or has transferred leadership.
+    /// candidate or has transferred leadership. Also rejects a candidate that would begin a second history.
     pub(crate) fn check_may_vote(&self, request: &VoteRequest<Types>) -> Result<(), Status> {
+        self.check_sender(&request.vote)?;
+        if let Some(history) = self
+            .history
+            .as_ref()
+            .filter(|_| !request.leadership_transfer)
+        {
+            let stored = self.membership();
+            history.check_candidate(request.last_log_id, |id| stored.get_node(id).is_some())?;
+        }
         let Some(vote_holdoff) = &self.vote_holdoff else {
             return Ok(());
         };

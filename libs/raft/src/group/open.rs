@@ -17,9 +17,10 @@ use super::{Barriers, Group, Leadership, Raft, VoteHoldoff, fatal, retention, st
 use crate::apply::{Adapter, PositionFiles};
 use crate::checkpoint::CheckpointDir;
 use crate::error::io_error;
+use crate::history::{History, Recovery};
 use crate::log::{Flushers, LogOptions, LogStore};
 use crate::net::{CommitDelay, Connections, Contacts, Network, StreamResets};
-use crate::types::{MemberId, Types};
+use crate::types::{MemberId, Membership, Types};
 use crate::{
     GroupConfig, MemberInfo, RaftError, RaftOptions, Result, StateMachine, StateMachineError,
 };
@@ -52,7 +53,7 @@ fn core_config(group: &GroupConfig) -> Result<Config> {
         election_timeout_min: millis(election_min),
         election_timeout_max: millis(election_max),
         enable_pre_vote: Some(true),
-        allow_log_reversion: Some(group.options.resend_lost_entries),
+        allow_log_reversion: Some(group.options.tolerate_old_copies),
         // The commit index is not persisted, so a restarted leader must win a new election.
         enable_leader_restore: Some(false),
         snapshot_policy: snapshots.map_or(SnapshotPolicy::Never, SnapshotPolicy::LogsSinceLast),
@@ -79,7 +80,7 @@ async fn open_storage(
     flushers: Arc<Flushers>,
     machine: Arc<dyn StateMachine>,
 ) -> Result<Storage> {
-    let dir = config.storage_dir.join(config.group_id.to_string());
+    let dir = config.dir();
     let RaftOptions {
         disk,
         segment_bytes,
@@ -147,23 +148,12 @@ impl Group {
             adapter,
             damage,
         } = open_storage(&config, flushers, machine).await?;
-        let voters = voters(&config, &log, &adapter).await?;
-        let sole_voter = voters == [me];
-        let pair = LogAndState {
-            log: &log,
-            adapter: &adapter,
+        let sole_voter = prepare(&config, me, (&log, &adapter), &damage).await?;
+        let history = match config.options.tolerate_old_copies {
+            true => Some(History::open(&config, me, log.clone(), adapter.clone()).await?),
+            false => None,
         };
-        let dir = config.storage_dir.join(config.group_id.to_string());
-        pair.check(&dir, me, sole_voter)?;
-        check_member(&config, me, &voters)?;
-        pair.mark(&dir).await?;
-        if sole_voter {
-            let log_end = log.last().map_or(0, |id| id.index() + 1);
-            adapter
-                .start_alone(log_end)
-                .await
-                .map_err(io_error("open", &dir))?;
-        }
+        let dir = config.dir();
         let space = DiskSpace::new(vec![dir, adapter.checkpoint_dir().path().to_owned()]);
         let pristine = log.is_pristine() && adapter.position().applied.is_none();
         let before = log.vote().filter(|vote| vote.committed);
@@ -173,6 +163,7 @@ impl Group {
         let contacts = Contacts::new(me, config.options.read_lease());
         let network = Network {
             contacts: contacts.clone(),
+            history: history.clone(),
             commit_delay: commit_delay.clone(),
             resets: resets.clone(),
             group: config.group_id,
@@ -223,6 +214,7 @@ impl Group {
             commit_delay,
             contacts,
             barriers: Barriers::default(),
+            history,
             service: Default::default(),
             damage,
             space,
@@ -257,19 +249,65 @@ impl Group {
     }
 }
 
-/// Returns the voters from the stored membership, or the configured ones for a new group.
-async fn voters(config: &GroupConfig, log: &LogStore, adapter: &Adapter) -> Result<Vec<MemberId>> {
+/// Checks the log and the state, and carries out a requested recovery. Returns whether this member is the only voter.
+async fn prepare(
+    config: &GroupConfig,
+    me: MemberId,
+    (log, adapter): (&LogStore, &Adapter),
+    damage: &Damage,
+) -> Result<bool> {
+    let (dir, pair) = (config.dir(), LogAndState { log, adapter });
+    let (disk, path) = (config.options.disk.clone(), dir.clone());
+    let recovery = blocking(&dir, move || Recovery::load(&disk, &path)).await?;
+    let stored = stored_membership(log, adapter).await?;
+    let sole_voter = if let Some(recovery) = recovery {
+        pair.check_recoverable(&dir, damage)?;
+        let own = (me, sole_member(config, me, &stored));
+        let recovered = recovery.run(log.clone(), adapter.position().applied, own);
+        recovered.await.map_err(io_error("recover", &dir))?;
+        true
+    } else {
+        let mut voters: Vec<MemberId> = stored.voter_ids().collect();
+        if voters.is_empty() {
+            voters.extend(config.members.iter().map(|peer| MemberId(peer.id)));
+        }
+        pair.check(&dir, me, voters == [me])?;
+        check_member(config, me, &voters)?;
+        voters == [me]
+    };
+    pair.mark(&dir).await?;
+    if sole_voter {
+        let log_end = log.last().map_or(0, |id| id.index() + 1);
+        adapter
+            .start_alone(log_end)
+            .await
+            .map_err(io_error("open", &dir))?;
+    }
+    Ok(sole_voter)
+}
+
+async fn stored_membership(log: &LogStore, adapter: &Adapter) -> Result<Membership> {
     let (mut log, mut adapter) = (log.clone(), adapter.clone());
     let mut helper = StorageHelper::<Types, _, _>::new(&mut log, &mut adapter);
     let known = helper
         .get_membership()
         .await
         .map_err(|e| RaftError::Fatal(e.to_string()))?;
-    let voters: Vec<MemberId> = known.effective().voter_ids().collect();
-    Ok(match voters.is_empty() {
-        true => config.members.iter().map(|p| MemberId(p.id)).collect(),
-        false => voters,
-    })
+    Ok(known.effective().membership().clone())
+}
+
+/// Describes this member after a recovery, until it announces itself. The group keeps its layout.
+fn sole_member(config: &GroupConfig, me: MemberId, stored: &Membership) -> MemberInfo {
+    let configured = config.members.iter().find(|peer| peer.id == me.0);
+    let known = stored
+        .get_node(&me)
+        .cloned()
+        .or(configured.map(MemberInfo::from));
+    let layouts = stored.nodes().map(|(_, info)| info.layout_version);
+    MemberInfo {
+        layout_version: layouts.filter(|layout| *layout > 0).min().unwrap_or(0),
+        ..known.unwrap_or_default()
+    }
 }
 
 /// Fails if this member is configured as the only one but the log names only other voters. It would wait for them
@@ -280,7 +318,7 @@ fn check_member(config: &GroupConfig, me: MemberId, voters: &[MemberId]) -> Resu
         return Ok(());
     }
     Err(RaftError::NotAMember {
-        dir: config.storage_dir.join(config.group_id.to_string()),
+        dir: config.dir(),
         me: me.0,
         members: voters.iter().map(|voter| voter.0).collect(),
     })

@@ -87,6 +87,7 @@ impl Group {
                 comparing,
                 group.restore_when_damaged(),
                 OptionFuture::from(scrubbing),
+                OptionFuture::from(group.history.as_ref().map(|own| own.record_commits())),
             );
         });
         self.tasks.lock().push(task.abort_handle());
@@ -134,6 +135,9 @@ impl Group {
                 .iter()
                 .map(|address| self.announce(address, &config.own, joining));
             let (replies, ()) = join(join_all(replies), self.maintain_as_leader(&config.own)).await;
+            if let Some(history) = &self.history {
+                history.mark_all_asked();
+            }
             // Another group of the same id, founded by mistake, has no say.
             let is_from_member = |reply: &&AnnounceReply| {
                 wire::read_node(reply.receiver.clone())
@@ -189,7 +193,39 @@ impl Group {
             id: id.0,
             address: info.address,
         });
+        if let Some(history) = &self.history
+            && let Err(status) = history.agree(id, &mut client).await
+        {
+            if status.code() == tonic::Code::Aborted {
+                tracing::warn!(
+                    address,
+                    cause = status.message(),
+                    "ignoring a server with another history"
+                );
+            }
+            return None;
+        }
         Some(reply)
+    }
+
+    /// Answers `Compare`.
+    pub(crate) async fn on_comparison(
+        &self,
+        request: wire::CompareRequest,
+    ) -> Result<wire::CompareReply, Status> {
+        let Some(history) = &self.history else {
+            return Ok(wire::CompareReply::default());
+        };
+        let sender = MemberId(wire::read_id(&request.sender)?);
+        let summary = request.summary.as_ref().ok_or(wire::WireError("summary"))?;
+        let is_member = self.membership().get_node(&sender).is_some();
+        // Two servers that were recovered in the same second lead one incarnation, and do not list each other.
+        let wins_tie = history.incarnation() > 0
+            && self.is_sole_voter()
+            && request.is_sole_voter
+            && self.me < sender;
+        let prevails = self.has_quorum() && (is_member || wins_tie);
+        Ok(history.answer(summary, prevails).await?)
     }
 
     async fn maintain_as_leader(&self, own: &MemberInfo) {

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures::future::OptionFuture;
 use openraft::RaftMetrics;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::Fatal;
@@ -150,11 +151,13 @@ impl Group {
         fault(&self.raft.metrics().borrow_watched())
     }
 
-    /// Waits until the group fails on this member, or removes it, and returns the cause. Never returns after a normal
+    /// Waits until the group fails on this member, or removes or fences it, and returns the cause. Never returns after a normal
     /// shutdown.
     pub async fn failed(&self) -> RaftError {
         let mut removed = self.service.removed.subscribe();
+        let fenced = OptionFuture::from(self.history.as_ref().map(|own| own.fenced()));
         tokio::select! {
+            Some(fenced) = fenced => fenced,
             stopped = self.stopped() => stopped,
             _ = removed.wait_for(|removed| *removed) => RaftError::Removed,
         }

@@ -25,6 +25,7 @@ use super::{CommitDelay, Contacts, StreamResets};
 use crate::apply::Snapshot;
 use crate::config::{MemberInfo, Peer};
 use crate::connect::Connect;
+use crate::history::History;
 use crate::types::{LogId, MemberId, Types, Vote};
 use crate::wire::{self, WireError, append_reply::Outcome, raft_service_client::RaftServiceClient};
 
@@ -95,6 +96,7 @@ pub(crate) struct Network {
     pub(crate) resets: StreamResets,
     pub(crate) commit_delay: CommitDelay,
     pub(crate) contacts: Contacts,
+    pub(crate) history: Option<Arc<History>>,
 }
 
 impl RaftNetworkFactory<Types> for Network {
@@ -114,6 +116,7 @@ impl RaftNetworkFactory<Types> for Network {
             resets: self.resets.clone(),
             commit_delay: self.commit_delay.clone(),
             contacts: self.contacts.clone(),
+            history: self.history.clone(),
         }
     }
 }
@@ -129,6 +132,7 @@ pub(crate) struct PeerClient {
     resets: StreamResets,
     commit_delay: CommitDelay,
     contacts: Contacts,
+    history: Option<Arc<History>>,
 }
 
 fn unreachable(cause: &(impl std::error::Error + 'static)) -> RpcError {
@@ -136,10 +140,17 @@ fn unreachable(cause: &(impl std::error::Error + 'static)) -> RpcError {
 }
 
 impl PeerClient {
-    fn client(&self) -> Result<Client, RpcError> {
-        self.connections
+    /// A member with another history counts as unreachable.
+    async fn client(&self) -> Result<Client, RpcError> {
+        let mut client = self
+            .connections
             .client(&self.peer)
-            .map_err(|e| unreachable(&e))
+            .map_err(|e| unreachable(&e))?;
+        if let Some(history) = &self.history {
+            let agreed = history.agree(self.target, &mut client).await;
+            agreed.map_err(|e| unreachable(&e))?;
+        }
+        Ok(client)
     }
 
     /// Returns this member's latest known address.
@@ -211,7 +222,7 @@ impl PeerClient {
         let requests = input
             .inspect(move |_| sending.sent())
             .map(move |rpc| append_request(group.clone(), to.clone(), &rpc));
-        let mut client = self.client()?;
+        let mut client = self.client().await?;
         let replies = self
             .call(RPCTypes::AppendEntries, &option, client.append(requests))
             .await?;
@@ -220,9 +231,13 @@ impl PeerClient {
                 .map_err(|e| unreachable(&e))
                 .and_then(|r| read_reply(r).map_err(|e| unreachable(&e)))
         });
+        let (history, target) = (self.history.clone(), self.target);
         let results = results.inspect(move |result| {
             if matches!(result, Ok(Ok(_) | Err(StreamAppendError::Conflict(_)))) {
                 times.acknowledged();
+                if let Some(history) = &history {
+                    history.extend_agreement(target);
+                }
             }
         });
         let reset = Box::pin(self.resets.clone().wait(self.target));
@@ -315,7 +330,7 @@ impl RaftNetworkV2<Types> for PeerClient {
         rpc: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RpcError> {
-        let mut client = self.client()?;
+        let mut client = self.client().await?;
         let call = client.vote(self.vote_request(&rpc));
         let reply = self.call(RPCTypes::Vote, &option, call).await?;
         read_vote_reply(reply).map_err(|e| unreachable(&e))
@@ -326,7 +341,7 @@ impl RaftNetworkV2<Types> for PeerClient {
         rpc: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RpcError> {
-        let mut client = self.client()?;
+        let mut client = self.client().await?;
         let call = client.pre_vote(self.vote_request(&rpc));
         let reply = self.call(RPCTypes::Vote, &option, call).await?;
         read_vote_reply(reply).map_err(|e| unreachable(&e))
@@ -346,7 +361,7 @@ impl RaftNetworkV2<Types> for PeerClient {
             vote: Some(wire::write_vote(&vote)),
             leader_address: self.own_address(&snapshot),
         };
-        let mut client = self.client().map_err(StreamingError::from)?;
+        let mut client = self.client().await.map_err(StreamingError::from)?;
         tokio::select! {
             closed = cancel => Err(closed.into()),
             sent = client.install_snapshot(request) => {
@@ -370,7 +385,7 @@ impl RaftNetworkV2<Types> for PeerClient {
             next_leader: wire::write_id(req.to_node_id().0),
             last: req.last_log_id().map(wire::write_log_id),
         };
-        let mut client = self.client()?;
+        let mut client = self.client().await?;
         let call = client.transfer_leader(message);
         let reply = self.call(RPCTypes::TransferLeader, &option, call).await?;
         read_transfer_reply(&req, reply).map_err(|e| unreachable(&e))

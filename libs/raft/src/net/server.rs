@@ -102,7 +102,9 @@ async fn append_stream(
         return Ok(stream::empty().boxed());
     };
     let group = registry.route(&first.group, &first.to)?;
-    let first = stream::iter([read_append(first)?]);
+    let first = read_append(first)?;
+    group.check_sender(&first.vote)?;
+    let first = stream::iter([first]);
     let rest = stream::unfold(incoming, |mut incoming| async move {
         let message = incoming.message().await.ok()??;
         Some((read_append(message).ok()?, incoming))
@@ -155,8 +157,10 @@ impl wire::raft_service_server::RaftService for RaftService {
     ) -> Result<Response<wire::SnapshotReply>, Status> {
         let message = request.into_inner();
         let group = self.group(&message.group, &message.to)?;
+        let vote = wire::read_vote(message.vote)?;
+        group.check_sender(&vote)?;
         let vote = group
-            .install_from_leader(wire::read_vote(message.vote)?, &message.leader_address)
+            .install_from_leader(vote, &message.leader_address)
             .await;
         let vote = vote.inspect_err(|status| {
             tracing::warn!(cause = status.message(), "cannot install a checkpoint")
@@ -191,6 +195,15 @@ impl wire::raft_service_server::RaftService for RaftService {
             info,
             message.joining,
         )?))
+    }
+
+    async fn compare(
+        &self,
+        request: Request<wire::CompareRequest>,
+    ) -> Result<Response<wire::CompareReply>, Status> {
+        let message = request.into_inner();
+        let group = self.group(&message.group, &message.to)?;
+        Ok(Response::new(group.on_comparison(message).await?))
     }
 
     async fn get_checksum(
@@ -240,6 +253,7 @@ impl wire::raft_service_server::RaftService for RaftService {
         let message = request.into_inner();
         let group = self.group(&message.group, &message.to)?;
         let from = wire::read_vote(message.from_leader)?;
+        group.check_sender(&from)?;
         let to = MemberId(wire::read_id(&message.next_leader)?);
         if to.0 == self.registry.node_id && group.is_unusable() {
             return Err(stopped("this replica takes a new copy, and cannot lead"));
