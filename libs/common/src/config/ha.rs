@@ -166,7 +166,7 @@ fn only_local(all: &[ServiceNode]) -> Option<usize> {
 }
 
 /// Returns the source address of the route to `to`. Sends no packet.
-fn source_of_route(to: SocketAddr) -> std::io::Result<IpAddr> {
+pub fn source_of_route(to: SocketAddr) -> std::io::Result<IpAddr> {
     let any: IpAddr = match to.is_ipv4() {
         true => Ipv4Addr::UNSPECIFIED.into(),
         false => Ipv6Addr::UNSPECIFIED.into(),

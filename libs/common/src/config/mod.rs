@@ -19,7 +19,7 @@ use std::collections::BTreeMap;
 
 pub use address::{AddressError, HostPort, UnsafeListener, check_listener, listener_hint};
 pub use error::{ConfigError, Source};
-pub use ha::{ServiceNode, om_nodes, own_node, scm_addresses, scm_nodes};
+pub use ha::{ServiceNode, om_nodes, own_node, scm_addresses, scm_nodes, source_of_route};
 pub use keys::{KEYS, KeySpec, Kind};
 pub use load::ConfigSources;
 pub(crate) use xml::format as format_site_file;
