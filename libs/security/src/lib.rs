@@ -9,6 +9,7 @@
 //! - [`enrol`]: certificate enrolment and renewal; [`signer`]: the client of SCM's CA.
 //! - [`kerberos`]: the GSS-API exchange; [`login`]: a client certificate for a Kerberos ticket.
 //! - For Hadoop clients: [`sasl`] mechanisms, [`delegation`] tokens, [`proxy_users`] and listed [`networks`].
+//! - [`https`]: TLS for the gateways and the console.
 //! - [`settings`]: the security configuration.
 
 pub mod ca;
@@ -19,6 +20,7 @@ pub mod enrol;
 mod envelope;
 pub mod guard;
 pub mod hosts;
+pub mod https;
 pub mod identity;
 pub mod kerberos;
 pub mod live;

@@ -106,7 +106,7 @@ pub fn client_identity(
     Ok((ClientIdentity::Tls(client_config(&live)?), user))
 }
 
-fn file(config: &Config, key: &str) -> Option<PathBuf> {
+pub(crate) fn file(config: &Config, key: &str) -> Option<PathBuf> {
     let path = config.get(key).filter(|path| !path.is_empty());
     path.map(PathBuf::from)
 }

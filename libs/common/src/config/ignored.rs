@@ -206,7 +206,6 @@ pub const IGNORED: &[&str] = &[
     "ozone.s3g.list-keys.shallow.enabled",
     "ozone.s3g.list.max.keys.limit",
     "ozone.s3g.secret.http.enabled",
-    "ozone.s3g.webadmin.http-address",
     "ozone.s3g.webadmin.http.enabled",
     "ozone.scm.block.client.bind.host",
     "ozone.scm.block.client.port",

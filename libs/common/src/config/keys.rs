@@ -322,7 +322,7 @@ pub const KEYS: &[KeySpec] = &[
 
     // Recon and tracing.
     KeySpec::address("ozone.recon.http-address", "127.0.0.1:9888", 9888, "Address of Recon's API and console."),
-    KeySpec::dirs("ozone.recon.db.dir", "ozone.metadata.dirs", "recon", "Recon's copy of the namespace. It can be deleted while Recon is stopped."),
+    KeySpec::dirs("ozone.recon.db.dir", "ozone.metadata.dirs", "recon", "Recon's copy of the namespace, and its event history. It can be deleted while Recon is stopped."),
     KeySpec::new("ozone.recon.session.lifetime", "8h", Kind::Duration, "How long a sign-in to the console lasts.").above_zero(),
     KeySpec::new("ozone.tracing.enabled", "false", Kind::Bool, "Whether sampled traces are exported.").alias(&["hdds.tracing.enabled"]),
     KeySpec::new("ozone.tracing.endpoint", "http://127.0.0.1:4318", Kind::Text, "Receiver of OTLP over HTTP. Unless it is set, OTEL_EXPORTER_OTLP_ENDPOINT takes precedence."),
@@ -330,11 +330,17 @@ pub const KEYS: &[KeySpec] = &[
 
     // S3.
     KeySpec::address("ozone.s3g.http-address", "127.0.0.1:9878", 9878, "Address of the S3 gateway."),
+    KeySpec::address("ozone.s3g.webadmin.http-address", "127.0.0.1:19878", 19878, "Metrics and health of `ozone s3g`."),
     KeySpec::new("ozone.s3g.domain.name", "", Kind::List, "Domains under which a host name is a bucket name.").unused(),
     KeySpec::new("ozone.s3.administrators", "", Kind::List, "Users allowed to manage the S3 secrets of others, except those of administrators."),
     KeySpec::new("ozone.s3g.default.bucket.layout", "OBJECT_STORE", Kind::Choice(&["FILE_SYSTEM_OPTIMIZED", "OBJECT_STORE"]), "Layout of buckets created through S3."),
     KeySpec::new("ozone.s3g.memory", "512MB", Kind::Size, "Total memory for request and response bodies: uploads, downloads and XML documents."),
     KeySpec::new("ozone.s3g.volume.name", "s3v", Kind::Text, "The volume that holds the S3 buckets."),
+
+    // HTTPS.
+    KeySpec::new("ozone.web.tls.enabled", "false", Kind::Bool, "Whether the S3 gateway, HttpFS and the console serve only HTTPS, at their usual addresses."),
+    KeySpec::new("ozone.web.tls.certificate.file", "", Kind::Text, "Their certificate chain as PEM, reloaded on change. Default: the certificate that the process has from the cluster's CA."),
+    KeySpec::new("ozone.web.tls.key.file", "", Kind::Text, "The private key of that chain as PEM, if it is in another file."),
 
     // HttpFS.
     KeySpec::address("ozone.httpfs.http-address", "127.0.0.1:14000", 14000, "Address of HttpFS, the gateway for WebHDFS."),

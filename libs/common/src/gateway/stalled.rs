@@ -31,11 +31,11 @@ impl<S> StallGuard<S> {
         }
     }
 
-    fn watch(
+    fn watch<T>(
         &mut self,
         cx: &mut Context<'_>,
-        write: Poll<io::Result<usize>>,
-    ) -> Poll<io::Result<usize>> {
+        write: Poll<io::Result<T>>,
+    ) -> Poll<io::Result<T>> {
         if write.is_ready() {
             self.blocked = None;
             return write;
@@ -87,7 +87,9 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for StallGuard<S> {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(cx)
+        // TLS buffers a write, and blocks here instead.
+        let flush = Pin::new(&mut self.stream).poll_flush(cx);
+        self.watch(cx, flush)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {

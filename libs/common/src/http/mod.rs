@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
+use axum::http::StatusCode;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
@@ -19,6 +20,9 @@ pub use self::monitoring::{Monitoring, json_response, query};
 use crate::config::{UnsafeListener, check_listener, listener_hint};
 use crate::net::{BoxStream, Net, NetListener};
 use crate::telemetry::TelemetryError;
+
+/// The configuration key that turns on HTTPS for the gateways and the console.
+pub const TLS_KEY: &str = "ozone.web.tls.enabled";
 
 /// Delay after a failed accept, for example when file descriptors have run out.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
@@ -29,6 +33,18 @@ pub struct Health {
     pub healthy: bool,
     /// Details for operators, as a JSON object.
     pub details: serde_json::Value,
+}
+
+impl Health {
+    /// Returns the status and the body of the response to `/health`.
+    pub fn response(&self) -> (StatusCode, serde_json::Value) {
+        let status = match self.healthy {
+            true => StatusCode::OK,
+            false => StatusCode::SERVICE_UNAVAILABLE,
+        };
+        let body = serde_json::json!({ "healthy": self.healthy, "details": self.details });
+        (status, body)
+    }
 }
 
 /// Called for each `/health` request.

@@ -65,12 +65,7 @@ impl Monitoring {
     }
 
     async fn health(&self) -> Response {
-        let health = (self.health)().await;
-        let status = match health.healthy {
-            true => StatusCode::OK,
-            false => StatusCode::SERVICE_UNAVAILABLE,
-        };
-        let body = json!({ "healthy": health.healthy, "details": health.details });
+        let (status, body) = (self.health)().await.response();
         (status, json_response(body)).into_response()
     }
 

@@ -1,0 +1,116 @@
+//! A server certificate that follows its files.
+
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use parking_lot::RwLock;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::server::{ClientHello, ResolvesServerCert};
+use rustls::sign::CertifiedKey;
+
+use crate::chain::parse;
+use crate::credentials::CredentialError;
+use crate::hosts::certified_hosts;
+use crate::tls::provider;
+
+/// Polling also notices a symbolic link that has a new target.
+const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
+
+/// PEM files, which may be the same. The chain begins with the server's certificate.
+#[derive(Clone)]
+pub(super) struct Files {
+    pub(super) chain: PathBuf,
+    pub(super) key: PathBuf,
+}
+
+fn read(path: &Path) -> Result<Vec<u8>, CredentialError> {
+    std::fs::read(path).map_err(|source| CredentialError::Io {
+        path: path.to_owned(),
+        source,
+    })
+}
+
+fn malformed(path: &Path, reason: impl ToString) -> CredentialError {
+    CredentialError::Malformed {
+        path: path.to_owned(),
+        reason: reason.to_string(),
+    }
+}
+
+fn is_for_servers(certificate: &CertificateDer<'_>) -> Result<bool, CredentialError> {
+    let parsed = parse(certificate)?;
+    let usage = parsed.extended_key_usage().ok().flatten();
+    let may_serve = usage.is_none_or(|usage| usage.value.server_auth || usage.value.any);
+    Ok(may_serve && !certified_hosts(certificate)?.is_empty())
+}
+
+impl Files {
+    fn load_blocking(&self) -> Result<CertifiedKey, CredentialError> {
+        let text = read(&self.chain)?;
+        let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&text).collect();
+        let chain = chain.map_err(|error| malformed(&self.chain, error))?;
+        let Some(own) = chain.first() else {
+            return Err(malformed(&self.chain, "no PEM certificate"));
+        };
+        if !is_for_servers(own)? {
+            let reason = "the first certificate names no host, or is not for a server";
+            return Err(malformed(&self.chain, reason));
+        }
+        let key = PrivateKeyDer::from_pem_slice(&read(&self.key)?)
+            .map_err(|_| malformed(&self.key, "no unencrypted PEM private key"))?;
+        CertifiedKey::from_der(chain, key, &provider()).map_err(|error| {
+            let reason = format!("the key does not fit the certificate ({error})");
+            malformed(&self.key, reason)
+        })
+    }
+
+    async fn load(&self) -> Result<CertifiedKey, CredentialError> {
+        let files = self.clone();
+        let loaded = tokio::task::spawn_blocking(move || files.load_blocking()).await;
+        loaded.map_err(|error| CredentialError::crypto("load certificate", error))?
+    }
+}
+
+/// The last usable content of some [`Files`].
+#[derive(Debug)]
+pub(super) struct WatchedCertificate(RwLock<Arc<CertifiedKey>>);
+
+impl WatchedCertificate {
+    /// Loads the files, and reloads them until the result is dropped.
+    pub(super) async fn start(files: Files) -> Result<Arc<Self>, CredentialError> {
+        let first = files.load().await?;
+        let this = Arc::new(Self(RwLock::new(Arc::new(first))));
+        tokio::spawn(Self::watch(Arc::downgrade(&this), files));
+        Ok(this)
+    }
+
+    async fn watch(this: Weak<Self>, files: Files) {
+        let mut logged = None;
+        loop {
+            tokio::time::sleep(RELOAD_INTERVAL).await;
+            let Some(this) = this.upgrade() else { return };
+            let replaced = files.load().await.map(|loaded| this.replace(loaded));
+            let failure = replaced.err().map(|error| error.to_string());
+            if let Some(error) = failure.as_ref().filter(|_| failure != logged) {
+                tracing::warn!(%error, "cannot reload the HTTPS certificate: keeping the previous one");
+            }
+            logged = failure;
+        }
+    }
+
+    fn replace(&self, loaded: CertifiedKey) {
+        let mut current = self.0.write();
+        if current.cert != loaded.cert {
+            *current = Arc::new(loaded);
+            tracing::info!("reloaded the HTTPS certificate");
+        }
+    }
+}
+
+impl ResolvesServerCert for WatchedCertificate {
+    fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        Some(self.0.read().clone())
+    }
+}
