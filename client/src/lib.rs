@@ -7,6 +7,7 @@ pub mod config;
 pub mod data;
 pub mod errno;
 pub mod error;
+mod health;
 pub mod namespace;
 pub mod objects;
 pub mod ofs;

@@ -8,6 +8,7 @@ use http::{HeaderValue, StatusCode, header};
 use ozone_client::Ofs;
 use ozone_client::ofs::OfsPath;
 use ozone_common::gateway::{Memory, RequestBody};
+use ozone_common::http::HealthCheck;
 use percent_encoding::{CONTROLS, utf8_percent_encode};
 use serde_json::{Value, json};
 
@@ -20,6 +21,8 @@ use crate::reply::{self, Reply};
 pub(crate) struct Gateway {
     pub(crate) authenticator: Authenticator,
     pub(crate) memory: Memory,
+    pub(crate) health: HealthCheck,
+    pub(crate) has_tls: bool,
     pub(crate) is_read_only: bool,
     pub(crate) shared_tmp: bool,
     /// The reply to GETSERVERDEFAULTS.
@@ -58,12 +61,14 @@ impl Call {
             .ok_or_else(|| Exception::IllegalArgument.with("The request needs a valid Host header"))
     }
 
-    /// Whether the client speaks TLS to a proxy in front of the gateway.
+    /// Whether the client speaks TLS to the gateway, or to a proxy in front of it.
     pub(crate) fn is_https(&self) -> bool {
-        self.head
-            .headers
-            .get("x-forwarded-proto")
-            .is_some_and(|scheme| scheme == "https")
+        self.gateway.has_tls
+            || self
+                .head
+                .headers
+                .get("x-forwarded-proto")
+                .is_some_and(|scheme| scheme == "https")
     }
 
     /// Whether this is the second step of a transfer.

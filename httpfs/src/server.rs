@@ -14,6 +14,7 @@ use ozone_common::config::Config;
 use ozone_common::gateway::{
     Listener, Memory, NoResponse, RequestBody, ResponsePending, Server, StartError,
 };
+use ozone_common::http::TLS_KEY;
 use ozone_common::net::Net;
 use ozone_common::{metric, request, telemetry};
 use percent_encoding::percent_decode_str;
@@ -56,11 +57,14 @@ pub fn start<'a>(
         let listener = Listener::bind(config, net, ADDRESS_KEY, "HttpFS").await?;
         telemetry::metrics_handle().map_err(StartError::new)?;
         let (own, host) = (config.clone(), config.get_address(ADDRESS_KEY)?.host);
+        let health = client.health_check();
         let authenticator =
             tokio::task::spawn_blocking(move || Authenticator::new(&own, client, host)).await;
         let gateway = Arc::new(Gateway {
             authenticator: authenticator.map_err(StartError::new)??,
             memory: Memory::new(config.get_size("ozone.httpfs.memory")?),
+            health,
+            has_tls: config.get_bool(TLS_KEY)?,
             is_read_only: !config
                 .get_str("httpfs.access.mode")?
                 .eq_ignore_ascii_case("read-write"),
@@ -94,6 +98,12 @@ struct Connection {
 impl Connection {
     async fn handle(self, request: Request<Incoming>) -> Result<Reply, NoResponse> {
         let (started, (head, body)) = (Instant::now(), request.into_parts());
+        if head.uri.path() == "/health" {
+            let (status, report) = (self.gateway.health)().await.response();
+            let mut reply = reply::document(&report);
+            *reply.status_mut() = status;
+            return Ok(reply);
+        }
         if head.uri.path() == "/prom" {
             let text = telemetry::metrics_handle().map(telemetry::render_metrics);
             return Ok(reply::typed(

@@ -12,10 +12,11 @@ use ozone_common::rng::OsRng;
 use ozone_datanode::{DatanodeOptions, DatanodeServer};
 use ozone_om::{OmError, OmOptions, OmServer};
 use ozone_scm::{ScmOptions, ScmServer};
+use ozone_security::https::web_net;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::{output, signals};
+use crate::{monitoring, output, signals};
 
 /// Arguments of `ozone scm`.
 #[derive(Args)]
@@ -183,14 +184,17 @@ pub(crate) async fn datanode(config: Config) -> Result<()> {
 /// `ozone s3g`.
 pub(crate) async fn s3g(config: Config) -> Result<()> {
     let client = Client::connect(ClientConfig::from_config(&config)?).await?;
-    let server = ozone_s3::start(&config, &TcpNet, client.clone()).await?;
+    let net = web_net(&config, TcpNet::shared()).await?;
+    let _monitoring = monitoring::of_s3(&config, &client).await?;
+    let server = ozone_s3::start(&config, &*net, client.clone()).await?;
     run_gateway("S3 gateway", server, client).await
 }
 
 /// `ozone httpfs`.
 pub(crate) async fn httpfs(config: Config) -> Result<()> {
     let client = Client::connect(ClientConfig::from_config(&config)?).await?;
-    let server = ozone_httpfs::start(&config, &TcpNet, client.clone()).await?;
+    let net = web_net(&config, TcpNet::shared()).await?;
+    let server = ozone_httpfs::start(&config, &*net, client.clone()).await?;
     run_gateway("HttpFS", server, client).await
 }
 

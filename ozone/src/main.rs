@@ -6,6 +6,7 @@ mod daemon;
 mod doctor;
 mod error;
 mod generate_docs;
+mod monitoring;
 mod mount;
 mod mount_helper;
 mod otlp;

@@ -12,7 +12,7 @@ use ozone_fs::MountOptions;
 use tokio::time::timeout;
 
 use crate::daemon::with_wait_notice;
-use crate::{mount_helper, signals};
+use crate::{monitoring, mount_helper, signals};
 
 /// How long a mount in progress gets to complete after a stop signal.
 const MOUNT_GRACE: Duration = Duration::from_secs(2);
@@ -58,6 +58,10 @@ pub(crate) async fn run(args: MountArgs, config: Config) -> Result<()> {
     client.om_deadline = options.om_deadline();
     client.follower_reads = options.follower_reads.unwrap_or(client.follower_reads);
     let client = connect(client).await?;
+    let _monitoring = match options.metrics.clone() {
+        Some(address) => Some(monitoring::of_mount(address, &config, &client).await?),
+        None => None,
+    };
     // Install the handlers first: a signal may arrive as soon as the mount is visible.
     let mut signals = signals::StopSignals::watch()?;
     let mut mounting = pin!(ozone_fs::mount(client.clone(), &args.mountpoint, options));

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use nix::unistd::Uid;
+use ozone_common::config::HostPort;
 use ozone_common::units::parse_size;
 
 use crate::disk_cache;
@@ -65,6 +66,8 @@ pub struct MountOptions {
     pub asks_om: bool,
     /// `default_permissions`: the kernel must check modes, which excludes `rights=om`.
     pub default_permissions: bool,
+    /// `metrics=HOST:PORT`: where `ozone mount` serves its health and metrics.
+    pub metrics: Option<HostPort>,
     /// The executable that runs the [guard](crate::mount::guard). Without a guard, killing this process can leave a
     /// hung mount.
     pub guard: Option<PathBuf>,
@@ -97,6 +100,7 @@ impl Default for MountOptions {
             follower_reads: None,
             asks_om: false,
             default_permissions: false,
+            metrics: None,
             guard: None,
         }
     }
@@ -160,6 +164,7 @@ impl MountOptions {
             ("read_ahead_mb", Some(value)) => self.read_ahead = mebibytes(option, value)?,
             ("cache_dir", Some(value)) => self.cache_dir = Some(absolute_path(option, value)?),
             ("cache_size", Some(value)) => self.cache_size = Some(cache_size(option, value)?),
+            ("metrics", Some(value)) => self.metrics = Some(address(option, value)?),
             ("verify", Some("always")) => self.verify_always = true,
             ("verify", Some("once")) => self.verify_always = false,
             ("read", Some("follower")) => self.follower_reads = Some(true),
@@ -194,7 +199,7 @@ const FOREVER: Duration = Duration::from_secs(100 * 365 * 86_400);
 /// The mount options, as listed in errors and help texts.
 pub const SUPPORTED_OPTIONS: &str = "subdir=PATH, ro, rw, sync, dirsync, async, relatime, noatime, exec, noexec, suid, nosuid, dev, nodev, allow_other, noallow_other, nonempty, \
                      hard, soft=SECONDS, fsname=NAME, ttl_ms=N, threads=N, busy_poll_us=N, dirty_mb=N, read_ahead_mb=N, \
-                     cache_dir=DIR, cache_size=SIZE, cached_inodes=N, read=leader, read=follower, rights=kernel, rights=om, verify=always or verify=once";
+                     cache_dir=DIR, cache_size=SIZE, cached_inodes=N, metrics=HOST:PORT, read=leader, read=follower, rights=kernel, rights=om, verify=always or verify=once";
 
 /// Whether the option is meant for another tool, or is always in effect.
 fn is_ignored(name: &str) -> bool {
@@ -242,6 +247,16 @@ fn at_least_one(option: &str, value: &str) -> Result<usize, MountError> {
         }),
         number => Ok(number),
     }
+}
+
+fn address(option: &str, value: &str) -> Result<HostPort, MountError> {
+    let address = HostPort::parse_with(value, 0)
+        .ok()
+        .filter(|it| it.port != 0);
+    address.ok_or_else(|| MountError::Option {
+        option: option.to_owned(),
+        expected: "HOST:PORT after '='",
+    })
 }
 
 fn absolute_path(option: &str, value: &str) -> Result<PathBuf, MountError> {

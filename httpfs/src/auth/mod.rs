@@ -15,6 +15,7 @@ use ozone_client::{Claims, Client};
 use ozone_common::caller::{Caller, group_name, groups_of, user_id};
 use ozone_common::config::Config;
 use ozone_common::gateway::StartError;
+use ozone_common::http::TLS_KEY;
 
 use self::cookie::Cookies;
 use crate::error::{Exception, RemoteError, Result};
@@ -49,6 +50,7 @@ pub(crate) struct Authenticator {
     client: Client,
     /// While security is off, the listener is on loopback.
     is_secure: bool,
+    has_tls: bool,
     simple_networks: Networks,
     own_names: Vec<String>,
     kerberos: Option<Acceptor>,
@@ -68,6 +70,7 @@ impl Authenticator {
         own_names.extend([host, "localhost".to_owned()]);
         Ok(Self {
             is_secure,
+            has_tls: config.get_bool(TLS_KEY)?,
             simple_networks: Networks::simple(config)?,
             own_names,
             kerberos: kerberos.transpose().map_err(StartError::new)?,
@@ -134,7 +137,8 @@ impl Authenticator {
         };
         set(
             header::SET_COOKIE,
-            self.cookies.issue(&accepted.user, expires_ms),
+            self.cookies.issue(&accepted.user, expires_ms)
+                + if self.has_tls { "; Secure" } else { "" },
         );
         if !accepted.token.is_empty() {
             set(
@@ -236,9 +240,8 @@ fn check_enforced(config: &Config, is_secure: bool, has_keytab: bool) -> Result<
         format!("{KEYTAB_KEY} protects nothing without ozone.security.enabled=true")
     } else if !has_keytab && differs("httpfs.authentication.type", "simple") {
         format!("httpfs.authentication.type has no effect: set {KEYTAB_KEY}")
-    } else if differs("httpfs.ssl.enabled", "false") {
-        "httpfs.ssl.enabled has no effect: put a proxy that terminates TLS in front of HttpFS"
-            .to_owned()
+    } else if differs("httpfs.ssl.enabled", "false") && !config.get_bool(TLS_KEY)? {
+        format!("httpfs.ssl.enabled has no effect: set {TLS_KEY}")
     } else {
         return Ok(());
     };

@@ -15,6 +15,7 @@ use ozone_om::OmServer;
 use ozone_om::store::storage_dirs::StorageDirs;
 use ozone_recon::ReconServer;
 use ozone_scm::{CertificateFor, ScmOptions, ScmServer};
+use ozone_security::https::web_net;
 use ozone_security::settings::{CLIENT_FILE, JOIN_FILE, tls_enabled};
 
 use super::Cluster;
@@ -162,8 +163,9 @@ async fn start_gateways(
         client.local_om = Some(LocalOm(only.service()));
     }
     let client = Client::connect(client).await?;
-    let s3 = ozone_s3::start(config, &TcpNet, client.clone()).await?;
-    match ozone_httpfs::start(config, &TcpNet, client.clone()).await {
+    let net = web_net(config, TcpNet::shared()).await?;
+    let s3 = ozone_s3::start(config, &*net, client.clone()).await?;
+    match ozone_httpfs::start(config, &*net, client.clone()).await {
         Ok(httpfs) => Ok((client, s3, httpfs)),
         Err(error) => {
             s3.shutdown().await;

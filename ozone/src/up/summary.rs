@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use ozone_common::config::Config;
 use ozone_common::disk::{Disk, RealDisk};
+use ozone_common::http::TLS_KEY;
 use ozone_om::request::disk_space::RESERVE;
 use ozone_security::settings::CLIENT_FILE;
 
@@ -65,15 +66,23 @@ fn servers(cluster: &Cluster) -> Vec<String> {
         let at = datanode.addresses();
         lines.push(line(&format!("datanode {}", n + 1), &at.client, &at.http));
     }
+    let scheme = match cluster.config.get_bool(TLS_KEY) {
+        Ok(true) => "https",
+        _ => "http",
+    };
     let replication = cluster.config.get("ozone.server.default.replication");
-    lines.push(format!("  {:<11} http://{}", "S3", cluster.s3.address()));
     lines.push(format!(
-        "  {:<11} http://{}/webhdfs/v1",
+        "  {:<11} {scheme}://{}",
+        "S3",
+        cluster.s3.address()
+    ));
+    lines.push(format!(
+        "  {:<11} {scheme}://{}/webhdfs/v1",
         "HttpFS",
         cluster.httpfs.address()
     ));
     lines.extend(cluster.recon.as_ref().map(|recon| match recon {
-        Ok(recon) => format!("  {:<11} http://{}", "console", recon.address()),
+        Ok(recon) => format!("  {:<11} {scheme}://{}", "console", recon.address()),
         Err(error) => format!("  {:<11} not running: {}", "console", describe(error)),
     }));
     lines.push(format!("  replication {}", replication.unwrap_or_default()));

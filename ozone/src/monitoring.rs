@@ -1,0 +1,53 @@
+//! The health and metrics listeners of the S3 gateway and of mounts.
+
+use anyhow::{Context, Result, anyhow};
+use ozone_client::Client;
+use ozone_common::config::{Config, HostPort};
+use ozone_common::http::{HttpServer, Monitoring};
+use ozone_common::net::TcpNet;
+
+const S3_KEY: &str = "ozone.s3g.webadmin.http-address";
+
+/// Several gateways may share a host, so only an address that was set explicitly has to be free.
+pub(crate) async fn of_s3(config: &Config, client: &Client) -> Result<Option<HttpServer>> {
+    let daemon = describe(("S3Gateway", "S3GatewayMetrics"), "s3_", config, client)?;
+    match listen(config.get_address(S3_KEY)?, S3_KEY, daemon).await {
+        Err(error) if !config.is_set(S3_KEY) => {
+            tracing::warn!(%error, "this gateway serves no health and metrics");
+            Ok(None)
+        }
+        started => started.map(Some),
+    }
+}
+
+/// Must precede the mount, whose metrics register at their first use.
+pub(crate) async fn of_mount(
+    address: HostPort,
+    config: &Config,
+    client: &Client,
+) -> Result<HttpServer> {
+    let daemon = describe(("Mount", "MountMetrics"), "fs_", config, client)?;
+    listen(address, "the mount option metrics", daemon).await
+}
+
+fn describe(
+    names: (&'static str, &'static str),
+    prefix: &'static str,
+    config: &Config,
+    client: &Client,
+) -> Result<Monitoring> {
+    Ok(Monitoring {
+        names,
+        prefix,
+        config: config.clone(),
+        secure: config.get_bool("ozone.security.enabled")?,
+        health: client.health_check(),
+    })
+}
+
+async fn listen(address: HostPort, setting: &str, daemon: Monitoring) -> Result<HttpServer> {
+    let context = format!("{setting}: {address}");
+    let resolved = tokio::task::spawn_blocking(move || address.resolve()).await?;
+    let started = HttpServer::monitor(&TcpNet, resolved.context(context)?, daemon).await;
+    started.map_err(|error| anyhow!(error.hint(setting)))
+}
