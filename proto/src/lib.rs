@@ -58,6 +58,7 @@ mod codec;
 mod commit;
 pub mod fsck;
 pub mod ids;
+pub mod latency;
 mod quota;
 pub mod ranges;
 mod secret;

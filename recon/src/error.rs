@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use ozone_client::ClientError;
 use ozone_common::audit::AuditError;
 use ozone_common::config::ConfigError;
+use ozone_security::https::HttpsError;
 
 /// A failure at startup.
 #[derive(Debug, thiserror::Error)]
@@ -16,6 +17,8 @@ pub enum ReconError {
     Client(#[from] ClientError),
     #[error(transparent)]
     Audit(#[from] AuditError),
+    #[error(transparent)]
+    Https(#[from] HttpsError),
     /// The message names the key and the remedy.
     #[error("{0}")]
     Listen(String),

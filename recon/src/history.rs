@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use crate::cluster::{Rates, Storage};
+use crate::cluster::{Observation, Rates};
 
 /// The step in ms and the number of points of the two series: half an hour, and a week.
 const RECENT: (u64, usize) = (2000, 900);
@@ -19,10 +19,14 @@ pub(crate) struct Point {
     /// `None` while no SCM leads.
     used_bytes: Option<u64>,
     free_bytes: Option<u64>,
+    /// The free space divided by the default number of copies.
+    usable_bytes: Option<u64>,
     read_bytes_per_second: f64,
     written_bytes_per_second: f64,
     requests_per_second: f64,
     mean_latency_ms: Option<f64>,
+    /// The highest 99th percentile of a second in this step.
+    p99_latency_ms: Option<f64>,
 }
 
 #[derive(Default)]
@@ -59,6 +63,10 @@ fn mean(samples: &[Point]) -> Point {
         written_bytes_per_second: mean(&|it| it.written_bytes_per_second),
         requests_per_second: requests,
         mean_latency_ms: (requests > 0.0).then(|| busy_ms / requests),
+        p99_latency_ms: samples
+            .iter()
+            .filter_map(|it| it.p99_latency_ms)
+            .reduce(f64::max),
         ..samples.last().copied().unwrap_or_default()
     }
 }
@@ -70,15 +78,18 @@ pub(crate) struct History {
 }
 
 impl History {
-    pub(crate) fn add(&mut self, at_ms: u64, storage: Option<Storage>, rates: &Rates) {
+    pub(crate) fn add(&mut self, at_ms: u64, seen: &Observation, rates: &Rates) {
+        let storage = seen.status().map(|_| seen.storage());
         let sample = Point {
             at_ms,
             used_bytes: storage.map(|it| it.blocks),
             free_bytes: storage.map(|it| it.free),
+            usable_bytes: seen.usable_bytes(),
             read_bytes_per_second: rates.read_bytes_per_second,
             written_bytes_per_second: rates.written_bytes_per_second,
             requests_per_second: rates.total.requests_per_second,
             mean_latency_ms: rates.total.mean_latency_ms,
+            p99_latency_ms: rates.total.p99_latency_ms,
         };
         self.recent.add(sample, RECENT);
         self.week.add(sample, WEEK);

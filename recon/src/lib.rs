@@ -8,10 +8,12 @@ mod api;
 pub mod cluster;
 pub mod doctor;
 mod error;
+mod events;
 mod history;
 mod mirror;
 mod recon;
 mod server;
+mod state_file;
 mod web;
 
 pub use action::Action;

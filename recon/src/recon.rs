@@ -13,6 +13,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::cluster::{Freshness, Meter, Observation, Probe, Rates, Service};
 use crate::doctor::{Diagnosis, Severity, rule_names};
+use crate::events::EventLog;
 use crate::history::History;
 use crate::mirror::{self, Mirror};
 
@@ -61,6 +62,7 @@ pub(crate) struct Recon {
     following: tokio::sync::Mutex<()>,
     pub(crate) rates: Mutex<Rates>,
     pub(crate) history: Mutex<History>,
+    pub(crate) events: EventLog,
     started_ms: u64,
 }
 
@@ -70,6 +72,7 @@ impl Recon {
         probe: Probe,
         (mirror, next): (Mirror, FollowRequest),
         client_config: ClientConfig,
+        events: EventLog,
     ) -> Self {
         Self {
             seen: Mutex::new(probe.observe().await),
@@ -85,6 +88,7 @@ impl Recon {
             following: tokio::sync::Mutex::default(),
             rates: Mutex::default(),
             history: Mutex::default(),
+            events,
         }
     }
 
@@ -148,7 +152,17 @@ impl Recon {
                 .await;
             }
         };
-        tokio::join!(oms, scms, mirror, surveys, self.sample());
+        let events = async {
+            let mut saved_id = 0;
+            loop {
+                saved_id = self
+                    .events
+                    .record(self.now_ms(), &self.seen(), saved_id)
+                    .await;
+                sleep(SAMPLE_INTERVAL).await;
+            }
+        };
+        tokio::join!(oms, scms, mirror, surveys, events, self.sample());
     }
 
     pub(crate) async fn observe_oms(&self) {
@@ -270,9 +284,7 @@ impl Recon {
         loop {
             let (started, seen) = (Instant::now(), self.seen());
             let rates = meter.update(&seen);
-            self.history
-                .lock()
-                .add(self.now_ms(), seen.status().map(|_| seen.storage()), &rates);
+            self.history.lock().add(self.now_ms(), &seen, &rates);
             *self.rates.lock() = rates;
             self.export(&seen);
             sleep(SAMPLE_INTERVAL.saturating_sub(started.elapsed())).await;

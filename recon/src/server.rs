@@ -4,19 +4,21 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, OptionFuture};
 use ozone_client::ClientConfig;
 use ozone_common::audit::AuditLog;
 use ozone_common::config::Config;
-use ozone_common::http::{Health, HttpServer, Monitoring, health_check};
+use ozone_common::http::{Health, HttpServer, Monitoring, TLS_KEY, health_check};
+use ozone_security::https::web_net;
 use ozone_security::settings::tls_enabled;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::ReconError;
 use crate::cluster::Probe;
+use crate::events::EventLog;
 use crate::mirror::{Mirror, MirrorError};
 use crate::recon::Recon;
-use crate::web::{self, App, Sessions};
+use crate::web::{self, App, KeyCache, Sessions};
 
 const ADDRESS_KEY: &str = "ozone.recon.http-address";
 /// How long a request of the console waits for the OM.
@@ -32,17 +34,16 @@ pub struct ReconServer {
     loops: AbortOnDropHandle<()>,
 }
 
+struct Opened {
+    client: ClientConfig,
+    address: SocketAddr,
+    mirror: (Mirror, ozone_proto::monitor::FollowRequest),
+    events: EventLog,
+    keys: Arc<KeyCache>,
+}
+
 /// Reads the credentials, resolves the address and opens the copy. Blocks.
-fn open(
-    config: &Config,
-) -> Result<
-    (
-        ClientConfig,
-        SocketAddr,
-        (Mirror, ozone_proto::monitor::FollowRequest),
-    ),
-    ReconError,
-> {
+fn open(config: &Config) -> Result<Opened, ReconError> {
     let mut client = ClientConfig::from_config(config)?;
     (
         client.om_deadline,
@@ -57,10 +58,16 @@ fn open(
     let opened =
         Mirror::open(&dir).and_then(|mirror| Ok::<_, MirrorError>((mirror.position()?, mirror)));
     let (position, mirror) = opened.map_err(|error| ReconError::Database {
-        dir,
+        dir: dir.clone(),
         reason: error.to_string(),
     })?;
-    Ok((client, address, (mirror, position)))
+    Ok(Opened {
+        events: EventLog::open(&dir, client.clock.wall_ms()),
+        keys: Arc::new(KeyCache::open(&dir)),
+        mirror: (mirror, position),
+        client,
+        address,
+    })
 }
 
 fn health(recon: &Recon) -> Health {
@@ -79,13 +86,21 @@ impl ReconServer {
         Box::pin(async move {
             let (reading, secure) = (config.clone(), tls_enabled(&config)?);
             let opened = ozone_kv::blocking(move || open(&reading)).await;
-            let (client, address, mirror) =
-                opened.map_err(|error| ReconError::Listen(error.to_string()))??;
-            let (probe, net) = (Probe::new(&config, &client)?, client.net.clone());
-            let recon = Arc::new(Recon::new(probe, mirror, client).await);
+            let Opened {
+                client,
+                address,
+                mirror,
+                events,
+                keys,
+            } = opened.map_err(|error| ReconError::Listen(error.to_string()))??;
+            let probe = Probe::new(&config, &client)?;
+            let net = web_net(&config, client.net.clone()).await?;
+            let recon = Arc::new(Recon::new(probe, mirror, client, events).await);
             let app = App {
                 recon: recon.clone(),
                 secure,
+                has_tls: config.get_bool(TLS_KEY)?,
+                keys: keys.clone(),
                 sessions: Sessions::new(config.get_duration("ozone.recon.session.lifetime")?),
                 audit: AuditLog::open(&config, ("recon", "ReconAudit"), address.port()).await?,
                 config: config.clone(),
@@ -111,7 +126,12 @@ impl ReconServer {
             let http = serving
                 .await
                 .map_err(|error| ReconError::Listen(error.hint(ADDRESS_KEY)))?;
-            let loops = AbortOnDropHandle::new(tokio::spawn(recon.clone().run()));
+            let running = recon.clone();
+            let loops = AbortOnDropHandle::new(tokio::spawn(async move {
+                // With security off, the diagnosis needs no sign-in.
+                let keys = OptionFuture::from(secure.then(|| keys.follow(&running)));
+                tokio::join!(running.clone().run(), keys);
+            }));
             Ok(Self { recon, http, loops })
         })
     }

@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use ozone_common::audit::shortened;
+use ozone_proto::latency;
 use ozone_proto::monitor::{InterfaceCount, SlowRequest};
 use ozone_proto::om::{OmRequest, Status};
 use parking_lot::Mutex;
@@ -34,6 +35,15 @@ struct Counters {
     requests: AtomicU64,
     failed: AtomicU64,
     micros: AtomicU64,
+    latencies: Histogram,
+}
+
+struct Histogram([AtomicU64; latency::BUCKETS]);
+
+impl Default for Histogram {
+    fn default() -> Self {
+        Self(std::array::from_fn(|_| AtomicU64::new(0)))
+    }
 }
 
 #[derive(Clone)]
@@ -81,6 +91,7 @@ impl Activity {
         let counters = &self.counters[interface];
         counters.requests.fetch_add(1, Ordering::Relaxed);
         counters.micros.fetch_add(micros, Ordering::Relaxed);
+        counters.latencies.0[latency::bucket(micros)].fetch_add(1, Ordering::Relaxed);
         if matches!(
             status,
             Status::InternalError | Status::RatisError | Status::Timeout | Status::MetadataError
@@ -128,6 +139,12 @@ impl Activity {
             requests: counters.requests.load(Ordering::Relaxed),
             failed: counters.failed.load(Ordering::Relaxed),
             micros: counters.micros.load(Ordering::Relaxed),
+            latencies: counters
+                .latencies
+                .0
+                .iter()
+                .map(|count| count.load(Ordering::Relaxed))
+                .collect(),
         };
         INTERFACES.iter().zip(&self.counters).map(count).collect()
     }

@@ -128,6 +128,7 @@ async fn of_cluster(call: &Call) -> Result<ClusterSpace> {
             logs,
         },
         used_total: used,
+        usable: seen.usable_bytes(),
         reserved,
         free,
         other_files: capacity.saturating_sub(used + reserved + free),

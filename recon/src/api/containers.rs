@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ozone_common::ids::ContainerId;
 use ozone_kv::EncodeKey;
 use ozone_model::Redundancy;
+use ozone_proto::address::CLIENT_PORT;
 use ozone_proto::hdds::{ContainerInfoProto, LifeCycleState};
 use ozone_proto::scm::{
     DescribeContainersRequest, DescribeContainersResponse, GetContainerResponse,
@@ -30,23 +31,20 @@ const UNHEALTHY: [&str; 7] = [
 ];
 const SCM_PAGE: u32 = 10_000;
 
-async fn page(call: &Call, start: i64, count: u32) -> Result<Vec<ContainerInfoProto>> {
-    Ok(within_deadline(
-        call.scm()?
-            .list_containers(ListContainersRequest { start, count }),
-    )
-    .await?
-    .containers)
-}
-
 /// Returns the next containers of SCM by id; none at the end.
 pub(super) async fn page_after(
     call: &Call,
     after: u64,
 ) -> Result<BTreeMap<u64, ContainerInfoProto>> {
     let start = i64::try_from(after).unwrap_or(i64::MAX).saturating_add(1);
-    let page = page(call, start, SCM_PAGE).await?.into_iter();
+    let request = ListContainersRequest {
+        start,
+        count: SCM_PAGE,
+    };
+    let page = within_deadline(call.scm()?.list_containers(request)).await?;
     Ok(page
+        .containers
+        .into_iter()
         .map(|info| (info.container_id.unsigned_abs(), info))
         .collect())
 }
@@ -69,18 +67,34 @@ async fn key_counts(call: &Call, ids: Vec<i64>) -> Result<Vec<i64>> {
 
 pub(super) async fn list(call: Call) -> Result<Containers> {
     let after: i64 = call.parsed("prevKey", 0)?;
-    let page = page(&call, after.saturating_add(1), call.limit()? as u32).await?;
-    let counts = key_counts(&call, page.iter().map(|info| info.container_id).collect()).await?;
-    let container = |(info, keys): (&ContainerInfoProto, i64)| Container {
-        container_id: info.container_id,
-        number_of_keys: keys,
-        state: info.state().as_str_name(),
-        used_bytes: info.used_bytes,
-        expected_replica_count: Redundancy::of_container(info).nodes() as i64,
-        actual_replica_count: info.copies,
+    let request = DescribeContainersRequest {
+        start: after.saturating_add(1).max(1),
+        count: call.limit()? as u32,
+        health: Vec::new(),
     };
+    let found = within_deadline(call.scm()?.describe_containers(request)).await?;
+    let page: Vec<_> = found
+        .containers
+        .into_iter()
+        .filter_map(|it| Some((it.container?, it.replicas)))
+        .collect();
+    let counts = key_counts(
+        &call,
+        page.iter().map(|(info, _)| info.container_id).collect(),
+    )
+    .await?;
+    let container =
+        |((info, replicas), keys): (&(ContainerInfoProto, Vec<ReplicaInfo>), i64)| Container {
+            container_id: info.container_id,
+            number_of_keys: keys,
+            state: info.state().as_str_name(),
+            used_bytes: info.used_bytes,
+            expected_replica_count: Redundancy::of_container(info).nodes() as i64,
+            actual_replica_count: info.copies,
+            replicas: replicas.iter().map(replica).collect(),
+        };
     let containers: Vec<_> = page.iter().zip(counts).map(container).collect();
-    let last = page.last().map_or(after, |info| info.container_id);
+    let last = page.last().map_or(after, |(info, _)| info.container_id);
     Ok(Containers {
         data: ContainerPage {
             total_count: containers.len(),
@@ -98,6 +112,7 @@ fn replica(info: &ReplicaInfo) -> Replica {
     Replica {
         container_id: replica.container_id,
         datanode_uuid: node.uuid().to_owned(),
+        datanode_address: node.address(CLIENT_PORT),
         datanode_host: node.host_name,
         last_bcs_id: replica.bcsid,
         state: replica.state().as_str_name().trim_start_matches("REPLICA_"),

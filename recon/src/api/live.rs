@@ -13,6 +13,7 @@ use super::replies::live::{Activity, Mount, Role, Server, SlowRequest, Traces, W
 use super::{ApiError, Call, Result};
 use crate::cluster::{Member, Observation};
 use crate::doctor::{Diagnosis, Report};
+use crate::events::Event;
 use crate::history::Point;
 
 const SPANS_TIMEOUT: Duration = Duration::from_secs(1);
@@ -39,6 +40,11 @@ pub(super) async fn findings(call: Call) -> Result<Report> {
 pub(super) async fn history(call: Call) -> Result<Vec<Point>> {
     let of_week = call.text("span") == "week";
     Ok(call.app.recon.history.lock().points(of_week))
+}
+
+pub(super) async fn events(call: Call) -> Result<Vec<Event>> {
+    let (before, limit) = (call.parsed("before", u64::MAX)?, call.limit()?);
+    Ok(call.app.recon.events.page(before, limit))
 }
 
 fn member(member: &Member) -> Server {

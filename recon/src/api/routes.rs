@@ -172,6 +172,10 @@ fn of_namespace() -> Vec<Route> {
 fn of_monitoring() -> Vec<Route> {
     vec![
         for_operators("/findings", live::findings).about("The findings of `ozone doctor`"),
+        for_operators("/events", live::events)
+            .about("The event history, the newest first")
+            .with::<u64>("before", "Only events with a lower id")
+            .with::<i64>("limit", LIMIT),
         for_operators("/history", live::history)
             .about("Capacity, throughput and latency over time")
             .with::<String>("span", "`week`; by default half an hour"),

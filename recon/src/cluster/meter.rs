@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 
+use ozone_proto::latency::{BUCKETS, percentile_ms};
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -10,6 +11,7 @@ use super::tasks::{Progress, Task};
 
 /// A rate covers at least this time.
 const MIN_PERIOD_MS: u64 = 900;
+const INTERFACE_COUNTERS: usize = 3 + BUCKETS;
 
 /// The requests of one interface at the OMs.
 #[derive(Debug, Clone, Default, Serialize, ToSchema)]
@@ -20,6 +22,10 @@ pub struct InterfaceRate {
     pub failures_per_second: f64,
     /// `None` without requests.
     pub mean_latency_ms: Option<f64>,
+    /// The percentiles are rounded up by at most 19 %.
+    pub p50_latency_ms: Option<f64>,
+    pub p95_latency_ms: Option<f64>,
+    pub p99_latency_ms: Option<f64>,
 }
 
 /// The current load.
@@ -64,17 +70,21 @@ impl<const N: usize> Counters<N> {
 pub struct Meter {
     /// By UUID: bytes read and written.
     datanodes: HashMap<String, Counters<2>>,
-    /// By OM and interface: requests, failures and microseconds.
-    interfaces: HashMap<(String, String), Counters<3>>,
+    /// By OM and interface: requests, failures, microseconds, and the latency histogram.
+    interfaces: HashMap<(String, String), Counters<INTERFACE_COUNTERS>>,
     progress: Progress,
 }
 
-fn interface_rate(name: &str, [requests, failures, micros]: [f64; 3]) -> InterfaceRate {
+fn interface_rate(name: &str, rates: [f64; INTERFACE_COUNTERS]) -> InterfaceRate {
+    let [requests, failures, micros, latencies @ ..] = rates;
     InterfaceRate {
         name: name.to_owned(),
         requests_per_second: requests,
         failures_per_second: failures,
         mean_latency_ms: (requests > 0.0).then(|| micros / requests / 1000.0),
+        p50_latency_ms: percentile_ms(&latencies, 0.50),
+        p95_latency_ms: percentile_ms(&latencies, 0.95),
+        p99_latency_ms: percentile_ms(&latencies, 0.99),
     }
 }
 
@@ -106,10 +116,12 @@ impl Meter {
         let counted = seen.oms.interfaces.iter().map(|(om, count)| {
             names.extend((!names.contains(&&*count.name)).then_some(&*count.name));
             let key = (om.clone(), count.name.clone());
+            let totals = [count.requests, count.failed, count.micros];
+            let mut values = totals.into_iter().chain(count.latencies.iter().copied());
             let counters = Counters::next(
                 self.interfaces.get(&key).copied(),
                 seen.oms.at_ms,
-                [count.requests, count.failed, count.micros],
+                std::array::from_fn(|_| values.next().unwrap_or(0)),
             );
             (key, counters)
         });

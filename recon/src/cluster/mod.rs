@@ -313,6 +313,16 @@ impl Observation {
         )
     }
 
+    /// The bytes of files that still fit at the default replication, as `df` shows them. `None` without both leaders.
+    pub fn usable_bytes(&self) -> Option<u64> {
+        let copies = self.status().and(self.om())?.default_replication;
+        let writable = self.datanodes().filter(|node| {
+            node.0.health == "HEALTHY" && node.state() == NodeOperationalState::InService
+        });
+        let free = Space::of(writable.flat_map(|node| &node.0.storage)).remaining;
+        free.checked_div(u64::from(copies))
+    }
+
     /// The containers in a lifecycle state or a health state, if there are any.
     pub fn containers(&self, state: &str) -> Option<&ContainerSample> {
         let groups = &self.scm()?.containers.as_ref()?.groups;

@@ -5,7 +5,7 @@
 mod rules;
 mod tolerance;
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use utoipa::ToSchema;
 
@@ -14,7 +14,7 @@ use crate::Action;
 use crate::cluster::Observation;
 
 /// How soon an operator must act.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, ToSchema)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Severity {
     /// Worth knowing; nothing is at risk.
@@ -197,9 +197,9 @@ impl Diagnosis {
 
 fn healthy(seen: &Observation) -> String {
     let running = seen.expected_datanodes().count() as u64;
-    let free = ozone_common::units::rounded_size(seen.storage().free);
+    let free = ozone_common::units::rounded_size(seen.usable_bytes().unwrap_or(0));
     format!(
-        "The cluster is healthy, with {} and {free} free.",
+        "The cluster is healthy, with {} and {free} free for files.",
         rules::counted(running, "datanode")
     )
 }

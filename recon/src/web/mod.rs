@@ -1,5 +1,6 @@
 //! The HTTP front of Recon: the console's files, sign-in, and the checks that every request passes.
 
+mod key_cache;
 mod session;
 #[cfg(test)]
 mod tests;
@@ -16,6 +17,7 @@ use axum::routing::get;
 use ozone_common::audit::AuditLog;
 use ozone_common::config::{Config, HostPort};
 
+pub(crate) use self::key_cache::KeyCache;
 pub(crate) use self::session::Sessions;
 pub(crate) use self::visitor::Visitor;
 use crate::api::openapi::{self, Route, Verb};
@@ -65,6 +67,8 @@ pub(crate) struct App {
     pub(crate) config: Config,
     /// Whether security is on.
     pub(crate) secure: bool,
+    pub(crate) has_tls: bool,
+    pub(crate) keys: Arc<KeyCache>,
     pub(crate) sessions: Sessions,
     pub(crate) audit: Option<AuditLog>,
 }
@@ -155,6 +159,9 @@ async fn admit(app: &App, head: &axum::http::request::Parts) -> Result<Visitor, 
         ));
     }
     let visitor = app.sessions.identify(app, &head.headers).await?;
+    if let Some(path) = head.uri.path().strip_prefix(openapi::ROOT) {
+        visitor.check_may_request(path, head.uri.query().is_some())?;
+    }
     if ![Method::GET, Method::HEAD].contains(&head.method) {
         visitor.check_may_change(&head.headers, head.uri.path() == SESSION_PATH)?;
     }

@@ -16,7 +16,7 @@ use base64::Engine;
 use futures::future::OptionFuture;
 use ozone_common::audit::Event;
 use ozone_common::caller::Caller;
-use ozone_proto::monitor::StandingRequest;
+use ozone_proto::monitor::{StandingRequest, StandingResponse};
 use parking_lot::Mutex;
 use serde::Deserialize;
 use serde_json::json;
@@ -28,6 +28,7 @@ use super::visitor::{User, Visitor, equal, unauthorized};
 use crate::api::openapi::{Route, SESSION_COOKIE, Verb};
 use crate::api::replies::{Json, SessionInfo};
 use crate::api::{Result, parse_body, within_deadline};
+use crate::cluster::Service;
 
 /// How long a session lasts after its key was deleted or its user has lost a role.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -98,10 +99,38 @@ async fn verify(app: &App, key: &Key) -> Result<Option<User>> {
     )
     .await?;
     let caller = ozone_kv::blocking(move || Caller::named(&user)).await?;
-    Ok(Some(User { caller, standing }))
+    Ok(Some(User {
+        caller,
+        standing,
+        is_cached: false,
+    }))
 }
 
-/// Like [`verify`], with a line in the audit log, and a wrong key is an error.
+fn has_leader(app: &App) -> bool {
+    app.recon.seen().leader(Service::Om).is_some()
+}
+
+/// Like [`verify`], but accepts the cached key of an administrator if the OM cannot tell.
+async fn verify_or_use_cache(app: &App, key: &Key) -> Result<Option<User>> {
+    let Some(owner) = app.keys.owner(&key.access_key, &key.secret) else {
+        return verify(app, key).await;
+    };
+    if has_leader(app)
+        && let Ok(verdict) = verify(app, key).await
+    {
+        return Ok(verdict);
+    }
+    Ok(Some(User {
+        caller: ozone_kv::blocking(move || Caller::named(&owner)).await?,
+        standing: StandingResponse {
+            administrator: true,
+            reads_all: false,
+        },
+        is_cached: true,
+    }))
+}
+
+/// Like [`verify_or_use_cache`], with a line in the audit log, and a wrong key is an error.
 async fn require(app: &App, key: &Key) -> Result<User> {
     let user = ozone_common::audit::shortened(&key.access_key);
     let event = Event {
@@ -115,7 +144,7 @@ async fn require(app: &App, key: &Key) -> Result<User> {
     let wrong = || {
         unauthorized("the key is wrong or temporary: `ozone s3 createkey` makes a permanent one")
     };
-    let user = verify(app, key)
+    let user = verify_or_use_cache(app, key)
         .await
         .and_then(|user| user.ok_or_else(wrong));
     if let Some(line) = line {
@@ -186,6 +215,7 @@ impl Sessions {
         let user = require(app, &key).await?;
         self.begin(id, user.clone(), key);
         Ok(Visitor {
+            is_unconfirmed: user.is_cached,
             user: Some(user),
             ..guest
         })
@@ -196,7 +226,10 @@ impl Sessions {
         let is_alive = |session: &&Session| session.began.elapsed() < self.lifetime;
         let mut session = self.open.lock().get(id).filter(is_alive)?.clone();
         let (asked, mut is_unconfirmed) = (Instant::now(), false);
-        if session.checked.elapsed() >= RECHECK_INTERVAL {
+        let is_due = session.user.is_cached || session.checked.elapsed() >= RECHECK_INTERVAL;
+        if is_due && !has_leader(app) {
+            is_unconfirmed = true;
+        } else if is_due {
             match tokio::time::timeout(RECHECK_TIMEOUT, verify(app, &session.key)).await {
                 Ok(Ok(Some(user))) => {
                     (session.user, session.checked) = (user, asked);
@@ -269,9 +302,10 @@ async fn sign_in(
     let token = app
         .sessions
         .begin(SessionId::Browser(id.clone()), user.clone(), key);
-    let is_encrypted = headers
-        .get("x-forwarded-proto")
-        .is_some_and(|scheme| scheme == "https");
+    let is_encrypted = app.has_tls
+        || headers
+            .get("x-forwarded-proto")
+            .is_some_and(|scheme| scheme == "https");
     let cookie = Cookie::build((SESSION_COOKIE, id))
         .path("/")
         .http_only(true)

@@ -13,11 +13,29 @@ use crate::api::{ApiError, Result};
 /// Browsers do not let other sites send a header of this kind.
 const TOKEN_HEADER: &str = "x-csrf-token";
 
+/// The part of the API for a key that no OM has confirmed yet. It lists no files.
+const DIAGNOSIS_PATHS: [&str; 12] = [
+    "/session",
+    "/findings",
+    "/events",
+    "/history",
+    "/live",
+    "/clusterState",
+    "/datanodes",
+    "/pipelines",
+    "/containers",
+    "/containers/unhealthy",
+    "/certificates",
+    "/backups",
+];
+
 /// A user that has shown a valid key.
 #[derive(Clone)]
 pub(super) struct User {
     pub(super) caller: Caller,
     pub(super) standing: StandingResponse,
+    /// Whether only the key cache has confirmed the key.
+    pub(super) is_cached: bool,
 }
 
 /// The sender of a request.
@@ -88,6 +106,17 @@ impl Visitor {
             )
         };
         self.is_administrator().then_some(()).ok_or_else(refusal)
+    }
+
+    /// Limits a key that only the cache has confirmed to the diagnosis.
+    pub(super) fn check_may_request(&self, path: &str, has_query: bool) -> Result<()> {
+        let is_diagnosis = DIAGNOSIS_PATHS.contains(&path) || (path == "/accounting" && !has_query);
+        if !is_diagnosis && self.user.as_ref().is_some_and(|user| user.is_cached) {
+            return Err(ApiError::unavailable(
+                "until an OM confirms your key, you see only the state of the cluster",
+            ));
+        }
+        Ok(())
     }
 
     /// Refuses a change without a user, or one that another site may have forged. A sign-in or sign-out needs only the header.

@@ -1,6 +1,7 @@
 //! The reports of an OM for Recon and `ozone doctor` (docs/operations/monitoring.md). Nothing here recalls a delegation, writes the log or
 //! waits for a mount.
 
+mod keys;
 mod mounts;
 mod space;
 
@@ -12,8 +13,8 @@ use ozone_common::sampler::Sampler;
 use ozone_common::version_file::VersionFile;
 use ozone_proto::monitor::om_monitor_service_server::OmMonitorService;
 use ozone_proto::monitor::{
-    FollowRequest, FollowResponse, InspectRequest, LeaderReport, OmReport, ReplicaReport,
-    StandingRequest, StandingResponse,
+    AdministratorKeys, FollowRequest, FollowResponse, InspectRequest, LeaderReport, OmReport,
+    ReplicaReport, StandingRequest, StandingResponse,
 };
 use ozone_raft::Directories;
 use ozone_security::guard::Guard;
@@ -33,6 +34,9 @@ use crate::state::content::block_usage;
 use crate::state::limits;
 use crate::store::storage_dirs::StorageDirs;
 use crate::store::{Store, feed};
+
+/// Bounds the reply that lists the keys of administrators.
+const MAX_LISTED_KEYS: usize = 1000;
 
 /// The gRPC service for observers.
 pub(crate) struct MonitorService {
@@ -88,6 +92,25 @@ impl OmMonitorService for MonitorService {
             cluster_id,
             ..changes.map_err(unavailable)?
         }))
+    }
+
+    async fn list_administrator_keys(
+        &self,
+        request: Request<InspectRequest>,
+    ) -> Result<Response<AdministratorKeys>, Status> {
+        self.admit(&request).await?;
+        let all = self
+            .replica
+            .read(|store| keys::by_user(&store.view()))
+            .await;
+        let mut keys = Vec::new();
+        for (user, own) in all.map_err(unavailable)? {
+            if self.standing(&user).await.is_ok_and(|it| it.administrator) {
+                keys.extend(own);
+            }
+        }
+        keys.truncate(MAX_LISTED_KEYS);
+        Ok(Response::new(AdministratorKeys { keys }))
     }
 
     async fn get_standing(

@@ -16,6 +16,7 @@ pub(crate) struct Container {
     pub(crate) used_bytes: u64,
     pub(crate) expected_replica_count: i64,
     pub(crate) actual_replica_count: Option<u32>,
+    pub(crate) replicas: Vec<Replica>,
 }
 
 /// One page of all containers.
@@ -42,6 +43,8 @@ pub(crate) struct Replica {
     pub(crate) container_id: i64,
     pub(crate) datanode_uuid: String,
     pub(crate) datanode_host: String,
+    /// `host:port` for clients.
+    pub(crate) datanode_address: Option<String>,
     pub(crate) last_bcs_id: u64,
     pub(crate) state: &'static str,
 }

@@ -1,0 +1,116 @@
+//! Salted digests of the administrators' keys, for a sign-in while no OM leads (docs/adr/0044-https-and-offline-sign-in.md).
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use ozone_proto::monitor::{InspectRequest, KeyReport};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+use uuid::Uuid;
+
+use super::visitor::equal;
+use crate::api::{Result, within_deadline};
+use crate::recon::Recon;
+use crate::state_file::StateFile;
+
+/// The OM scans its keys for a refresh, so the pause is a multiple of that time, within these limits.
+const PAUSE_FACTOR: u32 = 50;
+const MIN_PAUSE: Duration = Duration::from_secs(2);
+const MAX_PAUSE: Duration = Duration::from_secs(60);
+
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+struct CachedKey {
+    user: String,
+    salt: String,
+    digest: String,
+    /// Not stored, because it is an unsalted hash.
+    #[serde(skip)]
+    revision: Option<u64>,
+}
+
+fn digest(salt: &str, secret: &str) -> String {
+    STANDARD.encode(
+        Sha256::new()
+            .chain_update(salt)
+            .chain_update(secret)
+            .finalize(),
+    )
+}
+
+async fn fetch(recon: &Recon, key: &KeyReport) -> Result<Option<CachedKey>> {
+    let objects = recon.client().await?.objects();
+    let found = objects.lookup_s3_secret(&key.access_id).await?;
+    let salt = Uuid::new_v4().simple().to_string();
+    let secret = found.secret_key.filter(|_| found.policy.is_none());
+    Ok(secret.map(|secret| CachedKey {
+        user: found.user.unwrap_or_else(|| key.access_id.clone()),
+        digest: digest(&salt, &secret),
+        salt,
+        revision: Some(key.revision),
+    }))
+}
+
+pub(crate) struct KeyCache {
+    file: StateFile,
+    /// By access id.
+    keys: Mutex<BTreeMap<String, CachedKey>>,
+}
+
+impl KeyCache {
+    /// Blocks.
+    pub(crate) fn open(dir: &Path) -> Self {
+        let file = StateFile::new(dir, "administrators.json");
+        let keys = Mutex::new(file.load());
+        Self { file, keys }
+    }
+
+    /// Returns the administrator that had this key at the last refresh.
+    pub(super) fn owner(&self, access_id: &str, secret: &str) -> Option<String> {
+        let key = self.keys.lock().get(access_id)?.clone();
+        equal(&key.digest, &digest(&key.salt, secret)).then_some(key.user)
+    }
+
+    /// Keeps the cache current. Never returns.
+    pub(crate) async fn follow(&self, recon: &Recon) {
+        let mut saved = self.keys.lock().clone();
+        loop {
+            let mut pause = self.refresh(recon).await.unwrap_or_else(|error| {
+                tracing::debug!(%error, "cannot refresh the keys of administrators");
+                MIN_PAUSE
+            });
+            let current = self.keys.lock().clone();
+            if current != saved {
+                match self.file.save(current.clone()).await {
+                    Ok(()) => saved = current,
+                    Err(error) => {
+                        tracing::warn!(%error, "cannot store the digests of keys: check ozone.recon.db.dir");
+                        pause = MAX_PAUSE;
+                    }
+                }
+            }
+            tokio::time::sleep(pause).await;
+        }
+    }
+
+    /// Returns the time until the next refresh.
+    async fn refresh(&self, recon: &Recon) -> Result<Duration> {
+        let (mut om, started) = (recon.probe.om_leader(&recon.seen())?, Instant::now());
+        let listed = within_deadline(om.list_administrator_keys(InspectRequest {})).await?;
+        let pause = (started.elapsed() * PAUSE_FACTOR).clamp(MIN_PAUSE, MAX_PAUSE);
+        let mut current = BTreeMap::new();
+        for key in listed.keys {
+            let known = self.keys.lock().get(&key.access_id).cloned();
+            let cached = match known.filter(|it| it.revision == Some(key.revision)) {
+                None => fetch(recon, &key).await?,
+                unchanged => unchanged,
+            };
+            current.extend(cached.map(|cached| (key.access_id, cached)));
+        }
+        *self.keys.lock() = current;
+        Ok(pause)
+    }
+}
