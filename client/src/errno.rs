@@ -51,11 +51,7 @@ pub fn of_status(status: Status) -> i32 {
         S::NotADirectory => libc::ENOTDIR,
         S::IsADirectory | S::NotAFile => libc::EISDIR,
         S::Stale => libc::ESTALE,
-        S::AccessDenied
-        | S::InvalidAuthMethod
-        | S::InvalidToken
-        | S::TokenExpired
-        | S::TokenErrorOther => libc::EACCES,
+        S::AccessDenied | S::InvalidAuthMethod | S::InvalidToken => libc::EACCES,
         S::PermissionDenied | S::CannotCreateDirectoryAtRoot => libc::EPERM,
         S::CrossDevice => libc::EXDEV,
         S::NoSpace => libc::ENOSPC,
@@ -78,10 +74,9 @@ pub fn of_status(status: Status) -> i32 {
         S::NoData => libc::ENODATA,
         S::NotSupportedOperation | S::FeatureNotEnabled => libc::EOPNOTSUPP,
         S::ReadOnly => libc::EROFS,
-        S::ContainsSnapshot
-        | S::RenameOpenFile
-        | S::KeyUnderLeaseRecovery
-        | S::KeyUnderLeaseSoftLimitPeriod => libc::EBUSY,
+        S::ContainsSnapshot | S::KeyUnderLeaseRecovery | S::KeyUnderLeaseSoftLimitPeriod => {
+            libc::EBUSY
+        }
         S::AtomicWriteConflict
         | S::EtagMismatch
         | S::NotLeader
@@ -94,8 +89,6 @@ pub fn of_status(status: Status) -> i32 {
         | S::KeyAllocationError
         | S::KeyDeletionError
         | S::KeyRenameError
-        | S::PartialDelete
-        | S::PartialRename
         | S::MetadataError
         | S::RatisError => libc::EIO,
     }

@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use ozone_proto::namespace::{
-    CancelDelegationTokenRequest, DelegationToken, GetDelegationTokenRequest,
-    RenewDelegationTokenRequest, VerifyDelegationTokenRequest,
+    CancelDelegationTokenRequest, DelegationToken, DelegationTokenResponse,
+    GetDelegationTokenRequest, RenewDelegationTokenRequest, VerifyDelegationTokenRequest,
 };
 use ozone_proto::om::om_request::Body as Request;
 use ozone_proto::om::om_response::Body as Response;
@@ -64,6 +64,24 @@ impl TokenFile {
 }
 
 impl Client {
+    async fn issue_token(
+        &self,
+        renewer: &str,
+        with_password: bool,
+    ) -> Result<DelegationTokenResponse> {
+        let request = GetDelegationTokenRequest {
+            renewer: renewer.to_owned(),
+            with_password,
+            ..Default::default()
+        };
+        call!(
+            self.objects(),
+            GetDelegationToken,
+            GetDelegationToken,
+            request
+        )
+    }
+
     /// Gets a token for the caller from the OM and its certificate from one of the security services `scm`, and writes
     /// `file` with mode 0600. An empty `renewer` stands for the caller.
     pub async fn get_token(
@@ -72,16 +90,7 @@ impl Client {
         renewer: &str,
         file: &Path,
     ) -> Result<DelegationToken> {
-        let request = GetDelegationTokenRequest {
-            renewer: renewer.to_owned(),
-            ..Default::default()
-        };
-        let reply = call!(
-            self.objects(),
-            GetDelegationToken,
-            GetDelegationToken,
-            request
-        )?;
+        let reply = self.issue_token(renewer, false).await?;
         let (token, config) = (reply.token.unwrap_or_default(), self.config());
         let signer = Signer {
             scm,
@@ -113,17 +122,7 @@ impl Client {
         kind: &str,
         service: &str,
     ) -> Result<String> {
-        let request = GetDelegationTokenRequest {
-            renewer: renewer.to_owned(),
-            with_password: true,
-            ..Default::default()
-        };
-        let reply = call!(
-            self.objects(),
-            GetDelegationToken,
-            GetDelegationToken,
-            request
-        )?;
+        let reply = self.issue_token(renewer, true).await?;
         let row = reply.token.filter(|row| !row.password.is_empty());
         let row = row
             .ok_or_else(|| failed("the OM issues no tokens in Hadoop's format: upgrade all OMs"))?;

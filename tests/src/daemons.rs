@@ -72,7 +72,7 @@ pub struct DaemonOptions {
     pub log_requests: bool,
     /// The parent of the datanodes' directories. `None` uses the cluster's directory.
     pub datanodes_in: Option<PathBuf>,
-    /// Another release to run until [`Daemons::upgrade`].
+    /// Another release to run until [`Daemons::set_binary`].
     pub old_binary: Option<PathBuf>,
 }
 
@@ -314,9 +314,9 @@ impl Daemons {
         path
     }
 
-    /// Makes processes that start later run this build.
-    pub fn upgrade(&mut self) {
-        self.options.old_binary = None;
+    /// Makes processes that start later run another release, or with `None` this build.
+    pub fn set_binary(&mut self, other: Option<PathBuf>) {
+        self.options.old_binary = other;
     }
 
     /// Builds an `ozone` command that uses the site file.

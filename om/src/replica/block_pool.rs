@@ -76,7 +76,7 @@ impl BlockPool {
             let (entry, responds) = choose_entry(scm, &pipeline, &failed)
                 .await
                 .ok_or_else(no_block)?;
-            let failures = failures_of(entry, &failed);
+            let failures = failure_counts(&failed)(entry);
             if (!responds || failures > 0) && detours < MAX_DETOURS {
                 detours += 1;
                 failed.pipeline_ids.push(pipeline.id.clone());
@@ -154,7 +154,8 @@ async fn choose_entry<'p>(
     // The client blames the container for every error result, although the entry datanode may be at fault.
     let turn = failed.container_ids.len().checked_rem(members.len())?;
     members.rotate_left(turn);
-    members.sort_by_cached_key(|member| failures_of(member, failed));
+    let failures_of = failure_counts(failed);
+    members.sort_by_cached_key(|member| failures_of(member));
     for member in &members {
         if let Some(address) = member.address(CLIENT_PORT)
             && scm.responds(&address).await
@@ -165,12 +166,14 @@ async fn choose_entry<'p>(
     members.first().map(|member| (*member, false))
 }
 
-/// Returns how often the writer has lost its connection to `member`.
-fn failures_of(member: &DatanodeDetailsProto, failed: &ExcludeListProto) -> usize {
+/// Returns how often the writer has lost its connection to each datanode.
+fn failure_counts(failed: &ExcludeListProto) -> impl Fn(&DatanodeDetailsProto) -> usize + use<> {
     let excluded: HashSet<String> = failed.pipeline_ids.iter().map(PipelineId::text).collect();
-    (0..excluded.len())
-        .take_while(|failures| excluded.contains(&entry_id(member, *failures).text()))
-        .count()
+    move |member| {
+        (0..excluded.len())
+            .take_while(|failures| excluded.contains(&entry_id(member, *failures).text()))
+            .count()
+    }
 }
 
 /// The client caches connections and excludes datanodes by pipeline id, so the id stands for one datanode at one address.

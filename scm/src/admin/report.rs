@@ -120,7 +120,9 @@ impl Scm {
     }
 
     async fn scan(self: Arc<Self>) -> Option<ScmReport> {
+        let min_replication = self.min_replication().nodes() as u32;
         Some(ScmReport {
+            min_replication,
             containers: Some(self.container_report(health_of).await),
             drains: self.all_drain_progress().await.datanodes,
             blocked: self

@@ -215,3 +215,17 @@ fn a_single_om_is_intact_again_without_a_restart_after_a_transient_read_error() 
     cluster.doctor().clears("database_corrupt");
     cluster.succeed(&info);
 }
+
+#[test]
+fn an_upgrade_that_is_not_finalized_is_a_notice() {
+    let mut options = options(1);
+    options
+        .properties
+        .push(("ozone.om.init.default.layout.version", "11"));
+    let cluster = start(options);
+    let found = cluster
+        .doctor()
+        .finds("upgrade_pending", &["not finalized"]);
+    assert_eq!(found.severity, "notice");
+    cluster.doctor().cures(&found);
+}

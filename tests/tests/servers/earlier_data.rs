@@ -37,6 +37,8 @@ fn the_data_of_earlier_builds_opens_unchanged_and_takes_writes() {
 
         cluster.restart();
         assert_unchanged();
+        let doctor = cluster.doctor();
+        doctor.cures(&doctor.finds("upgrade_pending", &[]));
         cluster.kill9();
         cluster.restart();
         assert_unchanged();

@@ -11,7 +11,8 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
         .datanodes()
         .filter(|node| !node.is_dead() && node.state() == NodeOperationalState::InService)
         .count();
-    if datanodes < 3 || seen.om().is_none_or(|om| om.default_replication != 1) {
+    let is_raised = seen.scm().is_some_and(|scm| scm.min_replication > 1);
+    if is_raised || datanodes < 3 || seen.om().is_none_or(|om| om.default_replication != 1) {
         return stored_once(seen)
             .filter(|_| datanodes > 1)
             .into_iter()

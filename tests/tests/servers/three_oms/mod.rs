@@ -71,17 +71,11 @@ fn a_mount_with_one_address_outlives_the_death_of_each_om() {
     cluster.assert_equal_oms();
 }
 
-/// `OLD_BINARY` names the release to start from; by default it is this build.
 #[test]
 fn a_rolling_restart_causes_no_error() {
-    let options = DaemonOptions {
-        old_binary: std::env::var_os("OLD_BINARY").map(Into::into),
-        ..DaemonOptions::default()
-    };
-    let mut cluster = Daemons::with_oms(options, 3);
+    let mut cluster = Daemons::with_oms(DaemonOptions::default(), 3);
     let mut load = cluster.command(&["freon", "ockg", "-n", "1000000", "-t", "4", "-s", "20000"]);
     let mut load = replicas::KillOnDrop(load.stdout(std::process::Stdio::null()).spawn().unwrap());
-    cluster.upgrade();
     let datanodes = [1, 2, 3].map(Daemon::Datanode);
     for server in [Daemon::Scm]
         .into_iter()

@@ -1,16 +1,19 @@
-//! A leader logs no command that a member of an older release cannot apply.
+//! A member of an older release prevents a finalization, and cannot join after one.
 
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use ozone_client::wire::om::{FinalizeLayoutRequest, om_request::Body};
+use ozone_client::{Client, ClientConfig};
+use ozone_common::config::Config;
 use ozone_raft::{
-    ApplyBatch, Group, GroupConfig, HostConfig, MemberInfo, RaftHost, RaftOptions, ServiceConfig,
-    StateMachine, StateMachineError,
+    ApplyBatch, Group, GroupConfig, HostConfig, LayoutConfig, MemberInfo, RaftHost, RaftOptions,
+    ServiceConfig, StateMachine, StateMachineError,
 };
 use ozone_tests::wait::wait_for;
-use ozone_tests::{DaemonOptions, Daemons};
+use ozone_tests::{Daemon, DaemonOptions, Daemons};
 use tokio::runtime::Runtime;
 use tokio_stream::wrappers::TcpListenerStream;
 
@@ -68,6 +71,10 @@ async fn join(logs: &Path, leader_port: &str, own_dir: &Path) -> Arc<Group> {
             address,
             layout_version: OLD_VERSION,
         },
+        layout: LayoutConfig {
+            initial: OLD_VERSION,
+            version_dir: None,
+        },
         others: vec![format!("127.0.0.1:{leader_port}")],
         may_found: false,
         checksum_interval: Duration::from_secs(3600),
@@ -76,79 +83,59 @@ async fn join(logs: &Path, leader_port: &str, own_dir: &Path) -> Arc<Group> {
     group
 }
 
-/// Adds an older member to the `om` or `scm` group, and runs `meanwhile`. Then removes it.
-fn with_older_member(cluster: &Daemons, service: &str, logs: &str, meanwhile: impl FnOnce()) {
-    let (runtime, dir) = (Runtime::new().unwrap(), tempfile::tempdir().unwrap());
-    let port = cluster.property(&format!("ozone.{service}.ratis.port"));
-    let _member = runtime.block_on(join(&cluster.dir().join(logs), port, dir.path()));
-    wait_for(Duration::from_secs(120), || {
-        let roles = cluster.succeed(&["admin", service, "roles"]);
-        roles.contains("FOLLOWER").then_some(()).ok_or(roles)
+/// Starts a cluster at the OM layout `initial`, and an older OM that asks to join it.
+fn with_older_member(initial: &'static str, check: impl FnOnce(&Daemons, &Runtime)) {
+    let mut cluster = Daemons::new(DaemonOptions {
+        properties: vec![("ozone.om.init.default.layout.version", initial)],
+        ..DaemonOptions::single_replica()
     });
-    meanwhile();
-    cluster.succeed(&["admin", service, "decommission", "--nodeid", "old"]);
-}
-
-fn assert_needs_upgrade(cluster: &Daemons, args: &[&str]) {
-    let output = cluster.ozone(args);
-    let error = String::from_utf8_lossy(&output.stderr);
-    assert!(error.contains("upgrade or decommission"), "{output:?}");
-}
-
-fn start() -> Daemons {
-    let mut cluster = Daemons::new(DaemonOptions::single_replica());
     cluster.start_servers();
-    cluster
-}
-
-#[test]
-fn a_newer_command_waits_for_the_oldest_scm() {
-    let (cluster, enter) = (start(), ["admin", "safemode", "enter"]);
-    with_older_member(&cluster, "scm", "metadata/scm-ha", || {
-        assert_needs_upgrade(&cluster, &enter);
-        cluster.succeed(&["freon", "ockg", "-n", "1", "-s", "1MB"]);
-    });
-    cluster.succeed(&enter);
-}
-
-#[test]
-fn a_gdpr_bucket_waits_for_the_oldest_om() {
-    let (cluster, create) = (start(), ["sh", "bucket", "create", "-g", "vol/gdpr"]);
-    cluster.succeed(&["sh", "volume", "create", "vol"]);
-    with_older_member(&cluster, "om", "metadata/ratis", || {
-        assert_needs_upgrade(&cluster, &create);
-    });
-    cluster.succeed(&create);
-}
-
-#[test]
-fn quotas_wait_for_the_oldest_om() {
-    let cluster = start();
-    let limit = [
-        "sh",
-        "bucket",
-        "setquota",
-        "vol1/bucket1",
-        "--namespace-quota",
-        "4",
-    ];
-    with_older_member(&cluster, "om", "metadata/ratis", || {
-        cluster.succeed(&["freon", "ockg", "-n", "3", "-s", "10", "-p", "dir"]);
-        assert_needs_upgrade(&cluster, &limit);
-    });
-    wait_for(Duration::from_secs(120), || {
-        let status = cluster.succeed(&["repair", "om", "quota", "status"]);
-        (status == "/vol1/bucket1 : corrected directories: 2\n")
-            .then_some(())
-            .ok_or(status)
-    });
-    let summary = cluster.succeed(&["admin", "namespace", "summary", "/vol1/bucket1/dir"]);
-    assert!(summary.ends_with("Keys : 3\n"), "{summary}");
-    cluster.succeed(&limit);
-    assert!(
-        !cluster
-            .ozone(&["fs", "-touch", "/vol1/bucket1/fifth"])
-            .status
-            .success()
+    let (dir, runtime) = (tempfile::tempdir().unwrap(), Runtime::new().unwrap());
+    let (logs, port) = (
+        cluster.dir().join("metadata/ratis"),
+        cluster.property("ozone.om.ratis.port"),
     );
+    let _member = runtime.block_on(join(&logs, port, dir.path()));
+    check(&cluster, &runtime);
+}
+
+#[test]
+fn the_leader_refuses_a_finalization_while_a_member_is_older() {
+    with_older_member("2", |cluster, runtime| {
+        wait_for(Duration::from_secs(120), || {
+            let roles = cluster.succeed(&["admin", "om", "roles"]);
+            roles.contains("FOLLOWER").then_some(()).ok_or(roles)
+        });
+        let config =
+            Config::from_pairs([("ozone.om.address", cluster.property("ozone.om.address"))]);
+        let config = ClientConfig::from_config(&config.unwrap()).unwrap();
+        let client = runtime.block_on(Client::connect(config)).unwrap();
+        let request = Body::FinalizeLayout(FinalizeLayoutRequest {});
+        let finalize = || runtime.block_on(client.call_om(request.clone(), |_| Some(())));
+        wait_for(Duration::from_secs(120), || {
+            let error = finalize().unwrap_err().to_string();
+            error
+                .contains("runs an older release")
+                .then_some(())
+                .ok_or(error)
+        });
+        cluster.succeed(&["admin", "om", "decommission", "--nodeid", "old"]);
+        finalize().unwrap();
+    });
+}
+
+#[test]
+fn an_older_server_cannot_join_a_finalized_service() {
+    with_older_member("0", |cluster, _| {
+        wait_for(Duration::from_secs(120), || {
+            let log = cluster.log(Daemon::Om);
+            log.contains("supports layout 2, but")
+                .then_some(())
+                .ok_or(log)
+        });
+        assert_eq!(
+            cluster.succeed(&["admin", "om", "roles"]).lines().count(),
+            1
+        );
+    });
 }

@@ -1,0 +1,256 @@
+//! Rolling upgrades, the way back, and finalization.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::thread::JoinHandle;
+
+use nix::sys::signal::Signal;
+use ozone_tests::content::{bytes, write_durably};
+use ozone_tests::refused::{Refused, assert_refused};
+use ozone_tests::scms::{ALL, Scms, TIMEOUT};
+use ozone_tests::wait::wait_for;
+use ozone_tests::{Daemon, DaemonOptions, Daemons};
+use serde_json::Value;
+
+const FINALIZE: [&str; 3] = ["admin", "upgrade", "finalize"];
+
+fn wait_for_state(cluster: &Daemons, state: &str) -> Value {
+    wait_for(TIMEOUT, || {
+        let text = cluster.succeed(&["admin", "upgrade", "status", "--json"]);
+        let status: Value = serde_json::from_str(&text).unwrap();
+        (status["state"] == state).then_some(status).ok_or(text)
+    })
+}
+
+fn finalize(cluster: &Daemons) {
+    wait_for(TIMEOUT, || {
+        let output = cluster.ozone(&FINALIZE);
+        output
+            .status
+            .success()
+            .then_some(())
+            .ok_or_else(|| format!("{output:?}"))
+    });
+}
+
+fn assert_fails(cluster: &Daemons, args: &[&str], words: &str) {
+    let output = cluster.ozone(args);
+    let error = String::from_utf8_lossy(&output.stderr);
+    assert!(
+        !output.status.success() && error.contains(words),
+        "{output:?}"
+    );
+}
+
+#[test]
+fn new_formats_wait_for_a_finalization_that_all_members_answer() {
+    let options = DaemonOptions {
+        properties: vec![
+            ("ozone.om.init.default.layout.version", "2"),
+            ("hdds.scm.init.default.layout.version", "2"),
+        ],
+        ..DaemonOptions::single_replica()
+    };
+    let mut cluster = Daemons::with_oms(options, 3);
+    cluster.unset("ozone.om.init.default.layout.version");
+    cluster.unset("hdds.scm.init.default.layout.version");
+    cluster.succeed(&["freon", "ockg", "-n", "3", "-s", "100000", "-p", "dir"]);
+    let newer: [&[&str]; 3] = [
+        &[
+            "sh",
+            "bucket",
+            "setquota",
+            "vol1/bucket1",
+            "--namespace-quota",
+            "4",
+        ],
+        &["sh", "bucket", "create", "-g", "vol1/gdpr"],
+        &["admin", "replicationmanager", "stop"],
+    ];
+    for server in [Daemon::Scm, Daemon::OmNode(cluster.om_leader())] {
+        cluster.kill9(server);
+        cluster.start_one(server);
+    }
+    cluster.signal(Daemon::OmNode(3), Signal::SIGSTOP);
+    assert_fails(&cluster, &FINALIZE, "does not answer");
+    cluster.signal(Daemon::OmNode(3), Signal::SIGCONT);
+    wait_for(TIMEOUT, || {
+        let plan = cluster.ozone(&["admin", "upgrade", "finalize", "--dry-run"]);
+        let is_printed = String::from_utf8_lossy(&plan.stdout).contains("the OM layout from 2 to");
+        is_printed.then_some(()).ok_or_else(|| format!("{plan:?}"))
+    });
+    for command in newer {
+        assert_fails(&cluster, command, "ozone admin upgrade finalize");
+    }
+
+    finalize(&cluster);
+    wait_for(TIMEOUT, || {
+        let summary = cluster.ozone(&["admin", "namespace", "summary", "/vol1/bucket1/dir"]);
+        let is_recounted = summary.stdout.ends_with(b"Keys : 3\n");
+        is_recounted
+            .then_some(())
+            .ok_or_else(|| format!("{summary:?}"))
+    });
+    cluster.kill9(Daemon::OmNode(cluster.om_leader()));
+    wait_for_state(&cluster, "FINALIZED");
+    for command in newer {
+        cluster.succeed(command);
+    }
+    assert_fails(&cluster, &["fs", "-touch", "/vol1/bucket1/fifth"], "quota");
+}
+
+/// Writes, reads and replaces files until it is dropped or finished.
+struct Load {
+    written: Arc<AtomicUsize>,
+    thread: JoinHandle<usize>,
+}
+
+fn content(n: usize) -> Vec<u8> {
+    bytes(n as u64, [100, 30_000][n % 2])
+}
+
+impl Load {
+    fn start(dir: PathBuf) -> Self {
+        let written = Arc::new(AtomicUsize::new(0));
+        let counter = Arc::downgrade(&written);
+        let thread = std::thread::spawn(move || {
+            let mut n = 0;
+            while let Some(counter) = counter.upgrade() {
+                write_durably(&dir.join(n.to_string()), &content(n)).unwrap();
+                write_durably(&dir.join("replaced"), &content(n)).unwrap();
+                assert!(fs::read(dir.join((n / 2).to_string())).unwrap() == content(n / 2));
+                n += 1;
+                counter.store(n, Ordering::Relaxed);
+            }
+            n
+        });
+        Self { written, thread }
+    }
+
+    /// Waits for further files, and reads the last one with the shell.
+    fn assert_progress(&self, cluster: &Daemons) {
+        let last = self.written.load(Ordering::Relaxed) + 5;
+        wait_for(TIMEOUT, || {
+            assert!(!self.thread.is_finished(), "the load has failed");
+            let count = self.written.load(Ordering::Relaxed);
+            (count > last).then_some(()).ok_or(format!("{count} files"))
+        });
+        let read = cluster.ozone(&["sh", "key", "cat", &format!("vol/bucket/{last}")]);
+        assert!(
+            read.stdout == content(last),
+            "{}",
+            String::from_utf8_lossy(&read.stderr)
+        );
+    }
+
+    /// Returns the number of files.
+    fn finish(self) -> usize {
+        drop(self.written);
+        self.thread.join().unwrap()
+    }
+}
+
+fn start_secure(binary: &Path) -> Scms {
+    let mut cluster = Scms::three(DaemonOptions {
+        old_binary: Some(binary.to_owned()),
+        properties: vec![("ozone.security.enabled", "true")],
+        ..DaemonOptions::default()
+    });
+    cluster.daemons.configure_oms(1..=3);
+    cluster.start_primary();
+    let [join, root] =
+        ["join.pem", "root.pem"].map(|name| cluster.daemons.dir().join(name).display().to_string());
+    cluster.succeed(
+        1,
+        &["admin", "cert", "join", "--as", "scm,om,datanode", &join],
+    );
+    cluster.succeed(1, &["admin", "cert", "client", "root", &root]);
+    cluster
+        .daemons
+        .set("ozone.security.join.certificate.file", &join);
+    cluster
+        .daemons
+        .set("ozone.security.client.certificate.file", &root);
+    cluster.join(2);
+    cluster.join(3);
+    cluster.daemons.start_datanodes_and_oms(3);
+    cluster.daemons.start_one(Daemon::Mount);
+    cluster
+}
+
+/// Kills and restarts the servers of one host.
+fn restart_host(cluster: &mut Scms, n: usize, load: &Load) {
+    cluster.kill9(n);
+    cluster.start(n);
+    for server in [Daemon::OmNode(n), Daemon::Datanode(n)] {
+        cluster.daemons.kill9(server);
+        cluster.daemons.start_one(server);
+        load.assert_progress(&cluster.daemons);
+    }
+    cluster.daemons.assert_equal_replicas("scm");
+    cluster.daemons.assert_equal_oms();
+}
+
+#[test]
+#[ignore = "needs the previous release: `make upgrade-test`"]
+fn a_cluster_under_load_returns_to_the_previous_release_until_it_is_finalized() {
+    let old = PathBuf::from(std::env::var_os("OLD_BINARY").expect("OLD_BINARY"));
+    let mut cluster = start_secure(&old);
+    let bucket = cluster.daemons.bucket("vol", "bucket");
+    let secret = cluster.daemons.succeed(&["s3", "getsecret"]);
+    assert!(secret.contains("awsSecret"), "{secret}");
+    let load = Load::start(bucket.clone());
+    for (binary, snapshot) in [(None, "new"), (Some(&old), "old"), (None, "again")] {
+        cluster.daemons.set_binary(binary.cloned());
+        for n in ALL {
+            if binary.is_none() {
+                assert_fails(&cluster.daemons, &FINALIZE, "restart it with");
+            }
+            restart_host(&mut cluster, n, &load);
+        }
+        cluster
+            .daemons
+            .succeed(&["sh", "snapshot", "create", "vol/bucket", snapshot]);
+    }
+    let status = wait_for_state(&cluster.daemons, "FINALIZATION_REQUIRED");
+    for layout in status["layouts"].as_array().unwrap() {
+        assert_ne!(layout["finalized"], layout["supported"]);
+    }
+    finalize(&cluster.daemons);
+    restart_host(&mut cluster, 1, &load);
+
+    cluster.daemons.set_binary(Some(old));
+    cluster.kill9(2);
+    assert_refused(
+        &Refused::from(&cluster.ozone(2, &["scm"])),
+        &["layoutVersion"],
+    );
+    let servers = [
+        (Daemon::OmNode(2), "layoutVersion"),
+        (Daemon::Datanode(2), "upgrade the datanode"),
+    ];
+    for (server, words) in servers {
+        cluster.daemons.kill9(server);
+        assert_refused(&cluster.daemons.refused(server), &[words]);
+    }
+    cluster.daemons.set_binary(None);
+    cluster.start(2);
+    for (server, _) in servers {
+        cluster.daemons.start_one(server);
+    }
+
+    let count = load.finish();
+    cluster.daemons.stop(Daemon::Mount);
+    cluster.daemons.start_one(Daemon::Mount);
+    for n in 0..count {
+        assert!(
+            fs::read(bucket.join(n.to_string())).unwrap() == content(n),
+            "{n}"
+        );
+    }
+    assert!(fs::read(bucket.join(".snapshot/new/1")).unwrap() == content(1));
+    cluster.daemons.succeed(&["admin", "backup", "create"]);
+    cluster.daemons.assert_fsck_passes("/");
+}
