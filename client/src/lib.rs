@@ -105,6 +105,29 @@ impl Client {
         )
     }
 
+    /// Returns a client for a caller that caches. Once the namespace is restored to an earlier state, all its calls fail
+    /// with `STALE`. Other clients continue there, and lose only their sessions and readers.
+    pub fn pinned(&self) -> Self {
+        let namespace = Namespace::new(self.namespace.om().clone().pinned());
+        let data = self.data.with(namespace.clone());
+        Self::assemble(self.config.clone(), namespace, data, self.session.clone())
+    }
+
+    /// Whether this client is [pinned](Self::pinned), and has learned of a restore.
+    pub fn is_stale(&self) -> bool {
+        self.namespace.om().is_stale()
+    }
+
+    /// Completes when this [pinned](Self::pinned) client is stale.
+    pub async fn stale(&self) {
+        self.namespace.om().stale().await;
+    }
+
+    /// Returns the OM's epoch, as last seen. It is 0 until the first restore.
+    pub fn epoch(&self) -> u64 {
+        self.namespace.om().epoch()
+    }
+
     /// Returns the id of the cluster, if its OM states one.
     pub fn cluster_id(&self) -> Option<&str> {
         self.namespace.om().cluster_id()

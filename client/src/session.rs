@@ -90,7 +90,7 @@ impl Session {
             }
         };
         let session = Arc::new(Self {
-            om,
+            om: om.pinned(),
             id: response.session,
             lease: Duration::from_millis(response.lease_ms.max(1)),
             expired: AtomicBool::new(false),
@@ -149,12 +149,12 @@ impl Session {
     /// Whether the session may have expired. Either the OM has reported that, which is final, or no renewal has
     /// succeeded for a whole lease period. The caller must not acknowledge writes meanwhile.
     pub fn lost(&self) -> bool {
-        self.expired.load(Ordering::Acquire) || self.renewed.lock().elapsed() > self.lease
+        self.check().is_err() || self.renewed.lock().elapsed() > self.lease
     }
 
-    /// Fails with `SessionExpired` once the OM has reported the expiry or the session is closed.
+    /// Fails with `SessionExpired` once the OM has reported the expiry or a restore, or the session is closed.
     pub fn check(&self) -> Result<()> {
-        if self.expired.load(Ordering::Acquire) {
+        if self.expired.load(Ordering::Acquire) || self.om.is_stale() {
             return Err(ClientError::SessionExpired);
         }
         Ok(())

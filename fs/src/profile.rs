@@ -20,6 +20,7 @@ use tokio::net::{UnixListener, UnixStream};
 
 use crate::cache::inode::table::InodeTable;
 use crate::host::mount_table::mounted_at;
+use crate::kernel::NodeMask;
 
 /// Further files count only in the calls.
 const MAX_FILES: usize = 100_000;
@@ -66,6 +67,7 @@ struct Counts {
 
 pub(crate) struct Profiler {
     inodes: Arc<InodeTable>,
+    mask: NodeMask,
     is_on: AtomicBool,
     counts: Mutex<Counts>,
 }
@@ -79,9 +81,10 @@ impl ProfileLine {
 }
 
 impl Profiler {
-    pub(crate) fn new(inodes: &Arc<InodeTable>) -> Self {
+    pub(crate) fn new(inodes: &Arc<InodeTable>, mask: NodeMask) -> Self {
         Self {
             inodes: inodes.clone(),
+            mask,
             is_on: AtomicBool::new(false),
             counts: Mutex::default(),
         }
@@ -94,7 +97,7 @@ impl Profiler {
     pub(crate) fn record(&self, (op, node): (&'static str, u64), took: Duration) {
         let (nanos, ino) = (
             u64::try_from(took.as_nanos()).unwrap_or(0),
-            crate::cache::alias::inode_of(node),
+            crate::cache::alias::inode_of(self.mask.toggle(node)),
         );
         let mut counts = self.counts.lock();
         counts.calls.entry(op).or_default().add(nanos);
@@ -117,15 +120,16 @@ pub(crate) fn listen(path: &Path) -> io::Result<UnixListener> {
 }
 
 /// Answers clients until the task is dropped.
-pub(crate) async fn serve(listener: UnixListener, profiler: Arc<Profiler>) {
+pub(crate) async fn serve(listener: UnixListener, current: impl Fn() -> Arc<Profiler>) {
     let mut clients = tokio::task::JoinSet::new();
     while let Ok((stream, _)) = listener.accept().await {
         while clients.try_join_next().is_some() {}
         let may_ask = stream
             .peer_cred()
             .is_ok_and(|peer| [0, nix::unistd::geteuid().as_raw()].contains(&peer.uid()));
+        let profiler = current();
         if may_ask && !profiler.is_on.swap(true, Ordering::Relaxed) {
-            clients.spawn(answer(stream, profiler.clone()));
+            clients.spawn(answer(stream, profiler));
         }
     }
 }

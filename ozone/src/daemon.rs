@@ -36,13 +36,14 @@ pub(crate) struct ScmArgs {
 #[derive(Args)]
 pub(crate) struct OmArgs {
     /// Creates the storage directories, then exits. SCM must be running, because it provides the cluster id.
-    #[arg(long)]
+    #[arg(long, group = "format")]
     init: bool,
     /// Runs an OM that joins a running service: a new one, or one that lost its disk. Includes --init.
-    #[arg(long, conflicts_with = "init")]
+    #[arg(long, group = "format")]
     bootstrap: bool,
-    /// Accepted as in Apache Ozone. The running OMs need no new configuration, so there is no check to skip.
-    #[arg(long, requires = "bootstrap", hide = true)]
+    /// With --init: accepts an empty namespace although the datanodes hold data. Their blocks stay until
+    /// `ozone admin fsck --accept-losses`. No effect with --bootstrap.
+    #[arg(long, requires = "format")]
     force: bool,
 }
 
@@ -120,14 +121,14 @@ fn report_format(step: &str, identity: Option<ozone_scm::Identity>) -> Result<()
 pub(crate) async fn om(args: OmArgs, config: Config) -> Result<()> {
     let options = om_options(config);
     if args.init {
-        let cluster = init_om(&options).await?;
+        let cluster = init_om(&options, args.force).await?;
         return output::line(format_args!(
             "OM initialization succeeded. Current cluster id: {cluster}"
         ));
     }
     let server = match args.bootstrap {
         true => {
-            init_om(&options).await?;
+            init_om(&options, false).await?;
             OmServer::bootstrap(options)
         }
         false => OmServer::start(options),
@@ -142,13 +143,17 @@ pub(crate) async fn om(args: OmArgs, config: Config) -> Result<()> {
 }
 
 /// Initializes the OM's storage and returns the cluster id. Prints a notice while SCM is unreachable.
-async fn init_om(options: &OmOptions) -> Result<String> {
+async fn init_om(options: &OmOptions, is_forced: bool) -> Result<String> {
     let scm = scm_addresses(&options.config, SCM_KEY)?;
     let announce = || {
         let scm = scm.join(", ");
         eprintln!("ozone: waiting for SCM at {scm} ({SCM_KEY}): is it running there?");
     };
-    let cluster = with_wait_notice(ozone_om::server::init(options), announce).await;
+    let init = match is_forced {
+        true => ozone_om::server::force_init(options),
+        false => ozone_om::server::init(options),
+    };
+    let cluster = with_wait_notice(init, announce).await;
     cluster.map_err(|error| match error {
         OmError::Scm(_) => anyhow!(
             "{error}: SCM must be running to initialize an OM: start `ozone scm`, or correct {SCM_KEY}"

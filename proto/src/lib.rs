@@ -30,6 +30,9 @@ mod generated {
         pub mod backup {
             tonic::include_proto!("ozone.backup");
         }
+        pub mod epoch {
+            tonic::include_proto!("ozone.epoch");
+        }
         pub mod fsck {
             tonic::include_proto!("ozone.fsck");
         }
@@ -71,6 +74,8 @@ pub use generated::hadoop::hdds;
 pub use generated::hadoop::ozone as om;
 /// Backups of metadata.
 pub use generated::ozone::backup;
+/// The history of the OM's state.
+pub use generated::ozone::epoch;
 /// The short-circuit protocol between a client and a datanode on the same host.
 pub use generated::ozone::local;
 /// The reports of servers, and the OM's change feed.

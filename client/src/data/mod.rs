@@ -130,12 +130,7 @@ impl Data {
         session: &OwnSession,
     ) -> Result<FileReader> {
         let pin = KeyPin::start(session, &self.namespace, &inode);
-        let reader = FileReader::new(
-            &self.env,
-            self.namespace.clone(),
-            inode,
-            Purpose::Download(pin),
-        );
+        let reader = FileReader::new(&self.env, self.pinned(), inode, Purpose::Download(pin));
         if let Some(map) = map {
             reader.add_page(map)?;
         }
@@ -144,7 +139,12 @@ impl Data {
 
     /// Creates a reader for one file.
     pub fn reader(&self, inode: Inode) -> FileReader {
-        FileReader::new(&self.env, self.namespace.clone(), inode, Purpose::File)
+        FileReader::new(&self.env, self.pinned(), inode, Purpose::File)
+    }
+
+    /// A reader must not continue with the extents of a restored namespace.
+    fn pinned(&self) -> Namespace {
+        Namespace::new(self.namespace.om().clone().pinned())
     }
 
     /// Asks all datanodes of a block for its chunks, however far their replicas lag.

@@ -9,7 +9,7 @@ use ozone_proto::om::om_request::Body;
 use ozone_proto::om::{OmRequest, OmResponse, Status};
 use parking_lot::Mutex;
 
-use super::{AttemptError, Shared};
+use super::{AttemptError, Generation, Shared};
 
 /// How long a read waits for one OM.
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
@@ -36,7 +36,11 @@ impl Followers {
 
 impl Shared {
     /// Sends a read to the next OM in turn. Returns `None` if the request has to go to the leader.
-    pub(super) async fn read_from_any(&self, request: &OmRequest) -> Option<OmResponse> {
+    pub(super) async fn read_from_any(
+        &self,
+        request: &OmRequest,
+        pin: Option<Generation>,
+    ) -> Option<OmResponse> {
         let followers = self.followers.as_ref()?;
         request
             .body
@@ -51,7 +55,7 @@ impl Shared {
         let mut request = request.clone();
         request.context.as_mut()?.follower_read = Some(true);
         let attempt = tokio::select! {
-            attempt = self.attempt(server.clone(), request) => Some(attempt),
+            attempt = self.attempt(server.clone(), request, pin) => Some(attempt),
             () = self.failover.suspected(server) => None,
             () = self.clock.sleep(READ_TIMEOUT) => None,
         };

@@ -2,6 +2,7 @@
 
 mod attempt;
 mod followers;
+mod history;
 
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -26,6 +27,7 @@ use tonic::metadata::AsciiMetadataValue;
 
 use self::attempt::AttemptError;
 use self::followers::Followers;
+use self::history::{Generation, History};
 use crate::config::{ClientConfig, LocalOm};
 use crate::{ClientError, Result};
 
@@ -62,6 +64,8 @@ pub(crate) struct OmClient {
     claims: Claims,
     /// The session that receives leases on responses, or 0 for none.
     session: Arc<AtomicU64>,
+    /// If set, calls fail with `STALE` after this generation. Otherwise they continue in the next.
+    pin: Option<Generation>,
 }
 
 #[derive(Debug)]
@@ -83,6 +87,7 @@ struct Shared {
     reached: AtomicBool,
     /// The cluster of the first OM that replied. OMs of other clusters refuse this client.
     cluster_id: OnceLock<AsciiMetadataValue>,
+    history: History,
     last_transport_error: Mutex<String>,
 }
 
@@ -117,6 +122,7 @@ impl OmClient {
             clock,
             reached: AtomicBool::new(false),
             cluster_id: OnceLock::new(),
+            history: History::default(),
             last_transport_error: Mutex::default(),
         };
         Ok(Self {
@@ -124,6 +130,7 @@ impl OmClient {
             claims: Claims::default(),
             shared: Arc::new(shared),
             session: Arc::default(),
+            pin: None,
         })
     }
 
@@ -138,7 +145,31 @@ impl OmClient {
             caller: Arc::new(caller.clone()),
             claims: self.claims.clone(),
             session: self.session.clone(),
+            pin: self.pin,
         }
+    }
+
+    /// Returns a client for state that a restore voids. An existing pin stays.
+    pub(crate) fn pinned(self) -> Self {
+        let pin = Some(self.generation());
+        Self { pin, ..self }
+    }
+
+    fn generation(&self) -> Generation {
+        self.pin.unwrap_or_else(|| self.shared.history.current().0)
+    }
+
+    pub(crate) fn is_stale(&self) -> bool {
+        self.pin
+            .is_some_and(|pin| pin != self.shared.history.current().0)
+    }
+
+    pub(crate) async fn stale(&self) {
+        self.shared.history.ended(self.generation()).await;
+    }
+
+    pub(crate) fn epoch(&self) -> u64 {
+        self.shared.history.current().1.epoch
     }
 
     pub(crate) fn with_claims(self, claims: Claims) -> Self {
@@ -179,7 +210,7 @@ impl OmClient {
         Box::pin(async move {
             let call = self.shared.calls.begin();
             let request = self.request(&call, body);
-            match self.shared.read_from_any(&request).await {
+            match self.shared.read_from_any(&request, self.pin).await {
                 Some(response) => outcome(response),
                 None => self.send(&call, &request, &AtomicU32::new(0)).await,
             }
@@ -233,7 +264,7 @@ impl OmClient {
             async move {
                 // Count it first, because an attempt that times out is cancelled.
                 received.fetch_add(1, Ordering::Relaxed);
-                let response = self.shared.attempt(server, request).await;
+                let response = self.shared.attempt(server, request, self.pin).await;
                 if response.as_ref().is_err_and(AttemptError::had_no_effect) {
                     received.fetch_sub(1, Ordering::Relaxed);
                 }
@@ -309,8 +340,20 @@ impl Shared {
     async fn attempt(
         &self,
         server: String,
-        request: OmRequest,
+        mut request: OmRequest,
+        pin: Option<Generation>,
     ) -> Result<OmResponse, AttemptError> {
+        let (generation, seen) = self.history.current();
+        if pin.is_some_and(|pin| pin != generation) {
+            // A caller that retries must not keep its thread.
+            tokio::task::yield_now().await;
+            return Ok(OmResponse {
+                status: Status::Stale.into(),
+                message: Some("the namespace was restored to an earlier state".to_owned()),
+                ..Default::default()
+            });
+        }
+        request.seen = Some(seen);
         let mut request = tonic::Request::new(request);
         if let Some(id) = self.cluster_id.get() {
             request.metadata_mut().insert(CLUSTER_ID_HEADER, id.clone());
@@ -331,7 +374,13 @@ impl Shared {
             | Status::RatisError
             | Status::Timeout
             | Status::ScmInSafeMode => Err(AttemptError::Deferred(Box::new(response))),
-            _ => Ok(response),
+            _ => {
+                self.history.observe(generation, &response);
+                match response.diverged() && pin.is_none() {
+                    true => Err(AttemptError::Deferred(Box::new(response))),
+                    false => Ok(response),
+                }
+            }
         }
     }
 

@@ -1,5 +1,7 @@
 //! The inode numbers, handles and names that are reserved for each tree. Only the router classifies by them.
 
+use std::sync::atomic::{AtomicU64, Ordering};
+
 // The first inode number and the first handle of each tree. The live tree has the numbers below these. Bit 63 of a node
 // id marks an alias.
 pub(crate) const SNAPSHOT_INODES: u64 = 1 << 48;
@@ -8,3 +10,10 @@ pub(crate) const OBJECT_HANDLES: u64 = 1 << 62;
 pub(crate) const SNAPSHOT_HANDLES: u64 = 1 << 63;
 /// Name of the directory in a bucket's root that shows its snapshots.
 pub(crate) const SNAPSHOTS: &str = ".snapshot";
+
+/// Returns a handle number without the bits of a tree. It is unique in the process, because the kernel keeps the handles
+/// of earlier epochs.
+pub(crate) fn next_handle() -> u64 {
+    static NEXT: AtomicU64 = AtomicU64::new(1);
+    NEXT.fetch_add(1, Ordering::Relaxed)
+}

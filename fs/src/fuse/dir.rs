@@ -17,15 +17,15 @@ impl Fuse {
         offset: u64,
         reply: ReplyDirectory,
     ) {
-        let (vfs, caller) = (self.vfs.clone(), caller_of(req));
+        let (vfs, caller) = (self.vfs.get(), caller_of(req));
         let numbering = self.narrow.of(fh.0);
         let offset = numbering.position(offset);
         let work = async move {
-            let mut reply = reply;
+            let (mut reply, mask) = (reply, vfs.nodes().mask);
             let mut sink = |entry: DirEntry<'_>| {
                 let kind = file_type(entry.attr.kind);
                 reply.add(
-                    INodeNo(entry.attr.ino),
+                    INodeNo(mask.toggle(entry.attr.ino)),
                     numbering.offset(entry.next),
                     kind,
                     OsStr::from_bytes(entry.name),
@@ -46,12 +46,13 @@ impl Fuse {
         offset: u64,
         reply: ReplyDirectoryPlus,
     ) {
-        let (vfs, caller) = (self.vfs.clone(), caller_of(req));
+        let (vfs, caller) = (self.vfs.get(), caller_of(req));
         let numbering = self.narrow.of(fh.0);
         let offset = numbering.position(offset);
         let work = async move {
-            let mut reply = reply;
-            let mut sink = |found: DirEntry<'_>| {
+            let (mut reply, mask) = (reply, vfs.nodes().mask);
+            let mut sink = |mut found: DirEntry<'_>| {
+                found.attr.ino = mask.toggle(found.attr.ino);
                 let next = numbering.offset(found.next);
                 reply::add(&mut reply, &DirEntry { next, ..found })
             };

@@ -2,13 +2,13 @@
 
 use std::fs::File;
 use std::io::{self, IoSlice, Write};
-use std::sync::mpsc;
+use std::sync::{Arc, mpsc};
 
 use fuser::{INodeNo, Notifier};
 
 use crate::fuse::notify_threads::NotifyThreads;
 use crate::host::inner_mounts;
-use crate::kernel::{KernelCache, MountRoot, Stale};
+use crate::kernel::{KernelCache, NodeIds, Stale};
 
 /// `FUSE_NOTIFY_INVAL_INODE` of the kernel's fuse.h.
 const INVAL_INODE: i32 = 2;
@@ -21,10 +21,11 @@ const PRUNE_BATCH: usize = 512;
 const HEADER_SIZE: usize = 16;
 
 /// The kernel's caches of one mount.
+#[derive(Clone)]
 pub(crate) struct Kernel {
     notifier: Notifier,
-    root: MountRoot,
-    notify_threads: NotifyThreads,
+    nodes: NodeIds,
+    notify_threads: Arc<NotifyThreads>,
     /// `major:minor` of the mount.
     device: Option<String>,
     invalidates_negative_entries: bool,
@@ -36,15 +37,23 @@ impl Kernel {
         notifier: Notifier,
         notify_threads: NotifyThreads,
         device: Option<String>,
-        root: MountRoot,
+        nodes: NodeIds,
     ) -> Self {
         let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
         Self {
             notifier,
-            root,
-            notify_threads,
+            nodes,
+            notify_threads: Arc::new(notify_threads),
             device,
             invalidates_negative_entries: invalidates_negative_entries(&release),
+        }
+    }
+
+    /// Returns the same caches under the node ids of another epoch.
+    pub(crate) fn with_nodes(&self, nodes: NodeIds) -> Self {
+        Self {
+            nodes,
+            ..self.clone()
         }
     }
 }
@@ -62,12 +71,12 @@ impl KernelCache for Kernel {
     fn invalidate(&self, stale: Vec<Vec<Stale>>) {
         let (sender, failures) = mpsc::channel();
         for group in stale {
-            let (sender, root) = (sender.clone(), self.root);
+            let (sender, nodes) = (sender.clone(), self.nodes);
             self.notify_threads.run(move |device| {
                 // A failure does not stop the group. The receiver lives until the last sender is dropped.
                 let failed = group
                     .iter()
-                    .filter_map(|stale| send_invalidation(device, root, stale).err());
+                    .filter_map(|stale| send_invalidation(device, nodes, stale).err());
                 failed.for_each(|error| drop(sender.send(error)));
             });
         }
@@ -80,7 +89,7 @@ impl KernelCache for Kernel {
     fn invalidate_attributes(&self, ino: u64) -> bool {
         // A negative offset leaves the pages. The notifier would hide ENOENT.
         let message = [
-            self.root.translate(ino).to_ne_bytes(),
+            self.nodes.node(ino).to_ne_bytes(),
             (-1i64).to_ne_bytes(),
             [0; 8],
         ];
@@ -104,7 +113,10 @@ impl KernelCache for Kernel {
     fn prune(&self, inodes: &[u64]) {
         for batch in inodes.chunks(PRUNE_BATCH) {
             let count = (batch.len() as u32).to_ne_bytes();
-            let nodes: Vec<u8> = batch.iter().flat_map(|ino| ino.to_ne_bytes()).collect();
+            let nodes: Vec<u8> = batch
+                .iter()
+                .flat_map(|ino| self.nodes.node(*ino).to_ne_bytes())
+                .collect();
             let device = self.notify_threads.shared_device();
             if let Err(error) = send(device, PRUNE, &[&count, &[0; 12], &nodes]) {
                 tracing::debug!(%error, "the kernel keeps its inodes until it needs the memory");
@@ -118,19 +130,22 @@ impl KernelCache for Kernel {
     }
 
     fn store_pages(&self, ino: u64, content: &[u8]) {
-        if let Err(error) = self.notifier.store(INodeNo(ino), 0, content) {
+        if let Err(error) = self
+            .notifier
+            .store(INodeNo(self.nodes.node(ino)), 0, content)
+        {
             tracing::debug!(%error, "cannot store a file in the page cache");
         }
     }
 }
 
 /// Sends one invalidation. ENOENT counts as success: the kernel has nothing cached.
-fn send_invalidation(device: &File, root: MountRoot, stale: &Stale) -> io::Result<()> {
+fn send_invalidation(device: &File, nodes: NodeIds, stale: &Stale) -> io::Result<()> {
     let result = match stale {
         Stale::Name { dir, name } => {
             let length = u32::try_from(name.len()).map_err(io::Error::other)?;
             let entry = [
-                &root.translate(*dir).to_ne_bytes()[..],
+                &nodes.node(*dir).to_ne_bytes()[..],
                 &length.to_ne_bytes(),
                 &[0; 4],
             ]
@@ -138,10 +153,14 @@ fn send_invalidation(device: &File, root: MountRoot, stale: &Stale) -> io::Resul
             send(device, INVAL_ENTRY, &[&entry, name, &[0]])
         }
         // Offset 0 and length 0 mean all pages.
-        Stale::Inode(ino) => send(device, INVAL_INODE, &[&range(root.translate(*ino), 0, 0)]),
+        Stale::Inode(ino) => send(device, INVAL_INODE, &[&range(nodes.node(*ino), 0, 0)]),
         Stale::Bytes(ino, bytes) => {
             let length = bytes.end.saturating_sub(bytes.start);
-            send(device, INVAL_INODE, &[&range(*ino, bytes.start, length)])
+            send(
+                device,
+                INVAL_INODE,
+                &[&range(nodes.node(*ino), bytes.start, length)],
+            )
         }
     };
     match result {

@@ -25,13 +25,6 @@ pub(super) fn enable(config: &mut KernelConfig) -> io::Result<()> {
     enabled.map_err(|flags| io::Error::other(format!("file locks need {flags:?} in the kernel")))
 }
 
-pub(super) fn open_file(ino: INodeNo, handle: FileHandle) -> OpenFile {
-    OpenFile {
-        ino: crate::cache::alias::inode_of(ino.0),
-        handle: handle.0,
-    }
-}
-
 /// The arguments of GETLK and SETLK.
 pub(super) struct Arguments {
     open: OpenFile,
@@ -70,6 +63,21 @@ impl Arguments {
 }
 
 impl Fuse {
+    pub(super) fn open_file(&self, node: INodeNo, handle: FileHandle) -> OpenFile {
+        OpenFile {
+            ino: self
+                .vfs
+                .get()
+                .nodes()
+                .ino(crate::cache::alias::inode_of(node.0)),
+            handle: handle.0,
+        }
+    }
+
+    fn node_of(&self, open: OpenFile) -> u64 {
+        self.vfs.get().nodes().node(open.ino)
+    }
+
     /// Completes when a signal should end the request's wait.
     fn interrupted(&self, request: &Request, blocking: bool) -> impl Future<Output = ()> + use<> {
         let request = self.interrupts.register(request.request_id());
@@ -86,7 +94,7 @@ impl Fuse {
             // The query for an open file's own OFD locks, refused as by Linux before 6.6.
             return reply.error(Errno::EINVAL);
         }
-        let vfs = self.vfs.clone();
+        let vfs = self.vfs.get();
         let interrupted = self.interrupted(request, false);
         let work = async move {
             tokio::select! {
@@ -96,7 +104,7 @@ impl Fuse {
         };
         self.run(
             request,
-            ("getlk", arguments.open.ino),
+            ("getlk", self.node_of(arguments.open)),
             reply,
             work,
             |reply, conflict| match conflict {
@@ -117,14 +125,14 @@ impl Fuse {
         reply: ReplyEmpty,
     ) {
         let Arguments { open, lock, unlock } = arguments;
-        let vfs = self.vfs.clone();
+        let vfs = self.vfs.get();
         if unlock {
             let work = async move { vfs.unlock(open, lock).await };
-            return self.run(request, ("unlock", open.ino), reply, work, done);
+            return self.run(request, ("unlock", self.node_of(open)), reply, work, done);
         }
         let interrupted = self.interrupted(request, blocking);
         let work = async move { vfs.lock(open, lock, blocking, interrupted).await };
-        self.run(request, ("setlk", open.ino), reply, work, done);
+        self.run(request, ("setlk", self.node_of(open)), reply, work, done);
     }
 
     pub(super) fn flush_file(
@@ -134,20 +142,20 @@ impl Fuse {
         owner: LockOwner,
         reply: ReplyEmpty,
     ) {
-        let (vfs, caller) = (self.vfs.clone(), caller_of(request));
+        let (vfs, caller) = (self.vfs.get(), caller_of(request));
         let work = async move {
             let flushed = vfs.flush(&caller, open.handle, owner.0).await;
             flushed.and(vfs.close_locks(open, owner.0).await)
         };
-        self.run(request, ("flush", open.ino), reply, work, done);
+        self.run(request, ("flush", self.node_of(open)), reply, work, done);
     }
 
     pub(super) fn release_file(&self, request: &Request, open: OpenFile, reply: ReplyEmpty) {
-        let vfs = self.vfs.clone();
+        let vfs = self.vfs.get();
         let work = async move {
             let unlocked = vfs.release_locks(open).await;
             vfs.release(open.handle).await.and(unlocked)
         };
-        self.run(request, ("release", open.ino), reply, work, done);
+        self.run(request, ("release", self.node_of(open)), reply, work, done);
     }
 }

@@ -1,4 +1,4 @@
-//! The FUSE adapter: decodes each kernel request, calls [`Vfs`] and replies. It contains no filesystem logic.
+//! The FUSE adapter: decodes each kernel request, calls the `Vfs` and replies. It contains no filesystem logic.
 
 pub(crate) mod busy_poll;
 mod convert;
@@ -35,13 +35,13 @@ use crate::fuse::narrow_positions::NarrowPositions;
 use crate::fuse::passthrough::ReplyRegistry;
 use crate::fuse::reply::{done, xattr};
 use crate::host::processes::is_32_bit;
-use crate::vfs::Vfs;
 use crate::vfs::arguments::{Changes, FileRange, Name, NewNode};
+use crate::vfs::epoch::CurrentVfs;
 use crate::wire::{InodeKind, XAttr};
 
-/// Serves a [`Vfs`] to the kernel.
+/// Serves the [`CurrentVfs`] to the kernel.
 pub(crate) struct Fuse {
-    vfs: Arc<Vfs>,
+    vfs: Arc<CurrentVfs>,
     runtime: Handle,
     narrow: Arc<NarrowPositions>,
     interrupts: interrupts::Interrupts,
@@ -50,7 +50,7 @@ pub(crate) struct Fuse {
 
 impl Fuse {
     /// Must be called within the runtime that is to run the requests.
-    pub(crate) fn new(vfs: Arc<Vfs>, busy_poll: Arc<BusyPoll>) -> Self {
+    pub(crate) fn new(vfs: Arc<CurrentVfs>, busy_poll: Arc<BusyPoll>) -> Self {
         Self {
             vfs,
             busy_poll,
@@ -63,21 +63,21 @@ impl Fuse {
 
 impl Filesystem for Fuse {
     fn init(&mut self, _: &Request, config: &mut KernelConfig) -> io::Result<()> {
-        init::negotiate(&self.vfs, config)
+        init::negotiate(&self.vfs.get(), config)
     }
 
     fn lookup(&self, req: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
-        let (vfs, caller, name) = (self.vfs.clone(), caller_of(req), owned(name));
+        let (vfs, caller, name) = (self.vfs.get(), caller_of(req), owned(name));
         let work = async move { vfs.lookup_node(&caller, parent.0, &name).await };
         self.run(req, ("lookup", parent.0), reply, work, reply::lookup);
     }
 
     fn forget(&self, _: &Request, ino: INodeNo, nlookup: u64) {
-        self.vfs.forget_node(ino.0, nlookup);
+        self.vfs.get().forget_node(ino.0, nlookup);
     }
 
     fn getattr(&self, req: &Request, ino: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
-        let vfs = self.vfs.clone();
+        let vfs = self.vfs.get();
         let work = async move { vfs.attributes_of(ino.0, |ino| vfs.get_attr(ino)).await };
         self.run(req, ("getattr", ino.0), reply, work, reply::attr);
     }
@@ -91,7 +91,7 @@ impl Filesystem for Fuse {
         _: fuser::StatxMask,
         reply: fuser::ReplyStatx,
     ) {
-        let vfs = self.vfs.clone();
+        let vfs = self.vfs.get();
         let work = async move { vfs.attributes_of(ino.0, |ino| vfs.get_attr(ino)).await };
         self.run(req, ("statx", ino.0), reply, work, reply::statx);
     }
@@ -115,7 +115,7 @@ impl Filesystem for Fuse {
         kill_privileges: bool,
         reply: ReplyAttr,
     ) {
-        let (vfs, caller) = (self.vfs.clone(), caller_of(req));
+        let (vfs, caller) = (self.vfs.get(), caller_of(req));
         let mode = mode.map(|mode| mode & 0o7777);
         let changes = Changes {
             mode,
@@ -134,7 +134,7 @@ impl Filesystem for Fuse {
     }
 
     fn readlink(&self, req: &Request, ino: INodeNo, reply: ReplyData) {
-        let vfs = self.vfs.clone();
+        let vfs = self.vfs.get();
         let work = async move { vfs.read_link(vfs.ino(ino.0)).await };
         self.run(req, ("readlink", ino.0), reply, work, |reply, target| {
             reply.data(&target)
@@ -152,11 +152,12 @@ impl Filesystem for Fuse {
         _: Owner,
         reply: ReplyEntry,
     ) {
-        let (vfs, caller, name) = (self.vfs.clone(), caller_of(req), owned(name));
+        let (vfs, caller, name) = (self.vfs.get(), caller_of(req), owned(name));
         let work = async move {
             let node = node_of(mode, rdev)?.with_umask(umask);
             vfs.create_node(&caller, vfs.ino(parent.0), &name, node)
                 .await
+                .map(|attrs| vfs.masked(attrs))
         };
         self.run(req, ("mknod", parent.0), reply, work, reply::entry);
     }
@@ -171,23 +172,24 @@ impl Filesystem for Fuse {
         _: Owner,
         reply: ReplyEntry,
     ) {
-        let (vfs, caller, name) = (self.vfs.clone(), caller_of(req), owned(name));
+        let (vfs, caller, name) = (self.vfs.get(), caller_of(req), owned(name));
         let node = NewNode::of(InodeKind::Directory, mode & 0o7777).with_umask(umask);
         let work = async move {
             vfs.create_node(&caller, vfs.ino(parent.0), &name, node)
                 .await
+                .map(|attrs| vfs.masked(attrs))
         };
         self.run(req, ("mkdir", parent.0), reply, work, reply::entry);
     }
 
     fn unlink(&self, req: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        let (vfs, caller, name) = (self.vfs.clone(), caller_of(req), owned(name));
+        let (vfs, caller, name) = (self.vfs.get(), caller_of(req), owned(name));
         let work = async move { vfs.unlink(&caller, vfs.ino(parent.0), &name).await };
         self.run(req, ("unlink", parent.0), reply, work, done);
     }
 
     fn rmdir(&self, req: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        let (vfs, caller, name) = (self.vfs.clone(), caller_of(req), owned(name));
+        let (vfs, caller, name) = (self.vfs.get(), caller_of(req), owned(name));
         let work = async move { vfs.rmdir(&caller, vfs.ino(parent.0), &name).await };
         self.run(req, ("rmdir", parent.0), reply, work, done);
     }
@@ -201,7 +203,7 @@ impl Filesystem for Fuse {
         _: Owner,
         reply: ReplyEntry,
     ) {
-        let (vfs, caller, name) = (self.vfs.clone(), caller_of(req), owned(name));
+        let (vfs, caller, name) = (self.vfs.get(), caller_of(req), owned(name));
         let node = NewNode {
             target: owned(target.as_os_str()),
             ..NewNode::of(InodeKind::Symlink, 0o777)
@@ -209,6 +211,7 @@ impl Filesystem for Fuse {
         let work = async move {
             vfs.create_node(&caller, vfs.ino(parent.0), &name, node)
                 .await
+                .map(|attrs| vfs.masked(attrs))
         };
         self.run(req, ("symlink", parent.0), reply, work, reply::entry);
     }
@@ -228,12 +231,8 @@ impl Filesystem for Fuse {
         let Some(target) = rename_target(flags) else {
             return reply.error(Errno::EINVAL);
         };
-        let (vfs, caller, name, newname) = (
-            self.vfs.clone(),
-            caller_of(req),
-            owned(name),
-            owned(newname),
-        );
+        let (vfs, caller, name, newname) =
+            (self.vfs.get(), caller_of(req), owned(name), owned(newname));
         let work = async move {
             let from = Name {
                 parent: vfs.ino(parent.0),
@@ -256,23 +255,28 @@ impl Filesystem for Fuse {
         newname: &OsStr,
         reply: ReplyEntry,
     ) {
-        let (vfs, caller, name) = (self.vfs.clone(), caller_of(req), owned(newname));
+        let (vfs, caller, name) = (self.vfs.get(), caller_of(req), owned(newname));
         let work = async move {
             vfs.link(&caller, vfs.ino(ino.0), vfs.ino(newparent.0), &name)
                 .await
+                .map(|attrs| vfs.masked(attrs))
         };
         self.run(req, ("link", ino.0), reply, work, reply::entry);
     }
 
     fn open(&self, req: &Request, ino: INodeNo, flags: OpenFlags, _: bool, reply: ReplyOpen) {
-        let (vfs, caller) = (self.vfs.clone(), caller_of(req));
+        let (vfs, caller) = (self.vfs.get(), caller_of(req));
+        let current = self.vfs.clone();
         let work = async move {
             let opened = vfs
                 .open_node(&caller, ino.0, flags.0, &ReplyRegistry(&reply))
                 .await;
             match opened {
                 Ok(opened) => reply::opened(reply, &opened),
-                Err(error) => reply::refuse("open", reply, &error),
+                Err(error) => {
+                    Box::pin(current.settled()).await;
+                    reply::refuse("open", reply, &error);
+                }
             }
         };
         self.start(req, ("open", ino.0), work);
@@ -290,11 +294,12 @@ impl Filesystem for Fuse {
         _: Owner,
         reply: ReplyCreate,
     ) {
-        let (vfs, caller, name) = (self.vfs.clone(), caller_of(req), owned(name));
+        let (vfs, caller, name) = (self.vfs.get(), caller_of(req), owned(name));
         let node = NewNode::of(InodeKind::File, mode & 0o7777).with_umask(umask);
         let work = async move {
             vfs.create(&caller, vfs.ino(parent.0), &name, node, flags)
                 .await
+                .map(|(attrs, opened)| (vfs.masked(attrs), opened))
         };
         self.run(req, ("create", parent.0), reply, work, reply::created);
     }
@@ -310,11 +315,12 @@ impl Filesystem for Fuse {
         _: Owner,
         reply: ReplyCreate,
     ) {
-        let (vfs, caller) = (self.vfs.clone(), caller_of(req));
+        let (vfs, caller) = (self.vfs.get(), caller_of(req));
         let node = NewNode::of(InodeKind::File, mode & 0o7777).with_umask(umask);
         let work = async move {
             vfs.create_tmpfile(&caller, vfs.ino(parent.0), node, flags)
                 .await
+                .map(|(attrs, opened)| (vfs.masked(attrs), opened))
         };
         self.run(req, ("tmpfile", parent.0), reply, work, reply::created);
     }
@@ -331,7 +337,7 @@ impl Filesystem for Fuse {
         reply: ReplyData,
     ) {
         self.announce_transfer(size as usize);
-        let vfs = self.vfs.clone();
+        let vfs = self.vfs.get();
         let work = async move {
             // Only direct reads name a lock owner.
             match owner {
@@ -368,7 +374,7 @@ impl Filesystem for Fuse {
         owner: LockOwner,
         reply: ReplyEmpty,
     ) {
-        self.flush_file(req, locks::open_file(ino, fh), owner, reply);
+        self.flush_file(req, self.open_file(ino, fh), owner, reply);
     }
 
     fn release(
@@ -381,7 +387,7 @@ impl Filesystem for Fuse {
         _: bool,
         reply: ReplyEmpty,
     ) {
-        self.release_file(req, locks::open_file(ino, fh), reply);
+        self.release_file(req, self.open_file(ino, fh), reply);
     }
 
     fn getlk(
@@ -396,7 +402,7 @@ impl Filesystem for Fuse {
         pid: u32,
         reply: ReplyLock,
     ) {
-        let open = locks::open_file(ino, fh);
+        let open = self.open_file(ino, fh);
         let arguments = locks::Arguments::new(open, owner, (start, end), kind, pid);
         self.get_lock(req, arguments, reply);
     }
@@ -414,7 +420,7 @@ impl Filesystem for Fuse {
         blocking: bool,
         reply: ReplyEmpty,
     ) {
-        let open = locks::open_file(ino, fh);
+        let open = self.open_file(ino, fh);
         let arguments = locks::Arguments::new(open, owner, (start, end), kind, pid);
         self.set_lock(req, arguments, blocking, reply);
     }
@@ -430,7 +436,7 @@ impl Filesystem for Fuse {
         blocking: bool,
         reply: ReplyEmpty,
     ) {
-        let arguments = locks::Arguments::flock(locks::open_file(ino, fh), owner, kind, pid);
+        let arguments = locks::Arguments::flock(self.open_file(ino, fh), owner, kind, pid);
         self.set_lock(req, arguments, blocking, reply);
     }
 
@@ -440,7 +446,7 @@ impl Filesystem for Fuse {
     }
 
     fn fsync(&self, req: &Request, ino: INodeNo, fh: FileHandle, _: bool, reply: ReplyEmpty) {
-        let vfs = self.vfs.clone();
+        let vfs = self.vfs.get();
         self.run(
             req,
             ("fsync", ino.0),
@@ -451,7 +457,7 @@ impl Filesystem for Fuse {
     }
 
     fn opendir(&self, req: &Request, ino: INodeNo, _: OpenFlags, reply: ReplyOpen) {
-        let (vfs, caller) = (self.vfs.clone(), caller_of(req));
+        let (vfs, caller) = (self.vfs.get(), caller_of(req));
         let narrow = is_32_bit(caller.pid).then(|| self.narrow.clone());
         let opened = async move {
             let opened = vfs.open_dir_for(&caller, vfs.ino(ino.0)).await;
@@ -496,7 +502,7 @@ impl Filesystem for Fuse {
         reply: ReplyEmpty,
     ) {
         self.narrow.close(fh.0);
-        self.vfs.release_dir(fh.0);
+        self.vfs.get().release_dir(fh.0);
         self.run(
             req,
             ("releasedir", ino.0),
@@ -507,19 +513,19 @@ impl Filesystem for Fuse {
     }
 
     fn fsyncdir(&self, req: &Request, ino: INodeNo, fh: FileHandle, _: bool, reply: ReplyEmpty) {
-        let vfs = self.vfs.clone();
+        let vfs = self.vfs.get();
         let work = async move { vfs.fsync_dir_node(ino.0, fh.0).await };
         self.run(req, ("fsyncdir", ino.0), reply, work, done);
     }
 
     fn access(&self, req: &Request, ino: INodeNo, mask: fuser::AccessFlags, reply: ReplyEmpty) {
-        let (vfs, caller) = (self.vfs.clone(), caller_of(req));
+        let (vfs, caller) = (self.vfs.get(), caller_of(req));
         let work = async move { vfs.access(&caller, vfs.ino(ino.0), mask.bits()).await };
         self.run(req, ("access", ino.0), reply, work, done);
     }
 
     fn statfs(&self, req: &Request, ino: INodeNo, reply: ReplyStatfs) {
-        let vfs = self.vfs.clone();
+        let vfs = self.vfs.get();
         let work = async move { vfs.stat_fs(vfs.ino(ino.0)).await };
         self.run(req, ("statfs", ino.0), reply, work, reply::statfs);
     }
@@ -534,7 +540,7 @@ impl Filesystem for Fuse {
         _: u32,
         reply: ReplyEmpty,
     ) {
-        let (vfs, caller) = (self.vfs.clone(), caller_of(req));
+        let (vfs, caller) = (self.vfs.get(), caller_of(req));
         let attribute = XAttr {
             name: owned(name),
             value: Bytes::copy_from_slice(value),
@@ -547,19 +553,19 @@ impl Filesystem for Fuse {
     }
 
     fn getxattr(&self, req: &Request, ino: INodeNo, name: &OsStr, size: u32, reply: ReplyXattr) {
-        let (vfs, caller, name) = (self.vfs.clone(), caller_of(req), owned(name));
+        let (vfs, caller, name) = (self.vfs.get(), caller_of(req), owned(name));
         let work = async move { vfs.get_xattr_for(&caller, vfs.ino(ino.0), &name).await };
         self.run(req, ("getxattr", ino.0), reply, work, xattr(size));
     }
 
     fn listxattr(&self, req: &Request, ino: INodeNo, size: u32, reply: ReplyXattr) {
-        let (vfs, caller) = (self.vfs.clone(), caller_of(req));
+        let (vfs, caller) = (self.vfs.get(), caller_of(req));
         let work = async move { vfs.list_xattrs(&caller, vfs.ino(ino.0)).await };
         self.run(req, ("listxattr", ino.0), reply, work, xattr(size));
     }
 
     fn removexattr(&self, req: &Request, ino: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        let (vfs, caller, name) = (self.vfs.clone(), caller_of(req), owned(name));
+        let (vfs, caller, name) = (self.vfs.get(), caller_of(req), owned(name));
         let work = async move { vfs.remove_xattr(&caller, vfs.ino(ino.0), name).await };
         self.run(req, ("removexattr", ino.0), reply, work, done);
     }
@@ -574,7 +580,7 @@ impl Filesystem for Fuse {
         mode: i32,
         reply: ReplyEmpty,
     ) {
-        let (vfs, caller) = (self.vfs.clone(), caller_of(req));
+        let (vfs, caller) = (self.vfs.get(), caller_of(req));
         let range = FileRange {
             handle: fh.0,
             offset,
@@ -617,7 +623,7 @@ impl Filesystem for Fuse {
         let Ok(from) = u64::try_from(offset) else {
             return reply.error(Errno::ENXIO);
         };
-        let vfs = self.vfs.clone();
+        let vfs = self.vfs.get();
         let work = async move { vfs.seek(fh.0, from, whence).await };
         self.run(req, ("lseek", ino.0), reply, work, |reply, found| {
             reply.offset(i64::try_from(found).unwrap_or(i64::MAX))

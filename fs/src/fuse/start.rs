@@ -39,13 +39,14 @@ impl Fuse {
     {
         // The future takes kilobytes. Boxing avoids copying it on each move.
         let work = Box::pin(work);
-        let (retries, thread) = (self.vfs.stale_retries().clone(), caller_of(req).pid);
+        let (current, thread) = (self.vfs.clone(), caller_of(req).pid);
         let task = async move {
             match work.await {
                 Ok(done) => respond(reply, done),
                 Err(error) => {
                     if error.is(nix::errno::Errno::ESTALE) {
-                        retries.expect(thread);
+                        Box::pin(current.settled()).await;
+                        current.get().stale_retries().expect(thread);
                     }
                     reply::refuse(op, reply, &error);
                 }
@@ -72,10 +73,8 @@ impl Fuse {
 
     /// Returns the profiler if it records.
     pub(super) fn profiler(&self) -> Option<Arc<Profiler>> {
-        self.vfs
-            .profiler()
-            .is_on()
-            .then(|| self.vfs.profiler().clone())
+        let vfs = self.vfs.get();
+        vfs.profiler().is_on().then(|| vfs.profiler().clone())
     }
 
     /// Called before a read or write of `bytes`.

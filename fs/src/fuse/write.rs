@@ -44,7 +44,7 @@ impl Fuse {
         reply: ReplyWrite,
     ) {
         to.length = to.length.min(MAX_COPY);
-        let (vfs, caller) = (self.vfs.clone(), caller_of(req));
+        let (vfs, caller) = (self.vfs.get(), caller_of(req));
         let work = async move { vfs.copy_range(&caller, from, to).await };
         self.run(
             req,
@@ -66,10 +66,11 @@ impl Fuse {
         let size = u32::try_from(data.len()).unwrap_or(u32::MAX);
         let started = Instant::now();
         self.announce_transfer(data.len());
-        match self.vfs.admit_write(write) {
+        let vfs = self.vfs.get();
+        match vfs.admit_write(write) {
             Ok(Some(file)) => {
                 let profiler = self.profiler();
-                self.vfs.buffer_write(file, data, move || {
+                vfs.buffer_write(file, data, move || {
                     reply.written(size);
                     super::start::record_latency(("write", ino.0), started, profiler);
                 });
@@ -78,11 +79,7 @@ impl Fuse {
             Ok(None) => {}
             Err(error) => return reply::refuse("write", reply, &error),
         }
-        let (vfs, caller, data) = (
-            self.vfs.clone(),
-            caller_of(req),
-            Bytes::copy_from_slice(data),
-        );
+        let (caller, data) = (caller_of(req), Bytes::copy_from_slice(data));
         let work = async move { vfs.write(&caller, write, data).await };
         self.run(req, ("write", ino.0), reply, work, move |reply, ()| {
             reply.written(size)

@@ -45,16 +45,53 @@ pub(crate) trait KernelCache: Send + Sync {
     fn invalidates_negative_entries(&self) -> bool;
 }
 
-/// The inode number of the mount's root, to which the kernel always gives the node id 1.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct MountRoot(pub(crate) u64);
+/// Separates the node ids of epochs. Under another mask, a node id names no inode, so its requests fail with ESTALE,
+/// and the kernel shares no page between the epochs. Applications see the masked number as `st_ino`.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct NodeMask(u64);
 
-impl MountRoot {
-    /// Converts a node id to an inode number, or the reverse: swaps the roots of the mount and of the namespace.
-    pub(crate) fn translate(self, number: u64) -> u64 {
+impl NodeMask {
+    /// The highest bit of object ids. The bits above it classify numbers, and stay.
+    const TOP_BIT: u32 = 45;
+
+    /// Is equal on all mounts, and changes no number in epoch 0.
+    pub(crate) fn of_epoch(epoch: u64) -> Self {
+        // Fibonacci hashing puts the masks of close epochs far apart.
+        let spread = epoch.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> (u64::BITS - Self::TOP_BIT);
+        Self(u64::from(epoch != 0) << Self::TOP_BIT | spread)
+    }
+
+    /// Masks or unmasks a number.
+    pub(crate) fn toggle(self, number: u64) -> u64 {
+        if number == ROOT {
+            ROOT
+        } else {
+            number ^ self.0
+        }
+    }
+}
+
+/// Converts between inode numbers and the kernel's node ids.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct NodeIds {
+    /// The inode number of the mount's root, to which the kernel always gives the node id 1.
+    pub(crate) root: u64,
+    pub(crate) mask: NodeMask,
+}
+
+impl NodeIds {
+    pub(crate) fn node(self, ino: u64) -> u64 {
+        self.mask.toggle(self.swap_roots(ino))
+    }
+
+    pub(crate) fn ino(self, node: u64) -> u64 {
+        self.swap_roots(self.mask.toggle(node))
+    }
+
+    fn swap_roots(self, number: u64) -> u64 {
         match number {
-            ROOT => self.0,
-            _ if number == self.0 => ROOT,
+            ROOT => self.root,
+            _ if number == self.root => ROOT,
             _ => number,
         }
     }

@@ -1,6 +1,7 @@
 //! Mounts the filesystem, and unmounts it without losing buffered data.
 
 mod connection;
+mod epochs;
 pub mod guard;
 mod mountpoint;
 pub(crate) mod options;
@@ -31,11 +32,12 @@ use crate::fuse::kernel::Kernel;
 use crate::fuse::notify_threads::NotifyThreads;
 use crate::host::mount_table::mounted_at;
 use crate::mount::connection::Connection;
+use crate::mount::epochs::Epochs;
 use crate::mount::guard::Guard;
 use crate::mount::options::MountOptions;
 use crate::profile;
 use crate::settings::Settings;
-use crate::vfs::Vfs;
+use crate::vfs::epoch::CurrentVfs;
 
 /// The error of a mount or an unmount.
 #[derive(Debug, thiserror::Error)]
@@ -150,7 +152,7 @@ pub struct MountedFs {
     device: String,
     connection: Option<Arc<Connection>>,
     path: PathBuf,
-    vfs: Arc<Vfs>,
+    vfs: Arc<CurrentVfs>,
     /// Set after the unmount: whether all changes were committed.
     ended: watch::Receiver<Option<bool>>,
 }
@@ -184,27 +186,34 @@ pub fn mount(
     Box::pin(async move {
         let path = check(mountpoint, &options).await?;
         let disk_cache = open_disk_cache(&client, &path, &options).await?;
-        let vfs = Vfs::start(client, settings(&path, &options), disk_cache).await?;
+        let mut epochs = Epochs::new(
+            client,
+            settings(&path, &options),
+            disk_cache,
+            options.subdir.clone(),
+        );
+        let vfs = CurrentVfs::new(epochs.start_vfs().await?);
         let guard = options.guard.clone();
         let (session, notify_threads) = match start(path.clone(), options, vfs.clone()).await {
             Ok(started) => started,
             Err(error) => {
-                vfs.shutdown().await;
+                vfs.get().shutdown().await;
                 return Err(error);
             }
         };
         let device = notify_threads.device();
         let connection = notify_threads.device().ok().map(Connection::new);
-        let (notifier, at, root) = (session.notifier(), path.clone(), vfs.root());
+        let (notifier, at, nodes) = (session.notifier(), path.clone(), vfs.get().nodes());
         let (kernel, mounted) = blocking(move || {
             let mounted = mounted_at(&at).ok().flatten().map(|mount| mount.device);
             Ok((
-                Kernel::new(notifier, notify_threads, mounted.clone(), root),
+                Kernel::new(notifier, notify_threads, mounted.clone(), nodes),
                 mounted,
             ))
         })
         .await?;
-        vfs.set_kernel(Arc::new(kernel));
+        vfs.get().set_kernel(Arc::new(kernel.clone()));
+        let following = AbortOnDropHandle::new(tokio::spawn(epochs.follow(vfs.clone(), kernel)));
         let guard = match guard {
             Some(program) => start_guard(program, device).await,
             None => None,
@@ -213,6 +222,7 @@ pub fn mount(
         tokio::spawn(supervise(
             (session, guard),
             (vfs.clone(), path.clone()),
+            following,
             sender,
         ));
         tracing::info!(mountpoint = %path.display(), "mounted");
@@ -308,13 +318,8 @@ fn check_fuse() -> Result<(), MountError> {
 async fn start(
     path: PathBuf,
     options: MountOptions,
-    vfs: Arc<Vfs>,
+    vfs: Arc<CurrentVfs>,
 ) -> Result<(BackgroundSession, NotifyThreads), MountError> {
-    let rooted = Box::pin(vfs.set_root(&options.subdir)).await;
-    rooted.map_err(|error| MountError::Root {
-        path: options.subdir.clone(),
-        error: Box::new(error),
-    })?;
     let busy_poll = Arc::new(BusyPoll::new(options.threads, options.busy_poll));
     let fuse = Fuse::new(vfs, busy_poll.clone());
     blocking(move || {
@@ -383,7 +388,8 @@ fn refused(path: &Path, error: io::Error) -> MountError {
 /// Waits for the FUSE session to end, then commits the remaining changes.
 async fn supervise(
     (session, guard): (BackgroundSession, Option<Guard>),
-    (vfs, path): (Arc<Vfs>, PathBuf),
+    (vfs, path): (Arc<CurrentVfs>, PathBuf),
+    following: AbortOnDropHandle<()>,
     ended: watch::Sender<Option<bool>>,
 ) {
     let joined = tokio::task::spawn_blocking(move || {
@@ -391,6 +397,7 @@ async fn supervise(
         guard.into_iter().for_each(Guard::end);
         ended
     });
+    let profiled = vfs.clone();
     let profiles = match tokio::task::spawn_blocking(move || profile::listen(&path))
         .await
         .map_err(io::Error::other)
@@ -398,7 +405,7 @@ async fn supervise(
     {
         Ok(listener) => Some(AbortOnDropHandle::new(tokio::spawn(profile::serve(
             listener,
-            vfs.profiler().clone(),
+            move || profiled.get().profiler().clone(),
         )))),
         Err(error) => {
             tracing::info!(%error, "`ozone profile` is not available for this mount");
@@ -406,13 +413,13 @@ async fn supervise(
         }
     };
     let joined = joined.await;
-    drop(profiles);
+    drop((profiles, following));
     match joined {
         Ok(Ok(())) => {}
         Ok(Err(error)) => tracing::error!(%error, "the mount ended with an error"),
         Err(error) => tracing::error!(%error, "the FUSE session thread panicked"),
     }
-    let committed = vfs.shutdown().await;
+    let committed = vfs.get().shutdown().await;
     ended.send_replace(Some(committed));
 }
 
@@ -449,7 +456,7 @@ impl MountedFs {
         Box::pin(async move {
             let vfs = self.vfs.clone();
             // The task is cancelled only when the runtime shuts down.
-            let synced = tokio::spawn(async move { vfs.sync().await }).await;
+            let synced = tokio::spawn(async move { vfs.get().sync().await }).await;
             synced.unwrap_or(false)
         })
     }
@@ -468,7 +475,7 @@ impl MountedFs {
             return Ok(());
         };
         let in_use = MountError::InUseElsewhere(self.path.clone());
-        if self.vfs.has_handles() {
+        if self.vfs.get().has_handles() {
             return Err(in_use);
         }
         let device = self.device.clone();

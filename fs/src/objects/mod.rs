@@ -21,7 +21,7 @@ use parking_lot::Mutex;
 use crate::cache::alias::KernelView;
 use crate::cache::attr::Attr;
 use crate::cache::listing::cursor::Cursor;
-use crate::cache::numbers::{OBJECT_HANDLES, OBJECT_INODES, SNAPSHOTS};
+use crate::cache::numbers::{OBJECT_HANDLES, OBJECT_INODES, SNAPSHOTS, next_handle};
 use crate::errno::Result;
 use crate::objects::writer::ObjectWriter;
 use crate::wire::{self, DirRef, InodeRow};
@@ -308,7 +308,7 @@ impl Objects {
 
     /// Returns the number of the new handle.
     pub(crate) fn open(&self, handle: Handle) -> u64 {
-        let number = OBJECT_HANDLES | self.next.fetch_add(1, Ordering::Relaxed);
+        let number = OBJECT_HANDLES | next_handle();
         if let Handle::Writing(writer) = &handle {
             self.writers
                 .entry(writer.ino)
@@ -324,10 +324,10 @@ impl Objects {
         !self.handles.is_empty()
     }
 
-    /// Fails with EBADF for an unknown handle.
+    /// Fails with ESTALE for an unknown handle.
     pub(crate) fn handle(&self, number: u64) -> Result<Arc<Handle>> {
         let found = self.handles.get(&number).map(|found| found.value().clone());
-        found.ok_or_else(|| Errno::EBADF.into())
+        found.ok_or_else(|| Errno::ESTALE.into())
     }
 
     /// Returns the uploads of all write handles of a file.

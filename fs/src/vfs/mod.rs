@@ -14,6 +14,7 @@
 
 mod access;
 pub(crate) mod arguments;
+pub(crate) mod epoch;
 pub(crate) mod listing;
 mod live;
 mod locks;
@@ -46,10 +47,10 @@ use crate::data::write::{AdmittedWrite, DataWriter};
 use crate::disk_cache::DiskCache;
 use crate::errno::Result;
 use crate::host::boot_clock::BootClock;
-use crate::kernel::KernelCache;
 use crate::kernel::entries::Entries;
 use crate::kernel::invalidator::Invalidator;
 use crate::kernel::overlay::Overlays;
+use crate::kernel::{KernelCache, NodeMask};
 use crate::locks::LockManager;
 use crate::objects::Objects;
 use crate::passthrough::Passthrough;
@@ -64,11 +65,12 @@ use crate::vfs::stale_retries::StaleRetries;
 use crate::vfs::sync::Syncer;
 use crate::write_back::approvals::Approvals;
 
-/// The entry of all system calls of one mount.
+/// The entry of all system calls of one mount, during one [`epoch`].
 pub(crate) struct Vfs {
     trees: Trees,
     /// The inode number of the mount's root.
     root: AtomicU64,
+    mask: NodeMask,
     stale_retries: Arc<StaleRetries>,
     profiler: Arc<Profiler>,
     ttl: Duration,
@@ -99,6 +101,7 @@ impl Vfs {
         client: Client,
         settings: Settings,
         disk_cache: Option<Arc<DiskCache>>,
+        mask: NodeMask,
     ) -> Result<Arc<Self>> {
         let client = match &disk_cache {
             Some(cache) => client.with_page_store(cache.clone()),
@@ -133,8 +136,9 @@ impl Vfs {
         Ok(Arc::new(Self {
             trees: Trees::new(&base, &metadata, live),
             root: AtomicU64::new(ROOT),
+            mask,
             stale_retries: Arc::default(),
-            profiler: Arc::new(Profiler::new(&base.inodes)),
+            profiler: Arc::new(Profiler::new(&base.inodes, mask)),
             leases: base.leases,
             inodes: base.inodes,
             handles: base.handles,

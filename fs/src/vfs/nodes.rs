@@ -1,5 +1,5 @@
-//! Translation between the kernel's node ids and inode numbers. They differ only for an [alias](crate::cache::alias) and
-//! for the [root](crate::vfs::root).
+//! Translation between the kernel's node ids and inode numbers. They differ only for an [alias](crate::cache::alias), for
+//! the [root](crate::vfs::root), and by the [mask](crate::kernel::NodeMask) of the epoch.
 
 use std::time::Duration;
 
@@ -19,16 +19,22 @@ use crate::wire::InodeKind;
 impl Vfs {
     /// Returns the inode number for a request that names `node`, and retires the alias if it is one.
     pub(crate) fn ino(&self, node: u64) -> u64 {
-        let ino = alias::inode_of(node);
-        if ino != node {
-            self.kernel_view(ino, |file| file.used(node));
+        let ino = self.nodes().ino(alias::inode_of(node));
+        if alias::is_alias(node) {
+            self.kernel_view(ino, |file| file.used(self.mask.toggle(node)));
         }
-        self.root().translate(ino)
+        ino
+    }
+
+    /// Prepares attributes for the kernel.
+    pub(crate) fn masked(&self, mut attrs: AttrReply) -> AttrReply {
+        attrs.attr.ino = self.mask.toggle(attrs.attr.ino);
+        attrs
     }
 
     /// [`Vfs::forget`] for the kernel. Retires no alias.
     pub(crate) fn forget_node(&self, node: u64, lookups: u64) {
-        self.forget(self.root().translate(alias::inode_of(node)), lookups);
+        self.forget(self.nodes().ino(alias::inode_of(node)), lookups);
     }
 
     /// [`Vfs::lookup`] for the kernel: the inode number in the result is the node id. Applications never see an alias
@@ -55,7 +61,7 @@ impl Vfs {
         };
         if matches!(attrs.attr.kind, InodeKind::Fifo | InodeKind::Socket) {
             // The kernel opens these without a further request.
-            let ino = alias::inode_of(attrs.attr.ino);
+            let ino = self.nodes().ino(alias::inode_of(attrs.attr.ino));
             let allowed = self.authorize_open(caller, ino, nix::libc::O_RDWR).await;
             allowed.inspect_err(|_| self.forget(ino, 1))?;
         }
@@ -79,7 +85,7 @@ impl Vfs {
             let inside = Box::pin(self.check_inside(attr.ino)).await;
             inside.inspect_err(|_| self.forget(attr.ino, 1))?;
         }
-        if self.root().translate(attr.ino) == ROOT {
+        if self.nodes().node(attr.ino) == ROOT {
             attrs = AttrReply::new(attr, Duration::ZERO);
             attrs.attr.ino = ROOT;
             return Ok(LookupReply::Inode(attrs));
@@ -87,7 +93,7 @@ impl Vfs {
         let inode = self.inodes.peek(attr.ino);
         let alias = if name == b"." {
             // A file handle is resolved: the kernel expects the same node id.
-            Some(parent).filter(|node| alias::is_alias(*node))
+            Some(self.mask.toggle(parent)).filter(|node| alias::is_alias(*node))
         } else {
             let leased = attrs.valid > self.ttl || attrs.entry_valid > self.ttl;
             let entry = Entry::new(self.ino(parent), name, &attr, leased.then_some(issued));
@@ -104,7 +110,7 @@ impl Vfs {
                 .await;
             attrs = self.entries.offer(&inode, attrs);
         }
-        Ok(LookupReply::Inode(attrs))
+        Ok(LookupReply::Inode(self.masked(attrs)))
     }
 
     /// Runs a request that returns the attributes of `node`. The kernel must not cache those of an alias, because
@@ -118,7 +124,7 @@ impl Vfs {
         F: Future<Output = Result<AttrReply>>,
     {
         let ino = self.ino(node);
-        let attrs = request(ino).await?;
+        let attrs = self.masked(request(ino).await?);
         if !alias::is_alias(node) {
             return Ok(attrs);
         }
@@ -141,7 +147,7 @@ impl Vfs {
         let ino = self.ino(node);
         // The retry keeps its file pinned until it is open.
         let retry = self.stale_retries.take(caller.pid);
-        let opened = match ino != node && retry.is_none() {
+        let opened = match alias::is_alias(node) && retry.is_none() {
             true => Err(Errno::ESTALE.into()),
             false => self.open(caller, ino, flags, kernel).await,
         };
@@ -149,7 +155,7 @@ impl Vfs {
             self.stale_retries.expect(caller.pid);
         }
         let mut opened = opened?;
-        if ino != node {
+        if alias::is_alias(node) {
             opened.direct |= opened.backing_file.is_none();
             opened.keep_cache = false;
             if let Some(inode) = self.inodes.peek(ino) {

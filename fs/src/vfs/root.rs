@@ -10,7 +10,7 @@ use nix::unistd::{Gid, Uid};
 use crate::cache::inode::ROOT;
 use crate::errno::Result;
 use crate::host::caller::Caller;
-use crate::kernel::MountRoot;
+use crate::kernel::NodeIds;
 use crate::kernel::entries::LookupReply;
 use crate::vfs::Vfs;
 use crate::wire::InodeKind;
@@ -27,8 +27,11 @@ fn names_of(path: &str) -> impl DoubleEndedIterator<Item = String> {
 }
 
 impl Vfs {
-    pub(crate) fn root(&self) -> MountRoot {
-        MountRoot(self.root.load(Ordering::Relaxed))
+    pub(crate) fn nodes(&self) -> NodeIds {
+        NodeIds {
+            root: self.root.load(Ordering::Relaxed),
+            mask: self.mask,
+        }
     }
 
     /// Makes the directory at `path` the root, before the kernel's first request. Follows bucket links, but no symbolic
@@ -73,7 +76,7 @@ impl Vfs {
 
     /// Fails with ESTALE unless the inode is the root or lies below it. A file handle can name any inode.
     pub(super) async fn check_inside(&self, mut ino: u64) -> Result<()> {
-        let MountRoot(root) = self.root();
+        let root = self.nodes().root;
         for _ in 0..MAX_DEPTH {
             if root == ROOT || ino == root {
                 return Ok(());

@@ -2,6 +2,7 @@
 
 use ozone_common::ids::SessionId;
 use ozone_kv::{KeyCodec, Raw, Table, TableSpec};
+use ozone_proto::epoch::{EpochRow, TenuresRow};
 use ozone_proto::namespace::{
     BackfillRow, BlockRefRow, BlockRow, BucketLocksRow, BucketRow, BucketRules, DelegationToken,
     DeletedRow, ExtentSegment, FileLocksRow, FragmentedRow, FreedBlockRow, GarbageTotals, InodeRef,
@@ -17,7 +18,7 @@ use crate::values::{Counter, VolumeName};
 
 /// The column family of single values and small tables. The keys of each begin with `#` and a name.
 pub const META: TableSpec = TableSpec::lookup("metaTable");
-/// The column family of [`POSITION`] and [`LAST_COMMAND`].
+/// The column family of [`POSITION`], [`EPOCH`], [`TENURES`] and [`LAST_COMMAND`].
 pub const TRANSACTION_INFO: TableSpec = TableSpec::lookup("transactionInfoTable");
 
 /// The root directory, once it was changed.
@@ -41,7 +42,11 @@ pub const S3_EXPIRY: Table<S3ExpiryKey, AccessId> = Table::new(META.name);
 
 /// The Raft position of everything in the database.
 pub const POSITION: Table<PositionKey, Raw> = Table::new(TRANSACTION_INFO.name);
-/// The log index of the last command.
+/// The epoch, and the tenure of the last command.
+pub const EPOCH: Table<EpochKey, EpochRow> = Table::new(TRANSACTION_INFO.name);
+/// The ends of earlier tenures.
+pub const TENURES: Table<TenuresKey, TenuresRow> = Table::new(TRANSACTION_INFO.name);
+/// The index of the last command: its log index plus the offset of the epoch.
 pub const LAST_COMMAND: Table<LastCommandKey, Counter> = Table::new(TRANSACTION_INFO.name);
 
 /// Volumes.

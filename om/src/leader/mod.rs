@@ -9,6 +9,7 @@ pub(crate) mod reservation_pauses;
 mod silent_tails;
 mod space_pressure;
 pub(crate) mod waits;
+pub(crate) mod witness;
 pub mod write_delegation;
 mod write_lease_buckets;
 
@@ -17,6 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ozone_kv::Keys;
+use ozone_proto::epoch::Position;
 use ozone_proto::namespace::{DirRef, InodeRef, OpenHolders, Replication, SessionRow};
 use ozone_proto::om::KeyArgs;
 use ozone_raft::Tenure;
@@ -32,6 +34,7 @@ use crate::leader::reservation_pauses::ReservationPauses;
 use crate::leader::silent_tails::SilentTails;
 use crate::leader::space_pressure::SpacePressure;
 use crate::leader::waits::Waits;
+use crate::leader::witness::Witnessed;
 use crate::leader::write_delegation::Delegations;
 use crate::leader::write_lease_buckets::WriteLeaseBuckets;
 use crate::replica::Replica;
@@ -42,6 +45,10 @@ use crate::tables;
 pub struct Leader {
     replica: Arc<Replica>,
     pub tenure: Tenure,
+    /// Identifies the tenure in positions.
+    pub(crate) tenure_id: u64,
+    /// Locked during an exchange with SCM.
+    pub(crate) witnessed: tokio::sync::Mutex<Witnessed>,
     /// Files whose writes a mount may buffer.
     pub delegations: Delegations,
     /// The open files of each session.
@@ -83,6 +90,8 @@ impl Leader {
         let write_lease_buckets = replica.read(WriteLeaseBuckets::load).await?;
         let leader = Self {
             tenure,
+            tenure_id: replica.clock.wall_ns(),
+            witnessed: tokio::sync::Mutex::default(),
             delegations: Delegations::default(),
             open_files: OpenFiles::default(),
             pending_unlinks: PendingUnlinks::default(),
@@ -107,6 +116,15 @@ impl Leader {
             leader.open_files.set_only_downloads(session.id);
         }
         Ok(leader)
+    }
+
+    /// Like [`Replica::has_passed`], but `false` is final. Fails if this OM no longer leads.
+    pub(crate) async fn descends_from(&self, seen: Position) -> Result<bool> {
+        if self.has_passed(seen).await? {
+            return Ok(true);
+        }
+        self.tenure.read_barrier().await?;
+        self.has_passed(seen).await
     }
 
     /// Drops the soft state of a session.

@@ -8,6 +8,7 @@ pub mod bucket;
 mod compaction;
 mod copy;
 pub mod credentials;
+pub(crate) mod epoch;
 pub mod inode;
 pub mod key;
 pub mod multipart;
@@ -37,6 +38,7 @@ registry! {
         AllocateBlockRequest => AllocateBlockResponse,
         AllocateBlocks => AllocateBlocks,
         Batch => Batch,
+        BeginEpoch => BeginEpoch,
         CancelDelegationToken => CancelDelegationToken,
         CloseSession => CloseSession,
         Commit => Commit,

@@ -20,6 +20,7 @@ use ozone_common::clock::Clock;
 use ozone_common::ids::BlockId;
 use ozone_common::rng::Rng;
 use ozone_model::Redundancy;
+use ozone_proto::epoch::Position;
 use ozone_proto::virtual_block::MapPage;
 use ozone_raft::Group;
 
@@ -31,6 +32,7 @@ use crate::replica::diff_jobs::Jobs;
 use crate::replica::scm_client::Blocks;
 use crate::replica::state::OmState;
 use crate::replica::token_periods::Periods;
+use crate::state::history;
 use crate::state::snapshots;
 use crate::store::{Store, View};
 
@@ -90,6 +92,14 @@ impl Replica {
             Err(OmError::NotInMemory) => self.read(move |store| query(&store.view())).await,
             result => result,
         }
+    }
+
+    /// Whether this member has passed through `seen` in its present epoch. The empty position precedes all epochs.
+    pub(crate) async fn has_passed(&self, seen: Position) -> Result<bool> {
+        if history::leads_to(seen, self.state.position()) || seen == Position::default() {
+            return Ok(true);
+        }
+        Box::pin(self.read_cached(move |rows| history::contains(rows, seen))).await
     }
 
     /// Returns the refusal that sends a client to the leader.

@@ -10,6 +10,7 @@ use ozone_common::clock::Clock;
 use ozone_common::request::current_context;
 use ozone_common::rng::Rng;
 use ozone_model::Redundancy;
+use ozone_proto::epoch::{WitnessOmRequest, WitnessOmResponse};
 use ozone_proto::hdds::block::scm_block_location_protocol_service_client::ScmBlockLocationProtocolServiceClient;
 use ozone_proto::hdds::block::scm_block_location_request::Body;
 use ozone_proto::hdds::block::scm_block_location_response::Body as Reply;
@@ -265,6 +266,24 @@ impl Blocks {
         let body = Body::GetScmInfoRequest(GetScmInfoRequestProto::default());
         match self.call(Type::GetScmInfo, body, None).await? {
             Reply::GetScmInfoResponse(info) => Ok(info),
+            _ => Err(unexpected()),
+        }
+    }
+
+    /// Whether SCM has confirmed its cluster to this process.
+    pub(crate) fn has_answered(&self) -> bool {
+        self.cluster
+            .as_ref()
+            .is_some_and(|cluster| cluster.verdict().is_some())
+    }
+
+    /// Reads or replaces SCM's record of the OM service.
+    pub(crate) async fn witness(&self, request: WitnessOmRequest) -> Result<WitnessOmResponse> {
+        match self
+            .send(Type::WitnessOm, Body::WitnessOmRequest(request))
+            .await?
+        {
+            Reply::WitnessOmResponse(response) => Ok(response),
             _ => Err(unexpected()),
         }
     }

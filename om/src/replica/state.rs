@@ -5,13 +5,16 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ozone_kv::{BlockCache, CorruptionAlarm, DbOptions, Machine};
+use ozone_proto::epoch::Position;
 use ozone_proto::ids::BucketId;
 use ozone_proto::namespace::SnapshotRow;
 use ozone_proto::om::OmRequest;
 use ozone_tables::{DeletedSnapshotKey, LastSnapshotKey};
 use parking_lot::{Mutex, MutexGuard, RwLock};
+use tokio::sync::watch;
 
 use crate::error::{OmError, Result};
+use crate::state::history;
 use crate::state::message::call_of;
 use crate::state::retry_cache::RetryCache;
 use crate::store::checkpoints::Checkpoints;
@@ -28,6 +31,8 @@ pub struct OmState {
     feed_bytes: usize,
     /// Locked only briefly, because requests query the cache concurrently with apply.
     retry_cache: Mutex<RetryCache>,
+    /// Notifies only when the tenure changes.
+    position: watch::Sender<Position>,
     /// The checkpoints of bucket snapshots.
     pub checkpoints: Checkpoints,
 }
@@ -60,6 +65,7 @@ impl OmState {
             options,
             feed_bytes,
             retry_cache: Mutex::default(),
+            position: watch::Sender::default(),
         };
         match state.open_store() {
             Err(error) if state.alarm().cause().is_none() => Err(error),
@@ -72,6 +78,7 @@ impl OmState {
         let retry_cache = RetryCache::load(&store)?;
         self.checkpoints.recover(&store.db)?;
         complete_last_snapshot(&store, &self.checkpoints)?;
+        self.set_position(history::position(&store)?);
         *self.retry_cache.lock() = retry_cache;
         *self.store.write() = Some(Arc::new(store));
         Ok(())
@@ -98,6 +105,26 @@ impl OmState {
     /// Returns the alarm that a corrupt database or checkpoint raises.
     pub(crate) fn alarm(&self) -> &CorruptionAlarm {
         &self.options.alarm
+    }
+
+    /// Returns the position of the last command. It is committed, but its rows may not be readable yet.
+    pub(crate) fn position(&self) -> Position {
+        *self.position.borrow()
+    }
+
+    pub(crate) fn set_position(&self, position: Position) {
+        self.position
+            .send_if_modified(|known| std::mem::replace(known, position).tenure != position.tenure);
+    }
+
+    /// Completes when the last command belongs to another tenure than `tenure`.
+    pub(crate) async fn tenure_changed(&self, tenure: u64) {
+        // `self` holds the sender.
+        let _ = self
+            .position
+            .subscribe()
+            .wait_for(|position| position.tenure != tenure)
+            .await;
     }
 
     pub(crate) fn retry_cache(&self) -> MutexGuard<'_, RetryCache> {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use ozone_common::audit::AuditLog;
+use ozone_proto::epoch::Position;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::{OmRequest, OmResponse, Status};
 use ozone_rpc::channel::Channels;
@@ -75,6 +76,7 @@ impl Handler {
         peer: &Peer,
         mut request: Box<OmRequest>,
     ) -> Result<OmResponse, JoinError> {
+        let seen = request.seen.take();
         let entry = self
             .audit
             .as_ref()
@@ -108,13 +110,40 @@ impl Handler {
                 &request,
                 self.follower.execute(&request),
             ));
-            return Ok(entry.finish(response.await));
+            let response = response.await;
+            // The read has waited for the leader's position. Only the leader may call a client diverged.
+            return Ok(entry.finish(
+                match self.replica.has_passed(seen.unwrap_or_default()).await {
+                    Ok(true) => self.with_position(response, seen),
+                    _ if matches!(response.status(), Status::RatisError | Status::Timeout) => {
+                        response
+                    }
+                    _ => build_response(&request, Err(self.replica.not_leader())),
+                },
+            ));
         };
-        if request.body.as_ref().is_some_and(Body::is_cancellable) {
-            return Ok(entry.finish(Box::pin(runner.run(request)).await));
+        if let Some(seen) = seen {
+            match runner.leader.descends_from(seen).await {
+                Ok(true) => {}
+                Ok(false) => {
+                    return Ok(entry.finish(Box::pin(runner.refuse_diverged(&request, seen)).await));
+                }
+                Err(error) => return Ok(entry.finish(build_response(&request, Err(error)))),
+            }
         }
-        // Use a separate task, so that a disconnecting client cannot cancel a write halfway.
-        spawn_run(runner, request, entry).await
+        let response = if request.body.as_ref().is_some_and(Body::is_cancellable) {
+            entry.finish(Box::pin(runner.run(request)).await)
+        } else {
+            // Use a separate task, so that a disconnecting client cannot cancel a write halfway.
+            spawn_run(runner, request, entry).await?
+        };
+        Ok(self.with_position(response, seen))
+    }
+
+    /// Adds this member's position, if the client tracks positions.
+    fn with_position(&self, mut response: OmResponse, seen: Option<Position>) -> OmResponse {
+        response.position = seen.map(|_| self.replica.state.position());
+        response
     }
 }
 

@@ -16,13 +16,14 @@ use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
 use ozone_proto::om::{OmRequest, OmResponse, Status};
 use ozone_raft::{ApplyBatch, Command, StateMachine, StateMachineError, TableChecksum};
-use ozone_tables::{Counter, LastCommandKey, PositionKey};
+use ozone_tables::PositionKey;
 use prost::Message;
 
 use crate::error::{OmError, Result, refuse};
 use crate::ops::operation::{SnapshotStep, WriteOperation};
 use crate::replica::state::{OmState, complete_last_snapshot};
 use crate::state::apply::{Apply, Caller, CommandContext, TRIAL_INDEX, first_unused_id};
+use crate::state::history;
 use crate::state::message::{build_response, call_of, client_of, session_of};
 use crate::state::principal::Principal;
 use crate::state::retry_cache::ClientId;
@@ -33,10 +34,6 @@ use crate::{ops, tables};
 
 fn apply_all(state: &OmState, commands: &[Command], position: &[u8]) -> Result<Vec<Bytes>> {
     let store = state.store()?;
-    debug_assert!(
-        indexes_grow(&store, commands)?,
-        "a command is applied twice or out of order"
-    );
     let mut rows = store.overlay_for_commands();
     let step = commands.last().and_then(snapshot_step);
     let (mut responses, mut reclaiming) = (Vec::with_capacity(commands.len()), Vec::new());
@@ -47,10 +44,10 @@ fn apply_all(state: &OmState, commands: &[Command], position: &[u8]) -> Result<V
         responses.push(apply_one(state, command, &mut rows)?);
     }
     tables::POSITION.put_owned(&mut rows, &PositionKey, Raw(position.to_vec()));
-    if let Some(last) = commands.last() {
-        tables::LAST_COMMAND.put(&mut rows, &LastCommandKey, &Counter(last.index));
-    }
-    store.write_commands(rows, commands.last().map(|last| last.index))?;
+    let reached = history::position(&rows)?;
+    // Before the write, so that no reply carries an older position than that of its rows.
+    state.set_position(reached);
+    store.write_commands(rows, commands.last().map(|_| reached.index))?;
     if matches!(step, Some(SnapshotStep::Create)) {
         complete_last_snapshot(&store, &state.checkpoints)?;
     }
@@ -80,12 +77,17 @@ fn apply_one(state: &OmState, command: &Command, rows: &mut BatchOverlay) -> Res
             LayoutVersion::CURRENT
         )));
     }
+    let tenure = request
+        .leader_context
+        .as_ref()
+        .and_then(|decided| decided.tenure);
+    let index = history::advance(rows, command.index, tenure)?;
     match state.cached_reply(&request) {
         Ok(None) => {}
         Ok(Some(response)) => return Ok(response),
         Err(late) => return Ok(build_response(&request, Err(late)).encode_to_vec().into()),
     }
-    let response = apply_request(&request, &command_context(&request, command.index), rows)?;
+    let response = apply_request(&request, &command_context(&request, index), rows)?;
     let encoded = Bytes::from(response.encode_to_vec());
     if response.mispredicted() || response.status() == Status::QuotaReserved {
         // The leader proposes the same call again.
@@ -99,13 +101,6 @@ fn apply_one(state: &OmState, command: &Command, rows: &mut BatchOverlay) -> Res
         body.update_retry_cache(reply, client_of(&request), &mut cache);
     }
     Ok(encoded)
-}
-
-/// Returns whether the log indexes grow strictly, starting above the last applied command.
-fn indexes_grow(store: &Store, commands: &[Command]) -> Result<bool> {
-    let new = commands.iter().map(|command| command.index);
-    let indexes = store::last_command(&store.db)?.into_iter().chain(new);
-    Ok(indexes.is_sorted_by(|a, b| a < b))
 }
 
 /// Looks only at the request body, as `apply` does: `cmd_type` comes from the client and is not validated.

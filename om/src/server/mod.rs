@@ -1,5 +1,6 @@
 //! A running OM: its state, its Raft group, its listeners, its background work.
 
+mod epochs;
 pub(crate) mod group;
 pub(crate) mod listeners;
 pub(crate) mod monitor;
@@ -17,7 +18,7 @@ use ozone_blockio::{BlockConfig, Datanodes};
 use ozone_common::audit::AuditLog;
 use ozone_common::cache::Cache;
 use ozone_common::clock::Clock;
-use ozone_common::config::{Config, scm_addresses};
+use ozone_common::config::{Config, om_nodes, scm_addresses};
 use ozone_common::disk::Disk;
 use ozone_common::http::HttpServer;
 use ozone_common::net::Net;
@@ -115,8 +116,17 @@ pub(crate) fn start(error: impl std::fmt::Display) -> OmError {
 }
 
 /// Initializes the OM's directories for the cluster of its SCM, and obtains a certificate. Idempotent. Returns the
-/// cluster id.
+/// cluster id. Refuses to give a sole OM an empty namespace if the datanodes hold data.
 pub fn init(options: &OmOptions) -> BoxFuture<'_, Result<String>> {
+    init_with(options, false)
+}
+
+/// Like [`init`], but accepts an empty namespace. That begins an epoch, so the blocks stay until the operator agrees.
+pub fn force_init(options: &OmOptions) -> BoxFuture<'_, Result<String>> {
+    init_with(options, true)
+}
+
+fn init_with(options: &OmOptions, is_forced: bool) -> BoxFuture<'_, Result<String>> {
     Box::pin(async move {
         let dirs = StorageDirs::from_config(&options.config)?;
         let (disk, checked, config) = (options.disk.clone(), dirs.clone(), options.config.clone());
@@ -126,6 +136,8 @@ pub fn init(options: &OmOptions) -> BoxFuture<'_, Result<String>> {
             VersionFile::read(&*disk, &checked.current()).map_err(start)
         });
         let known = known.await?;
+        // One of several OMs may be about to join the others. Its first tenure repeats the check.
+        let founds = known.is_none() && om_nodes(&options.config).map_err(start)?.len() == 1;
         let uuid = known.map_or_else(|| options.rng.uuid(), |known| known.uuid);
         let enrolment = Arc::new(make_enrolment(options, &dirs, uuid).await?);
         let identity = enrolment.identity().await.map_err(start)?;
@@ -134,13 +146,25 @@ pub fn init(options: &OmOptions) -> BoxFuture<'_, Result<String>> {
         let info = blocks(options, &channels, (tokens, None))?
             .scm_info()
             .await?;
+        let holds_data = info.holds_data();
         let cluster = ClusterIdentity {
             cluster_id: info.cluster_id,
             scm_id: info.scm_id,
         };
         let now_ms = options.clock.wall_ms();
         let disk = options.disk.clone();
-        let version = blocking(move || dirs.init(&*disk, &cluster, now_ms, uuid)).await?;
+        let version = blocking(move || {
+            if founds && holds_data && !is_forced {
+                dirs.check_unused(&*disk, &cluster.cluster_id)?;
+                return Err(epochs::data_exists());
+            }
+            let version = dirs.init(&*disk, &cluster, now_ms, uuid)?;
+            if holds_data && is_forced && dirs.requested_epoch(&*disk)?.is_none() {
+                dirs.request_epoch(&*disk, epochs::FORCED_INIT)?;
+            }
+            Ok(version)
+        });
+        let version = version.await?;
         enrolment.obtain().await.map_err(start)?;
         Ok(version.cluster_id)
     })
@@ -294,6 +318,7 @@ impl OmServer {
             replica: replica.clone(),
             serving: serving.clone(),
             config: options.config.clone(),
+            disk: options.disk.clone(),
             channels: channels.clone(),
             alone_since: is_alone.then_some(started),
             stop: stop_tenures.clone(),

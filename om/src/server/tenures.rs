@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ozone_common::config::Config;
+use ozone_common::disk::Disk;
 use ozone_common::worker::Workers;
 use ozone_raft::Tenure;
 use ozone_rpc::channel::Channels;
@@ -15,7 +16,9 @@ use crate::replica::Replica;
 use crate::request::activity::Activity;
 use crate::request::runner::Runner;
 use crate::request::serving::Serving;
+use crate::server::epochs::EpochKeeper;
 use crate::server::start;
+use crate::store::storage_dirs::StorageDirs;
 use crate::workers::compaction::worker::{Compactor, Settings};
 use crate::workers::inline_packing::worker::InlinePacker;
 use crate::workers::recount::Recount;
@@ -34,6 +37,7 @@ pub(crate) struct Tenures {
     pub(crate) serving: Serving,
     pub(crate) activity: Arc<Activity>,
     pub(crate) config: Config,
+    pub(crate) disk: Arc<dyn Disk>,
     pub(crate) channels: Arc<Channels>,
     /// The start of the process, if this OM was the only member then. It has granted no lease since.
     pub(crate) alone_since: Option<Duration>,
@@ -69,6 +73,13 @@ impl Tenures {
         let since = alone_since.unwrap_or_else(|| self.replica.now());
         let leader = Arc::new(Leader::take_over(self.replica.clone(), tenure, since).await?);
         let runner = Arc::new(Runner::new(leader.clone(), self.activity.clone()));
+        let storage = (self.disk.clone(), StorageDirs::from_config(&self.config)?);
+        let mut epoch =
+            match EpochKeeper::start(runner.clone(), storage, alone_since.is_some()).await {
+                // The next tenure tries again.
+                Err(OmError::Raft(_)) => return Ok(()),
+                started => started?,
+            };
         match bootstrap::assign_root_owner(&runner).await {
             // The next leader tries again.
             Ok(()) | Err(OmError::Raft(_)) => {}
@@ -80,7 +91,15 @@ impl Tenures {
         tracing::info!(term, "this OM is the leader");
         self.serving.set(runner);
         tokio::select! {
-            () = self.stop.cancelled() => workers.shutdown().await,
+            () = self.stop.cancelled() => {
+                workers.shutdown().await;
+                epoch.finish().await;
+            }
+            fatal = epoch.run() => {
+                self.serving.clear();
+                workers.shutdown_token().cancel();
+                return Err(fatal);
+            }
             () = leader.tenure.ended() => {
                 self.serving.clear();
                 tracing::info!(term, "this OM is no longer the leader");

@@ -42,7 +42,7 @@ pub struct Caller {
 /// The inputs that all operations of one log command share.
 #[derive(Debug, Clone, Default)]
 pub struct CommandContext {
-    /// Log index.
+    /// Log index, plus the offset of the epoch.
     pub index: u64,
     /// The layout whose rules apply the command.
     pub layout: LayoutVersion,

@@ -3,6 +3,7 @@
 pub mod apply;
 pub mod content;
 pub(crate) mod gdpr;
+pub(crate) mod history;
 pub mod limits;
 pub mod locks;
 pub(crate) mod message;

@@ -63,6 +63,8 @@ pub enum Feature {
     DirectorySettings,
     /// Copies share extents by pages and out of snapshots, and have the redundancy of their target.
     SharedCopies,
+    /// The database records its tenures, and a restore begins an epoch.
+    Epochs,
     /// Files can be concatenated.
     Concat,
     /// Blocks count their garbage, and are trimmed and rewritten.
@@ -97,6 +99,7 @@ impl Feature {
             Self::Compaction | Self::SharedCopies => 9,
             Self::DirectoryReservations | Self::NetChanges | Self::TrailingCreates => 10,
             Self::Concat | Self::HadoopWrites | Self::TokenPasswords => 11,
+            Self::Epochs => 12,
             Self::MovedBlocks => 12,
         })
     }

@@ -2,10 +2,11 @@
 //! `ozone.om.db.dirs`, keys and certificates under `ozone.metadata.dirs`, Raft logs under
 //! `ozone.om.ratis.storage.dir`.
 
+use std::io;
 use std::path::PathBuf;
 
 use ozone_common::config::Config;
-use ozone_common::disk::Disk;
+use ozone_common::disk::{Disk, replace_file};
 use ozone_common::version_file::{FILE_NAME, NodeType, VersionFile};
 use uuid::Uuid;
 
@@ -17,6 +18,8 @@ pub const SCM_PROPERTY: &str = "scmUuid";
 
 /// The directory under `ozone.om.db.dirs` for checkpoints that are sent or received.
 pub(crate) const CHECKPOINTS: &str = "db.checkpoints";
+/// The file beside the VERSION file that requests a new epoch. It holds the reason.
+const EPOCH_REQUEST: &str = "NEW_EPOCH";
 /// The first file that a Raft log creates, relative to the group's directory.
 const LOG_META: &str = "current/raft-meta";
 
@@ -86,7 +89,7 @@ impl StorageDirs {
     }
 
     /// Refuses to initialize an OM whose Raft log already exists, because its data directory must be missing.
-    fn check_unused(&self, disk: &dyn Disk, cluster_id: &str) -> Result<()> {
+    pub(crate) fn check_unused(&self, disk: &dyn Disk, cluster_id: &str) -> Result<()> {
         let log = self.log(group_id(cluster_id));
         let found = disk.exists(&log);
         match found.map_err(|e| OmError::Start(format!("{}: {e}", log.display())))? {
@@ -99,6 +102,37 @@ impl StorageDirs {
                 log.display()
             ))),
         }
+    }
+
+    /// Makes the OM begin an epoch before it next serves. Blocks.
+    pub fn request_epoch(&self, disk: &dyn Disk, reason: &str) -> Result<()> {
+        let written = replace_file(disk, &self.epoch_request(), reason.as_bytes());
+        written.map_err(|error| self.epoch_request_error(&error))
+    }
+
+    /// Returns the reason of a pending [`request_epoch`](Self::request_epoch). Blocks.
+    pub(crate) fn requested_epoch(&self, disk: &dyn Disk) -> Result<Option<String>> {
+        match disk.read(&self.epoch_request()) {
+            Ok(reason) => Ok(Some(String::from_utf8_lossy(&reason).into_owned())),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(self.epoch_request_error(&error)),
+        }
+    }
+
+    /// Removes the request durably. Blocks.
+    pub(crate) fn clear_epoch_request(&self, disk: &dyn Disk) -> Result<()> {
+        let removed = disk
+            .remove_file(&self.epoch_request())
+            .and_then(|()| disk.sync_dir(&self.current()));
+        removed.map_err(|error| self.epoch_request_error(&error))
+    }
+
+    fn epoch_request(&self) -> PathBuf {
+        self.current().join(EPOCH_REQUEST)
+    }
+
+    fn epoch_request_error(&self, error: &io::Error) -> OmError {
+        start(format!("{}: {error}", self.epoch_request().display()))
     }
 
     /// The directories of keys and certificates.

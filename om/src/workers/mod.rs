@@ -254,6 +254,7 @@ impl Reclaim {
             request.sent_trims.push(key.encode().into());
             bytes += row.bytes;
         }
+        self.runner.witness().confirm().await?;
         if let Err(error) = leader.blocks.trim(&trims).await {
             tracing::warn!(%error, "cannot free dead ranges of blocks: will retry");
             return Ok(false);
@@ -276,6 +277,7 @@ impl Reclaim {
         if blocks.is_empty() {
             return Ok(false);
         }
+        self.runner.witness().confirm().await?;
         self.runner.leader.blocks.delete(&blocks).await?;
         let request = PurgeRequest {
             sent_blocks: keys.iter().map(|key| key.encode().into()).collect(),

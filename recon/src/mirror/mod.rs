@@ -137,6 +137,7 @@ impl Mirror {
             position: Some(response.position),
             cursor: response.cursor,
             cluster_id: response.cluster_id,
+            epoch: response.epoch,
             comparison: pending,
             ..FollowRequest::default()
         };

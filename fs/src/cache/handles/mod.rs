@@ -4,7 +4,7 @@ mod drop_behind;
 pub(crate) mod open;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use dashmap::DashMap;
 use nix::errno::Errno;
@@ -12,6 +12,7 @@ use nix::errno::Errno;
 use crate::cache::handles::drop_behind::DropBehind;
 use crate::cache::inode::Inode;
 use crate::cache::listing::DirHandle;
+use crate::cache::numbers::next_handle;
 use crate::errno::Result;
 
 /// An open file.
@@ -55,7 +56,6 @@ enum Handle {
 /// Open files and directories by number; numbers are not reused.
 #[derive(Default)]
 pub(crate) struct HandleTable {
-    next: AtomicU64,
     /// Whether the kernel allows mmap on direct I/O handles.
     direct_mmap: AtomicBool,
     handles: DashMap<u64, Handle>,
@@ -63,16 +63,17 @@ pub(crate) struct HandleTable {
 
 impl HandleTable {
     fn add(&self, handle: Handle) -> u64 {
-        let number = self.next.fetch_add(1, Ordering::Relaxed) + 1;
+        let number = next_handle();
         self.handles.insert(number, handle);
         number
     }
 
+    /// Fails with ESTALE for an unknown handle, which is one of an earlier epoch.
     fn get(&self, number: u64) -> Result<Handle> {
         self.handles
             .get(&number)
             .map(|found| found.value().clone())
-            .ok_or_else(|| Errno::EBADF.into())
+            .ok_or_else(|| Errno::ESTALE.into())
     }
 
     /// Returns the number of the new handle.
@@ -85,7 +86,7 @@ impl HandleTable {
         self.add(Handle::Dir(Arc::new(handle)))
     }
 
-    /// Fails with EBADF unless `number` is an open file.
+    /// Fails unless `number` is an open file.
     pub(crate) fn file(&self, number: u64) -> Result<Arc<FileHandle>> {
         match self.get(number)? {
             Handle::File(file) => Ok(file),
@@ -93,7 +94,7 @@ impl HandleTable {
         }
     }
 
-    /// Fails with EBADF unless `number` is an open directory.
+    /// Fails unless `number` is an open directory.
     pub(crate) fn dir(&self, number: u64) -> Result<Arc<DirHandle>> {
         match self.get(number)? {
             Handle::Dir(dir) => Ok(dir),
@@ -101,7 +102,7 @@ impl HandleTable {
         }
     }
 
-    /// Fails with EBADF unless `number` is an open file.
+    /// Fails unless `number` is an open file.
     pub(crate) fn remove_file(&self, number: u64) -> Result<Arc<FileHandle>> {
         let file = self.file(number)?;
         self.handles.remove(&number);

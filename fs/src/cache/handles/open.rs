@@ -63,6 +63,10 @@ impl HandleTable {
         self.direct_mmap.store(direct_mmap, Ordering::Relaxed);
     }
 
+    pub(crate) fn has_direct_mmap(&self) -> bool {
+        self.direct_mmap.load(Ordering::Relaxed)
+    }
+
     /// Opens a file that `session` has just created.
     pub(crate) fn opened_new(&self, session: &Session, inode: &Arc<Inode>, flags: i32) -> Opened {
         session.track_open(inode.id);
@@ -72,7 +76,7 @@ impl HandleTable {
     pub(crate) fn open(&self, inode: &Arc<Inode>, flags: i32, io_path: IoPath) -> Opened {
         // In passthrough mode the kernel has no pages of its own.
         let passthrough = io_path.backing_file().is_some();
-        let direct_mmap = self.direct_mmap.load(Ordering::Relaxed);
+        let direct_mmap = self.has_direct_mmap();
         let write_only = flags & libc::O_ACCMODE == libc::O_WRONLY;
         // The page cache would split an append at page boundaries, and keep it at an offset that may be out of date.
         let appends =

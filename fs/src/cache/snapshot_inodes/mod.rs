@@ -20,7 +20,7 @@ use prost::Message;
 use self::slots::{Slot, Slots};
 use crate::cache::attr::Attr;
 use crate::cache::listing::cursor::Cursor;
-use crate::cache::numbers::{OBJECT_INODES, SNAPSHOT_HANDLES, SNAPSHOT_INODES};
+use crate::cache::numbers::{OBJECT_INODES, SNAPSHOT_HANDLES, SNAPSHOT_INODES, next_handle};
 use crate::errno::{FsError, Result};
 use crate::wire::{self, DirRef, InodeKind, InodeRef, InodeRow};
 
@@ -126,7 +126,6 @@ impl Handle {
 pub(crate) struct SnapshotInodes {
     nodes: DashMap<u64, Arc<Node>>,
     handles: DashMap<u64, Arc<Handle>>,
-    next_handle: AtomicU64,
     inserts: AtomicU64,
     slots: Mutex<Slots>,
 }
@@ -136,7 +135,6 @@ impl Default for SnapshotInodes {
         Self {
             nodes: DashMap::new(),
             handles: DashMap::new(),
-            next_handle: AtomicU64::new(0),
             inserts: AtomicU64::new(0),
             slots: Mutex::new(Slots::new(
                 SNAPSHOT_DIR_SLOT + 1..1 << (SLOT_END - SLOT_SHIFT),
@@ -263,7 +261,7 @@ impl SnapshotInodes {
 
     /// Returns the number of the new handle.
     pub(crate) fn open(&self, node: Arc<Node>) -> u64 {
-        let number = SNAPSHOT_HANDLES + self.next_handle.fetch_add(1, Ordering::Relaxed);
+        let number = SNAPSHOT_HANDLES + next_handle();
         let cursor = tokio::sync::Mutex::default();
         self.handles.insert(
             number,
@@ -281,10 +279,10 @@ impl SnapshotInodes {
         !self.handles.is_empty()
     }
 
-    /// Fails with EBADF for an unknown handle.
+    /// Fails with ESTALE for an unknown handle.
     pub(crate) fn handle(&self, number: u64) -> Result<Arc<Handle>> {
         let found = self.handles.get(&number).map(|found| found.value().clone());
-        found.ok_or_else(|| Errno::EBADF.into())
+        found.ok_or_else(|| Errno::ESTALE.into())
     }
 
     pub(crate) fn close(&self, number: u64) {

@@ -249,6 +249,8 @@ single_keys! {
     SnapshotCountKey = "#SNAPSHOTS";
     GarbageKey = "#GARBAGE";
     BackfillKey = "#BACKFILL";
+    EpochKey = "#EPOCH";
+    TenuresKey = "#TENURES";
     PositionKey = "#TRANSACTIONINFO";
     LastCommandKey = "#LASTCOMMAND";
 }

@@ -6,6 +6,7 @@ use super::fsck::bounded;
 use crate::access::rights::Access;
 use crate::error::{Result, refuse};
 use crate::ops::admin::fsck::blocks::use_of;
+use crate::ops::epoch::witness::Witness;
 use crate::ops::operation::{LeaderOperation, Operation, RowBound, Serve, Visitor};
 
 impl Operation for DeleteLeakedBlocksRequest {
@@ -37,6 +38,10 @@ impl LeaderOperation for DeleteLeakedBlocksRequest {
             Ok(unused)
         });
         let unused = unused.await?;
+        Box::pin(Witness::new(ctx.leader, ctx.proposer).confirm()).await?;
+        if unused.is_empty() {
+            return Ok(DeleteLeakedBlocksResponse {});
+        }
         ctx.leader.blocks.delete(&unused).await?;
         tracing::info!(blocks = ?unused, "leaked blocks are queued for deletion");
         Ok(DeleteLeakedBlocksResponse {})

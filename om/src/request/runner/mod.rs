@@ -2,6 +2,7 @@
 //! Raft log and leases.
 
 mod admission;
+mod epoch;
 mod observe;
 mod propose;
 mod read_index;

@@ -93,6 +93,7 @@ impl Runner {
             time_ns: Some(self.leader.clock.wall_ns()),
             replication: Some(self.leader.default_replication.into()),
             layout_version: Some(layout.0),
+            tenure: layout.has(Feature::Epochs).then_some(self.leader.tenure_id),
             private: self.leader.admins.enforces_acls.then_some(true),
             ..decided
         });

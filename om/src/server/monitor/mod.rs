@@ -80,9 +80,10 @@ impl OmMonitorService for MonitorService {
             .runner()
             .ok_or_else(|| ozone_rpc::failover::not_leader(None))?;
         let mut request = request.into_inner();
+        let epoch = self.replica.state.position().epoch;
         request.position = request
             .position
-            .filter(|_| request.cluster_id == self.cluster_id);
+            .filter(|_| request.cluster_id == self.cluster_id && request.epoch == epoch);
         let changes = runner
             .leader
             .read(move |store| feed::follow(store, &request))
@@ -90,6 +91,7 @@ impl OmMonitorService for MonitorService {
         let cluster_id = self.cluster_id.clone();
         Ok(Response::new(FollowResponse {
             cluster_id,
+            epoch,
             ..changes.map_err(unavailable)?
         }))
     }

@@ -141,6 +141,7 @@ impl Rights {
         require(user == Some(UNPRIVILEGED_USER), "acted as another user")?;
         let allowed = match request.body.as_ref().unwrap() {
             Body::Purge(_)
+            | Body::BeginEpoch(_)
             | Body::Fence(_)
             | Body::UpdateWriteLease(_)
             | Body::PackInline(_)

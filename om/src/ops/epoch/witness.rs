@@ -1,0 +1,174 @@
+//! SCM as the witness of the OM's position. SCM stores a position before it receives the blocks that were freed by then,
+//! so every copy of the database that refers to a deleted block is older than SCM's record.
+
+use std::time::Duration;
+
+use ozone_proto::epoch::{BeginEpochRequest, OmRecord, WitnessOmRequest, WitnessOmResponse};
+use ozone_proto::om::Status;
+use ozone_proto::om::om_request::Body;
+
+use crate::error::{OmError, Result};
+use crate::leader::Leader;
+use crate::leader::witness::Witnessed;
+use crate::ops::operation::Proposer;
+use crate::state::apply::first_unused_id;
+use crate::state::history;
+use crate::state::message::internal_request;
+use crate::store::layout_version::Feature;
+
+/// How long a start or a client waits for SCM.
+pub(crate) const SCM_PATIENCE: Duration = Duration::from_secs(2);
+
+/// Compares the leader's history with SCM's record.
+pub(crate) struct Witness<'a> {
+    leader: &'a Leader,
+    proposer: &'a dyn Proposer,
+}
+
+impl<'a> Witness<'a> {
+    pub(crate) fn new(leader: &'a Leader, proposer: &'a dyn Proposer) -> Self {
+        Self { leader, proposer }
+    }
+
+    /// Begins an epoch if the database has gone back in time, and makes SCM store the present position. Blocks may be
+    /// handed to SCM only after a success. Fails with [`OmError::Start`] if other OMs have replaced this one.
+    pub(crate) async fn confirm(&self) -> Result<()> {
+        let mut known = self.leader.witnessed.lock().await;
+        if known.awaits_epoch {
+            return Err(not_finalized());
+        }
+        if !self.has_epochs() {
+            return Ok(());
+        }
+        let found = self
+            .leader
+            .blocks
+            .witness(WitnessOmRequest::default())
+            .await?;
+        if found.unsupported {
+            // This SCM cannot suspend deletion.
+            return match self.leader.state.position().epoch {
+                0 => Ok(()),
+                _ => Err(not_finalized()),
+            };
+        }
+        if let Some(reason) = self.find_loss(&found, *known).await? {
+            self.begin_epoch(found.record.clone(), reason, &mut known)
+                .await?;
+        }
+        let (own, expected) = (
+            self.own_record().await?,
+            found.record.and_then(|record| record.position),
+        );
+        let position = own.position;
+        if found.outdated || position.unwrap_or_default() != expected.unwrap_or_default() {
+            let record = Some(own);
+            self.leader
+                .blocks
+                .witness(WitnessOmRequest { record, expected })
+                .await?;
+        }
+        known.position = position;
+        known.first_scm.get_or_insert(found.started_ns);
+        Ok(())
+    }
+
+    /// Begins the epoch that a restore has requested, even if SCM is down. After a failure, no block is deleted.
+    pub(crate) async fn begin_requested(&self, reason: &str) -> Result<()> {
+        let mut known = self.leader.witnessed.lock().await;
+        known.awaits_epoch = true;
+        if !self.has_epochs() {
+            return Err(not_finalized());
+        }
+        let asked = self.leader.blocks.witness(WitnessOmRequest::default());
+        let found = tokio::time::timeout(SCM_PATIENCE, asked).await;
+        let lost = found.ok().and_then(|found| found.ok()?.record);
+        self.begin_epoch(lost, reason, &mut known).await
+    }
+
+    fn has_epochs(&self) -> bool {
+        self.leader.common_layout().has(Feature::Epochs)
+    }
+
+    /// Returns the reason for a new epoch, if there is one.
+    async fn find_loss(
+        &self,
+        found: &WitnessOmResponse,
+        known: Witnessed,
+    ) -> Result<Option<&'static str>> {
+        let record = found.record.clone().unwrap_or_default();
+        let (seen, own) = (
+            record.position.unwrap_or_default(),
+            self.leader.state.position(),
+        );
+        if seen.epoch >= own.epoch && !self.leader.descends_from(seen).await? {
+            // Two OMs cannot serve at one address, so a sole OM there has no rival.
+            let has_no_rival =
+                self.leader.group.is_sole_voter() && record.address == self.own_address();
+            if seen.epoch > own.epoch && !has_no_rival {
+                return Err(OmError::Start(format!(
+                    "this OM has epoch {}, but the OM at {} has since begun epoch {}: empty this OM's directories and run \
+                     `ozone om --bootstrap`; if that OM is lost, make this one the only member (see the page on disaster recovery)",
+                    own.epoch, record.address, seen.epoch
+                )));
+            }
+            return Ok(Some(
+                "SCM has seen a newer state, so this database is an old copy",
+            ));
+        }
+        // A leader that an earlier SCM process has confirmed was running when SCM went back.
+        let has_outlived_scm = known
+            .first_scm
+            .is_some_and(|first| first != found.started_ns);
+        let is_unproven = found.outdated && !has_outlived_scm && !known.began_epoch;
+        Ok(is_unproven
+            .then_some("SCM has gone back in time, and cannot tell whether this database has too"))
+    }
+
+    async fn begin_epoch(
+        &self,
+        lost: Option<OmRecord>,
+        reason: &str,
+        known: &mut Witnessed,
+    ) -> Result<()> {
+        let request = internal_request(Body::BeginEpoch(BeginEpochRequest { lost }));
+        self.proposer.propose_without_revocation(request).await?;
+        (known.awaits_epoch, known.began_epoch) = (false, true);
+        tracing::warn!(
+            epoch = self.leader.state.position().epoch,
+            reason,
+            "a new epoch begins, and deletion is suspended: `ozone admin fsck` lists the losses"
+        );
+        Ok(())
+    }
+
+    async fn own_record(&self) -> Result<OmRecord> {
+        let read = self
+            .leader
+            .read_cached(|rows| Ok((history::position(rows)?, first_unused_id(rows)?)));
+        let (position, next_id) = read.await?;
+        Ok(OmRecord {
+            position: Some(position),
+            next_id,
+            address: self.own_address(),
+        })
+    }
+
+    fn own_address(&self) -> String {
+        let group = &self.leader.group;
+        let id = group.leader().map(|leader| leader.id);
+        let own = group
+            .members()
+            .into_iter()
+            .find(|member| Some(member.id) == id);
+        own.map(|member| member.info.client_address)
+            .unwrap_or_default()
+    }
+}
+
+fn not_finalized() -> OmError {
+    OmError::refused(
+        Status::NotSupportedOperation,
+        "this OM was restored, and deletes no block until SCM has recorded a new epoch: run `ozone admin upgrade finalize`",
+    )
+}

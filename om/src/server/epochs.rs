@@ -1,0 +1,135 @@
+//! Keeps the epoch of one tenure: begins a requested one, and reports the position to SCM (docs/adr/0041).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ozone_common::disk::Disk;
+use tokio::time::timeout;
+
+use crate::error::{OmError, Result};
+use crate::ops::epoch::witness::SCM_PATIENCE;
+use crate::request::runner::Runner;
+use crate::server::{blocking, start};
+use crate::store::storage_dirs::StorageDirs;
+
+/// The reason of the epoch that `--init --force` requests.
+pub(super) const FORCED_INIT: &str = "an empty namespace was forced";
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a stopping OM waits for SCM, which may have stopped first.
+const LAST_REPORT_TIMEOUT: Duration = Duration::from_millis(300);
+
+/// The refusal of an empty namespace.
+pub(super) fn data_exists() -> OmError {
+    start(
+        "the datanodes of this cluster hold data, but this OM has no namespace: mount the disk of ozone.om.db.dirs, run \
+         `ozone admin backup restore`, or join running OMs with `ozone om --bootstrap`; `ozone om --init --force` gives up \
+         all files",
+    )
+}
+
+pub(super) struct EpochKeeper {
+    runner: Arc<Runner>,
+    storage: (Arc<dyn Disk>, StorageDirs),
+    /// The reason of a requested epoch that has not begun yet.
+    requested: Option<String>,
+}
+
+impl EpochKeeper {
+    /// Runs before the tenure serves. With `asks_scm`, it waits briefly for SCM's record; a failover does not. Fails if
+    /// this OM must not serve.
+    pub(super) async fn start(
+        runner: Arc<Runner>,
+        storage: (Arc<dyn Disk>, StorageDirs),
+        asks_scm: bool,
+    ) -> Result<Self> {
+        let (disk, dirs) = storage.clone();
+        let requested = blocking(move || dirs.requested_epoch(&*disk)).await?;
+        let leader = runner.leader.clone();
+        let mut keeper = Self {
+            runner,
+            storage,
+            requested,
+        };
+        let (is_empty, has_scm) = (
+            leader.state.position().index == 0,
+            leader.blocks.has_answered(),
+        );
+        match keeper.requested.as_deref() {
+            // Another founder has led first.
+            Some(FORCED_INIT) if !is_empty => keeper.clear_request().await?,
+            None if is_empty && has_scm => {
+                let info = timeout(SCM_PATIENCE, leader.blocks.scm_info()).await;
+                if matches!(info, Ok(Ok(info)) if info.holds_data()) {
+                    return Err(data_exists());
+                }
+            }
+            _ => {}
+        }
+        let asks_scm = has_scm && (asks_scm || keeper.requested.is_some());
+        match keeper.begin_requested().await {
+            Err(error) if error.is_refusal() => {
+                tracing::error!(%error, "the new epoch is postponed")
+            }
+            begun => begun?,
+        }
+        if asks_scm
+            && let Ok(Err(fatal @ OmError::Start(_))) =
+                timeout(SCM_PATIENCE, keeper.runner.witness().confirm()).await
+        {
+            return Err(fatal);
+        }
+        Ok(keeper)
+    }
+
+    /// Reports the position regularly, and at once after the tenure's first command. Returns only if this OM must stop.
+    pub(super) async fn run(&mut self) -> OmError {
+        let leader = self.runner.leader.clone();
+        loop {
+            let tenure = leader.state.position().tenure;
+            match self.report().await {
+                Ok(()) => {}
+                Err(fatal @ OmError::Start(_)) => return fatal,
+                Err(error) => tracing::debug!(%error, "cannot report the position to SCM"),
+            }
+            tokio::select! {
+                biased;
+                () = leader.state.tenure_changed(tenure) => {}
+                () = leader.clock.sleep(REPORT_INTERVAL) => {}
+            }
+        }
+    }
+
+    /// Reports the last position of a stopping OM.
+    pub(super) async fn finish(&self) {
+        let leader = &self.runner.leader;
+        let report = async {
+            let reported = leader.witnessed.lock().await.position;
+            if reported.is_some_and(|reported| reported != leader.state.position()) {
+                self.runner.witness().confirm().await?;
+            }
+            Ok::<(), OmError>(())
+        };
+        if !matches!(timeout(LAST_REPORT_TIMEOUT, report).await, Ok(Ok(()))) {
+            tracing::debug!("SCM has not stored the last position");
+        }
+    }
+
+    async fn report(&mut self) -> Result<()> {
+        self.begin_requested().await?;
+        self.runner.witness().confirm().await
+    }
+
+    async fn begin_requested(&mut self) -> Result<()> {
+        let Some(reason) = &self.requested else {
+            return Ok(());
+        };
+        self.runner.witness().begin_requested(reason).await?;
+        self.clear_request().await
+    }
+
+    async fn clear_request(&mut self) -> Result<()> {
+        self.requested = None;
+        let (disk, dirs) = self.storage.clone();
+        blocking(move || dirs.clear_epoch_request(&*disk)).await
+    }
+}

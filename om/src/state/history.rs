@@ -1,0 +1,145 @@
+//! The positions through which the database has passed, and the start of an epoch (docs/adr/0041).
+
+use ozone_kv::RowSource;
+use ozone_proto::epoch::{EpochRow, OmRecord, Position, TenuresRow};
+use ozone_proto::ids::ObjectId;
+use ozone_tables::{Counter, EpochKey, LastCommandKey, NextIdKey, TenuresKey};
+
+use crate::error::Result;
+use crate::state::apply::{Apply, first_unused_id};
+use crate::store::BatchOverlay;
+use crate::store::rows::Rows;
+use crate::tables;
+
+/// Number of ended tenures that the database remembers.
+const MAX_TENURES: usize = 256;
+/// The start of 2026 in Unix ms, from which the clock's floor of the counters grows.
+const CLOCK_ORIGIN_MS: u64 = 1_767_225_600_000;
+/// The growth of that floor. It uses half of all object ids in 70 years.
+const IDS_PER_MS: u64 = 16;
+/// Covers the ids and indexes that were used after the last report to SCM.
+const MARGIN: u64 = 1 << 24;
+
+/// Returns the position of the rows.
+pub(crate) fn position<S: RowSource>(rows: &S) -> Result<Position, S::Error> {
+    let EpochRow { epoch, tenure, .. } = tables::EPOCH.get(rows, &EpochKey)?.unwrap_or_default();
+    let index = tables::LAST_COMMAND
+        .get(rows, &LastCommandKey)?
+        .map_or(0, |last| last.0);
+    Ok(Position {
+        epoch,
+        tenure,
+        index,
+    })
+}
+
+/// Whether `seen` is `end`, or precedes it in the same tenure.
+pub(crate) fn leads_to(seen: Position, end: Position) -> bool {
+    (seen.epoch, seen.tenure) == (end.epoch, end.tenure) && seen.index <= end.index
+}
+
+/// Whether the rows have passed through `seen` in their present epoch.
+pub(crate) fn contains(rows: &impl Rows, seen: Position) -> Result<bool> {
+    let own = position(rows)?;
+    let past = tables::TENURES.get(rows, &TenuresKey)?.unwrap_or_default();
+    Ok(leads_to(seen, own) || (seen.epoch == own.epoch && has_ended(&past, seen)))
+}
+
+fn has_ended(past: &TenuresRow, seen: Position) -> bool {
+    seen.index <= past.forgotten_index || past.ends.iter().any(|end| leads_to(seen, *end))
+}
+
+fn add_end(past: &mut TenuresRow, end: Position) {
+    past.ends.push(end);
+    if past.ends.len() > MAX_TENURES {
+        past.forgotten_index = past.ends.remove(0).index;
+    }
+}
+
+/// Records the command at `log_index` as the last one, and returns its index. Older layouts have no `tenure`.
+pub(crate) fn advance(rows: &mut BatchOverlay, log_index: u64, tenure: Option<u64>) -> Result<u64> {
+    let row = tables::EPOCH.get(&*rows, &EpochKey)?.unwrap_or_default();
+    let index = log_index + row.index_offset;
+    debug_assert!(
+        tables::LAST_COMMAND
+            .get(&*rows, &LastCommandKey)?
+            .is_none_or(|last| last.0 < index),
+        "a command is applied twice or out of order"
+    );
+    if let Some(tenure) = tenure.filter(|tenure| *tenure != row.tenure) {
+        let end = position(&*rows)?;
+        let mut past = tables::TENURES
+            .get(&*rows, &TenuresKey)?
+            .unwrap_or_default();
+        add_end(&mut past, end);
+        tables::TENURES.put(rows, &TenuresKey, &past);
+        tables::EPOCH.put(rows, &EpochKey, &EpochRow { tenure, ..row });
+    }
+    tables::LAST_COMMAND.put(rows, &LastCommandKey, &Counter(index));
+    Ok(index)
+}
+
+/// Begins an epoch whose number, object ids and indexes exceed those of `lost`. The clock raises all three too,
+/// because SCM's record may be as old as this database.
+pub(crate) fn begin_epoch(apply: &mut Apply<'_>, lost: &OmRecord) -> Result<()> {
+    let (now_ms, seen) = (
+        apply.time_ms().cast_unsigned(),
+        lost.position.unwrap_or_default(),
+    );
+    let mut row = tables::EPOCH.get(apply, &EpochKey)?.unwrap_or_default();
+    row.epoch = now_ms.max(row.epoch.max(seen.epoch).saturating_add(1));
+    row.index_offset += above(apply.index.max(seen.index), now_ms) - apply.index;
+    apply.put(tables::EPOCH, &EpochKey, &row);
+    let next_id = above(first_unused_id(apply)?.max(lost.next_id), now_ms);
+    apply.put(tables::NEXT_ID, &NextIdKey, &Counter(next_id));
+    Ok(())
+}
+
+/// Returns the first value in a new epoch of a counter that is known to have reached `used`.
+fn above(used: u64, now_ms: u64) -> u64 {
+    let by_clock = now_ms
+        .saturating_sub(CLOCK_ORIGIN_MS)
+        .saturating_mul(IDS_PER_MS);
+    // A wrong clock must not exhaust the ids.
+    by_clock
+        .min(ObjectId::LIMIT / 2)
+        .max(used.saturating_add(MARGIN))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(tenure: u64, index: u64) -> Position {
+        Position {
+            epoch: 0,
+            tenure,
+            index,
+        }
+    }
+
+    #[test]
+    fn a_lost_position_stays_foreign_after_its_index_is_reached_again() {
+        let mut past = TenuresRow::default();
+        add_end(&mut past, at(1, 10));
+        add_end(&mut past, at(3, 100));
+        assert!(has_ended(&past, at(1, 10)) && has_ended(&past, at(3, 11)));
+        assert!(!has_ended(&past, at(1, 11)) && !has_ended(&past, at(2, 11)));
+    }
+
+    #[test]
+    fn forgotten_tenures_count_as_the_past() {
+        let mut past = TenuresRow::default();
+        (1..=1000).for_each(|n| add_end(&mut past, at(n, 10 * n)));
+        assert_eq!(past.ends.len(), MAX_TENURES);
+        assert!((1..=1000).all(|n| has_ended(&past, at(n, 10 * n))));
+    }
+
+    #[test]
+    fn counters_grow_with_any_clock_and_keep_room() {
+        let now = CLOCK_ORIGIN_MS + 1_000_000_000;
+        assert!(above(5, now + 1000) > above(5, now) + 10_000);
+        assert!(above(above(5, now), 0) > above(5, now));
+        assert_eq!(above(5, u64::MAX), ObjectId::LIMIT / 2);
+    }
+}
