@@ -15,8 +15,8 @@ use crate::container::lifecycle::{Step, step};
 use crate::container::{Container, LifeCycleState};
 use crate::pipeline::{Pipeline, PipelineState};
 use crate::rows::{
-    CertificateRow, Datanode, DeletedBlocksRow, DeletedBlocksSummary, SafeModeRow, SequenceRow,
-    ServicesRow,
+    CertificateRow, Datanode, DeletedBlocksRow, DeletedBlocksSummary, OmWitnessRow, SafeModeRow,
+    SequenceRow, ServicesRow,
 };
 
 /// A row mutation produced by an applied command.
@@ -30,6 +30,7 @@ pub(crate) enum Change {
     ContainerRemoved(ContainerId),
     /// Inserts or updates a datanode.
     Datanode(Datanode),
+    OmWitness(OmWitnessRow),
     /// Advances the named counter.
     Sequence(String, SequenceRow),
     /// Inserts a signing key.
@@ -58,6 +59,7 @@ pub(crate) struct Model {
     containers: BTreeMap<ContainerId, Arc<Container>>,
     datanodes: BTreeMap<DatanodeId, Arc<Datanode>>,
     sequences: BTreeMap<String, u64>,
+    om_witness: OmWitnessRow,
     /// Oldest first.
     keys: Vec<Arc<SecretKey>>,
     /// Grows when the keys change.
@@ -125,6 +127,15 @@ impl Model {
     /// Returns all datanodes that have ever registered.
     pub(crate) fn datanodes(&self) -> impl Iterator<Item = &Arc<Datanode>> {
         self.datanodes.values()
+    }
+
+    pub(crate) fn om_witness(&self) -> &OmWitnessRow {
+        &self.om_witness
+    }
+
+    /// Whether the datanodes may hold blocks. The rows of open containers do not count theirs.
+    pub(crate) fn holds_data(&self) -> bool {
+        !self.containers.is_empty() && self.last_of(crate::ops::sequence::LOCAL_ID) > 0
     }
 
     /// Returns the last value allocated from a counter, or 0.
@@ -209,6 +220,7 @@ impl Model {
             Change::Sequence(name, row) => {
                 self.sequences.insert(name.clone(), row.last);
             }
+            Change::OmWitness(row) => self.om_witness = row.clone(),
             Change::SigningKey(key) => {
                 self.keys.retain(|old| old.id != key.id);
                 self.keys.push(Arc::new(key.clone()));

@@ -4,6 +4,7 @@
 
 use ozone_common::ids::{ContainerId, DatanodeId, PipelineId};
 use ozone_model::Redundancy;
+use ozone_proto::epoch::OmRecord;
 use ozone_proto::hdds::{
     BlockRanges, DatanodeDetailsProto, LifeCycleState, PipelineState, ReplicationType,
 };
@@ -208,6 +209,18 @@ pub(crate) struct DeletedBlocksSummary {
     pub(crate) transactions: u64,
     #[prost(uint64, tag = "3")]
     pub(crate) blocks: u64,
+}
+
+/// Row of `statefulServiceConfig`: the last position that the OM has reported.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct OmWitnessRow {
+    #[prost(uint32, tag = "1")]
+    pub(crate) version: u32,
+    #[prost(message, optional, tag = "2")]
+    pub(crate) record: Option<OmRecord>,
+    /// SCM's own epoch at the time of the report.
+    #[prost(uint64, tag = "3")]
+    pub(crate) scm_epoch: u64,
 }
 
 /// Row of `statefulServiceConfig`: the administrators' decisions on safe mode.
@@ -449,6 +462,7 @@ plain_rows!(
     SequenceRow in "sequenceId",
     CertificateRow in "validCerts",
     SafeModeRow in "statefulServiceConfig",
+    OmWitnessRow in "statefulServiceConfig",
     DeletedBlocksSummary in "statefulServiceConfig"
 );
 

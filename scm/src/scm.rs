@@ -55,6 +55,8 @@ pub(crate) struct Scm {
     /// Connections to the other SCMs.
     pub(crate) channels: Channels,
     pub(crate) settings: Settings,
+    /// The wall time of the start, which identifies the process.
+    pub(crate) started_ns: u64,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) rng: Arc<dyn Rng>,
     pub(crate) store: Arc<Store>,

@@ -36,6 +36,8 @@ pub(crate) const TRANSACTION_INFO: &str = "scmTransactionInfos";
 
 /// Key of the position in [`TRANSACTION_INFO`].
 pub(crate) const POSITION_KEY: &[u8] = b"#TRANSACTIONINFO";
+/// Key of the OM's position in [`STATEFUL_SERVICE_CONFIG`].
+const OM_WITNESS_KEY: &[u8] = b"OmWitness";
 /// Key of the deletion queue's totals in [`STATEFUL_SERVICE_CONFIG`].
 const DELETED_SUMMARY_KEY: &[u8] = b"DeletedBlocksSummary";
 /// Key of the decisions on safe mode in [`STATEFUL_SERVICE_CONFIG`].
@@ -80,6 +82,11 @@ pub(crate) fn write(target: &mut impl WriteTarget, change: &Change) {
         Change::ContainerRemoved(id) => target.delete(CONTAINERS, id.encode()),
         Change::Datanode(row) => target.put(DATANODES, row.id.encode(), row.encode_row()),
         Change::Sequence(name, row) => target.put(SEQUENCE_ID, name.encode(), row.encode_row()),
+        Change::OmWitness(row) => target.put(
+            STATEFUL_SERVICE_CONFIG,
+            OM_WITNESS_KEY.to_vec(),
+            row.encode_row(),
+        ),
         Change::SigningKey(row) => target.put(SECRET_KEYS, row.id.encode(), row.encode_row()),
         Change::SigningKeyRemoved(id) => target.delete(SECRET_KEYS, id.encode()),
         Change::DeletedBlocks(id, row) => {
@@ -127,6 +134,9 @@ pub(crate) fn load(db: &Db) -> Result<Model, TableError> {
         Ok(Change::Sequence(name, Row::decode_row(value)?))
     };
     load_table(db, SEQUENCE_ID, &mut model, row)?;
+    if let Some(value) = db.get(STATEFUL_SERVICE_CONFIG, OM_WITNESS_KEY)? {
+        model.apply(&Change::OmWitness(Row::decode_row(&value)?));
+    }
     if let Some(value) = db.get(STATEFUL_SERVICE_CONFIG, DELETED_SUMMARY_KEY)? {
         model.apply(&Change::DeletedBlocksSummary(Row::decode_row(&value)?));
     }

@@ -27,6 +27,7 @@ pub(crate) mod set_safe_mode;
 pub(crate) mod store_certificate;
 #[cfg(test)]
 pub(crate) mod testing;
+pub(crate) mod witness_om;
 
 pub(crate) use abandon_commits::AbandonCommits;
 pub(crate) use add_container::AddContainer;
@@ -50,6 +51,7 @@ pub(crate) use services::{SetBalancer, SetReplicationManager};
 pub(crate) use set_operational_state::SetOperationalState;
 pub(crate) use set_safe_mode::SetSafeMode;
 pub(crate) use store_certificate::StoreCertificate;
+pub(crate) use witness_om::WitnessOm;
 
 use crate::model::{Change, QueueError, View};
 
@@ -78,7 +80,7 @@ pub(crate) struct Entry {
     pub(crate) version: u32,
     #[prost(
         oneof = "Command",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 25, 26, 30"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 25, 26, 30, 46"
     )]
     pub(crate) command: Option<Command>,
 }
@@ -112,6 +114,8 @@ pub(crate) enum Command {
     StoreCertificate(StoreCertificate),
     #[prost(message, tag = "14")]
     AddCopies(AddCopies),
+    #[prost(message, tag = "46")]
+    WitnessOm(WitnessOm),
     #[prost(message, tag = "15")]
     SetSafeMode(SetSafeMode),
     #[prost(message, tag = "16")]
@@ -151,6 +155,7 @@ impl Command {
             Self::RotateSecretKey(op) => op,
             Self::StoreCertificate(op) => op,
             Self::AddCopies(op) => op,
+            Self::WitnessOm(op) => op,
             Self::SetSafeMode(op) => op,
             Self::SetOperationalState(op) => op,
             Self::DeactivatePipeline(op) => op,
@@ -167,6 +172,7 @@ impl Command {
     /// Returns the version that a member's software needs to apply the command.
     pub(crate) fn version(&self) -> u32 {
         match self {
+            Self::WitnessOm(_) => EPOCH_VERSION,
             Self::SetSafeMode(_) => 3,
             Self::RaiseReplication(_) => RaiseReplication::VERSION,
             Self::SetOperationalState(_)

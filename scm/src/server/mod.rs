@@ -295,6 +295,7 @@ impl ScmServer {
             },
             rng: options.rng.clone(),
             log: Log::new(group),
+            started_ns: clock.wall_ns(),
             nodes: Nodes::new(settings.health_timeouts, first_command, uptime),
             surveys: crate::survey::Surveys::new(options.net.clone()),
             replicas: Replicas::default(),

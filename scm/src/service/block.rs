@@ -7,6 +7,7 @@ use ozone_common::ids::ContainerId;
 use ozone_common::metric;
 use ozone_common::request::proceed;
 use ozone_model::Redundancy;
+use ozone_proto::epoch::{WitnessOmRequest, WitnessOmResponse};
 use ozone_proto::hdds::block::scm_block_location_protocol_service_server::ScmBlockLocationProtocolService;
 use ozone_proto::hdds::block::{
     AllocateBlockResponse, AllocateScmBlockRequestProto, AllocateScmBlockResponseProto,
@@ -25,6 +26,7 @@ use crate::block::choose::ExcludeList;
 use crate::container::{Container, id_from_wire, id_to_wire};
 use crate::error::ScmError;
 use crate::node::is_decommission;
+use crate::ops::{Command, EPOCH_VERSION, WitnessOm};
 use crate::pipeline::wire;
 use crate::scm::Scm;
 use crate::transport::require;
@@ -102,6 +104,7 @@ fn name(request: &ScmBlockLocationRequest) -> &'static str {
         Some(Request::GetScmInfoRequest(_)) => "GetScmInfo",
         Some(Request::GetContainerLocationsRequest(_)) => "GetContainerLocations",
         Some(Request::TrimBlocksRequest(_)) => "TrimBlocks",
+        Some(Request::WitnessOmRequest(_)) => "WitnessOm",
         None => "none",
     }
 }
@@ -127,6 +130,9 @@ impl BlockService {
                 .locations(&body)
                 .await
                 .map(Response::GetContainerLocationsResponse),
+            Some(Request::WitnessOmRequest(body)) => {
+                self.witness_om(body).await.map(Response::WitnessOmResponse)
+            }
             None => Err(ScmError::BadRequest(format!(
                 "no body for command {}",
                 request.cmd_type
@@ -194,6 +200,29 @@ impl BlockService {
         })
     }
 
+    async fn witness_om(&self, request: WitnessOmRequest) -> Result<WitnessOmResponse, ScmError> {
+        let (scm, WitnessOmRequest { record, expected }) = (&self.0, request);
+        scm.log.require_leader()?;
+        if let Some(record) = record {
+            let at_ms = scm.clock.wall_ms();
+            scm.log
+                .propose(Command::WitnessOm(WitnessOm {
+                    record,
+                    expected,
+                    at_ms,
+                }))
+                .await?;
+        }
+        let unsupported = scm.log.require_version(EPOCH_VERSION).is_err();
+        let model = scm.store.model();
+        Ok(WitnessOmResponse {
+            record: model.om_witness().record.clone(),
+            outdated: model.om_witness().scm_epoch != model.epoch().number,
+            started_ns: scm.started_ns,
+            unsupported,
+        })
+    }
+
     /// Refuses servers of another cluster. They may be misconfigured, or this SCM may have taken over their SCM's
     /// address.
     fn check_cluster(&self, request: &ScmBlockLocationRequest) -> Result<(), ScmError> {
@@ -209,6 +238,7 @@ impl BlockService {
 
     fn info(&self) -> GetScmInfoResponseProto {
         let scm = &self.0;
+        let holds_data = Some(scm.store.model().holds_data());
         let role = |member: ozone_raft::Member| {
             format!(
                 "{}:{}:{}",
@@ -218,6 +248,7 @@ impl BlockService {
             )
         };
         GetScmInfoResponseProto {
+            holds_data,
             cluster_id: scm.identity.cluster_id.clone(),
             scm_id: scm.identity.scm_id.to_string(),
             peer_roles: scm.log.group().members().into_iter().map(role).collect(),
