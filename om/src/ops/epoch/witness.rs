@@ -108,7 +108,7 @@ impl<'a> Witness<'a> {
             if seen.epoch > own.epoch && !has_no_rival {
                 return Err(OmError::Start(format!(
                     "this OM has epoch {}, but the OM at {} has since begun epoch {}: empty this OM's directories and run \
-                     `ozone om --bootstrap`; if that OM is lost, make this one the only member (see the page on disaster recovery)",
+                     `ozone om --bootstrap`; if that OM is lost, run `ozone om --recover` here",
                     own.epoch, record.address, seen.epoch
                 )));
             }
