@@ -20,6 +20,7 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use ozone_common::caller::Caller;
 use ozone_rpc::channel::Channels;
+use ozone_security::identity::Role;
 use tokio::sync::Mutex;
 
 pub use config::{ClientConfig, LocalOm};
@@ -73,9 +74,11 @@ impl Client {
     pub fn connect(config: ClientConfig) -> BoxFuture<'static, Result<Self>> {
         Box::pin(async move {
             let channels = Channels::new(config.net.clone(), config.identity.clone());
-            let channels = Arc::new(channels.with_connect_timeout(config.connect_timeout));
-            let namespace = Namespace::new(om::OmClient::new(&config, channels.clone())?);
-            let data = Data::new(namespace.clone(), config.clone(), channels);
+            let channels = channels.with_connect_timeout(config.connect_timeout);
+            let [oms, datanodes] =
+                [Role::Om, Role::Datanode].map(|role| Arc::new(channels.to(role)));
+            let namespace = Namespace::new(om::OmClient::new(&config, oms)?);
+            let data = Data::new(namespace.clone(), config.clone(), datanodes);
             let client = Self::assemble(Arc::new(config), namespace, data, OwnSession::default());
             client.objects.service_list().await?;
             Ok(client)

@@ -134,7 +134,8 @@ impl DatanodeServer {
                 details: details(node.uuid, &settings, &addresses),
                 node: node.clone(),
                 join,
-                channels: Channels::new(options.net.clone(), transport.client.clone()),
+                channels: Channels::new(options.net.clone(), transport.client.clone())
+                    .to(Role::Scm),
                 transport,
                 interval: settings.heartbeat,
                 revision: options.revision,
@@ -276,7 +277,11 @@ async fn build_node(
     let store = blocking(move || PipelineStore::open(&path, &cache)).await?;
     let host = RaftHost::new(HostConfig {
         node_id: uuid,
-        connect: ChannelConnect::new(options.net.clone(), transport.client.clone()),
+        connect: ChannelConnect::new(
+            options.net.clone(),
+            transport.client.clone(),
+            Role::Datanode,
+        ),
     })?;
     let (store, logs) = (Arc::new(store), settings.log_dir.clone());
     let tokens = Arc::new(Tokens::new(options.clock.clone()));
@@ -295,7 +300,7 @@ async fn build_node(
             settings.max_log_bytes,
         ),
         peers: Peers::new(
-            Channels::new(options.net.clone(), transport.client.clone()),
+            Channels::new(options.net.clone(), transport.client.clone()).to(Role::Datanode),
             options.clock.clone(),
             tokens.clone(),
             uuid.to_string(),
@@ -303,13 +308,14 @@ async fn build_node(
         tokens,
         datanodes: Datanodes::new(
             BlockConfig::default(),
-            Arc::new(Channels::new(options.net.clone(), transport.client.clone())),
+            Arc::new(
+                Channels::new(options.net.clone(), transport.client.clone()).to(Role::Datanode),
+            ),
         ),
         hadoop_writes: PendingChunks::default(),
-        virtual_blocks: VirtualBlocks::new(Channels::new(
-            options.net.clone(),
-            transport.client.clone(),
-        )),
+        virtual_blocks: VirtualBlocks::new(
+            Channels::new(options.net.clone(), transport.client.clone()).to(Role::Om),
+        ),
         copies: tokio::sync::Semaphore::new(crate::node::CONCURRENT_COPIES),
         container_size: settings.container_size,
         clock: options.clock.clone(),
@@ -390,7 +396,15 @@ fn wake_repairer(node: &Arc<Node>, workers: &Arc<Workers>) {
 
 /// Roles that may send container commands: clients, datanodes that forward chunks, and OMs that pack inline data into
 /// blocks.
-const BLOCK_CALLERS: &[Role] = &[Role::Client, Role::Token, Role::Datanode, Role::Om];
+const BLOCK_CALLERS: &[Role] = &[
+    Role::Client,
+    Role::Token,
+    Role::Mount,
+    Role::Gateway,
+    Role::Recon,
+    Role::Datanode,
+    Role::Om,
+];
 
 fn serve(
     node: &Arc<Node>,

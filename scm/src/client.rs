@@ -13,6 +13,7 @@ use ozone_proto::scm::{
 };
 use ozone_rpc::channel::{Channels, ClientIdentity};
 use ozone_rpc::failover::{Failover, FailoverError, FailoverPolicy, StatusError};
+use ozone_security::identity::Role;
 use ozone_security::settings::{ClientIdentityError, client_identity};
 use ozone_security::signer::scm_policy;
 use tonic::transport::Channel;
@@ -36,7 +37,7 @@ impl Caller {
         identity: ClientIdentity,
         deadline: Duration,
     ) -> Self {
-        let channels = Arc::new(Channels::new(options.net.clone(), identity));
+        let channels = Arc::new(Channels::new(options.net.clone(), identity).to(Role::Scm));
         let (clock, rng) = (options.clock.clone(), options.rng.clone());
         let policy = FailoverPolicy {
             attempt: deadline,

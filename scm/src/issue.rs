@@ -9,12 +9,15 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use ozone_kv::blocking;
+use ozone_proto::scm::CreateJoinTokenRequest;
 use ozone_rpc::channel::ClientIdentity;
 use ozone_security::credentials::Credentials;
 use ozone_security::identity::Role;
+use ozone_security::join::{JoinTerms, JoinToken};
 use ozone_security::live::LiveCredentials;
 use ozone_security::settings::{SecuritySettings, local_hostname};
-use ozone_security::signer::{CertificateSpec, Signer};
+use ozone_security::signer::{CertificateSpec, SecurityClient, Signer};
+use ozone_security::subtree::Subtree;
 use ozone_security::tls::client_config;
 
 use crate::authority::{Authority, CertificatePolicy};
@@ -31,6 +34,12 @@ pub enum CertificateFor {
     User(String),
     /// Servers that will join the cluster, by node type: `OM`, `DATANODE`, `SCM`.
     Servers(Vec<String>),
+    /// A mount for all users of a host.
+    Mount(Subtree),
+    /// A gateway that serves HTTPS under these names, or else under that of this host.
+    Gateway(Vec<String>),
+    /// Recon, with names as for a gateway.
+    Recon(Vec<String>),
 }
 
 /// Requests a certificate from the running SCM and writes the bundle to `file`. `valid` caps the lifetime.
@@ -41,14 +50,21 @@ pub fn issue<'a>(
     file: &'a Path,
 ) -> BoxFuture<'a, Result<(), StartError>> {
     Box::pin(async move {
-        let (role, id) = match recipient {
-            CertificateFor::User(user) => (Role::Client, user),
-            CertificateFor::Servers(kinds) => (Role::Join, kinds.join(",")),
+        let everything = Subtree::default().to_string();
+        let (role, id, mut hosts) = match recipient {
+            CertificateFor::User(user) => (Role::Client, user, Vec::new()),
+            CertificateFor::Servers(kinds) => (Role::Join, kinds.join(","), Vec::new()),
+            CertificateFor::Mount(subtree) => (Role::Mount, subtree.to_string(), Vec::new()),
+            CertificateFor::Gateway(hosts) => (Role::Gateway, everything, hosts),
+            CertificateFor::Recon(hosts) => (Role::Recon, everything, hosts),
         };
+        if hosts.is_empty() {
+            hosts.push(local_hostname());
+        }
         let wanted = CertificateSpec {
             role,
             id,
-            hosts: vec![local_hostname()],
+            hosts,
             valid,
         };
         let issued = sign(options, &wanted).await?;
@@ -59,25 +75,62 @@ pub fn issue<'a>(
     })
 }
 
+/// Creates a join token at the running SCM.
+pub fn create_join_token<'a>(
+    options: &'a ScmOptions,
+    terms: &'a JoinTerms,
+) -> BoxFuture<'a, Result<JoinToken, StartError>> {
+    Box::pin(async move {
+        let (signer, live) = connect(options).await?;
+        let token = JoinToken::generate(
+            terms.roles.clone(),
+            live.credentials().root(),
+            &*options.rng,
+        );
+        let token = token.map_err(tls)?;
+        let request = CreateJoinTokenRequest {
+            digest: token.digest().into(),
+            roles: terms.roles.iter().map(ToString::to_string).collect(),
+            subtree: terms.subtree.as_deref().unwrap_or("/").to_owned(),
+            valid_ms: u64::try_from(terms.valid.as_millis()).unwrap_or(u64::MAX),
+            uses: terms.uses,
+        };
+        let send = |mut client: SecurityClient| {
+            let request = request.clone();
+            async move { client.create_join_token(request).await }
+        };
+        let identity = ClientIdentity::Tls(client_config(&live).map_err(tls)?);
+        signer.call(identity, send).await?;
+        Ok(token)
+    })
+}
+
+fn tls(error: impl ToString) -> StartError {
+    StartError::Tls(error.to_string())
+}
+
 async fn sign(options: &ScmOptions, wanted: &CertificateSpec) -> Result<Credentials, StartError> {
-    let tls = |error: String| StartError::Tls(error);
+    let (signer, live) = connect(options).await?;
+    let identity = ClientIdentity::Tls(client_config(&live).map_err(tls)?);
+    signer.sign(wanted, identity).await.map_err(tls)
+}
+
+async fn connect(options: &ScmOptions) -> Result<(Signer, Arc<LiveCredentials>), StartError> {
     let settings = SecuritySettings::from_config(&options.config)?;
     if !settings.tls {
-        let text = "security is off (ozone.security.enabled): no certificate is needed";
-        return Err(tls(text.to_owned()));
+        return Err(tls(
+            "security is off (ozone.security.enabled): no certificate is needed",
+        ));
     }
     let reading = options.clone();
-    let live = blocking(move || own(&reading)).await;
-    let live = live.map_err(|e| tls(e.to_string()))??;
-    let identity = ClientIdentity::Tls(client_config(&live).map_err(|e| tls(e.to_string()))?);
+    let live = blocking(move || own(&reading)).await.map_err(tls)??;
     let signer = Signer {
         scm: settings.scm,
         net: options.net.clone(),
         clock: options.clock.clone(),
         rng: options.rng.clone(),
     };
-    let signed = signer.sign(wanted, identity).await;
-    signed.map_err(|error| tls(error.to_string()))
+    Ok((signer, live))
 }
 
 /// Issues SCM credentials from the local CA key, to authenticate the request.

@@ -22,6 +22,7 @@ mod coordinator;
 mod deleted_blocks;
 mod error;
 mod issue;
+mod join;
 mod leadership;
 mod listeners;
 mod lock;
@@ -48,7 +49,7 @@ mod transport;
 
 pub use client::{AdminClient, AdminError, DiscoveryClient};
 pub use error::{ScmError, StartError};
-pub use issue::{CertificateFor, issue};
+pub use issue::{CertificateFor, create_join_token, issue};
 #[doc(hidden)]
 pub use lock::enforce_lock_order;
 pub use server::{Addresses, ScmOptions, ScmServer};

@@ -14,7 +14,7 @@ use ozone_proto::scm::scm_datanode_service_server::ScmDatanodeServiceServer;
 use ozone_proto::scm::scm_peer_service_server::ScmPeerServiceServer;
 use ozone_proto::scm::scm_security_service_server::ScmSecurityServiceServer;
 use ozone_rpc::MAX_MESSAGE;
-use ozone_rpc::server::{Listener, ServerHandle};
+use ozone_rpc::server::{Listener, ListenerIdentity, ServerHandle};
 use ozone_security::tls::Transport;
 use tonic::service::Routes;
 
@@ -69,12 +69,13 @@ impl Audience {
 fn routes(scm: &Arc<Scm>, audit: Option<AuditLog>) -> Routes {
     let block = ScmBlockLocationProtocolServiceServer::new(BlockService(scm.clone()));
     let datanode = ScmDatanodeServiceServer::new(DatanodeService(scm.clone()));
+    let security = SecurityService(scm.clone(), audit.clone());
     Routes::new(block.max_decoding_message_size(MAX_MESSAGE))
         .add_service(DiscoveryServiceServer::new(Discovery::new(scm.clone())))
         .add_service(datanode.max_decoding_message_size(MAX_MESSAGE))
         .add_service(ScmAdminServiceServer::new(AdminService(scm.clone(), audit)))
-        .add_service(ScmPeerServiceServer::new(SecurityService(scm.clone())))
-        .add_service(ScmSecurityServiceServer::new(SecurityService(scm.clone())))
+        .add_service(ScmPeerServiceServer::new(security.clone()))
+        .add_service(ScmSecurityServiceServer::new(security))
 }
 
 /// The network and the TLS identity of the listeners.
@@ -86,10 +87,18 @@ pub(crate) struct BindContext {
 /// Binds `address`. The listener's name and configuration key go into the error message.
 pub(crate) async fn bind(
     context: &BindContext,
-    (what, key): (&'static str, &str),
+    name: (&'static str, &str),
     address: SocketAddr,
 ) -> Result<Listener, StartError> {
-    let identity = context.transport.listener.clone();
+    bind_as(context, name, address, context.transport.listener.clone()).await
+}
+
+async fn bind_as(
+    context: &BindContext,
+    (what, key): (&'static str, &str),
+    address: SocketAddr,
+    identity: ListenerIdentity,
+) -> Result<Listener, StartError> {
     let bound = Listener::bind(context.net.as_ref(), address, identity).await;
     bound.map_err(|error| StartError::Bind {
         what,
@@ -114,7 +123,13 @@ impl Listeners {
         for (address, audiences) in group_by_address(requested) {
             let audience = audiences.first().copied().unwrap_or(Audience::Client);
             let name = (audience.what(), audience.key());
-            bound.push((bind(context, name, address).await?, audiences));
+            // A host with a join token has no certificate yet.
+            let identity = match audiences.contains(&Audience::Security) {
+                true => context.transport.listener_for_anonymous(),
+                false => Ok(context.transport.listener.clone()),
+            };
+            let identity = identity.map_err(|error| StartError::Tls(error.to_string()))?;
+            bound.push((bind_as(context, name, address, identity).await?, audiences));
         }
         Ok(Self { bound })
     }

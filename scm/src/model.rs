@@ -15,8 +15,8 @@ use crate::container::lifecycle::{Step, step};
 use crate::container::{Container, LifeCycleState};
 use crate::pipeline::{Pipeline, PipelineState};
 use crate::rows::{
-    CertificateRow, Datanode, DeletedBlocksRow, DeletedBlocksSummary, OmWitnessRow, SafeModeRow,
-    SequenceRow, ServicesRow,
+    CertificateRow, DataKeysRow, Datanode, DeletedBlocksRow, DeletedBlocksSummary, JoinTokensRow,
+    OmWitnessRow, SafeModeRow, SequenceRow, ServicesRow,
 };
 
 /// A row mutation produced by an applied command.
@@ -41,6 +41,8 @@ pub(crate) enum Change {
     DeletedBlocksRemoved(u64),
     /// Updates the totals of the deletion queue.
     DeletedBlocksSummary(DeletedBlocksSummary),
+    JoinTokens(JoinTokensRow),
+    DataKeys(DataKeysRow),
     SafeMode(SafeModeRow),
     Services(ServicesRow),
     /// Stores an issued certificate under its big-endian serial number.
@@ -65,6 +67,8 @@ pub(crate) struct Model {
     /// Grows when the keys change.
     keys_version: u64,
     deleted: DeletedBlocksSummary,
+    join_tokens: JoinTokensRow,
+    data_keys: DataKeysRow,
     safe_mode: SafeModeRow,
     services: ServicesRow,
     /// Derived: ids of open containers by pipeline.
@@ -158,6 +162,14 @@ impl Model {
         &self.deleted
     }
 
+    pub(crate) fn join_tokens(&self) -> &JoinTokensRow {
+        &self.join_tokens
+    }
+
+    pub(crate) fn data_keys(&self) -> &[Vec<u8>] {
+        &self.data_keys.keys
+    }
+
     pub(crate) fn safe_mode(&self) -> &SafeModeRow {
         &self.safe_mode
     }
@@ -232,6 +244,8 @@ impl Model {
                 self.update_keys_version();
             }
             Change::DeletedBlocksSummary(summary) => self.deleted = summary.clone(),
+            Change::JoinTokens(row) => self.join_tokens = row.clone(),
+            Change::DataKeys(row) => self.data_keys = row.clone(),
             Change::SafeMode(row) => self.safe_mode = row.clone(),
             Change::Services(row) => self.services = row.clone(),
             Change::DeletedBlocks(..)

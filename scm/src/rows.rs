@@ -255,6 +255,57 @@ impl ServicesRow {
     }
 }
 
+/// Row of `statefulServiceConfig`: the join tokens. A new token removes the expired ones.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct JoinTokensRow {
+    #[prost(uint32, tag = "1")]
+    pub(crate) version: u32,
+    #[prost(message, repeated, tag = "2")]
+    pub(crate) tokens: Vec<JoinTokenRecord>,
+}
+
+impl JoinTokensRow {
+    pub(crate) fn find(&self, digest: &[u8]) -> Option<&JoinTokenRecord> {
+        self.tokens.iter().find(|token| token.digest == digest)
+    }
+}
+
+/// The terms and the uses of a join token. Its digest covers the roles.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct JoinTokenRecord {
+    #[prost(bytes = "vec", tag = "1")]
+    pub(crate) digest: Vec<u8>,
+    #[prost(string, tag = "2")]
+    pub(crate) subtree: String,
+    #[prost(uint64, tag = "3")]
+    pub(crate) created_ms: u64,
+    #[prost(uint64, tag = "4")]
+    pub(crate) expires_ms: u64,
+    #[prost(uint32, tag = "5")]
+    pub(crate) max_uses: u32,
+    #[prost(message, repeated, tag = "6")]
+    pub(crate) uses: Vec<JoinTokenUse>,
+}
+
+/// A host's use of a join token.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct JoinTokenUse {
+    /// The digest of the host's key, name and address.
+    #[prost(bytes = "vec", tag = "1")]
+    pub(crate) host: Vec<u8>,
+    #[prost(uint64, tag = "2")]
+    pub(crate) at_ms: u64,
+}
+
+/// Row of `statefulServiceConfig`: the keys with which OMs encrypt S3 secrets.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct DataKeysRow {
+    #[prost(uint32, tag = "1")]
+    pub(crate) version: u32,
+    #[prost(bytes = "vec", repeated, tag = "2")]
+    pub(crate) keys: Vec<Vec<u8>>,
+}
+
 /// The replicated record of a datanode.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Datanode {
@@ -461,6 +512,8 @@ plain_rows!(
     ServicesRow in "statefulServiceConfig",
     SequenceRow in "sequenceId",
     CertificateRow in "validCerts",
+    JoinTokensRow in "statefulServiceConfig",
+    DataKeysRow in "statefulServiceConfig",
     SafeModeRow in "statefulServiceConfig",
     OmWitnessRow in "statefulServiceConfig",
     DeletedBlocksSummary in "statefulServiceConfig"

@@ -40,6 +40,10 @@ pub(crate) const POSITION_KEY: &[u8] = b"#TRANSACTIONINFO";
 const OM_WITNESS_KEY: &[u8] = b"OmWitness";
 /// Key of the deletion queue's totals in [`STATEFUL_SERVICE_CONFIG`].
 const DELETED_SUMMARY_KEY: &[u8] = b"DeletedBlocksSummary";
+/// Key of the join tokens in [`STATEFUL_SERVICE_CONFIG`].
+const JOIN_TOKENS_KEY: &[u8] = b"JoinTokens";
+/// Key of the data keys in [`STATEFUL_SERVICE_CONFIG`].
+const DATA_KEYS_KEY: &[u8] = b"DataKeys";
 /// Key of the decisions on safe mode in [`STATEFUL_SERVICE_CONFIG`].
 const SAFE_MODE_KEY: &[u8] = b"SafeMode";
 /// Key of the replication manager's and the balancer's state in [`STATEFUL_SERVICE_CONFIG`].
@@ -97,6 +101,14 @@ pub(crate) fn write(target: &mut impl WriteTarget, change: &Change) {
             let key = DELETED_SUMMARY_KEY.to_vec();
             target.put(STATEFUL_SERVICE_CONFIG, key, row.encode_row());
         }
+        Change::JoinTokens(row) => {
+            let key = JOIN_TOKENS_KEY.to_vec();
+            target.put(STATEFUL_SERVICE_CONFIG, key, row.encode_row());
+        }
+        Change::DataKeys(row) => {
+            let key = DATA_KEYS_KEY.to_vec();
+            target.put(STATEFUL_SERVICE_CONFIG, key, row.encode_row());
+        }
         Change::SafeMode(row) => {
             target.put(
                 STATEFUL_SERVICE_CONFIG,
@@ -139,6 +151,12 @@ pub(crate) fn load(db: &Db) -> Result<Model, TableError> {
     }
     if let Some(value) = db.get(STATEFUL_SERVICE_CONFIG, DELETED_SUMMARY_KEY)? {
         model.apply(&Change::DeletedBlocksSummary(Row::decode_row(&value)?));
+    }
+    if let Some(value) = db.get(STATEFUL_SERVICE_CONFIG, JOIN_TOKENS_KEY)? {
+        model.apply(&Change::JoinTokens(Row::decode_row(&value)?));
+    }
+    if let Some(value) = db.get(STATEFUL_SERVICE_CONFIG, DATA_KEYS_KEY)? {
+        model.apply(&Change::DataKeys(Row::decode_row(&value)?));
     }
     if let Some(value) = db.get(STATEFUL_SERVICE_CONFIG, SAFE_MODE_KEY)? {
         model.apply(&Change::SafeMode(Row::decode_row(&value)?));

@@ -311,6 +311,7 @@ impl OmClient {
             groups: caller.groups.clone(),
             session,
             follower_read: None,
+            subtree: None,
             kernel_checked: self.claims.kernel_checked.then_some(true),
             anonymous: self.claims.anonymous.then_some(true),
             session_policy: self.claims.session_policy.clone(),

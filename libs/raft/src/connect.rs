@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ozone_common::net::Net;
-use ozone_rpc::channel::{Channels, ClientIdentity};
+use ozone_rpc::channel::{Channels, ClientIdentity, ServerRole};
 use tonic::transport::{Channel, Endpoint};
 
 use crate::config::Peer;
@@ -26,9 +26,14 @@ pub trait Connect: Send + Sync + fmt::Debug + 'static {
 pub struct ChannelConnect(Channels);
 
 impl ChannelConnect {
-    pub fn new(net: Arc<dyn Net>, identity: ClientIdentity) -> Arc<Self> {
+    /// With TLS, the other members must have `role`.
+    pub fn new(
+        net: Arc<dyn Net>,
+        identity: ClientIdentity,
+        role: impl Into<ServerRole>,
+    ) -> Arc<Self> {
         let channels = Channels::new(net, identity).with_connect_timeout(CONNECT_TIMEOUT);
-        Arc::new(Self(channels))
+        Arc::new(Self(channels.to(role)))
     }
 }
 

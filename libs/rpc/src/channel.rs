@@ -11,7 +11,7 @@ use http::Uri;
 use hyper_util::rt::TokioIo;
 use ozone_common::net::{BoxStream, Net};
 use parking_lot::Mutex;
-use rustls::pki_types::ServerName;
+use rustls::pki_types::{CertificateDer, ServerName};
 use tokio::io::AsyncReadExt;
 use tokio_rustls::TlsConnector;
 use tonic::transport::{Channel, Endpoint};
@@ -50,13 +50,42 @@ pub struct ChannelError {
     pub address: String,
 }
 
+/// The role that a server's certificate must state.
+#[derive(Debug, Clone, Copy)]
+pub struct ServerRole {
+    pub name: &'static str,
+    /// Returns the name of the role in a DER certificate.
+    pub of_certificate: fn(&[u8]) -> Option<&'static str>,
+}
+
+impl ServerRole {
+    fn check(self, chain: Option<&[CertificateDer<'_>]>, address: &str) -> io::Result<()> {
+        let own = chain.and_then(|chain| chain.first());
+        let found = own.and_then(|own| (self.of_certificate)(own));
+        if found == Some(self.name) {
+            return Ok(());
+        }
+        let (found, expected) = (found.unwrap_or("none"), self.name);
+        Err(io::Error::other(TrustError {
+            address: address.to_owned(),
+            reason: format!(
+                "its certificate has the role {found}, not {expected}: check the address"
+            ),
+        }))
+    }
+}
+
+type ByAddress = HashMap<String, (Channel, Arc<Liveness>)>;
+
 /// Channels by address.
 #[derive(Debug)]
 pub struct Channels {
     net: Arc<dyn Net>,
     identity: ClientIdentity,
     connect_timeout: Duration,
-    open: Mutex<HashMap<String, (Channel, Arc<Liveness>)>>,
+    role: Option<ServerRole>,
+    /// By the name of the role that was checked.
+    open: Arc<Mutex<HashMap<Option<&'static str>, ByAddress>>>,
 }
 
 impl Channels {
@@ -65,7 +94,19 @@ impl Channels {
             net,
             identity,
             connect_timeout: CONNECT_TIMEOUT,
-            open: Mutex::default(),
+            role: None,
+            open: Arc::default(),
+        }
+    }
+
+    /// Returns a view of this pool whose TLS connections accept only servers with `role`.
+    pub fn to(&self, role: impl Into<ServerRole>) -> Self {
+        Self {
+            net: self.net.clone(),
+            identity: self.identity.clone(),
+            connect_timeout: self.connect_timeout,
+            role: Some(role.into()),
+            open: self.open.clone(),
         }
     }
 
@@ -88,7 +129,9 @@ impl Channels {
     /// Probes all servers. They often fail together, with a host or a rack, and a caller should not wait for each in turn.
     pub(crate) fn check_all(&self) {
         let open = self.open.lock();
-        open.values().for_each(|(_, liveness)| liveness.check());
+        open.values()
+            .flat_map(HashMap::values)
+            .for_each(|(_, liveness)| liveness.check());
     }
 
     fn entry<T>(
@@ -96,7 +139,13 @@ impl Channels {
         address: &str,
         pick: impl Fn(&(Channel, Arc<Liveness>)) -> T,
     ) -> Result<T, ChannelError> {
-        if let Some(entry) = self.open.lock().get(address) {
+        let role = self.role.map(|role| role.name);
+        if let Some(entry) = self
+            .open
+            .lock()
+            .get(&role)
+            .and_then(|open| open.get(address))
+        {
             return Ok(pick(entry));
         }
         let channel = self.create(address)?;
@@ -104,6 +153,8 @@ impl Channels {
         Ok(pick(
             self.open
                 .lock()
+                .entry(role)
+                .or_default()
                 .entry(address.to_owned())
                 .or_insert(created),
         ))
@@ -128,6 +179,7 @@ impl Channels {
             net: self.net.clone(),
             identity: self.identity.clone(),
             limit: self.connect_timeout,
+            role: self.role,
         };
         let connect = tower::service_fn(move |uri: Uri| {
             let connector = connector.clone();
@@ -142,6 +194,7 @@ struct Connector {
     net: Arc<dyn Net>,
     identity: ClientIdentity,
     limit: Duration,
+    role: Option<ServerRole>,
 }
 
 impl Connector {
@@ -163,6 +216,9 @@ impl Connector {
         let connector = TlsConnector::from(config.clone());
         let admitted = async {
             let mut stream = connector.connect(name, buffered(stream)).await?;
+            if let Some(role) = self.role {
+                role.check(stream.get_ref().1.peer_certificates(), &address)?;
+            }
             stream.get_mut().1.set_buffer_limit(Some(TLS_SEND_BUFFER));
             // A server's rejection of the client certificate arrives only after the handshake. A server that accepts it
             // sends its HTTP/2 preface first, so this read does not hang.

@@ -230,7 +230,7 @@ fn leaf_params(grant: &Grant) -> Result<CertificateParams, CredentialError> {
     let mut params = common_params(grant)?;
     params.is_ca = IsCa::ExplicitNoCa;
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-    params.extended_key_usages = match (grant.trust_level, grant.subject.role.is_server()) {
+    params.extended_key_usages = match (grant.trust_level, grant.subject.role.listens()) {
         (TrustLevel::Unauthenticated, _) => vec![ExtendedKeyUsagePurpose::Other(
             UNAUTHENTICATED_USAGE.to_vec(),
         )],

@@ -376,7 +376,7 @@ pub fn from_pem(text: &str) -> Result<CertificateDer<'static>, CredentialError> 
         .map_err(|error| CredentialError::crypto("read certificate", format!("{error:?}")))
 }
 
-fn create_private_dir(dir: &Path) -> Result<(), CredentialError> {
+pub(crate) fn create_private_dir(dir: &Path) -> Result<(), CredentialError> {
     let created = DirBuilder::new().recursive(true).mode(0o700).create(dir);
     created.map_err(|source| CredentialError::Io {
         path: dir.to_owned(),
@@ -384,8 +384,22 @@ fn create_private_dir(dir: &Path) -> Result<(), CredentialError> {
     })
 }
 
+/// Reads a file. Returns `None` if it does not exist.
+pub(crate) fn read_optional(path: PathBuf) -> Result<Option<Vec<u8>>, CredentialError> {
+    match fs::read(&path) {
+        Ok(content) => Ok(Some(content)),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(source) => Err(CredentialError::Io { path, source }),
+    }
+}
+
 /// Writes a file atomically and durably.
-fn write_file(dir: &Path, name: &str, content: &[u8], mode: u32) -> Result<(), CredentialError> {
+pub(crate) fn write_file(
+    dir: &Path,
+    name: &str,
+    content: &[u8],
+    mode: u32,
+) -> Result<(), CredentialError> {
     let (path, tmp) = (dir.join(name), dir.join(format!("{name}.tmp")));
     let written = (|| {
         let mut options = OpenOptions::new();

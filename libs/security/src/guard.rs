@@ -13,6 +13,7 @@ use tonic::service::Interceptor;
 use tonic::{Request, Status};
 
 use crate::identity::{Role, Subject};
+use crate::join::is_bound_elsewhere;
 
 /// A guard forgets its parsed certificates when it has this many.
 const MAX_SUBJECTS: usize = 1024;
@@ -59,6 +60,11 @@ impl Guard {
         if *subject.cluster_id != *self.cluster_id {
             let (theirs, ours) = (&subject.cluster_id, &self.cluster_id);
             return denied(format!("{subject} belongs to cluster {theirs}, not {ours}"));
+        }
+        if peer.is_some_and(|peer| is_bound_elsewhere(&subject, peer.address.ip())) {
+            return denied(format!(
+                "{subject} was issued to a host with another address: join with a new token"
+            ));
         }
         match self.roles.contains(&subject.role) {
             true => Ok(Some(subject)),

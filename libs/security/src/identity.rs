@@ -6,7 +6,11 @@
 use std::fmt;
 use std::str::FromStr;
 
+use ozone_rpc::channel::ServerRole;
 use x509_parser::prelude::{FromDer, X509Certificate, X509Name};
+
+/// The user that may act for others.
+pub const SUPERUSER: &str = "root";
 
 /// The kind of process that a certificate was issued to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -19,12 +23,18 @@ pub enum Role {
     Om,
     /// A datanode.
     Datanode,
-    /// A gateway, mount or command-line client. The subject's id is a user name.
+    /// A user. The subject's id is its name.
     Client,
     /// A job with a delegation token. The subject's id is a user name, and its host the number of the token.
     Token,
     /// A join bundle, which may request server certificates. The subject's id lists the allowed node types.
     Join,
+    /// A mount for all users of a host. The subject's id is its [`Subtree`](crate::subtree::Subtree).
+    Mount,
+    /// An S3 or HttpFS gateway.
+    Gateway,
+    /// Recon, with the console.
+    Recon,
 }
 
 impl Role {
@@ -37,6 +47,9 @@ impl Role {
             Self::Client => "CLIENT",
             Self::Token => "TOKEN",
             Self::Join => "JOIN",
+            Self::Mount => "MOUNT",
+            Self::Gateway => "GATEWAY",
+            Self::Recon => "RECON",
         }
     }
 
@@ -49,13 +62,35 @@ impl Role {
             Self::Client,
             Self::Token,
             Self::Join,
+            Self::Mount,
+            Self::Gateway,
+            Self::Recon,
         ];
         all.into_iter().find(|role| role.node_type() == node_type)
     }
 
-    /// Whether the role may accept connections.
+    /// Whether the role is that of an SCM, an OM or a datanode.
     pub fn is_server(self) -> bool {
-        !matches!(self, Self::Client | Self::Token | Self::Join)
+        matches!(self, Self::Scm | Self::ScmSub | Self::Om | Self::Datanode)
+    }
+
+    /// Whether the role is that of a client that acts for all users, but does not administer the cluster.
+    pub fn is_service(self) -> bool {
+        matches!(self, Self::Mount | Self::Gateway | Self::Recon)
+    }
+
+    /// Whether the role may accept TLS connections.
+    pub fn listens(self) -> bool {
+        self.is_server() || matches!(self, Self::Gateway | Self::Recon)
+    }
+}
+
+impl From<Role> for ServerRole {
+    fn from(role: Role) -> Self {
+        Self {
+            name: role.node_type(),
+            of_certificate: |der| Some(Subject::of_certificate(der)?.role.node_type()),
+        }
     }
 }
 
@@ -69,6 +104,9 @@ impl fmt::Display for Role {
             Self::Client => "client",
             Self::Token => "token",
             Self::Join => "join",
+            Self::Mount => "mount",
+            Self::Gateway => "gateway",
+            Self::Recon => "recon",
         })
     }
 }
@@ -85,6 +123,9 @@ impl FromStr for Role {
             "client" => Ok(Self::Client),
             "token" => Ok(Self::Token),
             "join" => Ok(Self::Join),
+            "mount" => Ok(Self::Mount),
+            "gateway" => Ok(Self::Gateway),
+            "recon" => Ok(Self::Recon),
             _ => Err(()),
         }
     }
@@ -107,6 +148,14 @@ impl Subject {
     /// Returns `<role>@<host>`.
     pub fn common_name(&self) -> String {
         format!("{}@{}", self.role, self.host)
+    }
+
+    /// Returns the user in whose name a client makes its own requests.
+    pub fn user(&self) -> &str {
+        match self.role.is_service() {
+            true => SUPERUSER,
+            false => &self.id,
+        }
     }
 
     /// Returns the number of the delegation token that the certificate stands for.

@@ -7,6 +7,7 @@
 //! - [`identity`]: certificate subjects; [`guard`]: authorization of callers by role.
 //! - [`live`]: credentials that can be renewed at runtime; [`tls`]: TLS configuration.
 //! - [`enrol`]: certificate enrolment and renewal; [`signer`]: the client of SCM's CA.
+//! - [`join`]: tokens for new hosts; [`subtree`]: the limit of a mount; [`data_keys`]: encryption of stored secrets.
 //! - [`kerberos`]: the GSS-API exchange; [`login`]: a client certificate for a Kerberos ticket.
 //! - For Hadoop clients: [`sasl`] mechanisms, [`delegation`] tokens, [`proxy_users`] and listed [`networks`].
 //! - [`https`]: TLS for the gateways and the console.
@@ -15,6 +16,7 @@
 pub mod ca;
 pub mod chain;
 pub mod credentials;
+pub mod data_keys;
 pub mod delegation;
 pub mod enrol;
 mod envelope;
@@ -22,6 +24,7 @@ pub mod guard;
 pub mod hosts;
 pub mod https;
 pub mod identity;
+pub mod join;
 pub mod kerberos;
 pub mod live;
 pub mod login;
@@ -31,5 +34,11 @@ pub mod sasl;
 pub mod secret_keys;
 pub mod settings;
 pub mod signer;
+pub mod subtree;
 pub mod tls;
 pub mod token;
+
+/// Returns the SHA-256 digest of `bytes`.
+pub fn digest(bytes: &[u8]) -> Vec<u8> {
+    <sha2::Sha256 as sha2::Digest>::digest(bytes).to_vec()
+}

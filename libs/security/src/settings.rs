@@ -102,7 +102,8 @@ pub fn client_identity(
         (None, None) if login::is_enabled(config) => Login::from_config(config)?.start()?,
         (None, None) => return Err(ClientIdentityError::Missing),
     };
-    let user = Subject::of_certificate(live.credentials().certificate()).map(|subject| subject.id);
+    let user = Subject::of_certificate(live.credentials().certificate())
+        .map(|subject| subject.user().to_owned());
     Ok((ClientIdentity::Tls(client_config(&live)?), user))
 }
 

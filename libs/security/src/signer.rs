@@ -10,11 +10,15 @@ use ozone_proto::scm::scm_security_service_client::ScmSecurityServiceClient;
 use ozone_proto::scm::{SignCertificateRequest, SignCertificateResponse};
 use ozone_rpc::channel::{ChannelError, Channels, ClientIdentity};
 use ozone_rpc::failover::{Failover, FailoverError, FailoverPolicy, StatusError};
-use tonic::Status;
+use tonic::transport::Channel;
+use tonic::{Response, Status};
 
 use crate::ca::{IssuedChain, KeyRequest};
 use crate::credentials::{CredentialError, Credentials, from_pem};
 use crate::identity::{Role, Subject};
+
+/// A connection to SCM's security service.
+pub type SecurityClient = ScmSecurityServiceClient<Channel>;
 
 /// Deadline of a signing request, including failover between SCMs.
 const DEADLINE: Duration = Duration::from_secs(30);
@@ -84,6 +88,23 @@ impl Signer {
         raft_address: &str,
         identity: ClientIdentity,
     ) -> Result<Credentials, SignError> {
+        let send = |mut client: SecurityClient, request: SignCertificateRequest| async move {
+            client.sign_certificate(request).await
+        };
+        self.sign_by(wanted, raft_address, identity, send).await
+    }
+
+    /// Like [`Self::sign_at`], with the call `send`.
+    pub(crate) async fn sign_by<F>(
+        &self,
+        wanted: &CertificateSpec,
+        raft_address: &str,
+        identity: ClientIdentity,
+        send: impl Fn(SecurityClient, SignCertificateRequest) -> F,
+    ) -> Result<Credentials, SignError>
+    where
+        F: Future<Output = Result<Response<SignCertificateResponse>, Status>>,
+    {
         let host = wanted.hosts.first().cloned().unwrap_or_default();
         let subject = Subject {
             role: wanted.role,
@@ -102,7 +123,9 @@ impl Signer {
             valid_ms: u64::try_from(valid).unwrap_or(u64::MAX),
             raft_address: raft_address.to_owned(),
         };
-        let response = self.call(request, identity).await?;
+        let response = self
+            .call(identity, |client| send(client, request.clone()))
+            .await?;
         let authorities = response.ca_chain_pem.iter().map(|pem| from_pem(pem));
         let issued = IssuedChain {
             certificate: from_pem(&response.certificate_pem)?,
@@ -111,21 +134,24 @@ impl Signer {
         Ok(key.into_credentials(issued)?)
     }
 
-    async fn call(
+    /// Makes a call to the security service of SCM's leader.
+    pub async fn call<T, F>(
         &self,
-        request: SignCertificateRequest,
         identity: ClientIdentity,
-    ) -> Result<SignCertificateResponse, SignError> {
-        let channels = Arc::new(Channels::new(self.net.clone(), identity));
+        send: impl Fn(SecurityClient) -> F,
+    ) -> Result<T, SignError>
+    where
+        F: Future<Output = Result<Response<T>, Status>>,
+    {
+        let channels = Arc::new(Channels::new(self.net.clone(), identity).to(Role::Scm));
         let (clock, rng) = (self.clock.clone(), self.rng.clone());
         let failover = Failover::new(self.scm.clone(), clock, rng, scm_policy(DEADLINE))
             .with_liveness(channels.clone());
         let attempt = |server: String| {
-            let (channel, request) = (channels.get(&server), request.clone());
+            let sent = channels.get(&server).map(SecurityClient::new).map(&send);
             async move {
                 let bad = |e: ChannelError| StatusError(Status::invalid_argument(e.to_string()));
-                let mut client = ScmSecurityServiceClient::new(channel.map_err(bad)?);
-                client.sign_certificate(request).await.map_err(StatusError)
+                sent.map_err(bad)?.await.map_err(StatusError)
             }
         };
         match failover.call(attempt).await {

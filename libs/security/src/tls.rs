@@ -19,7 +19,7 @@ use crate::identity::Subject;
 use crate::live::LiveCredentials;
 
 /// HTTP/2, for gRPC.
-const ALPN: &[u8] = b"h2";
+pub(crate) const ALPN: &[u8] = b"h2";
 
 /// A server's identities for incoming and outgoing connections.
 #[derive(Debug, Clone)]

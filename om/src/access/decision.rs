@@ -85,6 +85,16 @@ impl Principal {
         action: Option<&str>,
         place: &Place,
     ) -> Result<Ground> {
+        if let Some(subtree) = &self.subtree {
+            if !super::subtree::allows(subtree, right, place) {
+                // The refusal names no path, because a request by id would learn it.
+                let message = format!("the certificate of this host is limited to {subtree}");
+                return Err(OmError::refused(Status::PermissionDenied, message));
+            }
+            if !self.is_bound_by_acls() && !self.has_session_policy() {
+                return Ok(Ground::Authority);
+            }
+        }
         let action = self.s3_action.as_deref().or(action);
         let ground = match self.by_policies(right, action, place) {
             Ok(false) if action.is_some_and(actions::needs_no_grant) => Ok(Ground::Authority),

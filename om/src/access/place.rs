@@ -36,6 +36,8 @@ pub(super) struct Place {
     /// The names in the request, which may be those of a link.
     pub(super) volume: String,
     pub(super) bucket: String,
+    /// The volume and the bucket that these names resolve to, if they were looked up by name.
+    pub(super) resolved: Option<(String, String)>,
     /// The path in the bucket, or the prefix of a listing.
     pub(super) key: String,
     pub(super) rules: BucketRules,
@@ -173,6 +175,7 @@ impl Place {
         let bucket = namespace::bucket(rows, volume, name)?;
         let root = namespace::bucket_root(&bucket);
         let mut place = Self::of_bucket(rows, namespace::volume(rows, &bucket.volume)?, bucket)?;
+        place.resolved = Some((place.volume, place.bucket));
         (place.volume, place.bucket) = (volume.to_owned(), name.to_owned());
         Ok((place, root))
     }

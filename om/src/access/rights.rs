@@ -1,5 +1,7 @@
 //! The rights that a request can need.
 
+use ozone_security::identity::Role;
+
 use crate::state::target::Target;
 
 /// A right on a volume, a bucket or a key. [`crate::access`] checks it by the rules of docs/guide/rights.md.
@@ -60,4 +62,19 @@ pub(crate) enum Access<'a> {
     Admin,
     /// No client: only the OM itself proposes the command.
     Internal,
+}
+
+impl Access<'_> {
+    /// Whether a mount, a gateway or Recon may make such a request for a user that has the right.
+    pub(crate) fn admits(self, role: Role) -> bool {
+        match self {
+            Self::Authenticated | Self::Right(_) => true,
+            Self::BucketOwner { .. } | Self::VolumeOwner { .. } | Self::AllSecrets => {
+                matches!(role, Role::Gateway | Role::Recon)
+            }
+            Self::OwnCredentials => role == Role::Gateway,
+            Self::SecretOwner(_) => role == Role::Recon,
+            Self::Admin | Self::Internal => false,
+        }
+    }
 }

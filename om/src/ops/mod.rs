@@ -65,6 +65,7 @@ registry! {
         DeleteSnapshotRequest => DeleteSnapshotResponse,
         DeleteVolumeRequest => DeleteVolumeResponse,
         DropOrphans => CloseSession,
+        EncryptS3Secrets => EncryptS3Secrets,
         Fence => Fence,
         PackInline => PackInline,
         GetDelegationToken => GetDelegationToken,

@@ -6,6 +6,7 @@ pub mod cluster_id;
 pub mod diff_jobs;
 pub(crate) mod members;
 pub mod scm_client;
+pub(crate) mod secrets;
 pub mod state;
 mod tails;
 pub(crate) mod token_periods;
@@ -30,6 +31,7 @@ use crate::error::{OmError, Result};
 use crate::replica::block_pool::BlockPool;
 use crate::replica::diff_jobs::Jobs;
 use crate::replica::scm_client::Blocks;
+use crate::replica::secrets::Secrets;
 use crate::replica::state::OmState;
 use crate::replica::token_periods::Periods;
 use crate::state::history;
@@ -53,6 +55,7 @@ pub struct Replica {
     pub clock: Arc<dyn Clock>,
     pub rng: Arc<dyn Rng>,
     pub admins: Admins,
+    pub(crate) secrets: Secrets,
     pub users: Users,
     pub(crate) token_periods: Periods,
     /// The connections through which the leader measures the tails of files under hsync.

@@ -30,6 +30,7 @@ use ozone_proto::ranges::to_bounds;
 use ozone_rpc::channel::{ChannelError, Channels};
 use ozone_rpc::failover::{Classify, Failover, FailoverError, Verdict};
 use ozone_rpc::trust::describe;
+use ozone_security::identity::Role;
 use ozone_security::signer::scm_policy;
 use parking_lot::Mutex;
 
@@ -488,7 +489,7 @@ impl Blocks {
 
     /// Returns whether the datanode at `address` answers a probe, or has just done so.
     pub(crate) async fn responds(&self, address: &str) -> bool {
-        match self.channels.liveness(address) {
+        match self.channels.to(Role::Datanode).liveness(address) {
             Ok(liveness) => liveness.responds().await,
             Err(_) => false,
         }

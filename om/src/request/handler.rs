@@ -7,6 +7,7 @@ use ozone_proto::epoch::Position;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::{OmRequest, OmResponse, Status};
 use ozone_rpc::channel::Channels;
+use ozone_security::identity::Role;
 use tokio::task::{JoinError, JoinHandle};
 
 use crate::ops::credentials::delegation_tokens;
@@ -40,7 +41,7 @@ impl Handler {
         audit: Option<AuditLog>,
     ) -> Self {
         Self {
-            follower: Follower::start(replica.clone(), channels),
+            follower: Follower::start(replica.clone(), Arc::new(channels.to(Role::Om))),
             replica: replica.clone(),
             serving: serving.clone(),
             activity: activity.clone(),

@@ -2,10 +2,7 @@
 
 use std::net::IpAddr;
 
-use ozone_security::identity::{Role, Subject};
-
-/// The user whose certificate may act for others.
-pub(super) const SUPERUSER: &str = "root";
+use ozone_security::identity::{Role, SUPERUSER, Subject};
 
 /// The sender of a request. Every method names all variants, so a new kind of peer inherits no trust.
 #[derive(Debug, Clone)]
@@ -47,10 +44,25 @@ impl Peer {
     pub(super) fn trust(&self) -> Trust<'_> {
         match self {
             Self::InProcess | Self::Loopback(_) => Trust::AnyUser,
-            Self::Certificate { subject, .. } if subject.id == SUPERUSER => Trust::AnyUser,
+            Self::Certificate { subject, .. } if subject.user() == SUPERUSER => Trust::AnyUser,
             Self::Certificate { subject, .. } => Trust::Only(&subject.id),
             Self::Hadoop { user, .. } => Trust::Only(user),
         }
+    }
+
+    /// Returns the certificate of a mount, a gateway or Recon, whose role limits its requests.
+    pub(super) fn service(&self) -> Option<&Subject> {
+        match self {
+            Self::InProcess | Self::Loopback(_) | Self::Hadoop { .. } => None,
+            Self::Certificate { subject, .. } => subject.role.is_service().then_some(subject),
+        }
+    }
+
+    /// Returns the path to which the peer is limited.
+    pub(super) fn subtree(&self) -> Option<&str> {
+        self.service()
+            .map(|it| it.id.as_str())
+            .filter(|path| *path != "/")
     }
 
     pub(super) fn address(&self) -> Option<IpAddr> {

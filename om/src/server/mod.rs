@@ -47,6 +47,7 @@ use crate::replica::block_tokens::{KeyRefresh, KeySource, Tokens};
 use crate::replica::cluster_id::{self, Cluster, ClusterWatch};
 use crate::replica::diff_jobs::Jobs;
 use crate::replica::scm_client::{Blocks, BlocksOptions};
+use crate::replica::secrets::{KeyExchange, Secrets};
 use crate::replica::state::OmState;
 use crate::replica::token_periods::Periods;
 use crate::replica::virtual_blocks::OPENED_MAP_BYTES;
@@ -56,7 +57,7 @@ use crate::request::serving::Serving;
 use crate::server::group::{GroupOptions, Nodes};
 use crate::server::listeners::{listen, serve_clients, serve_http, serve_raft};
 use crate::server::monitor::MonitorService;
-use crate::server::security::enrolment;
+use crate::server::security::{enrol, enrolment};
 use crate::server::settings::{default_replication, namespace_cache, number, snapshot_settings};
 use crate::server::tenures::Tenures;
 use crate::server::transport::grpc::{InProcessService, OmService};
@@ -215,7 +216,7 @@ fn blocks(
 ) -> Result<Blocks> {
     let scm = scm(&options.config)?;
     Ok(Blocks::new(BlocksOptions {
-        channels: channels.clone(),
+        channels: Arc::new(channels.to(Role::Scm)),
         scm,
         clock: options.clock.clone(),
         rng: options.rng.clone(),
@@ -269,15 +270,15 @@ impl OmServer {
         let state = Arc::new(state);
         let enrolment = make_enrolment(&options, &dirs, version.uuid).await?;
         let scm_security = enrolment.settings.scm.clone();
-        let (transport, keeper) = enrolment.start().await.map_err(start)?;
+        let (transport, keeper, secrets) = enrol(enrolment, &version.cluster_id).await?;
         let host = RaftHost::new(HostConfig {
             node_id: version.uuid,
-            connect: ChannelConnect::new(options.net.clone(), transport.client.clone()),
+            connect: ChannelConnect::new(options.net.clone(), transport.client.clone(), Role::Om),
         });
         let host = started_host.insert(host.map_err(start)?).clone();
         let channels = Arc::new(Channels::new(options.net.clone(), transport.client.clone()));
         let key_source = KeySource {
-            channels: channels.clone(),
+            channels: Arc::new(channels.to(Role::Scm)),
             scm: scm_security,
             cluster_id: version.cluster_id.parse().map_err(start)?,
         };
@@ -305,11 +306,18 @@ impl OmServer {
         };
         let group = group::open(group_options, &host, state.clone()).await?;
         let is_alone = nodes.is_single() && group.members().len() == 1;
-        let replica = replica(&options, (state, reports), group, blocks, &channels)?;
+        let replica = replica(
+            &options,
+            (state, reports, secrets),
+            group,
+            blocks,
+            &channels,
+        )?;
         let replica = Arc::new(replica);
         let http = serve_http(&options, &nodes.own, &replica).await?;
         let (workers, metrics) = start_workers(&options, &dirs, &replica)?;
         workers.spawn(keeper);
+        workers.spawn(KeyExchange(replica.clone()));
         workers.spawn(KeyRefresh(tokens));
         let stop_tenures = CancellationToken::new();
         let activity = Arc::new(Activity::default());
@@ -319,7 +327,7 @@ impl OmServer {
             serving: serving.clone(),
             config: options.config.clone(),
             disk: options.disk.clone(),
-            channels: channels.clone(),
+            channels: Arc::new(channels.to(Role::Datanode)),
             alone_since: is_alone.then_some(started),
             stop: stop_tenures.clone(),
         };
@@ -436,7 +444,7 @@ impl OmServer {
 
 fn replica(
     options: &OmOptions,
-    (state, reports): (Arc<OmState>, ReportStore),
+    (state, reports, secrets): (Arc<OmState>, ReportStore, Secrets),
     group: Arc<Group>,
     blocks: Blocks,
     channels: &Arc<Channels>,
@@ -446,7 +454,10 @@ fn replica(
         group,
         blocks,
         block_pool: BlockPool::new(&options.config, options.clock.clone()).map_err(start)?,
-        datanodes: Datanodes::new(BlockConfig::default(), channels.clone()),
+        datanodes: Datanodes::new(
+            BlockConfig::default(),
+            Arc::new(channels.to(Role::Datanode)),
+        ),
         lease_soft_limit: options
             .config
             .get_duration("ozone.om.lease.soft.limit")
@@ -458,6 +469,7 @@ fn replica(
         clock: options.clock.clone(),
         rng: options.rng.clone(),
         admins: Admins::from_config(&options.config),
+        secrets,
         users: Users::new(options.clock.clone()),
 
         token_periods: Periods::from_config(&options.config).map_err(start)?,

@@ -1,13 +1,15 @@
 //! Certificate enrolment of the OM.
 
 use ozone_common::version_file::VersionFile;
-use ozone_security::enrol::Enrolment;
+use ozone_security::enrol::{Enrolment, RenewalWorker};
 use ozone_security::identity::Role;
 use ozone_security::settings::{SecuritySettings, host_names};
 use ozone_security::signer::{CertificateSpec, Signer};
+use ozone_security::tls::Transport;
 use uuid::Uuid;
 
 use crate::error::{OmError, Result};
+use crate::replica::secrets::Secrets;
 use crate::server::OmOptions;
 use crate::server::group::split_nodes;
 use crate::store::storage_dirs::StorageDirs;
@@ -44,4 +46,15 @@ pub fn enrolment(options: &OmOptions, dirs: &StorageDirs, id: Uuid) -> Result<En
         }),
         settings,
     })
+}
+
+/// Obtains the OM's certificate, and reads its data keys.
+pub(super) async fn enrol(
+    enrolment: Enrolment,
+    cluster_id: &str,
+) -> Result<(Transport, RenewalWorker, Secrets)> {
+    let (dir, scm) = (enrolment.dir.join("keys"), enrolment.signer.clone());
+    let (transport, keeper) = enrolment.start().await.map_err(start)?;
+    let secrets = Secrets::open(dir, scm, transport.client.clone(), cluster_id).await?;
+    Ok((transport, keeper, secrets))
 }

@@ -22,6 +22,7 @@ use crate::store::storage_dirs::StorageDirs;
 use crate::workers::compaction::worker::{Compactor, Settings};
 use crate::workers::inline_packing::worker::InlinePacker;
 use crate::workers::recount::Recount;
+use crate::workers::s3_secrets::EncryptSecrets;
 use crate::workers::write_leases::WriteLeaseWatch;
 use crate::workers::{
     EmptyTrash, OpenKeyCleanup, Reclaim, ReclaimSnapshots, RetainedSessions, SessionWatch,
@@ -164,6 +165,7 @@ impl Tenures {
             runner.clone(),
             duration("ozone.om.lease.hard.limit")?,
         ));
+        workers.spawn(EncryptSecrets(runner.clone()));
         workers.spawn(Recount(runner.clone()));
         if let Some(emptier) = EmptyTrash::from_config(&self.config, runner)? {
             workers.spawn(emptier);

@@ -15,6 +15,8 @@ pub struct Principal {
     pub(crate) standing: Standing,
     /// Whether the caller holds block tokens itself, and must not reach the bytes of other files in the same block.
     pub(crate) is_confined: bool,
+    /// The path outside which the caller's host has no rights.
+    pub(crate) subtree: Option<String>,
     pub(crate) session_policy: Option<Policy>,
     /// The action that a gateway names in place of the request's own.
     pub(crate) s3_action: Option<String>,
@@ -51,6 +53,10 @@ impl Principal {
             },
             standing: decided.standing(),
             is_confined: decided.confined(),
+            subtree: context
+                .subtree
+                .clone()
+                .filter(|_| layout.has(Feature::Subtrees)),
             session_policy: context.session_policy.as_ref().map(decode),
             s3_action: context.s3_action.clone().filter(|_| has_actions),
             is_versioned: context.s3_versioned() && has_actions,
@@ -67,7 +73,7 @@ impl Principal {
         self.session_policy.is_some()
     }
 
-    /// Returns false if only a session policy restricts the caller.
+    /// Returns false if only a session policy or a subtree restricts the caller.
     pub(crate) fn is_bound_by_acls(&self) -> bool {
         self.standing != Standing::Exempt
     }

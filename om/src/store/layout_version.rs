@@ -35,6 +35,10 @@ pub enum Feature {
     Acls,
     /// A user can have several S3 keys.
     S3Keys,
+    /// Commands and rows hold S3 secrets in encrypted form.
+    EncryptedSecrets,
+    /// Apply keeps a mount within the subtree of its certificate.
+    Subtrees,
     /// The bucket layout `LEGACY`.
     LegacyBuckets,
     /// Buckets count the usage of users and groups.
@@ -100,6 +104,7 @@ impl Feature {
             Self::DirectoryReservations | Self::NetChanges | Self::TrailingCreates => 10,
             Self::Concat | Self::HadoopWrites | Self::TokenPasswords => 11,
             Self::Epochs => 12,
+            Self::EncryptedSecrets | Self::Subtrees => 12,
             Self::MovedBlocks => 12,
         })
     }

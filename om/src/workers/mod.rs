@@ -10,6 +10,7 @@ mod open_keys;
 mod own_block;
 pub(crate) mod recount;
 mod retained_sessions;
+pub(crate) mod s3_secrets;
 pub mod saved_metrics;
 mod snapshots;
 mod steady_clock;

@@ -9,6 +9,7 @@ use clap::{Subcommand, ValueEnum};
 use ozone_common::config::Config;
 use ozone_common::units::parse_duration;
 use ozone_scm::{CertificateFor, ScmOptions};
+use ozone_security::subtree::Subtree;
 
 use crate::output;
 
@@ -16,7 +17,7 @@ use crate::output;
 pub(super) enum Command {
     /// Issues a user certificate, for ozone.security.client.certificate.file.
     Client {
-        /// User name. A mount that serves several users needs root, which may act as any user.
+        /// User name. The user root administers the cluster, and may act as any user.
         user: String,
         /// Output file. It contains the private key, so only the user should be able to read it.
         file: PathBuf,
@@ -24,6 +25,21 @@ pub(super) enum Command {
         #[arg(long, value_parser = parse_duration)]
         valid: Option<Duration>,
     },
+    /// Issues the certificate of a mount for all users of a host. It cannot administer the cluster.
+    Mount {
+        /// Output file, for ozone.security.client.certificate.file. It contains the private key.
+        file: PathBuf,
+        /// The only volume, bucket or directory that the host may use.
+        #[arg(long, default_value = "/")]
+        subtree: Subtree,
+        /// Validity period, such as 30d. Default: hdds.x509.default.duration.
+        #[arg(long, value_parser = parse_duration)]
+        valid: Option<Duration>,
+    },
+    /// Issues the certificate of an S3 or HttpFS gateway.
+    Gateway(WebService),
+    /// Issues the certificate of Recon.
+    Recon(WebService),
     /// Issues a certificate with which new servers enroll, for ozone.security.join.certificate.file.
     Join {
         /// Output file. Keep it secret: its private key lets any host join the cluster as a server.
@@ -35,6 +51,18 @@ pub(super) enum Command {
         #[arg(long, value_parser = parse_duration, default_value = "1d")]
         valid: Duration,
     },
+}
+
+#[derive(clap::Args)]
+pub(super) struct WebService {
+    /// Output file, for ozone.security.client.certificate.file. It contains the private key.
+    file: PathBuf,
+    /// The names and addresses under which it serves HTTPS, separated by commas. Default: this host's name.
+    #[arg(long = "host", value_delimiter = ',')]
+    hosts: Vec<String>,
+    /// Validity period, such as 30d. Default: hdds.x509.default.duration.
+    #[arg(long, value_parser = parse_duration)]
+    valid: Option<Duration>,
 }
 
 /// The role of a joining server.
@@ -59,6 +87,13 @@ pub(super) async fn run(cert: Command, config: Config) -> Result<()> {
     let options = ScmOptions::new(config);
     let (subject, valid, file) = match cert {
         Command::Client { user, file, valid } => (CertificateFor::User(user), valid, file),
+        Command::Mount {
+            file,
+            subtree,
+            valid,
+        } => (CertificateFor::Mount(subtree), valid, file),
+        Command::Gateway(it) => (CertificateFor::Gateway(it.hosts), it.valid, it.file),
+        Command::Recon(it) => (CertificateFor::Recon(it.hosts), it.valid, it.file),
         Command::Join { file, kinds, valid } => {
             let kinds = kinds.iter().map(|kind| kind.to_string().to_uppercase());
             (CertificateFor::Servers(kinds.collect()), Some(valid), file)

@@ -16,6 +16,7 @@ use ozone_rpc::MAX_MESSAGE;
 use ozone_rpc::channel::Channels;
 use ozone_rpc::failover::{Classify, Verdict};
 use ozone_rpc::trust::describe;
+use ozone_security::identity::Role;
 use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -248,7 +249,7 @@ impl Probe {
             sleep(GRACE).await;
         };
         let asked = tokio::select! {
-            asked = timeout(TIMEOUT, async { R::ask(self.channel(address)?).await }) => asked.ok(),
+            asked = timeout(TIMEOUT, async { R::ask(self.channel(R::SERVICE, address)?).await }) => asked.ok(),
             () = given_up, if was_silent => None,
         };
         match asked {
@@ -284,8 +285,13 @@ impl Probe {
         (member, None)
     }
 
-    fn channel(&self, address: &str) -> Result<Channel, Status> {
+    fn channel(&self, service: Service, address: &str) -> Result<Channel, Status> {
+        let role = match service {
+            Service::Om => Role::Om,
+            Service::Scm => Role::Scm,
+        };
         self.channels
+            .to(role)
             .get(address)
             .map_err(|error| Status::unavailable(error.to_string()))
     }
@@ -293,7 +299,7 @@ impl Probe {
     fn leader_channel(&self, seen: &Observation, service: Service) -> Result<Channel, Status> {
         let missing =
             || Status::unavailable(format!("no {service} leads: `ozone doctor` tells why"));
-        self.channel(&seen.leader(service).ok_or_else(missing)?.address)
+        self.channel(service, &seen.leader(service).ok_or_else(missing)?.address)
     }
 
     /// Returns a client of the OM that leads in `seen`.

@@ -41,7 +41,7 @@ fn role_of(request: &SignCertificateRequest) -> Result<Role, ScmError> {
     Role::of_node_type(&request.node_type).ok_or_else(|| {
         let requested = &request.node_type;
         ScmError::BadRequest(format!(
-            "invalid node type {requested:?}: expected OM, DATANODE, SCM, CLIENT, TOKEN or JOIN"
+            "invalid node type {requested:?}: expected OM, DATANODE, SCM, CLIENT, MOUNT, GATEWAY, RECON, TOKEN or JOIN"
         ))
     })
 }
@@ -64,6 +64,9 @@ impl Scm {
         }
         self.log.require_leader()?;
         let authority = self.authority()?;
+        if role.is_service() {
+            self.log.require_version(crate::ops::ROLES_VERSION)?;
+        }
         // A malformed request uses no serial number.
         request_der(&request.csr_pem)?;
         let range = SequenceRange {

@@ -6,6 +6,7 @@
 pub(crate) mod abandon_commits;
 pub(crate) mod add_container;
 pub(crate) mod add_copies;
+pub(crate) mod add_data_keys;
 pub(crate) mod add_datanode;
 pub(crate) mod add_deleted_blocks;
 pub(crate) mod add_pipeline;
@@ -13,6 +14,7 @@ pub(crate) mod close_pipeline;
 pub(crate) mod condemn_replica;
 pub(crate) mod container_state;
 pub(crate) mod deactivate_pipeline;
+pub(crate) mod join_tokens;
 pub(crate) mod open_pipeline;
 pub(crate) mod raise_replication;
 pub(crate) mod record_commit;
@@ -32,6 +34,7 @@ pub(crate) mod witness_om;
 pub(crate) use abandon_commits::AbandonCommits;
 pub(crate) use add_container::AddContainer;
 pub(crate) use add_copies::AddCopies;
+pub(crate) use add_data_keys::AddDataKeys;
 pub(crate) use add_datanode::AddDatanode;
 pub(crate) use add_deleted_blocks::{AddDeletedBlocks, ContainerBlocks};
 pub(crate) use add_pipeline::AddPipeline;
@@ -39,6 +42,7 @@ pub(crate) use close_pipeline::ClosePipeline;
 pub(crate) use condemn_replica::CondemnReplica;
 pub(crate) use container_state::MoveContainer;
 pub(crate) use deactivate_pipeline::DeactivatePipeline;
+pub(crate) use join_tokens::{AddJoinToken, UseJoinToken};
 pub(crate) use open_pipeline::OpenPipeline;
 pub(crate) use raise_replication::RaiseReplication;
 pub(crate) use record_commit::RecordCommit;
@@ -59,6 +63,8 @@ use crate::model::{Change, QueueError, View};
 pub(crate) const COMMAND_VERSION: u32 = 7;
 /// The version that trims blocks and removes emptied containers.
 pub(crate) const RECLAIM_VERSION: u32 = 6;
+/// The version with join tokens, data keys, and the roles of mounts, gateways and Recon.
+pub(crate) const ROLES_VERSION: u32 = 7;
 /// The version that every release can apply.
 pub(crate) const FIRST_VERSION: u32 = 2;
 
@@ -80,7 +86,7 @@ pub(crate) struct Entry {
     pub(crate) version: u32,
     #[prost(
         oneof = "Command",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 25, 26, 30, 46"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 25, 26, 30, 31, 32, 33, 46"
     )]
     pub(crate) command: Option<Command>,
 }
@@ -134,6 +140,12 @@ pub(crate) enum Command {
     RecordCommit(RecordCommit),
     #[prost(message, tag = "26")]
     AbandonCommits(AbandonCommits),
+    #[prost(message, tag = "31")]
+    AddJoinToken(AddJoinToken),
+    #[prost(message, tag = "32")]
+    UseJoinToken(UseJoinToken),
+    #[prost(message, tag = "33")]
+    AddDataKeys(AddDataKeys),
     #[prost(message, tag = "30")]
     RemoveContainers(RemoveContainers),
 }
@@ -154,6 +166,9 @@ impl Command {
             Self::RemoveDeletedBlocks(op) => op,
             Self::RotateSecretKey(op) => op,
             Self::StoreCertificate(op) => op,
+            Self::AddJoinToken(op) => op,
+            Self::UseJoinToken(op) => op,
+            Self::AddDataKeys(op) => op,
             Self::AddCopies(op) => op,
             Self::WitnessOm(op) => op,
             Self::SetSafeMode(op) => op,
@@ -174,6 +189,7 @@ impl Command {
         match self {
             Self::WitnessOm(_) => EPOCH_VERSION,
             Self::SetSafeMode(_) => 3,
+            Self::AddJoinToken(_) | Self::UseJoinToken(_) | Self::AddDataKeys(_) => ROLES_VERSION,
             Self::RaiseReplication(_) => RaiseReplication::VERSION,
             Self::SetOperationalState(_)
             | Self::DeactivatePipeline(_)

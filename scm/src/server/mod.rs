@@ -202,7 +202,11 @@ impl ScmServer {
         };
         let host = RaftHost::new(HostConfig {
             node_id: opened.identity.scm_id,
-            connect: ChannelConnect::new(options.net.clone(), context.transport.client.clone()),
+            connect: ChannelConnect::new(
+                options.net.clone(),
+                context.transport.client.clone(),
+                Role::Scm,
+            ),
         })?;
         *created_host = Some(host.clone());
         let name = ("the Raft listener", "ozone.scm.ratis.port");
@@ -284,7 +288,7 @@ impl ScmServer {
             settings.health_interval + PAUSE_THRESHOLD,
         );
         let scm = Arc::new(Scm {
-            channels: Channels::new(options.net.clone(), transport.client.clone()),
+            channels: Channels::new(options.net.clone(), transport.client.clone()).to(Role::Scm),
             host: crate::scm::Host {
                 transport,
                 directories: ozone_raft::Directories::new(

@@ -318,7 +318,14 @@ impl ScmAdminService for AdminService {
 }
 
 /// The roles that may call this service.
-const ROLES: &[Role] = &[Role::Client, Role::Om, Role::Scm];
+const ROLES: &[Role] = &[Role::Client, Role::Recon, Role::Om, Role::Scm];
+/// The changes that the console offers. Recon may make no others.
+const CONSOLE_CHANGES: &[&str] = &[
+    "SET_OPERATIONAL_STATE",
+    "SET_REPLICATION_MANAGER",
+    "SET_SAFE_MODE",
+    "STOP_BALANCER",
+];
 
 impl AdminService {
     fn admit<T>(&self, request: &Request<T>) -> Result<(), Status> {
@@ -355,14 +362,19 @@ impl AdminService {
         let line = self.1.as_ref().map(|log| {
             let caller = require(request, &self.0.identity, ROLES).ok().flatten();
             log.begin(Event {
-                user: caller.map(|caller| caller.id).unwrap_or_default(),
+                user: caller.map(|caller| if caller.role.is_service() { caller.common_name() } else { caller.id }).unwrap_or_default(),
                 ip: request.extensions().get::<PeerInfo>().map(|peer| peer.address.ip()),
                 op: op.to_owned(),
                 params: serde_json::json!({ "request": shortened(&format!("{:?}", request.get_ref())) }),
                 failure: None,
             })
         });
-        let outcome = match self.admit_as_leader(request) {
+        let roles: &[Role] = match CONSOLE_CHANGES.contains(&op) {
+            true => ROLES,
+            false => &[Role::Client, Role::Om, Role::Scm],
+        };
+        let admitted = require(request, &self.0.identity, roles);
+        let outcome = match admitted.and_then(|_| self.admit_as_leader(request)) {
             Ok(()) => self.reply(work.await),
             Err(refusal) => Err(refusal),
         };

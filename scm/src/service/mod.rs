@@ -2,8 +2,10 @@
 
 pub(crate) mod admin;
 pub(crate) mod block;
+mod data_keys;
 pub(crate) mod datanode;
 pub(crate) mod discovery;
+mod join;
 pub(crate) mod login;
 mod members;
 pub(crate) mod security;

@@ -2,11 +2,13 @@
 
 use std::sync::Arc;
 
+use ozone_common::audit::AuditLog;
 use ozone_proto::scm::scm_peer_service_server::ScmPeerService;
 use ozone_proto::scm::scm_security_service_server::ScmSecurityService;
 use ozone_proto::scm::{
-    GetCaCertificatesRequest, GetCaCertificatesResponse, GetSecretKeysRequest,
-    GetSecretKeysResponse, SignCertificateRequest, SignCertificateResponse, SignWithRootRequest,
+    CreateJoinTokenRequest, CreateJoinTokenResponse, DataKeyList, GetCaCertificatesRequest,
+    GetCaCertificatesResponse, GetSecretKeysRequest, GetSecretKeysResponse, RedeemJoinTokenRequest,
+    SignCertificateRequest, SignCertificateResponse, SignWithRootRequest,
 };
 use ozone_rpc::server::PeerInfo;
 use ozone_security::hosts::find_unproven_host;
@@ -15,27 +17,51 @@ use ozone_security::settings::JOIN_FILE;
 use tonic::{Request, Response, Status};
 
 use super::status;
+use super::{data_keys, join};
 use crate::authority::request_der;
 use crate::scm::Scm;
 use crate::transport::require;
 
 #[derive(Clone)]
-pub(crate) struct SecurityService(pub(crate) Arc<Scm>);
+pub(crate) struct SecurityService(pub(crate) Arc<Scm>, pub(crate) Option<AuditLog>);
 
 #[tonic::async_trait]
 impl ScmSecurityService for SecurityService {
+    async fn create_join_token(
+        &self,
+        request: Request<CreateJoinTokenRequest>,
+    ) -> Result<Response<CreateJoinTokenResponse>, Status> {
+        join::create(&self.0, self.1.as_ref(), &request).await?;
+        Ok(Response::new(CreateJoinTokenResponse {}))
+    }
+
+    async fn redeem_join_token(
+        &self,
+        request: Request<RedeemJoinTokenRequest>,
+    ) -> Result<Response<SignCertificateResponse>, Status> {
+        join::redeem(&self.0, self.1.as_ref(), request)
+            .await
+            .map(Response::new)
+    }
+
+    async fn exchange_data_keys(
+        &self,
+        request: Request<DataKeyList>,
+    ) -> Result<Response<DataKeyList>, Status> {
+        require(&request, &self.0.identity, &[Role::Om])?;
+        self.check_cluster(&request)?;
+        let all = data_keys::exchange(&self.0, request.into_inner()).await;
+        all.map(Response::new)
+            .map_err(|error| status(&self.0, &error))
+    }
+
     async fn get_secret_keys(
         &self,
         request: Request<GetSecretKeysRequest>,
     ) -> Result<Response<GetSecretKeysResponse>, Status> {
         const ROLES: &[Role] = &[Role::Om, Role::Datanode, Role::Scm];
         require(&request, &self.0.identity, ROLES)?;
-        let expected = request.metadata().get(ozone_rpc::CLUSTER_ID_HEADER);
-        if expected.is_some_and(|id| *id != self.0.identity.cluster_id.as_str()) {
-            return Err(Status::failed_precondition(
-                "this SCM belongs to another cluster",
-            ));
-        }
+        self.check_cluster(&request)?;
         if self.0.log.group().is_damaged() {
             // Its keys may be old or missing.
             self.0.log.require_leader().map_err(|error| error.grpc())?;
@@ -81,6 +107,16 @@ impl ScmPeerService for SecurityService {
 }
 
 impl SecurityService {
+    fn check_cluster<T>(&self, request: &Request<T>) -> Result<(), Status> {
+        let expected = request.metadata().get(ozone_rpc::CLUSTER_ID_HEADER);
+        if expected.is_some_and(|id| *id != self.0.identity.cluster_id.as_str()) {
+            return Err(Status::failed_precondition(
+                "this SCM belongs to another cluster",
+            ));
+        }
+        Ok(())
+    }
+
     /// Authorizes a signing request. An SCM may request any certificate, a join bundle may request the node types that
     /// it lists, servers may only renew their own, and users get only those of their delegation tokens.
     fn may_sign(&self, request: &Request<SignCertificateRequest>) -> Result<(), Status> {

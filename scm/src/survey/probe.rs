@@ -11,6 +11,7 @@ use ozone_proto::monitor::datanode_monitor_service_client::DatanodeMonitorServic
 use ozone_proto::monitor::{ProbeRequest, ProbeResponse};
 use ozone_rpc::channel::Channels;
 use ozone_rpc::trust::describe;
+use ozone_security::identity::Role;
 use tokio::time::{sleep, timeout};
 use tonic::Code;
 
@@ -95,7 +96,8 @@ impl Scm {
             return Err(ProbeError::Silent);
         }
         // A new connection, because an open one hides a certificate that has expired since.
-        let channels = Channels::new(self.surveys.net.clone(), self.host.transport.client.clone());
+        let channels = Channels::new(self.surveys.net.clone(), self.host.transport.client.clone())
+            .to(Role::Datanode);
         let channel = channels
             .get(&address)
             .map_err(|error| ProbeError::Failed(error.to_string()))?;

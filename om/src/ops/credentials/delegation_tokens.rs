@@ -11,6 +11,7 @@ use ozone_proto::namespace::{
 };
 use ozone_proto::om::{OmRequest, Status};
 use ozone_security::delegation::{Identifier, has_password};
+use ozone_security::identity::Role;
 use ozone_tables::TokenKey;
 use prost::Message;
 
@@ -117,6 +118,10 @@ macro_rules! token_operations {
 
             fn access(&self) -> Access<'_> {
                 Access::$access
+            }
+
+            fn admits(&self, role: Role) -> bool {
+                role == Role::Gateway
             }
 
             fn targets(&self, _visit: Visitor<'_>) {}

@@ -7,6 +7,7 @@ use ozone_proto::om::{
     CreateS3KeyRequest, CreateS3KeyResponse, DeleteS3KeyRequest, DeleteS3KeyResponse,
     ListS3KeysRequest, ListS3KeysResponse, S3Key,
 };
+use ozone_security::identity::Role;
 use ozone_tables::{AccessId, S3ExpiryKey, S3UserKey};
 
 use super::s3_secret::{check_id, find, not_found, random_hex};
@@ -49,6 +50,12 @@ impl Operation for CreateS3KeyRequest {
         Access::SecretOwner(&self.user)
     }
 
+    /// A gateway serves AssumeRole.
+    fn admits(&self, role: Role) -> bool {
+        let is_temporary = self.lifetime_seconds.is_some() && !self.parent().is_empty();
+        self.access().admits(role) || (role == Role::Gateway && is_temporary)
+    }
+
     fn targets(&self, visit: Visitor<'_>) {
         visit(Target::Secret(&self.user));
     }
@@ -86,9 +93,11 @@ impl WriteOperation for CreateS3KeyRequest {
         let parse = |document: &String| policy_document::parse(document, None);
         self.policy = self.document.take().as_ref().map(parse).transpose()?;
         let kind = if is_temporary { TEMPORARY } else { PERMANENT };
+        let mut secret = random_hex::<32>(rng);
+        ctx.leader.encrypt_secret(&mut secret).await?;
         self.key = Some(S3Key {
             access_id: format!("{kind}{}", random_hex::<ID_BYTES>(rng).to_uppercase()),
-            secret: Some(random_hex::<32>(rng)),
+            secret: Some(secret),
             session_token: is_temporary.then(|| random_hex::<32>(rng)),
             ..Default::default()
         });
@@ -137,6 +146,10 @@ impl WriteOperation for CreateS3KeyRequest {
         };
         apply.put(tables::S3_SECRET, &id, &row);
         Ok(CreateS3KeyResponse { key })
+    }
+
+    fn secrets<'r>(&self, reply: &'r mut Self::Reply) -> Vec<&'r mut String> {
+        reply.key.secret.iter_mut().collect()
     }
 }
 

@@ -1,5 +1,5 @@
-//! S3 secrets, with which users sign requests. The leader generates a secret and stores it in the command, so that all
-//! replicas agree.
+//! S3 secrets, with which users sign requests. The leader generates a secret and encrypts it for the command, so that
+//! all replicas agree.
 
 use ozone_proto::namespace::S3SecretRow;
 use ozone_proto::om::{
@@ -7,16 +7,18 @@ use ozone_proto::om::{
     RevokeS3SecretRequest, RevokeS3SecretResponse, S3Secret, SetS3SecretRequest,
     SetS3SecretResponse, Status,
 };
+use ozone_security::data_keys::is_encrypted;
 use ozone_tables::AccessId;
 
 use crate::access::rights::Access;
 use crate::error::{OmError, Result, refuse};
-use crate::leader::Leader;
 use crate::ops::operation::{
     Operation, Prepare, ReadOperation, RowBound, Space, Visitor, WriteOperation,
 };
+use crate::replica::Replica;
 use crate::state::apply::Apply;
 use crate::state::namespace::ROW_VERSION;
+use crate::state::principal::Principal;
 use crate::state::target::Target;
 use crate::store::rows::Rows;
 use crate::tables;
@@ -48,12 +50,16 @@ impl WriteOperation for GetS3SecretRequest {
     }
 
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
-        prepare(self, ctx.leader);
-        Ok(())
+        let secret = self.generated.insert(random_hex::<32>(&*ctx.leader.rng));
+        ctx.leader.encrypt_secret(secret).await
     }
 
     fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
         get(self, ctx)
+    }
+
+    fn secrets<'r>(&self, reply: &'r mut Self::Reply) -> Vec<&'r mut String> {
+        vec![&mut reply.s3_secret.aws_secret]
     }
 }
 
@@ -78,8 +84,20 @@ impl WriteOperation for SetS3SecretRequest {
         Space::Takes
     }
 
+    async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
+        check_secret(&self.secret_key)?;
+        if is_encrypted(&self.secret_key) {
+            return Err(refuse::invalid("a secret cannot begin with a NUL"));
+        }
+        ctx.leader.encrypt_secret(&mut self.secret_key).await
+    }
+
     fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
         set(self, ctx)
+    }
+
+    fn secrets<'r>(&self, reply: &'r mut Self::Reply) -> Vec<&'r mut String> {
+        vec![&mut reply.secret_key]
     }
 }
 
@@ -133,11 +151,22 @@ impl ReadOperation for LookupS3SecretRequest {
     fn read(&self, rows: &impl Rows) -> Result<Self::Reply> {
         lookup(self, rows)
     }
-}
 
-/// Runs on the leader: generates a secret, overwriting any value from the client.
-pub fn prepare(request: &mut GetS3SecretRequest, leader: &Leader) {
-    request.generated = Some(random_hex::<32>(&*leader.rng));
+    async fn complete(
+        &self,
+        reply: &mut Self::Reply,
+        replica: &Replica,
+        _: Option<&Principal>,
+    ) -> Result<()> {
+        let mut parents = std::mem::take(&mut reply.parent_secrets);
+        for secret in parents.iter_mut().chain(&mut reply.secret_key) {
+            replica.secrets.decrypt(secret).await?;
+        }
+        if parents.first() != parents.last() {
+            *reply = LookupS3SecretResponse::default();
+        }
+        Ok(())
+    }
 }
 
 /// Returns `N` random bytes in hexadecimal.
@@ -174,18 +203,25 @@ pub fn get(request: &GetS3SecretRequest, apply: &mut Apply<'_>) -> Result<GetS3S
 /// Sets or replaces a secret.
 pub fn set(request: &SetS3SecretRequest, apply: &mut Apply<'_>) -> Result<SetS3SecretResponse> {
     check_id(&request.access_id)?;
-    if request.secret_key.is_empty() {
-        return Err(refuse::invalid("secretKey cannot be null or empty."));
-    }
-    if !(MIN_SECRET_LEN..=MAX_LEN).contains(&request.secret_key.len()) {
-        let message = format!("Secret key length should be at least {MIN_SECRET_LEN} characters");
-        return Err(refuse::invalid(message));
+    if !is_encrypted(&request.secret_key) {
+        check_secret(&request.secret_key)?;
     }
     store(apply, &request.access_id, &request.secret_key);
     Ok(SetS3SecretResponse {
         access_id: request.access_id.clone(),
         secret_key: request.secret_key.clone(),
     })
+}
+
+fn check_secret(secret: &str) -> Result<()> {
+    if secret.is_empty() {
+        return Err(refuse::invalid("secretKey cannot be null or empty."));
+    }
+    if !(MIN_SECRET_LEN..=MAX_LEN).contains(&secret.len()) {
+        let message = format!("Secret key length should be at least {MIN_SECRET_LEN} characters");
+        return Err(refuse::invalid(message));
+    }
+    Ok(())
 }
 
 /// Deletes a secret. Fails with `S3_SECRET_NOT_FOUND`.
@@ -207,7 +243,11 @@ pub fn lookup(request: &LookupS3SecretRequest, rows: &impl Rows) -> Result<Looku
         Some(row) if has_valid_parent(rows, &row)? => row,
         _ => return Ok(LookupS3SecretResponse::default()),
     };
+    let parent = find(rows, &row.parent)?;
     Ok(LookupS3SecretResponse {
+        parent_secrets: parent
+            .map(|it| vec![it.secret, row.parent_secret])
+            .unwrap_or_default(),
         secret_key: Some(row.secret),
         user: Some(row.user).filter(|user| !user.is_empty()),
         expires_ms: Some(row.expires_ms).filter(|ms| *ms != 0),
@@ -230,7 +270,9 @@ fn has_valid_parent(rows: &impl Rows, key: &S3SecretRow) -> Result<bool> {
         } else {
             &parent.user
         };
-        parent.secret == key.parent_secret && *user == key.user
+        // Ciphertexts are compared once they are decrypted.
+        let is_undecided = is_encrypted(&parent.secret) || is_encrypted(&key.parent_secret);
+        (is_undecided || parent.secret == key.parent_secret) && *user == key.user
     }))
 }
 

@@ -82,6 +82,12 @@ macro_rules! registry {
                 }
             }
 
+            fn admits(&self, role: ozone_security::identity::Role) -> bool {
+                match self {
+                    $(Body::$verb(op) => Operation::admits(op, role),)*
+                }
+            }
+
             fn s3_action(&self) -> Option<&'static str> {
                 match self {
                     $(Body::$verb(op) => op.s3_action(),)*
@@ -295,6 +301,13 @@ macro_rules! registry {
                 match (self, reply) {
                     $((Body::$verb(op), Reply::$reply(reply)) => op.register_opens(reply, leader),)*
                     _ => {}
+                }
+            }
+
+            fn secrets<'r>(&self, reply: &'r mut Reply) -> Vec<&'r mut String> {
+                match (self, reply) {
+                    $((Body::$verb(op), Reply::$reply(reply)) => WriteOperation::secrets(op, reply),)*
+                    _ => Vec::new(),
                 }
             }
 

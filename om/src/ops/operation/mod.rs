@@ -10,6 +10,7 @@ pub(crate) mod dispatch;
 
 use ozone_proto::namespace::{Change, CreateRequest};
 use ozone_proto::om::OzoneAclInfo;
+use ozone_security::identity::Role;
 
 pub(crate) use self::context::{Prepare, Proposer, Serve};
 pub(crate) use self::declarations::{
@@ -50,6 +51,11 @@ pub(crate) trait Operation {
         if let Access::Right(right) = self.access() {
             self.targets(&mut |target| visit(right, target));
         }
+    }
+
+    /// Whether a mount, a gateway or Recon may make the request at all.
+    fn admits(&self, role: Role) -> bool {
+        self.access().admits(role)
     }
 
     /// Returns the name of the request in policies, in lower case, if that is not the one of its right.
@@ -204,6 +210,11 @@ pub(crate) trait WriteOperation: Operation {
 
     /// Records the files that the request has opened. Also called for a reply from the retry cache.
     fn register_opens(&self, _reply: &Self::Reply, _leader: &Leader) {}
+
+    /// Returns the S3 secrets in the reply, which the runner decrypts.
+    fn secrets<'r>(&self, _reply: &'r mut Self::Reply) -> Vec<&'r mut String> {
+        Vec::new()
+    }
 
     /// Updates the leader's soft state. `reply` is `None` if `apply` refused the request.
     async fn after_apply(

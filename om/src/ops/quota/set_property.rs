@@ -16,6 +16,7 @@ use ozone_proto::om::{
     BucketArgs, SetBucketPropertyRequest, SetBucketPropertyResponse, SetVolumePropertyRequest,
     SetVolumePropertyResponse, Status,
 };
+use ozone_security::identity::Role;
 use ozone_tables::InodeKey;
 
 use crate::access::rights::Access;
@@ -45,6 +46,11 @@ impl Operation for SetVolumePropertyRequest {
 
     fn access(&self) -> Access<'_> {
         Access::Admin
+    }
+
+    /// The console and HttpFS set the quotas of volumes.
+    fn admits(&self, role: Role) -> bool {
+        matches!(role, Role::Gateway | Role::Recon) && self.owner_name.is_none()
     }
 
     fn targets(&self, visit: Visitor<'_>) {

@@ -1,17 +1,18 @@
 //! Authentication of requests. The connection's certificate names the user, and the OM's user database supplies the ids
 //! and groups. Only a trusted connection may act for other users, as a gateway and a multi-user mount must: one with
-//! root's certificate, or any while security is off, which all come from this host.
+//! their role or root's certificate, or any while security is off, which all come from this host.
 
 use ozone_common::caller::{Caller, NOBODY};
 use ozone_model::native_acl::UNMAPPED;
 use ozone_proto::om::{CallContext, LeaderContext, OmRequest, Standing, Status};
+use ozone_security::identity::SUPERUSER;
 
 use crate::access::admins::Admins;
 use crate::access::privileged_attributes;
 use crate::access::users::Users;
 use crate::error::{OmError, Result, refuse};
-use crate::ops::operation::WriteOperation;
-use crate::request::peer::{Peer, SUPERUSER, Trust};
+use crate::ops::operation::{Operation, WriteOperation};
+use crate::request::peer::{Peer, Trust};
 
 /// The user of unsigned requests, in the log and as the owner of their keys. No user may have it.
 const ANONYMOUS: &str = "(anonymous)";
@@ -19,6 +20,37 @@ const ANONYMOUS: &str = "(anonymous)";
 /// Checks the claimed user against the certificate, replaces the request's ids with verified ones, and records how rights
 /// apply to it. Fails with `PERMISSION_DENIED` on a mismatch.
 pub(crate) async fn authenticate(
+    peer: &Peer,
+    admins: &Admins,
+    users: &Users,
+    request: &mut OmRequest,
+) -> Result<()> {
+    check_role(peer, request)?;
+    identify(peer, admins, users, request).await?;
+    request.context.get_or_insert_default().subtree = peer.subtree().map(str::to_owned);
+    if peer.subtree().is_some() {
+        let decided = request.leader_context.get_or_insert_default();
+        decided.standing.get_or_insert(Standing::Exempt.into());
+        decided.confined = Some(true);
+    }
+    Ok(())
+}
+
+/// Refuses a request that the role of a mount, a gateway or Recon excludes, in the name of any user.
+fn check_role(peer: &Peer, request: &OmRequest) -> Result<()> {
+    match (peer.service(), &request.body) {
+        (Some(service), Some(body)) if !body.admits(service.role) => {
+            let message = format!(
+                "the role {} may not make this request: use the certificate of a user or an administrator",
+                service.role
+            );
+            Err(OmError::refused(Status::PermissionDenied, message))
+        }
+        _ => Ok(()),
+    }
+}
+
+async fn identify(
     peer: &Peer,
     admins: &Admins,
     users: &Users,

@@ -32,6 +32,7 @@ use crate::ops::inode::incremental_truncate;
 use crate::ops::operation::{
     Kind, LeaderOperation, Operation, Prepare, ReadOperation, Serve, WriteOperation,
 };
+use crate::replica::members::check_layout;
 use crate::request::activity::Activity;
 use crate::request::runner::revoke::Applied;
 use crate::request::targets::RequestTargets;
@@ -39,6 +40,7 @@ use crate::request::{authorize, checks, disk_space, read};
 use crate::state::message::{build_response, client_of, decode, session_of};
 use crate::state::principal::Principal;
 use crate::state::snapshots;
+use crate::store::layout_version::Feature;
 
 /// Maximum number of attempts for a lookup that keeps racing with unlinks.
 const MAX_LOOKUP_ATTEMPTS: u32 = 4;
@@ -101,6 +103,9 @@ impl Runner {
             Box::pin(checks::check_old_client(body, &self.leader)).await?;
         }
         let principal = Principal::of(request).map(Arc::new);
+        if principal.as_ref().is_some_and(|it| it.subtree.is_some()) {
+            check_layout(self.leader.common_layout(), Feature::Subtrees.layout())?;
+        }
         if kind == Kind::Write && targets.snapshot.is_some() {
             return Err(snapshots::reads::read_only());
         }
@@ -196,6 +201,11 @@ impl Runner {
             };
             if let Some(reply) = response.body.as_mut().filter(|_| !repeated) {
                 body.grant_delegations(reply, &grantor);
+            }
+            if let Some(reply) = &mut response.body {
+                for secret in body.secrets(reply) {
+                    Box::pin(self.leader.secrets.decrypt(secret)).await?;
+                }
             }
             return Ok(Some(response));
         }

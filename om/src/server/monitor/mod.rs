@@ -146,7 +146,7 @@ impl MonitorService {
             replica: replica.clone(),
             serving: serving.clone(),
             activity,
-            guard: Guard::new(&version.cluster_id, &[Role::Client]),
+            guard: Guard::new(&version.cluster_id, &[Role::Client, Role::Recon]),
             transport,
             cluster_id: version.cluster_id.clone(),
             directories: Directories::new(
@@ -162,7 +162,7 @@ impl MonitorService {
     /// Admits administrators, and all callers on this host while security is off.
     async fn admit<T>(&self, request: &Request<T>) -> Result<(), Status> {
         match self.guard.admit(request)? {
-            Some(caller) if !self.standing(&caller.id).await?.administrator => {
+            Some(caller) if !self.standing(caller.user()).await?.administrator => {
                 Err(Status::permission_denied(format!(
                     "user '{}' is not an administrator: see ozone.administrators",
                     caller.id

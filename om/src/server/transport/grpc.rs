@@ -67,7 +67,16 @@ impl OmService {
             handler,
             replica,
             members: ClientAddresses::default(),
-            guard: Guard::new(cluster_id, &[Role::Client, Role::Token]),
+            guard: Guard::new(
+                cluster_id,
+                &[
+                    Role::Client,
+                    Role::Token,
+                    Role::Mount,
+                    Role::Gateway,
+                    Role::Recon,
+                ],
+            ),
             cluster_id: cluster_id.parse()?,
         })
     }

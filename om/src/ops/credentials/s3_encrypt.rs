@@ -1,0 +1,48 @@
+//! EncryptS3Secrets: replaces the clear secrets of earlier layouts, unless they have changed meanwhile.
+
+use ozone_proto::om::{EncryptS3SecretsRequest, EncryptS3SecretsResponse};
+use ozone_security::digest;
+use ozone_tables::AccessId;
+use prost::Message;
+
+use super::s3_secret::find;
+use crate::access::rights::Access;
+use crate::error::Result;
+use crate::ops::operation::{Operation, RowBound, Space, Visitor, WriteOperation};
+use crate::state::apply::Apply;
+use crate::store::layout_version::{Feature, LayoutVersion};
+use crate::tables;
+
+impl Operation for EncryptS3SecretsRequest {
+    type Reply = EncryptS3SecretsResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Internal
+    }
+
+    fn targets(&self, _visit: Visitor<'_>) {}
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::PerItem(self.secrets.len())
+    }
+}
+
+impl WriteOperation for EncryptS3SecretsRequest {
+    fn space(&self) -> Space {
+        Space::Frees
+    }
+
+    fn since_layout(&self) -> LayoutVersion {
+        Feature::EncryptedSecrets.layout()
+    }
+
+    fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
+        for new in &self.secrets {
+            let old = find(apply, &new.access_id)?;
+            if old.is_some_and(|old| new.digest == digest(&old.encode_to_vec())) {
+                apply.put(tables::S3_SECRET, &AccessId::new(&new.access_id), &new.row);
+            }
+        }
+        Ok(EncryptS3SecretsResponse {})
+    }
+}

@@ -1,0 +1,140 @@
+//! Encrypts S3 secrets. SCM supplies the keys, and each OM keeps a copy beside its private key, so either can be lost.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use ozone_common::worker::{Next, WorkError, Worker};
+use ozone_proto::scm::DataKeyList;
+use ozone_rpc::channel::ClientIdentity;
+use ozone_security::data_keys::{DataKeys, is_encrypted};
+use ozone_security::signer::{SecurityClient, SignError, Signer};
+use parking_lot::RwLock;
+use tokio::sync::Mutex;
+use tokio_util::sync::CancellationToken;
+use tonic::metadata::AsciiMetadataValue;
+
+use crate::error::{OmError, Result, refuse};
+use crate::replica::Replica;
+use crate::store::layout_version::Feature;
+
+/// Interval between exchanges with SCM, and between attempts until one succeeds.
+const INTERVAL: Duration = Duration::from_secs(60);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The data keys of this OM.
+pub(crate) struct Secrets {
+    scm: Signer,
+    identity: ClientIdentity,
+    cluster_id: AsciiMetadataValue,
+    keys: RwLock<DataKeys>,
+    /// Locked while the file is written.
+    dir: Arc<Mutex<PathBuf>>,
+}
+
+fn storage(error: impl ToString) -> OmError {
+    OmError::Storage(error.to_string())
+}
+
+impl Secrets {
+    /// Reads the copy of the keys in `dir`.
+    pub(crate) async fn open(
+        dir: PathBuf,
+        scm: Signer,
+        identity: ClientIdentity,
+        cluster_id: &str,
+    ) -> Result<Self> {
+        let home = dir.clone();
+        let keys = ozone_kv::blocking(move || DataKeys::load(&home)).await;
+        Ok(Self {
+            scm,
+            identity,
+            cluster_id: cluster_id.parse::<AsciiMetadataValue>().map_err(storage)?,
+            keys: RwLock::new(keys.map_err(storage)?.map_err(storage)?),
+            dir: Arc::new(Mutex::new(dir)),
+        })
+    }
+
+    /// Replaces a ciphertext with its secret. Leaves a secret of an earlier layout as it is.
+    pub(crate) async fn decrypt(&self, text: &mut String) -> Result<()> {
+        if is_encrypted(text) {
+            *text = self.with_keys(|keys| keys.decrypt(text)).await?;
+        }
+        Ok(())
+    }
+
+    /// Calls SCM only if `work` fails with the known keys.
+    async fn with_keys(&self, work: impl Fn(&DataKeys) -> Option<String>) -> Result<String> {
+        let attempt = || work(&self.keys.read());
+        if let Some(text) = attempt() {
+            return Ok(text);
+        }
+        Box::pin(self.exchange()).await?;
+        attempt().ok_or_else(|| {
+            refuse::invalid("the key of this S3 secret is lost: restore om/keys/data.keys, or replace the secret")
+        })
+    }
+
+    async fn exchange(&self) -> Result<()> {
+        let known = self.keys.read().clone();
+        let send = |mut client: SecurityClient| {
+            let keys = known.keys().iter().map(|key| key.to_vec().into()).collect();
+            let mut request = tonic::Request::new(DataKeyList { keys });
+            request
+                .metadata_mut()
+                .insert(ozone_rpc::CLUSTER_ID_HEADER, self.cluster_id.clone());
+            async move { client.exchange_data_keys(request).await }
+        };
+        let reply = self.scm.call(self.identity.clone(), send).await;
+        let reply = reply.map_err(|error| {
+            let reason = match error {
+                SignError::Unavailable(cause) => cause.to_string(),
+                SignError::Refused(cause) => cause.to_string(),
+                other => other.to_string(),
+            };
+            OmError::Scm(format!("cannot get the key for S3 secrets: {reason}"))
+        })?;
+        let all = DataKeys::new(reply.keys);
+        let dir = self.dir.clone().lock_owned().await;
+        if all.keys().len() > self.keys.read().keys().len() {
+            let saving = ozone_kv::blocking(move || all.save(&dir).map(|()| (all, dir)));
+            let (all, _locked) = saving.await.map_err(storage)?.map_err(storage)?;
+            *self.keys.write() = all;
+        }
+        Ok(())
+    }
+}
+
+impl Replica {
+    /// Replaces a secret with its ciphertext, once all OMs can read that.
+    pub(crate) async fn encrypt_secret(&self, secret: &mut String) -> Result<()> {
+        if self.common_layout().has(Feature::EncryptedSecrets) {
+            *secret = self
+                .secrets
+                .with_keys(|keys| keys.encrypt(secret, &*self.rng))
+                .await?;
+        }
+        Ok(())
+    }
+}
+
+/// Keeps the keys of this OM and of SCM equal.
+pub(crate) struct KeyExchange(pub(crate) Arc<Replica>);
+
+#[async_trait]
+impl Worker for KeyExchange {
+    fn name(&self) -> String {
+        "data-keys".to_owned()
+    }
+
+    async fn work(&mut self, gate: &CancellationToken) -> Result<Next, WorkError> {
+        if self.0.common_layout().has(Feature::EncryptedSecrets) {
+            match gate.run_until_cancelled(self.0.secrets.exchange()).await {
+                Some(Err(error)) => tracing::debug!(%error, "will retry"),
+                _ => return Ok(Next::After(INTERVAL)),
+            }
+        }
+        Ok(Next::After(RETRY_INTERVAL))
+    }
+}

@@ -1,0 +1,119 @@
+//! Authorizes, forwards and audits the requests about join tokens.
+
+use std::net::IpAddr;
+
+use ozone_common::audit::{AuditLog, Event, shortened};
+use ozone_proto::scm::{CreateJoinTokenRequest, RedeemJoinTokenRequest, SignCertificateResponse};
+use ozone_rpc::server::PeerInfo;
+use ozone_security::digest;
+use ozone_security::identity::Role;
+use ozone_security::join::token_name;
+use ozone_security::signer::SecurityClient;
+use serde_json::json;
+use tonic::{Code, Request, Status};
+
+use super::status;
+use crate::error::ScmError;
+use crate::scm::Scm;
+use crate::transport::require;
+
+/// Only a reader of the CA's key may create a token, because one for an SCM yields a sub-CA.
+pub(super) async fn create(
+    scm: &Scm,
+    audit: Option<&AuditLog>,
+    request: &Request<CreateJoinTokenRequest>,
+) -> Result<(), Status> {
+    let caller = require(request, &scm.identity, &[Role::Scm])?;
+    let caller = caller
+        .ok_or_else(|| Status::failed_precondition("join tokens need ozone.security.enabled"))?;
+    let terms = request.get_ref();
+    let outcome = scm.create_join_token(terms).await;
+    let event = Event {
+        user: caller.common_name(),
+        ip: peer_address(request),
+        op: "CREATE_JOIN_TOKEN".to_owned(),
+        params: json!({
+            "token": token_name(&terms.digest),
+            "roles": terms.roles,
+            "subtree": terms.subtree,
+            "validMs": terms.valid_ms,
+            "uses": terms.uses,
+        }),
+        failure: None,
+    };
+    record(audit, event, outcome.as_ref().err());
+    outcome.map_err(|error| status(scm, &error))
+}
+
+/// A new host knows one SCM, and the leader's client port would refuse it. So a follower forwards the request.
+pub(super) async fn redeem(
+    scm: &Scm,
+    audit: Option<&AuditLog>,
+    request: Request<RedeemJoinTokenRequest>,
+) -> Result<SignCertificateResponse, Status> {
+    let is_forwarded = !request.get_ref().source.is_empty();
+    let source = if is_forwarded {
+        require(&request, &scm.identity, &[Role::Scm])?;
+        request.get_ref().source.parse().ok()
+    } else {
+        peer_address(&request)
+    };
+    let source = source.ok_or_else(|| Status::invalid_argument("the request has no source"))?;
+    let mut redemption = request.into_inner();
+    if let Some(leader) = scm.leader_hint().filter(|_| !is_forwarded) {
+        redemption.source = source.to_string();
+        return forward(scm, &leader, redemption).await;
+    }
+    scm.log.require_leader().map_err(|error| error.grpc())?;
+    let outcome = scm.redeem_join_token(&redemption, source).await;
+    let wanted = redemption.request.unwrap_or_default();
+    let event = Event {
+        user: String::new(),
+        ip: Some(source),
+        op: "JOIN".to_owned(),
+        params: json!({
+            "token": token_name(&digest(redemption.token.as_bytes())),
+            "host": shortened(&wanted.host),
+            "role": shortened(&wanted.node_type),
+            "serial": outcome.as_ref().ok().map(|issued| &issued.serial),
+        }),
+        failure: None,
+    };
+    record(audit, event, outcome.as_ref().err());
+    outcome.map_err(|error| error.grpc())
+}
+
+async fn forward(
+    scm: &Scm,
+    leader: &str,
+    request: RedeemJoinTokenRequest,
+) -> Result<SignCertificateResponse, Status> {
+    let channel = scm.channels.get(leader);
+    let channel = channel.map_err(|error| Status::unavailable(error.to_string()))?;
+    match SecurityClient::new(channel)
+        .redeem_join_token(request)
+        .await
+    {
+        Ok(response) => Ok(response.into_inner()),
+        Err(refusal)
+            if matches!(
+                refusal.code(),
+                Code::FailedPrecondition | Code::InvalidArgument
+            ) =>
+        {
+            Err(refusal)
+        }
+        Err(failure) => Err(Status::unavailable(failure.message())),
+    }
+}
+
+fn peer_address<T>(request: &Request<T>) -> Option<IpAddr> {
+    let peer = request.extensions().get::<PeerInfo>()?;
+    Some(peer.address.ip().to_canonical())
+}
+
+fn record(audit: Option<&AuditLog>, event: Event, error: Option<&ScmError>) {
+    if let Some(log) = audit.filter(|_| !matches!(error, Some(ScmError::NotLeader))) {
+        log.begin(event).finish(error.map(ToString::to_string));
+    }
+}
