@@ -21,7 +21,7 @@ pub mod net;
 mod properties;
 pub mod request;
 pub mod rng;
-mod rotating_file;
+pub mod rotating_file;
 pub mod sampler;
 pub mod size_bins;
 pub mod telemetry;

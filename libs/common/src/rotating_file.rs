@@ -6,7 +6,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 /// The file `path`, and its predecessors `path.1`, `path.2`, … from new to old.
-pub(crate) struct RotatingFile {
+pub struct RotatingFile {
     path: PathBuf,
     max_bytes: u64,
     /// The number of files, with the current one.
@@ -16,7 +16,7 @@ pub(crate) struct RotatingFile {
 }
 
 impl RotatingFile {
-    pub(crate) fn new(path: PathBuf, max_bytes: u64, count: u64) -> Self {
+    pub fn new(path: PathBuf, max_bytes: u64, count: u64) -> Self {
         Self {
             path,
             max_bytes,
@@ -54,7 +54,7 @@ impl RotatingFile {
         }
     }
 
-    pub(crate) fn append(&mut self, text: &str) -> io::Result<()> {
+    pub fn append(&mut self, text: &str) -> io::Result<()> {
         let (mut file, mut length) = self.current.take().map_or_else(|| self.open(), Ok)?;
         if length >= self.max_bytes {
             self.rotate()?;
