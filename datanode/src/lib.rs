@@ -44,6 +44,6 @@ mod tokens;
 mod volume;
 
 pub use error::{OpError, OpResult, StartError};
-pub use options::DatanodeOptions;
+pub use options::{DatanodeOptions, security_dir};
 pub use server::{Addresses, DatanodeServer};
 pub use volume::Reserve;

@@ -179,7 +179,7 @@ fn host_name(config: &Config, listener: &str) -> Result<String, StartError> {
 }
 
 /// Returns `dn` under `ozone.metadata.dirs` or, if that is unset, under the identity directory.
-fn security_dir(config: &Config) -> Result<PathBuf, StartError> {
+pub fn security_dir(config: &Config) -> Result<PathBuf, StartError> {
     let base = match config.is_set("ozone.metadata.dirs") {
         true => config.get_dir("ozone.metadata.dirs")?,
         false => config.get_dir("hdds.datanode.id.dir")?,

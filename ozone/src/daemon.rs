@@ -16,6 +16,7 @@ use ozone_security::https::web_net;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::host::discovery::{self, Process};
 use crate::{monitoring, output, signals};
 
 /// Arguments of `ozone scm`.
@@ -126,6 +127,7 @@ pub(crate) async fn om(args: OmArgs, config: Config) -> Result<()> {
             "OM initialization succeeded. Current cluster id: {cluster}"
         ));
     }
+    let config = options.config.clone();
     let server = match args.bootstrap {
         true => {
             init_om(&options, false).await?;
@@ -135,6 +137,7 @@ pub(crate) async fn om(args: OmArgs, config: Config) -> Result<()> {
     };
     let server = server.await?;
     let result = tokio::select! {
+        () = discovery::follow(config, Process::Om, || server.led_members()) => Ok(()),
         result = signals::stop() => result,
         error = server.fatal_error() => Err(error.into()),
     };

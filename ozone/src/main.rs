@@ -6,6 +6,7 @@ mod daemon;
 mod doctor;
 mod error;
 mod generate_docs;
+mod host;
 mod monitoring;
 mod mount;
 mod mount_helper;
@@ -32,6 +33,8 @@ use ozone_common::config::{Config, ConfigSources};
 use ozone_common::telemetry::{LogFormat, LogOptions, init_logging};
 
 use crate::error::{FAILED, fail};
+use crate::host::credentials::Holder;
+use crate::host::discovery::Process;
 
 /// Large copies allocate and free many MiB-sized buffers, which glibc's allocator does not return to the system.
 #[global_allocator]
@@ -48,7 +51,7 @@ const NO_COMMAND: u8 = 1;
     about = "A POSIX filesystem and an object store over the same bytes"
 )]
 struct Args {
-    /// Configuration file. Default: $OZONE_CONF_DIR/ozone-site.xml.
+    /// Configuration file. Default: ozone-site.xml in $OZONE_CONF_DIR, /etc/hadoop or /etc/ozone.
     #[arg(
         long,
         global = true,
@@ -76,6 +79,13 @@ struct Args {
 enum Command {
     /// Runs a complete cluster in one process, and optionally mounts it.
     Up(up::UpArgs),
+    /// Makes this the first host of a secure cluster, and prints the commands for the others.
+    Init(host::InitArgs),
+    /// Adds this host to a cluster.
+    Join(host::JoinArgs),
+    /// Controls the services of this host, and invites other hosts.
+    #[command(subcommand)]
+    Host(host::HostCommand),
     /// Mounts a cluster as a POSIX filesystem.
     Mount(mount::MountArgs),
     /// Fails the pending FUSE requests of a killed mount process, so that it can exit.
@@ -252,7 +262,8 @@ async fn run(mut args: Args) -> Result<ExitCode> {
         args.conf = generic.conf.map(PathBuf::from).or(args.conf);
         args.sets.extend(generic.sets);
     }
-    let sources = ConfigSources::of_process(args.conf, args.sets);
+    let mut sources = ConfigSources::of_process(args.conf, args.sets);
+    sources.skips_package = matches!(command, Command::Up(_));
     let loaded = Config::load(&sources).and_then(|config| Ok((otlp::start(&config)?, config)));
     let (exporter, config) = match loaded {
         Ok(loaded) => loaded,
@@ -265,6 +276,8 @@ async fn run(mut args: Args) -> Result<ExitCode> {
     if matches!(
         command,
         Command::Up(_)
+            | Command::Init(_)
+            | Command::Join(_)
             | Command::Scm(_)
             | Command::Om(_)
             | Command::Datanode
@@ -285,11 +298,35 @@ async fn run(mut args: Args) -> Result<ExitCode> {
     } else {
         LogFormat::Text
     };
+    let config = adapt_to_host(&command, config)?;
     let outcome = dispatch(command, config, format).await;
     if let Some(exporter) = exporter {
         exporter.flush().await;
     }
     outcome
+}
+
+/// On a host of `ozone init` or `ozone join`: selects the user and the client file of `command`, and follows the members.
+fn adapt_to_host(command: &Command, config: Config) -> Result<Config> {
+    let (is_service, holders, process): (_, &[Holder], _) = match command {
+        Command::Up(_) | Command::Init(_) | Command::Join(_) | Command::Host(_) => {
+            return Ok(config);
+        }
+        Command::Scm(_) | Command::Om(_) => (true, &[], None),
+        Command::Datanode => (true, &[], Some(Process::Datanode)),
+        Command::S3g | Command::Httpfs => (true, &[Holder::Gateway], Some(Process::Client)),
+        Command::Recon => (true, &[Holder::Recon], Some(Process::Client)),
+        Command::Mount(_) => (false, &[Holder::Mount], Some(Process::Client)),
+        _ => (false, &[Holder::Administrator, Holder::Mount], None),
+    };
+    if is_service {
+        host::become_service_user(&config)?;
+    }
+    let config = host::credentials::select(config, holders)?;
+    if let Some(process) = process {
+        host::discovery::spawn(&config, process);
+    }
+    Ok(config)
 }
 
 async fn dispatch(command: Command, config: Config, format: LogFormat) -> Result<ExitCode> {
@@ -309,6 +346,11 @@ async fn dispatch(command: Command, config: Config, format: LogFormat) -> Result
                 Err(error) => Err(up::explain_log_error(&error)),
             };
             outcome.map_err(|error| up::explain(&dir, error))
+        }
+        Command::Init(init) => daemon::blocking(move || host::init(&init, &config)).await?,
+        Command::Join(join) => daemon::blocking(move || host::join(&join, &config)).await?,
+        Command::Host(host) if !matches!(host, host::HostCommand::Drain) => {
+            host::run(host, config).await
         }
         Command::Sh(sh) => return Ok(ozone_cli::run_sh(sh, &config).await),
         Command::Fs(fs) => return Ok(ozone_cli::run_fs(fs, &config).await),
@@ -332,6 +374,7 @@ async fn dispatch(command: Command, config: Config, format: LogFormat) -> Result
                 Command::Scm(scm) => daemon::scm(scm, config).await,
                 Command::Om(om) => daemon::om(om, config).await,
                 Command::Datanode => daemon::datanode(config).await,
+                Command::Host(drain) => host::run(drain, config).await,
                 Command::S3g => daemon::s3g(config).await,
                 Command::Httpfs => daemon::httpfs(config).await,
                 Command::Recon => daemon::recon(config).await,

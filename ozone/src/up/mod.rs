@@ -23,7 +23,9 @@ use ozone_model::Redundancy;
 use ozone_recon::ReconServer;
 
 use self::plan::{Plan, plan, shared_config};
+pub(crate) use self::plan::{counts, hand_over};
 use self::probe::Readiness;
+pub(crate) use self::start::{datanode_config, first_servers};
 use crate::daemon::blocking;
 use crate::error::describe;
 use crate::{output, signals};

@@ -8,6 +8,7 @@ use anyhow::{Context, Result, anyhow, bail};
 use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};
 use ozone_common::config::Config;
+use ozone_common::disk::{RealDisk, replace_file};
 use ozone_model::Redundancy;
 
 use super::ports::{self, Counts, Ports};
@@ -15,6 +16,9 @@ use super::{UpArgs, start};
 
 /// Default number of datanodes in a new cluster.
 const DEFAULT_DATANODES: u16 = 3;
+
+/// Exists once `ozone init` has taken over the directory.
+const HANDED_OVER: &str = "grown";
 
 /// The settings and reservations that are fixed before any server starts.
 pub(super) struct Plan {
@@ -32,6 +36,12 @@ pub(super) struct Plan {
 /// Locks and inspects the directory, and chooses the ports. Blocks.
 pub(super) fn plan(args: &UpArgs) -> Result<Plan> {
     let lock = lock(&args.dir)?;
+    if args.dir.join(HANDED_OVER).exists() {
+        bail!(
+            "{} is now a part of a cluster of several hosts: use `ozone host start`",
+            args.dir.display()
+        );
+    }
     let dir = std::path::absolute(&args.dir).with_context(|| args.dir.display().to_string())?;
     let recorded = ports::recorded(&dir)?;
     let mut existing = ports::counts(&recorded);
@@ -60,6 +70,22 @@ pub(super) fn plan(args: &UpArgs) -> Result<Plan> {
         recorded,
         dir,
     })
+}
+
+/// Returns the numbers of servers in `dir`, which are 0 unless `ozone up` has run there. Blocks.
+pub(crate) fn counts(dir: &Path) -> Result<Counts> {
+    Ok(ports::counts(&ports::recorded(dir)?))
+}
+
+/// If `dir` is from `ozone up`, checks that it is complete and stopped, and refuses all later starts. Blocks.
+pub(crate) fn hand_over(dir: &Path) -> Result<()> {
+    let (datanodes, marker) = (counts(dir)?.datanodes, dir.join(HANDED_OVER));
+    if datanodes == 0 || marker.exists() {
+        return Ok(());
+    }
+    let _lock = lock(dir)?;
+    check_server_dirs(dir, datanodes)?;
+    replace_file(&RealDisk, &marker, b"").with_context(|| marker.display().to_string())
 }
 
 /// Returns the number of servers of one kind to run, or `None` for the default. Rejects fewer than exist, because data

@@ -80,10 +80,10 @@ pub(super) fn record(dir: &Path, ports: &Ports) -> Result<()> {
 
 /// The numbers of servers in a cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Counts {
-    pub(super) oms: u16,
-    pub(super) scms: u16,
-    pub(super) datanodes: u16,
+pub(crate) struct Counts {
+    pub(crate) oms: u16,
+    pub(crate) scms: u16,
+    pub(crate) datanodes: u16,
 }
 
 /// Returns the numbers of servers that have recorded ports.

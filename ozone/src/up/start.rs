@@ -275,18 +275,33 @@ pub(super) fn datanode_dir(node: u16) -> String {
     format!("datanode-{}", node + 1)
 }
 
+/// Returns one configuration with the directories of the first SCM, the first OM and the first datanode.
+pub(crate) fn first_servers(dir: &Path, config: &Config) -> Result<Config> {
+    let pin =
+        |config: Config, key: &str| config.with([(key, config.get_str("ozone.metadata.dirs")?)]);
+    let config = pin(scm_config(dir, config, 0)?, "hdds.scm.metadata.dirs")?;
+    let config = pin(datanode_config(dir, &config, 0)?, "hdds.datanode.id.dir")?;
+    let config = with_dirs(&config, dir, &[("ozone.recon.db.dir", "recon/data")])?;
+    om_config(dir, &config, 0)
+}
+
+/// Returns `config` with the directories of the datanode with this zero-based index.
+pub(crate) fn datanode_config(dir: &Path, config: &Config, node: u16) -> Result<Config> {
+    let keys = [
+        ("hdds.datanode.dir", "data"),
+        ("ozone.metadata.dirs", "ozone-metadata"),
+        ("hdds.container.ratis.datanode.storage.dir", "ratis"),
+    ];
+    with_dirs(config, &dir.join(datanode_dir(node)), &keys)
+}
+
 async fn start_datanode(
     dir: &Path,
     config: &Config,
     ports: &Ports,
     node: u16,
 ) -> Result<DatanodeServer> {
-    let keys = [
-        ("hdds.datanode.dir", "data"),
-        ("ozone.metadata.dirs", "ozone-metadata"),
-        ("hdds.container.ratis.datanode.storage.dir", "ratis"),
-    ];
-    let config = with_dirs(config, &dir.join(datanode_dir(node)), &keys)?;
+    let config = datanode_config(dir, config, node)?;
     let config = config.with(ports::of_datanode(ports, node))?;
     let server = DatanodeServer::start(datanode_options(config)).await?;
     server.wait_registered().await?;

@@ -16,7 +16,15 @@ use crate::transport::require;
 
 /// Age at which a report of the OMs is void: another SCM may have led since.
 const REPORT_LIFETIME: Duration = Duration::from_secs(10);
-const CALLERS: &[Role] = &[Role::Om, Role::Datanode, Role::Client, Role::Join];
+const CALLERS: &[Role] = &[
+    Role::Om,
+    Role::Datanode,
+    Role::Client,
+    Role::Join,
+    Role::Mount,
+    Role::Gateway,
+    Role::Recon,
+];
 
 pub(crate) struct Discovery {
     scm: Arc<Scm>,

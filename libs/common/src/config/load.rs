@@ -25,6 +25,8 @@ pub struct ConfigSources {
     pub env: Vec<(String, String)>,
     /// `--set key=value`, in order.
     pub sets: Vec<String>,
+    /// Whether the search for the default site file omits that of the packages.
+    pub skips_package: bool,
 }
 
 impl ConfigSources {
@@ -34,7 +36,12 @@ impl ConfigSources {
         let env = std::env::vars_os()
             .filter_map(|(k, v)| Some((text(k)?, text(v)?)))
             .collect();
-        Self { conf, env, sets }
+        Self {
+            conf,
+            env,
+            sets,
+            skips_package: false,
+        }
     }
 
     fn var(&self, name: &str) -> Option<&str> {
@@ -52,6 +59,7 @@ impl ConfigSources {
         let dirs = match self.var(DIR_VARIABLE).map(PathBuf::from) {
             Some(dir) if !dir.is_dir() => return Err(ConfigError::NoDirectory { dir }),
             Some(dir) => vec![dir],
+            None if self.skips_package => vec![SYSTEM_DIRS[0].into()],
             None => SYSTEM_DIRS.map(PathBuf::from).to_vec(),
         };
         let mut files = dirs.into_iter().map(|dir| dir.join(SITE_FILE));

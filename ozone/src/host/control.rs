@@ -1,0 +1,182 @@
+//! Starts and stops the services of a host, by systemd or else by supervisors.
+
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, bail, ensure};
+use ozone_common::config::HostPort;
+use ozone_common::http::fetch;
+
+use super::service::Service;
+use super::site::Host;
+use super::{block_on, growth, preflight, supervisor, systemd};
+use crate::error::describe;
+use crate::output;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const NOTICE_INTERVAL: Duration = Duration::from_secs(10);
+const HEALTH_TIMEOUT: Duration = Duration::from_secs(5);
+const WAIT_LIMIT: Duration = Duration::from_secs(600);
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum State {
+    Stopped,
+    Running,
+    /// The service has failed, and waits for its restart.
+    Failing,
+}
+
+pub(super) fn state(host: &Host, service: Service) -> Result<State> {
+    match systemd::manages(host) {
+        true => systemd::state(service),
+        false => supervisor::state(host, service),
+    }
+}
+
+/// Starts those of `services` that do not run. Does not wait: they may need other hosts.
+pub(super) fn start(host: &Host, services: &[Service]) -> Result<()> {
+    for &service in services {
+        if state(host, service)? == State::Failing {
+            stop(host, &[service])?;
+        }
+        match systemd::manages(host) {
+            true => systemd::start(service)?,
+            false => supervisor::start(host, service)?,
+        }
+    }
+    Ok(())
+}
+
+/// Stops `services` in reverse order, and waits for each.
+pub(super) fn stop(host: &Host, services: &[Service]) -> Result<()> {
+    services
+        .iter()
+        .rev()
+        .try_for_each(|&service| match systemd::manages(host) {
+            true => systemd::stop(service),
+            false => supervisor::stop(host, service),
+        })
+}
+
+/// Starts `services`, and waits until all are ready.
+pub(super) fn bring_up(host: &Host, services: &[Service]) -> Result<()> {
+    start(host, services)?;
+    // SCM comes last: its safe mode waits for the datanodes.
+    for &service in services.iter().rev() {
+        wait_for(host, services, service, || check_ready(host, service))?;
+        eprintln!("ozone: {service} is ready");
+    }
+    Ok(())
+}
+
+/// Starts SCM, and waits until it accepts connections.
+pub(super) fn start_scm(host: &Host) -> Result<()> {
+    let scm = [Service::Scm];
+    start(host, &scm)?;
+    let address = health_address(host, Service::Scm)?;
+    wait_for(host, &scm, Service::Scm, || preflight::connect(&address))
+}
+
+/// Waits until `check` of `service` passes. Fails as soon as one of `started` exits.
+fn wait_for(
+    host: &Host,
+    started: &[Service],
+    service: Service,
+    check: impl Fn() -> Result<()>,
+) -> Result<()> {
+    poll(&service.to_string(), || {
+        for &other in started {
+            if state(host, other)? != State::Running && host.runs(other) {
+                let log = match systemd::manages(host) {
+                    true => systemd::log_tail(other),
+                    false => supervisor::log_tail(host, other),
+                };
+                bail!(
+                    "{other} has exited: correct the cause, and repeat this command. {}",
+                    log?
+                );
+            }
+        }
+        Ok((check().is_ok() || !host.runs(service)).then_some(()))
+    })
+}
+
+/// Repeats `attempt` until it returns a value, and shows that it waits for `subject`.
+pub(super) fn poll<T>(subject: &str, mut attempt: impl FnMut() -> Result<Option<T>>) -> Result<T> {
+    let (began, mut notice) = (Instant::now(), NOTICE_INTERVAL);
+    loop {
+        if let Some(found) = attempt()? {
+            return Ok(found);
+        }
+        let waited = began.elapsed();
+        ensure!(
+            waited < WAIT_LIMIT,
+            "gave up waiting for {subject}: check this host's firewall, run `ozone doctor` on a manager, and repeat this command"
+        );
+        if waited >= notice {
+            eprintln!("ozone: waiting for {subject} ({} s)", waited.as_secs());
+            notice = waited + NOTICE_INTERVAL;
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+}
+
+fn health_address(host: &Host, service: Service) -> Result<HostPort> {
+    Ok(match service.http_keys().first() {
+        Some(key) => host.config.get_address(key)?,
+        None => growth::health_address(host, 1),
+    })
+}
+
+fn check_ready(host: &Host, service: Service) -> Result<()> {
+    for key in service.http_keys() {
+        preflight::connect(&host.config.get_address(key)?)?;
+    }
+    // The console has only HTTPS, perhaps with the operator's certificate.
+    if service != Service::Recon {
+        let url = format!("http://{}/health", health_address(host, service)?);
+        block_on(fetch(&url, HEALTH_TIMEOUT))?;
+    }
+    Ok(())
+}
+
+pub(super) fn print_status(host: &Host) -> Result<()> {
+    const READY: &str = "ready";
+    let mut rows = Vec::new();
+    for service in host.services() {
+        let text = match state(host, service)? {
+            State::Stopped => "stopped".to_owned(),
+            State::Failing => "failing".to_owned(),
+            State::Running => match check_ready(host, service) {
+                Ok(()) => READY.to_owned(),
+                Err(error) => format!("running, not ready: {}", describe(&error)),
+            },
+        };
+        rows.push([service.to_string(), text]);
+    }
+    let is_ready = rows.iter().all(|row| row[1] == READY);
+    output::line(output::table(["SERVICE", "STATE"], 0, rows))?;
+    ensure!(
+        is_ready,
+        "not all services are ready: see `ozone host start` and `ozone doctor`"
+    );
+    Ok(())
+}
+
+/// Runs a command, and returns its output. An error quotes its standard error.
+pub(super) fn capture(command: &mut Command) -> Result<String> {
+    let words = std::iter::once(command.get_program()).chain(command.get_args());
+    let line = words
+        .map(|word| word.to_string_lossy())
+        .collect::<Vec<_>>()
+        .join(" ");
+    let output = command
+        .output()
+        .with_context(|| format!("cannot run `{line}`"))?;
+    ensure!(
+        output.status.success(),
+        "`{line}` has failed: {}",
+        String::from_utf8_lossy(&output.stderr).trim()
+    );
+    Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
+}

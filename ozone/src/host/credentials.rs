@@ -1,0 +1,144 @@
+//! The directory `credentials` of a host: a client file for each of its roles.
+
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, ensure};
+use ozone_common::config::Config;
+use ozone_scm::ScmOptions;
+use ozone_security::credentials::{Credentials, to_pem};
+use ozone_security::identity::Subject;
+use ozone_security::join::{JoinToken, Joined};
+use ozone_security::settings::CLIENT_FILE;
+use ozone_security::signer::Signer;
+
+use super::site::{DIR_KEY, Host};
+use super::{block_on, files};
+
+const DIR: &str = "credentials";
+/// Holds the result of a token until the setup is complete.
+const PENDING: &str = "credentials/pending";
+const CLUSTER_ID: &str = "credentials/cluster-id";
+/// Names the last setup that was completed.
+const COMPLETED: &str = "credentials/completed";
+
+/// The user of a client file.
+#[derive(Clone, Copy)]
+pub(crate) enum Holder {
+    Administrator,
+    Drain,
+    Gateway,
+    Mount,
+    Recon,
+}
+
+impl Holder {
+    pub(super) fn file(self, dir: &Path) -> PathBuf {
+        dir.join(DIR).join(match self {
+            Self::Administrator => "admin.pem",
+            Self::Drain => "drain.pem",
+            Self::Gateway => "gateway.pem",
+            Self::Mount => "mount.pem",
+            Self::Recon => "recon.pem",
+        })
+    }
+}
+
+/// Unless a client file is configured, selects the first among those of `holders` that this process may read.
+pub(crate) fn select(config: Config, holders: &[Holder]) -> Result<Config> {
+    if config.is_set(CLIENT_FILE) || !config.is_set(DIR_KEY) {
+        return Ok(config);
+    }
+    let dir = Path::new(config.get_str(DIR_KEY)?);
+    let found = holders
+        .iter()
+        .map(|it| it.file(dir))
+        .find(|file| File::open(file).is_ok());
+    Ok(config.with(found.map(|file| (CLIENT_FILE, file.display().to_string())))?)
+}
+
+pub(super) fn join_file(dir: &Path) -> PathBuf {
+    dir.join(PENDING).join("join.pem")
+}
+
+/// Returns the path of the root certificate, for the clients of HTTPS.
+pub(super) fn root_file(host: &Host) -> PathBuf {
+    host.conf_dir.join("ca.crt")
+}
+
+/// Creates the directories for a setup.
+pub(super) fn prepare(host: &Host) -> Result<()> {
+    for dir in [DIR, PENDING].map(|name| host.dir.join(name)) {
+        files::create_dir(&dir, 0o700)?;
+        host.account()?.take(&dir)?;
+    }
+    Ok(())
+}
+
+/// Redeems `token` at the SCM `server`, and installs the files. Returns the credentials in one of them.
+pub(super) fn redeem(host: &Host, server: &str, token: &JoinToken) -> Result<Credentials> {
+    let ScmOptions {
+        net, clock, rng, ..
+    } = ScmOptions::new(host.config.clone());
+    let signer = Signer {
+        scm: vec![server.to_owned()],
+        net,
+        clock,
+        rng,
+    };
+    let Joined {
+        cluster_id,
+        join,
+        gateway,
+        recon,
+        mount,
+        ..
+    } = block_on(token.redeem(&signer, &host.address, &host.dir.join(PENDING)))
+        .with_context(|| format!("cannot join at {server}"))?;
+    let own = fs::read_to_string(host.dir.join(CLUSTER_ID)).unwrap_or_else(|_| cluster_id.clone());
+    if own != cluster_id {
+        fs::remove_dir_all(host.dir.join(PENDING))?;
+    }
+    ensure!(
+        own == cluster_id,
+        "the token is for cluster {cluster_id}, but {} belongs to {own}: to leave that cluster, run `ozone host stop` \
+         and empty the directory",
+        host.dir.display()
+    );
+    files::publish(&host.dir.join(CLUSTER_ID), &cluster_id)?;
+    let mut any = None;
+    for (issued, place) in [
+        (join, join_file(&host.dir)),
+        (gateway, Holder::Gateway.file(&host.dir)),
+        (recon, Holder::Recon.file(&host.dir)),
+        (mount, Holder::Mount.file(&host.dir)),
+    ] {
+        let Some(issued) = issued else { continue };
+        any = Some(Credentials::load_bundle(&issued)?);
+        host.account()?.take(&issued)?;
+        fs::rename(issued, place)?;
+    }
+    let any = any.context("the token names no role")?;
+    files::publish(&root_file(host), &to_pem(any.root()))?;
+    Ok(any)
+}
+
+/// Deletes the join file, and records that the setup `name` needs no repetition.
+pub(super) fn complete(host: &Host, name: &str) -> Result<()> {
+    files::publish(&host.dir.join(COMPLETED), name)?;
+    Ok(fs::remove_dir_all(host.dir.join(PENDING))?)
+}
+
+/// Returns the name of the last setup that was completed.
+pub(super) fn completed(host: &Host) -> Option<String> {
+    fs::read_to_string(host.dir.join(COMPLETED)).ok()
+}
+
+/// Returns the path that this host may mount.
+pub(super) fn subtree(host: &Host) -> Result<String> {
+    let own = Credentials::load_bundle(&Holder::Mount.file(&host.dir))?;
+    let subject = Subject::of_certificate(own.certificate());
+    Ok(subject
+        .context("the mount's certificate has no subject")?
+        .id)
+}

@@ -1,0 +1,145 @@
+//! Keeps a running process, and the configuration of its host, in line with the members of the cluster.
+
+use std::future::pending;
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use ozone_common::config::{Config, HostPort, scm_addresses};
+use ozone_om::store::storage_dirs::StorageDirs;
+use ozone_rpc::channel::ClientIdentity;
+use ozone_rpc::discovery::{Scms, publish};
+use ozone_scm::{DiscoveryClient, ScmOptions};
+use ozone_security::credentials::Credentials;
+use ozone_security::live::LiveCredentials;
+use ozone_security::settings::CLIENT_FILE;
+use ozone_security::tls::client_config;
+
+use super::members;
+use super::service::{Service, port};
+use super::site::{Host, load};
+use crate::daemon::blocking;
+use crate::error::describe;
+
+/// Interval between the calls of a server, and of any process until the cluster has all its managers.
+const SHORT_INTERVAL: Duration = Duration::from_secs(1);
+const LONG_INTERVAL: Duration = Duration::from_secs(30);
+const DEADLINE: Duration = Duration::from_secs(10);
+/// The number of managers that survives the loss of one.
+pub(super) const MANAGERS: usize = 3;
+
+/// The kind of process, which determines its certificate.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Process {
+    Om,
+    Datanode,
+    Client,
+}
+
+/// Follows the members in the background.
+pub(crate) fn spawn(config: &Config, process: Process) {
+    tokio::spawn(follow(config.clone(), process, Vec::new));
+}
+
+/// Follows the members, and never completes. `led` returns the addresses of the OMs if this process leads them. Has no
+/// effect on a host that was configured by hand.
+pub(crate) async fn follow(config: Config, process: Process, led: impl Fn() -> Vec<String>) {
+    let Ok(host) = Host::of(config) else {
+        return pending().await;
+    };
+    let (mut client, mut failures) = (None, 0_u64);
+    loop {
+        let outcome = refresh(&host, process, &mut client, led()).await;
+        failures = if outcome.is_ok() { 0 } else { failures + 1 };
+        // The first calls of a new datanode precede its certificate.
+        if let (Err(error), 10) = (&outcome, failures) {
+            tracing::warn!(
+                error = describe(error),
+                "cannot update the list of OMs and SCMs"
+            );
+        }
+        let is_growing = outcome.is_ok_and(|managers| managers < MANAGERS);
+        let is_urgent = is_growing || process != Process::Client;
+        tokio::time::sleep(if is_urgent {
+            SHORT_INTERVAL
+        } else {
+            LONG_INTERVAL
+        })
+        .await;
+    }
+}
+
+/// Returns the number of managers. After a failed call, the next one reads the certificate again.
+async fn refresh(
+    host: &Host,
+    process: Process,
+    cached: &mut Option<DiscoveryClient>,
+    led: Vec<String>,
+) -> Result<usize> {
+    let host = host.clone();
+    let client = match cached.take() {
+        Some(client) => client,
+        None => {
+            let config = host.config.clone();
+            let own = blocking(move || credentials(&config, process)).await??;
+            connect(
+                &host,
+                scm_addresses(&host.config, "ozone.scm.client.address")?,
+                own,
+            )?
+        }
+    };
+    let led: Vec<_> = led
+        .into_iter()
+        .filter_map(|it| Some(it.parse::<HostPort>().ok()?.host))
+        .collect();
+    let reply = client.members(led).await?;
+    *cached = Some(client);
+    anyhow::ensure!(
+        !reply.scms.is_empty(),
+        "SCM has not recorded its address yet"
+    );
+    publish(Scms {
+        hosts: reply.scms.iter().cloned().collect(),
+        ports: scm_ports(&host.config)?.into_iter().collect(),
+    });
+    let managers = reply.scms.len().min(reply.oms.len());
+    blocking(move || {
+        // The host may have gained services since this process started.
+        let host = Host::of(load(&host.site_file())?)?;
+        members::write(&host, reply.scms, reply.oms)
+    })
+    .await??;
+    Ok(managers)
+}
+
+fn scm_ports(config: &Config) -> Result<Vec<u16>> {
+    Service::Scm
+        .rpc_keys()
+        .iter()
+        .map(|key| port(config, key))
+        .collect()
+}
+
+fn credentials(config: &Config, process: Process) -> Result<Credentials> {
+    let dir = match process {
+        Process::Om => StorageDirs::from_config(config)?.security(),
+        Process::Datanode => ozone_datanode::security_dir(config)?,
+        Process::Client => {
+            return Ok(Credentials::load_bundle(Path::new(
+                config.get_str(CLIENT_FILE)?,
+            ))?);
+        }
+    };
+    Credentials::load(&dir)?.with_context(|| format!("{} has no certificate", dir.display()))
+}
+
+pub(super) fn connect(
+    host: &Host,
+    servers: Vec<String>,
+    own: Credentials,
+) -> Result<DiscoveryClient> {
+    let identity = ClientIdentity::Tls(client_config(&LiveCredentials::new(own)?)?);
+    let options = ScmOptions::new(host.config.clone());
+    Ok(DiscoveryClient::new(&options, servers, identity, DEADLINE))
+}

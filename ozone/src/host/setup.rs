@@ -1,0 +1,291 @@
+//! `ozone init` and `ozone join`. Each step is idempotent, so a repetition completes an interrupted run.
+
+use std::fs::File;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, ensure};
+use clap::Args;
+use ozone_common::clock::{Clock, SystemClock};
+use ozone_common::config::{Config, HostPort, scm_nodes, source_of_route};
+use ozone_common::http::TLS_KEY;
+use ozone_proto::scm::GetMembersResponse;
+use ozone_security::join::{JoinRole, JoinToken, token_name};
+
+use super::control::{self, capture};
+use super::credentials::{self, Holder};
+use super::discovery::{self, MANAGERS};
+use super::service::{Service, port};
+use super::site::{Host, HostArgs, Plan};
+use super::token::{self, Kind};
+use super::{block_on, fstab, members, preflight, systemd};
+use crate::{output, up};
+
+const JOIN_PORT_KEY: &str = "ozone.scm.security.service.address";
+/// An address for documentation, which only the default route covers.
+const ELSEWHERE: (Ipv4Addr, u16) = (Ipv4Addr::new(203, 0, 113, 1), 9);
+
+/// Arguments of `ozone init`.
+#[derive(Args)]
+pub(crate) struct InitArgs {
+    #[command(flatten)]
+    host: HostArgs,
+    /// Mounts the cluster on this directory, now and by /etc/fstab.
+    #[arg(long, value_name = "DIR")]
+    mount: Option<PathBuf>,
+}
+
+/// Arguments of `ozone join`.
+#[derive(Args)]
+pub(crate) struct JoinArgs {
+    /// The name or IP address of a manager.
+    #[arg(value_name = "ADDRESS")]
+    manager: String,
+    /// From `ozone init` or `ozone host token`; - reads it from standard input.
+    token: String,
+    #[command(flatten)]
+    own: InitArgs,
+}
+
+/// `ozone init`. Blocks.
+pub(crate) fn init(args: &InitArgs, given: &Config) -> Result<()> {
+    let services = Kind::Manager
+        .roles()
+        .iter()
+        .filter_map(Service::of_role)
+        .collect();
+    let plan = Plan::new(&args.host, given, services, || {
+        source_of_route(SocketAddr::from(ELSEWHERE))
+            .context("this host has no default route: name it with --address")
+    })?;
+    ensure!(
+        plan.earlier
+            .as_ref()
+            .is_none_or(|host| host.runs(Service::Scm)),
+        "this host has joined a cluster: `ozone host start` starts its services"
+    );
+    let _lock = prepare(&plan, args)?;
+    up::hand_over(&plan.host.dir)?;
+    if plan.earlier.is_none() {
+        members::write(&plan.host, Vec::new(), vec![plan.host.address.clone()])?;
+    }
+    let host = install(&plan)?;
+    match credentials::completed(&host) {
+        Some(_) => control::bring_up(&host, &host.services())?,
+        None => found(&host)?,
+    }
+    finish(&host, args.mount.as_deref())?;
+    print_invitations(&host)
+}
+
+/// Formats and starts the servers of the first host.
+fn found(host: &Host) -> Result<()> {
+    credentials::prepare(host)?;
+    start_scm(host, "--init")?;
+    // Needs no token, so the servers of an older cluster run before its upgrade is finalized.
+    let issue = ["admin", "cert", "join", "--valid", "1h"];
+    capture(
+        host.ozone()?
+            .args(issue)
+            .arg(credentials::join_file(&host.dir)),
+    )?;
+    start_servers(host)?;
+    let own = token::single(host, &[JoinRole::Gateway, JoinRole::Recon, JoinRole::Mount])?;
+    let scm = HostPort::new(host.address.as_str(), port(&host.config, JOIN_PORT_KEY)?);
+    credentials::redeem(host, &scm.to_string(), &own)?;
+    start_clients(host)?;
+    credentials::complete(host, "init")
+}
+
+/// `ozone join`. Blocks.
+pub(crate) fn join(args: &JoinArgs, given: &Config) -> Result<()> {
+    let token: JoinToken = match args.token.as_str() {
+        "-" => std::io::read_to_string(std::io::stdin())?.parse()?,
+        text => text.parse()?,
+    };
+    ensure!(
+        args.own.mount.is_none() || token.roles().contains(&JoinRole::Mount),
+        "this token allows no mount: omit --mount, or use `ozone host token client`"
+    );
+    let manager = HostPort::parse_with(&args.manager, port(given, JOIN_PORT_KEY)?)?;
+    let services = token.roles().iter().filter_map(Service::of_role).collect();
+    let plan = Plan::new(&args.own.host, given, services, || {
+        manager
+            .resolve()
+            .and_then(source_of_route)
+            .with_context(|| format!("cannot reach {manager}"))
+    })?;
+    ensure!(
+        plan.earlier.is_some() || up::counts(&plan.host.dir)?.datanodes == 0,
+        "{} holds a cluster of `ozone up`: grow it with `ozone init`, or name another --dir",
+        plan.host.dir.display()
+    );
+    let _lock = prepare(&plan, &args.own)?;
+    let name = token_name(&token.digest());
+    let host = match &plan.earlier {
+        Some(host) if credentials::completed(host).as_ref() == Some(&name) => {
+            control::bring_up(host, &host.services())?;
+            host.clone()
+        }
+        _ => {
+            let host = enrol(&plan, &manager, &token)?;
+            credentials::complete(&host, &name)?;
+            host
+        }
+    };
+    finish(&host, args.own.mount.as_deref())
+}
+
+/// Redeems the token, and formats and starts the servers.
+fn enrol(plan: &Plan, manager: &HostPort, token: &JoinToken) -> Result<Host> {
+    if let Some(earlier) = plan.earlier.as_ref().filter(|host| host.runs(Service::Scm)) {
+        // After an interrupted run, the quorums may already depend on this host.
+        control::start(earlier, &[Service::Scm, Service::Om])?;
+    }
+    preflight::connect(manager)
+        .context("no manager answers: check its address and the firewall")?;
+    credentials::prepare(&plan.host)?;
+    let GetMembersResponse { scms, oms, .. } = meet(&plan.host, manager, token)?;
+    let write_members = || members::write(&plan.host, scms.clone(), oms.clone());
+    write_members()?;
+    let host = install(plan)?;
+    // Until now, a running service could replace the file with one that lacks the new servers.
+    write_members()?;
+    if host.runs(Service::Scm) {
+        start_scm(&host, "--bootstrap")?;
+    }
+    start_servers(&host)?;
+    start_clients(&host)?;
+    Ok(host)
+}
+
+/// Obtains the credentials and the members, and checks the clock and the network against them.
+fn meet(host: &Host, manager: &HostPort, token: &JoinToken) -> Result<GetMembersResponse> {
+    let own = credentials::redeem(host, &manager.to_string(), token)?;
+    // The certificate of a manager names its IP address, but not every alias.
+    let client = discovery::connect(host, vec![manager.resolve()?.to_string()], own)?;
+    let clock = SystemClock::new();
+    let members = control::poll("a leader of the OMs", || {
+        let before = clock.wall_ms();
+        let members = block_on(client.members(Vec::new()))?;
+        preflight::check_clock(before..=clock.wall_ms(), members.now_ms)?;
+        Ok(Some(members).filter(|it| !it.oms.is_empty()))
+    })?;
+    preflight::check_reachable(host, Service::Scm, &members.scms)?;
+    preflight::check_reachable(host, Service::Om, &members.oms)?;
+    Ok(members)
+}
+
+/// Checks the host, and returns a lock against a second setup.
+fn prepare(plan: &Plan, args: &InitArgs) -> Result<File> {
+    args.mount.as_deref().map(fstab::check).transpose()?;
+    preflight::run(plan)?;
+    let lock = File::open(&plan.host.dir)?;
+    lock.try_lock()
+        .context("another `ozone init` or `ozone join` runs on this host: wait for it")?;
+    Ok(lock)
+}
+
+fn install(plan: &Plan) -> Result<Host> {
+    if plan.earlier.is_none() {
+        // The units may run with the site file of the package.
+        control::stop(&plan.host, &plan.host.services())?;
+    }
+    let host = plan.write()?;
+    systemd::configure(&host)?;
+    eprintln!(
+        "ozone: the checks have passed, and the configuration is in {}",
+        host.conf_dir.display()
+    );
+    Ok(host)
+}
+
+/// Formats SCM with `option`, starts it, and issues the administrator's certificate.
+fn start_scm(host: &Host, option: &str) -> Result<()> {
+    capture(host.ozone()?.args(["scm", option]))?;
+    control::start_scm(host)?;
+    let file = Holder::Administrator.file(&host.dir);
+    capture(
+        host.ozone()?
+            .args(["admin", "cert", "client", "root"])
+            .arg(file),
+    )
+    .map(drop)
+}
+
+fn start_servers(host: &Host) -> Result<()> {
+    if host.runs(Service::Om) {
+        capture(host.ozone()?.args(["om", "--init"]))?;
+    }
+    let mut servers = host.services();
+    servers.retain(|service| *service <= Service::Om);
+    control::bring_up(host, &servers)
+}
+
+fn start_clients(host: &Host) -> Result<()> {
+    let mut clients = host.services();
+    clients.retain(|service| *service > Service::Om);
+    control::bring_up(host, &clients)
+}
+
+/// Mounts, and prints the endpoints of the host.
+fn finish(host: &Host, mount: Option<&Path>) -> Result<()> {
+    mount.map(|dir| fstab::mount(host, dir)).transpose()?;
+    let mut lines = vec![format!("{} is ready.", host.address)];
+    let scheme = if host.config.get_bool(TLS_KEY)? {
+        "https"
+    } else {
+        "http"
+    };
+    for (service, name) in [(Service::S3g, "S3"), (Service::Recon, "console")] {
+        if let Some(key) = service.http_keys().last().filter(|_| host.runs(service)) {
+            lines.push(format!(
+                "  {name:<8} {scheme}://{}",
+                host.config.get_address(key)?
+            ));
+        }
+    }
+    lines.push(format!(
+        "  {:<8} {}",
+        "root CA",
+        credentials::root_file(host).display()
+    ));
+    lines.extend(mount.map(|dir| format!("  {:<8} {}", "mount", dir.display())));
+    if !systemd::manages(host) && !host.services().is_empty() {
+        lines.push(
+            "systemd does not run the services: run `ozone host start` after each boot.".to_owned(),
+        );
+    }
+    output::line(lines.join("\n"))
+}
+
+/// Prints the commands for the other hosts.
+fn print_invitations(host: &Host) -> Result<()> {
+    let missing = MANAGERS.saturating_sub(scm_nodes(&host.config)?.len());
+    for (title, kind, count, option) in [
+        (
+            "Three copies need three hosts. On each further manager, run one line:",
+            Kind::Manager,
+            missing,
+            "--disk DIR",
+        ),
+        (
+            "On a host that only stores data:",
+            Kind::Datanode,
+            1,
+            "--disk DIR",
+        ),
+        ("On a client:", Kind::Client, 1, "--mount /mnt/ozone"),
+    ] {
+        if count > 0 {
+            output::line(format_args!("\n{title}"))?;
+        }
+        for _ in 0..count {
+            let command = token::command(host, &token::single(host, kind.roles())?);
+            output::line(format_args!("  {command} {option}"))?;
+        }
+    }
+    output::line(
+        "\nEach token is secret, admits one host, and lasts a day. `ozone host token` prints more.",
+    )
+}

@@ -1,0 +1,364 @@
+//! The configuration of a host. `ozone-site.xml` belongs to the operator, and includes two generated files.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::path::{Path, PathBuf, absolute};
+use std::process::Command;
+
+use anyhow::{Context, Result, anyhow, bail, ensure};
+use clap::{Args, ValueEnum};
+use ozone_common::clock::{Clock, SystemClock};
+use ozone_common::config::{Config, ConfigSources, HostPort, Source};
+use ozone_common::disk::kept_path;
+use ozone_security::settings::JOIN_FILE;
+
+use super::account::Account;
+use super::members::node_id;
+use super::service::Service;
+use super::{credentials, files, growth};
+
+pub(super) const DIR_KEY: &str = "ozone.host.dir";
+pub(super) const DISKS_KEY: &str = "hdds.datanode.dir";
+const ADDRESS_KEY: &str = "ozone.host.address";
+const SERVICES_KEY: &str = "ozone.host.services";
+const MEMBERS_KEY: &str = "ozone.host.members.file";
+
+pub(super) const PACKAGE_CONF_DIR: &str = "/etc/ozone";
+const PACKAGE_DIR: &str = "/var/lib/ozone";
+/// The site file of the packages, which may be replaced.
+const PACKAGE_SITE: [(&str, &str); 3] = [
+    ("ozone.metadata.dirs", PACKAGE_DIR),
+    (DISKS_KEY, "/var/lib/ozone/hdds"),
+    ("ozone.server.default.replication", "ONE"),
+];
+const SITE_FILE: &str = "ozone-site.xml";
+const HOST_FILE: &str = "host.xml";
+/// In a directory of its own, because the services replace it.
+const MEMBERS_FILE: &str = "cluster/members.xml";
+
+/// The options of `ozone init` and `ozone join`.
+#[derive(Args)]
+pub(super) struct HostArgs {
+    /// The name or IP address under which the other hosts reach this one. Default: the source address of its route.
+    #[arg(long, value_name = "HOST")]
+    address: Option<String>,
+    /// Directory for metadata, keys and backups. Default: /var/lib/ozone.
+    #[arg(long)]
+    dir: Option<PathBuf>,
+    /// Directory on a data disk. Repeat it for each disk. Default: hdds in --dir.
+    #[arg(long = "disk", value_name = "DIR")]
+    disks: Vec<PathBuf>,
+}
+
+/// A host as its configuration describes it.
+#[derive(Clone)]
+pub(super) struct Host {
+    pub(super) config: Config,
+    pub(super) conf_dir: PathBuf,
+    pub(super) dir: PathBuf,
+    pub(super) address: String,
+    services: BTreeSet<Service>,
+}
+
+impl Host {
+    /// Fails unless `ozone init` or `ozone join` has generated `config`.
+    pub(super) fn of(config: Config) -> Result<Self> {
+        let conf_dir = Path::new(config.get_str(MEMBERS_KEY)?).ancestors().nth(2);
+        let conf_dir =
+            conf_dir.context("this host is in no cluster: run `ozone init` or `ozone join`")?;
+        let parse = |name: String| {
+            Service::from_str(&name, false).map_err(|error| anyhow!("{SERVICES_KEY}: {error}"))
+        };
+        Ok(Self {
+            conf_dir: conf_dir.to_owned(),
+            dir: config.get_str(DIR_KEY)?.into(),
+            address: config.get_str(ADDRESS_KEY)?.to_owned(),
+            services: config
+                .get_list(SERVICES_KEY)?
+                .into_iter()
+                .map(parse)
+                .collect::<Result<_>>()?,
+            config,
+        })
+    }
+
+    pub(super) fn runs(&self, service: Service) -> bool {
+        self.services.contains(&service)
+            && (service != Service::Drain || !growth::is_drained(&self.dir))
+    }
+
+    /// Returns the services in the order of their start.
+    pub(super) fn services(&self) -> Vec<Service> {
+        self.services
+            .iter()
+            .copied()
+            .filter(|it| self.runs(*it))
+            .collect()
+    }
+
+    /// Returns the `named` services in the order of their start, or all if none is named.
+    pub(super) fn select(&self, named: &[Service]) -> Result<Vec<Service>> {
+        if let Some(other) = named.iter().find(|it| !self.runs(**it)) {
+            bail!("this host runs no {other}: see `ozone host status`");
+        }
+        let mut services = self.services();
+        services.retain(|it| named.is_empty() || named.contains(it));
+        Ok(services)
+    }
+
+    pub(super) fn disks(&self) -> Result<Vec<PathBuf>> {
+        Ok(match self.runs(Service::Datanode) {
+            true => self.config.get_dirs(DISKS_KEY)?,
+            false => Vec::new(),
+        })
+    }
+
+    pub(super) fn site_file(&self) -> PathBuf {
+        self.conf_dir.join(SITE_FILE)
+    }
+
+    pub(super) fn members_file(&self) -> Result<&Path> {
+        Ok(Path::new(self.config.get_str(MEMBERS_KEY)?))
+    }
+
+    pub(super) fn account(&self) -> Result<Account> {
+        Account::owner_of(&self.dir)
+    }
+
+    /// Returns the command `ozone` for the user of the services.
+    pub(super) fn ozone(&self) -> Result<Command> {
+        let mut command = self.account()?.command(std::env::current_exe()?);
+        command.env("OZONE_CONF_DIR", &self.conf_dir);
+        Ok(command)
+    }
+}
+
+pub(super) fn load(file: &Path) -> Result<Config> {
+    let mut sources = ConfigSources::of_process(Some(file.to_owned()), Vec::new());
+    // Services do not inherit the keys in the environment.
+    sources
+        .env
+        .retain(|(name, _)| !name.starts_with("OZONE-SITE.XML_"));
+    Ok(Config::load(&sources)?)
+}
+
+/// A configuration that is not written yet.
+pub(super) struct Plan {
+    pub(super) host: Host,
+    /// The result of an earlier run.
+    pub(super) earlier: Option<Host>,
+    generated: Config,
+    /// The values of `--set`.
+    sets: Config,
+}
+
+impl Plan {
+    /// Plans a host that runs `services`, besides those of an earlier run. `given` has the values of `--set`.
+    pub(super) fn new(
+        args: &HostArgs,
+        given: &Config,
+        mut services: BTreeSet<Service>,
+        default_address: impl FnOnce() -> Result<IpAddr>,
+    ) -> Result<Self> {
+        let named = std::env::var_os("OZONE_CONF_DIR").filter(|dir| !dir.is_empty());
+        let conf_dir = absolute(named.unwrap_or_else(|| PACKAGE_CONF_DIR.into()))?;
+        let earlier = read_earlier(&conf_dir.join(SITE_FILE))?;
+        services.extend(earlier.iter().flat_map(Host::services));
+        ensure!(
+            args.disks.is_empty() || services.contains(&Service::Datanode),
+            "this token starts no datanode: omit --disk, or use `ozone host token datanode`"
+        );
+        let (sets, options) = (
+            own_settings(given, &conf_dir.join(SITE_FILE))?,
+            args.settings()?,
+        );
+        let base = match &earlier {
+            Some(earlier) => {
+                check_unchanged(earlier, sets.iter().chain(&options))?;
+                load(&conf_dir.join(HOST_FILE))?
+            }
+            None => {
+                let address = match &args.address {
+                    Some(address) => address.clone(),
+                    None => default_address()?.to_string(),
+                };
+                let dir = absolute(args.dir.as_deref().unwrap_or(Path::new(PACKAGE_DIR)))?;
+                let config = generate(&address, &dir, &conf_dir)?.with(options)?;
+                growth::adopt(config, &dir, !args.disks.is_empty(), &mut services)?
+            }
+        };
+        let names: Vec<_> = services.iter().map(Service::to_string).collect();
+        let names = [(SERVICES_KEY, names.join(","))];
+        let generated = base.with(names.clone())?;
+        let host = Host::of(match &earlier {
+            Some(earlier) => earlier.config.with(names)?,
+            None => generated.with(sets.clone())?,
+        })?;
+        Ok(Self {
+            host,
+            earlier,
+            generated,
+            sets: Config::from_pairs(sets)?,
+        })
+    }
+
+    /// Writes the configuration, and reads it back. The file of the members must exist.
+    pub(super) fn write(&self) -> Result<Host> {
+        let (host, site) = (&self.host, self.host.site_file());
+        if let Some(dir) = host.members_file()?.parent() {
+            host.account()?.take(dir)?;
+        }
+        files::publish(
+            &host.conf_dir.join(HOST_FILE),
+            &self.generated.to_site_file(),
+        )?;
+        if self.earlier.is_none() {
+            if site.exists() {
+                std::fs::copy(&site, kept_path(&site, SystemClock::new().wall_ms()))?;
+            }
+            let head = format!(
+                "<configuration xmlns:xi=\"http://www.w3.org/2001/XInclude\">\n  \
+                 <xi:include href=\"{HOST_FILE}\"/>\n  <xi:include href=\"{MEMBERS_FILE}\"/>\n  \
+                 <!-- Properties below override those generated files. `ozone host restart` applies them. -->"
+            );
+            files::publish(
+                &site,
+                &self
+                    .sets
+                    .to_site_file()
+                    .replacen("<configuration>", &head, 1),
+            )?;
+        }
+        Host::of(load(&site)?)
+    }
+}
+
+type Settings = Vec<(String, String)>;
+
+impl HostArgs {
+    /// Returns the keys of the options that were given.
+    fn settings(&self) -> Result<Settings> {
+        let text = |path: &PathBuf| -> Result<String> {
+            ensure!(
+                path.as_os_str() != "DIR",
+                "replace DIR with a directory on this host"
+            );
+            let text = absolute(path)?
+                .components()
+                .collect::<PathBuf>()
+                .display()
+                .to_string();
+            ensure!(
+                !text.contains(','),
+                "{text}: a directory's name must have no comma: repeat --disk for each disk"
+            );
+            Ok(text)
+        };
+        let disks = self.disks.iter().map(text).collect::<Result<Vec<_>>>()?;
+        let all = [
+            (ADDRESS_KEY, self.address.clone()),
+            (DIR_KEY, self.dir.as_ref().map(text).transpose()?),
+            (DISKS_KEY, (!disks.is_empty()).then(|| disks.join(","))),
+        ];
+        Ok(all
+            .into_iter()
+            .filter_map(|(key, value)| Some((key.to_owned(), value?)))
+            .collect())
+    }
+}
+
+/// Returns the values of `--set` and the environment.
+fn own_settings(given: &Config, site: &Path) -> Result<Settings> {
+    let fixed = [Service::Scm.rpc_keys(), Service::Om.rpc_keys()].concat();
+    let mut settings = Vec::new();
+    for (key, value) in given.iter() {
+        match given.source(key) {
+            Source::Default => {}
+            Source::File(file) => ensure!(
+                absolute(file)? == site,
+                "commands read {}, but this one writes {}: name the directory in OZONE_CONF_DIR, and omit --conf",
+                file.display(),
+                site.display()
+            ),
+            _ => {
+                ensure!(
+                    !fixed.contains(&key),
+                    "{key} cannot be set: all hosts expect the default ports of OMs and SCMs"
+                );
+                settings.push((key.to_owned(), value.to_owned()));
+            }
+        }
+    }
+    Ok(settings)
+}
+
+/// Fails on a site file that an operator has written.
+fn read_earlier(site: &Path) -> Result<Option<Host>> {
+    if !site.exists() {
+        return Ok(None);
+    }
+    let config = load(site)?;
+    if config.is_set(MEMBERS_KEY) {
+        return Host::of(config).map(Some);
+    }
+    ensure!(
+        config
+            .iter()
+            .all(|pair| !config.is_set(pair.0) || PACKAGE_SITE.contains(&pair)),
+        "{} was edited by hand, and may describe another cluster: move it away, and pass its keys with --set",
+        site.display()
+    );
+    Ok(None)
+}
+
+fn check_unchanged<'a>(
+    earlier: &Host,
+    wanted: impl Iterator<Item = &'a (String, String)>,
+) -> Result<()> {
+    for (key, value) in wanted {
+        let old = earlier.config.get(key).unwrap_or_default();
+        ensure!(
+            old == value,
+            "this host is already set up with {key}={old}, not {value}: repeat the earlier options, or edit {}",
+            earlier.site_file().display()
+        );
+    }
+    Ok(())
+}
+
+fn generate(address: &str, dir: &Path, conf_dir: &Path) -> Result<Config> {
+    ensure!(
+        HostPort::parse_with(address, 0).is_ok_and(|parsed| parsed.host == address),
+        "--address is {address:?}: expected a host name or an IP address, without a port"
+    );
+    let fixed = [
+        ("ozone.security.enabled", "true"),
+        ("ozone.web.tls.enabled", "true"),
+        ("ozone.server.default.replication", "THREE"),
+        ("ozone.scm.min.replication", "THREE"),
+        ("ozone.audit.file.count", "10"),
+    ];
+    let paths = [
+        (DIR_KEY, dir.to_owned()),
+        ("ozone.metadata.dirs", dir.to_owned()),
+        (DISKS_KEY, dir.join("hdds")),
+        ("ozone.backup.dir", dir.join("backups")),
+        ("ozone.audit.dir", dir.join("audit")),
+        (JOIN_FILE, credentials::join_file(dir)),
+        (MEMBERS_KEY, conf_dir.join(MEMBERS_FILE)),
+    ];
+    let listeners = Service::value_variants()
+        .iter()
+        .flat_map(|it| it.http_keys());
+    let addresses = listeners.chain(&[
+        ADDRESS_KEY,
+        "hdds.datanode.client.address",
+        "hdds.datanode.hostname",
+    ]);
+    let ids = [Service::Scm, Service::Om]
+        .map(|kind| (format!("ozone.{kind}.node.id"), node_id(kind, address)));
+    Ok(Config::from_pairs(fixed)?
+        .with(paths.map(|(key, path)| (key, path.display().to_string())))?
+        .with(addresses.map(|key| (*key, address)))?
+        .with(ids)?)
+}

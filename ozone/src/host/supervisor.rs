@@ -1,0 +1,158 @@
+//! Services without systemd. A supervisor restarts its service after a failure, and keeps its log.
+//!
+//! Both form one process group and share the lock on `run/SERVICE.pid`, so the id in a locked file is never stale.
+
+use std::fs::{self, File, TryLockError};
+use std::io::{self, BufRead, BufReader, ErrorKind, Write};
+use std::os::unix::process::CommandExt;
+use std::path::PathBuf;
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use ozone_common::rotating_file::RotatingFile;
+
+use super::block_on;
+use super::control::{State, capture, poll};
+use super::service::Service;
+use super::site::Host;
+use crate::signals::StopSignals;
+
+const RESTART_DELAY: Duration = Duration::from_secs(2);
+const LOG_BYTES: u64 = 16 << 20;
+const LOG_FILES: u64 = 4;
+/// [`state`] holds the lock for a moment.
+const LOCK_RETRY: Duration = Duration::from_millis(50);
+/// Follows the process id while the service waits for its restart.
+const FAILING: &str = "failing";
+
+fn pid_file(host: &Host, service: Service) -> PathBuf {
+    host.dir.join(format!("run/{service}.pid"))
+}
+
+fn log_file(host: &Host, service: Service) -> PathBuf {
+    host.dir.join(format!("log/{service}.log"))
+}
+
+/// Returns the content of the pid file if it is locked.
+fn read_locked(host: &Host, service: Service) -> Result<Option<String>> {
+    let path = pid_file(host, service);
+    let file = match File::open(&path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+        opened => opened.with_context(|| path.display().to_string())?,
+    };
+    match file.try_lock_shared() {
+        Ok(()) => Ok(None),
+        Err(TryLockError::WouldBlock) => Ok(Some(io::read_to_string(file)?)),
+        Err(TryLockError::Error(error)) => Err(error.into()),
+    }
+}
+
+pub(super) fn state(host: &Host, service: Service) -> Result<State> {
+    Ok(match read_locked(host, service)? {
+        None => State::Stopped,
+        Some(text) if text.contains(FAILING) => State::Failing,
+        Some(_) => State::Running,
+    })
+}
+
+pub(super) fn start(host: &Host, service: Service) -> Result<()> {
+    if state(host, service)? != State::Stopped {
+        return Ok(());
+    }
+    let mut command = host.ozone()?;
+    command
+        .args(["host", "supervise", &service.to_string()])
+        .process_group(0);
+    command
+        .stdin(Stdio::null())
+        .stdout(Stdio::null())
+        .stderr(Stdio::piped());
+    let mut child = command
+        .spawn()
+        .context("cannot run `ozone` as the user of the services")?;
+    // The supervisor closes the pipe once it has the lock.
+    let errors = child.stderr.take().map(io::read_to_string).transpose()?;
+    ensure!(
+        state(host, service)? != State::Stopped,
+        "cannot start {service}: {}",
+        errors.unwrap_or_default().trim()
+    );
+    Ok(())
+}
+
+pub(super) fn stop(host: &Host, service: Service) -> Result<()> {
+    poll(&format!("{service} to stop"), || {
+        let Some(text) = read_locked(host, service)? else {
+            return Ok(Some(()));
+        };
+        let group = text
+            .lines()
+            .next()
+            .and_then(|line| line.parse::<u32>().ok());
+        if let Some(group) = group.filter(|id| *id > 1) {
+            // Not as root: the user of the services writes the file. Repeated, because a restart may miss a signal.
+            host.account()?
+                .command("sh")
+                .args(["-c", &format!("kill -TERM -{group}")])
+                .output()?;
+        }
+        Ok(None)
+    })
+}
+
+pub(super) fn log_tail(host: &Host, service: Service) -> Result<String> {
+    let file = log_file(host, service);
+    let tail = capture(Command::new("tail").arg("-n5").arg(&file))?;
+    Ok(format!("{} ends with:\n{tail}", file.display()))
+}
+
+/// Runs `service` until it succeeds, or until the process group gets a stop signal.
+pub(super) fn run(host: &Host, service: Service) -> Result<()> {
+    let mut signals = StopSignals::watch()?;
+    fs::create_dir_all(host.dir.join("run"))?;
+    let mut lock = File::options()
+        .create(true)
+        .append(true)
+        .open(pid_file(host, service))?;
+    let locked = lock.try_lock().or_else(|_| {
+        std::thread::sleep(LOCK_RETRY);
+        lock.try_lock()
+    });
+    locked.with_context(|| format!("{service} is already running"))?;
+    let pid = format!("{}\n", std::process::id());
+    lock.set_len(0)?;
+    lock.write_all(pid.as_bytes())?;
+    nix::unistd::dup2_stderr(io::stdout())?;
+    let mut log = RotatingFile::new(log_file(host, service), LOG_BYTES, LOG_FILES);
+    // Built once: after an upgrade, the path of this process names a deleted file.
+    let mut command = host.ozone()?;
+    command
+        .args(service.arguments())
+        .stdin(lock.try_clone()?)
+        .stderr(Stdio::piped());
+    while !run_once(&mut command, &mut log).unwrap_or(false) {
+        // A full disk must not end the supervisor.
+        let _ = lock.write_all(FAILING.as_bytes());
+        if block_on(tokio::time::timeout(RESTART_DELAY, signals.recv())).is_ok() {
+            break;
+        }
+        lock.set_len(pid.len() as u64)?;
+    }
+    Ok(())
+}
+
+/// Returns whether the service has succeeded.
+fn run_once(command: &mut Command, log: &mut RotatingFile) -> io::Result<bool> {
+    let mut child = command.spawn()?;
+    let lines = child
+        .stderr
+        .take()
+        .into_iter()
+        .flat_map(|pipe| BufReader::new(pipe).split(b'\n'));
+    for line in lines.map_while(io::Result::ok) {
+        // A full disk must not block the service.
+        let _ = log.append(&format!("{}\n", String::from_utf8_lossy(&line)));
+    }
+    Ok(child.wait()?.success())
+}

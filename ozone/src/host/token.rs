@@ -1,0 +1,99 @@
+//! `ozone host token`: the command with which another host joins.
+
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use clap::{Args, ValueEnum};
+use ozone_common::units::parse_duration;
+use ozone_scm::ScmOptions;
+use ozone_security::join::{JoinRole, JoinTerms, JoinToken};
+
+use super::block_on;
+use super::service::Service;
+use super::site::Host;
+use crate::output;
+
+const DEFAULT_VALIDITY: Duration = Duration::from_secs(24 * 3600);
+
+/// A kind of host.
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(super) enum Kind {
+    /// SCM, OM, datanode, S3 gateway and console. It administers the cluster, and may mount it.
+    Manager,
+    /// A datanode.
+    Datanode,
+    /// An S3 gateway.
+    Gateway,
+    /// A host that mounts the cluster.
+    Client,
+}
+
+impl Kind {
+    pub(super) fn roles(self) -> &'static [JoinRole] {
+        match self {
+            Self::Manager => &JoinRole::ALL,
+            Self::Datanode => &[JoinRole::Datanode],
+            Self::Gateway => &[JoinRole::Gateway],
+            Self::Client => &[JoinRole::Mount],
+        }
+    }
+}
+
+/// Arguments of `ozone host token`.
+#[derive(Args)]
+pub(crate) struct TokenArgs {
+    /// The kind of the new host, or several.
+    #[arg(required = true, value_delimiter = ',')]
+    kinds: Vec<Kind>,
+    /// Time until the token expires, such as 30m. Default: one day.
+    #[arg(long, value_parser = parse_duration)]
+    valid: Option<Duration>,
+    /// Number of hosts that may use the token.
+    #[arg(long, default_value_t = 1)]
+    uses: u32,
+    /// Limits a client to this volume, bucket or directory.
+    #[arg(long, value_name = "PATH")]
+    subtree: Option<String>,
+}
+
+pub(super) fn run(args: &TokenArgs, host: &Host) -> Result<()> {
+    let terms = JoinTerms {
+        roles: args
+            .kinds
+            .iter()
+            .flat_map(|kind| kind.roles())
+            .copied()
+            .collect(),
+        subtree: args.subtree.clone(),
+        valid: args.valid.unwrap_or(DEFAULT_VALIDITY),
+        uses: args.uses,
+    };
+    output::line(command(host, &create(host, &terms)?))
+}
+
+/// Returns a token for one host.
+pub(super) fn single(host: &Host, roles: &[JoinRole]) -> Result<JoinToken> {
+    let roles = roles.iter().copied().collect();
+    create(
+        host,
+        &JoinTerms {
+            roles,
+            subtree: None,
+            valid: DEFAULT_VALIDITY,
+            uses: 1,
+        },
+    )
+}
+
+fn create(host: &Host, terms: &JoinTerms) -> Result<JoinToken> {
+    ensure!(
+        host.runs(Service::Scm),
+        "this host runs no SCM: create the token on a manager"
+    );
+    let options = ScmOptions::new(host.config.clone());
+    Ok(block_on(ozone_scm::create_join_token(&options, terms))?)
+}
+
+pub(super) fn command(host: &Host, token: &JoinToken) -> String {
+    format!("ozone join {} {token}", host.address)
+}
