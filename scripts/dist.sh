@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
 # Packages a built binary: `scripts/dist.sh BINARY OUTDIR` writes ozone-VERSION-linux-ARCH.tar.gz and
 # ozone_VERSION_ARCH.deb, replacing earlier packages. Does not need root. The output is reproducible for a given binary
-# and commit.
+# and commit. A third argument, `tarball` or `debian`, selects one of them.
 set -euo pipefail
 umask 022
 
-(($# == 2)) || { echo "usage: $0 BINARY OUTDIR" >&2; exit 1; }
+[[ $# == 2 || $# == 3 && $3 =~ ^(tarball|debian)$ ]] || { echo "usage: $0 BINARY OUTDIR [tarball|debian]" >&2; exit 1; }
 binary=$(realpath "$1")
 mkdir -p "$2"
 out=$(realpath "$2")
@@ -35,7 +35,7 @@ fill() {
   install -D -m 644 "$work/docs/ozone.bash" "$prefix/share/bash-completion/completions/ozone"
   install -D -m 644 "$work/docs/ozone.fish" "$prefix/share/fish/vendor_completions.d/ozone.fish"
   install -D -m 644 -t "$prefix/share/ozone" deploy/*
-  install -D -m 644 docs/operations/packaging.md "$prefix/share/doc/ozone/packaging.md"
+  install -D -m 644 -t "$prefix/share/doc/ozone" docs/operations/{installation,packaging}.md
 }
 
 tarball() {
@@ -97,5 +97,4 @@ debian() {
 strip --strip-all -o "$work/ozone" "$binary"
 "$work/ozone" generate-docs "$work/docs"
 rm -f "$out"/ozone-*.tar.gz "$out"/ozone_*.deb
-tarball
-debian
+for package in ${3:-tarball debian}; do "$package"; done

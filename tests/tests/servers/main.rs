@@ -17,6 +17,7 @@ mod full_cluster;
 mod full_disk;
 mod garbage;
 mod identities;
+mod installation;
 mod layouts;
 mod maintenance;
 mod min_replication;

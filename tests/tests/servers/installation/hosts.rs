@@ -1,0 +1,168 @@
+//! Hosts with the Debian package. Each has its own network, processes, `/etc`, `/usr`, `/var`, `/srv` and `/mnt`.
+
+use std::io::{BufRead, BufReader};
+use std::path::Path;
+use std::process::{Child, Command, Output, Stdio};
+use std::time::Duration;
+
+use ozone_tests::cluster::binary;
+use ozone_tests::network::{Network, Subnet};
+use ozone_tests::shell::run;
+use ozone_tests::wait::wait_for;
+use tempfile::TempDir;
+
+const PATIENCE: Duration = Duration::from_secs(240);
+/// The first process of a host. `$0` holds its files, above those of the image `$1`. It ends with its standard input.
+const BOOT: &str = r#"
+for top in etc usr var; do
+  mkdir -p "$0/$top" "$0/work/$top"
+  mount -t overlay -o "lowerdir=${1:+$1/$top:}/$top,upperdir=$0/$top,workdir=$0/work/$top" overlay "/$top"
+done
+for top in srv mnt run; do mkdir -p "$0/$top"; mount --bind "$0/$top" "/$top"; done
+ip route replace default dev eth0
+echo booted
+cat
+"#;
+
+struct Machine(Child);
+
+impl Machine {
+    fn boot(dir: &Path, image: &Path) -> Self {
+        let mut command = Command::new("unshare");
+        command.args([
+            "--mount",
+            "--pid",
+            "--kill-child",
+            "--mount-proc",
+            "sh",
+            "-ec",
+            BOOT,
+        ]);
+        command
+            .args([dir, image])
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped());
+        let mut machine = Self(command.spawn().unwrap());
+        let mut lines = BufReader::new(machine.0.stdout.take().unwrap()).lines();
+        assert_eq!(lines.next().expect("the host boots").unwrap(), "booted");
+        machine
+    }
+
+    fn run(&self, script: &str) -> Output {
+        let namespaces = [
+            ("mount", "mnt"),
+            ("net", "net"),
+            ("pid", "pid_for_children"),
+        ];
+        let enter =
+            namespaces.map(|(kind, file)| format!("--{kind}=/proc/{}/ns/{file}", self.0.id()));
+        let mut command = Command::new("nsenter");
+        command
+            .env_clear()
+            .env("PATH", "/usr/sbin:/usr/bin:/sbin:/bin");
+        command
+            .args(enter)
+            .args(["sh", "-ec", script])
+            .output()
+            .unwrap()
+    }
+}
+
+impl Drop for Machine {
+    /// Closes the standard input. The kernel then kills all processes of the host.
+    fn drop(&mut self) {
+        self.0.wait().unwrap();
+    }
+}
+
+/// The hosts are counted from 1.
+pub(super) struct Hosts {
+    machines: Vec<Option<Machine>>,
+    network: Network,
+    dir: TempDir,
+}
+
+impl Hosts {
+    pub(super) fn new(count: usize) -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../scripts/dist.sh");
+        let program = binary().display().to_string();
+        run(
+            dir.path(),
+            "env",
+            &[
+                "DPKG_DEB_COMPRESSOR_TYPE=none",
+                script,
+                &program,
+                "image/srv",
+                "debian",
+            ],
+        );
+        let network = Network::new(Subnet::Private, count);
+        let installed = Machine::boot(&dir.path().join("image"), Path::new(""))
+            .run("dpkg --no-triggers -i /srv/ozone_*.deb");
+        assert!(installed.status.success(), "{installed:?}");
+        let machines = (0..count).map(|_| None).collect();
+        let mut hosts = Self {
+            machines,
+            network,
+            dir,
+        };
+        (1..=count).for_each(|host| hosts.boot(host));
+        hosts
+    }
+
+    pub(super) fn boot(&mut self, host: usize) {
+        let [own, image] = [&host.to_string(), "image"].map(|name| self.dir.path().join(name));
+        self.machines[host - 1] = Some(self.network.on(host, || Machine::boot(&own, &image)));
+        self.network.set_plugged(host, true);
+    }
+
+    /// The other hosts notice only silence.
+    pub(super) fn crash(&mut self, host: usize) {
+        self.network.set_plugged(host, false);
+        self.machines[host - 1] = None;
+    }
+
+    /// Leaves a crashed host with nothing but the package.
+    pub(super) fn erase(&self, host: usize) {
+        std::fs::remove_dir_all(self.dir.path().join(host.to_string())).unwrap();
+    }
+
+    fn attempt(&self, host: usize, script: &str) -> Result<String, String> {
+        let output = self.machines[host - 1].as_ref().unwrap().run(script);
+        let [out, errors] =
+            [&output.stdout, &output.stderr].map(|text| String::from_utf8_lossy(text));
+        match output.status.success() {
+            true => Ok(out.into_owned()),
+            false => Err(format!("{out}{errors}")),
+        }
+    }
+
+    /// Returns the output of a script that must succeed.
+    #[track_caller]
+    pub(super) fn run(&self, host: usize, script: &str) -> String {
+        eprintln!("host {host}: {script}");
+        self.attempt(host, script).expect(script)
+    }
+
+    pub(super) fn eventually(&self, host: usize, script: &str) {
+        eprintln!("host {host}, until it succeeds: {script}");
+        wait_for(PATIENCE, || self.attempt(host, script));
+    }
+
+    #[track_caller]
+    pub(super) fn refuses(&self, host: usize, script: &str, reason: &str) {
+        let error = self.attempt(host, script).expect_err(script);
+        assert!(error.contains(reason), "{script}: {error}");
+    }
+}
+
+impl Drop for Hosts {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            let logs = ["-path", "*/log/*.log", "-exec", "tail", "-n20", "{}", "+"];
+            eprintln!("{}", run(self.dir.path(), "find", &logs));
+        }
+    }
+}

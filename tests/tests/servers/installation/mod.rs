@@ -1,0 +1,192 @@
+//! `ozone init` and `ozone join`, with the commands of the installation page.
+
+mod hosts;
+
+use std::net::TcpListener;
+use std::process::Command;
+use std::{fs, thread};
+
+use ozone_tests::cluster::binary;
+use ozone_tests::network::{HUB, Network, Subnet};
+use ozone_tests::pages::commands_under;
+
+use self::hosts::Hosts;
+
+const SERVER: &str = "Each further server";
+/// Prints the content of the test's files, which is too large to be inline.
+const CONTENT: &str = "seq 100000";
+
+fn page(heading: &str) -> String {
+    commands_under("docs/operations/installation.md", heading)
+}
+
+/// Returns the page's command, with the address and the token of the printed command number `index`.
+fn join(heading: &str, printed: &str, index: usize) -> String {
+    let mut commands = printed
+        .lines()
+        .filter_map(|line| line.trim().strip_prefix("ozone join "));
+    let words: Vec<_> = commands.nth(index).expect(printed).split(' ').collect();
+    page(heading).replace("ADDRESS TOKEN", &words[..2].join(" "))
+}
+
+fn assert_three_managers(hosts: &Hosts, host: usize) {
+    for service in ["om", "scm"] {
+        let roles = hosts.run(host, &format!("ozone admin {service} roles"));
+        assert_eq!(
+            (roles.lines().count(), roles.matches("FOLLOWER").count()),
+            (3, 2),
+            "{roles}"
+        );
+    }
+}
+
+#[test]
+fn after_one_command_on_each_host_a_file_survives_the_loss_of_any() {
+    let mut hosts = Hosts::new(5);
+    let printed = hosts.run(1, &page("The first host"));
+    // The datanode and the client come first, so they must learn of the other managers.
+    let commands = [
+        (4, join(SERVER, &printed, 2)),
+        (5, join("A client", &printed, 3)),
+        (2, join(SERVER, &printed, 0)),
+        (3, join(SERVER, &printed, 1)),
+    ];
+    for (host, command) in &commands {
+        hosts.run(*host, command);
+    }
+    assert_three_managers(&hosts, 3);
+    let key = hosts.run(2, &page("First steps"));
+    let write = |name| format!("{CONTENT} | dd of=/mnt/ozone/s3v/work/{name} conv=fsync");
+    hosts.run(5, &write(0));
+
+    hosts.run(1, &page("The first host"));
+    for (host, command) in &commands {
+        hosts.run(*host, command);
+    }
+    assert_eq!(hosts.run(5, "grep -c ozone /etc/fstab"), "1\n");
+    hosts.refuses(1, "ozone init --disk /srv/other", "already set up");
+    hosts.refuses(4, "ozone init", "has joined a cluster");
+    hosts.refuses(5, "ozone admin safemode enter", "not authorized");
+    hosts.eventually(1, "ozone doctor");
+
+    let expected = hosts.run(5, &format!("{CONTENT} | cksum"));
+    for lost in 1..=4 {
+        hosts.crash(lost);
+        hosts.run(5, &write(lost));
+        let (other, curl) = (lost % 3 + 1, "curl -fsS --cacert /etc/ozone/ca.crt");
+        let address = Subnet::Private.address(other);
+        let by_s3 = format!(
+            "{key}\n{curl} --aws-sigv4 aws:amz:us-east-1:s3 -u $AWS_ACCESS_KEY_ID:$AWS_SECRET_ACCESS_KEY \
+             -H x-amz-content-sha256:UNSIGNED-PAYLOAD https://{address}:9878/work/{lost} | cksum"
+        );
+        assert_eq!(hosts.run(5, &by_s3), expected);
+        hosts.run(5, &format!("{curl} https://{address}:9888/health"));
+        let uncached = "umount /mnt/ozone; mount /mnt/ozone; cksum </mnt/ozone/s3v/work/0";
+        assert_eq!(hosts.run(5, uncached), expected);
+        hosts.boot(lost);
+        hosts.run(lost, "ozone host start");
+        hosts.eventually(lost, "ozone host status");
+        hosts.eventually(other, "ozone doctor");
+    }
+    hosts.run(3, "ozone admin fsck");
+
+    hosts.crash(5);
+    hosts.erase(5);
+    hosts.boot(5);
+    hosts.refuses(5, &commands[1].1, "used");
+    let printed = hosts.run(3, &page("More tokens"));
+    hosts.run(5, &join("A client", &printed, 2));
+    assert_eq!(hosts.run(5, "cksum </mnt/ozone/0"), expected);
+}
+
+#[test]
+fn a_cluster_from_up_grows_and_outlives_its_first_host() {
+    let mut hosts = Hosts::new(3);
+    let (up, grow) = (
+        "ozone up --dir /srv/cluster",
+        page("Growing a cluster from `ozone up`"),
+    );
+    hosts.run(
+        1,
+        &format!("{CONTENT} >/srv/file; {up} >/srv/out 2>&1 & echo $! >/srv/pid"),
+    );
+    hosts.eventually(1, "cat /srv/out; grep S3 /srv/out");
+    hosts.run(
+        1,
+        "ozone sh volume create vol; ozone sh bucket create vol/old
+         for copies in ONE THREE; do ozone sh key put -t RATIS -r $copies vol/old/$copies /srv/file; done",
+    );
+    hosts.refuses(1, &grow, "is not free");
+    hosts.run(1, "kill $(cat /srv/pid); flock /srv/cluster/up.lock true");
+
+    let printed = hosts.run(1, &grow);
+    hosts.refuses(1, up, "ozone host start");
+    thread::scope(|scope| {
+        for host in [2, 3] {
+            let (hosts, command) = (&hosts, join(SERVER, &printed, host - 2));
+            scope.spawn(move || hosts.run(host, &command));
+        }
+    });
+    hosts.eventually(1, "! ozone host status | grep drain");
+    hosts.eventually(2, "ozone doctor");
+
+    hosts.crash(1);
+    let expected = hosts.run(2, &format!("{CONTENT} | cksum"));
+    for key in ["ONE", "THREE"] {
+        assert_eq!(
+            hosts.run(2, &format!("ozone fs -cat /vol/old/{key} | cksum")),
+            expected
+        );
+    }
+    hosts.erase(1);
+    hosts.boot(1);
+    hosts.run(
+        1,
+        &join(SERVER, &hosts.run(3, "ozone host token manager"), 0),
+    );
+    assert_three_managers(&hosts, 1);
+    hosts.eventually(1, "ozone admin fsck");
+}
+
+#[test]
+fn a_host_that_fails_the_checks_stays_unchanged() {
+    let _network = Network::new(Subnet::Private, 0);
+    let dir = tempfile::tempdir().unwrap();
+    let address = Subnet::Private.address(HUB).to_string();
+    let refuses = |address: &str, reasons: &[&str]| {
+        let mut init = Command::new(binary());
+        init.args([
+            "init",
+            "--address",
+            address,
+            "--dir",
+            "state",
+            "--disk",
+            "disk",
+            "--disk",
+            "/dev/null",
+        ]);
+        let output = init
+            .env("OZONE_CONF_DIR", dir.path())
+            .current_dir(&dir)
+            .output()
+            .unwrap();
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert!(
+            !output.status.success() && reasons.iter().all(|it| error.contains(it)),
+            "{error}"
+        );
+    };
+    fs::create_dir_all(dir.path().join("disk/photos")).unwrap();
+    let _taken = TcpListener::bind((address.as_str(), 9862)).unwrap();
+    refuses(
+        &address,
+        &["port 9862", "photos", "/dev/null is not a directory"],
+    );
+    refuses("10.9.0.7", &["not an address of this host"]);
+    assert_eq!(fs::read_dir(&dir).unwrap().count(), 1);
+
+    let site = "<configuration><property><name>ozone.om.address</name><value>om</value></property></configuration>";
+    fs::write(dir.path().join("ozone-site.xml"), site).unwrap();
+    refuses(&address, &["edited by hand"]);
+}
