@@ -100,7 +100,11 @@ mod tests {
     fn call_of(role: Role, cluster_id: &str) -> Request<()> {
         let mut grant = grant(role, 5, NOW);
         grant.subject.cluster_id = cluster_id.to_owned();
-        let caller = Cluster::new(NOW).issue_as(&grant);
+        call_with(&grant)
+    }
+
+    fn call_with(grant: &crate::ca::Grant) -> Request<()> {
+        let caller = Cluster::new(NOW).issue_as(grant);
         let mut request = Request::new(());
         request.extensions_mut().insert(PeerInfo {
             probation: None,
@@ -136,6 +140,16 @@ mod tests {
             assert!(guard.admit(&client).is_err());
         }
         assert_eq!(guard.subjects.read().len(), 2);
+    }
+
+    #[test]
+    fn the_join_bundle_of_a_token_is_valid_only_from_its_address() {
+        for (address, is_valid) in [("127.0.0.1", true), ("10.0.0.7", false)] {
+            let mut grant = grant(Role::Join, 5, NOW);
+            grant.subject.host = crate::join::bound_host(address.parse().unwrap());
+            let guard = Guard::new(&grant.subject.cluster_id, &[Role::Join]);
+            assert_eq!(guard.admit(&call_with(&grant)).is_ok(), is_valid);
+        }
     }
 
     #[test]

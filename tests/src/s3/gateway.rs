@@ -22,10 +22,16 @@ pub struct Gateway {
 impl Gateway {
     /// Starts a gateway, and sets the secret of `user`.
     pub fn start(daemons: &Daemons, user: &str) -> Self {
+        Self::start_with(daemons, user, &[])
+    }
+
+    /// Like [`start`](Self::start), with further arguments.
+    pub fn start_with(daemons: &Daemons, user: &str, args: &[&str]) -> Self {
         let endpoint = format!("127.0.0.1:{}", free_ports(1)[0]);
         let address = format!("ozone.s3g.http-address={endpoint}");
         let child = daemons
             .command(&["s3g", "--set", &address])
+            .args(args)
             .stdout(Stdio::null())
             .spawn()
             .unwrap();

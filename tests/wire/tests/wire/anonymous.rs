@@ -29,7 +29,7 @@ use tonic::transport::Channel;
 
 use crate::secure::{self, TIMEOUT, UNPRIVILEGED_USER, User, channels};
 
-fn without_certificate(cluster: &Daemons) -> ClientIdentity {
+pub(crate) fn without_certificate(cluster: &Daemons) -> ClientIdentity {
     let bundle = Credentials::load_bundle(&cluster.dir().join("shell.pem")).unwrap();
     let mut roots = rustls::RootCertStore::empty();
     roots.add(bundle.root().clone()).unwrap();

@@ -17,6 +17,7 @@ mod older_client;
 mod older_member;
 mod probe;
 mod replication;
+mod roles;
 mod scm_replicas;
 mod secure;
 mod snapshot_owners;

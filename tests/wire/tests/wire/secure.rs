@@ -95,6 +95,11 @@ impl User {
     pub(crate) fn new(cluster: &Daemons, name: &str) -> Self {
         let file = path(cluster, &format!("{name}.pem"));
         cluster.succeed(&["admin", "cert", "client", name, &file]);
+        Self::with_file(cluster, name, &file)
+    }
+
+    /// Connects with the bundle in `file`, in the name of the user `name`.
+    pub(crate) fn with_file(cluster: &Daemons, name: &str, file: &str) -> Self {
         let identity = identity(Credentials::load_bundle(file.as_ref()).unwrap());
         let channels = Arc::new(channels(&identity));
         Self {

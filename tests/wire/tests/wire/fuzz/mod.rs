@@ -9,7 +9,7 @@
 mod fixture;
 mod generate;
 mod hadoop;
-mod protocol;
+pub(crate) mod protocol;
 mod rights;
 mod victim;
 mod webhdfs;

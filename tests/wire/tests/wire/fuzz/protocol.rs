@@ -10,23 +10,23 @@ use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::transport::Channel;
 use tonic::{Request, Status};
 
-pub(super) const OM: &str = "OzoneManagerService";
-pub(super) const HADOOP: &str = "HadoopRpcService";
-pub(super) const DATANODE: &str = "XceiverClientProtocolService";
+pub(crate) const OM: &str = "OzoneManagerService";
+pub(crate) const HADOOP: &str = "HadoopRpcService";
+pub(crate) const DATANODE: &str = "XceiverClientProtocolService";
 
 /// A method, and one alternative of the request's `body` if it has one.
 #[derive(Debug, Clone)]
-pub(super) struct Verb {
-    pub(super) method: MethodDescriptor,
-    pub(super) body: Option<FieldDescriptor>,
+pub(crate) struct Verb {
+    pub(crate) method: MethodDescriptor,
+    pub(crate) body: Option<FieldDescriptor>,
 }
 
 impl Verb {
-    pub(super) fn service(&self) -> String {
+    pub(crate) fn service(&self) -> String {
         self.method.parent_service().name().to_owned()
     }
 
-    pub(super) fn name(&self) -> String {
+    pub(crate) fn name(&self) -> String {
         let name = self
             .body
             .as_ref()
@@ -35,7 +35,7 @@ impl Verb {
     }
 
     /// Whether `request` belongs to this verb.
-    pub(super) fn matches(&self, request: &DynamicMessage) -> bool {
+    pub(crate) fn matches(&self, request: &DynamicMessage) -> bool {
         self.method.input() == request.descriptor()
             && self
                 .body
@@ -45,7 +45,7 @@ impl Verb {
 }
 
 /// All protocol files of the workspace.
-pub(super) fn descriptors() -> DescriptorPool {
+pub(crate) fn descriptors() -> DescriptorPool {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"))
         .ancestors()
         .nth(2)
@@ -57,7 +57,7 @@ pub(super) fn descriptors() -> DescriptorPool {
     DescriptorPool::from_file_descriptor_set(protox::compile(files, &dirs).unwrap()).unwrap()
 }
 
-pub(super) fn verbs(pool: &DescriptorPool) -> Vec<Verb> {
+pub(crate) fn verbs(pool: &DescriptorPool) -> Vec<Verb> {
     let mut verbs = Vec::new();
     // Logins have their own listener, which exists only with a keytab.
     for service in pool
@@ -79,7 +79,7 @@ pub(super) fn verbs(pool: &DescriptorPool) -> Vec<Verb> {
 }
 
 /// Calls `each` for every value in a message, at any depth.
-pub(super) fn visit(message: &DynamicMessage, each: &mut impl FnMut(&FieldDescriptor, &Value)) {
+pub(crate) fn visit(message: &DynamicMessage, each: &mut impl FnMut(&FieldDescriptor, &Value)) {
     for (field, value) in message.fields() {
         for value in value.as_list().unwrap_or(std::slice::from_ref(value)) {
             each(&field, value);
@@ -91,7 +91,7 @@ pub(super) fn visit(message: &DynamicMessage, each: &mut impl FnMut(&FieldDescri
 }
 
 /// Sends one message and collects the replies. Unary and streaming calls look the same on the wire.
-pub(super) async fn call(
+pub(crate) async fn call(
     channel: Channel,
     method: &MethodDescriptor,
     request: Bytes,

@@ -1,0 +1,169 @@
+//! Join tokens at three SCMs.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ozone_common::clock::SystemClock;
+use ozone_common::config::Config;
+use ozone_common::net::TcpNet;
+use ozone_common::rng::OsRng;
+use ozone_scm::ScmOptions;
+use ozone_security::credentials::Credentials;
+use ozone_security::identity::Role;
+use ozone_security::join::{JoinRole, JoinTerms, JoinToken, Joined};
+use ozone_security::settings::{CLIENT_FILE, JOIN_FILE};
+use ozone_security::signer::{CertificateSpec, Signer};
+use ozone_tests::DaemonOptions;
+use ozone_tests::scms::{Scms, TIMEOUT};
+use ozone_tests::wait::wait_for;
+
+use crate::secure;
+
+fn terms(role: JoinRole) -> JoinTerms {
+    JoinTerms {
+        roles: [role].into(),
+        subtree: None,
+        valid: Duration::from_secs(3600),
+        uses: 1,
+    }
+}
+
+async fn create(cluster: &Scms, terms: JoinTerms) -> JoinToken {
+    let site = Config::from_pairs(cluster.daemons.properties().clone()).unwrap();
+    let dir = cluster.dir(1).display().to_string();
+    let own = site.with([
+        ("ozone.scm.node.id", "scm1"),
+        ("ozone.metadata.dirs", dir.as_str()),
+    ]);
+    let options = ScmOptions::new(own.unwrap());
+    let token = ozone_scm::create_join_token(&options, &terms)
+        .await
+        .unwrap();
+    token.to_string().parse().unwrap()
+}
+
+fn signer(cluster: &Scms, n: usize) -> Signer {
+    let site = Config::from_pairs(cluster.daemons.properties().clone()).unwrap();
+    let all = ozone_common::config::scm_addresses(&site, "ozone.scm.security.service.address");
+    Signer {
+        scm: vec![all.unwrap().remove(n - 1)],
+        net: TcpNet::shared(),
+        clock: Arc::new(SystemClock::new()),
+        rng: Arc::new(OsRng),
+    }
+}
+
+/// Redeems the token at SCM `n`, as the host with the directory `host`.
+async fn redeem(cluster: &Scms, n: usize, token: &JoinToken, host: &str) -> Result<Joined, String> {
+    let dir = cluster.daemons.dir().join(host);
+    let joined = token.redeem(&signer(cluster, n), "localhost", &dir).await;
+    joined.map_err(|error| error.to_string())
+}
+
+async fn assert_refused(cluster: &Scms, token: &JoinToken, reason: &str) {
+    let refusal = redeem(cluster, 2, token, "intruder").await.unwrap_err();
+    assert!(refusal.contains(reason), "{refusal}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_token_admits_its_hosts_in_its_roles_until_it_expires() {
+    let mut cluster = Scms::three(DaemonOptions {
+        properties: vec![("ozone.security.enabled", "true")],
+        ..DaemonOptions::default()
+    });
+    let [audit, root] = ["audit", "root.pem"].map(|name| secure::path(&cluster.daemons, name));
+    cluster.daemons.set("ozone.audit.dir", &audit);
+    cluster.start_primary();
+    cluster.succeed(1, &["admin", "cert", "client", "root", &root]);
+    cluster.daemons.set(CLIENT_FILE, &root);
+    let for_two = create(
+        &cluster,
+        JoinTerms {
+            uses: 2,
+            ..terms(JoinRole::Scm)
+        },
+    )
+    .await;
+    let brief = create(
+        &cluster,
+        JoinTerms {
+            valid: Duration::from_millis(1),
+            ..terms(JoinRole::Om)
+        },
+    )
+    .await;
+    for n in [2, 3] {
+        let joined = redeem(&cluster, n - 1, &for_two, &format!("host{n}")).await;
+        cluster
+            .daemons
+            .set(JOIN_FILE, joined.unwrap().join.unwrap().to_str().unwrap());
+        cluster.join(n);
+    }
+    assert_refused(&cluster, &for_two, "used up").await;
+    assert_refused(&cluster, &brief, "is expired").await;
+
+    let token = create(&cluster, terms(JoinRole::Datanode)).await;
+    let promoted = token.to_string().replace(".datanode.", ".om.");
+    assert_refused(&cluster, &promoted.parse().unwrap(), "unknown").await;
+    let other_key = Credentials::load_bundle(root.as_ref()).unwrap();
+    let foreign = JoinToken::generate(token.roles().clone(), other_key.certificate(), &OsRng);
+    assert_refused(&cluster, &foreign.unwrap(), "does not chain").await;
+    let bundle = redeem(&cluster, 3, &token, "host4")
+        .await
+        .unwrap()
+        .join
+        .unwrap();
+    for role in [
+        Role::Datanode,
+        Role::Om,
+        Role::ScmSub,
+        Role::Client,
+        Role::Mount,
+        Role::Join,
+    ] {
+        let wanted = CertificateSpec {
+            role,
+            id: "id".into(),
+            hosts: vec!["localhost".into()],
+            valid: None,
+        };
+        let identity = secure::identity(Credentials::load_bundle(&bundle).unwrap());
+        let signed = signer(&cluster, 1).sign(&wanted, identity).await;
+        assert_eq!(signed.is_ok(), role == Role::Datanode, "{signed:?}");
+    }
+
+    let mount = create(
+        &cluster,
+        JoinTerms {
+            subtree: Some("vol/b/".into()),
+            ..terms(JoinRole::Mount)
+        },
+    )
+    .await;
+    cluster.kill9(1);
+    assert_refused(&cluster, &token, "used up").await;
+    redeem(&cluster, 3, &token, "host4").await.unwrap();
+    let (a, b) = tokio::join!(
+        redeem(&cluster, 2, &mount, "a"),
+        redeem(&cluster, 3, &mount, "b")
+    );
+    let winner = a.ok().xor(b.ok()).expect("one of two hosts");
+    assert_eq!(
+        (winner.subtree.as_deref(), winner.join),
+        (Some("/vol/b"), None)
+    );
+
+    wait_for(TIMEOUT, || {
+        let files = std::fs::read_dir(&audit).unwrap();
+        let log: String = files
+            .map(|file| std::fs::read_to_string(file.unwrap().path()).unwrap())
+            .collect();
+        assert!(!log.contains("oz1."), "{log}");
+        let expected = ["CREATE_JOIN_TOKEN", "MOUNT", "used up"];
+        expected
+            .iter()
+            .all(|it| log.contains(it))
+            .then_some(())
+            .ok_or(log)
+    });
+}

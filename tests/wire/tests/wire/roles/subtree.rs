@@ -1,0 +1,140 @@
+//! A mount host that is limited to a subtree.
+
+use std::fs;
+use std::io::{Read, Write};
+
+use ozone_proto::namespace::batch_part::Change;
+use ozone_proto::namespace::{
+    BatchPart, BatchRequest, GetAttrRequest, GetExtentsRequest, InodeKind, LinkRequest,
+    LocateRequest,
+};
+use ozone_proto::om::om_request::Body;
+use ozone_tests::wait::wait_for;
+use ozone_tests::{Daemon, Daemons};
+
+use super::{assert_fails, issue, using, words};
+use crate::secure::{self, TIMEOUT, User, create_request, dir_ref};
+
+const REASON: &str = "is limited to";
+
+fn work_in_mount(cluster: &mut Daemons, subtree: &str, subdir: &str) {
+    let file = issue(cluster, "mount", &["--subtree", subtree]);
+    cluster.spawn_with(
+        Daemon::Mount,
+        &[&using(&file), "-o", &format!("subdir={subdir}")],
+    );
+    wait_for(TIMEOUT, || cluster.ready(Daemon::Mount));
+    let (dir, content) = (cluster.mountpoint().join("work"), vec![7; 300_000]);
+    fs::create_dir(&dir).unwrap();
+    let mut file = fs::File::create(dir.join("a")).unwrap();
+    file.write_all(&content).unwrap();
+    file.lock().unwrap();
+    file.sync_all().unwrap();
+    drop(file);
+    fs::hard_link(dir.join("a"), dir.join("b")).unwrap();
+    fs::rename(dir.join("b"), dir.join("c")).unwrap();
+    fs::copy(dir.join("c"), dir.join("d")).unwrap();
+    let seen = cluster.succeed(&["fs", "-cat", &format!("{subdir}/work/d")]);
+    assert!(seen.as_bytes() == content);
+    let (mut open, mut read) = (fs::File::open(dir.join("d")).unwrap(), Vec::new());
+    fs::remove_file(dir.join("d")).unwrap();
+    open.read_to_end(&mut read).unwrap();
+    assert!(read == content);
+    drop(open);
+    assert!(fs::read_dir(cluster.mountpoint()).unwrap().count() > 0);
+    fs::remove_dir_all(dir).unwrap();
+    cluster.stop(Daemon::Mount);
+}
+
+async fn ids_lead_nowhere_else(cluster: &Daemons, file: &str) {
+    let (root, host) = (
+        User::new(cluster, "root"),
+        User::with_file(cluster, "root", file),
+    );
+    let tree = host.bucket("tree").await;
+    let home = dir_ref(&host.lookup(tree, "home").await.unwrap());
+    let own = dir_ref(&host.lookup(home, "ann").await.unwrap());
+    let other = root.create(home, "other", 0o666).await.r#ref;
+    let create = create_request(home, "new", InodeKind::File, 0o644);
+    for body in [
+        Body::GetAttr(GetAttrRequest {
+            r#ref: other.clone(),
+            ..Default::default()
+        }),
+        Body::GetExtents(GetExtentsRequest {
+            r#ref: other.clone(),
+            ..Default::default()
+        }),
+        Body::Locate(LocateRequest {
+            object_id: other.as_ref().unwrap().object_id,
+        }),
+        Body::Link(LinkRequest {
+            source: other.clone(),
+            dir: Some(own),
+            name: "stolen".into(),
+            ..Default::default()
+        }),
+        Body::Create(create.clone()),
+    ] {
+        let mut request = host.request(Some(body));
+        let claims = request.context.as_mut().unwrap();
+        (claims.subtree, claims.kernel_checked) = (Some("/vol".into()), Some(true));
+        let reply = host.send(request.clone()).await;
+        assert!(reply.message().contains(REASON), "{request:?}: {reply:?}");
+    }
+    let batch = BatchRequest {
+        session: host.open_session().await,
+        parts: vec![BatchPart {
+            change: Some(Change::Create(create)),
+            ..Default::default()
+        }],
+        ..Default::default()
+    };
+    let reply = format!("{:?}", host.call(Body::Batch(batch)).await);
+    assert!(reply.contains(REASON), "{reply}");
+    assert_eq!(root.lookup(home, "new").await, None);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_mount_host_works_within_its_subtree_and_reaches_nothing_else() {
+    let mut cluster = secure::start_with(3, true, "");
+    for line in [
+        "fs -mkdir -p /vol/tree/home/ann /vol/tree/home/anna /far/away",
+        "fs -touch /vol/tree/home/ann/f /vol/tree/home/anna/f /far/away/f",
+        "fs -chmod -R 777 /vol/tree",
+        "sh bucket link far/away vol/link",
+        "sh bucket setquota --space-quota 100GB vol/tree",
+        "sh snapshot create vol/tree s1",
+    ] {
+        cluster.succeed(&words(line));
+    }
+    let file = issue(&cluster, "mount", &["--subtree", "/vol/tree/home/ann"]);
+    let host = using(&file);
+    for key in ["home/ann/f", ".snapshot/s1/home/ann/f"] {
+        cluster.succeed(&words(&format!("sh key cat vol/tree/{key} {host}")));
+    }
+    for line in [
+        "key cat vol/tree/home/anna/f",
+        "key cat vol/tree/.snapshot/s1/home/anna/f",
+        "key cat far/away/f",
+        "key list vol/tree",
+        "key list --prefix home/ann vol/tree",
+        "key rename vol/tree home/ann/f home/g",
+        "key rename vol/tree home/anna home/ann/anna",
+        "bucket list vol",
+        "bucket addacl -a user:eve:a vol/tree",
+        "volume list",
+        "volume create new",
+    ] {
+        assert_fails(&cluster, &format!("sh {line} {host}"), REASON);
+    }
+    ids_lead_nowhere_else(&cluster, &file).await;
+    issue(&cluster, "mount", &["--subtree", "/vol"]);
+    cluster.succeed(&words(&format!("sh key cat vol/tree/home/anna/f {host}")));
+    assert_fails(&cluster, &format!("sh key cat vol/link/f {host}"), REASON);
+
+    work_in_mount(&mut cluster, "/vol/tree/home/ann", "/vol/tree/home/ann");
+    work_in_mount(&mut cluster, "/vol/tree", "/vol/tree");
+    work_in_mount(&mut cluster, "/", "/vol/tree");
+    cluster.assert_fsck_passes("/");
+}
