@@ -59,7 +59,6 @@ async fn ids_lead_nowhere_else(cluster: &Daemons, file: &str) {
     for body in [
         Body::GetAttr(GetAttrRequest {
             r#ref: other.clone(),
-            ..Default::default()
         }),
         Body::GetExtents(GetExtentsRequest {
             r#ref: other.clone(),
@@ -72,7 +71,6 @@ async fn ids_lead_nowhere_else(cluster: &Daemons, file: &str) {
             source: other.clone(),
             dir: Some(own),
             name: "stolen".into(),
-            ..Default::default()
         }),
         Body::Create(create.clone()),
     ] {
@@ -83,14 +81,16 @@ async fn ids_lead_nowhere_else(cluster: &Daemons, file: &str) {
         assert!(reply.message().contains(REASON), "{request:?}: {reply:?}");
     }
     let batch = BatchRequest {
-        session: host.open_session().await,
         parts: vec![BatchPart {
             change: Some(Change::Create(create)),
             ..Default::default()
         }],
         ..Default::default()
     };
-    let reply = format!("{:?}", host.call(Body::Batch(batch)).await);
+    let session = host.open_session().await;
+    let mut request = host.request(Some(Body::Batch(batch)));
+    request.context.as_mut().unwrap().session = Some(session);
+    let reply = format!("{:?}", host.send(request).await);
     assert!(reply.contains(REASON), "{reply}");
     assert_eq!(root.lookup(home, "new").await, None);
 }
