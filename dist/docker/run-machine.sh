@@ -87,7 +87,7 @@ if has scm; then
   start scm
   # The other machines wait for join.pem, so it comes last. Both commands wait until SCM is up.
   ozone admin cert client root "$shared/client.pem"
-  ozone admin cert join "$shared/join.pem"
+  ozone admin cert join --as om,datanode "$shared/join.pem"
 fi
 until [ -s "$shared/join.pem" ]; do pause; done
 if has datanode; then start datanode; fi

@@ -45,7 +45,7 @@ pub(super) enum Command {
         /// Output file. Keep it secret: its private key lets any host join the cluster as a server.
         file: PathBuf,
         /// Server roles that may enroll, separated by commas.
-        #[arg(long = "as", value_delimiter = ',', default_values_t = [ServerRole::Om, ServerRole::Datanode])]
+        #[arg(long = "as", value_delimiter = ',', default_values_t = [ServerRole::Datanode])]
         kinds: Vec<ServerRole>,
         /// Validity period, such as 12h.
         #[arg(long, value_parser = parse_duration, default_value = "1d")]

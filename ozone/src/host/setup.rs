@@ -83,7 +83,7 @@ fn found(host: &Host) -> Result<()> {
     credentials::prepare(host)?;
     start_scm(host, "--init")?;
     // Needs no token, so the servers of an older cluster run before its upgrade is finalized.
-    let issue = ["admin", "cert", "join", "--valid", "1h"];
+    let issue = ["admin", "cert", "join", "--as=om,datanode", "--valid", "1h"];
     capture(
         host.ozone()?
             .args(issue)

@@ -144,7 +144,7 @@ impl SecurityService {
         match may {
             true => Ok(()),
             false => Err(Status::permission_denied(format!(
-                "{caller} may not request a certificate for {} {}",
+                "{caller} may not request a certificate for {} {}: a new server needs a file from `ozone admin cert join --as ROLE`",
                 requested.node_type, requested.node_uuid
             ))),
         }

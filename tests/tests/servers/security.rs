@@ -40,7 +40,7 @@ fn secure_scm(more: &[(&'static str, &'static str)]) -> Daemons {
 fn secure_daemons(more: &[(&'static str, &'static str)]) -> Daemons {
     let mut daemons = secure_scm(more);
     let join = file(&daemons, "join.pem");
-    daemons.succeed(&["admin", "cert", "join", &join]);
+    daemons.succeed(&["admin", "cert", "join", "--as=om,datanode", &join]);
     daemons.set(JOIN_FILE, &join);
     daemons.succeed(&["om", "--init"]);
     daemons.start_one(Daemon::Om);

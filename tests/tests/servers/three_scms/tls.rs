@@ -56,7 +56,7 @@ fn with_tls_servers_enrol_and_serve_while_the_primary_is_down() {
     }
 
     cluster.kill9(1);
-    cluster.succeed(3, &["admin", "cert", "join", &join]);
+    cluster.succeed(3, &["admin", "cert", "join", "--as=om,datanode", &join]);
     cluster.succeed(3, &["admin", "cert", "client", "bilbo", &bilbo]);
     start_other_servers(&mut cluster);
     put(&cluster, 1);
