@@ -165,6 +165,7 @@ impl Credentials {
             expires_ms: self.expires_ms()?,
             lifetime_ms: u64::try_from(self.lifetime()?.as_millis()).unwrap_or(u64::MAX),
             authority_expires_ms: above?.into_iter().min().unwrap_or(u64::MAX),
+            ..Default::default()
         })
     }
 

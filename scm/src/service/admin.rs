@@ -37,6 +37,27 @@ pub(crate) struct AdminService(pub(crate) Arc<Scm>, pub(crate) Option<AuditLog>)
 
 #[tonic::async_trait]
 impl ScmAdminService for AdminService {
+    async fn list_certificates(
+        &self,
+        _: Request<ozone_proto::scm::ListCertificatesRequest>,
+    ) -> Result<Response<ozone_proto::scm::CertificateList>, Status> {
+        Err(Status::unimplemented("ListCertificates"))
+    }
+
+    async fn revoke_certificates(
+        &self,
+        _: Request<ozone_proto::scm::RevokeCertificatesRequest>,
+    ) -> Result<Response<ozone_proto::scm::CertificateList>, Status> {
+        Err(Status::unimplemented("RevokeCertificates"))
+    }
+
+    async fn rotate_root(
+        &self,
+        _: Request<ozone_proto::scm::RotateRootRequest>,
+    ) -> Result<Response<ozone_proto::scm::CertificateList>, Status> {
+        Err(Status::unimplemented("RotateRoot"))
+    }
+
     async fn inspect(
         &self,
         request: Request<InspectRequest>,

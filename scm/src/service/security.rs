@@ -27,6 +27,27 @@ pub(crate) struct SecurityService(pub(crate) Arc<Scm>, pub(crate) Option<AuditLo
 
 #[tonic::async_trait]
 impl ScmSecurityService for SecurityService {
+    async fn get_trust_list(
+        &self,
+        _: Request<ozone_proto::scm::GetTrustListRequest>,
+    ) -> Result<Response<ozone_proto::scm::GetTrustListResponse>, Status> {
+        Err(Status::unimplemented("GetTrustList"))
+    }
+
+    async fn renew_certificate(
+        &self,
+        _: Request<ozone_proto::scm::RenewCertificateRequest>,
+    ) -> Result<Response<ozone_proto::scm::SignCertificateResponse>, Status> {
+        Err(Status::unimplemented("RenewCertificate"))
+    }
+
+    async fn revoke_om(
+        &self,
+        _: Request<ozone_proto::scm::RevokeOmRequest>,
+    ) -> Result<Response<ozone_proto::scm::CertificateList>, Status> {
+        Err(Status::unimplemented("RevokeOm"))
+    }
+
     async fn create_join_token(
         &self,
         request: Request<CreateJoinTokenRequest>,
