@@ -230,6 +230,10 @@ async fn check_mount(args: &UpArgs) -> Result<Option<(PathBuf, MountOptions)>> {
     for list in &args.options {
         options.apply(list)?;
     }
+    anyhow::ensure!(
+        options.metrics.is_none(),
+        "the mount option metrics is for `ozone mount`: here, /prom of the OM includes the mount"
+    );
     let Some(path) = args.mount.clone() else {
         return Ok(None);
     };

@@ -7,6 +7,7 @@ import { sentence } from './format.ts';
 import { Browse } from './pages/browse/index.tsx';
 import { Uploads } from './pages/browse/uploads.tsx';
 import { Cluster } from './pages/cluster.tsx';
+import { Events } from './pages/events.tsx';
 import { Home } from './pages/home.tsx';
 import { Live } from './pages/live.tsx';
 import { People } from './pages/people.tsx';
@@ -27,6 +28,7 @@ const PAGES: Destination[] = [
   { name: 'cluster', title: 'Cluster', icon: 'server', View: Cluster, isAboutCluster: true },
   { name: 'people', title: 'People', icon: 'people', View: People },
   { name: 'live', title: 'Live', icon: 'pulse', View: Live, isAboutCluster: true },
+  { name: 'events', title: 'Events', icon: 'restore', View: Events, isAboutCluster: true },
 ];
 
 function Account({ visitor }: { visitor: Reply<'session'> }) {

@@ -98,10 +98,18 @@ await runSteps({
     await tab.page.getByRole('button', { name: /^Maintain: / }).first().click();
     await tab.submit('Start maintenance', { Hours: '2' });
     await tab.see(/^(Entering|In) maintenance$/);
+    await tab.see(/127\.0\.0\.1:\d+ · /, tab.card('Containers'));
+    await tab.see(/^SCM /, tab.card('Backups of metadata'));
     await tab.inspect('cluster');
     await tab.page.getByRole('button', { name: /^Return to service: / }).click();
     await tab.submit('Return to service');
     await eventually(async () => assert.equal(await tab.page.getByRole('button', { name: /^Drain: / }).count(), 3));
+  },
+
+  async 'Events has the election of the OM'(tab) {
+    await goTo(tab, 'Events');
+    await tab.see(/^OM .* leads/);
+    await tab.inspect('events');
   },
 
   async 'an outage of Recon is reported until it ends'(tab) {

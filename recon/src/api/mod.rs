@@ -12,6 +12,7 @@ mod live;
 mod namespace;
 pub(crate) mod openapi;
 mod people;
+mod protection;
 pub(crate) mod replies;
 mod restore;
 mod routes;

@@ -11,7 +11,7 @@ use super::replies::actions::Outcome;
 use super::replies::files::Uploaded;
 use super::{
     Call, Json, Result, accounting, actions, browse, cluster, containers, files, keys, live,
-    namespace, people,
+    namespace, people, protection,
 };
 use crate::Action;
 use crate::web::App;
@@ -181,6 +181,11 @@ fn of_monitoring() -> Vec<Route> {
             .with::<String>("span", "`week`; by default half an hour"),
         for_operators("/live", live::activity).about("The current load, servers and mounts"),
         for_operators("/traces", live::traces).about("The newest sampled requests"),
+        for_operators("/backups", protection::backups).about("The backups of each OM and SCM"),
+        for_operators("/certificates", protection::certificates)
+            .about("The certificates of the cluster")
+            .with::<u64>("offset", "The number of entries to skip")
+            .with::<i64>("limit", LIMIT),
         for_operators("/accounting", accounting::report)
             .about("The use of space; without parameters that of the cluster")
             .with::<String>("path", PATH)

@@ -316,10 +316,14 @@ impl Observation {
     /// The bytes of files that still fit at the default replication, as `df` shows them. `None` without both leaders.
     pub fn usable_bytes(&self) -> Option<u64> {
         let copies = self.status().and(self.om())?.default_replication;
-        let writable = self.datanodes().filter(|node| {
-            node.0.health == "HEALTHY" && node.state() == NodeOperationalState::InService
-        });
-        let free = Space::of(writable.flat_map(|node| &node.0.storage)).remaining;
+        let leaving = [
+            NodeOperationalState::Decommissioning,
+            NodeOperationalState::Decommissioned,
+        ];
+        let staying = self
+            .datanodes()
+            .filter(|node| !node.is_dead() && !leaving.contains(&node.state()));
+        let free = Space::of(staying.flat_map(|node| &node.0.storage)).remaining;
         free.checked_div(u64::from(copies))
     }
 

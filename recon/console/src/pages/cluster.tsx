@@ -5,7 +5,8 @@ import { act, usePoll } from '../api.ts';
 import { counted, duration, number, sentence, shell, size, words } from '../format.ts';
 import type { Schema } from '../types.ts';
 import { ask, show } from '../ui/dialogs.tsx';
-import { Badge, Button, Card, Choice, type Column, Command, Figures, FromLeader, Loaded, Meter, PageHead, Table } from '../ui/parts.tsx';
+import { Badge, Button, Card, Choice, type Column, Command, Figures, FromLeader, Loaded, Meter, PageHead, Pager, Table } from '../ui/parts.tsx';
+import { Backups, Certificates } from './protection.tsx';
 
 type Node = Schema<'DatanodeInfo'>;
 
@@ -116,9 +117,14 @@ function copies({ actualReplicaCount: actual, expectedReplicaCount: expected }: 
   const text = `${actual} of ${expected}`;
   return actual < expected ? <Badge tone={actual ? 'warning' : 'critical'}>{text}</Badge> : text;
 }
+const replica = ({ datanodeAddress, datanodeHost, state }: Schema<'Replica'>) => (
+  <Badge tone={state === 'UNHEALTHY' ? 'critical' : ''}>{datanodeAddress ?? datanodeHost} · {words(state)}</Badge>
+);
+const replicas = (container: Schema<'Container' | 'UnhealthyContainer'>) => <span class="replicas">{container.replicas.map(replica)}</span>;
 const CONTAINERS: Column<Schema<'Container'>>[] = [
   ['Container', (container) => <strong>#{container.ContainerID}</strong>],
   ['State', (container) => <State of={container.state} />],
+  ['Replicas', replicas],
   ['Copies', copies, 'number'],
   ['Blocks of files', (container) => number(container.NumberOfKeys), 'number'],
   ['Size', (container) => size(container.usedBytes), 'number'],
@@ -126,6 +132,7 @@ const CONTAINERS: Column<Schema<'Container'>>[] = [
 const UNHEALTHY: Column<Schema<'UnhealthyContainer'>>[] = [
   ['Container', (container) => <strong>#{container.containerID}</strong>],
   ['Health', (container) => <State of={container.containerState} otherwise="warning" />],
+  ['Replicas', replicas],
   ['Copies', copies, 'number'],
   ['Blocks of files', (container) => number(container.keys), 'number'],
 ];
@@ -146,12 +153,9 @@ function Containers() {
     <Card title="Containers" tools={<Choice label="Containers to list" options={[['', 'All'], ['unhealthy', 'Unhealthy']]} value={filter} onChange={choose} />}>
       <Figures items={[['In all', number(totals?.containers)], ['Open', number(totals?.openContainers)], ['Missing', number(totals?.missingContainers)]]} />
       {filter
-        ? <Loaded of={unhealthy}>{({ containers }) => <Table compact columns={UNHEALTHY} rows={containers} empty="No unhealthy containers." />}</Loaded>
-        : <Loaded of={all}>{({ data }) => <Table compact columns={CONTAINERS} rows={data.containers} empty="No containers." />}</Loaded>}
-      <div class="buttons pages">
-        {after && <Button kind="small" onClick={() => setStarts(starts.slice(0, -1))}>Previous page</Button>}
-        {next && <Button kind="small" onClick={() => setStarts([...starts, next])}>Next page</Button>}
-      </div>
+        ? <Loaded of={unhealthy}>{({ containers }) => <Table columns={UNHEALTHY} rows={containers} empty="No unhealthy containers." />}</Loaded>
+        : <Loaded of={all}>{({ data }) => <Table columns={CONTAINERS} rows={data.containers} empty="No containers." />}</Loaded>}
+      <Pager starts={starts} next={next} onChange={setStarts} />
     </Card>
   );
 }
@@ -175,13 +179,13 @@ export function Cluster() {
           {({ rates }) => <Table columns={TASKS} rows={rates.tasks} empty="Nothing is being drained, copied, balanced or deleted." />}
         </FromLeader>
       </Card>
-      <div class="columns two">
-        <Containers />
-        <Card title="Metadata servers"><Loaded of={live}>{({ members }) => <Table compact columns={MEMBERS} rows={members} />}</Loaded></Card>
-      </div>
+      <Card title="Metadata servers"><Loaded of={live}>{({ members }) => <Table compact columns={MEMBERS} rows={members} />}</Loaded></Card>
+      <Backups />
+      <Containers />
       <Card title="Pipelines">
         <Loaded of={pipelines}>{(all) => <Table columns={PIPELINES} rows={all.pipelines} empty="No pipelines." />}</Loaded>
       </Card>
+      <Certificates />
     </>
   );
 }

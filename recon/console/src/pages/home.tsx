@@ -18,7 +18,7 @@ const CHARTS: ChartSpec[] = [
     format: size,
     isBytes: true,
     series: [{ field: 'usedBytes', label: 'Stored, with copies', tone: 'blue' }],
-    extra: { field: 'freeBytes', label: 'Free' },
+    extra: { field: 'usableBytes', label: 'Free for files' },
   },
   {
     title: 'Throughput',
@@ -29,7 +29,14 @@ const CHARTS: ChartSpec[] = [
       { field: 'writtenBytesPerSecond', label: 'Written', tone: 'violet' },
     ],
   },
-  { title: 'Latency', format: latency, series: [{ field: 'meanLatencyMs', label: 'Mean of OM requests', tone: 'amber' }] },
+  {
+    title: 'Latency at the OM',
+    format: latency,
+    series: [
+      { field: 'meanLatencyMs', label: 'Mean', tone: 'amber' },
+      { field: 'p99LatencyMs', label: '99th percentile', tone: 'rose' },
+    ],
+  },
 ];
 const SHARES: Share[] = [
   ['files', 'Files and copies', 'blue'],
@@ -83,7 +90,7 @@ function Finding({ severity, problem, cause, effect, command, action }: Schema<'
   );
 }
 
-function Space({ used, usedTotal, reserved, otherFiles, free, capacity, content }: Schema<'ClusterSpace'>) {
+function Space({ used, usedTotal, reserved, otherFiles, free, usable, capacity, content }: Schema<'ClusterSpace'>) {
   const share = ([field, , tone]: Share) => used[field] > 0 && <span class={tone} style={{ flexGrow: used[field] / usedTotal }} />;
   const figure = ([field, label, tone]: Share) => <div><dt><i class={`swatch ${tone}`} />{label}</dt><dd>{size(used[field])}</dd></div>;
   return (
@@ -93,6 +100,7 @@ function Space({ used, usedTotal, reserved, otherFiles, free, capacity, content 
       <p class="muted footnote">
         {size(content.logical)} of content takes {size(usedTotal)} in all. The disks hold {size(capacity)}: {size(free)} is
         free, {size(reserved)} is reserved, and other programs use {size(otherFiles)}.
+        {usable != null && ` With the default number of copies, ${size(usable)} of files still fit.`}
       </p>
     </>
   );

@@ -18,8 +18,10 @@ function Interfaces({ interfaces, total }: Schema<'Rates'>) {
     ['Interface', (row) => <strong>{named(row.name)}</strong>],
     ['Share', (row) => <Meter value={row.requestsPerSecond} most={total.requestsPerSecond} />, 'minor share'],
     ['Requests/s', (row) => number(row.requestsPerSecond), 'number'],
-    ['Failures/s', (row) => number(row.failuresPerSecond), 'number'],
-    ['Latency', (row) => latency(row.meanLatencyMs), 'number'],
+    ['Failures/s', (row) => number(row.failuresPerSecond), 'minor number'],
+    ['Median', (row) => latency(row.p50LatencyMs), 'number'],
+    ['95th', (row) => latency(row.p95LatencyMs), 'minor number'],
+    ['99th', (row) => latency(row.p99LatencyMs), 'number'],
   ];
   return <Table compact columns={columns} rows={interfaces} empty="No OM answers." />;
 }
@@ -103,6 +105,7 @@ export function Live() {
   const load: [string, string][] = [
     ['Requests/s', number(rates?.total.requestsPerSecond)],
     ['Mean latency', latency(rates?.total.meanLatencyMs)],
+    ['99th percentile', latency(rates?.total.p99LatencyMs)],
     ['Read', throughput(rates?.readBytesPerSecond)],
     ['Written, with copies', throughput(rates?.writtenBytesPerSecond)],
   ];

@@ -4,7 +4,7 @@ import type { ComponentChildren } from 'preact';
 import { useId, useRef } from 'preact/hooks';
 import type { Poll } from '../api.ts';
 import { sentence } from '../format.ts';
-import type { Reply, Schema } from '../types.ts';
+import type { Absent, Reply, Schema } from '../types.ts';
 import { Icon, type IconName } from './icons.tsx';
 import { notify } from './notices.tsx';
 
@@ -144,4 +144,14 @@ type ChoiceProps = { label: string; options: Option[]; value: string; onChange: 
 export function Choice({ label, options, value, onChange }: ChoiceProps) {
   const option = ([own, text]: Option) => <button type="button" aria-pressed={own === value} onClick={() => onChange(own)}>{text}</button>;
   return <div class="choice" role="group" aria-label={label}>{options.map(option)}</div>;
+}
+
+/** `starts` has the cursor of each page after the first, up to the current one. */
+export function Pager({ starts, next, onChange }: { starts: number[]; next: number | Absent; onChange: (starts: number[]) => void }) {
+  return (
+    <div class="buttons pages">
+      {starts.length > 0 && <Button kind="small" onClick={() => onChange(starts.slice(0, -1))}>Previous page</Button>}
+      {next && <Button kind="small" onClick={() => onChange([...starts, next])}>Next page</Button>}
+    </div>
+  );
 }

@@ -12,6 +12,7 @@ pub(super) mod keys;
 pub(super) mod live;
 pub(super) mod namespace;
 pub(super) mod people;
+pub(super) mod protection;
 
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
