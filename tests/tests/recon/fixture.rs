@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use ozone_tests::s3::{Request, Response, S3};
 use ozone_tests::wait::wait_for;
-use ozone_tests::{Cluster, ClusterOptions, Daemon, Daemons};
+use ozone_tests::{Cluster, ClusterOptions, Daemon, DaemonOptions, Daemons};
 use serde_json::Value;
 
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
@@ -16,6 +16,18 @@ pub(crate) fn with_recon(datanodes: u16, sets: &[&str]) -> Cluster {
         sets: sets.iter().map(|set| (*set).to_owned()).collect(),
         ..ClusterOptions::default()
     })
+}
+
+/// Starts three datanodes and so many OMs with security on, but not Recon.
+pub(crate) fn secure_daemons(oms: usize) -> Daemons {
+    let mut daemons = Daemons::new(DaemonOptions {
+        properties: vec![("ozone.security.enabled", "true")],
+        ..DaemonOptions::default()
+    });
+    daemons.configure_oms(1..=oms);
+    daemons.start_secure_scm();
+    daemons.start_datanodes_and_oms(oms);
+    daemons
 }
 
 pub(crate) fn json(response: &Response) -> Value {

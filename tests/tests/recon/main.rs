@@ -5,8 +5,10 @@
 mod accounting;
 mod api;
 mod fixture;
+mod https;
 mod mirror;
 mod openapi;
+mod operations;
 mod restore;
 mod scale;
 mod sign_in;

@@ -15,7 +15,10 @@ use crate::fixture::{Api, TIMEOUT, json, with_recon};
 
 /// Exists on every Debian system.
 pub(crate) const USER: &str = "daemon";
-const CLUSTER_PATHS: [&str; 8] = [
+const CLUSTER_PATHS: [&str; 11] = [
+    "events",
+    "backups",
+    "certificates",
     "clusterState",
     "findings",
     "live",
@@ -49,7 +52,7 @@ pub(crate) fn sign_in(guest: &Api, [key, secret]: &[String; 2]) -> Api {
         .with("x-csrf-token", json(&response)["token"].as_str().unwrap())
 }
 
-fn as_tool(guest: &Api, key: &[String; 2]) -> Api {
+pub(crate) fn as_tool(guest: &Api, key: &[String; 2]) -> Api {
     let encoded = base64::engine::general_purpose::STANDARD.encode(key.join(":"));
     guest.with("authorization", &format!("Basic {encoded}"))
 }
