@@ -1,6 +1,7 @@
 //! `ozone up`: SCMs, OMs, datanodes, the gateways and Recon in one process. They use the same sockets and disk
 //! formats as standalone servers. The first start formats the directory, and later starts reuse it.
 
+mod https;
 mod plan;
 mod ports;
 mod probe;
@@ -97,6 +98,7 @@ struct Cluster {
     client: Client,
     s3: Server,
     httpfs: Server,
+    _https: Option<https::Renewal>,
     /// `None` with `--no-recon`. The cluster also runs if Recon has failed to start.
     recon: Option<Result<ReconServer>>,
     om_address: String,

@@ -102,20 +102,24 @@ pub(super) async fn start(
     check_om_layout(dir, config).await?;
     let mut servers = Servers::default();
     let started = async {
-        let config = servers.start(dir, config, ports, counts).await?;
+        let mut config = servers.start(dir, config, ports, counts).await?;
         write_site_file(dir, &config).await?;
+        let scm = ScmOptions::new(scm_config(dir, &config, 0)?);
+        let renewal = super::https::certify(dir, &scm, &mut config).await?;
         Ok((
             start_gateways(&config, &servers.oms, local_calls).await?,
+            renewal,
             config,
         ))
     };
     match started.await {
-        Ok(((client, s3, httpfs), config)) => Ok(Cluster {
+        Ok(((client, s3, httpfs), renewal, config)) => Ok(Cluster {
             om_address: client.config().om[0].clone(),
             servers,
             client,
             s3,
             httpfs,
+            _https: renewal,
             recon: None,
             config,
         }),
