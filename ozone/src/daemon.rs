@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::host::discovery::{self, Process};
-use crate::{monitoring, output, signals};
+use crate::{monitoring, output, recover, signals};
 
 /// Arguments of `ozone scm`.
 #[derive(Args)]
@@ -46,6 +46,12 @@ pub(crate) struct OmArgs {
     /// `ozone admin fsck --accept-losses`. No effect with --bootstrap.
     #[arg(long, requires = "format")]
     force: bool,
+    /// After the loss of a majority: makes this stopped OM the only member and fences the others, then exits.
+    #[arg(long, group = "destructive", conflicts_with_all = ["init", "bootstrap"])]
+    recover: bool,
+    /// Only prints the plan.
+    #[arg(long, requires = "destructive")]
+    dry_run: bool,
 }
 
 /// Returns OM options with the real clock, network and disk.
@@ -120,6 +126,9 @@ fn report_format(step: &str, identity: Option<ozone_scm::Identity>) -> Result<()
 
 /// `ozone om`.
 pub(crate) async fn om(args: OmArgs, config: Config) -> Result<()> {
+    if args.recover {
+        return blocking(move || recover::om(&config, args.dry_run)).await?;
+    }
     let options = om_options(config);
     if args.init {
         let cluster = init_om(&options, args.force).await?;

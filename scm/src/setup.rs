@@ -13,6 +13,7 @@ use ozone_proto::hdds::block::{
     GetScmInfoRequestProto, GetScmInfoResponseProto, ScmBlockLocationRequest, Type,
     scm_block_location_request::Body as Request, scm_block_location_response::Body as Reply,
 };
+use ozone_raft::Survivor;
 use ozone_rpc::channel::ClientIdentity;
 use ozone_security::credentials::{CredentialError, Credentials};
 use ozone_security::identity::Role;
@@ -29,6 +30,7 @@ use crate::error::StartError;
 use crate::members::Members;
 use crate::server::{ScmOptions, blocking};
 use crate::storage_dirs::{Environment, Identity, Layout, NewScm, format, prepare};
+use crate::tables::StoreError;
 
 const BLOCK_KEY: &str = "ozone.scm.block.client.address";
 /// How long `--init` waits for another SCM to show that a cluster exists.
@@ -51,6 +53,19 @@ pub fn init(config: &Config, cluster_id: Option<&str>) -> Result<Identity, Start
     }
     record_serial(&layout, policy, &RealDisk)?;
     Ok(identity)
+}
+
+/// Locates this SCM's files for a forced recovery. Fails if it runs, or is not formatted. Blocking.
+pub fn survivor(config: &Config, disk: &dyn Disk) -> Result<Survivor, StartError> {
+    let members = Members::find(config)?;
+    let layout = Layout::new(config, &members)?;
+    ozone_kv::check_unused(&layout.db).map_err(StoreError::from)?;
+    Ok(Survivor {
+        group_id: layout.identity(disk)?.group,
+        database: layout.db,
+        storage_dir: layout.ratis,
+        others: members.other_ratis(),
+    })
 }
 
 /// Like [`init`], but refuses to create a cluster while another configured SCM runs. Returns `None`, and has no effect,

@@ -34,6 +34,7 @@ pub use corruption::CorruptionAlarm;
 pub use db::{Db, ExtractError, Extraction, Selection, Snapshot, Verifier};
 pub use error::KvError;
 pub use keys::Keys;
+pub use lock::check_unused;
 pub use machine::Machine;
 pub use options::{BlockCache, DbOptions, TableKind, TableSpec};
 pub use overlay::Overlay;

@@ -47,6 +47,11 @@ impl Drop for Claim {
     }
 }
 
+/// Fails with [`KvError::InUse`] if any process has the database open. Changes no file.
+pub fn check_unused(path: &Path) -> Result<(), KvError> {
+    Claim::take(path).map(drop)
+}
+
 fn claimed() -> MutexGuard<'static, BTreeSet<PathBuf>> {
     CLAIMED.lock().unwrap_or_else(PoisonError::into_inner)
 }

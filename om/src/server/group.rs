@@ -7,7 +7,7 @@ use ozone_common::config::{Config, ServiceNode, om_nodes, own_node};
 use ozone_common::disk::Disk;
 use ozone_raft::{
     Group, GroupConfig, LayoutConfig, MemberInfo, Peer, RaftError, RaftHost, RaftOptions,
-    ScrubConfig, ServiceConfig,
+    ScrubConfig, ServiceConfig, Survivor,
 };
 
 use crate::error::{OmError, Result};
@@ -54,6 +54,20 @@ pub(crate) fn split_nodes(config: &Config) -> Result<(ServiceNode, Vec<ServiceNo
     let mut nodes = om_nodes(config).map_err(start)?;
     let own = own_node(config, &nodes, "ozone.om.node.id").map_err(start)?;
     Ok((nodes.remove(own), nodes))
+}
+
+/// Locates this OM's files for a forced recovery. Fails if it runs, or was never initialised. Blocks.
+pub fn survivor(config: &Config, disk: &dyn Disk) -> Result<Survivor> {
+    let dirs = StorageDirs::from_config(config)?;
+    let database = dirs.data.join("om.db");
+    ozone_kv::check_unused(&database).map_err(start)?;
+    let (_, others) = split_nodes(config)?;
+    Ok(Survivor {
+        database,
+        group_id: storage_dirs::group_id(&dirs.version(disk)?.cluster_id),
+        storage_dir: dirs.raft,
+        others: others.iter().map(|node| node.ratis.to_string()).collect(),
+    })
 }
 
 /// The parameters of [`open`].
@@ -144,6 +158,7 @@ pub(crate) async fn open(
             group.maintain(service);
             return Ok(group);
         }
+        Err(fenced @ RaftError::Fenced(_)) => return Err(start(fenced)),
         Err(error) => error,
     };
     let (dirs, cluster_id) = (options.dirs.clone(), options.cluster_id.to_owned());

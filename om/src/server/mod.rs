@@ -54,6 +54,7 @@ use crate::replica::virtual_blocks::OPENED_MAP_BYTES;
 use crate::request::activity::Activity;
 use crate::request::handler::Handler;
 use crate::request::serving::Serving;
+pub use crate::server::group::survivor;
 use crate::server::group::{GroupOptions, Nodes};
 use crate::server::listeners::{listen, serve_clients, serve_http, serve_raft};
 use crate::server::monitor::MonitorService;

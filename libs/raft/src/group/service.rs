@@ -326,7 +326,9 @@ fn explain_wait<'a>(
         .any(|reply| reply.initialized);
     let reason = match (is_empty, has_state) {
         (false, _) if silent.is_empty() => "no leader yet, although all members answer",
-        (false, _) => "no leader: start a majority of the members",
+        (false, _) => {
+            "no leader: start a majority of the members; if their data is lost, stop this one and run it with --recover"
+        }
         (true, true) => {
             "cannot join yet: a majority of the existing members must run, and none with this node id"
         }

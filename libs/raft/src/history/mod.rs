@@ -6,6 +6,7 @@
 
 mod conflict;
 mod recovery;
+mod survivor;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -26,6 +27,7 @@ use uuid::Uuid;
 use self::conflict::OwnLog;
 pub(crate) use self::recovery::Recovery;
 pub use self::recovery::{force_sole_member, incarnation};
+pub use self::survivor::Survivor;
 use crate::apply::Adapter;
 use crate::error::io_error;
 use crate::log::LogStore;

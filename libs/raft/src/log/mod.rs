@@ -20,6 +20,7 @@ mod tests;
 
 pub(crate) use flusher::Flushers;
 pub use meta::check_log_format;
+pub(crate) use recovery::peek_last;
 pub(crate) use store::{LogOptions, LogStore};
 
 /// Name of the log's directory within the directory of its group.

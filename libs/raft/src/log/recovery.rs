@@ -11,7 +11,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ozone_common::disk::{OpenMode, TMP_SUFFIX, create_dir_durably};
+use ozone_common::disk::{Disk, OpenMode, TMP_SUFFIX, create_dir_durably};
 
 use super::frame::{self, ALIGN, Salt};
 use super::meta::Meta;
@@ -62,6 +62,29 @@ pub(super) fn recover(log_dir: &LogDir) -> Result<Recovered, RaftError> {
         segments,
         last,
     })
+}
+
+/// Returns the last valid entry of the log in `dir`, or its purge point. Repairs nothing. Blocks.
+pub(crate) fn peek_last(disk: &dyn Disk, dir: &Path) -> Result<Option<LogId>, RaftError> {
+    let Some(meta) = Meta::load(disk, dir)? else {
+        return Ok(None);
+    };
+    let files = disk.list(dir).map_err(io_error("list", dir))?;
+    let mut names: Vec<_> = files
+        .iter()
+        .filter_map(|file| SegmentName::parse(&file.name))
+        .collect();
+    names.sort_by_key(|name| name.first);
+    for name in names.into_iter().rev() {
+        let path = name.path(dir);
+        let buf = Bytes::from(disk.read(&path).map_err(io_error("read", &path))?);
+        let last =
+            read_salt(&buf, name.first).and_then(|salt| Scan::of(&buf, name.first, salt).last);
+        if last.is_some() {
+            return Ok(last.max(meta.purged));
+        }
+    }
+    Ok(meta.purged)
 }
 
 /// Fsyncs the last segment and the directory. Each earlier segment was fsynced before its successor was created.

@@ -64,7 +64,7 @@ impl Running {
 
 pub(crate) struct Member {
     pub(crate) peer: Peer,
-    dir: PathBuf,
+    pub(crate) dir: PathBuf,
     pub(crate) disk: Arc<FaultyDisk>,
     pub(crate) running: Option<Running>,
 }

@@ -8,12 +8,12 @@ use uuid::Uuid;
 
 use crate::harness::{Cluster, eventually, group_id};
 
-fn id() -> Uuid {
+pub(crate) fn id() -> Uuid {
     group_id(1)
 }
 
 /// Starts member `at` of a service whose configuration lists the first `size` members.
-async fn serve(cluster: &mut Cluster, at: usize, size: usize) {
+pub(crate) async fn serve(cluster: &mut Cluster, at: usize, size: usize) {
     let mut others: Vec<_> = cluster
         .peers()
         .into_iter()
@@ -42,7 +42,7 @@ async fn serve(cluster: &mut Cluster, at: usize, size: usize) {
 }
 
 /// Returns a service of three, whose log is purged early, and a fourth host without a group.
-async fn three() -> Cluster {
+pub(crate) async fn three() -> Cluster {
     let options = RaftOptions {
         segment_bytes: 64 << 10,
         retain_entries: 10,
@@ -58,7 +58,7 @@ async fn three() -> Cluster {
     cluster
 }
 
-async fn wait_for_voters(cluster: &Cluster, voters: &[usize]) {
+pub(crate) async fn wait_for_voters(cluster: &Cluster, voters: &[usize]) {
     let wanted: Vec<_> = voters
         .iter()
         .map(|at| cluster.members[*at].peer.id)

@@ -25,10 +25,33 @@ fn of_service(seen: &Observation, service: Service) -> Option<Finding> {
     }
     let failure = |member: &&Member| Some(format!("{member}: {}", member.report.as_ref().err()?));
     let failures: Vec<_> = members.iter().filter_map(failure).collect();
+    let is_empty = |member: &&Member| member.report.as_ref().is_ok_and(|it| it.members.is_empty());
+    let empty = members.iter().copied().filter(is_empty).count();
+    let survivor = members
+        .iter()
+        .find(|member| member.report.is_ok() && !is_empty(member));
+    let recover = format!("ozone {} --recover --dry-run", service.word());
+    if let Some(survivor) = survivor.filter(|_| 2 * empty >= members.len()) {
+        return Some(
+            Finding::new(Critical, format!("no {service} leads"))
+                .cause(format!(
+                    "{empty} of {} members have lost their data, so {survivor} has no quorum",
+                    members.len()
+                ))
+                .effect("the service is down until a survivor becomes its only member")
+                .command(format!(
+                    "{recover}   # on the host of {survivor}, after stopping all {service}s"
+                )),
+        );
+    }
     let (cause, command) = match members.iter().find(|member| member.report.is_err()) {
+        Some(failed) if survivor.is_some() && 2 * (failures.len() + empty) >= members.len() => (
+            format!("{}. If a majority is lost for good, see `{recover}` on a survivor", failures.join("; ")),
+            super::restart(failed),
+        ),
         Some(failed) => (failures.join("; "), super::restart(failed)),
         None => (
-            "all members run, but elect no leader: they cannot reach one another, or an election is in progress".to_owned(),
+            "all members run, but elect no leader: they cannot reach one another, their logs conflict, or an election is in progress".to_owned(),
             format!("journalctl -u ozone-{} -n 50   # on each member", service.word()),
         ),
     };

@@ -8,6 +8,24 @@ mod scm_epochs;
 use std::path::Path;
 use std::process::Command;
 
+use ozone_tests::Daemons;
+use ozone_tests::scms::TIMEOUT;
+use ozone_tests::wait::wait_for;
+
+/// Ends the suspension of deletion, as soon as fsck can complete.
+pub(crate) fn accept_losses(cluster: &Daemons) {
+    cluster.doctor().finds("deletion_suspended", &[]);
+    wait_for(TIMEOUT, || {
+        let output = cluster.ozone(&["admin", "fsck", "--accept-losses"]);
+        output
+            .status
+            .success()
+            .then_some(())
+            .ok_or(format!("{output:?}"))
+    });
+    cluster.doctor().clears("deletion_suspended");
+}
+
 /// Copies the directory of a stopped server to `to`, which must not exist.
 pub(crate) fn copy_dir(from: &Path, to: &Path) {
     let status = Command::new("cp").arg("-aT").args([from, to]).status();

@@ -1,1 +1,252 @@
 //! The loss of a majority of the OMs or SCMs.
+
+use std::fs;
+use std::path::Path;
+use std::process::{Command, Output};
+
+use nix::sys::signal::Signal;
+use ozone_tests::Daemon::{self, OmNode};
+use ozone_tests::content::bytes;
+use ozone_tests::refused::{Refused, assert_logged, assert_refused};
+use ozone_tests::scms::{Scms, TIMEOUT};
+use ozone_tests::wait::wait_for;
+use ozone_tests::{DaemonOptions, Daemons};
+
+use super::{accept_losses, copy_dir, put_back};
+
+/// Too many bytes to be stored inline.
+fn content(key: u64) -> Vec<u8> {
+    bytes(key, 50_000)
+}
+
+fn put(cluster: &Daemons, key: u64) {
+    let file = cluster.dir().join("content");
+    fs::write(&file, content(key)).unwrap();
+    cluster.succeed(&[
+        "sh",
+        "key",
+        "put",
+        &format!("vol/bucket/{key}"),
+        file.to_str().unwrap(),
+    ]);
+}
+
+#[track_caller]
+fn assert_keys(cluster: &Daemons, present: &[u64], absent: &[u64]) {
+    for key in present.iter().chain(absent) {
+        let output = cluster.ozone(&["sh", "key", "cat", &format!("vol/bucket/{key}")]);
+        let error = String::from_utf8_lossy(&output.stderr);
+        match present.contains(key) {
+            true => assert!(output.stdout == content(*key), "{key}: {error}"),
+            false => assert!(error.contains("NOT_FOUND"), "{key}: {error}"),
+        }
+    }
+}
+
+/// Starts three OMs that all have key 1.
+fn three_oms() -> Daemons {
+    let cluster = Daemons::with_oms(DaemonOptions::default(), 3);
+    cluster.bucket("vol", "bucket");
+    put(&cluster, 1);
+    cluster.assert_equal_oms();
+    cluster
+}
+
+fn recover(cluster: &Daemons, om: usize, options: &[&str]) -> Output {
+    cluster
+        .om_command(om, &["--recover"])
+        .args(options)
+        .output()
+        .unwrap()
+}
+
+#[track_caller]
+fn stdout(output: Output) -> String {
+    assert!(output.status.success(), "{output:?}");
+    String::from_utf8(output.stdout).unwrap()
+}
+
+/// Lists the names, sizes and times of all files.
+fn listing(dir: &Path) -> String {
+    stdout(
+        Command::new("ls")
+            .args(["-lR", "--full-time"])
+            .arg(dir)
+            .output()
+            .unwrap(),
+    )
+}
+
+fn assert_fenced(cluster: &mut Daemons, om: usize, cause: &str) {
+    let status = wait_for(TIMEOUT, || {
+        cluster.ended(OmNode(om)).ok_or(format!("om{om} runs"))
+    });
+    assert!(!status.success());
+    assert_logged(&cluster.log(OmNode(om)), &["is fenced", cause]);
+}
+
+fn bootstrap_again(cluster: &mut Daemons, oms: &[usize]) {
+    for om in oms {
+        fs::remove_dir_all(cluster.om_dir(*om)).unwrap();
+        cluster.spawn_with(OmNode(*om), &["--bootstrap"]);
+    }
+    cluster.wait_for_voters(3);
+    cluster.assert_equal_oms();
+}
+
+#[test]
+fn a_surviving_om_becomes_the_only_member_and_the_group_grows_again() {
+    let mut cluster = three_oms();
+    cluster.start_one(Daemon::Mount);
+    let bucket = cluster.mountpoint().join("vol/bucket");
+    cluster.succeed(&["sh", "snapshot", "create", "vol/bucket", "before"]);
+    put(&cluster, 2);
+    assert!(fs::read(bucket.join("2")).unwrap() == content(2));
+    cluster.assert_equal_oms();
+    for om in [1, 2] {
+        cluster.kill9(OmNode(om));
+    }
+    cluster.doctor().finds("no_leader", &["ozone om --recover"]);
+    for om in [1, 2] {
+        fs::remove_dir_all(cluster.om_dir(om)).unwrap();
+        cluster.spawn_with(OmNode(om), &["--bootstrap"]);
+    }
+    let found = cluster
+        .doctor()
+        .finds("no_leader", &["lost their data", "om3"]);
+    assert!(found.command.starts_with("ozone om --recover"), "{found:?}");
+
+    assert_refused(&Refused::from(&recover(&cluster, 3, &[])), &["is in use"]);
+    cluster.kill9(OmNode(3));
+    assert_refused(
+        &Refused::from(&recover(&cluster, 3, &[])),
+        &["another OM runs"],
+    );
+    for om in [1, 2] {
+        cluster.kill9(OmNode(om));
+    }
+    assert_refused(&Refused::from(&recover(&cluster, 1, &[])), &["has no log"]);
+    let before = listing(&cluster.om_dir(3));
+    assert!(stdout(recover(&cluster, 3, &["--dry-run"])).contains("becomes the only member"));
+    assert_eq!(listing(&cluster.om_dir(3)), before);
+    let plan = stdout(recover(&cluster, 3, &[]));
+    let kept: Vec<_> = plan
+        .lines()
+        .filter_map(|line| line.strip_prefix("A copy is kept in "))
+        .map(Path::new)
+        .collect();
+    assert!(kept[0].join("CURRENT").exists() && kept[1].join("current/raft-meta").exists());
+
+    cluster.start_one(OmNode(3));
+    put(&cluster, 3);
+    cluster.kill9(OmNode(3));
+    cluster.start_one(OmNode(3));
+    accept_losses(&cluster);
+    bootstrap_again(&mut cluster, &[1, 2]);
+    cluster.signal(OmNode(3), Signal::SIGSTOP);
+    put(&cluster, 4);
+    assert_keys(&cluster, &[1, 2, 3, 4], &[]);
+    cluster.signal(OmNode(3), Signal::SIGCONT);
+    for (path, key) in [(".snapshot/before/1", 1), ("2", 2), ("4", 4)] {
+        assert!(
+            fs::read(bucket.join(path)).unwrap() == content(key),
+            "{path}"
+        );
+    }
+}
+
+/// Returns three stopped OMs. OM 3 has the keys 1 and 2, and the others are old copies with only key 1.
+fn survivor_and_old_copies() -> Daemons {
+    let mut cluster = three_oms();
+    let copy = |cluster: &Daemons, om| cluster.dir().join(format!("copy{om}"));
+    (1..=3).for_each(|om| cluster.kill9(OmNode(om)));
+    (1..=2).for_each(|om| copy_dir(&cluster.om_dir(om), &copy(&cluster, om)));
+    (1..=3).for_each(|om| cluster.spawn(OmNode(om)));
+    put(&cluster, 2);
+    cluster.assert_equal_oms();
+    (1..=2).for_each(|om| cluster.kill9(OmNode(om)));
+    cluster.stop(OmNode(3));
+    (1..=2).for_each(|om| put_back(&copy(&cluster, om), &cluster.om_dir(om)));
+    cluster
+}
+
+#[test]
+fn old_copies_catch_up_with_a_survivor_that_starts_first() {
+    let mut cluster = survivor_and_old_copies();
+    cluster.spawn(OmNode(3));
+    wait_for(TIMEOUT, || cluster.health(OmNode(3)));
+    cluster.start_one(OmNode(1));
+    cluster.start_one(OmNode(2));
+    assert_keys(&cluster, &[1, 2], &[]);
+    cluster.assert_equal_oms();
+    cluster.doctor().clears("deletion_suspended");
+}
+
+#[test]
+fn a_survivor_that_conflicts_with_old_copies_stops_and_can_replace_them() {
+    let mut cluster = survivor_and_old_copies();
+    (1..=2).for_each(|om| cluster.spawn(OmNode(om)));
+    cluster.doctor().finds("deletion_suspended", &[]);
+    put(&cluster, 3);
+    cluster.spawn(OmNode(3));
+    assert_fenced(&mut cluster, 3, "differs from the leader's");
+    assert_keys(&cluster, &[1, 3], &[2]);
+    cluster.doctor().finds("member_down", &["om3"]);
+
+    (1..=2).for_each(|om| cluster.kill9(OmNode(om)));
+    assert_refused(&cluster.refused(OmNode(3)), &["is fenced", "--recover"]);
+    assert!(stdout(recover(&cluster, 3, &[])).contains("this OM is fenced"));
+    cluster.start_one(OmNode(3));
+    (1..=2).for_each(|om| cluster.spawn(OmNode(om)));
+    (1..=2).for_each(|om| assert_fenced(&mut cluster, om, "recovered or restored without it"));
+    bootstrap_again(&mut cluster, &[1, 2]);
+    assert_keys(&cluster, &[1, 2], &[3]);
+    accept_losses(&cluster);
+}
+
+#[test]
+fn a_lagging_scm_survives_the_primary_of_a_secure_cluster() {
+    let mut scms = Scms::three(DaemonOptions {
+        properties: vec![("ozone.security.enabled", "true")],
+        ..DaemonOptions::default()
+    });
+    scms.start_primary();
+    let [join, root] =
+        ["join.pem", "root.pem"].map(|name| scms.daemons.dir().join(name).display().to_string());
+    scms.succeed(
+        1,
+        &["admin", "cert", "join", "--as", "scm,om,datanode", &join],
+    );
+    scms.succeed(1, &["admin", "cert", "client", "root", &root]);
+    scms.daemons
+        .set("ozone.security.join.certificate.file", &join);
+    scms.daemons
+        .set("ozone.security.client.certificate.file", &root);
+    (2..=3).for_each(|n| scms.join(n));
+    scms.daemons.configure_oms(1..=1);
+    scms.daemons.start_datanodes_and_oms(1);
+    scms.kill9(3);
+    scms.daemons.bucket("vol", "bucket");
+    put(&scms.daemons, 1);
+    scms.lose_disk(1);
+    scms.kill9(2);
+
+    scms.succeed(3, &["scm", "--recover"]);
+    scms.start(3);
+    scms.spawn(2);
+    wait_for(TIMEOUT, || {
+        scms.has_exited(2)
+            .then_some(())
+            .ok_or("scm2 runs".to_owned())
+    });
+    assert_logged(&scms.log(2), &["is fenced"]);
+    scms.lose_disk(2);
+    put(&scms.daemons, 2);
+    accept_losses(&scms.daemons);
+    scms.succeed(3, &["admin", "cert", "join", "--as", "scm", &join]);
+    (1..=2).for_each(|n| scms.join(n));
+    scms.daemons.assert_equal_replicas("scm");
+    scms.kill9(3);
+    put(&scms.daemons, 3);
+    assert_keys(&scms.daemons, &[1, 2, 3], &[]);
+}
