@@ -142,7 +142,7 @@ soak: root tools test-binaries upgrade-test
 	CASES=$${CASES:-1000} cargo test -p ozone-tests --test commands -- rights::matrix::each_operation
 	MINUTES=$${MINUTES:-60} RATE=$${RATE:-100} cargo test -p ozone-tests --test commands -- rights::intruders --nocapture
 	RECON_FILES=$${RECON_FILES:-1000000} cargo test -p ozone-tests --test recon -- scale:: --nocapture
-	STEPS=$${DRILL_STEPS:-200} cargo test -p ozone-tests --test servers -- maintenance:: --nocapture
+	STEPS=$${DRILL_STEPS:-200} DISASTERS=$${DRILL_DISASTERS:-27} cargo test -p ozone-tests --test servers -- maintenance:: --nocapture
 	MEASURE=5 cargo test -p ozone-tests --test servers -- paused_datanode:: --test-threads=1 --nocapture
 	for whole in 0 3; do WHOLE=$$whole MEASURE=5 cargo test -p ozone-tests --test servers -- bad_disks::writers --nocapture || exit 1; done
 	MINUTES=$${MINUTES:-120} cargo test -p ozone-tests --test history -- histories --nocapture

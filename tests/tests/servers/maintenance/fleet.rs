@@ -12,7 +12,8 @@ use super::disk::Disk;
 
 /// The number at the start. It varies by one.
 pub(super) const DATANODES: usize = 5;
-const PROPERTIES: [(&str, &str); 10] = [
+const PROPERTIES: [(&str, &str); 11] = [
+    ("ozone.backup.dir", "{dir}/backups"),
     // Otherwise a datanode that starts without a disk waits for it, and SCM copies nothing until it is dead.
     ("hdds.datanode.failed.data.volumes.tolerated", "1"),
     ("ozone.security.enabled", "true"),
@@ -37,7 +38,7 @@ pub(super) struct Fleet {
 }
 
 impl Fleet {
-    pub(super) fn start() -> Self {
+    pub(super) fn start(oms: usize) -> Self {
         assert_root();
         let mut daemons = Daemons::new(DaemonOptions {
             datanodes: 0,
@@ -46,8 +47,8 @@ impl Fleet {
             ..DaemonOptions::default()
         });
         daemons.start_secure_scm();
-        daemons.succeed(&["om", "--init"]);
-        daemons.start_one(Daemon::Om);
+        daemons.configure_oms(1..=oms);
+        daemons.start_datanodes_and_oms(oms);
         let mut fleet = Self {
             daemons,
             disks: BTreeMap::new(),

@@ -3,12 +3,14 @@
 //!
 //! docs/internals/maintenance-drill.md has the options.
 
+mod disasters;
 mod disk;
 mod fleet;
 mod oracle;
 mod steps;
 mod writers;
 
+use std::fmt::Debug;
 use std::sync::atomic::AtomicBool;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -19,6 +21,7 @@ use ozone_tests::wait::{SetOnDrop, wait_for};
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 
+use disasters::Disaster;
 use fleet::Fleet;
 use oracle::Oracle;
 use steps::Step;
@@ -27,6 +30,22 @@ use writers::Writers;
 const TIMEOUT: Duration = Duration::from_secs(180);
 /// Writes that must succeed before the first step, and while a disk is full or unmounted.
 const WRITES: u64 = 10;
+
+/// Takes the next kind from `deck`. Refills it with those of `all` that `KINDS` names, which may be none.
+fn draw<T: Copy + Debug>(deck: &mut Vec<T>, all: &[T], rng: &mut StdRng) -> Option<T> {
+    if deck.is_empty() {
+        deck.extend(all);
+        if let Ok(kinds) = std::env::var("KINDS") {
+            deck.retain(|it| {
+                kinds
+                    .split(',')
+                    .any(|kind| kind.eq_ignore_ascii_case(&format!("{it:?}")))
+            });
+        }
+        deck.shuffle(rng);
+    }
+    deck.pop()
+}
 
 struct Drill<'a> {
     fleet: &'a mut Fleet,
@@ -90,21 +109,27 @@ impl Drill<'_> {
         self.fleet.while_paused(|| self.oracle.faults(self.fleet))
     }
 
-    fn run(&mut self) {
+    /// Each step begins with one of `disasters`, if there are any.
+    fn run(&mut self, disasters: &[Disaster], steps: usize) {
         self.await_writes();
         self.await_healthy();
-        let mut deck = Vec::new();
-        for n in 1..=number("STEPS", 10) {
-            if deck.is_empty() {
-                deck = Step::selected();
-                deck.shuffle(&mut self.rng);
-            }
+        let mut decks = (Vec::new(), Vec::new());
+        for n in 1..=steps {
+            let disaster = draw(&mut decks.0, disasters, &mut self.rng);
+            let step = draw(&mut decks.1, &Step::ALL, &mut self.rng);
+            assert!(disaster.is_some() || step.is_some(), "KINDS names no step");
             self.writers.delete_some();
             self.expect_acknowledged();
             let start = Instant::now();
             print!("step {n} at {}: ", time::OffsetDateTime::now_utc().time());
-            self.take(deck.pop().unwrap());
-            self.await_healthy();
+            if let Some(disaster) = disaster {
+                self.survive(disaster);
+                self.await_healthy();
+            }
+            if let Some(step) = step {
+                self.take(step);
+                self.await_healthy();
+            }
             println!(
                 "  healthy after {:.1?}, {} ranges checked",
                 start.elapsed(),
@@ -118,7 +143,15 @@ impl Drill<'_> {
 
 #[test]
 fn maintenance_that_waits_for_healthy_never_leaves_fewer_than_three_copies() {
-    let mut fleet = Fleet::start();
+    drill(Fleet::start(1), &[], number("STEPS", 10));
+}
+
+#[test]
+fn disasters_between_maintenance_steps_lose_only_what_their_runbooks_say() {
+    drill(Fleet::start(3), &Disaster::ALL, number("DISASTERS", 1));
+}
+
+fn drill(mut fleet: Fleet, disasters: &[Disaster], steps: usize) {
     let gateway = Gateway::start(&fleet.daemons, "root");
     let writers = Writers::new(&fleet.daemons, gateway.s3.clone());
     let stop = AtomicBool::new(false);
@@ -132,7 +165,7 @@ fn maintenance_that_waits_for_healthy_never_leaves_fewer_than_three_copies() {
             oracle: Oracle::default(),
             rng: rng(),
         }
-        .run();
+        .run(disasters, steps);
     });
     writers.assert_no_failure();
     writers.verify_all();

@@ -31,31 +31,18 @@ pub(super) enum Step {
 }
 
 impl Step {
-    /// Returns the steps that `KINDS` names, or all.
-    pub(super) fn selected() -> Vec<Self> {
-        use Step::*;
-        let mut steps = vec![
-            Wipe,
-            Fill,
-            Swap,
-            Exchange,
-            Corrupt,
-            Unmount,
-            Add,
-            Readdress,
-            Reinstall,
-            Decommission,
-        ];
-        if let Ok(kinds) = std::env::var("KINDS") {
-            steps.retain(|step| {
-                kinds
-                    .split(',')
-                    .any(|kind| kind.eq_ignore_ascii_case(&format!("{step:?}")))
-            });
-            assert!(!steps.is_empty(), "KINDS={kinds} names no step");
-        }
-        steps
-    }
+    pub(super) const ALL: [Self; 10] = [
+        Self::Wipe,
+        Self::Fill,
+        Self::Swap,
+        Self::Exchange,
+        Self::Corrupt,
+        Self::Unmount,
+        Self::Add,
+        Self::Readdress,
+        Self::Reinstall,
+        Self::Decommission,
+    ];
 }
 
 /// The state of a datanode while the operator changes it.

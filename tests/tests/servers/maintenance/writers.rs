@@ -5,12 +5,13 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock, RwLock};
 use std::time::Duration;
 
 use ozone_tests::Daemons;
 use ozone_tests::content::bytes;
 use ozone_tests::s3::S3;
+use ozone_tests::wait::wait_for;
 use rand::seq::IteratorRandom;
 
 pub(super) const BUCKET: &str = "drill";
@@ -32,6 +33,8 @@ pub(super) struct Writers {
     ledger: Mutex<Ledger>,
     /// The file that is being appended to.
     open_key: Mutex<String>,
+    /// Shared by the writers while they have a file open.
+    writing: RwLock<()>,
     count: AtomicU64,
     failure: OnceLock<String>,
 }
@@ -43,6 +46,7 @@ impl Writers {
             s3,
             ledger: Mutex::default(),
             open_key: Mutex::default(),
+            writing: RwLock::default(),
             count: AtomicU64::new(0),
             failure: OnceLock::new(),
         }
@@ -75,11 +79,34 @@ impl Writers {
 
     fn repeat(&self, stop: &AtomicBool, write: impl Fn(u64) -> io::Result<()>) {
         while !stop.load(Ordering::Acquire) {
+            let Ok(_writing) = self.writing.read() else {
+                return;
+            };
             if let Err(error) = write(self.count()) {
                 self.failure.get_or_init(|| error.to_string());
                 return;
             }
         }
+    }
+
+    pub(super) fn while_paused<T>(&self, work: impl FnOnce() -> T) -> T {
+        let _paused = self.writing.write().unwrap();
+        work()
+    }
+
+    /// Forgets the keys that were written after `earlier`.
+    pub(super) fn go_back_to(&self, earlier: Ledger) {
+        *self.ledger.lock().unwrap() = earlier;
+    }
+
+    /// Waits until the mount writes in the current epoch. A file that it opens before that goes stale.
+    pub(super) fn await_mount(&self) {
+        wait_for(super::TIMEOUT, || {
+            let created = File::create(self.dir.join(format!("probe-{}", self.count())));
+            created
+                .and_then(|file| file.sync_all())
+                .map_err(|error| error.to_string())
+        });
     }
 
     fn acknowledge(&self, key: &str, content: &[u8]) {
