@@ -412,29 +412,3 @@ fn a_scan_fills_its_pages_between_the_rows_of_another_table() {
     TENTHS.for_each(&db, Keys::all(), collect).unwrap();
     assert!(seen.into_iter().eq((0..6000).step_by(10)));
 }
-
-#[test]
-fn older_software_opens_a_database_until_a_new_table_has_a_row() {
-    let dir = tempfile::tempdir().unwrap();
-    let open_as_older = || {
-        Db::open(
-            dir.path(),
-            &[NAMES.spec(), QUEUE.spec()],
-            DbOptions::default(),
-        )
-    };
-    drop(open_as_older().unwrap());
-    let db = open(dir.path(), DbOptions::default());
-    let mut batch = Batch::new();
-    COUNTS.delete(&mut batch, &1);
-    db.write(&batch, true).unwrap();
-    db.flush().unwrap();
-    assert_eq!(COUNTS.get(&db, &1).unwrap(), None);
-    drop(db);
-    drop(open_as_older().unwrap());
-
-    set(&open(dir.path(), DbOptions::default()), "a", "b", true);
-    assert!(open_as_older().is_err());
-    let db = open(dir.path(), DbOptions::default());
-    assert_eq!(COUNTS.get(&db, &1).unwrap(), Some(1));
-}

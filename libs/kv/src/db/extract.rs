@@ -218,8 +218,7 @@ fn create(dir: &Path, selections: &[&Selection], options: DbOptions) -> Result<D
         rocks: rocks.into(),
         path: dir.to_owned(),
         tables: selections.iter().map(|it| it.table.name).collect(),
-        absent: Vec::new(),
-        creating: Default::default(),
+        absent: Default::default(),
         options,
         cut: None,
     })
@@ -232,7 +231,7 @@ fn ingest(target: &Db, table: TableSpec, files: Vec<PathBuf>) -> Result<(), KvEr
     let family = target.family(table.name)?;
     let ingested = target
         .rocks
-        .ingest_external_file_cf_opts(&family, &options, files);
+        .ingest_external_file_cf_opts(family, &options, files);
     ingested.map_err(|source| target.fail("add files to", source))
 }
 
@@ -271,12 +270,12 @@ impl<'a> Cursor<'a> {
     fn new(db: &'a Db, selection: &'a Selection) -> Result<Self, KvError> {
         let mut options = ReadOptions::default();
         options.fill_cache(false);
-        let rows = if db.lacks(selection.table.name) {
+        let rows = if db.absent.contains(selection.table.name) {
             None
         } else {
             Some(
                 db.rocks
-                    .raw_iterator_cf_opt(&db.family(selection.table.name)?, options),
+                    .raw_iterator_cf_opt(db.family(selection.table.name)?, options),
             )
         };
         Ok(Self {

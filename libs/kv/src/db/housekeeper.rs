@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use ozone_common::disk::{Disk, RealDisk};
 use rocksdb::perf::{PerfContext, PerfMetric, PerfStatsLevel, set_perf_stats};
-use rocksdb::{AsColumnFamilyRef, FlushOptions, WriteBufferManager, properties};
+use rocksdb::{ColumnFamily, FlushOptions, WriteBufferManager, properties};
 
 use super::Rocks;
 use crate::options::{MIN_MEMTABLES, TableSpec};
@@ -156,9 +156,7 @@ impl Rounds {
             let mut options = FlushOptions::default();
             options.set_wait(false);
             // RocksDB keeps the error, and the next write returns it.
-            let _ = self
-                .rocks
-                .flush_cfs_opt(&families.iter().collect::<Vec<_>>(), &options);
+            let _ = self.rocks.flush_cfs_opt(&families, &options);
             self.since_flush = 0;
             self.skipped.store(0, Ordering::Relaxed);
         }
@@ -175,7 +173,7 @@ impl Rounds {
         (is_idle || slows_scans || wastes_space) && free > 2 * unflushed + MIN_BYTES
     }
 
-    fn estimates(&self, family: &impl AsColumnFamilyRef) -> Estimates {
+    fn estimates(&self, family: &ColumnFamily) -> Estimates {
         let get = |name: &properties::PropName| {
             let value = self.rocks.property_int_value_cf(family, name);
             value.ok().flatten().unwrap_or(0)

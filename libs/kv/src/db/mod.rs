@@ -5,16 +5,16 @@ mod housekeeper;
 mod small_files;
 mod verify;
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use parking_lot::Mutex;
 use rocksdb::checkpoint::Checkpoint;
 use rocksdb::{
-    BoundColumnFamily, ColumnFamilyDescriptor, DBRecoveryMode, DBWithThreadMode, ErrorKind,
-    FlushOptions, MultiThreaded, Options, ReadOptions, ReadTier, SnapshotWithThreadMode,
+    ColumnFamily, ColumnFamilyDescriptor, DBRecoveryMode, DBWithThreadMode, ErrorKind,
+    FlushOptions, Options, ReadOptions, ReadTier, SingleThreaded, SnapshotWithThreadMode,
     WriteBatch, WriteBufferManager, WriteOptions,
 };
 
@@ -28,7 +28,7 @@ use crate::options::{DbOptions, MIN_MEMTABLES, TableSpec};
 use crate::range::KeyRange;
 use crate::view::{ReadView, Row};
 
-type Rocks = DBWithThreadMode<MultiThreaded>;
+type Rocks = DBWithThreadMode<SingleThreaded>;
 
 /// An open database. One process at a time may open it for writing; any thread may use it.
 pub struct Db {
@@ -39,10 +39,8 @@ pub struct Db {
     _claim: Option<Claim>,
     path: PathBuf,
     tables: Vec<&'static str>,
-    /// Requested tables that the database lacked when it was opened. They read as empty until their first row.
-    absent: Vec<TableSpec>,
-    /// Held while one of them is created.
-    creating: Mutex<()>,
+    /// Requested tables that a read-only database lacks. They read as empty.
+    absent: BTreeSet<&'static str>,
     options: DbOptions,
     cut: Option<String>,
 }
@@ -54,8 +52,7 @@ impl fmt::Debug for Db {
 }
 
 impl Db {
-    /// Opens the database in `path` for reading and writing. Creates it if needed. An existing database gets a
-    /// missing table only with its first row, because older software cannot open it afterwards.
+    /// Opens the database in `path` for reading and writing. Creates the database and any missing tables.
     pub fn open(path: &Path, tables: &[TableSpec], options: DbOptions) -> Result<Self, KvError> {
         let created = std::fs::create_dir_all(path);
         created.map_err(|source| KvError::Io {
@@ -64,9 +61,6 @@ impl Db {
             source,
         })?;
         let claim = Claim::take(path)?;
-        // If an existing database cannot be listed, opening it reports the cause.
-        let (present, absent) =
-            split_present(path, tables).unwrap_or_else(|_| (tables.to_vec(), Vec::new()));
         let budget = options.memtable_total;
         let memtables =
             WriteBufferManager::new_write_buffer_manager(budget.min(MIN_MEMTABLES), false);
@@ -74,7 +68,7 @@ impl Db {
             let mut database = options.database(true);
             database.set_wal_recovery_mode(log);
             database.set_write_buffer_manager(&memtables);
-            Rocks::open_cf_descriptors(&database, path, descriptors(&present, &options))
+            Rocks::open_cf_descriptors(&database, path, descriptors(tables, &options))
         };
         let (mut opened, mut cut) = (open(DBRecoveryMode::AbsoluteConsistency), None);
         if let Err(error) = &opened
@@ -100,8 +94,7 @@ impl Db {
             _claim: Some(claim),
             path: path.to_owned(),
             tables: tables.iter().map(|table| table.name).collect(),
-            absent,
-            creating: Mutex::default(),
+            absent: BTreeSet::new(),
             options,
             cut,
         })
@@ -122,7 +115,9 @@ impl Db {
     ) -> Result<Self, KvError> {
         let fail = |source| engine("open checkpoint", path, &options, source);
         let database = options.database(false);
-        let (present, absent) = split_present(path, tables).map_err(fail)?;
+        let present = Rocks::list_cf(&Options::default(), path).map_err(fail)?;
+        let is_present = |table: &TableSpec| present.iter().any(|name| name == table.name);
+        let (present, absent): (Vec<_>, Vec<_>) = tables.iter().copied().partition(is_present);
         let families = descriptors(&present, &options);
         let opened = Rocks::open_cf_descriptors_read_only(&database, path, families, false);
         Ok(Self {
@@ -131,8 +126,7 @@ impl Db {
             _claim: None,
             path: path.to_owned(),
             tables: present.iter().map(|table| table.name).collect(),
-            absent,
-            creating: Mutex::default(),
+            absent: absent.iter().map(|table| table.name).collect(),
             options,
             cut: None,
         })
@@ -142,28 +136,8 @@ impl Db {
         &self.path
     }
 
-    /// Returns the tables that exist.
     pub fn tables(&self) -> impl Iterator<Item = &'static str> + '_ {
-        self.tables
-            .iter()
-            .copied()
-            .filter(|table| !self.lacks(table))
-    }
-
-    fn lacks(&self, table: &str) -> bool {
-        self.absent.iter().any(|it| it.name == table) && self.rocks.cf_handle(table).is_none()
-    }
-
-    fn create_if_absent(&self, table: &str) -> Result<(), KvError> {
-        let Some(spec) = self.absent.iter().find(|it| it.name == table) else {
-            return Ok(());
-        };
-        let _creating = self.creating.lock();
-        if !self.lacks(table) {
-            return Ok(());
-        }
-        let created = self.rocks.create_cf(table, &self.options.table(spec.kind));
-        created.map_err(|source| self.fail("add a table to", source))
+        self.tables.iter().copied()
     }
 
     /// Applies `batch` atomically. With `sync` it is durable on return; otherwise after a later sync or flush. Without
@@ -187,7 +161,7 @@ impl Db {
     /// Flushes all tables, which makes all earlier writes durable.
     pub fn flush(&self) -> Result<(), KvError> {
         let mut families = vec![self.family("default")?];
-        for table in self.tables() {
+        for table in &self.tables {
             families.push(self.family(table)?);
         }
         let families: Vec<_> = families.iter().collect();
@@ -206,7 +180,7 @@ impl Db {
     ) -> Result<Option<Vec<u8>>, KvError> {
         let mut options = ReadOptions::default();
         options.set_read_tier(ReadTier::Persisted);
-        let found = self.rocks.get_cf_opt(&self.family(table)?, key, &options);
+        let found = self.rocks.get_cf_opt(self.family(table)?, key, &options);
         found.map_err(|source| self.fail("read", source))
     }
 
@@ -252,9 +226,6 @@ impl Db {
         table: &'static str,
         name: &rocksdb::properties::PropName,
     ) -> Result<u64, KvError> {
-        if self.lacks(table) {
-            return Ok(0);
-        }
         let value = self.rocks.property_int_value_cf(&self.family(table)?, name);
         Ok(value
             .map_err(|source| self.fail("read properties of", source))?
@@ -263,11 +234,7 @@ impl Db {
 
     fn add(&self, batch: &mut WriteBatch, op: &Op) -> Result<(), KvError> {
         match op {
-            Op::Put { table, key, value } => {
-                self.create_if_absent(table)?;
-                batch.put_cf(&self.family(table)?, key, value);
-            }
-            Op::Delete { table, .. } | Op::DeleteRange { table, .. } if self.lacks(table) => {}
+            Op::Put { table, key, value } => batch.put_cf(&self.family(table)?, key, value),
             Op::Delete { table, key } => batch.delete_cf(&self.family(table)?, key),
             Op::DeleteRange { table, low, high } => {
                 batch.delete_range_cf(&self.family(table)?, low, high);
@@ -276,7 +243,7 @@ impl Db {
         Ok(())
     }
 
-    fn family(&self, table: &str) -> Result<Arc<BoundColumnFamily<'_>>, KvError> {
+    fn family(&self, table: &str) -> Result<&ColumnFamily, KvError> {
         let found = self.rocks.cf_handle(table);
         found.ok_or_else(|| KvError::UnknownTable {
             table: table.to_owned(),
@@ -310,16 +277,14 @@ impl Db {
         range: &KeyRange,
         direction: Direction,
     ) -> Result<Vec<Row>, KvError> {
-        if range.is_empty() || self.lacks(table) || direction.limit == 0 {
+        if range.is_empty() || self.absent.contains(table) || direction.limit == 0 {
             return Ok(Vec::new());
         }
         options.set_iterate_lower_bound(range.low.clone());
         if let Some(high) = &range.high {
             options.set_iterate_upper_bound(high.clone());
         }
-        let mut iterator = self
-            .rocks
-            .raw_iterator_cf_opt(&self.family(table)?, options);
+        let mut iterator = self.rocks.raw_iterator_cf_opt(self.family(table)?, options);
         match direction.reverse {
             true => iterator.seek_to_last(),
             false => iterator.seek_to_first(),
@@ -348,10 +313,10 @@ struct Direction {
 
 impl ReadView for Db {
     fn get(&self, table: &'static str, key: &[u8]) -> Result<Option<Vec<u8>>, KvError> {
-        if self.lacks(table) {
+        if self.absent.contains(table) {
             return Ok(None);
         }
-        let found = self.rocks.get_cf(&self.family(table)?, key);
+        let found = self.rocks.get_cf(self.family(table)?, key);
         found.map_err(|source| self.fail("read", source))
     }
 
@@ -371,12 +336,12 @@ impl ReadView for Db {
         table: &'static str,
         keys: &[Vec<u8>],
     ) -> Result<Vec<Option<Vec<u8>>>, KvError> {
-        if self.lacks(table) {
+        if self.absent.contains(table) {
             return Ok(vec![None; keys.len()]);
         }
         let found = self
             .rocks
-            .batched_multi_get_cf(&self.family(table)?, keys, false);
+            .batched_multi_get_cf(self.family(table)?, keys, false);
         found
             .into_iter()
             .map(|value| match value {
@@ -401,13 +366,13 @@ impl Snapshot<'_> {
         table: &'static str,
         mut visit: impl FnMut(&[u8], &[u8]),
     ) -> Result<(), KvError> {
-        if self.db.lacks(table) {
+        if self.db.absent.contains(table) {
             return Ok(());
         }
         let mut options = self.options();
         options.fill_cache(false);
         let family = self.db.family(table)?;
-        let mut iterator = self.db.rocks.raw_iterator_cf_opt(&family, options);
+        let mut iterator = self.db.rocks.raw_iterator_cf_opt(family, options);
         iterator.seek_to_first();
         while let Some((key, value)) = iterator.item() {
             visit(key, value);
@@ -436,11 +401,11 @@ impl fmt::Debug for Snapshot<'_> {
 
 impl ReadView for Snapshot<'_> {
     fn get(&self, table: &'static str, key: &[u8]) -> Result<Option<Vec<u8>>, KvError> {
-        if self.db.lacks(table) {
+        if self.db.absent.contains(table) {
             return Ok(None);
         }
         let family = self.db.family(table)?;
-        let found = self.db.rocks.get_cf_opt(&family, key, &self.options());
+        let found = self.db.rocks.get_cf_opt(family, key, &self.options());
         found.map_err(|source| self.db.fail("read", source))
     }
 
@@ -454,16 +419,6 @@ impl ReadView for Snapshot<'_> {
         let direction = Direction { reverse, limit };
         self.db.scan_with(self.options(), table, range, direction)
     }
-}
-
-/// Returns the tables that the database in `path` has, and the others.
-fn split_present(
-    path: &Path,
-    tables: &[TableSpec],
-) -> Result<(Vec<TableSpec>, Vec<TableSpec>), rocksdb::Error> {
-    let present = Rocks::list_cf(&Options::default(), path)?;
-    let is_present = |table: &TableSpec| present.iter().any(|name| name == table.name);
-    Ok(tables.iter().copied().partition(is_present))
 }
 
 fn descriptors(tables: &[TableSpec], options: &DbOptions) -> Vec<ColumnFamilyDescriptor> {

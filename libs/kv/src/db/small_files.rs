@@ -33,7 +33,7 @@ pub(super) fn merge(rocks: &Rocks, free: u64) {
                 && let Some(family) = rocks.cf_handle(&run[0].column_family_name)
             {
                 // RocksDB keeps an error, and the next write returns it.
-                rocks.compact_range_cf_opt(&family, low.as_ref(), high.as_ref(), &options);
+                rocks.compact_range_cf_opt(family, low.as_ref(), high.as_ref(), &options);
             }
         }
     }

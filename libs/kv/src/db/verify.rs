@@ -92,12 +92,12 @@ impl<'a> Verifier<'a> {
         let (family, fail) = (db.family(table)?, |source| db.fail("verify", source));
         let mut options = ReadOptions::default();
         options.set_iterate_upper_bound(high);
-        let mut rows = db.rocks.raw_iterator_cf_opt(&family, options);
+        let mut rows = db.rocks.raw_iterator_cf_opt(family, options);
         rows.seek(low);
         let mut count = 0_u64;
         while let Some((key, value)) = rows.item().filter(|_| !self.stopped) {
             if count.is_multiple_of(LOOKUP_INTERVAL) {
-                db.rocks.get_pinned_cf(&family, key).map_err(fail)?;
+                db.rocks.get_pinned_cf(family, key).map_err(fail)?;
             }
             count += 1;
             self.unpaced += (key.len() + value.len()) as u64;
@@ -174,7 +174,7 @@ mod tests {
         fill(&db);
         assert_eq!(options.alarm.cause(), None);
         db.rocks
-            .compact_range_cf(&db.family("rows").unwrap(), None::<&[u8]>, None::<&[u8]>);
+            .compact_range_cf(db.family("rows").unwrap(), None::<&[u8]>, None::<&[u8]>);
         db.write(&Batch::default(), false).unwrap_err();
         assert!(options.alarm.cause().is_some());
     }
