@@ -18,6 +18,7 @@ use tonic::transport::{Channel, Endpoint};
 
 use crate::liveness::Liveness;
 use crate::stream::{PEEK_BYTES, Prefixed, TLS_SEND_BUFFER, buffered};
+use crate::tls::Tls;
 use crate::trust::TrustError;
 use crate::{CONNECTION_WINDOW, MAX_FRAME, STREAM_WINDOW};
 
@@ -31,7 +32,7 @@ const KEEPALIVE: Duration = Duration::from_secs(10);
 pub enum ClientIdentity {
     /// No authentication or encryption.
     Plaintext,
-    Tls(Arc<rustls::ClientConfig>),
+    Tls(Tls<rustls::ClientConfig>),
 }
 
 impl fmt::Debug for ClientIdentity {
@@ -208,24 +209,33 @@ impl Connector {
         };
         let address = format!("{host}:{port}");
         let stream = self.net.connect(&address).await?;
-        let ClientIdentity::Tls(config) = &self.identity else {
+        let ClientIdentity::Tls(tls) = &self.identity else {
             return Ok(stream);
         };
         let host = host.trim_start_matches('[').trim_end_matches(']');
         let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
-        let connector = TlsConnector::from(config.clone());
+        let connector = TlsConnector::from(tls.config.clone());
         let admitted = async {
             let mut stream = connector.connect(name, buffered(stream)).await?;
             if let Some(role) = self.role {
                 role.check(stream.get_ref().1.peer_certificates(), &address)?;
             }
             stream.get_mut().1.set_buffer_limit(Some(TLS_SEND_BUFFER));
+            let chain = stream
+                .get_ref()
+                .1
+                .peer_certificates()
+                .unwrap_or_default()
+                .to_vec();
             // A server's rejection of the client certificate arrives only after the handshake. A server that accepts it
             // sends its HTTP/2 preface first, so this read does not hang.
             let mut first = BytesMut::with_capacity(PEEK_BYTES);
             match stream.read_buf(&mut first).await? {
                 0 => Err(io::ErrorKind::UnexpectedEof.into()),
-                _ => Ok(Prefixed::new(first.freeze(), Box::new(stream))),
+                _ => Ok(Prefixed::new(
+                    first.freeze(),
+                    tls.watched(Box::new(stream), chain),
+                )),
             }
         };
         let admitted: io::Result<Prefixed> = admitted.await;

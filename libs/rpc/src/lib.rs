@@ -5,6 +5,7 @@
 //! - [`failover`] finds the leader among several servers and retries within a deadline.
 //! - [`discovery`] lists the SCMs that have joined since the start of the process.
 //! - [`liveness`] distinguishes an unresponsive server from a slow one.
+//! - [`tls`] ends the connections of revoked peers.
 //! - [`trust`] turns TLS failures into readable errors.
 //! - [`local`] passes file descriptors to clients on the same host.
 //! - [`call`] assigns call ids, which distinguish a retry from a new call.
@@ -18,6 +19,7 @@ pub mod local;
 mod probation;
 pub mod server;
 mod stream;
+pub mod tls;
 pub mod trust;
 
 /// Maximum message size in bytes. Both clients and services must set it: `.max_decoding_message_size(MAX_MESSAGE)`.

@@ -24,6 +24,7 @@ pub use crate::probation::Probation;
 pub use crate::stream::PeerInfo;
 
 use crate::stream::{Accepted, PEEK_BYTES, Prefixed, TLS_SEND_BUFFER, buffered};
+use crate::tls::Tls;
 use crate::trust::reject_plaintext;
 use crate::{CONNECTION_WINDOW, MAX_FRAME, STREAM_WINDOW};
 
@@ -44,7 +45,7 @@ pub enum ListenerIdentity {
     /// No authentication or encryption. Allowed only on loopback.
     Plaintext,
     /// TLS, or mutual TLS if the configuration requires it.
-    Tls(Arc<rustls::ServerConfig>),
+    Tls(Tls<rustls::ServerConfig>),
 }
 
 impl fmt::Debug for ListenerIdentity {
@@ -341,7 +342,7 @@ impl Acceptor {
     /// Performs the TLS handshake. A plaintext client that is not allowed receives an explanatory error.
     async fn handshake(
         &self,
-        config: Arc<rustls::ServerConfig>,
+        tls: Tls<rustls::ServerConfig>,
         mut stream: BoxStream,
         address: SocketAddr,
     ) -> io::Result<Accepted> {
@@ -355,7 +356,7 @@ impl Acceptor {
             return Err(io::Error::other("the caller does not speak TLS"));
         }
         let stream = Prefixed::new(first.freeze(), buffered(stream));
-        let mut stream = TlsAcceptor::from(config).accept(stream).await?;
+        let mut stream = TlsAcceptor::from(tls.config.clone()).accept(stream).await?;
         stream.get_mut().1.set_buffer_limit(Some(TLS_SEND_BUFFER));
         let certificates = stream
             .get_ref()
@@ -366,12 +367,13 @@ impl Acceptor {
         if certificates.is_empty() {
             return self.anonymous(Box::new(stream), address);
         }
+        let stream = tls.watched(Box::new(stream), certificates.clone());
         let peer = PeerInfo {
             address,
             certificates: Some(Arc::new(certificates)),
             probation: None,
         };
-        Ok(Accepted::new(Box::new(stream), peer, self.abort.clone()))
+        Ok(Accepted::new(stream, peer, self.abort.clone()))
     }
 
     fn anonymous(&self, stream: BoxStream, address: SocketAddr) -> io::Result<Accepted> {

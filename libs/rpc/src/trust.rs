@@ -37,6 +37,9 @@ impl TrustError {
                 CertificateError::UnknownIssuer | CertificateError::BadSignature,
             ) => "its certificate does not chain to the root certificate that this side trusts",
             rustls::Error::InvalidCertificate(_) => "its certificate is not accepted",
+            rustls::Error::AlertReceived(rustls::AlertDescription::CertificateRevoked) => {
+                "this side's certificate is revoked: ask an administrator for a new one"
+            }
             rustls::Error::AlertReceived(_) => "it does not accept this side's certificate",
             rustls::Error::InvalidMessage(_) => {
                 "it does not speak TLS: security is on here (ozone.security.enabled) and not there"

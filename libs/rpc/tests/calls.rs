@@ -209,8 +209,8 @@ fn tls() -> (ListenerIdentity, ClientIdentity) {
         .with_no_client_auth();
     client.alpn_protocols = vec![b"h2".to_vec()];
     (
-        ListenerIdentity::Tls(Arc::new(server)),
-        ClientIdentity::Tls(Arc::new(client)),
+        ListenerIdentity::Tls(Arc::new(server).into()),
+        ClientIdentity::Tls(Arc::new(client).into()),
     )
 }
 
@@ -281,9 +281,14 @@ async fn a_rejected_client_certificate_is_reported() {
         .with_root_certificates(roots)
         .with_no_client_auth();
     anonymous.alpn_protocols = vec![b"h2".to_vec()];
-    let running = serve("127.0.0.1:0", ListenerIdentity::Tls(Arc::new(server)), 10).await;
+    let running = serve(
+        "127.0.0.1:0",
+        ListenerIdentity::Tls(Arc::new(server).into()),
+        10,
+    )
+    .await;
     let address = format!("localhost:{}", running.server.address().port());
-    let anonymous = ClientIdentity::Tls(Arc::new(anonymous));
+    let anonymous = ClientIdentity::Tls(Arc::new(anonymous).into());
     let refused = call(
         &Channels::new(TcpNet::shared(), anonymous),
         &address,

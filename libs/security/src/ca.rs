@@ -19,6 +19,7 @@ use time::OffsetDateTime;
 
 use crate::credentials::{CredentialError, Credentials, block_pem};
 use crate::identity::{Role, Subject};
+use crate::summary::Lineage;
 
 /// Serial number of the root certificate.
 pub const ROOT_SERIAL: u64 = 1;
@@ -72,6 +73,24 @@ impl CertificateAuthority {
         Ok(Self { credentials })
     }
 
+    /// Creates the root that follows this CA's. This CA signs it, so that holders of the old root trust it at once. Also
+    /// returns its self-signed certificate, for [`Credentials::with_root`].
+    pub fn create_next_root(
+        &self,
+        grant: &Grant,
+    ) -> Result<(Self, CertificateDer<'static>), CredentialError> {
+        let (key, mut params) = (generate_key()?, authority_params(grant)?);
+        params
+            .custom_extensions
+            .push(Lineage::of(grant).to_extension(grant.now_ms));
+        let self_signed = params.self_signed(&key);
+        let self_signed =
+            self_signed.map_err(|e| CredentialError::crypto("sign root certificate", e))?;
+        let certificate = self.sign(&params, &key)?;
+        let credentials = Credentials::new(key, certificate, self.chain())?;
+        Ok((Self { credentials }, self_signed.der().clone()))
+    }
+
     /// Wraps existing credentials. Fails unless they hold a CA certificate.
     pub fn from_credentials(credentials: Credentials) -> Result<Self, CredentialError> {
         if !crate::chain::parse(credentials.certificate())?.is_ca() {
@@ -91,7 +110,7 @@ impl CertificateAuthority {
     /// Creates a sub-CA with a new key.
     pub fn create_sub(&self, grant: &Grant) -> Result<Self, CredentialError> {
         let key = generate_key()?;
-        let certificate = self.sign(&authority_params(grant)?, &key)?;
+        let certificate = self.certify(authority_params(grant)?, Lineage::of(grant), &key)?;
         let credentials = Credentials::new(key, certificate, self.chain())?;
         Ok(Self { credentials })
     }
@@ -99,7 +118,11 @@ impl CertificateAuthority {
     /// Issues a sub-CA certificate for the key in another SCM's signing request (DER).
     pub fn sign_sub(&self, request: &[u8], grant: &Grant) -> Result<IssuedChain, CredentialError> {
         let request = parse_request(request)?;
-        let certificate = self.sign(&authority_params(grant)?, &request.public_key)?;
+        let certificate = self.certify(
+            authority_params(grant)?,
+            Lineage::of(grant),
+            &request.public_key,
+        )?;
         Ok(self.issued(certificate))
     }
 
@@ -108,6 +131,7 @@ impl CertificateAuthority {
         &self,
         request: &[u8],
         grant: &Grant,
+        lineage: Lineage,
     ) -> Result<IssuedChain, CredentialError> {
         let request = parse_request(request)?;
         let mut params = leaf_params(grant)?;
@@ -115,15 +139,36 @@ impl CertificateAuthority {
         if grant.subject.role != Role::Token {
             params.subject_alt_names = request.params.subject_alt_names.clone();
         }
-        let certificate = self.sign(&params, &request.public_key)?;
+        let certificate = self.certify(params, lineage, &request.public_key)?;
         Ok(self.issued(certificate))
     }
 
     /// Generates a key, and issues its certificate for these host names.
     pub fn issue(&self, grant: &Grant, hosts: &[String]) -> Result<Credentials, CredentialError> {
+        self.issue_in(grant, Lineage::of(grant), hosts)
+    }
+
+    /// Like [`Self::issue`], within `lineage`.
+    pub fn issue_in(
+        &self,
+        grant: &Grant,
+        lineage: Lineage,
+        hosts: &[String],
+    ) -> Result<Credentials, CredentialError> {
         let request = KeyRequest::generate(&grant.subject, hosts)?;
-        let issued = self.sign_request(request.der(), grant)?;
+        let issued = self.sign_request(request.der(), grant, lineage)?;
         request.into_credentials(issued)
+    }
+
+    fn certify(
+        &self,
+        mut params: CertificateParams,
+        lineage: Lineage,
+        key: &impl PublicKeyData,
+    ) -> Result<CertificateDer<'static>, CredentialError> {
+        let root_ms = self.credentials.summary()?.root_ms;
+        params.custom_extensions.push(lineage.to_extension(root_ms));
+        self.sign(&params, key)
     }
 
     fn sign(
@@ -312,9 +357,7 @@ pub(crate) mod tests {
 
         pub(crate) fn issue_as(&self, grant: &Grant) -> Credentials {
             let hosts = ["localhost".to_owned(), "127.0.0.1".to_owned()];
-            let request = KeyRequest::generate(&grant.subject, &hosts).unwrap();
-            let issued = self.sub.sign_request(request.der(), grant).unwrap();
-            request.into_credentials(issued).unwrap()
+            self.sub.issue(grant, &hosts).unwrap()
         }
     }
 
@@ -361,7 +404,10 @@ pub(crate) mod tests {
         requested.key_usages = greedy.key_usages.clone();
         let request = requested.serialize_request(&key).unwrap();
         let grant = grant(Role::Datanode, 9, NOW);
-        let issued = cluster.sub.sign_request(request.der(), &grant).unwrap();
+        let issued = cluster
+            .sub
+            .sign_request(request.der(), &grant, Lineage::of(&grant))
+            .unwrap();
         let credentials = Credentials::new(key, issued.certificate, issued.authorities).unwrap();
         assert_eq!(
             Subject::of_certificate(credentials.certificate()),
@@ -376,10 +422,7 @@ pub(crate) mod tests {
         let rogue = CertificateAuthority {
             credentials: cluster.issue(Role::Datanode, 4, NOW),
         };
-        let request = KeyRequest::generate(&grant(Role::Om, 5, NOW).subject, &[]).unwrap();
-        let issued = rogue
-            .sign_request(request.der(), &grant(Role::Om, 5, NOW))
-            .unwrap();
+        let issued = rogue.issue(&grant(Role::Om, 5, NOW), &[]).unwrap();
         let roots = [cluster.root.credentials().certificate().clone()];
         let outcome = verify_chain(&issued.certificate, &issued.authorities, &roots, NOW);
         assert!(matches!(outcome, Err(CredentialError::Untrusted { .. })));

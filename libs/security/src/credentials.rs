@@ -4,7 +4,7 @@
 //! <dir>/keys/private.pem      mode 0600
 //! <dir>/keys/public.pem
 //! <dir>/certs/<serial>.crt    the owner's certificate; certificate.crt for the root CA
-//! <dir>/certs/CA-<serial>.crt the CA chain; the root's serial is 1
+//! <dir>/certs/CA-<serial>.crt the CA chain; the first root's serial is 1
 //! ```
 //!
 //! The private key is written last and atomically, and loading picks the certificate that matches it. A crash during
@@ -16,10 +16,11 @@
 use std::fmt;
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, fchown};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use ozone_common::rng::{OsRng, Rng};
 use ozone_proto::monitor::CertificateReport;
 use rcgen::{KeyPair, PublicKeyData};
 use rustls::pki_types::pem::PemObject;
@@ -28,6 +29,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use crate::ca::{CLOCK_SKEW, TrustLevel, UNAUTHENTICATED_USAGE};
 use crate::chain::{order_chain, parse, serial};
 use crate::identity::Subject;
+use crate::summary::Summary;
 
 /// File name of the root CA's own certificate.
 const ROOT_FILE: &str = "certificate.crt";
@@ -147,6 +149,24 @@ impl Credentials {
         self.authorities.last().unwrap_or(&self.certificate)
     }
 
+    /// Parses the owner's certificate.
+    pub fn summary(&self) -> Result<Summary, CredentialError> {
+        Summary::of(&self.certificate)
+    }
+
+    /// Returns a copy whose chain ends at the self-signed `root`, in place of that root's cross-signed certificate.
+    pub fn with_root(&self, root: &CertificateDer<'static>) -> Result<Self, CredentialError> {
+        let key = KeyPair::from_pem(&self.key.serialize_pem());
+        let key = key.map_err(|e| CredentialError::crypto("use private key", e))?;
+        let own = if issued_for(root, &key)? {
+            root
+        } else {
+            &self.certificate
+        };
+        let authorities = std::iter::once(root).chain(&self.authorities);
+        Self::new(key, own.clone(), authorities.cloned().collect())
+    }
+
     /// Returns the private key in the format of rustls.
     pub(crate) fn private_key(&self) -> Result<PrivateKeyDer<'static>, CredentialError> {
         PrivateKeyDer::try_from(self.key.serialize_der())
@@ -161,7 +181,10 @@ impl Credentials {
     /// Describes when the certificate and its authorities expire.
     pub(crate) fn report(&self) -> Result<CertificateReport, CredentialError> {
         let above: Result<Vec<_>, _> = self.authorities().iter().map(end_ms).collect();
+        let root_ms = self.summary()?.root_ms;
+        let is_rotating = Summary::of(self.root())?.root_ms < root_ms;
         Ok(CertificateReport {
+            rotation_started_ms: if is_rotating { root_ms } else { 0 },
             expires_ms: self.expires_ms()?,
             lifetime_ms: u64::try_from(self.lifetime()?.as_millis()).unwrap_or(u64::MAX),
             authority_expires_ms: above?.into_iter().min().unwrap_or(u64::MAX),
@@ -243,6 +266,36 @@ impl Credentials {
             reason: "not a valid file name".to_owned(),
         })?;
         write_file(dir, name, self.to_bundle().as_bytes(), 0o600)
+    }
+
+    /// Replaces an existing bundle atomically, and keeps its owner, its mode and the symbolic links to it. Several
+    /// processes may do so at once. Blocking.
+    pub(crate) fn replace_bundle(&self, path: &Path) -> Result<(), CredentialError> {
+        let failed = |source| CredentialError::Io {
+            path: path.to_owned(),
+            source,
+        };
+        let target = path.canonicalize().map_err(failed)?;
+        let tmp = target.with_extension(format!("{:x}.tmp", OsRng.u64()));
+        let replace = || -> io::Result<()> {
+            let old = fs::metadata(&target)?;
+            let mut file = OpenOptions::new()
+                .write(true)
+                .create_new(true)
+                .mode(0o600)
+                .open(&tmp)?;
+            // The owner need not be a member of a group that has no access.
+            let group = (old.mode() & 0o070 != 0).then_some(old.gid());
+            fchown(&file, Some(old.uid()), group)?;
+            file.set_permissions(old.permissions())?;
+            file.write_all(self.to_bundle().as_bytes())?;
+            file.sync_all()?;
+            fs::rename(&tmp, &target)?;
+            File::open(target.parent().unwrap_or(&target))?.sync_all()
+        };
+        replace()
+            .inspect_err(|_| drop(fs::remove_file(&tmp)))
+            .map_err(failed)
     }
 
     /// Durably writes the credentials under `dir`, and removes the certificates of earlier keys. Blocking.
@@ -383,6 +436,14 @@ pub(crate) fn create_private_dir(dir: &Path) -> Result<(), CredentialError> {
         path: dir.to_owned(),
         source,
     })
+}
+
+/// Runs file operations on a thread that may block.
+pub(crate) async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, CredentialError> + Send + 'static,
+) -> Result<T, CredentialError> {
+    let done = tokio::task::spawn_blocking(work).await;
+    done.map_err(|error| CredentialError::crypto("access the credentials", error))?
 }
 
 /// Reads a file. Returns `None` if it does not exist.

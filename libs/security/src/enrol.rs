@@ -12,10 +12,10 @@ use std::time::Duration;
 use async_trait::async_trait;
 use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_rpc::channel::ClientIdentity;
-use tokio_util::sync::CancellationToken;
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::ca::TrustLevel;
-use crate::chain::serial;
+use crate::chain::{parse, serial};
 use crate::credentials::{CredentialError, Credentials, Owner};
 use crate::hosts::{canonical, certified_hosts};
 use crate::identity::Subject;
@@ -23,6 +23,7 @@ use crate::live::LiveCredentials;
 use crate::settings::{JOIN_FILE, SecuritySettings};
 use crate::signer::{CertificateSpec, SignError, Signer};
 use crate::tls::{Transport, client_config};
+use crate::trust::{Follower, SERVER_INTERVAL};
 
 /// Maximum interval between expiry checks.
 const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(24 * 3600);
@@ -90,15 +91,36 @@ impl Enrolment {
     /// Returns the server's transport and a renewal worker, which the caller must spawn. With security on, obtains a
     /// certificate first.
     pub async fn start(self) -> Result<(Transport, RenewalWorker), EnrolError> {
-        let enrolment = Arc::new(self);
+        let (enrolment, stop) = (Arc::new(self), CancellationToken::new());
+        let _follower = stop.clone().drop_guard();
         if !enrolment.settings.tls {
             let live = None;
-            return Ok((Transport::plaintext(), RenewalWorker { enrolment, live }));
+            return Ok((
+                Transport::plaintext(),
+                RenewalWorker {
+                    enrolment,
+                    live,
+                    _follower,
+                },
+            ));
         }
         let live = LiveCredentials::new(enrolment.obtain().await?)?;
         let transport = Transport::tls(&live)?;
+        let (follower, dir) = (
+            Follower::new(&live, &enrolment.signer)?,
+            enrolment.dir.join("certs"),
+        );
+        follower.load(dir.clone()).await?;
+        tokio::spawn(stop.run_until_cancelled_owned(follower.run(dir)));
         let live = Some(live);
-        Ok((transport, RenewalWorker { enrolment, live }))
+        Ok((
+            transport,
+            RenewalWorker {
+                enrolment,
+                live,
+                _follower,
+            },
+        ))
     }
 
     /// Returns the stored credentials if they are usable and name this server's hosts, or else requests new ones.
@@ -191,7 +213,7 @@ impl Enrolment {
         };
         let issued = self.signer.sign(wanted, identity).await?;
         if let Some(proof) = proof.map(|proof| proof.credentials())
-            && issued.root() != proof.root()
+            && !shares_root(&issued, &proof)?
         {
             let proof = format!("{proof:?}");
             return Err(EnrolError::OtherRoot { proof });
@@ -215,6 +237,18 @@ impl Enrolment {
         })?;
         blocking(move || Ok(LiveCredentials::new(Credentials::load_bundle(&path)?)?)).await
     }
+}
+
+/// Whether the chains have the key of a CA in common. Their last certificates differ at the end of a rotation.
+fn shares_root(one: &Credentials, other: &Credentials) -> Result<bool, CredentialError> {
+    let keys = |of: &Credentials| -> Result<Vec<Vec<u8>>, CredentialError> {
+        of.authorities()
+            .iter()
+            .map(|it| Ok(parse(it)?.public_key().raw.to_vec()))
+            .collect()
+    };
+    let known = keys(other)?;
+    Ok(keys(one)?.iter().any(|key| known.contains(key)))
 }
 
 /// Returns the time until `current` is due for renewal, capped at one day.
@@ -241,6 +275,8 @@ async fn blocking<T: Send + 'static>(
 pub struct RenewalWorker {
     enrolment: Arc<Enrolment>,
     live: Option<Arc<LiveCredentials>>,
+    /// Stops the task that polls the trust list, which a failing renewal must not delay.
+    _follower: DropGuard,
 }
 
 impl RenewalWorker {
@@ -280,8 +316,12 @@ impl Worker for RenewalWorker {
             let Enrolment {
                 settings, signer, ..
             } = &*self.enrolment;
-            let due = renewal_due(&current, settings.renew_grace, signer.clock.wall_ms())?;
+            let mut due = renewal_due(&current, settings.renew_grace, signer.clock.wall_ms())?;
             is_due = due.is_zero();
+            if let Some(live) = &self.live {
+                is_due |= live.is_outdated()?;
+                due = due.min(SERVER_INTERVAL);
+            }
             if !is_due && !self.enrolment.has_moved(&current)? {
                 return Ok(Next::After(due));
             }
@@ -294,6 +334,6 @@ impl Worker for RenewalWorker {
         if let Some(live) = &self.live {
             live.replace(renewed)?;
         }
-        Ok(Next::Now)
+        Ok(Next::After(SERVER_INTERVAL))
     }
 }

@@ -43,6 +43,21 @@ pub(crate) fn canonical(host: &str) -> String {
         .map_or_else(|_| host.to_owned(), |ip| ip.to_string())
 }
 
+/// Returns the hosts in a signing `request` (DER) that the caller's `current` certificate lacks.
+pub fn new_hosts(
+    request: &[u8],
+    current: &CertificateDer<'_>,
+) -> Result<Vec<String>, CredentialError> {
+    let held = certified_hosts(current)?;
+    let names = parse_request(request)?.params.subject_alt_names;
+    let hosts = names.into_iter().map(|name| match name {
+        SanType::DnsName(name) => name.as_str().to_owned(),
+        SanType::IpAddress(ip) => ip.to_string(),
+        other => format!("{other:?}"),
+    });
+    Ok(hosts.filter(|host| !held.contains(host)).collect())
+}
+
 /// Returns a host in a signing `request` (DER) that is neither in the caller's `current` certificate nor resolves to
 /// the `source` address of its connection. Blocking (DNS).
 pub fn find_unproven_host(
@@ -50,20 +65,14 @@ pub fn find_unproven_host(
     current: &CertificateDer<'_>,
     source: IpAddr,
 ) -> Result<Option<String>, CredentialError> {
-    let (held, source) = (certified_hosts(current)?, source.to_canonical());
+    let source = source.to_canonical();
     let is_source = |ip: IpAddr| ip == source || (ip.is_loopback() && source.is_loopback());
     let is_proven = |host: &str| {
         (host, 0)
             .to_socket_addrs()
             .is_ok_and(|mut all| all.any(|it| is_source(it.ip())))
     };
-    let names = parse_request(request)?.params.subject_alt_names;
-    let hosts = names.into_iter().map(|name| match name {
-        SanType::DnsName(name) => name.as_str().to_owned(),
-        SanType::IpAddress(ip) => ip.to_string(),
-        other => format!("{other:?}"),
-    });
-    let mut new = hosts.filter(|host| !held.contains(host));
+    let mut new = new_hosts(request, current)?.into_iter();
     let unproven = new
         .by_ref()
         .take(MAX_NEW_HOSTS)

@@ -7,6 +7,7 @@
 //! - [`identity`]: certificate subjects; [`guard`]: authorization of callers by role.
 //! - [`live`]: credentials that can be renewed at runtime; [`tls`]: TLS configuration.
 //! - [`enrol`]: certificate enrolment and renewal; [`signer`]: the client of SCM's CA.
+//! - [`client_file`]: renewal for clients; [`trust`]: revocations and retired roots; [`summary`]: the fields they use.
 //! - [`join`]: tokens for new hosts; [`subtree`]: the limit of a mount; [`data_keys`]: encryption of stored secrets.
 //! - [`kerberos`]: the GSS-API exchange; [`login`]: a client certificate for a Kerberos ticket.
 //! - For Hadoop clients: [`sasl`] mechanisms, [`delegation`] tokens, [`proxy_users`] and listed [`networks`].
@@ -15,6 +16,7 @@
 
 pub mod ca;
 pub mod chain;
+pub mod client_file;
 pub mod credentials;
 pub mod data_keys;
 pub mod delegation;
@@ -35,8 +37,10 @@ pub mod secret_keys;
 pub mod settings;
 pub mod signer;
 pub mod subtree;
+pub mod summary;
 pub mod tls;
 pub mod token;
+pub mod trust;
 
 /// Returns the SHA-256 digest of `bytes`.
 pub fn digest(bytes: &[u8]) -> Vec<u8> {

@@ -1,21 +1,25 @@
-//! TLS credentials that can be replaced at runtime, without recreating listeners or channels. Open connections are not
-//! affected.
+//! TLS credentials and a trust list that can be replaced at runtime, without recreating listeners or channels.
 
 use std::fmt;
 use std::sync::Arc;
 
+use ozone_proto::scm::TrustList;
 use parking_lot::RwLock;
+use rustls::SignatureScheme;
 use rustls::client::ResolvesClientCert;
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
-use rustls::{RootCertStore, SignatureScheme};
+use tokio::sync::watch;
 
-use crate::credentials::{CredentialError, Credentials};
+use crate::credentials::{CredentialError, Credentials, to_pem};
 use crate::tls::provider;
+use crate::trust::{self, Checks, Verifier};
 
 /// The current credentials of a process.
 pub struct LiveCredentials {
-    current: RwLock<Current>,
+    current: Arc<RwLock<Current>>,
+    /// Changed only under the write lock of `current`.
+    checks: watch::Sender<Arc<Checks>>,
 }
 
 #[derive(Clone)]
@@ -33,14 +37,44 @@ impl fmt::Debug for LiveCredentials {
 impl LiveCredentials {
     /// Wraps the initial credentials.
     pub fn new(credentials: Credentials) -> Result<Arc<Self>, CredentialError> {
-        let current = RwLock::new(certified(credentials)?);
-        Ok(Arc::new(Self { current }))
+        let checks = watch::Sender::new(Arc::new(Checks::new(TrustList::default(), &credentials)?));
+        let current = Arc::new(RwLock::new(certified(credentials)?));
+        Ok(Arc::new(Self { current, checks }))
     }
 
-    /// Uses `credentials` for all new connections. They must chain to the same root.
+    /// Returns a handle with a reference count of its own, so that a task that renews the credentials is not their user.
+    pub(crate) fn for_upkeep(&self) -> Arc<Self> {
+        Arc::new(Self {
+            current: self.current.clone(),
+            checks: self.checks.clone(),
+        })
+    }
+
+    /// Uses `credentials` for all new connections, and trusts the roots in their chain.
     pub fn replace(&self, credentials: Credentials) -> Result<(), CredentialError> {
-        *self.current.write() = certified(credentials)?;
+        let mut current = self.current.write();
+        let checks = Checks::new(self.checks().list.clone(), &credentials)?;
+        *current = certified(credentials)?;
+        if checks.roots != self.checks().roots {
+            self.checks.send_replace(Arc::new(checks));
+        }
         Ok(())
+    }
+
+    /// Adds a trust list from SCM, and ends the connections that it no longer allows.
+    pub fn learn(&self, list: TrustList, now_ms: u64) -> Result<(), CredentialError> {
+        let current = self.current.write();
+        let list = trust::merge(&self.checks().list, list, now_ms);
+        if list != self.checks().list {
+            self.checks
+                .send_replace(Arc::new(Checks::new(list, &current.credentials)?));
+        }
+        Ok(())
+    }
+
+    /// Whether a rotation of the root calls for a new certificate.
+    pub fn is_outdated(&self) -> Result<bool, CredentialError> {
+        trust::is_outdated(&self.checks().list, &self.credentials())
     }
 
     /// Returns the current credentials.
@@ -48,12 +82,20 @@ impl LiveCredentials {
         self.current.read().credentials.clone()
     }
 
-    /// Returns the trust store for verifying peers.
-    pub(crate) fn roots(&self) -> Result<Arc<RootCertStore>, CredentialError> {
-        let mut store = RootCertStore::empty();
-        let added = store.add(self.credentials().root().clone());
-        added.map_err(|e| CredentialError::crypto("trust root certificate", e))?;
-        Ok(Arc::new(store))
+    /// Returns the trusted roots as PEM: one, or more during a rotation.
+    pub(crate) fn roots_pem(&self) -> Vec<String> {
+        self.checks().roots.iter().map(to_pem).collect()
+    }
+
+    pub(crate) fn checks(&self) -> Arc<Checks> {
+        self.checks.borrow().clone()
+    }
+
+    pub(crate) fn verifier(&self, allows_anonymous: bool) -> Arc<Verifier> {
+        Arc::new(Verifier {
+            checks: self.checks.subscribe(),
+            allows_anonymous,
+        })
     }
 
     fn key(&self) -> Arc<CertifiedKey> {

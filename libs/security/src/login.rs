@@ -18,7 +18,8 @@ use crate::enrol::renewal_due;
 use crate::identity::Subject;
 use crate::kerberos::Initiated;
 use crate::live::LiveCredentials;
-use crate::signer::scm_policy;
+use crate::signer::{SignError, Signer, scm_policy};
+use crate::trust::Follower;
 
 /// Configuration key of the address at which SCM takes tickets.
 pub const ADDRESS: &str = "ozone.scm.kerberos.address";
@@ -74,7 +75,7 @@ impl Login {
 
     /// Logs in, and keeps the result valid as long as the user's ticket is. Blocks. The work has its own thread, because
     /// the library blocks too.
-    pub(crate) fn start(self) -> Result<Arc<LiveCredentials>, LoginError> {
+    pub(crate) fn start(self, signer: Signer) -> Result<Arc<LiveCredentials>, LoginError> {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()?;
@@ -85,8 +86,11 @@ impl Login {
                 .await
                 .and_then(|issued| Ok(LiveCredentials::new(issued)?));
             let watched = live.as_ref().map(Arc::downgrade).unwrap_or_default();
+            let follower = live.as_ref().ok().map(|live| Follower::new(live, &signer));
             let _ = sender.send(live);
-            self.renew(&watched).await;
+            if let Some(Ok(follower)) = follower {
+                self.renew(&watched, follower).await;
+            }
         };
         std::thread::Builder::new()
             .name("kerberos".into())
@@ -95,15 +99,22 @@ impl Login {
     }
 
     /// Ends when the credentials are dropped.
-    async fn renew(&self, watched: &Weak<LiveCredentials>) {
+    async fn renew(&self, watched: &Weak<LiveCredentials>, mut follower: Follower) {
         let user = |credentials: &Credentials| {
             Subject::of_certificate(credentials.certificate()).map(|it| it.id)
         };
         while let Some(current) = watched.upgrade().map(|live| live.credentials()) {
             // Short waits notice the end of a suspension.
             tokio::time::sleep(MIN_INTERVAL).await;
-            if renewal_due(&current, Duration::MAX, SystemClock::new().wall_ms())
-                .is_ok_and(|due| !due.is_zero())
+            // SCM refuses a certificate whose sub-CA or root is no longer trusted.
+            let is_refused = matches!(follower.poll().await, Err(SignError::Refused(_)));
+            let is_outdated = watched
+                .upgrade()
+                .is_some_and(|live| matches!(live.is_outdated(), Ok(true)));
+            if !is_refused
+                && !is_outdated
+                && renewal_due(&current, Duration::MAX, SystemClock::new().wall_ms())
+                    .is_ok_and(|due| !due.is_zero())
             {
                 continue;
             }

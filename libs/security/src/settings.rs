@@ -8,10 +8,11 @@ use ozone_common::clock::{Clock, SystemClock};
 use ozone_common::config::{Config, ConfigError, HostPort, scm_addresses};
 use ozone_rpc::channel::ClientIdentity;
 
-use crate::credentials::{CredentialError, Credentials};
+use crate::client_file;
+use crate::credentials::CredentialError;
 use crate::identity::Subject;
-use crate::live::LiveCredentials;
 use crate::login::{self, Login, LoginError};
+use crate::signer::Signer;
 use crate::tls::client_config;
 
 /// Configuration key of the bundle that authenticates a client.
@@ -88,7 +89,9 @@ pub fn client_identity(
     if !tls_enabled(config)? {
         return Ok((ClientIdentity::Plaintext, None));
     }
-    let load = |path: PathBuf| Credentials::load_bundle(&path).and_then(LiveCredentials::new);
+    let settings = SecuritySettings::from_config(config)?;
+    let signer = Signer::new(settings.scm);
+    let load = |path: PathBuf| client_file::open(&path, signer.clone(), settings.renew_grace);
     let token = std::env::var_os(TOKEN_VARIABLE).filter(|path| !path.is_empty());
     let live = match (token, file(config, CLIENT_FILE)) {
         (Some(path), _) => {
@@ -99,7 +102,9 @@ pub fn client_identity(
                 .ok_or(ClientIdentityError::TokenExpired)?
         }
         (None, Some(path)) => load(path)?,
-        (None, None) if login::is_enabled(config) => Login::from_config(config)?.start()?,
+        (None, None) if login::is_enabled(config) => {
+            Login::from_config(config)?.start(signer.clone())?
+        }
         (None, None) => return Err(ClientIdentityError::Missing),
     };
     let user = Subject::of_certificate(live.credentials().certificate())
@@ -143,6 +148,7 @@ pub fn local_hostname() -> String {
 mod tests {
     use super::*;
     use crate::ca::tests::{Cluster, NOW};
+    use crate::credentials::Credentials;
     use crate::identity::Role;
 
     #[test]

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ozone_common::clock::Clock;
-use ozone_common::net::Net;
-use ozone_common::rng::Rng;
+use ozone_common::clock::{Clock, SystemClock};
+use ozone_common::net::{Net, TcpNet};
+use ozone_common::rng::{OsRng, Rng};
 use ozone_proto::scm::scm_security_service_client::ScmSecurityServiceClient;
-use ozone_proto::scm::{SignCertificateRequest, SignCertificateResponse};
+use ozone_proto::scm::{RenewCertificateRequest, SignCertificateRequest, SignCertificateResponse};
 use ozone_rpc::channel::{ChannelError, Channels, ClientIdentity};
 use ozone_rpc::failover::{Failover, FailoverError, FailoverPolicy, StatusError};
 use tonic::transport::Channel;
@@ -15,6 +15,7 @@ use tonic::{Response, Status};
 
 use crate::ca::{IssuedChain, KeyRequest};
 use crate::credentials::{CredentialError, Credentials, from_pem};
+use crate::hosts::certified_hosts;
 use crate::identity::{Role, Subject};
 
 /// A connection to SCM's security service.
@@ -72,6 +73,41 @@ pub struct Signer {
 }
 
 impl Signer {
+    /// Uses the real network, clock and random generator.
+    pub fn new(scm: Vec<String>) -> Self {
+        Self {
+            scm,
+            net: TcpNet::shared(),
+            clock: Arc::new(SystemClock::new()),
+            rng: Arc::new(OsRng),
+        }
+    }
+
+    /// Requests the successor of a client's `current` certificate, which `identity` presents.
+    pub(crate) async fn renew(
+        &self,
+        current: &Credentials,
+        identity: ClientIdentity,
+    ) -> Result<Credentials, SignError> {
+        let Subject { role, id, .. } = current.summary()?.subject;
+        let hosts = certified_hosts(current.certificate())?
+            .into_iter()
+            .collect();
+        let wanted = CertificateSpec {
+            role,
+            id,
+            hosts,
+            valid: None,
+        };
+        let send = |mut client: SecurityClient, request: SignCertificateRequest| async move {
+            let csr_pem = request.csr_pem;
+            client
+                .renew_certificate(RenewCertificateRequest { csr_pem })
+                .await
+        };
+        self.sign_by(&wanted, "", identity, send).await
+    }
+
     /// Generates a key and requests a certificate for it, authenticating as `identity`.
     pub async fn sign(
         &self,
@@ -143,10 +179,34 @@ impl Signer {
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
+        self.connect(identity, DEADLINE).call(send).await
+    }
+
+    /// Returns a lazy connection, whose calls give up after `deadline`.
+    pub(crate) fn connect(&self, identity: ClientIdentity, deadline: Duration) -> Connection {
         let channels = Arc::new(Channels::new(self.net.clone(), identity).to(Role::Scm));
         let (clock, rng) = (self.clock.clone(), self.rng.clone());
-        let failover = Failover::new(self.scm.clone(), clock, rng, scm_policy(DEADLINE))
+        let failover = Failover::new(self.scm.clone(), clock, rng, scm_policy(deadline))
             .with_liveness(channels.clone());
+        Connection { channels, failover }
+    }
+}
+
+/// Channels to the SCMs' security service, which remember the leader.
+pub(crate) struct Connection {
+    channels: Arc<Channels>,
+    failover: Failover,
+}
+
+impl Connection {
+    pub(crate) async fn call<T, F>(
+        &self,
+        send: impl Fn(SecurityClient) -> F,
+    ) -> Result<T, SignError>
+    where
+        F: Future<Output = Result<Response<T>, Status>>,
+    {
+        let Self { channels, failover } = self;
         let attempt = |server: String| {
             let sent = channels.get(&server).map(SecurityClient::new).map(&send);
             async move {

@@ -6,15 +6,16 @@
 
 use std::sync::Arc;
 
-use ozone_proto::monitor::ServerReport;
+use ozone_proto::monitor::{CertificateReport, ServerReport};
 use ozone_rpc::channel::ClientIdentity;
 use ozone_rpc::server::ListenerIdentity;
+use ozone_rpc::tls::Tls;
 use rustls::client::Resumption;
 use rustls::crypto::CryptoProvider;
-use rustls::server::{ClientCertVerifierBuilder, NoServerSessionStorage, WebPkiClientVerifier};
+use rustls::server::NoServerSessionStorage;
 use rustls::{ClientConfig, ServerConfig};
 
-use crate::credentials::{CredentialError, to_pem};
+use crate::credentials::CredentialError;
 use crate::identity::Subject;
 use crate::live::LiveCredentials;
 
@@ -64,15 +65,12 @@ impl Transport {
         let Some(live) = &self.live else {
             return Ok(ListenerIdentity::Plaintext);
         };
-        let verifier = WebPkiClientVerifier::builder_with_provider(live.roots()?, provider());
-        listener_config(live, verifier.allow_unauthenticated()).map(ListenerIdentity::Tls)
+        listener_config(live, true).map(ListenerIdentity::Tls)
     }
 
-    /// Returns the root certificate of the cluster as PEM, or `None` for plaintext.
-    pub fn root_pem(&self) -> Option<String> {
-        self.live
-            .as_ref()
-            .map(|live| to_pem(live.credentials().root()))
+    /// Returns the root certificates of the cluster as PEM, or none for plaintext.
+    pub fn roots_pem(&self) -> Vec<String> {
+        self.live.iter().flat_map(|live| live.roots_pem()).collect()
     }
 
     /// Describes the server that has this transport, at its time `wall_ms`.
@@ -80,50 +78,64 @@ impl Transport {
         ServerReport {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             wall_ms,
-            certificate: self
-                .live
-                .as_ref()
-                .and_then(|live| live.credentials().report().ok()),
+            certificate: self.live.as_ref().and_then(|live| {
+                let newest = live
+                    .checks()
+                    .list
+                    .revocations
+                    .iter()
+                    .map(|it| it.at_ms)
+                    .max();
+                Some(CertificateReport {
+                    last_revocation_ms: newest.unwrap_or(0),
+                    ..live.credentials().report().ok()?
+                })
+            }),
         }
     }
 }
 
 /// Returns a listener configuration that requires a client certificate of the cluster.
-pub fn server_config(live: &Arc<LiveCredentials>) -> Result<Arc<ServerConfig>, CredentialError> {
-    listener_config(
-        live,
-        WebPkiClientVerifier::builder_with_provider(live.roots()?, provider()),
-    )
+pub fn server_config(live: &Arc<LiveCredentials>) -> Result<Tls<ServerConfig>, CredentialError> {
+    listener_config(live, false)
 }
 
 fn listener_config(
     live: &Arc<LiveCredentials>,
-    verifier: ClientCertVerifierBuilder,
-) -> Result<Arc<ServerConfig>, CredentialError> {
+    allows_anonymous: bool,
+) -> Result<Tls<ServerConfig>, CredentialError> {
     let fail = |reason: String| CredentialError::crypto("set up TLS listener", reason);
-    let verifier = verifier.build().map_err(|e| fail(e.to_string()))?;
+    let verifier = live.verifier(allows_anonymous);
     let mut config = ServerConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
         .map_err(|e| fail(e.to_string()))?
-        .with_client_cert_verifier(verifier)
+        .with_client_cert_verifier(verifier.clone())
         .with_cert_resolver(live.clone());
     config.alpn_protocols = vec![ALPN.to_vec()];
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
-    Ok(Arc::new(config))
+    Ok(Tls {
+        config: Arc::new(config),
+        watch: Some(verifier),
+    })
 }
 
 /// Returns a client configuration that requires a certificate of the cluster for the server's name.
-pub fn client_config(live: &Arc<LiveCredentials>) -> Result<Arc<ClientConfig>, CredentialError> {
+pub fn client_config(live: &Arc<LiveCredentials>) -> Result<Tls<ClientConfig>, CredentialError> {
     let fail = |reason: String| CredentialError::crypto("set up TLS client", reason);
+    let verifier = live.verifier(false);
     let mut config = ClientConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
         .map_err(|e| fail(e.to_string()))?
-        .with_root_certificates(live.roots()?)
+        .dangerous()
+        .with_custom_certificate_verifier(verifier.clone())
         .with_client_cert_resolver(live.clone());
     config.alpn_protocols = vec![ALPN.to_vec()];
     config.resumption = Resumption::disabled();
-    Ok(Arc::new(config))
+    Ok(Tls {
+        config: Arc::new(config),
+        watch: Some(verifier),
+    })
 }
 
 pub(crate) fn provider() -> Arc<CryptoProvider> {
@@ -148,13 +160,13 @@ mod tests {
     /// Runs a handshake and returns the client's subject as seen by the server.
     async fn handshake(
         server: &Arc<LiveCredentials>,
-        client: Arc<ClientConfig>,
+        client: Tls<ClientConfig>,
         name: &str,
     ) -> std::io::Result<Option<Subject>> {
         let (a, b) = tokio::io::duplex(64 << 10);
-        let acceptor = TlsAcceptor::from(server_config(server).unwrap());
+        let acceptor = TlsAcceptor::from(server_config(server).unwrap().config);
         let name = ServerName::try_from(name.to_owned()).unwrap();
-        let connector = TlsConnector::from(client);
+        let connector = TlsConnector::from(client.config);
         let (accepted, connected) = tokio::join!(acceptor.accept(a), connector.connect(name, b));
         connected?;
         let accepted = accepted?;
@@ -187,10 +199,11 @@ mod tests {
         let anonymous = ClientConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()
             .unwrap()
-            .with_root_certificates(om.roots().unwrap())
+            .dangerous()
+            .with_custom_certificate_verifier(om.verifier(false))
             .with_no_client_auth();
         assert!(
-            handshake(&om, Arc::new(anonymous), "localhost")
+            handshake(&om, Arc::new(anonymous).into(), "localhost")
                 .await
                 .is_err()
         );

@@ -41,7 +41,7 @@ pub(crate) fn without_certificate(cluster: &Daemons) -> ClientIdentity {
     .with_root_certificates(roots)
     .with_no_client_auth();
     config.alpn_protocols = vec![b"h2".to_vec()];
-    ClientIdentity::Tls(Arc::new(config))
+    ClientIdentity::Tls(Arc::new(config).into())
 }
 
 async fn send(

@@ -190,6 +190,6 @@ impl Authenticator {
 
     /// Returns the certificates with which clients verify datanodes, as PEM.
     pub(super) fn ca_certificates(&self) -> Vec<String> {
-        self.transport.root_pem().into_iter().collect()
+        self.transport.roots_pem()
     }
 }

@@ -1,0 +1,104 @@
+//! Polls SCM's leader for the trust list.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ozone_common::clock::Clock;
+use ozone_proto::scm::{GetTrustListRequest, TrustList};
+use ozone_rpc::channel::ClientIdentity;
+use prost::Message;
+
+use super::missing_from;
+use crate::credentials::{CredentialError, blocking, read_optional, write_file};
+use crate::identity::Role;
+use crate::live::LiveCredentials;
+use crate::signer::{Connection, SecurityClient, SignError, Signer};
+use crate::tls::client_config;
+
+/// Pause between the polls of a server. It bounds the delay of a revocation.
+pub(crate) const SERVER_INTERVAL: Duration = Duration::from_secs(2);
+const DEADLINE: Duration = Duration::from_secs(3);
+/// A server's copy of the list, beside its certificates.
+const FILE: &str = "trust.list";
+
+/// Keeps the trust list of a process current.
+pub(crate) struct Follower {
+    live: Arc<LiveCredentials>,
+    scm: Connection,
+    clock: Arc<dyn Clock>,
+    next: GetTrustListRequest,
+}
+
+impl Follower {
+    pub(crate) fn new(
+        live: &Arc<LiveCredentials>,
+        signer: &Signer,
+    ) -> Result<Self, CredentialError> {
+        let live = live.for_upkeep();
+        Ok(Self {
+            scm: signer.connect(ClientIdentity::Tls(client_config(&live)?), DEADLINE),
+            live,
+            clock: signer.clock.clone(),
+            next: GetTrustListRequest::default(),
+        })
+    }
+
+    /// Fetches and applies the list. An SCM of an earlier release has none.
+    pub(crate) async fn poll(&mut self) -> Result<(), SignError> {
+        let request = self.next.clone();
+        let send = move |mut client: SecurityClient| {
+            let request = request.clone();
+            async move { client.get_trust_list(request).await }
+        };
+        let reply = match self.scm.call(send).await {
+            Err(SignError::Refused(it)) if it.0.code() == tonic::Code::Unimplemented => {
+                return Ok(());
+            }
+            reply => reply?,
+        };
+        if let Some(list) = reply.list {
+            self.live.learn(list.clone(), self.clock.wall_ms())?;
+            if self.live.credentials().summary()?.subject.role == Role::Om {
+                self.next.lost =
+                    missing_from(&list.revocations, &self.live.checks().list.revocations);
+            }
+        }
+        self.next.digest = reply.digest;
+        Ok(())
+    }
+
+    /// Applies the copy in `dir`, so that revocations hold while SCM is down.
+    pub(crate) async fn load(&self, dir: PathBuf) -> Result<(), CredentialError> {
+        let (path, reading) = (dir.join(FILE), dir.join(FILE));
+        let content = blocking(move || read_optional(reading))
+            .await?
+            .unwrap_or_default();
+        let list = TrustList::decode(&content[..]).map_err(|error| CredentialError::Malformed {
+            path,
+            reason: format!("{error}: remove the file, and SCM sends the list again"),
+        })?;
+        self.live.learn(list, self.clock.wall_ms())
+    }
+
+    /// Polls without end, and keeps a copy in `dir`.
+    pub(crate) async fn run(mut self, dir: PathBuf) {
+        let (mut saved, mut has_failed) = (self.live.checks(), false);
+        loop {
+            let mut outcome = self.poll().await;
+            let current = self.live.checks();
+            if current.list != saved.list {
+                let (dir, content) = (dir.clone(), current.list.encode_to_vec());
+                match blocking(move || write_file(&dir, FILE, &content, 0o644)).await {
+                    Ok(()) => saved = current,
+                    Err(error) => outcome = Err(error.into()),
+                }
+            }
+            if let (Err(error), false) = (&outcome, has_failed) {
+                tracing::warn!(%error, "cannot update the list of revoked certificates: using the last one");
+            }
+            has_failed = outcome.is_err();
+            self.clock.sleep(SERVER_INTERVAL).await;
+        }
+    }
+}
