@@ -4,6 +4,7 @@ use ozone_common::config::{ConfigError, UnsafeListener};
 use ozone_common::version_file::VersionError;
 use ozone_proto::hdds::block::Status;
 use ozone_raft::RaftError;
+use ozone_security::credentials::CredentialError;
 use ozone_security::settings::JOIN_FILE;
 use ozone_security::signer::SignError;
 
@@ -137,6 +138,12 @@ impl ScmError {
             Self::Raft(_) | Self::Store(_) | Self::Authority(_) => tonic::Code::Internal,
         };
         tonic::Status::new(code, self.to_string())
+    }
+}
+
+impl From<CredentialError> for ScmError {
+    fn from(error: CredentialError) -> Self {
+        Self::Authority(error.to_string())
     }
 }
 

@@ -89,6 +89,6 @@ impl Scm {
             _ => return Err(bad("the join token does not name this role")),
         }
         self.log.propose(Command::UseJoinToken(usage)).await?;
-        self.sign_certificate(request).await
+        self.sign_certificate(request, None).await
     }
 }

@@ -16,7 +16,7 @@ use crate::container::{Container, LifeCycleState};
 use crate::pipeline::{Pipeline, PipelineState};
 use crate::rows::{
     CertificateRow, DataKeysRow, Datanode, DeletedBlocksRow, DeletedBlocksSummary, JoinTokensRow,
-    OmWitnessRow, SafeModeRow, SequenceRow, ServicesRow,
+    OmWitnessRow, SafeModeRow, SequenceRow, ServicesRow, TrustRow,
 };
 
 /// A row mutation produced by an applied command.
@@ -45,6 +45,9 @@ pub(crate) enum Change {
     DataKeys(DataKeysRow),
     SafeMode(SafeModeRow),
     Services(ServicesRow),
+    Trust(TrustRow),
+    /// Removes the certificate with this serial number.
+    CertificateRemoved(u64),
     /// Stores an issued certificate under its big-endian serial number.
     Certificate {
         serial: Vec<u8>,
@@ -69,6 +72,7 @@ pub(crate) struct Model {
     deleted: DeletedBlocksSummary,
     join_tokens: JoinTokensRow,
     data_keys: DataKeysRow,
+    trust: TrustRow,
     safe_mode: SafeModeRow,
     services: ServicesRow,
     /// Derived: ids of open containers by pipeline.
@@ -170,6 +174,10 @@ impl Model {
         &self.data_keys.keys
     }
 
+    pub(crate) fn trust(&self) -> &TrustRow {
+        &self.trust
+    }
+
     pub(crate) fn safe_mode(&self) -> &SafeModeRow {
         &self.safe_mode
     }
@@ -246,10 +254,12 @@ impl Model {
             Change::DeletedBlocksSummary(summary) => self.deleted = summary.clone(),
             Change::JoinTokens(row) => self.join_tokens = row.clone(),
             Change::DataKeys(row) => self.data_keys = row.clone(),
+            Change::Trust(row) => self.trust = row.clone(),
             Change::SafeMode(row) => self.safe_mode = row.clone(),
             Change::Services(row) => self.services = row.clone(),
             Change::DeletedBlocks(..)
             | Change::DeletedBlocksRemoved(_)
+            | Change::CertificateRemoved(_)
             | Change::Certificate { .. } => {}
         }
     }

@@ -185,6 +185,30 @@ pub(crate) struct SecretKeyRow {
     pub(crate) key: Vec<u8>,
 }
 
+/// The revocations, and the roots that rotations have created.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct TrustRow {
+    #[prost(uint32, tag = "1")]
+    pub(crate) version: u32,
+    #[prost(message, repeated, tag = "2")]
+    pub(crate) revocations: Vec<ozone_proto::scm::Revocation>,
+    /// The root of the last finished rotation.
+    #[prost(message, optional, tag = "3")]
+    pub(crate) root: Option<RootRow>,
+    /// The root of the rotation in progress.
+    #[prost(message, optional, tag = "4")]
+    pub(crate) next_root: Option<RootRow>,
+}
+
+/// The self-signed certificate of a root.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct RootRow {
+    #[prost(uint64, tag = "1")]
+    pub(crate) created_ms: u64,
+    #[prost(string, tag = "2")]
+    pub(crate) pem: String,
+}
+
 /// Row of `validCerts` and `validSCMCerts`.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct CertificateRow {
@@ -511,6 +535,7 @@ plain_rows!(
     DeletedBlocksRow in "deletedBlocks",
     ServicesRow in "statefulServiceConfig",
     SequenceRow in "sequenceId",
+    TrustRow in "statefulServiceConfig",
     CertificateRow in "validCerts",
     JoinTokensRow in "statefulServiceConfig",
     DataKeysRow in "statefulServiceConfig",

@@ -16,7 +16,7 @@ use ozone_raft::MemberRole;
 use ozone_rpc::channel::Channels;
 use tokio::sync::watch;
 
-use crate::authority::Authority;
+use crate::authority::Authorities;
 use crate::block::{Allocator, LocalIds};
 use crate::container::Container;
 use crate::container::replicas::Replicas;
@@ -68,8 +68,7 @@ pub(crate) struct Scm {
     pub(crate) ids: LocalIds,
     pub(crate) allocator: Allocator,
     pub(crate) deletions: Deletions,
-    /// `None` if this SCM has no sub-CA.
-    pub(crate) authority: Option<Authority>,
+    pub(crate) authorities: Authorities,
     pub(crate) workers: Workers,
     pub(crate) work_queue: WorkQueue,
     pub(crate) replication_queue: replication::CheckQueue,

@@ -222,7 +222,7 @@ impl Local {
 }
 
 /// Writes the serial number of the sub-CA to `VERSION`. Blocking.
-fn record_serial(
+pub(crate) fn record_serial(
     layout: &Layout,
     policy: CertificatePolicy,
     disk: &dyn Disk,

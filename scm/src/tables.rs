@@ -44,6 +44,8 @@ const DELETED_SUMMARY_KEY: &[u8] = b"DeletedBlocksSummary";
 const JOIN_TOKENS_KEY: &[u8] = b"JoinTokens";
 /// Key of the data keys in [`STATEFUL_SERVICE_CONFIG`].
 const DATA_KEYS_KEY: &[u8] = b"DataKeys";
+/// Key of the revocations and roots in [`STATEFUL_SERVICE_CONFIG`].
+const TRUST_KEY: &[u8] = b"Trust";
 /// Key of the decisions on safe mode in [`STATEFUL_SERVICE_CONFIG`].
 const SAFE_MODE_KEY: &[u8] = b"SafeMode";
 /// Key of the replication manager's and the balancer's state in [`STATEFUL_SERVICE_CONFIG`].
@@ -123,6 +125,15 @@ pub(crate) fn write(target: &mut impl WriteTarget, change: &Change) {
                 row.encode_row(),
             );
         }
+        Change::Trust(row) => target.put(
+            STATEFUL_SERVICE_CONFIG,
+            TRUST_KEY.to_vec(),
+            row.encode_row(),
+        ),
+        Change::CertificateRemoved(serial) => {
+            target.delete(VALID_CERTS, serial.to_be_bytes().to_vec());
+            target.delete(VALID_SCM_CERTS, serial.to_be_bytes().to_vec());
+        }
         Change::Certificate { serial, row, scm } => {
             let table = if *scm { VALID_SCM_CERTS } else { VALID_CERTS };
             target.put(table, serial.clone(), row.encode_row());
@@ -158,6 +169,9 @@ pub(crate) fn load(db: &Db) -> Result<Model, TableError> {
     if let Some(value) = db.get(STATEFUL_SERVICE_CONFIG, DATA_KEYS_KEY)? {
         model.apply(&Change::DataKeys(Row::decode_row(&value)?));
     }
+    if let Some(value) = db.get(STATEFUL_SERVICE_CONFIG, TRUST_KEY)? {
+        model.apply(&Change::Trust(Row::decode_row(&value)?));
+    }
     if let Some(value) = db.get(STATEFUL_SERVICE_CONFIG, SAFE_MODE_KEY)? {
         model.apply(&Change::SafeMode(Row::decode_row(&value)?));
     }
@@ -179,6 +193,17 @@ pub(crate) fn checksums(
     };
     let replicated = ALL.iter().filter(|table| table.name != TRANSACTION_INFO);
     replicated.map(checksum).collect()
+}
+
+/// Returns all stored certificates.
+pub(crate) fn certificates(db: &Db) -> Result<Vec<CertificateRow>, TableError> {
+    let (snapshot, mut rows) = (db.snapshot(), Vec::new());
+    for table in [VALID_CERTS, VALID_SCM_CERTS] {
+        snapshot.for_each(table, &mut |_: &[u8], value: &[u8]| {
+            rows.push(CertificateRow::decode_row(value))
+        })?;
+    }
+    Ok(rows.into_iter().collect::<Result<_, _>>()?)
 }
 
 /// Returns a pending deletion transaction.

@@ -22,6 +22,9 @@ use crate::error::StartError;
 use crate::scm::Scm;
 use crate::storage_dirs::Identity;
 
+/// It bounds the delay of a revocation.
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+
 /// Parameters for issuing this SCM's TLS certificate.
 pub(crate) struct OwnCertificate {
     /// Host names and addresses of this SCM.
@@ -71,7 +74,7 @@ pub(crate) fn transport(live: Option<&Arc<LiveCredentials>>) -> Result<Transport
     }
 }
 
-/// Renews this SCM's certificate before it expires.
+/// Applies the trust list, and renews this SCM's certificate before it expires or when its sub-CA has changed.
 pub(crate) struct CertificateRenewal {
     pub(crate) scm: Arc<Scm>,
     pub(crate) own: OwnCertificate,
@@ -87,13 +90,13 @@ impl Worker for CertificateRenewal {
 
     async fn work(&mut self, _: &CancellationToken) -> Result<Next, WorkError> {
         let now_ms = self.own.clock.wall_ms();
-        let due = renewal_due(&self.live.credentials(), self.grace, now_ms)?;
-        if let Some(authority) = self.scm.authority.as_ref().filter(|_| due.is_zero()) {
+        let (current, authority) = (self.live.credentials(), self.scm.authority()?);
+        if renewal_due(&current, self.grace, now_ms)?.is_zero() || !authority.has_issued(&current) {
             self.live
-                .replace(self.own.issue(authority, &self.scm.identity)?)?;
-            return Ok(Next::Now);
+                .replace(self.own.issue(&authority, &self.scm.identity)?)?;
         }
-        Ok(Next::After(due))
+        self.live.learn(self.scm.trust_list()?, now_ms)?;
+        Ok(Next::After(CHECK_INTERVAL))
     }
 }
 

@@ -83,7 +83,7 @@ impl LiveCredentials {
     }
 
     /// Returns the trusted roots as PEM: one, or more during a rotation.
-    pub(crate) fn roots_pem(&self) -> Vec<String> {
+    pub fn roots_pem(&self) -> Vec<String> {
         self.checks().roots.iter().map(to_pem).collect()
     }
 

@@ -41,7 +41,7 @@ impl AdminArgs {
 
 #[derive(Subcommand)]
 enum AdminCommand {
-    /// Issues certificates. Run this on the host of a running SCM.
+    /// Issues, lists and revokes certificates, and rotates the root. Issuing needs the host of a running SCM.
     #[command(subcommand)]
     Cert(cert::Command),
     /// Frees the garbage in the blocks of a path now, and defragments its files.

@@ -3,6 +3,10 @@
 //! The SCM that formats a cluster creates the root CA (`scm/ca`). Every SCM has a sub-CA (`scm/sub-ca`), and the
 //! leader's signs the certificates of OMs, datanodes and clients. The root signs only sub-CAs.
 
+mod current;
+mod records;
+mod revocation;
+mod rotation;
 mod signing;
 
 use std::path::{Path, PathBuf};
@@ -14,7 +18,10 @@ use ozone_security::chain::serial;
 use ozone_security::credentials::{CredentialError, Credentials, Owner, to_pem};
 use ozone_security::identity::{Role, Subject};
 use ozone_security::settings::{local_hostname, tls_enabled};
+use ozone_security::summary::Summary;
 
+pub(crate) use self::current::Authorities;
+pub(crate) use self::rotation::AuthorityUpkeep;
 pub(crate) use self::signing::request_der;
 use crate::error::StartError;
 use crate::storage_dirs::Identity;
@@ -51,14 +58,16 @@ impl CertificatePolicy {
 #[derive(Debug)]
 pub(crate) struct Authority {
     sub: CertificateAuthority,
-    /// Present only on the SCM that formatted the cluster.
+    /// Present only on the SCM that formatted the cluster, or has led its last rotation.
     root: Option<CertificateAuthority>,
+    base: PathBuf,
     policy: CertificatePolicy,
 }
 
 /// Directories of the CA keys and certificates.
 struct Dirs {
     root: PathBuf,
+    next_root: PathBuf,
     sub: PathBuf,
 }
 
@@ -67,6 +76,7 @@ impl Dirs {
         let scm = base.join("scm");
         Self {
             root: scm.join("ca"),
+            next_root: scm.join("ca-next"),
             sub: scm.join("sub-ca"),
         }
     }
@@ -125,9 +135,13 @@ impl Authority {
         let dirs = Dirs::below(base);
         let root = load(&dirs.root)?;
         Ok(load(&dirs.sub)?.map(|sub| {
-            // An earlier `--init` may have left the root of another cluster.
-            let root = root.filter(|root| root.credentials().root() == sub.credentials().root());
-            Self { sub, root, policy }
+            let root = root.filter(|root| is_current(root.credentials(), sub.credentials()));
+            Self {
+                sub,
+                root,
+                base: base.to_owned(),
+                policy,
+            }
         }))
     }
 
@@ -142,6 +156,12 @@ impl Authority {
         let own = self.sub.credentials();
         let all = std::iter::once(own.certificate()).chain(own.authorities());
         all.map(to_pem).collect()
+    }
+
+    /// Whether `credentials` have the present chain of the sub-CA.
+    pub(crate) fn has_issued(&self, credentials: &Credentials) -> bool {
+        let own = self.sub.credentials();
+        credentials.authorities().split_first() == Some((own.certificate(), own.authorities()))
     }
 
     /// Issues a key and a certificate for this SCM's own listeners.
@@ -180,11 +200,29 @@ impl Authority {
     }
 }
 
-/// Returns the id of the SCM that created the root CA.
+/// Whether `root` is that of `sub`, or its successor. An earlier `--init` or a rotation may have left another.
+fn is_current(root: &Credentials, sub: &Credentials) -> bool {
+    let (Ok(above), Ok(below)) = (root.summary(), sub.summary()) else {
+        return false;
+    };
+    let is_rotated = above.root_ms > 0 && above.subject.cluster_id == below.subject.cluster_id;
+    above.root_ms >= below.root_ms && (is_rotated || root.root() == sub.root())
+}
+
+/// Returns the id of the SCM that created the newest root CA.
 fn primary_of(credentials: &Credentials) -> String {
-    Subject::of_certificate(credentials.root())
-        .map(|root| root.id)
+    let mut above = credentials
+        .authorities()
+        .iter()
+        .filter_map(|it| Summary::of(it).ok());
+    above
+        .find(|it| it.is_root)
+        .map(|root| root.subject.id)
         .unwrap_or_default()
+}
+
+fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
 fn load(dir: &Path) -> Result<Option<CertificateAuthority>, StartError> {

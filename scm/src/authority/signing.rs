@@ -14,8 +14,9 @@ use ozone_security::identity::Role;
 use ozone_common::rng::{OsRng, Rng};
 use ozone_security::credentials::Credentials;
 use ozone_security::kerberos::LOGIN_HOST;
+use ozone_security::summary::{Lineage, Summary};
 
-use super::{Authority, FIRST_SUB_SERIAL, primary_of, subject};
+use super::{FIRST_SUB_SERIAL, millis, primary_of, subject};
 use crate::error::ScmError;
 use crate::ops::{Command, SequenceRange, StoreCertificate, sequence};
 use crate::scm::Scm;
@@ -51,16 +52,93 @@ fn unrecorded_serial() -> u64 {
     OsRng.u64() | 1 << 63
 }
 
+pub(super) fn is_unrecorded(serial: u64) -> bool {
+    serial >> 63 == 1
+}
+
+/// Returns the lineage of a certificate that the holder of `requester` has asked for.
+fn lineage_of(grant: &Grant, valid_ms: u64, requester: Option<&Summary>) -> Lineage {
+    let ends_ms = Some(match valid_ms {
+        0 => u64::MAX,
+        _ => grant.now_ms.saturating_add(valid_ms),
+    });
+    let new = Lineage {
+        ends_ms,
+        ..Lineage::of(grant)
+    };
+    match requester {
+        Some(it) if it.subject.role == grant.subject.role => it.lineage,
+        // A token ends with the revocation of the certificate that has obtained it.
+        Some(it) if grant.subject.role == Role::Token => Lineage {
+            serial: it.lineage.serial,
+            ..new
+        },
+        _ => new,
+    }
+}
+
 impl Scm {
-    /// Issues a certificate and stores it through Raft.
+    /// Issues a client's next certificate. One with a chosen period keeps its end.
+    pub(crate) async fn renew_certificate(
+        &self,
+        csr_pem: String,
+        current: &Summary,
+    ) -> Result<SignCertificateResponse, ScmError> {
+        let (mut current, now_ms) = (current.clone(), self.clock.wall_ms());
+        // Earlier releases did not record whether the period was chosen.
+        let has_default_period = !is_unrecorded(current.serial)
+            && current.expires_ms.saturating_sub(current.issued_ms)
+                >= millis(self.authority()?.policy.server);
+        let assumed_ms = if has_default_period {
+            u64::MAX
+        } else {
+            current.expires_ms
+        };
+        let ends_ms = *current.lineage.ends_ms.get_or_insert(assumed_ms);
+        let request = SignCertificateRequest {
+            csr_pem,
+            node_type: current.subject.role.node_type().to_owned(),
+            node_uuid: current.subject.id.clone(),
+            host: current.subject.host.clone(),
+            valid_ms: ends_ms.saturating_sub(now_ms).max(1),
+            ..Default::default()
+        };
+        self.sign_certificate(request, Some(&current)).await
+    }
+
+    pub(super) async fn next_serial(&self) -> Result<u64, ScmError> {
+        let range = SequenceRange {
+            name: sequence::CERTIFICATE_ID.to_owned(),
+            count: 1,
+        };
+        Ok(FIRST_SUB_SERIAL + self.log.propose(Command::SequenceRange(range)).await?)
+    }
+
+    /// Issues a certificate for the holder of `requester`, and stores it through Raft.
     pub(crate) async fn sign_certificate(
         &self,
         request: SignCertificateRequest,
+        requester: Option<&Summary>,
     ) -> Result<SignCertificateResponse, ScmError> {
         let role = role_of(&request)?;
+        if let Some(requester) = requester {
+            // The connection may be older than a revocation or the expiry.
+            self.check_not_revoked(requester)?;
+            if requester.expires_ms < self.clock.wall_ms() {
+                return Err(ScmError::Refused(
+                    "the caller's certificate has expired: get a new one with `ozone admin cert`"
+                        .to_owned(),
+                ));
+            }
+        }
         if role == Role::Token {
             // The OM keeps the record, and removes it again.
-            return self.sign(&self.authority()?.sub, &request, unrecorded_serial());
+            return self.sign(
+                &self.authority()?.sub,
+                &request,
+                unrecorded_serial(),
+                requester,
+            );
         }
         self.log.require_leader()?;
         let authority = self.authority()?;
@@ -69,15 +147,15 @@ impl Scm {
         }
         // A malformed request uses no serial number.
         request_der(&request.csr_pem)?;
-        let range = SequenceRange {
-            name: sequence::CERTIFICATE_ID.to_owned(),
-            count: 1,
-        };
-        let serial = FIRST_SUB_SERIAL + self.log.propose(Command::SequenceRange(range)).await?;
-        let response = match (role, &authority.root) {
-            (Role::ScmSub, Some(root)) => self.sign(root, &request, serial)?,
+        let serial = self.next_serial().await?;
+        let root = authority
+            .root
+            .as_ref()
+            .filter(|root| self.is_under_newest_root(root));
+        let response = match (role, root) {
+            (Role::ScmSub, Some(root)) => self.sign(root, &request, serial, None)?,
             (Role::ScmSub, None) => self.sign_without_root(&request, serial).await?,
-            _ => self.sign(&authority.sub, &request, serial)?,
+            _ => self.sign(&authority.sub, &request, serial, requester)?,
         };
         let store = Command::StoreCertificate(StoreCertificate {
             serial: serial.to_be_bytes().to_vec(),
@@ -109,10 +187,27 @@ impl Scm {
             lifetime: lifetime.min(MAX_LOGIN).min(authority.policy.server),
             trust_level: authority.policy.trust_level,
         };
+        // The age of the ticket is unknown, so it counts as older than any revocation of the last day.
+        let lineage = Lineage {
+            since_ms: grant.now_ms.saturating_sub(millis(MAX_LOGIN)),
+            ..Lineage::of(&grant)
+        };
+        let issued = authority.sub.issue_in(&grant, lineage, &[])?;
+        self.check_not_revoked(&issued.summary()?)?;
+        Ok(issued)
+    }
+
+    fn is_under_newest_root(&self, authority: &CertificateAuthority) -> bool {
+        let model = self.store.model();
+        let newest_ms = model
+            .trust()
+            .next_root
+            .as_ref()
+            .map_or(0, |root| root.created_ms);
         authority
-            .sub
-            .issue(&grant, &[])
-            .map_err(|error| ScmError::Authority(error.to_string()))
+            .credentials()
+            .summary()
+            .is_ok_and(|it| it.root_ms >= newest_ms)
     }
 
     /// Signs a sub-CA for the leader, if this SCM holds the root key.
@@ -126,10 +221,14 @@ impl Scm {
                 "the root CA signs only the sub-CAs of SCMs".to_owned(),
             ));
         }
-        let root = self.authority()?.root.as_ref();
+        let authority = self.authority()?;
+        let root = authority
+            .root
+            .as_ref()
+            .filter(|root| self.is_under_newest_root(root));
         let root = root
             .ok_or_else(|| ScmError::NotFound("this SCM does not hold the root key".to_owned()))?;
-        self.sign(root, request, serial)
+        self.sign(root, request, serial, None)
     }
 
     /// Has a sub-CA signed by the member that holds the root key. If the primary has left the group or is being
@@ -156,7 +255,11 @@ impl Scm {
                 return Ok(response);
             }
         }
-        let sub = &self.authority()?.sub;
+        let authority = self.authority()?;
+        let sub = &authority.sub;
+        if !self.is_under_newest_root(sub) {
+            return Err(ScmError::Authority("no SCM has signed with the key of the new root: start the SCM that began the rotation, or begin again with `ozone admin cert rotate --force`".to_owned()));
+        }
         let primary = primary_of(sub.credentials());
         if let Some(primary) = others
             .iter()
@@ -171,7 +274,7 @@ impl Scm {
             serial,
             "no SCM holds the root key: this SCM's sub-CA signs the new sub-CA"
         );
-        self.sign(sub, request, serial)
+        self.sign(sub, request, serial, None)
     }
 
     async fn request_root(
@@ -191,6 +294,7 @@ impl Scm {
         issuer: &CertificateAuthority,
         request: &SignCertificateRequest,
         serial: u64,
+        requester: Option<&Summary>,
     ) -> Result<SignCertificateResponse, ScmError> {
         let (role, policy) = (role_of(request)?, self.authority()?.policy);
         let longest = match role {
@@ -216,7 +320,11 @@ impl Scm {
         let csr = request_der(&request.csr_pem)?;
         let issued = match role {
             Role::ScmSub => issuer.sign_sub(&csr, &grant),
-            _ => issuer.sign_request(&csr, &grant),
+            _ => issuer.sign_request(
+                &csr,
+                &grant,
+                lineage_of(&grant, request.valid_ms, requester),
+            ),
         };
         let issued = issued.map_err(|error| ScmError::Authority(error.to_string()))?;
         Ok(SignCertificateResponse {
@@ -224,23 +332,5 @@ impl Scm {
             ca_chain_pem: issued.authorities.iter().map(to_pem).collect(),
             serial: serial.to_string(),
         })
-    }
-
-    fn authority(&self) -> Result<&Authority, ScmError> {
-        let none = || {
-            ScmError::Authority(
-                "this SCM has no sub-CA: restore scm/sub-ca, or run `ozone scm --bootstrap`"
-                    .to_owned(),
-            )
-        };
-        self.authority.as_ref().ok_or_else(none)
-    }
-
-    /// Returns the CA chain as PEM, or an empty list if this SCM has no CA.
-    pub(crate) fn authority_certificates(&self) -> Vec<String> {
-        self.authority
-            .as_ref()
-            .map(Authority::chain)
-            .unwrap_or_default()
     }
 }

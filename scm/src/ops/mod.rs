@@ -10,6 +10,7 @@ pub(crate) mod add_data_keys;
 pub(crate) mod add_datanode;
 pub(crate) mod add_deleted_blocks;
 pub(crate) mod add_pipeline;
+pub(crate) mod change_trust;
 pub(crate) mod close_pipeline;
 pub(crate) mod condemn_replica;
 pub(crate) mod container_state;
@@ -38,6 +39,7 @@ pub(crate) use add_data_keys::AddDataKeys;
 pub(crate) use add_datanode::AddDatanode;
 pub(crate) use add_deleted_blocks::{AddDeletedBlocks, ContainerBlocks};
 pub(crate) use add_pipeline::AddPipeline;
+pub(crate) use change_trust::ChangeTrust;
 pub(crate) use close_pipeline::ClosePipeline;
 pub(crate) use condemn_replica::CondemnReplica;
 pub(crate) use container_state::MoveContainer;
@@ -86,7 +88,7 @@ pub(crate) struct Entry {
     pub(crate) version: u32,
     #[prost(
         oneof = "Command",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 25, 26, 30, 31, 32, 33, 46"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 25, 26, 30, 31, 32, 33, 35, 46"
     )]
     pub(crate) command: Option<Command>,
 }
@@ -118,6 +120,8 @@ pub(crate) enum Command {
     RotateSecretKey(RotateSecretKey),
     #[prost(message, tag = "13")]
     StoreCertificate(StoreCertificate),
+    #[prost(message, tag = "35")]
+    ChangeTrust(ChangeTrust),
     #[prost(message, tag = "14")]
     AddCopies(AddCopies),
     #[prost(message, tag = "46")]
@@ -166,6 +170,7 @@ impl Command {
             Self::RemoveDeletedBlocks(op) => op,
             Self::RotateSecretKey(op) => op,
             Self::StoreCertificate(op) => op,
+            Self::ChangeTrust(op) => op,
             Self::AddJoinToken(op) => op,
             Self::UseJoinToken(op) => op,
             Self::AddDataKeys(op) => op,
@@ -189,6 +194,7 @@ impl Command {
         match self {
             Self::WitnessOm(_) => COMMAND_VERSION,
             Self::SetSafeMode(_) => 3,
+            Self::ChangeTrust(_) => ChangeTrust::VERSION,
             Self::AddJoinToken(_) | Self::UseJoinToken(_) | Self::AddDataKeys(_) => ROLES_VERSION,
             Self::RaiseReplication(_) => RaiseReplication::VERSION,
             Self::SetOperationalState(_)

@@ -26,7 +26,7 @@ use tokio::task::JoinHandle;
 use tonic::service::Routes;
 use tonic::service::interceptor::InterceptedService;
 
-use crate::authority::{Authority, CertificatePolicy};
+use crate::authority::{Authorities, Authority, AuthorityUpkeep, CertificatePolicy};
 use crate::balancer::Balancer;
 use crate::block::{Allocator, LocalIds};
 use crate::container::replicas::Replicas;
@@ -241,6 +241,8 @@ impl ScmServer {
         let leadership = tokio::spawn(leadership::track(scm.clone()));
         start_workers(&scm);
         if let Some((own, live)) = renewal {
+            scm.workers
+                .spawn(AuthorityUpkeep::new(scm.clone(), options.clone()));
             let grace = options
                 .config
                 .get_duration("hdds.x509.renew.grace.duration")?;
@@ -312,7 +314,7 @@ impl ScmServer {
             work_queue: WorkQueue::new(),
             replication_queue: replication::CheckQueue::default(),
             moves: Default::default(),
-            authority,
+            authorities: Authorities::new(authority),
             identity,
             settings,
             clock,

@@ -39,23 +39,26 @@ pub(crate) struct AdminService(pub(crate) Arc<Scm>, pub(crate) Option<AuditLog>)
 impl ScmAdminService for AdminService {
     async fn list_certificates(
         &self,
-        _: Request<ozone_proto::scm::ListCertificatesRequest>,
-    ) -> Result<Response<ozone_proto::scm::CertificateList>, Status> {
-        Err(Status::unimplemented("ListCertificates"))
+        request: Request<wire::ListCertificatesRequest>,
+    ) -> Result<Response<wire::CertificateList>, Status> {
+        self.admit_as_leader(&request)?;
+        self.reply(self.0.list_certificates(request.get_ref().all).await)
     }
 
     async fn revoke_certificates(
         &self,
-        _: Request<ozone_proto::scm::RevokeCertificatesRequest>,
-    ) -> Result<Response<ozone_proto::scm::CertificateList>, Status> {
-        Err(Status::unimplemented("RevokeCertificates"))
+        request: Request<wire::RevokeCertificatesRequest>,
+    ) -> Result<Response<wire::CertificateList>, Status> {
+        let work = self.0.revoke_certificates(request.get_ref());
+        self.change("REVOKE_CERTIFICATES", &request, work).await
     }
 
     async fn rotate_root(
         &self,
-        _: Request<ozone_proto::scm::RotateRootRequest>,
-    ) -> Result<Response<ozone_proto::scm::CertificateList>, Status> {
-        Err(Status::unimplemented("RotateRoot"))
+        request: Request<wire::RotateRootRequest>,
+    ) -> Result<Response<wire::CertificateList>, Status> {
+        let work = self.0.rotate_root(request.get_ref());
+        self.change("ROTATE_ROOT", &request, work).await
     }
 
     async fn inspect(

@@ -26,7 +26,7 @@ use crate::block::choose::ExcludeList;
 use crate::container::{Container, id_from_wire, id_to_wire};
 use crate::error::ScmError;
 use crate::node::is_decommission;
-use crate::ops::{Command, COMMAND_VERSION, WitnessOm};
+use crate::ops::{COMMAND_VERSION, Command, WitnessOm};
 use crate::pipeline::wire;
 use crate::scm::Scm;
 use crate::transport::require;

@@ -13,9 +13,11 @@ use ozone_rpc::server::{Listener, PeerInfo, ServerHandle};
 use ozone_security::kerberos::{Accepted, Acceptor};
 use ozone_security::login::{self, ADDRESS};
 use ozone_security::settings::tls_enabled;
+use ozone_security::summary::Summary;
 use tonic::service::Routes;
 use tonic::{Request, Response, Status};
 
+use super::certificates::audit_params;
 use crate::error::StartError;
 use crate::members::Members;
 use crate::scm::Scm;
@@ -68,10 +70,10 @@ pub(crate) fn serve(
     listener.serve(Routes::new(service.max_decoding_message_size(MAX_REQUEST)))
 }
 
-/// Returns the user and the reply, or the reason for a refusal. Blocks.
-fn exchange(scm: &Scm, ticket: Accepted) -> anyhow::Result<(String, LoginResponse)> {
+/// Returns the certificate and the reply, or the reason for a refusal. Blocks.
+fn exchange(scm: &Scm, ticket: Accepted) -> anyhow::Result<(Summary, LoginResponse)> {
     let issued = scm.login_credentials(&ticket.user, ticket.lifetime)?;
-    Ok((ticket.user.clone(), ticket.reply(&issued.to_bundle())?))
+    Ok((issued.summary()?, ticket.reply(&issued.to_bundle())?))
 }
 
 #[tonic::async_trait]
@@ -95,11 +97,14 @@ impl ScmLoginService for LoginService {
             let event = Event {
                 user: outcome
                     .as_ref()
-                    .map(|(user, _)| user.clone())
+                    .map(|(issued, _)| issued.subject.id.clone())
                     .unwrap_or_default(),
                 ip,
                 op: "LOGIN".to_owned(),
-                params: serde_json::json!({}),
+                params: outcome.as_ref().map_or_else(
+                    |_| serde_json::json!({}),
+                    |(issued, _)| audit_params(issued),
+                ),
                 failure: None,
             };
             log.begin(event)

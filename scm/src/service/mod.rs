@@ -2,6 +2,7 @@
 
 pub(crate) mod admin;
 pub(crate) mod block;
+mod certificates;
 mod data_keys;
 pub(crate) mod datanode;
 pub(crate) mod discovery;

@@ -6,9 +6,11 @@ use ozone_common::audit::AuditLog;
 use ozone_proto::scm::scm_peer_service_server::ScmPeerService;
 use ozone_proto::scm::scm_security_service_server::ScmSecurityService;
 use ozone_proto::scm::{
-    CreateJoinTokenRequest, CreateJoinTokenResponse, DataKeyList, GetCaCertificatesRequest,
-    GetCaCertificatesResponse, GetSecretKeysRequest, GetSecretKeysResponse, RedeemJoinTokenRequest,
-    SignCertificateRequest, SignCertificateResponse, SignWithRootRequest,
+    CertificateList, CreateJoinTokenRequest, CreateJoinTokenResponse, DataKeyList,
+    GetCaCertificatesRequest, GetCaCertificatesResponse, GetSecretKeysRequest,
+    GetSecretKeysResponse, GetTrustListRequest, GetTrustListResponse, RedeemJoinTokenRequest,
+    RenewCertificateRequest, RevokeOmRequest, SignCertificateRequest, SignCertificateResponse,
+    SignWithRootRequest,
 };
 use ozone_rpc::server::PeerInfo;
 use ozone_security::hosts::find_unproven_host;
@@ -17,7 +19,7 @@ use ozone_security::settings::JOIN_FILE;
 use tonic::{Request, Response, Status};
 
 use super::status;
-use super::{data_keys, join};
+use super::{certificates, data_keys, join};
 use crate::authority::request_der;
 use crate::scm::Scm;
 use crate::transport::require;
@@ -29,23 +31,29 @@ pub(crate) struct SecurityService(pub(crate) Arc<Scm>, pub(crate) Option<AuditLo
 impl ScmSecurityService for SecurityService {
     async fn get_trust_list(
         &self,
-        _: Request<ozone_proto::scm::GetTrustListRequest>,
-    ) -> Result<Response<ozone_proto::scm::GetTrustListResponse>, Status> {
-        Err(Status::unimplemented("GetTrustList"))
+        request: Request<GetTrustListRequest>,
+    ) -> Result<Response<GetTrustListResponse>, Status> {
+        certificates::trust_list(&self.0, &request)
+            .await
+            .map(Response::new)
     }
 
     async fn renew_certificate(
         &self,
-        _: Request<ozone_proto::scm::RenewCertificateRequest>,
-    ) -> Result<Response<ozone_proto::scm::SignCertificateResponse>, Status> {
-        Err(Status::unimplemented("RenewCertificate"))
+        request: Request<RenewCertificateRequest>,
+    ) -> Result<Response<SignCertificateResponse>, Status> {
+        let outcome = certificates::renew(&self.0, &request).await;
+        certificates::audit_issue(self.1.as_ref(), "RENEW_CERTIFICATE", &request, &outcome);
+        outcome.map(Response::new)
     }
 
     async fn revoke_om(
         &self,
-        _: Request<ozone_proto::scm::RevokeOmRequest>,
-    ) -> Result<Response<ozone_proto::scm::CertificateList>, Status> {
-        Err(Status::unimplemented("RevokeOm"))
+        request: Request<RevokeOmRequest>,
+    ) -> Result<Response<CertificateList>, Status> {
+        certificates::revoke_om(&self.0, self.1.as_ref(), &request)
+            .await
+            .map(Response::new)
     }
 
     async fn create_join_token(
@@ -95,12 +103,9 @@ impl ScmSecurityService for SecurityService {
         &self,
         request: Request<SignCertificateRequest>,
     ) -> Result<Response<SignCertificateResponse>, Status> {
-        self.may_sign(&request)?;
-        check_hosts(&request).await?;
-        let signed = self.0.sign_certificate(request.into_inner()).await;
-        signed
-            .map(Response::new)
-            .map_err(|error| status(&self.0, &error))
+        let outcome = self.sign(&request).await;
+        certificates::audit_issue(self.1.as_ref(), "ISSUE_CERTIFICATE", &request, &outcome);
+        outcome.map(Response::new)
     }
 
     async fn get_ca_certificates(
@@ -128,6 +133,20 @@ impl ScmPeerService for SecurityService {
 }
 
 impl SecurityService {
+    async fn sign(
+        &self,
+        request: &Request<SignCertificateRequest>,
+    ) -> Result<SignCertificateResponse, Status> {
+        self.may_sign(request)?;
+        check_hosts(request).await?;
+        let requester = certificates::caller(request);
+        let signed = self
+            .0
+            .sign_certificate(request.get_ref().clone(), requester.as_ref())
+            .await;
+        signed.map_err(|error| status(&self.0, &error))
+    }
+
     fn check_cluster<T>(&self, request: &Request<T>) -> Result<(), Status> {
         let expected = request.metadata().get(ozone_rpc::CLUSTER_ID_HEADER);
         if expected.is_some_and(|id| *id != self.0.identity.cluster_id.as_str()) {
@@ -154,7 +173,7 @@ impl SecurityService {
         let requested = request.get_ref();
         let may = match caller.role {
             Role::Scm => true,
-            // A user's own certificate must not outlive its period. The OM limits that of a token.
+            // A user renews by `RenewCertificate`, which keeps a chosen period. The OM limits that of a token.
             Role::Client => {
                 requested.node_type == Role::Token.node_type()
                     && (requested.node_uuid == caller.id || caller.id == "root")

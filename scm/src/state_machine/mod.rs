@@ -18,7 +18,7 @@ use prost::Message;
 use crate::lock::{Rank, ReadGuard, RwLock};
 use crate::model::{DeletedQueue, Model, QueueError, View};
 use crate::ops::{COMMAND_VERSION, Entry, Refusal, Reply};
-use crate::rows::DeletedBlocksRow;
+use crate::rows::{CertificateRow, DeletedBlocksRow};
 use crate::tables::{self, TableError};
 
 /// Name of the database directory inside a checkpoint.
@@ -93,6 +93,11 @@ impl Store {
         limit: usize,
     ) -> Result<Vec<(u64, DeletedBlocksRow)>, StoreError> {
         self.with_db(|db| tables::transactions(db, after, limit))
+    }
+
+    /// Returns all stored certificates. Blocking.
+    pub(crate) fn certificates(&self) -> Result<Vec<CertificateRow>, StoreError> {
+        self.with_db(tables::certificates)
     }
 
     fn with_db<T>(&self, read: impl FnOnce(&Db) -> Result<T, TableError>) -> Result<T, StoreError> {

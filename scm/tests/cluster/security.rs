@@ -19,6 +19,7 @@ use ozone_security::chain::verify_chain;
 use ozone_security::credentials::{Credentials, from_pem};
 use ozone_security::identity::{Role, Subject};
 use ozone_security::live::LiveCredentials;
+use ozone_security::summary::Lineage;
 use ozone_security::tls::client_config;
 
 use crate::support::datanode::{FakeDatanode, heartbeat_until};
@@ -165,7 +166,9 @@ async fn secure_registration_requires_a_matching_certificate() {
         lifetime: Duration::from_secs(60),
         trust_level: TrustLevel::Authenticated,
     };
-    let issued = authority.sign_request(key.der(), &grant).unwrap();
+    let issued = authority
+        .sign_request(key.der(), &grant, Lineage::of(&grant))
+        .unwrap();
     let own = key.into_credentials(issued).unwrap();
     let identity = ClientIdentity::Tls(client_config(&LiveCredentials::new(own).unwrap()).unwrap());
     let channels = Channels::new(TcpNet::shared(), identity);

@@ -14,7 +14,7 @@ use ozone_security::subtree::Subtree;
 use crate::output;
 
 #[derive(Subcommand)]
-pub(super) enum Command {
+pub(in crate::admin) enum Command {
     /// Issues a user certificate, for ozone.security.client.certificate.file.
     Client {
         /// User name. The user root administers the cluster, and may act as any user.
@@ -54,7 +54,7 @@ pub(super) enum Command {
 }
 
 #[derive(clap::Args)]
-pub(super) struct WebService {
+pub(in crate::admin) struct WebService {
     /// Output file, for ozone.security.client.certificate.file. It contains the private key.
     file: PathBuf,
     /// The names and addresses under which it serves HTTPS, separated by commas. Default: this host's name.
@@ -67,7 +67,7 @@ pub(super) struct WebService {
 
 /// The role of a joining server.
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub(super) enum ServerRole {
+pub(in crate::admin) enum ServerRole {
     Om,
     Datanode,
     Scm,

@@ -1,0 +1,169 @@
+//! The certificates on record: their list, and the bound on their number.
+
+use std::collections::HashMap;
+
+use ozone_proto::scm::{CertificateInfo, CertificateList};
+use ozone_security::credentials::from_pem;
+use ozone_security::digest;
+use ozone_security::summary::Summary;
+use ozone_security::trust::covers;
+
+use crate::error::ScmError;
+use crate::ops::{ChangeTrust, Command};
+use crate::rows::TrustRow;
+use crate::scm::Scm;
+
+/// How long a record outlasts its certificate.
+const RETENTION_MS: u64 = 30 * 24 * 3600 * 1000;
+/// The records that are kept of one holder. Each copy of a client file renews on its own.
+const MAX_PER_HOLDER: usize = 256;
+/// The records that one command removes.
+const MAX_FORGOTTEN: usize = 100_000;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Status {
+    Valid,
+    /// Still valid, but its holder has a newer one.
+    Renewed,
+    Expired,
+    Revoked,
+    /// Its root is no longer trusted.
+    Retired,
+}
+
+/// An issued certificate.
+pub(super) struct Record {
+    pub(super) summary: Summary,
+    pub(super) digest: Vec<u8>,
+    pub(super) status: Status,
+    /// The number of newer certificates of its holder.
+    successors: usize,
+}
+
+impl Record {
+    /// Whether TLS accepts the certificate.
+    pub(super) fn is_usable(&self) -> bool {
+        matches!(self.status, Status::Valid | Status::Renewed)
+    }
+}
+
+/// Returns the records of these PEM certificates, newest first.
+fn parse(certificates: &[String], trust: &TrustRow, now_ms: u64) -> Result<Vec<Record>, ScmError> {
+    let mut parsed = Vec::new();
+    for pem in certificates {
+        let der = from_pem(pem)?;
+        // TLS accepts no certificate without a summary.
+        parsed.extend(
+            Summary::of(&der)
+                .ok()
+                .map(|summary| (summary, digest(&der))),
+        );
+    }
+    parsed.sort_by_key(|(summary, _)| std::cmp::Reverse(summary.serial));
+    parsed.dedup();
+    let oldest_root_ms = trust.root.as_ref().map_or(0, |root| root.created_ms);
+    let (mut seen, mut records) = (HashMap::new(), Vec::new());
+    for (summary, digest) in parsed {
+        let subject = &summary.subject;
+        // A server has one certificate at a time, and a user one for each file.
+        let file = (summary.is_root || !subject.role.is_server()).then_some(summary.lineage.serial);
+        let count = seen
+            .entry((subject.role, subject.id.clone(), file))
+            .or_insert(0_usize);
+        let successors = *count;
+        *count += 1;
+        let status = if summary.expires_ms <= now_ms {
+            Status::Expired
+        } else if trust.revocations.iter().any(|it| covers(it, &summary)) {
+            Status::Revoked
+        } else if summary.root_ms < oldest_root_ms {
+            Status::Retired
+        } else if successors > 0 {
+            Status::Renewed
+        } else {
+            Status::Valid
+        };
+        records.push(Record {
+            summary,
+            digest,
+            status,
+            successors,
+        });
+    }
+    Ok(records)
+}
+
+impl Scm {
+    /// Returns the stored certificates and this SCM's own chain, newest first.
+    pub(super) async fn certificate_records(&self) -> Result<Vec<Record>, ScmError> {
+        let (store, now_ms) = (self.store.clone(), self.clock.wall_ms());
+        let mut certificates = self.authority_certificates();
+        let read = ozone_kv::blocking(move || {
+            certificates.extend(store.certificates()?.into_iter().map(|row| row.pem));
+            let trust = store.model().trust().clone();
+            parse(&certificates, &trust, now_ms)
+        });
+        read.await.unwrap_or(Err(ScmError::ShuttingDown))
+    }
+
+    /// Lists the newest certificate of each holder unless it has expired, or `all`.
+    pub(crate) async fn list_certificates(&self, all: bool) -> Result<CertificateList, ScmError> {
+        let mut records = self.certificate_records().await?;
+        records.retain(|it| all || (it.successors == 0 && it.status != Status::Expired));
+        Ok(self.describe_certificates(&records))
+    }
+
+    pub(super) fn describe_certificates(&self, records: &[Record]) -> CertificateList {
+        let trust = self.store.model().trust().clone();
+        let rotation_started_ms = trust.next_root.map_or(0, |root| root.created_ms);
+        let describe = |Record {
+                            summary, status, ..
+                        }: &Record| CertificateInfo {
+            serial: summary.serial,
+            role: match summary.is_root {
+                true => "root".to_owned(),
+                false => summary.subject.role.to_string(),
+            },
+            id: summary.subject.id.clone(),
+            host: summary.subject.host.clone(),
+            issued_ms: summary.issued_ms,
+            expires_ms: summary.expires_ms,
+            status: format!("{status:?}").to_lowercase(),
+            old_root: summary.root_ms < rotation_started_ms,
+        };
+        CertificateList {
+            certificates: records.iter().rev().map(describe).collect(),
+            revocations: trust.revocations,
+            rotation_started_ms,
+        }
+    }
+
+    /// Removes the records that are beyond the bounds.
+    pub(super) async fn prune_certificates(&self) -> Result<(), ScmError> {
+        let (mut records, now_ms) = (self.certificate_records().await?, self.clock.wall_ms());
+        records.retain(|it| {
+            it.successors >= MAX_PER_HOLDER || it.summary.expires_ms + RETENTION_MS < now_ms
+        });
+        let forget: Vec<u64> = records
+            .iter()
+            .take(MAX_FORGOTTEN)
+            .map(|it| it.summary.serial)
+            .collect();
+        if forget.is_empty() {
+            return Ok(());
+        }
+        self.change_trust(ChangeTrust {
+            forget,
+            ..ChangeTrust::default()
+        })
+        .await
+    }
+
+    pub(super) async fn change_trust(&self, change: ChangeTrust) -> Result<(), ScmError> {
+        let now_ms = self.clock.wall_ms();
+        self.log
+            .propose(Command::ChangeTrust(ChangeTrust { now_ms, ..change }))
+            .await
+            .map(drop)
+    }
+}

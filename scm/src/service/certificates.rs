@@ -1,0 +1,172 @@
+//! The calls of `ScmSecurityService` on the life cycle of certificates.
+
+use ozone_common::audit::{AuditLog, Event, shortened};
+use ozone_proto::scm::{
+    CertificateList, GetTrustListRequest, GetTrustListResponse, RenewCertificateRequest,
+    RevokeOmRequest, SignCertificateResponse,
+};
+use ozone_rpc::server::PeerInfo;
+use ozone_security::credentials::from_pem;
+use ozone_security::digest;
+use ozone_security::hosts::new_hosts;
+use ozone_security::identity::Role;
+use ozone_security::summary::Summary;
+use prost::Message;
+use serde_json::{Value, json};
+use tonic::{Code, Request, Status};
+
+use super::status;
+use crate::authority::request_der;
+use crate::scm::Scm;
+use crate::transport::require;
+
+const CLIENTS: &[Role] = &[
+    Role::Client,
+    Role::Token,
+    Role::Mount,
+    Role::Gateway,
+    Role::Recon,
+];
+const FOLLOWERS: &[Role] = &[
+    Role::Om,
+    Role::Datanode,
+    Role::Client,
+    Role::Token,
+    Role::Mount,
+    Role::Gateway,
+    Role::Recon,
+];
+
+fn certificate_of<T>(request: &Request<T>) -> Option<&[u8]> {
+    let peer = request.extensions().get::<PeerInfo>()?;
+    Some(&peer.certificates.as_ref()?.first()?[..])
+}
+
+/// Returns the caller's certificate, if it has shown one.
+pub(super) fn caller<T>(request: &Request<T>) -> Option<Summary> {
+    Summary::of(&certificate_of(request)?.into()).ok()
+}
+
+/// Only the leader replies: a follower that is cut off would hide a revocation.
+pub(super) async fn trust_list(
+    scm: &Scm,
+    request: &Request<GetTrustListRequest>,
+) -> Result<GetTrustListResponse, Status> {
+    let caller = require(request, &scm.identity, FOLLOWERS)?;
+    scm.log
+        .require_leader()
+        .map_err(|error| status(scm, &error))?;
+    if caller.is_some_and(|it| it.role == Role::Om)
+        && let Err(error) = scm.restore_revocations(&request.get_ref().lost).await
+    {
+        tracing::warn!(%error, "cannot restore lost revocations");
+    }
+    let list = scm.trust_list().map_err(|error| error.grpc())?;
+    let digest = digest(&list.encode_to_vec());
+    Ok(GetTrustListResponse {
+        list: (request.get_ref().digest != digest).then_some(list),
+        digest: digest.into(),
+    })
+}
+
+pub(super) async fn renew(
+    scm: &Scm,
+    request: &Request<RenewCertificateRequest>,
+) -> Result<SignCertificateResponse, Status> {
+    require(request, &scm.identity, CLIENTS)?;
+    let (Some(current), Some(summary)) = (certificate_of(request), caller(request)) else {
+        return Err(Status::failed_precondition(
+            "a renewal needs ozone.security.enabled",
+        ));
+    };
+    let csr_pem = &request.get_ref().csr_pem;
+    let csr = request_der(csr_pem).map_err(|error| error.grpc())?;
+    let added = new_hosts(&csr, &current.into())
+        .map_err(|error| Status::invalid_argument(error.to_string()))?;
+    if let Some(host) = added.first() {
+        return Err(Status::permission_denied(format!(
+            "a renewal cannot add the host {host}"
+        )));
+    }
+    let renewed = scm.renew_certificate(csr_pem.clone(), &summary).await;
+    renewed.map_err(|error| status(scm, &error))
+}
+
+pub(super) async fn revoke_om(
+    scm: &Scm,
+    log: Option<&AuditLog>,
+    request: &Request<RevokeOmRequest>,
+) -> Result<CertificateList, Status> {
+    require(request, &scm.identity, &[Role::Om])?;
+    scm.log
+        .require_leader()
+        .map_err(|error| status(scm, &error))?;
+    let uuid = &request.get_ref().uuid;
+    let outcome = scm
+        .revoke_om(uuid)
+        .await
+        .map_err(|error| status(scm, &error));
+    audit(
+        log,
+        "REVOKE_CERTIFICATES",
+        request,
+        json!({ "id": shortened(uuid) }),
+        outcome.as_ref().err(),
+    );
+    outcome
+}
+
+/// Describes an issued certificate for the audit log.
+pub(super) fn audit_params(issued: &Summary) -> Value {
+    json!({
+        "serial": issued.serial.to_string(),
+        "subject": shortened(&issued.subject.to_string()),
+        "expiresMs": issued.expires_ms,
+    })
+}
+
+/// Writes the outcome of a signing request to the audit log.
+pub(super) fn audit_issue<T>(
+    log: Option<&AuditLog>,
+    op: &str,
+    request: &Request<T>,
+    outcome: &Result<SignCertificateResponse, Status>,
+) {
+    let issued = outcome
+        .as_ref()
+        .ok()
+        .and_then(|it| Summary::of(&from_pem(&it.certificate_pem).ok()?).ok());
+    let params = issued.as_ref().map_or_else(|| json!({}), audit_params);
+    audit(log, op, request, params, outcome.as_ref().err());
+}
+
+/// Omits the calls that the caller repeats at the leader.
+fn audit<T>(
+    log: Option<&AuditLog>,
+    op: &str,
+    request: &Request<T>,
+    mut params: Value,
+    error: Option<&Status>,
+) {
+    let Some(log) = log.filter(|_| error.is_none_or(|it| it.code() != Code::Unavailable)) else {
+        return;
+    };
+    let caller = caller(request);
+    params["callerSerial"] = json!(caller.as_ref().map(|it| it.serial.to_string()));
+    let user = caller.map(|it| match it.subject.role {
+        Role::Client | Role::Token => it.subject.id,
+        _ => it.subject.common_name(),
+    });
+    let event = Event {
+        user: user.unwrap_or_default(),
+        ip: request
+            .extensions()
+            .get::<PeerInfo>()
+            .map(|peer| peer.address.ip()),
+        op: op.to_owned(),
+        params,
+        failure: None,
+    };
+    log.begin(event)
+        .finish(error.map(|it| it.message().to_owned()));
+}
