@@ -30,7 +30,7 @@ use uuid::Uuid;
 use crate::container::ContainerSet;
 use crate::error::StartError;
 use crate::footprint::{FootprintMeter, Part};
-use crate::heartbeat::{Heartbeats, Membership};
+use crate::heartbeat::{Heartbeats, Membership, Witness, WitnessWriter};
 use crate::identity;
 use crate::join::{Join, JoinSettings};
 use crate::node::Node;
@@ -119,6 +119,9 @@ impl DatanodeServer {
                 join.join(&node, &owner.cluster_id, owner.c_time).await?;
             }
             start_workers(&options, &settings, &node, &workers);
+            let (disk, dir) = (options.disk.clone(), settings.id_dir.clone());
+            let witness = blocking(move || Ok(Arc::new(Witness::load(disk, &dir)))).await?;
+            workers.spawn(WitnessWriter::new(witness.clone()));
 
             let membership = watch::Sender::new(Membership::default());
             let http = serve_http(&options, &settings, &node, membership.subscribe()).await?;
@@ -144,7 +147,7 @@ impl DatanodeServer {
                 replication_limit: settings.replication_limit,
                 membership,
                 candidates: parking_lot::Mutex::new(settings.scm.iter().cloned().collect()),
-                term: 0.into(),
+                witness,
             };
             let heartbeats = Arc::new(heartbeats);
             heartbeats.start(settings.scm);

@@ -21,6 +21,7 @@ async fn serve_tenures(scm: &Arc<Scm>) {
         tracing::info!(term = tenure.term(), "became the leader");
         scm.deletions.reset();
         scm.nodes.begin_term(scm.clock.monotonic());
+        scm.epochs.begin_tenure(&tenure, scm.rng.u64());
         scm.log.set_tenure(Some(tenure.clone()));
         let warm = scm.clone();
         // Prefetch local ids, so that the first allocation does not wait for Raft.

@@ -20,6 +20,7 @@ mod client;
 mod container;
 mod coordinator;
 mod deleted_blocks;
+mod epoch;
 mod error;
 mod issue;
 mod join;
@@ -48,6 +49,7 @@ mod tables;
 mod transport;
 
 pub use client::{AdminClient, AdminError, DiscoveryClient};
+pub use epoch::request_epoch;
 pub use error::{ScmError, StartError};
 pub use issue::{CertificateFor, create_join_token, issue};
 #[doc(hidden)]

@@ -9,14 +9,15 @@ use std::sync::Arc;
 
 use ozone_common::ids::{ContainerId, DatanodeId, PipelineId};
 use ozone_model::Redundancy;
+use ozone_proto::scm::DeletionSuspension;
 use ozone_security::secret_keys::SecretKey;
 
 use crate::container::lifecycle::{Step, step};
 use crate::container::{Container, LifeCycleState};
 use crate::pipeline::{Pipeline, PipelineState};
 use crate::rows::{
-    CertificateRow, DataKeysRow, Datanode, DeletedBlocksRow, DeletedBlocksSummary, JoinTokensRow,
-    OmWitnessRow, SafeModeRow, SequenceRow, ServicesRow, TrustRow,
+    CertificateRow, DataKeysRow, Datanode, DeletedBlocksRow, DeletedBlocksSummary, EpochRow,
+    JoinTokensRow, OmWitnessRow, SafeModeRow, SequenceRow, ServicesRow, SuspensionRow, TrustRow,
 };
 
 /// A row mutation produced by an applied command.
@@ -43,6 +44,8 @@ pub(crate) enum Change {
     DeletedBlocksSummary(DeletedBlocksSummary),
     JoinTokens(JoinTokensRow),
     DataKeys(DataKeysRow),
+    Epoch(EpochRow),
+    Suspension(SuspensionRow),
     SafeMode(SafeModeRow),
     Services(ServicesRow),
     Trust(TrustRow),
@@ -73,6 +76,8 @@ pub(crate) struct Model {
     join_tokens: JoinTokensRow,
     data_keys: DataKeysRow,
     trust: TrustRow,
+    epoch: EpochRow,
+    suspension: SuspensionRow,
     safe_mode: SafeModeRow,
     services: ServicesRow,
     /// Derived: ids of open containers by pipeline.
@@ -178,6 +183,25 @@ impl Model {
         &self.trust
     }
 
+    pub(crate) fn epoch(&self) -> &EpochRow {
+        &self.epoch
+    }
+
+    /// Whether the container is older than the epoch, so that its row may be missing or out of date.
+    pub(crate) fn predates_epoch(&self, id: ContainerId) -> bool {
+        id.get() < self.epoch.number
+    }
+
+    /// Returns the suspension of deletion, while it lasts.
+    pub(crate) fn suspension(&self) -> Option<&DeletionSuspension> {
+        self.suspension.current.as_ref()
+    }
+
+    /// Returns the last deletion transaction that a suspension has cancelled, or 0.
+    pub(crate) fn void_through(&self) -> u64 {
+        self.suspension.void_through
+    }
+
     pub(crate) fn safe_mode(&self) -> &SafeModeRow {
         &self.safe_mode
     }
@@ -203,16 +227,16 @@ impl Model {
                     && self.open_containers(*id).next().is_none()
             }
             Change::Container(new) => match self.container(new.id) {
-                None => new.state == LifeCycleState::Open,
+                None => new.state == LifeCycleState::Open || self.predates_epoch(new.id),
                 Some(old) => {
                     (new.state == old.state || step(old.state, new.state) == Step::Move)
                         && new.sequence_id >= old.sequence_id
-                        && new.members == old.members
+                        && (new.members == old.members || self.predates_epoch(new.id))
                 }
             },
-            Change::ContainerRemoved(id) => {
-                self.container(*id).is_some_and(|old| old.is_removable())
-            }
+            Change::ContainerRemoved(id) => self
+                .container(*id)
+                .is_some_and(|old| old.is_removable() || self.predates_epoch(*id)),
             Change::Sequence(name, row) => row.last > self.last_of(name),
             Change::SigningKey(new) => self
                 .keys
@@ -232,7 +256,10 @@ impl Model {
                 self.index_open_pipelines();
             }
             Change::Container(container) => self.apply_container(container),
-            Change::ContainerRemoved(id) => drop(self.containers.remove(id)),
+            Change::ContainerRemoved(id) => {
+                self.containers.remove(id);
+                self.in_transition.remove(id);
+            }
             Change::Datanode(datanode) => {
                 self.datanodes
                     .insert(datanode.id, Arc::new(datanode.clone()));
@@ -255,6 +282,8 @@ impl Model {
             Change::JoinTokens(row) => self.join_tokens = row.clone(),
             Change::DataKeys(row) => self.data_keys = row.clone(),
             Change::Trust(row) => self.trust = row.clone(),
+            Change::Epoch(row) => self.epoch = row.clone(),
+            Change::Suspension(row) => self.suspension = row.clone(),
             Change::SafeMode(row) => self.safe_mode = row.clone(),
             Change::Services(row) => self.services = row.clone(),
             Change::DeletedBlocks(..)

@@ -87,6 +87,7 @@ impl Scm {
     }
 
     async fn accept_registration(&self, id: DatanodeId, request: RegisterRequest) {
+        self.hear_witness(request.witnessed.as_ref(), &request.containers);
         if self.apply_registration(id, request) {
             self.wait_for_pass().await;
         }
@@ -139,6 +140,7 @@ impl Scm {
         else {
             return Ok(reregister);
         };
+        self.hear_witness(request.witnessed.as_ref(), &request.containers);
         let changed = {
             let mut report_sequence = report_sequence.lock();
             match report_sequence.heartbeat(request.incarnation, request.sequence) {
@@ -200,7 +202,7 @@ impl Scm {
         let model = self.store.model();
         containers.retain(|container| {
             let container = model.container(*container);
-            container.is_none_or(|container| container.may_be_on(id))
+            container.is_none_or(|it| it.may_be_on(id) || model.predates_epoch(it.id))
         });
         drop(model);
         let ignored = reported - containers.len();
@@ -261,12 +263,15 @@ impl Scm {
         };
         // Only the leader sends commands. Anything still queued on a follower dates from a term in which it was the
         // leader.
-        let term = self.log.serving_term();
-        let commands = match term {
+        let position = self.position();
+        let term = position.as_ref().map(|it| it.term);
+        let mut commands = match term {
             Some(_) => self.nodes.take_commands(id, now),
             None => Vec::new(),
         };
+        self.withhold_deletions(&mut commands);
         HeartbeatResponse {
+            position,
             reregister: false,
             term: term.unwrap_or(0),
             next_heartbeat_ms: self.next_heartbeat(id, now),

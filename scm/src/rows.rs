@@ -8,7 +8,7 @@ use ozone_proto::epoch::OmRecord;
 use ozone_proto::hdds::{
     BlockRanges, DatanodeDetailsProto, LifeCycleState, PipelineState, ReplicationType,
 };
-use ozone_proto::scm::BalancerRun;
+use ozone_proto::scm::{BalancerRun, DeletionSuspension};
 use ozone_security::secret_keys::SecretKey;
 use prost::Message;
 use uuid::Uuid;
@@ -258,6 +258,31 @@ pub(crate) struct SafeModeRow {
     /// Number of forced exits. An SCM that sees it grow stops waiting for its exit rules.
     #[prost(uint64, tag = "3")]
     pub(crate) exits: u64,
+}
+
+/// Row of `statefulServiceConfig`: the current epoch. Absent unless SCM has gone back in time.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct EpochRow {
+    #[prost(uint32, tag = "1")]
+    pub(crate) version: u32,
+    /// Above the container ids of all earlier epochs, and below those of this one.
+    #[prost(uint64, tag = "2")]
+    pub(crate) number: u64,
+    #[prost(uint64, tag = "3")]
+    pub(crate) started_ms: u64,
+}
+
+/// Row of `statefulServiceConfig`: the last suspension of deletion.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct SuspensionRow {
+    #[prost(uint32, tag = "1")]
+    pub(crate) version: u32,
+    /// `None` once it has ended.
+    #[prost(message, optional, tag = "2")]
+    pub(crate) current: Option<DeletionSuspension>,
+    /// The deletion transactions up to this id are never executed.
+    #[prost(uint64, tag = "3")]
+    pub(crate) void_through: u64,
 }
 
 /// Row of `statefulServiceConfig`: the services that administrators start and stop.
@@ -536,6 +561,8 @@ plain_rows!(
     ServicesRow in "statefulServiceConfig",
     SequenceRow in "sequenceId",
     TrustRow in "statefulServiceConfig",
+    EpochRow in "statefulServiceConfig",
+    SuspensionRow in "statefulServiceConfig",
     CertificateRow in "validCerts",
     JoinTokensRow in "statefulServiceConfig",
     DataKeysRow in "statefulServiceConfig",

@@ -22,6 +22,7 @@ use crate::container::Container;
 use crate::container::replicas::Replicas;
 use crate::coordinator;
 use crate::deleted_blocks::Deletions;
+use crate::epoch::Epochs;
 use crate::lock::Mutex;
 use crate::log::Log;
 use crate::node::{NodeView, Nodes, OperationalState};
@@ -69,6 +70,7 @@ pub(crate) struct Scm {
     pub(crate) allocator: Allocator,
     pub(crate) deletions: Deletions,
     pub(crate) authorities: Authorities,
+    pub(crate) epochs: Epochs,
     pub(crate) workers: Workers,
     pub(crate) work_queue: WorkQueue,
     pub(crate) replication_queue: replication::CheckQueue,
@@ -277,9 +279,12 @@ impl Scm {
         let (datanodes, with_data) = {
             let model = self.store.model();
             let datanodes: Vec<_> = model.datanodes().cloned().collect();
+            // After a loss of changes, a row may describe a container that was deleted long ago.
+            let is_unchecked = model.suspension().is_some_and(|it| it.new_epoch);
             let with_data = model.containers_from(ContainerId(0)).filter(|container| {
                 let closed = container.state == LifeCycleState::Closed;
-                closed && (container.blocks > 0 || container.used_bytes > 0)
+                let may_be_gone = is_unchecked && model.predates_epoch(container.id);
+                closed && !may_be_gone && (container.blocks > 0 || container.used_bytes > 0)
             });
             (datanodes, with_data.cloned().collect::<Vec<_>>())
         };

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use ozone_common::config::{Config, ConfigError};
 use ozone_model::Redundancy;
+use ozone_model::Redundancy;
 use ozone_security::secret_keys::RotationPolicy;
 
 use crate::node::health::HealthTimeouts;
@@ -18,6 +19,8 @@ pub(crate) struct Settings {
     /// Target number of open containers per data disk. The pipelines of a datanode share them.
     pub(crate) containers_per_disk: usize,
     pub(crate) pipelines: Limits,
+    /// Assumed for an adopted container if nothing shows its replication.
+    pub(crate) default_replication: Redundancy,
     pub(crate) min_replication: Redundancy,
     pub(crate) health_timeouts: HealthTimeouts,
     /// Interval between checks for missed heartbeats.
@@ -57,6 +60,11 @@ impl Settings {
                 three_per_node: count("ozone.scm.datanode.pipeline.limit")?,
                 ones: config.get_bool("ozone.scm.pipeline.creation.auto.factor.one")?,
             },
+            // The OM reports an invalid value.
+            default_replication: config
+                .get_str("ozone.server.default.replication")?
+                .parse()
+                .unwrap_or(Redundancy::THREE),
             health_timeouts: HealthTimeouts {
                 stale: config.get_duration("ozone.scm.stale.node.interval")?,
                 dead: config.get_duration("ozone.scm.dead.node.interval")?,

@@ -46,6 +46,10 @@ const JOIN_TOKENS_KEY: &[u8] = b"JoinTokens";
 const DATA_KEYS_KEY: &[u8] = b"DataKeys";
 /// Key of the revocations and roots in [`STATEFUL_SERVICE_CONFIG`].
 const TRUST_KEY: &[u8] = b"Trust";
+/// Key of the epoch in [`STATEFUL_SERVICE_CONFIG`].
+const EPOCH_KEY: &[u8] = b"Epoch";
+/// Key of the suspension of deletion in [`STATEFUL_SERVICE_CONFIG`].
+const SUSPENSION_KEY: &[u8] = b"DeletionSuspension";
 /// Key of the decisions on safe mode in [`STATEFUL_SERVICE_CONFIG`].
 const SAFE_MODE_KEY: &[u8] = b"SafeMode";
 /// Key of the replication manager's and the balancer's state in [`STATEFUL_SERVICE_CONFIG`].
@@ -111,6 +115,16 @@ pub(crate) fn write(target: &mut impl WriteTarget, change: &Change) {
             let key = DATA_KEYS_KEY.to_vec();
             target.put(STATEFUL_SERVICE_CONFIG, key, row.encode_row());
         }
+        Change::Epoch(row) => target.put(
+            STATEFUL_SERVICE_CONFIG,
+            EPOCH_KEY.to_vec(),
+            row.encode_row(),
+        ),
+        Change::Suspension(row) => target.put(
+            STATEFUL_SERVICE_CONFIG,
+            SUSPENSION_KEY.to_vec(),
+            row.encode_row(),
+        ),
         Change::SafeMode(row) => {
             target.put(
                 STATEFUL_SERVICE_CONFIG,
@@ -171,6 +185,12 @@ pub(crate) fn load(db: &Db) -> Result<Model, TableError> {
     }
     if let Some(value) = db.get(STATEFUL_SERVICE_CONFIG, TRUST_KEY)? {
         model.apply(&Change::Trust(Row::decode_row(&value)?));
+    }
+    if let Some(value) = db.get(STATEFUL_SERVICE_CONFIG, EPOCH_KEY)? {
+        model.apply(&Change::Epoch(Row::decode_row(&value)?));
+    }
+    if let Some(value) = db.get(STATEFUL_SERVICE_CONFIG, SUSPENSION_KEY)? {
+        model.apply(&Change::Suspension(Row::decode_row(&value)?));
     }
     if let Some(value) = db.get(STATEFUL_SERVICE_CONFIG, SAFE_MODE_KEY)? {
         model.apply(&Change::SafeMode(Row::decode_row(&value)?));

@@ -222,6 +222,7 @@ impl Container {
             delete_transaction_id: counters.delete_tx,
             incomplete_blocks,
             first_incomplete_bcsid: first_incomplete.unwrap_or(0),
+            original: descriptor.origin_node_id == self.volume.datanode(),
         }
     }
 

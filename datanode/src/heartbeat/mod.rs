@@ -5,17 +5,17 @@
 
 mod commands;
 mod report;
+mod witness;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use ozone_common::backoff::Backoff;
 use ozone_common::metric;
 use ozone_proto::hdds::DatanodeDetailsProto;
 use ozone_proto::scm::scm_datanode_service_client::ScmDatanodeServiceClient;
-use ozone_proto::scm::{HeartbeatRequest, HeartbeatResponse, RegisterRequest};
+use ozone_proto::scm::{HeartbeatRequest, HeartbeatResponse, RegisterRequest, ScmPosition};
 use ozone_rpc::channel::Channels;
 use ozone_rpc::trust::describe;
 use parking_lot::Mutex;
@@ -24,6 +24,7 @@ use tonic::transport::Channel;
 
 use self::commands::Commands;
 use self::report::StorageReporter;
+pub(crate) use self::witness::{Witness, WitnessWriter};
 use crate::error::StartError;
 use crate::join::Join;
 use crate::node::Node;
@@ -71,8 +72,7 @@ pub(crate) struct Heartbeats {
     pub(crate) membership: watch::Sender<Membership>,
     /// The addresses of the SCMs that have not refused this datanode.
     pub(crate) candidates: Mutex<BTreeSet<String>>,
-    /// The highest SCM leader term seen. Used for fencing: commands from older terms are ignored.
-    pub(crate) term: AtomicU64,
+    pub(crate) witness: Arc<Witness>,
 }
 
 impl Heartbeats {
@@ -218,6 +218,7 @@ impl Endpoint {
         let cluster = shared.join.cluster();
         let (changes, containers) = report::all_containers(node).await;
         let request = RegisterRequest {
+            witnessed: Some(shared.witness.newest()),
             datanode: Some(shared.details.clone()),
             cluster_id: cluster
                 .as_ref()
@@ -276,6 +277,7 @@ impl Endpoint {
         let storage = self.disks.report(node).await;
         let close_containers = report::full_containers(node, &storage);
         let request = HeartbeatRequest {
+            witnessed: Some(shared.witness.newest()),
             datanode_uuid: node.uuid.to_string(),
             cluster_id: cluster.map_or_else(String::new, |cluster| cluster.cluster_id),
             storage,
@@ -318,15 +320,20 @@ impl Endpoint {
         }
         shared.node.tokens.update_keys(&response.secret_keys);
         self.keys_version = response.secret_keys_version;
-        let newest = shared
-            .term
-            .fetch_max(response.term, Ordering::Relaxed)
-            .max(response.term);
-        if response.term < newest && !response.commands.is_empty() {
+        // Followers and older releases send no position.
+        let position = response.position.unwrap_or_else(|| ScmPosition {
+            cluster_id: shared
+                .join
+                .cluster()
+                .map(|it| it.cluster_id)
+                .unwrap_or_default(),
+            term: response.term,
+            ..ScmPosition::default()
+        });
+        if !shared.witness.observe(position) && !response.commands.is_empty() {
             tracing::warn!(
                 scm = self.address,
                 term = response.term,
-                newest,
                 "ignoring commands from a stale SCM leader"
             );
         } else {

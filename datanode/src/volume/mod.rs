@@ -52,6 +52,7 @@ pub(crate) struct Owner {
 /// One data directory, formatted and open.
 pub struct Volume {
     storage_id: String,
+    datanode: String,
     adoption: Adoption,
     layout: VolumeLayout,
     /// The same object as `fence`.
@@ -154,6 +155,11 @@ impl Volume {
         Ok(version)
     }
 
+    /// Returns the UUID of the datanode that owns the volume.
+    pub(crate) fn datanode(&self) -> &str {
+        &self.datanode
+    }
+
     /// Opens a formatted data directory. Blocking.
     fn open(
         disk: &Arc<dyn Disk>,
@@ -182,6 +188,7 @@ impl Volume {
         Ok(Self {
             adoption,
             storage_id: version.storage_id,
+            datanode: version.datanode_uuid,
             layout,
             disk: fence.clone(),
             fence,

@@ -87,6 +87,17 @@ impl Tokens {
             .map(|key| key.id))
     }
 
+    /// Fetches the keys if the signing key is older than `since_ms`: an SCM that has gone back in time may have lost it.
+    pub(crate) async fn refresh_if_older(&self, since_ms: u64) {
+        let keys = self.keys.keys();
+        let current = keys.current(self.clock.wall_ms());
+        if current.is_some_and(|key| key.created_ms < since_ms)
+            && let Err(error) = self.refresh().await
+        {
+            tracing::warn!(%error, "cannot fetch the signing key of SCM's new epoch");
+        }
+    }
+
     /// Returns whether a signing key is available.
     pub fn ready(&self) -> bool {
         self.keys.keys().current(self.clock.wall_ms()).is_some()

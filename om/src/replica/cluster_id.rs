@@ -75,7 +75,9 @@ impl Cluster {
             _ if self.cluster_id != info.cluster_id => {
                 ("clusterID", &self.cluster_id, &info.cluster_id)
             }
-            Some(own) if *own != info.scm_id => (SCM_PROPERTY, own, &info.scm_id),
+            Some(own) if *own != info.scm_id && !info.recovered() => {
+                (SCM_PROPERTY, own, &info.scm_id)
+            }
             _ => return None,
         };
         Some(format!(

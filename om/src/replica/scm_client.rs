@@ -245,6 +245,9 @@ impl Blocks {
             tracing::warn!("{foreign}");
             return Err(foreign);
         }
+        self.tokens
+            .refresh_if_older(response.epoch_start_ms())
+            .await;
         match (status, response.body) {
             (Status::Ok, Some(reply)) => Ok(reply),
             _ => Err(ScmError::Refused {

@@ -36,6 +36,7 @@ impl Scm {
             self.store.clone(),
             after.try_into().map_or(0, u64::from_be_bytes),
         );
+        let after = after.max(self.store.model().void_through());
         let read = blocking(move || store.deleted_blocks(after, TRANSACTIONS)).await;
         let rows = read.map_err(|_| ScmError::ShuttingDown)??;
         let blocks = rows.iter().flat_map(|(_, row)| {

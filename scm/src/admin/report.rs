@@ -75,11 +75,15 @@ impl Scm {
                 committed: committed.get(&id).copied().unwrap_or(0),
                 container_count: u32::try_from(self.replicas.count_of(id)).unwrap_or(u32::MAX),
             });
+        let epoch = self.store.model().epoch().number;
+        let suspension = self.store.model().suspension().cloned();
         let safe_mode_manual = self.store.model().safe_mode().entered;
         StatusResponse {
             leader: self.log.serving_term().is_some(),
             safe_mode: self.in_safe_mode(),
             safe_mode_manual,
+            epoch,
+            suspension,
             safe_mode_reason: self.safe_mode_reason().unwrap_or_default(),
             cluster_id: self.identity.cluster_id.clone(),
             datanodes: datanodes.collect(),

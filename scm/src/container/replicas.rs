@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use ozone_common::ids::{ContainerId, DatanodeId};
+use ozone_common::ids::{ContainerId, DatanodeId, PipelineId};
 use ozone_proto::scm::{ContainerReplica, ReplicaState};
 
 use super::{Container, id_from_wire};
@@ -26,6 +26,10 @@ pub(crate) struct Replica {
     pub(crate) incomplete_blocks: u64,
     /// The lowest commit whose bytes the replica lacks, or 0.
     pub(crate) first_incomplete_bcsid: u64,
+    /// The pipeline that wrote the container. `None` if the replica has lost its descriptor.
+    pub(crate) pipeline: Option<PipelineId>,
+    /// Whether its datanode wrote it as a member of that pipeline.
+    pub(crate) original: bool,
 }
 
 impl Replica {
@@ -221,6 +225,8 @@ fn parse(node: DatanodeId, entry: &ContainerReplica) -> Option<Replica> {
         empty: entry.empty,
         incomplete_blocks: entry.incomplete_blocks,
         first_incomplete_bcsid: entry.first_incomplete_bcsid,
+        pipeline: entry.pipeline_id.parse().ok(),
+        original: entry.original,
     })
 }
 

@@ -25,6 +25,13 @@ impl Coordinator {
             if changed.is_empty() {
                 return Ok(());
             }
+            let adoptions = changed
+                .iter()
+                .filter_map(|id| self.scm.adoption(*id))
+                .collect();
+            if self.propose_all(adoptions).await? > 0 {
+                self.scm.request_replication_sweep();
+            }
             let first_commits = changed
                 .iter()
                 .filter_map(|id| self.first_commit(*id))
@@ -106,7 +113,9 @@ impl Coordinator {
                     );
                     let emptied =
                         (container.state, to) == (LifeCycleState::Closed, LifeCycleState::Deleting);
-                    if emptied && !self.may_delete_emptied() {
+                    let is_suspended =
+                        to == LifeCycleState::Deleting && self.scm.is_deletion_suspended();
+                    if is_suspended || (emptied && !self.may_delete_emptied()) {
                         self.unfinished.insert(id);
                         continue;
                     }

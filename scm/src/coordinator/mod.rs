@@ -87,16 +87,18 @@ impl Coordinator {
     async fn run_pass(&mut self) -> Result<(), ScmError> {
         let now = self.scm.clock.monotonic();
         let term = self.scm.log.serving_term();
-        let is_new_leader = term.is_some() && self.term != term;
+        let is_new_epoch = self.scm.begin_epoch_if_behind(|| self.next_key()).await?;
+        let is_new_leader = is_new_epoch || (term.is_some() && self.term != term);
         if is_new_leader || (self.forced_exits.is_none() && self.scm.log.has_caught_up()) {
             self.scm.seed_soft_state(now);
+            self.scm.mark_adoptable();
             self.term = term;
             let exits = self.scm.store.model().safe_mode().exits;
             self.forced_exits.get_or_insert(exits);
         }
         self.refresh_health(now);
         self.forget_lost_replicas();
-        if term.is_some() {
+        if term.is_some() && !self.scm.is_outdated() {
             self.follow_min_replication(is_new_leader);
             let interval = self.scm.settings.health_interval;
             let sweep = self.last_sweep.is_none_or(|last| now - last >= interval);
@@ -160,18 +162,24 @@ impl Coordinator {
         if !keys.is_rotation_due(now_ms, policy) {
             return Ok(());
         }
-        let fresh = SecretKey::generate(self.scm.rng.as_ref(), now_ms, policy.expire_after);
-        let rotate = Command::RotateSecretKey(RotateSecretKey {
+        let rotate = Command::RotateSecretKey(self.next_key());
+        self.propose_all(vec![rotate]).await.map(|_| ())
+    }
+
+    fn next_key(&self) -> RotateSecretKey {
+        let (lifetime, now_ms) = (
+            self.scm.settings.keys.expire_after,
+            self.scm.clock.wall_ms(),
+        );
+        let fresh = SecretKey::generate(self.scm.rng.as_ref(), now_ms, lifetime);
+        let previous = self.scm.store.model().keys().last().map(|key| key.id);
+        RotateSecretKey {
             id: uuid_bytes(fresh.id),
             created_ms: fresh.created_ms,
             expires_ms: fresh.expires_ms,
             key: fresh.bytes,
-            previous: known
-                .last()
-                .map(|key| uuid_bytes(key.id))
-                .unwrap_or_default(),
-        });
-        self.propose_all(vec![rotate]).await.map(|_| ())
+            previous: previous.map(uuid_bytes).unwrap_or_default(),
+        }
     }
 
     /// Persists new and changed registrations, including any that arrived while there was no leader.

@@ -253,7 +253,7 @@ impl Scm {
             .map(AsRef::as_ref)
             .filter(|p: &&Pipeline| p.is_alive());
         let command = |new: NewPipeline| AddPipeline {
-            id: uuid_bytes(self.rng.uuid()),
+            id: uuid_bytes(crate::pipeline::id::generate(&*self.rng, new.replication)),
             factor: new.replication.factor() as i32,
             members: new.members.iter().map(|m| uuid_bytes(*m)).collect(),
             suggested_leader: uuid_bytes(new.leader),

@@ -52,7 +52,10 @@ impl Coordinator {
                 let mut leaders = pipeline.suggested_leader.iter().chain(&pipeline.members);
                 let leader = leaders.find(|id| writable.contains(*id));
                 successors.push(Command::AddPipeline(AddPipeline {
-                    id: uuid_bytes(self.scm.rng.uuid()),
+                    id: uuid_bytes(crate::pipeline::id::generate(
+                        &*self.scm.rng,
+                        pipeline.replication,
+                    )),
                     factor: pipeline.replication.factor() as i32,
                     members: pipeline.members.iter().map(|id| uuid_bytes(*id)).collect(),
                     suggested_leader: leader.map(|id| uuid_bytes(*id)).unwrap_or_default(),

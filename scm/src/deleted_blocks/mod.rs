@@ -5,6 +5,7 @@
 //! leader, which is safe because deletion is idempotent on datanodes.
 
 pub(crate) mod progress;
+mod suspension;
 mod worker;
 
 use std::collections::BTreeMap;

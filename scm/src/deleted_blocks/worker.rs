@@ -131,10 +131,14 @@ impl BlockDeletion {
         now: Duration,
     ) {
         let container = ContainerId(row.container);
-        let Some(holders) = self.holders(container) else {
+        let is_void = id <= self.scm.store.model().void_through();
+        let Some(holders) = self.holders(container).filter(|_| !is_void) else {
             round.done.insert(id);
             return;
         };
+        if self.scm.is_deletion_suspended() {
+            return;
+        }
         match self.step(id, &holders, now) {
             Step::Wait => {}
             Step::Done => {

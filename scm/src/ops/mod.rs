@@ -10,6 +10,7 @@ pub(crate) mod add_data_keys;
 pub(crate) mod add_datanode;
 pub(crate) mod add_deleted_blocks;
 pub(crate) mod add_pipeline;
+pub(crate) mod adopt_container;
 pub(crate) mod change_trust;
 pub(crate) mod close_pipeline;
 pub(crate) mod condemn_replica;
@@ -27,7 +28,9 @@ pub(crate) mod sequence_range;
 pub(crate) mod services;
 pub(crate) mod set_operational_state;
 pub(crate) mod set_safe_mode;
+pub(crate) mod start_epoch;
 pub(crate) mod store_certificate;
+pub(crate) mod suspension;
 #[cfg(test)]
 pub(crate) mod testing;
 pub(crate) mod witness_om;
@@ -39,6 +42,7 @@ pub(crate) use add_data_keys::AddDataKeys;
 pub(crate) use add_datanode::AddDatanode;
 pub(crate) use add_deleted_blocks::{AddDeletedBlocks, ContainerBlocks};
 pub(crate) use add_pipeline::AddPipeline;
+pub(crate) use adopt_container::AdoptContainer;
 pub(crate) use change_trust::ChangeTrust;
 pub(crate) use close_pipeline::ClosePipeline;
 pub(crate) use condemn_replica::CondemnReplica;
@@ -56,7 +60,9 @@ pub(crate) use sequence_range::SequenceRange;
 pub(crate) use services::{SetBalancer, SetReplicationManager};
 pub(crate) use set_operational_state::SetOperationalState;
 pub(crate) use set_safe_mode::SetSafeMode;
+pub(crate) use start_epoch::StartEpoch;
 pub(crate) use store_certificate::StoreCertificate;
+pub(crate) use suspension::ResumeDeletion;
 pub(crate) use witness_om::WitnessOm;
 
 use crate::model::{Change, QueueError, View};
@@ -67,6 +73,8 @@ pub(crate) const COMMAND_VERSION: u32 = 7;
 pub(crate) const RECLAIM_VERSION: u32 = 6;
 /// The version with join tokens, data keys, and the roles of mounts, gateways and Recon.
 pub(crate) const ROLES_VERSION: u32 = 7;
+/// The version with epochs and the suspension of deletion.
+pub(crate) const EPOCH_VERSION: u32 = 7;
 /// The version that every release can apply.
 pub(crate) const FIRST_VERSION: u32 = 2;
 
@@ -79,6 +87,8 @@ pub(crate) mod sequence {
     pub(crate) const DELETED_TX_ID: &str = "delTxnId";
     /// Counts the certificates issued on request.
     pub(crate) const CERTIFICATE_ID: &str = "CertificateId";
+    /// A new epoch raises all of these.
+    pub(crate) const ALL: &[&str] = &[LOCAL_ID, CONTAINER_ID, DELETED_TX_ID, CERTIFICATE_ID];
 }
 
 /// One entry of the log.
@@ -88,7 +98,7 @@ pub(crate) struct Entry {
     pub(crate) version: u32,
     #[prost(
         oneof = "Command",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 25, 26, 30, 31, 32, 33, 35, 46"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 25, 26, 30, 31, 32, 33, 35, 46, 50, 51, 52"
     )]
     pub(crate) command: Option<Command>,
 }
@@ -152,6 +162,12 @@ pub(crate) enum Command {
     AddDataKeys(AddDataKeys),
     #[prost(message, tag = "30")]
     RemoveContainers(RemoveContainers),
+    #[prost(message, tag = "50")]
+    StartEpoch(StartEpoch),
+    #[prost(message, tag = "51")]
+    AdoptContainer(AdoptContainer),
+    #[prost(message, tag = "52")]
+    ResumeDeletion(ResumeDeletion),
 }
 
 impl Command {
@@ -186,6 +202,9 @@ impl Command {
             Self::RecordCommit(op) => op,
             Self::AbandonCommits(op) => op,
             Self::RemoveContainers(op) => op,
+            Self::StartEpoch(op) => op,
+            Self::AdoptContainer(op) => op,
+            Self::ResumeDeletion(op) => op,
         }
     }
 
@@ -207,6 +226,9 @@ impl Command {
             | Self::MoveContainer(MoveContainer { emptied: true, .. }) => RECLAIM_VERSION,
             Self::AddDeletedBlocks(op) if op.containers.iter().any(|it| !it.trims.is_empty()) => {
                 RECLAIM_VERSION
+            }
+            Self::StartEpoch(_) | Self::AdoptContainer(_) | Self::ResumeDeletion(_) => {
+                EPOCH_VERSION
             }
             _ => FIRST_VERSION,
         }

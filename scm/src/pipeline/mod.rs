@@ -5,6 +5,7 @@
 //! replicated.
 
 pub(crate) mod create;
+pub(crate) mod id;
 pub(crate) mod reports;
 pub(crate) mod transition;
 pub(crate) mod wire;

@@ -35,6 +35,8 @@ fn replica(node: u128, sequence_id: u64) -> Replica {
         empty: false,
         incomplete_blocks: 0,
         first_incomplete_bcsid: 0,
+        pipeline: None,
+        original: true,
     }
 }
 

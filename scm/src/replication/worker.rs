@@ -293,6 +293,9 @@ impl Replicator {
                 }
                 continue;
             };
+            if matches!(task, ReplicationTask::Delete { .. }) && self.scm.is_deletion_suspended() {
+                continue;
+            }
             if is_at_limit(task.receiver())
                 || self.is_backing_off(container.id, task, now)
                 || self.is_early(container, &replicas, task)
@@ -359,8 +362,10 @@ impl Replicator {
                     && it.sequence_id >= container.sequence_id)
         };
         let grace = CLOSE_GRACE_MS + 2 * millis(self.scm.settings.heartbeat);
+        // The other holders of an adopted container are unknown until they report.
+        let may_be_adopted = self.scm.store.model().predates_epoch(container.id);
         self.scm.clock.wall_ms().abs_diff(container.changed_ms) < grace
-            && replicas.iter().any(is_settling)
+            && (may_be_adopted || replicas.iter().any(is_settling))
     }
 
     /// Persists the copy targets before dispatch: SCM would otherwise ignore their reports. Also persists the sources of

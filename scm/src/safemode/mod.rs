@@ -205,6 +205,9 @@ impl SafeMode {
 impl Scm {
     /// Returns why SCM is in safe mode, or `None` if it is not.
     pub(crate) fn safe_mode_reason(&self) -> Option<String> {
+        if let Some(reason) = self.outdated_reason() {
+            return Some(reason);
+        }
         if self.store.model().safe_mode().entered {
             return Some(ENTERED.to_owned());
         }
@@ -212,7 +215,7 @@ impl Scm {
     }
 
     pub(crate) fn in_safe_mode(&self) -> bool {
-        self.safemode.is_on() || self.store.model().safe_mode().entered
+        self.safemode.is_on() || self.is_outdated() || self.store.model().safe_mode().entered
     }
 
     /// Wakes the workers that rest during safe mode and on followers.

@@ -32,6 +32,7 @@ use crate::block::{Allocator, LocalIds};
 use crate::container::replicas::Replicas;
 use crate::coordinator::Coordinator;
 use crate::deleted_blocks::{BlockDeletion, Deletions};
+use crate::epoch::{EpochRequest, Epochs};
 use crate::error::StartError;
 use crate::leadership;
 use crate::listeners::{BindContext, Listeners, bind, configured};
@@ -125,6 +126,7 @@ struct StartupState {
     layout: Layout,
     identity: Identity,
     store: Arc<Store>,
+    epoch_request: EpochRequest,
     authority: Option<Authority>,
     /// With TLS: the parameters for renewing this SCM's certificate, and its current credentials.
     own: Option<(OwnCertificate, Arc<LiveCredentials>)>,
@@ -157,6 +159,7 @@ fn open(options: &ScmOptions) -> Result<StartupState, StartError> {
         authority,
         own,
         settings: Settings::from_config(config)?,
+        epoch_request: EpochRequest::read(options.disk.clone(), &layout)?,
         ratis: resolve("ozone.scm.ratis.port", members.ratis())?,
         store: Arc::new(Store::open(&layout.db)?.with_checkpoints(&layout.checkpoints)),
         members,
@@ -276,6 +279,7 @@ impl ScmServer {
         let group = group::open(options, &opened, host, ratis).await?;
         let StartupState {
             settings,
+            epoch_request,
             identity,
             store,
             authority,
@@ -310,6 +314,7 @@ impl ScmServer {
             ids: LocalIds::default(),
             allocator: Allocator::default(),
             deletions: Deletions::default(),
+            epochs: Epochs::new(epoch_request),
             workers: Workers::new(clock.clone()),
             work_queue: WorkQueue::new(),
             replication_queue: replication::CheckQueue::default(),

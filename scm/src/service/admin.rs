@@ -276,6 +276,14 @@ impl ScmAdminService for AdminService {
         self.change("ABANDON_CONTAINER", &request, work).await
     }
 
+    async fn resume_deletion(
+        &self,
+        request: Request<wire::ResumeDeletionRequest>,
+    ) -> Result<Response<wire::AdminDone>, Status> {
+        let work = self.0.resume_deletion(request.get_ref().id);
+        self.change("RESUME_DELETION", &request, work).await
+    }
+
     async fn create_pipeline(
         &self,
         request: Request<wire::CreatePipelineRequest>,

@@ -81,6 +81,7 @@ impl ScmBlockLocationProtocolService for BlockService {
                 }
             }
         }
+        response.epoch_start_ms = Some(self.0.store.model().epoch().started_ms);
         let labels = [
             ("op", op),
             (
@@ -112,6 +113,9 @@ fn name(request: &ScmBlockLocationRequest) -> &'static str {
 impl BlockService {
     async fn dispatch(&self, request: ScmBlockLocationRequest) -> Result<Response, ScmError> {
         self.check_cluster(&request)?;
+        if !matches!(request.body, Some(Request::GetScmInfoRequest(_))) {
+            self.0.require_current()?;
+        }
         match request.body {
             Some(Request::AllocateScmBlockRequest(body)) => self
                 .allocate(body)
@@ -251,6 +255,7 @@ impl BlockService {
             holds_data,
             cluster_id: scm.identity.cluster_id.clone(),
             scm_id: scm.identity.scm_id.to_string(),
+            recovered: Some(scm.epochs.was_recovered()),
             peer_roles: scm.log.group().members().into_iter().map(role).collect(),
             c_time: Some(scm.identity.c_time_wire()),
             safe_mode: Some(scm.in_safe_mode()),

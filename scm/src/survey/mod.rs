@@ -239,7 +239,9 @@ impl<'a> Run<'a> {
             let mut held = self.scm.replicas.containers_of(node.id);
             {
                 let model = self.scm.store.model();
-                held.retain(|id| !model.has_issued(*id));
+                let awaits_adoption =
+                    |id| model.predates_epoch(id) && model.container(id).is_none();
+                held.retain(|id| !model.has_issued(*id) || awaits_adoption(*id));
             }
             self.count.add_unknown(node.id, held);
             tokio::task::yield_now().await;

@@ -147,7 +147,7 @@ fn an_open_container_that_has_lost_all_replicas_is_missing_after_a_restart_of_sc
 }
 
 #[test]
-fn an_old_copy_of_scm_does_not_know_the_newer_containers() {
+fn an_old_copy_of_scm_adopts_the_newer_containers_once_it_may_leave_safe_mode() {
     let mut cluster = Daemons::new(options(1));
     let [state, backup] = ["scm-state", "scm-backup"].map(|name| cluster.dir().join(name));
     for (key, name) in [
@@ -157,9 +157,11 @@ fn an_old_copy_of_scm_does_not_know_the_newer_containers() {
         cluster.set(key, state.join(name).to_str().unwrap());
     }
     cluster.start_servers();
+    cluster.succeed(&["admin", "safemode", "enter"]);
     cluster.stop(Daemon::Scm);
     copy(&state, &backup);
     cluster.start_one(Daemon::Scm);
+    cluster.succeed(&["admin", "safemode", "exit"]);
     create_bucket(&cluster);
     store_key(&cluster);
     cluster.kill9(Daemon::Scm);
@@ -170,6 +172,9 @@ fn an_old_copy_of_scm_does_not_know_the_newer_containers() {
         .doctor()
         .finds("containers_unknown", &["1 container"]);
     assert_eq!(found.severity, "critical");
+    cluster.succeed(&["admin", "safemode", "exit"]);
+    cluster.doctor().finds("deletion_suspended", &["old copy"]);
+    cluster.doctor().clears("containers_unknown");
     cluster.kill9(Daemon::Scm);
 }
 

@@ -20,6 +20,7 @@ use crate::{RaftError, Result};
 pub struct Tenure {
     group: Arc<Group>,
     term: u64,
+    inherited: u64,
     ended: watch::Receiver<bool>,
     barriers: Barriers,
 }
@@ -75,16 +76,17 @@ impl Group {
                 }
                 // Every proposal of an earlier tenure is in the log after this, or will never be.
                 drop(self.service.proposing.write().await);
-                let tenure = self.begin_tenure(term);
+                let mut tenure = self.begin_tenure(term);
                 let last = self
                     .raft
                     .with_raft_state(|state| state.log_ids.last().copied())
                     .await
                     .map_err(fatal)?;
+                tenure.inherited = last.map_or(0, |id| id.index());
                 tokio::select! {
                     biased;
                     () = tenure.ended() => {}
-                    () = self.adapter.wait_readable(last.map_or(0, |id| id.index())) => return Ok(tenure),
+                    () = self.adapter.wait_readable(tenure.inherited) => return Ok(tenure),
                 }
             }
         })
@@ -104,6 +106,7 @@ impl Group {
         Tenure {
             group: self.clone(),
             term,
+            inherited: 0,
             ended,
             barriers: Barriers::default(),
         }
@@ -113,6 +116,11 @@ impl Group {
 impl Tenure {
     pub fn term(&self) -> u64 {
         self.term
+    }
+
+    /// Returns the last log index at the start of the tenure. No earlier tenure has committed a higher one.
+    pub fn inherited_index(&self) -> u64 {
+        self.inherited
     }
 
     /// Completes when the tenure has ended.

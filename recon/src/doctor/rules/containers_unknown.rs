@@ -8,10 +8,16 @@ use crate::doctor::Severity::Critical;
 pub(super) fn check(seen: &Observation) -> Vec<Finding> {
     let unknown = seen.survey().and_then(|survey| survey.unknown.as_ref());
     let finding = unknown.map(|sample| {
-        Finding::new(Critical, format!("datanodes have {} that SCM does not know", containers(sample)))
-            .cause("SCM has lost changes, as after a restore from an old copy of its directories")
-            .effect("their files are unreadable, and SCM issues their ids again. Stop the writes, and put back SCM's newest state")
-            .command("ozone admin safemode enter")
+        Finding::new(
+            Critical,
+            format!(
+                "datanodes have {} that SCM does not know",
+                containers(sample)
+            ),
+        )
+        .cause("SCM has lost changes, as after a restore from an old copy of its directories")
+        .effect("their files are unreadable until SCM has begun a new epoch and adopted them")
+        .command("ozone admin safemode status --verbose")
     });
     finding.into_iter().collect()
 }

@@ -10,6 +10,7 @@ mod database_corrupt;
 mod datanode_dead;
 mod datanode_silent;
 mod datanode_unreachable;
+mod deletion_suspended;
 mod disk_failed;
 mod disk_filling;
 mod disk_full;
@@ -77,6 +78,7 @@ pub(super) const ALL: &[Rule] = rules![
     disk_full,
     disk_nearly_full,
     disk_filling,
+    deletion_suspended,
     safe_mode,
     no_pipeline,
     pipeline_lagging,

@@ -55,6 +55,8 @@ fn replica(node: u128, state: ReplicaState, sequence_id: u64) -> Replica {
         empty: false,
         incomplete_blocks: 0,
         first_incomplete_bcsid: 0,
+        pipeline: None,
+        original: true,
     }
 }
 

@@ -105,6 +105,7 @@ impl FakeDatanode {
             pipelines: self.pipelines.values().cloned().collect(),
             incarnation: self.incarnation,
             sequence: 0,
+            witnessed: None,
         }
     }
 
@@ -153,6 +154,7 @@ impl FakeDatanode {
             known_secret_keys_version: self.keys_version,
             incarnation: self.incarnation,
             sequence: number,
+            witnessed: None,
         };
         let response = self.client.heartbeat(request).await.unwrap().into_inner();
         assert!(

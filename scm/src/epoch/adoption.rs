@@ -1,0 +1,90 @@
+//! Brings the rows of containers from earlier epochs into line with the reports of the datanodes.
+
+use ozone_common::ids::{ContainerId, PipelineId};
+use ozone_model::Redundancy;
+use uuid::Uuid;
+
+use crate::container::LifeCycleState;
+use crate::container::replicas::Replica;
+use crate::node::Health;
+use crate::ops::{AdoptContainer, Command};
+use crate::pipeline::id::replication_of;
+use crate::rows::uuid_bytes;
+use crate::scm::Scm;
+
+impl Scm {
+    /// Makes the coordinator visit every reported container that may need adoption.
+    pub(crate) fn mark_adoptable(&self) {
+        let epoch = ContainerId(self.store.model().epoch().number);
+        if epoch.get() == 0 {
+            return;
+        }
+        for node in self.nodes.views() {
+            let held = self.replicas.containers_of(node.id);
+            self.work_queue.mark(held.range(..epoch).copied());
+        }
+    }
+
+    /// Returns the command that records the unknown replicas of a container from an earlier epoch, if there are any.
+    pub(crate) fn adoption(&self, id: ContainerId) -> Option<Command> {
+        let model = self.store.model();
+        if !model.predates_epoch(id) {
+            return None;
+        }
+        let (known, replicas) = (model.container(id), self.replicas.reported(id));
+        let is_recorded = |it: &Replica| {
+            known.is_some_and(|row| {
+                row.members.contains(&it.node) || (!it.original && row.copies.contains(&it.node))
+            })
+        };
+        if replicas.iter().all(is_recorded) {
+            return None;
+        }
+        let holders = |original: bool| -> Vec<Vec<u8>> {
+            let new = replicas
+                .iter()
+                .filter(|it| it.original == original && !is_recorded(it));
+            new.map(|it| uuid_bytes(it.node)).collect()
+        };
+        let pipeline = replicas.iter().find_map(|it| it.pipeline);
+        // A container may have gained replicas since it was written.
+        let is_replicated = replicas.len() >= Redundancy::THREE.nodes()
+            || replicas.iter().filter(|it| it.original).count() > 1;
+        let replication = is_replicated
+            .then_some(Redundancy::THREE)
+            .or_else(|| pipeline.and_then(replication_of))
+            .or_else(|| known.map(|row| row.replication))
+            .or_else(|| Some(model.pipeline(pipeline?)?.replication))
+            .unwrap_or(self.settings.default_replication);
+        Some(Command::AdoptContainer(AdoptContainer {
+            id: id.get(),
+            pipeline: uuid_bytes(pipeline.unwrap_or(PipelineId(Uuid::nil()))),
+            factor: replication.factor() as i32,
+            members: holders(true),
+            copies: holders(false),
+            blocks: replicas.iter().map(|it| it.blocks).max().unwrap_or(0),
+            at_ms: self.clock.wall_ms(),
+        }))
+    }
+
+    /// Returns the containers of earlier epochs that no datanode has, or is about to report. SCM may have deleted them
+    /// in the time that it has lost.
+    pub(crate) async fn vanished_containers(&self) -> Vec<u64> {
+        let mut awaited = self.node_views();
+        awaited.retain(|node| {
+            node.health != Health::Dead && !(node.registered && self.nodes.has_all_disks(node.id))
+        });
+        let (epoch, mut vanished) = (self.store.model().epoch().number, Vec::new());
+        self.for_each_container(|container| {
+            if container.id.get() < epoch
+                && container.state != LifeCycleState::Deleted
+                && self.replicas.reported(container.id).is_empty()
+                && !awaited.iter().any(|node| container.may_be_on(node.id))
+            {
+                vanished.push(container.id.get());
+            }
+        })
+        .await;
+        vanished
+    }
+}
