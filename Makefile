@@ -141,6 +141,7 @@ soak: root tools test-binaries upgrade-test
 	MINUTES=$${MINUTES:-60} cargo test -p ozone-tests-wire --test wire -- fuzz:: --nocapture
 	CASES=$${CASES:-1000} cargo test -p ozone-tests --test commands -- rights::matrix::each_operation
 	MINUTES=$${MINUTES:-60} RATE=$${RATE:-100} cargo test -p ozone-tests --test commands -- rights::intruders --nocapture
+	MINUTES=$${CERT_MINUTES:-10} ROUNDS=2 cargo test -p ozone-tests --test servers -- certificates::rotation --nocapture
 	RECON_FILES=$${RECON_FILES:-1000000} cargo test -p ozone-tests --test recon -- scale:: --nocapture
 	STEPS=$${DRILL_STEPS:-200} DISASTERS=$${DRILL_DISASTERS:-27} cargo test -p ozone-tests --test servers -- maintenance:: --nocapture
 	MEASURE=5 cargo test -p ozone-tests --test servers -- paused_datanode:: --test-threads=1 --nocapture

@@ -84,7 +84,7 @@ impl Scm {
         csr_pem: String,
         current: &Summary,
     ) -> Result<SignCertificateResponse, ScmError> {
-        let (mut current, now_ms) = (current.clone(), self.clock.wall_ms());
+        let mut current = current.clone();
         // Earlier releases did not record whether the period was chosen.
         let has_default_period = !is_unrecorded(current.serial)
             && current.expires_ms.saturating_sub(current.issued_ms)
@@ -94,13 +94,13 @@ impl Scm {
         } else {
             current.expires_ms
         };
-        let ends_ms = *current.lineage.ends_ms.get_or_insert(assumed_ms);
+        current.lineage.ends_ms.get_or_insert(assumed_ms);
         let request = SignCertificateRequest {
             csr_pem,
             node_type: current.subject.role.node_type().to_owned(),
             node_uuid: current.subject.id.clone(),
             host: current.subject.host.clone(),
-            valid_ms: ends_ms.saturating_sub(now_ms).max(1),
+
             ..Default::default()
         };
         self.sign_certificate(request, Some(&current)).await
@@ -302,7 +302,7 @@ impl Scm {
             Role::ScmSub | Role::Join => policy.authority,
             _ => policy.server,
         };
-        let grant = Grant {
+        let mut grant = Grant {
             subject: subject(
                 role,
                 request.host.clone(),
@@ -311,20 +311,19 @@ impl Scm {
             ),
             serial,
             now_ms: self.clock.wall_ms(),
-            lifetime: match request.valid_ms {
-                0 => longest,
-                requested => longest.min(Duration::from_millis(requested)),
-            },
+            lifetime: longest,
             trust_level: policy.trust_level,
         };
+        let lineage = lineage_of(&grant, request.valid_ms, requester);
+        let left_ms = lineage
+            .ends_ms
+            .unwrap_or(u64::MAX)
+            .saturating_sub(grant.now_ms);
+        grant.lifetime = grant.lifetime.min(Duration::from_millis(left_ms));
         let csr = request_der(&request.csr_pem)?;
         let issued = match role {
             Role::ScmSub => issuer.sign_sub(&csr, &grant),
-            _ => issuer.sign_request(
-                &csr,
-                &grant,
-                lineage_of(&grant, request.valid_ms, requester),
-            ),
+            _ => issuer.sign_request(&csr, &grant, lineage),
         };
         let issued = issued.map_err(|error| ScmError::Authority(error.to_string()))?;
         Ok(SignCertificateResponse {

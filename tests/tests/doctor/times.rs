@@ -68,6 +68,22 @@ fn an_authority_that_expires_within_weeks_is_named() {
         "certificate_expiry",
         &["authority", "hdds.x509.max.duration"],
     ));
+    doctor.follow(&doctor.finds("root_rotation", &["not finished"]));
+}
+
+#[test]
+fn a_server_that_misses_a_revocation_is_named() {
+    let mut cluster = secure_scm(&[]);
+    cluster.spawn_with(
+        Daemon::Om,
+        &["--set=ozone.scm.security.service.address=127.0.0.1:1"],
+    );
+    cluster.succeed(&["admin", "cert", "revoke", "--user=daemon", "--force"]);
+    let doctor = cluster.doctor();
+    doctor.finds("revocation_missed", &[cluster.property("ozone.om.address")]);
+    cluster.kill9(Daemon::Om);
+    cluster.start_one(Daemon::Om);
+    doctor.clears("revocation_missed");
 }
 
 #[test]

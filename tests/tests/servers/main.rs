@@ -6,6 +6,7 @@ mod admin;
 mod backpressure;
 mod bad_disks;
 mod bounds;
+mod certificates;
 mod corrupt_logs;
 mod daemons;
 mod diagnostics;

@@ -193,6 +193,10 @@ fn certificates_are_renewed_while_the_cluster_runs() {
     run_as_root(&daemons, &["sh", "volume", "create", "vol"]);
     let dirs = [OM.into(), format!("{DATANODE}/dn")].map(|dir| daemons.dir().join(dir));
     let certificates = || dirs.each_ref().map(|dir| own_certificates(dir));
+    // A running client renews its file, and an unused file expires.
+    let mounted = file(&daemons, "mount.pem");
+    issue_client_cert(&daemons, "root", &mounted);
+    daemons.spawn_with(Daemon::Mount, &[&format!("--set={CLIENT_FILE}={mounted}")]);
     let first = certificates();
     let issued_at = Instant::now();
     // Wait until the initial server and client certificates have expired. Validity has a granularity of seconds.
@@ -207,6 +211,8 @@ fn certificates_are_renewed_while_the_cluster_runs() {
     });
     let refused = run_with_cert(&daemons, "client.pem", &["sh", "volume", "list"]);
     assert_failed(&refused, &["does not accept this side's certificate"]);
+    let renewed = run_with_cert(&daemons, "mount.pem", &["sh", "volume", "list"]);
+    assert!(renewed.status.success(), "{renewed:?}");
     issue_client_cert(&daemons, "root", &file(&daemons, "client.pem"));
     run_as_root(&daemons, &["sh", "volume", "info", "vol"]);
     run_as_root(&daemons, &["sh", "bucket", "create", "vol/bucket"]);

@@ -8,7 +8,7 @@ use crate::doctor::Finding;
 use crate::doctor::Severity::Warning;
 
 const DAY_MS: u64 = 24 * 3600 * 1000;
-/// No server renews an authority.
+/// Only an administrator rotates the root.
 const AUTHORITY_NOTICE_MS: u64 = 60 * DAY_MS;
 const SERVER_NOTICE_MS: u64 = 7 * DAY_MS;
 /// A server renews its certificate when a third of its lifetime is left, unless the grace period is shorter.
@@ -16,13 +16,7 @@ const OVERDUE_DIVISOR: u64 = 4;
 const EFFECT: &str = "new connections will be refused from then on";
 
 pub(super) fn check(seen: &Observation) -> Vec<Finding> {
-    let members = seen
-        .replicas()
-        .filter_map(|(member, report)| Some((member.to_string(), report.server.as_ref()?)));
-    let datanodes = seen.datanodes().filter(|node| !node.is_silent());
-    let datanodes = datanodes
-        .filter_map(|node| Some((node.to_string(), node.0.report.as_ref()?.server.as_ref()?)));
-    let servers: Vec<_> = members.chain(datanodes).collect();
+    let servers = super::servers(seen);
     let authority = servers
         .iter()
         .filter_map(|(_, server)| {
@@ -34,12 +28,20 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
             )
         })
         .min();
-    let authority = authority.filter(|left| *left < AUTHORITY_NOTICE_MS).map(|left| {
-        Finding::new(Warning, format!("a certificate authority of the cluster expires in {}", time(left)))
+    let authority = authority
+        .filter(|left| *left < AUTHORITY_NOTICE_MS)
+        .map(|left| {
+            Finding::new(
+                Warning,
+                format!(
+                    "a certificate authority of the cluster expires in {}",
+                    time(left)
+                ),
+            )
             .cause("it was issued for hdds.x509.max.duration, and is not renewed automatically")
             .effect(EFFECT)
-            .command("ozone getconf confKey hdds.x509.max.duration   # the root cannot be rotated: copy the data to a new cluster")
-    });
+            .command("ozone admin cert rotate")
+        });
     authority
         .into_iter()
         .chain(servers.iter().filter_map(overdue))

@@ -34,6 +34,8 @@ mod pipeline_lagging;
 mod quota;
 mod replica_diverged;
 mod replication_stopped;
+mod revocation_missed;
+mod root_rotation;
 mod safe_mode;
 mod simple_authentication;
 mod single_copy;
@@ -42,6 +44,7 @@ mod stale_uploads;
 mod under_replicated;
 mod upgrade_pending;
 
+use ozone_proto::monitor::ServerReport;
 use std::time::Duration;
 
 use ozone_common::units::{rounded_duration, rounded_size as size};
@@ -68,6 +71,8 @@ pub(super) const ALL: &[Rule] = rules![
     metadata_disk_full,
     clock_skew,
     certificate_expiry,
+    revocation_missed,
+    root_rotation,
     simple_authentication,
     datanode_silent,
     datanode_unreachable,
@@ -204,4 +209,15 @@ fn lost_copies(seen: &Observation) -> String {
         true => "copies are damaged or lag behind, or a datanode has lost them".to_owned(),
         false => causes.join("; "),
     }
+}
+
+/// Returns the name and the report of each server that replies.
+fn servers(seen: &Observation) -> Vec<(String, &ServerReport)> {
+    let members = seen
+        .replicas()
+        .filter_map(|(member, report)| Some((member.to_string(), report.server.as_ref()?)));
+    let datanodes = seen.datanodes().filter(|node| !node.is_silent());
+    let datanodes = datanodes
+        .filter_map(|node| Some((node.to_string(), node.0.report.as_ref()?.server.as_ref()?)));
+    members.chain(datanodes).collect()
 }

@@ -81,6 +81,8 @@ fn a_login_needs_a_ticket_of_a_user_and_the_right_server() {
         "sh volume list --set hdds.scm.kerberos.principal=HTTP/127.0.0.1",
         "not the principal of this server (scm/_HOST)",
     );
+    secure.ok(ADMIN, &format!("admin cert revoke --user {OWNER} --force"));
+    refused(OWNER, "sh volume list", "revoked");
     kdc.kdestroy(OWNER);
     refused(OWNER, "sh volume list", "run kinit");
     refused(OWNER, "admin safemode status", "run kinit");

@@ -107,7 +107,10 @@ fn servers_renew_their_certificates_while_the_primary_is_down() {
     start_other_servers(&mut cluster);
     cluster.kill9(1);
     // A certificate that is issued now outlives those of the servers.
-    issue(&cluster, 2);
+    cluster.succeed(
+        2,
+        &["admin", "cert", "client", "root", &root, "--valid=20s"],
+    );
     wait_for(TIMEOUT, || {
         let output = cluster.daemons.ozone(&["sh", "volume", "list"]);
         let error = String::from_utf8_lossy(&output.stderr).into_owned();

@@ -195,7 +195,7 @@ async fn only_members_fetch_checkpoints(cluster: &Daemons, user: &User) {
     }
 }
 
-async fn a_user_does_not_renew_its_certificate(cluster: &Daemons, user: &User) {
+async fn a_user_gets_no_certificate_on_new_terms(cluster: &Daemons, user: &User) {
     let signer = Signer {
         scm: vec![
             cluster
@@ -228,5 +228,5 @@ async fn a_certificate_gives_the_rights_of_its_owner_and_no_others() {
     changed_programs_lose_their_privileges(&root, &user, tree).await;
     a_datanode_reports_under_its_own_id_only(&cluster, &user).await;
     only_members_fetch_checkpoints(&cluster, &user).await;
-    a_user_does_not_renew_its_certificate(&cluster, &user).await;
+    a_user_gets_no_certificate_on_new_terms(&cluster, &user).await;
 }

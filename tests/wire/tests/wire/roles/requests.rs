@@ -27,7 +27,8 @@ const FOR_ANYONE: &[&str] = &[
 const FOR_MEMBERS: &[&str] = &[
     DATANODE,
     "DiscoveryService",
-    "ScmCertificateService",
+    "ScmSecurityService.GetTrustList",
+    "ScmSecurityService.RenewCertificate",
     "VirtualBlockService",
 ];
 const FOR_DATANODES: &[&str] = &["ScmDatanodeService", "ScmSecurityService.GetSecretKeys"];
