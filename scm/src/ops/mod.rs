@@ -211,7 +211,7 @@ impl Command {
     /// Returns the version that a member's software needs to apply the command.
     pub(crate) fn version(&self) -> u32 {
         match self {
-            Self::WitnessOm(_) => COMMAND_VERSION,
+            Self::WitnessOm(_) => EPOCH_VERSION,
             Self::SetSafeMode(_) => 3,
             Self::ChangeTrust(_) => ChangeTrust::VERSION,
             Self::AddJoinToken(_) | Self::UseJoinToken(_) | Self::AddDataKeys(_) => ROLES_VERSION,

@@ -2,9 +2,12 @@
 
 use ozone_proto::epoch::{OmRecord, Position};
 
+use super::suspension::suspend;
 use super::{Op, Outcome, Refusal};
 use crate::model::{Change, QueueError, View};
 use crate::rows::{OmWitnessRow, ROW_VERSION};
+
+const REASON: &str = "the OM has begun a new epoch";
 
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct WitnessOm {
@@ -39,10 +42,21 @@ impl Op for WitnessOm {
     }
 
     fn apply(&self, view: View<'_>, out: &mut Vec<Change>) -> Result<Outcome, QueueError> {
+        let model = view.model;
+        if self.record.position.unwrap_or_default().epoch
+            != stored_position(view).unwrap_or_default().epoch
+        {
+            let reason = match model.suspension() {
+                None => REASON.to_owned(),
+                Some(earlier) if earlier.reason.contains(REASON) => earlier.reason.clone(),
+                Some(earlier) => format!("{}, and {REASON}", earlier.reason),
+            };
+            suspend(model, &reason, self.at_ms, out);
+        }
         out.push(Change::OmWitness(OmWitnessRow {
             version: ROW_VERSION,
             record: Some(self.record.clone()),
-            scm_epoch: view.model.om_witness().scm_epoch,
+            scm_epoch: model.epoch().number,
         }));
         Ok(Outcome::Done)
     }

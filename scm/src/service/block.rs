@@ -26,7 +26,7 @@ use crate::block::choose::ExcludeList;
 use crate::container::{Container, id_from_wire, id_to_wire};
 use crate::error::ScmError;
 use crate::node::is_decommission;
-use crate::ops::{COMMAND_VERSION, Command, WitnessOm};
+use crate::ops::{Command, EPOCH_VERSION, WitnessOm};
 use crate::pipeline::wire;
 use crate::scm::Scm;
 use crate::transport::require;
@@ -217,11 +217,11 @@ impl BlockService {
                 }))
                 .await?;
         }
-        let unsupported = scm.log.require_version(COMMAND_VERSION).is_err();
+        let unsupported = scm.log.require_version(EPOCH_VERSION).is_err();
         let model = scm.store.model();
         Ok(WitnessOmResponse {
             record: model.om_witness().record.clone(),
-            outdated: model.om_witness().scm_epoch != 0,
+            outdated: model.om_witness().scm_epoch != model.epoch().number,
             started_ns: scm.started_ns,
             unsupported,
         })

@@ -15,7 +15,10 @@ use ozone_proto::fsck::{
 };
 use ozone_proto::hdds::LifeCycleState;
 use ozone_proto::om::{Status, om_request, om_response};
-use ozone_proto::scm::{GetContainerResponse, ListContainersRequest, ReplicaState};
+use ozone_proto::scm::{
+    DeletionSuspension, GetContainerResponse, ListContainersRequest, ReplicaState,
+    ResumeDeletionRequest,
+};
 
 use crate::admin::target::{self, Admin, DEADLINE, call};
 use crate::daemon::blocking;
@@ -51,7 +54,7 @@ impl Cluster {
         let config = blocking(move || ClientConfig::from_config(&config)).await?;
         let mut config = config?;
         config.first_deadline = DEADLINE;
-        let client = Client::connect(config).await?;
+        let client = Client::connect(config).await?.pinned();
         let cluster = Self { client, scm };
         let of_om = cluster
             .ask_om(Query::Uses(BlockList::default()))
@@ -93,6 +96,23 @@ impl Cluster {
                 reply => return Ok(reply?.extents.unwrap_or_default()),
             }
         }
+    }
+
+    /// Makes SCM learn of the OM's epoch now. The OM reports it before each deletion, even an empty one.
+    pub(super) async fn confirm_epoch(&self) -> Result<()> {
+        let request = om_request::Body::DeleteLeakedBlocks(DeleteLeakedBlocksRequest::default());
+        self.client.call_om(request, Some).await?;
+        Ok(())
+    }
+
+    pub(super) async fn suspension(&self) -> Result<Option<DeletionSuspension>> {
+        Ok(self.scm.status().await?.suspension)
+    }
+
+    /// Fails if another suspension has followed `id`.
+    pub(super) async fn resume_deletion(&self, id: u64) -> Result<()> {
+        let scm = &self.scm;
+        call!(scm.resume_deletion(ResumeDeletionRequest { id })).map(drop)
     }
 
     /// Queues blocks for deletion on all replicas.

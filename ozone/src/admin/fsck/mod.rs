@@ -2,6 +2,7 @@
 
 mod check;
 mod cluster;
+mod losses;
 mod rate;
 mod report;
 mod unreferenced;
@@ -36,6 +37,12 @@ pub(super) struct FsckArgs {
     /// Deletes the leaked blocks that most replicas of their closed container no longer have.
     #[arg(long, conflicts_with = "path")]
     delete_leaked: bool,
+    /// After a restore: lists the losses, deletes all unreferenced blocks for good, and resumes deletion. Exits with 0 then.
+    #[arg(long, conflicts_with_all = ["path", "delete_leaked"])]
+    accept_losses: bool,
+    /// Prints the plan of --accept-losses, and changes nothing.
+    #[arg(long, requires = "accept_losses")]
+    dry_run: bool,
     /// Prints JSON.
     #[arg(long)]
     json: bool,
@@ -64,7 +71,18 @@ pub(super) async fn run(args: FsckArgs, config: Config) -> ExitCode {
     let mut report = Report::new(&args);
     let checked = async {
         let cluster = Cluster::connect(config).await?;
-        Check::new(&args, &cluster, &mut report).run().await
+        if args.accept_losses {
+            cluster.confirm_epoch().await?;
+        }
+        let suspension = cluster.suspension().await?;
+        report.set_suspension(suspension.as_ref().map(|it| it.reason.clone()));
+        Check::new(&args, &cluster, &mut report).run().await?;
+        match suspension {
+            _ if !args.accept_losses => {}
+            Some(suspension) => losses::accept(&args, &cluster, suspension.id, &mut report).await?,
+            None => eprintln!("Deletion is not suspended: --accept-losses has changed nothing."),
+        }
+        anyhow::Ok(())
     };
     if let Err(error) = checked.await {
         let error = describe(&error);

@@ -77,6 +77,9 @@ pub(super) struct Report {
     miscounts: Vec<String>,
     is_truncated: bool,
     incomplete: Option<String>,
+    /// Why deletion is suspended.
+    suspension: Option<String>,
+    is_accepted: bool,
 }
 
 impl Report {
@@ -94,6 +97,8 @@ impl Report {
             miscounts: Vec::new(),
             is_truncated: false,
             incomplete: None,
+            suspension: None,
+            is_accepted: false,
         }
     }
 
@@ -212,10 +217,32 @@ impl Report {
         self.incomplete = Some(reason);
     }
 
+    pub(super) fn set_suspension(&mut self, reason: Option<String>) {
+        self.suspension = reason;
+    }
+
+    /// Records the end of the suspension, and the deletions of `sweep`.
+    pub(super) fn set_accepted(&mut self, sweep: &Self) {
+        self.counts.deleted += sweep.counts.deleted;
+        (self.suspension, self.is_accepted) = (None, true);
+    }
+
+    /// Whether every known replica has answered.
+    pub(super) fn is_complete(&self) -> bool {
+        self.incomplete.is_none() && self.counts.unlisted_replicas == 0
+    }
+
+    /// Returns the numbers of unreadable extents and of unreferenced blocks.
+    pub(super) fn losses(&self) -> (u64, u64) {
+        (self.counts.unreadable, self.counts.unreferenced)
+    }
+
     /// Returns the result and its exit code.
     fn status(&self) -> (&'static str, u8) {
         let counts = &self.counts;
-        if counts.unreadable > 0 {
+        if self.is_accepted {
+            ("LOSSES_ACCEPTED", 0)
+        } else if counts.unreadable > 0 {
             (State::Unreadable.name(), 2)
         } else if self.incomplete.is_some() {
             ("INCOMPLETE", 3)
@@ -283,6 +310,7 @@ impl Report {
             "deep": self.deep,
             "status": self.status().0,
             "error": self.incomplete,
+            "deletionSuspended": self.suspension,
             "containers": counts.containers,
             "blocks": counts.blocks,
             "files": counts.files,
@@ -367,7 +395,13 @@ impl fmt::Display for Report {
         for (name, count) in totals.iter().filter(|(_, count)| *count > 0) {
             writeln!(f, "{name}: {count}")?;
         }
-        if self.unreferenced.iter().any(|it| it.is_deletable) {
+        if let Some(reason) = &self.suspension {
+            writeln!(f, "Deletion is suspended, because {}.", printable(reason))?;
+            writeln!(
+                f,
+                "Next, unless a newer copy of the metadata exists: ozone admin fsck --accept-losses"
+            )?;
+        } else if !self.is_accepted && self.unreferenced.iter().any(|it| it.is_deletable) {
             writeln!(f, "Next: ozone admin fsck --delete-leaked")?;
         }
         if let Some(reason) = &self.incomplete {
