@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use ozone_common::config::{Config, ConfigError};
 use ozone_model::Redundancy;
-use ozone_model::Redundancy;
 use ozone_security::secret_keys::RotationPolicy;
 
 use crate::node::health::HealthTimeouts;

@@ -29,8 +29,8 @@ use crate::client::Caller;
 use crate::error::StartError;
 use crate::members::Members;
 use crate::server::{ScmOptions, blocking};
+use crate::state_machine::StoreError;
 use crate::storage_dirs::{Environment, Identity, Layout, NewScm, format, prepare};
-use crate::tables::StoreError;
 
 const BLOCK_KEY: &str = "ozone.scm.block.client.address";
 /// How long `--init` waits for another SCM to show that a cluster exists.
