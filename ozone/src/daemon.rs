@@ -31,6 +31,13 @@ pub(crate) struct ScmArgs {
     /// Prepares this SCM to join the running SCMs: takes their cluster id, obtains a sub-CA, then exits.
     #[arg(long, conflicts_with = "init")]
     bootstrap: bool,
+    /// After the loss of all SCMs: formats an SCM that adopts the containers of the datanodes, then exits. Reads the
+    /// cluster's identity from hdds/VERSION in this data directory of any datanode.
+    #[arg(long, group = "destructive", conflicts_with_all = ["init", "bootstrap"], value_name = "DATA_DIR")]
+    rebuild: Option<std::path::PathBuf>,
+    /// Only prints the plan.
+    #[arg(long, requires = "destructive")]
+    dry_run: bool,
 }
 
 /// Arguments of `ozone om`.
@@ -93,6 +100,9 @@ pub(crate) async fn blocking<T: Send + 'static>(
 /// `ozone scm`.
 pub(crate) async fn scm(args: ScmArgs, config: Config) -> Result<()> {
     let options = ScmOptions::new(config);
+    if let Some(data_dir) = args.rebuild {
+        return crate::rebuild::scm(options, data_dir, args.dry_run).await;
+    }
     if args.init {
         let initialized = ozone_scm::init_if_primary(&options, args.clusterid).await;
         return report_format("initialization", initialized?);

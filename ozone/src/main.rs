@@ -13,6 +13,7 @@ mod mount_helper;
 mod otlp;
 mod output;
 mod profile;
+mod rebuild;
 mod recover;
 mod signals;
 mod top;

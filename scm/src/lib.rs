@@ -33,6 +33,7 @@ mod model;
 mod node;
 mod ops;
 mod pipeline;
+mod rebuild;
 mod replication;
 mod reports;
 mod rows;
@@ -54,6 +55,7 @@ pub use error::{ScmError, StartError};
 pub use issue::{CertificateFor, create_join_token, issue};
 #[doc(hidden)]
 pub use lock::enforce_lock_order;
+pub use rebuild::Rebuild;
 pub use server::{Addresses, ScmOptions, ScmServer};
 pub use setup::{bootstrap, bootstrap_unless_primary, init, init_if_primary, survivor};
 pub use storage_dirs::{Identity, LAYOUT_VERSION, Layout};

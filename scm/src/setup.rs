@@ -59,13 +59,19 @@ pub fn init(config: &Config, cluster_id: Option<&str>) -> Result<Identity, Start
 pub fn survivor(config: &Config, disk: &dyn Disk) -> Result<Survivor, StartError> {
     let members = Members::find(config)?;
     let layout = Layout::new(config, &members)?;
-    ozone_kv::check_unused(&layout.db).map_err(StoreError::from)?;
+    check_stopped(&layout)?;
     Ok(Survivor {
         group_id: layout.identity(disk)?.group,
         database: layout.db,
         storage_dir: layout.ratis,
         others: members.other_ratis(),
     })
+}
+
+/// Fails if an SCM has the database open. Blocking.
+pub(crate) fn check_stopped(layout: &Layout) -> Result<(), StartError> {
+    ozone_kv::check_unused(&layout.db).map_err(StoreError::from)?;
+    Ok(())
 }
 
 /// Like [`init`], but refuses to create a cluster while another configured SCM runs. Returns `None`, and has no effect,
@@ -274,7 +280,7 @@ async fn request_sub_authority(
 }
 
 /// Returns the address of another SCM that accepts connections. That needs no credentials, and finds a paused SCM too.
-async fn find_running(
+pub(crate) async fn find_running(
     options: &ScmOptions,
     members: &Members,
 ) -> Result<Option<String>, StartError> {

@@ -65,7 +65,7 @@ impl Identity {
 }
 
 /// Parses the UUID part of a cluster id.
-fn group_of(cluster_id: &str) -> Result<Uuid, StartError> {
+pub(crate) fn group_of(cluster_id: &str) -> Result<Uuid, StartError> {
     let uuid = cluster_id
         .strip_prefix("CID-")
         .and_then(|text| text.parse().ok());

@@ -145,6 +145,17 @@ impl Authority {
         }))
     }
 
+    /// Returns the directory and the cluster id of each CA under `base`. Blocking.
+    pub(crate) fn clusters(base: &Path) -> Result<Vec<(PathBuf, String)>, StartError> {
+        let (dirs, mut found) = (Dirs::below(base), Vec::new());
+        for dir in [dirs.root, dirs.sub] {
+            let subject =
+                load(&dir)?.and_then(|ca| Subject::of_certificate(ca.credentials().certificate()));
+            found.extend(subject.map(|subject| (dir, subject.cluster_id)));
+        }
+        Ok(found)
+    }
+
     /// Returns the serial number of the sub-CA certificate.
     pub(crate) fn serial(&self) -> Result<String, StartError> {
         let own = self.sub.credentials().certificate();

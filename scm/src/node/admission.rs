@@ -20,7 +20,7 @@ pub(crate) enum AdmissionError {
     Duplicate { node: String, address: String },
     /// The datanode belongs to another cluster.
     #[error(
-        "datanode {node} belongs to cluster {theirs}, but this SCM serves cluster {ours}: correct the datanode's SCM addresses, or empty this SCM's directories and bootstrap it"
+        "datanode {node} belongs to cluster {theirs}, but this SCM serves cluster {ours}: correct the datanode's SCM addresses, or empty this SCM's directories and bootstrap it. If all SCMs were lost, run `ozone scm --rebuild`"
     )]
     OtherCluster {
         node: String,
@@ -29,7 +29,7 @@ pub(crate) enum AdmissionError {
     },
     /// The datanode was formatted for another cluster with the same id.
     #[error(
-        "datanode {node} was formatted by a cluster with cTime {theirs}, this cluster has cTime {ours}"
+        "datanode {node} was formatted by a cluster with cTime {theirs}, this cluster has cTime {ours}: if all SCMs were lost, run `ozone scm --rebuild`"
     )]
     OtherFormat {
         node: String,

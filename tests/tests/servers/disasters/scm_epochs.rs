@@ -1,1 +1,335 @@
 //! An SCM that goes back in time, or is lost.
+
+use std::fs;
+use std::path::PathBuf;
+
+use nix::sys::signal::Signal;
+use ozone_tests::blocks::BlockLocation;
+use ozone_tests::content::{bytes, write_durably};
+use ozone_tests::refused::{Refused, assert_refused};
+use ozone_tests::scms::{ALL, Scms, TIMEOUT};
+use ozone_tests::wait::wait_for;
+use ozone_tests::{Daemon, DaemonOptions, Daemons, metrics};
+
+use super::{accept_losses, copy_dir, put_back};
+
+/// Too large to be stored inline.
+const KEY_SIZE: usize = 100 << 10;
+const NEW_EPOCH: &str = "began a new epoch";
+
+fn options(datanodes: usize) -> DaemonOptions {
+    DaemonOptions {
+        datanodes,
+        replication: if datanodes < 3 { "ONE" } else { "THREE" },
+        properties: vec![
+            ("ozone.block.deleting.service.interval", "1s"),
+            ("ozone.om.freed.block.grace", "1s"),
+        ],
+        ..DaemonOptions::default()
+    }
+}
+
+fn run(cluster: &Daemons, line: &str) -> String {
+    cluster.succeed(&line.split(' ').collect::<Vec<_>>())
+}
+
+fn others(cluster: &Daemons) -> Vec<Daemon> {
+    cluster
+        .datanode_numbers()
+        .map(Daemon::Datanode)
+        .chain([Daemon::Om])
+        .collect()
+}
+
+fn start_others(cluster: &mut Daemons) {
+    run(cluster, "om --init");
+    for daemon in others(cluster) {
+        cluster.start_one(daemon);
+    }
+    run(cluster, "sh volume create vol");
+    run(cluster, "sh bucket create vol/bucket");
+}
+
+fn put_with(cluster: &Daemons, n: u64, flags: &str) -> BlockLocation {
+    let source = cluster.dir().join("source");
+    fs::write(&source, bytes(n, KEY_SIZE)).unwrap();
+    run(
+        cluster,
+        &format!("sh key put {flags}vol/bucket/{n} {}", source.display()),
+    );
+    BlockLocation::parse_all(&run(cluster, &format!("sh key info vol/bucket/{n}"))).remove(0)
+}
+
+fn put(cluster: &Daemons, n: u64) -> BlockLocation {
+    put_with(cluster, n, "")
+}
+
+fn delete(cluster: &Daemons, n: u64) {
+    run(cluster, &format!("sh key delete vol/bucket/{n}"));
+}
+
+fn assert_readable(cluster: &Daemons, keys: &[u64]) {
+    for &n in keys {
+        let output = cluster.ozone(&["sh", "key", "cat", &format!("vol/bucket/{n}")]);
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert!(output.stdout == bytes(n, KEY_SIZE), "key {n}: {error}");
+    }
+}
+
+fn files(cluster: &Daemons, block: &BlockLocation) -> Vec<PathBuf> {
+    cluster
+        .datanode_numbers()
+        .filter_map(|n| block.file(&cluster.data_dir(n)))
+        .collect()
+}
+
+fn wait_until(what: &str, holds: impl Fn() -> bool) {
+    wait_for(TIMEOUT, || {
+        holds().then_some(()).ok_or(format!("expected {what}"))
+    });
+}
+
+fn wait_closed(cluster: &Daemons, block: &BlockLocation) {
+    let info = format!("admin container info {}", block.container);
+    wait_until("a closed container", || {
+        run(cluster, &info).contains("Container State: CLOSED")
+    });
+}
+
+fn close(cluster: &Daemons, block: &BlockLocation) {
+    run(
+        cluster,
+        &format!("admin container close {}", block.container),
+    );
+    wait_closed(cluster, block);
+}
+
+fn wait_for_epoch(cluster: &Daemons, reason: &str) {
+    cluster.doctor().finds("deletion_suspended", &[reason]);
+    cluster.doctor().clears("safe_mode");
+}
+
+/// Ends the suspension, and waits for a healthy cluster.
+fn accept(cluster: &Daemons) {
+    accept_losses(cluster);
+    wait_for(TIMEOUT, || {
+        let output = cluster.doctor().run(&[]);
+        let report = String::from_utf8_lossy(&output.stdout).into_owned();
+        output.status.success().then_some(()).ok_or(report)
+    });
+}
+
+fn copy_of(scms: &Scms, n: usize) -> PathBuf {
+    scms.dir(n).with_extension("copy")
+}
+
+fn take_copies(scms: &mut Scms, members: &[usize]) {
+    restart(scms, members, |scms, n| {
+        copy_dir(&scms.dir(n), &copy_of(scms, n))
+    });
+}
+
+fn go_back(scms: &mut Scms, members: &[usize]) {
+    restart(scms, members, |scms, n| {
+        put_back(&copy_of(scms, n), &scms.dir(n))
+    });
+}
+
+fn restart(scms: &mut Scms, members: &[usize], meanwhile: impl Fn(&Scms, usize)) {
+    members.iter().for_each(|&n| scms.kill9(n));
+    members.iter().for_each(|&n| meanwhile(scms, n));
+    members.iter().for_each(|&n| scms.spawn(n));
+    members.iter().for_each(|&n| scms.wait_healthy(n));
+}
+
+fn rebuild(scms: &Scms, flags: &[&str]) -> String {
+    let data = scms.daemons.data_dir(1);
+    scms.succeed(
+        1,
+        &[&["scm", "--rebuild", data.to_str().unwrap()], flags].concat(),
+    )
+}
+
+#[test]
+fn an_old_copy_of_scm_adopts_newer_containers_repeats_no_id_and_deletes_only_after_agreement() {
+    let mut scms = Scms::single(options(3));
+    scms.start_primary();
+    start_others(&mut scms.daemons);
+    let emptied = put(&scms.daemons, 1);
+    close(&scms.daemons, &emptied);
+    let older = put(&scms.daemons, 2);
+    take_copies(&mut scms, &[1]);
+
+    let cluster = &scms.daemons;
+    let chunks: Vec<_> = files(cluster, &emptied)
+        .iter()
+        .map(|file| file.with_file_name(""))
+        .collect();
+    delete(cluster, 1);
+    wait_until("a deleted container", || {
+        !chunks.iter().any(|dir| dir.exists())
+    });
+    close(cluster, &older);
+    let mut issued = Vec::new();
+    for n in 3..6 {
+        let block = put(cluster, n);
+        close(cluster, &block);
+        issued.push(block);
+    }
+    issued.push(put(cluster, 6));
+    assert!(!scms.log(1).contains(NEW_EPOCH));
+
+    for n in [7, 8] {
+        go_back(&mut scms, &[1]);
+        wait_for_epoch(&scms.daemons, "old copy");
+        let new = put(&scms.daemons, n);
+        assert!(
+            issued
+                .iter()
+                .all(|old| old.container < new.container && old.local < new.local)
+        );
+        issued.push(new);
+    }
+    assert_readable(&scms.daemons, &[2, 3, 4, 5, 6, 7, 8]);
+
+    delete(&scms.daemons, 2);
+    let (port, op) = (
+        scms.daemons.http_port(Daemon::Scm),
+        [r#"op="AddDeletedBlocks""#.to_owned()],
+    );
+    wait_until("a queued deletion", || {
+        metrics::sum(port, "scm_applied_commands_total", &op) > 0
+    });
+    restart(&mut scms, &[1], |_, _| ());
+    let cluster = &scms.daemons;
+    wait_for_epoch(cluster, "old copy");
+    close(cluster, &put(cluster, 9));
+    assert_eq!(files(cluster, &older).len(), 3);
+    accept(cluster);
+    wait_until("a deleted block", || files(cluster, &older).is_empty());
+    assert_eq!(scms.log(1).matches(NEW_EPOCH).count(), 2);
+}
+
+#[test]
+fn failovers_begin_no_epoch_but_old_copies_of_three_scms_do_although_no_container_is_new() {
+    let mut scms = Scms::three(options(1));
+    scms.start_primary();
+    scms.join(2);
+    scms.join(3);
+    start_others(&mut scms.daemons);
+    let block = put(&scms.daemons, 1);
+    take_copies(&mut scms, &ALL);
+    let paused = scms.leader();
+    scms.signal(paused, Signal::SIGSTOP);
+    let position = scms.daemons.dir().join("datanode-1/metadata/scm.position");
+    close(&scms.daemons, &block);
+    scms.signal(paused, Signal::SIGCONT);
+    scms.wait_healthy(paused);
+    let saved = fs::read(&position).ok();
+    run(&scms.daemons, "admin replicationmanager start");
+    wait_until("a saved position", || fs::read(&position).ok() != saved);
+    assert!(ALL.iter().all(|&n| !scms.log(n).contains(NEW_EPOCH)));
+
+    scms.daemons.kill9(Daemon::Datanode(1));
+    go_back(&mut scms, &ALL);
+    scms.daemons.start_one(Daemon::Datanode(1));
+    wait_for_epoch(&scms.daemons, "old copy");
+    put(&scms.daemons, 2);
+    assert_readable(&scms.daemons, &[1, 2]);
+    accept(&scms.daemons);
+}
+
+#[test]
+fn a_lost_scm_is_rebuilt_under_a_running_mount_and_containers_keep_their_replication() {
+    let mut scms = Scms::single(options(3));
+    scms.start_primary();
+    start_others(&mut scms.daemons);
+    scms.daemons.start_one(Daemon::Mount);
+    let bucket = scms.daemons.bucket("vol", "bucket");
+    let closed = put(&scms.daemons, 1);
+    close(&scms.daemons, &closed);
+    let open = put(&scms.daemons, 2);
+    let single = put_with(&scms.daemons, 3, "--type RATIS --replication ONE ");
+    write_durably(&bucket.join("4"), &bytes(4, KEY_SIZE)).unwrap();
+    let data = scms.daemons.data_dir(1);
+    for (dir, word) in [
+        (data.to_str().unwrap(), "scm.db"),
+        ("/nowhere", "hdds.datanode.dir"),
+    ] {
+        assert_refused(
+            &Refused::from(&scms.ozone(1, &["scm", "--rebuild", dir])),
+            &[word],
+        );
+    }
+
+    scms.lose_disk(1);
+    // As the service unit does on an empty disk.
+    scms.succeed(1, &["scm", "--init"]);
+    let wrong = scms.version(1, "clusterID");
+    assert!(rebuild(&scms, &["--dry-run"]).contains("ca.replaced-"));
+    assert_eq!(scms.version(1, "clusterID"), wrong);
+    rebuild(&scms, &[]);
+    scms.start(1);
+    wait_for_epoch(&scms.daemons, "rebuilt");
+    assert!(fs::read(bucket.join("2")).unwrap() == bytes(2, KEY_SIZE));
+    write_durably(&bucket.join("5"), &bytes(5, KEY_SIZE)).unwrap();
+    scms.daemons.kill9(Daemon::Om);
+    scms.daemons.start_one(Daemon::Om);
+    let cluster = &scms.daemons;
+    assert_readable(cluster, &[1, 2, 3, 4, 5]);
+    assert!(put(cluster, 6).container > single.container);
+    accept(cluster);
+    for (block, copies) in [(closed, 3), (open, 3), (single, 1)] {
+        wait_closed(cluster, &block);
+        assert_eq!(files(cluster, &block).len(), copies);
+    }
+}
+
+/// Issues the files with which servers join and commands run.
+fn issue_credentials(scms: &mut Scms) {
+    let [join, root] =
+        ["join.pem", "root.pem"].map(|name| scms.daemons.dir().join(name).display().to_string());
+    scms.succeed(1, &["admin", "cert", "join", "--as=scm,om,datanode", &join]);
+    scms.succeed(1, &["admin", "cert", "client", "root", &root]);
+    scms.daemons
+        .set("ozone.security.join.certificate.file", &join);
+    scms.daemons
+        .set("ozone.security.client.certificate.file", &root);
+}
+
+#[test]
+fn a_secure_cluster_is_rebuilt_with_its_certificate_authority_and_without_it() {
+    let mut scms = Scms::three(options(1));
+    scms.daemons.set("ozone.security.enabled", "true");
+    scms.start_primary();
+    issue_credentials(&mut scms);
+    start_others(&mut scms.daemons);
+    put(&scms.daemons, 1);
+
+    scms.kill9(1);
+    assert!(rebuild(&scms, &[]).contains("authority is kept"));
+    scms.start(1);
+    wait_for_epoch(&scms.daemons, "rebuilt");
+    assert_readable(&scms.daemons, &[1]);
+    put(&scms.daemons, 2);
+
+    scms.lose_disk(1);
+    assert!(rebuild(&scms, &[]).contains("new certificate authority"));
+    scms.start(1);
+    issue_credentials(&mut scms);
+    for (daemon, certs) in [
+        (Daemon::Datanode(1), "datanode-1/metadata/dn/certs"),
+        (Daemon::Om, "metadata/om/certs"),
+    ] {
+        scms.daemons.kill9(daemon);
+        let certs = scms.daemons.dir().join(certs);
+        fs::rename(&certs, certs.with_extension("old")).unwrap();
+        scms.daemons.start_one(daemon);
+    }
+    scms.join(2);
+    scms.join(3);
+    wait_for_epoch(&scms.daemons, "rebuilt");
+    put(&scms.daemons, 3);
+    assert_readable(&scms.daemons, &[1, 2, 3]);
+    accept(&scms.daemons);
+}

@@ -132,15 +132,9 @@ impl Drill<'_> {
                     fs::remove_dir_all(self.dir(Scm).join(lost)).unwrap();
                 }
                 let disks = self.fleet.disks.values().flatten();
-                let mut files =
-                    disks.filter_map(|disk| Some(disk.mountpoint()?.join("hdds/VERSION")));
-                let version = files.find(|file| file.exists()).unwrap();
-                succeed(
-                    self.fleet
-                        .daemons
-                        .command(&["scm", "--rebuild"])
-                        .arg(version),
-                );
+                let mut dirs = disks.filter_map(|disk| disk.mountpoint());
+                let data = dirs.find(|dir| dir.join("hdds/VERSION").exists()).unwrap();
+                succeed(self.fleet.daemons.command(&["scm", "--rebuild"]).arg(data));
                 self.start(&[Scm]);
             }
             Disaster::RestoreScm => {
