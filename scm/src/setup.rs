@@ -70,7 +70,10 @@ pub fn survivor(config: &Config, disk: &dyn Disk) -> Result<Survivor, StartError
 
 /// Fails if an SCM has the database open. Blocking.
 pub(crate) fn check_stopped(layout: &Layout) -> Result<(), StartError> {
-    ozone_kv::check_unused(&layout.db).map_err(StoreError::from)?;
+    ozone_kv::check_unused(&layout.db).map_err(|error| StoreError::Table {
+        path: layout.db.clone(),
+        source: error.into(),
+    })?;
     Ok(())
 }
 
