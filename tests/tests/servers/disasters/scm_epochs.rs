@@ -119,6 +119,17 @@ fn accept(cluster: &Daemons) {
     });
 }
 
+/// Waits until SCM 1 has applied such a command since its start.
+fn wait_applied(scms: &Scms, op: &str) {
+    let (port, labels) = (
+        scms.daemons.http_port(Daemon::Scm),
+        [format!("op=\"{op}\"")],
+    );
+    wait_until(op, || {
+        metrics::sum(port, "scm_applied_commands_total", &labels) > 0
+    });
+}
+
 fn copy_of(scms: &Scms, n: usize) -> PathBuf {
     scms.dir(n).with_extension("copy")
 }
@@ -193,13 +204,7 @@ fn an_old_copy_of_scm_adopts_newer_containers_repeats_no_id_and_deletes_only_aft
     assert_readable(&scms.daemons, &[2, 3, 4, 5, 6, 7, 8]);
 
     delete(&scms.daemons, 2);
-    let (port, op) = (
-        scms.daemons.http_port(Daemon::Scm),
-        [r#"op="AddDeletedBlocks""#.to_owned()],
-    );
-    wait_until("a queued deletion", || {
-        metrics::sum(port, "scm_applied_commands_total", &op) > 0
-    });
+    wait_applied(&scms, "AddDeletedBlocks");
     restart(&mut scms, &[1], |_, _| ());
     let cluster = &scms.daemons;
     wait_for_epoch(cluster, "old copy");
@@ -285,6 +290,43 @@ fn a_lost_scm_is_rebuilt_under_a_running_mount_and_containers_keep_their_replica
     }
 }
 
+#[test]
+fn a_replica_that_has_moved_is_found_and_a_deletion_from_before_the_epoch_is_cancelled() {
+    let mut scms = Scms::single(options(1));
+    scms.start_primary();
+    start_others(&mut scms.daemons);
+    let (moved, spared) = (put(&scms.daemons, 1), put(&scms.daemons, 2));
+    take_copies(&mut scms, &[1]);
+    let cluster = &mut scms.daemons;
+    let new = Daemon::Datanode(cluster.add_datanode());
+    cluster.start_one(new);
+    let (_, health) = cluster.health(Daemon::Datanode(1)).unwrap();
+    let decommission = format!(
+        "admin datanode decommission --force {}",
+        health["uuid"].as_str().unwrap()
+    );
+    run(cluster, &decommission);
+    wait_until("a drained datanode", || {
+        run(cluster, "admin datanode list").contains("DECOMMISSIONED")
+    });
+    cluster.retire_datanode(1);
+    go_back(&mut scms, &[1]);
+    wait_for_epoch(&scms.daemons, "old copy");
+    wait_closed(&scms.daemons, &moved);
+    assert_readable(&scms.daemons, &[1, 2]);
+
+    delete(&scms.daemons, 2);
+    wait_applied(&scms, "AddDeletedBlocks");
+    restart(&mut scms, &[1], |scms, n| {
+        drop(scms.succeed(n, &["scm", "--recover"]))
+    });
+    wait_for_epoch(&scms.daemons, "only member");
+    wait_applied(&scms, "RemoveDeletedBlocks");
+    assert!(spared.file(&scms.daemons.data_dir(2)).is_some());
+    run(&scms.daemons, &decommission);
+    accept(&scms.daemons);
+}
+
 /// Issues the files with which servers join and commands run.
 fn issue_credentials(scms: &mut Scms) {
     let [join, root] =
@@ -317,13 +359,15 @@ fn a_secure_cluster_is_rebuilt_with_its_certificate_authority_and_without_it() {
     assert!(rebuild(&scms, &[]).contains("new certificate authority"));
     scms.start(1);
     issue_credentials(&mut scms);
-    for (daemon, certs) in [
-        (Daemon::Datanode(1), "datanode-1/metadata/dn/certs"),
-        (Daemon::Om, "metadata/om/certs"),
+    for (daemon, dir) in [
+        (Daemon::Datanode(1), "datanode-1/metadata/dn"),
+        (Daemon::Om, "metadata/om"),
     ] {
         scms.daemons.kill9(daemon);
-        let certs = scms.daemons.dir().join(certs);
-        fs::rename(&certs, certs.with_extension("old")).unwrap();
+        for name in ["certs", "keys/private.pem"] {
+            let path = scms.daemons.dir().join(dir).join(name);
+            fs::rename(&path, path.with_extension("old")).unwrap();
+        }
         scms.daemons.start_one(daemon);
     }
     scms.join(2);
