@@ -8,6 +8,16 @@ use ozone_tests::scms::TIMEOUT;
 use ozone_tests::wait::wait_for;
 use ozone_tests::{Daemon, DaemonOptions, Daemons};
 
+fn wait_for_three_copies(cluster: &Daemons) {
+    wait_for(TIMEOUT, || {
+        let findings = cluster.doctor().findings();
+        findings
+            .is_empty()
+            .then_some(())
+            .ok_or(format!("{findings:?}"))
+    });
+}
+
 #[test]
 fn files_snapshots_and_open_files_outlive_the_first_datanode() {
     let mut cluster = Daemons::start(DaemonOptions {
@@ -28,18 +38,12 @@ fn files_snapshots_and_open_files_outlive_the_first_datanode() {
     }
     cluster.kill9(Daemon::Scm);
     cluster.start_one(Daemon::Scm);
-    wait_for(TIMEOUT, || {
-        let containers = cluster.succeed(&["admin", "container", "list"]);
-        let is_raised = containers.contains("THREE") && !containers.contains("\"ONE\"");
-        is_raised.then_some(()).ok_or(containers)
-    });
+    wait_for_three_copies(&cluster);
     open.write_all(&content[200_000..]).unwrap();
     open.sync_all().unwrap();
     drop(open);
     write_durably(&bucket.join("new"), &content).unwrap();
-    for rule in ["under_replicated", "copies_unconfirmed", "single_copy"] {
-        cluster.doctor().clears(rule);
-    }
+    wait_for_three_copies(&cluster);
     cluster.assert_fsck_passes("/");
 
     cluster.kill9(Daemon::Datanode(1));

@@ -225,10 +225,10 @@ fn a_cluster_under_load_returns_to_the_previous_release_until_it_is_finalized() 
     cluster.kill9(2);
     assert_refused(
         &Refused::from(&cluster.ozone(2, &["scm"])),
-        &["layoutVersion"],
+        &["start a newer version"],
     );
     let servers = [
-        (Daemon::OmNode(2), "layoutVersion"),
+        (Daemon::OmNode(2), "start a newer version"),
         (Daemon::Datanode(2), "upgrade the datanode"),
     ];
     for (server, words) in servers {
