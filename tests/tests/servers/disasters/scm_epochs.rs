@@ -303,7 +303,7 @@ fn a_replica_that_has_moved_is_found_and_a_deletion_from_before_the_epoch_is_can
     let (_, health) = cluster.health(Daemon::Datanode(1)).unwrap();
     let decommission = format!(
         "admin datanode decommission --force {}",
-        health["uuid"].as_str().unwrap()
+        health["details"]["uuid"].as_str().unwrap()
     );
     run(cluster, &decommission);
     wait_until("a drained datanode", || {
