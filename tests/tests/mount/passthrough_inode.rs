@@ -209,7 +209,7 @@ fn a_store_survives_the_growth_of_a_file_whose_data_has_a_new_address() {
 }
 
 #[test]
-fn each_of_two_concurrent_fsyncs_commits_an_earlier_store() {
+fn fsync_commits_a_store_that_a_concurrent_close_is_collecting() {
     let (cluster, bucket) = single_replica();
     let second = cluster.mount_again();
     let path = bucket.join("f");
@@ -219,16 +219,18 @@ fn each_of_two_concurrent_fsyncs_commits_an_earlier_store() {
     let here = open_to_write(&path);
     let mut mapping = Mapping::of(&path);
     for at in (3_000_000..).step_by(4096).take(20) {
-        mapping.store(at);
         let sync_and_read = || {
+            mapping.store(at);
             here.sync_all().unwrap();
             let mut found = [0; 4];
             there.read_exact_at(&mut found, at as u64).unwrap();
             assert_eq!(&found, b"MMAP", "at {at}");
         };
         std::thread::scope(|scope| {
-            scope.spawn(sync_and_read);
-            sync_and_read();
+            let syncing = scope.spawn(sync_and_read);
+            while !syncing.is_finished() {
+                drop(here.try_clone().unwrap());
+            }
         });
     }
     mapping.end();
