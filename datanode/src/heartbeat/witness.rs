@@ -16,7 +16,7 @@ use prost::Message;
 use tokio_util::sync::CancellationToken;
 
 /// The encoded position, after its CRC-32C.
-const FILE_NAME: &str = "scm.position";
+const FILE_NAME: &str = "datanode.witness";
 /// Heartbeats never wait for a disk, so the file may lag by this time.
 const SAVE_INTERVAL: Duration = Duration::from_secs(1);
 

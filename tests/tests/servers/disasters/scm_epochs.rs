@@ -226,7 +226,10 @@ fn failovers_begin_no_epoch_but_old_copies_of_three_scms_do_although_no_containe
     take_copies(&mut scms, &ALL);
     let paused = scms.leader();
     scms.signal(paused, Signal::SIGSTOP);
-    let position = scms.daemons.dir().join("datanode-1/metadata/scm.position");
+    let position = scms
+        .daemons
+        .dir()
+        .join("datanode-1/metadata/datanode.witness");
     close(&scms.daemons, &block);
     scms.signal(paused, Signal::SIGCONT);
     scms.wait_healthy(paused);
