@@ -6,6 +6,7 @@ pub mod cluster_id;
 pub mod diff_jobs;
 pub(crate) mod members;
 pub mod scm_client;
+pub(crate) mod scm_security;
 pub(crate) mod secrets;
 pub mod state;
 mod tails;

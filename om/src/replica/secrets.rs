@@ -6,17 +6,14 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use ozone_common::worker::{Next, WorkError, Worker};
-use ozone_proto::scm::DataKeyList;
-use ozone_rpc::channel::ClientIdentity;
 use ozone_security::data_keys::{DataKeys, is_encrypted};
-use ozone_security::signer::{SecurityClient, SignError, Signer};
 use parking_lot::RwLock;
 use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;
-use tonic::metadata::AsciiMetadataValue;
 
 use crate::error::{OmError, Result, refuse};
 use crate::replica::Replica;
+use crate::replica::scm_security::ScmSecurity;
 use crate::store::layout_version::Feature;
 
 /// Interval between exchanges with SCM, and between attempts until one succeeds.
@@ -25,9 +22,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The data keys of this OM.
 pub(crate) struct Secrets {
-    scm: Signer,
-    identity: ClientIdentity,
-    cluster_id: AsciiMetadataValue,
+    scm: ScmSecurity,
     keys: RwLock<DataKeys>,
     /// Locked while the file is written.
     dir: Arc<Mutex<PathBuf>>,
@@ -39,18 +34,11 @@ fn storage(error: impl ToString) -> OmError {
 
 impl Secrets {
     /// Reads the copy of the keys in `dir`.
-    pub(crate) async fn open(
-        dir: PathBuf,
-        scm: Signer,
-        identity: ClientIdentity,
-        cluster_id: &str,
-    ) -> Result<Self> {
+    pub(crate) async fn open(dir: PathBuf, scm: ScmSecurity) -> Result<Self> {
         let home = dir.clone();
         let keys = ozone_kv::blocking(move || DataKeys::load(&home)).await;
         Ok(Self {
             scm,
-            identity,
-            cluster_id: cluster_id.parse::<AsciiMetadataValue>().map_err(storage)?,
             keys: RwLock::new(keys.map_err(storage)?.map_err(storage)?),
             dir: Arc::new(Mutex::new(dir)),
         })
@@ -78,24 +66,7 @@ impl Secrets {
 
     async fn exchange(&self) -> Result<()> {
         let known = self.keys.read().clone();
-        let send = |mut client: SecurityClient| {
-            let keys = known.keys().iter().map(|key| key.to_vec().into()).collect();
-            let mut request = tonic::Request::new(DataKeyList { keys });
-            request
-                .metadata_mut()
-                .insert(ozone_rpc::CLUSTER_ID_HEADER, self.cluster_id.clone());
-            async move { client.exchange_data_keys(request).await }
-        };
-        let reply = self.scm.call(self.identity.clone(), send).await;
-        let reply = reply.map_err(|error| {
-            let reason = match error {
-                SignError::Unavailable(cause) => cause.to_string(),
-                SignError::Refused(cause) => cause.to_string(),
-                other => other.to_string(),
-            };
-            OmError::Scm(format!("cannot get the key for S3 secrets: {reason}"))
-        })?;
-        let all = DataKeys::new(reply.keys);
+        let all = self.scm.exchange(&known).await?;
         let dir = self.dir.clone().lock_owned().await;
         if all.keys().len() > self.keys.read().keys().len() {
             let saving = ozone_kv::blocking(move || all.save(&dir).map(|()| (all, dir)));
@@ -107,6 +78,10 @@ impl Secrets {
 }
 
 impl Replica {
+    pub(crate) fn scm_security(&self) -> &ScmSecurity {
+        &self.secrets.scm
+    }
+
     /// Replaces a secret with its ciphertext, once all OMs can read that.
     pub(crate) async fn encrypt_secret(&self, secret: &mut String) -> Result<()> {
         if self.common_layout().has(Feature::EncryptedSecrets) {

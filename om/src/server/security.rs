@@ -9,6 +9,7 @@ use ozone_security::tls::Transport;
 use uuid::Uuid;
 
 use crate::error::{OmError, Result};
+use crate::replica::scm_security::ScmSecurity;
 use crate::replica::secrets::Secrets;
 use crate::server::OmOptions;
 use crate::server::group::split_nodes;
@@ -53,8 +54,13 @@ pub(super) async fn enrol(
     enrolment: Enrolment,
     cluster_id: &str,
 ) -> Result<(Transport, RenewalWorker, Secrets)> {
-    let (dir, scm) = (enrolment.dir.join("keys"), enrolment.signer.clone());
+    let (dir, signer) = (enrolment.dir.join("keys"), enrolment.signer.clone());
     let (transport, keeper) = enrolment.start().await.map_err(start)?;
-    let secrets = Secrets::open(dir, scm, transport.client.clone(), cluster_id).await?;
+    let scm = ScmSecurity {
+        signer,
+        identity: transport.client.clone(),
+        cluster_id: cluster_id.parse().map_err(start)?,
+    };
+    let secrets = Secrets::open(dir, scm).await?;
     Ok((transport, keeper, secrets))
 }

@@ -84,14 +84,20 @@ impl UseJoinToken {
         if token.expires_ms <= self.by.at_ms {
             return Err(refused("expired"));
         }
-        match self.is_repeated(token) || token.uses.len() < token.max_uses as usize {
+        // SCM may have forgotten its uses.
+        if token.created_ms < model.epoch().started_ms {
+            return Err(refused("from before the restore of SCM"));
+        }
+        match self.is_repeated(token, model) || token.uses.len() < token.max_uses as usize {
             true => Ok(token),
             false => Err(refused("used up")),
         }
     }
 
-    fn is_repeated(&self, token: &JoinTokenRecord) -> bool {
-        let since_ms = self.by.at_ms.saturating_sub(JOIN_PERIOD_MS);
+    /// Any revocation ends the period for repeats, or a host could replace its revoked certificate.
+    fn is_repeated(&self, token: &JoinTokenRecord, model: &Model) -> bool {
+        let revoked_ms = model.trust().revocations.iter().map(|it| it.at_ms);
+        let since_ms = revoked_ms.fold(self.by.at_ms.saturating_sub(JOIN_PERIOD_MS), u64::max);
         token
             .uses
             .iter()
@@ -111,7 +117,7 @@ impl Op for UseJoinToken {
     fn apply(&self, view: View<'_>, out: &mut Vec<Change>) -> Result<Outcome, QueueError> {
         let mut tokens = view.model.join_tokens().tokens.clone();
         if let Some(token) = tokens.iter_mut().find(|it| it.digest == self.digest)
-            && !self.is_repeated(token)
+            && !self.is_repeated(token, view.model)
         {
             token.uses.push(self.by.clone());
             out.push(store(tokens));

@@ -14,8 +14,11 @@ use ozone_raft::{Member, RaftError};
 use crate::access::rights::Access;
 use crate::error::{OmError, Result, refuse};
 use crate::ops::operation::{LeaderOperation, Operation, RowBound, Serve, Visitor};
+use crate::replica::Replica;
 
 const RECORD_POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// Within this time, a running OM hears of its removal and exits. It needs its certificate for that.
+const REMOVAL_NOTICE: Duration = Duration::from_secs(3);
 const RECORD_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Operation for ServiceListRequest {
@@ -133,9 +136,24 @@ impl LeaderOperation for RemoveOmRequest {
                 .remove_member(member.id)
                 .await
                 .map_err(|error| refusal(error, member))?;
+            Box::pin(revoke(ctx.leader, member.id)).await?;
         }
         Ok(RemoveOmResponse {})
     }
+}
+
+/// Keeps a removed OM from joining again with its certificate. The task outlasts the tenure.
+async fn revoke(replica: &Replica, id: uuid::Uuid) -> Result<()> {
+    let (scm, clock) = (replica.scm_security().clone(), replica.clock.clone());
+    if !scm.uses_tls() {
+        return Ok(());
+    }
+    let task = tokio::spawn(async move {
+        clock.sleep(REMOVAL_NOTICE).await;
+        scm.revoke_om(id).await
+    });
+    task.await
+        .map_err(|error| OmError::Scm(error.to_string()))?
 }
 
 impl Operation for FinalizeLayoutRequest {

@@ -153,6 +153,13 @@ async fn a_token_admits_its_hosts_in_its_roles_until_it_expires() {
         (Some("/vol/b"), None)
     );
 
+    let issued = Credentials::load_bundle(&winner.mount.unwrap()).unwrap();
+    let serial = ozone_security::chain::serial(issued.certificate()).unwrap();
+    cluster.succeed(2, &["admin", "cert", "revoke", &serial]);
+    for host in ["a", "b"] {
+        redeem(&cluster, 2, &mount, host).await.unwrap_err();
+    }
+
     wait_for(TIMEOUT, || {
         let files = std::fs::read_dir(&audit).unwrap();
         let log: String = files

@@ -1,5 +1,6 @@
 //! The roles of mounts, gateways and Recon, and the join tokens that grant roles.
 
+mod decommission;
 mod join_tokens;
 mod requests;
 mod secrets;
