@@ -44,11 +44,11 @@ mod stale_uploads;
 mod under_replicated;
 mod upgrade_pending;
 
-use ozone_proto::monitor::ServerReport;
 use std::time::Duration;
 
 use ozone_common::units::{rounded_duration, rounded_size as size};
 use ozone_proto::monitor::ReplicaReport;
+use ozone_proto::monitor::ServerReport;
 use ozone_proto::scm::{ContainerSample, StorageReport};
 
 use super::Finding;

@@ -115,7 +115,7 @@ impl Rights {
                 }
                 self.check_datanode(&ContainerCommandRequestProto::decode(request).unwrap())?;
             }
-            (_, "SignCertificate") => {
+            (_, "SignCertificate" | "RenewCertificate") => {
                 let pem = SignCertificateResponse::decode(reply)
                     .unwrap()
                     .certificate_pem;
@@ -130,7 +130,7 @@ impl Rights {
                 let issued = token.is_ok_and(|token| self.tokens.contains_key(&token.password));
                 require(issued, "read a map without a token")?;
             }
-            (_, "Status" | "ListContainers" | "GetCaCertificates") => {}
+            (_, "Status" | "ListContainers" | "GetCaCertificates" | "GetTrustList") => {}
             _ => return Err("called a method for servers or administrators".to_owned()),
         }
         Ok(true)
