@@ -58,7 +58,7 @@ async fn no_file_holds_a_secret_and_either_copy_of_the_key_suffices() {
     let printed = cluster.succeed(&words("s3 getsecret -u ann"));
     let generated = secret_of(&host, "ann").await.unwrap();
     assert!(printed.contains(&generated));
-    cluster.succeed(&words("sh snapshot create vol/tree s1"));
+    cluster.succeed(&words("sh snapshot create vol/tree first"));
     assert!(is_on_disk(&cluster, &key.access_id));
     for secret in [&s3.secret, &generated, key.secret()] {
         assert!(!is_on_disk(&cluster, secret), "{secret}");

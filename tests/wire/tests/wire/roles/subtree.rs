@@ -104,18 +104,18 @@ async fn a_mount_host_works_within_its_subtree_and_reaches_nothing_else() {
         "fs -chmod -R 777 /vol/tree",
         "sh bucket link far/away vol/link",
         "sh bucket setquota --space-quota 100GB vol/tree",
-        "sh snapshot create vol/tree s1",
+        "sh snapshot create vol/tree first",
     ] {
         cluster.succeed(&words(line));
     }
     let file = issue(&cluster, "mount", &["--subtree", "/vol/tree/home/ann"]);
     let host = using(&file);
-    for key in ["home/ann/f", ".snapshot/s1/home/ann/f"] {
+    for key in ["home/ann/f", ".snapshot/first/home/ann/f"] {
         cluster.succeed(&words(&format!("sh key cat vol/tree/{key} {host}")));
     }
     for line in [
         "key cat vol/tree/home/anna/f",
-        "key cat vol/tree/.snapshot/s1/home/anna/f",
+        "key cat vol/tree/.snapshot/first/home/anna/f",
         "key cat far/away/f",
         "key list vol/tree",
         "key list --prefix home/ann vol/tree",
