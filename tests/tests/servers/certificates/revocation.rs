@@ -238,7 +238,7 @@ fn a_revoked_sub_ca_signs_nothing_more_and_its_recorded_certificates_stay_valid(
     cluster
         .daemons
         .set(&format!("{ADDRESS}.scms.scm1"), &second);
-    assert_refused(&Refused::from(&cluster.ozone(1, &forge)), &["revoked"]);
+    assert_refused(&Refused::from(&cluster.ozone(1, &forge)), &["UnknownCA"]);
     cluster.daemons.kill9(Daemon::Om);
     cluster.daemons.start_one(Daemon::Om);
     cluster.daemons.succeed(&["sh", "volume", "create", "vol"]);
