@@ -87,9 +87,7 @@ impl Principal {
     ) -> Result<Ground> {
         if let Some(subtree) = &self.subtree {
             if !super::subtree::allows(subtree, right, place) {
-                // The refusal names no path, because a request by id would learn it.
-                let message = format!("the certificate of this host is limited to {subtree}");
-                return Err(OmError::refused(Status::PermissionDenied, message));
+                return Err(super::subtree::refusal(subtree));
             }
             if !self.is_bound_by_acls() && !self.has_session_policy() {
                 return Ok(Ground::Authority);

@@ -15,7 +15,7 @@ pub(crate) mod policy_document;
 pub mod privileged_attributes;
 pub(crate) mod rights;
 pub(crate) mod rules;
-mod subtree;
+pub(crate) mod subtree;
 mod trash;
 pub mod users;
 mod views;

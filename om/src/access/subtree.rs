@@ -1,7 +1,16 @@
 //! Keeps a mount within the subtree that its certificate names.
 
+use ozone_proto::om::Status;
+
 use super::place::{Depth, Place};
 use super::rights::Right;
+use crate::error::OmError;
+
+/// The refusal does not name the target, because a request by id would learn its path.
+pub(crate) fn refusal(subtree: &str) -> OmError {
+    let message = format!("the certificate of this host is limited to {subtree}");
+    OmError::refused(Status::PermissionDenied, message)
+}
 
 /// Whether a host that is limited to the path `subtree` may use `right` at `place`. It can pass through the directories
 /// above, and cannot create, move or remove the top one.

@@ -5,6 +5,7 @@ use ozone_proto::om::{
 };
 
 use crate::access::rights::{Access, Right};
+use crate::access::subtree;
 use crate::error::Result;
 use crate::ops::operation::{Operation, ReadOperation, RowBound, Visitor};
 use crate::ops::rights;
@@ -60,6 +61,19 @@ impl Operation for ListVolumeRequest {
 }
 
 impl ReadOperation for ListVolumeRequest {
+    /// The request has no target at which the check of rights could refuse it.
+    async fn complete(
+        &self,
+        _: &mut Self::Reply,
+        _: &Replica,
+        principal: Option<&Principal>,
+    ) -> Result<()> {
+        match principal.and_then(|it| it.subtree.as_deref()) {
+            Some(path) => Err(subtree::refusal(path)),
+            None => Ok(()),
+        }
+    }
+
     fn read(&self, rows: &impl Rows) -> Result<Self::Reply> {
         listing::list_volumes(self, rows)
     }

@@ -307,14 +307,14 @@ impl Fuzzer {
             .unwrap_or_else(|| rng.random_range(0..members.len()))];
         let local = |key| format!("127.0.0.1:{}", cluster.property(key));
         match (verb.service().as_str(), rng.random_range(0..3)) {
-            (OM | HADOOP | "VirtualBlockService" | "OmMonitorService", _) => {
+            (OM | HADOOP | "VirtualBlockService" | "OmMonitorService" | "BackupService", _) => {
                 cluster.property("ozone.om.address").to_owned()
             }
             (DATANODE | "DatanodeMonitorService", _) => datanode.address(CLIENT_PORT).unwrap(),
             ("RaftService", 0) | ("OzoneManagerPeerService", _) => local("ozone.om.ratis.port"),
             ("RaftService", 1) => local("ozone.scm.ratis.port"),
             ("RaftService" | "DatanodePeerService", _) => datanode.address(PEER_PORT).unwrap(),
-            (scm, _) if scm.starts_with("Scm") => {
+            (scm, _) if scm.starts_with("Scm") || scm == "DiscoveryService" => {
                 cluster.property("ozone.scm.client.address").to_owned()
             }
             (other, _) => panic!("the fuzzer has no address for {other}"),

@@ -148,6 +148,7 @@ impl Rights {
             | Body::RewriteExtents(_)
             | Body::SettleCompaction(_)
             | Body::DropOrphans(_)
+            | Body::EncryptS3Secrets(_)
             | Body::ReclaimSnapshot(_)
             | Body::Checksum(_)
             | Body::Fsck(_)
