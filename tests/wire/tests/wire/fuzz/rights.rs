@@ -130,7 +130,10 @@ impl Rights {
                 let issued = token.is_ok_and(|token| self.tokens.contains_key(&token.password));
                 require(issued, "read a map without a token")?;
             }
-            (_, "Status" | "ListContainers" | "GetCaCertificates" | "GetTrustList") => {}
+            (
+                _,
+                "Status" | "ListContainers" | "GetCaCertificates" | "GetTrustList" | "GetMembers",
+            ) => {}
             _ => return Err("called a method for servers or administrators".to_owned()),
         }
         Ok(true)
