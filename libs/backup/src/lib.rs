@@ -1,1 +1,22 @@
-//! Backups of the metadata of an OM or SCM.
+//! Backups of the metadata of an OM or SCM (docs/adr/0040-backups.md).
+//!
+//! A [`Repository`] is a directory or a prefix in an S3 store. It holds a [`Series`] for each member, which only that
+//! member writes. [`Backups`] takes the backups of a running member, and [`Restore`] puts one back into a stopped one.
+
+mod cipher;
+mod error;
+mod member;
+mod repository;
+mod restore;
+mod series;
+mod service;
+mod source;
+mod store;
+
+pub use error::{BackupError, Result};
+pub use member::{Backups, Member, Schedule};
+pub use repository::{Location, Repository};
+pub use restore::Restore;
+pub use series::{Backup, Series};
+pub use service::{Admission, serve};
+pub use source::ServerDirs;

@@ -1,0 +1,157 @@
+//! The backups of one member. Each is a manifest that lists its files as chunks, which are named by their content.
+//!
+//! Invariant: a manifest is written after its chunks and deleted before them, so a crash leaves only unused chunks.
+
+mod read;
+#[cfg(test)]
+mod tests;
+mod write;
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use ozone_common::disk::TMP_SUFFIX;
+use ozone_proto::backup::{BackupFile, BackupInfo, Manifest};
+use prost::Message;
+use tokio_util::sync::CancellationToken;
+
+use crate::cipher::Cipher;
+use crate::error::{BackupError, Result};
+use crate::store::Store;
+
+const MANIFESTS: &str = "manifests";
+const CHUNKS: &str = "chunks";
+/// Has an object for each chunk that has failed a verification. The next backup that needs the chunk writes it again.
+const CORRUPT: &str = "corrupt";
+
+/// One stored backup.
+#[derive(Debug, Clone)]
+pub struct Backup {
+    pub info: BackupInfo,
+    sequence: u64,
+    files: Vec<BackupFile>,
+    /// The chunks that have just failed a verification.
+    corrupt: Vec<String>,
+}
+
+impl Backup {
+    fn chunks(&self) -> impl Iterator<Item = &String> {
+        self.files.iter().flat_map(|file| &file.chunks)
+    }
+
+    /// Whether it has a file below `folder`.
+    pub(crate) fn has_folder(&self, folder: &str) -> bool {
+        self.files
+            .iter()
+            .any(|file| std::path::Path::new(&file.name).starts_with(folder))
+    }
+}
+
+/// The backups of one member under one key. All calls block.
+#[derive(Clone)]
+pub struct Series {
+    name: String,
+    store: Arc<dyn Store>,
+    cipher: Arc<Cipher>,
+    stop: CancellationToken,
+}
+
+impl Series {
+    pub(crate) fn new(
+        name: String,
+        store: Arc<dyn Store>,
+        cipher: Arc<Cipher>,
+        stop: CancellationToken,
+    ) -> Self {
+        Self {
+            name,
+            store,
+            cipher,
+            stop,
+        }
+    }
+
+    /// Returns the backups, oldest first, with the damage that shows without reading chunks.
+    pub fn list(&self) -> Result<Vec<Backup>> {
+        let mut backups = Vec::new();
+        for id in self.names(MANIFESTS)? {
+            if !id.ends_with(TMP_SUFFIX) {
+                backups.push(self.manifest(id)?);
+            }
+        }
+        backups.sort_by_key(|backup| backup.sequence);
+        let usable = self.usable_chunks()?;
+        self.note_damage(&mut backups, |chunk| !usable.contains(chunk));
+        Ok(backups)
+    }
+
+    fn note_damage(&self, backups: &mut [Backup], is_bad: impl Fn(&String) -> bool) {
+        for backup in backups {
+            let bad = backup.chunks().find(|chunk| is_bad(chunk)).cloned();
+            if let Some(chunk) = bad {
+                backup.info.damage = self.damaged(CHUNKS, &chunk).to_string();
+            }
+        }
+    }
+
+    fn manifest(&self, id: String) -> Result<Backup> {
+        let stored = self.get(MANIFESTS, &id)?;
+        let manifest = stored
+            .and_then(|bytes| Manifest::decode(&bytes[..]).ok())
+            .unwrap_or_default();
+        let info = manifest.info.unwrap_or_else(|| BackupInfo {
+            service: self.name.split('_').next().unwrap_or_default().to_owned(),
+            damage: self.damaged(MANIFESTS, &id).to_string(),
+            id,
+            ..BackupInfo::default()
+        });
+        Ok(Backup {
+            info,
+            sequence: manifest.sequence,
+            files: manifest.files,
+            corrupt: Vec::new(),
+        })
+    }
+
+    fn usable_chunks(&self) -> Result<HashSet<String>> {
+        Ok(&self.names(CHUNKS)? - &self.names(CORRUPT)?)
+    }
+
+    fn object(&self, folder: &str, name: &str) -> String {
+        format!("{}/{folder}/{name}", self.name)
+    }
+
+    fn damaged(&self, folder: &str, name: &str) -> BackupError {
+        BackupError::Damaged(self.object(folder, name))
+    }
+
+    fn names(&self, folder: &str) -> Result<HashSet<String>> {
+        Ok(self
+            .store
+            .list(&self.object(folder, ""))?
+            .into_iter()
+            .collect())
+    }
+
+    fn check_running(&self) -> Result<()> {
+        match self.stop.is_cancelled() {
+            true => Err(BackupError::Stopped),
+            false => Ok(()),
+        }
+    }
+
+    /// Returns `None` if the object is missing or corrupt.
+    fn get(&self, folder: &str, name: &str) -> Result<Option<Vec<u8>>> {
+        self.check_running()?;
+        let object = self.object(folder, name);
+        Ok(self
+            .store
+            .get(&object)?
+            .and_then(|stored| self.cipher.open(&object, stored)))
+    }
+
+    fn put(&self, folder: &str, name: &str, content: Vec<u8>) -> Result<()> {
+        let object = self.object(folder, name);
+        self.store.put(&object, self.cipher.seal(&object, content)?)
+    }
+}

@@ -1,0 +1,106 @@
+//! Verifies and extracts backups. `progress` receives the bytes of each chunk that was read.
+
+use std::collections::{HashMap, HashSet};
+use std::fs::File;
+use std::io::Write;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Component, Path, PathBuf};
+
+use ozone_common::disk::{Disk, RealDisk};
+use ozone_proto::backup::BackupFile;
+
+use super::{Backup, CHUNKS, CORRUPT, MANIFESTS, Series};
+use crate::error::{Result, at};
+use crate::store::create_private_dir;
+
+impl Series {
+    /// Reads all chunks of the backup `id`, or of all backups if it is empty. Returns these backups with their damage.
+    pub fn verify(&self, id: &str, progress: &dyn Fn(u64)) -> Result<Vec<Backup>> {
+        let mut backups = self.list()?;
+        backups.retain(|backup| id.is_empty() || backup.info.id == id);
+        let mut bad = HashSet::new();
+        for chunk in backups
+            .iter()
+            .flat_map(Backup::chunks)
+            .collect::<HashSet<_>>()
+        {
+            match self.get(CHUNKS, chunk)? {
+                Some(content) => progress(content.len() as u64),
+                None => bad.extend([chunk.clone()]),
+            }
+        }
+        // The member may have pruned a backup meanwhile.
+        let remaining = self.names(MANIFESTS)?;
+        backups.retain(|backup| remaining.contains(&backup.info.id));
+        self.note_damage(&mut backups, |chunk| bad.contains(chunk));
+        for backup in &mut backups {
+            backup.corrupt = backup
+                .chunks()
+                .filter(|chunk| bad.contains(*chunk))
+                .cloned()
+                .collect();
+        }
+        Ok(backups)
+    }
+
+    /// Records the findings of [`verify`](Self::verify), so that no later backup relies on a corrupt chunk.
+    pub(crate) fn mark_corrupt(&self, verified: &[Backup]) -> Result<()> {
+        let mut chunks = verified.iter().flat_map(|backup| &backup.corrupt);
+        chunks.try_for_each(|chunk| self.put(CORRUPT, chunk, Vec::new()))
+    }
+
+    /// Durably writes the files below `folder` into the new directory `to`. Equal immutable files become hard links.
+    pub(crate) fn extract(
+        &self,
+        backup: &Backup,
+        folder: &str,
+        to: &Path,
+        progress: &dyn Fn(u64),
+    ) -> Result<()> {
+        let mut written = HashMap::<&[u8], PathBuf>::new();
+        let mut dirs = HashSet::new();
+        for file in &backup.files {
+            let Ok(name) = Path::new(&file.name).strip_prefix(folder) else {
+                continue;
+            };
+            if name.file_name().is_none()
+                || !name
+                    .components()
+                    .all(|part| matches!(part, Component::Normal(_)))
+            {
+                return Err(self.damaged(MANIFESTS, &backup.info.id));
+            }
+            let path = to.join(name);
+            let dir = path.parent().unwrap_or(to);
+            if dirs.insert(dir.to_owned()) {
+                create_private_dir(dir)?;
+            }
+            match written.get(&file.fingerprint[..]) {
+                Some(equal) if !file.fingerprint.is_empty() => {
+                    std::fs::hard_link(equal, &path).map_err(at(&path))?
+                }
+                _ => self.download(file, &path, progress)?,
+            }
+            written.insert(&file.fingerprint[..], path);
+        }
+        dirs.iter()
+            .try_for_each(|dir| RealDisk.sync_dir(dir).map_err(at(dir)))
+    }
+
+    fn download(&self, file: &BackupFile, path: &Path, progress: &dyn Fn(u64)) -> Result<()> {
+        let created = File::options()
+            .write(true)
+            .create_new(true)
+            .mode(0o600)
+            .open(path);
+        let mut out = created.map_err(at(path))?;
+        for chunk in &file.chunks {
+            let content = self
+                .get(CHUNKS, chunk)?
+                .ok_or_else(|| self.damaged(CHUNKS, chunk))?;
+            out.write_all(&content).map_err(at(path))?;
+            progress(content.len() as u64);
+        }
+        out.sync_all().map_err(at(path))
+    }
+}

@@ -1,0 +1,162 @@
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::PathBuf;
+
+use ozone_proto::backup::Reason;
+
+use super::write::CHUNK_BYTES;
+use super::*;
+use crate::source::SourceFile;
+use crate::store::Directory;
+
+struct Rig {
+    dir: tempfile::TempDir,
+    series: Series,
+}
+
+impl Rig {
+    fn new(is_encrypted: bool) -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let key = dir.path().join("key");
+        fs::write(&key, [b'k'; 32]).unwrap();
+        let cipher = match is_encrypted {
+            true => Cipher::from_file(&key).unwrap(),
+            false => Cipher::plain(),
+        };
+        let store = Arc::new(Directory {
+            root: dir.path().to_owned(),
+            reserve: 0,
+        });
+        let series = Series::new(
+            "om_1".to_owned(),
+            store,
+            Arc::new(cipher),
+            CancellationToken::new(),
+        );
+        Self { dir, series }
+    }
+
+    /// Returns an immutable file.
+    fn file(&self, name: &str, content: &[u8]) -> SourceFile {
+        let fingerprint = self.series.cipher.chunk_name(content);
+        let path = self.dir.path().join(&fingerprint);
+        fs::write(&path, content).unwrap();
+        SourceFile {
+            name: format!("db/{name}"),
+            path,
+            length: content.len() as u64,
+            fingerprint: fingerprint.into(),
+        }
+    }
+
+    fn add(&self, id: &str, reason: Reason, files: &[SourceFile]) -> BackupInfo {
+        let info = BackupInfo {
+            id: id.to_owned(),
+            reason: reason.into(),
+            ..BackupInfo::default()
+        };
+        self.series.add(info, files).unwrap()
+    }
+
+    fn chunk(&self, content: &[u8]) -> PathBuf {
+        self.dir.path().join(
+            self.series
+                .object(CHUNKS, &self.series.cipher.chunk_name(content)),
+        )
+    }
+
+    fn extract_newest(&self, to: &str) -> Result<PathBuf> {
+        let (to, newest) = (self.dir.path().join(to), self.series.list()?.pop().unwrap());
+        self.series
+            .extract(&newest, "db", &to, &|_| ())
+            .map(|()| to)
+    }
+}
+
+#[test]
+fn an_immutable_file_is_read_once_and_restored_as_links() {
+    let rig = Rig::new(true);
+    let large = vec![7; CHUNK_BYTES as usize + 1];
+    let files = [
+        rig.file("a", &large),
+        rig.file("snapshot/a", &large),
+        rig.file("empty", b""),
+    ];
+    assert_eq!(rig.add("1", Reason::Manual, &files).bytes, CHUNK_BYTES + 1);
+    fs::remove_file(&files[0].path).unwrap();
+    assert_eq!(rig.add("2", Reason::Manual, &files).added_bytes, 0);
+    let out = rig.extract_newest("out").unwrap();
+    assert!(fs::read(out.join("snapshot/a")).unwrap() == large);
+    assert_eq!(out.join("a").metadata().unwrap().nlink(), 2);
+    assert_eq!(fs::read(out.join("empty")).unwrap(), b"");
+}
+
+#[test]
+fn backups_for_compaction_displace_no_others() {
+    let rig = Rig::new(false);
+    for (ids, reason) in [
+        (["c", "b", "a"], Reason::Scheduled),
+        (["x", "y", "z"], Reason::Compaction),
+    ] {
+        for id in ids {
+            rig.add(
+                id,
+                reason,
+                &[
+                    rig.file("own", id.as_bytes()),
+                    rig.file("shared", b"shared"),
+                ],
+            );
+            rig.series.prune(2).unwrap();
+        }
+    }
+    let kept = rig.series.verify("", &|_| ()).unwrap();
+    let kept: Vec<_> = kept
+        .iter()
+        .map(|it| (&*it.info.id, &*it.info.damage))
+        .collect();
+    assert_eq!(kept, [("b", ""), ("a", ""), ("z", "")]);
+    assert_eq!(rig.series.names(CHUNKS).unwrap().len(), 4);
+}
+
+#[test]
+fn an_exchanged_chunk_is_found_and_written_again() {
+    for rig in [false, true].map(Rig::new) {
+        let files = [rig.file("a", b"one"), rig.file("b", b"two")];
+        rig.add("1", Reason::Manual, &files);
+        fs::copy(rig.chunk(b"two"), rig.chunk(b"one")).unwrap();
+        assert!(matches!(
+            rig.extract_newest("bad"),
+            Err(BackupError::Damaged(_))
+        ));
+        rig.series
+            .mark_corrupt(&rig.series.verify("1", &|_| ()).unwrap())
+            .unwrap();
+        assert_ne!(rig.series.list().unwrap()[0].info.damage, "");
+        assert_eq!(rig.add("2", Reason::Manual, &files).added_bytes, 3);
+        assert_eq!(rig.series.verify("1", &|_| ()).unwrap()[0].info.damage, "");
+    }
+}
+
+#[test]
+fn a_manifest_cannot_write_outside_the_target() {
+    let rig = Rig::new(false);
+    rig.add("1", Reason::Manual, &[rig.file("../outside", b"x")]);
+    assert!(matches!(
+        rig.extract_newest("out"),
+        Err(BackupError::Damaged(_))
+    ));
+}
+
+#[test]
+fn a_local_store_leaves_its_reserve_free() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = Directory {
+        root: dir.path().to_owned(),
+        reserve: 1 << 60,
+    };
+    assert!(matches!(
+        store.put("a/b", vec![1]),
+        Err(BackupError::NoSpace { .. })
+    ));
+}

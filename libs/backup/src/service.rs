@@ -1,0 +1,71 @@
+//! The gRPC service of a member's backups.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use ozone_proto::backup::backup_service_server::{BackupService, BackupServiceServer};
+use ozone_proto::backup::{BackupInfo, BackupList, CreateRequest, ListRequest, VerifyRequest};
+use tonic::service::Routes;
+use tonic::{Request, Response, Status};
+
+use crate::error::BackupError;
+use crate::member::Backups;
+
+/// A server's check of callers.
+#[async_trait]
+pub trait Admission: Send + Sync + 'static {
+    /// Fails unless the caller administers backups.
+    async fn admit_to_backups(&self, request: &Request<()>) -> Result<(), Status>;
+}
+
+/// Adds the service to `routes`.
+pub fn serve(routes: Routes, backups: Arc<Backups>, admission: Arc<dyn Admission>) -> Routes {
+    routes.add_service(BackupServiceServer::new(Service { backups, admission }))
+}
+
+struct Service {
+    backups: Arc<Backups>,
+    admission: Arc<dyn Admission>,
+}
+
+impl Service {
+    async fn admit<T: Send>(&self, request: Request<T>) -> Result<T, Status> {
+        let (metadata, extensions, message) = request.into_parts();
+        self.admission
+            .admit_to_backups(&Request::from_parts(metadata, extensions, ()))
+            .await?;
+        Ok(message)
+    }
+}
+
+impl From<BackupError> for Status {
+    fn from(error: BackupError) -> Self {
+        Self::failed_precondition(error.to_string())
+    }
+}
+
+#[async_trait]
+impl BackupService for Service {
+    async fn create(
+        &self,
+        request: Request<CreateRequest>,
+    ) -> Result<Response<BackupInfo>, Status> {
+        let reason = self.admit(request).await?.reason();
+        Ok(Response::new(self.backups.create(reason).await?))
+    }
+
+    async fn list(&self, request: Request<ListRequest>) -> Result<Response<BackupList>, Status> {
+        self.admit(request).await?;
+        let backups = self.backups.list().await?;
+        Ok(Response::new(BackupList { backups }))
+    }
+
+    async fn verify(
+        &self,
+        request: Request<VerifyRequest>,
+    ) -> Result<Response<BackupList>, Status> {
+        let id = self.admit(request).await?.id;
+        let backups = self.backups.verify(id).await?;
+        Ok(Response::new(BackupList { backups }))
+    }
+}
