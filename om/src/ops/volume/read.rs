@@ -61,19 +61,6 @@ impl Operation for ListVolumeRequest {
 }
 
 impl ReadOperation for ListVolumeRequest {
-    /// The request has no target at which the check of rights could refuse it.
-    async fn complete(
-        &self,
-        _: &mut Self::Reply,
-        _: &Replica,
-        principal: Option<&Principal>,
-    ) -> Result<()> {
-        match principal.and_then(|it| it.subtree.as_deref()) {
-            Some(path) => Err(subtree::refusal(path)),
-            None => Ok(()),
-        }
-    }
-
     fn read(&self, rows: &impl Rows) -> Result<Self::Reply> {
         listing::list_volumes(self, rows)
     }
@@ -82,8 +69,12 @@ impl ReadOperation for ListVolumeRequest {
         &self,
         reply: &mut Self::Reply,
         replica: &Replica,
-        _: Option<&Principal>,
+        principal: Option<&Principal>,
     ) -> Result<()> {
+        // The request has no target at which the check of rights could refuse it.
+        if let Some(path) = principal.and_then(|it| it.subtree.as_deref()) {
+            return Err(subtree::refusal(path));
+        }
         complete_acls(&mut reply.volume_info, replica).await
     }
 }
