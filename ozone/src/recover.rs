@@ -16,7 +16,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Blocks.
 pub(crate) fn om(config: &Config, dry_run: bool) -> Result<()> {
-    let survivor = ozone_om::server::survivor(config, &RealDisk)?;
+    let survivor = ozone_om::server::survivor(config, &RealDisk, None)?;
     recover("om", &survivor, dry_run, |reason| {
         Ok(StorageDirs::from_config(config)?.request_epoch(&RealDisk, reason)?)
     })
@@ -57,6 +57,11 @@ fn recover(
     // In this order, so that an interrupted command cannot lead to a recovery without an epoch.
     request_epoch(&format!("a surviving {name} was made the only member"))?;
     survivor.force(&RealDisk, now_ms)?;
+    print_next_steps(service)
+}
+
+pub(crate) fn print_next_steps(service: &str) -> Result<()> {
+    let name = service.to_uppercase();
     output::line(format_args!(
         "Done. Next:\n\
          1. Start this {name}.\n\
@@ -83,7 +88,7 @@ fn check(name: &str, survivor: &Survivor) -> Result<LogPosition> {
     Ok(last)
 }
 
-fn listens(address: &str) -> bool {
+pub(crate) fn listens(address: &str) -> bool {
     let mut resolved = address.to_socket_addrs().into_iter().flatten();
     resolved.any(|address| TcpStream::connect_timeout(&address, CONNECT_TIMEOUT).is_ok())
 }

@@ -150,6 +150,9 @@ impl From<CredentialError> for ScmError {
 /// SCM could not be formatted or started.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
+    /// The settings of backups are unusable.
+    #[error(transparent)]
+    Backup(#[from] ozone_backup::BackupError),
     /// The keytab is unusable.
     #[error("{0}: create the keytab with `ktadd` in kadmin")]
     Keytab(String),

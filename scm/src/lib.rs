@@ -56,6 +56,7 @@ pub use issue::{CertificateFor, create_join_token, issue};
 #[doc(hidden)]
 pub use lock::enforce_lock_order;
 pub use rebuild::Rebuild;
+pub use server::backups::backed_up_dirs;
 pub use server::{Addresses, ScmOptions, ScmServer};
 pub use setup::{bootstrap, bootstrap_unless_primary, init, init_if_primary, survivor};
 pub use storage_dirs::{Identity, LAYOUT_VERSION, Layout};

@@ -70,10 +70,12 @@ fn routes(scm: &Arc<Scm>, audit: Option<AuditLog>) -> Routes {
     let block = ScmBlockLocationProtocolServiceServer::new(BlockService(scm.clone()));
     let datanode = ScmDatanodeServiceServer::new(DatanodeService(scm.clone()));
     let security = SecurityService(scm.clone(), audit.clone());
-    Routes::new(block.max_decoding_message_size(MAX_MESSAGE))
+    let admin = Arc::new(AdminService(scm.clone(), audit));
+    let routes = Routes::new(block.max_decoding_message_size(MAX_MESSAGE));
+    ozone_backup::serve(routes, scm.host.backups.clone(), admin.clone())
         .add_service(DiscoveryServiceServer::new(Discovery::new(scm.clone())))
         .add_service(datanode.max_decoding_message_size(MAX_MESSAGE))
-        .add_service(ScmAdminServiceServer::new(AdminService(scm.clone(), audit)))
+        .add_service(ScmAdminServiceServer::from_arc(admin))
         .add_service(ScmPeerServiceServer::new(security.clone()))
         .add_service(ScmSecurityServiceServer::new(security))
 }

@@ -42,6 +42,7 @@ pub(crate) const CONTAINER_PAGE: usize = 1000;
 
 /// The machine of an SCM, as far as its report describes it.
 pub(crate) struct Host {
+    pub(crate) backups: Arc<ozone_backup::Backups>,
     pub(crate) transport: ozone_security::tls::Transport,
     pub(crate) directories: ozone_raft::Directories,
     /// The parts of the report that visit all containers.

@@ -56,12 +56,21 @@ pub fn init(config: &Config, cluster_id: Option<&str>) -> Result<Identity, Start
 }
 
 /// Locates this SCM's files for a forced recovery. Fails if it runs, or is not formatted. Blocking.
-pub fn survivor(config: &Config, disk: &dyn Disk) -> Result<Survivor, StartError> {
+///
+/// With the `cluster_id` of a backup, the directories may be empty.
+pub fn survivor(
+    config: &Config,
+    disk: &dyn Disk,
+    cluster_id: Option<&str>,
+) -> Result<Survivor, StartError> {
     let members = Members::find(config)?;
     let layout = Layout::new(config, &members)?;
     check_stopped(&layout)?;
     Ok(Survivor {
-        group_id: layout.identity(disk)?.group,
+        group_id: match cluster_id {
+            Some(id) => crate::storage_dirs::group_of(id)?,
+            None => layout.identity(disk)?.group,
+        },
         database: layout.db,
         storage_dir: layout.ratis,
         others: members.other_ratis(),

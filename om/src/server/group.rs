@@ -57,14 +57,19 @@ pub(crate) fn split_nodes(config: &Config) -> Result<(ServiceNode, Vec<ServiceNo
 }
 
 /// Locates this OM's files for a forced recovery. Fails if it runs, or was never initialised. Blocks.
-pub fn survivor(config: &Config, disk: &dyn Disk) -> Result<Survivor> {
+///
+/// With the `cluster_id` of a backup, the directories may be empty.
+pub fn survivor(config: &Config, disk: &dyn Disk, cluster_id: Option<&str>) -> Result<Survivor> {
     let dirs = StorageDirs::from_config(config)?;
     let database = dirs.data.join("om.db");
     ozone_kv::check_unused(&database).map_err(start)?;
     let (_, others) = split_nodes(config)?;
     Ok(Survivor {
         database,
-        group_id: storage_dirs::group_id(&dirs.version(disk)?.cluster_id),
+        group_id: match cluster_id {
+            Some(id) => storage_dirs::group_id(id),
+            None => storage_dirs::group_id(&dirs.version(disk)?.cluster_id),
+        },
         storage_dir: dirs.raft,
         others: others.iter().map(|node| node.ratis.to_string()).collect(),
     })

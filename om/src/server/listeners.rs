@@ -6,7 +6,6 @@ use std::sync::Arc;
 use ozone_common::config::{HostPort, ServiceNode};
 use ozone_common::http::{Health, HttpServer, Monitoring, health_check};
 use ozone_hadoop::{Limits, Server};
-use ozone_proto::monitor::om_monitor_service_server::OmMonitorServiceServer;
 use ozone_proto::om::ozone_manager_peer_service_server::OzoneManagerPeerServiceServer;
 use ozone_proto::om::ozone_manager_service_server::OzoneManagerServiceServer;
 use ozone_proto::virtual_block::virtual_block_service_server::VirtualBlockServiceServer;
@@ -64,8 +63,9 @@ pub(crate) fn serve_clients(
     listener
         .also_serving(Server::new(hadoop, Limits::default()))
         .serve(
-            Routes::new(routes)
-                .add_service(OmMonitorServiceServer::new(monitor))
+            monitor
+                .into_routes()
+                .add_service(routes)
                 .add_service(VirtualBlockServiceServer::new(maps)),
         )
 }

@@ -1,5 +1,6 @@
 //! A running OM: its state, its Raft group, its listeners, its background work.
 
+mod backups;
 mod epochs;
 pub(crate) mod group;
 pub(crate) mod listeners;
@@ -317,12 +318,14 @@ impl OmServer {
         let replica = Arc::new(replica);
         let http = serve_http(&options, &nodes.own, &replica).await?;
         let (workers, metrics) = start_workers(&options, &dirs, &replica)?;
+        let backups = backups::schedule(&options.config, &version, &replica, &workers)?;
         workers.spawn(keeper);
         workers.spawn(KeyExchange(replica.clone()));
         workers.spawn(KeyRefresh(tokens));
         let stop_tenures = CancellationToken::new();
         let activity = Arc::new(Activity::default());
         let tenures = Tenures {
+            backups: backups.clone(),
             activity: activity.clone(),
             replica: replica.clone(),
             serving: serving.clone(),
@@ -348,7 +351,7 @@ impl OmServer {
             (&options, transport),
             (&dirs, &version),
             (&replica, &serving),
-            activity,
+            (activity, backups),
         )?;
         let service = OmService::new(handler, replica.clone(), &version.cluster_id);
         let service = Arc::new(service.map_err(start)?);

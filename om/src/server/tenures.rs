@@ -3,11 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use ozone_backup::Backups;
 use ozone_common::config::Config;
 use ozone_common::disk::Disk;
 use ozone_common::worker::Workers;
 use ozone_raft::Tenure;
 use ozone_rpc::channel::Channels;
+use ozone_security::identity::Role;
 use tokio_util::sync::CancellationToken;
 
 use crate::error::{OmError, Result};
@@ -25,8 +27,8 @@ use crate::workers::recount::Recount;
 use crate::workers::s3_secrets::EncryptSecrets;
 use crate::workers::write_leases::WriteLeaseWatch;
 use crate::workers::{
-    EmptyTrash, OpenKeyCleanup, Reclaim, ReclaimSnapshots, RetainedSessions, SessionWatch,
-    SteadyClock, UploadCleanup, bootstrap,
+    EmptyTrash, MovedBlocks, OpenKeyCleanup, Reclaim, ReclaimSnapshots, RetainedSessions,
+    SessionWatch, SteadyClock, UploadCleanup, bootstrap,
 };
 
 /// Pause between the attempts of a corrupt OM to begin a tenure.
@@ -38,6 +40,7 @@ pub(crate) struct Tenures {
     pub(crate) serving: Serving,
     pub(crate) activity: Arc<Activity>,
     pub(crate) config: Config,
+    pub(crate) backups: Arc<Backups>,
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) channels: Arc<Channels>,
     /// The start of the process, if this OM was the only member then. It has granted no lease since.
@@ -141,6 +144,7 @@ impl Tenures {
             compaction,
         ));
         workers.spawn(Reclaim {
+            moved: MovedBlocks::new(self.backups.clone(), Arc::new(self.channels.to(Role::Om))),
             runner: runner.clone(),
             interval: duration("ozone.block.deleting.service.interval")?,
             grace: duration("ozone.om.freed.block.grace")?,

@@ -5,6 +5,7 @@
 use std::io;
 use std::path::PathBuf;
 
+use ozone_backup::ServerDirs;
 use ozone_common::config::Config;
 use ozone_common::disk::{Disk, replace_file};
 use ozone_common::version_file::{FILE_NAME, NodeType, VersionFile};
@@ -133,6 +134,15 @@ impl StorageDirs {
 
     fn epoch_request_error(&self, error: &io::Error) -> OmError {
         start(format!("{}: {error}", self.epoch_request().display()))
+    }
+
+    /// The directories that a backup holds.
+    pub fn backed_up(&self) -> ServerDirs {
+        ServerDirs {
+            db: self.data.join(super::NAME),
+            version: self.current(),
+            keys: self.security(),
+        }
     }
 
     /// The directories of keys and certificates.

@@ -6,6 +6,7 @@ pub mod compaction;
 pub(crate) mod defrag;
 mod expired_rows;
 pub mod inline_packing;
+mod moved_blocks;
 mod open_keys;
 mod own_block;
 pub(crate) mod recount;
@@ -25,7 +26,9 @@ use async_trait::async_trait;
 use ozone_common::metric;
 use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_kv::{EncodeKey, Keys, Table};
-use ozone_proto::namespace::{CloseSessionRequest, DeletedRow, OpenHolders, PurgeRequest};
+use ozone_proto::namespace::{
+    CloseSessionRequest, DeletedRow, FreedBlockRow, OpenHolders, PurgeRequest,
+};
 use ozone_proto::om::om_request::Body;
 use ozone_tables::{FreedBlockKey, InodeKey};
 use tokio_util::sync::CancellationToken;
@@ -40,6 +43,7 @@ use crate::state::message::internal_request;
 use crate::store::rows::Rows;
 use crate::tables;
 
+pub use moved_blocks::{Due, MovedBlocks};
 pub use open_keys::OpenKeyCleanup;
 pub use retained_sessions::RetainedSessions;
 pub use snapshots::ReclaimSnapshots;
@@ -104,6 +108,7 @@ pub struct Reclaim {
     /// How long a freed block is kept for readers that may still hold its location.
     pub grace: Duration,
     pub steady_clock: SteadyClock,
+    pub moved: MovedBlocks,
     /// Monotonic time of the next regular round.
     pub due: Duration,
 }
@@ -115,12 +120,15 @@ impl Worker for Reclaim {
     }
 
     async fn work(&mut self, gate: &CancellationToken) -> Result<Next, WorkError> {
+        let has_backup = self.moved.poll();
         if self.is_space_short().await?
+            || has_backup
             || self.runner.leader.now() >= self.due
             || self.has_backlog().await?
         {
             self.end_sessions().await?;
             while !gate.is_cancelled() {
+                self.moved.poll();
                 let mut has_worked = self.purge().await?;
                 if let Some(cutoff_ms) = self.grace_cutoff() {
                     has_worked |= self.send_blocks(cutoff_ms).await?;
@@ -239,17 +247,23 @@ impl Reclaim {
     }
 
     /// Like [`send_blocks`](Self::send_blocks), for trimmed ranges. They stay queued while an older SCM refuses them.
-    async fn send_trims(&self, cutoff_ms: i64) -> Result<bool> {
+    async fn send_trims(&mut self, cutoff_ms: i64) -> Result<bool> {
         let leader = &self.runner.leader;
-        let mut due = leader
-            .read(|rows| tables::FREED_RANGES.scan(rows, &Keys::all(), MAX_TRIMS))
+        let bounds = (cutoff_ms, self.moved.horizon(leader), MAX_TRIMS);
+        let due = leader
+            .read(move |rows| {
+                moved_blocks::due(rows, tables::FREED_RANGES, bounds, |key, row| {
+                    (key.freed_ms.cast_signed(), row.moved)
+                })
+            })
             .await?;
-        due.retain(|(key, _)| key.freed_ms.cast_signed() <= cutoff_ms);
-        if due.is_empty() {
+        let unrecorded_move = self.moved.note(leader, &due);
+        if due.entries.is_empty() {
             return Ok(false);
         }
         let (mut trims, mut request, mut bytes) = (Vec::new(), PurgeRequest::default(), 0);
-        for (key, row) in due {
+        request.unrecorded_move = unrecorded_move;
+        for (key, row) in due.entries {
             let ranges: Vec<_> = RangeSet::from_proto(&row.ranges).iter().collect();
             trims.push(([key.block.container.0, key.block.local.0], ranges));
             request.sent_trims.push(key.encode().into());
@@ -268,9 +282,14 @@ impl Reclaim {
     }
 
     /// Hands the oldest blocks that were freed by `cutoff_ms` to SCM. Returns false if there are none.
-    async fn send_blocks(&self, cutoff_ms: i64) -> Result<bool> {
-        let scan = move |rows: &crate::store::Store| deletable_blocks(rows, cutoff_ms, MAX_BLOCKS);
-        let keys = self.runner.leader.read(scan).await?;
+    async fn send_blocks(&mut self, cutoff_ms: i64) -> Result<bool> {
+        let leader = &self.runner.leader;
+        let horizon = self.moved.horizon(leader);
+        let due = leader
+            .read(move |rows| deletable_blocks(rows, cutoff_ms, horizon, MAX_BLOCKS))
+            .await?;
+        let unrecorded_move = self.moved.note(leader, &due);
+        let keys: Vec<_> = due.entries.into_iter().map(|(key, _)| key).collect();
         let blocks: Vec<_> = keys
             .iter()
             .map(|key| [key.block.container.0, key.block.local.0])
@@ -281,6 +300,7 @@ impl Reclaim {
         self.runner.witness().confirm().await?;
         self.runner.leader.blocks.delete(&blocks).await?;
         let request = PurgeRequest {
+            unrecorded_move,
             sent_blocks: keys.iter().map(|key| key.encode().into()).collect(),
             limit: MAX_ROWS,
             ..Default::default()
@@ -309,18 +329,18 @@ impl Reclaim {
     }
 }
 
-/// Returns the keys of up to `limit` blocks that were freed no later than `cutoff_ms` (ms since the epoch), oldest first.
+/// Returns up to `limit` blocks that were freed no later than `cutoff_ms` (ms since the epoch), oldest first. Skips those
+/// that data has left after the log index `horizon`.
 pub fn deletable_blocks(
     rows: &impl Rows,
     cutoff_ms: i64,
+    horizon: u64,
     limit: usize,
-) -> Result<Vec<FreedBlockKey>> {
-    let mut found = Vec::new();
-    for (key, row) in tables::FREED_BLOCK.scan(rows, &Keys::all(), limit)? {
-        if row.freed_ms > cutoff_ms {
-            break;
-        }
-        found.push(key);
-    }
-    Ok(found)
+) -> Result<Due<FreedBlockKey, FreedBlockRow>> {
+    moved_blocks::due(
+        rows,
+        tables::FREED_BLOCK,
+        (cutoff_ms, horizon, limit),
+        |_, row| (row.freed_ms, row.moved),
+    )
 }

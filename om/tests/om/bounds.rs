@@ -336,8 +336,11 @@ fn freed_blocks_are_returned_oldest_first() {
     (1..=5).for_each(|local| om.release(session, local));
     let store = om.state.store().unwrap();
     let found = |cutoff_ms, limit| -> Vec<u64> {
-        let keys = deletable_blocks(&*store, cutoff_ms, limit).unwrap();
-        keys.iter().map(|key| key.block.local.0).collect()
+        let due = deletable_blocks(&*store, cutoff_ms, 0, limit).unwrap();
+        due.entries
+            .iter()
+            .map(|(key, _)| key.block.local.0)
+            .collect()
     };
     assert_eq!(found(cutoff_ms, 3), [9, 8]);
     assert_eq!(found(i64::MAX, 3), [9, 8, 1]);

@@ -1,5 +1,6 @@
 //! `ozone admin`. The commands here need SCM's crate, which `ozone-cli` may not use. That crate has the others.
 
+mod backup;
 mod balancer;
 mod cert;
 mod container;
@@ -41,6 +42,9 @@ impl AdminArgs {
 
 #[derive(Subcommand)]
 enum AdminCommand {
+    /// Takes, lists, verifies and restores backups of the metadata.
+    #[command(subcommand)]
+    Backup(backup::Command),
     /// Issues, lists and revokes certificates, and rotates the root. Issuing needs the host of a running SCM.
     #[command(subcommand)]
     Cert(cert::Command),
@@ -114,6 +118,7 @@ impl<C: Subcommand> OnScm<C> {
 
 pub(crate) async fn run(args: AdminArgs, config: Config) -> ExitCode {
     let done = match args.command {
+        AdminCommand::Backup(command) => backup::run(command, config).await,
         AdminCommand::Cert(cert) => cert::run(cert, config).await,
         AdminCommand::Compact(args) => return ozone_cli::run_admin_compact(args, &config).await,
         AdminCommand::Container(args) => args.run(config, container::run).await,

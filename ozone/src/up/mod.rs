@@ -27,6 +27,7 @@ use self::plan::{Plan, plan, shared_config};
 pub(crate) use self::plan::{counts, hand_over};
 use self::probe::Readiness;
 pub(crate) use self::start::{datanode_config, first_servers};
+pub(crate) use self::start::{om_config, scm_config};
 use crate::daemon::blocking;
 use crate::error::describe;
 use crate::{output, signals};

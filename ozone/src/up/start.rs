@@ -204,7 +204,9 @@ fn member_config(
     let id = config
         .is_set(&format!("ozone.{kind}.service.ids"))
         .then_some(id);
-    Ok(with_dirs(config, &dir.join(name), keys)?.with(id)?)
+    let backups = (!config.is_set("ozone.backup.dir")).then_some(("ozone.backup.dir", "backups"));
+    let config = with_dirs(config, dir, backups.as_slice())?;
+    Ok(with_dirs(&config, &dir.join(name), keys)?.with(id)?)
 }
 
 fn with_dirs(config: &Config, base: &Path, keys: &[(&str, &str)]) -> Result<Config> {
@@ -214,7 +216,7 @@ fn with_dirs(config: &Config, base: &Path, keys: &[(&str, &str)]) -> Result<Conf
     Ok(config.with(pairs)?)
 }
 
-fn scm_config(dir: &Path, config: &Config, node: u16) -> Result<Config> {
+pub(crate) fn scm_config(dir: &Path, config: &Config, node: u16) -> Result<Config> {
     let keys = [
         ("ozone.scm.db.dirs", "data"),
         ("ozone.metadata.dirs", "ozone-metadata"),
@@ -312,7 +314,7 @@ async fn start_datanode(
     Ok(server)
 }
 
-fn om_config(dir: &Path, config: &Config, node: u16) -> Result<Config> {
+pub(crate) fn om_config(dir: &Path, config: &Config, node: u16) -> Result<Config> {
     let keys = [
         ("ozone.om.db.dirs", "data"),
         ("ozone.metadata.dirs", "ozone-metadata"),

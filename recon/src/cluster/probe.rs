@@ -285,7 +285,8 @@ impl Probe {
         (member, None)
     }
 
-    fn channel(&self, service: Service, address: &str) -> Result<Channel, Status> {
+    /// Returns a connection to one member.
+    pub fn channel(&self, service: Service, address: &str) -> Result<Channel, Status> {
         let role = match service {
             Service::Om => Role::Om,
             Service::Scm => Role::Scm,

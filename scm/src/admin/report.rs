@@ -104,6 +104,7 @@ impl Scm {
         let replica = Some(ReplicaReport {
             server: Some(self.host.transport.report(self.clock.wall_ms())),
             cluster_id: self.identity.cluster_id.clone(),
+            backups: Some(self.host.backups.report()),
             ..member
         });
         if self.log.serving_term().is_none() {

@@ -1,5 +1,6 @@
 //! Starts and stops an SCM.
 
+pub(crate) mod backups;
 mod group;
 
 use std::net::SocketAddr;
@@ -293,9 +294,12 @@ impl ScmServer {
             clock.monotonic(),
             settings.health_interval + PAUSE_THRESHOLD,
         );
+        let workers = Workers::new(clock.clone());
+        let backups = backups::open(options, (&identity, &layout), group.clone(), &workers)?;
         let scm = Arc::new(Scm {
             channels: Channels::new(options.net.clone(), transport.client.clone()).to(Role::Scm),
             host: crate::scm::Host {
+                backups,
                 transport,
                 directories: ozone_raft::Directories::new(
                     options.disk.clone(),
@@ -315,7 +319,7 @@ impl ScmServer {
             allocator: Allocator::default(),
             deletions: Deletions::default(),
             epochs: Epochs::new(epoch_request),
-            workers: Workers::new(clock.clone()),
+            workers,
             work_queue: WorkQueue::new(),
             replication_queue: replication::CheckQueue::default(),
             moves: Default::default(),
@@ -384,6 +388,8 @@ fn start_workers(scm: &Arc<Scm>) {
     scm.workers.spawn(Coordinator::new(scm.clone()));
     scm.workers.spawn(BlockDeletion::new(scm.clone()));
     scm.workers.spawn(Replicator::new(scm.clone()));
+    scm.workers
+        .spawn(ozone_backup::Schedule(scm.host.backups.clone()));
     scm.workers.spawn(Balancer::new(scm.clone()));
 }
 

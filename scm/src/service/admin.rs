@@ -359,6 +359,14 @@ const CONSOLE_CHANGES: &[&str] = &[
     "STOP_BALANCER",
 ];
 
+#[tonic::async_trait]
+impl ozone_backup::Admission for AdminService {
+    async fn admit_to_backups(&self, request: &Request<()>) -> Result<(), Status> {
+        require(request, &self.0.identity, &[Role::Client])?;
+        self.admit_administrator(request)
+    }
+}
+
 impl AdminService {
     fn admit<T>(&self, request: &Request<T>) -> Result<(), Status> {
         require(request, &self.0.identity, ROLES).map(|_| ())

@@ -84,6 +84,8 @@ pub(crate) fn site() -> Config {
         ("ozone.om.db.cache.size", "64MB"),
         ("ozone.server.default.replication", "1"),
         ("hdds.heartbeat.interval", "500ms"),
+        // Backups write to the real disk.
+        ("ozone.backup.enabled", "false"),
         ("hdds.datanode.hostname", &datanode),
         ("hdds.datanode.client.address", &datanode),
         ("hdds.datanode.http-address", &datanode_http),

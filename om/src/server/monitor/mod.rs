@@ -9,9 +9,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::OptionFuture;
+use ozone_backup::{Admission, Backups};
 use ozone_common::sampler::Sampler;
 use ozone_common::version_file::VersionFile;
-use ozone_proto::monitor::om_monitor_service_server::OmMonitorService;
+use ozone_proto::monitor::om_monitor_service_server::{OmMonitorService, OmMonitorServiceServer};
 use ozone_proto::monitor::{
     AdministratorKeys, FollowRequest, FollowResponse, InspectRequest, LeaderReport, OmReport,
     ReplicaReport, StandingRequest, StandingResponse,
@@ -22,6 +23,7 @@ use ozone_security::identity::Role;
 use ozone_security::networks::Networks;
 use ozone_security::settings::tls_enabled;
 use ozone_security::tls::Transport;
+use tonic::service::Routes;
 use tonic::{Request, Response, Status};
 
 use crate::error::{OmError, Result};
@@ -44,6 +46,7 @@ pub(crate) struct MonitorService {
     serving: Serving,
     activity: Arc<Activity>,
     guard: Guard,
+    backups: Arc<Backups>,
     transport: Transport,
     cluster_id: String,
     simple_networks: Networks,
@@ -126,12 +129,22 @@ impl OmMonitorService for MonitorService {
     }
 }
 
+#[tonic::async_trait]
+impl Admission for MonitorService {
+    async fn admit_to_backups(&self, request: &Request<()>) -> Result<(), Status> {
+        match Guard::new(&self.cluster_id, &[Role::Client, Role::Om]).admit(request)? {
+            Some(caller) if caller.role == Role::Om => Ok(()),
+            _ => self.admit(request).await,
+        }
+    }
+}
+
 impl MonitorService {
     pub(crate) fn new(
         (options, transport): (&OmOptions, Transport),
         (dirs, version): (&StorageDirs, &VersionFile),
         (replica, serving): (&Arc<Replica>, &Serving),
-        activity: Arc<Activity>,
+        (activity, backups): (Arc<Activity>, Arc<Backups>),
     ) -> Result<Self> {
         let expiry = options
             .config
@@ -146,6 +159,7 @@ impl MonitorService {
             replica: replica.clone(),
             serving: serving.clone(),
             activity,
+            backups,
             guard: Guard::new(&version.cluster_id, &[Role::Client, Role::Recon]),
             transport,
             cluster_id: version.cluster_id.clone(),
@@ -157,6 +171,13 @@ impl MonitorService {
             space: Sampler::default(),
             stale_upload_age: expiry.map_err(crate::server::start)? / 4,
         })
+    }
+
+    /// Returns this service, and that of the backups.
+    pub(crate) fn into_routes(self) -> Routes {
+        let this = Arc::new(self);
+        let routes = Routes::new(OmMonitorServiceServer::from_arc(this.clone()));
+        ozone_backup::serve(routes, this.backups.clone(), this)
     }
 
     /// Admits administrators, and all callers on this host while security is off.
@@ -200,6 +221,7 @@ impl MonitorService {
             server: Some(self.transport.report(self.replica.clock.wall_ms())),
             cluster_id: self.cluster_id.clone(),
             simple_networks: self.simple_networks.to_string(),
+            backups: Some(self.backups.report()),
             ..member
         };
         OmReport {

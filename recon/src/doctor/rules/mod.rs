@@ -1,5 +1,7 @@
 //! The table of rules, and the phrases that they share.
 
+mod backup_incomplete;
+mod backup_missing;
 mod certificate_expiry;
 mod clock_skew;
 mod containers_damaged;
@@ -95,6 +97,8 @@ pub(super) const ALL: &[Rule] = rules![
     replication_stopped,
     drain_blocked,
     single_copy,
+    backup_missing,
+    backup_incomplete,
     old_server,
     upgrade_pending,
     mount_silent,

@@ -1,0 +1,34 @@
+//! The backups of this OM.
+
+use std::sync::Arc;
+
+use ozone_backup::{Backups, Member, Schedule};
+use ozone_common::config::Config;
+use ozone_common::version_file::VersionFile;
+use ozone_common::worker::Workers;
+
+use crate::error::Result;
+use crate::replica::Replica;
+use crate::server::start;
+use crate::store::storage_dirs::StorageDirs;
+
+/// Starts the scheduled backups.
+pub(super) fn schedule(
+    config: &Config,
+    version: &VersionFile,
+    replica: &Replica,
+    workers: &Workers,
+) -> Result<Arc<Backups>> {
+    let member = Member {
+        service: "om",
+        id: version.uuid,
+        cluster_id: version.cluster_id.clone(),
+        created_ms: version.c_time,
+        dirs: StorageDirs::from_config(config)?.backed_up(),
+        group: replica.group.clone(),
+    };
+    let stop = workers.shutdown_token().clone();
+    let backups = Backups::new(member, config, replica.clock.clone(), stop).map_err(start)?;
+    workers.spawn(Schedule(backups.clone()));
+    Ok(backups)
+}

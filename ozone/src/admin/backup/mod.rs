@@ -1,0 +1,208 @@
+//! `ozone admin backup` (docs/operations/backups.md).
+
+mod restore;
+
+use std::time::Duration;
+
+use anyhow::{Result, anyhow, bail, ensure};
+use clap::{Args, Subcommand};
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use ozone_backup::Location;
+use ozone_common::clock::{Clock, SystemClock};
+use ozone_common::config::Config;
+use ozone_common::units::{rounded_duration, rounded_size};
+use ozone_proto::backup::backup_service_client::BackupServiceClient;
+use ozone_proto::backup::{BackupInfo, CreateRequest, ListRequest, Reason, VerifyRequest};
+use ozone_recon::cluster::{Member, Probe};
+use serde_json::{Value, json};
+
+use crate::daemon::blocking;
+use crate::{doctor, output};
+
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
+
+#[derive(Subcommand)]
+pub(super) enum Command {
+    /// Makes each OM and SCM take a backup now.
+    Create {
+        /// Prints JSON.
+        #[arg(long)]
+        json: bool,
+    },
+    /// Lists the backups, oldest first.
+    List(ReadArgs),
+    /// Reads backups completely, and fails if one is damaged.
+    Verify {
+        /// Default: all backups.
+        id: Option<String>,
+        #[command(flatten)]
+        args: ReadArgs,
+    },
+    /// Replaces the metadata of the stopped OM or SCM on this host, which becomes the only member.
+    Restore(restore::RestoreArgs),
+}
+
+#[derive(Args)]
+pub(super) struct ReadArgs {
+    /// Reads this directory or https://HOST/BUCKET/PREFIX, and needs no server. Default: asks each OM and SCM.
+    #[arg(long, value_name = "PLACE")]
+    from: Option<String>,
+    /// Prints JSON.
+    #[arg(long)]
+    json: bool,
+}
+
+#[derive(Clone)]
+enum Action {
+    Create,
+    List,
+    /// An empty id selects all backups.
+    Verify(String),
+}
+
+pub(super) async fn run(command: Command, config: Config) -> Result<()> {
+    let (action, ReadArgs { from, json }) = match command {
+        Command::Restore(args) => return blocking(move || restore::run(&args, config)).await?,
+        Command::Create { json } => (Action::Create, ReadArgs { from: None, json }),
+        Command::List(args) => (Action::List, args),
+        Command::Verify { id, args } => (Action::Verify(id.unwrap_or_default()), args),
+    };
+    let (mut backups, failures) = match from {
+        Some(place) => {
+            let (location, action) = (Location::parse(&place, &config)?, action.clone());
+            (
+                blocking(move || read(&location, &action)).await??,
+                Vec::new(),
+            )
+        }
+        None => ask_all(config, &action).await?,
+    };
+    backups.sort_by_key(|backup| backup.created_ms);
+    let header = ["ID", "MEMBER", "AGE", "REASON", "SIZE", "ADDED", "DAMAGE"];
+    output::either(
+        json,
+        backups.iter().map(to_json).collect(),
+        output::table(header, 0, backups.iter().map(row)),
+    )?;
+    ensure!(failures.is_empty(), "{}", failures.join("; "));
+    if matches!(action, Action::Verify(_)) {
+        ensure!(
+            !backups.is_empty(),
+            "found no backup to verify: see `ozone admin backup list`"
+        );
+        let damaged = backups.iter().filter(|it| !it.damage.is_empty()).count();
+        ensure!(
+            damaged == 0,
+            "damaged backups: {damaged}: run `ozone admin backup verify` at the servers, then `ozone admin backup create`"
+        );
+    }
+    Ok(())
+}
+
+/// Blocks.
+fn read(location: &Location, action: &Action) -> Result<Vec<BackupInfo>> {
+    let mut all = Vec::new();
+    for series in location.open()?.all_series()? {
+        let mut backups = series.list()?;
+        if let Action::Verify(id) = action {
+            let bar = ozone_cli::progress_bar(backups.iter().map(|it| it.info.bytes).sum());
+            backups = series.verify(id, &|bytes| bar.inc(bytes))?;
+        }
+        all.extend(backups.into_iter().map(|backup| backup.info));
+    }
+    Ok(all)
+}
+
+/// Returns the backups of the members that have answered, and the errors of the others.
+async fn ask_all(config: Config, action: &Action) -> Result<(Vec<BackupInfo>, Vec<String>)> {
+    let probe = &doctor::probe(config).await?;
+    let seen = probe.observe().await;
+    if seen.replicas().next().is_none() && seen.denial().is_none() {
+        bail!(
+            "no OM or SCM answers: start them, or read stored backups with `ozone admin backup list --from PLACE`"
+        );
+    }
+    let mut calls = FuturesUnordered::new();
+    for member in seen.members() {
+        calls.push(async move {
+            ask(probe, member, action)
+                .await
+                .map_err(|error| format!("{member}: {error}"))
+        });
+    }
+    let (mut backups, mut failures) = (Vec::new(), Vec::new());
+    loop {
+        match tokio::time::timeout(PROGRESS_INTERVAL, calls.next()).await {
+            Ok(Some(Ok(found))) => backups.extend(found),
+            Ok(Some(Err(failure))) => failures.push(failure),
+            Ok(None) => return Ok((backups, failures)),
+            Err(_) => eprintln!("servers still at work: {}", calls.len()),
+        }
+    }
+}
+
+async fn ask(probe: &Probe, member: &Member, action: &Action) -> Result<Vec<BackupInfo>> {
+    let report = member.report.as_ref().map_err(Clone::clone)?;
+    ensure!(
+        report.backups.is_some(),
+        "it runs an older release, which takes no backups"
+    );
+    let mut client = BackupServiceClient::new(probe.channel(member.service, &member.address)?);
+    let reply = match action {
+        Action::Create => client
+            .create(CreateRequest {
+                reason: Reason::Manual.into(),
+            })
+            .await
+            .map(|it| vec![it.into_inner()]),
+        Action::List => client
+            .list(ListRequest {})
+            .await
+            .map(|it| it.into_inner().backups),
+        Action::Verify(id) => client
+            .verify(VerifyRequest { id: id.clone() })
+            .await
+            .map(|it| it.into_inner().backups),
+    };
+    reply.map_err(|status| anyhow!("{}", status.message()))
+}
+
+fn reason(backup: &BackupInfo) -> String {
+    format!("{:?}", backup.reason()).to_lowercase()
+}
+
+fn age(backup: &BackupInfo) -> String {
+    rounded_duration(Duration::from_millis(
+        SystemClock::new()
+            .wall_ms()
+            .saturating_sub(backup.created_ms),
+    ))
+}
+
+fn row(backup: &BackupInfo) -> [String; 7] {
+    [
+        backup.id.clone(),
+        backup.member.clone(),
+        age(backup),
+        reason(backup),
+        rounded_size(backup.bytes),
+        rounded_size(backup.added_bytes),
+        backup.damage.clone(),
+    ]
+}
+
+fn to_json(backup: &BackupInfo) -> Value {
+    json!({
+        "id": backup.id,
+        "service": backup.service,
+        "member": backup.member,
+        "clusterId": backup.cluster_id,
+        "createdMs": backup.created_ms,
+        "index": backup.index,
+        "reason": reason(backup),
+        "bytes": backup.bytes,
+        "addedBytes": backup.added_bytes,
+        "damage": backup.damage,
+    })
+}

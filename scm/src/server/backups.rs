@@ -1,0 +1,49 @@
+//! The backups of this SCM.
+
+use std::sync::Arc;
+
+use ozone_backup::{Backups, Member, ServerDirs};
+use ozone_common::config::Config;
+use ozone_common::worker::Workers;
+use ozone_raft::Group;
+
+use super::ScmOptions;
+use crate::error::StartError;
+use crate::members::Members;
+use crate::storage_dirs::{Identity, Layout};
+
+/// Returns the directories that a backup of this SCM holds. Blocking.
+pub fn backed_up_dirs(config: &Config) -> Result<ServerDirs, StartError> {
+    Ok(dirs(&Layout::new(config, &Members::find(config)?)?))
+}
+
+fn dirs(layout: &Layout) -> ServerDirs {
+    ServerDirs {
+        db: layout.db.clone(),
+        version: layout.version.clone(),
+        keys: layout.authority.join("scm"),
+    }
+}
+
+pub(super) fn open(
+    options: &ScmOptions,
+    (identity, layout): (&Identity, &Layout),
+    group: Arc<Group>,
+    workers: &Workers,
+) -> Result<Arc<Backups>, StartError> {
+    let member = Member {
+        service: "scm",
+        id: identity.scm_id,
+        cluster_id: identity.cluster_id.clone(),
+        created_ms: identity.c_time,
+        dirs: dirs(layout),
+        group,
+    };
+    let stop = workers.shutdown_token().clone();
+    Ok(Backups::new(
+        member,
+        &options.config,
+        options.clock.clone(),
+        stop,
+    )?)
+}
