@@ -221,12 +221,16 @@ fn a_cluster_under_load_returns_to_the_previous_release_until_it_is_finalized() 
     finalize(&cluster.daemons);
     restart_host(&mut cluster, 1, &load);
 
-    cluster.daemons.set_binary(Some(old));
+    cluster.daemons.set_binary(Some(old.clone()));
     cluster.kill9(2);
     assert_refused(
         &Refused::from(&cluster.ozone(2, &["scm"])),
         &["start a newer version"],
     );
+    // A datanode exits only when all SCMs refuse it.
+    cluster.daemons.set_binary(None);
+    cluster.start(2);
+    cluster.daemons.set_binary(Some(old));
     let servers = [
         (Daemon::OmNode(2), "start a newer version"),
         (Daemon::Datanode(2), "upgrade the datanode"),
@@ -236,7 +240,6 @@ fn a_cluster_under_load_returns_to_the_previous_release_until_it_is_finalized() 
         assert_refused(&cluster.daemons.refused(server), &[words]);
     }
     cluster.daemons.set_binary(None);
-    cluster.start(2);
     for (server, _) in servers {
         cluster.daemons.start_one(server);
     }
