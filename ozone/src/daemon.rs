@@ -38,6 +38,9 @@ pub(crate) struct ScmArgs {
     /// Only prints the plan.
     #[arg(long, requires = "destructive")]
     dry_run: bool,
+    /// After the loss of a majority: makes this stopped SCM the only member and fences the others, then exits.
+    #[arg(long, group = "destructive", conflicts_with_all = ["init", "bootstrap"])]
+    recover: bool,
 }
 
 /// Arguments of `ozone om`.
@@ -99,6 +102,9 @@ pub(crate) async fn blocking<T: Send + 'static>(
 
 /// `ozone scm`.
 pub(crate) async fn scm(args: ScmArgs, config: Config) -> Result<()> {
+    if args.recover {
+        return blocking(move || recover::scm(&config, args.dry_run)).await?;
+    }
     let options = ScmOptions::new(config);
     if let Some(data_dir) = args.rebuild {
         return crate::rebuild::scm(options, data_dir, args.dry_run).await;

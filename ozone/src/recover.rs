@@ -22,6 +22,14 @@ pub(crate) fn om(config: &Config, dry_run: bool) -> Result<()> {
     })
 }
 
+/// Blocks.
+pub(crate) fn scm(config: &Config, dry_run: bool) -> Result<()> {
+    let survivor = ozone_scm::survivor(config, &RealDisk, None)?;
+    recover("scm", &survivor, dry_run, |reason| {
+        Ok(ozone_scm::request_epoch(config, reason)?)
+    })
+}
+
 fn recover(
     service: &str,
     survivor: &Survivor,
