@@ -10,6 +10,7 @@ use rand::Rng;
 use serde_json::Value;
 
 use crate::cluster::SecondMount;
+use crate::content::{bytes, rng, write_unsplit};
 use crate::wait::wait_for;
 use crate::{Daemon, Daemons, blocks, metrics};
 
@@ -46,6 +47,17 @@ pub fn punch(file: &File, at: usize, length: usize) {
 }
 
 impl Daemons {
+    /// Creates a bucket with a file that compaction moves, and returns its content. Starts and stops the mount.
+    pub fn write_fragmented(&mut self, volume: &str, bucket: &str, name: &str) -> Vec<u8> {
+        self.start_one(Daemon::Mount);
+        let mut model = bytes(1, 3 << 20);
+        let file = write_unsplit(&self.bucket(volume, bucket).join(name), &model).expect("a file");
+        overwrite(&file, &mut model, 2 << 20, &mut rng());
+        drop(file);
+        self.stop(Daemon::Mount);
+        model
+    }
+
     /// Starts another mount, whose caches are empty.
     pub fn mount_again(&self) -> SecondMount {
         let dir = tempfile::tempdir().expect("a mount point");

@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+mod backups;
 mod clients;
 #[path = "../history/failover/clock.rs"]
 mod clock;

@@ -1,1 +1,231 @@
 //! Restores from backups.
+
+use std::fs;
+use std::path::Path;
+use std::time::Duration;
+
+use nix::sys::signal::Signal;
+use ozone_tests::ageing::EAGER;
+use ozone_tests::content::{bytes, write_durably};
+use ozone_tests::corrupt::{find, flip};
+use ozone_tests::refused::assert_refused;
+use ozone_tests::s3::S3;
+use ozone_tests::wait::wait_for;
+use ozone_tests::{Cluster, ClusterOptions, Daemon, DaemonOptions, Daemons, Refused};
+use serde_json::Value;
+
+const TIMEOUT: Duration = Duration::from_secs(120);
+const SIZE: usize = 200_000;
+
+fn args(line: &str) -> Vec<&str> {
+    ["admin", "backup"]
+        .into_iter()
+        .chain(line.split(' '))
+        .collect()
+}
+
+fn backups(cluster: &Daemons, line: &str) -> Vec<Value> {
+    serde_json::from_str(&cluster.succeed(&args(&format!("{line} --json")))).unwrap()
+}
+
+fn refuses(cluster: &Daemons, line: &str, words: &str) {
+    assert_refused(&Refused::from(&cluster.ozone(&args(line))), &[words]);
+}
+
+fn put(cluster: &Daemons, key: &str, seed: u64) {
+    let local = cluster.dir().join("local");
+    fs::write(&local, bytes(seed, SIZE)).unwrap();
+    cluster.succeed(&[
+        "sh",
+        "key",
+        "put",
+        &format!("vol/data/{key}"),
+        local.to_str().unwrap(),
+    ]);
+}
+
+fn assert_reads(cluster: &Daemons, key: &str, expected: &[u8]) {
+    let found = wait_for(TIMEOUT, || {
+        let read = cluster.ozone(&["sh", "key", "cat", &format!("vol/data/{key}")]);
+        read.status
+            .success()
+            .then_some(read.stdout)
+            .ok_or(String::from_utf8_lossy(&read.stderr).into_owned())
+    });
+    assert!(found == expected, "{key} has other bytes");
+}
+
+fn accept_losses(cluster: &Daemons) {
+    cluster.doctor().finds("deletion_suspended", &[]);
+    super::om_epochs::accept_losses(cluster);
+}
+
+fn chunks(dir: &Path) -> Vec<std::path::PathBuf> {
+    find(dir, &|path| path.parent().unwrap().ends_with("chunks"))
+}
+
+#[test]
+fn a_followers_backup_has_the_moves_of_compaction() {
+    let mut cluster = Daemons::with_oms(
+        DaemonOptions {
+            properties: [&EAGER[..], &[("ozone.om.compaction.enabled", "false")]].concat(),
+            ..DaemonOptions::default()
+        },
+        3,
+    );
+    let content = cluster.write_fragmented("vol", "data", "image");
+    assert_eq!(backups(&cluster, "create").len(), 4);
+    let leader = cluster.om_leader();
+    let (follower, paused) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    cluster.signal(Daemon::OmNode(paused), Signal::SIGSTOP);
+    cluster.succeed(&["admin", "compact", "/"]);
+    cluster.await_stored_at_most(content.len() as u64 * 9 / 8);
+    (1..=3).for_each(|n| cluster.kill9(Daemon::OmNode(n)));
+    let saved = cluster.dir().join("saved");
+    fs::rename(cluster.om_dir(follower).join("backups"), &saved).unwrap();
+    (1..=3).for_each(|n| fs::remove_dir_all(cluster.om_dir(n)).unwrap());
+
+    // Another host takes the backup.
+    cluster.succeed(&args(&format!(
+        "restore om --from {} --set ozone.om.node.id=om{leader} --set ozone.metadata.dirs={}",
+        saved.display(),
+        cluster.om_dir(leader).display()
+    )));
+    cluster.start_one(Daemon::OmNode(leader));
+    assert_reads(&cluster, "image", &content);
+    accept_losses(&cluster);
+    for n in [follower, paused] {
+        cluster.spawn_with(Daemon::OmNode(n), &["--bootstrap"]);
+    }
+    cluster.wait_for_voters(3);
+    cluster.assert_equal_oms();
+}
+
+#[test]
+fn a_secure_cluster_returns_from_encrypted_backups_in_s3() {
+    let store = Cluster::start(ClusterOptions::single_replica());
+    let s3 = S3::of(&store, "root");
+    assert_eq!(s3.call("PUT", "/safe", b"").status, 200);
+    let mut cluster = Daemons::new(DaemonOptions {
+        properties: vec![
+            ("ozone.security.enabled", "true"),
+            ("ozone.backup.key.file", "{dir}/key"),
+            ("ozone.backup.s3.credentials.file", "{dir}/credentials"),
+        ],
+        ..DaemonOptions::default()
+    });
+    let (dir, url) = (
+        cluster.dir().to_owned(),
+        format!("http://{}/safe/one", s3.endpoint),
+    );
+    fs::write(dir.join("key"), [b'a'; 32]).unwrap();
+    fs::write(dir.join("credentials"), "root:wrong").unwrap();
+    cluster.set("ozone.backup.remote", &url);
+    cluster.start_secure_scm();
+    cluster.succeed(&["om", "--init"]);
+    cluster.start_one(Daemon::Om);
+    (1..=3).for_each(|n| cluster.start_one(Daemon::Datanode(n)));
+    cluster.succeed(&["sh", "volume", "create", "vol"]);
+    cluster.succeed(&["sh", "bucket", "create", "vol/data"]);
+    put(&cluster, "key", 1);
+    cluster.succeed(&["sh", "snapshot", "create", "vol/data", "first"]);
+    put(&cluster, "key", 2);
+
+    refuses(&cluster, "create", "SignatureDoesNotMatch");
+    fs::write(dir.join("credentials"), format!("root:{}\n", s3.secret)).unwrap();
+    backups(&cluster, "create");
+    for again in backups(&cluster, "create") {
+        assert!(
+            again["addedBytes"].as_u64() < again["bytes"].as_u64(),
+            "{again}"
+        );
+    }
+    let stored = chunks(&store.mountpoint().join("s3v/safe"));
+    assert!(!stored.is_empty());
+    for chunk in stored {
+        assert!(!String::from_utf8_lossy(&fs::read(chunk).unwrap()).contains("PRIVATE KEY"));
+    }
+    let user = dir.join("ann.pem").display().to_string();
+    cluster.succeed(&["admin", "cert", "client", "ann", &user]);
+    refuses(
+        &cluster,
+        &format!("list --set ozone.security.client.certificate.file={user}"),
+        "not an administrator",
+    );
+    refuses(&cluster, "restore om", "in use");
+    put(&cluster, "later", 3);
+
+    cluster.kill9(Daemon::Om);
+    cluster.kill9(Daemon::Scm);
+    fs::remove_dir_all(dir.join("metadata")).unwrap();
+    refuses(
+        &cluster,
+        &format!("restore scm --set ozone.backup.key.file={user}"),
+        "another key",
+    );
+    assert!(backups(&cluster, &format!("verify --from {url}")).len() >= 4);
+    cluster.succeed(&args("restore scm --dry-run"));
+    assert!(!dir.join("metadata").exists());
+    for daemon in [Daemon::Scm, Daemon::Om] {
+        cluster.succeed(&args(&format!("restore {daemon}")));
+        cluster.start_one(daemon);
+    }
+    assert_reads(&cluster, "key", &bytes(2, SIZE));
+    assert_reads(&cluster, ".snapshot/first/key", &bytes(1, SIZE));
+    assert!(
+        !cluster
+            .succeed(&["sh", "key", "list", "vol/data"])
+            .contains("later")
+    );
+    accept_losses(&cluster);
+    put(&cluster, "new", 4);
+    assert_reads(&cluster, "new", &bytes(4, SIZE));
+}
+
+#[test]
+fn ozone_up_restores_only_an_intact_backup_and_keeps_the_old_state() {
+    let mut cluster = Cluster::start(ClusterOptions::single_replica());
+    let bucket = cluster.bucket("vol", "data");
+    let dir = cluster.dir().to_owned();
+    let run = |line: &str| {
+        let mut command = std::process::Command::new(ozone_tests::cluster::binary());
+        command
+            .env("OZONE_CONF_DIR", dir.join("conf"))
+            .args(line.split(' '))
+            .output()
+            .unwrap()
+    };
+    let succeed = |line: &str| {
+        let output = run(line);
+        assert!(output.status.success(), "{output:?}");
+    };
+    write_durably(&bucket.join("early"), &bytes(1, SIZE)).unwrap();
+    succeed("admin backup create");
+    write_durably(&bucket.join("late"), b"inline").unwrap();
+    cluster.stop();
+
+    let (stored, copy) = (dir.join("backups"), dir.join("copy"));
+    super::copy_dir(&stored, &copy);
+    chunks(&stored).iter().for_each(|chunk| flip(chunk, 33));
+    let restore = format!("admin backup restore om --dir {}", dir.display());
+    let has_kept = || {
+        fs::read_dir(dir.join("om/data")).unwrap().any(|it| {
+            it.unwrap()
+                .file_name()
+                .to_string_lossy()
+                .starts_with("om.db.")
+        })
+    };
+    assert_refused(
+        &Refused::from(&run(&restore)),
+        &["nothing was replaced", "corrupt"],
+    );
+    assert!(!has_kept());
+    super::put_back(&copy, &stored);
+    succeed(&restore);
+    assert!(has_kept());
+    cluster.restart();
+    assert!(fs::read(bucket.join("early")).unwrap() == bytes(1, SIZE));
+    assert!(!bucket.join("late").exists());
+    succeed("admin fsck --accept-losses");
+}

@@ -113,7 +113,7 @@ fn assert_suspended(cluster: &Daemons) {
         .finds("deletion_suspended", &["OM has begun a new epoch"]);
 }
 
-fn accept_losses(cluster: &Daemons) {
+pub(super) fn accept_losses(cluster: &Daemons) {
     wait_for(TIMEOUT, || {
         let report = fsck(cluster, &["--accept-losses"]);
         (report["status"] == "LOSSES_ACCEPTED")

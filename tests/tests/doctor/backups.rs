@@ -1,0 +1,108 @@
+//! Backups that fail or are damaged.
+
+use std::fs;
+
+use ozone_tests::Daemon;
+use ozone_tests::ageing::EAGER;
+use ozone_tests::corrupt::{find, flip};
+use ozone_tests::wait::wait_for;
+use serde_json::Value;
+
+use crate::fixture::{KEY, TIMEOUT, impatient, options, start, store_key};
+
+#[test]
+fn moved_blocks_await_a_backup_until_space_is_short() {
+    let mut options = impatient(3);
+    options.properties.extend(EAGER);
+    options.properties.extend([
+        ("ozone.om.compaction.enabled", "false"),
+        ("ozone.backup.remote", "{dir}/remote"),
+        ("ozone.backup.key.file", "{dir}/key"),
+    ]);
+    let mut cluster = start(options);
+    let doctor = cluster.doctor();
+    doctor.finds(
+        "backup_missing",
+        &["OM", "no known backup", "mount its filesystem"],
+    );
+    let size = cluster.write_fragmented("other", "data", "image").len() as u64;
+    cluster.succeed(&["admin", "compact", "/"]);
+    // A later deletion overtakes the moved blocks.
+    store_key(&cluster);
+    let info = cluster.succeed(&["sh", "key", "info", KEY]);
+    let block = ozone_tests::blocks::BlockLocation::parse_all(&info).remove(0);
+    cluster.succeed(&["sh", "key", "delete", KEY]);
+    wait_for(TIMEOUT, || {
+        block
+            .file(&cluster.data_dir(1))
+            .map_or(Ok(()), |file| Err(format!("{file:?} exists")))
+    });
+    assert!(cluster.stored_bytes() >= 2 * size);
+    doctor.clears("backup_incomplete");
+
+    cluster.set("hdds.datanode.volume.min.free.space", "100TB");
+    for datanode in (1..=3).map(Daemon::Datanode) {
+        cluster.stop(datanode);
+        cluster.start_one(datanode);
+    }
+    cluster.await_stored_at_most(size * 9 / 8);
+    doctor.finds("backup_incomplete", &["space was short"]);
+    cluster.kill9(Daemon::Om);
+    cluster.start_one(Daemon::Om);
+    let found = doctor.finds("backup_incomplete", &[]);
+    fs::create_dir(cluster.dir().join("remote")).unwrap();
+    fs::write(cluster.dir().join("key"), [b'a'; 32]).unwrap();
+    doctor.cures(&found);
+    doctor.clears("backup_missing");
+}
+
+#[test]
+fn a_damaged_backup_is_reported_until_the_next_one() {
+    let cluster = start(options(1));
+    cluster.succeed(&["admin", "backup", "create"]);
+    let dir = cluster.dir().join("metadata/backups");
+    for chunk in find(&dir, &|path| path.parent().unwrap().ends_with("chunks")) {
+        flip(&chunk, 33);
+    }
+    assert!(
+        !cluster
+            .ozone(&["admin", "backup", "verify"])
+            .status
+            .success()
+    );
+    let found = cluster.doctor().finds("backup_missing", &["damaged"]);
+    cluster.doctor().cures(&found);
+    cluster.succeed(&["admin", "backup", "verify"]);
+}
+
+#[test]
+fn scheduled_backups_rotate_and_grow_old_when_their_store_hangs() {
+    let mut options = options(1);
+    options.properties.extend([
+        ("ozone.backup.interval", "1s"),
+        ("ozone.backup.keep", "2"),
+        ("ozone.backup.key.file", "{dir}/key"),
+    ]);
+    let mut cluster = start(options);
+    let (key, pipe) = (cluster.dir().join("key"), cluster.dir().join("pipe"));
+    fs::write(&key, [b'a'; 32]).unwrap();
+    let mut seen = std::collections::BTreeSet::new();
+    wait_for(TIMEOUT, || {
+        let listed = cluster.succeed(&["admin", "backup", "list", "--json"]);
+        let all: Vec<Value> = serde_json::from_str(&listed).unwrap();
+        assert!(all.len() <= 4, "{listed}");
+        seen.extend(
+            all.iter()
+                .filter(|it| it["service"] == "om")
+                .map(|it| it["id"].to_string()),
+        );
+        (seen.len() > 3).then_some(()).ok_or(listed)
+    });
+    // Each attempt reads the key, and a pipe never delivers it.
+    nix::unistd::mkfifo(&pipe, nix::sys::stat::Mode::S_IRWXU).unwrap();
+    fs::rename(pipe, key).unwrap();
+    cluster
+        .doctor()
+        .finds("backup_missing", &["OM", " old", "ended in time"]);
+    cluster.kill9(Daemon::Om);
+}
