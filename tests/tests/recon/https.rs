@@ -108,6 +108,7 @@ fn certificates_of_the_clusters_ca_protect_transfers_and_the_sign_in() {
     let mut daemons = secure_daemons(1);
     daemons.set(ENABLED, "true");
     daemons.set("ozone.security.simple.networks", "127.0.0.0/8");
+    daemons.set("ozone.s3g.default.bucket.layout", "FILE_SYSTEM_OPTIMIZED");
     assert_refused(&daemons, "is not for a server");
     let ca = daemons.dir().join("ca.crt");
     fs::write(&ca, daemons.succeed(&["admin", "cert", "root"])).unwrap();
@@ -137,13 +138,12 @@ fn certificates_of_the_clusters_ca_protect_transfers_and_the_sign_in() {
         ];
         curl(&ca, &[&sign[..], args].concat()).unwrap()
     };
-    let create = "sh bucket create /s3v/bucket --user ann --layout FILE_SYSTEM_OPTIMIZED";
-    daemons.succeed(&create.split(' ').collect::<Vec<_>>());
     let object = |key: &str| format!("https://{}/bucket/{key}", s3.endpoint);
     let webhdfs = |rest: &str| {
         let address = &httpfs.client.address;
         format!("https://{address}/webhdfs/v1/s3v/bucket/{rest}&user.name=ann")
     };
+    signed(&["-XPUT", &object("")]);
     signed(&["-T", file, &object("a")]);
     assert!(curl(&ca, &["-f", &webhdfs("a?op=OPEN")]).unwrap() == content);
     // Follows a redirect, which must keep the scheme.
