@@ -81,7 +81,7 @@ fn health(recon: &Recon) -> Health {
 }
 
 impl ReconServer {
-    /// Starts Recon. The other servers need not run. With security on, its certificate must be root's, as a gateway's.
+    /// Starts Recon. The other servers need not run. With security on, it needs a certificate with the role `recon`.
     pub fn start(config: Config) -> BoxFuture<'static, Result<Self, ReconError>> {
         Box::pin(async move {
             let (reading, secure) = (config.clone(), tls_enabled(&config)?);

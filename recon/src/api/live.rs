@@ -31,7 +31,7 @@ pub(super) async fn findings(call: Call) -> Result<Report> {
     seen.survey = seen.survey.filter(|_| renewed.is_ok());
     match seen.denial() {
         Some(denial) => Err(ApiError::unavailable(format!(
-            "Recon needs root's certificate: {denial}"
+            "Recon needs a certificate of `ozone admin cert recon`: {denial}"
         ))),
         None => Ok(Diagnosis::of(&seen).report()),
     }

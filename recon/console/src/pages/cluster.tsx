@@ -45,10 +45,10 @@ const explainAdding = (count: number) => show({
   text: (
     <>
       <p>
-        On the new host, install the package and copy <code>ozone-site.xml</code> from another datanode. With security on, the host also
-        needs <code>join.pem</code> (docs/operations/packaging.md). The datanode appears here once it runs:
+        On the new host, install the package and join with a token for a datanode (docs/operations/installation.md).
+        The datanode appears here once it runs:
       </p>
-      <Command text="systemctl enable --now ozone-datanode" />
+      <Command text="ozone join ADDRESS TOKEN" />
       <p>For a cluster of <code>ozone up</code>, stop it and start it again with this option:</p>
       <Command text={`--datanodes ${count + 1}`} label="Copy the option" />
     </>

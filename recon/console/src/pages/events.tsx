@@ -3,11 +3,11 @@
 import { useState } from 'preact/hooks';
 import { usePoll } from '../api.ts';
 import { capitalized } from '../format.ts';
-import type { Schema } from '../types.ts';
+import type { Reply } from '../types.ts';
 import { Badge, Card, type Column, Loaded, PageHead, Pager, Prose, Table } from '../ui/parts.tsx';
 
 const PER_PAGE = 50;
-const COLUMNS: Column<Schema<'Event'>>[] = [
+const COLUMNS: Column<Reply<'events'>[number]>[] = [
   ['Time', ({ atMs }) => <time>{new Date(atMs).toLocaleString([], { dateStyle: 'medium', timeStyle: 'medium' })}</time>],
   ['Severity', ({ severity }) => <Badge tone={severity ?? ''}>{capitalized(severity ?? 'info')}</Badge>],
   ['Event', ({ text }) => <span><Prose text={text} /></span>],

@@ -3,9 +3,11 @@
 import { useState } from 'preact/hooks';
 import { usePoll } from '../api.ts';
 import { counted, moment, sentence, size, words } from '../format.ts';
-import type { Schema } from '../types.ts';
+import type { Reply, Schema } from '../types.ts';
 import { show } from '../ui/dialogs.tsx';
 import { Badge, Button, Card, type Column, Command, Loaded, Pager, Table } from '../ui/parts.tsx';
+
+type Server = Reply<'backups'>[number];
 
 const CERTIFICATES_PER_PAGE = 20;
 const TONES: Record<string, string> = { CURRENT: 'healthy', OFF: 'warning', OVERDUE: 'warning', FAILING: 'critical', valid: 'healthy', expired: 'warning', revoked: 'critical' };
@@ -18,11 +20,11 @@ const BACKUPS: Column<Schema<'Backup'>>[] = [
   ['Size', ({ bytes }) => size(bytes), 'number'],
   ['New', ({ addedBytes }) => size(addedBytes), 'number'],
 ];
-const list = ({ server, backups }: Schema<'ServerBackups'>) => show({
+const list = ({ server, backups }: Server) => show({
   title: `Backups of ${server}`,
   text: <><Table columns={BACKUPS} rows={backups} empty="No backup is known." /><Command text="ozone admin backup create" /></>,
 });
-const SERVERS: Column<Schema<'ServerBackups'>>[] = [
+const SERVERS: Column<Server>[] = [
   ['Server', ({ server }) => <strong>{server}</strong>],
   ['State', ({ state, failure }) => <div>{status(state)}{fault(failure)}</div>],
   ['Newest', ({ backups }) => moment(backups.at(0)?.createdMs)],
