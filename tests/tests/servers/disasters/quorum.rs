@@ -19,6 +19,11 @@ fn content(key: u64) -> Vec<u8> {
     bytes(key, 50_000)
 }
 
+fn create_bucket(cluster: &Daemons) {
+    cluster.succeed(&["sh", "volume", "create", "vol"]);
+    cluster.succeed(&["sh", "bucket", "create", "vol/bucket"]);
+}
+
 fn put(cluster: &Daemons, key: u64) {
     let file = cluster.dir().join("content");
     fs::write(&file, content(key)).unwrap();
@@ -46,7 +51,7 @@ fn assert_keys(cluster: &Daemons, present: &[u64], absent: &[u64]) {
 /// Starts three OMs that all have key 1.
 fn three_oms() -> Daemons {
     let cluster = Daemons::with_oms(DaemonOptions::default(), 3);
-    cluster.bucket("vol", "bucket");
+    create_bucket(&cluster);
     put(&cluster, 1);
     cluster.assert_equal_oms();
     cluster
@@ -226,7 +231,7 @@ fn a_lagging_scm_survives_the_primary_of_a_secure_cluster() {
     scms.daemons.configure_oms(1..=1);
     scms.daemons.start_datanodes_and_oms(1);
     scms.kill9(3);
-    scms.daemons.bucket("vol", "bucket");
+    create_bucket(&scms.daemons);
     put(&scms.daemons, 1);
     scms.lose_disk(1);
     scms.kill9(2);
