@@ -36,6 +36,8 @@ pub struct Member {
     pub created_ms: u64,
     pub dirs: ServerDirs,
     pub group: Arc<Group>,
+    /// Returns the index of the last command as the state counts it, if that can be above the log's index.
+    pub last_command: Option<Box<dyn Fn() -> u64 + Send + Sync>>,
 }
 
 #[derive(Default)]
@@ -131,6 +133,7 @@ impl Backups {
         }
         let current = group.read_barrier().await;
         current.map_err(|error| BackupError::NotCurrent(error.to_string()))?;
+        let last_command = self.member.last_command.as_ref().map(|read| read());
         // A checkpoint flushes the database, which must not take the last space of its log.
         let checkpoint = match group.is_disk_full() {
             true => Err(std::io::ErrorKind::StorageFull.into()),
@@ -138,6 +141,7 @@ impl Backups {
         };
         self.run(turn, move |this| {
             let (files, index) = checkpoint.map_err(at(&this.member.dirs.db))?;
+            let index = last_command.unwrap_or(index);
             this.store(BackupInfo { index, ..info }, &files)
         })
         .await

@@ -19,6 +19,7 @@ pub(super) fn schedule(
     replica: &Replica,
     workers: &Workers,
 ) -> Result<Arc<Backups>> {
+    let state = replica.state.clone();
     let member = Member {
         service: "om",
         id: version.uuid,
@@ -26,6 +27,7 @@ pub(super) fn schedule(
         created_ms: version.c_time,
         dirs: StorageDirs::from_config(config)?.backed_up(),
         group: replica.group.clone(),
+        last_command: Some(Box::new(move || state.position().index)),
     };
     let stop = workers.shutdown_token().clone();
     let backups = Backups::new(member, config, replica.clock.clone(), stop).map_err(start)?;

@@ -234,6 +234,29 @@ fn make_tokens(options: &OmOptions, source: KeySource) -> Result<Arc<Tokens>> {
     Ok(Arc::new(tokens.with_source(source)))
 }
 
+/// Creates the clients of SCM. Fails if it serves another cluster.
+async fn connect_scm(
+    options: &OmOptions,
+    (dirs, version): (&StorageDirs, &VersionFile),
+    channels: &Arc<Channels>,
+    scm_security: Vec<String>,
+) -> Result<(Arc<Tokens>, Arc<Cluster>, Blocks)> {
+    let key_source = KeySource {
+        channels: Arc::new(channels.to(Role::Scm)),
+        scm: scm_security,
+        cluster_id: version.cluster_id.parse().map_err(start)?,
+    };
+    let tokens = make_tokens(options, key_source)?;
+    let cluster = Arc::new(Cluster::new(
+        &dirs.current(),
+        version,
+        scm(&options.config)?,
+    ));
+    let blocks = blocks(options, channels, (tokens.clone(), Some(cluster.clone())))?;
+    cluster_id::check_at_startup(&blocks).await?;
+    Ok((tokens, cluster, blocks))
+}
+
 impl OmServer {
     /// Starts an OM on directories that were initialised. If all configured OMs are empty, they found the service.
     /// Otherwise an empty OM joins it. A single OM is the leader when this returns.
@@ -279,19 +302,8 @@ impl OmServer {
         });
         let host = started_host.insert(host.map_err(start)?).clone();
         let channels = Arc::new(Channels::new(options.net.clone(), transport.client.clone()));
-        let key_source = KeySource {
-            channels: Arc::new(channels.to(Role::Scm)),
-            scm: scm_security,
-            cluster_id: version.cluster_id.parse().map_err(start)?,
-        };
-        let tokens = make_tokens(&options, key_source)?;
-        let cluster = Arc::new(Cluster::new(
-            &dirs.current(),
-            &version,
-            scm(&options.config)?,
-        ));
-        let blocks = blocks(&options, &channels, (tokens.clone(), Some(cluster.clone())))?;
-        cluster_id::check_at_startup(&blocks).await?;
+        let (tokens, cluster, blocks) =
+            connect_scm(&options, (&dirs, &version), &channels, scm_security).await?;
         let guard = Guard::new(&version.cluster_id, &[Role::Om]);
         let (context, serving) = ((&options, &transport), Serving::default());
         let raft = serve_raft(context, &nodes.own, (&host, &serving), guard).await?;

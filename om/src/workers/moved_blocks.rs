@@ -118,12 +118,7 @@ impl MovedBlocks {
     /// Starts a backup if `due` needs one. Returns the last move among its entries that no backup has, or 0.
     pub(super) fn note<K, V>(&mut self, leader: &Leader, due: &Due<K, V>) -> u64 {
         if due.wanted > self.recorded && self.pending.is_none() {
-            let applied = leader
-                .group
-                .status()
-                .applied
-                .map_or(0, |it| it.index)
-                .max(due.wanted);
+            let applied = leader.state.position().index;
             let (backups, channels) = (self.backups.clone(), self.channels.clone());
             let task = tokio::spawn(async move {
                 while timeout(ATTEMPT_TIMEOUT, back_up_all(&backups, &channels)).await != Ok(true) {

@@ -38,6 +38,7 @@ pub(super) fn open(
         created_ms: identity.c_time,
         dirs: dirs(layout),
         group,
+        last_command: None,
     };
     let stop = workers.shutdown_token().clone();
     Ok(Backups::new(

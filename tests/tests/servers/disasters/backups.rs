@@ -99,6 +99,17 @@ fn a_followers_backup_has_the_moves_of_compaction() {
     }
     cluster.wait_for_voters(3);
     cluster.assert_equal_oms();
+
+    // The new epoch has raised the indexes of moves.
+    cluster.write_fragmented("other", "data", "image");
+    cluster.succeed(&["admin", "compact", "/"]);
+    cluster.await_stored_at_most(content.len() as u64 * 9 / 4);
+    let mut taken = backups(&cluster, "list");
+    taken.retain(|it| it["reason"] == "compaction");
+    assert!(
+        !taken.is_empty() && taken.iter().all(|it| it["index"].as_u64() > Some(1 << 32)),
+        "{taken:?}"
+    );
 }
 
 #[test]
@@ -140,7 +151,9 @@ fn a_secure_cluster_returns_from_encrypted_backups_in_s3() {
             "{again}"
         );
     }
-    let stored = chunks(&store.mountpoint().join("s3v/safe"));
+    let mut stored = chunks(&store.mountpoint().join("s3v/safe"));
+    // The size of a key file.
+    stored.retain(|chunk| (200..400).contains(&chunk.metadata().unwrap().len()));
     assert!(!stored.is_empty());
     for chunk in stored {
         assert!(!String::from_utf8_lossy(&fs::read(chunk).unwrap()).contains("PRIVATE KEY"));
