@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use ozone_common::disk::{RealDisk, keep_copy};
+use ozone_common::disk::{Disk, RealDisk, keep_copy};
 use ozone_raft::{RaftError, RaftOptions, force_sole_member};
 
 use crate::harness::{Cluster, TIMEOUT, eventually};
@@ -135,7 +135,7 @@ async fn a_member_records_its_commits_without_a_flush() {
     let file = cluster.members[2].log_dir(id()).join("committed");
     eventually("a record of the last commit", async || {
         let applied = cluster.members[2].group(id()).status().applied?;
-        let text = fs::read_to_string(&file).ok()?;
+        let text = String::from_utf8(cluster.members[2].disk.read(&file).ok()?).ok()?;
         (text.split(' ').nth(1)?.parse() == Ok(applied.index)).then_some(())
     })
     .await;
