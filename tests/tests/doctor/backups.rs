@@ -46,7 +46,7 @@ fn moved_blocks_await_a_backup_until_space_is_short() {
         cluster.start_one(datanode);
     }
     cluster.await_stored_at_most(size * 9 / 8);
-    doctor.finds("backup_incomplete", &["space was short"]);
+    doctor.finds("backup_incomplete", &["Space was short"]);
     cluster.kill9(Daemon::Om);
     cluster.start_one(Daemon::Om);
     let found = doctor.finds("backup_incomplete", &[]);
