@@ -92,7 +92,7 @@ impl FromStr for JoinRole {
     }
 }
 
-/// What a token allows.
+/// The rights that a token grants.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JoinTerms {
     pub roles: BTreeSet<JoinRole>,

@@ -21,7 +21,7 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
                 time(age_ms)
             ),
         )
-        .cause("it waits for an administrator, who must first give HTTPS clients the new root")
+        .cause("an administrator must first give HTTPS clients the new root")
         .effect("the old root is still trusted")
         .command("ozone admin cert rotate --finish --dry-run")
     });
