@@ -82,9 +82,14 @@ impl Scm {
     /// Returns the position to announce, if this SCM may command datanodes.
     pub(crate) fn position(&self) -> Option<ScmPosition> {
         let inherited = self.inherited_position().filter(|_| !self.is_outdated())?;
+        let applied = self.log.group().status().applied;
+        // A deposed leader may apply its successor's entries before it stops serving. They would pass for lost ones.
+        if applied.is_some_and(|it| it.term > inherited.term) {
+            return None;
+        }
         Some(ScmPosition {
             cluster_id: self.identity.cluster_id.clone(),
-            index: self.log.group().status().applied.map_or(0, |it| it.index),
+            index: applied.map_or(0, |it| it.index),
             ..inherited
         })
     }
