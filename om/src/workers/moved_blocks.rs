@@ -139,7 +139,8 @@ impl MovedBlocks {
 /// Makes each OM take a backup, so that the loss of one host loses no move. Returns whether any has succeeded.
 async fn back_up_all(backups: &Arc<Backups>, channels: &Channels) -> bool {
     let (start, mut all) = (Instant::now(), FuturesUnordered::new());
-    all.push(async { backups.create(Reason::Compaction).await.is_ok() }.boxed());
+    let own = backups.clone();
+    all.push(async move { own.create(Reason::Compaction).await.is_ok() }.boxed());
     for address in backups.peers() {
         if let Ok(channel) = channels.get(&address) {
             let request = CreateRequest {
@@ -158,11 +159,9 @@ async fn back_up_all(backups: &Arc<Backups>, channels: &Channels) -> bool {
     }
     while let Some(has_succeeded) = all.next().await {
         if has_succeeded {
-            // The doctor reports a member that stays behind.
-            let _ = timeout(start.elapsed().max(MIN_STRAGGLER_WAIT), async {
-                while all.next().await.is_some() {}
-            })
-            .await;
+            // The calls outlast the wait: a member takes no backup for a call that has ended.
+            let others = tokio::spawn(timeout(ATTEMPT_TIMEOUT, all.count()));
+            let _ = timeout(start.elapsed().max(MIN_STRAGGLER_WAIT), others).await;
             return true;
         }
     }
