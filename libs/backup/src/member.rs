@@ -9,6 +9,7 @@ use ozone_common::clock::Clock;
 use ozone_common::config::Config;
 use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_proto::backup::{BackupInfo, BackupReport, Reason};
+use ozone_proto::epoch::Position;
 use ozone_raft::{Checkpoint, DISK_RESERVE, Group};
 use parking_lot::Mutex;
 use tokio::sync::OwnedMutexGuard;
@@ -17,7 +18,7 @@ use uuid::Uuid;
 
 use crate::error::{BackupError, Result, at};
 use crate::repository::Location;
-use crate::series::Series;
+use crate::series::{Series, id_in_epoch};
 use crate::source::{ServerDirs, total_bytes};
 
 /// The age of a member at its first backup, and the time for a backup that is due at a start. At most one interval.
@@ -36,8 +37,8 @@ pub struct Member {
     pub created_ms: u64,
     pub dirs: ServerDirs,
     pub group: Arc<Group>,
-    /// Returns the index of the last command as the state counts it, if that can be above the log's index.
-    pub last_command: Option<Box<dyn Fn() -> u64 + Send + Sync>>,
+    /// Returns the epoch and the index of the last command, if the state has its own count.
+    pub last_command: Option<Box<dyn Fn() -> Position + Send + Sync>>,
 }
 
 #[derive(Default)]
@@ -141,8 +142,9 @@ impl Backups {
         };
         self.run(turn, move |this| {
             let (files, index) = checkpoint.map_err(at(&this.member.dirs.db))?;
-            let index = last_command.unwrap_or(index);
-            this.store(BackupInfo { index, ..info }, &files)
+            let (epoch, index) = last_command.map_or((0, index), |it| (it.epoch, it.index));
+            let id = id_in_epoch(&info.id, epoch);
+            this.store(BackupInfo { id, index, ..info }, &files)
         })
         .await
     }

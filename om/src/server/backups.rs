@@ -27,7 +27,7 @@ pub(super) fn schedule(
         created_ms: version.c_time,
         dirs: StorageDirs::from_config(config)?.backed_up(),
         group: replica.group.clone(),
-        last_command: Some(Box::new(move || state.position().index)),
+        last_command: Some(Box::new(move || state.position())),
     };
     let stop = workers.shutdown_token().clone();
     let backups = Backups::new(member, config, replica.clock.clone(), stop).map_err(start)?;

@@ -23,6 +23,16 @@ const MANIFESTS: &str = "manifests";
 const CHUNKS: &str = "chunks";
 /// Has an object for each chunk that has failed a verification. The next backup that needs the chunk writes it again.
 const CORRUPT: &str = "corrupt";
+/// Precedes the epoch at the end of an id.
+const EPOCH_MARK: &str = "-epoch";
+
+/// Returns the id for a backup of `epoch`.
+pub(crate) fn id_in_epoch(id: &str, epoch: u64) -> String {
+    match epoch {
+        0 => id.to_owned(),
+        _ => format!("{id}{EPOCH_MARK}{epoch}"),
+    }
+}
 
 /// One stored backup.
 #[derive(Debug, Clone)]
@@ -35,6 +45,19 @@ pub struct Backup {
 }
 
 impl Backup {
+    /// Returns the intact backup with the most changes in the last epoch before its own. The step back in time has
+    /// lost those changes, so no later backup replaces it.
+    pub fn before_epoch<'a>(&self, all: impl IntoIterator<Item = &'a Self>) -> Option<&'a Self> {
+        all.into_iter()
+            .filter(|it| it.info.damage.is_empty() && it.epoch() < self.epoch())
+            .max_by_key(|it| (it.epoch(), it.info.index))
+    }
+
+    fn epoch(&self) -> u64 {
+        let parts = self.info.id.rsplit_once(EPOCH_MARK);
+        parts.and_then(|(_, epoch)| epoch.parse().ok()).unwrap_or(0)
+    }
+
     fn chunks(&self) -> impl Iterator<Item = &String> {
         self.files.iter().flat_map(|file| &file.chunks)
     }

@@ -102,8 +102,8 @@ impl Series {
         Ok(info)
     }
 
-    /// Keeps the newest `keep` intact backups of each reason, and damaged ones until an intact one follows. Deletes the
-    /// others, and all unused chunks.
+    /// Keeps the newest `keep` intact backups of each reason, one of each of `keep` earlier epochs, and damaged ones until
+    /// an intact one follows. Deletes the others, and all unused chunks.
     pub(crate) fn prune(&self, keep: u64) -> Result<()> {
         let backups = self.list()?;
         let mut counts = HashMap::<Reason, u64>::new();
@@ -126,6 +126,11 @@ impl Series {
                 ids.insert(backup.info.id.clone());
                 chunks.extend(backup.chunks().cloned());
             }
+        }
+        let epochs = std::iter::successors(backups.last(), |it| it.before_epoch(&backups));
+        for (backup, _) in epochs.skip(1).zip(0..keep) {
+            ids.insert(backup.info.id.clone());
+            chunks.extend(backup.chunks().cloned());
         }
         for (folder, kept) in [(MANIFESTS, &ids), (CHUNKS, &chunks), (CORRUPT, &chunks)] {
             for name in self.names(folder)?.difference(kept) {

@@ -147,5 +147,14 @@ fn select(
             .all(|(_, other)| other.info.cluster_id == newest.1.info.cluster_id),
         "{location} has backups of several clusters: name one by its id"
     );
+    if let Some(earlier) = newest
+        .1
+        .before_epoch(found.iter().map(|(_, backup)| backup))
+    {
+        eprintln!(
+            "note: the newest backup follows a step back in time; to undo that step, restore {}",
+            earlier.info.id
+        );
+    }
     Ok(newest)
 }
