@@ -37,7 +37,7 @@ impl<'a> Witness<'a> {
         if known.awaits_epoch {
             return Err(not_finalized());
         }
-        if !self.has_epochs() {
+        if !self.regain_epochs(&mut known).await? {
             return Ok(());
         }
         let found = self
@@ -77,7 +77,8 @@ impl<'a> Witness<'a> {
     pub(crate) async fn begin_requested(&self, reason: &str) -> Result<()> {
         let mut known = self.leader.witnessed.lock().await;
         known.awaits_epoch = true;
-        if !self.has_epochs() {
+        let regained = tokio::time::timeout(SCM_PATIENCE, self.regain_epochs(&mut known)).await;
+        if !matches!(regained, Ok(Ok(true))) {
             return Err(not_finalized());
         }
         let asked = self.leader.blocks.witness(WitnessOmRequest::default());
@@ -88,6 +89,29 @@ impl<'a> Witness<'a> {
 
     fn has_epochs(&self) -> bool {
         self.leader.common_layout().has(Feature::Epochs)
+    }
+
+    /// Returns whether the layout has epochs. Only such an OM leaves a record in SCM, so an older layout beside a record
+    /// has lost its finalization, which this repeats.
+    async fn regain_epochs(&self, known: &mut Witnessed) -> Result<bool> {
+        if self.has_epochs() || known.was_never_finalized {
+            return Ok(self.has_epochs());
+        }
+        let scm = &self.leader.blocks;
+        // An older release lacks both this field and the request.
+        let is_witness = scm.scm_info().await?.holds_data.is_some();
+        if !is_witness
+            || scm
+                .witness(WitnessOmRequest::default())
+                .await?
+                .record
+                .is_none()
+        {
+            known.was_never_finalized = true;
+            return Ok(false);
+        }
+        self.leader.group.finalize().await?;
+        self.has_epochs().then_some(true).ok_or_else(not_finalized)
     }
 
     /// Returns the reason for a new epoch, if there is one.

@@ -26,11 +26,15 @@ const NEW_EPOCH: &str = "a new epoch begins";
 
 /// Starts a cluster whose OM has all its data in `om/`, and whose SCM in `metadata/`.
 fn cluster() -> Daemons {
+    cluster_with(&[])
+}
+
+fn cluster_with(more: &[(&'static str, &'static str)]) -> Daemons {
     let dirs = [
         ("ozone.om.db.dirs", "{dir}/om/db"),
         ("ozone.om.ratis.storage.dir", "{dir}/om/log"),
     ];
-    let properties = [&EAGER[..], &dirs].concat();
+    let properties = [&EAGER[..], &dirs, more].concat();
     let mut cluster = Daemons::new(DaemonOptions {
         properties,
         ..DaemonOptions::default()
@@ -435,4 +439,45 @@ fn a_group_of_old_copies_begins_an_epoch_but_a_superseded_or_empty_one_stops() {
         );
     });
     await_exit(&mut cluster, &mut running, &["hold data", "--force"]);
+}
+
+#[test]
+fn a_copy_from_before_the_finalization_begins_an_epoch_and_spares_the_newer_backup() {
+    let mut cluster = cluster_with(&[
+        ("ozone.om.init.default.layout.version", "11"),
+        ("ozone.backup.dir", "{dir}/backups"),
+        ("ozone.backup.keep", "1"),
+    ]);
+    with_om_down(&mut cluster, save);
+    wait_for(TIMEOUT, || {
+        let output = cluster.ozone(&["admin", "upgrade", "finalize"]);
+        output
+            .status
+            .success()
+            .then_some(())
+            .ok_or(format!("{output:?}"))
+    });
+    put(&cluster, "newer");
+    let back_up = |cluster: &Daemons| {
+        let text = cluster.succeed(&["admin", "backup", "create", "--json"]);
+        let taken: Vec<Value> = serde_json::from_str(&text).unwrap();
+        let mut ids = taken.iter().filter_map(|it| it["id"].as_str());
+        ids.find(|id| id.starts_with("om-")).unwrap().to_owned()
+    };
+    let newer = back_up(&cluster);
+    // This makes the OM report its position.
+    fsck(&cluster, &["--accept-losses"]);
+
+    with_om_down(&mut cluster, restore);
+    assert_suspended(&cluster);
+    back_up(&cluster);
+    cluster.kill9(Daemon::Om);
+    let plan = cluster.ozone(&["admin", "backup", "restore", "om", "--dry-run"]);
+    assert!(
+        String::from_utf8_lossy(&plan.stderr).contains(&newer),
+        "{plan:?}"
+    );
+    cluster.succeed(&["admin", "backup", "restore", "om", &newer]);
+    cluster.start_one(Daemon::Om);
+    assert_intact(&cluster, &["newer"]);
 }
