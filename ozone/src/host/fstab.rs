@@ -14,6 +14,10 @@ use super::site::Host;
 use super::{credentials, files, systemd};
 
 const FSTAB: &str = "/etc/fstab";
+/// After a power cut, the cluster may start later than a mount waits, so systemd mounts on demand. At a shutdown, it
+/// unmounts before it stops the servers of this host.
+const OPTIONS: &str = "_netdev,nofail,x-systemd.automount,\
+                       x-systemd.after=ozone-om.service,x-systemd.after=ozone-datanode.service";
 
 fn escape(field: impl AsRef<Path>) -> String {
     let one = |c: char| match c {
@@ -29,7 +33,9 @@ fn has_entry(table: &str, dir: &Path) -> Result<bool> {
     let entries = text
         .lines()
         .filter(|line| !line.trim_start().starts_with('#'));
-    let mut entries = entries.map(|line| line.split_whitespace().collect::<Vec<_>>());
+    let mut entries = entries
+        .map(|line| line.split_whitespace().collect::<Vec<_>>())
+        .filter(|fields| fields.get(2) != Some(&"autofs"));
     let Some(entry) = entries.rfind(|fields| fields.get(1) == Some(&wanted.as_str())) else {
         return Ok(false);
     };
@@ -61,7 +67,7 @@ pub(super) fn mount(host: &Host, dir: &Path) -> Result<()> {
     let is_mounted = has_entry("/proc/self/mounts", &dir)?;
     if !has_entry(FSTAB, &dir)? {
         let line = format!(
-            "\n{OM_SERVICE}:{} {} ozone _netdev,nofail,conf={} 0 0\n",
+            "\n{OM_SERVICE}:{} {} ozone {OPTIONS},conf={} 0 0\n",
             escape(credentials::subtree(host)?),
             escape(&dir),
             escape(host.site_file())
