@@ -216,9 +216,10 @@ impl Plan {
             if site.exists() {
                 std::fs::copy(&site, kept_path(&site, SystemClock::new().wall_ms()))?;
             }
+            // The services write the first file, so it must not redirect the paths that root uses.
             let head = format!(
                 "<configuration xmlns:xi=\"http://www.w3.org/2001/XInclude\">\n  \
-                 <xi:include href=\"{HOST_FILE}\"/>\n  <xi:include href=\"{MEMBERS_FILE}\"/>\n  \
+                 <xi:include href=\"{MEMBERS_FILE}\"/>\n  <xi:include href=\"{HOST_FILE}\"/>\n  \
                  <!-- Properties below override those generated files. `ozone host restart` applies them. -->"
             );
             files::publish(
