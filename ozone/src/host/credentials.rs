@@ -1,16 +1,19 @@
 //! The directory `credentials` of a host: a client file for each of its roles.
 
 use std::fs::{self, File};
+use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 use ozone_common::config::Config;
+use ozone_rpc::channel::ClientIdentity;
 use ozone_scm::ScmOptions;
 use ozone_security::credentials::{Credentials, to_pem};
 use ozone_security::identity::Subject;
 use ozone_security::join::{JoinToken, Joined};
-use ozone_security::settings::CLIENT_FILE;
+use ozone_security::settings::{CLIENT_FILE, client_identity};
 use ozone_security::signer::Signer;
+use ozone_security::summary::Summary;
 
 use super::site::{DIR_KEY, Host};
 use super::{block_on, files};
@@ -21,6 +24,8 @@ const PENDING: &str = "credentials/pending";
 const CLUSTER_ID: &str = "credentials/cluster-id";
 /// Names the last setup that was completed.
 const COMPLETED: &str = "credentials/completed";
+/// The target of [`root_file`], in the directory that the services may change.
+const ROOTS: &str = "cluster/ca.crt";
 
 /// The user of a client file.
 #[derive(Clone, Copy)]
@@ -64,6 +69,25 @@ pub(super) fn join_file(dir: &Path) -> PathBuf {
 /// Returns the path of the root certificate, for the clients of HTTPS.
 pub(super) fn root_file(host: &Host) -> PathBuf {
     host.conf_dir.join("ca.crt")
+}
+
+/// Returns the certificates that clients of HTTPS must trust, as PEM.
+pub(crate) fn https_roots(own: &Credentials) -> String {
+    // A sub-CA may link the two roots of a rotation, and OpenSSL needs the whole path.
+    let chain = own.authorities().iter();
+    let roots = chain.skip_while(|it| !Summary::of(it).is_ok_and(|it| it.is_root));
+    roots.map(to_pem).collect()
+}
+
+/// Updates the content of [`root_file`].
+pub(super) fn publish_roots(host: &Host, own: &Credentials) -> Result<()> {
+    files::publish(&host.conf_dir.join(ROOTS), &https_roots(own))
+}
+
+/// Renews the file of `holder` until the result is dropped.
+pub(super) fn keep_current(host: &Host, holder: Holder) -> Result<ClientIdentity> {
+    let file = holder.file(&host.dir).display().to_string();
+    Ok(client_identity(&host.config.with([(CLIENT_FILE, file)])?)?.0)
 }
 
 /// Creates the directories for a setup.
@@ -119,7 +143,12 @@ pub(super) fn redeem(host: &Host, server: &str, token: &JoinToken) -> Result<Cre
         fs::rename(issued, place)?;
     }
     let any = any.context("the token names no role")?;
-    files::publish(&root_file(host), &to_pem(any.root()))?;
+    publish_roots(host, &any)?;
+    let link = root_file(host);
+    if !link.is_symlink() {
+        symlink(ROOTS, &link)
+            .with_context(|| format!("cannot create {}: move it away", link.display()))?;
+    }
     Ok(any)
 }
 

@@ -1,4 +1,4 @@
-//! Keeps a running process, and the configuration of its host, in line with the members of the cluster.
+//! Keeps a running process, and the configuration of its host, in line with the members and the roots of the cluster.
 
 use std::future::pending;
 use std::path::Path;
@@ -15,6 +15,7 @@ use ozone_security::live::LiveCredentials;
 use ozone_security::settings::CLIENT_FILE;
 use ozone_security::tls::client_config;
 
+use super::credentials::{Holder, keep_current, publish_roots};
 use super::members;
 use super::service::{Service, port};
 use super::site::{Host, load};
@@ -47,6 +48,11 @@ pub(crate) async fn follow(config: Config, process: Process, led: impl Fn() -> V
     let Ok(host) = Host::of(config) else {
         return pending().await;
     };
+    if process == Process::Om {
+        for holder in [Holder::Administrator, Holder::Mount] {
+            tokio::spawn(renew_idle(host.clone(), holder));
+        }
+    }
     let (mut client, mut failures) = (None, 0_u64);
     loop {
         let outcome = refresh(&host, process, &mut client, led()).await;
@@ -66,6 +72,18 @@ pub(crate) async fn follow(config: Config, process: Process, led: impl Fn() -> V
             LONG_INTERVAL
         })
         .await;
+    }
+}
+
+/// Renews a file of a manager that no process may be using. It would expire, and hold up each rotation of the root.
+async fn renew_idle(host: Host, holder: Holder) {
+    loop {
+        let host = host.clone();
+        match blocking(move || keep_current(&host, holder)).await {
+            Ok(Ok(_renewed)) => return pending().await,
+            // The setup may not have written it yet.
+            _ => tokio::time::sleep(SHORT_INTERVAL).await,
+        }
     }
 }
 
@@ -105,9 +123,11 @@ async fn refresh(
     });
     let managers = reply.scms.len().min(reply.oms.len());
     blocking(move || {
+        let own = credentials(&host.config, process);
         // The host may have gained services since this process started.
         let host = Host::of(load(&host.site_file())?)?;
-        members::write(&host, reply.scms, reply.oms)
+        members::write(&host, reply.scms, reply.oms)?;
+        publish_roots(&host, &own?)
     })
     .await??;
     Ok(managers)

@@ -13,14 +13,14 @@ use ozone_proto::scm::{
     RevokeCertificatesRequest, RotateRootRequest,
 };
 use ozone_security::client_file;
-use ozone_security::credentials::{Credentials, to_pem};
+use ozone_security::credentials::Credentials;
 use ozone_security::settings::{CLIENT_FILE, SecuritySettings};
 use ozone_security::signer::Signer;
-use ozone_security::summary::Summary;
 use serde_json::json;
 
 use super::target::{Admin, Target, call};
 use crate::daemon::blocking;
+use crate::host::credentials::https_roots;
 use crate::output;
 
 #[derive(Subcommand)]
@@ -126,12 +126,7 @@ pub(super) async fn run(command: Command, config: Config) -> Result<()> {
         Command::Root { file } => {
             let file = or_configured(file, &config)?;
             let own = blocking(move || Credentials::load_bundle(&file)).await??;
-            // A sub-CA may link the two roots of a rotation, and OpenSSL needs the whole path.
-            let roots = own
-                .authorities()
-                .iter()
-                .skip_while(|it| !Summary::of(it).is_ok_and(|it| it.is_root));
-            output::line(roots.map(to_pem).collect::<String>().trim_end())
+            output::line(https_roots(&own).trim_end())
         }
     }
 }

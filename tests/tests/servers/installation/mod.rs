@@ -149,6 +149,25 @@ fn a_cluster_from_up_grows_and_outlives_its_first_host() {
 }
 
 #[test]
+fn the_files_of_a_host_follow_a_rotation_of_the_root() {
+    let hosts = Hosts::new(2);
+    hosts.run(1, &page("The first host"));
+    hosts.run(
+        1,
+        "cp /etc/ozone/ca.crt /srv/old.crt; ozone admin cert rotate",
+    );
+    hosts.eventually(1, "ozone admin cert rotate --finish");
+    let address = Subnet::Private.address(1);
+    let curl = |roots| format!("curl -sS --cacert {roots} https://{address}:9878");
+    hosts.eventually(1, &format!("! {}", curl("/srv/old.crt")));
+    hosts.eventually(1, &curl("/etc/ozone/ca.crt"));
+
+    let printed = hosts.run(1, "ozone host token client");
+    hosts.run(2, &join("A client", &printed, 0));
+    hosts.run(2, &curl("/etc/ozone/ca.crt"));
+}
+
+#[test]
 fn a_host_that_fails_the_checks_stays_unchanged() {
     let _network = Network::new(Subnet::Private, 0);
     let dir = tempfile::tempdir().unwrap();
