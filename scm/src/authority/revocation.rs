@@ -79,6 +79,30 @@ impl Scm {
         }
     }
 
+    /// Refuses the join `bundle` of a token if a server of `node_type` was revoked after its issue. The host of that
+    /// server could otherwise enrol again.
+    pub(crate) async fn check_may_enrol(
+        &self,
+        bundle: &Summary,
+        node_type: &str,
+    ) -> Result<(), ScmError> {
+        let mut newer = self.store.model().trust().revocations.clone();
+        newer.retain(|it| it.at_ms >= bundle.lineage.since_ms);
+        if newer.is_empty() {
+            return Ok(());
+        }
+        let is_revoked = |record: &Record| {
+            record.summary.subject.role.node_type() == node_type
+                && newer.iter().any(|it| covers(it, &record.summary))
+        };
+        match self.certificate_records().await?.iter().any(is_revoked) {
+            true => Err(ScmError::Refused(format!(
+                "a server with the role {node_type} was revoked after this host used its token: join with a new token"
+            ))),
+            false => Ok(()),
+        }
+    }
+
     /// Returns the usable certificates on record that the revocation covers.
     pub(crate) async fn revoke_certificates(
         &self,

@@ -6,8 +6,8 @@ use ozone_common::audit::{AuditLog, Event, shortened};
 use ozone_proto::scm::{CreateJoinTokenRequest, RedeemJoinTokenRequest, SignCertificateResponse};
 use ozone_rpc::server::PeerInfo;
 use ozone_security::digest;
-use ozone_security::identity::Role;
-use ozone_security::join::token_name;
+use ozone_security::identity::{Role, Subject};
+use ozone_security::join::{bound_host, token_name};
 use ozone_security::signer::SecurityClient;
 use serde_json::json;
 use tonic::{Code, Request, Status};
@@ -105,6 +105,12 @@ async fn forward(
         }
         Err(failure) => Err(Status::unavailable(failure.message())),
     }
+}
+
+/// Whether the admitted `caller` has a join bundle from a token.
+pub(super) fn is_from_token<T>(caller: &Subject, request: &Request<T>) -> bool {
+    caller.role == Role::Join
+        && peer_address(request).is_some_and(|ip| caller.host == bound_host(ip))
 }
 
 fn peer_address<T>(request: &Request<T>) -> Option<IpAddr> {

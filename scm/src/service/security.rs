@@ -140,6 +140,12 @@ impl SecurityService {
         self.may_sign(request)?;
         check_hosts(request).await?;
         let requester = certificates::caller(request);
+        if let Some(bundle) = &requester
+            && join::is_from_token(&bundle.subject, request)
+        {
+            let checked = self.0.check_may_enrol(bundle, &request.get_ref().node_type);
+            checked.await.map_err(|error| status(&self.0, &error))?;
+        }
         let signed = self
             .0
             .sign_certificate(request.get_ref().clone(), requester.as_ref())

@@ -1,5 +1,6 @@
 //! Join tokens at three SCMs.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -58,6 +59,19 @@ async fn redeem(cluster: &Scms, n: usize, token: &JoinToken, host: &str) -> Resu
     let dir = cluster.daemons.dir().join(host);
     let joined = token.redeem(&signer(cluster, n), "localhost", &dir).await;
     joined.map_err(|error| error.to_string())
+}
+
+async fn enrol(cluster: &Scms, bundle: &Path, role: Role) -> Result<Credentials, String> {
+    let wanted = CertificateSpec {
+        role,
+        id: "id".into(),
+        hosts: vec!["localhost".into()],
+        valid: None,
+    };
+    let identity = secure::identity(Credentials::load_bundle(bundle).unwrap());
+    let all = Signer::new((1..=3).flat_map(|n| signer(cluster, n).scm).collect());
+    let signed = all.sign(&wanted, identity).await;
+    signed.map_err(|error| error.to_string())
 }
 
 async fn assert_refused(cluster: &Scms, token: &JoinToken, reason: &str) {
@@ -121,14 +135,7 @@ async fn a_token_admits_its_hosts_in_its_roles_until_it_expires() {
         Role::Mount,
         Role::Join,
     ] {
-        let wanted = CertificateSpec {
-            role,
-            id: "id".into(),
-            hosts: vec!["localhost".into()],
-            valid: None,
-        };
-        let identity = secure::identity(Credentials::load_bundle(&bundle).unwrap());
-        let signed = signer(&cluster, 1).sign(&wanted, identity).await;
+        let signed = enrol(&cluster, &bundle, role).await;
         assert_eq!(signed.is_ok(), role == Role::Datanode, "{signed:?}");
     }
 
@@ -159,6 +166,11 @@ async fn a_token_admits_its_hosts_in_its_roles_until_it_expires() {
     for host in ["a", "b"] {
         redeem(&cluster, 2, &mount, host).await.unwrap_err();
     }
+
+    enrol(&cluster, &bundle, Role::Datanode).await.unwrap();
+    cluster.succeed(2, &["admin", "cert", "revoke", "--id", "id"]);
+    let refusal = enrol(&cluster, &bundle, Role::Datanode).await.unwrap_err();
+    assert!(refusal.contains("was revoked"), "{refusal}");
 
     wait_for(TIMEOUT, || {
         let files = std::fs::read_dir(&audit).unwrap();
