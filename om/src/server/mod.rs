@@ -320,20 +320,12 @@ impl OmServer {
         };
         let group = group::open(group_options, &host, state.clone()).await?;
         let is_alone = nodes.is_single() && group.members().len() == 1;
-        let replica = replica(
-            &options,
-            (state, reports, secrets),
-            group,
-            blocks,
-            &channels,
-        )?;
-        let replica = Arc::new(replica);
+        let stores = (state, reports, secrets);
+        let replica = Arc::new(replica(&options, stores, group, blocks, &channels)?);
         let http = serve_http(&options, &nodes.own, &replica).await?;
-        let (workers, metrics) = start_workers(&options, &dirs, &replica)?;
+        let (workers, metrics) = start_workers(&options, &dirs, &replica, tokens)?;
         let backups = backups::schedule(&options.config, &version, &replica, &workers)?;
         workers.spawn(keeper);
-        workers.spawn(KeyExchange(replica.clone()));
-        workers.spawn(KeyRefresh(tokens));
         let stop_tenures = CancellationToken::new();
         let activity = Arc::new(Activity::default());
         let tenures = Tenures {
@@ -505,6 +497,7 @@ fn start_workers(
     options: &OmOptions,
     dirs: &StorageDirs,
     replica: &Arc<Replica>,
+    tokens: Arc<Tokens>,
 ) -> Result<(Workers, SavedMetrics)> {
     let interval = options
         .config
@@ -519,5 +512,7 @@ fn start_workers(
     workers.spawn(defrag);
     workers.spawn(metrics.clone());
     workers.spawn(ClusterWatch(replica.clone()));
+    workers.spawn(KeyExchange(replica.clone()));
+    workers.spawn(KeyRefresh(tokens));
     Ok((workers, metrics))
 }
