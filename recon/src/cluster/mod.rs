@@ -349,3 +349,11 @@ impl Observation {
         mount.map_or("a client of S3 or the shell", |mount| &mount.description)
     }
 }
+
+/// Whether a host name or an IP address is that of loopback.
+pub(crate) fn is_local(host: &str) -> bool {
+    host == "localhost"
+        || host
+            .parse::<std::net::IpAddr>()
+            .is_ok_and(|ip| ip.is_loopback())
+}

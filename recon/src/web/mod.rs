@@ -169,11 +169,5 @@ async fn admit(app: &App, head: &axum::http::request::Parts) -> Result<Visitor, 
 }
 
 fn is_loopback(host: &str) -> bool {
-    let is_own = |name: &str| {
-        name == "localhost"
-            || name
-                .parse::<std::net::IpAddr>()
-                .is_ok_and(|ip| ip.is_loopback())
-    };
-    HostPort::parse_with(host, 0).is_ok_and(|address| is_own(&address.host))
+    HostPort::parse_with(host, 0).is_ok_and(|address| crate::cluster::is_local(&address.host))
 }

@@ -72,3 +72,19 @@ fn a_deactivated_pipeline_leaves_none_for_new_data() {
     cluster.succeed(&["admin", "pipeline", "activate", &id]);
     doctor.clears("no_pipeline");
 }
+
+#[test]
+fn datanodes_on_one_host_are_a_warning_unless_it_is_loopback() {
+    let mut cluster = start(impatient(2));
+    let mut rename = |host| {
+        for node in [1, 2] {
+            cluster.set_datanode_property(node, "hdds.datanode.hostname", host);
+            cluster.stop(Daemon::Datanode(node));
+            cluster.start_one(Daemon::Datanode(node));
+        }
+        cluster.doctor()
+    };
+    let found = rename("twins.localhost").finds("shared_host", &["2 datanodes", "twins"]);
+    assert_eq!(found.severity, "warning");
+    rename("127.0.0.1").clears("shared_host");
+}

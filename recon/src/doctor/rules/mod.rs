@@ -39,6 +39,7 @@ mod replication_stopped;
 mod revocation_missed;
 mod root_rotation;
 mod safe_mode;
+mod shared_host;
 mod simple_authentication;
 mod single_copy;
 mod snapshot_space;
@@ -97,6 +98,7 @@ pub(super) const ALL: &[Rule] = rules![
     replication_stopped,
     drain_blocked,
     single_copy,
+    shared_host,
     backup_missing,
     backup_incomplete,
     old_server,

@@ -123,6 +123,7 @@ fn a_cluster_from_up_grows_and_outlives_its_first_host() {
 
     let printed = hosts.run(1, &grow);
     hosts.refuses(1, up, "ozone host start");
+    hosts.eventually(1, "ozone doctor | grep '3 datanodes share the host'");
     thread::scope(|scope| {
         for host in [2, 3] {
             let (hosts, command) = (&hosts, join(SERVER, &printed, host - 2));
