@@ -11,7 +11,10 @@ use futures::future::BoxFuture;
 use ozone_kv::blocking;
 use ozone_proto::scm::CreateJoinTokenRequest;
 use ozone_rpc::channel::ClientIdentity;
-use ozone_security::credentials::Credentials;
+use ozone_security::ca::KeyRequest;
+use ozone_security::client_file;
+use ozone_security::credentials::{CredentialError, Credentials};
+use ozone_security::hosts::new_hosts;
 use ozone_security::identity::Role;
 use ozone_security::join::{JoinTerms, JoinToken};
 use ozone_security::live::LiveCredentials;
@@ -26,6 +29,9 @@ use crate::members::Members;
 use crate::server::ScmOptions;
 use crate::storage_dirs::Layout;
 use crate::transport::OwnCertificate;
+
+/// A refused handshake, as with a revoked certificate, is retried like an outage.
+const RENEWAL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The recipient of a certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -42,6 +48,28 @@ pub enum CertificateFor {
     Recon(Vec<String>),
 }
 
+impl CertificateFor {
+    fn into_spec(self, valid: Option<Duration>) -> CertificateSpec {
+        let everything = Subtree::default().to_string();
+        let (role, id, mut hosts) = match self {
+            Self::User(user) => (Role::Client, user, Vec::new()),
+            Self::Servers(kinds) => (Role::Join, kinds.join(","), Vec::new()),
+            Self::Mount(subtree) => (Role::Mount, subtree.to_string(), Vec::new()),
+            Self::Gateway(hosts) => (Role::Gateway, everything, hosts),
+            Self::Recon(hosts) => (Role::Recon, everything, hosts),
+        };
+        if hosts.is_empty() {
+            hosts.push(local_hostname());
+        }
+        CertificateSpec {
+            role,
+            id,
+            hosts,
+            valid,
+        }
+    }
+}
+
 /// Requests a certificate from the running SCM and writes the bundle to `file`. `valid` caps the lifetime.
 pub fn issue<'a>(
     options: &'a ScmOptions,
@@ -50,29 +78,54 @@ pub fn issue<'a>(
     file: &'a Path,
 ) -> BoxFuture<'a, Result<(), StartError>> {
     Box::pin(async move {
-        let everything = Subtree::default().to_string();
-        let (role, id, mut hosts) = match recipient {
-            CertificateFor::User(user) => (Role::Client, user, Vec::new()),
-            CertificateFor::Servers(kinds) => (Role::Join, kinds.join(","), Vec::new()),
-            CertificateFor::Mount(subtree) => (Role::Mount, subtree.to_string(), Vec::new()),
-            CertificateFor::Gateway(hosts) => (Role::Gateway, everything, hosts),
-            CertificateFor::Recon(hosts) => (Role::Recon, everything, hosts),
-        };
-        if hosts.is_empty() {
-            hosts.push(local_hostname());
-        }
-        let wanted = CertificateSpec {
-            role,
-            id,
-            hosts,
-            valid,
-        };
-        let issued = sign(options, &wanted).await?;
+        let issued = sign(options, &recipient.into_spec(valid)).await?;
         let file = file.to_owned();
         let saved = blocking(move || issued.save_bundle(&file)).await;
         let saved = saved.map_err(|e| StartError::Tls(e.to_string()))?;
         saved.map_err(|e| StartError::Tls(e.to_string()))
     })
+}
+
+/// Like [`issue`], but renews a suitable certificate in `file`. An overwritten one would stay on record as a holder, and
+/// hold up a rotation of the root.
+pub fn renew_or_issue<'a>(
+    options: &'a ScmOptions,
+    recipient: CertificateFor,
+    file: &'a Path,
+) -> BoxFuture<'a, Result<(), StartError>> {
+    Box::pin(async move {
+        let (wanted, path) = (recipient.clone().into_spec(None), file.to_owned());
+        let now_ms = options.clock.wall_ms();
+        if let Ok(Ok(true)) = blocking(move || is_renewable(&path, &wanted, now_ms)).await {
+            let (signer, _) = connect(options).await?;
+            let is_renewed = tokio::select! {
+                renewed = client_file::renew(file.to_owned(), &signer) => renewed.is_ok(),
+                () = options.clock.sleep(RENEWAL_TIMEOUT) => false,
+            };
+            if is_renewed {
+                return Ok(());
+            }
+            tracing::warn!(file = %file.display(), "cannot renew the certificate: issuing a new one");
+        }
+        issue(options, recipient, None, file).await
+    })
+}
+
+/// Whether a renewal of the bundle in `file` would yield `wanted`. Blocking.
+fn is_renewable(
+    file: &Path,
+    wanted: &CertificateSpec,
+    now_ms: u64,
+) -> Result<bool, CredentialError> {
+    let held = Credentials::load_bundle(file)?;
+    let summary = held.summary()?;
+    let request = KeyRequest::generate(&summary.subject, &wanted.hosts)?;
+    Ok(
+        (summary.subject.role, &summary.subject.id) == (wanted.role, &wanted.id)
+            && summary.expires_ms > now_ms
+            && summary.is_extensible()
+            && new_hosts(request.der(), held.certificate())?.is_empty(),
+    )
 }
 
 /// Creates a join token at the running SCM.

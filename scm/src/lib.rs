@@ -52,7 +52,7 @@ mod transport;
 pub use client::{AdminClient, AdminError, DiscoveryClient};
 pub use epoch::request_epoch;
 pub use error::{ScmError, StartError};
-pub use issue::{CertificateFor, create_join_token, issue};
+pub use issue::{CertificateFor, create_join_token, issue, renew_or_issue};
 #[doc(hidden)]
 pub use lock::enforce_lock_order;
 pub use rebuild::Rebuild;

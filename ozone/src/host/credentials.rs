@@ -31,7 +31,6 @@ const ROOTS: &str = "cluster/ca.crt";
 #[derive(Clone, Copy)]
 pub(crate) enum Holder {
     Administrator,
-    Drain,
     Gateway,
     Mount,
     Recon,
@@ -41,7 +40,6 @@ impl Holder {
     pub(super) fn file(self, dir: &Path) -> PathBuf {
         dir.join(DIR).join(match self {
             Self::Administrator => "admin.pem",
-            Self::Drain => "drain.pem",
             Self::Gateway => "gateway.pem",
             Self::Mount => "mount.pem",
             Self::Recon => "recon.pem",

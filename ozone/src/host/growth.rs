@@ -12,7 +12,7 @@ use ozone_common::config::{Config, HostPort};
 use ozone_datanode::DatanodeServer;
 use ozone_proto::hdds::NodeOperationalState as State;
 use ozone_proto::scm::{SetOperationalStateRequest, StatusRequest};
-use ozone_scm::{AdminClient, CertificateFor, ScmOptions};
+use ozone_scm::{AdminClient, ScmOptions};
 use ozone_security::settings::CLIENT_FILE;
 
 use super::credentials::Holder;
@@ -74,17 +74,11 @@ pub(super) fn drain(host: &Host) -> Result<()> {
         return Ok(());
     }
     discovery::spawn(&host.config, Process::Datanode);
-    let file = Holder::Drain.file(&host.dir);
+    let file = Holder::Administrator.file(&host.dir);
     let options = ScmOptions::new(
         host.config
             .with([(CLIENT_FILE, file.display().to_string())])?,
     );
-    block_on(ozone_scm::issue(
-        &options,
-        CertificateFor::User("root".to_owned()),
-        None,
-        &file,
-    ))?;
     let scm = AdminClient::new(&options, None, DEADLINE)?;
     // In reverse, so that the health of the first one implies that all have started.
     let nodes = (1..up::counts(&host.dir)?.datanodes).rev();
@@ -106,7 +100,6 @@ pub(super) fn drain(host: &Host) -> Result<()> {
             &host.dir.join(DRAINED),
             "Only datanode-1 is in use. The others can be deleted.\n",
         )?;
-        std::fs::remove_file(file)?;
         tracing::info!("the other hosts have all data of the further datanodes");
     }
     servers

@@ -34,7 +34,7 @@ pub(super) async fn certify(
     let mut hosts = blocking(move || host_names(&listeners)).await?;
     hosts.push("localhost".to_owned());
     let file = dir.join("https.pem");
-    ozone_scm::issue(scm, CertificateFor::Gateway(hosts), None, &file).await?;
+    ozone_scm::renew_or_issue(scm, CertificateFor::Gateway(hosts), &file).await?;
     let file = file.display().to_string();
     let own = config.with([(CLIENT_FILE, file.clone())])?;
     *config = config.with([(CERTIFICATE_FILE, file)])?;

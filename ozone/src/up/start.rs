@@ -225,7 +225,7 @@ pub(crate) fn scm_config(dir: &Path, config: &Config, node: u16) -> Result<Confi
     member_config(dir, config, "scm", node, &keys)
 }
 
-/// With security enabled, issues a join certificate and a client certificate for the current user, at every start.
+/// With security enabled, issues a join certificate and renews that of the current user, at every start.
 async fn with_certificates(dir: &Path, config: &Config, scms_join: bool) -> Result<Config> {
     if !tls_enabled(config)? {
         return Ok(config.clone());
@@ -235,24 +235,14 @@ async fn with_certificates(dir: &Path, config: &Config, scms_join: bool) -> Resu
     let servers = ["OM", "DATANODE"]
         .into_iter()
         .chain(scms_join.then_some("SCM"));
-    let servers = servers.map(str::to_owned).collect();
-    let mut pairs = Vec::new();
-    for (key, name, subject, valid) in [
-        (CLIENT_FILE, "client.pem", CertificateFor::User(user), None),
-        (
-            JOIN_FILE,
-            "join.pem",
-            CertificateFor::Servers(servers),
-            Some(JOIN_LIFETIME),
-        ),
-    ] {
-        let file = dir.join(name);
-        let issued = ozone_scm::issue(&options, subject, valid, &file).await;
-        issued?;
-        if !config.is_set(key) {
-            pairs.push((key, file.display().to_string()));
-        }
-    }
+    let servers = CertificateFor::Servers(servers.map(str::to_owned).collect());
+    let (client, join) = (dir.join("client.pem"), dir.join("join.pem"));
+    ozone_scm::renew_or_issue(&options, CertificateFor::User(user), &client).await?;
+    ozone_scm::issue(&options, servers, Some(JOIN_LIFETIME), &join).await?;
+    let pairs = [(CLIENT_FILE, client), (JOIN_FILE, join)]
+        .into_iter()
+        .filter(|(key, _)| !config.is_set(key))
+        .map(|(key, file)| (key, file.display().to_string()));
     Ok(config.with(pairs)?)
 }
 

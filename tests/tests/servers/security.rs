@@ -1,10 +1,11 @@
 //! Certificates, mutual TLS, block tokens, and request id propagation.
 
 use std::fs;
-use std::process::Output;
+use std::process::{Command, Output};
 use std::time::{Duration, Instant};
 
 use ozone_tests::blocks::BlockLocation;
+use ozone_tests::cluster::binary;
 use ozone_tests::content::{bytes, write_durably};
 use ozone_tests::credentials::{assert_keys_and_certificates, own_certificates};
 use ozone_tests::refused::{Refused, assert_refused};
@@ -135,6 +136,31 @@ fn secure_daemons_serve_only_authenticated_clients() {
     assert_failed(&refused, &["PERMISSION_DENIED"]);
     let refused = run_with_cert(&daemons, "join.pem", &["sh", "volume", "list"]);
     assert_failed(&refused, &["is not authorized for this call"]);
+}
+
+#[test]
+fn restarts_of_up_leave_no_certificate_that_holds_up_a_rotation() {
+    let mut cluster = Cluster::new(ClusterOptions::single_replica());
+    cluster.set("ozone.security.enabled=true");
+    cluster.set("ozone.web.tls.enabled=true");
+    cluster.restart();
+    cluster.stop();
+    cluster.restart();
+    let rotate = |options: &[&str]| {
+        let mut command = Command::new(binary());
+        command.env("OZONE_CONF_DIR", cluster.dir().join("conf"));
+        let output = command
+            .args(["admin", "cert", "rotate"])
+            .args(options)
+            .output()
+            .unwrap();
+        match output.status.success() {
+            true => Ok(()),
+            false => Err(format!("{output:?}")),
+        }
+    };
+    rotate(&[]).unwrap();
+    wait_for(TIMEOUT, || rotate(&["--finish"]));
 }
 
 #[test]
