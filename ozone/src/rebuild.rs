@@ -48,6 +48,6 @@ pub(crate) async fn scm(options: ScmOptions, data_dir: PathBuf, dry_run: bool) -
         "Done. Next:\n\
          1. Start all datanodes, this SCM, and the OMs that have stopped.\n\
          2. Run `ozone admin fsck`, and then `ozone admin fsck --accept-losses`.\n\
-         3. Add the other SCMs with empty directories and `ozone scm --bootstrap`.",
+         3. Add the other SCMs: see \"Adding the other members\" in docs/operations/disaster-recovery.md.",
     )
 }

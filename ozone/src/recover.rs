@@ -74,7 +74,7 @@ pub(crate) fn print_next_steps(service: &str) -> Result<()> {
         "Done. Next:\n\
          1. Start this {name}.\n\
          2. Run `ozone admin fsck`, and then `ozone admin fsck --accept-losses`.\n\
-         3. Add the other {name}s with empty directories and `ozone {service} --bootstrap`."
+         3. Add the other {name}s: see \"Adding the other members\" in docs/operations/disaster-recovery.md."
     ))
 }
 
