@@ -73,8 +73,10 @@ impl Coordinator {
         if view.as_ref().is_none_or(|view| view.health == Health::Dead) {
             return MemberStatus::Lost;
         }
-        let is_settled =
-            pipeline.replication == Redundancy::THREE && self.scm.reports.is_settled(member);
+        let is_settled = match pipeline.replication {
+            Redundancy::ONE => self.scm.reports.has_left(pipeline.id, member),
+            Redundancy::THREE => self.scm.reports.is_settled(member),
+        };
         if let Some(report) = self.scm.reports.report(pipeline.id, member) {
             return MemberStatus::Serving {
                 leader: report.leader.is_some(),

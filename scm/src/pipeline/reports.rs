@@ -32,6 +32,8 @@ pub(crate) struct CloseRequest {
 struct PipelineEntry {
     members: HashMap<DatanodeId, MemberReport>,
     close_requests: HashMap<DatanodeId, CloseRequest>,
+    /// The members that have reported the pipeline since their registration, and then left it.
+    left: BTreeSet<DatanodeId>,
 }
 
 impl PipelineEntry {
@@ -86,6 +88,7 @@ impl PipelineReports {
             for (id, known) in all.iter_mut() {
                 changed |= !named.contains(id) && known.members.remove(&node).is_some();
                 known.close_requests.remove(&node);
+                known.left.remove(&node);
             }
             all.retain(|_, known| !known.members.is_empty() || !known.close_requests.is_empty());
         }
@@ -162,9 +165,17 @@ impl PipelineReports {
 
     /// Records that a member has left a pipeline.
     pub(crate) fn left(&self, id: PipelineId, member: DatanodeId) {
-        if let Some(known) = self.all.write().get_mut(&id) {
-            known.members.remove(&member);
+        if let Some(known) = self.all.write().get_mut(&id)
+            && known.members.remove(&member).is_some()
+        {
+            known.left.insert(member);
         }
+    }
+
+    /// Whether a member is known to have had the pipeline, and to have left it.
+    pub(crate) fn has_left(&self, id: PipelineId, member: DatanodeId) -> bool {
+        let all = self.all.read();
+        all.get(&id).is_some_and(|it| it.left.contains(&member))
     }
 
     /// Discards all reports and close requests of a datanode.
