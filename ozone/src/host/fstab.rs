@@ -14,6 +14,7 @@ use super::site::Host;
 use super::{credentials, files, systemd};
 
 const FSTAB: &str = "/etc/fstab";
+const MOUNTS: &str = "/proc/self/mounts";
 /// After a power cut, the cluster may start later than a mount waits, so systemd mounts on demand. At a shutdown, it
 /// unmounts before it stops the servers of this host.
 const OPTIONS: &str = "_netdev,nofail,x-systemd.automount,\
@@ -62,9 +63,14 @@ pub(super) fn check(dir: &Path) -> Result<()> {
 
 /// Mounts `dir` now and at every boot.
 pub(super) fn mount(host: &Host, dir: &Path) -> Result<()> {
-    files::create_dir(&absolute(dir)?, 0o755)?;
+    let dir = absolute(dir)?;
+    // A revoked mount fails each access until it has loaded its new certificate.
+    if has_entry(MOUNTS, &dir)? && has_entry(FSTAB, &dir)? {
+        return Ok(());
+    }
+    files::create_dir(&dir, 0o755)?;
     let dir = dir.canonicalize()?;
-    let is_mounted = has_entry("/proc/self/mounts", &dir)?;
+    let is_mounted = has_entry(MOUNTS, &dir)?;
     if !has_entry(FSTAB, &dir)? {
         let line = format!(
             "\n{OM_SERVICE}:{} {} ozone {OPTIONS},conf={} 0 0\n",
