@@ -5,6 +5,7 @@ mod probe;
 mod tasks;
 mod upgrade;
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
@@ -284,6 +285,18 @@ impl Observation {
     /// The datanodes that should run.
     pub fn expected_datanodes(&self) -> impl Iterator<Item = Datanode<'_>> {
         self.datanodes().filter(|node| !node.may_be_off())
+    }
+
+    /// Counts the running datanodes of each host. Omits loopback, where a cluster has one host by intent.
+    pub(crate) fn datanodes_by_host(&self) -> BTreeMap<&str, u64> {
+        let mut counts = BTreeMap::<&str, u64>::new();
+        // A silent datanode may be the predecessor of the one that runs there now.
+        let running = self.expected_datanodes().filter(|node| !node.is_silent());
+        for details in running.filter_map(|node| node.0.datanode.as_ref()) {
+            *counts.entry(&details.host_name).or_default() += 1;
+        }
+        counts.retain(|host, _| !is_local(host));
+        counts
     }
 
     /// Returns why a datanode has not passed SCM's probe.

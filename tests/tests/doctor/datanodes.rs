@@ -88,3 +88,26 @@ fn datanodes_on_one_host_are_a_warning_unless_it_is_loopback() {
     assert_eq!(found.severity, "warning");
     rename("127.0.0.1").clears("shared_host");
 }
+
+#[test]
+fn a_sole_om_or_scm_is_a_warning_once_datanodes_run_on_three_hosts() {
+    let mut cluster = start(impatient(3));
+    for node in 1..=3 {
+        cluster.doctor().clears("few_members");
+        cluster.set_datanode_property(
+            node,
+            "hdds.datanode.hostname",
+            &format!("host{node}.localhost"),
+        );
+        cluster.stop(Daemon::Datanode(node));
+        cluster.start_one(Daemon::Datanode(node));
+    }
+    for problem in ["OM service has only 1", "SCM service has only 1"] {
+        assert_eq!(
+            cluster.doctor().finds("few_members", &[problem]).severity,
+            "warning"
+        );
+    }
+    // The names need not resolve, so fsck could not reach the datanodes.
+    cluster.stop_all();
+}

@@ -20,6 +20,7 @@ mod disk_nearly_full;
 mod disk_replaced;
 mod disk_stalled;
 mod drain_blocked;
+mod few_members;
 mod garbage;
 mod lease_wait;
 mod lock_wait;
@@ -99,6 +100,7 @@ pub(super) const ALL: &[Rule] = rules![
     drain_blocked,
     single_copy,
     shared_host,
+    few_members,
     backup_missing,
     backup_incomplete,
     old_server,
