@@ -307,6 +307,7 @@ mod tests {
     #[test]
     fn environment_variables_expand_with_a_default() {
         let sources = ConfigSources {
+            skips_package: true,
             env: vec![pair("DATA", "/data")],
             sets: vec![
                 "ozone.metadata.dirs=${env.DATA}/meta".to_owned(),
