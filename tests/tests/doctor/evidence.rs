@@ -11,7 +11,7 @@ use ozone_tests::wait::wait_for;
 use ozone_tests::{Daemon, Daemons};
 use serde_json::{Value, json};
 
-use crate::fixture::{TIMEOUT, create_bucket, datanode, options, start, store_key};
+use crate::fixture::{TIMEOUT, create_bucket, datanode, options, put, start, store_key};
 
 /// Returns the exit code and the JSON of a command.
 fn run(cluster: &Daemons, line: &str) -> (i32, Value) {
@@ -163,7 +163,15 @@ fn an_old_copy_of_scm_adopts_the_newer_containers_once_it_may_leave_safe_mode() 
     cluster.start_one(Daemon::Scm);
     cluster.succeed(&["admin", "safemode", "exit"]);
     create_bucket(&cluster);
-    store_key(&cluster);
+    // The forced exit has not waited for the datanode.
+    wait_for(TIMEOUT, || {
+        let output = put(&cluster).output().unwrap();
+        output
+            .status
+            .success()
+            .then_some(())
+            .ok_or(format!("{output:?}"))
+    });
     cluster.kill9(Daemon::Scm);
     wipe(&state);
     copy(&backup, &state);

@@ -24,7 +24,7 @@ fn wait_for_state(cluster: &Daemons, state: &str) -> Value {
     })
 }
 
-fn finalize(cluster: &Daemons) {
+pub(crate) fn finalize(cluster: &Daemons) {
     wait_for(TIMEOUT, || {
         let output = cluster.ozone(&FINALIZE);
         output

@@ -77,8 +77,8 @@ impl<'a> Witness<'a> {
     pub(crate) async fn begin_requested(&self, reason: &str) -> Result<()> {
         let mut known = self.leader.witnessed.lock().await;
         known.awaits_epoch = true;
-        let regained = tokio::time::timeout(SCM_PATIENCE, self.regain_epochs(&mut known)).await;
-        if !matches!(regained, Ok(Ok(true))) {
+        // Without an epoch, ids would repeat. That outweighs the way back to the previous release.
+        if !self.has_epochs() && self.leader.group.finalize().await.is_err() {
             return Err(not_finalized());
         }
         let asked = self.leader.blocks.witness(WitnessOmRequest::default());

@@ -19,6 +19,7 @@ use ozone_tests::{Daemon, DaemonOptions, Daemons, Refused, http};
 use serde_json::Value;
 
 use super::{copy_dir, put_back};
+use crate::upgrade::finalize;
 
 const TIMEOUT: Duration = Duration::from_secs(120);
 const SIZE: usize = 200_000;
@@ -449,14 +450,7 @@ fn a_copy_from_before_the_finalization_begins_an_epoch_and_spares_the_newer_back
         ("ozone.backup.keep", "1"),
     ]);
     with_om_down(&mut cluster, save);
-    wait_for(TIMEOUT, || {
-        let output = cluster.ozone(&["admin", "upgrade", "finalize"]);
-        output
-            .status
-            .success()
-            .then_some(())
-            .ok_or(format!("{output:?}"))
-    });
+    finalize(&cluster);
     put(&cluster, "newer");
     let back_up = |cluster: &Daemons| {
         let text = cluster.succeed(&["admin", "backup", "create", "--json"]);
@@ -480,4 +474,25 @@ fn a_copy_from_before_the_finalization_begins_an_epoch_and_spares_the_newer_back
     cluster.succeed(&["admin", "backup", "restore", "om", &newer]);
     cluster.start_one(Daemon::Om);
     assert_intact(&cluster, &["newer"]);
+}
+
+#[test]
+fn a_restore_during_a_pending_upgrade_begins_an_epoch_before_it_serves() {
+    let mut cluster = cluster_with(&[
+        ("ozone.om.init.default.layout.version", "11"),
+        ("hdds.scm.init.default.layout.version", "6"),
+        ("ozone.backup.dir", "{dir}/backups"),
+    ]);
+    put(&cluster, "older");
+    cluster.succeed(&["admin", "backup", "create"]);
+    put(&cluster, "lost");
+    cluster.kill9(Daemon::Om);
+    cluster.succeed(&["admin", "backup", "restore", "om"]);
+    cluster.start_one(Daemon::Om);
+    put(&cluster, "newer");
+    assert!(cluster.log(Daemon::Om).contains(NEW_EPOCH));
+    finalize(&cluster);
+    assert_suspended(&cluster);
+    accept_losses(&cluster);
+    assert_intact(&cluster, &["older", "newer"]);
 }
