@@ -15,6 +15,8 @@ use crate::store::storage_dirs::StorageDirs;
 /// The reason of the epoch that `--init --force` requests.
 pub(super) const FORCED_INIT: &str = "an empty namespace was forced";
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
+/// A report reads the rows, which show a new tenure a moment after the position does.
+const WRITE_DELAY: Duration = Duration::from_millis(10);
 /// How long a stopping OM waits for SCM, which may have stopped first.
 const LAST_REPORT_TIMEOUT: Duration = Duration::from_millis(300);
 
@@ -86,15 +88,21 @@ impl EpochKeeper {
         let leader = self.runner.leader.clone();
         loop {
             let tenure = leader.state.position().tenure;
+            let mut pause = REPORT_INTERVAL;
             match self.report().await {
-                Ok(()) => {}
+                Ok(()) => {
+                    let reported = leader.witnessed.lock().await.position;
+                    if reported.is_some_and(|it| it.tenure != tenure) {
+                        pause = WRITE_DELAY;
+                    }
+                }
                 Err(fatal @ OmError::Start(_)) => return fatal,
                 Err(error) => tracing::debug!(%error, "cannot report the position to SCM"),
             }
             tokio::select! {
                 biased;
                 () = leader.state.tenure_changed(tenure) => {}
-                () = leader.clock.sleep(REPORT_INTERVAL) => {}
+                () = leader.clock.sleep(pause) => {}
             }
         }
     }

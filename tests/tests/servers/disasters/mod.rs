@@ -26,6 +26,11 @@ pub(crate) fn accept_losses(cluster: &Daemons) {
     cluster.doctor().clears("deletion_suspended");
 }
 
+/// Makes the OM report its position now. SCM may otherwise lack the last second before a kill.
+pub(crate) fn report_position(cluster: &Daemons) {
+    cluster.ozone(&["admin", "fsck", "--settle", "1s", "--accept-losses"]);
+}
+
 /// Copies the directory of a stopped server to `to`, which must not exist.
 pub(crate) fn copy_dir(from: &Path, to: &Path) {
     let status = Command::new("cp").arg("-aT").args([from, to]).status();

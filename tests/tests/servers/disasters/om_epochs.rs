@@ -18,7 +18,7 @@ use ozone_tests::wait::wait_for;
 use ozone_tests::{Daemon, DaemonOptions, Daemons, Refused, http};
 use serde_json::Value;
 
-use super::{copy_dir, put_back};
+use super::{copy_dir, put_back, report_position};
 use crate::upgrade::finalize;
 
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -244,6 +244,7 @@ fn running_clients_continue_in_the_restored_namespace_with_stale_descriptors() {
     files[0].sync_all().unwrap();
     assert_eq!(fs::read(dir.join("old")).unwrap().len(), SIZE + 9);
     await_keys_in_recon(&cluster, 3);
+    report_position(&cluster);
 
     // The gateway returns only after the mount has entered the new epoch.
     gateway.signal(Signal::SIGSTOP);
@@ -459,8 +460,7 @@ fn a_copy_from_before_the_finalization_begins_an_epoch_and_spares_the_newer_back
         ids.find(|id| id.starts_with("om-")).unwrap().to_owned()
     };
     let newer = back_up(&cluster);
-    // This makes the OM report its position.
-    fsck(&cluster, &["--accept-losses"]);
+    report_position(&cluster);
 
     with_om_down(&mut cluster, restore);
     assert_suspended(&cluster);

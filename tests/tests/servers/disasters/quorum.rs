@@ -12,7 +12,7 @@ use ozone_tests::scms::{Scms, TIMEOUT};
 use ozone_tests::wait::wait_for;
 use ozone_tests::{DaemonOptions, Daemons};
 
-use super::{accept_losses, copy_dir, put_back};
+use super::{accept_losses, copy_dir, put_back, report_position};
 
 /// Too many bytes to be stored inline.
 fn content(key: u64) -> Vec<u8> {
@@ -169,6 +169,7 @@ fn survivor_and_old_copies() -> Daemons {
     (1..=3).for_each(|om| cluster.spawn(OmNode(om)));
     put(&cluster, 2);
     cluster.assert_equal_oms();
+    report_position(&cluster);
     (1..=2).for_each(|om| cluster.kill9(OmNode(om)));
     cluster.stop(OmNode(3));
     (1..=2).for_each(|om| put_back(&copy(&cluster, om), &cluster.om_dir(om)));
