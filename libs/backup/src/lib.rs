@@ -14,7 +14,7 @@ mod source;
 mod store;
 
 pub use error::{BackupError, Result};
-pub use member::{Backups, Member, Schedule};
+pub use member::{Backups, Member, Schedule, State};
 pub use repository::{Location, Repository};
 pub use restore::Restore;
 pub use series::{Backup, Series};

@@ -9,23 +9,38 @@ use ozone_common::clock::Clock;
 use ozone_common::config::Config;
 use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_proto::backup::{BackupInfo, BackupReport, Reason};
-use ozone_proto::epoch::Position;
-use ozone_raft::{Checkpoint, DISK_RESERVE, Group};
+use ozone_raft::{Checkpoint, DISK_RESERVE, Group, RaftError};
 use parking_lot::Mutex;
 use tokio::sync::OwnedMutexGuard;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use crate::error::{BackupError, Result, at};
-use crate::repository::Location;
-use crate::series::{Series, id_in_epoch};
-use crate::source::{ServerDirs, total_bytes};
+use crate::repository::{Location, Repository};
+use crate::series::Series;
+use crate::source::{Keys, ServerDirs, total_bytes};
 
 /// The age of a member at its first backup, and the time for a backup that is due at a start. At most one interval.
 const GRACE: Duration = Duration::from_secs(600);
 /// The longest time between two listings of the stored backups.
 const CHECK_INTERVAL: Duration = Duration::from_secs(300);
 const RETRY_PAUSE: Duration = Duration::from_secs(60);
+/// The pause after an attempt for which the member was not current.
+const BEHIND_PAUSE: Duration = Duration::from_secs(5);
+/// The time between two comparisons of the newest backup with the member.
+const WATCH_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a backup waits for an election, or for its member to catch up.
+const BARRIER_WAIT: Duration = Duration::from_secs(20);
+
+/// The facts of a member's database that concern its backups.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct State {
+    pub epoch: u64,
+    /// The index of the last command, if the state has its own count.
+    pub index: Option<u64>,
+    /// A backup with a lower index refers to moved blocks that have been freed.
+    pub freed_move: u64,
+}
 
 /// The server that is backed up.
 pub struct Member {
@@ -37,8 +52,8 @@ pub struct Member {
     pub created_ms: u64,
     pub dirs: ServerDirs,
     pub group: Arc<Group>,
-    /// Returns the epoch and the index of the last command, if the state has its own count.
-    pub last_command: Option<Box<dyn Fn() -> Position + Send + Sync>>,
+    /// May block.
+    pub state: Box<dyn Fn() -> State + Send + Sync>,
 }
 
 #[derive(Default)]
@@ -92,13 +107,11 @@ impl Backups {
         self.is_enabled
     }
 
-    /// Returns the client addresses of the other members.
-    pub fn peers(&self) -> Vec<String> {
-        let members = self.member.group.members().into_iter();
+    /// Returns the other members.
+    pub fn peers(&self) -> Vec<ozone_raft::Member> {
+        let mut members = self.member.group.members();
+        members.retain(|it| it.id != self.member.id);
         members
-            .filter(|it| it.id != self.member.id)
-            .map(|it| it.info.client_address)
-            .collect()
     }
 
     /// Describes the backups as of the last use of the store.
@@ -125,16 +138,14 @@ impl Backups {
 
     /// Takes a backup that includes all changes acknowledged before the call, and prunes old ones.
     pub async fn create(self: &Arc<Self>, reason: Reason) -> Result<BackupInfo> {
-        let turn = self.turn.clone().lock_owned().await;
         // The time precedes the barrier, so a backup includes all changes before its time, on whichever member.
         let info = self.describe(reason);
+        // The keys follow the database, and must not be ahead of it after a restore.
+        let keys = self.inspect(|member| member.dirs.stable_keys()).await?;
+        self.catch_up().await?;
+        let turn = self.turn.clone().lock_owned().await;
+        let state = self.inspect(|member| (member.state)()).await?;
         let group = &self.member.group;
-        if group.is_damaged() {
-            return Err(BackupError::NotCurrent("its replica is damaged".to_owned()));
-        }
-        let current = group.read_barrier().await;
-        current.map_err(|error| BackupError::NotCurrent(error.to_string()))?;
-        let last_command = self.member.last_command.as_ref().map(|read| read());
         // A checkpoint flushes the database, which must not take the last space of its log.
         let checkpoint = match group.is_disk_full() {
             true => Err(std::io::ErrorKind::StorageFull.into()),
@@ -142,23 +153,67 @@ impl Backups {
         };
         self.run(turn, move |this| {
             let (files, index) = checkpoint.map_err(at(&this.member.dirs.db))?;
-            let (epoch, index) = last_command.map_or((0, index), |it| (it.epoch, it.index));
-            let id = id_in_epoch(&info.id, epoch);
-            this.store(BackupInfo { id, index, ..info }, &files)
+            let keys = keys?;
+            let info = BackupInfo {
+                epoch: state.epoch,
+                index: state.index.unwrap_or(index),
+                keys_digest: keys.digest(),
+                ..info
+            };
+            this.store(info, keys, &files)
         })
         .await
     }
 
+    async fn catch_up(&self) -> Result<()> {
+        let (group, deadline) = (&self.member.group, self.clock.monotonic() + BARRIER_WAIT);
+        while !group.is_damaged() {
+            let passed = self.stop.run_until_cancelled(group.read_barrier()).await;
+            match passed.ok_or(BackupError::Stopped)? {
+                Err(RaftError::Timeout(_)) if self.clock.monotonic() < deadline => {}
+                other => return other.map_err(|error| BackupError::NotCurrent(error.to_string())),
+            }
+        }
+        Err(BackupError::NotCurrent("its replica is damaged".to_owned()))
+    }
+
+    /// Runs `read` on a blocking thread.
+    async fn inspect<T: Send + 'static>(
+        self: &Arc<Self>,
+        read: impl FnOnce(&Member) -> T + Send + 'static,
+    ) -> Result<T> {
+        let this = self.clone();
+        let task = tokio::task::spawn_blocking(move || read(&this.member));
+        task.await.map_err(|_| BackupError::Stopped)
+    }
+
+    /// Returns the reason to replace the newest backup, if a restore of it would no longer fit the cluster.
+    async fn outdated(self: &Arc<Self>) -> Option<Reason> {
+        // A backup in progress may be the replacement.
+        drop(self.turn.lock().await);
+        let backups = self.status.lock().backups.clone();
+        let newest = backups.into_iter().rfind(|it| it.damage.is_empty())?;
+        let compared = self.inspect(move |member| {
+            let (state, keys) = ((member.state)(), member.dirs.stable_keys());
+            if newest.epoch < state.epoch || keys.is_ok_and(|it| it.digest() != newest.keys_digest)
+            {
+                return Some(Reason::Change);
+            }
+            (newest.index < state.freed_move).then_some(Reason::Compaction)
+        });
+        compared.await.ok()?
+    }
+
     pub(crate) async fn list(self: &Arc<Self>) -> Result<Vec<BackupInfo>> {
         let turn = self.turn.clone().lock_owned().await;
-        self.run(turn, |this| this.refresh(&this.open(0)?)).await
+        self.run(turn, |this| this.refresh(&this.open(0)?.1)).await
     }
 
     /// See [`Series::verify`].
     pub(crate) async fn verify(self: &Arc<Self>, id: String) -> Result<Vec<BackupInfo>> {
         let turn = self.turn.clone().lock_owned().await;
         self.run(turn, move |this| {
-            let series = this.open(0)?;
+            let (_, series) = this.open(0)?;
             let verified = series.verify(&id, &|_| ())?;
             series.mark_corrupt(&verified)?;
             this.refresh(&series)?;
@@ -186,20 +241,29 @@ impl Backups {
         task.await.unwrap_or(Err(BackupError::Stopped))
     }
 
-    fn open(&self, reserve: u64) -> Result<Series> {
+    fn open(&self, reserve: u64) -> Result<(Repository, Series)> {
         let repository = self.location.open_with(reserve, self.stop.clone())?;
-        Ok(repository.series_of(self.member.service, self.member.id))
+        let series = repository.series_of(self.member.service, self.member.id);
+        Ok((repository, series))
     }
 
-    fn store(&self, info: BackupInfo, checkpoint: &Checkpoint) -> Result<BackupInfo> {
-        let files = self.member.dirs.files(checkpoint)?;
+    fn store(&self, info: BackupInfo, keys: Keys, checkpoint: &Checkpoint) -> Result<BackupInfo> {
+        let files = self.member.dirs.files(keys, checkpoint)?;
         // The database needs room for a second copy, to compact itself or to be replaced.
         let size = total_bytes(files.iter().map(|file| (&file.fingerprint, file.length)));
-        let series = self.open(size + 2 * DISK_RESERVE)?;
+        let (repository, series) = self.open(size + 2 * DISK_RESERVE)?;
         let added = series.add(info, &files);
         // This also removes the chunks of a failed attempt.
         let pruned = series.prune(self.keep);
         let info = added?;
+        let members: Vec<_> = self
+            .peers()
+            .iter()
+            .map(|it| it.id)
+            .chain([self.member.id])
+            .collect();
+        let pruned = pruned
+            .and_then(|()| repository.prune_former(&info.cluster_id, &info.service, &members));
         self.refresh(&series)?;
         self.status.lock().failure = pruned
             .err()
@@ -273,19 +337,28 @@ impl Backups {
     }
 }
 
-/// The worker that takes the scheduled backups, and replaces failed, lost and damaged ones.
+/// The worker that takes the scheduled backups, and replaces failed, lost, damaged and outdated ones.
 pub struct Schedule(pub Arc<Backups>);
 
 impl Schedule {
-    /// Returns the pause before the next round.
-    async fn round(&self) -> Result<Duration> {
-        self.0.list().await?;
-        if self.0.due_in().is_zero() {
-            self.0.create(Reason::Scheduled).await?;
+    /// Takes a backup if one is due, and then watches the member until the next listing.
+    async fn round(&self) -> Result<()> {
+        let backups = &self.0;
+        backups.list().await?;
+        let mut pause = backups.due_in();
+        if pause.is_zero() {
+            backups.create(Reason::Scheduled).await?;
             // After a failure to prune, the next backup would be due at once.
-            return Ok(self.0.interval.min(CHECK_INTERVAL));
+            pause = backups.interval;
         }
-        Ok(self.0.due_in().min(CHECK_INTERVAL))
+        let end = backups.clock.monotonic() + pause.min(CHECK_INTERVAL);
+        while backups.clock.monotonic() < end {
+            if let Some(reason) = backups.outdated().await {
+                backups.create(reason).await?;
+            }
+            backups.clock.sleep(pause.min(WATCH_INTERVAL)).await;
+        }
+        Ok(())
     }
 }
 
@@ -300,7 +373,8 @@ impl Worker for Schedule {
             return Ok(Next::Done);
         }
         Ok(match gate.run_until_cancelled(self.round()).await {
-            Some(Ok(pause)) => Next::After(pause),
+            Some(Ok(())) => Next::After(Duration::ZERO),
+            Some(Err(BackupError::NotCurrent(_))) => Next::After(BEHIND_PAUSE),
             // The report has the failure.
             Some(Err(_)) => Next::After(self.0.interval.min(RETRY_PAUSE)),
             None => Next::Done,

@@ -1,5 +1,6 @@
 //! The place of backups, and the series in it.
 
+use std::collections::HashSet;
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -16,6 +17,8 @@ use crate::store::{Directory, S3, Store};
 
 const DIR: &str = "ozone.backup.dir";
 const KEY_FILE: &str = "ozone.backup.key.file";
+/// The series of former members and keys that a service keeps: those of two restores or new keys, with three members.
+const KEPT_FORMER: usize = 6;
 
 #[derive(Debug, Clone)]
 enum Place {
@@ -133,6 +136,12 @@ pub struct Repository {
     stop: CancellationToken,
 }
 
+/// Returns the service and the member in the name of a series.
+fn writer(name: &str) -> Option<(&str, Uuid)> {
+    let mut parts = name.split('_');
+    Some((parts.next()?, Uuid::parse_str(parts.next()?).ok()?))
+}
+
 impl Repository {
     pub(crate) fn series_of(&self, service: &str, member: Uuid) -> Series {
         self.series(format!("{service}_{member}_{}", self.cipher.id()))
@@ -142,11 +151,7 @@ impl Repository {
     /// any writer of the store could have forged them.
     pub fn all_series(&self) -> Result<Vec<Series>> {
         let mut names = self.store.list("")?;
-        names.retain(|name| {
-            name.split('_')
-                .nth(1)
-                .is_some_and(|id| Uuid::parse_str(id).is_ok())
-        });
+        names.retain(|name| writer(name).is_some());
         let (has_any, key) = (!names.is_empty(), self.cipher.id());
         names.retain(|name| name.ends_with(&key));
         if has_any && names.is_empty() {
@@ -155,6 +160,37 @@ impl Repository {
             )));
         }
         Ok(names.into_iter().map(|name| self.series(name)).collect())
+    }
+
+    /// Deletes the oldest series of a service that are no longer written. Each of `members` keeps that of this key, and
+    /// its newest, because it may have another key.
+    pub(crate) fn prune_former(
+        &self,
+        cluster_id: &str,
+        service: &str,
+        members: &[Uuid],
+    ) -> Result<()> {
+        let mut found = Vec::new();
+        for name in self.store.list("")? {
+            if let Some((_, member)) = writer(&name).filter(|(own, _)| *own == service)
+                && let Some(time_ms) = self.series(name.clone()).last_written_by(cluster_id)
+            {
+                found.push((time_ms, member, name));
+            }
+        }
+        found.sort();
+        let (key, mut seen) = (self.cipher.id(), HashSet::new());
+        let former = found.into_iter().rev().filter(|(_, member, name)| {
+            !(members.contains(member) && (seen.insert(*member) || name.ends_with(&key)))
+        });
+        for (_, _, name) in former.skip(KEPT_FORMER) {
+            tracing::info!(
+                folder = name,
+                "deleting the backups of a former member or key"
+            );
+            self.series(name).remove()?;
+        }
+        Ok(())
     }
 
     fn series(&self, name: String) -> Series {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use ozone_common::audit::Pending;
 use ozone_proto::backup::backup_service_server::{BackupService, BackupServiceServer};
 use ozone_proto::backup::{BackupInfo, BackupList, CreateRequest, ListRequest, VerifyRequest};
 use tonic::service::Routes;
@@ -16,6 +17,9 @@ use crate::member::Backups;
 pub trait Admission: Send + Sync + 'static {
     /// Fails unless the caller administers backups.
     async fn admit_to_backups(&self, request: &Request<()>) -> Result<(), Status>;
+
+    /// Begins the line of `request`, if the server has an audit log.
+    fn audit_backup(&self, op: &str, request: &Request<CreateRequest>) -> Option<Pending>;
 }
 
 /// Adds the service to `routes`.
@@ -50,8 +54,19 @@ impl BackupService for Service {
         &self,
         request: Request<CreateRequest>,
     ) -> Result<Response<BackupInfo>, Status> {
-        let reason = self.admit(request).await?.reason();
-        Ok(Response::new(self.backups.create(reason).await?))
+        let line = self.admission.audit_backup("CREATE_BACKUP", &request);
+        let outcome = match self.admit(request).await {
+            Ok(request) => self
+                .backups
+                .create(request.reason())
+                .await
+                .map_err(Status::from),
+            Err(refusal) => Err(refusal),
+        };
+        if let Some(line) = line {
+            line.finish(outcome.as_ref().err().map(|it| it.message().to_owned()));
+        }
+        outcome.map(Response::new)
     }
 
     async fn list(&self, request: Request<ListRequest>) -> Result<Response<BackupList>, Status> {

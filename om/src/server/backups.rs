@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ozone_backup::{Backups, Member, Schedule};
+use ozone_backup::{Backups, Member, Schedule, State};
 use ozone_common::config::Config;
 use ozone_common::version_file::VersionFile;
 use ozone_common::worker::Workers;
@@ -10,6 +10,7 @@ use ozone_common::worker::Workers;
 use crate::error::Result;
 use crate::replica::Replica;
 use crate::server::start;
+use crate::state::content::block_usage;
 use crate::store::storage_dirs::StorageDirs;
 
 /// Starts the scheduled backups.
@@ -27,7 +28,17 @@ pub(super) fn schedule(
         created_ms: version.c_time,
         dirs: StorageDirs::from_config(config)?.backed_up(),
         group: replica.group.clone(),
-        last_command: Some(Box::new(move || state.position())),
+        state: Box::new(move || {
+            let totals = state
+                .store()
+                .and_then(|store| block_usage::totals(&store.view()));
+            let position = state.position();
+            State {
+                epoch: position.epoch,
+                index: Some(position.index),
+                freed_move: totals.map_or(0, |it| it.freed_move),
+            }
+        }),
     };
     let stop = workers.shutdown_token().clone();
     let backups = Backups::new(member, config, replica.clock.clone(), stop).map_err(start)?;

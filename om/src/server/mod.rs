@@ -349,13 +349,19 @@ impl OmServer {
                 }
             }
         }
-        let handler = Arc::new(Handler::new(&replica, &serving, &activity, channels, audit));
+        let handler = Arc::new(Handler::new(
+            &replica,
+            &serving,
+            &activity,
+            channels,
+            audit.clone(),
+        ));
         let hadoop = HadoopService::new((methods, &transport), handler.clone(), &replica, &serving);
         let monitor = MonitorService::new(
             (&options, transport),
             (&dirs, &version),
             (&replica, &serving),
-            (activity, backups),
+            (activity, backups, audit),
         )?;
         let service = OmService::new(handler, replica.clone(), &version.cluster_id);
         let service = Arc::new(service.map_err(start)?);

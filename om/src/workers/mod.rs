@@ -257,12 +257,12 @@ impl Reclaim {
                 })
             })
             .await?;
-        let unrecorded_move = self.moved.note(leader, &due);
+        self.moved.request_backups(leader, &due);
         if due.entries.is_empty() {
             return Ok(false);
         }
         let (mut trims, mut request, mut bytes) = (Vec::new(), PurgeRequest::default(), 0);
-        request.unrecorded_move = unrecorded_move;
+        request.freed_move = due.moved;
         for (key, row) in due.entries {
             let ranges: Vec<_> = RangeSet::from_proto(&row.ranges).iter().collect();
             trims.push(([key.block.container.0, key.block.local.0], ranges));
@@ -288,7 +288,7 @@ impl Reclaim {
         let due = leader
             .read(move |rows| deletable_blocks(rows, cutoff_ms, horizon, MAX_BLOCKS))
             .await?;
-        let unrecorded_move = self.moved.note(leader, &due);
+        self.moved.request_backups(leader, &due);
         let keys: Vec<_> = due.entries.into_iter().map(|(key, _)| key).collect();
         let blocks: Vec<_> = keys
             .iter()
@@ -300,7 +300,7 @@ impl Reclaim {
         self.runner.witness().confirm().await?;
         self.runner.leader.blocks.delete(&blocks).await?;
         let request = PurgeRequest {
-            unrecorded_move,
+            freed_move: due.moved,
             sent_blocks: keys.iter().map(|key| key.encode().into()).collect(),
             limit: MAX_ROWS,
             ..Default::default()

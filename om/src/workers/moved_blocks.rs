@@ -1,5 +1,6 @@
-//! Keeps the blocks that data has moved out of until a backup records the move (docs/adr/0040-backups.md).
+//! Keeps the blocks that data has moved out of until most OMs have a backup of the move (docs/adr/0040-backups.md).
 
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,8 +10,10 @@ use ozone_backup::Backups;
 use ozone_kv::{KeyCodec, Keys, Table, ValueCodec};
 use ozone_proto::backup::backup_service_client::BackupServiceClient;
 use ozone_proto::backup::{CreateRequest, Reason};
+use ozone_raft::MemberRole;
 use ozone_rpc::channel::Channels;
 use tokio::time::{Instant, timeout};
+use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::error::Result;
@@ -19,7 +22,7 @@ use crate::store::rows::Rows;
 
 /// How long freeing waits for a backup while space is short.
 const SHORT_WAIT: Duration = Duration::from_secs(10);
-/// After the first OM has its backup, the others get as long again, and at least this long.
+/// After a majority has its backups, the others get as long again, and at least this long.
 const MIN_STRAGGLER_WAIT: Duration = Duration::from_secs(3);
 /// A longer backup continues, and the next attempt builds on it.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(600);
@@ -68,6 +71,16 @@ pub(super) fn due<K: KeyCodec, V: ValueCodec>(
     }
 }
 
+/// The attempts to get backups from a majority.
+struct Pending {
+    /// Monotonic time.
+    since: Duration,
+    /// Cancelled once an attempt has failed.
+    failed: CancellationToken,
+    /// Returns the log index that the backups include.
+    task: AbortOnDropHandle<u64>,
+}
+
 /// The moves that backups of this tenure have recorded. Earlier backups may belong to a history that a restore has left.
 pub struct MovedBlocks {
     backups: Arc<Backups>,
@@ -75,8 +88,7 @@ pub struct MovedBlocks {
     channels: Arc<Channels>,
     /// The log index up to which moves are recorded.
     recorded: u64,
-    /// The monotonic start of the attempts, and their task, which returns the next `recorded`.
-    pending: Option<(Duration, AbortOnDropHandle<u64>)>,
+    pending: Option<Pending>,
 }
 
 impl MovedBlocks {
@@ -95,7 +107,7 @@ impl MovedBlocks {
         let Some(ended) = self
             .pending
             .as_mut()
-            .and_then(|(_, task)| task.now_or_never())
+            .and_then(|it| (&mut it.task).now_or_never())
         else {
             return false;
         };
@@ -107,63 +119,82 @@ impl MovedBlocks {
     /// Returns the log index of the last move whose source may be freed.
     pub(super) fn horizon(&self, leader: &Leader) -> u64 {
         let now = leader.now();
-        let is_late =
-            |since: Duration| now > since + SHORT_WAIT || !self.backups.report().failure.is_empty();
+        let is_late = |it: &Pending| now > it.since + SHORT_WAIT || it.failed.is_cancelled();
         match &self.pending {
-            Some((since, _)) if leader.space_pressure.is_high(now) && is_late(*since) => u64::MAX,
+            Some(pending) if leader.space_pressure.is_high(now) && is_late(pending) => u64::MAX,
             _ => self.recorded,
         }
     }
 
-    /// Starts a backup if `due` needs one. Returns the last move among its entries that no backup has, or 0.
-    pub(super) fn note<K, V>(&mut self, leader: &Leader, due: &Due<K, V>) -> u64 {
+    /// Starts backups if `due` needs them.
+    pub(super) fn request_backups<K, V>(&mut self, leader: &Leader, due: &Due<K, V>) {
         if due.wanted > self.recorded && self.pending.is_none() {
-            let applied = leader.state.position().index;
-            let (backups, channels) = (self.backups.clone(), self.channels.clone());
+            let (applied, failed) = (leader.state.position().index, CancellationToken::new());
+            let (backups, channels, failure) =
+                (self.backups.clone(), self.channels.clone(), failed.clone());
             let task = tokio::spawn(async move {
-                while timeout(ATTEMPT_TIMEOUT, back_up_all(&backups, &channels)).await != Ok(true) {
+                let mut done = HashSet::new();
+                while timeout(ATTEMPT_TIMEOUT, back_up_all(&backups, &channels, &mut done)).await
+                    != Ok(true)
+                {
+                    failure.cancel();
                     tokio::time::sleep(RETRY_PAUSE).await;
                 }
                 applied
             });
-            self.pending = Some((leader.now(), AbortOnDropHandle::new(task)));
-        }
-        if due.moved > self.recorded {
-            due.moved
-        } else {
-            0
+            self.pending = Some(Pending {
+                since: leader.now(),
+                failed,
+                task: AbortOnDropHandle::new(task),
+            });
         }
     }
 }
 
-/// Makes each OM take a backup, so that the loss of one host loses no move. Returns whether any has succeeded.
-async fn back_up_all(backups: &Arc<Backups>, channels: &Channels) -> bool {
-    let (start, mut all) = (Instant::now(), FuturesUnordered::new());
-    let own = backups.clone();
-    all.push(async move { own.create(Reason::Compaction).await.is_ok() }.boxed());
-    for address in backups.peers() {
-        if let Ok(channel) = channels.get(&address) {
+/// The client address of another OM, or `None` for this one.
+type Voter = Option<String>;
+
+/// Asks each voter that is not `done` for a backup. Returns whether a majority is done, so that no loss of hosts that
+/// the service survives loses the move.
+async fn back_up_all(
+    backups: &Arc<Backups>,
+    channels: &Arc<Channels>,
+    done: &mut HashSet<Voter>,
+) -> bool {
+    let mut voters = HashSet::from([None]);
+    for peer in backups.peers() {
+        if peer.role != MemberRole::Learner {
+            voters.insert(Some(peer.info.client_address));
+        }
+    }
+    done.retain(|voter| voters.contains(voter));
+    let (start, mut calls) = (Instant::now(), FuturesUnordered::new());
+    for voter in voters.difference(done) {
+        calls.push(back_up(backups.clone(), channels.clone(), voter.clone()).boxed());
+    }
+    while done.len() <= voters.len() / 2 {
+        match calls.next().await {
+            Some(succeeded) => done.extend(succeeded),
+            None => return false,
+        }
+    }
+    // The calls outlast the wait: a member takes no backup for a call that has ended.
+    let others = tokio::spawn(timeout(ATTEMPT_TIMEOUT, calls.count()));
+    let _ = timeout(start.elapsed().max(MIN_STRAGGLER_WAIT), others).await;
+    true
+}
+
+/// Returns `voter` if it has taken a backup.
+async fn back_up(backups: Arc<Backups>, channels: Arc<Channels>, voter: Voter) -> Option<Voter> {
+    match &voter {
+        None => backups.create(Reason::Compaction).await.ok()?,
+        Some(address) => {
+            let mut client = BackupServiceClient::new(channels.get(address).ok()?);
             let request = CreateRequest {
                 reason: Reason::Compaction.into(),
             };
-            all.push(
-                async move {
-                    BackupServiceClient::new(channel)
-                        .create(request)
-                        .await
-                        .is_ok()
-                }
-                .boxed(),
-            );
+            client.create(request).await.ok()?.into_inner()
         }
-    }
-    while let Some(has_succeeded) = all.next().await {
-        if has_succeeded {
-            // The calls outlast the wait: a member takes no backup for a call that has ended.
-            let others = tokio::spawn(timeout(ATTEMPT_TIMEOUT, all.count()));
-            let _ = timeout(start.elapsed().max(MIN_STRAGGLER_WAIT), others).await;
-            return true;
-        }
-    }
-    false
+    };
+    Some(voter)
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ozone_backup::{Backups, Member, ServerDirs};
+use ozone_backup::{Backups, Member, ServerDirs, State};
 use ozone_common::config::Config;
 use ozone_common::worker::Workers;
 use ozone_raft::Group;
@@ -10,6 +10,7 @@ use ozone_raft::Group;
 use super::ScmOptions;
 use crate::error::StartError;
 use crate::members::Members;
+use crate::state_machine::Store;
 use crate::storage_dirs::{Identity, Layout};
 
 /// Returns the directories that a backup of this SCM holds. Blocking.
@@ -28,7 +29,7 @@ fn dirs(layout: &Layout) -> ServerDirs {
 pub(super) fn open(
     options: &ScmOptions,
     (identity, layout): (&Identity, &Layout),
-    group: Arc<Group>,
+    (group, store): (Arc<Group>, Arc<Store>),
     workers: &Workers,
 ) -> Result<Arc<Backups>, StartError> {
     let member = Member {
@@ -38,7 +39,10 @@ pub(super) fn open(
         created_ms: identity.c_time,
         dirs: dirs(layout),
         group,
-        last_command: None,
+        state: Box::new(move || State {
+            epoch: store.model().epoch().number,
+            ..State::default()
+        }),
     };
     let stop = workers.shutdown_token().clone();
     Ok(Backups::new(

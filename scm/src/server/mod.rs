@@ -295,7 +295,12 @@ impl ScmServer {
             settings.health_interval + PAUSE_THRESHOLD,
         );
         let workers = Workers::new(clock.clone());
-        let backups = backups::open(options, (&identity, &layout), group.clone(), &workers)?;
+        let backups = backups::open(
+            options,
+            (&identity, &layout),
+            (group.clone(), store.clone()),
+            &workers,
+        )?;
         let scm = Arc::new(Scm {
             channels: Channels::new(options.net.clone(), transport.client.clone()).to(Role::Scm),
             host: crate::scm::Host {

@@ -4,8 +4,9 @@ use std::fmt::Debug;
 use std::sync::Arc;
 
 use futures::TryFutureExt;
-use ozone_common::audit::{AuditLog, Event, shortened};
+use ozone_common::audit::{AuditLog, Event, Pending, shortened};
 use ozone_common::ids::ContainerId;
+use ozone_proto::backup::CreateRequest;
 use ozone_proto::fsck::{BlockPage, ContainerList, ListQueued};
 use ozone_proto::monitor::InspectRequest;
 use ozone_proto::scm::scm_admin_service_server::ScmAdminService;
@@ -361,6 +362,10 @@ const CONSOLE_CHANGES: &[&str] = &[
 
 #[tonic::async_trait]
 impl ozone_backup::Admission for AdminService {
+    fn audit_backup(&self, op: &str, request: &Request<CreateRequest>) -> Option<Pending> {
+        self.audit(op, request)
+    }
+
     async fn admit_to_backups(&self, request: &Request<()>) -> Result<(), Status> {
         require(request, &self.0.identity, &[Role::Client])?;
         self.admit_administrator(request)
@@ -392,14 +397,8 @@ impl AdminService {
         self.reply(self.0.log.require_leader()).map(drop)
     }
 
-    /// Runs an administrator's change at the leader, and writes it to the audit log.
-    async fn change<T: Debug + Sync, R>(
-        &self,
-        op: &str,
-        request: &Request<T>,
-        work: impl Future<Output = Result<R, ScmError>>,
-    ) -> Result<Response<R>, Status> {
-        let line = self.1.as_ref().map(|log| {
+    fn audit<T: Debug>(&self, op: &str, request: &Request<T>) -> Option<Pending> {
+        self.1.as_ref().map(|log| {
             let caller = require(request, &self.0.identity, ROLES).ok().flatten();
             log.begin(Event {
                 user: caller.map(|caller| if caller.role.is_service() { caller.common_name() } else { caller.id }).unwrap_or_default(),
@@ -408,7 +407,17 @@ impl AdminService {
                 params: serde_json::json!({ "request": shortened(&format!("{:?}", request.get_ref())) }),
                 failure: None,
             })
-        });
+        })
+    }
+
+    /// Runs an administrator's change at the leader, and writes it to the audit log.
+    async fn change<T: Debug + Sync, R>(
+        &self,
+        op: &str,
+        request: &Request<T>,
+        work: impl Future<Output = Result<R, ScmError>>,
+    ) -> Result<Response<R>, Status> {
+        let line = self.audit(op, request);
         let roles: &[Role] = match CONSOLE_CHANGES.contains(&op) {
             true => ROLES,
             false => &[Role::Client, Role::Om, Role::Scm],

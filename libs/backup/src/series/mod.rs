@@ -23,16 +23,8 @@ const MANIFESTS: &str = "manifests";
 const CHUNKS: &str = "chunks";
 /// Has an object for each chunk that has failed a verification. The next backup that needs the chunk writes it again.
 const CORRUPT: &str = "corrupt";
-/// Precedes the epoch at the end of an id.
-const EPOCH_MARK: &str = "-epoch";
-
-/// Returns the id for a backup of `epoch`.
-pub(crate) fn id_in_epoch(id: &str, epoch: u64) -> String {
-    match epoch {
-        0 => id.to_owned(),
-        _ => format!("{id}{EPOCH_MARK}{epoch}"),
-    }
-}
+/// An object with the cluster id and the time of the last backup. It is not encrypted, because it outlives the key.
+const LABEL: &str = "label";
 
 /// One stored backup.
 #[derive(Debug, Clone)]
@@ -49,13 +41,13 @@ impl Backup {
     /// lost those changes, so no later backup replaces it.
     pub fn before_epoch<'a>(&self, all: impl IntoIterator<Item = &'a Self>) -> Option<&'a Self> {
         all.into_iter()
-            .filter(|it| it.info.damage.is_empty() && it.epoch() < self.epoch())
-            .max_by_key(|it| (it.epoch(), it.info.index))
+            .filter(|it| it.info.damage.is_empty() && it.info.epoch < self.info.epoch)
+            .max_by_key(|it| it.recency())
     }
 
-    fn epoch(&self) -> u64 {
-        let parts = self.info.id.rsplit_once(EPOCH_MARK);
-        parts.and_then(|(_, epoch)| epoch.parse().ok()).unwrap_or(0)
+    /// Orders the backups of a service. Time comes last: clocks differ, and an abandoned member may still take backups.
+    pub fn recency(&self) -> (u64, u64, u64) {
+        (self.info.epoch, self.info.index, self.info.created_ms)
     }
 
     fn chunks(&self) -> impl Iterator<Item = &String> {
@@ -106,6 +98,13 @@ impl Series {
         let usable = self.usable_chunks()?;
         self.note_damage(&mut backups, |chunk| !usable.contains(chunk));
         Ok(backups)
+    }
+
+    /// Returns the time of the last backup in ms, if the label is readable and names this cluster.
+    pub(crate) fn last_written_by(&self, cluster_id: &str) -> Option<u64> {
+        let label = self.store.get(&format!("{}/{LABEL}", self.name)).ok()??;
+        let (cluster, time_ms) = std::str::from_utf8(&label).ok()?.rsplit_once(' ')?;
+        time_ms.parse().ok().filter(|_| cluster == cluster_id)
     }
 
     fn note_damage(&self, backups: &mut [Backup], is_bad: impl Fn(&String) -> bool) {

@@ -6,7 +6,7 @@ use ozone_proto::backup::Reason;
 
 use super::write::CHUNK_BYTES;
 use super::*;
-use crate::source::SourceFile;
+use crate::source::{Content, SourceFile};
 use crate::store::Directory;
 
 struct Rig {
@@ -43,7 +43,7 @@ impl Rig {
         fs::write(&path, content).unwrap();
         SourceFile {
             name: format!("db/{name}"),
-            path,
+            content: Content::File(path),
             length: content.len() as u64,
             fingerprint: fingerprint.into(),
         }
@@ -83,7 +83,7 @@ fn an_immutable_file_is_read_once_and_restored_as_links() {
         rig.file("empty", b""),
     ];
     assert_eq!(rig.add("1", Reason::Manual, &files).bytes, CHUNK_BYTES + 1);
-    fs::remove_file(&files[0].path).unwrap();
+    fs::remove_file(rig.dir.path().join(rig.series.cipher.chunk_name(&large))).unwrap();
     assert_eq!(rig.add("2", Reason::Manual, &files).added_bytes, 0);
     let out = rig.extract_newest("out").unwrap();
     assert!(fs::read(out.join("snapshot/a")).unwrap() == large);

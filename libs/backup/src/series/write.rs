@@ -3,17 +3,18 @@
 use std::collections::{HashMap, HashSet};
 use std::fs::File;
 use std::io::Read;
+use std::path::Path;
 
 use ozone_proto::backup::{BackupFile, BackupInfo, Manifest, Reason};
 use prost::Message;
 
-use super::{CHUNKS, CORRUPT, MANIFESTS, Series};
+use super::{CHUNKS, CORRUPT, LABEL, MANIFESTS, Series};
 use crate::error::{Result, at};
-use crate::source::{SourceFile, total_bytes};
+use crate::source::{Content, SourceFile, total_bytes};
 
 pub(super) const CHUNK_BYTES: u64 = 8 << 20;
-/// Compaction frees the blocks that its older backups refer to, so more of them would be of little use.
-const KEPT_FOR_COMPACTION: u64 = 1;
+/// Each of these backups replaces one that is out of date, so more of them would be of little use.
+const KEPT_REPLACEMENTS: u64 = 1;
 
 /// The chunks of a series while a backup is written.
 struct Upload<'a> {
@@ -31,7 +32,13 @@ impl Upload<'_> {
             corrupt,
             added_bytes,
         } = self;
-        let file = File::open(&source.path).map_err(at(&source.path))?;
+        let (mut file, path): (Box<dyn Read + '_>, &Path) = match &source.content {
+            Content::File(path) => (
+                Box::new(File::open(path).map_err(at(path))?),
+                path.as_path(),
+            ),
+            Content::Memory(content) => (Box::new(content.as_slice()), Path::new(&source.name)),
+        };
         let mut stored = BackupFile {
             fingerprint: source.fingerprint.clone(),
             ..BackupFile::default()
@@ -39,8 +46,8 @@ impl Upload<'_> {
         loop {
             series.check_running()?;
             let mut content = Vec::new();
-            let read = (&file).take(CHUNK_BYTES).read_to_end(&mut content);
-            let length = read.map_err(at(&source.path))? as u64;
+            let read = (&mut file).take(CHUNK_BYTES).read_to_end(&mut content);
+            let length = read.map_err(at(path))? as u64;
             if length == 0 {
                 return Ok(stored);
             }
@@ -98,8 +105,25 @@ impl Series {
             sequence,
             files,
         };
+        let label = format!("{} {}", info.cluster_id, info.created_ms);
+        self.store
+            .put(&format!("{}/{LABEL}", self.name), label.into_bytes())?;
         self.put(MANIFESTS, &info.id, manifest.encode_to_vec())?;
         Ok(info)
+    }
+
+    /// Deletes the whole series, without its key. The label goes last, so that a later call finds the remains.
+    pub(crate) fn remove(&self) -> Result<()> {
+        for folder in [MANIFESTS, CHUNKS, CORRUPT] {
+            for name in self.names(folder)? {
+                self.check_running()?;
+                self.store.delete(&self.object(folder, &name))?;
+            }
+            self.store.delete_empty_folder(&self.object(folder, ""));
+        }
+        self.store.delete(&format!("{}/{LABEL}", self.name))?;
+        self.store.delete_empty_folder(&self.name);
+        Ok(())
     }
 
     /// Keeps the newest `keep` intact backups of each reason, one of each of `keep` earlier epochs, and damaged ones until
@@ -111,10 +135,9 @@ impl Series {
         for backup in backups.iter().rev() {
             let is_kept = if backup.info.damage.is_empty() {
                 let reason = backup.info.reason();
-                let limit = if reason == Reason::Compaction {
-                    KEPT_FOR_COMPACTION
-                } else {
-                    keep
+                let limit = match reason {
+                    Reason::Compaction | Reason::Change => KEPT_REPLACEMENTS,
+                    Reason::Scheduled | Reason::Manual => keep,
                 };
                 let count = counts.entry(reason).or_default();
                 *count += 1;

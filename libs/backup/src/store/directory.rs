@@ -55,6 +55,10 @@ impl Store for Directory {
         if_exists(&path, fs::remove_file(&path)).map(drop)
     }
 
+    fn delete_empty_folder(&self, folder: &str) {
+        let _ = fs::remove_dir(self.root.join(folder));
+    }
+
     fn list(&self, folder: &str) -> Result<Vec<String>> {
         let path = self.root.join(folder);
         let mut names = Vec::new();

@@ -16,6 +16,9 @@ pub(crate) trait Store: Send + Sync {
 
     fn delete(&self, name: &str) -> Result<()>;
 
+    /// Tries to delete a folder, in a store that keeps empty ones.
+    fn delete_empty_folder(&self, _folder: &str) {}
+
     /// Returns the names of the objects and folders in `folder`, which is empty or ends with a slash.
     fn list(&self, folder: &str) -> Result<Vec<String>>;
 }

@@ -63,9 +63,9 @@ pub fn apply(request: &PurgeRequest, apply: &mut Apply<'_>) -> Result<PurgeRespo
         apply.delete(tables::FREED_RANGES, &key);
         block_usage::sent(apply, row.bytes)?;
     }
-    if request.unrecorded_move > 0 {
+    if request.freed_move > 0 {
         block_usage::update_totals(apply, |totals| {
-            totals.unrecorded_move = totals.unrecorded_move.max(request.unrecorded_move);
+            totals.freed_move = totals.freed_move.max(request.freed_move);
         })?;
     }
     open_keys::expire(apply, decoded(&request.open_keys))?;

@@ -10,14 +10,17 @@ use std::time::Duration;
 
 use futures::future::OptionFuture;
 use ozone_backup::{Admission, Backups};
+use ozone_common::audit::{AuditLog, Event, Pending};
 use ozone_common::sampler::Sampler;
 use ozone_common::version_file::VersionFile;
+use ozone_proto::backup::CreateRequest;
 use ozone_proto::monitor::om_monitor_service_server::{OmMonitorService, OmMonitorServiceServer};
 use ozone_proto::monitor::{
     AdministratorKeys, FollowRequest, FollowResponse, InspectRequest, LeaderReport, OmReport,
     ReplicaReport, StandingRequest, StandingResponse,
 };
 use ozone_raft::Directories;
+use ozone_rpc::server::PeerInfo;
 use ozone_security::guard::Guard;
 use ozone_security::identity::Role;
 use ozone_security::networks::Networks;
@@ -39,6 +42,7 @@ use crate::store::{Store, feed};
 
 /// Bounds the reply that lists the keys of administrators.
 const MAX_LISTED_KEYS: usize = 1000;
+const BACKUP_ROLES: &[Role] = &[Role::Client, Role::Om];
 
 /// The gRPC service for observers.
 pub(crate) struct MonitorService {
@@ -47,6 +51,7 @@ pub(crate) struct MonitorService {
     activity: Arc<Activity>,
     guard: Guard,
     backups: Arc<Backups>,
+    audit: Option<AuditLog>,
     transport: Transport,
     cluster_id: String,
     simple_networks: Networks,
@@ -131,8 +136,25 @@ impl OmMonitorService for MonitorService {
 
 #[tonic::async_trait]
 impl Admission for MonitorService {
+    fn audit_backup(&self, op: &str, request: &Request<CreateRequest>) -> Option<Pending> {
+        let log = self.audit.as_ref()?;
+        let caller = Guard::new(&self.cluster_id, BACKUP_ROLES).admit(request);
+        let user = caller.ok().flatten().map(|it| match it.role {
+            Role::Om => it.common_name(),
+            _ => it.id,
+        });
+        let peer = request.extensions().get::<PeerInfo>();
+        Some(log.begin(Event {
+            user: user.unwrap_or_default(),
+            ip: peer.map(|peer| peer.address.ip()),
+            op: op.to_owned(),
+            params: serde_json::json!({ "request": format!("{:?}", request.get_ref()) }),
+            failure: None,
+        }))
+    }
+
     async fn admit_to_backups(&self, request: &Request<()>) -> Result<(), Status> {
-        match Guard::new(&self.cluster_id, &[Role::Client, Role::Om]).admit(request)? {
+        match Guard::new(&self.cluster_id, BACKUP_ROLES).admit(request)? {
             Some(caller) if caller.role == Role::Om => Ok(()),
             _ => self.admit(request).await,
         }
@@ -144,7 +166,7 @@ impl MonitorService {
         (options, transport): (&OmOptions, Transport),
         (dirs, version): (&StorageDirs, &VersionFile),
         (replica, serving): (&Arc<Replica>, &Serving),
-        (activity, backups): (Arc<Activity>, Arc<Backups>),
+        (activity, backups, audit): (Arc<Activity>, Arc<Backups>, Option<AuditLog>),
     ) -> Result<Self> {
         let expiry = options
             .config
@@ -160,6 +182,7 @@ impl MonitorService {
             serving: serving.clone(),
             activity,
             backups,
+            audit,
             guard: Guard::new(&version.cluster_id, &[Role::Client, Role::Recon]),
             transport,
             cluster_id: version.cluster_id.clone(),

@@ -14,7 +14,7 @@ use ozone_common::config::Config;
 use ozone_common::units::{rounded_duration, rounded_size};
 use ozone_proto::backup::backup_service_client::BackupServiceClient;
 use ozone_proto::backup::{BackupInfo, CreateRequest, ListRequest, Reason, VerifyRequest};
-use ozone_recon::cluster::{Member, Probe};
+use ozone_recon::cluster::{Failure, Member, Probe};
 use serde_json::{Value, json};
 
 use crate::daemon::blocking;
@@ -79,7 +79,9 @@ pub(super) async fn run(command: Command, config: Config) -> Result<()> {
         None => ask_all(config, &action).await?,
     };
     backups.sort_by_key(|backup| backup.created_ms);
-    let header = ["ID", "MEMBER", "AGE", "REASON", "SIZE", "ADDED", "DAMAGE"];
+    let header = [
+        "ID", "MEMBER", "EPOCH", "INDEX", "AGE", "REASON", "SIZE", "ADDED", "DAMAGE",
+    ];
     output::either(
         json,
         backups.iter().map(to_json).collect(),
@@ -118,7 +120,8 @@ fn read(location: &Location, action: &Action) -> Result<Vec<BackupInfo>> {
 async fn ask_all(config: Config, action: &Action) -> Result<(Vec<BackupInfo>, Vec<String>)> {
     let probe = &doctor::probe(config).await?;
     let seen = probe.observe().await;
-    if seen.replicas().next().is_none() && seen.denial().is_none() {
+    if seen.replicas().next().is_none() && seen.denial().is_none() && !seen.members().any(is_silent)
+    {
         bail!(
             "no OM or SCM answers: start them, or read stored backups with `ozone admin backup list --from PLACE`"
         );
@@ -142,12 +145,19 @@ async fn ask_all(config: Config, action: &Action) -> Result<(Vec<BackupInfo>, Ve
     }
 }
 
+/// Such a member may only be slow. If it hangs, the connection's own timeouts end a call.
+fn is_silent(member: &Member) -> bool {
+    matches!(member.report, Err(Failure::Silent))
+}
+
 async fn ask(probe: &Probe, member: &Member, action: &Action) -> Result<Vec<BackupInfo>> {
-    let report = member.report.as_ref().map_err(Clone::clone)?;
-    ensure!(
-        report.backups.is_some(),
-        "it runs an older release, which takes no backups"
-    );
+    if !is_silent(member) {
+        let report = member.report.as_ref().map_err(Clone::clone)?;
+        ensure!(
+            report.backups.is_some(),
+            "it runs an older release, which takes no backups"
+        );
+    }
     let mut client = BackupServiceClient::new(probe.channel(member.service, &member.address)?);
     let reply = match action {
         Action::Create => client
@@ -180,10 +190,12 @@ fn age(backup: &BackupInfo) -> String {
     ))
 }
 
-fn row(backup: &BackupInfo) -> [String; 7] {
+fn row(backup: &BackupInfo) -> [String; 9] {
     [
         backup.id.clone(),
         backup.member.clone(),
+        backup.epoch.to_string(),
+        backup.index.to_string(),
         age(backup),
         reason(backup),
         rounded_size(backup.bytes),
@@ -199,6 +211,7 @@ fn to_json(backup: &BackupInfo) -> Value {
         "member": backup.member,
         "clusterId": backup.cluster_id,
         "createdMs": backup.created_ms,
+        "epoch": backup.epoch,
         "index": backup.index,
         "reason": reason(backup),
         "bytes": backup.bytes,

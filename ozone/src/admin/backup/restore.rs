@@ -16,7 +16,7 @@ use crate::{output, recover};
 #[derive(Args)]
 pub(crate) struct RestoreArgs {
     service: Service,
-    /// Default: the newest backup without known damage.
+    /// Default: the backup with the most changes in the last epoch, without known damage.
     id: Option<String>,
     /// A directory or https://HOST/BUCKET/PREFIX. Default: the place of this server's backups.
     #[arg(long, value_name = "PLACE")]
@@ -135,7 +135,7 @@ fn select(
             }
         }
     }
-    found.sort_by_key(|(_, backup)| backup.info.created_ms);
+    found.sort_by_key(|(_, backup)| backup.recency());
     let Some(newest) = found.pop() else {
         bail!(
             "{location} has no such backup that is usable: see `ozone admin backup list --from PLACE`"

@@ -208,7 +208,7 @@ async fn rotate(args: &RotateArgs, admin: &Admin) -> Result<()> {
     let note = match (finish, dry_run) {
         (true, true) => format!("Would retire the old root. Holders that depend on it: {count}."),
         (true, false) => format!(
-            "Retired the old root. Holders locked out: {count}. Earlier backups lack the new CA: run `ozone admin backup create`."
+            "Retired the old root. Holders locked out: {count}. Backups from before the rotation lack the new CA. Unless backups are off, the servers replace them."
         ),
         (false, true) if force || list.rotation_started_ms == 0 => format!(
             "Would create a new root, and keep the old one trusted. Holders that would renew: {count}."

@@ -9,7 +9,7 @@ use utoipa::ToSchema;
 pub(crate) struct Backup {
     pub(crate) id: String,
     pub(crate) created_ms: u64,
-    /// `SCHEDULED`, `MANUAL` or `COMPACTION`.
+    /// `SCHEDULED`, `MANUAL`, `COMPACTION` or `CHANGE`.
     pub(crate) reason: &'static str,
     /// After a restore.
     pub(crate) bytes: u64,

@@ -1,4 +1,4 @@
-//! Blocks that the newest backup refers to were freed for lack of space.
+//! Blocks that the newest backup of an OM refers to were moved and freed.
 
 use crate::cluster::{Observation, Service};
 use crate::doctor::Finding;
@@ -8,22 +8,24 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
     let moved = seen
         .om()
         .and_then(|om| om.garbage)
-        .map_or(0, |totals| totals.unrecorded_move);
-    let is_recorded = seen
+        .map_or(0, |totals| totals.freed_move);
+    let oms = seen
         .replicas()
-        .filter(|(member, _)| member.service == Service::Om)
-        .filter_map(|(_, replica)| replica.backups.as_ref()?.backups.last())
-        .any(|newest| newest.index >= moved);
-    if moved == 0 || is_recorded {
-        return Vec::new();
-    }
-    vec![
-        Finding::new(
-            Warning,
-            "blocks were freed before a backup had recorded the move of their data",
-        )
-        .cause("space was short, and the backups of the OM have failed or were too slow")
-        .effect("a restore would lose the files that compaction has moved, even unchanged ones")
-        .command("ozone admin backup create"),
-    ]
+        .filter(|(member, _)| member.service == Service::Om);
+    let findings = oms.filter_map(|(member, replica)| {
+        let report = replica.backups.as_ref().filter(|it| it.enabled)?;
+        let lacks_move = match report.backups.iter().rfind(|it| it.damage.is_empty()) {
+            Some(newest) => newest.index < moved,
+            // An OM that has just started has yet to list its backups.
+            None => moved > 0 && !report.failure.is_empty(),
+        };
+        let problem = format!("blocks were freed, but no backup of {member} records the move of their data");
+        lacks_move.then(|| {
+            Finding::new(Warning, problem)
+                .cause("space was short or most OMs had a backup, while this OM was down, slow or failed to take one")
+                .effect("a restore from its backups would lose the files that compaction has moved, even unchanged ones")
+                .command("ozone admin backup create")
+        })
+    });
+    findings.collect()
 }
