@@ -1,14 +1,70 @@
 //! Backups that fail or are damaged.
 
 use std::fs;
+use std::path::Path;
 
-use ozone_tests::Daemon;
 use ozone_tests::ageing::EAGER;
 use ozone_tests::corrupt::{find, flip};
 use ozone_tests::wait::wait_for;
+use ozone_tests::{Daemon, Daemons};
 use serde_json::Value;
 
-use crate::fixture::{KEY, TIMEOUT, impatient, options, start, store_key};
+use crate::fixture::{KEY, TIMEOUT, create_bucket, impatient, options, start, store_key};
+
+/// Waits until a later deletion has reached a datanode.
+fn overtake_moved_blocks(cluster: &Daemons) {
+    store_key(cluster);
+    let info = cluster.succeed(&["sh", "key", "info", KEY]);
+    let block = ozone_tests::blocks::BlockLocation::parse_all(&info).remove(0);
+    cluster.succeed(&["sh", "key", "delete", KEY]);
+    wait_for(TIMEOUT, || {
+        block
+            .file(&cluster.data_dir(1))
+            .map_or(Ok(()), |file| Err(format!("{file:?} exists")))
+    });
+}
+
+#[test]
+fn moved_blocks_await_backups_of_most_oms_and_the_last_om_follows() {
+    let mut options = impatient(1);
+    options.properties.extend(EAGER);
+    options
+        .properties
+        .push(("ozone.om.compaction.enabled", "false"));
+    let mut cluster = Daemons::with_oms(options, 3);
+    create_bucket(&cluster);
+    let size = cluster.write_fragmented("other", "data", "image").len() as u64;
+    cluster.succeed(&["admin", "backup", "create"]);
+    let [first, second, third] = [1, 2, 3].map(|n| cluster.om_dir(n).join("backups"));
+    let await_backup = |cluster: &Daemons, dir: &Path| {
+        wait_for(TIMEOUT, || {
+            let listed =
+                cluster.succeed(&["admin", "backup", "list", "--from", dir.to_str().unwrap()]);
+            listed.contains("compaction").then_some(()).ok_or(listed)
+        });
+    };
+    fs::remove_dir_all(&second).unwrap();
+    fs::write(&second, "not a directory").unwrap();
+    cluster.kill9(Daemon::OmNode(3));
+    cluster.succeed(&["admin", "compact", "/"]);
+    await_backup(&cluster, &first);
+    overtake_moved_blocks(&cluster);
+    assert!(cluster.stored_bytes() >= 2 * size);
+    fs::remove_file(&second).unwrap();
+    cluster.await_stored_at_most(size * 9 / 8);
+
+    // The third OM can list its backups, but cannot add one.
+    let label = find(&third, &|path| path.ends_with("label")).remove(0);
+    fs::remove_file(&label).unwrap();
+    fs::create_dir(&label).unwrap();
+    cluster.start_one(Daemon::OmNode(3));
+    cluster.doctor().finds("backup_incomplete", &["om3"]);
+    cluster.kill9(Daemon::OmNode(3));
+    fs::remove_dir(&label).unwrap();
+    cluster.start_one(Daemon::OmNode(3));
+    await_backup(&cluster, &third);
+    cluster.doctor().clears("backup_incomplete");
+}
 
 #[test]
 fn moved_blocks_await_a_backup_until_space_is_short() {
@@ -27,16 +83,7 @@ fn moved_blocks_await_a_backup_until_space_is_short() {
     );
     let size = cluster.write_fragmented("other", "data", "image").len() as u64;
     cluster.succeed(&["admin", "compact", "/"]);
-    // A later deletion overtakes the moved blocks.
-    store_key(&cluster);
-    let info = cluster.succeed(&["sh", "key", "info", KEY]);
-    let block = ozone_tests::blocks::BlockLocation::parse_all(&info).remove(0);
-    cluster.succeed(&["sh", "key", "delete", KEY]);
-    wait_for(TIMEOUT, || {
-        block
-            .file(&cluster.data_dir(1))
-            .map_or(Ok(()), |file| Err(format!("{file:?} exists")))
-    });
+    overtake_moved_blocks(&cluster);
     assert!(cluster.stored_bytes() >= 2 * size);
     doctor.clears("backup_incomplete");
 

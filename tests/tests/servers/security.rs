@@ -146,21 +146,35 @@ fn restarts_of_up_leave_no_certificate_that_holds_up_a_rotation() {
     cluster.restart();
     cluster.stop();
     cluster.restart();
-    let rotate = |options: &[&str]| {
+    let admin = |options: &[&str]| {
         let mut command = Command::new(binary());
         command.env("OZONE_CONF_DIR", cluster.dir().join("conf"));
-        let output = command
-            .args(["admin", "cert", "rotate"])
-            .args(options)
-            .output()
-            .unwrap();
+        let output = command.arg("admin").args(options).output().unwrap();
         match output.status.success() {
             true => Ok(()),
             false => Err(format!("{output:?}")),
         }
     };
-    rotate(&[]).unwrap();
-    wait_for(TIMEOUT, || rotate(&["--finish"]));
+    admin(&["backup", "create"]).unwrap();
+    admin(&["cert", "rotate"]).unwrap();
+    wait_for(TIMEOUT, || admin(&["cert", "rotate", "--finish"]));
+
+    // SCM backs up the new authority by itself.
+    let read = |dir: &str, folder: &str| -> Vec<Vec<u8>> {
+        let is_wanted = |path: &std::path::Path| path.parent().unwrap().ends_with(folder);
+        let files = ozone_tests::corrupt::find(&cluster.dir().join(dir), &is_wanted);
+        files
+            .iter()
+            .filter_map(|it| std::fs::read(it).ok())
+            .collect()
+    };
+    wait_for(TIMEOUT, || {
+        let (chain, chunks) = (read("scm", "sub-ca/certs"), read("backups", "chunks"));
+        let is_stored = |pem: &Vec<u8>| chunks.iter().any(|it| it.ends_with(pem));
+        (!chain.is_empty() && chain.iter().all(is_stored))
+            .then_some(())
+            .ok_or("no backup has the new chain".to_owned())
+    });
 }
 
 #[test]

@@ -2,10 +2,13 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 
+use ozone_common::config::Config;
 use ozone_proto::backup::Reason;
+use uuid::Uuid;
 
 use super::write::CHUNK_BYTES;
 use super::*;
+use crate::Location;
 use crate::source::{Content, SourceFile};
 use crate::store::Directory;
 
@@ -117,6 +120,72 @@ fn backups_for_compaction_displace_no_others() {
         .collect();
     assert_eq!(kept, [("b", ""), ("a", ""), ("z", "")]);
     assert_eq!(rig.series.names(CHUNKS).unwrap().len(), 4);
+}
+
+#[test]
+fn a_later_backup_of_an_abandoned_history_is_not_the_most_recent() {
+    let rig = Rig::new(false);
+    for (id, epoch, index, created_ms) in [
+        ("current", 7, 20, 1),
+        ("fast-clock", 7, 10, 2),
+        ("abandoned", 0, 30, 3),
+    ] {
+        let info = BackupInfo {
+            id: id.to_owned(),
+            epoch,
+            index,
+            created_ms,
+            ..BackupInfo::default()
+        };
+        rig.series.add(info, &[]).unwrap();
+    }
+    let all = rig.series.list().unwrap();
+    let best = all.iter().max_by_key(|it| it.recency()).unwrap();
+    assert_eq!(best.info.id, "current");
+    assert_eq!(best.before_epoch(&all).unwrap().info.id, "abandoned");
+}
+
+#[test]
+fn only_the_oldest_series_of_former_members_and_keys_are_deleted() {
+    let (rig, place) = (Rig::new(true), tempfile::tempdir().unwrap());
+    let add = |service: &str, member: u128, key: &str, cluster: &str, created_ms: u64| {
+        let name = format!("{service}_{}_{key}", Uuid::from_u128(member));
+        let store = Arc::new(Directory {
+            root: place.path().to_owned(),
+            reserve: 0,
+        });
+        let series = Series {
+            name,
+            store,
+            ..rig.series.clone()
+        };
+        let info = BackupInfo {
+            id: "1".to_owned(),
+            cluster_id: cluster.to_owned(),
+            created_ms,
+            ..BackupInfo::default()
+        };
+        series.add(info, &[rig.file("a", b"a")]).unwrap();
+        place.path().join(series.name)
+    };
+    let deleted = [
+        add("om", 1, "old", "ours", 1),
+        add("om", 3, "plain", "ours", 9),
+    ];
+    let mut kept = vec![
+        add("om", 1, "plain", "ours", 2),
+        add("om", 2, "other", "ours", 1),
+        add("om", 4, "plain", "theirs", 1),
+        add("scm", 5, "plain", "ours", 1),
+    ];
+    kept.extend((10..16).map(|n| add("om", n, "old", "ours", 10)));
+    let location = Location::parse(place.path().to_str().unwrap(), &Config::default());
+    let repository = location.unwrap().open().unwrap();
+    repository
+        .prune_former("ours", "om", &[1, 2].map(Uuid::from_u128))
+        .unwrap();
+    assert!(deleted.iter().all(|dir| !dir.exists()));
+    assert!(kept.iter().all(|dir| dir.join("manifests/1").exists()));
 }
 
 #[test]

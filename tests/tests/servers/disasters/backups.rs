@@ -64,6 +64,20 @@ fn chunks(dir: &Path) -> Vec<std::path::PathBuf> {
     find(dir, &|path| path.parent().unwrap().ends_with("chunks"))
 }
 
+fn await_audit(dir: &Path, words: &[&str]) {
+    wait_for(TIMEOUT, || {
+        let logs = find(&dir.join("audit"), &|path| path.is_file());
+        let text: String = logs
+            .iter()
+            .map(|it| fs::read_to_string(it).unwrap())
+            .collect();
+        let is_found = text
+            .lines()
+            .any(|line| words.iter().all(|it| line.contains(it)));
+        is_found.then_some(()).ok_or(text)
+    });
+}
+
 #[test]
 fn a_followers_backup_has_the_moves_of_compaction() {
     let mut cluster = Daemons::with_oms(
@@ -120,6 +134,7 @@ fn a_secure_cluster_returns_from_encrypted_backups_in_s3() {
     let mut cluster = Daemons::new(DaemonOptions {
         properties: vec![
             ("ozone.security.enabled", "true"),
+            ("ozone.audit.dir", "{dir}/audit"),
             ("ozone.backup.key.file", "{dir}/key"),
             ("ozone.backup.s3.credentials.file", "{dir}/credentials"),
         ],
@@ -145,7 +160,8 @@ fn a_secure_cluster_returns_from_encrypted_backups_in_s3() {
     refuses(&cluster, "create", "SignatureDoesNotMatch");
     fs::write(dir.join("credentials"), format!("root:{}\n", s3.secret)).unwrap();
     backups(&cluster, "create");
-    for again in backups(&cluster, "create") {
+    let taken = backups(&cluster, "create");
+    for again in &taken {
         assert!(
             again["addedBytes"].as_u64() < again["bytes"].as_u64(),
             "{again}"
@@ -160,11 +176,17 @@ fn a_secure_cluster_returns_from_encrypted_backups_in_s3() {
     }
     let user = dir.join("ann.pem").display().to_string();
     cluster.succeed(&["admin", "cert", "client", "ann", &user]);
-    refuses(
-        &cluster,
-        &format!("list --set ozone.security.client.certificate.file={user}"),
-        "not an administrator",
-    );
+    for verb in ["list", "create"] {
+        refuses(
+            &cluster,
+            &format!("{verb} --set ozone.security.client.certificate.file={user}"),
+            "not an administrator",
+        );
+    }
+    for logger in ["OMAudit", "SCMAudit"] {
+        await_audit(&dir, &[logger, "op=CREATE_BACKUP", "SignatureDoesNotMatch"]);
+        await_audit(&dir, &[logger, "op=CREATE_BACKUP", "ret=SUCCESS"]);
+    }
     refuses(&cluster, "restore om", "in use");
     put(&cluster, "later", 3);
 
@@ -180,7 +202,9 @@ fn a_secure_cluster_returns_from_encrypted_backups_in_s3() {
     cluster.succeed(&args("restore scm --dry-run"));
     assert!(!dir.join("metadata").exists());
     for daemon in [Daemon::Scm, Daemon::Om] {
-        cluster.succeed(&args(&format!("restore {daemon}")));
+        let own = taken.iter().find(|it| it["service"] == daemon.to_string());
+        let id = own.unwrap()["id"].as_str().unwrap();
+        cluster.succeed(&args(&format!("restore {daemon} {id}")));
         cluster.start_one(daemon);
     }
     assert_reads(&cluster, "key", &bytes(2, SIZE));
@@ -211,6 +235,7 @@ fn ozone_up_restores_only_an_intact_backup_and_keeps_the_old_state() {
     let succeed = |line: &str| {
         let output = run(line);
         assert!(output.status.success(), "{output:?}");
+        String::from_utf8(output.stdout).unwrap()
     };
     write_durably(&bucket.join("early"), &bytes(1, SIZE)).unwrap();
     succeed("admin backup create");
@@ -240,5 +265,23 @@ fn ozone_up_restores_only_an_intact_backup_and_keeps_the_old_state() {
     cluster.restart();
     assert!(fs::read(bucket.join("early")).unwrap() == bytes(1, SIZE));
     assert!(!bucket.join("late").exists());
-    succeed("admin fsck --accept-losses");
+    cluster.doctor().finds("deletion_suspended", &[]);
+    wait_for(TIMEOUT, || match run("admin fsck --accept-losses") {
+        output if output.status.success() => Ok(()),
+        output => Err(format!("{output:?}")),
+    });
+
+    // A second restore must not return to the abandoned history.
+    wait_for(TIMEOUT, || {
+        let listed = succeed("admin backup list --json");
+        let all: Vec<Value> = serde_json::from_str(&listed).unwrap();
+        let is_new = |it: &Value| it["service"] == "om" && it["epoch"].as_u64() > Some(0);
+        all.iter().any(is_new).then_some(()).ok_or(listed)
+    });
+    cluster.stop();
+    let plan = run(&format!("{restore} --dry-run"));
+    assert!(
+        String::from_utf8_lossy(&plan.stderr).contains("follows a step back"),
+        "{plan:?}"
+    );
 }
