@@ -6,7 +6,7 @@ use std::path::Path;
 use ozone_tests::ageing::EAGER;
 use ozone_tests::corrupt::{find, flip};
 use ozone_tests::wait::wait_for;
-use ozone_tests::{Daemon, Daemons};
+use ozone_tests::{Daemon, DaemonOptions, Daemons};
 use serde_json::Value;
 
 use crate::fixture::{KEY, TIMEOUT, create_bucket, impatient, options, start, store_key};
@@ -26,7 +26,7 @@ fn overtake_moved_blocks(cluster: &Daemons) {
 
 #[test]
 fn moved_blocks_await_backups_of_most_oms_and_the_last_om_follows() {
-    let mut options = impatient(1);
+    let mut options = DaemonOptions::default();
     options.properties.extend(EAGER);
     options
         .properties
