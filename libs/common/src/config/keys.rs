@@ -141,6 +141,7 @@ pub const KEYS: &[KeySpec] = &[
     KeySpec::new("ozone.host.address", "", Kind::Text, "The name or address under which this host has joined."),
     KeySpec::new("ozone.host.services", "", Kind::List, "The services that `ozone host start` runs."),
     KeySpec::new("ozone.host.dir", "", Kind::Text, "Holds this host's `credentials`, which commands use unless a client file is set, and without systemd its `log` and `run`."),
+    KeySpec::new("ozone.host.web.dir", "", Kind::Text, "The directory of the gateways and the console on such a host. They run as its owner."),
     KeySpec::new("ozone.host.members.file", "", Kind::Text, "The included file that lists the OMs and SCMs. Servers and mounts keep it up to date."),
 
     // The OM.
