@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use time::OffsetDateTime;
 
@@ -24,6 +25,9 @@ const QUEUE_LINES: usize = 16_384;
 const BATCH_LINES: usize = 256;
 /// Characters of one value that a client has chosen.
 const MAX_CHARS: usize = 1024;
+/// Lines for failed requests without a user in each [`ANONYMOUS_PERIOD`], if the log limits them.
+const ANONYMOUS_LINES: u64 = 100;
+const ANONYMOUS_PERIOD: time::Duration = time::Duration::HOUR;
 
 /// Why the audit log could not be opened.
 #[derive(Debug, thiserror::Error)]
@@ -96,12 +100,31 @@ impl Format {
     }
 }
 
+/// The failed requests without a user in the current period.
+#[derive(Debug)]
+struct AnonymousFailures {
+    since: OffsetDateTime,
+    count: u64,
+}
+
+impl AnonymousFailures {
+    /// Counts one, and returns how many are beyond the limit.
+    fn add(&mut self, now: OffsetDateTime) -> u64 {
+        if (now - self.since).abs() >= ANONYMOUS_PERIOD {
+            (self.since, self.count) = (now, 0);
+        }
+        self.count += 1;
+        self.count.saturating_sub(ANONYMOUS_LINES)
+    }
+}
+
 /// The handle of an open audit log. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct AuditLog {
     format: Format,
     lines: SyncSender<String>,
     lost: Arc<AtomicU64>,
+    anonymous: Option<Arc<Mutex<AnonymousFailures>>>,
 }
 
 impl AuditLog {
@@ -149,7 +172,20 @@ impl AuditLog {
             format,
             lines,
             lost,
+            anonymous: None,
         }))
+    }
+
+    /// Limits the lines of failed requests without a user, which could otherwise rotate all other lines away.
+    pub fn limiting_anonymous(self) -> Self {
+        let failures = AnonymousFailures {
+            since: OffsetDateTime::UNIX_EPOCH,
+            count: 0,
+        };
+        Self {
+            anonymous: Some(Arc::new(Mutex::new(failures))),
+            ..self
+        }
     }
 
     /// Begins the line of a request.
@@ -160,7 +196,25 @@ impl AuditLog {
 
     /// Queues a line. Never waits.
     fn record(&self, event: &Event) {
-        let line = self.format.line(event, OffsetDateTime::now_utc());
+        let now = OffsetDateTime::now_utc();
+        let limited = self
+            .anonymous
+            .as_ref()
+            .filter(|_| event.user.is_empty() && event.failure.is_some());
+        let line = match limited.map_or(0, |failures| failures.lock().add(now)) {
+            0 => self.format.line(event, now),
+            count if count.is_power_of_two() => {
+                let omitted = Event {
+                    ip: event.ip,
+                    op: "LINES_OMITTED".to_owned(),
+                    params: json!({ "count": count }),
+                    failure: Some("too many anonymous requests have failed".to_owned()),
+                    ..Event::default()
+                };
+                self.format.line(&omitted, now)
+            }
+            _ => return,
+        };
         if self.lines.try_send(line).is_err() {
             count_lost(&self.lost, 1);
         }
@@ -275,6 +329,7 @@ mod tests {
             format: FORMAT,
             lines,
             lost: lost.clone(),
+            anonymous: None,
         };
         (0..5).for_each(|_| log.record(&Event::default()));
         drop(log);

@@ -240,6 +240,11 @@ impl ScmServer {
             addresses.client.port(),
         )
         .await?;
+        // Without TLS, no request has a user.
+        let audit = match scm.host.transport.cluster_id.is_empty() {
+            true => audit,
+            false => audit.map(AuditLog::limiting_anonymous),
+        };
         let mut serving = listeners.serve(&scm, audit.clone());
         serving.extend(logins.map(|bound| login::serve(bound, scm.clone(), audit)));
         let leadership = tokio::spawn(leadership::track(scm.clone()));
