@@ -147,6 +147,7 @@ pub fn create_join_token<'a>(
             subtree: terms.subtree.as_deref().unwrap_or("/").to_owned(),
             valid_ms: u64::try_from(terms.valid.as_millis()).unwrap_or(u64::MAX),
             uses: terms.uses,
+            address: terms.address.clone().unwrap_or_default(),
         };
         let send = |mut client: SecurityClient| {
             let request = request.clone();

@@ -23,7 +23,6 @@ mod deleted_blocks;
 mod epoch;
 mod error;
 mod issue;
-mod join;
 mod leadership;
 mod listeners;
 mod lock;

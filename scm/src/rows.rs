@@ -222,6 +222,25 @@ pub(crate) struct CertificateRow {
     pub(crate) node_uuid: String,
     #[prost(uint64, tag = "5")]
     pub(crate) issued_ms: u64,
+    #[prost(message, optional, tag = "6")]
+    pub(crate) origin: Option<Origin>,
+}
+
+/// The host that has requested a certificate, and so has had its key.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct Origin {
+    /// The source IP address of the request.
+    #[prost(string, tag = "1")]
+    pub(crate) address: String,
+    /// The SCM whose CA key has authorized the request, if any.
+    #[prost(string, tag = "2")]
+    pub(crate) scm_id: String,
+    /// The digest of the join token that has authorized it, if any.
+    #[prost(bytes = "vec", tag = "3")]
+    pub(crate) token: Vec<u8>,
+    /// With a token: [`JoinTokenUse::host`].
+    #[prost(bytes = "vec", tag = "4")]
+    pub(crate) host: Vec<u8>,
 }
 
 /// Row of `statefulServiceConfig` with the totals of the deletion queue.
@@ -334,6 +353,9 @@ pub(crate) struct JoinTokenRecord {
     pub(crate) max_uses: u32,
     #[prost(message, repeated, tag = "6")]
     pub(crate) uses: Vec<JoinTokenUse>,
+    /// If not empty, the only host whose names the token certifies.
+    #[prost(string, tag = "7")]
+    pub(crate) address: String,
 }
 
 /// A host's use of a join token.

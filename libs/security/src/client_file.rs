@@ -38,7 +38,7 @@ async fn request(live: &Arc<LiveCredentials>, signer: &Signer) -> Result<Credent
 
 /// Loads a bundle, and keeps the result current until it is dropped. `grace`: how long before its expiry the
 /// certificate is renewed. Blocking.
-pub(crate) fn open(
+pub fn open(
     path: &Path,
     signer: Signer,
     grace: Duration,

@@ -16,14 +16,14 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::ca::TrustLevel;
 use crate::chain::{parse, serial};
-use crate::credentials::{CredentialError, Credentials, Owner};
+use crate::credentials::{CredentialError, Credentials, Owner, blocking};
 use crate::hosts::{canonical, certified_hosts};
 use crate::identity::Subject;
 use crate::live::LiveCredentials;
 use crate::settings::{JOIN_FILE, SecuritySettings};
 use crate::signer::{CertificateSpec, SignError, Signer};
 use crate::tls::{Transport, client_config};
-use crate::trust::{Follower, SERVER_INTERVAL};
+use crate::trust::{Follower, SERVER_INTERVAL, load_copy};
 
 /// Maximum interval between expiry checks.
 const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(24 * 3600);
@@ -106,11 +106,9 @@ impl Enrolment {
         }
         let live = LiveCredentials::new(enrolment.obtain().await?)?;
         let transport = Transport::tls(&live)?;
-        let (follower, dir) = (
-            Follower::new(&live, &enrolment.signer)?,
-            enrolment.dir.join("certs"),
-        );
-        follower.load(dir.clone()).await?;
+        let follower = Follower::new(&live, &enrolment.signer)?;
+        let dir = enrolment.dir.clone();
+        load_copy(&live, &dir, enrolment.signer.clock.wall_ms()).await?;
         tokio::spawn(stop.run_until_cancelled_owned(follower.run(dir)));
         let live = Some(live);
         Ok((
@@ -180,7 +178,7 @@ impl Enrolment {
     /// Loads the stored credentials, if they are usable.
     async fn on_disk(self: &Arc<Self>) -> Result<Option<Credentials>, EnrolError> {
         let enrolment = self.clone();
-        let found = blocking(move || Ok(Credentials::load(&enrolment.dir)?)).await?;
+        let found = blocking(move || Credentials::load(&enrolment.dir)).await?;
         match found {
             Some(found) if self.is_usable(&found)? => Ok(Some(found)),
             _ => Ok(None),
@@ -222,11 +220,11 @@ impl Enrolment {
         blocking(move || {
             issued.save(&enrolment.dir, Owner::Other)?;
             let serial = serial(issued.certificate())?;
-            (enrolment.record)(&serial).map_err(EnrolError::RecordSerial)?;
             tracing::info!(serial, dir = %enrolment.dir.display(), "stored a new certificate");
-            Ok(issued)
+            Ok((enrolment.record)(&serial).map(|()| issued))
         })
-        .await
+        .await?
+        .map_err(EnrolError::RecordSerial)
     }
 
     /// Loads the join bundle.
@@ -235,7 +233,7 @@ impl Enrolment {
         let path = path.ok_or_else(|| EnrolError::NoCredentials {
             dir: self.dir.clone(),
         })?;
-        blocking(move || Ok(LiveCredentials::new(Credentials::load_bundle(&path)?)?)).await
+        Ok(blocking(move || LiveCredentials::new(Credentials::load_bundle(&path)?)).await?)
     }
 }
 
@@ -262,13 +260,6 @@ pub fn renewal_due(
     let now = Duration::from_millis(now_ms);
     let due = end.saturating_sub(grace).saturating_sub(now);
     Ok(due.min(MAX_CHECK_INTERVAL))
-}
-
-async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, EnrolError> + Send + 'static,
-) -> Result<T, EnrolError> {
-    let done = tokio::task::spawn_blocking(work).await;
-    done.unwrap_or(Err(EnrolError::ShuttingDown))
 }
 
 /// The worker that renews a server's certificate before it expires or when it lacks a host, or obtains a missing one.

@@ -11,11 +11,11 @@ use crate::ca::parse_request;
 use crate::chain::parse;
 use crate::credentials::CredentialError;
 
-/// Maximum number of hosts that one renewal adds. Each costs SCM a DNS query.
+/// Maximum number of hosts that one request adds. Each costs SCM a DNS query.
 const MAX_NEW_HOSTS: usize = 16;
 
 /// Returns the hosts for which a certificate is valid.
-pub(crate) fn certified_hosts(
+pub fn certified_hosts(
     certificate: &CertificateDer<'_>,
 ) -> Result<BTreeSet<String>, CredentialError> {
     let parsed = parse(certificate)?;
@@ -38,9 +38,20 @@ pub(crate) fn certified_hosts(
 }
 
 /// Returns a host as [`certified_hosts`] spells it.
-pub(crate) fn canonical(host: &str) -> String {
+pub fn canonical(host: &str) -> String {
     host.parse::<IpAddr>()
         .map_or_else(|_| host.to_owned(), |ip| ip.to_string())
+}
+
+/// Returns the hosts in a signing `request` (DER).
+pub fn requested_hosts(request: &[u8]) -> Result<Vec<String>, CredentialError> {
+    let names = parse_request(request)?.params.subject_alt_names;
+    let hosts = names.into_iter().map(|name| match name {
+        SanType::DnsName(name) => name.as_str().to_owned(),
+        SanType::IpAddress(ip) => ip.to_string(),
+        other => format!("{other:?}"),
+    });
+    Ok(hosts.collect())
 }
 
 /// Returns the hosts in a signing `request` (DER) that the caller's `current` certificate lacks.
@@ -48,36 +59,29 @@ pub fn new_hosts(
     request: &[u8],
     current: &CertificateDer<'_>,
 ) -> Result<Vec<String>, CredentialError> {
-    let held = certified_hosts(current)?;
-    let names = parse_request(request)?.params.subject_alt_names;
-    let hosts = names.into_iter().map(|name| match name {
-        SanType::DnsName(name) => name.as_str().to_owned(),
-        SanType::IpAddress(ip) => ip.to_string(),
-        other => format!("{other:?}"),
-    });
-    Ok(hosts.filter(|host| !held.contains(host)).collect())
+    let (held, mut hosts) = (certified_hosts(current)?, requested_hosts(request)?);
+    hosts.retain(|host| !held.contains(host));
+    Ok(hosts)
 }
 
-/// Returns a host in a signing `request` (DER) that is neither in the caller's `current` certificate nor resolves to
-/// the `source` address of its connection. Blocking (DNS).
-pub fn find_unproven_host(
-    request: &[u8],
-    current: &CertificateDer<'_>,
-    source: IpAddr,
-) -> Result<Option<String>, CredentialError> {
-    let source = source.to_canonical();
-    let is_source = |ip: IpAddr| ip == source || (ip.is_loopback() && source.is_loopback());
-    let is_proven = |host: &str| {
-        (host, 0)
-            .to_socket_addrs()
-            .is_ok_and(|mut all| all.any(|it| is_source(it.ip())))
+/// Returns the addresses of `host`, or none if it is unknown. Blocking (DNS).
+pub fn addresses_of(host: &str) -> Vec<IpAddr> {
+    let all = (host, 0).to_socket_addrs().into_iter().flatten();
+    all.map(|it| it.ip().to_canonical()).collect()
+}
+
+/// Returns one of `hosts` that resolves to none of the caller's `own` addresses. Blocking (DNS).
+pub fn find_unproven_host(hosts: Vec<String>, own: &[IpAddr]) -> Option<String> {
+    let is_own = |ip: IpAddr| {
+        let mut own = own.iter().map(IpAddr::to_canonical);
+        own.any(|it| ip == it || (ip.is_loopback() && it.is_loopback()))
     };
-    let mut new = new_hosts(request, current)?.into_iter();
-    let unproven = new
+    let mut hosts = hosts.into_iter();
+    let unproven = hosts
         .by_ref()
         .take(MAX_NEW_HOSTS)
-        .find(|host| host.contains('*') || !is_proven(host));
-    Ok(unproven.or_else(|| new.next()))
+        .find(|host| host.contains('*') || !addresses_of(host).into_iter().any(is_own));
+    unproven.or_else(|| hosts.next())
 }
 
 #[cfg(test)]
@@ -94,7 +98,8 @@ mod tests {
             let hosts = ["127.0.0.1".to_owned(), host.to_owned()];
             let request =
                 KeyRequest::generate(&grant(Role::Datanode, 6, NOW).subject, &hosts).unwrap();
-            find_unproven_host(request.der(), current.certificate(), [10, 0, 0, 7].into()).unwrap()
+            let new = new_hosts(request.der(), current.certificate()).unwrap();
+            find_unproven_host(new, &[[10, 0, 0, 7].into()])
         };
         assert_eq!(unproven("10.0.0.7"), None);
         for host in ["10.0.0.8", "127.0.0.2", "*.example.com"] {

@@ -53,6 +53,8 @@ impl Lineage {
 pub struct Summary {
     pub serial: u64,
     pub subject: Subject,
+    /// The digest of its public key.
+    pub key: Vec<u8>,
     /// The id of the SCM that has signed it.
     pub issuer_id: String,
     pub issued_ms: u64,
@@ -88,6 +90,7 @@ impl Summary {
         let issuer = parsed.issuer().iter_organizational_unit().next();
         Ok(Self {
             serial,
+            key: crate::digest(parsed.public_key().raw),
             issuer_id: issuer
                 .and_then(|it| it.as_str().ok())
                 .unwrap_or_default()

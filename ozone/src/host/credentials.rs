@@ -115,8 +115,13 @@ pub(super) fn redeem(host: &Host, server: &str, token: &JoinToken) -> Result<Cre
         recon,
         mount,
         ..
-    } = block_on(token.redeem(&signer, &host.address, &host.dir.join(PENDING)))
-        .with_context(|| format!("cannot join at {server}"))?;
+    } = block_on(token.redeem(
+        &signer,
+        &host.address,
+        &host.dir.join(DIR),
+        &host.dir.join(PENDING),
+    ))
+    .with_context(|| format!("cannot join at {server}"))?;
     let own = fs::read_to_string(host.dir.join(CLUSTER_ID)).unwrap_or_else(|_| cluster_id.clone());
     if own != cluster_id {
         fs::remove_dir_all(host.dir.join(PENDING))?;

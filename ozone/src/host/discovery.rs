@@ -1,10 +1,12 @@
 //! Keeps a running process, and the configuration of its host, in line with the members and the roots of the cluster.
 
 use std::future::pending;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use ozone_common::clock::{Clock, SystemClock};
 use ozone_common::config::{Config, HostPort, scm_addresses};
 use ozone_om::store::storage_dirs::StorageDirs;
 use ozone_rpc::channel::ClientIdentity;
@@ -12,8 +14,10 @@ use ozone_rpc::discovery::{Scms, publish};
 use ozone_scm::{DiscoveryClient, ScmOptions};
 use ozone_security::credentials::Credentials;
 use ozone_security::live::LiveCredentials;
-use ozone_security::settings::CLIENT_FILE;
+use ozone_security::settings::{CLIENT_FILE, SecuritySettings};
+use ozone_security::signer::Signer;
 use ozone_security::tls::client_config;
+use ozone_security::{client_file, trust};
 
 use super::credentials::{Holder, keep_current, publish_roots};
 use super::members;
@@ -87,32 +91,36 @@ async fn renew_idle(host: Host, holder: Holder) {
     }
 }
 
-/// Returns the number of managers. After a failed call, the next one reads the certificate again.
+/// Returns the number of managers. `cached` outlasts failures, so that no revocation is forgotten.
 async fn refresh(
     host: &Host,
     process: Process,
-    cached: &mut Option<DiscoveryClient>,
+    cached: &mut Option<(Arc<LiveCredentials>, DiscoveryClient)>,
     led: Vec<String>,
 ) -> Result<usize> {
     let host = host.clone();
-    let client = match cached.take() {
-        Some(client) => client,
+    let dir = security_dir(&host.config, process)?;
+    let (live, client) = match cached {
+        Some(both) => both,
         None => {
             let config = host.config.clone();
-            let own = blocking(move || credentials(&config, process)).await??;
-            connect(
-                &host,
-                scm_addresses(&host.config, "ozone.scm.client.address")?,
-                own,
-            )?
+            let live = blocking(move || open(&config, process)).await??;
+            let servers = scm_addresses(&host.config, "ozone.scm.client.address")?;
+            let client = connect(&host, servers, &live)?;
+            cached.insert((live, client))
         }
     };
+    if let Some(dir) = dir {
+        // The server keeps these files current.
+        trust::load_copy(live, &dir, SystemClock::new().wall_ms()).await?;
+        let config = host.config.clone();
+        live.replace(blocking(move || credentials(&config, process)).await??)?;
+    }
     let led: Vec<_> = led
         .into_iter()
         .filter_map(|it| Some(it.parse::<HostPort>().ok()?.host))
         .collect();
     let reply = client.members(led).await?;
-    *cached = Some(client);
     anyhow::ensure!(
         !reply.scms.is_empty(),
         "SCM has not recorded its address yet"
@@ -141,15 +149,34 @@ fn scm_ports(config: &Config) -> Result<Vec<u16>> {
         .collect()
 }
 
+/// Returns the directory with the credentials of a server.
+fn security_dir(config: &Config, process: Process) -> Result<Option<PathBuf>> {
+    Ok(match process {
+        Process::Om => Some(StorageDirs::from_config(config)?.security()),
+        Process::Datanode => Some(ozone_datanode::security_dir(config)?),
+        Process::Client => None,
+    })
+}
+
+/// The credentials of a client follow its file and the trust list by themselves. Blocking.
+fn open(config: &Config, process: Process) -> Result<Arc<LiveCredentials>> {
+    if process != Process::Client {
+        return Ok(LiveCredentials::new(credentials(config, process)?)?);
+    }
+    let settings = SecuritySettings::from_config(config)?;
+    let file = Path::new(config.get_str(CLIENT_FILE)?);
+    Ok(client_file::open(
+        file,
+        Signer::new(settings.scm),
+        settings.renew_grace,
+    )?)
+}
+
 fn credentials(config: &Config, process: Process) -> Result<Credentials> {
-    let dir = match process {
-        Process::Om => StorageDirs::from_config(config)?.security(),
-        Process::Datanode => ozone_datanode::security_dir(config)?,
-        Process::Client => {
-            return Ok(Credentials::load_bundle(Path::new(
-                config.get_str(CLIENT_FILE)?,
-            ))?);
-        }
+    let Some(dir) = security_dir(config, process)? else {
+        return Ok(Credentials::load_bundle(Path::new(
+            config.get_str(CLIENT_FILE)?,
+        ))?);
     };
     Credentials::load(&dir)?.with_context(|| format!("{} has no certificate", dir.display()))
 }
@@ -157,9 +184,9 @@ fn credentials(config: &Config, process: Process) -> Result<Credentials> {
 pub(super) fn connect(
     host: &Host,
     servers: Vec<String>,
-    own: Credentials,
+    own: &Arc<LiveCredentials>,
 ) -> Result<DiscoveryClient> {
-    let identity = ClientIdentity::Tls(client_config(&LiveCredentials::new(own)?)?);
+    let identity = ClientIdentity::Tls(client_config(own)?);
     let options = ScmOptions::new(host.config.clone());
     Ok(DiscoveryClient::new(&options, servers, identity, DEADLINE))
 }

@@ -11,6 +11,7 @@ use ozone_common::config::{Config, HostPort, scm_nodes, source_of_route};
 use ozone_common::http::TLS_KEY;
 use ozone_proto::scm::GetMembersResponse;
 use ozone_security::join::{JoinRole, JoinToken, token_name};
+use ozone_security::live::LiveCredentials;
 
 use super::control::{self, capture};
 use super::credentials::{self, Holder};
@@ -90,7 +91,11 @@ fn found(host: &Host) -> Result<()> {
             .arg(credentials::join_file(&host.dir)),
     )?;
     start_servers(host)?;
-    let own = token::single(host, &[JoinRole::Gateway, JoinRole::Recon, JoinRole::Mount])?;
+    let own = token::single(
+        host,
+        &[JoinRole::Gateway, JoinRole::Recon, JoinRole::Mount],
+        Some(&host.address),
+    )?;
     let scm = HostPort::new(host.address.as_str(), port(&host.config, JOIN_PORT_KEY)?);
     credentials::redeem(host, &scm.to_string(), &own)?;
     start_clients(host)?;
@@ -163,7 +168,11 @@ fn enrol(plan: &Plan, manager: &HostPort, token: &JoinToken) -> Result<Host> {
 fn meet(host: &Host, manager: &HostPort, token: &JoinToken) -> Result<GetMembersResponse> {
     let own = credentials::redeem(host, &manager.to_string(), token)?;
     // The certificate of a manager names its IP address, but not every alias.
-    let client = discovery::connect(host, vec![manager.resolve()?.to_string()], own)?;
+    let client = discovery::connect(
+        host,
+        vec![manager.resolve()?.to_string()],
+        &LiveCredentials::new(own)?,
+    )?;
     let clock = SystemClock::new();
     let members = control::poll("a leader of the OMs", || {
         let before = clock.wall_ms();
@@ -205,6 +214,10 @@ fn start_scm(host: &Host, option: &str) -> Result<()> {
     capture(host.ozone()?.args(["scm", option]))?;
     control::start_scm(host)?;
     let file = Holder::Administrator.file(&host.dir);
+    // A second certificate would leave the first on record as another holder.
+    if file.exists() && capture(host.ozone()?.args(["admin", "cert", "renew"]).arg(&file)).is_ok() {
+        return Ok(());
+    }
     capture(
         host.ozone()?
             .args(["admin", "cert", "client", "root"])
@@ -281,7 +294,7 @@ fn print_invitations(host: &Host) -> Result<()> {
             output::line(format_args!("\n{title}"))?;
         }
         for _ in 0..count {
-            let command = token::command(host, &token::single(host, kind.roles())?);
+            let command = token::command(host, &token::single(host, kind.roles(), None)?);
             output::line(format_args!("  {command} {option}"))?;
         }
     }

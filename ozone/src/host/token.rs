@@ -54,6 +54,9 @@ pub(crate) struct TokenArgs {
     /// Limits a client to this volume, bucket or directory.
     #[arg(long, value_name = "PATH")]
     subtree: Option<String>,
+    /// The --address of the new host. A server needs it if its connections come from another address.
+    #[arg(long, value_name = "HOST")]
+    address: Option<String>,
 }
 
 pub(super) fn run(args: &TokenArgs, host: &Host) -> Result<()> {
@@ -64,6 +67,7 @@ pub(super) fn run(args: &TokenArgs, host: &Host) -> Result<()> {
             .flat_map(|kind| kind.roles())
             .copied()
             .collect(),
+        address: args.address.clone(),
         subtree: args.subtree.clone(),
         valid: args.valid.unwrap_or(DEFAULT_VALIDITY),
         uses: args.uses,
@@ -72,13 +76,14 @@ pub(super) fn run(args: &TokenArgs, host: &Host) -> Result<()> {
 }
 
 /// Returns a token for one host.
-pub(super) fn single(host: &Host, roles: &[JoinRole]) -> Result<JoinToken> {
+pub(super) fn single(host: &Host, roles: &[JoinRole], address: Option<&str>) -> Result<JoinToken> {
     let roles = roles.iter().copied().collect();
     create(
         host,
         &JoinTerms {
             roles,
             subtree: None,
+            address: address.map(str::to_owned),
             valid: DEFAULT_VALIDITY,
             uses: 1,
         },

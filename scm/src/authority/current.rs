@@ -17,6 +17,8 @@ pub(crate) struct Authorities {
     files: Arc<Mutex<()>>,
     /// Held during an administrator's request.
     pub(super) rotating: Mutex<()>,
+    /// Held while a token yields a certificate, and during a revocation, which would otherwise miss it.
+    pub(super) joining: Mutex<()>,
 }
 
 impl Authorities {
@@ -25,6 +27,7 @@ impl Authorities {
             current: watch::Sender::new(loaded.map(Arc::new)),
             files: Arc::default(),
             rotating: Mutex::default(),
+            joining: Mutex::default(),
         }
     }
 }

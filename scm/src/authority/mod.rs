@@ -4,6 +4,7 @@
 //! leader's signs the certificates of OMs, datanodes and clients. The root signs only sub-CAs.
 
 mod current;
+mod join;
 mod records;
 mod revocation;
 mod rotation;
@@ -28,6 +29,8 @@ use crate::storage_dirs::Identity;
 
 /// Serial number of the first SCM's sub-CA.
 const FIRST_SUB_SERIAL: u64 = ozone_security::ca::ROOT_SERIAL + 1;
+/// The time in which running clients follow a rotation, or reload a replaced file.
+const FOLLOW_MS: u64 = 15_000;
 
 /// Lifetimes and trust level of issued certificates.
 #[derive(Debug, Clone, Copy)]

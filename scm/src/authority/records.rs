@@ -1,16 +1,17 @@
 //! The certificates on record: their list, and the bound on their number.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap, HashSet};
 
 use ozone_proto::scm::{CertificateInfo, CertificateList};
 use ozone_security::credentials::from_pem;
 use ozone_security::digest;
+use ozone_security::hosts::certified_hosts;
 use ozone_security::summary::Summary;
 use ozone_security::trust::covers;
 
 use crate::error::ScmError;
 use crate::ops::{ChangeTrust, Command};
-use crate::rows::TrustRow;
+use crate::rows::{CertificateRow, Origin, TrustRow};
 use crate::scm::Scm;
 
 /// How long a record outlasts its certificate.
@@ -36,6 +37,9 @@ pub(super) struct Record {
     pub(super) summary: Summary,
     pub(super) digest: Vec<u8>,
     pub(super) status: Status,
+    /// The names for which it is valid.
+    pub(super) hosts: BTreeSet<String>,
+    pub(super) origin: Origin,
     /// The number of newer certificates of its holder.
     successors: usize,
 }
@@ -47,26 +51,48 @@ impl Record {
     }
 }
 
-/// Returns the records of these PEM certificates, newest first.
-fn parse(certificates: &[String], trust: &TrustRow, now_ms: u64) -> Result<Vec<Record>, ScmError> {
+/// Returns the serial numbers of the lineages that have a usable certificate.
+pub(super) fn usable_lineages(records: &[Record]) -> HashSet<u64> {
+    let usable = records.iter().filter(|it| it.is_usable());
+    usable.map(|it| it.summary.lineage.serial).collect()
+}
+
+/// Returns the records of these rows, newest first.
+fn parse(
+    rows: Vec<CertificateRow>,
+    trust: &TrustRow,
+    now_ms: u64,
+) -> Result<Vec<Record>, ScmError> {
     let mut parsed = Vec::new();
-    for pem in certificates {
-        let der = from_pem(pem)?;
+    for row in rows {
+        let der = from_pem(&row.pem)?;
         // TLS accepts no certificate without a summary.
-        parsed.extend(
-            Summary::of(&der)
-                .ok()
-                .map(|summary| (summary, digest(&der))),
+        if let Ok(summary) = Summary::of(&der) {
+            parsed.push((summary, der, row.origin.unwrap_or_default()));
+        }
+    }
+    parsed.sort_by_key(|(summary, ..)| std::cmp::Reverse(summary.serial));
+    parsed.dedup_by(|one, other| one.1 == other.1);
+    // A request whose reply was lost starts a second lineage for the same file.
+    let (mut by_key, mut files) = (HashMap::new(), HashMap::new());
+    for (summary, ..) in parsed
+        .iter()
+        .filter(|it| it.0.serial == it.0.lineage.serial)
+    {
+        files.insert(
+            summary.serial,
+            *by_key.entry(summary.key.clone()).or_insert(summary.serial),
         );
     }
-    parsed.sort_by_key(|(summary, _)| std::cmp::Reverse(summary.serial));
-    parsed.dedup();
     let oldest_root_ms = trust.root.as_ref().map_or(0, |root| root.created_ms);
     let (mut seen, mut records) = (HashMap::new(), Vec::new());
-    for (summary, digest) in parsed {
+    for (summary, der, origin) in parsed {
+        let file = *files
+            .get(&summary.lineage.serial)
+            .unwrap_or(&summary.lineage.serial);
         let subject = &summary.subject;
         // A server has one certificate at a time, and a user one for each file.
-        let file = (summary.is_root || !subject.role.is_server()).then_some(summary.lineage.serial);
+        let file = (summary.is_root || !subject.role.is_server()).then_some(file);
         let count = seen
             .entry((subject.role, subject.id.clone(), file))
             .or_insert(0_usize);
@@ -85,7 +111,9 @@ fn parse(certificates: &[String], trust: &TrustRow, now_ms: u64) -> Result<Vec<R
         };
         records.push(Record {
             summary,
-            digest,
+            digest: digest(&der),
+            hosts: certified_hosts(&der).unwrap_or_default(),
+            origin,
             status,
             successors,
         });
@@ -96,12 +124,25 @@ fn parse(certificates: &[String], trust: &TrustRow, now_ms: u64) -> Result<Vec<R
 impl Scm {
     /// Returns the stored certificates and this SCM's own chain, newest first.
     pub(super) async fn certificate_records(&self) -> Result<Vec<Record>, ScmError> {
+        self.records_where(|_| true).await
+    }
+
+    /// Like [`Self::certificate_records`], but parses only the `wanted` rows.
+    pub(super) async fn records_where(
+        &self,
+        wanted: impl Fn(&CertificateRow) -> bool + Send + 'static,
+    ) -> Result<Vec<Record>, ScmError> {
         let (store, now_ms) = (self.store.clone(), self.clock.wall_ms());
-        let mut certificates = self.authority_certificates();
+        let own = self.authority_certificates().into_iter();
         let read = ozone_kv::blocking(move || {
-            certificates.extend(store.certificates()?.into_iter().map(|row| row.pem));
+            let mut rows = store.certificates()?;
+            rows.extend(own.map(|pem| CertificateRow {
+                pem,
+                ..CertificateRow::default()
+            }));
+            rows.retain(wanted);
             let trust = store.model().trust().clone();
-            parse(&certificates, &trust, now_ms)
+            parse(rows, &trust, now_ms)
         });
         read.await.unwrap_or(Err(ScmError::ShuttingDown))
     }
@@ -141,6 +182,9 @@ impl Scm {
     /// Removes the records that are beyond the bounds.
     pub(super) async fn prune_certificates(&self) -> Result<(), ScmError> {
         let (mut records, now_ms) = (self.certificate_records().await?, self.clock.wall_ms());
+        // The first record of a lineage links it to its host.
+        let first = usable_lineages(&records);
+        records.retain(|it| !first.contains(&it.summary.serial));
         records.retain(|it| {
             it.successors >= MAX_PER_HOLDER || it.summary.expires_ms + RETENTION_MS < now_ms
         });

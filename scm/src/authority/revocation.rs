@@ -1,12 +1,16 @@
 //! Revokes certificates, and supplies the trust list.
 
+use std::collections::BTreeSet;
+
+use ozone_common::config::HostPort;
 use ozone_proto::scm::{CertificateList, Revocation, RevokeCertificatesRequest, TrustList};
+use ozone_security::hosts::addresses_of;
 use ozone_security::identity::Role;
 use ozone_security::summary::Summary;
 use ozone_security::trust::{covers, missing_from};
 
 use super::millis;
-use super::records::{Record, Status};
+use super::records::{Record, Status, usable_lineages};
 use super::signing::is_unrecorded;
 use crate::error::ScmError;
 use crate::ops::ChangeTrust;
@@ -15,17 +19,22 @@ use crate::scm::Scm;
 /// The longest user name or server id in a revocation, in bytes.
 const MAX_ID: usize = 256;
 
-/// Returns the serial number and the id that the revocation for `request` has.
-fn target(
-    request: &RevokeCertificatesRequest,
-    records: &[Record],
-) -> Result<(u64, String), ScmError> {
+/// The serial number and the id of a [`Revocation`].
+type Target = (u64, String);
+
+/// Returns the target of a `request` that names no host.
+fn target(request: &RevokeCertificatesRequest, records: &[Record]) -> Result<Target, ScmError> {
     let RevokeCertificatesRequest {
         serial, id, force, ..
     } = request.clone();
-    if (serial == 0) == id.is_empty() || id.len() > MAX_ID || id.starts_with('/') {
+    if (serial == 0) == id.is_empty()
+        || !request.host.is_empty()
+        || id.len() > MAX_ID
+        || id.starts_with('/')
+    {
         return Err(ScmError::BadRequest(
-            "name one serial number, user or server UUID: see `ozone admin cert list`".to_owned(),
+            "name one serial number, user, server UUID or host: see `ozone admin cert list`"
+                .to_owned(),
         ));
     }
     let mut known = records.iter().map(|it| &it.summary);
@@ -51,15 +60,54 @@ fn target(
     }
 }
 
+/// Returns the lineages and the sub-CAs that were issued for one of `names`, or requested from there. `None` if no
+/// record has such a name.
+fn targets_on(names: &BTreeSet<String>, records: &[Record]) -> Option<BTreeSet<Target>> {
+    let (usable, mut found) = (usable_lineages(records), None);
+    for record in records {
+        let Record {
+            summary,
+            origin,
+            hosts,
+            ..
+        } = record;
+        let is_source = names.contains(&origin.address);
+        let is_named = hosts
+            .iter()
+            .chain([&summary.subject.host])
+            .any(|it| names.contains(&it.to_lowercase()));
+        if summary.is_root || !(is_source || is_named) {
+            continue;
+        }
+        let targets = found.get_or_insert_with(BTreeSet::new);
+        // The sub-CA of the first SCM has no record of its own.
+        if is_source && !origin.scm_id.is_empty() {
+            targets.insert((0, origin.scm_id.clone()));
+        }
+        // Other holders may have left the host with an expired key, but one from a token does not move.
+        let has_key = record.is_usable() || !origin.token.is_empty();
+        if has_key && usable.contains(&summary.lineage.serial) {
+            targets.insert(match summary.subject.role {
+                Role::ScmSub => (0, summary.subject.id.clone()),
+                _ => (summary.lineage.serial, String::new()),
+            });
+        }
+    }
+    found
+}
+
 impl Scm {
     /// Returns the list for servers and clients. It names a new root only once this SCM can sign under it.
     pub(crate) fn trust_list(&self) -> Result<TrustList, ScmError> {
         let authority = self.authority()?;
         let own = authority.sub.credentials();
+        let mut revocations = self.store.model().trust().revocations.clone();
+        let now_ms = self.clock.wall_ms();
+        revocations.retain(|it| !it.replaced || it.at_ms <= now_ms);
         Ok(TrustList {
             signing_root_ms: own.summary()?.root_ms,
             oldest_root_ms: Summary::of(own.root())?.root_ms,
-            revocations: self.store.model().trust().revocations.clone(),
+            revocations,
         })
     }
 
@@ -81,13 +129,13 @@ impl Scm {
 
     /// Refuses the join `bundle` of a token if a server of `node_type` was revoked after its issue. The host of that
     /// server could otherwise enrol again.
-    pub(crate) async fn check_may_enrol(
+    pub(super) async fn check_may_enrol(
         &self,
         bundle: &Summary,
         node_type: &str,
     ) -> Result<(), ScmError> {
         let mut newer = self.store.model().trust().revocations.clone();
-        newer.retain(|it| it.at_ms >= bundle.lineage.since_ms);
+        newer.retain(|it| !it.replaced && it.at_ms >= bundle.lineage.since_ms);
         if newer.is_empty() {
             return Ok(());
         }
@@ -103,15 +151,84 @@ impl Scm {
         }
     }
 
-    /// Returns the usable certificates on record that the revocation covers.
+    /// Returns the new revocations, and the usable certificates on record that they cover.
     pub(crate) async fn revoke_certificates(
         &self,
         request: &RevokeCertificatesRequest,
     ) -> Result<CertificateList, ScmError> {
         self.log.require_version(ChangeTrust::VERSION)?;
-        let policy = self.secure_authority()?.policy;
+        self.secure_authority()?;
+        let _joining = self.authorities.joining.lock().await;
         let mut records = self.certificate_records().await?;
-        let (serial, id) = target(request, &records)?;
+        let targets = match request.serial == 0 && request.id.is_empty() && !request.host.is_empty()
+        {
+            true => self.targets_of_host(&request.host, &records).await?,
+            false => BTreeSet::from([target(request, &records)?]),
+        };
+        let revocations = targets
+            .into_iter()
+            .map(|it| self.revocation(it, &records))
+            .collect::<Result<Vec<_>, _>>()?;
+        records.retain(|record| {
+            record.is_usable() && revocations.iter().any(|it| covers(it, &record.summary))
+        });
+        if !request.dry_run {
+            self.revoke(revocations.clone()).await?;
+            records
+                .iter_mut()
+                .for_each(|it| it.status = Status::Revoked);
+        }
+        Ok(CertificateList {
+            revocations,
+            ..self.describe_certificates(&records)
+        })
+    }
+
+    pub(super) async fn revoke(&self, revoke: Vec<Revocation>) -> Result<(), ScmError> {
+        if revoke.is_empty() {
+            return Ok(());
+        }
+        self.change_trust(ChangeTrust {
+            revoke,
+            ..ChangeTrust::default()
+        })
+        .await
+    }
+
+    async fn targets_of_host(
+        &self,
+        host: &str,
+        records: &[Record],
+    ) -> Result<BTreeSet<Target>, ScmError> {
+        let name = host.to_lowercase();
+        let resolve = move || -> BTreeSet<String> {
+            let addresses = addresses_of(&name).into_iter().map(|ip| ip.to_string());
+            addresses.chain([name]).collect()
+        };
+        let names = ozone_kv::blocking(resolve)
+            .await
+            .map_err(|_| ScmError::ShuttingDown)?;
+        let mut targets = targets_on(&names, records).ok_or_else(|| {
+            ScmError::NotFound(format!(
+                "no certificate of the host {host} is on record: see `ozone admin cert list --all`"
+            ))
+        })?;
+        for member in self.log.group().members() {
+            if member
+                .info
+                .address
+                .parse::<HostPort>()
+                .is_ok_and(|it| names.contains(&it.host))
+            {
+                targets.insert((0, member.id.to_string()));
+            }
+        }
+        Ok(targets)
+    }
+
+    /// Fails for a member of the group.
+    fn revocation(&self, (serial, id): Target, records: &[Record]) -> Result<Revocation, ScmError> {
+        let policy = self.authority()?.policy;
         if self.is_scm_member(&id) {
             return Err(ScmError::Refused(format!(
                 "SCM {id} is a member of the group: run `ozone admin scm decommission` first"
@@ -126,7 +243,7 @@ impl Scm {
         let spared = records
             .iter()
             .filter(|it| it.summary.issuer_id == id && it.status != Status::Expired);
-        let revocation = Revocation {
+        Ok(Revocation {
             spared: spared.map(|it| it.digest.clone().into()).collect(),
             until_ms: records
                 .iter()
@@ -135,19 +252,8 @@ impl Scm {
             serial,
             id,
             at_ms,
-        };
-        records.retain(|it| it.is_usable() && covers(&revocation, &it.summary));
-        if !request.dry_run {
-            self.change_trust(ChangeTrust {
-                revoke: vec![revocation],
-                ..ChangeTrust::default()
-            })
-            .await?;
-            records
-                .iter_mut()
-                .for_each(|it| it.status = Status::Revoked);
-        }
-        Ok(self.describe_certificates(&records))
+            replaced: false,
+        })
     }
 
     /// Revokes the certificates of an OM. Refuses the id of any other holder.
@@ -178,11 +284,7 @@ impl Scm {
             count = revoke.len(),
             "restoring lost revocations from an OM"
         );
-        self.change_trust(ChangeTrust {
-            revoke,
-            ..ChangeTrust::default()
-        })
-        .await
+        self.revoke(revoke).await
     }
 
     fn is_scm_member(&self, id: &str) -> bool {

@@ -16,7 +16,7 @@ use ozone_security::summary::Summary;
 use tokio_util::sync::CancellationToken;
 
 use super::records::{Record, Status};
-use super::{Authority, Dirs, subject};
+use super::{Authority, Dirs, FOLLOW_MS, subject};
 use crate::error::ScmError;
 use crate::members::Members;
 use crate::ops::ChangeTrust;
@@ -28,8 +28,6 @@ use crate::storage_dirs::Layout;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 const PRUNE_INTERVAL: Duration = Duration::from_secs(600);
-/// The time in which running clients follow a rotation. Those with a ticket or a token leave no record of that.
-const MIN_ROTATION_MS: u64 = 15_000;
 
 impl Authority {
     /// Creates the next root in a directory of its own, because its rotation may not be committed. Blocking.
@@ -181,7 +179,8 @@ impl Scm {
             .iter()
             .filter(|it| it.subject.role != Role::Join)
             .count();
-        let wait_ms = (next.created_ms + MIN_ROTATION_MS).saturating_sub(self.clock.wall_ms());
+        // Clients with a ticket or a token leave no record of their renewal.
+        let wait_ms = (next.created_ms + FOLLOW_MS).saturating_sub(self.clock.wall_ms());
         match (left, wait_ms.div_ceil(1000)) {
             _ if force => Ok(()),
             (0, 0) => Ok(()),

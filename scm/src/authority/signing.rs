@@ -18,7 +18,8 @@ use ozone_security::summary::{Lineage, Summary};
 
 use super::{FIRST_SUB_SERIAL, millis, primary_of, subject};
 use crate::error::ScmError;
-use crate::ops::{Command, SequenceRange, StoreCertificate, sequence};
+use crate::ops::{Command, ROLES_VERSION, SequenceRange, StoreCertificate, sequence};
+use crate::rows::Origin;
 use crate::scm::Scm;
 
 /// Maximum lifetime of the certificate for a Kerberos ticket.
@@ -83,6 +84,7 @@ impl Scm {
         &self,
         csr_pem: String,
         current: &Summary,
+        origin: Origin,
     ) -> Result<SignCertificateResponse, ScmError> {
         let mut current = current.clone();
         // Earlier releases did not record whether the period was chosen.
@@ -103,7 +105,7 @@ impl Scm {
 
             ..Default::default()
         };
-        self.sign_certificate(request, Some(&current)).await
+        self.sign_certificate(request, Some(&current), origin).await
     }
 
     pub(super) async fn next_serial(&self) -> Result<u64, ScmError> {
@@ -119,6 +121,7 @@ impl Scm {
         &self,
         request: SignCertificateRequest,
         requester: Option<&Summary>,
+        origin: Origin,
     ) -> Result<SignCertificateResponse, ScmError> {
         let role = role_of(&request)?;
         if let Some(requester) = requester {
@@ -143,7 +146,7 @@ impl Scm {
         self.log.require_leader()?;
         let authority = self.authority()?;
         if role.is_service() {
-            self.log.require_version(crate::ops::ROLES_VERSION)?;
+            self.log.require_version(ROLES_VERSION)?;
         }
         // A malformed request uses no serial number.
         request_der(&request.csr_pem)?;
@@ -163,6 +166,12 @@ impl Scm {
             node_type: request.node_type,
             node_uuid: request.node_uuid,
             at_ms: self.clock.wall_ms(),
+            // A member of an earlier release would store another row.
+            origin: self
+                .log
+                .require_version(ROLES_VERSION)
+                .is_ok()
+                .then_some(origin),
         });
         self.log.propose(store).await?;
         Ok(response)

@@ -49,11 +49,16 @@ impl Op for ChangeTrust {
         if self.finish.is_some() && self.finish != old.next_root {
             return Err(Refusal::bad_state("the", "rotation", "not in progress"));
         }
-        if self.revocations(old).len() > MAX_REVOCATIONS {
+        // Hosts that join again and again must leave room for an administrator.
+        let limit = match !self.revoke.is_empty() && self.revoke.iter().all(|it| it.replaced) {
+            true => MAX_REVOCATIONS / 2,
+            false => MAX_REVOCATIONS,
+        };
+        if self.revocations(old).len() > limit {
             return Err(Refusal::bad_state(
                 "the list of",
                 "revocations",
-                format!("full ({MAX_REVOCATIONS} entries)"),
+                format!("full ({limit} entries)"),
             ));
         }
         Ok(())

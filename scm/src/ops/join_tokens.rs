@@ -94,9 +94,14 @@ impl UseJoinToken {
         }
     }
 
-    /// Any revocation ends the period for repeats, or a host could replace its revoked certificate.
+    /// An administrator's revocation ends the period for repeats, or a host could replace its revoked certificate.
     fn is_repeated(&self, token: &JoinTokenRecord, model: &Model) -> bool {
-        let revoked_ms = model.trust().revocations.iter().map(|it| it.at_ms);
+        let revoked_ms = model
+            .trust()
+            .revocations
+            .iter()
+            .filter(|it| !it.replaced)
+            .map(|it| it.at_ms);
         let since_ms = revoked_ms.fold(self.by.at_ms.saturating_sub(JOIN_PERIOD_MS), u64::max);
         token
             .uses

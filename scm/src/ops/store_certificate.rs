@@ -2,7 +2,7 @@
 
 use super::{Op, Outcome, Refusal};
 use crate::model::{Change, QueueError, View};
-use crate::rows::{CertificateRow, ROW_VERSION};
+use crate::rows::{CertificateRow, Origin, ROW_VERSION};
 
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct StoreCertificate {
@@ -18,6 +18,8 @@ pub(crate) struct StoreCertificate {
     pub(crate) node_uuid: String,
     #[prost(uint64, tag = "5")]
     pub(crate) at_ms: u64,
+    #[prost(message, optional, tag = "6")]
+    pub(crate) origin: Option<Origin>,
 }
 
 impl Op for StoreCertificate {
@@ -44,6 +46,7 @@ impl Op for StoreCertificate {
                 node_type: self.node_type.clone(),
                 node_uuid: self.node_uuid.clone(),
                 issued_ms: self.at_ms,
+                origin: self.origin.clone(),
             },
         });
         Ok(Outcome::Done)

@@ -1,5 +1,7 @@
 //! The calls of `ScmSecurityService` on the life cycle of certificates.
 
+use std::net::IpAddr;
+
 use ozone_common::audit::{AuditLog, Event, shortened};
 use ozone_proto::scm::{
     CertificateList, GetTrustListRequest, GetTrustListResponse, RenewCertificateRequest,
@@ -17,6 +19,7 @@ use tonic::{Code, Request, Status};
 
 use super::status;
 use crate::authority::request_der;
+use crate::rows::Origin;
 use crate::scm::Scm;
 use crate::transport::require;
 
@@ -45,6 +48,22 @@ fn certificate_of<T>(request: &Request<T>) -> Option<&[u8]> {
 /// Returns the caller's certificate, if it has shown one.
 pub(super) fn caller<T>(request: &Request<T>) -> Option<Summary> {
     Summary::of(&certificate_of(request)?.into()).ok()
+}
+
+pub(super) fn peer_address<T>(request: &Request<T>) -> Option<IpAddr> {
+    let peer = request.extensions().get::<PeerInfo>()?;
+    Some(peer.address.ip().to_canonical())
+}
+
+pub(super) fn origin<T>(request: &Request<T>) -> Origin {
+    let scm = caller(request).filter(|it| it.subject.role == Role::Scm);
+    Origin {
+        address: peer_address(request)
+            .map(|ip| ip.to_string())
+            .unwrap_or_default(),
+        scm_id: scm.map(|it| it.issuer_id).unwrap_or_default(),
+        ..Origin::default()
+    }
 }
 
 /// Only the leader replies: a follower that is cut off would hide a revocation.
@@ -88,7 +107,9 @@ pub(super) async fn renew(
             "a renewal cannot add the host {host}"
         )));
     }
-    let renewed = scm.renew_certificate(csr_pem.clone(), &summary).await;
+    let renewed = scm
+        .renew_certificate(csr_pem.clone(), &summary, origin(request))
+        .await;
     renewed.map_err(|error| status(scm, &error))
 }
 
@@ -159,10 +180,7 @@ fn audit<T>(
     });
     let event = Event {
         user: user.unwrap_or_default(),
-        ip: request
-            .extensions()
-            .get::<PeerInfo>()
-            .map(|peer| peer.address.ip()),
+        ip: peer_address(request),
         op: op.to_owned(),
         params,
         failure: None,

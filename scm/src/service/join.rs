@@ -4,7 +4,6 @@ use std::net::IpAddr;
 
 use ozone_common::audit::{AuditLog, Event, shortened};
 use ozone_proto::scm::{CreateJoinTokenRequest, RedeemJoinTokenRequest, SignCertificateResponse};
-use ozone_rpc::server::PeerInfo;
 use ozone_security::digest;
 use ozone_security::identity::{Role, Subject};
 use ozone_security::join::{bound_host, token_name};
@@ -12,6 +11,7 @@ use ozone_security::signer::SecurityClient;
 use serde_json::json;
 use tonic::{Code, Request, Status};
 
+use super::certificates::peer_address;
 use super::status;
 use crate::error::ScmError;
 use crate::scm::Scm;
@@ -36,6 +36,7 @@ pub(super) async fn create(
             "token": token_name(&terms.digest),
             "roles": terms.roles,
             "subtree": terms.subtree,
+            "address": terms.address,
             "validMs": terms.valid_ms,
             "uses": terms.uses,
         }),
@@ -107,15 +108,9 @@ async fn forward(
     }
 }
 
-/// Whether the admitted `caller` has a join bundle from a token.
-pub(super) fn is_from_token<T>(caller: &Subject, request: &Request<T>) -> bool {
-    caller.role == Role::Join
-        && peer_address(request).is_some_and(|ip| caller.host == bound_host(ip))
-}
-
-fn peer_address<T>(request: &Request<T>) -> Option<IpAddr> {
-    let peer = request.extensions().get::<PeerInfo>()?;
-    Some(peer.address.ip().to_canonical())
+/// Returns the address of the admitted `caller`, if it has a join bundle from a token.
+pub(super) fn bound_address<T>(caller: &Subject, request: &Request<T>) -> Option<IpAddr> {
+    peer_address(request).filter(|ip| caller.role == Role::Join && caller.host == bound_host(*ip))
 }
 
 fn record(audit: Option<&AuditLog>, event: Event, error: Option<&ScmError>) {

@@ -13,7 +13,7 @@ use ozone_proto::scm::{
     SignWithRootRequest,
 };
 use ozone_rpc::server::PeerInfo;
-use ozone_security::hosts::find_unproven_host;
+use ozone_security::hosts::{find_unproven_host, new_hosts};
 use ozone_security::identity::{Role, Subject};
 use ozone_security::settings::JOIN_FILE;
 use tonic::{Request, Response, Status};
@@ -140,16 +140,17 @@ impl SecurityService {
         self.may_sign(request)?;
         check_hosts(request).await?;
         let requester = certificates::caller(request);
-        if let Some(bundle) = &requester
-            && join::is_from_token(&bundle.subject, request)
+        let wanted = request.get_ref().clone();
+        let signed = if let Some(bundle) = &requester
+            && let Some(source) = join::bound_address(&bundle.subject, request)
         {
-            let checked = self.0.check_may_enrol(bundle, &request.get_ref().node_type);
-            checked.await.map_err(|error| status(&self.0, &error))?;
-        }
-        let signed = self
-            .0
-            .sign_certificate(request.get_ref().clone(), requester.as_ref())
-            .await;
+            self.0.enrol_by_token(wanted, bundle, source).await
+        } else {
+            let origin = certificates::origin(request);
+            self.0
+                .sign_certificate(wanted, requester.as_ref(), origin)
+                .await
+        };
         signed.map_err(|error| status(&self.0, &error))
     }
 
@@ -208,7 +209,10 @@ async fn check_hosts(request: &Request<SignCertificateRequest>) -> Result<(), St
         return Ok(());
     };
     let csr = request_der(&request.get_ref().csr_pem).map_err(|error| error.grpc())?;
-    let found = ozone_kv::blocking(move || find_unproven_host(&csr, &current, source)).await;
+    let found = ozone_kv::blocking(move || {
+        new_hosts(&csr, &current).map(|new| find_unproven_host(new, &[source]))
+    })
+    .await;
     match found.map_err(|error| Status::unavailable(error.to_string()))? {
         Ok(None) => Ok(()),
         Ok(Some(host)) => Err(Status::permission_denied(format!(

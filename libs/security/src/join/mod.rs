@@ -98,6 +98,8 @@ pub struct JoinTerms {
     pub roles: BTreeSet<JoinRole>,
     /// The path to which the role `mount` is limited. The token can then have no other role.
     pub subtree: Option<String>,
+    /// The name or IP address of the host, if its requests come from another address.
+    pub address: Option<String>,
     /// The time until the token expires.
     pub valid: Duration,
     /// The number of hosts that may use the token.

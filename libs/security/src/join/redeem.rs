@@ -1,6 +1,5 @@
 //! The new host's side of a join.
 
-use std::net::ToSocketAddrs;
 use std::path::{Path, PathBuf};
 
 use ozone_common::rng::Rng;
@@ -9,12 +8,13 @@ use ozone_proto::scm::{RedeemJoinTokenRequest, SignCertificateRequest};
 use super::pin::pinned;
 use super::{JoinError, JoinToken};
 use crate::credentials::{
-    CredentialError, Credentials, create_private_dir, read_optional, write_file,
+    CredentialError, Credentials, blocking, create_private_dir, read_optional, write_file,
 };
+use crate::hosts::addresses_of;
 use crate::identity::{Role, Subject};
 use crate::signer::{CertificateSpec, SecurityClient, Signer};
 
-/// Holds the secret by which SCM recognizes a host that repeats its request.
+/// Holds the secret by which SCM recognizes a host that joins again.
 const HOST_KEY: &str = "host.key";
 
 /// The bundles that a token has yielded.
@@ -31,15 +31,16 @@ pub struct Joined {
 }
 
 impl JoinToken {
-    /// Obtains the bundles for all roles of the token, and writes them to `dir`. With the same `dir`, the host may repeat
-    /// this for an hour.
+    /// Obtains the bundles for all roles of the token, and writes them to `dir`. SCM recognizes the host by a secret in
+    /// `home`: it may repeat this for an hour, and each bundle revokes its earlier one of that role.
     pub async fn redeem(
         &self,
         signer: &Signer,
         host: &str,
+        home: &Path,
         dir: &Path,
     ) -> Result<Joined, JoinError> {
-        let (home, rng) = (dir.to_owned(), signer.rng.clone());
+        let (home, rng) = (home.to_owned(), signer.rng.clone());
         let host_key = blocking(move || load_host_key(&home, &*rng)).await?;
         let mut roles: Vec<_> = self.roles.iter().map(|it| it.role()).collect();
         roles.retain(|role| role.is_service());
@@ -101,10 +102,9 @@ impl JoinToken {
 
 /// Returns `host`, followed by its IP address if it is a name. Blocking.
 fn with_address(host: String) -> Vec<String> {
-    let resolved = (host.as_str(), 0).to_socket_addrs().ok();
-    let address = resolved.and_then(|mut all| all.next());
-    let address = address
-        .map(|it| it.ip().to_string())
+    let address = addresses_of(&host)
+        .first()
+        .map(ToString::to_string)
         .filter(|ip| *ip != host);
     std::iter::once(host).chain(address).collect()
 }
@@ -118,11 +118,4 @@ fn load_host_key(dir: &Path, rng: &dyn Rng) -> Result<Vec<u8>, CredentialError> 
     create_private_dir(dir)?;
     write_file(dir, HOST_KEY, &key, 0o600)?;
     Ok(key)
-}
-
-async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, CredentialError> + Send + 'static,
-) -> Result<T, CredentialError> {
-    let done = tokio::task::spawn_blocking(work).await;
-    done.map_err(|error| CredentialError::crypto("store credentials", error))?
 }

@@ -1,6 +1,6 @@
 //! Polls SCM's leader for the trust list.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,6 +21,26 @@ pub(crate) const SERVER_INTERVAL: Duration = Duration::from_secs(2);
 const DEADLINE: Duration = Duration::from_secs(3);
 /// A server's copy of the list, beside its certificates.
 const FILE: &str = "trust.list";
+const DIR: &str = "certs";
+
+/// Applies the copy of the server whose credentials are in `dir`, so that revocations hold without a reply from SCM.
+/// Fails if the copy is unreadable or malformed.
+pub async fn load_copy(
+    live: &LiveCredentials,
+    dir: &Path,
+    now_ms: u64,
+) -> Result<(), CredentialError> {
+    let path = dir.join(DIR).join(FILE);
+    let reading = path.clone();
+    let content = blocking(move || read_optional(reading))
+        .await?
+        .unwrap_or_default();
+    let list = TrustList::decode(&content[..]).map_err(|error| CredentialError::Malformed {
+        path,
+        reason: format!("{error}: remove the file, and SCM sends the list again"),
+    })?;
+    live.learn(list, now_ms)
+}
 
 /// Keeps the trust list of a process current.
 pub(crate) struct Follower {
@@ -68,27 +88,14 @@ impl Follower {
         Ok(())
     }
 
-    /// Applies the copy in `dir`, so that revocations hold while SCM is down.
-    pub(crate) async fn load(&self, dir: PathBuf) -> Result<(), CredentialError> {
-        let (path, reading) = (dir.join(FILE), dir.join(FILE));
-        let content = blocking(move || read_optional(reading))
-            .await?
-            .unwrap_or_default();
-        let list = TrustList::decode(&content[..]).map_err(|error| CredentialError::Malformed {
-            path,
-            reason: format!("{error}: remove the file, and SCM sends the list again"),
-        })?;
-        self.live.learn(list, self.clock.wall_ms())
-    }
-
-    /// Polls without end, and keeps a copy in `dir`.
+    /// Polls without end, and keeps a copy with the credentials in `dir`.
     pub(crate) async fn run(mut self, dir: PathBuf) {
         let (mut saved, mut has_failed) = (self.live.checks(), false);
         loop {
             let mut outcome = self.poll().await;
             let current = self.live.checks();
             if current.list != saved.list {
-                let (dir, content) = (dir.clone(), current.list.encode_to_vec());
+                let (dir, content) = (dir.join(DIR), current.list.encode_to_vec());
                 match blocking(move || write_file(&dir, FILE, &content, 0o644)).await {
                     Ok(()) => saved = current,
                     Err(error) => outcome = Err(error.into()),

@@ -8,6 +8,7 @@ mod verifier;
 use ozone_proto::scm::{Revocation, TrustList};
 use rustls::pki_types::CertificateDer;
 
+pub use self::follower::load_copy;
 pub(crate) use self::follower::{Follower, SERVER_INTERVAL};
 pub(crate) use self::verifier::{Checks, Verifier};
 use crate::chain::parse;

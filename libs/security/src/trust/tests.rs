@@ -20,7 +20,7 @@ fn revoking(serial: u64, id: &str) -> TrustList {
         id: id.to_owned(),
         at_ms: NOW,
         until_ms: NOW + 10,
-        spared: Vec::new(),
+        ..Revocation::default()
     };
     TrustList {
         revocations: vec![revocation],

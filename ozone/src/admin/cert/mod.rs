@@ -63,11 +63,14 @@ pub(super) struct Leader {
 #[derive(Args)]
 pub(super) struct RevokeArgs {
     /// Serial number, from `list` or the audit log.
-    #[arg(required_unless_present = "id", conflicts_with = "id")]
+    #[arg(required_unless_present_any = ["id", "host"], conflicts_with_all = ["id", "host"])]
     serial: Option<u64>,
     /// Revokes all present certificates of this user or server UUID, and refuses the user's Kerberos logins for a day.
     #[arg(long, visible_alias = "user")]
     id: Option<String>,
+    /// Revokes all certificates that name this host or were requested from its address, as after a theft.
+    #[arg(long, conflicts_with = "id")]
+    host: Option<String>,
     /// Accepts an id of which SCM has no record.
     #[arg(long)]
     force: bool,
@@ -164,6 +167,7 @@ async fn revoke(args: &RevokeArgs, admin: &Admin) -> Result<()> {
     let request = RevokeCertificatesRequest {
         serial: args.serial.unwrap_or(0),
         id: args.id.clone().unwrap_or_default(),
+        host: args.host.clone().unwrap_or_default(),
         force: args.force,
         dry_run: args.dry_run,
     };
@@ -173,11 +177,14 @@ async fn revoke(args: &RevokeArgs, admin: &Admin) -> Result<()> {
     } else {
         "Revoked"
     };
-    let mut notes = vec![match &args.id {
-        Some(id) => format!(
+    let mut notes = vec![match (&args.id, &args.host) {
+        (_, Some(host)) => format!(
+            "{verb} all certificates of the host {host}, with their renewals and connections."
+        ),
+        (Some(id), _) => format!(
             "{verb} all certificates of {id}, with their connections, and any Kerberos logins for a day."
         ),
-        None => format!(
+        _ => format!(
             "{verb} certificate {}, with its renewals, token files and connections.",
             request.serial
         ),
@@ -186,7 +193,16 @@ async fn revoke(args: &RevokeArgs, admin: &Admin) -> Result<()> {
     if has_role("client") {
         notes.push("The user's S3 secret stays valid: see `ozone s3 revokesecret`.".to_owned());
     }
-    if has_role("scm-sub") {
+    let scms: Vec<_> = list
+        .revocations
+        .iter()
+        .filter(|it| args.host.is_some() && it.serial == 0)
+        .collect();
+    notes.extend(
+        scms.iter()
+            .map(|it| format!("{verb} the sub-CA of SCM {}.", it.id)),
+    );
+    if has_role("scm-sub") || !scms.is_empty() {
         notes.push("If that SCM had the root key, also run `ozone admin cert rotate`.".to_owned());
     }
     print(admin, &list, notes)

@@ -1,6 +1,7 @@
 //! `ozone init` and `ozone join`, with the commands of the installation page.
 
 mod hosts;
+mod revocation;
 
 use std::net::TcpListener;
 use std::process::Command;

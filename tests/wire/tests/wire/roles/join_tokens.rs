@@ -24,6 +24,7 @@ fn terms(role: JoinRole) -> JoinTerms {
     JoinTerms {
         roles: [role].into(),
         subtree: None,
+        address: None,
         valid: Duration::from_secs(3600),
         uses: 1,
     }
@@ -56,16 +57,36 @@ fn signer(cluster: &Scms, n: usize) -> Signer {
 
 /// Redeems the token at SCM `n`, as the host with the directory `host`.
 async fn redeem(cluster: &Scms, n: usize, token: &JoinToken, host: &str) -> Result<Joined, String> {
+    redeem_as(cluster, n, token, host, "localhost").await
+}
+
+async fn redeem_as(
+    cluster: &Scms,
+    n: usize,
+    token: &JoinToken,
+    host: &str,
+    name: &str,
+) -> Result<Joined, String> {
     let dir = cluster.daemons.dir().join(host);
-    let joined = token.redeem(&signer(cluster, n), "localhost", &dir).await;
+    let joined = token.redeem(&signer(cluster, n), name, &dir, &dir).await;
     joined.map_err(|error| error.to_string())
 }
 
 async fn enrol(cluster: &Scms, bundle: &Path, role: Role) -> Result<Credentials, String> {
+    enrol_as(cluster, bundle, role, "id", "localhost").await
+}
+
+async fn enrol_as(
+    cluster: &Scms,
+    bundle: &Path,
+    role: Role,
+    id: &str,
+    name: &str,
+) -> Result<Credentials, String> {
     let wanted = CertificateSpec {
         role,
-        id: "id".into(),
-        hosts: vec!["localhost".into()],
+        id: id.into(),
+        hosts: vec![name.into()],
         valid: None,
     };
     let identity = secure::identity(Credentials::load_bundle(bundle).unwrap());
@@ -79,8 +100,8 @@ async fn assert_refused(cluster: &Scms, token: &JoinToken, reason: &str) {
     assert!(refusal.contains(reason), "{refusal}");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn a_token_admits_its_hosts_in_its_roles_until_it_expires() {
+/// Starts the first of three SCMs. Also returns its audit directory and the file of root.
+fn start() -> (Scms, String, String) {
     let mut cluster = Scms::three(DaemonOptions {
         properties: vec![("ozone.security.enabled", "true")],
         ..DaemonOptions::default()
@@ -90,6 +111,19 @@ async fn a_token_admits_its_hosts_in_its_roles_until_it_expires() {
     cluster.start_primary();
     cluster.succeed(1, &["admin", "cert", "client", "root", &root]);
     cluster.daemons.set(CLIENT_FILE, &root);
+    (cluster, audit, root)
+}
+
+fn audit_lines(dir: &str) -> String {
+    let files = std::fs::read_dir(dir).unwrap();
+    files
+        .map(|file| std::fs::read_to_string(file.unwrap().path()).unwrap())
+        .collect()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_token_admits_its_hosts_in_its_roles_until_it_expires() {
+    let (mut cluster, audit, root) = start();
     let for_two = create(
         &cluster,
         JoinTerms {
@@ -173,10 +207,7 @@ async fn a_token_admits_its_hosts_in_its_roles_until_it_expires() {
     assert!(refusal.contains("was revoked"), "{refusal}");
 
     wait_for(TIMEOUT, || {
-        let files = std::fs::read_dir(&audit).unwrap();
-        let log: String = files
-            .map(|file| std::fs::read_to_string(file.unwrap().path()).unwrap())
-            .collect();
+        let log = audit_lines(&audit);
         assert!(!log.contains("oz1."), "{log}");
         let expected = ["CREATE_JOIN_TOKEN", "MOUNT", "used up"];
         expected
@@ -185,4 +216,97 @@ async fn a_token_admits_its_hosts_in_its_roles_until_it_expires() {
             .then_some(())
             .ok_or(log)
     });
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_token_yields_one_server_under_the_names_of_its_host() {
+    const OTHER: &str = "192.0.2.7";
+    let (cluster, ..) = start();
+    let token = create(&cluster, terms(JoinRole::Datanode)).await;
+    let refusal = redeem_as(&cluster, 1, &token, "a", OTHER)
+        .await
+        .unwrap_err();
+    assert!(refusal.contains("host token --address"), "{refusal}");
+    let bundle = redeem(&cluster, 1, &token, "a")
+        .await
+        .unwrap()
+        .join
+        .unwrap();
+    let refusal = enrol_as(&cluster, &bundle, Role::Datanode, "id", OTHER)
+        .await
+        .unwrap_err();
+    assert!(refusal.contains("has not joined as"), "{refusal}");
+
+    let address = Some(OTHER.to_owned());
+    let named = create(
+        &cluster,
+        JoinTerms {
+            address,
+            ..terms(JoinRole::Datanode)
+        },
+    )
+    .await;
+    redeem(&cluster, 1, &named, "b").await.unwrap_err();
+    let other = redeem_as(&cluster, 1, &named, "b", OTHER).await.unwrap();
+    enrol_as(
+        &cluster,
+        &other.join.unwrap(),
+        Role::Datanode,
+        "other",
+        OTHER,
+    )
+    .await
+    .unwrap();
+
+    let mut count = 0;
+    let refusal = loop {
+        match enrol_as(
+            &cluster,
+            &bundle,
+            Role::Datanode,
+            &count.to_string(),
+            "localhost",
+        )
+        .await
+        {
+            Ok(_) => count += 1,
+            Err(refusal) => break refusal,
+        }
+        assert!(count < 48);
+    };
+    assert!(refusal.contains("48 certificates"), "{refusal}");
+    redeem(&cluster, 1, &token, "a").await.unwrap_err();
+    let valid = || -> Vec<String> {
+        let list = cluster.succeed(1, &["admin", "cert", "list"]);
+        let rows = list
+            .lines()
+            .filter(|it| it.contains(" dn ") && it.contains("valid"));
+        rows.map(|it| it.split_whitespace().nth(2).unwrap().to_owned())
+            .collect()
+    };
+    let last = (count - 1).to_string();
+    assert_eq!(valid(), ["other", last.as_str()]);
+    cluster.succeed(1, &["admin", "cert", "revoke", "--host", OTHER]);
+    assert_eq!(valid(), [last]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn failed_joins_do_not_flood_the_audit_log() {
+    let (cluster, audit, _) = start();
+    let token = create(&cluster, terms(JoinRole::Mount)).await;
+    let unknown = token
+        .to_string()
+        .replace(".mount.", ".om.")
+        .parse()
+        .unwrap();
+    for _ in 0..110 {
+        redeem(&cluster, 1, &unknown, "a").await.unwrap_err();
+    }
+    redeem(&cluster, 1, &token, "a").await.unwrap();
+    let log = wait_for(TIMEOUT, || match audit_lines(&audit) {
+        log if log.contains("MOUNT") => Ok(log),
+        log => Err(log),
+    });
+    let counts = ["op=JOIN", "LINES_OMITTED"].map(|op| log.matches(op).count());
+    assert_eq!(counts, [101, 4], "{log}");
 }
