@@ -7,6 +7,7 @@
 use std::sync::Arc;
 
 use ozone_proto::monitor::{CertificateReport, ServerReport};
+use ozone_proto::scm::TrustList;
 use ozone_rpc::channel::ClientIdentity;
 use ozone_rpc::server::ListenerIdentity;
 use ozone_rpc::tls::Tls;
@@ -66,6 +67,13 @@ impl Transport {
             return Ok(ListenerIdentity::Plaintext);
         };
         listener_config(live, true).map(ListenerIdentity::Tls)
+    }
+
+    /// Applies a trust list, as [`LiveCredentials::learn`] does. Has no effect on plaintext.
+    pub fn learn(&self, list: TrustList, now_ms: u64) -> Result<(), CredentialError> {
+        self.live
+            .as_ref()
+            .map_or(Ok(()), |live| live.learn(list, now_ms))
     }
 
     /// Returns the root certificates of the cluster as PEM, or none for plaintext.

@@ -127,6 +127,32 @@ impl Scm {
         }
     }
 
+    /// Refuses a certificate under a retired root, and one that a revoked SCM has issued to itself. TLS follows only a
+    /// moment later, and a certificate from that moment would last.
+    pub(super) fn check_issuer(&self, certificate: &Summary) -> Result<(), ScmError> {
+        let is_former_scm =
+            certificate.subject.role == Role::Scm && !self.is_scm_member(&certificate.issuer_id);
+        let model = self.store.model();
+        let trust = model.trust();
+        let is_retired = trust
+            .root
+            .as_ref()
+            .is_some_and(|root| certificate.root_ms < root.created_ms);
+        match is_retired
+            || (is_former_scm
+                && trust
+                    .revocations
+                    .iter()
+                    .any(|it| it.id == certificate.issuer_id))
+        {
+            true => Err(ScmError::Refused(
+                "the caller's CA is revoked or retired: ask an administrator for a new file"
+                    .to_owned(),
+            )),
+            false => Ok(()),
+        }
+    }
+
     /// Refuses the join `bundle` of a token if a server of `node_type` was revoked after its issue. The host of that
     /// server could otherwise enrol again.
     pub(super) async fn check_may_enrol(

@@ -127,6 +127,7 @@ impl Scm {
         if let Some(requester) = requester {
             // The connection may be older than a revocation or the expiry.
             self.check_not_revoked(requester)?;
+            self.check_issuer(requester)?;
             if requester.expires_ms < self.clock.wall_ms() {
                 return Err(ScmError::Refused(
                     "the caller's certificate has expired: get a new one with `ozone admin cert`"

@@ -82,8 +82,14 @@ pub(super) async fn trust_list(
     }
     let list = scm.trust_list().map_err(|error| error.grpc())?;
     let digest = digest(&list.encode_to_vec());
+    let list = (request.get_ref().digest != digest).then_some(list);
+    if let Some(list) = &list {
+        // The leader enforces a list before any server sees it.
+        let learned = scm.host.transport.learn(list.clone(), scm.clock.wall_ms());
+        learned.map_err(|error| Status::internal(error.to_string()))?;
+    }
     Ok(GetTrustListResponse {
-        list: (request.get_ref().digest != digest).then_some(list),
+        list,
         digest: digest.into(),
     })
 }

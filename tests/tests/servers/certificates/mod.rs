@@ -33,9 +33,13 @@ fn assert_cert_refused(cluster: &Daemons, args: &[&str], words: &[&str]) {
     );
 }
 
+fn list(cluster: &Daemons) -> Value {
+    serde_json::from_str(&cert(cluster, &["list", "--all", "--json"])).unwrap()
+}
+
 /// Returns `field` of all certificates whose `key` has `value`, oldest first.
 fn listed(cluster: &Daemons, (key, value): (&str, &str), field: &str) -> Vec<String> {
-    let list: Value = serde_json::from_str(&cert(cluster, &["list", "--all", "--json"])).unwrap();
+    let list = list(cluster);
     let all = list["certificates"].as_array().unwrap().iter();
     all.filter(|it| it[key] == value)
         .map(|it| it[field].as_str().unwrap().to_owned())

@@ -218,26 +218,36 @@ fn a_revoked_sub_ca_signs_nothing_more_and_its_recorded_certificates_stay_valid(
         cluster.version(1, "scmUuid"),
         file(&cluster.daemons, "forged.pem"),
     );
-    cluster
-        .daemons
-        .succeed(&["admin", "scm", "transfer", "-n", "scm2"]);
-    cluster
-        .daemons
-        .succeed(&["admin", "scm", "decommission", "--nodeid", &id]);
-    cluster.kill9(1);
-    let forge = ["admin", "cert", "client", "root", &forged];
-    cluster.succeed(1, &forge);
-    cert(&cluster.daemons, &["revoke", "--id", &id]);
+    // SCM refuses both steps while another member lags.
     wait_for(TIMEOUT, || {
-        fs::metadata(cluster.daemons.dir().join("metadata/om/certs/trust.list"))
-            .map_err(|error| error.to_string())
+        let steps = [
+            ["transfer", "-n", "scm2"],
+            ["decommission", "--nodeid", &id],
+        ];
+        let outputs = steps.map(|step| {
+            cluster
+                .daemons
+                .ozone(&[&["admin", "scm"][..], &step[..]].concat())
+        });
+        (!cluster.roles().contains_key(&1))
+            .then_some(())
+            .ok_or(format!("{outputs:?}"))
     });
+    cluster.kill9(1);
     // The command would otherwise wait for the SCM that has left.
     const ADDRESS: &str = "ozone.scm.security.service.address";
     let second = cluster.property(2, ADDRESS).to_owned();
     cluster
         .daemons
         .set(&format!("{ADDRESS}.scms.scm1"), &second);
+    let forge = ["admin", "cert", "client", "root", &forged];
+    cluster.succeed(1, &forge);
+    cert(&cluster.daemons, &["revoke", "--id", &id]);
+    assert_refused(&Refused::from(&cluster.ozone(1, &forge)), &["CA"]);
+    wait_for(TIMEOUT, || {
+        fs::metadata(cluster.daemons.dir().join("metadata/om/certs/trust.list"))
+            .map_err(|error| error.to_string())
+    });
     assert_refused(&Refused::from(&cluster.ozone(1, &forge)), &["UnknownCA"]);
     cluster.daemons.kill9(Daemon::Om);
     cluster.daemons.start_one(Daemon::Om);
@@ -250,9 +260,11 @@ fn a_revoked_sub_ca_signs_nothing_more_and_its_recorded_certificates_stay_valid(
         let left = cert(&cluster.daemons, &["rotate", "--finish", "--dry-run"]);
         left.contains("depend on it: 2.").then_some(()).ok_or(left)
     });
+    // A slow command would renew its file if it reached an SCM.
+    let [a, b, c] = [1, 2, 3].map(|n| format!("--set={ADDRESS}.scms.scm{n}=127.0.0.1:1"));
     cluster
         .daemons
-        .succeed(&[&using(&forged), "sh", "volume", "list"]);
+        .succeed(&[&using(&forged), &a, &b, &c, "sh", "volume", "list"]);
     assert_cert_refused(&cluster.daemons, &["rotate", "--finish"], &["old root: 1."]);
     cert(&cluster.daemons, &["rotate", "--finish", "--force"]);
     wait_refused(&cluster.daemons, &forged, "TLS");

@@ -11,6 +11,7 @@ use std::time::Duration;
 use ozone_tests::content::{bytes, rounds, write_durably};
 use ozone_tests::scms::ALL;
 use ozone_tests::wait::SetOnDrop;
+use x509_parser::pem::parse_x509_pem;
 
 use super::*;
 
@@ -58,6 +59,42 @@ fn wait_for_roots(cluster: &Daemons, bundle: &str, count: usize) -> String {
     })
 }
 
+/// Whether the server with its credentials in `dir` has stored the key of the certificate `serial`.
+fn holds(dir: &Path, serial: &str) -> Option<bool> {
+    let read = |name: &str| Some(parse_x509_pem(&fs::read(dir.join(name)).ok()?).ok()?.1);
+    let (key, own) = (
+        read("keys/private.pem")?,
+        read(&format!("certs/{serial}.crt"))?,
+    );
+    let own = own.parse_x509().ok()?;
+    Some(
+        key.contents
+            .ends_with(&own.public_key().subject_public_key.data),
+    )
+}
+
+/// Waits until the servers with this number are under the new root. SCM also counts a renewal that a kill has cut off.
+fn wait_renewed(cluster: &Scms, n: usize) {
+    let top = cluster.daemons.dir();
+    let dirs = [
+        cluster.dir(n).join("scm/sub-ca"),
+        top.join(format!("om{n}/om")),
+        top.join(format!("datanode-{n}/metadata/dn")),
+    ];
+    wait_for(TIMEOUT, || {
+        let list = list(&cluster.daemons);
+        let all = list["certificates"].as_array().unwrap();
+        let is_renewed = |dir: &Path| {
+            all.iter().any(|it| {
+                it["oldRoot"] == false && holds(dir, it["serial"].as_str().unwrap()) == Some(true)
+            })
+        };
+        dirs.iter()
+            .find(|dir| !is_renewed(dir))
+            .map_or(Ok(()), |dir| Err(dir.display().to_string()))
+    });
+}
+
 fn rotate(cluster: &mut Scms, bundle: &str) {
     let (old, leader) = (
         wait_for_roots(&cluster.daemons, bundle, 1),
@@ -69,14 +106,16 @@ fn rotate(cluster: &mut Scms, bundle: &str) {
     assert!(wait_for_roots(&cluster.daemons, bundle, 2).contains(&old));
     cert(&cluster.daemons, &["renew"]);
     restart(cluster, leader % 3 + 1);
+    wait_renewed(cluster, leader);
+    wait_renewed(cluster, leader % 3 + 1);
     wait_for(TIMEOUT, || {
-        match cluster
+        let output = cluster
             .daemons
-            .ozone(&["admin", "cert", "rotate", "--finish"])
-        {
-            output if output.status.success() => Ok(()),
-            output => Err(format!("{output:?}")),
-        }
+            .ozone(&["admin", "cert", "rotate", "--finish"]);
+        // If the leader changes, the repeated request finds the rotation finished.
+        let is_finished = output.status.success()
+            || String::from_utf8_lossy(&output.stderr).contains("no rotation");
+        is_finished.then_some(()).ok_or(format!("{output:?}"))
     });
     assert_ne!(wait_for_roots(&cluster.daemons, bundle, 1), old);
     wait_refused(&cluster.daemons, &file(&cluster.daemons, "join.pem"), "TLS");
@@ -92,6 +131,8 @@ fn load_sees_no_error_from_short_certificates_rotations_and_restarts() {
     });
     cluster.daemons.configure_oms(1..=3);
     cluster.daemons.start_datanodes_and_oms(3);
+    // No command has kept this file current while the servers started.
+    cert(&cluster.daemons, &["renew"]);
     let bundle = file(&cluster.daemons, "mount.pem");
     cluster.succeed(1, &["admin", "cert", "mount", &bundle]);
     mount_with(&mut cluster.daemons, &bundle);
