@@ -90,7 +90,11 @@ impl PipelineReports {
                 known.close_requests.remove(&node);
                 known.left.remove(&node);
             }
-            all.retain(|_, known| !known.members.is_empty() || !known.close_requests.is_empty());
+            all.retain(|_, known| {
+                !known.members.is_empty()
+                    || !known.close_requests.is_empty()
+                    || !known.left.is_empty()
+            });
         }
         drop(all);
         if complete {
@@ -262,6 +266,17 @@ mod tests {
         reports.apply_report(node_id(1), &[report(9, Some(1), 1)], false);
         assert_eq!(reports.leader(&pipeline), Some(node_id(1)));
         assert!(!reports.apply_report(node_id(1), &[report(9, Some(1), 1)], false));
+    }
+
+    #[test]
+    fn only_its_own_registration_erases_that_a_member_has_left() {
+        let reports = PipelineReports::default();
+        reports.apply_report(node_id(1), &[report(9, Some(1), 1)], true);
+        reports.left(pipeline_id(9), node_id(1));
+        reports.apply_report(node_id(2), &[], true);
+        assert!(reports.has_left(pipeline_id(9), node_id(1)));
+        reports.apply_report(node_id(1), &[], true);
+        assert!(reports.all.read().is_empty());
     }
 
     #[test]
