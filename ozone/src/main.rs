@@ -309,20 +309,22 @@ async fn run(mut args: Args) -> Result<ExitCode> {
 }
 
 /// On a host of `ozone init` or `ozone join`: selects the user and the client file of `command`, and follows the members.
-fn adapt_to_host(command: &Command, config: Config) -> Result<Config> {
-    let (is_service, holders, process): (_, &[Holder], _) = match command {
+fn adapt_to_host(command: &Command, mut config: Config) -> Result<Config> {
+    use host::Tier::{Servers, Web};
+    let (tier, holders, process): (_, &[Holder], _) = match command {
         Command::Up(_) | Command::Init(_) | Command::Join(_) | Command::Host(_) => {
             return Ok(config);
         }
-        Command::Scm(_) | Command::Om(_) => (true, &[], None),
-        Command::Datanode => (true, &[], Some(Process::Datanode)),
-        Command::S3g | Command::Httpfs => (true, &[Holder::Gateway], Some(Process::Client)),
-        Command::Recon => (true, &[Holder::Recon], Some(Process::Client)),
-        Command::Mount(_) => (false, &[Holder::Mount], Some(Process::Client)),
-        _ => (false, &[Holder::Administrator, Holder::Mount], None),
+        Command::Scm(_) | Command::Om(_) => (Some(Servers), &[], None),
+        Command::Datanode => (Some(Servers), &[], Some(Process::Datanode)),
+        Command::S3g | Command::Httpfs => (Some(Web), &[Holder::Gateway], Some(Process::Client)),
+        Command::Recon => (Some(Web), &[Holder::Recon], Some(Process::Client)),
+        Command::Mount(_) => (None, &[Holder::Mount], Some(Process::Client)),
+        _ => (None, &[Holder::Administrator, Holder::Mount], None),
     };
-    if is_service {
-        host::become_service_user(&config)?;
+    if let Some(tier) = tier {
+        host::become_service_user(&config, tier)?;
+        config = host::with_audit_dir(config, tier)?;
     }
     let config = host::credentials::select(config, holders)?;
     if let Some(process) = process {

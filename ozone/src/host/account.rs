@@ -1,4 +1,4 @@
-//! The user of a host's services: the owner of its directory.
+//! The users of a host's services: the owners of their directories.
 
 use std::os::unix::fs::{MetadataExt, lchown};
 use std::os::unix::process::CommandExt;
@@ -9,10 +9,35 @@ use anyhow::{Context, Result};
 use nix::unistd::{Gid, Uid, User, setgid, setgroups, setuid};
 use ozone_common::config::Config;
 
-use super::site::DIR_KEY;
+use super::site::{DIR_KEY, WEB_DIR_KEY};
 
-/// The user that the packages create.
-const PACKAGE_USER: &str = "ozone";
+/// The services that share a user and a directory.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Tier {
+    Servers,
+    /// The gateways and the console. They face untrusted networks, so they must not read the servers' files.
+    Web,
+}
+
+impl Tier {
+    /// Returns `None` on a host that was configured by hand. Without a user of its own, `Web` has the servers' directory.
+    pub(super) fn dir(self, config: &Config) -> Option<&Path> {
+        let key = match self {
+            Self::Web if config.is_set(WEB_DIR_KEY) => WEB_DIR_KEY,
+            _ => DIR_KEY,
+        };
+        config.get(key).filter(|it| !it.is_empty()).map(Path::new)
+    }
+
+    /// Returns the user that the packages create, if it exists and root calls.
+    pub(super) fn package_user(self) -> Result<Option<User>> {
+        let user = User::from_name(match self {
+            Self::Servers => "ozone",
+            Self::Web => "ozone-web",
+        })?;
+        Ok(user.filter(|_| Uid::effective().is_root()))
+    }
+}
 
 #[derive(Clone, Copy)]
 pub(super) struct Account {
@@ -30,10 +55,10 @@ impl Account {
     }
 
     /// Returns the user of the packages if root calls, and otherwise the caller.
-    pub(super) fn for_new_host() -> Result<Self> {
-        let (uid, gid) = match User::from_name(PACKAGE_USER)? {
-            Some(user) if Uid::effective().is_root() => (user.uid, user.gid),
-            _ => (Uid::effective(), Gid::effective()),
+    pub(super) fn for_new_host(tier: Tier) -> Result<Self> {
+        let (uid, gid) = match tier.package_user()? {
+            Some(user) => (user.uid, user.gid),
+            None => (Uid::effective(), Gid::effective()),
         };
         Ok(Self {
             uid: uid.as_raw(),
@@ -61,18 +86,23 @@ impl Account {
     }
 }
 
-/// Makes a process of root continue as the user of the services, which could not open the files that root creates. Has
+/// Makes a process of root continue as the user of `tier`, which could not open the files that root creates. Has
 /// no effect on a host that was configured by hand.
-pub(crate) fn become_service_user(config: &Config) -> Result<()> {
-    if !config.is_set(DIR_KEY) || !Uid::effective().is_root() {
+pub(crate) fn become_service_user(config: &Config, tier: Tier) -> Result<()> {
+    let Some(dir) = tier.dir(config).filter(|_| Uid::effective().is_root()) else {
         return Ok(());
-    }
-    let Account { uid, gid } = Account::owner_of(Path::new(config.get_str(DIR_KEY)?))?;
+    };
+    let Account { uid, gid } = Account::owner_of(dir)?;
     if uid == 0 {
         return Ok(());
     }
     setgroups(&[])
         .and_then(|()| setgid(Gid::from_raw(gid)))
         .and_then(|()| setuid(Uid::from_raw(uid)))
-        .with_context(|| format!("cannot continue as user {uid}, the owner of {DIR_KEY}"))
+        .with_context(|| {
+            format!(
+                "cannot continue as user {uid}, the owner of {}",
+                dir.display()
+            )
+        })
 }

@@ -15,17 +15,18 @@ use ozone_security::settings::{CLIENT_FILE, client_identity};
 use ozone_security::signer::Signer;
 use ozone_security::summary::Summary;
 
-use super::site::{DIR_KEY, Host};
+use super::account::Tier;
+use super::site::Host;
 use super::{block_on, files};
 
 const DIR: &str = "credentials";
 /// Holds the result of a token until the setup is complete.
-const PENDING: &str = "credentials/pending";
+pub(super) const PENDING: &str = "credentials/pending";
 const CLUSTER_ID: &str = "credentials/cluster-id";
 /// Names the last setup that was completed.
 const COMPLETED: &str = "credentials/completed";
 /// The target of [`root_file`], in the directory that the services may change.
-const ROOTS: &str = "cluster/ca.crt";
+pub(super) const ROOTS: &str = "cluster/ca.crt";
 
 /// The user of a client file.
 #[derive(Clone, Copy)]
@@ -37,6 +38,14 @@ pub(crate) enum Holder {
 }
 
 impl Holder {
+    fn tier(self) -> Tier {
+        match self {
+            Self::Administrator | Self::Mount => Tier::Servers,
+            Self::Gateway | Self::Recon => Tier::Web,
+        }
+    }
+
+    /// `dir` is that of its tier.
     pub(super) fn file(self, dir: &Path) -> PathBuf {
         dir.join(DIR).join(match self {
             Self::Administrator => "admin.pem",
@@ -49,13 +58,12 @@ impl Holder {
 
 /// Unless a client file is configured, selects the first among those of `holders` that this process may read.
 pub(crate) fn select(config: Config, holders: &[Holder]) -> Result<Config> {
-    if config.is_set(CLIENT_FILE) || !config.is_set(DIR_KEY) {
+    if config.is_set(CLIENT_FILE) || Tier::Servers.dir(&config).is_none() {
         return Ok(config);
     }
-    let dir = Path::new(config.get_str(DIR_KEY)?);
     let found = holders
         .iter()
-        .map(|it| it.file(dir))
+        .filter_map(|it| Some(it.file(it.tier().dir(&config)?)))
         .find(|file| File::open(file).is_ok());
     Ok(config.with(found.map(|file| (CLIENT_FILE, file.display().to_string())))?)
 }
@@ -90,9 +98,14 @@ pub(super) fn keep_current(host: &Host, holder: Holder) -> Result<ClientIdentity
 
 /// Creates the directories for a setup.
 pub(super) fn prepare(host: &Host) -> Result<()> {
-    for dir in [DIR, PENDING].map(|name| host.dir.join(name)) {
+    for (tier, name) in [
+        (Tier::Servers, DIR),
+        (Tier::Servers, PENDING),
+        (Tier::Web, DIR),
+    ] {
+        let dir = host.dir_of(tier).join(name);
         files::create_dir(&dir, 0o700)?;
-        host.account()?.take(&dir)?;
+        host.account(tier)?.take(&dir)?;
     }
     Ok(())
 }
@@ -134,16 +147,20 @@ pub(super) fn redeem(host: &Host, server: &str, token: &JoinToken) -> Result<Cre
     );
     files::publish(&host.dir.join(CLUSTER_ID), &cluster_id)?;
     let mut any = None;
-    for (issued, place) in [
-        (join, join_file(&host.dir)),
-        (gateway, Holder::Gateway.file(&host.dir)),
-        (recon, Holder::Recon.file(&host.dir)),
-        (mount, Holder::Mount.file(&host.dir)),
+    let place_of = |it: Holder| (it.tier(), it.file(host.dir_of(it.tier())));
+    for (issued, (tier, place)) in [
+        (join, (Tier::Servers, join_file(&host.dir))),
+        (gateway, place_of(Holder::Gateway)),
+        (recon, place_of(Holder::Recon)),
+        (mount, place_of(Holder::Mount)),
     ] {
         let Some(issued) = issued else { continue };
         any = Some(Credentials::load_bundle(&issued)?);
-        host.account()?.take(&issued)?;
-        fs::rename(issued, place)?;
+        files::replace(
+            &place,
+            &fs::read_to_string(issued)?,
+            Some(host.account(tier)?),
+        )?;
     }
     let any = any.context("the token names no role")?;
     publish_roots(host, &any)?;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use nix::unistd::{AccessFlags, access};
 use ozone_common::clock::{Clock, SystemClock};
 use ozone_common::config::{Config, HostPort, scm_addresses};
 use ozone_om::store::storage_dirs::StorageDirs;
@@ -57,7 +58,7 @@ pub(crate) async fn follow(config: Config, process: Process, led: impl Fn() -> V
             tokio::spawn(renew_idle(host.clone(), holder));
         }
     }
-    let (mut client, mut failures) = (None, 0_u64);
+    let (mut client, mut failures, mut managers) = (None, 0_u64, 0);
     loop {
         let outcome = refresh(&host, process, &mut client, led()).await;
         failures = if outcome.is_ok() { 0 } else { failures + 1 };
@@ -68,8 +69,8 @@ pub(crate) async fn follow(config: Config, process: Process, led: impl Fn() -> V
                 "cannot update the list of OMs and SCMs"
             );
         }
-        let is_growing = outcome.is_ok_and(|managers| managers < MANAGERS);
-        let is_urgent = is_growing || process != Process::Client;
+        managers = outcome.unwrap_or(managers);
+        let is_urgent = managers < MANAGERS || process != Process::Client;
         tokio::time::sleep(if is_urgent {
             SHORT_INTERVAL
         } else {
@@ -131,6 +132,11 @@ async fn refresh(
     });
     let managers = reply.scms.len().min(reply.oms.len());
     blocking(move || {
+        // Beside servers, a gateway leaves the files to them.
+        let dir = host.members_file()?.with_file_name("");
+        if process == Process::Client && access(&dir, AccessFlags::W_OK).is_err() {
+            return Ok(());
+        }
         let own = credentials(&host.config, process);
         // The host may have gained services since this process started.
         let host = Host::of(load(&host.site_file())?)?;

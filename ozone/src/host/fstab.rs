@@ -15,10 +15,9 @@ use super::{credentials, files, systemd};
 
 const FSTAB: &str = "/etc/fstab";
 const MOUNTS: &str = "/proc/self/mounts";
-/// After a power cut, the cluster may start later than a mount waits, so systemd mounts on demand. At a shutdown, it
-/// unmounts before it stops the servers of this host.
-const OPTIONS: &str = "_netdev,nofail,x-systemd.automount,\
-                       x-systemd.after=ozone-om.service,x-systemd.after=ozone-datanode.service";
+/// At a shutdown, systemd unmounts before it stops the servers of this host.
+const OPTIONS: &str =
+    "_netdev,nofail,x-systemd.after=ozone-om.service,x-systemd.after=ozone-datanode.service";
 
 fn escape(field: impl AsRef<Path>) -> String {
     let one = |c: char| match c {
@@ -72,8 +71,14 @@ pub(super) fn mount(host: &Host, dir: &Path) -> Result<()> {
     let dir = dir.canonicalize()?;
     let is_mounted = has_entry(MOUNTS, &dir)?;
     if !has_entry(FSTAB, &dir)? {
+        // After a power cut, the cluster may start later than a mount waits. Without autofs, as in a container, systemd
+        // would never mount an entry with this option.
+        let on_demand = match Path::new("/dev/autofs").exists() {
+            true => ",x-systemd.automount",
+            false => "",
+        };
         let line = format!(
-            "\n{OM_SERVICE}:{} {} ozone {OPTIONS},conf={} 0 0\n",
+            "\n{OM_SERVICE}:{} {} ozone {OPTIONS}{on_demand},conf={} 0 0\n",
             escape(credentials::subtree(host)?),
             escape(&dir),
             escape(host.site_file())

@@ -46,7 +46,7 @@ pub(super) fn adopt(
     }
     ensure!(
         counts.oms == 1 && counts.scms == 1,
-        "{} has several OMs or SCMs, but a host runs one of each: copy its data to a new cluster",
+        "{0} has several OMs or SCMs, but a host runs one of each: run `ozone up --dir {0} --shrink` first",
         dir.display()
     );
     services.extend((counts.datanodes > 1).then_some(Service::Drain));

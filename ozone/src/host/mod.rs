@@ -11,6 +11,7 @@ mod fstab;
 mod growth;
 mod members;
 mod preflight;
+mod restore;
 mod service;
 mod setup;
 mod site;
@@ -22,10 +23,11 @@ use anyhow::Result;
 use clap::Subcommand;
 use ozone_common::config::Config;
 
-pub(crate) use self::account::become_service_user;
+pub(crate) use self::account::{Tier, become_service_user};
 use self::service::Service;
 pub(crate) use self::setup::{InitArgs, JoinArgs, init, join};
 use self::site::Host;
+pub(crate) use self::site::with_audit_dir;
 use crate::daemon::blocking;
 
 /// The subcommands of `ozone host`.

@@ -1,9 +1,10 @@
 //! The checks of ports, disks and clocks that precede a setup.
 
 use std::collections::BTreeMap;
+use std::fs::{self, Permissions};
 use std::net::{TcpListener, TcpStream};
 use std::ops::RangeInclusive;
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, SystemTime};
@@ -14,7 +15,7 @@ use nix::unistd::{AccessFlags, access};
 use ozone_common::config::HostPort;
 use ozone_common::units::{rounded_duration, rounded_size};
 
-use super::account::Account;
+use super::account::{Account, Tier};
 use super::service::{Service, port};
 use super::site::{Host, Plan};
 use super::{control, files, systemd};
@@ -71,8 +72,9 @@ pub(super) fn run(plan: &Plan) -> Result<()> {
             );
         }
     }
-    create_dir(&host.dir, Account::for_new_host()?)?;
-    let account = host.account()?;
+    create_dir(&host.dir, Account::for_new_host(Tier::Servers)?)?;
+    separate_web(host)?;
+    let account = host.account(Tier::Servers)?;
     disks
         .iter()
         .try_for_each(|disk| create_dir(disk, account))?;
@@ -80,6 +82,24 @@ pub(super) fn run(plan: &Plan) -> Result<()> {
         .iter()
         .chain([&host.dir])
         .try_for_each(|dir| check_usable(dir, account))
+}
+
+/// Creates the directory of the gateways and the console, and closes that of the servers to them.
+fn separate_web(host: &Host) -> Result<()> {
+    let web = host.dir_of(Tier::Web);
+    if web != host.dir {
+        create_dir(web, Account::for_new_host(Tier::Web)?)?;
+        let mode = host.dir.metadata()?.mode() & 0o7770;
+        fs::set_permissions(&host.dir, Permissions::from_mode(mode))?;
+    }
+    let is_shared = host.account(Tier::Web)?.uid == host.account(Tier::Servers)?.uid;
+    if is_shared && host.runs_any(Tier::Web) && host.runs_any(Tier::Servers) {
+        eprintln!(
+            "ozone: warning: the gateway and the console can read the servers' keys: only a setup by root from the \
+             package gives them a user of their own"
+        );
+    }
+    Ok(())
 }
 
 /// Gives a new or empty directory to `account`.

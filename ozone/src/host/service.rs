@@ -7,6 +7,8 @@ use clap::ValueEnum;
 use ozone_common::config::Config;
 use ozone_security::join::JoinRole;
 
+use super::account::Tier;
+
 /// The services in the order of their start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub(crate) enum Service {
@@ -28,6 +30,13 @@ impl Service {
             JoinRole::Gateway => Some(Self::S3g),
             JoinRole::Recon => Some(Self::Recon),
             JoinRole::Mount => None,
+        }
+    }
+
+    pub(super) fn tier(self) -> Tier {
+        match self {
+            Self::Scm | Self::Datanode | Self::Drain | Self::Om => Tier::Servers,
+            Self::S3g | Self::Recon => Tier::Web,
         }
     }
 

@@ -13,9 +13,11 @@ use ozone_proto::scm::GetMembersResponse;
 use ozone_security::join::{JoinRole, JoinToken, token_name};
 use ozone_security::live::LiveCredentials;
 
+use super::account::Tier;
 use super::control::{self, capture};
 use super::credentials::{self, Holder};
 use super::discovery::{self, MANAGERS};
+use super::restore::{self, RestoreArgs};
 use super::service::{Service, port};
 use super::site::{Host, HostArgs, Plan};
 use super::token::{self, Kind};
@@ -29,6 +31,14 @@ const ELSEWHERE: (Ipv4Addr, u16) = (Ipv4Addr::new(203, 0, 113, 1), 9);
 /// Arguments of `ozone init`.
 #[derive(Args)]
 pub(crate) struct InitArgs {
+    #[command(flatten)]
+    own: SetupArgs,
+    #[command(flatten)]
+    restore: RestoreArgs,
+}
+
+#[derive(Args)]
+struct SetupArgs {
     #[command(flatten)]
     host: HostArgs,
     /// Mounts the cluster on this directory, now and by /etc/fstab.
@@ -45,11 +55,12 @@ pub(crate) struct JoinArgs {
     /// From `ozone init` or `ozone host token`; - reads it from standard input.
     token: String,
     #[command(flatten)]
-    own: InitArgs,
+    own: SetupArgs,
 }
 
 /// `ozone init`. Blocks.
 pub(crate) fn init(args: &InitArgs, given: &Config) -> Result<()> {
+    let InitArgs { own: args, restore } = args;
     let services = Kind::Manager
         .roles()
         .iter()
@@ -65,6 +76,7 @@ pub(crate) fn init(args: &InitArgs, given: &Config) -> Result<()> {
             .is_none_or(|host| host.runs(Service::Scm)),
         "this host has joined a cluster: `ozone host start` starts its services"
     );
+    restore.check(&plan.host)?;
     let _lock = prepare(&plan, args)?;
     up::hand_over(&plan.host.dir)?;
     if plan.earlier.is_none() {
@@ -73,15 +85,23 @@ pub(crate) fn init(args: &InitArgs, given: &Config) -> Result<()> {
     let host = install(&plan)?;
     match credentials::completed(&host) {
         Some(_) => control::bring_up(&host, &host.services())?,
-        None => found(&host)?,
+        None => found(&host, restore)?,
     }
     finish(&host, args.mount.as_deref())?;
-    print_invitations(&host)
+    print_invitations(&host)?;
+    if restore.is_requested() {
+        output::line(
+            "Deletion is suspended. Join all other hosts, run `ozone admin fsck`, and continue with \"All managers are \
+             lost\" in docs/operations/disaster-recovery.md.",
+        )?;
+    }
+    Ok(())
 }
 
-/// Formats and starts the servers of the first host.
-fn found(host: &Host) -> Result<()> {
+/// Formats or restores, and starts the servers of the first host.
+fn found(host: &Host, restore: &RestoreArgs) -> Result<()> {
     credentials::prepare(host)?;
+    restore.run(host)?;
     start_scm(host, "--init")?;
     // Needs no token, so the servers of an older cluster run before its upgrade is finalized.
     let issue = ["admin", "cert", "join", "--as=om,datanode", "--valid", "1h"];
@@ -90,7 +110,8 @@ fn found(host: &Host) -> Result<()> {
             .args(issue)
             .arg(credentials::join_file(&host.dir)),
     )?;
-    start_servers(host)?;
+    // A restored SCM may stay in safe mode until the datanodes of other hosts have joined.
+    start_servers(host, !restore.is_requested())?;
     let own = token::single(
         host,
         &[JoinRole::Gateway, JoinRole::Recon, JoinRole::Mount],
@@ -99,7 +120,14 @@ fn found(host: &Host) -> Result<()> {
     let scm = HostPort::new(host.address.as_str(), port(&host.config, JOIN_PORT_KEY)?);
     credentials::redeem(host, &scm.to_string(), &own)?;
     start_clients(host)?;
-    credentials::complete(host, "init")
+    credentials::complete(
+        host,
+        if restore.is_requested() {
+            restore::NAME
+        } else {
+            "init"
+        },
+    )
 }
 
 /// `ozone join`. Blocks.
@@ -159,7 +187,7 @@ fn enrol(plan: &Plan, manager: &HostPort, token: &JoinToken) -> Result<Host> {
     if host.runs(Service::Scm) {
         start_scm(&host, "--bootstrap")?;
     }
-    start_servers(&host)?;
+    start_servers(&host, true)?;
     start_clients(&host)?;
     Ok(host)
 }
@@ -186,7 +214,7 @@ fn meet(host: &Host, manager: &HostPort, token: &JoinToken) -> Result<GetMembers
 }
 
 /// Checks the host, and returns a lock against a second setup.
-fn prepare(plan: &Plan, args: &InitArgs) -> Result<File> {
+fn prepare(plan: &Plan, args: &SetupArgs) -> Result<File> {
     args.mount.as_deref().map(fstab::check).transpose()?;
     preflight::run(plan)?;
     let lock = File::open(&plan.host.dir)?;
@@ -226,18 +254,18 @@ fn start_scm(host: &Host, option: &str) -> Result<()> {
     .map(drop)
 }
 
-fn start_servers(host: &Host) -> Result<()> {
+fn start_servers(host: &Host, awaits_scm: bool) -> Result<()> {
     if host.runs(Service::Om) {
         capture(host.ozone()?.args(["om", "--init"]))?;
     }
     let mut servers = host.services();
-    servers.retain(|service| *service <= Service::Om);
+    servers.retain(|it| it.tier() == Tier::Servers && (awaits_scm || *it != Service::Scm));
     control::bring_up(host, &servers)
 }
 
 fn start_clients(host: &Host) -> Result<()> {
     let mut clients = host.services();
-    clients.retain(|service| *service > Service::Om);
+    clients.retain(|service| service.tier() == Tier::Web);
     control::bring_up(host, &clients)
 }
 

@@ -12,19 +12,22 @@ use ozone_common::config::{Config, ConfigSources, HostPort, Source};
 use ozone_common::disk::kept_path;
 use ozone_security::settings::JOIN_FILE;
 
-use super::account::Account;
+use super::account::{Account, Tier};
 use super::members::node_id;
 use super::service::Service;
 use super::{credentials, files, growth};
 
 pub(super) const DIR_KEY: &str = "ozone.host.dir";
+pub(super) const WEB_DIR_KEY: &str = "ozone.host.web.dir";
 pub(super) const DISKS_KEY: &str = "hdds.datanode.dir";
+const AUDIT_KEY: &str = "ozone.audit.dir";
 const ADDRESS_KEY: &str = "ozone.host.address";
 const SERVICES_KEY: &str = "ozone.host.services";
 const MEMBERS_KEY: &str = "ozone.host.members.file";
 
 pub(super) const PACKAGE_CONF_DIR: &str = "/etc/ozone";
 const PACKAGE_DIR: &str = "/var/lib/ozone";
+const PACKAGE_WEB_DIR: &str = "/var/lib/ozone-web";
 /// The site file of the packages, which may be replaced.
 const PACKAGE_SITE: [(&str, &str); 3] = [
     ("ozone.metadata.dirs", PACKAGE_DIR),
@@ -121,15 +124,39 @@ impl Host {
         Ok(Path::new(self.config.get_str(MEMBERS_KEY)?))
     }
 
-    pub(super) fn account(&self) -> Result<Account> {
-        Account::owner_of(&self.dir)
+    pub(super) fn runs_any(&self, tier: Tier) -> bool {
+        self.services.iter().any(|it| it.tier() == tier)
     }
 
-    /// Returns the command `ozone` for the user of the services.
+    pub(super) fn dir_of(&self, tier: Tier) -> &Path {
+        tier.dir(&self.config).unwrap_or(&self.dir)
+    }
+
+    pub(super) fn account(&self, tier: Tier) -> Result<Account> {
+        Account::owner_of(self.dir_of(tier))
+    }
+
+    /// Returns the command `ozone` for the user of the servers.
     pub(super) fn ozone(&self) -> Result<Command> {
-        let mut command = self.account()?.command(std::env::current_exe()?);
+        self.ozone_as(Tier::Servers)
+    }
+
+    pub(super) fn ozone_as(&self, tier: Tier) -> Result<Command> {
+        let mut command = self.account(tier)?.command(std::env::current_exe()?);
         command.env("OZONE_CONF_DIR", &self.conf_dir);
         Ok(command)
+    }
+}
+
+/// Moves an audit directory below that of the servers to that of `tier`.
+pub(crate) fn with_audit_dir(config: Config, tier: Tier) -> Result<Config> {
+    let moved = || {
+        let below = Path::new(config.get(AUDIT_KEY)?).strip_prefix(Tier::Servers.dir(&config)?);
+        Some(tier.dir(&config)?.join(below.ok()?).display().to_string())
+    };
+    match moved() {
+        Some(dir) => Ok(config.with([(AUDIT_KEY, dir)])?),
+        None => Ok(config),
     }
 }
 
@@ -185,6 +212,7 @@ impl Plan {
                 let dir = absolute(args.dir.as_deref().unwrap_or(Path::new(PACKAGE_DIR)))?;
                 let config = generate(&address, &dir, &conf_dir)?.with(options)?;
                 growth::adopt(config, &dir, !args.disks.is_empty(), &mut services)?
+                    .with(web_settings(&conf_dir)?)?
             }
         };
         let names: Vec<_> = services.iter().map(Service::to_string).collect();
@@ -206,7 +234,16 @@ impl Plan {
     pub(super) fn write(&self) -> Result<Host> {
         let (host, site) = (&self.host, self.host.site_file());
         if let Some(dir) = host.members_file()?.parent() {
-            host.account()?.take(dir)?;
+            // The servers read this configuration, so a gateway beside them must not write it.
+            let is_gateway = host.runs_any(Tier::Web) && !host.runs_any(Tier::Servers);
+            let account = host.account(if is_gateway { Tier::Web } else { Tier::Servers })?;
+            account.take(dir)?;
+            for name in [MEMBERS_FILE, credentials::ROOTS] {
+                let file = host.conf_dir.join(name);
+                if file.exists() {
+                    account.take(&file)?;
+                }
+            }
         }
         files::publish(
             &host.conf_dir.join(HOST_FILE),
@@ -266,6 +303,17 @@ impl HostArgs {
             .filter_map(|(key, value)| Some((key.to_owned(), value?)))
             .collect())
     }
+}
+
+/// Returns the keys that give the gateways and the console the user and the directory of the package, if it has them.
+fn web_settings(conf_dir: &Path) -> Result<Vec<(&'static str, String)>> {
+    if conf_dir != Path::new(PACKAGE_CONF_DIR) || Tier::Web.package_user()?.is_none() {
+        return Ok(Vec::new());
+    }
+    Ok(vec![
+        (WEB_DIR_KEY, PACKAGE_WEB_DIR.to_owned()),
+        ("ozone.recon.db.dir", format!("{PACKAGE_WEB_DIR}/recon")),
+    ])
 }
 
 /// Returns the values of `--set` and the environment.
@@ -344,7 +392,7 @@ fn generate(address: &str, dir: &Path, conf_dir: &Path) -> Result<Config> {
         ("ozone.metadata.dirs", dir.to_owned()),
         (DISKS_KEY, dir.join("hdds")),
         ("ozone.backup.dir", dir.join("backups")),
-        ("ozone.audit.dir", dir.join("audit")),
+        (AUDIT_KEY, dir.join("audit")),
         (JOIN_FILE, credentials::join_file(dir)),
         (MEMBERS_KEY, conf_dir.join(MEMBERS_FILE)),
     ];

@@ -27,11 +27,13 @@ const LOCK_RETRY: Duration = Duration::from_millis(50);
 const FAILING: &str = "failing";
 
 fn pid_file(host: &Host, service: Service) -> PathBuf {
-    host.dir.join(format!("run/{service}.pid"))
+    host.dir_of(service.tier())
+        .join(format!("run/{service}.pid"))
 }
 
 fn log_file(host: &Host, service: Service) -> PathBuf {
-    host.dir.join(format!("log/{service}.log"))
+    host.dir_of(service.tier())
+        .join(format!("log/{service}.log"))
 }
 
 /// Returns the content of the pid file if it is locked.
@@ -60,7 +62,7 @@ pub(super) fn start(host: &Host, service: Service) -> Result<()> {
     if state(host, service)? != State::Stopped {
         return Ok(());
     }
-    let mut command = host.ozone()?;
+    let mut command = host.ozone_as(service.tier())?;
     command
         .args(["host", "supervise", &service.to_string()])
         .process_group(0);
@@ -92,7 +94,7 @@ pub(super) fn stop(host: &Host, service: Service) -> Result<()> {
             .and_then(|line| line.parse::<u32>().ok());
         if let Some(group) = group.filter(|id| *id > 1) {
             // Not as root: the user of the services writes the file. Repeated, because a restart may miss a signal.
-            host.account()?
+            host.account(service.tier())?
                 .command("sh")
                 .args(["-c", &format!("kill -TERM -{group}")])
                 .output()?;
@@ -110,7 +112,7 @@ pub(super) fn log_tail(host: &Host, service: Service) -> Result<String> {
 /// Runs `service` until it succeeds, or until the process group gets a stop signal.
 pub(super) fn run(host: &Host, service: Service) -> Result<()> {
     let mut signals = StopSignals::watch()?;
-    fs::create_dir_all(host.dir.join("run"))?;
+    fs::create_dir_all(host.dir_of(service.tier()).join("run"))?;
     let mut lock = File::options()
         .create(true)
         .append(true)
@@ -126,7 +128,7 @@ pub(super) fn run(host: &Host, service: Service) -> Result<()> {
     nix::unistd::dup2_stderr(io::stdout())?;
     let mut log = RotatingFile::new(log_file(host, service), LOG_BYTES, LOG_FILES);
     // Built once: after an upgrade, the path of this process names a deleted file.
-    let mut command = host.ozone()?;
+    let mut command = host.ozone_as(service.tier())?;
     command
         .args(service.arguments())
         .stdin(lock.try_clone()?)

@@ -5,13 +5,14 @@ use std::process::Command;
 
 use anyhow::{Context, Result};
 
-use super::account::Account;
+use super::account::{Account, Tier};
 use super::control::{State, capture};
 use super::files;
 use super::service::Service;
 use super::site::{Host, PACKAGE_CONF_DIR};
 
-const DROP_IN: &str = "/etc/systemd/system/ozone-.service.d/host.conf";
+const UNITS: &str = "/etc/systemd/system";
+const HEADER: &str = "# Written by `ozone init` or `ozone join`.";
 
 /// Whether systemd runs, and its units read the configuration of `host`.
 pub(super) fn manages(host: &Host) -> bool {
@@ -38,9 +39,10 @@ pub(super) fn configure(host: &Host) -> Result<()> {
     if !manages(host) {
         return Ok(());
     }
-    let Account { uid, gid } = host.account()?;
+    let Account { uid, gid } = host.account(Tier::Servers)?;
     let mut text = format!(
-        "# Written by `ozone init` or `ozone join`.\n[Unit]\nRequiresMountsFor={:?}\n\n[Service]\nUser={uid}\nGroup={gid}\n\
+        "{HEADER}\n[Unit]\nRequiresMountsFor={:?}\n\n[Service]\nUser={uid}\nGroup={gid}\n\
+         # systemd would give it to the user of each unit.\nStateDirectory=\n\
          ReadWritePaths={PACKAGE_CONF_DIR}/cluster\n# A server that has lost its directory must not format it.\nExecStartPre=\n",
         host.dir.display().to_string().replace('%', "%%")
     );
@@ -56,7 +58,15 @@ pub(super) fn configure(host: &Host) -> Result<()> {
             text += &format!("{setting}=false\n");
         }
     }
-    files::publish(Path::new(DROP_IN), &text)?;
+    files::publish(&Path::new(UNITS).join("ozone-.service.d/host.conf"), &text)?;
+    let Account { uid, gid } = host.account(Tier::Web)?;
+    for name in ["s3g", "httpfs", "recon"] {
+        // Drop-ins apply in the order of their names.
+        files::publish(
+            &Path::new(UNITS).join(format!("ozone-{name}.service.d/host_user.conf")),
+            &format!("{HEADER}\n[Service]\nUser={uid}\nGroup={gid}\n"),
+        )?;
+    }
     capture(Command::new("systemctl").arg("daemon-reload")).map(drop)
 }
 

@@ -5,6 +5,7 @@ mod https;
 mod plan;
 mod ports;
 mod probe;
+mod shrink;
 mod start;
 mod summary;
 
@@ -46,12 +47,15 @@ pub(crate) struct UpArgs {
     /// Number of datanodes, which cannot be reduced later. Default: 3 for a new cluster, otherwise unchanged.
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=50))]
     datanodes: Option<u16>,
-    /// Number of OMs, which cannot be reduced later. Default: 1 for a new cluster, otherwise unchanged.
+    /// Number of OMs, which only --shrink reduces. Default: 1 for a new cluster, otherwise unchanged.
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=5))]
     oms: Option<u16>,
-    /// Number of SCMs, which cannot be reduced later. Default: 1 for a new cluster, otherwise unchanged.
+    /// Number of SCMs, which only --shrink reduces. Default: 1 for a new cluster, otherwise unchanged.
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=5))]
     scms: Option<u16>,
+    /// Decommissions all OMs and SCMs but the first, keeps their directories under other names, and exits.
+    #[arg(long, conflicts_with_all = ["mount", "oms", "scms"])]
+    shrink: bool,
     /// Default replication factor. If omitted, THREE with at least three datanodes, otherwise ONE.
     #[arg(long, value_parser = ozone_cli::redundancy_parser())]
     replication: Option<Redundancy>,
@@ -120,6 +124,9 @@ pub(crate) async fn run(args: UpArgs, config: Config) -> Result<()> {
     let started = Instant::now();
     let requested = args.clone();
     let plan = blocking(move || plan(&requested)).await??;
+    if args.shrink && plan.recorded.is_empty() {
+        bail!("{} holds no cluster: correct --dir", plan.dir.display());
+    }
     if !args.auto_ports {
         ports::check_free(&plan.ports, &config)?;
     }
@@ -144,6 +151,9 @@ pub(crate) async fn run(args: UpArgs, config: Config) -> Result<()> {
             return Err(error);
         }
     };
+    if args.shrink {
+        return shrink::run(cluster, plan).await;
+    }
     if !args.no_recon {
         cluster.recon = Some(start::start_recon(&plan.dir, &cluster.config).await);
     }

@@ -116,6 +116,13 @@ pub(super) fn fixed(recorded: &Ports, counts: Counts) -> Ports {
     ports
 }
 
+/// Returns the ports that a smaller cluster needs.
+pub(super) fn reduced(mut ports: Ports, counts: Counts) -> Ports {
+    let needed: Ports = defaults(counts).collect();
+    ports.retain(|key, _| needed.contains_key(key));
+    ports
+}
+
 /// Returns each listener's key with its default port.
 fn defaults(counts: Counts) -> impl Iterator<Item = (String, u16)> {
     let servers = SERVERS.iter().map(|(key, port)| ((*key).to_owned(), *port));

@@ -41,7 +41,7 @@ pub(super) fn run(args: &RestoreArgs, config: Config) -> Result<()> {
         (Some(dir), Service::Scm) => crate::up::scm_config(&std::path::absolute(dir)?, &config, 0)?,
         (None, _) => config,
     };
-    crate::host::become_service_user(config)?;
+    crate::host::become_service_user(config, crate::host::Tier::Servers)?;
     let (service, dirs) = match args.service {
         Service::Om => ("om", StorageDirs::from_config(config)?.backed_up()),
         Service::Scm => ("scm", ozone_scm::backed_up_dirs(config)?),
