@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Installs missing dependencies on Debian. `setup.sh` covers the build and `ozone up`, `setup.sh dist` adds packaging
 # tools, and `setup.sh test` also adds the tools for lints and tests. `setup.sh conformance` adds the outside suites,
-# `setup.sh soak` adds PostgreSQL, `setup.sh bench` the tools of the benchmarks, and `setup.sh peers` the systems that
+# `setup.sh soak` adds PostgreSQL and systemd, `setup.sh bench` the tools of the benchmarks, and `setup.sh peers` the systems that
 # they compare with.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -74,7 +74,7 @@ if [[ $1 == conformance ]]; then
   exit 0
 fi
 if [[ $1 == soak ]]; then
-  install postgresql
+  install postgresql systemd
   exit 0
 fi
 if [[ $1 == bench ]]; then

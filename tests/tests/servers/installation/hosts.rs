@@ -24,28 +24,53 @@ echo booted
 cat
 "#;
 
-struct Machine(Child);
+/// The first process of the hosts.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Init {
+    Shell,
+    Systemd,
+}
+
+struct Machine {
+    unshare: Child,
+    /// With systemd.
+    cgroup: Option<TempDir>,
+}
 
 impl Machine {
-    fn boot(dir: &Path, image: &Path) -> Self {
+    fn boot(dir: &Path, image: &Path, init: Init) -> Self {
+        let cgroup = (init == Init::Systemd).then(|| {
+            let top = run(
+                Path::new("/"),
+                "findmnt",
+                &["-nfo", "TARGET", "-t", "cgroup2"],
+            );
+            tempfile::tempdir_in(top.trim()).unwrap()
+        });
         let mut command = Command::new("unshare");
         command.args([
             "--mount",
             "--pid",
+            "--uts",
+            "--ipc",
             "--kill-child",
             "--mount-proc",
             "sh",
             "-ec",
-            BOOT,
+            match init {
+                Init::Shell => BOOT,
+                Init::Systemd => include_str!("systemd.sh"),
+            },
         ]);
         command
             .args([dir, image])
+            .args(cgroup.as_ref().map(TempDir::path))
             .stdin(Stdio::piped())
             .stdout(Stdio::piped());
-        let mut machine = Self(command.spawn().unwrap());
-        let mut lines = BufReader::new(machine.0.stdout.take().unwrap()).lines();
+        let mut unshare = command.spawn().unwrap();
+        let mut lines = BufReader::new(unshare.stdout.take().unwrap()).lines();
         assert_eq!(lines.next().expect("the host boots").unwrap(), "booted");
-        machine
+        Self { unshare, cgroup }
     }
 
     fn run(&self, script: &str) -> Output {
@@ -54,8 +79,8 @@ impl Machine {
             ("net", "net"),
             ("pid", "pid_for_children"),
         ];
-        let enter =
-            namespaces.map(|(kind, file)| format!("--{kind}=/proc/{}/ns/{file}", self.0.id()));
+        let enter = namespaces
+            .map(|(kind, file)| format!("--{kind}=/proc/{}/ns/{file}", self.unshare.id()));
         let mut command = Command::new("nsenter");
         command
             .env_clear()
@@ -69,21 +94,33 @@ impl Machine {
 }
 
 impl Drop for Machine {
-    /// Closes the standard input. The kernel then kills all processes of the host.
+    /// Ends the first process, a shell by closing its standard input. The kernel then kills all processes of the host.
     fn drop(&mut self) {
-        self.0.wait().unwrap();
+        let Some(cgroup) = &self.cgroup else {
+            self.unshare.wait().unwrap();
+            return;
+        };
+        std::fs::write(cgroup.path().join("cgroup.kill"), "1").unwrap();
+        self.unshare.wait().unwrap();
+        let path = cgroup.path().display().to_string();
+        run(Path::new("/"), "find", &[&path, "-type", "d", "-delete"]);
     }
 }
 
 /// The hosts are counted from 1.
 pub(super) struct Hosts {
     machines: Vec<Option<Machine>>,
+    init: Init,
     network: Network,
     dir: TempDir,
 }
 
 impl Hosts {
     pub(super) fn new(count: usize) -> Self {
+        Self::with_init(count, Init::Shell)
+    }
+
+    pub(super) fn with_init(count: usize, init: Init) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../scripts/dist.sh");
         let program = binary().display().to_string();
@@ -99,12 +136,13 @@ impl Hosts {
             ],
         );
         let network = Network::new(Subnet::Private, count);
-        let installed = Machine::boot(&dir.path().join("image"), Path::new(""))
+        let installed = Machine::boot(&dir.path().join("image"), Path::new(""), Init::Shell)
             .run("dpkg --no-triggers -i /srv/ozone_*.deb");
         assert!(installed.status.success(), "{installed:?}");
         let machines = (0..count).map(|_| None).collect();
         let mut hosts = Self {
             machines,
+            init,
             network,
             dir,
         };
@@ -114,8 +152,28 @@ impl Hosts {
 
     pub(super) fn boot(&mut self, host: usize) {
         let [own, image] = [&host.to_string(), "image"].map(|name| self.dir.path().join(name));
-        self.machines[host - 1] = Some(self.network.on(host, || Machine::boot(&own, &image)));
+        let init = self.init;
+        self.machines[host - 1] = Some(self.network.on(host, || Machine::boot(&own, &image, init)));
         self.network.set_plugged(host, true);
+        if init == Init::Systemd {
+            self.eventually(host, "systemctl is-active multi-user.target");
+        }
+    }
+
+    /// Lets systemd shut the host down, and boots it again.
+    pub(super) fn reboot(&mut self, host: usize) {
+        let mut machine = self.machines[host - 1].take().unwrap();
+        // The shutdown may kill this command.
+        machine.run("systemctl reboot");
+        machine.unshare.wait().unwrap();
+        drop(machine);
+        self.boot(host);
+    }
+
+    /// Copies an entry of `/srv`, also from a crashed host.
+    pub(super) fn copy(&self, name: &str, from: usize, to: usize) {
+        let (from, to) = (format!("{from}/srv/{name}"), format!("{to}/srv"));
+        run(self.dir.path(), "cp", &["-a", &from, &to]);
     }
 
     /// The other hosts notice only silence.

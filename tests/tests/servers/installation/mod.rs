@@ -1,7 +1,9 @@
 //! `ozone init` and `ozone join`, with the commands of the installation page.
 
 mod hosts;
+mod restore;
 mod revocation;
+mod systemd;
 
 use std::net::TcpListener;
 use std::process::Command;
@@ -41,6 +43,27 @@ fn assert_three_managers(hosts: &Hosts, host: usize) {
     }
 }
 
+/// Hosts poll for new managers.
+fn wait_until_managers_are_known(hosts: &Hosts, host: usize) {
+    hosts.eventually(
+        host,
+        "test $(grep -c 'm.address.' /etc/ozone/cluster/members.xml) = 6",
+    );
+}
+
+/// Tries the servers' files with the user of the running gateway, and with that of the console.
+fn assert_web_is_separate(hosts: &Hosts, host: usize, dirs: &str) {
+    for service in ["s3g", "recon"] {
+        let script = format!(
+            "ids=$(stat -c '--reuid=%u --regid=%g' /proc/$(pgrep -f '^[^ ]*ozone {service}$'))
+             setpriv $ids --clear-groups find /etc/ozone/* /etc/ozone/cluster/* -maxdepth 0 -writable
+             find {dirs} /etc/ozone/host.xml -type f |
+               setpriv $ids --clear-groups sh -c 'while read -r file; do test ! -r $file || echo $file; done'"
+        );
+        assert_eq!(hosts.run(host, &script), "/etc/ozone/host.xml\n");
+    }
+}
+
 #[test]
 fn after_one_command_on_each_host_a_file_survives_the_loss_of_any() {
     let mut hosts = Hosts::new(5);
@@ -69,6 +92,8 @@ fn after_one_command_on_each_host_a_file_survives_the_loss_of_any() {
     hosts.refuses(4, "ozone init", "has joined a cluster");
     hosts.refuses(5, "ozone admin safemode enter", "not authorized");
     hosts.eventually(1, "ozone doctor");
+    assert_web_is_separate(&hosts, 1, "/var/lib/ozone /srv/disk?");
+    (2..=5).for_each(|host| wait_until_managers_are_known(&hosts, host));
 
     let expected = hosts.run(5, &format!("{CONTENT} | cksum"));
     // `make soak` loses each of the four servers in turn.
@@ -104,14 +129,18 @@ fn after_one_command_on_each_host_a_file_survives_the_loss_of_any() {
 
 #[test]
 fn a_cluster_from_up_grows_and_outlives_its_first_host() {
-    let mut hosts = Hosts::new(3);
+    grow_from_up(Hosts::new(3), 1);
+}
+
+/// `members` is the number of OMs, and of SCMs, in `ozone up`.
+fn grow_from_up(mut hosts: Hosts, members: usize) {
     let (up, grow) = (
         "ozone up --dir /srv/cluster",
         page("Growing a cluster from `ozone up`"),
     );
     hosts.run(
         1,
-        &format!("{CONTENT} >/srv/file; {up} >/srv/out 2>&1 & echo $! >/srv/pid"),
+        &format!("{CONTENT} >/srv/file; flock /srv/running {up} --oms {members} --scms {members} >/srv/out 2>&1 &"),
     );
     hosts.eventually(1, "cat /srv/out; grep S3 /srv/out");
     hosts.run(
@@ -119,8 +148,23 @@ fn a_cluster_from_up_grows_and_outlives_its_first_host() {
         "ozone sh volume create vol; ozone sh bucket create vol/old
          for copies in ONE THREE; do ozone sh key put -t RATIS -r $copies vol/old/$copies /srv/file; done",
     );
-    hosts.refuses(1, &grow, "in use by another");
-    hosts.run(1, "kill $(cat /srv/pid); flock /srv/cluster/up.lock true");
+    let shrink = format!("{up} --shrink");
+    hosts.refuses(
+        1,
+        &grow,
+        if members > 1 {
+            &shrink
+        } else {
+            "in use by another"
+        },
+    );
+    hosts.run(
+        1,
+        "kill $(cat /srv/cluster/up.lock); flock /srv/running true",
+    );
+    if members > 1 {
+        hosts.run(1, &shrink);
+    }
 
     let printed = hosts.run(1, &grow);
     hosts.refuses(1, up, "ozone host start");
@@ -133,6 +177,8 @@ fn a_cluster_from_up_grows_and_outlives_its_first_host() {
     });
     hosts.eventually(1, "! ozone host status | grep drain");
     hosts.eventually(2, "ozone doctor");
+    assert_web_is_separate(&hosts, 1, "/srv/cluster");
+    (2..=3).for_each(|host| wait_until_managers_are_known(&hosts, host));
 
     hosts.crash(1);
     let expected = hosts.run(2, &format!("{CONTENT} | cksum"));
@@ -208,6 +254,10 @@ fn a_host_that_fails_the_checks_stays_unchanged() {
     );
     refuses("10.9.0.7", &["not an address of this host"]);
     assert_eq!(fs::read_dir(&dir).unwrap().count(), 1);
+
+    fs::create_dir(dir.path().join("disk/hdds")).unwrap();
+    fs::write(dir.path().join("disk/hdds/VERSION"), "").unwrap();
+    refuses(&address, &["holds the data of a cluster", "--restore"]);
 
     let site = "<configuration><property><name>ozone.om.address</name><value>om</value></property></configuration>";
     fs::write(dir.path().join("ozone-site.xml"), site).unwrap();

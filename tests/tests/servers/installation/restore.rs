@@ -1,0 +1,80 @@
+//! The runbook for the loss of all managers.
+
+use super::*;
+
+const DISKS: [&str; 2] = ["disk1", "disk2"];
+const SETTINGS: &str =
+    "--set ozone.backup.remote=/srv/backups --set ozone.backup.key.file=/srv/backup.key";
+
+/// The managers 1 to 3 are lost, and the empty hosts 6 to 8 get their disks. The datanode 4 and the client 5 remain.
+#[test]
+#[ignore = "long: make soak"]
+fn backups_and_data_disks_restore_the_cluster_on_empty_hosts() {
+    let mut hosts = Hosts::new(8);
+    hosts.run(
+        1,
+        "cd /srv; umask 077; mkdir backups; head -c 32 /dev/urandom | base64 >backup.key; chown ozone backup*",
+    );
+    for host in [2, 3, 6, 7, 8] {
+        hosts.copy("backups", 1, host);
+        hosts.copy("backup.key", 1, host);
+    }
+    let manager = |printed: &str, index| format!("{} {SETTINGS}", join(SERVER, printed, index));
+    let printed = hosts.run(1, &format!("{} {SETTINGS}", page("The first host")));
+    hosts.run(2, &manager(&printed, 0));
+    hosts.run(3, &manager(&printed, 1));
+    hosts.run(4, &join(SERVER, &printed, 2));
+    hosts.run(5, &join("A client", &printed, 3));
+    hosts.run(1, &page("First steps"));
+    let each = |command: &str| {
+        format!("cd /mnt/ozone/s3v/work; for n in $(seq 8); do {CONTENT} | {command}; done")
+    };
+    hosts.run(5, &each("dd of=old$n conv=fsync"));
+    hosts.run(1, "ozone admin backup create");
+    for host in 1..=3 {
+        hosts.crash(host);
+    }
+    for (host, disk) in (1..=3).flat_map(|host| DISKS.map(|disk| (host, disk))) {
+        hosts.copy(disk, host, host + 5);
+    }
+
+    let restore = commands_under(
+        "docs/operations/disaster-recovery.md",
+        "All managers are lost",
+    );
+    hosts.refuses(6, &page("The first host"), "--restore");
+    hosts.refuses(6, &restore, "there is no backup");
+    // These lack the key of the root.
+    hosts.copy("backups", 3, 6);
+    hosts.run(6, &restore);
+    let printed = hosts.run(6, &restore);
+    let commands = [
+        (7, manager(&printed, 0)),
+        (8, manager(&printed, 1)),
+        (4, format!("ozone host stop; {}", join(SERVER, &printed, 2))),
+        (
+            5,
+            format!("umount -l /mnt/ozone; {}", join("A client", &printed, 3)),
+        ),
+    ];
+    thread::scope(|scope| {
+        for (host, command) in &commands {
+            scope.spawn(|| hosts.run(*host, command));
+        }
+    });
+    assert_three_managers(&hosts, 8);
+    hosts.run(5, &each("cmp - old$n"));
+    hosts.run(5, &each("dd of=new$n conv=fsync"));
+    hosts.eventually(6, "ozone admin fsck --accept-losses");
+    for host in 1..=3 {
+        let address = Subnet::Private.address(host);
+        hosts.run(6, &format!("ozone admin cert revoke --host {address}"));
+    }
+    hosts.run(6, "ozone admin backup create");
+    hosts.eventually(7, "ozone doctor; ozone admin fsck");
+
+    wait_until_managers_are_known(&hosts, 5);
+    hosts.crash(6);
+    hosts.run(5, "umount /mnt/ozone; mount /mnt/ozone");
+    hosts.run(5, &each("cmp - old$n; cmp old$n new$n"));
+}
