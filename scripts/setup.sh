@@ -92,7 +92,7 @@ fi
 install dpkg-dev
 [[ $1 == test ]] || exit 0
 
-install acl attr curl e2fsprogs git iproute2 openssl protobuf-compiler sqlite3 xz-utils krb5-kdc krb5-admin-server krb5-user
+install acl attr curl e2fsprogs git iproute2 openssl procps protobuf-compiler sqlite3 xz-utils krb5-kdc krb5-admin-server krb5-user
 install_java client
 # S3 clients: any installed version is sufficient.
 python3 -c 'import boto3' 2>/dev/null || install python3-boto3

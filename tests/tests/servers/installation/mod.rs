@@ -116,7 +116,8 @@ fn after_one_command_on_each_host_a_file_survives_the_loss_of_any() {
         hosts.eventually(lost, "ozone host status");
         hosts.eventually(other, "ozone doctor");
     }
-    hosts.run(3, "ozone admin fsck");
+    // The doctor does not wait for the replicas of open containers to catch up.
+    hosts.eventually(3, "ozone admin fsck");
 
     hosts.crash(5);
     hosts.erase(5);
