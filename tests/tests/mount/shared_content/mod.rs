@@ -7,6 +7,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use ozone_tests::cluster::binary;
+use ozone_tests::ports::free_ports;
 use ozone_tests::wait::wait_for;
 use ozone_tests::{Cluster, ClusterOptions};
 
@@ -16,7 +17,11 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Runs one function of `script`. The script prints requests, one per line, and waits for each reply.
 fn run(script: &str, scenario: &str) {
-    let mut cluster = Cluster::start(ClusterOptions::default());
+    // The second mount outlives a restart, during which another cluster may take the automatic ports.
+    let mut cluster = Cluster::start(ClusterOptions {
+        sets: vec![format!("ozone.om.address=127.0.0.1:{}", free_ports(1)[0])],
+        ..ClusterOptions::default()
+    });
     let here = cluster.bucket("vol", "bucket");
     let second = cluster.mount_again();
     let there = second.path().join("vol/bucket");
