@@ -8,7 +8,7 @@ use ozone_datanode::storage_dirs::VolumeVersion;
 use ozone_scm::{Rebuild, ScmOptions};
 
 use crate::daemon::blocking;
-use crate::output;
+use crate::{output, recover};
 
 const KEPT_AUTHORITY: &str = "The certificate authority is kept.";
 const NEW_AUTHORITY: &str = "A new certificate authority is created. With security on, every host then needs new certificates: \
@@ -44,10 +44,5 @@ pub(crate) async fn scm(options: ScmOptions, data_dir: PathBuf, dry_run: bool) -
         return output::line("Dry run: nothing was changed.");
     }
     blocking(move || plan.run()).await??;
-    output::line(
-        "Done. Next:\n\
-         1. Start all datanodes, this SCM, and the OMs that have stopped.\n\
-         2. Run `ozone admin fsck`, and then `ozone admin fsck --accept-losses`.\n\
-         3. Add the other SCMs: see \"Adding the other members\" in docs/operations/disaster-recovery.md.",
-    )
+    recover::print_next_steps("scm")
 }
