@@ -21,7 +21,9 @@ async fn serve_tenures(scm: &Arc<Scm>) {
         tracing::info!(term = tenure.term(), "became the leader");
         scm.deletions.reset();
         scm.nodes.begin_term(scm.clock.monotonic());
-        scm.epochs.begin_tenure(&tenure, scm.rng.u64());
+        let is_new_cluster = scm.store.model().datanodes().next().is_none();
+        scm.epochs
+            .begin_tenure(&tenure, scm.rng.u64(), is_new_cluster);
         scm.log.set_tenure(Some(tenure.clone()));
         let warm = scm.clone();
         // Prefetch local ids, so that the first allocation does not wait for Raft.

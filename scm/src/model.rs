@@ -5,6 +5,7 @@
 //! only in the tables.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use ozone_common::ids::{ContainerId, DatanodeId, PipelineId};
@@ -14,6 +15,7 @@ use ozone_security::secret_keys::SecretKey;
 
 use crate::container::lifecycle::{Step, step};
 use crate::container::{Container, LifeCycleState};
+use crate::ops::sequence;
 use crate::pipeline::{Pipeline, PipelineState};
 use crate::rows::{
     CertificateRow, DataKeysRow, Datanode, DeletedBlocksRow, DeletedBlocksSummary, EpochRow,
@@ -109,7 +111,17 @@ impl Model {
 
     /// Whether this SCM has ever created the container. Its row may have been removed since.
     pub(crate) fn has_issued(&self, id: ContainerId) -> bool {
-        id.get() <= self.last_of(crate::ops::sequence::CONTAINER_ID)
+        self.containers.contains_key(&id)
+            || (id.get() <= self.last_of(sequence::CONTAINER_ID)
+                && !self.skipped_ids().any(|range| range.contains(&id.get())))
+    }
+
+    /// Returns the newest ranges of container ids that leaders have skipped.
+    pub(crate) fn skipped_ids(&self) -> impl Iterator<Item = RangeInclusive<u64>> {
+        (1..=self.last_of(sequence::SKIPS).min(sequence::KEPT_SKIPS)).map(|skip| {
+            let [after, through] = sequence::skipped(skip).map(|name| self.last_of(&name));
+            after + 1..=through
+        })
     }
 
     /// Returns the containers from `id` on, in id order.
@@ -148,7 +160,7 @@ impl Model {
 
     /// Whether the datanodes may hold blocks. The rows of open containers do not count theirs.
     pub(crate) fn holds_data(&self) -> bool {
-        !self.containers.is_empty() && self.last_of(crate::ops::sequence::LOCAL_ID) > 0
+        !self.containers.is_empty() && self.last_of(sequence::LOCAL_ID) > 0
     }
 
     /// Returns the last value allocated from a counter, or 0.

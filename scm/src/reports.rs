@@ -59,6 +59,7 @@ impl Scm {
         }
         let (accepted, refusal) = match (&refused, id) {
             (None, Some(id)) => {
+                self.hear_witness(id, request.witnessed.as_ref(), &request.containers, true)?;
                 self.accept_registration(id, request).await;
                 (true, String::new())
             }
@@ -87,7 +88,6 @@ impl Scm {
     }
 
     async fn accept_registration(&self, id: DatanodeId, request: RegisterRequest) {
-        self.hear_witness(request.witnessed.as_ref(), &request.containers);
         if self.apply_registration(id, request) {
             self.wait_for_pass().await;
         }
@@ -135,12 +135,15 @@ impl Scm {
         let now = self.clock.monotonic();
         let parsed = request.datanode_uuid.parse::<DatanodeId>();
         let id = parsed.map_err(|error| ScmError::BadRequest(error.to_string()))?;
+        if !self.nodes.view(id).is_some_and(|it| it.registered) {
+            return Ok(reregister);
+        }
+        self.hear_witness(id, request.witnessed.as_ref(), &request.containers, false)?;
         let returned = self.nodes.heartbeat(id, request.storage.clone(), now);
         let (Some(returned), Some(report_sequence)) = (returned, self.nodes.report_sequence(id))
         else {
             return Ok(reregister);
         };
-        self.hear_witness(request.witnessed.as_ref(), &request.containers);
         let changed = {
             let mut report_sequence = report_sequence.lock();
             match report_sequence.heartbeat(request.incarnation, request.sequence) {

@@ -76,7 +76,9 @@ impl Scm {
                 container_count: u32::try_from(self.replicas.count_of(id)).unwrap_or(u32::MAX),
             });
         let epoch = self.store.model().epoch().number;
-        let suspension = self.store.model().suspension().cloned();
+        let suspension = self
+            .dispute()
+            .or_else(|| self.store.model().suspension().cloned());
         let safe_mode_manual = self.store.model().safe_mode().entered;
         StatusResponse {
             leader: self.log.serving_term().is_some(),

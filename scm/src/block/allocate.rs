@@ -306,6 +306,7 @@ impl Scm {
         pipeline: PipelineId,
         owner: &str,
     ) -> Result<ContainerId, ScmError> {
+        self.skip_container_ids().await?;
         self.forget_use_of_closed_containers();
         let found = self.store.model().pipeline(pipeline).cloned();
         let members = found.map(|pipeline| pipeline.members.clone());

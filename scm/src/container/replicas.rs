@@ -33,6 +33,11 @@ pub(crate) struct Replica {
 }
 
 impl Replica {
+    /// Whether another pipeline wrote it, so that it shares only the id with that pipeline's container.
+    pub(crate) fn is_foreign_to(&self, pipeline: PipelineId) -> bool {
+        !pipeline.0.is_nil() && self.pipeline.is_some_and(|own| own != pipeline)
+    }
+
     /// Returns the last commit up to which the replica has all bytes.
     pub(crate) fn complete_through(&self) -> u64 {
         let before_gap = self.first_incomplete_bcsid.checked_sub(1);
@@ -115,7 +120,7 @@ impl Replicas {
         held.into_iter().collect()
     }
 
-    /// Returns the replicas of a container, except on datanodes that were never assigned one.
+    /// Returns the replicas of a container, except on datanodes that were never assigned one, and foreign ones.
     pub(crate) fn of(&self, container: &Container) -> Vec<Replica> {
         self.maps.read().of(container).copied().collect()
     }
@@ -168,7 +173,7 @@ impl Maps {
     fn of<'a>(&'a self, container: &'a Container) -> impl Iterator<Item = &'a Replica> {
         let reported = self.by_container.get(&container.id);
         let reported = reported.into_iter().flatten();
-        reported.filter(|replica| container.may_be_on(replica.node))
+        reported.filter(|it| container.may_be_on(it.node) && !it.is_foreign_to(container.pipeline))
     }
 
     fn set(&mut self, id: ContainerId, replica: Replica) -> bool {
@@ -285,6 +290,18 @@ mod tests {
         // Reports from a datanode that was never assigned the container are ignored.
         assert_eq!(replicas.of(&container(1, &[1])).len(), 1);
         assert_eq!(replicas.used_bytes(&container(1, &[1])), 5);
+    }
+
+    #[test]
+    fn a_replica_that_another_pipeline_wrote_does_not_count() {
+        let replicas = Replicas::default();
+        for (node, pipeline) in [(1, 9), (2, 8)] {
+            let mut report = entry(1, ReplicaState::ReplicaClosed, 0);
+            report.pipeline_id = pipeline_id(pipeline).to_string();
+            replicas.apply_report(node_id(node), &[report], true);
+        }
+        let counted = replicas.of(&container(1, &[1, 2]));
+        assert_eq!((counted.len(), counted[0].node), (1, node_id(1)));
     }
 
     #[test]

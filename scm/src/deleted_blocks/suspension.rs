@@ -9,16 +9,13 @@ use crate::scm::Scm;
 
 impl Scm {
     pub(crate) fn is_deletion_suspended(&self) -> bool {
-        self.store.model().suspension().is_some()
+        self.dispute().is_some() || self.store.model().suspension().is_some()
     }
 
     /// Removes the deletions that are suspended or cancelled from a heartbeat response. They may have been queued before.
     pub(crate) fn withhold_deletions(&self, commands: &mut Vec<wire::Command>) {
-        let model = self.store.model();
-        let (may_delete, void) = (
-            model.suspension().is_none(),
-            model.void_through().cast_signed(),
-        );
+        let may_delete = !self.is_deletion_suspended();
+        let void = self.store.model().void_through().cast_signed();
         commands.retain_mut(|command| match &mut command.body {
             Some(Body::DeleteBlocks(body)) => {
                 body.transactions.retain(|it| it.tx_id > void);

@@ -31,7 +31,10 @@ impl Scm {
         if !model.predates_epoch(id) {
             return None;
         }
-        let (known, replicas) = (model.container(id), self.replicas.reported(id));
+        let (known, mut replicas) = (model.container(id), self.replicas.reported(id));
+        let recorded = known.map(|row| row.pipeline).filter(|it| !it.0.is_nil());
+        let pipeline = recorded.or_else(|| replicas.iter().find_map(|it| it.pipeline));
+        replicas.retain(|it| pipeline.is_none_or(|pipeline| !it.is_foreign_to(pipeline)));
         let is_recorded = |it: &Replica| {
             known.is_some_and(|row| {
                 row.members.contains(&it.node) || (!it.original && row.copies.contains(&it.node))
@@ -46,7 +49,6 @@ impl Scm {
                 .filter(|it| it.original == original && !is_recorded(it));
             new.map(|it| uuid_bytes(it.node)).collect()
         };
-        let pipeline = replicas.iter().find_map(|it| it.pipeline);
         // A container may have gained replicas since it was written.
         let is_replicated = replicas.len() >= Redundancy::THREE.nodes()
             || replicas.iter().filter(|it| it.original).count() > 1;

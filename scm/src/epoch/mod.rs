@@ -6,19 +6,26 @@
 mod adoption;
 mod evidence;
 mod request;
+mod skip;
 
-use ozone_proto::scm::{ContainerReplica, ScmPosition};
+use std::time::Duration;
+
+use ozone_common::ids::{ContainerId, DatanodeId};
+use ozone_proto::scm::{ContainerReplica, DeletionSuspension, ScmPosition};
 use ozone_raft::Tenure;
 
-use self::evidence::{Evidence, Standing};
+use self::evidence::{Evidence, Leader, Standing};
 pub(crate) use self::request::EpochRequest;
 pub use self::request::request_epoch;
+use crate::container::id_from_wire;
 use crate::error::ScmError;
 use crate::lock::Mutex;
 use crate::ops::{Command, EPOCH_VERSION, RotateSecretKey, StartEpoch, sequence};
 use crate::scm::Scm;
 
 const DETECTED: &str = "SCM has lost changes that its datanodes know, as after a start from an old copy of its directories";
+const UNDECIDED: &str =
+    "one datanode knows changes that SCM lacks, and SCM waits for the reports of the others";
 const SUPERSEDED: &str = "the datanodes follow a later epoch of SCM: stop this SCM. If no other one serves the cluster, run `ozone scm --recover` on one member";
 
 /// The soft state from which the need for an epoch follows.
@@ -27,6 +34,10 @@ pub(crate) struct Epochs {
     evidence: Mutex<Evidence>,
     /// The term, the id and the inherited index of this SCM's last tenure.
     tenure: Mutex<ScmPosition>,
+    /// The term that began before the cluster had a datanode. Its containers count from 1.
+    founded_in: Mutex<Option<u64>>,
+    /// The last term that has skipped container ids. Locked while a skip or an epoch raises the counter.
+    skipped_in: tokio::sync::Mutex<Option<u64>>,
 }
 
 impl Epochs {
@@ -35,11 +46,14 @@ impl Epochs {
             request,
             evidence: Mutex::default(),
             tenure: Mutex::default(),
+            founded_in: Mutex::default(),
+            skipped_in: tokio::sync::Mutex::default(),
         }
     }
 
     /// Must precede the service as the leader. `id` is random.
-    pub(crate) fn begin_tenure(&self, tenure: &Tenure, id: u64) {
+    pub(crate) fn begin_tenure(&self, tenure: &Tenure, id: u64, is_new_cluster: bool) {
+        *self.founded_in.lock() = is_new_cluster.then(|| tenure.term());
         *self.tenure.lock() = ScmPosition {
             term: tenure.term(),
             index: tenure.inherited_index(),
@@ -54,17 +68,56 @@ impl Epochs {
     }
 }
 
+fn dispute_reason(node: DatanodeId) -> String {
+    format!(
+        "datanode {node} alone claims that SCM has lost changes. If SCM's directories were put back, run `ozone scm --recover`. Otherwise see \"A single witness\" in docs/operations/disaster-recovery.md"
+    )
+}
+
 impl Scm {
-    /// Takes the evidence in a datanode's report. Must precede any other use of the report.
-    pub(crate) fn hear_witness(&self, seen: Option<&ScmPosition>, replicas: &[ContainerReplica]) {
-        let own = self.epochs.tenure.lock().tenure;
-        let mut evidence = self.epochs.evidence.lock();
-        if let Some(seen) = seen.filter(|it| it.cluster_id == self.identity.cluster_id) {
-            evidence.add(seen, own != 0 && seen.tenure == own);
+    /// Takes the evidence in a datanode's report. Must precede any other use of the report. A registration replaces the
+    /// datanode's earlier evidence. Fails if the datanode alone follows a later leader: it would ignore all commands.
+    pub(crate) fn hear_witness(
+        &self,
+        node: DatanodeId,
+        seen: Option<&ScmPosition>,
+        replicas: &[ContainerReplica],
+        is_registration: bool,
+    ) -> Result<(), ScmError> {
+        let seen = seen.filter(|it| it.cluster_id == self.identity.cluster_id);
+        let tenure = self.epochs.tenure.lock().tenure;
+        {
+            let model = self.store.model();
+            let ids = replicas
+                .iter()
+                .filter_map(|it| id_from_wire(it.container_id));
+            let unknown = ids.filter(|id| !model.has_issued(*id)).max();
+            let mut evidence = self.epochs.evidence.lock();
+            if is_registration {
+                evidence.forget(node);
+            }
+            evidence.add_report(
+                node,
+                unknown.unwrap_or_default().get(),
+                self.clock.monotonic(),
+            );
+            if let Some(seen) = seen {
+                evidence.add_position(node, seen, tenure != 0 && seen.tenure == tenure);
+            }
         }
-        for replica in replicas {
-            evidence.add_container(replica.container_id.cast_unsigned());
+        let follows_another = seen
+            .zip(self.inherited_position())
+            .is_some_and(|(seen, own)| (seen.epoch, seen.term) > (own.epoch, own.term));
+        if follows_another && matches!(self.standing(), Standing::Disputed(_)) {
+            return Err(ScmError::Refused(dispute_reason(node)));
         }
+        Ok(())
+    }
+
+    /// Discards the evidence of the datanodes that have been silent for the dead interval.
+    pub(crate) fn forget_dead_witnesses(&self, now: Duration) {
+        let time = now.saturating_sub(self.settings.health_timeouts.dead);
+        self.epochs.evidence.lock().forget_before(time);
     }
 
     /// Returns the leader's position, with the index at the start of its tenure.
@@ -94,25 +147,55 @@ impl Scm {
         })
     }
 
+    /// Compares the evidence with this SCM's state. Returns `None` unless it leads throughout.
+    fn weigh<T>(&self, compare: impl FnOnce(&Evidence, &Leader<'_>) -> T) -> Option<T> {
+        let position = self.inherited_position()?;
+        let model = self.store.model();
+        let leader = Leader {
+            position: &position,
+            now_ms: self.clock.wall_ms(),
+            has_issued: &|id| model.has_issued(ContainerId(id)),
+        };
+        let result = compare(&self.epochs.evidence.lock(), &leader);
+        (self.log.serving_term() == Some(position.term)).then_some(result)
+    }
+
     fn standing(&self) -> Standing {
-        // Read first: a later report may name a container that is newer than the position.
-        let evidence = *self.epochs.evidence.lock();
-        match self.inherited_position() {
-            None => Standing::Current,
-            Some(_) if self.epochs.request.pending().is_some() => Standing::Behind,
-            Some(own) => evidence.judge(&own, || self.log.group().members().len() > 1),
+        if self.log.serving_term().is_some() && self.epochs.request.pending().is_some() {
+            return Standing::Behind;
         }
+        if self.weigh(Evidence::has_claim) != Some(true) {
+            return Standing::Current;
+        }
+        let (has_peers, now) = (self.log.group().members().len() > 1, self.clock.monotonic());
+        let mut expected: Vec<_> = self.store.model().datanodes().map(|it| it.id).collect();
+        // The registry learns of the recorded datanodes only in the first pass.
+        expected.retain(|id| self.nodes.silence(*id, now).is_none() || !self.is_silent(*id));
+        self.weigh(|evidence, leader| evidence.judge(leader, has_peers, &expected))
+            .unwrap_or(Standing::Current)
     }
 
     /// Whether this SCM leads with a state on which it must not act.
     pub(crate) fn is_outdated(&self) -> bool {
-        self.standing() != Standing::Current
+        !matches!(self.standing(), Standing::Current | Standing::Disputed(_))
+    }
+
+    /// Returns the suspension that lasts while a single datanode claims a loss. It is not stored, and has the id 0.
+    pub(crate) fn dispute(&self) -> Option<DeletionSuspension> {
+        let Standing::Disputed(node) = self.standing() else {
+            return None;
+        };
+        Some(DeletionSuspension {
+            reason: dispute_reason(node),
+            ..DeletionSuspension::default()
+        })
     }
 
     /// Explains [`Self::is_outdated`].
     pub(crate) fn outdated_reason(&self) -> Option<String> {
         match self.standing() {
-            Standing::Current => None,
+            Standing::Current | Standing::Disputed(_) => None,
+            Standing::Undecided => Some(UNDECIDED.to_owned()),
             Standing::Superseded => Some(SUPERSEDED.to_owned()),
             Standing::Behind => Some(match self.epoch_obstacle() {
                 Some(command) => format!(
@@ -127,9 +210,11 @@ impl Scm {
     /// Makes a caller retry, here or at another SCM, unless the state is current or only an operator can make it so.
     pub(crate) fn require_current(&self) -> Result<(), ScmError> {
         match self.standing() {
-            Standing::Current => Ok(()),
+            Standing::Current | Standing::Disputed(_) => Ok(()),
             Standing::Behind if self.epoch_obstacle().is_some() => Ok(()),
-            Standing::Behind | Standing::Superseded => Err(ScmError::NotLeader),
+            Standing::Undecided | Standing::Behind | Standing::Superseded => {
+                Err(ScmError::NotLeader)
+            }
         }
     }
 
@@ -160,12 +245,12 @@ impl Scm {
         if self.standing() != Standing::Behind || self.epoch_obstacle().is_some() {
             return Ok(false);
         }
-        let last_container = self.store.model().last_of(sequence::CONTAINER_ID);
+        let term = self.log.serving_term();
+        let _counter = self.epochs.skipped_in.lock().await;
         let number = self
-            .epochs
-            .evidence
-            .lock()
-            .next_epoch(last_container, self.clock.wall_ms());
+            .weigh(Evidence::next_epoch)
+            .filter(|_| self.log.serving_term() == term);
+        let number = number.ok_or(ScmError::NotLeader)?;
         let reason = self.epoch_reason();
         let start = StartEpoch {
             number,
@@ -178,6 +263,9 @@ impl Scm {
             reason,
             "began a new epoch: deletion is suspended until `ozone admin fsck --accept-losses`"
         );
+        if self.epochs.request.pending().is_none() {
+            self.epochs.evidence.lock().mark_heeded();
+        }
         self.nodes.begin_term(self.clock.monotonic());
         self.epochs.request.fulfil().await;
         self.resume_workers();

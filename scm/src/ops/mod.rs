@@ -89,6 +89,15 @@ pub(crate) mod sequence {
     pub(crate) const CERTIFICATE_ID: &str = "CertificateId";
     /// A new epoch raises all of these.
     pub(crate) const ALL: &[&str] = &[LOCAL_ID, CONTAINER_ID, DELETED_TX_ID, CERTIFICATE_ID];
+    /// Counts the skips of container ids.
+    pub(crate) const SKIPS: &str = "containerIdSkips";
+    /// This many skipped ranges stay on record.
+    pub(crate) const KEPT_SKIPS: u64 = 64;
+
+    /// Returns the counters that hold the id before the range of a skip, and the last id in it.
+    pub(crate) fn skipped(skip: u64) -> [String; 2] {
+        ["After", "Through"].map(|bound| format!("containerIdSkipped{bound}{}", skip % KEPT_SKIPS))
+    }
 }
 
 /// One entry of the log.

@@ -241,7 +241,16 @@ impl<'a> Run<'a> {
                 let model = self.scm.store.model();
                 let awaits_adoption =
                     |id| model.predates_epoch(id) && model.container(id).is_none();
-                held.retain(|id| !model.has_issued(*id) || awaits_adoption(*id));
+                let is_foreign = |id| {
+                    model.container(id).is_some_and(|row| {
+                        self.scm
+                            .replicas
+                            .reported(id)
+                            .iter()
+                            .any(|it| it.node == node.id && it.is_foreign_to(row.pipeline))
+                    })
+                };
+                held.retain(|id| !model.has_issued(*id) || awaits_adoption(*id) || is_foreign(*id));
             }
             self.count.add_unknown(node.id, held);
             tokio::task::yield_now().await;

@@ -79,6 +79,8 @@ pub(super) async fn run(args: FsckArgs, config: Config) -> ExitCode {
         Check::new(&args, &cluster, &mut report).run().await?;
         match suspension {
             _ if !args.accept_losses => {}
+            // SCM has not stored this suspension, so an agreement cannot end it.
+            Some(suspension) if suspension.id == 0 => anyhow::bail!(suspension.reason),
             Some(suspension) => losses::accept(&args, &cluster, suspension.id, &mut report).await?,
             None => eprintln!("Deletion is not suspended: --accept-losses has changed nothing."),
         }

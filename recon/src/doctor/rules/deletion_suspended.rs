@@ -11,6 +11,16 @@ const LOST_DECISIONS: &str =
 pub(super) fn check(seen: &Observation) -> Vec<Finding> {
     let suspension = seen.status().and_then(|status| status.suspension.as_ref());
     let finding = suspension.map(|suspension| {
+        // SCM stores no suspension for an unconfirmed claim.
+        if suspension.id == 0 {
+            return Finding::new(
+                Warning,
+                "deletion is suspended, because a datanode contradicts SCM",
+            )
+            .cause(&suspension.reason)
+            .effect("no space is freed, and SCM may refuse that datanode")
+            .command("ozone admin datanode list");
+        }
         let more = if suspension.new_epoch {
             LOST_DECISIONS
         } else {

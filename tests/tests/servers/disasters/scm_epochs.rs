@@ -15,6 +15,9 @@ use super::{accept_losses, copy_dir, put_back};
 
 /// Too large to be stored inline.
 const KEY_SIZE: usize = 100 << 10;
+/// The protobuf tag of `ScmPosition.last_container`.
+const COUNTER_TAG: u64 = 6 << 3;
+const DISPUTE: &str = "alone claims";
 const NEW_EPOCH: &str = "began a new epoch";
 
 fn options(datanodes: usize) -> DaemonOptions {
@@ -23,6 +26,7 @@ fn options(datanodes: usize) -> DaemonOptions {
         replication: if datanodes < 3 { "ONE" } else { "THREE" },
         properties: vec![
             ("ozone.block.deleting.service.interval", "1s"),
+            ("hdds.heartbeat.interval", "500ms"),
             ("ozone.om.freed.block.grace", "1s"),
         ],
         ..DaemonOptions::default()
@@ -119,15 +123,17 @@ fn accept(cluster: &Daemons) {
     });
 }
 
-/// Waits until SCM 1 has applied such a command since its start.
+/// Counts the commands of a kind that SCM 1 has applied since its start.
+fn applied(cluster: &Daemons, op: &str) -> u64 {
+    metrics::sum(
+        cluster.http_port(Daemon::Scm),
+        "scm_applied_commands_total",
+        &[format!("op=\"{op}\"")],
+    )
+}
+
 fn wait_applied(scms: &Scms, op: &str) {
-    let (port, labels) = (
-        scms.daemons.http_port(Daemon::Scm),
-        [format!("op=\"{op}\"")],
-    );
-    wait_until(op, || {
-        metrics::sum(port, "scm_applied_commands_total", &labels) > 0
-    });
+    wait_until(op, || applied(&scms.daemons, op) > 0);
 }
 
 fn copy_of(scms: &Scms, n: usize) -> PathBuf {
@@ -138,6 +144,7 @@ fn take_copies(scms: &mut Scms, members: &[usize]) {
     restart(scms, members, |scms, n| {
         copy_dir(&scms.dir(n), &copy_of(scms, n))
     });
+    scms.daemons.doctor().clears("safe_mode");
 }
 
 fn go_back(scms: &mut Scms, members: &[usize]) {
@@ -151,6 +158,51 @@ fn restart(scms: &mut Scms, members: &[usize], meanwhile: impl Fn(&Scms, usize))
     members.iter().for_each(|&n| meanwhile(scms, n));
     members.iter().for_each(|&n| scms.spawn(n));
     members.iter().for_each(|&n| scms.wait_healthy(n));
+}
+
+fn witness_file(cluster: &Daemons, n: usize) -> PathBuf {
+    cluster
+        .dir()
+        .join(format!("datanode-{n}/metadata/datanode.witness"))
+}
+
+/// Returns the last varint of a datanode's saved position. Once there is a container, that is SCM's counter.
+fn saved_counter(cluster: &Daemons, n: usize) -> u64 {
+    let file = fs::read(witness_file(cluster, n)).unwrap_or_default();
+    let mut reversed = file.into_iter().rev().map(u64::from);
+    let mut value = reversed.next().unwrap_or(0);
+    for byte in reversed {
+        match byte {
+            0x80.. => value = (value << 7) | (byte & 0x7f),
+            COUNTER_TAG => return value,
+            _ => break,
+        }
+    }
+    0
+}
+
+/// Restarts datanode 1 with a position whose protobuf `field` has this value, under a valid CRC-32C.
+fn forge_position(scms: &mut Scms, field: u8, mut value: u64) {
+    let cluster_id = scms.version(1, "clusterID");
+    let mut body = vec![0x0a, u8::try_from(cluster_id.len()).unwrap()];
+    body.extend(cluster_id.bytes().chain([field << 3]));
+    while value >= 0x80 {
+        body.push(value.to_le_bytes()[0] | 0x80);
+        value >>= 7;
+    }
+    body.push(value.to_le_bytes()[0]);
+    let checksum = !body.iter().fold(!0, |crc: u32, byte| {
+        (0..8).fold(crc ^ u32::from(*byte), |crc, _| {
+            (crc >> 1) ^ ((crc & 1) * 0x82f6_3b78)
+        })
+    });
+    scms.daemons.kill9(Daemon::Datanode(1));
+    fs::write(
+        witness_file(&scms.daemons, 1),
+        [&checksum.to_be_bytes()[..], &body[..]].concat(),
+    )
+    .unwrap();
+    scms.daemons.spawn(Daemon::Datanode(1));
 }
 
 fn rebuild(scms: &Scms, flags: &[&str]) -> String {
@@ -216,7 +268,7 @@ fn an_old_copy_of_scm_adopts_newer_containers_repeats_no_id_and_deletes_only_aft
 }
 
 #[test]
-fn failovers_begin_no_epoch_but_old_copies_of_three_scms_do_although_no_container_is_new() {
+fn failovers_begin_no_epoch_but_old_copies_of_three_scms_do_although_no_replica_is_new() {
     let mut scms = Scms::three(options(1));
     scms.start_primary();
     scms.join(2);
@@ -226,16 +278,16 @@ fn failovers_begin_no_epoch_but_old_copies_of_three_scms_do_although_no_containe
     take_copies(&mut scms, &ALL);
     let paused = scms.leader();
     scms.signal(paused, Signal::SIGSTOP);
-    let position = scms
-        .daemons
-        .dir()
-        .join("datanode-1/metadata/datanode.witness");
     close(&scms.daemons, &block);
     scms.signal(paused, Signal::SIGCONT);
     scms.wait_healthy(paused);
-    let saved = fs::read(&position).ok();
-    run(&scms.daemons, "admin replicationmanager start");
-    wait_until("a saved position", || fs::read(&position).ok() != saved);
+    scms.daemons.doctor().clears("safe_mode");
+    // A restarted group may reach the same terms and indexes by elections alone, but not the same counter.
+    let unused = run(&scms.daemons, "admin container create");
+    let unused: u64 = unused.split(' ').nth(1).unwrap().parse().unwrap();
+    wait_until("a saved position", || {
+        saved_counter(&scms.daemons, 1) >= unused
+    });
     assert!(ALL.iter().all(|&n| !scms.log(n).contains(NEW_EPOCH)));
 
     scms.daemons.kill9(Daemon::Datanode(1));
@@ -328,6 +380,72 @@ fn a_replica_that_has_moved_is_found_and_a_deletion_from_before_the_epoch_is_can
     assert!(spared.file(&scms.daemons.data_dir(2)).is_some());
     run(&scms.daemons, &decommission);
     accept(&scms.daemons);
+}
+
+#[test]
+fn a_false_position_of_one_datanode_only_pauses_deletion() {
+    let mut scms = Scms::single(options(2));
+    scms.start_primary();
+    start_others(&mut scms.daemons);
+    let (epoch, counter) = (2, 6);
+    for (n, field, value) in [(1, epoch, 5), (2, counter, 1 << 51)] {
+        let block = put(&scms.daemons, n);
+        close(&scms.daemons, &block);
+        forge_position(&mut scms, field, value);
+        let cluster = &mut scms.daemons;
+        cluster.doctor().finds("deletion_suspended", &[DISPUTE]);
+        delete(cluster, n);
+        wait_until("a queued deletion", || {
+            applied(cluster, "AddDeletedBlocks") >= n
+        });
+        run(cluster, "admin container create");
+        assert!(
+            !cluster
+                .ozone(&["admin", "fsck", "--accept-losses"])
+                .status
+                .success()
+        );
+        assert_eq!(files(cluster, &block).len(), 1);
+
+        cluster.kill9(Daemon::Datanode(1));
+        fs::remove_file(witness_file(cluster, 1)).unwrap();
+        cluster.start_one(Daemon::Datanode(1));
+        cluster.doctor().clears("deletion_suspended");
+        wait_until("a deleted block", || files(cluster, &block).is_empty());
+    }
+    assert!(put(&scms.daemons, 3).container < 1000);
+    assert!(!scms.log(1).contains(NEW_EPOCH));
+}
+
+#[test]
+fn an_old_copy_that_hears_no_witness_repeats_no_id_and_keeps_the_data_of_a_late_one() {
+    let mut scms = Scms::single(options(1));
+    scms.start_primary();
+    start_others(&mut scms.daemons);
+    scms.daemons.doctor().clears("safe_mode");
+    take_copies(&mut scms, &[1]);
+    let lost = put(&scms.daemons, 1);
+    scms.daemons.kill9(Daemon::Datanode(1));
+    // As if it had not saved the last second.
+    fs::write(witness_file(&scms.daemons, 1), "").unwrap();
+    go_back(&mut scms, &[1]);
+
+    let cluster = &mut scms.daemons;
+    let ignorant = Daemon::Datanode(cluster.add_datanode());
+    cluster.start_one(ignorant);
+    cluster.doctor().clears("safe_mode");
+    let new = put(cluster, 2);
+    assert!(new.container > lost.container && new.local > lost.local);
+
+    cluster.start_one(Daemon::Datanode(1));
+    cluster.doctor().finds("deletion_suspended", &[DISPUTE]);
+    cluster.doctor().finds("containers_unknown", &[]);
+    restart(&mut scms, &[1], |scms, n| {
+        drop(scms.succeed(n, &["scm", "--recover"]))
+    });
+    wait_for_epoch(&scms.daemons, "only member");
+    accept(&scms.daemons);
+    assert_readable(&scms.daemons, &[1, 2]);
 }
 
 /// Issues the files with which servers join and commands run.

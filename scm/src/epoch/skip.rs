@@ -1,0 +1,53 @@
+//! Keeps container ids unique although the leader may have lost changes that no datanode has shown yet.
+//!
+//! Before its first container, a leader raises the counter to the time in ms. It records the skipped range, so that a
+//! container of the lost time does not pass for a deleted one. Every release can apply these commands.
+
+use crate::error::ScmError;
+use crate::ops::{Command, SequenceRange, sequence};
+use crate::scm::Scm;
+
+impl Scm {
+    /// Must precede the creation of a container. Does its work once in a tenure. Fails if the tenure ends.
+    pub(crate) async fn skip_container_ids(&self) -> Result<(), ScmError> {
+        let mut skipped_in = self.epochs.skipped_in.lock().await;
+        let term = self.log.serving_term().ok_or(ScmError::NotLeader)?;
+        if *skipped_in == Some(term) || *self.epochs.founded_in.lock() == Some(term) {
+            return Ok(());
+        }
+        // Also a barrier: the commands of a cancelled attempt are applied before this one.
+        let skip = self.advance(sequence::SKIPS, 1).await?;
+        let (last, target) = {
+            let model = self.store.model();
+            let ends = model.skipped_ids().map(|range| *range.end());
+            (
+                model.last_of(sequence::CONTAINER_ID),
+                ends.fold(self.clock.wall_ms(), u64::max),
+            )
+        };
+        // In this order, the range covers no issued id after a crash.
+        let [after, through] = sequence::skipped(skip);
+        for (name, value) in [
+            (after.as_str(), last),
+            (through.as_str(), target),
+            (sequence::CONTAINER_ID, target),
+        ] {
+            let count = value.saturating_sub(self.store.model().last_of(name));
+            if self.log.serving_term() != Some(term) {
+                return Err(ScmError::NotLeader);
+            }
+            if count > 0 {
+                self.advance(name, count).await?;
+            }
+        }
+        *skipped_in = Some(term);
+        Ok(())
+    }
+
+    async fn advance(&self, name: &str, count: u64) -> Result<u64, ScmError> {
+        let name = name.to_owned();
+        self.log
+            .propose(Command::SequenceRange(SequenceRange { name, count }))
+            .await
+    }
+}
