@@ -43,6 +43,8 @@ use crate::store::{Store, View};
 pub struct Replica {
     pub state: Arc<OmState>,
     pub group: Arc<Group>,
+    /// The address for clients. The membership may lack it, or hold an earlier one, when a tenure begins.
+    pub(crate) address: String,
     /// The client of SCM, which also signs block tokens.
     pub blocks: Blocks,
     pub(crate) block_pool: BlockPool,

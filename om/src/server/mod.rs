@@ -321,7 +321,8 @@ impl OmServer {
         let group = group::open(group_options, &host, state.clone()).await?;
         let is_alone = nodes.is_single() && group.members().len() == 1;
         let stores = (state, reports, secrets);
-        let replica = Arc::new(replica(&options, stores, group, blocks, &channels)?);
+        let member = (group, nodes.own.address.with_port(port).to_string());
+        let replica = Arc::new(replica(&options, stores, member, blocks, &channels)?);
         let http = serve_http(&options, &nodes.own, &replica).await?;
         let (workers, metrics) = start_workers(&options, &dirs, &replica, tokens)?;
         let backups = backups::schedule(&options.config, &version, &replica, &workers)?;
@@ -459,13 +460,14 @@ impl OmServer {
 fn replica(
     options: &OmOptions,
     (state, reports, secrets): (Arc<OmState>, ReportStore, Secrets),
-    group: Arc<Group>,
+    (group, address): (Arc<Group>, String),
     blocks: Blocks,
     channels: &Arc<Channels>,
 ) -> Result<Replica> {
     Ok(Replica {
         state,
         group,
+        address,
         blocks,
         block_pool: BlockPool::new(&options.config, options.clock.clone()).map_err(start)?,
         datanodes: Datanodes::new(

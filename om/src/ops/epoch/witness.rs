@@ -3,7 +3,9 @@
 
 use std::time::Duration;
 
-use ozone_proto::epoch::{BeginEpochRequest, OmRecord, WitnessOmRequest, WitnessOmResponse};
+use ozone_proto::epoch::{
+    BeginEpochRequest, OmRecord, Position, WitnessOmRequest, WitnessOmResponse,
+};
 use ozone_proto::om::Status;
 use ozone_proto::om::om_request::Body;
 
@@ -56,12 +58,14 @@ impl<'a> Witness<'a> {
             self.begin_epoch(found.record.clone(), reason, &mut known)
                 .await?;
         }
-        let (own, expected) = (
-            self.own_record().await?,
-            found.record.and_then(|record| record.position),
-        );
+        let own = self.own_record().await?;
         let position = own.position;
-        if found.outdated || position.unwrap_or_default() != expected.unwrap_or_default() {
+        let is_stored = match &found.record {
+            Some(record) => *record == own,
+            None => position == Some(Position::default()),
+        };
+        if found.outdated || !is_stored {
+            let expected = found.record.and_then(|record| record.position);
             let record = Some(own);
             self.leader
                 .blocks
@@ -128,7 +132,7 @@ impl<'a> Witness<'a> {
         if seen.epoch >= own.epoch && !self.leader.descends_from(seen).await? {
             // Two OMs cannot serve at one address, so a sole OM there has no rival.
             let has_no_rival =
-                self.leader.group.is_sole_voter() && record.address == self.own_address();
+                self.leader.group.is_sole_voter() && record.address == self.leader.address;
             if seen.epoch > own.epoch && !has_no_rival {
                 return Err(OmError::Start(format!(
                     "this OM has epoch {}, but the OM at {} has since begun epoch {}: empty this OM's directories and run \
@@ -174,19 +178,8 @@ impl<'a> Witness<'a> {
         Ok(OmRecord {
             position: Some(position),
             next_id,
-            address: self.own_address(),
+            address: self.leader.address.clone(),
         })
-    }
-
-    fn own_address(&self) -> String {
-        let group = &self.leader.group;
-        let id = group.leader().map(|leader| leader.id);
-        let own = group
-            .members()
-            .into_iter()
-            .find(|member| Some(member.id) == id);
-        own.map(|member| member.info.client_address)
-            .unwrap_or_default()
     }
 }
 

@@ -28,7 +28,14 @@ pub(crate) fn accept_losses(cluster: &Daemons) {
 
 /// Makes the OM report its position now. SCM may otherwise lack the last second before a kill.
 pub(crate) fn report_position(cluster: &Daemons) {
-    cluster.ozone(&["admin", "fsck", "--settle", "1s", "--accept-losses"]);
+    cluster.ozone(&[
+        "admin",
+        "fsck",
+        "--settle",
+        "1s",
+        "--accept-losses",
+        "--dry-run",
+    ]);
 }
 
 /// Copies the directory of a stopped server to `to`, which must not exist.

@@ -11,6 +11,7 @@ use nix::sys::signal::Signal;
 use ozone_tests::ageing::EAGER;
 use ozone_tests::blocks::BlockLocation;
 use ozone_tests::content::{bytes, write_durably};
+use ozone_tests::ports::free_ports;
 use ozone_tests::refused::{assert_logged, assert_refused};
 use ozone_tests::s3::Gateway;
 use ozone_tests::shell::errno;
@@ -373,10 +374,21 @@ fn an_empty_namespace_over_stored_data_must_be_forced_and_keeps_the_blocks() {
     assert_refused(&refused, &["hold data", "backup restore", "--force"]);
     assert_refused(&cluster.refused(Daemon::Om), &["no VERSION file"]);
 
+    let address = cluster.property("ozone.om.address").to_owned();
+    cluster.set(
+        "ozone.om.address",
+        &format!("127.0.0.1:{}", free_ports(1)[0]),
+    );
     cluster.succeed(&["om", "--init", "--force"]);
     cluster.start_one(Daemon::Om);
     assert_suspended(&cluster);
     assert_eq!(fsck(&cluster, &[])["unreferencedBlocks"], 1);
+
+    // SCM learns the address of an idle OM too. With another one, the old copy would stop for a rival.
+    cluster.kill9(Daemon::Om);
+    cluster.set("ozone.om.address", &address);
+    cluster.start_one(Daemon::Om);
+    report_position(&cluster);
     with_om_down(&mut cluster, restore);
     accept_losses(&cluster);
     assert_intact(&cluster, &["old"]);
