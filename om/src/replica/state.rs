@@ -31,8 +31,9 @@ pub struct OmState {
     feed_bytes: usize,
     /// Locked only briefly, because requests query the cache concurrently with apply.
     retry_cache: Mutex<RetryCache>,
-    /// Notifies only when the tenure changes.
-    position: watch::Sender<Position>,
+    position: RwLock<Position>,
+    /// The tenure of the last command whose rows are readable.
+    written_tenure: watch::Sender<u64>,
     /// The checkpoints of bucket snapshots.
     pub checkpoints: Checkpoints,
 }
@@ -65,7 +66,8 @@ impl OmState {
             options,
             feed_bytes,
             retry_cache: Mutex::default(),
-            position: watch::Sender::default(),
+            position: RwLock::default(),
+            written_tenure: watch::Sender::default(),
         };
         match state.open_store() {
             Err(error) if state.alarm().cause().is_none() => Err(error),
@@ -81,6 +83,7 @@ impl OmState {
         self.set_position(history::position(&store)?);
         *self.retry_cache.lock() = retry_cache;
         *self.store.write() = Some(Arc::new(store));
+        self.position_written();
         Ok(())
     }
 
@@ -109,21 +112,31 @@ impl OmState {
 
     /// Returns the position of the last command. It is committed, but its rows may not be readable yet.
     pub(crate) fn position(&self) -> Position {
-        *self.position.borrow()
+        *self.position.read()
     }
 
     pub(crate) fn set_position(&self, position: Position) {
-        self.position
-            .send_if_modified(|known| std::mem::replace(known, position).tenure != position.tenure);
+        *self.position.write() = position;
     }
 
-    /// Completes when the last command belongs to another tenure than `tenure`.
+    /// Announces that the rows of the position are readable.
+    pub(crate) fn position_written(&self) {
+        let tenure = self.position().tenure;
+        self.written_tenure
+            .send_if_modified(|known| std::mem::replace(known, tenure) != tenure);
+    }
+
+    pub(crate) fn written_tenure(&self) -> u64 {
+        *self.written_tenure.borrow()
+    }
+
+    /// Completes when the rows show another tenure than `tenure`.
     pub(crate) async fn tenure_changed(&self, tenure: u64) {
         // `self` holds the sender.
         let _ = self
-            .position
+            .written_tenure
             .subscribe()
-            .wait_for(|position| position.tenure != tenure)
+            .wait_for(|written| *written != tenure)
             .await;
     }
 

@@ -48,6 +48,7 @@ fn apply_all(state: &OmState, commands: &[Command], position: &[u8]) -> Result<V
     // Before the write, so that no reply carries an older position than that of its rows.
     state.set_position(reached);
     store.write_commands(rows, commands.last().map(|_| reached.index))?;
+    state.position_written();
     if matches!(step, Some(SnapshotStep::Create)) {
         complete_last_snapshot(&store, &state.checkpoints)?;
     }

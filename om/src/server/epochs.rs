@@ -7,7 +7,7 @@ use ozone_common::disk::Disk;
 use tokio::time::timeout;
 
 use crate::error::{OmError, Result};
-use crate::ops::epoch::witness::SCM_PATIENCE;
+use crate::ops::epoch::witness::Witness;
 use crate::request::runner::Runner;
 use crate::server::{blocking, start};
 use crate::store::storage_dirs::StorageDirs;
@@ -15,8 +15,6 @@ use crate::store::storage_dirs::StorageDirs;
 /// The reason of the epoch that `--init --force` requests.
 pub(super) const FORCED_INIT: &str = "an empty namespace was forced";
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
-/// A report reads the rows, which show a new tenure a moment after the position does.
-const WRITE_DELAY: Duration = Duration::from_millis(10);
 /// How long a stopping OM waits for SCM, which may have stopped first.
 const LAST_REPORT_TIMEOUT: Duration = Duration::from_millis(300);
 
@@ -34,6 +32,8 @@ pub(super) struct EpochKeeper {
     storage: (Arc<dyn Disk>, StorageDirs),
     /// The reason of a requested epoch that has not begun yet.
     requested: Option<String>,
+    /// Whether the tenure began with an empty namespace, and SCM has yet to say that no data exists.
+    may_hide_data: bool,
 }
 
 impl EpochKeeper {
@@ -47,27 +47,27 @@ impl EpochKeeper {
         let (disk, dirs) = storage.clone();
         let requested = blocking(move || dirs.requested_epoch(&*disk)).await?;
         let leader = runner.leader.clone();
-        let mut keeper = Self {
-            runner,
-            storage,
-            requested,
-        };
         let (is_empty, has_scm) = (
             leader.state.position().index == 0,
             leader.blocks.has_answered(),
         );
-        match keeper.requested.as_deref() {
+        let mut keeper = Self {
+            runner: runner.clone(),
+            storage,
+            may_hide_data: is_empty && requested.is_none(),
+            requested,
+        };
+        if keeper.requested.as_deref() == Some(FORCED_INIT) && !is_empty {
             // Another founder has led first.
-            Some(FORCED_INIT) if !is_empty => keeper.clear_request().await?,
-            None if is_empty && has_scm => {
-                let info = timeout(SCM_PATIENCE, leader.blocks.scm_info()).await;
-                if matches!(info, Ok(Ok(info)) if info.holds_data()) {
-                    return Err(data_exists());
-                }
-            }
-            _ => {}
+            keeper.clear_request().await?;
         }
-        let asks_scm = has_scm && (asks_scm || keeper.requested.is_some());
+        if has_scm
+            && let Err(fatal @ OmError::Start(_)) =
+                keeper.check_empty(runner.witness().with_deadline()).await
+        {
+            return Err(fatal);
+        }
+        let asks_scm = has_scm && !keeper.may_hide_data && (asks_scm || keeper.requested.is_some());
         match keeper.begin_requested().await {
             Err(error) if error.is_refusal() => {
                 tracing::error!(%error, "the new epoch is postponed")
@@ -75,8 +75,7 @@ impl EpochKeeper {
             begun => begun?,
         }
         if asks_scm
-            && let Ok(Err(fatal @ OmError::Start(_))) =
-                timeout(SCM_PATIENCE, keeper.runner.witness().confirm()).await
+            && let Err(fatal @ OmError::Start(_)) = runner.witness().with_deadline().confirm().await
         {
             return Err(fatal);
         }
@@ -87,22 +86,16 @@ impl EpochKeeper {
     pub(super) async fn run(&mut self) -> OmError {
         let leader = self.runner.leader.clone();
         loop {
-            let tenure = leader.state.position().tenure;
-            let mut pause = REPORT_INTERVAL;
+            let tenure = leader.state.written_tenure();
             match self.report().await {
-                Ok(()) => {
-                    let reported = leader.witnessed.lock().await.position;
-                    if reported.is_some_and(|it| it.tenure != tenure) {
-                        pause = WRITE_DELAY;
-                    }
-                }
+                Ok(()) => {}
                 Err(fatal @ OmError::Start(_)) => return fatal,
                 Err(error) => tracing::debug!(%error, "cannot report the position to SCM"),
             }
             tokio::select! {
                 biased;
                 () = leader.state.tenure_changed(tenure) => {}
-                () = leader.clock.sleep(pause) => {}
+                () = leader.clock.sleep(REPORT_INTERVAL) => {}
             }
         }
     }
@@ -122,7 +115,21 @@ impl EpochKeeper {
         }
     }
 
+    /// Fails with [`OmError::Start`] if the namespace is empty although the datanodes hold data.
+    async fn check_empty(&mut self, witness: Witness<'_>) -> Result<()> {
+        if self.may_hide_data
+            && witness.holds_data().await? == Some(true)
+            && self.runner.leader.state.position().index == 0
+        {
+            return Err(data_exists());
+        }
+        self.may_hide_data = false;
+        Ok(())
+    }
+
     async fn report(&mut self) -> Result<()> {
+        let runner = self.runner.clone();
+        self.check_empty(runner.witness()).await?;
         self.begin_requested().await?;
         self.runner.witness().confirm().await
     }

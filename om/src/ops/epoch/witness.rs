@@ -8,6 +8,7 @@ use ozone_proto::epoch::{
 };
 use ozone_proto::om::Status;
 use ozone_proto::om::om_request::Body;
+use tokio::time::{Instant, timeout_at};
 
 use crate::error::{OmError, Result};
 use crate::leader::Leader;
@@ -19,34 +20,63 @@ use crate::state::message::internal_request;
 use crate::store::layout_version::Feature;
 
 /// How long a start or a client waits for SCM.
-pub(crate) const SCM_PATIENCE: Duration = Duration::from_secs(2);
+const SCM_PATIENCE: Duration = Duration::from_secs(2);
 
 /// Compares the leader's history with SCM's record.
 pub(crate) struct Witness<'a> {
     leader: &'a Leader,
     proposer: &'a dyn Proposer,
+    /// The end of all waits for SCM.
+    deadline: Option<Instant>,
 }
 
 impl<'a> Witness<'a> {
     pub(crate) fn new(leader: &'a Leader, proposer: &'a dyn Proposer) -> Self {
-        Self { leader, proposer }
+        Self {
+            leader,
+            proposer,
+            deadline: None,
+        }
+    }
+
+    /// Limits the waits for SCM. A timeout around a whole call could abandon a proposal, and so begin two epochs.
+    pub(crate) fn with_deadline(&self) -> Self {
+        Self {
+            deadline: Some(Instant::now() + SCM_PATIENCE),
+            ..*self
+        }
+    }
+
+    async fn wait<T>(&self, work: impl Future<Output = T>) -> Result<T> {
+        let Some(deadline) = self.deadline else {
+            return Ok(work.await);
+        };
+        let late = |_| OmError::refused(Status::OmNotInitialized, "SCM does not answer");
+        timeout_at(deadline, work).await.map_err(late)
+    }
+
+    async fn ask(&self, request: WitnessOmRequest) -> Result<WitnessOmResponse> {
+        self.wait(Box::pin(self.leader.blocks.witness(request)))
+            .await?
+    }
+
+    /// Whether the datanodes hold data. `None` if SCM is of an older release, which is no witness either.
+    pub(crate) async fn holds_data(&self) -> Result<Option<bool>> {
+        let info = self.wait(Box::pin(self.leader.blocks.scm_info())).await?;
+        Ok(info?.holds_data)
     }
 
     /// Begins an epoch if the database has gone back in time, and makes SCM store the present position. Blocks may be
     /// handed to SCM only after a success. Fails with [`OmError::Start`] if other OMs have replaced this one.
     pub(crate) async fn confirm(&self) -> Result<()> {
-        let mut known = self.leader.witnessed.lock().await;
+        let mut known = self.wait(self.leader.witnessed.lock()).await?;
         if known.awaits_epoch {
             return Err(not_finalized());
         }
         if !self.regain_epochs(&mut known).await? {
             return Ok(());
         }
-        let found = self
-            .leader
-            .blocks
-            .witness(WitnessOmRequest::default())
-            .await?;
+        let found = self.ask(WitnessOmRequest::default()).await?;
         if found.unsupported {
             // This SCM cannot suspend deletion.
             return match self.leader.state.position().epoch {
@@ -67,10 +97,7 @@ impl<'a> Witness<'a> {
         if found.outdated || !is_stored {
             let expected = found.record.and_then(|record| record.position);
             let record = Some(own);
-            self.leader
-                .blocks
-                .witness(WitnessOmRequest { record, expected })
-                .await?;
+            self.ask(WitnessOmRequest { record, expected }).await?;
         }
         known.position = position;
         known.first_scm.get_or_insert(found.started_ns);
@@ -85,9 +112,8 @@ impl<'a> Witness<'a> {
         if !self.has_epochs() && self.leader.group.finalize().await.is_err() {
             return Err(not_finalized());
         }
-        let asked = self.leader.blocks.witness(WitnessOmRequest::default());
-        let found = tokio::time::timeout(SCM_PATIENCE, asked).await;
-        let lost = found.ok().and_then(|found| found.ok()?.record);
+        let found = self.with_deadline().ask(WitnessOmRequest::default()).await;
+        let lost = found.ok().and_then(|found| found.record);
         self.begin_epoch(lost, reason, &mut known).await
     }
 
@@ -101,12 +127,10 @@ impl<'a> Witness<'a> {
         if self.has_epochs() || known.was_never_finalized {
             return Ok(self.has_epochs());
         }
-        let scm = &self.leader.blocks;
-        // An older release lacks both this field and the request.
-        let is_witness = scm.scm_info().await?.holds_data.is_some();
+        let is_witness = self.holds_data().await?.is_some();
         if !is_witness
-            || scm
-                .witness(WitnessOmRequest::default())
+            || self
+                .ask(WitnessOmRequest::default())
                 .await?
                 .record
                 .is_none()

@@ -5,7 +5,7 @@ use ozone_proto::om::{OmRequest, OmResponse, Status};
 
 use super::Runner;
 use crate::error::OmError;
-use crate::ops::epoch::witness::{SCM_PATIENCE, Witness};
+use crate::ops::epoch::witness::Witness;
 use crate::state::message::build_response;
 
 impl Runner {
@@ -18,8 +18,8 @@ impl Runner {
     pub(crate) async fn refuse_diverged(&self, request: &OmRequest, seen: Position) -> OmResponse {
         let epoch = self.leader.state.position().epoch;
         if seen.epoch >= epoch {
-            let confirmed = tokio::time::timeout(SCM_PATIENCE, self.witness().confirm()).await;
-            if seen.epoch > epoch && !matches!(confirmed, Ok(Ok(()))) {
+            let confirmed = self.witness().with_deadline().confirm().await;
+            if seen.epoch > epoch && confirmed.is_err() {
                 let message =
                     "the client knows a newer epoch, so other OMs may have replaced this one";
                 return build_response(

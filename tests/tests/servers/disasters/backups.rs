@@ -14,6 +14,8 @@ use ozone_tests::wait::wait_for;
 use ozone_tests::{Cluster, ClusterOptions, Daemon, DaemonOptions, Daemons, Refused};
 use serde_json::Value;
 
+use super::accept_losses;
+
 const TIMEOUT: Duration = Duration::from_secs(120);
 const SIZE: usize = 200_000;
 
@@ -53,11 +55,6 @@ fn assert_reads(cluster: &Daemons, key: &str, expected: &[u8]) {
             .ok_or(String::from_utf8_lossy(&read.stderr).into_owned())
     });
     assert!(found == expected, "{key} has other bytes");
-}
-
-fn accept_losses(cluster: &Daemons) {
-    cluster.doctor().finds("deletion_suspended", &[]);
-    super::om_epochs::accept_losses(cluster);
 }
 
 fn chunks(dir: &Path) -> Vec<std::path::PathBuf> {

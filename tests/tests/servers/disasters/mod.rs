@@ -16,7 +16,7 @@ use ozone_tests::wait::wait_for;
 pub(crate) fn accept_losses(cluster: &Daemons) {
     cluster.doctor().finds("deletion_suspended", &[]);
     wait_for(TIMEOUT, || {
-        let output = cluster.ozone(&["admin", "fsck", "--accept-losses"]);
+        let output = cluster.ozone(&["admin", "fsck", "--settle", "1s", "--accept-losses"]);
         output
             .status
             .success()

@@ -19,7 +19,7 @@ use ozone_tests::wait::wait_for;
 use ozone_tests::{Daemon, DaemonOptions, Daemons, Refused, http};
 use serde_json::Value;
 
-use super::{copy_dir, put_back, report_position};
+use super::{accept_losses, copy_dir, put_back, report_position};
 use crate::upgrade::finalize;
 
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -117,16 +117,6 @@ fn assert_suspended(cluster: &Daemons) {
     cluster
         .doctor()
         .finds("deletion_suspended", &["OM has begun a new epoch"]);
-}
-
-pub(super) fn accept_losses(cluster: &Daemons) {
-    wait_for(TIMEOUT, || {
-        let report = fsck(cluster, &["--accept-losses"]);
-        (report["status"] == "LOSSES_ACCEPTED")
-            .then_some(())
-            .ok_or(report.to_string())
-    });
-    cluster.doctor().clears("deletion_suspended");
 }
 
 fn await_names(dir: &Path, expected: &[&str]) {
@@ -250,6 +240,7 @@ fn running_clients_continue_in_the_restored_namespace_with_stale_descriptors() {
     // The gateway returns only after the mount has entered the new epoch.
     gateway.signal(Signal::SIGSTOP);
     with_om_down(&mut cluster, restore);
+    assert_suspended(&cluster);
     await_names(&dir, &["old"]);
     gateway.signal(Signal::SIGCONT);
     assert_eq!(
@@ -346,6 +337,7 @@ fn a_mount_notices_an_old_copy_while_scm_is_down() {
     with_om_down(&mut cluster, save);
     put(&cluster, "lost");
     let mut lost = File::options().append(true).open(dir.join("lost")).unwrap();
+    report_position(&cluster);
     cluster.stop(Daemon::Om);
     cluster.kill9(Daemon::Scm);
     restore(&cluster, "om");
