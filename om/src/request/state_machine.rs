@@ -23,7 +23,7 @@ use crate::error::{OmError, Result, refuse};
 use crate::ops::operation::{SnapshotStep, WriteOperation};
 use crate::replica::state::{OmState, complete_last_snapshot};
 use crate::state::apply::{Apply, Caller, CommandContext, TRIAL_INDEX, first_unused_id};
-use crate::state::history;
+use crate::state::history::Cursor;
 use crate::state::message::{build_response, call_of, client_of, session_of};
 use crate::state::principal::Principal;
 use crate::state::retry_cache::ClientId;
@@ -35,16 +35,17 @@ use crate::{ops, tables};
 fn apply_all(state: &OmState, commands: &[Command], position: &[u8]) -> Result<Vec<Bytes>> {
     let store = state.store()?;
     let mut rows = store.overlay_for_commands();
+    let mut cursor = Cursor::load(&rows)?;
     let step = commands.last().and_then(snapshot_step);
     let (mut responses, mut reclaiming) = (Vec::with_capacity(commands.len()), Vec::new());
     for command in commands {
         if matches!(step, Some(SnapshotStep::Reclaim(_))) {
             reclaiming.extend(snapshot_to_reclaim(command, &rows)?);
         }
-        responses.push(apply_one(state, command, &mut rows)?);
+        responses.push(apply_one(state, command, &mut cursor, &mut rows)?);
     }
     tables::POSITION.put_owned(&mut rows, &PositionKey, Raw(position.to_vec()));
-    let reached = history::position(&rows)?;
+    let reached = cursor.store(&mut rows);
     // Before the write, so that no reply carries an older position than that of its rows.
     state.set_position(reached);
     store.write_commands(rows, commands.last().map(|_| reached.index))?;
@@ -67,10 +68,16 @@ fn snapshot_to_reclaim(command: &Command, rows: &BatchOverlay) -> Result<Option<
     Ok(tables::SNAPSHOT_DELETED.get(rows, &key)?)
 }
 
-fn apply_one(state: &OmState, command: &Command, rows: &mut BatchOverlay) -> Result<Bytes> {
+fn apply_one(
+    state: &OmState,
+    command: &Command,
+    cursor: &mut Cursor,
+    rows: &mut BatchOverlay,
+) -> Result<Bytes> {
     let request = OmRequest::decode(command.data.clone())
         .map_err(|e| OmError::Storage(format!("undecodable command {}: {e}", command.index)))?;
-    let layout = request.leader_context.unwrap_or_default().layout_version();
+    let decided = request.leader_context.unwrap_or_default();
+    let layout = decided.layout_version();
     if LayoutVersion(layout) > LayoutVersion::CURRENT {
         return Err(OmError::Storage(format!(
             "command {} needs layout {layout}, but this release supports {}: start a newer release",
@@ -78,17 +85,18 @@ fn apply_one(state: &OmState, command: &Command, rows: &mut BatchOverlay) -> Res
             LayoutVersion::CURRENT
         )));
     }
-    let tenure = request
-        .leader_context
-        .as_ref()
-        .and_then(|decided| decided.tenure);
-    let index = history::advance(rows, command.index, tenure)?;
+    let index = cursor.advance(rows, command.index, &decided)?;
     match state.cached_reply(&request) {
         Ok(None) => {}
         Ok(Some(response)) => return Ok(response),
         Err(late) => return Ok(build_response(&request, Err(late)).encode_to_vec().into()),
     }
-    let response = apply_request(&request, &command_context(&request, index), rows)?;
+    let context = command_context(&request, index);
+    let response = apply_request(&request, &context, rows)?;
+    if context.client.is_none() {
+        // Only the OM's own commands begin epochs.
+        cursor.reload_epoch(rows)?;
+    }
     let encoded = Bytes::from(response.encode_to_vec());
     if response.mispredicted() || response.status() == Status::QuotaReserved {
         // The leader proposes the same call again.

@@ -3,6 +3,7 @@
 use ozone_kv::RowSource;
 use ozone_proto::epoch::{EpochRow, OmRecord, Position, TenuresRow};
 use ozone_proto::ids::ObjectId;
+use ozone_proto::om::LeaderContext;
 use ozone_tables::{Counter, EpochKey, LastCommandKey, NextIdKey, TenuresKey};
 
 use crate::error::Result;
@@ -56,27 +57,71 @@ fn add_end(past: &mut TenuresRow, end: Position) {
     }
 }
 
-/// Records the command at `log_index` as the last one, and returns its index. Older layouts have no `tenure`.
-pub(crate) fn advance(rows: &mut BatchOverlay, log_index: u64, tenure: Option<u64>) -> Result<u64> {
-    let row = tables::EPOCH.get(&*rows, &EpochKey)?.unwrap_or_default();
-    let index = log_index + row.index_offset;
-    debug_assert!(
-        tables::LAST_COMMAND
-            .get(&*rows, &LastCommandKey)?
-            .is_none_or(|last| last.0 < index),
-        "a command is applied twice or out of order"
-    );
-    if let Some(tenure) = tenure.filter(|tenure| *tenure != row.tenure) {
-        let end = position(&*rows)?;
-        let mut past = tables::TENURES
-            .get(&*rows, &TenuresKey)?
-            .unwrap_or_default();
-        add_end(&mut past, end);
-        tables::TENURES.put(rows, &TenuresKey, &past);
-        tables::EPOCH.put(rows, &EpochKey, &EpochRow { tenure, ..row });
+/// The position during one batch of commands.
+pub(crate) struct Cursor {
+    row: EpochRow,
+    index: u64,
+}
+
+impl Cursor {
+    pub(crate) fn load(rows: &BatchOverlay) -> Result<Self> {
+        let last = tables::LAST_COMMAND.get(rows, &LastCommandKey)?;
+        Ok(Self {
+            row: tables::EPOCH.get(rows, &EpochKey)?.unwrap_or_default(),
+            index: last.map_or(0, |last| last.0),
+        })
     }
-    tables::LAST_COMMAND.put(rows, &LastCommandKey, &Counter(index));
-    Ok(index)
+
+    /// Must follow a command that may have begun an epoch.
+    pub(crate) fn reload_epoch(&mut self, rows: &BatchOverlay) -> Result<()> {
+        self.row = tables::EPOCH.get(rows, &EpochKey)?.unwrap_or_default();
+        Ok(())
+    }
+
+    /// Moves to the command at `log_index`, and returns its index. Commands of older layouts name no tenure.
+    pub(crate) fn advance(
+        &mut self,
+        rows: &mut BatchOverlay,
+        log_index: u64,
+        decided: &LeaderContext,
+    ) -> Result<u64> {
+        debug_assert!(
+            self.index == 0 || self.index < log_index + self.row.index_offset,
+            "a command is applied twice or out of order"
+        );
+        if let Some(tenure) = decided.tenure.filter(|tenure| *tenure != self.row.tenure) {
+            let mut past = tables::TENURES
+                .get(&*rows, &TenuresKey)?
+                .unwrap_or_default();
+            add_end(&mut past, self.position());
+            tables::TENURES.put(rows, &TenuresKey, &past);
+            self.row.tenure = tenure;
+            if self.index > 0 {
+                // The database may be an old copy that nobody has noticed.
+                let offset = clock_floor(decided.time_ns() / 1_000_000).saturating_sub(log_index);
+                self.row.index_offset = self.row.index_offset.max(offset);
+            }
+            tables::EPOCH.put(rows, &EpochKey, &self.row);
+        }
+        self.index = log_index + self.row.index_offset;
+        Ok(self.index)
+    }
+
+    /// Records the last command, and returns its position.
+    pub(crate) fn store(self, rows: &mut BatchOverlay) -> Position {
+        if self.index > 0 {
+            tables::LAST_COMMAND.put(rows, &LastCommandKey, &Counter(self.index));
+        }
+        self.position()
+    }
+
+    fn position(&self) -> Position {
+        Position {
+            epoch: self.row.epoch,
+            tenure: self.row.tenure,
+            index: self.index,
+        }
+    }
 }
 
 /// Begins an epoch whose number, object ids and indexes exceed those of `lost`. The clock raises all three too,
@@ -97,13 +142,15 @@ pub(crate) fn begin_epoch(apply: &mut Apply<'_>, lost: &OmRecord) -> Result<()> 
 
 /// Returns the first value in a new epoch of a counter that is known to have reached `used`.
 fn above(used: u64, now_ms: u64) -> u64 {
+    clock_floor(now_ms).max(used.saturating_add(MARGIN))
+}
+
+fn clock_floor(now_ms: u64) -> u64 {
     let by_clock = now_ms
         .saturating_sub(CLOCK_ORIGIN_MS)
         .saturating_mul(IDS_PER_MS);
     // A wrong clock must not exhaust the ids.
-    by_clock
-        .min(ObjectId::LIMIT / 2)
-        .max(used.saturating_add(MARGIN))
+    by_clock.min(ObjectId::LIMIT / 2)
 }
 
 #[cfg(test)]

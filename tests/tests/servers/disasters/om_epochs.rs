@@ -331,18 +331,21 @@ fn old_copies_of_both_services_repeat_no_id() {
 }
 
 #[test]
-fn a_mount_notices_an_old_copy_while_scm_is_down() {
+fn a_mount_notices_an_old_copy_while_scm_is_down_and_no_version_repeats() {
     let mut cluster = cluster();
-    let dir = mount(&mut cluster);
+    let (dir, gateway) = (mount(&mut cluster), Gateway::start(&cluster, "root"));
     with_om_down(&mut cluster, save);
     put(&cluster, "lost");
     let mut lost = File::options().append(true).open(dir.join("lost")).unwrap();
+    let [_, lost_version] = new_ids(&dir, &gateway);
     report_position(&cluster);
     cluster.stop(Daemon::Om);
     cluster.kill9(Daemon::Scm);
     restore(&cluster, "om");
     cluster.start_one(Daemon::Om);
     await_names(&dir, &[]);
+    let [_, version] = new_ids(&dir, &gateway);
+    assert!(version > lost_version, "{version} follows {lost_version}");
     // The log grows beyond the lost one.
     for _ in 0..50 {
         write_durably(&dir.join("inline"), b"inline").unwrap();
