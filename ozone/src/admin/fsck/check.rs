@@ -15,7 +15,7 @@ use super::FsckArgs;
 use super::cluster::Cluster;
 use super::rate::RateLimit;
 use super::report::Report;
-use super::unreferenced::{Candidates, Deletion};
+use super::unreferenced::Candidates;
 use super::verifier::{Damage, Need, Verdict, Verifier};
 
 /// Containers that are checked together.
@@ -66,12 +66,7 @@ impl<'a> Check<'a> {
 
     pub(super) async fn run(mut self) -> Result<()> {
         if self.args.path.trim_matches('/').is_empty() {
-            let deletion = if self.args.delete_leaked {
-                Deletion::Remnants
-            } else {
-                Deletion::None
-            };
-            self.check_containers(deletion).await?;
+            self.check_containers().await?;
             // All damage must be known before the files are listed.
             self.settle().await?;
             self.check_files(false).await?;
@@ -80,11 +75,6 @@ impl<'a> Check<'a> {
             self.check_files(self.args.deep).await?;
         }
         self.settle().await
-    }
-
-    /// Queues every block for deletion that is neither in use nor queued already.
-    pub(super) async fn delete_unreferenced(mut self) -> Result<()> {
-        self.check_containers(Deletion::All).await
     }
 
     /// The work of a tenth of a second.
@@ -104,8 +94,8 @@ impl<'a> Check<'a> {
     }
 
     /// Checks each referenced block once, and finds the other blocks.
-    async fn check_containers(&mut self, deletion: Deletion) -> Result<()> {
-        let (mut start, mut candidates) = (0, Candidates::new(self.cluster, self.args, deletion));
+    async fn check_containers(&mut self) -> Result<()> {
+        let (mut start, mut candidates) = (0, Candidates::new(self.cluster, self.args));
         loop {
             let ids = self.cluster.container_ids(start, CONTAINERS).await?;
             let referenced = self.check_referenced(&ids).await?;

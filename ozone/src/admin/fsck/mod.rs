@@ -3,6 +3,7 @@
 mod check;
 mod cluster;
 mod losses;
+mod plan;
 mod rate;
 mod report;
 mod unreferenced;
@@ -40,6 +41,9 @@ pub(super) struct FsckArgs {
     /// After a restore: lists the losses, deletes all unreferenced blocks for good, and resumes deletion. Exits with 0 then.
     #[arg(long, conflicts_with_all = ["path", "delete_leaked"])]
     accept_losses: bool,
+    /// Makes --accept-losses refuse other losses than those of the check that has printed this digest.
+    #[arg(long, value_name = "DIGEST", requires = "accept_losses")]
+    plan: Option<String>,
     /// Prints the plan of --accept-losses, and changes nothing.
     #[arg(long, requires = "accept_losses")]
     dry_run: bool,
@@ -75,7 +79,9 @@ pub(super) async fn run(args: FsckArgs, config: Config) -> ExitCode {
             cluster.confirm_epoch().await?;
         }
         let suspension = cluster.suspension().await?;
-        report.set_suspension(suspension.as_ref().map(|it| it.reason.clone()));
+        if let Some(suspension) = &suspension {
+            report.set_suspension(suspension.id, suspension.reason.clone());
+        }
         Check::new(&args, &cluster, &mut report).run().await?;
         match suspension {
             _ if !args.accept_losses => {}

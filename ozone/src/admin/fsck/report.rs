@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep_until};
 
 use super::FsckArgs;
+use super::plan::Plan;
 use super::unreferenced::Unreferenced;
 use super::verifier::Verdict;
 
@@ -79,6 +80,8 @@ pub(super) struct Report {
     incomplete: Option<String>,
     /// Why deletion is suspended.
     suspension: Option<String>,
+    /// Collected during a suspension, by a check of everything.
+    plan: Option<Plan>,
     is_accepted: bool,
 }
 
@@ -98,6 +101,7 @@ impl Report {
             is_truncated: false,
             incomplete: None,
             suspension: None,
+            plan: None,
             is_accepted: false,
         }
     }
@@ -155,6 +159,9 @@ impl Report {
             State::UnderReplicated
         } else {
             self.counts.unreadable += 1;
+            if let Some(plan) = &mut self.plan {
+                plan.add_unreadable(path, finding.block);
+            }
             State::Unreadable
         };
         let earlier = State::ALL
@@ -193,6 +200,9 @@ impl Report {
 
     pub(super) fn add_unreferenced(&mut self, found: Unreferenced) {
         self.counts.unreferenced += 1;
+        if let Some(plan) = &mut self.plan {
+            plan.add_unreferenced(found.block);
+        }
         self.counts.leaked += u64::from(found.is_leaked);
         if self.unreferenced.len() < self.max_listed {
             self.unreferenced.push(found);
@@ -217,18 +227,27 @@ impl Report {
         self.incomplete = Some(reason);
     }
 
-    pub(super) fn set_suspension(&mut self, reason: Option<String>) {
-        self.suspension = reason;
+    /// Must precede the check.
+    pub(super) fn set_suspension(&mut self, id: u64, reason: String) {
+        self.suspension = Some(reason);
+        self.plan = self
+            .path
+            .trim_matches('/')
+            .is_empty()
+            .then(|| Plan::new(id));
     }
 
-    /// Records the end of the suspension, and the deletions of `sweep`.
-    pub(super) fn set_accepted(&mut self, sweep: &Self) {
-        self.counts.deleted += sweep.counts.deleted;
+    /// Returns the losses, if every known replica has answered.
+    pub(super) fn plan(&self) -> Option<&Plan> {
+        self.plan.as_ref().filter(|_| self.is_complete())
+    }
+
+    /// Records the end of the suspension.
+    pub(super) fn set_accepted(&mut self) {
         (self.suspension, self.is_accepted) = (None, true);
     }
 
-    /// Whether every known replica has answered.
-    pub(super) fn is_complete(&self) -> bool {
+    fn is_complete(&self) -> bool {
         self.incomplete.is_none() && self.counts.unlisted_replicas == 0
     }
 
@@ -311,6 +330,7 @@ impl Report {
             "status": self.status().0,
             "error": self.incomplete,
             "deletionSuspended": self.suspension,
+            "plan": self.plan().map(Plan::digest),
             "containers": counts.containers,
             "blocks": counts.blocks,
             "files": counts.files,
@@ -397,9 +417,11 @@ impl fmt::Display for Report {
         }
         if let Some(reason) = &self.suspension {
             writeln!(f, "Deletion is suspended, because {}.", printable(reason))?;
+            let plan = self.plan().map(|it| format!(" --plan {}", it.digest()));
             writeln!(
                 f,
-                "Next, unless a newer copy of the metadata exists: ozone admin fsck --accept-losses"
+                "Next, unless a newer copy of the metadata exists: ozone admin fsck --accept-losses{}",
+                plan.unwrap_or_default()
             )?;
         } else if !self.is_accepted && self.unreferenced.iter().any(|it| it.is_deletable) {
             writeln!(f, "Next: ozone admin fsck --delete-leaked")?;

@@ -30,30 +30,21 @@ pub(super) struct Unreferenced {
     pub(super) is_deletable: bool,
 }
 
-/// The unreferenced blocks to delete.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Deletion {
-    None,
-    /// Those that are [deletable](Unreferenced::is_deletable).
-    Remnants,
-    All,
-}
-
 /// Stored blocks that were not referenced when their container was checked.
 pub(super) struct Candidates<'a> {
     cluster: &'a Cluster,
     blocks: HashSet<Block>,
     rate: RateLimit,
-    deletion: Deletion,
+    delete_leaked: bool,
 }
 
 impl<'a> Candidates<'a> {
-    pub(super) fn new(cluster: &'a Cluster, args: &FsckArgs, deletion: Deletion) -> Self {
+    pub(super) fn new(cluster: &'a Cluster, args: &FsckArgs) -> Self {
         Self {
             cluster,
             blocks: HashSet::new(),
             rate: RateLimit::new(args.rate.into()),
-            deletion,
+            delete_leaked: args.delete_leaked,
         }
     }
 
@@ -94,9 +85,7 @@ impl<'a> Candidates<'a> {
             .stored(&containers, |block| left.contains(block), report)
             .await?
         {
-            if self.deletion == Deletion::All
-                || (self.deletion == Deletion::Remnants && found.is_deletable)
-            {
+            if self.delete_leaked && found.is_deletable {
                 deletable.push(found.block);
             } else {
                 report.add_unreferenced(found);

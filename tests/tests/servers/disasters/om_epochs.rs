@@ -188,6 +188,8 @@ fn an_old_copy_deletes_nothing_until_the_listed_losses_are_accepted() {
         "{report}"
     );
 
+    let earlier_plan = report["plan"].as_str().unwrap().to_owned();
+
     cluster.kill9(Daemon::Datanode(1));
     let report = fsck(&cluster, &["--accept-losses"]);
     assert!(
@@ -199,7 +201,23 @@ fn an_old_copy_deletes_nothing_until_the_listed_losses_are_accepted() {
     // The deletion of `held` has waited in SCM. The same copy refers to its block again.
     with_om_down(&mut cluster, restore);
     await_replicas(&cluster, &newer, 3);
-    accept_losses(&cluster);
+    wait_for(TIMEOUT, || {
+        let report = fsck(&cluster, &["--accept-losses", "--plan", &earlier_plan]);
+        assert_ne!(report["status"], "LOSSES_ACCEPTED");
+        let is_refused = report["error"].to_string().contains("losses differ");
+        is_refused.then_some(()).ok_or(report.to_string())
+    });
+    let accepted = wait_for(TIMEOUT, || {
+        let shown = fsck(&cluster, &[]);
+        let plan = shown["plan"].as_str().ok_or(shown.to_string())?;
+        let report = fsck(&cluster, &["--accept-losses", "--plan", plan]);
+        match report["status"] == "LOSSES_ACCEPTED" {
+            true => Ok(report),
+            false => Err(report.to_string()),
+        }
+    });
+    assert_eq!(accepted["deletedBlocks"], accepted["unreferencedBlocks"]);
+    cluster.doctor().clears("deletion_suspended");
     await_replicas(&cluster, &newer, 0);
     await_replicas(&cluster, &held, 3);
     assert_intact(&cluster, &["kept", "held"]);
