@@ -159,7 +159,8 @@ fn assert_grown(ids: &[[u64; 2]]) {
 
 #[test]
 fn an_old_copy_deletes_nothing_until_the_listed_losses_are_accepted() {
-    let mut cluster = cluster();
+    // fsck does not wait for a dead datanode.
+    let mut cluster = cluster_with(&[("ozone.scm.dead.node.interval", "10m")]);
     let dir = mount(&mut cluster);
     let [_, deleted, held] = ["kept", "deleted", "held"].map(|name| put(&cluster, name));
     with_om_down(&mut cluster, save);
