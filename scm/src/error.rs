@@ -150,7 +150,7 @@ impl From<CredentialError> for ScmError {
 /// SCM could not be formatted or started.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The settings of backups are unusable.
+    /// The settings of backups, or the request for an epoch, are unusable.
     #[error(transparent)]
     Backup(#[from] ozone_backup::BackupError),
     /// The keytab is unusable.

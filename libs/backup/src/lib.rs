@@ -4,6 +4,7 @@
 //! member writes. [`Backups`] takes the backups of a running member, and [`Restore`] puts one back into a stopped one.
 
 mod cipher;
+mod epoch_request;
 mod error;
 mod member;
 mod repository;
@@ -13,6 +14,7 @@ mod service;
 mod source;
 mod store;
 
+pub use epoch_request::EpochRequest;
 pub use error::{BackupError, Result};
 pub use member::{Backups, Member, Schedule, State};
 pub use repository::{Location, Repository};

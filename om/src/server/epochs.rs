@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use ozone_backup::EpochRequest;
 use ozone_common::disk::Disk;
 use tokio::time::timeout;
 
@@ -29,9 +30,7 @@ pub(super) fn data_exists() -> OmError {
 
 pub(super) struct EpochKeeper {
     runner: Arc<Runner>,
-    storage: (Arc<dyn Disk>, StorageDirs),
-    /// The reason of a requested epoch that has not begun yet.
-    requested: Option<String>,
+    request: EpochRequest,
     /// Whether the tenure began with an empty namespace, and SCM has yet to say that no data exists.
     may_hide_data: bool,
 }
@@ -41,11 +40,11 @@ impl EpochKeeper {
     /// this OM must not serve.
     pub(super) async fn start(
         runner: Arc<Runner>,
-        storage: (Arc<dyn Disk>, StorageDirs),
+        (disk, dirs): (Arc<dyn Disk>, StorageDirs),
         asks_scm: bool,
     ) -> Result<Self> {
-        let (disk, dirs) = storage.clone();
-        let requested = blocking(move || dirs.requested_epoch(&*disk)).await?;
+        let request =
+            blocking(move || EpochRequest::read(disk, &dirs.current()).map_err(start)).await?;
         let leader = runner.leader.clone();
         let (is_empty, has_scm) = (
             leader.state.position().index == 0,
@@ -53,13 +52,12 @@ impl EpochKeeper {
         );
         let mut keeper = Self {
             runner: runner.clone(),
-            storage,
-            may_hide_data: is_empty && requested.is_none(),
-            requested,
+            may_hide_data: is_empty && request.pending().is_none(),
+            request,
         };
-        if keeper.requested.as_deref() == Some(FORCED_INIT) && !is_empty {
+        if keeper.request.pending().as_deref() == Some(FORCED_INIT) && !is_empty {
             // Another founder has led first.
-            keeper.clear_request().await?;
+            keeper.request.fulfil().await;
         }
         if has_scm
             && let Err(fatal @ OmError::Start(_)) =
@@ -67,7 +65,8 @@ impl EpochKeeper {
         {
             return Err(fatal);
         }
-        let asks_scm = has_scm && !keeper.may_hide_data && (asks_scm || keeper.requested.is_some());
+        let asks_scm =
+            has_scm && !keeper.may_hide_data && (asks_scm || keeper.request.pending().is_some());
         match keeper.begin_requested().await {
             Err(error) if error.is_refusal() => {
                 tracing::error!(%error, "the new epoch is postponed")
@@ -134,17 +133,12 @@ impl EpochKeeper {
         self.runner.witness().confirm().await
     }
 
-    async fn begin_requested(&mut self) -> Result<()> {
-        let Some(reason) = &self.requested else {
+    async fn begin_requested(&self) -> Result<()> {
+        let Some(reason) = &self.request.pending() else {
             return Ok(());
         };
         self.runner.witness().begin_requested(reason).await?;
-        self.clear_request().await
-    }
-
-    async fn clear_request(&mut self) -> Result<()> {
-        self.requested = None;
-        let (disk, dirs) = self.storage.clone();
-        blocking(move || dirs.clear_epoch_request(&*disk)).await
+        self.request.fulfil().await;
+        Ok(())
     }
 }

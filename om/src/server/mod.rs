@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use ozone_backup::EpochRequest;
 use ozone_blockio::{BlockConfig, Datanodes};
 use ozone_common::audit::AuditLog;
 use ozone_common::cache::Cache;
@@ -162,7 +163,8 @@ fn init_with(options: &OmOptions, is_forced: bool) -> BoxFuture<'_, Result<Strin
                 return Err(epochs::data_exists());
             }
             let version = dirs.init(&*disk, &cluster, now_ms, uuid)?;
-            if holds_data && is_forced && dirs.requested_epoch(&*disk)?.is_none() {
+            let request = EpochRequest::read(disk.clone(), &dirs.current()).map_err(start)?;
+            if holds_data && is_forced && request.pending().is_none() {
                 dirs.request_epoch(&*disk, epochs::FORCED_INIT)?;
             }
             Ok(version)

@@ -2,12 +2,11 @@
 //! `ozone.om.db.dirs`, keys and certificates under `ozone.metadata.dirs`, Raft logs under
 //! `ozone.om.ratis.storage.dir`.
 
-use std::io;
 use std::path::PathBuf;
 
-use ozone_backup::ServerDirs;
+use ozone_backup::{EpochRequest, ServerDirs};
 use ozone_common::config::Config;
-use ozone_common::disk::{Disk, replace_file};
+use ozone_common::disk::Disk;
 use ozone_common::version_file::{FILE_NAME, NodeType, VersionFile};
 use uuid::Uuid;
 
@@ -19,8 +18,6 @@ pub const SCM_PROPERTY: &str = "scmUuid";
 
 /// The directory under `ozone.om.db.dirs` for checkpoints that are sent or received.
 pub(crate) const CHECKPOINTS: &str = "db.checkpoints";
-/// The file beside the VERSION file that requests a new epoch. It holds the reason.
-const EPOCH_REQUEST: &str = "NEW_EPOCH";
 /// The first file that a Raft log creates, relative to the group's directory.
 const LOG_META: &str = "current/raft-meta";
 
@@ -107,33 +104,7 @@ impl StorageDirs {
 
     /// Makes the OM begin an epoch before it next serves. Blocks.
     pub fn request_epoch(&self, disk: &dyn Disk, reason: &str) -> Result<()> {
-        let written = replace_file(disk, &self.epoch_request(), reason.as_bytes());
-        written.map_err(|error| self.epoch_request_error(&error))
-    }
-
-    /// Returns the reason of a pending [`request_epoch`](Self::request_epoch). Blocks.
-    pub(crate) fn requested_epoch(&self, disk: &dyn Disk) -> Result<Option<String>> {
-        match disk.read(&self.epoch_request()) {
-            Ok(reason) => Ok(Some(String::from_utf8_lossy(&reason).into_owned())),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(self.epoch_request_error(&error)),
-        }
-    }
-
-    /// Removes the request durably. Blocks.
-    pub(crate) fn clear_epoch_request(&self, disk: &dyn Disk) -> Result<()> {
-        let removed = disk
-            .remove_file(&self.epoch_request())
-            .and_then(|()| disk.sync_dir(&self.current()));
-        removed.map_err(|error| self.epoch_request_error(&error))
-    }
-
-    fn epoch_request(&self) -> PathBuf {
-        self.current().join(EPOCH_REQUEST)
-    }
-
-    fn epoch_request_error(&self, error: &io::Error) -> OmError {
-        start(format!("{}: {error}", self.epoch_request().display()))
+        EpochRequest::write(disk, &self.current(), reason).map_err(start)
     }
 
     /// The directories that a backup holds.

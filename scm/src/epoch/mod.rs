@@ -10,12 +10,12 @@ mod skip;
 
 use std::time::Duration;
 
+use ozone_backup::EpochRequest;
 use ozone_common::ids::{ContainerId, DatanodeId};
 use ozone_proto::scm::{ContainerReplica, DeletionSuspension, ScmPosition};
 use ozone_raft::Tenure;
 
 use self::evidence::{Evidence, Leader, Standing};
-pub(crate) use self::request::EpochRequest;
 pub use self::request::request_epoch;
 use crate::container::id_from_wire;
 use crate::error::ScmError;

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use ozone_backup::EpochRequest;
 use ozone_common::audit::AuditLog;
 use ozone_common::clock::{Clock, SystemClock};
 use ozone_common::config::{Config, HostPort};
@@ -33,7 +34,7 @@ use crate::block::{Allocator, LocalIds};
 use crate::container::replicas::Replicas;
 use crate::coordinator::Coordinator;
 use crate::deleted_blocks::{BlockDeletion, Deletions};
-use crate::epoch::{EpochRequest, Epochs};
+use crate::epoch::Epochs;
 use crate::error::StartError;
 use crate::leadership;
 use crate::listeners::{BindContext, Listeners, bind, configured};
@@ -160,7 +161,7 @@ fn open(options: &ScmOptions) -> Result<StartupState, StartError> {
         authority,
         own,
         settings: Settings::from_config(config)?,
-        epoch_request: EpochRequest::read(options.disk.clone(), &layout)?,
+        epoch_request: EpochRequest::read(options.disk.clone(), &layout.version)?,
         ratis: resolve("ozone.scm.ratis.port", members.ratis())?,
         store: Arc::new(Store::open(&layout.db)?.with_checkpoints(&layout.checkpoints)),
         members,
