@@ -1,5 +1,6 @@
 //! Kerberos, delegation tokens, TLS and listed networks.
 
+mod rotation;
 mod site;
 
 use std::fmt::Debug;
