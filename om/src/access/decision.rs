@@ -33,7 +33,7 @@ impl Right {
     /// The name in a refusal.
     fn name(self, exists: bool) -> &'static str {
         match self {
-            Self::Stat | Self::Enter | Self::Read | Self::Lock => "READ",
+            Self::Name | Self::Stat | Self::Enter | Self::Read | Self::Lock => "READ",
             Self::List => "LIST",
             Self::Create => "CREATE",
             Self::Put if !exists => "CREATE",
@@ -48,7 +48,7 @@ impl Right {
     /// The action that a policy names. Rights without one are not subject to policies.
     fn action(self, depth: Depth) -> Option<&'static str> {
         Some(match (self, depth) {
-            (Self::Stat | Self::Enter | Self::Lock | Self::Own, _) => return None,
+            (Self::Name | Self::Stat | Self::Enter | Self::Lock | Self::Own, _) => return None,
             (Self::List, Depth::Root | Depth::Volume) => "listallmybuckets",
             (Self::List, _) | (Self::Read, Depth::Bucket) => "listbucket",
             (Self::Create, Depth::Bucket) => "createbucket",
@@ -89,7 +89,7 @@ impl Principal {
             if !super::subtree::allows(subtree, right, place) {
                 return Err(super::subtree::refusal(subtree));
             }
-            if !self.is_bound_by_acls() && !self.has_session_policy() {
+            if right == Right::Name || (!self.is_bound_by_acls() && !self.has_session_policy()) {
                 return Ok(Ground::Authority);
             }
         }
@@ -348,7 +348,7 @@ impl Principal {
         let may_delete = || has(DELETE) || shared(upwards(), |dir| dir.may_remove_entries(caller));
         match right {
             _ if place.is_detached => target.is_owned_by(caller),
-            Right::Stat => true,
+            Right::Name | Right::Stat => true,
             Right::Enter => target.may_search(caller) || place.rules.policy.is_some(),
             Right::Read => has(READ),
             Right::Lock => has(READ | WRITE),

@@ -94,7 +94,15 @@ impl Principal {
             ),
             target => target,
         };
-        let Some(place) = Place::find(&rows, right, target, self)? else {
+        if right == Right::Name && self.subtree.is_none() {
+            return Ok(Filter::default());
+        }
+        let found = match Place::find(&rows, right, target, self) {
+            // A host must be able to return what it holds in a deleted bucket.
+            Err(error) if right == Right::Name && error.is_refusal() => None,
+            found => found?,
+        };
+        let Some(place) = found else {
             return Ok(Filter::default());
         };
         let ground = self.decide(right, action, &place)?;

@@ -7,7 +7,7 @@ use ozone_proto::namespace::{
 use ozone_proto::om::Status;
 use ozone_tables::{BucketKey, InodeKey, VolumeKey};
 
-use super::rules;
+use super::{rules, subtree};
 use crate::access::rights::Right;
 use crate::error::{Result, refuse};
 use crate::state::namespace::{self, Level, Slot, key_path, links, locations, unlink};
@@ -100,7 +100,13 @@ impl Place {
                 match locations::locate(&LocateRequest { object_id }, rows) {
                     // Unlinked files and the keys of object stores have no location, but can be locked.
                     Err(error) if right == Right::Lock && error.status() == Status::Stale => {
-                        return Ok(None);
+                        // The lock is stored under its bucket, whose own check suffices unless the host has only a part.
+                        let limit = principal.subtree.as_deref();
+                        let Some(path) = limit.filter(|path| subtree::is_directory(path)) else {
+                            return Ok(None);
+                        };
+                        Self::of_held_orphan(rows, ObjectId(object_id), session)?
+                            .ok_or_else(|| subtree::refusal(path))?
                     }
                     found => {
                         Self::of_inode(rows, namespace::ref_of(found?.r#ref.as_ref())?.0, session)?
@@ -339,6 +345,31 @@ impl Place {
 }
 
 impl Place {
+    /// Returns `None` unless the object is an unlinked file that the session has open.
+    fn of_held_orphan(rows: &impl Rows, object: ObjectId, session: u64) -> Result<Option<Self>> {
+        let Some(file) = unlink::session_orphans(rows, session, object)?.pop() else {
+            return Ok(None);
+        };
+        let bucket_id = file.bucket.0;
+        let bucket = locations::locate(
+            &LocateRequest {
+                object_id: bucket_id,
+            },
+            rows,
+        )?
+        .r#ref;
+        let volume = bucket.and_then(|it| it.dir).unwrap_or_default();
+        let inode = InodeRef {
+            dir: Some(bucket_root(&DirRef {
+                bucket_id,
+                ..volume
+            })),
+            object_id: object.0,
+            ..Default::default()
+        };
+        Self::of_inode(rows, &inode, session).map(Some)
+    }
+
     /// An unlinked file is checked under its last name, because any session can claim to have it open.
     fn of_orphan(rows: &impl Rows, dir: &DirRef, key: &InodeKey, row: InodeRow) -> Result<Self> {
         let orphan = tables::ORPHAN.get(rows, key)?.unwrap_or_default();

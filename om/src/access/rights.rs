@@ -7,6 +7,8 @@ use crate::state::target::Target;
 /// A right on a volume, a bucket or a key. [`crate::access`] checks it by the rules of docs/guide/rights.md.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Right {
+    /// To name the target at all. Only a subtree limits this.
+    Name,
     /// To see the attributes.
     Stat,
     /// To work in a bucket.

@@ -12,6 +12,11 @@ pub(crate) fn refusal(subtree: &str) -> OmError {
     OmError::refused(Status::PermissionDenied, message)
 }
 
+/// Whether the path is below a bucket.
+pub(super) fn is_directory(subtree: &str) -> bool {
+    subtree.split('/').count() > 3
+}
+
 /// Whether a host that is limited to the path `subtree` may use `right` at `place`. It can pass through the directories
 /// above, and cannot create, move or remove the top one.
 pub(super) fn allows(subtree: &str, right: Right, place: &Place) -> bool {
@@ -21,8 +26,8 @@ pub(super) fn allows(subtree: &str, right: Right, place: &Place) -> bool {
     };
     let mut names = subtree.splitn(4, '/').skip(1);
     let is_top_level = place.depth != Depth::Key && place.key.is_empty();
-    let may_pass =
-        matches!(right, Right::Stat | Right::Enter) || (right == Right::Read && is_top_level);
+    let may_pass = matches!(right, Right::Name | Right::Stat | Right::Enter)
+        || (right == Right::Read && is_top_level);
     let keeps_name = !matches!(
         right,
         Right::Create | Right::Put | Right::Delete | Right::DeleteTree | Right::Move

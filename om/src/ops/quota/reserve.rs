@@ -51,6 +51,10 @@ impl Operation for ReserveQuotaRequest {
     }
 
     fn needs(&self, visit: NeedVisitor<'_>) {
+        visit(
+            Right::Name,
+            Target::ObjectId(self.root.unwrap_or_default().bucket_id),
+        );
         if self.wants_more || self.keep.is_some_and(|keep| keep != Amount::default()) {
             let bucket = Target::Blocks(self.root.as_ref());
             visit(

@@ -41,6 +41,12 @@ impl Operation for ReserveUploadRequest {
         // A user that has lost the right must still be able to return the quota.
         if self.key_args.data_size.is_some() {
             visit(Right::Put, Target::key(&self.key_args));
+        } else {
+            let args = &self.key_args;
+            visit(
+                Right::Name,
+                Target::BucketMetadata(&args.volume_name, &args.bucket_name),
+            );
         }
     }
 

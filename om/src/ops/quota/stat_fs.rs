@@ -4,11 +4,12 @@ use ozone_model::Redundancy;
 use ozone_proto::namespace::{DiskSpace, StatFsRequest, StatFsResponse, Urgency};
 use ozone_tables::SparseBlockKey;
 
-use crate::access::rights::Access;
+use crate::access::rights::{Access, NeedVisitor, Right};
 use crate::error::Result;
 use crate::ops::operation::{LeaderOperation, Operation, RowBound, Serve, Visitor};
 use crate::state::content::block_usage;
 use crate::state::namespace;
+use crate::state::target::Target;
 use crate::state::usage::limits as quotas;
 use crate::tables;
 
@@ -20,6 +21,13 @@ impl Operation for StatFsRequest {
     }
 
     fn targets(&self, _visit: Visitor<'_>) {}
+
+    fn needs(&self, visit: NeedVisitor<'_>) {
+        if let Some(dir) = &self.dir {
+            visit(Right::Name, Target::ObjectId(dir.bucket_id));
+            visit(Right::Name, Target::ObjectId(dir.parent_id));
+        }
+    }
 
     fn row_bound(&self) -> RowBound {
         RowBound::Few

@@ -44,7 +44,9 @@ impl Operation for SetLocksRequest {
     }
 
     fn needs(&self, visit: NeedVisitor<'_>) {
-        if !self.locks.is_empty() {
+        if self.locks.is_empty() {
+            visit(Right::Name, Target::ObjectId(self.bucket_id));
+        } else {
             visit(Right::Enter, Target::ObjectId(self.bucket_id));
             visit(Right::Lock, Target::ObjectId(self.object_id));
         }
@@ -58,6 +60,14 @@ impl Operation for SetLocksRequest {
 impl WriteOperation for SetLocksRequest {
     fn space(&self) -> Space {
         Space::Frees
+    }
+
+    fn validate(&self) -> Result<()> {
+        // That id stands for the delegation of the whole bucket.
+        if ObjectId(self.object_id) == BucketLocksKey::OBJECT {
+            return Err(refuse::invalid("a lock needs the id of a file"));
+        }
+        Ok(())
     }
 
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
@@ -92,8 +102,10 @@ impl Operation for DelegateLocksRequest {
         visit(Target::ObjectId(self.bucket_id));
     }
 
-    /// `apply` answers with a conflict instead, after which a mount takes its locks at the OM.
-    fn needs(&self, _: NeedVisitor<'_>) {}
+    /// Without the right, `apply` answers with a conflict, after which a mount takes its locks at the OM.
+    fn needs(&self, visit: NeedVisitor<'_>) {
+        visit(Right::Name, Target::ObjectId(self.bucket_id));
+    }
 
     fn row_bound(&self) -> RowBound {
         RowBound::Few

@@ -2,11 +2,13 @@
 
 use std::fs;
 use std::io::{Read, Write};
+use std::process::Command;
 
 use ozone_proto::namespace::batch_part::Change;
 use ozone_proto::namespace::{
-    BatchPart, BatchRequest, GetAttrRequest, GetExtentsRequest, InodeKind, LinkRequest,
-    LocateRequest,
+    BatchPart, BatchRequest, DelegateLocksRequest, DirRef, FileLock, GetAttrRequest,
+    GetExtentsRequest, InodeKind, LinkRequest, LocateRequest, QueryLockRequest,
+    ReserveQuotaRequest, SetLocksRequest, StatFsRequest,
 };
 use ozone_proto::om::om_request::Body;
 use ozone_tests::wait::wait_for;
@@ -38,10 +40,19 @@ fn work_in_mount(cluster: &mut Daemons, subtree: &str, subdir: &str) {
     assert!(seen.as_bytes() == content);
     let (mut open, mut read) = (fs::File::open(dir.join("d")).unwrap(), Vec::new());
     fs::remove_file(dir.join("d")).unwrap();
+    open.lock().unwrap();
     open.read_to_end(&mut read).unwrap();
     assert!(read == content);
     drop(open);
     assert!(fs::read_dir(cluster.mountpoint()).unwrap().count() > 0);
+    assert!(
+        Command::new("df")
+            .arg(&dir)
+            .output()
+            .unwrap()
+            .status
+            .success()
+    );
     fs::remove_dir_all(dir).unwrap();
     cluster.stop(Daemon::Mount);
 }
@@ -95,6 +106,66 @@ async fn ids_lead_nowhere_else(cluster: &Daemons, file: &str) {
     assert_eq!(root.lookup(home, "new").await, None);
 }
 
+async fn locks_and_usage_end_at_the_subtree(cluster: &Daemons, file: &str) {
+    let (root, host) = (
+        User::new(cluster, "root"),
+        User::with_file(cluster, "root", file),
+    );
+    let enter = async |dir, name: &str| dir_ref(&root.lookup(dir, name).await.unwrap());
+    let away = enter(enter(DirRef::default(), "far").await, "away").await;
+    let anna = enter(enter(root.bucket("tree").await, "home").await, "anna").await;
+    let unlinked = root
+        .create(anna, "gone", 0o666)
+        .await
+        .row
+        .unwrap()
+        .object_id;
+    cluster.succeed(&words("fs -rm -skipTrash /vol/tree/home/anna/gone"));
+    let session = host.open_session().await;
+    let stat_fs = |dir| {
+        Body::StatFs(StatFsRequest {
+            dir: Some(dir),
+            out_of_space: false,
+        })
+    };
+    let set_locks = |dir: DirRef, object_id, count| {
+        Body::SetLocks(SetLocksRequest {
+            session,
+            bucket_id: dir.bucket_id,
+            object_id,
+            locks: vec![FileLock::default(); count],
+        })
+    };
+    for body in [
+        stat_fs(away),
+        stat_fs(anna),
+        set_locks(anna, unlinked, 1),
+        set_locks(away, unlinked, 0),
+        Body::QueryLock(QueryLockRequest {
+            session,
+            bucket_id: anna.bucket_id,
+            object_id: unlinked,
+            lock: Some(FileLock::default()),
+            ..Default::default()
+        }),
+        Body::DelegateLocks(DelegateLocksRequest {
+            session,
+            bucket_id: away.bucket_id,
+            ..Default::default()
+        }),
+        Body::ReserveQuota(ReserveQuotaRequest {
+            session,
+            root: Some(away),
+            ..Default::default()
+        }),
+    ] {
+        let reply = host.call(body.clone()).await;
+        assert!(reply.message().contains(REASON), "{body:?}: {reply:?}");
+    }
+    let reply = host.call(set_locks(anna, 0, 0)).await;
+    assert!(reply.message().contains("the id of a file"), "{reply:?}");
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_mount_host_works_within_its_subtree_and_reaches_nothing_else() {
     let mut cluster = secure::start_with(3, true, "");
@@ -129,6 +200,7 @@ async fn a_mount_host_works_within_its_subtree_and_reaches_nothing_else() {
         assert_fails(&cluster, &format!("sh {line} {host}"), REASON);
     }
     ids_lead_nowhere_else(&cluster, &file).await;
+    locks_and_usage_end_at_the_subtree(&cluster, &file).await;
     issue(&cluster, "mount", &["--subtree", "/vol"]);
     cluster.succeed(&words(&format!("sh key cat vol/tree/home/anna/f {host}")));
     assert_fails(&cluster, &format!("sh key cat vol/link/f {host}"), REASON);
