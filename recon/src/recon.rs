@@ -181,7 +181,9 @@ impl Recon {
         if survey.is_ok() {
             self.observe_scms().await;
         }
-        self.seen.lock().survey = Some(survey);
+        let https = self.probe.https().await;
+        let mut seen = self.seen.lock();
+        (seen.survey, seen.https) = (Some(survey), https);
     }
 
     /// Brings the copy of the namespace up to date, or records why it cannot.

@@ -16,6 +16,7 @@ use ozone_proto::scm::{
     ContainerSample, DatanodeUsage, ScmReport, StatusResponse, StorageReport, Survey,
 };
 use ozone_proto::space::Space;
+use ozone_security::https::Expiring;
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -134,6 +135,8 @@ pub struct Observation {
     pub scms: Arc<Scms>,
     /// SCM's count of the copies of all data, or the reason why it has failed. `None` if it was not requested.
     pub survey: Option<Result<Arc<Survey>, String>>,
+    /// The operator's HTTPS certificate on this host, if it needs a renewal.
+    pub https: Option<Expiring>,
 }
 
 /// A datanode as SCM's leader knows it.

@@ -1,6 +1,7 @@
 //! Asks every OM and SCM for its report. Each is asked once and at the same time, so one that hangs hides no other.
 
 use std::collections::HashSet;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,6 +17,7 @@ use ozone_rpc::MAX_MESSAGE;
 use ozone_rpc::channel::Channels;
 use ozone_rpc::failover::{Classify, Verdict};
 use ozone_rpc::trust::describe;
+use ozone_security::https::{self, Expiring};
 use ozone_security::identity::Role;
 use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
@@ -52,6 +54,7 @@ pub struct Probe {
     clock: Arc<dyn Clock>,
     oms: Vec<Node>,
     scms: Vec<Node>,
+    https_certificate: Option<PathBuf>,
     /// The addresses that did not answer the last time.
     silent: Mutex<HashSet<String>>,
 }
@@ -129,6 +132,7 @@ impl Probe {
             clock: client.clock.clone(),
             oms: nodes(om_nodes(config)?),
             scms: nodes(scm_nodes(config)?),
+            https_certificate: https::certificate_file(config),
             silent: Mutex::default(),
         })
     }
@@ -140,7 +144,12 @@ impl Probe {
             oms: Arc::new(oms),
             scms: Arc::new(scms),
             survey: None,
+            https: self.https().await,
         }
+    }
+
+    pub(crate) async fn https(&self) -> Option<Expiring> {
+        Expiring::in_file(self.https_certificate.clone()?).await
     }
 
     /// Like [`observe`](Self::observe), with the survey that a diagnosis needs.

@@ -5,6 +5,7 @@ use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use crate::clock::{Clock, build_library};
 use ozone_tests::content::bytes;
 use ozone_tests::s3::Gateway;
 use ozone_tests::wait::wait_for;
@@ -57,13 +58,20 @@ fn self_signed(dir: &Path, name: &str) -> [PathBuf; 2] {
     files
 }
 
+fn await_log(daemons: &Daemons, words: &str) {
+    wait_for(TIMEOUT, || {
+        let log = daemons.log(Daemon::Recon);
+        log.contains(words).then_some(()).ok_or(log)
+    });
+}
+
 fn assert_refused(daemons: &Daemons, words: &str) {
     let text = daemons.refused(Daemon::Recon).text;
     assert!(text.contains(words), "{text}");
 }
 
 #[test]
-fn the_operators_certificate_is_reloaded_once_its_key_fits() {
+fn the_operators_certificate_is_reloaded_once_its_key_fits_and_reported_before_it_expires() {
     let mut daemons = Daemons::new(DaemonOptions::single_replica());
     daemons.start_servers();
     let [used, old, new] = ["used", "old", "new"].map(|name| self_signed(daemons.dir(), name));
@@ -76,7 +84,10 @@ fn the_operators_certificate_is_reloaded_once_its_key_fits() {
     assert_refused(&daemons, "the key does not fit");
     fs::copy(&old[1], &used[1]).unwrap();
 
-    daemons.spawn(Daemon::Recon);
+    build_library(daemons.dir());
+    let mut recon = daemons.daemon_command(Daemon::Recon);
+    let clock = Clock::preload(&mut recon, daemons.dir(), "recon");
+    daemons.spawn_command(Daemon::Recon, recon);
     let (gateway, httpfs) = (Gateway::start(&daemons, "root"), HttpFs::start(&daemons));
     let console = daemons.property("ozone.recon.http-address");
     let addresses = [console, &gateway.s3.endpoint, &httpfs.client.address];
@@ -87,12 +98,7 @@ fn the_operators_certificate_is_reloaded_once_its_key_fits() {
     let _silent = addresses.map(|address| TcpStream::connect(address).unwrap());
 
     fs::copy(&new[0], &used[0]).unwrap();
-    wait_for(TIMEOUT, || {
-        let log = daemons.log(Daemon::Recon);
-        log.contains("keeping the previous one")
-            .then_some(())
-            .ok_or(log)
-    });
+    await_log(&daemons, "keeping the previous one");
     for url in &urls {
         curl(&old[0], &[url]).unwrap();
     }
@@ -101,6 +107,23 @@ fn the_operators_certificate_is_reloaded_once_its_key_fits() {
         wait_for(TIMEOUT, || curl(&new[0], &[url]));
         assert!(curl(&old[0], &[url]).is_err());
     }
+
+    let mut doctor = daemons.command(&["doctor"]);
+    let clocks = [clock, Clock::preload(&mut doctor, daemons.dir(), "doctor")];
+    let mut diagnosis = || String::from_utf8(doctor.output().unwrap().stdout).unwrap();
+    assert!(!diagnosis().contains("used.crt"));
+    // The certificate lasts 30 days.
+    clocks.iter().for_each(|clock| clock.shift(25 * 24));
+    wait_for(TIMEOUT, || {
+        let text = diagnosis();
+        text.contains("used.crt").then_some(()).ok_or(text)
+    });
+    await_text(
+        &new[0],
+        &[&format!("{}api/v1/findings", urls[0])],
+        "used.crt expires in",
+    );
+    await_log(&daemons, "at the end of its life");
 }
 
 #[test]

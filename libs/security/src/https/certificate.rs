@@ -2,13 +2,14 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use parking_lot::RwLock;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
+use x509_parser::time::ASN1Time;
 
 use crate::chain::parse;
 use crate::credentials::CredentialError;
@@ -17,6 +18,43 @@ use crate::tls::provider;
 
 /// Polling also notices a symbolic link that has a new target.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Shorter than the time that the cluster and ACME clients leave for a renewal: 28 days, or a third of the lifetime.
+const NOTICE: Duration = Duration::from_secs(21 * 24 * 3600);
+const NOTICE_DIVISOR: u32 = 4;
+const WARNING_INTERVAL: Duration = Duration::from_secs(3600);
+
+/// Returns the remaining time of a certificate that should have been renewed by now. It is zero after the expiry.
+fn overdue(certificate: &CertificateDer<'_>) -> Option<Duration> {
+    let parsed = parse(certificate).ok()?;
+    let validity = parsed.validity();
+    let since = |start: ASN1Time| {
+        let seconds = validity.not_after.timestamp() - start.timestamp();
+        Duration::from_secs(seconds.try_into().unwrap_or(0))
+    };
+    let notice = NOTICE.min(since(validity.not_before) / NOTICE_DIVISOR);
+    Some(since(ASN1Time::now())).filter(|left| *left <= notice)
+}
+
+/// An HTTPS certificate that has expired, or soon will.
+#[derive(Debug, Clone)]
+pub struct Expiring {
+    /// The PEM file that begins with it.
+    pub file: PathBuf,
+    /// Zero after the expiry.
+    pub left: Duration,
+}
+
+impl Expiring {
+    /// Returns `None` if the certificate in `file` has enough time left, or cannot be read.
+    pub async fn in_file(file: PathBuf) -> Option<Self> {
+        let check = move || {
+            let left = overdue(&CertificateDer::from_pem_slice(&read(&file).ok()?).ok()?)?;
+            Some(Self { file, left })
+        };
+        tokio::task::spawn_blocking(check).await.ok()?
+    }
+}
 
 /// PEM files, which may be the same. The chain begins with the server's certificate.
 #[derive(Clone)]
@@ -87,7 +125,7 @@ impl WatchedCertificate {
     }
 
     async fn watch(this: Weak<Self>, files: Files) {
-        let mut logged = None;
+        let (mut logged, mut warned) = (None, None::<Instant>);
         loop {
             tokio::time::sleep(RELOAD_INTERVAL).await;
             let Some(this) = this.upgrade() else { return };
@@ -97,6 +135,14 @@ impl WatchedCertificate {
                 tracing::warn!(%error, "cannot reload the HTTPS certificate: keeping the previous one");
             }
             logged = failure;
+            let left = this.0.read().cert.first().and_then(overdue);
+            if let Some(left) =
+                left.filter(|_| warned.is_none_or(|at| at.elapsed() > WARNING_INTERVAL))
+            {
+                let (file, hours_left) = (files.chain.display(), left.as_secs() / 3600);
+                tracing::warn!(%file, hours_left, "the HTTPS certificate is at the end of its life: replace the file");
+                warned = Some(Instant::now());
+            }
         }
     }
 

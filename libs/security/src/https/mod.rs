@@ -5,6 +5,7 @@ mod stream;
 
 use std::io;
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use async_trait::async_trait;
@@ -14,6 +15,7 @@ use ozone_common::net::{BoxStream, Net, NetListener};
 use rustls::ServerConfig;
 use tokio_rustls::TlsAcceptor;
 
+pub use self::certificate::Expiring;
 use self::certificate::{Files, WatchedCertificate};
 use self::stream::AcceptedStream;
 use crate::credentials::CredentialError;
@@ -40,8 +42,13 @@ pub enum HttpsError {
     Unusable(CredentialError),
 }
 
+/// Returns the file with the operator's certificate, if one is configured.
+pub fn certificate_file(config: &Config) -> Option<PathBuf> {
+    file(config, CERTIFICATE_FILE)
+}
+
 fn files(config: &Config) -> Result<Option<Files>, HttpsError> {
-    let (chain, key) = (file(config, CERTIFICATE_FILE), file(config, KEY_FILE));
+    let (chain, key) = (certificate_file(config), file(config, KEY_FILE));
     let chain = match (config.get_bool(TLS_KEY)?, chain) {
         (_, None) if key.is_some() => {
             return Err(HttpsError::Incomplete(KEY_FILE, CERTIFICATE_FILE));

@@ -1,6 +1,7 @@
-//! A certificate of a server or of an authority is about to expire.
+//! A certificate of a server, of an authority or for HTTPS is about to expire.
 
 use ozone_proto::monitor::ServerReport;
+use ozone_security::https::{CERTIFICATE_FILE, Expiring};
 
 use super::time;
 use crate::cluster::Observation;
@@ -45,6 +46,7 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
     authority
         .into_iter()
         .chain(servers.iter().filter_map(overdue))
+        .chain(seen.https.as_ref().map(https))
         .collect()
 }
 
@@ -58,4 +60,18 @@ fn overdue((name, server): &(String, &ServerReport)) -> Option<Finding> {
         .effect(EFFECT)
         .command(format!("journalctl -u 'ozone-*' -g certificate   # on the host of {name}"));
     (left < SERVER_NOTICE_MS.min(certificate.lifetime_ms / OVERDUE_DIVISOR)).then_some(finding)
+}
+
+fn https(certificate: &Expiring) -> Finding {
+    let file = certificate.file.display();
+    let state = match certificate.left.as_secs() {
+        0 => "has expired".to_owned(),
+        seconds => format!("expires in {}", time(seconds * 1000)),
+    };
+    Finding::new(Warning, format!("the HTTPS certificate in {file} {state}"))
+        .cause(format!("the cluster does not renew {CERTIFICATE_FILE}"))
+        .effect("clients of S3, HttpFS and the console refuse an expired certificate")
+        .command(format!(
+            "openssl x509 -noout -issuer -enddate -in {file}   # then replace the file and its key"
+        ))
 }
