@@ -35,9 +35,9 @@ impl Cluster {
         String::from_utf8(output.stdout).expect("text")
     }
 
-    /// Returns the access key and the secret of a new S3 key of `user`.
+    /// Returns the access key and the secret of a new console key of `user`.
     pub fn create_key(&self, user: &str) -> [String; 2] {
-        parse_key(&self.succeed(&["s3", "createkey", "--user", user]))
+        parse_key(&self.succeed(&["s3", "createkey", "--console", "--user", user]))
     }
 
     fn run_sh(&self, line: &str) -> Output {

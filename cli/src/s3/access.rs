@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use ozone_client::Client;
+use ozone_client::model::KeyKind;
 use ozone_client::objects::{AclTarget, KeyName, canned_acl};
 use ozone_client::wire::om::ozone_obj::ObjectType;
 use ozone_client::wire::om::{CreateS3KeyRequest, S3Key};
@@ -28,6 +29,9 @@ pub(crate) enum AccessCommand {
         /// Narrow the key's rights by the session policy in this JSON file
         #[arg(long, value_name = "FILE")]
         policy: Option<PathBuf>,
+        /// Make a key for the console instead of S3; gateways cannot read it
+        #[arg(long, conflicts_with_all = ["valid", "policy"])]
+        console: bool,
         #[command(flatten)]
         output: OutputFormat,
     },
@@ -158,6 +162,7 @@ impl AccessCommand {
                 user,
                 valid,
                 policy,
+                console,
                 output,
             } => {
                 let request = CreateS3KeyRequest {
@@ -167,6 +172,10 @@ impl AccessCommand {
                     document: futures::future::OptionFuture::from(policy.map(read_policy))
                         .await
                         .transpose()?,
+                    key: console.then(|| S3Key {
+                        access_id: KeyKind::Console.prefix().to_owned(),
+                        ..Default::default()
+                    }),
                     ..Default::default()
                 };
                 let key = objects.create_s3_key(request).await?;

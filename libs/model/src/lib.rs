@@ -1,14 +1,16 @@
-//! The rules that servers and clients must apply alike: ACLs, quotas, file locks and redundancy. They do no I/O.
+//! The rules that servers and clients must apply alike: ACLs, access keys, quotas, file locks and redundancy. They do no I/O.
 //!
 //! The rules about a message of [`ozone_proto`] are the methods of a trait.
 
 pub mod acl;
+mod key_kind;
 mod lock;
 pub mod native_acl;
 mod quota;
 mod redundancy;
 
 pub use acl::PosixAcl;
+pub use key_kind::KeyKind;
 pub use lock::LockRules;
 pub use native_acl::NativeAcl;
 pub use quota::{BucketQuota, ContentUsage};

@@ -1,11 +1,11 @@
 //! Enforces the requests that are reserved to administrators or owners. [`crate::access`] checks all others.
 
+use ozone_model::KeyKind;
 use ozone_proto::om::{OmRequest, Status};
 
 use crate::access::admins::ADMINS_KEY;
 use crate::access::rights::Access;
 use crate::error::{OmError, Result};
-use crate::ops::credentials::s3_keys;
 use crate::replica::Replica;
 use crate::state::{limits, namespace};
 
@@ -58,7 +58,7 @@ pub(crate) fn internal_only() -> OmError {
 /// Refuses `user`, which is no cluster administrator, the keys of `owner` unless it may manage them.
 async fn check_secret(user: &str, owner: &str, replica: &Replica) -> Result<()> {
     let admins = &replica.admins;
-    let message = if s3_keys::is_generated(owner) {
+    let message = if KeyKind::of(owner).is_some() {
         format!("'{owner}' is a key, not a user: use `ozone s3 deletekey`")
     } else if owner == user {
         return Ok(());

@@ -109,7 +109,7 @@ fn examples(args: &UpArgs, cluster: &Cluster) -> Vec<String> {
     let sign_in = matches!(cluster.recon, Some(Ok(_))).then(|| {
         let site = args.dir.join("conf/ozone-site.xml");
         format!(
-            "      {} --conf {} s3 createkey   # signs in to the console",
+            "      {} --conf {} s3 createkey --console   # signs in to the console",
             binary.display(),
             site.display()
         )

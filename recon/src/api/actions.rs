@@ -72,6 +72,9 @@ async fn perform(call: &Call, action: Action) -> Result<Outcome> {
             .await
             .map(drop)
     };
+    if matches!(action, Action::CreateKey { .. } | Action::DeleteKey { .. }) {
+        call.visitor.check_console_key()?;
+    }
     match action {
         Action::Decommission { datanode } => set_state(datanode, Decommissioning, None).await?,
         Action::Maintain { datanode, hours } => {

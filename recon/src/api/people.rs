@@ -63,6 +63,7 @@ pub(super) async fn usage(call: Call) -> Result<People> {
 
 /// The permanent keys of `user`, without their secrets.
 pub(super) async fn keys(call: Call) -> Result<Vec<AccessKey>> {
+    call.visitor.check_console_key()?;
     let keys = call
         .client()
         .await?

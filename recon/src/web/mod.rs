@@ -158,11 +158,12 @@ async fn admit(app: &App, head: &axum::http::request::Parts) -> Result<Visitor, 
             "security is off, so Recon answers only as localhost or a loopback address",
         ));
     }
-    let visitor = app.sessions.identify(app, &head.headers).await?;
+    let is_change = ![Method::GET, Method::HEAD].contains(&head.method);
+    let visitor = app.sessions.identify(app, &head.headers, is_change).await?;
     if let Some(path) = head.uri.path().strip_prefix(openapi::ROOT) {
         visitor.check_may_request(path, head.uri.query().is_some())?;
     }
-    if ![Method::GET, Method::HEAD].contains(&head.method) {
+    if is_change {
         visitor.check_may_change(&head.headers, head.uri.path() == SESSION_PATH)?;
     }
     Ok(visitor)

@@ -1,4 +1,4 @@
-//! Sign-in with an S3 key (docs/operations/monitoring.md).
+//! Sign-in with a console key or an S3 key (docs/operations/monitoring.md).
 //!
 //! A browser gets a session cookie, and a token that each change must repeat in a header. A tool sends the key with each
 //! request, by basic authentication.
@@ -16,6 +16,7 @@ use base64::Engine;
 use futures::future::OptionFuture;
 use ozone_common::audit::Event;
 use ozone_common::caller::Caller;
+use ozone_model::KeyKind;
 use ozone_proto::monitor::{StandingRequest, StandingResponse};
 use parking_lot::Mutex;
 use serde::Deserialize;
@@ -34,6 +35,8 @@ use crate::cluster::Service;
 const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a request waits for that check. The console must stay usable while the OM hangs.
 const RECHECK_TIMEOUT: Duration = Duration::from_secs(1);
+/// The same for a change, which fails without the check.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Slows down guessing.
 const REFUSAL_DELAY: Duration = Duration::from_millis(300);
 const MAX_SESSIONS_PER_USER: usize = 32;
@@ -44,6 +47,12 @@ const MAX_SESSIONS_PER_USER: usize = 32;
 struct Key {
     access_key: String,
     secret: String,
+}
+
+impl Key {
+    fn is_limited(&self, app: &App) -> bool {
+        app.secure && KeyKind::of(&self.access_key) != Some(KeyKind::Console)
+    }
 }
 
 /// A cookie must never name the session of a tool: that would test a secret without the delay and the audit line.
@@ -103,6 +112,7 @@ async fn verify(app: &App, key: &Key) -> Result<Option<User>> {
         caller,
         standing,
         is_cached: false,
+        is_limited: key.is_limited(app),
     }))
 }
 
@@ -127,6 +137,7 @@ async fn verify_or_use_cache(app: &App, key: &Key) -> Result<Option<User>> {
             reads_all: false,
         },
         is_cached: true,
+        is_limited: key.is_limited(app),
     }))
 }
 
@@ -142,7 +153,9 @@ async fn require(app: &App, key: &Key) -> Result<User> {
     };
     let line = app.audit.as_ref().map(|log| log.begin(event));
     let wrong = || {
-        unauthorized("the key is wrong or temporary: `ozone s3 createkey` makes a permanent one")
+        unauthorized(
+            "the key is wrong or temporary: `ozone s3 createkey --console` makes a permanent one",
+        )
     };
     let user = verify_or_use_cache(app, key)
         .await
@@ -197,16 +210,26 @@ impl Sessions {
     }
 
     /// Fails only for a wrong key. A session that has ended counts as none.
-    pub(super) async fn identify(&self, app: &App, headers: &HeaderMap) -> Result<Visitor> {
+    pub(super) async fn identify(
+        &self,
+        app: &App,
+        headers: &HeaderMap,
+        is_change: bool,
+    ) -> Result<Visitor> {
+        let timeout = if is_change {
+            CHANGE_TIMEOUT
+        } else {
+            RECHECK_TIMEOUT
+        };
         let guest = Visitor::guest(app);
         let Some(key) = basic_key(headers) else {
             let id = session_id(headers);
-            let resumed = OptionFuture::from(id.as_ref().map(|id| self.resume(app, id)));
+            let resumed = OptionFuture::from(id.as_ref().map(|id| self.resume(app, id, timeout)));
             return Ok(resumed.await.flatten().unwrap_or(guest));
         };
         // A tool has a session too, so that Prometheus still gets the findings while no OM leads.
         let id = SessionId::Tool(key.clone());
-        if let Some(visitor) = self.resume(app, &id).await {
+        if let Some(visitor) = self.resume(app, &id, timeout).await {
             return Ok(Visitor {
                 token: None,
                 ..visitor
@@ -222,7 +245,7 @@ impl Sessions {
     }
 
     /// Returns the visitor of a session that has not ended. Each request checks the key until one check has succeeded.
-    async fn resume(&self, app: &App, id: &SessionId) -> Option<Visitor> {
+    async fn resume(&self, app: &App, id: &SessionId, timeout: Duration) -> Option<Visitor> {
         let is_alive = |session: &&Session| session.began.elapsed() < self.lifetime;
         let mut session = self.open.lock().get(id).filter(is_alive)?.clone();
         let (asked, mut is_unconfirmed) = (Instant::now(), false);
@@ -230,7 +253,7 @@ impl Sessions {
         if is_due && !has_leader(app) {
             is_unconfirmed = true;
         } else if is_due {
-            match tokio::time::timeout(RECHECK_TIMEOUT, verify(app, &session.key)).await {
+            match tokio::time::timeout(timeout, verify(app, &session.key)).await {
                 Ok(Ok(Some(user))) => {
                     (session.user, session.checked) = (user, asked);
                     self.open.lock().get_mut(id)?.clone_from(&session);

@@ -36,6 +36,8 @@ pub(super) struct User {
     pub(super) standing: StandingResponse,
     /// Whether only the key cache has confirmed the key.
     pub(super) is_cached: bool,
+    /// Whether gateways can read the key, so that it must give no more than their role.
+    pub(super) is_limited: bool,
 }
 
 /// The sender of a request.
@@ -73,7 +75,7 @@ impl Visitor {
     pub(crate) fn is_administrator(&self) -> bool {
         self.user
             .as_ref()
-            .is_some_and(|user| user.standing.administrator)
+            .is_some_and(|user| user.standing.administrator && !user.is_limited)
     }
 
     /// Whether no ACL limits the reads of the visitor.
@@ -86,7 +88,9 @@ impl Visitor {
     pub(crate) fn check_sees_anything(&self) -> Result<()> {
         (self.is_open || self.user.is_some())
             .then_some(())
-            .ok_or_else(|| unauthorized("sign in first, with a key of `ozone s3 createkey`"))
+            .ok_or_else(|| {
+                unauthorized("sign in first, with a key of `ozone s3 createkey --console`")
+            })
     }
 
     pub(crate) fn check_sees_cluster(&self) -> Result<()> {
@@ -97,8 +101,20 @@ impl Visitor {
         }
     }
 
+    /// Refuses a key that gateways can read.
+    pub(crate) fn check_console_key(&self) -> Result<()> {
+        if self.user.as_ref().is_some_and(|user| user.is_limited) {
+            return Err(ApiError::new(
+                StatusCode::FORBIDDEN,
+                "an S3 key gives access only to files: sign in with a key of `ozone s3 createkey --console`",
+            ));
+        }
+        Ok(())
+    }
+
     pub(crate) fn check_administrator(&self) -> Result<()> {
         self.check_sees_anything()?;
+        self.check_console_key()?;
         let refusal = || {
             ApiError::new(
                 StatusCode::FORBIDDEN,

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use http::HeaderMap;
+use ozone_client::model::KeyKind;
 use ozone_client::wire::om::LookupS3SecretResponse;
 use ozone_client::{Claims, Client, Objects};
 use ozone_common::caller::Caller;
@@ -96,6 +97,12 @@ impl Users {
         let cached = self.cached.lock().get(access_id).cloned();
         if let Some(user) = cached.filter(|user| user.fetched_at.elapsed() < SECRET_TTL) {
             return Ok(user);
+        }
+        if KeyKind::of(access_id) == Some(KeyKind::Console) {
+            return Err(s3_error!(
+                InvalidAccessKeyId,
+                "This key is only for the console: create one for S3 with `ozone s3 createkey`"
+            ));
         }
         let fetched_at = Instant::now();
         let secret = self

@@ -36,7 +36,7 @@ fn an_administrator_signs_in_without_a_quorum_and_finds_the_events_from_before_a
     daemons.succeed(&["admin", "cert", "recon", &bundle]);
     let as_recon = format!("--set=ozone.security.client.certificate.file={bundle}");
     let [of_user, deleted, key] = [USER, "root", "root"]
-        .map(|user| parse_key(&daemons.succeed(&["s3", "createkey", "-u", user])));
+        .map(|user| parse_key(&daemons.succeed(&["s3", "createkey", "--console", "-u", user])));
     daemons.spawn_with(Daemon::Recon, &[&as_recon]);
     let await_file = |name: &str, part: &str, wanted: bool| {
         wait_for(TIMEOUT, || {
@@ -103,7 +103,7 @@ fn the_console_has_replicas_percentiles_and_the_free_space_of_df() {
     daemons.start_one(Daemon::Recon);
     let (api, bucket) = (Api::of_daemons(&daemons), daemons.bucket("vol", "bucket"));
     write_durably(&bucket.join("file"), &bytes(1, 1 << 20)).unwrap();
-    let datanodes = api.get("datanodes");
+    let datanodes = api.until("datanodes", |it| rows(&it["datanodes"]).len() == 3);
     api.until("containers", |page| {
         rows(&page["data"]["containers"]).iter().any(|container| {
             let has_replica = |node: &Value| {
@@ -162,11 +162,13 @@ fn gateways_and_mounts_serve_metrics_and_are_unhealthy_while_the_om_hangs() {
     assert_eq!(gateway.s3.call("GET", "/", b"").status, 200);
     httpfs.client.status("/vol");
     for (port, prefix) in ports.iter().zip(["fs", "s3", "httpfs"]) {
-        let text = http::get(*port, "/prom").unwrap().1;
-        assert!(
-            text.contains(&format!("\n{prefix}_request_seconds_count")),
-            "{text}"
-        );
+        // A request is counted after its reply.
+        wait_for(TIMEOUT, || {
+            let text = http::get(*port, "/prom")?.1;
+            text.contains(&format!("\n{prefix}_request_seconds_count"))
+                .then_some(())
+                .ok_or(text)
+        });
     }
     for (signal, status) in [(Signal::SIGSTOP, 503), (Signal::SIGCONT, 200)] {
         daemons.signal(Daemon::Om, signal);

@@ -132,11 +132,21 @@ fn with_security_a_guest_sees_nothing_and_a_user_only_what_its_rights_allow() {
     let keys = ["root", USER].map(|user| cluster.create_key(user));
     let [root, user] = [&keys[0], &keys[1]].map(|key| sign_in(&guest, key));
     let tool = as_tool(&guest, &keys[0]);
+    // Each gateway can read this key.
+    let by_s3 = sign_in(&guest, &parse_key(&cluster.succeed(&["s3", "createkey"])));
+    by_s3.get("browse?path=/vol/bucket/closed");
+    for action in [
+        json!({ "action": "createKey", "user": "root" }),
+        json!({ "action": "deleteKey", "user": "root", "key": keys[0][0] }),
+        json!({ "action": "startReplication" }),
+    ] {
+        assert_eq!(act(&by_s3, &action), 403, "{action}");
+    }
     root.catch_up();
     for path in CLUSTER_PATHS {
         assert_eq!(
-            [&guest, &user, &root, &tool].map(|api| api.status(path)),
-            [401, 403, 200, 200],
+            [&guest, &user, &by_s3, &root, &tool].map(|api| api.status(path)),
+            [401, 403, 403, 200, 200],
             "{path}"
         );
     }

@@ -2,6 +2,7 @@
 //! They are rows of the table of secrets. `metaTable` indexes the former by user, and the latter by their expiry.
 
 use ozone_kv::{EncodeKey, Keys};
+use ozone_model::KeyKind;
 use ozone_proto::namespace::S3SecretRow;
 use ozone_proto::om::{
     CreateS3KeyRequest, CreateS3KeyResponse, DeleteS3KeyRequest, DeleteS3KeyResponse,
@@ -30,17 +31,21 @@ const MAX_KEYS: usize = 100;
 const LIFETIMES: std::ops::RangeInclusive<u32> = 1..=12 * 3600;
 /// Expired keys that each new temporary key removes.
 const EXPIRED_PER_KEY: usize = 8;
-/// The prefixes of generated access ids, and the number of random bytes that follow in hexadecimal.
-const PERMANENT: &str = "OZAK";
-const TEMPORARY: &str = "OZTK";
-const ID_BYTES: usize = 10;
 
-/// Returns whether the access id is that of a further or temporary key, and not the name of a user.
-pub(crate) fn is_generated(access_id: &str) -> bool {
-    let mut digits = [PERMANENT, TEMPORARY]
-        .into_iter()
-        .filter_map(|prefix| access_id.strip_prefix(prefix));
-    digits.any(|digits| digits.len() == 2 * ID_BYTES)
+/// A client asks for a console key with the prefix as the access id.
+fn wanted_kind(request: &CreateS3KeyRequest) -> Result<KeyKind> {
+    let wanted = request.key.as_ref().map(|key| key.access_id.as_str());
+    match (
+        wanted == Some(KeyKind::Console.prefix()),
+        request.lifetime_seconds,
+    ) {
+        (false, None) => Ok(KeyKind::Permanent),
+        (false, Some(_)) => Ok(KeyKind::Temporary),
+        (true, None) if request.document.is_none() => Ok(KeyKind::Console),
+        (true, _) => Err(refuse::invalid(
+            "a console key has no lifetime and no policy",
+        )),
+    }
 }
 
 impl Operation for CreateS3KeyRequest {
@@ -90,13 +95,16 @@ impl WriteOperation for CreateS3KeyRequest {
 
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
         let (rng, is_temporary) = (&*ctx.leader.rng, self.lifetime_seconds.is_some());
+        let prefix = wanted_kind(self)?.prefix();
         let parse = |document: &String| policy_document::parse(document, None);
         self.policy = self.document.take().as_ref().map(parse).transpose()?;
-        let kind = if is_temporary { TEMPORARY } else { PERMANENT };
         let mut secret = random_hex::<32>(rng);
         ctx.leader.encrypt_secret(&mut secret).await?;
         self.key = Some(S3Key {
-            access_id: format!("{kind}{}", random_hex::<ID_BYTES>(rng).to_uppercase()),
+            access_id: format!(
+                "{prefix}{}",
+                random_hex::<{ KeyKind::ID_BYTES }>(rng).to_uppercase()
+            ),
             secret: Some(secret),
             session_token: is_temporary.then(|| random_hex::<32>(rng)),
             ..Default::default()

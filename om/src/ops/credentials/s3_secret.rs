@@ -1,6 +1,7 @@
 //! S3 secrets, with which users sign requests. The leader generates a secret and encrypts it for the command, so that
 //! all replicas agree.
 
+use ozone_model::KeyKind;
 use ozone_proto::namespace::S3SecretRow;
 use ozone_proto::om::{
     GetS3SecretRequest, GetS3SecretResponse, LookupS3SecretRequest, LookupS3SecretResponse,
@@ -8,6 +9,7 @@ use ozone_proto::om::{
     SetS3SecretResponse, Status,
 };
 use ozone_security::data_keys::is_encrypted;
+use ozone_security::identity::Role;
 use ozone_tables::AccessId;
 
 use crate::access::rights::Access;
@@ -132,6 +134,13 @@ impl Operation for LookupS3SecretRequest {
 
     fn access(&self) -> Access<'_> {
         Access::AllSecrets
+    }
+
+    fn admits(&self, role: Role) -> bool {
+        match KeyKind::of(&self.access_id) {
+            Some(KeyKind::Console) => role == Role::Recon,
+            _ => self.access().admits(role),
+        }
     }
 
     fn targets(&self, visit: Visitor<'_>) {

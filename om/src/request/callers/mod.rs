@@ -5,14 +5,14 @@
 use ozone_common::caller::{Caller, NOBODY};
 use ozone_model::native_acl::UNMAPPED;
 use ozone_proto::om::{CallContext, LeaderContext, OmRequest, Standing, Status};
-use ozone_security::identity::SUPERUSER;
+use ozone_security::identity::{Role, SUPERUSER};
 
 use crate::access::admins::Admins;
 use crate::access::privileged_attributes;
 use crate::access::users::Users;
 use crate::error::{OmError, Result, refuse};
 use crate::ops::operation::{Operation, WriteOperation};
-use crate::request::peer::{Peer, Trust};
+use crate::request::peer::{Peer, Proof, Trust};
 
 /// The user of unsigned requests, in the log and as the owner of their keys. No user may have it.
 const ANONYMOUS: &str = "(anonymous)";
@@ -44,6 +44,19 @@ fn check_role(peer: &Peer, request: &OmRequest) -> Result<()> {
                 "the role {} may not make this request: use the certificate of a user or an administrator",
                 service.role
             );
+            Err(OmError::refused(Status::PermissionDenied, message))
+        }
+        // A gateway can obtain such a token for any user.
+        (None, Some(body))
+            if matches!(
+                peer,
+                Peer::Hadoop {
+                    proof: Proof::Token(_),
+                    ..
+                }
+            ) && !body.admits(Role::Gateway) =>
+        {
+            let message = "a delegation token does not allow this request: log in with Kerberos";
             Err(OmError::refused(Status::PermissionDenied, message))
         }
         _ => Ok(()),

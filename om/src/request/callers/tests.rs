@@ -207,3 +207,24 @@ fn new_files_of_an_ordinary_caller_belong_to_it_and_have_no_privileges() {
     let created = (key_args.owner_name, key_args.uid, key_args.mode);
     assert_eq!(created, (None, Some(1000), Some(0o755)));
 }
+
+#[test]
+fn a_token_in_hadoops_format_allows_no_more_than_the_role_of_a_gateway() {
+    let change = ozone_proto::om::SetVolumePropertyRequest {
+        owner_name: Some("eve".into()),
+        ..Default::default()
+    };
+    let request = OmRequest {
+        body: Some(Body::SetVolumePropertyRequest(change)),
+        ..Default::default()
+    };
+    for (proof, is_allowed) in [(Proof::Ticket, true), (Proof::Token(1), false)] {
+        let peer = Peer::Hadoop {
+            user: SUPERUSER.into(),
+            address: [127, 0, 0, 1].into(),
+            proof,
+            real_user: None,
+        };
+        assert_eq!(check_role(&peer, &request).is_ok(), is_allowed);
+    }
+}

@@ -110,7 +110,7 @@ export function Form({ text, fields = [], command, confirm, danger, run, onClose
 
 export const SIGN_IN = {
   title: 'Sign in',
-  text: <p>Use an S3 key. <code>ozone s3 createkey</code> makes one.</p>,
+  text: <p>Use a console key. <code>ozone s3 createkey --console</code> makes one.</p>,
   fields: [
     { name: 'accessKey', label: 'Access key', autocomplete: 'username' },
     { name: 'secret', label: 'Secret', type: 'password', autocomplete: 'current-password' },

@@ -23,12 +23,12 @@ fn the_group_refuses_the_certificate_of_a_decommissioned_om() {
     let removed = leader % 3 + 1;
     let stolen = Credentials::load(&cluster.om_dir(removed).join("om"));
     let identity = secure::identity(stolen.unwrap().unwrap());
-    let address = format!(
-        "127.0.0.1:{}",
-        cluster.om_property("ozone.om.ratis.port", leader)
-    );
     let runtime = tokio::runtime::Runtime::new().unwrap();
-    let call_as_member = || {
+    let call_as_member = |om: usize| {
+        let address = format!(
+            "127.0.0.1:{}",
+            cluster.om_property("ozone.om.ratis.port", om)
+        );
         runtime.block_on(async {
             let channel = secure::channels(&identity).get(&address).unwrap();
             let mut om = OzoneManagerPeerServiceClient::new(channel);
@@ -36,7 +36,7 @@ fn the_group_refuses_the_certificate_of_a_decommissioned_om() {
             reply.map_err(|status| describe(&status))
         })
     };
-    wait_for(TIMEOUT, call_as_member);
+    wait_for(TIMEOUT, || call_as_member(cluster.om_leader()));
 
     cluster.succeed(&[
         "admin",
@@ -45,7 +45,7 @@ fn the_group_refuses_the_certificate_of_a_decommissioned_om() {
         "-nodeid",
         &format!("om{removed}"),
     ]);
-    wait_for(TIMEOUT, || match call_as_member() {
+    wait_for(TIMEOUT, || match call_as_member(leader) {
         Err(reason) if reason.to_lowercase().contains("revoked") => Ok(()),
         other => Err(format!("{other:?}")),
     });

@@ -190,6 +190,10 @@ async fn mounts_and_datanodes_fail_at_every_administrative_request() {
     let recon = using(&secure::path(&cluster, "recon.pem"));
     cluster.spawn_with(Daemon::Recon, &[&recon]);
     wait_for(TIMEOUT, || cluster.ready(Daemon::Recon));
-    let doctor = cluster.ozone(&words(&format!("doctor {recon}")));
-    assert!(matches!(doctor.status.code(), Some(0 | 1)), "{doctor:?}");
+    wait_for(TIMEOUT, || {
+        let doctor = cluster.ozone(&words(&format!("doctor {recon}")));
+        matches!(doctor.status.code(), Some(0 | 1))
+            .then_some(())
+            .ok_or(format!("{doctor:?}"))
+    });
 }

@@ -6,7 +6,8 @@ use std::process::Command;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
 use ozone_proto::om::{CreateS3KeyRequest, LookupS3SecretRequest};
-use ozone_tests::s3::Gateway;
+use ozone_tests::s3::{Gateway, S3};
+use ozone_tests::shell::parse_key;
 use ozone_tests::{Daemon, Daemons};
 
 use super::{issue, using, words};
@@ -39,6 +40,25 @@ async fn no_file_holds_a_secret_and_either_copy_of_the_key_suffices() {
     assert!(s3.call("GET", "/bucket/key", b"").body == content);
 
     let host = User::with_file(&cluster, "root", &file);
+    let [id, secret] = parse_key(&cluster.succeed(&words("s3 createkey --console")));
+    let lookup = LookupS3SecretRequest {
+        access_id: id.clone(),
+    };
+    let reply = host.call(Body::LookupS3Secret(lookup)).await;
+    assert!(reply.message().contains("the role"), "{reply:?}");
+    let endpoint = s3.endpoint.clone();
+    let refusal = S3 {
+        endpoint,
+        id,
+        secret,
+    }
+    .call("GET", "/bucket/key", b"");
+    assert!(
+        refusal.text.contains("only for the console"),
+        "{}",
+        refusal.text
+    );
+
     let request = host.request(Some(Body::CreateS3Key(CreateS3KeyRequest {
         user: "root".into(),
         parent: Some("root".into()),
