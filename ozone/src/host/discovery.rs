@@ -31,6 +31,8 @@ use crate::error::describe;
 const SHORT_INTERVAL: Duration = Duration::from_secs(1);
 const LONG_INTERVAL: Duration = Duration::from_secs(30);
 const DEADLINE: Duration = Duration::from_secs(10);
+/// The number of failed calls between two warnings.
+const WARNING_PERIOD: u64 = 60;
 /// The number of managers that survives the loss of one.
 pub(super) const MANAGERS: usize = 3;
 
@@ -63,7 +65,7 @@ pub(crate) async fn follow(config: Config, process: Process, led: impl Fn() -> V
         let outcome = refresh(&host, process, &mut client, led()).await;
         failures = if outcome.is_ok() { 0 } else { failures + 1 };
         // The first calls of a new datanode precede its certificate.
-        if let (Err(error), 10) = (&outcome, failures) {
+        if let (Err(error), 10) = (&outcome, failures % WARNING_PERIOD) {
             tracing::warn!(
                 error = describe(error),
                 "cannot update the list of OMs and SCMs"

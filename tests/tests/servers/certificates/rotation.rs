@@ -78,7 +78,7 @@ fn wait_renewed(cluster: &Scms, n: usize) {
     let top = cluster.daemons.dir();
     let dirs = [
         cluster.dir(n).join("scm/sub-ca"),
-        top.join(format!("om{n}/om")),
+        cluster.daemons.om_dir(n).join("om"),
         top.join(format!("datanode-{n}/metadata/dn")),
     ];
     wait_for(TIMEOUT, || {

@@ -6,7 +6,7 @@ use super::*;
 /// the trust list at its start. The bytes are a `TrustList` with one `Revocation` that has `id` and a late `at_ms`.
 const REVOKE_LOCALLY: &str = r#"
 printf '\032\056\022\044%s\030\377\377\377\377\377\377\177' $id >/var/lib/ozone/dn/certs/trust.list
-grep 'no longer trusted.*scm@' /var/lib/ozone/log/datanode.log"#;
+grep 'peer certificate: Revoked' /var/lib/ozone/log/datanode.log"#;
 
 #[test]
 fn a_second_join_revokes_the_replaced_file_and_one_command_revokes_the_host() {
@@ -18,8 +18,10 @@ fn a_second_join_revokes_the_replaced_file_and_one_command_revokes_the_host() {
     let printed = hosts.run(1, "ozone host token client,datanode");
     hosts.run(2, &join("A client", &printed, 0));
     hosts.refuses(2, "ozone admin cert renew /srv/old.pem", "revoked");
-    hosts.run(2, "ozone admin cert renew; mkdir /mnt/ozone/vol");
+    hosts.run(2, "mkdir /mnt/ozone/vol");
 
+    // Discovery now connects at once. It logs a closed connection sooner than a refused one.
+    hosts.run(2, "ozone host restart");
     let id = hosts.run(1, "ozone admin scm roles | cut -d: -f4");
     hosts.eventually(2, &format!("id={id}{REVOKE_LOCALLY}"));
 
