@@ -26,12 +26,14 @@ pub(crate) struct Log {
     /// Set while this SCM is the serving leader.
     tenure: Mutex<Option<Arc<Tenure>>>,
     caught_up: AtomicBool,
+    started_ms: u64,
 }
 
 impl Log {
-    pub(crate) fn new(group: Arc<Group>) -> Self {
+    pub(crate) fn new(group: Arc<Group>, started_ms: u64) -> Self {
         Self {
             group,
+            started_ms,
             tenure: Mutex::default(),
             caught_up: AtomicBool::new(false),
         }
@@ -48,6 +50,7 @@ impl Log {
         let entry = Entry {
             version: command.version(),
             command: Some(command),
+            started_ms: self.started_ms,
         };
         self.require_version(entry.version)?;
         let proposal = tenure.propose(Bytes::from(entry.encode_to_vec()));

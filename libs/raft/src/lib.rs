@@ -39,7 +39,7 @@ pub use group::{
     Comparison, DISK_RESERVE, Directories, Group, GroupStatus, Leadership, LogPosition,
     MAX_COMMAND_BYTES, Member, MemberRole, Tenure,
 };
-pub use history::{Survivor, force_sole_member, incarnation};
+pub use history::{Survivor, force_sole_member, incarnation, replaced_copies};
 pub use host::{CloseMode, RaftHost};
 pub use log::check_log_format;
 pub use machine::{ApplyBatch, Command, StateMachine, StateMachineError, TableChecksum};

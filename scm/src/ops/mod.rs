@@ -110,6 +110,9 @@ pub(crate) struct Entry {
         tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 25, 26, 30, 31, 32, 33, 35, 46, 50, 51, 52"
     )]
     pub(crate) command: Option<Command>,
+    /// When the proposer started, in ms since 1970. Tells two histories apart that begin a term with the same command.
+    #[prost(fixed64, tag = "100")]
+    pub(crate) started_ms: u64,
 }
 
 /// All commands of the state machine.

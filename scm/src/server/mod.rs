@@ -319,7 +319,7 @@ impl ScmServer {
                 scans: Default::default(),
             },
             rng: options.rng.clone(),
-            log: Log::new(group),
+            log: Log::new(group, clock.wall_ms()),
             started_ns: clock.wall_ns(),
             nodes: Nodes::new(settings.health_timeouts, first_command, uptime),
             surveys: crate::survey::Surveys::new(options.net.clone()),

@@ -17,6 +17,7 @@ use crate::rows::uuid_bytes;
 
 fn entry(command: Command) -> Bytes {
     let entry = Entry {
+        started_ms: 0,
         version: COMMAND_VERSION,
         command: Some(command),
     };
@@ -249,6 +250,7 @@ fn malformed_entries_are_refused_and_newer_ones_stop_the_replica() {
             .all(|reply| reply.code == ReplyCode::Malformed as i32)
     );
     let newer = Entry {
+        started_ms: 0,
         version: COMMAND_VERSION + 1,
         command: None,
     }

@@ -2,6 +2,7 @@
 
 mod checksums;
 mod halt;
+mod milestones;
 mod restore;
 mod thread;
 
@@ -21,6 +22,7 @@ pub(crate) use self::checksums::Scan;
 use self::checksums::Scans;
 pub(crate) use self::halt::PositionFiles;
 use self::halt::{FLUSHED, Halt};
+pub(crate) use self::milestones::{Milestone, Milestones, digest};
 use self::thread::ApplyThread;
 use crate::checkpoint::{Checkpoint, CheckpointDir};
 use crate::machine::{ApplyBatch, Command, StateMachine};
@@ -41,6 +43,7 @@ pub(crate) type Snapshot = openraft::alias::SnapshotOf<Types, Option<Checkpoint>
 pub(crate) struct Position {
     pub(crate) applied: Option<LogId>,
     pub(crate) membership: StoredMembership,
+    pub(crate) milestones: Milestones,
 }
 
 impl Position {
@@ -48,6 +51,7 @@ impl Position {
         wire::Position {
             applied: self.applied.as_ref().map(wire::write_log_id),
             membership: Some(wire::write_stored(&self.membership)),
+            milestones: self.milestones.to_wire(),
         }
     }
 
@@ -62,6 +66,7 @@ impl Position {
         Ok(Self {
             applied,
             membership,
+            milestones: Milestones::from_wire(&message.milestones),
         })
     }
 
@@ -232,6 +237,10 @@ impl Adapter {
         let mut batch = Batch::after(self.position());
         let (mut entries_in, mut bytes_in) = (0, 0);
         while let Some(entry) = entries.try_next().await? {
+            if self.0.files.is_some() {
+                let position = &mut batch.position;
+                position.milestones.observe(position.applied, &entry.0);
+            }
             bytes_in += batch.push(entry);
             entries_in += 1;
             let ends = |last| self.0.machine.ends_batch(last);

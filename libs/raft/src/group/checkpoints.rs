@@ -118,6 +118,12 @@ impl Group {
         {
             return Err(unavailable("the source of the checkpoint no longer leads"));
         }
+        if let Some(history) = &self.history
+            && !is_damaged
+            && history.is_too_old_for(&position)
+        {
+            history.keep(self.adapter.checkpoint().await?.0).await?;
+        }
         let snapshot = Snapshot {
             meta: position.meta(),
             snapshot: Some(checkpoint),

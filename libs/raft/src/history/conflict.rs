@@ -1,34 +1,23 @@
 //! Finds proof that two logs cannot belong to one run of Raft. Each member checks the other's summary against its own
-//! log. A purged entry proves nothing.
+//! log. Of the purged entries, only the [`Milestones`] are left.
 
 use std::io;
 
-use openraft::{EntryPayload, RaftLogReader};
-use ozone_common::checksum::crc32c;
-use prost::Message;
+use openraft::RaftLogReader;
 
+use crate::apply::{Milestone, Milestones, Position, digest};
 use crate::log::LogStore;
-use crate::types::{Entry, LogId, Proposal};
+use crate::types::{Entry, LogId};
 use crate::wire::{self, EntryDigest, LogSummary};
 
 /// A summary has the digests of so many entries. The very last may be blank, and thus equal in two histories.
 const DIGESTS: u64 = 4;
-/// A digest covers so many bytes at each end of a command.
-const DIGEST_BYTES: usize = 4096;
-
-fn digest(entry: &Entry) -> u32 {
-    match &entry.payload {
-        EntryPayload::Normal(Proposal::Command(data)) if data.len() > 2 * DIGEST_BYTES => {
-            crc32c(&[&data[..DIGEST_BYTES], &data[data.len() - DIGEST_BYTES..]].concat())
-        }
-        _ => crc32c(&wire::write_entry(entry).encode_to_vec()),
-    }
-}
 
 /// This member's log, and the newest entry that it knows to be committed.
 pub(super) struct OwnLog {
     pub(super) log: LogStore,
     pub(super) committed: Option<LogId>,
+    pub(super) state: Position,
 }
 
 impl OwnLog {
@@ -49,6 +38,7 @@ impl OwnLog {
             is_empty: last.is_none(),
             committed: self.committed.as_ref().map(wire::write_log_id),
             newest: newest.iter().map(describe).collect(),
+            milestones: self.state.milestones.to_wire(),
         })
     }
 
@@ -68,7 +58,25 @@ impl OwnLog {
                 return Ok(Some(id.index()));
             }
         }
+        for theirs in Milestones::from_wire(&other.milestones).iter() {
+            if self.rules_out(theirs, other.term).await? {
+                return Ok(Some(theirs.id.index()));
+            }
+        }
         Ok(None)
+    }
+
+    /// Returns whether `theirs`, which was applied in `term` or earlier, belongs to another history.
+    async fn rules_out(&self, theirs: Milestone, term: u64) -> io::Result<bool> {
+        let (index, own) = (theirs.id.index(), &self.state.milestones);
+        if index < self.state.next() {
+            return Ok(own.term_at(index).is_some() && own.iter().all(|it| it != theirs));
+        }
+        // After a crash, the log is ahead of the state.
+        match self.entry(theirs.id).await? {
+            Some(entry) => Ok(Milestone::of(&entry) != theirs),
+            None => self.contradicts(theirs.id, term).await,
+        }
     }
 
     /// Returns whether this log rules out that `theirs` was committed in `term` or earlier.
@@ -82,6 +90,11 @@ impl OwnLog {
             .any(is_out_of_order)
         {
             return Ok(true);
+        }
+        if theirs.index() < self.state.next()
+            && let Some(own) = self.state.milestones.term_at(theirs.index())
+        {
+            return Ok(own != theirs.committed_leader_id().term);
         }
         // After a checkpoint was installed, the log may still hold entries that were never committed.
         let has_later_commit = match self.committed {
@@ -109,20 +122,26 @@ impl OwnLog {
 mod tests {
     use std::sync::Arc;
 
+    use openraft::EntryPayload;
     use openraft::storage::{IOFlushed, RaftLogStorage};
     use openraft::type_config::TypeConfigExt;
     use ozone_common::disk::RealDisk;
 
     use super::*;
     use crate::log::{Flushers, LogOptions};
-    use crate::types::{Types, Vote, log_id};
+    use crate::types::{Proposal, Types, Vote, log_id};
 
     /// A member's term, its entries as a term and a letter each, and how many of them it knows to be committed.
     type Member = (u64, &'static str, usize);
 
     async fn conflicts(a: Member, b: Member) -> bool {
+        conflicts_after_purge((a, 0), (b, 0)).await
+    }
+
+    /// Each member has applied and purged so many entries.
+    async fn conflicts_after_purge(a: (Member, usize), b: (Member, usize)) -> bool {
         let (dir, flushers) = (tempfile::tempdir().unwrap(), Flushers::default());
-        let open = async |name: &str, (term, entries, committed): Member| {
+        let open = async |name: &str, ((term, entries, committed), purged): (Member, usize)| {
             let options = LogOptions {
                 disk: Arc::new(RealDisk),
                 segment_bytes: 64 << 10,
@@ -135,11 +154,24 @@ mod tests {
             };
             let entries: Vec<_> = entries.split(' ').zip(0..).map(entry).collect();
             let committed = entries[..committed].last().map(|entry| entry.log_id);
+            let mut state = Position::default();
+            for entry in &entries[..purged] {
+                state
+                    .milestones
+                    .observe(state.applied.replace(entry.log_id), entry);
+            }
             log.save_vote(&Vote::new(term, 1.into())).await.unwrap();
             let (done, flushed) = Types::oneshot();
             log.append(entries, IOFlushed::signal(done)).await.unwrap();
             flushed.await.unwrap().unwrap();
-            OwnLog { log, committed }
+            if let Some(applied) = state.applied {
+                log.purge(applied).await.unwrap();
+            }
+            OwnLog {
+                log,
+                committed,
+                state,
+            }
         };
         let (a, b) = (open("a", a).await, open("b", b).await);
         let by_a = a.conflict(&b.summary().await.unwrap()).await.unwrap();
@@ -157,6 +189,26 @@ mod tests {
             ((4, "1a 2b", 2), (3, "1a 3x", 1)),
         ] {
             assert!(!conflicts(a, b).await, "{a:?} {b:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_purged_log_tells_another_history_from_a_lagging_member() {
+        let leader = ((4, "1a 1b 1c 2a 2b 2c 2d 4a 4b 4c", 10), 10);
+        for (member, differs) in [
+            ((1, "1a 1b", 2), false),
+            ((1, "1a 1b 1c 1x 1y", 3), false),
+            ((2, "1a 1b 1c 2a", 4), false),
+            ((3, "1a 1b 1c 2a 2b 3a 3b", 5), false),
+            ((1, "1a 1b 1c 1x", 4), true),
+            ((2, "1a 1b 1c 2a 2x 2c", 6), true),
+            ((2, "1a 1b 1c 1x 1y 2a", 6), true),
+            ((3, "1a 1b 1c 2a 2b 3a", 6), true),
+        ] {
+            for purged in [0, member.2] {
+                let found = conflicts_after_purge(leader, (member, purged)).await;
+                assert_eq!(found, differs, "{member:?} {purged}");
+            }
         }
     }
 

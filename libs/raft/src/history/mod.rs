@@ -6,6 +6,7 @@
 
 mod conflict;
 mod recovery;
+mod replaced;
 mod survivor;
 
 use std::collections::BTreeMap;
@@ -16,7 +17,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use ozone_common::checksum::crc32c;
-use ozone_common::disk::{Disk, OpenMode, replace_file};
+use ozone_common::clock::{Clock, SystemClock};
+use ozone_common::disk::{Disk, OpenMode, keep_copy, kept_path, replace_file};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
@@ -27,8 +29,10 @@ use uuid::Uuid;
 use self::conflict::OwnLog;
 pub(crate) use self::recovery::Recovery;
 pub use self::recovery::{force_sole_member, incarnation};
+pub use self::replaced::replaced_copies;
 pub use self::survivor::Survivor;
-use crate::apply::Adapter;
+use crate::apply::{Adapter, Position};
+use crate::checkpoint::Checkpoint;
 use crate::error::io_error;
 use crate::log::LogStore;
 use crate::types::{LogId, MemberId, Vote, log_id};
@@ -126,10 +130,33 @@ impl History {
     }
 
     fn own(&self) -> OwnLog {
+        let state = self.adapter.position();
         OwnLog {
-            committed: self.adapter.position().applied.max(self.recorded),
+            committed: state.applied.max(self.recorded),
+            state,
             log: self.log.clone(),
         }
+    }
+
+    /// Returns whether `other` is too many terms ahead for a comparison with this member's commits.
+    pub(crate) fn is_too_old_for(&self, other: &Position) -> bool {
+        self.own()
+            .committed
+            .is_some_and(|own| other.milestones.has_dropped(own.index()))
+    }
+
+    /// Keeps the log and `state`, a checkpoint of this member, for the operator.
+    pub(crate) async fn keep(&self, state: Checkpoint) -> io::Result<()> {
+        let (disk, log) = (self.disk.clone(), self.dir.clone());
+        let now_ms = SystemClock::new().wall_ms();
+        let kept = kept_path(self.adapter.checkpoint_dir().path(), now_ms);
+        tracing::warn!(kept = %kept.display(), "this member was away too long for a comparison of histories: keeping its state and log");
+        spawn_blocking(move || {
+            keep_copy(&*disk, &log, now_ms)?;
+            disk.rename(state.dir(), &kept)?;
+            kept.parent().map_or(Ok(()), |dir| disk.sync_dir(dir))
+        })
+        .await?
     }
 
     pub(crate) fn incarnation(&self) -> u64 {
