@@ -38,6 +38,9 @@ pub(crate) struct ScmArgs {
     /// Only prints the plan.
     #[arg(long, requires = "destructive")]
     dry_run: bool,
+    /// Sets the data and the identity of this stopped SCM aside, so that it can join its group again, then exits.
+    #[arg(long, group = "destructive", conflicts_with_all = ["init", "bootstrap"])]
+    reset: bool,
     /// After the loss of a majority: makes this stopped SCM the only member and fences the others, then exits.
     #[arg(long, group = "destructive", conflicts_with_all = ["init", "bootstrap"])]
     recover: bool,
@@ -56,6 +59,9 @@ pub(crate) struct OmArgs {
     /// `ozone admin fsck --accept-losses`. No effect with --bootstrap.
     #[arg(long, requires = "format")]
     force: bool,
+    /// Sets the data and the identity of this stopped OM aside, so that it can join its group again, then exits.
+    #[arg(long, group = "destructive", conflicts_with_all = ["init", "bootstrap"])]
+    reset: bool,
     /// After the loss of a majority: makes this stopped OM the only member and fences the others, then exits.
     #[arg(long, group = "destructive", conflicts_with_all = ["init", "bootstrap"])]
     recover: bool,
@@ -105,6 +111,11 @@ pub(crate) async fn scm(args: ScmArgs, config: Config) -> Result<()> {
     if args.recover {
         return blocking(move || recover::scm(&config, args.dry_run)).await?;
     }
+    let own = config.clone();
+    let files = move || ozone_scm::survivor(&own, &RealDisk, None);
+    if args.reset {
+        return blocking(move || recover::reset("scm", &files()?, args.dry_run)).await?;
+    }
     let options = ScmOptions::new(config);
     if let Some(data_dir) = args.rebuild {
         return crate::rebuild::scm(options, data_dir, args.dry_run).await;
@@ -120,6 +131,8 @@ pub(crate) async fn scm(args: ScmArgs, config: Config) -> Result<()> {
             with_wait_notice(ozone_scm::bootstrap_unless_primary(&options), announce).await;
         return report_format("bootstrap", bootstrapped?);
     }
+    // The start reports any fault of the directories.
+    blocking(move || files().iter().for_each(recover::log_copies)).await?;
     let server = ScmServer::start(options).await?;
     let result = tokio::select! {
         result = signals::stop() => result,
@@ -145,6 +158,11 @@ pub(crate) async fn om(args: OmArgs, config: Config) -> Result<()> {
     if args.recover {
         return blocking(move || recover::om(&config, args.dry_run)).await?;
     }
+    let own = config.clone();
+    let files = move || ozone_om::server::survivor(&own, &RealDisk, None);
+    if args.reset {
+        return blocking(move || recover::reset("om", &files()?, args.dry_run)).await?;
+    }
     let options = om_options(config);
     if args.init {
         let cluster = init_om(&options, args.force).await?;
@@ -152,6 +170,8 @@ pub(crate) async fn om(args: OmArgs, config: Config) -> Result<()> {
             "OM initialization succeeded. Current cluster id: {cluster}"
         ));
     }
+    // The start reports any fault of the directories.
+    blocking(move || files().iter().for_each(recover::log_copies)).await?;
     let config = options.config.clone();
     let server = match args.bootstrap {
         true => {

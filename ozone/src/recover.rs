@@ -1,14 +1,17 @@
-//! `ozone om --recover` and `ozone scm --recover`: make a surviving server the only member of its group.
+//! `ozone om --recover` and `ozone scm --recover`: make a surviving server the only member of its group. `--reset`
+//! lets the others join it.
 
 use std::net::{TcpStream, ToSocketAddrs};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use ozone_common::clock::{Clock, SystemClock};
 use ozone_common::config::Config;
-use ozone_common::disk::{RealDisk, keep_copy, kept_path};
+use ozone_common::disk::{RealDisk, keep_copy, kept_path, set_aside};
+use ozone_common::units::rounded_size;
 use ozone_om::store::storage_dirs::StorageDirs;
-use ozone_raft::{LogPosition, Survivor};
+use ozone_raft::{LogPosition, Survivor, replaced_copies};
 
 use crate::output;
 
@@ -48,6 +51,7 @@ fn recover(
          Its log ends in term {term} with entry {index}. Changes that only the others have are lost.\n\
          A new epoch begins, and the deletion of blocks is suspended."
     ))?;
+    print_copies(survivor)?;
     let dirs = [survivor.database.clone(), survivor.log_dir()];
     for dir in &dirs {
         output::line(format_args!(
@@ -66,6 +70,80 @@ fn recover(
     request_epoch(&format!("a surviving {name} was made the only member"))?;
     survivor.force(&RealDisk, now_ms)?;
     print_next_steps(service)
+}
+
+/// Sets the directories of a member aside. Blocks.
+pub(crate) fn reset(service: &str, member: &Survivor, dry_run: bool) -> Result<()> {
+    let (name, now_ms) = (service.to_uppercase(), SystemClock::new().wall_ms());
+    if member.database.exists()
+        && member.fence(&RealDisk)?.is_none()
+        && !member.others.iter().any(|it| listens(it))
+    {
+        bail!(
+            "this {name} is not fenced and no other {name} runs, so it may have the only copy: start the others first, or run `ozone {service} --recover`"
+        );
+    }
+    output::line(format_args!(
+        "This {name} becomes empty, and can then join its group as a new member.\n\
+         Changes and keys that only it has remain only in the kept directories."
+    ))?;
+    print_copies(member)?;
+    // `VERSION` goes last, so that an interrupted command can be repeated.
+    let mut dirs = vec![member.database.clone(), member.log_dir()];
+    dirs.extend(member.identity.clone());
+    dirs.dedup();
+    for dir in dirs.iter().filter(|dir| dir.exists()) {
+        output::line(format_args!(
+            "Keeps the old directory as {}",
+            kept_path(dir, now_ms).display()
+        ))?;
+        if !dry_run {
+            set_aside(&RealDisk, dir, now_ms)
+                .with_context(|| format!("cannot rename {}", dir.display()))?;
+        }
+    }
+    if dry_run {
+        return output::line("Dry run: nothing was changed.");
+    }
+    output::line(format_args!(
+        "Done. Next, run `ozone {service} --bootstrap`.\n\
+         On a host from `ozone init` or `ozone join`, run `ozone join` with a new token instead."
+    ))
+}
+
+/// Describes each copy that an earlier command has kept. Blocks.
+fn copies(member: &Survivor) -> Vec<String> {
+    let mut dirs = vec![member.storage_dir.clone()];
+    dirs.extend(
+        member
+            .identity
+            .iter()
+            .flat_map(|dir| dir.ancestors().take(2))
+            .map(PathBuf::from),
+    );
+    let describe = |(path, bytes): (PathBuf, u64)| {
+        format!(
+            "An earlier copy takes {} in {}: remove it once you no longer need it.",
+            rounded_size(bytes),
+            path.display()
+        )
+    };
+    replaced_copies(&RealDisk, &dirs)
+        .into_iter()
+        .map(describe)
+        .collect()
+}
+
+/// Blocks.
+pub(crate) fn print_copies(member: &Survivor) -> Result<()> {
+    copies(member).into_iter().try_for_each(output::line)
+}
+
+/// Blocks.
+pub(crate) fn log_copies(member: &Survivor) {
+    for copy in copies(member) {
+        tracing::warn!("{copy}");
+    }
 }
 
 pub(crate) fn print_next_steps(service: &str) -> Result<()> {

@@ -71,6 +71,10 @@ pub fn survivor(
             Some(id) => crate::storage_dirs::group_of(id)?,
             None => layout.identity(disk)?.group,
         },
+        identity: [
+            layout.authority.join("scm"),
+            layout.db.with_file_name("scm"),
+        ],
         database: layout.db,
         storage_dir: layout.ratis,
         others: members.other_ratis(),

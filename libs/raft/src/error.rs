@@ -59,7 +59,7 @@ pub enum RaftError {
     Removed,
     /// This member's history is no longer that of its group.
     #[error(
-        "this server is fenced, because {0}; its data is unchanged: to add it again, move its directories away and \
+        "this server is fenced, because {0}; its data is unchanged: to add it again, run it with --reset and \
          bootstrap it; to continue from its data instead, stop the other members and run it with --recover"
     )]
     Fenced(String),

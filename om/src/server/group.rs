@@ -66,6 +66,7 @@ pub fn survivor(config: &Config, disk: &dyn Disk, cluster_id: Option<&str>) -> R
     let (_, others) = split_nodes(config)?;
     Ok(Survivor {
         database,
+        identity: [dirs.security(), dirs.data.join("om")],
         group_id: match cluster_id {
             Some(id) => storage_dirs::group_id(id),
             None => storage_dirs::group_id(&dirs.version(disk)?.cluster_id),

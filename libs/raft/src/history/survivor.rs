@@ -1,4 +1,4 @@
-//! The files of a stopped member that is to become the only one.
+//! The files of a stopped member that is recovered, restored or reset.
 
 use std::path::PathBuf;
 
@@ -13,6 +13,8 @@ use crate::{LogPosition, Result, log};
 #[derive(Debug, Clone)]
 pub struct Survivor {
     pub database: PathBuf,
+    /// The directories with its keys and with its `VERSION` file. They may be the same.
+    pub identity: [PathBuf; 2],
     /// As in [`GroupConfig`](crate::GroupConfig).
     pub storage_dir: PathBuf,
     pub group_id: Uuid,

@@ -80,6 +80,7 @@ pub(super) fn run(args: &RestoreArgs, config: Config) -> Result<()> {
         info.id,
         super::age(&info)
     ))?;
+    recover::print_copies(&stopped()?)?;
     for dir in restore.written() {
         output::line(format_args!("Restores {}", dir.display()))?;
     }

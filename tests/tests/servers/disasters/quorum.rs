@@ -90,12 +90,52 @@ fn assert_fenced(cluster: &mut Daemons, om: usize, cause: &str) {
     assert_logged(&cluster.log(OmNode(om)), &["is fenced", cause]);
 }
 
+/// Returns the end of the log from the plan of `--recover`.
+fn last_index(plan: &str) -> u64 {
+    let (_, rest) = plan.split_once("with entry ").unwrap();
+    rest.split('.').next().unwrap().parse().unwrap()
+}
+
+/// Repeats `write` until the log in `raft_dir` is purged beyond `index`.
+fn purge_beyond(raft_dir: &Path, index: u64, write: impl Fn()) {
+    let group = fs::read_dir(raft_dir).unwrap().next().unwrap().unwrap();
+    wait_for(TIMEOUT, || {
+        write();
+        let meta = fs::read_to_string(group.path().join("current/raft-meta")).unwrap();
+        let purged = meta
+            .lines()
+            .find_map(|line| line.strip_prefix("purgedIndex=")?.parse::<u64>().ok());
+        (purged > Some(index)).then_some(()).ok_or(meta)
+    });
+}
+
+fn reset(cluster: &Daemons, om: usize, options: &[&str]) -> Output {
+    cluster
+        .om_command(om, &["--reset"])
+        .args(options)
+        .output()
+        .unwrap()
+}
+
 fn bootstrap_again(cluster: &mut Daemons, oms: &[usize]) {
     for om in oms {
-        fs::remove_dir_all(cluster.om_dir(*om)).unwrap();
+        let before = listing(&cluster.om_dir(*om));
+        assert!(stdout(reset(cluster, *om, &["--dry-run"])).contains("becomes empty"));
+        assert_eq!(listing(&cluster.om_dir(*om)), before);
+        let plan = stdout(reset(cluster, *om, &[]));
+        let kept = plan
+            .lines()
+            .find_map(|line| line.strip_prefix("Keeps the old directory as "));
+        assert!(Path::new(kept.unwrap()).join("CURRENT").exists());
         cluster.spawn_with(OmNode(*om), &["--bootstrap"]);
     }
     cluster.wait_for_voters(3);
+    for om in oms {
+        assert_logged(
+            &cluster.log(OmNode(*om)),
+            &["An earlier copy takes", "om.db.replaced-"],
+        );
+    }
     cluster.assert_equal_oms();
 }
 
@@ -115,6 +155,7 @@ fn a_surviving_om_becomes_the_only_member_and_the_group_grows_again() {
     for om in [1, 2] {
         fs::remove_dir_all(cluster.om_dir(om)).unwrap();
         cluster.spawn_with(OmNode(om), &["--bootstrap"]);
+        wait_for(TIMEOUT, || cluster.health(OmNode(om)));
     }
     let found = cluster
         .doctor()
@@ -122,6 +163,7 @@ fn a_surviving_om_becomes_the_only_member_and_the_group_grows_again() {
     assert!(found.command.starts_with("ozone om --recover"), "{found:?}");
 
     assert_refused(&Refused::from(&recover(&cluster, 3, &[])), &["is in use"]);
+    assert_refused(&Refused::from(&reset(&cluster, 3, &[])), &["is in use"]);
     cluster.kill9(OmNode(3));
     assert_refused(
         &Refused::from(&recover(&cluster, 3, &[])),
@@ -131,6 +173,7 @@ fn a_surviving_om_becomes_the_only_member_and_the_group_grows_again() {
         cluster.kill9(OmNode(om));
     }
     assert_refused(&Refused::from(&recover(&cluster, 1, &[])), &["has no log"]);
+    assert_refused(&Refused::from(&reset(&cluster, 3, &[])), &["the only copy"]);
     let before = listing(&cluster.om_dir(3));
     assert!(stdout(recover(&cluster, 3, &["--dry-run"])).contains("becomes the only member"));
     assert_eq!(listing(&cluster.om_dir(3)), before);
@@ -141,6 +184,12 @@ fn a_surviving_om_becomes_the_only_member_and_the_group_grows_again() {
         .map(Path::new)
         .collect();
     assert!(kept[0].join("CURRENT").exists() && kept[1].join("current/raft-meta").exists());
+    let next_plan = stdout(recover(&cluster, 3, &["--dry-run"]));
+    assert!(
+        kept.iter()
+            .all(|it| next_plan.contains(&format!("B in {}", it.display()))),
+        "{next_plan}"
+    );
 
     cluster.start_one(OmNode(3));
     put(&cluster, 3);
@@ -191,9 +240,14 @@ fn old_copies_catch_up_with_a_survivor_that_starts_first() {
 #[test]
 fn a_survivor_that_conflicts_with_old_copies_stops_and_can_replace_them() {
     let mut cluster = survivor_and_old_copies();
+    let last = last_index(&stdout(recover(&cluster, 3, &["--dry-run"])));
+    cluster.set("ozone.om.ratis.log.purge.gap", "5");
     (1..=2).for_each(|om| cluster.spawn(OmNode(om)));
     cluster.doctor().finds("deletion_suspended", &[]);
-    put(&cluster, 3);
+    for om in [1, 2] {
+        purge_beyond(&cluster.om_dir(om).join("ratis"), last, || put(&cluster, 3));
+    }
+    cluster.unset("ozone.om.ratis.log.purge.gap");
     cluster.spawn(OmNode(3));
     assert_fenced(&mut cluster, 3, "differs from the leader's");
     assert_keys(&cluster, &[1, 3], &[2]);
@@ -208,6 +262,50 @@ fn a_survivor_that_conflicts_with_old_copies_stops_and_can_replace_them() {
     bootstrap_again(&mut cluster, &[1, 2]);
     assert_keys(&cluster, &[1, 2], &[3]);
     accept_losses(&cluster);
+}
+
+#[test]
+fn a_late_scm_is_fenced_although_the_conflicting_entries_are_purged() {
+    let mut scms = Scms::three(DaemonOptions {
+        properties: vec![("ozone.scm.ha.ratis.log.purge.gap", "5")],
+        ..DaemonOptions::default()
+    });
+    let copy = |scms: &Scms, n| scms.daemons.dir().join(format!("copy{n}"));
+    // Both histories get the same commands.
+    let write = |scms: &Scms| {
+        for mode in ["enter", "exit"] {
+            scms.succeed(1, &["admin", "safemode", mode]);
+        }
+    };
+    let purge =
+        |scms: &Scms, n, index| purge_beyond(&scms.dir(n).join("scm-ha"), index, || write(scms));
+    let end = |scms: &Scms, n| last_index(&scms.succeed(n, &["scm", "--recover", "--dry-run"]));
+    scms.start_primary();
+    (2..=3).for_each(|n| scms.join(n));
+    scms.daemons.assert_equal_replicas("scm");
+    (1..=3).for_each(|n| scms.kill9(n));
+    (1..=2).for_each(|n| copy_dir(&scms.dir(n), &copy(&scms, n)));
+    let copied = end(&scms, 1).max(end(&scms, 2));
+    (1..=3).for_each(|n| scms.spawn(n));
+    (1..=3).for_each(|n| scms.wait_healthy(n));
+    // A purged entry is in the state even after a kill.
+    purge(&scms, 3, copied + 5);
+    (1..=3).for_each(|n| scms.kill9(n));
+    let last = end(&scms, 3);
+
+    (1..=2).for_each(|n| put_back(&copy(&scms, n), &scms.dir(n)));
+    (1..=2).for_each(|n| scms.spawn(n));
+    (1..=2).for_each(|n| scms.wait_healthy(n));
+    (1..=2).for_each(|n| purge(&scms, n, last));
+    scms.spawn(3);
+    wait_for(TIMEOUT, || {
+        scms.has_exited(3)
+            .then_some(())
+            .ok_or("scm3 runs".to_owned())
+    });
+    assert_logged(&scms.log(3), &["is fenced", "differs from the leader's"]);
+    (1..=3).for_each(|n| scms.kill9(n));
+    assert_eq!(end(&scms, 3), last);
 }
 
 #[test]
@@ -246,7 +344,8 @@ fn a_lagging_scm_survives_the_primary_of_a_secure_cluster() {
             .ok_or("scm2 runs".to_owned())
     });
     assert_logged(&scms.log(2), &["is fenced"]);
-    scms.lose_disk(2);
+    scms.kill9(2);
+    scms.succeed(2, &["scm", "--reset"]);
     put(&scms.daemons, 2);
     accept_losses(&scms.daemons);
     scms.succeed(3, &["admin", "cert", "join", "--as", "scm", &join]);
