@@ -3,7 +3,7 @@
 use std::fs;
 
 use ozone_common::disk::{Disk, RealDisk, keep_copy};
-use ozone_raft::{RaftError, RaftOptions, force_sole_member};
+use ozone_raft::{RaftError, RaftOptions, StateMachine, force_sole_member, replaced_copies};
 
 use crate::harness::{Cluster, TIMEOUT, eventually};
 use crate::service::{id, serve, three, wait_for_voters};
@@ -125,6 +125,55 @@ async fn a_survivor_is_fenced_by_a_second_history_even_if_its_term_is_higher() {
         assert_eq!(survivor.get("k").as_deref(), Some("new"));
         cluster.put(id(), "later", "1").await;
         cluster.wait_for(0, id(), "k", "other").await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_keeps_its_state_only_if_it_is_too_old_for_a_comparison() {
+    let mut cluster = three().await;
+    cluster.wait_for(2, id(), "k59", "1").await;
+    for (leaders, is_kept) in [(2, false), (33, true)] {
+        cluster.members[2].stop().await;
+        for _ in 0..leaders {
+            let next = 1 - cluster.leader(id()).await;
+            eventually("the other leader", async || {
+                let group = cluster.members[1 - next].group(id());
+                let _ = group
+                    .transfer_leadership(cluster.members[next].peer.id)
+                    .await;
+                (cluster.leader(id()).await == next).then_some(())
+            })
+            .await;
+            cluster.put(id(), "leaders", &leaders.to_string()).await;
+        }
+        let end = cluster.members[cluster.leader(id()).await]
+            .group(id())
+            .status()
+            .applied
+            .unwrap()
+            .index;
+        eventually("purged logs", async || {
+            cluster.put(id(), "filler", "1").await;
+            let purged = |at: usize| {
+                cluster.members[at]
+                    .group(id())
+                    .status()
+                    .purged
+                    .map(|it| it.index)
+            };
+            (purged(0).min(purged(1)) > Some(end)).then_some(())
+        })
+        .await;
+        serve(&mut cluster, 2, 3).await;
+        cluster
+            .wait_for(2, id(), "leaders", &leaders.to_string())
+            .await;
+        let dir = cluster.members[2].machine(id()).checkpoint_dir().unwrap();
+        let kept = replaced_copies(&RealDisk, &[dir.parent().unwrap().to_owned()]);
+        let has_state = kept
+            .iter()
+            .any(|(path, bytes)| path.file_stem() == dir.file_name() && *bytes > 0);
+        assert_eq!(has_state, is_kept, "{kept:?}");
     }
 }
 

@@ -96,7 +96,7 @@ fn last_index(plan: &str) -> u64 {
     rest.split('.').next().unwrap().parse().unwrap()
 }
 
-/// Repeats `write` until the log in `raft_dir` is purged beyond `index`.
+/// Repeats `write` until the log in `raft_dir` is purged beyond `index`. Needs small segments.
 fn purge_beyond(raft_dir: &Path, index: u64, write: impl Fn()) {
     let group = fs::read_dir(raft_dir).unwrap().next().unwrap().unwrap();
     wait_for(TIMEOUT, || {
@@ -242,12 +242,14 @@ fn a_survivor_that_conflicts_with_old_copies_stops_and_can_replace_them() {
     let mut cluster = survivor_and_old_copies();
     let last = last_index(&stdout(recover(&cluster, 3, &["--dry-run"])));
     cluster.set("ozone.om.ratis.log.purge.gap", "5");
+    cluster.set("ozone.om.ratis.segment.size", "1KB");
     (1..=2).for_each(|om| cluster.spawn(OmNode(om)));
     cluster.doctor().finds("deletion_suspended", &[]);
     for om in [1, 2] {
         purge_beyond(&cluster.om_dir(om).join("ratis"), last, || put(&cluster, 3));
     }
     cluster.unset("ozone.om.ratis.log.purge.gap");
+    cluster.unset("ozone.om.ratis.segment.size");
     cluster.spawn(OmNode(3));
     assert_fenced(&mut cluster, 3, "differs from the leader's");
     assert_keys(&cluster, &[1, 3], &[2]);
@@ -267,7 +269,10 @@ fn a_survivor_that_conflicts_with_old_copies_stops_and_can_replace_them() {
 #[test]
 fn a_late_scm_is_fenced_although_the_conflicting_entries_are_purged() {
     let mut scms = Scms::three(DaemonOptions {
-        properties: vec![("ozone.scm.ha.ratis.log.purge.gap", "5")],
+        properties: vec![
+            ("ozone.scm.ha.ratis.log.purge.gap", "5"),
+            ("ozone.scm.ha.ratis.segment.size", "512B"),
+        ],
         ..DaemonOptions::default()
     });
     let copy = |scms: &Scms, n| scms.daemons.dir().join(format!("copy{n}"));
