@@ -101,11 +101,15 @@ fn after_one_command_on_each_host_a_file_survives_the_loss_of_any() {
     for lost in 1..=last {
         hosts.crash(lost);
         hosts.run(5, &write(lost));
-        let (other, curl) = (lost % 3 + 1, "curl -fsS --cacert /etc/ozone/ca.crt");
+        let (other, curl) = (
+            lost % 3 + 1,
+            "curl --fail-with-body -sS --cacert /etc/ozone/ca.crt",
+        );
         let address = Subnet::Private.address(other);
         let by_s3 = format!(
             "{key}\n{curl} --aws-sigv4 aws:amz:us-east-1:s3 -u $AWS_ACCESS_KEY_ID:$AWS_SECRET_ACCESS_KEY \
-             -H x-amz-content-sha256:UNSIGNED-PAYLOAD https://{address}:9878/work/{lost} | cksum"
+             -H x-amz-content-sha256:UNSIGNED-PAYLOAD https://{address}:9878/work/{lost} >/srv/got \
+             || {{ head -c 999 /srv/got; exit 1; }}; cksum </srv/got"
         );
         assert_eq!(hosts.run(5, &by_s3), expected);
         hosts.run(5, &format!("{curl} https://{address}:9888/health"));

@@ -66,10 +66,6 @@ fn backups_and_data_disks_restore_the_cluster_on_empty_hosts() {
     hosts.run(5, &each("cmp - old$n"));
     hosts.run(5, &each("dd of=new$n conv=fsync"));
     hosts.eventually(6, "ozone admin fsck --accept-losses");
-    for host in 1..=3 {
-        let address = Subnet::Private.address(host);
-        hosts.run(6, &format!("ozone admin cert revoke --host {address}"));
-    }
     hosts.run(6, "ozone admin backup create");
     hosts.eventually(7, "ozone doctor; ozone admin fsck");
 
@@ -77,4 +73,19 @@ fn backups_and_data_disks_restore_the_cluster_on_empty_hosts() {
     hosts.crash(6);
     hosts.run(5, "umount /mnt/ozone; mount /mnt/ozone");
     hosts.run(5, &each("cmp - old$n; cmp old$n new$n"));
+
+    // Host 6 has the keys of host 3.
+    hosts.erase(6);
+    hosts.boot(6);
+    hosts.run(
+        6,
+        &join(SERVER, &hosts.run(7, "ozone host token manager"), 0),
+    );
+    for host in 1..=3 {
+        let address = Subnet::Private.address(host);
+        hosts.run(7, &format!("ozone admin cert revoke --host {address}"));
+    }
+    hosts.run(5, "umount /mnt/ozone; mount /mnt/ozone");
+    hosts.run(5, &each("dd of=last$n conv=fsync; cmp old$n last$n"));
+    assert_three_managers(&hosts, 8);
 }
