@@ -113,6 +113,16 @@ impl ClientConfig {
         }
         Ok(client)
     }
+
+    /// Like [`Self::from_config`], for a gateway or Recon. With security on, its own requests have the rights of its
+    /// certificate, whichever user runs the process.
+    pub fn for_service(config: &Config) -> Result<Self> {
+        let mut client = Self::from_config(config)?;
+        if !client.is_single_user && matches!(client.identity, ClientIdentity::Tls(_)) {
+            client.caller = Caller::named("root");
+        }
+        Ok(client)
+    }
 }
 
 fn as_usize(size: u64) -> usize {

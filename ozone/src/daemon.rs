@@ -236,7 +236,7 @@ pub(crate) async fn datanode(config: Config) -> Result<()> {
 
 /// `ozone s3g`.
 pub(crate) async fn s3g(config: Config) -> Result<()> {
-    let client = Client::connect(ClientConfig::from_config(&config)?).await?;
+    let client = Client::connect(ClientConfig::for_service(&config)?).await?;
     let net = web_net(&config, TcpNet::shared()).await?;
     let _monitoring = monitoring::of_s3(&config, &client).await?;
     let server = ozone_s3::start(&config, &*net, client.clone()).await?;
@@ -245,7 +245,7 @@ pub(crate) async fn s3g(config: Config) -> Result<()> {
 
 /// `ozone httpfs`.
 pub(crate) async fn httpfs(config: Config) -> Result<()> {
-    let client = Client::connect(ClientConfig::from_config(&config)?).await?;
+    let client = Client::connect(ClientConfig::for_service(&config)?).await?;
     let net = web_net(&config, TcpNet::shared()).await?;
     let server = ozone_httpfs::start(&config, &*net, client.clone()).await?;
     run_gateway("HttpFS", server, client).await

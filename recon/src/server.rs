@@ -44,7 +44,7 @@ struct Opened {
 
 /// Reads the credentials, resolves the address and opens the copy. Blocks.
 fn open(config: &Config) -> Result<Opened, ReconError> {
-    let mut client = ClientConfig::from_config(config)?;
+    let mut client = ClientConfig::for_service(config)?;
     (
         client.om_deadline,
         client.first_deadline,
