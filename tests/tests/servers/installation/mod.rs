@@ -113,6 +113,8 @@ fn after_one_command_on_each_host_a_file_survives_the_loss_of_any() {
         );
         assert_eq!(hosts.run(5, &by_s3), expected);
         hosts.run(5, &format!("{curl} https://{address}:9888/health"));
+        let console = format!("{curl} -u $awsAccessKey:$awsSecret https://{address}:9888/api/v1");
+        hosts.eventually(5, &format!("{key}\n{console}/volumes | grep s3v"));
         let uncached = "umount /mnt/ozone; mount /mnt/ozone; cksum </mnt/ozone/s3v/work/0";
         assert_eq!(hosts.run(5, uncached), expected);
         hosts.boot(lost);
