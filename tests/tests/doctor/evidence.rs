@@ -2,8 +2,10 @@
 //! cannot rely on them.
 
 use std::fs;
+use std::io::{BufRead, BufReader};
 use std::os::unix::fs::symlink;
 use std::path::Path;
+use std::process::Stdio;
 
 use ozone_tests::freeze::Frozen;
 use ozone_tests::power::PowerDisk;
@@ -289,4 +291,12 @@ fn fsck_is_incomplete_if_a_replica_cannot_be_searched_for_leaks() {
     cluster.kill9(Daemon::Datanode(1));
     let (code, report) = run(&cluster, "admin fsck --settle=0s");
     assert!(code == 3 && report["unlistedReplicas"] == 1, "{report}");
+
+    // The replica may return during `--settle`.
+    let mut fsck = cluster.command(&["admin", "fsck", "--settle=2m"]);
+    let mut fsck = fsck.stderr(Stdio::piped()).spawn().unwrap();
+    let mut progress = BufReader::new(fsck.stderr.take().unwrap()).lines();
+    let has_waited = progress.any(|line| line.unwrap().starts_with("Checked"));
+    cluster.start_one(Daemon::Datanode(1));
+    assert_eq!((fsck.wait().unwrap().code(), has_waited), (Some(0), true));
 }

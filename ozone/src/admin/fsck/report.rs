@@ -187,9 +187,9 @@ impl Report {
         self.counts.unverified_blocks += 1;
     }
 
-    /// Records a replica that could not be searched for unreferenced blocks.
-    pub(super) fn add_unlisted_replica(&mut self) {
-        self.counts.unlisted_replicas += 1;
+    /// Records replicas that could not be searched for unreferenced blocks.
+    pub(super) fn add_unlisted_replicas(&mut self, count: u64) {
+        self.counts.unlisted_replicas += count;
     }
 
     /// Records blocks without a reference that sessions hold, and that await deletion.

@@ -4,12 +4,14 @@
 //! the last. The stages are searched in that order, so a block that is in none and is still stored afterwards is leaked.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::time::Duration;
 
 use anyhow::Result;
 use futures::{StreamExt, stream};
 use ozone_client::data::BlockError;
 use ozone_proto::fsck::{Block, BlockPage, BlockUse, ListQueued};
 use ozone_proto::hdds::datanode::Result as Code;
+use tokio::time::{Instant, sleep};
 
 use super::FsckArgs;
 use super::cluster::Cluster;
@@ -19,6 +21,7 @@ use super::verifier::CONCURRENCY;
 
 /// Candidates that share one scan of the queues.
 const MAX_CANDIDATES: usize = 1_000_000;
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 /// A block that is neither in use nor queued for deletion.
 pub(super) struct Unreferenced {
@@ -36,6 +39,8 @@ pub(super) struct Candidates<'a> {
     blocks: HashSet<Block>,
     rate: RateLimit,
     delete_leaked: bool,
+    /// The rest of `--settle`. All listings share it, so that a dead datanode does not delay every page.
+    patience: Duration,
 }
 
 impl<'a> Candidates<'a> {
@@ -45,6 +50,7 @@ impl<'a> Candidates<'a> {
             blocks: HashSet::new(),
             rate: RateLimit::new(args.rate.into()),
             delete_leaked: args.delete_leaked,
+            patience: args.settle,
         }
     }
 
@@ -98,11 +104,29 @@ impl<'a> Candidates<'a> {
 
     /// Returns the `wanted` blocks that any replica of the containers stores.
     async fn stored(
-        &self,
+        &mut self,
         ids: &BTreeSet<u64>,
         wanted: impl Fn(&Block) -> bool,
         report: &mut Report,
     ) -> Result<Vec<Unreferenced>> {
+        loop {
+            let started = Instant::now();
+            let (found, unlisted) = self.list(ids, &wanted).await?;
+            if unlisted == 0 || self.patience.is_zero() {
+                report.add_unlisted_replicas(unlisted);
+                return Ok(found);
+            }
+            report.with_progress(sleep(RETRY_PAUSE)).await;
+            self.patience = self.patience.saturating_sub(started.elapsed());
+        }
+    }
+
+    /// One attempt of [`stored`](Self::stored). Also returns the number of replicas that have failed.
+    async fn list(
+        &self,
+        ids: &BTreeSet<u64>,
+        wanted: &impl Fn(&Block) -> bool,
+    ) -> Result<(Vec<Unreferenced>, u64)> {
         let containers = self.cluster.locate(ids).await?;
         let mut calls = Vec::new();
         for container in containers.values() {
@@ -116,7 +140,7 @@ impl<'a> Candidates<'a> {
                 });
             }
         }
-        let mut found = BTreeMap::new();
+        let (mut found, mut unlisted) = (BTreeMap::new(), 0);
         let (mut listed_replicas, mut listed_blocks) = (HashMap::<u64, usize>::new(), 0);
         let mut calls = stream::iter(calls).buffer_unordered(CONCURRENCY);
         while let Some((replica, has_surplus, locals)) = calls.next().await {
@@ -134,7 +158,7 @@ impl<'a> Candidates<'a> {
                         }
                     )
                 {
-                    report.add_unlisted_replica();
+                    unlisted += 1;
                 }
                 Vec::new()
             });
@@ -142,7 +166,7 @@ impl<'a> Candidates<'a> {
             for block in locals
                 .into_iter()
                 .map(|local| Block { container, local })
-                .filter(&wanted)
+                .filter(wanted)
             {
                 let entry = found
                     .entry((container, block.local))
@@ -161,7 +185,7 @@ impl<'a> Candidates<'a> {
             it.is_deletable =
                 it.is_leaked && container.is_closed && lacking >= container.redundancy.quorum();
         }
-        Ok(found.into_values().collect())
+        Ok((found.into_values().collect(), unlisted))
     }
 }
 
