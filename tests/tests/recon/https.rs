@@ -5,7 +5,6 @@ use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::clock::{Clock, build_library};
 use ozone_tests::content::bytes;
 use ozone_tests::s3::Gateway;
 use ozone_tests::wait::wait_for;
@@ -13,6 +12,7 @@ use ozone_tests::webhdfs::HttpFs;
 use ozone_tests::{Daemon, DaemonOptions, Daemons};
 use serde_json::json;
 
+use crate::clock::{Clock, build_library};
 use crate::fixture::{TIMEOUT, secure_daemons, with_recon};
 
 const ENABLED: &str = "ozone.web.tls.enabled";
@@ -42,8 +42,7 @@ fn await_text(ca: &Path, args: &[&str], wanted: &str) {
 /// Returns the files of a new RSA certificate and of its key.
 fn self_signed(dir: &Path, name: &str) -> [PathBuf; 2] {
     let files = ["crt", "key"].map(|kind| dir.join(format!("{name}.{kind}")));
-    let args =
-        "req -x509 -newkey rsa:2048 -nodes -subj /CN=test -addext subjectAltName=IP:127.0.0.1";
+    let args = "req -x509 -newkey rsa:2048 -nodes -days 5 -subj /CN=test -addext subjectAltName=IP:127.0.0.1";
     let mut command = Command::new("openssl");
     command
         .args(args.split(' '))
@@ -112,8 +111,8 @@ fn the_operators_certificate_is_reloaded_once_its_key_fits_and_reported_before_i
     let clocks = [clock, Clock::preload(&mut doctor, daemons.dir(), "doctor")];
     let mut diagnosis = || String::from_utf8(doctor.output().unwrap().stdout).unwrap();
     assert!(!diagnosis().contains("used.crt"));
-    // The certificate lasts 30 days.
-    clocks.iter().for_each(|clock| clock.shift(25 * 24));
+    // The certificate lasts 120 hours.
+    clocks.iter().for_each(|clock| clock.shift(100));
     wait_for(TIMEOUT, || {
         let text = diagnosis();
         text.contains("used.crt").then_some(()).ok_or(text)

@@ -4,6 +4,8 @@
 
 mod accounting;
 mod api;
+#[path = "../history/failover/clock.rs"]
+mod clock;
 mod fixture;
 mod https;
 mod mirror;
