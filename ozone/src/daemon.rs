@@ -170,14 +170,14 @@ pub(crate) async fn om(args: OmArgs, config: Config) -> Result<()> {
             "OM initialization succeeded. Current cluster id: {cluster}"
         ));
     }
+    if args.bootstrap {
+        init_om(&options, false).await?;
+    }
     // The start reports any fault of the directories.
     blocking(move || files().iter().for_each(recover::log_copies)).await?;
     let config = options.config.clone();
     let server = match args.bootstrap {
-        true => {
-            init_om(&options, false).await?;
-            OmServer::bootstrap(options)
-        }
+        true => OmServer::bootstrap(options),
         false => OmServer::start(options),
     };
     let server = server.await?;
