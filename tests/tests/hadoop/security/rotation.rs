@@ -45,7 +45,7 @@ fn ofs_and_swebhdfs_work_across_a_rotation_of_the_root() {
     let site = Site::start(1, &[("ozone.security.simple.networks", "127.0.0.0/8")]);
     let cluster = &site.cluster;
     let bundle = format!("{}/gateway.pem", cluster.dir().display());
-    cluster.succeed(&["admin", "cert", "gateway", &bundle, "--host", "127.0.0.1"]);
+    cluster.succeed(&["admin", "cert", "gateway", &bundle, "--host", "localhost"]);
     let mut command = cluster.command(&[
         "httpfs",
         "--set=ozone.web.tls.enabled=true",
@@ -58,14 +58,25 @@ fn ofs_and_swebhdfs_work_across_a_rotation_of_the_root() {
         jvm.as_ugi(&site.login(&jvm, OWNER))
             .connect(&site.ofs("privacy"))
     };
-    let oldest = ofs();
-    assert_works(&oldest, "before");
+    assert_works(&ofs(), "before");
     assert_works(&swebhdfs(&site, &gateway, "old.jks"), "before");
 
     cluster.succeed(&["admin", "cert", "rotate"]);
     cluster.succeed(&["admin", "cert", "renew"]);
+    // Clients get the roots from the OM.
+    wait_for(TIMEOUT, || {
+        let text = cluster.succeed(&["admin", "cert", "list", "--json"]);
+        let list: serde_json::Value = serde_json::from_str(&text).unwrap();
+        let mut all = list["certificates"].as_array().unwrap().iter();
+        all.any(|it| {
+            it["role"].as_str().unwrap().eq_ignore_ascii_case("om") && it["oldRoot"] == false
+        })
+        .then_some(())
+        .ok_or(text)
+    });
+    let restarted = ofs();
     let web = swebhdfs(&site, &gateway, "both.jks");
-    for fs in [&web, &oldest, &ofs()] {
+    for fs in [&web, &restarted] {
         assert_works(fs, "during");
     }
 
@@ -78,7 +89,12 @@ fn ofs_and_swebhdfs_work_across_a_rotation_of_the_root() {
             .ok_or(format!("{output:?}"))
     });
     cluster.succeed(&["admin", "cert", "renew"]);
-    for fs in [&web, &swebhdfs(&site, &gateway, "new.jks"), &ofs()] {
+    for fs in [
+        &web,
+        &restarted,
+        &swebhdfs(&site, &gateway, "new.jks"),
+        &ofs(),
+    ] {
         assert_works(fs, "after");
     }
 }
