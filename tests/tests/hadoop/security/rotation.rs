@@ -62,18 +62,16 @@ fn ofs_and_swebhdfs_work_across_a_rotation_of_the_root() {
     assert_works(&swebhdfs(&site, &gateway, "old.jks"), "before");
 
     cluster.succeed(&["admin", "cert", "rotate"]);
-    cluster.succeed(&["admin", "cert", "renew"]);
     // Clients get the roots from the OM.
     wait_for(TIMEOUT, || {
         let text = cluster.succeed(&["admin", "cert", "list", "--json"]);
         let list: serde_json::Value = serde_json::from_str(&text).unwrap();
         let mut all = list["certificates"].as_array().unwrap().iter();
-        all.any(|it| {
-            it["role"].as_str().unwrap().eq_ignore_ascii_case("om") && it["oldRoot"] == false
-        })
-        .then_some(())
-        .ok_or(text)
+        all.any(|it| it["role"] == "om" && it["oldRoot"] == false)
+            .then_some(())
+            .ok_or(text)
     });
+    cluster.succeed(&["admin", "cert", "renew"]);
     let restarted = ofs();
     let web = swebhdfs(&site, &gateway, "both.jks");
     for fs in [&web, &restarted] {
