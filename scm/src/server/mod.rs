@@ -314,7 +314,8 @@ impl ScmServer {
                 transport,
                 directories: ozone_raft::Directories::new(
                     options.disk.clone(),
-                    vec![layout.db, layout.ratis],
+                    vec![layout.db.clone(), layout.ratis.clone()],
+                    vec![layout.db.with_file_name(""), layout.ratis],
                 ),
                 scans: Default::default(),
             },

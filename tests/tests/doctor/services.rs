@@ -217,6 +217,20 @@ fn a_single_om_is_intact_again_without_a_restart_after_a_transient_read_error() 
 }
 
 #[test]
+fn the_copies_that_a_recovery_keeps_are_a_notice() {
+    let mut cluster = start(options(1));
+    cluster.kill9(Daemon::Om);
+    cluster.succeed(&["om", "--recover"]);
+    cluster.start_one(Daemon::Om);
+    let doctor = cluster.doctor();
+    let mut found = doctor.finds("replaced_copies", &["B beside", "OM"]);
+    assert_eq!(found.severity, "notice");
+    assert!(doctor.follow(&found).contains("om.db.replaced-"));
+    found.command = found.command.replace("du -sh", "rm -r");
+    doctor.cures(&found);
+}
+
+#[test]
 fn an_upgrade_that_is_not_finalized_is_a_notice() {
     let mut options = options(1);
     options

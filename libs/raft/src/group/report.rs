@@ -7,10 +7,11 @@ use std::time::Duration;
 use openraft::async_runtime::WatchReceiver;
 use ozone_common::disk::Disk;
 use ozone_common::sampler::Sampler;
-use ozone_proto::monitor::{DirectoryReport, MemberReport, ReplicaReport};
+use ozone_proto::monitor::{DirectoryReport, MemberReport, ReplacedCopy, ReplicaReport};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Group;
+use crate::history::replaced_copies;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// A member that needs longer to apply the committed entries lags. It allows for one election.
@@ -21,15 +22,36 @@ pub struct Directories {
     disk: Arc<dyn Disk>,
     paths: Vec<PathBuf>,
     space: Sampler<Vec<DirectoryReport>>,
+    /// The directories that may hold replaced copies.
+    parents: Vec<PathBuf>,
+    replaced: Sampler<Vec<ReplacedCopy>>,
 }
 
 impl Directories {
-    pub fn new(disk: Arc<dyn Disk>, paths: Vec<PathBuf>) -> Self {
+    pub fn new(disk: Arc<dyn Disk>, paths: Vec<PathBuf>, parents: Vec<PathBuf>) -> Self {
         Self {
             disk,
             paths,
             space: Sampler::default(),
+            parents,
+            replaced: Sampler::default(),
         }
+    }
+
+    /// Empty while the disk hangs.
+    async fn replaced(&self) -> Vec<ReplacedCopy> {
+        let (disk, parents) = (self.disk.clone(), self.parents.clone());
+        let list = move || -> Vec<ReplacedCopy> {
+            let copies = replaced_copies(&*disk, &parents).into_iter();
+            copies
+                .map(|(path, bytes)| ReplacedCopy {
+                    path: path.display().to_string(),
+                    bytes,
+                })
+                .collect()
+        };
+        let query = async move { tokio::task::spawn_blocking(list).await.ok() };
+        self.replaced.get(query).await.unwrap_or_default()
     }
 
     /// Empty while the disk hangs.
@@ -81,7 +103,8 @@ impl Group {
     pub async fn report(&self, directories: &Directories) -> ReplicaReport {
         let follows =
             async { self.is_leader() || (self.is_in_quorum() && self.catches_up().await) };
-        let (directories, follows) = tokio::join!(directories.report(), follows);
+        let (directories, replaced, follows) =
+            tokio::join!(directories.report(), directories.replaced(), follows);
         let members = self.members();
         let own = members.iter().find(|member| member.id == self.me.0);
         let stalled = self
@@ -101,6 +124,7 @@ impl Group {
             halted: self.adapter.is_halted(),
             stalled_ms: u64::try_from(stalled.as_millis()).unwrap_or(u64::MAX),
             directories,
+            replaced,
             members: members
                 .into_iter()
                 .map(|member| MemberReport {

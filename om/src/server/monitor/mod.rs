@@ -189,6 +189,7 @@ impl MonitorService {
             directories: Directories::new(
                 options.disk.clone(),
                 vec![dirs.data.clone(), dirs.raft.clone()],
+                vec![dirs.data.clone(), dirs.raft.clone(), dirs.metadata.clone()],
             ),
             clients: Sampler::default(),
             space: Sampler::default(),

@@ -35,6 +35,7 @@ mod old_mount;
 mod old_server;
 mod pipeline_lagging;
 mod quota;
+mod replaced_copies;
 mod replica_diverged;
 mod replication_stopped;
 mod revocation_missed;
@@ -111,6 +112,7 @@ pub(super) const ALL: &[Rule] = rules![
     old_mount,
     quota,
     garbage,
+    replaced_copies,
     snapshot_space,
     stale_uploads
 ];
