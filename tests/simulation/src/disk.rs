@@ -1,7 +1,7 @@
 //! The disk of a host: a [`FaultyDisk`] whose fsyncs take simulated time, so that a crash can interrupt them.
 
 use std::io::{self, IoSlice};
-use std::path::Path;
+use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -47,43 +47,60 @@ impl TimedDisk {
     }
 }
 
+/// Resolves each `..`. Every start spells its directories differently, but [`FaultyDisk`] knows a file by its path.
+fn normal(path: &Path) -> PathBuf {
+    let mut resolved = PathBuf::new();
+    for part in path.components() {
+        if part == Component::ParentDir {
+            resolved.pop();
+        } else {
+            resolved.push(part);
+        }
+    }
+    resolved
+}
+
 impl Disk for TimedDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
-        let (file, timing) = (self.faulty.open(path, mode)?, self.timing.clone());
+        let (file, timing) = (self.faulty.open(&normal(path), mode)?, self.timing.clone());
         Ok(Arc::new(TimedFile { file, timing }))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.faulty.rename(from, to)
+        self.faulty.rename(&normal(from), &normal(to))
     }
 
     fn hard_link(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.faulty.hard_link(from, to)
+        self.faulty.hard_link(&normal(from), &normal(to))
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
-        self.faulty.remove_file(path)
+        self.faulty.remove_file(&normal(path))
     }
 
     fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
-        self.faulty.remove_dir_all(path)
+        self.faulty.remove_dir_all(&normal(path))
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
-        self.faulty.create_dir_all(path)
+        self.faulty.create_dir_all(&normal(path))
     }
 
     fn list(&self, dir: &Path) -> io::Result<Vec<DirEntry>> {
-        self.faulty.list(dir)
+        let mut entries = self.faulty.list(&normal(dir))?;
+        for entry in &mut entries {
+            entry.path = dir.join(&entry.name);
+        }
+        Ok(entries)
     }
 
     fn metadata(&self, path: &Path) -> io::Result<FileInfo> {
-        self.faulty.metadata(path)
+        self.faulty.metadata(&normal(path))
     }
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
         self.timing.delay_sync();
-        self.faulty.sync_dir(dir)
+        self.faulty.sync_dir(&normal(dir))
     }
 
     /// The free space of the real disk would make runs differ.
