@@ -98,7 +98,7 @@ impl Principal {
             return Ok(Filter::default());
         }
         let found = match Place::find(&rows, right, target, self) {
-            // A host must be able to return what it holds in a deleted bucket.
+            // A host must be able to return its locks and quota in a deleted bucket.
             Err(error) if right == Right::Name && error.is_refusal() => None,
             found => found?,
         };

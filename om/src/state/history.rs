@@ -97,7 +97,7 @@ impl Cursor {
             tables::TENURES.put(rows, &TenuresKey, &past);
             self.row.tenure = tenure;
             if self.index > 0 {
-                // The database may be an old copy that nobody has noticed.
+                // The database may be an unnoticed old copy.
                 let offset = clock_floor(decided.time_ns() / 1_000_000).saturating_sub(log_index);
                 self.row.index_offset = self.row.index_offset.max(offset);
             }

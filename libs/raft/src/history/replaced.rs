@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use ozone_common::disk::Disk;
 
-/// Returns each `NAME.replaced-TIME` in `dirs` with its size in bytes. Skips what it cannot read. Blocks.
+/// Returns each `NAME.replaced-TIME` in `dirs` with its size in bytes. Skips unreadable directories. Blocks.
 pub fn replaced_copies(disk: &dyn Disk, dirs: &[PathBuf]) -> BTreeMap<PathBuf, u64> {
     let mut copies = BTreeMap::new();
     for entry in dirs.iter().flat_map(|dir| disk.list(dir)).flatten() {

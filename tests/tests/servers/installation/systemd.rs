@@ -19,7 +19,7 @@ fn services_and_mounts_return_after_a_kill_a_reboot_and_a_power_cut() {
         let show = format!("systemctl show --value ozone-{service} -p");
         hosts.run(
             1,
-            &format!("systemctl kill -s KILL --kill-who=main ozone-{service}"),
+            &format!("kill -9 $(systemctl show --value -p MainPID ozone-{service} | grep -vx 0)"),
         );
         hosts.eventually(
             1,
