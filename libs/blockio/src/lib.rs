@@ -8,6 +8,7 @@ mod buffers;
 mod config;
 mod copy;
 mod datanodes;
+pub mod erasure;
 mod error;
 pub mod extents;
 mod inspect;

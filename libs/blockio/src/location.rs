@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ozone_model::{Redundancy, Scheme, UnitIndex};
 use ozone_proto::address::CLIENT_PORT;
-use ozone_proto::hdds::DatanodeDetailsProto;
 use ozone_proto::hdds::datanode::DatanodeBlockId;
+use ozone_proto::hdds::{DatanodeDetailsProto, ReplicationType};
 use ozone_proto::local::{LocalRequest, local_request::Body};
 use ozone_proto::namespace::{BlockLocation, BlockSource, Secret};
 
@@ -19,6 +20,8 @@ pub(crate) struct Member {
     /// `host:port` of its block service.
     pub(crate) address: Arc<str>,
     pub(crate) details: DatanodeDetailsProto,
+    /// Its part of a striped block.
+    pub(crate) unit: Option<UnitIndex>,
 }
 
 /// A block and its pipeline. Members are in the order in which writes try them, leader first.
@@ -29,6 +32,8 @@ pub struct LocatedBlock {
     pub(crate) pipeline: String,
     pub(crate) token: String,
     pub(crate) members: Vec<Member>,
+    /// Set if the block is striped. Each member then has a unit.
+    pub(crate) scheme: Option<Scheme>,
 }
 
 impl LocatedBlock {
@@ -52,6 +57,18 @@ impl LocatedBlock {
                 "no replica is known",
             ));
         }
+        let scheme = Redundancy::of_pipeline(pipeline).scheme();
+        if scheme.is_some() || pipeline.r#type() == ReplicationType::Ec {
+            for (member, number) in members.iter_mut().zip(&pipeline.member_replica_indexes) {
+                member.unit = scheme.and_then(|scheme| scheme.index(*number));
+            }
+            if members.iter().any(|member| member.unit.is_none()) {
+                return Err(BlockError::protocol(
+                    "OM",
+                    format!("block {block} has an unknown scheme or unit"),
+                ));
+            }
+        }
         if let Some(leader) = &pipeline.leader_id {
             members.sort_by_key(|member| member.uuid != *leader);
         }
@@ -61,6 +78,7 @@ impl LocatedBlock {
             pipeline: pipeline.id.text(),
             token: location.token.clone(),
             members,
+            scheme,
         })
     }
 
@@ -117,6 +135,7 @@ impl Member {
             uuid: details.uuid_text(),
             address: address.into(),
             details: details.clone(),
+            unit: None,
         })
     }
 }

@@ -14,4 +14,4 @@ pub use key_kind::KeyKind;
 pub use lock::LockRules;
 pub use native_acl::NativeAcl;
 pub use quota::{BucketQuota, ContentUsage};
-pub use redundancy::{Copies, Redundancy, UnsupportedRedundancy};
+pub use redundancy::{CellRange, Copies, Redundancy, Scheme, UnitIndex, UnsupportedRedundancy};

@@ -10,7 +10,7 @@ impl LayoutVersion {
     /// The oldest layout that this software can open. It added bucket ids to keys (docs/adr/0009).
     pub const FIRST: Self = Self(2);
     /// The layout that this software writes: that of the newest [`Feature`].
-    pub const CURRENT: Self = Self(12);
+    pub const CURRENT: Self = Self(13);
 
     /// Returns whether commands of this layout follow the rules of `feature`.
     pub const fn has(self, feature: Feature) -> bool {
@@ -83,6 +83,8 @@ pub enum Feature {
     HadoopWrites,
     /// Blocks record that data has moved out of them, and are kept until a backup has the move.
     MovedBlocks,
+    /// Buckets and keys can be erasure-coded, and stored data follows a change of redundancy.
+    ErasureCoding,
 }
 
 impl Feature {
@@ -103,9 +105,8 @@ impl Feature {
             Self::Compaction | Self::SharedCopies => 9,
             Self::DirectoryReservations | Self::NetChanges | Self::TrailingCreates => 10,
             Self::Concat | Self::HadoopWrites | Self::TokenPasswords => 11,
-            Self::Epochs => 12,
-            Self::EncryptedSecrets | Self::Subtrees => 12,
-            Self::MovedBlocks => 12,
+            Self::Epochs | Self::EncryptedSecrets | Self::Subtrees | Self::MovedBlocks => 12,
+            Self::ErasureCoding => 13,
         })
     }
 }

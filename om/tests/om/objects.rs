@@ -389,6 +389,7 @@ fn explicit_and_implicit_directories_get_the_same_replication() {
     let three = Replication {
         r#type: ReplicationType::Ratis.into(),
         factor: ReplicationFactor::Three.into(),
+        ..Default::default()
     };
     om.default_replication = Some(three);
     let (bucket, _) = om.bucket();

@@ -175,10 +175,7 @@ pub(super) fn shared_config(args: &UpArgs, config: &Config, plan: &Plan) -> Resu
 
     let mut pairs = ports::shared(&plan.ports);
     let set = [
-        (
-            "ozone.server.default.replication",
-            replication.name().to_owned(),
-        ),
+        ("ozone.server.default.replication", replication.name()),
         (
             "hdds.scm.safemode.min.datanode",
             plan.counts.datanodes.to_string(),

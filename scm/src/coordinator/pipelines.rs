@@ -75,7 +75,7 @@ impl Coordinator {
         }
         let is_settled = match pipeline.replication {
             Redundancy::ONE => self.scm.reports.has_left(pipeline.id, member),
-            Redundancy::THREE => self.scm.reports.is_settled(member),
+            Redundancy::THREE | Redundancy::ErasureCoded(_) => self.scm.reports.is_settled(member),
         };
         if let Some(report) = self.scm.reports.report(pipeline.id, member) {
             return MemberStatus::Serving {

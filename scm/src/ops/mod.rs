@@ -68,7 +68,9 @@ pub(crate) use witness_om::WitnessOm;
 use crate::model::{Change, QueueError, View};
 
 /// Newest version of commands that this software applies. A newer entry stops the state machine.
-pub(crate) const COMMAND_VERSION: u32 = 7;
+pub(crate) const COMMAND_VERSION: u32 = 8;
+/// The version with striped containers.
+pub(crate) const ERASURE_VERSION: u32 = 8;
 /// The version that trims blocks and removes emptied containers.
 pub(crate) const RECLAIM_VERSION: u32 = 6;
 /// The version with join tokens, data keys, and the roles of mounts, gateways and Recon.

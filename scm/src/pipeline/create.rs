@@ -149,7 +149,7 @@ impl Load {
     fn add(&mut self, kind: Redundancy, members: &[DatanodeId], leader: Option<DatanodeId>) {
         let count = match kind {
             Redundancy::ONE => &mut self.ones,
-            Redundancy::THREE => &mut self.threes,
+            Redundancy::THREE | Redundancy::ErasureCoded(_) => &mut self.threes,
         };
         for member in members {
             *count.entry(*member).or_default() += 1;

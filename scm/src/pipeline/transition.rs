@@ -102,7 +102,9 @@ impl PipelineView<'_> {
             .contains(&MemberStatus::Serving { leader: true });
         let ready = match self.pipeline.replication {
             Redundancy::ONE => self.serving() == 1,
-            Redundancy::THREE => led && self.serving() >= self.required_members(),
+            Redundancy::THREE | Redundancy::ErasureCoded(_) => {
+                led && self.serving() >= self.required_members()
+            }
         };
         match ready {
             true => Decision::Open,

@@ -45,6 +45,7 @@ mod tests {
     fn only_adjacent_ranges_with_one_token_share_a_read() {
         let range = |(local, token, offset, length): (u64, &str, u64, u64)| BlockRange {
             location: Arc::new(LocatedBlock {
+                scheme: None,
                 container: 1,
                 local,
                 pipeline: String::new(),

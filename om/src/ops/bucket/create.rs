@@ -124,6 +124,7 @@ pub fn apply(request: &CreateBucketRequest, apply: &mut Apply<'_>) -> Result<Cre
             .map(|r| Replication {
                 r#type: r.r#type,
                 factor: r.factor.unwrap_or_default(),
+                ..Default::default()
             }),
         quota_bytes: quota(info.quota_in_bytes),
         quota_namespace: quota(info.quota_in_namespace),

@@ -141,6 +141,7 @@ pub(crate) fn replication_of(
     let requested = Replication {
         r#type: args.r#type.unwrap_or_default(),
         factor: args.factor.unwrap_or_default(),
+        ..Default::default()
     };
     limits::check_replication(&requested)?;
     Ok(match requested.factor > 0 {

@@ -208,6 +208,7 @@ impl WriteOperation for SetBucketPropertyRequest {
             let replication = Replication {
                 r#type: config.r#type,
                 factor: config.factor.unwrap_or_default(),
+                ..Default::default()
             };
             limits::check_replication(&replication)?;
             bucket.replication = Some(replication);

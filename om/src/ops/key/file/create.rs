@@ -38,6 +38,7 @@ pub(crate) async fn prepare(args: &mut KeyArgs, leader: &Leader) -> Result<()> {
         Replication {
             r#type: args.r#type.unwrap_or_default(),
             factor: args.factor.unwrap_or_default(),
+            ..Default::default()
         }
     };
     let redundancy =

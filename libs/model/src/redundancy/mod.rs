@@ -1,18 +1,25 @@
 //! How data survives the loss of a datanode. Messages and rows carry a type and a factor; code uses [`Redundancy`].
 
+mod scheme;
+
 use std::fmt;
 use std::str::FromStr;
 
 use ozone_proto::hdds::{
-    ContainerInfoProto, DefaultReplicationConfig, Pipeline, ReplicationFactor, ReplicationType,
+    ContainerInfoProto, DefaultReplicationConfig, EcReplicationConfig, Pipeline, ReplicationFactor,
+    ReplicationType,
 };
 use ozone_proto::namespace::Replication;
+
+pub use scheme::{CellRange, Scheme, UnitIndex};
 
 /// A supported way to store a block.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Redundancy {
     /// Each member of a Raft pipeline has the whole block.
     Replicated(Copies),
+    /// Each datanode has one unit of a striped block.
+    ErasureCoded(Scheme),
 }
 
 /// A supported number of replicas.
@@ -26,7 +33,9 @@ pub enum Copies {
 
 /// A message or a text names no [`Redundancy`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("replication {0} is not supported: use RATIS with ONE or THREE")]
+#[error(
+    "replication {0} is not supported: use RATIS with ONE or THREE, or EC with rs-3-2-1024k, rs-6-3-1024k or rs-10-4-1024k"
+)]
 pub struct UnsupportedRedundancy(String);
 
 impl Redundancy {
@@ -41,56 +50,98 @@ impl Redundancy {
         [Self::ONE, Self::THREE].into_iter().find(matches)
     }
 
+    /// Like [`from_proto`](Self::from_proto), for a message that can also name a scheme.
+    pub fn from_config(
+        kind: i32,
+        factor: i32,
+        scheme: Option<&EcReplicationConfig>,
+    ) -> Option<Self> {
+        if kind == ReplicationType::Ec as i32 {
+            return Scheme::from_config(scheme?).map(Self::ErasureCoded);
+        }
+        Self::from_proto(kind, factor)
+    }
+
     /// Returns the redundancy at which a row of the OM is accounted. A row keeps the type that its client has sent, so
-    /// only the factor counts. Without a factor, the row has one replica.
+    /// only a scheme or the factor counts. Without either, the row has one replica.
     pub fn of_row(replication: Option<Replication>) -> Self {
-        Self::of_factor(replication.unwrap_or_default().factor())
+        let row = replication.unwrap_or_default();
+        Self::of(row.factor(), Scheme::new(row.data, row.parity, row.cell))
     }
 
     /// Returns the redundancy of a pipeline that SCM has described.
     pub fn of_pipeline(pipeline: &Pipeline) -> Self {
-        Self::of_factor(pipeline.factor())
+        let scheme = pipeline.ec_replication_config.as_ref();
+        Self::of(pipeline.factor(), scheme.and_then(Scheme::from_config))
     }
 
     /// Returns the redundancy of a container that SCM has described.
     pub fn of_container(container: &ContainerInfoProto) -> Self {
-        Self::of_factor(container.replication_factor())
+        let scheme = container.ec_replication_config.as_ref();
+        Self::of(
+            container.replication_factor(),
+            scheme.and_then(Scheme::from_config),
+        )
     }
 
-    fn of_factor(factor: ReplicationFactor) -> Self {
-        match factor {
-            ReplicationFactor::Zero | ReplicationFactor::One => Self::ONE,
-            ReplicationFactor::Three => Self::THREE,
+    fn of(factor: ReplicationFactor, scheme: Option<Scheme>) -> Self {
+        match (scheme, factor) {
+            (Some(scheme), _) => Self::ErasureCoded(scheme),
+            (None, ReplicationFactor::Zero | ReplicationFactor::One) => Self::ONE,
+            (None, ReplicationFactor::Three) => Self::THREE,
         }
+    }
+
+    /// Returns the scheme, if blocks are striped.
+    pub fn scheme(self) -> Option<Scheme> {
+        match self {
+            Self::Replicated(_) => None,
+            Self::ErasureCoded(scheme) => Some(scheme),
+        }
+    }
+
+    /// Returns the redundancy of writes that fill no stripe.
+    #[must_use]
+    pub fn staged(self) -> Self {
+        self.scheme().map_or(self, |_| Self::THREE)
     }
 
     /// Returns the number of datanodes that hold a healthy container.
     pub fn nodes(self) -> usize {
-        let Self::Replicated(copies) = self;
-        copies as usize
+        match self {
+            Self::Replicated(copies) => copies as usize,
+            Self::ErasureCoded(scheme) => scheme.units(),
+        }
+    }
+
+    /// Returns the number of complete replicas or different units that a read needs.
+    pub fn min_readable(self) -> usize {
+        self.scheme().map_or(1, Scheme::data)
     }
 
     /// Returns the quorum size. Every quorum contains all acknowledged writes.
     pub fn quorum(self) -> usize {
-        self.nodes() / 2 + 1
+        self.scheme().map_or(self.nodes() / 2 + 1, Scheme::data)
     }
 
-    /// Returns the disk space that `length` bytes take on all datanodes together. Saturates.
+    /// Returns the disk space that `length` bytes take on all datanodes together, in full stripes. Saturates. It rounds
+    /// up, so the results for parts can exceed that for the whole.
     pub fn stored_bytes(self, length: u64) -> u64 {
-        let Self::Replicated(copies) = self;
-        length.saturating_mul(copies as u64)
+        let stored =
+            (u128::from(length) * self.nodes() as u128).div_ceil(self.min_readable() as u128);
+        stored.try_into().unwrap_or(u64::MAX)
     }
 
     /// Returns the number of bytes that fit into `space` bytes of disk space.
     pub fn usable_bytes(self, space: u64) -> u64 {
-        let Self::Replicated(copies) = self;
-        space / copies as u64
+        (u128::from(space) * self.min_readable() as u128 / self.nodes() as u128) as u64
     }
 
     /// Returns the type in Ozone's protocol.
     pub fn kind(self) -> ReplicationType {
         match self {
             Self::Replicated(_) => ReplicationType::Ratis,
+            Self::ErasureCoded(_) => ReplicationType::Ec,
         }
     }
 
@@ -99,12 +150,21 @@ impl Redundancy {
         match self {
             Self::ONE => ReplicationFactor::One,
             Self::THREE => ReplicationFactor::Three,
+            Self::ErasureCoded(_) => ReplicationFactor::Zero,
         }
     }
 
-    /// Returns the name in options and in the configuration, such as `THREE`.
-    pub fn name(self) -> &'static str {
-        self.factor().as_str_name()
+    /// Returns the name in options and in the configuration, such as `THREE` or `rs-3-2-1024k`.
+    pub fn name(self) -> String {
+        match self {
+            Self::Replicated(_) => self.factor().as_str_name().to_owned(),
+            Self::ErasureCoded(scheme) => scheme.to_string(),
+        }
+    }
+
+    /// Returns the scheme in Ozone's protocol.
+    pub fn ec_config(self) -> Option<EcReplicationConfig> {
+        self.scheme().map(Into::into)
     }
 }
 
@@ -123,7 +183,9 @@ impl FromStr for Redundancy {
         match text {
             "ONE" | "1" => Ok(Self::ONE),
             "THREE" | "3" => Ok(Self::THREE),
-            _ => Err(UnsupportedRedundancy(format!("{text:?}"))),
+            _ => Scheme::parse(text)
+                .map(Self::ErasureCoded)
+                .ok_or_else(|| UnsupportedRedundancy(format!("{text:?}"))),
         }
     }
 }
@@ -133,6 +195,14 @@ impl TryFrom<Replication> for Redundancy {
 
     fn try_from(replication: Replication) -> Result<Self, Self::Error> {
         let (kind, factor) = (replication.r#type, replication.factor);
+        if kind == ReplicationType::Ec as i32 {
+            let Replication {
+                data, parity, cell, ..
+            } = replication;
+            return Scheme::new(data, parity, cell)
+                .map(Self::ErasureCoded)
+                .ok_or_else(|| UnsupportedRedundancy(format!("rs-{data}-{parity}-{cell}")));
+        }
         Self::from_proto(kind, factor)
             .ok_or_else(|| UnsupportedRedundancy(format!("type {kind} factor {factor}")))
     }
@@ -140,9 +210,13 @@ impl TryFrom<Replication> for Redundancy {
 
 impl From<Redundancy> for Replication {
     fn from(redundancy: Redundancy) -> Self {
+        let scheme = redundancy.scheme();
         Self {
             r#type: redundancy.kind().into(),
             factor: redundancy.factor().into(),
+            data: scheme.map_or(0, |it| it.data() as u32),
+            parity: scheme.map_or(0, |it| it.parity() as u32),
+            cell: scheme.map_or(0, |it| it.cell() as u32),
         }
     }
 }
@@ -151,8 +225,11 @@ impl From<Redundancy> for DefaultReplicationConfig {
     fn from(redundancy: Redundancy) -> Self {
         Self {
             r#type: redundancy.kind().into(),
-            factor: Some(redundancy.factor().into()),
-            ec_replication_config: None,
+            factor: redundancy
+                .scheme()
+                .is_none()
+                .then(|| redundancy.factor().into()),
+            ec_replication_config: redundancy.ec_config(),
         }
     }
 }
@@ -168,6 +245,10 @@ mod tests {
             assert_eq!(redundancy.nodes().to_string().parse(), Ok(redundancy));
             assert_eq!(Replication::from(redundancy).try_into(), Ok(redundancy));
         }
+        let striped = Redundancy::ErasureCoded(Scheme::RS_3_2);
+        assert_eq!(striped.name().parse(), Ok(striped));
+        assert_eq!(Replication::from(striped).try_into(), Ok(striped));
+        assert_eq!((striped.stored_bytes(4), striped.usable_bytes(7)), (7, 4));
         assert!("2".parse::<Redundancy>().is_err());
         assert_eq!(Redundancy::THREE.to_string(), "RATIS/THREE");
     }
@@ -177,6 +258,7 @@ mod tests {
         let chained = Replication {
             r#type: ReplicationType::Chained.into(),
             factor: 3,
+            ..Default::default()
         };
         assert!(Redundancy::try_from(chained).is_err());
         assert_eq!(Redundancy::of_row(Some(chained)), Redundancy::THREE);
