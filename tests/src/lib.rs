@@ -14,6 +14,7 @@ pub mod corrupt;
 pub mod credentials;
 pub mod daemons;
 pub mod doctor;
+pub mod erasure;
 pub mod freeze;
 pub mod fsck;
 pub mod hadoop;

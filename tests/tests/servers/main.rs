@@ -13,6 +13,7 @@ mod diagnostics;
 mod disasters;
 mod durability;
 mod earlier_data;
+mod erasure;
 mod fsck;
 mod full_cluster;
 mod full_disk;
