@@ -249,6 +249,7 @@ impl BlockPool {
             exclude: self.exclude_list().list(),
             replication: self.key.replication.map(Into::into),
             allocated: Vec::new(),
+            striped: false,
         };
         let mut response = self.namespace.allocate_blocks(request.clone()).await;
         if matches!(response, Err(ClientError::Om { .. })) && request.exclude.take().is_some() {

@@ -125,6 +125,7 @@ impl Peers {
             chunks: expected.chunks.iter().map(Chunk::to_stored).collect(),
             sync,
             committed: expected.committed,
+            bcsid: 0,
         };
         let mut client = self.client(address)?;
         let pending = client.sync_block(self.request(block, request));

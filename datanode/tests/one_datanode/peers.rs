@@ -57,6 +57,7 @@ async fn fetch(peer: &mut Peer, token: Option<&str>) -> Result<Vec<u8>, Code> {
 
 async fn holds(peer: &mut Peer, token: Option<&str>) -> Result<bool, Code> {
     let request = SyncBlockRequest {
+        bcsid: 0,
         container_id: BLOCK.0,
         local_id: BLOCK.1,
         committed: 1_000,

@@ -141,6 +141,8 @@ pub struct BlockTokenSecret {
     pub expires_ms: u64,
     /// The pipeline whose members write the block on behalf of the holder, which needs no write mode.
     pub pipeline: Option<String>,
+    /// The block is staged: a commit is acknowledged only when all members of its pipeline hold it.
+    pub is_staged: bool,
     /// The content of the block, if it is virtual.
     pub virtual_block: Option<Box<VirtualBlock>>,
     /// The allowed access modes.
@@ -161,6 +163,7 @@ impl BlockTokenSecret {
             block_id: service.clone(),
             expiry_date: self.expires_ms,
             pipeline: self.pipeline.clone(),
+            staged: self.is_staged.then_some(true),
             virtual_block: self
                 .virtual_block
                 .as_ref()
@@ -284,6 +287,7 @@ impl TokenVerifier {
             block,
             expires_ms: proto.expiry_date,
             pipeline: proto.pipeline,
+            is_staged: proto.staged == Some(true),
             virtual_block: proto
                 .virtual_block
                 .map(Box::<VirtualBlock>::decode)
@@ -367,6 +371,7 @@ mod tests {
     fn secret() -> BlockTokenSecret {
         BlockTokenSecret {
             virtual_block: None,
+            is_staged: false,
             readable: Vec::new(),
             pipeline: None,
             owner: "alice".to_owned(),

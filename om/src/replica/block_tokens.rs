@@ -217,6 +217,7 @@ impl Tokens {
             expires_ms: self.clock.wall_ms().saturating_add(lifetime),
             pipeline: None,
             virtual_block: None,
+            is_staged: false,
             modes: vec![AccessMode::Read],
             max_length: ANY_LENGTH,
             readable: Vec::new(),

@@ -42,6 +42,7 @@ pub(crate) fn to_proto(
         member_orders: (0..).take(members.len()).collect(),
         members,
         healthy: None,
+        staged_for: None,
         state: Some(pipeline.state as i32),
         r#type: Some(ReplicationType::Ratis as i32),
         factor: Some(pipeline.replication.factor() as i32),
