@@ -97,6 +97,7 @@ async fn merge_commits(node: &Node, container: &Arc<Container>, peer: &str) -> O
             container_id: container.id(),
             after_bcsid,
             start,
+            unit: 0,
         };
         let page = node.peers.list_commits(peer, request).await?;
         if page.next.is_some_and(|next| next <= start) {

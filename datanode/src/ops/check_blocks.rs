@@ -56,7 +56,10 @@ pub(super) async fn run(call: &Call, request: CheckBlocksRequest) -> OpResult<Re
             blocks.push(state);
         }
     }
-    Ok(Response::CheckBlocks(CheckBlocksResponse { blocks }))
+    Ok(Response::CheckBlocks(CheckBlocksResponse {
+        blocks,
+        unit: 0,
+    }))
 }
 
 fn check_limits(checks: &[BlockCheck]) -> OpResult<()> {

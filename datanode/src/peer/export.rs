@@ -71,6 +71,8 @@ async fn send(container: &Arc<Container>, parts: Parts) -> OpResult<()> {
         bcsid: counters.bcsid,
         delete_transaction_id: counters.delete_tx,
         block_count: counters.blocks,
+        unit: 0,
+        scheme: None,
     };
     if !send_part(&parts, Part::Header(header)).await {
         return Ok(());

@@ -164,6 +164,7 @@ impl Peers {
             local_id: block.1,
             offset: chunk.offset,
             length: u64::from(chunk.len),
+            unit: 0,
         };
         let request = self.request(block, request);
         fetch_from_peer(&self.channels, address, request, RPC_TIMEOUT)

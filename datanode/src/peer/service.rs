@@ -153,6 +153,7 @@ impl DatanodePeerService for PeerService {
             container_id,
             after_bcsid,
             start,
+            ..
         } = *request.get_ref();
         let page = async {
             self.node

@@ -43,6 +43,7 @@ impl BlockRow {
             bcsid: self.bcsid,
             flags: self.flags,
             chunks: chunks.iter().map(Chunk::to_stored).collect(),
+            stripes: None,
         }
     }
 }

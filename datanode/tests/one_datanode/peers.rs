@@ -45,6 +45,7 @@ async fn fetch(peer: &mut Peer, token: Option<&str>) -> Result<Vec<u8>, Code> {
         local_id: BLOCK.1,
         offset: 0,
         length: 1_000,
+        unit: 0,
     };
     let parts = peer.fetch_block(with_token(request, token)).await;
     let mut parts = parts.map_err(|status| status.code())?.into_inner();
