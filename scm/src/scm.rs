@@ -213,6 +213,15 @@ impl Scm {
             .is_none_or(|silence| silence > limit)
     }
 
+    /// Returns the number of datanodes, running or not, that are not leaving the cluster.
+    pub(crate) fn staying_datanodes(&self) -> usize {
+        let nodes = self.node_views();
+        nodes
+            .iter()
+            .filter(|it| !crate::node::is_decommission(it.state))
+            .count()
+    }
+
     /// Returns the datanodes that may receive new data.
     pub(crate) fn writable_nodes(&self) -> Vec<DatanodeId> {
         let writable = self.node_views().into_iter().filter(NodeView::is_writable);

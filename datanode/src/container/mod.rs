@@ -223,6 +223,8 @@ impl Container {
             incomplete_blocks,
             first_incomplete_bcsid: first_incomplete.unwrap_or(0),
             original: descriptor.origin_node_id == self.volume.datanode(),
+            replica_index: 0,
+            scheme: None,
         }
     }
 

@@ -309,6 +309,7 @@ impl Blocks {
             exclude_list: exclude,
             ec_replication_config: None,
             client: None,
+            staged: None,
         };
         let reply = self
             .send(

@@ -146,6 +146,7 @@ pub(super) async fn run(command: Command, admin: &Admin) -> Result<()> {
         Command::Create { owner, replication } => {
             let redundancy = replication.redundancy();
             let new = call!(admin.create_container(CreateContainerRequest {
+                scheme: None,
                 factor: redundancy.factor().into(),
                 owner
             }))?;

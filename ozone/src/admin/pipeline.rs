@@ -76,7 +76,10 @@ pub(super) async fn run(command: Command, admin: &Admin) -> Result<()> {
         }
         Command::Create(replication) => {
             let factor = replication.redundancy().factor().into();
-            let new = call!(admin.create_pipeline(CreatePipelineRequest { factor }))?;
+            let new = call!(admin.create_pipeline(CreatePipelineRequest {
+                factor,
+                scheme: None
+            }))?;
             admin.print(
                 pipeline_json(&new),
                 [format!(

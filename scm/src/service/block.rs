@@ -284,6 +284,7 @@ impl BlockService {
         Ok(GetContainerLocationsResponse {
             locations: locations.collect(),
             awaiting_reports: Some(uptime < REREGISTRATION_PERIOD),
+            datanodes: u32::try_from(self.0.staying_datanodes()).ok(),
             capacity: Some(space.capacity),
             used: Some(space.used),
             remaining: Some(space.remaining),

@@ -131,7 +131,7 @@ impl Shared {
                 let _permit = self.replications.acquire().await;
                 reconcile_container::run(node, command).await?;
             }
-            None => {
+            Some(Body::CreateUnit(_) | Body::ReconstructUnit(_)) | None => {
                 return Err(crate::error::OpError::malformed("unknown SCM command"));
             }
         }

@@ -254,7 +254,10 @@ impl FakeDatanode {
                 self.containers.remove(&delete.container_id);
             }
             // The test makes the copy, because a fake datanode does not know its peers.
-            Body::ReplicateContainer(_) | Body::ReconcileContainer(_) => {}
+            Body::ReplicateContainer(_)
+            | Body::ReconcileContainer(_)
+            | Body::ReconstructUnit(_) => {}
+            Body::CreateUnit(_) => panic!("a fake datanode stores no units"),
         }
         self.command_status.push(done);
     }
