@@ -59,7 +59,6 @@ impl PipelineWriter {
             sync: Some(true),
             incremental: Some(true),
             short_circuit: put.clone().any(|sent| sent.in_place).then_some(true),
-            ec_replication_config: None,
             stripes: None,
         };
         self.start(
