@@ -32,6 +32,7 @@ mod model;
 mod node;
 mod ops;
 mod pipeline;
+mod placement;
 mod rebuild;
 mod replication;
 mod reports;

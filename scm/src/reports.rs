@@ -87,7 +87,10 @@ impl Scm {
         })
     }
 
-    async fn accept_registration(&self, id: DatanodeId, request: RegisterRequest) {
+    async fn accept_registration(&self, id: DatanodeId, mut request: RegisterRequest) {
+        if let Some(details) = &mut request.datanode {
+            details.network_location = Some(self.resolve_rack(id, details).await);
+        }
         if self.apply_registration(id, request) {
             self.wait_for_pass().await;
         }

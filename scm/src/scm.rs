@@ -202,12 +202,17 @@ impl Scm {
                 .datanode(view.id)
                 .map_or(view.state, |node| node.state());
         }
+        crate::placement::count_racks(&mut views);
         views
+    }
+
+    pub(crate) fn silence_limit(&self) -> Duration {
+        self.settings.heartbeat * 3 + Duration::from_secs(3)
     }
 
     /// Whether a datanode has missed a few heartbeats. It gets no new work, long before it is stale.
     pub(crate) fn is_silent(&self, id: DatanodeId) -> bool {
-        let limit = self.settings.heartbeat * 3 + Duration::from_secs(3);
+        let limit = self.silence_limit();
         self.nodes
             .silence(id, self.clock.monotonic())
             .is_none_or(|silence| silence > limit)

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use ozone_common::config::{Config, ConfigError};
+use ozone_common::topology::RackMapping;
 use ozone_model::Redundancy;
 use ozone_security::secret_keys::RotationPolicy;
 
@@ -18,6 +19,7 @@ pub(crate) struct Settings {
     /// Target number of open containers per data disk. The pipelines of a datanode share them.
     pub(crate) containers_per_disk: usize,
     pub(crate) pipelines: Limits,
+    pub(crate) rack_mapping: Option<RackMapping>,
     /// Assumed for an adopted container if nothing shows its replication.
     pub(crate) default_replication: Redundancy,
     pub(crate) min_replication: Redundancy,
@@ -55,6 +57,7 @@ impl Settings {
                 .map_err(|_| config.bad(MIN_REPLICATION, min, "ONE or THREE"))?,
             container_size: config.get_size("ozone.scm.container.size")?,
             containers_per_disk: count("ozone.scm.pipeline.owner.container.count")?.max(1),
+            rack_mapping: RackMapping::from_config(config)?,
             pipelines: Limits {
                 three_per_node: count("ozone.scm.datanode.pipeline.limit")?,
                 ones: config.get_bool("ozone.scm.pipeline.creation.auto.factor.one")?,

@@ -57,7 +57,7 @@ impl Scm {
 
     /// Starts a run. If one with the same configuration is in progress, the request may be a retry, and succeeds.
     pub(crate) async fn start_balancer(
-        &self,
+        self: &std::sync::Arc<Self>,
         request: StartBalancerRequest,
     ) -> Result<BalancerStatus, ScmError> {
         let mut config = request.config.unwrap_or_default();

@@ -46,7 +46,10 @@ impl Plan {
 }
 
 impl Scm {
-    pub(crate) async fn plan_moves(&self, config: &BalancerConfig) -> Result<Plan, ScmError> {
+    pub(crate) async fn plan_moves(
+        self: &Arc<Self>,
+        config: &BalancerConfig,
+    ) -> Result<Plan, ScmError> {
         let views = self.node_views();
         let mut nodes = self.balanced_nodes(config);
         self.for_each_container(|container| {
@@ -66,9 +69,22 @@ impl Scm {
         })
         .await;
         let (nodes, config): (Vec<_>, _) = (nodes.into_values().collect(), config.clone());
+        let scm = self.clone();
+        let allows = move |id: ContainerId, source: DatanodeId, target: DatanodeId| {
+            let container = scm.store.model().container(id).cloned();
+            container.is_some_and(|container| {
+                let view = ReplicationView {
+                    container: &container,
+                    replicas: &scm.replicas.of(&container),
+                    nodes: &views,
+                };
+                view.placement()
+                    .allows_move(&view.safe_holders(), source, target)
+            })
+        };
         let planning = blocking(move || Plan {
             is_balanced: plan::is_balanced(&nodes, config.threshold),
-            moves: plan::plan(nodes, &config),
+            moves: plan::plan(nodes, &config, &allows),
         });
         planning.await.map_err(|_| ScmError::ShuttingDown)
     }

@@ -44,7 +44,11 @@ pub(super) fn is_balanced(nodes: &[Node], threshold: f64) -> bool {
         .all(|node| (node.percent_with(0) - average).abs() <= threshold)
 }
 
+/// Whether the racks allow the move of a container from a source to a target.
+type RackRule<'a> = &'a dyn Fn(ContainerId, DatanodeId, DatanodeId) -> bool;
+
 struct Planner<'a> {
+    allows: RackRule<'a>,
     config: &'a BalancerConfig,
     average: f64,
     max_nodes: usize,
@@ -90,7 +94,9 @@ impl Planner<'_> {
             }
             let target = paired
                 .filter(|target| {
-                    !target.containers.contains_key(&id) && self.fits(bytes, source, target)
+                    !target.containers.contains_key(&id)
+                        && self.fits(bytes, source, target)
+                        && (self.allows)(id, source.id, target.id)
                 })
                 .min_by(|a, b| a.percent_with(0).total_cmp(&b.percent_with(0)));
             let Some(target) = target.filter(|_| bytes > 0 && !self.moves.contains_key(&id)) else {
@@ -114,9 +120,14 @@ impl Planner<'_> {
 }
 
 /// Returns the moves of one iteration. At least two datanodes take part, whatever their share.
-pub(super) fn plan(mut nodes: Vec<Node>, config: &BalancerConfig) -> BTreeMap<ContainerId, Move> {
+pub(super) fn plan(
+    mut nodes: Vec<Node>,
+    config: &BalancerConfig,
+    allows: RackRule<'_>,
+) -> BTreeMap<ContainerId, Move> {
     let average = average(&nodes);
     let mut planner = Planner {
+        allows,
         config,
         average,
         max_nodes: (nodes.len() * config.max_datanodes_percent as usize / 100).max(2),
@@ -167,7 +178,7 @@ mod tests {
     /// Runs iterations until one has no moves, and checks the limits of each.
     fn run(nodes: &mut [Node], config: &BalancerConfig) {
         for _ in 0..100 {
-            let moves = plan(nodes.to_vec(), config);
+            let moves = plan(nodes.to_vec(), config, &|_, _, _| true);
             if moves.is_empty() {
                 return;
             }
@@ -214,12 +225,21 @@ mod tests {
     }
 
     #[test]
+    fn only_moves_that_the_racks_allow_are_planned() {
+        let moves = plan(cluster(&[20; 40]), &config(), &|_, _, target| {
+            target == node_id(4)
+        });
+        let targets: BTreeSet<_> = moves.values().map(|it| it.target).collect();
+        assert_eq!(targets, BTreeSet::from([node_id(4)]));
+    }
+
+    #[test]
     fn a_small_share_of_datanodes_still_allows_one_pair() {
         let config = BalancerConfig {
             max_datanodes_percent: 1,
             ..config()
         };
-        let moves = plan(cluster(&[20; 40]), &config);
+        let moves = plan(cluster(&[20; 40]), &config, &|_, _, _| true);
         let pairs: BTreeSet<_> = moves.values().map(|it| (it.source, it.target)).collect();
         assert_eq!(pairs.len(), 1);
     }

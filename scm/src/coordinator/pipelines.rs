@@ -108,6 +108,7 @@ impl Coordinator {
             let close_request = close_request.or_else(|| self.absent_member(&pipeline));
             let close_request =
                 close_request.or_else(|| self.unfit_member(&pipeline, candidates, now));
+            let close_request = close_request.or_else(|| self.crowded_rack(&pipeline, candidates));
             let decision = decide(&PipelineView {
                 pipeline: &pipeline,
                 members: &self.member_statuses(&pipeline, now),

@@ -48,6 +48,21 @@ impl Coordinator {
         })
     }
 
+    /// Requests the replacement of a pipeline with too many members in one rack. A young one may avoid datanodes whose
+    /// failure only a client has seen so far.
+    pub(super) fn crowded_rack(
+        &self,
+        pipeline: &Pipeline,
+        candidates: &Candidates,
+    ) -> Option<CloseRequest> {
+        let age = Duration::from_millis(self.scm.clock.wall_ms().abs_diff(pipeline.changed_ms));
+        (pipeline.is_open() && age > self.scm.silence_limit() && candidates.can_improve(pipeline))
+            .then(|| CloseRequest {
+                reason: "too many members share a rack".to_owned(),
+                can_wait: true,
+            })
+    }
+
     /// Whether a member may still create the pipeline. After a restart it may have lost a log, with votes and entries
     /// that the others rely on.
     pub(super) fn may_join(&self, pipeline: &Pipeline, member: DatanodeId, now: Duration) -> bool {
@@ -64,7 +79,8 @@ impl Coordinator {
 impl Scm {
     /// Returns the datanodes that new pipelines may use.
     pub(crate) fn pipeline_candidates(&self, lags: impl Fn(DatanodeId) -> bool) -> Candidates {
-        let mut nodes = self.node_views();
+        let views = self.node_views();
+        let mut nodes = views.clone();
         let model = self.store.model();
         // `AddPipeline` accepts only datanodes whose registration is persisted.
         nodes.retain(|node| node.is_writable() && model.datanode(node.id).is_some());
@@ -74,5 +90,6 @@ impl Scm {
         Candidates::new(ids, |id| {
             self.nodes.room(id) == Room::Ample && !lags(id) && !self.is_silent(id)
         })
+        .in_racks(views)
     }
 }

@@ -19,6 +19,7 @@ use super::report_order::ReportSequence;
 use super::uptime::Uptime;
 use super::{CommandKey, Health, NodeCommand, OperationalState};
 use crate::lock::{Mutex, Rank, RwLock};
+use crate::placement::Rack;
 
 /// Maximum number of commands per heartbeat response.
 const COMMANDS_PER_HEARTBEAT: usize = 200;
@@ -34,6 +35,7 @@ pub(crate) struct NodeView {
     pub(crate) remaining: u64,
     /// Replicated, so the registry knows it only for a replaced datanode: see [`crate::scm::Scm::node_views`].
     pub(crate) state: OperationalState,
+    pub(crate) rack: Rack,
 }
 
 impl NodeView {
@@ -563,6 +565,7 @@ fn view(id: DatanodeId, node: &Node) -> NodeView {
         health: node.health,
         registered: node.registered.is_some(),
         remaining: node.space().remaining,
+        rack: Rack::named(node.details.network_location()),
         state: if is_replaced(&node.details) {
             OperationalState::Decommissioned
         } else {

@@ -6,6 +6,11 @@ use ozone_common::ids::{DatanodeId, PipelineId};
 use ozone_model::Redundancy;
 
 use super::{Pipeline, PipelineState};
+use crate::node::NodeView;
+use crate::placement::Placement;
+
+/// Pipelines whose replacement one pass simulates.
+const REPLACEMENT_TRIALS: usize = 8;
 
 /// Limits on pipeline creation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -22,6 +27,10 @@ pub(crate) struct Candidates {
     all: Vec<DatanodeId>,
     /// How many of them, from the start, have room and keep up.
     fit: usize,
+    /// All datanodes, sorted by id.
+    views: Vec<NodeView>,
+    /// How many members of a three-way pipeline may share a rack.
+    per_rack: usize,
 }
 
 impl Candidates {
@@ -33,7 +42,40 @@ impl Candidates {
         let (mut all, unfit): (Vec<_>, Vec<_>) = nodes.partition(|id| is_fit(*id));
         let fit = all.len();
         all.extend(unfit);
-        Self { all, fit }
+        Self {
+            all,
+            fit,
+            views: Vec::new(),
+            per_rack: Redundancy::THREE.nodes(),
+        }
+    }
+
+    /// Adds the racks. `views` are all datanodes, sorted by id.
+    pub(crate) fn in_racks(self, views: Vec<NodeView>) -> Self {
+        let per_rack = Placement::new(&views, Redundancy::THREE).voters_per_rack(self.for_threes());
+        Self {
+            views,
+            per_rack,
+            ..self
+        }
+    }
+
+    /// Whether a new pipeline of fit datanodes would withstand the loss of a rack better.
+    pub(crate) fn can_improve(&self, pipeline: &Pipeline) -> bool {
+        let (placement, members) = (
+            Placement::new(&self.views, pipeline.replication),
+            &pipeline.members,
+        );
+        if pipeline.replication == Redundancy::THREE {
+            return self.has_fit_pipeline()
+                && members
+                    .iter()
+                    .any(|id| placement.neighbours(members, *id) >= self.per_rack);
+        }
+        let fit = self.all[..self.fit]
+            .iter()
+            .filter_map(|id| NodeView::find(&self.views, *id));
+        placement.correction(members, fit, |_| ()).is_some()
     }
 
     /// Whether a three-way pipeline can consist of fit datanodes.
@@ -76,7 +118,12 @@ pub(crate) fn plan<'a>(
             leader: *node,
         }));
     }
-    while let Some(three) = next_three(candidates.for_threes(), &load, limits.three_per_node) {
+    while let Some(three) = next_three(
+        candidates,
+        candidates.for_threes(),
+        &load,
+        limits.three_per_node,
+    ) {
         load.add(Redundancy::THREE, &three.members, Some(three.leader));
         plans.push(three);
     }
@@ -102,7 +149,7 @@ pub(crate) fn to_replace<'a>(
         || threes
             .iter()
             .any(|it| it.state == PipelineState::PipelineAllocated)
-        || next_three(fit, &load, limits.three_per_node).is_some()
+        || next_three(candidates, fit, &load, limits.three_per_node).is_some()
     {
         return None;
     }
@@ -116,11 +163,33 @@ pub(crate) fn to_replace<'a>(
     };
     let frees_partners =
         |pipeline: &Pipeline| pipeline.members.iter().all(|id| usable.contains(id));
-    let spare = threes
-        .into_iter()
-        .filter(|it| it.is_open() && covered(it) > 0 && frees_partners(it));
+    let mut spare: Vec<_> = threes
+        .iter()
+        .copied()
+        .filter(|it| it.is_open() && covered(it) > 0 && frees_partners(it))
+        .collect();
+    spare.sort_by_key(|it| std::cmp::Reverse((covered(it), it.changed_ms, it.id)));
+    // The racks may deny the idle datanode these partners.
+    let helps = |closed: &&Pipeline| {
+        let rest = || threes.iter().copied().filter(|it| it.id != closed.id);
+        let new = plan(
+            candidates,
+            rest(),
+            Limits {
+                ones: false,
+                ..limits
+            },
+        );
+        let members = rest()
+            .flat_map(|it| &it.members)
+            .chain(new.iter().flat_map(|it| &it.members));
+        let busy: HashSet<_> = members.collect();
+        busy.len() > load.threes.len()
+    };
     spare
-        .max_by_key(|it| (covered(it), it.changed_ms, it.id))
+        .into_iter()
+        .take(REPLACEMENT_TRIALS)
+        .find(helps)
         .map(|it| it.id)
 }
 
@@ -177,14 +246,28 @@ fn count(map: &HashMap<DatanodeId, usize>, node: DatanodeId) -> usize {
     map.get(&node).copied().unwrap_or(0)
 }
 
-/// Picks the three least loaded datanodes below `limit`. Ties go to datanodes that share the fewest pipelines,
-/// then to the earlier one.
-fn next_three(usable: &[DatanodeId], load: &Load, limit: usize) -> Option<NewPipeline> {
+/// Picks the three least loaded datanodes below `limit`. Ties go to another rack, then to datanodes that share the
+/// fewest pipelines, then to the earlier one.
+fn next_three(
+    candidates: &Candidates,
+    usable: &[DatanodeId],
+    load: &Load,
+    limit: usize,
+) -> Option<NewPipeline> {
+    let placement = Placement::new(&candidates.views, Redundancy::THREE);
     let mut members: Vec<DatanodeId> = Vec::new();
     for _ in 0..Redundancy::THREE.nodes() {
         let free = usable.iter().copied();
         let free = free.filter(|n| !members.contains(n) && count(&load.threes, *n) < limit);
-        let best = free.min_by_key(|n| (count(&load.threes, *n), load.together(*n, &members)));
+        let neighbours = |n: &DatanodeId| placement.neighbours(&members, *n);
+        let free = free.filter(|n| neighbours(n) < candidates.per_rack);
+        let best = free.min_by_key(|n| {
+            (
+                count(&load.threes, *n),
+                neighbours(n),
+                load.together(*n, &members),
+            )
+        });
         members.push(best?);
     }
     let leader = members
@@ -202,6 +285,7 @@ fn next_three(usable: &[DatanodeId], load: &Load, limit: usize) -> Option<NewPip
 mod tests {
     use super::*;
     use crate::ops::testing::{node_id, pipeline_id};
+    use crate::placement::tests::in_racks;
 
     const LIMITS: Limits = Limits {
         three_per_node: 2,
@@ -245,6 +329,48 @@ mod tests {
             let alive = existing(&plans);
             assert_eq!(Load::of(alive.iter()).threes.len(), nodes.all.len());
             assert_eq!(to_replace(&nodes, alive.iter(), LIMITS), None);
+        }
+    }
+
+    #[test]
+    fn pipelines_settle_across_the_racks_as_datanodes_join() {
+        for (racks, per_rack, busy) in [
+            ("aaabbcc", 1, 7),
+            ("aaabbb", 2, 6),
+            ("aaaaaab", 2, 5),
+            ("aaaabbbbc", 2, 9),
+        ] {
+            let (mut plans, views) = (Vec::new(), in_racks(racks));
+            for size in 3..=racks.len() {
+                let nodes = nodes(1..=size as u128).in_racks(in_racks(&racks[..size]));
+                let settles = (0..10).any(|_| {
+                    let alive = existing(&plans);
+                    let replaced = to_replace(&nodes, alive.iter(), LIMITS);
+                    let mut stays = alive
+                        .iter()
+                        .map(|it| Some(it.id) != replaced && !nodes.can_improve(it));
+                    plans.retain(|_| stays.next().unwrap());
+                    let new = plan(&nodes, existing(&plans).iter(), LIMITS);
+                    let is_settled = new.is_empty() && plans.len() == alive.len();
+                    plans.extend(new);
+                    is_settled
+                });
+                assert!(settles, "{racks}");
+            }
+            let placement = Placement::new(&views, Redundancy::THREE);
+            for NewPipeline { members, .. } in &plans {
+                assert!(
+                    members
+                        .iter()
+                        .all(|id| placement.neighbours(members, *id) < per_rack),
+                    "{racks}"
+                );
+            }
+            assert_eq!(
+                Load::of(existing(&plans).iter()).threes.len(),
+                busy,
+                "{racks}"
+            );
         }
     }
 

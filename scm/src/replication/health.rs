@@ -1,6 +1,6 @@
 //! The health of a container, in the terms of Apache Ozone's container report.
 //!
-//! Three of Ozone's states cannot occur. `MIS_REPLICATED` needs racks, `MISSING_UNDER_REPLICATED` needs erasure coding,
+//! Two of Ozone's states cannot occur. `MISSING_UNDER_REPLICATED` needs erasure coding,
 //! and no container is `OPEN_WITHOUT_PIPELINE`, because the command that closes a pipeline also closes its containers.
 
 use std::cmp::Ordering;
@@ -83,6 +83,9 @@ pub(crate) fn health_of(view: &ReplicationView<'_>, watermark: u64) -> &'static 
             "MISSING"
         }
         _ if is_short() => "UNDER_REPLICATED",
+        LifeCycleState::Closed if view.placement().misplaced(&view.safe_holders()).is_some() => {
+            "MIS_REPLICATED"
+        }
         _ => "HEALTHY",
     }
 }

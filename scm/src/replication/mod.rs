@@ -20,6 +20,7 @@ mod repair;
 mod task;
 mod worker;
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use ozone_common::ids::DatanodeId;
@@ -29,6 +30,7 @@ use ozone_proto::scm::ReplicaState;
 use crate::container::Container;
 use crate::container::replicas::Replica;
 use crate::node::{Health, NodeView, OperationalState, is_maintenance};
+use crate::placement::Placement;
 
 pub(crate) use health::{detailed_health_of, health_of};
 pub(crate) use moves::{Move, is_movable};
@@ -53,6 +55,15 @@ pub(crate) struct ReplicationView<'a> {
 impl ReplicationView<'_> {
     fn node(&self, id: DatanodeId) -> Option<&NodeView> {
         NodeView::find(self.nodes, id)
+    }
+
+    pub(crate) fn placement(&self) -> Placement<'_> {
+        Placement::new(self.nodes, self.container.replication)
+    }
+
+    /// Returns the datanodes of the safe replicas.
+    pub(crate) fn safe_holders(&self) -> Vec<DatanodeId> {
+        self.safe().map(|replica| replica.node).collect()
     }
 
     fn usable(&self, id: DatanodeId) -> bool {
@@ -211,7 +222,8 @@ impl ReplicationView<'_> {
     ///
     /// 1. A stale, damaged or condemned replica.
     /// 2. A replica that missed deletion transactions while its datanode was dead. These are not resent.
-    /// 3. The replica on the fullest datanode.
+    /// 3. A replica in a rack that has too many.
+    /// 4. The replica on the fullest datanode.
     fn delete(&self, wanted: usize) -> Option<ReplicationTask> {
         let safe: Vec<_> = self.safe().collect();
         if safe.len() < wanted {
@@ -224,9 +236,16 @@ impl ReplicationView<'_> {
         let mut bad =
             bad.filter(|r| self.is_stale(r) || is_damaged(r) || self.is_condemned(r.node));
         let bad = bad.next().filter(|_| !self.is_disputed()).map(|r| r.node);
-        let worst = safe
-            .iter()
-            .min_by_key(|r| (r.delete_transaction, self.remaining(r.node), r.node));
+        let holders = self.safe_holders();
+        let crowding = |id| Reverse(self.placement().crowding(&holders, id));
+        let worst = safe.iter().min_by_key(|r| {
+            (
+                r.delete_transaction,
+                crowding(r.node),
+                self.remaining(r.node),
+                r.node,
+            )
+        });
         let extra = worst.map(|r| r.node).filter(|_| safe.len() > wanted);
         let node = bad.or(extra)?;
         Some(ReplicationTask::Delete { node })
@@ -263,7 +282,8 @@ fn decide(
         LifeCycleState::Closed if view.is_under_replicated() => view.restore(&busy),
         LifeCycleState::Closed => view
             .delete(wanted)
-            .or_else(|| view.reconcile(|it| view.is_ahead(it), &busy)),
+            .or_else(|| view.reconcile(|it| view.is_ahead(it), &busy))
+            .or_else(|| view.correct_placement(&busy)),
         _ => None,
     };
     if let Some(ReplicationTask::Delete { node }) = task {

@@ -6,10 +6,14 @@ use ozone_proto::scm::ReplicaState;
 use super::{FAILED, ReplicationTask, ReplicationView, has_rows, is_damaged};
 use crate::container::LifeCycleState;
 use crate::container::replicas::Replica;
-use crate::node::OperationalState;
+use crate::node::{NodeView, OperationalState};
 
 /// Returns the number of tasks of a datanode, or [`FAILED`].
 type Load<'a> = &'a dyn Fn(DatanodeId) -> usize;
+
+fn target_cost(node: &NodeView, load: Load<'_>) -> (usize, u64, DatanodeId) {
+    (load(node.id), u64::MAX - node.remaining, node.id)
+}
 
 impl ReplicationView<'_> {
     /// Returns the next step for a closed container. After [`Self::copy_incomplete`], in order of preference:
@@ -109,11 +113,35 @@ impl ReplicationView<'_> {
             node.is_writable() && !holds && node.remaining > source.used_bytes
         });
         let free = free.filter(|node| !excluded.contains(&node.id));
-        let target = free.min_by_key(|node| (load(node.id), u64::MAX - node.remaining, node.id))?;
+        let staying = self.complete(source.sequence_id).map(|it| it.node);
+        let holders: Vec<_> = staying.filter(|id| self.in_service(*id)).collect();
+        let (placement, cost) = (self.placement(), |node: &NodeView| target_cost(node, load));
+        // Redundancy comes before racks.
+        let working = free.clone().filter(|node| load(node.id) != FAILED);
+        let target = placement
+            .target(&holders, working, cost)
+            .or_else(|| placement.target(&holders, free, cost))?;
         Some(ReplicationTask::Copy {
             source: source.node,
-            target: target.id,
+            target,
         })
+    }
+
+    /// Copies a misplaced replica to a better rack. One in the crowded rack then becomes the surplus.
+    pub(super) fn correct_placement(&self, load: Load<'_>) -> Option<ReplicationTask> {
+        let size = self
+            .safe()
+            .map(|it| it.used_bytes)
+            .max()
+            .filter(|_| self.has_data())?;
+        let free = self.nodes.iter().filter(|node| {
+            let holds = self.replicas.iter().any(|replica| replica.node == node.id);
+            node.is_writable() && !holds && node.remaining > size
+        });
+        let (source, target) = self
+            .placement()
+            .correction(&self.safe_holders(), free, |node| target_cost(node, load))?;
+        super::is_movable(self).then_some(ReplicationTask::Copy { source, target })
     }
 
     /// Spreads the most recent replica of a quasi-closed container if a member is dead or no quorum has a replica.

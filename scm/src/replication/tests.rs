@@ -5,6 +5,8 @@ use ozone_model::Redundancy;
 
 use super::*;
 use crate::ops::testing::{node_id, pipeline_id};
+use crate::placement::Rack;
+use crate::placement::tests::in_racks;
 
 fn closed() -> Container {
     Container {
@@ -47,6 +49,7 @@ fn node(id: u128, remaining: u64) -> NodeView {
         registered: true,
         remaining,
         state: OperationalState::InService,
+        rack: Rack::default(),
     }
 }
 
@@ -79,6 +82,20 @@ fn copy_goes_to_the_least_loaded_then_emptiest_datanode() {
     assert_eq!(decide(&closed(), &replicas, &nodes, |_| 0), task(1, 5));
     let busy = |id| usize::from(id == node_id(5) || id == node_id(1));
     assert_eq!(decide(&closed(), &replicas, &nodes, busy), task(2, 4));
+}
+
+#[test]
+fn repairs_reach_a_second_rack_and_its_replica_is_never_the_surplus() {
+    let (replicas, mut nodes) = ([1, 2, 3, 5].map(|n| replica(n, 7)), in_racks("aaaab"));
+    nodes[4].remaining = 100;
+    let next = |replicas: &[Replica]| decide(&closed(), replicas, &nodes, |_| 0);
+    assert_eq!(next(&replicas[..2]), task(1, 5));
+    assert_eq!(next(&replicas[..3]), task(1, 5));
+    assert_eq!(
+        next(&replicas),
+        Some(ReplicationTask::Delete { node: node_id(1) })
+    );
+    assert_eq!(next(&replicas[1..]), None);
 }
 
 #[test]

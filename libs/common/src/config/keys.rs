@@ -338,6 +338,17 @@ pub const KEYS: &[KeySpec] = &[
     KeySpec::new("ozone.s3g.memory", "512MB", Kind::Size, "Total memory for request and response bodies: uploads, downloads and XML documents."),
     KeySpec::new("ozone.s3g.volume.name", "s3v", Kind::Text, "The volume that holds the S3 buckets."),
 
+    // Racks and disks.
+    KeySpec::new("ozone.rack", "", Kind::Text, "The rack of this host, such as /rack1. It takes precedence over a table or script."),
+    KeySpec::new("net.topology.node.switch.mapping.impl", "org.apache.hadoop.net.ScriptBasedMapping", Kind::Text, "The source of racks: this class or org.apache.hadoop.net.TableMapping."),
+    KeySpec::new("net.topology.script.file.name", "", Kind::Text, "A program that prints the rack of the host in its argument."),
+    KeySpec::new("net.topology.table.file.name", "", Kind::Text, "A file with a host and its rack on each line."),
+    KeySpec::new("ozone.network.topology.aware.read", "true", Kind::Bool, "Whether reads prefer the replica in the nearest rack."),
+    KeySpec::new("hdds.datanode.disk.balancer.enabled", "true", Kind::Bool, "Whether a datanode moves containers from its fuller disks to its emptier ones."),
+    KeySpec::new("hdds.datanode.disk.balancer.volume.density.threshold", "10", Kind::Text, "Percentage points by which the utilization of a disk may differ from that of its datanode."),
+    KeySpec::new("hdds.datanode.disk.balancer.service.interval", "60s", Kind::Duration, "Interval at which a datanode compares its disks.").above_zero(),
+    KeySpec::new("hdds.datanode.disk.balancer.max.disk.throughputInMBPerSec", "10", Kind::Int, "Average rate at which a datanode balances its disks.").above_zero(),
+
     // HTTPS.
     KeySpec::new("ozone.web.tls.enabled", "false", Kind::Bool, "Whether the S3 gateway, HttpFS and the console serve only HTTPS, at their usual addresses."),
     KeySpec::new("ozone.web.tls.certificate.file", "", Kind::Text, "Their certificate chain as PEM, reloaded on change. Default: the certificate that the process has from the cluster's CA."),
