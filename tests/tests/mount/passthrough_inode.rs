@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use ozone_tests::shell::run;
 use ozone_tests::wait::wait_for;
+use ozone_tests::{Cluster, ClusterOptions};
 
 use crate::passthrough::{
     assert_same, create_verified, open_passthrough, read_all, single_replica,
@@ -161,6 +162,32 @@ fn stores_through_a_mapping_that_outlives_its_descriptor_are_seen_and_committed(
         true => Ok(()),
         false => Err("the last store is not committed".to_owned()),
     });
+}
+
+#[test]
+fn repeated_stores_to_a_page_are_committed_if_the_blocks_are_on_a_tmpfs() {
+    let memory = tempfile::tempdir_in("/dev/shm").unwrap();
+    let cluster = Cluster::start(ClusterOptions {
+        dir: Some(memory.path().join("data")),
+        ..ClusterOptions::single_replica()
+    });
+    let (path, second) = (
+        cluster.bucket("vol", "bucket").join("f"),
+        cluster.mount_again(),
+    );
+    let mut bytes = create_verified(&path, 6);
+    let _reader = File::open(&path).unwrap();
+    let mut mapping = Mapping::of(&path);
+    for at in [5000, 5100, 5200] {
+        mapping.store(at);
+        open_to_write(&path).sync_all().unwrap();
+        bytes[at..at + 4].copy_from_slice(b"MMAP");
+        assert_same(
+            &fs::read(second.path().join("vol/bucket/f")).unwrap(),
+            &bytes,
+        );
+    }
+    mapping.end();
 }
 
 #[test]

@@ -12,9 +12,12 @@ use std::time::{Duration, SystemTime};
 
 use nix::errno::Errno;
 use nix::libc;
+use nix::sys::statfs::{FsType, TMPFS_MAGIC, fstatfs};
 
 /// From the kernel's fcntl.h. The libc crate does not define it for every C library.
 const SET_SIGNAL: libc::c_int = 10;
+/// From the kernel's magic.h.
+const RAMFS_MAGIC: FsType = FsType(0x8584_58f6_u32 as _);
 
 #[derive(Debug, Default)]
 pub(crate) struct MmapTracker {
@@ -90,6 +93,16 @@ impl MmapTracker {
             self.mark_dirty();
         }
         Ok(())
+    }
+}
+
+/// Fails for a filesystem in memory. It has no write-back, so a page stays writable, and stores leave no trace.
+pub(super) fn check_filesystem(file: BorrowedFd<'_>) -> io::Result<()> {
+    match fstatfs(file)?.filesystem_type() {
+        TMPFS_MAGIC | RAMFS_MAGIC => {
+            Err(io::Error::other("the datanode stores its blocks in memory"))
+        }
+        _ => Ok(()),
     }
 }
 

@@ -115,6 +115,7 @@ impl BackingFile {
         version: u64,
         kernel: &dyn BackingRegistry,
     ) -> io::Result<Self> {
+        mmap_tracker::check_filesystem(file.as_fd())?;
         let extent = file.extent();
         let map = ExtentMap {
             size: extent.length,
