@@ -97,7 +97,7 @@ impl Coordinator {
             self.forced_exits.get_or_insert(exits);
         }
         self.refresh_health(now);
-        self.scm.forget_dead_witnesses(now);
+        self.scm.forget_dead_witnesses(now).await?;
         self.forget_lost_replicas();
         if term.is_some() && !self.scm.is_outdated() {
             self.follow_min_replication(is_new_leader);

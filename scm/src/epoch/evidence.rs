@@ -109,6 +109,16 @@ impl Evidence {
         self.witnesses.remove(&node);
     }
 
+    /// Returns a datanode that claims a loss, and whose last report precedes the monotonic `time`.
+    pub(super) fn claimant_before(
+        &self,
+        leader: &Leader<'_>,
+        time: Duration,
+    ) -> Option<DatanodeId> {
+        let mut silent = self.witnesses.iter().filter(|(_, it)| it.heard_at < time);
+        silent.find_map(|(node, it)| it.claims_loss(leader).then_some(*node))
+    }
+
     /// Forgets the datanodes whose last report precedes the monotonic `time`.
     pub(super) fn forget_before(&mut self, time: Duration) {
         self.witnesses.retain(|_, it| it.heard_at >= time);

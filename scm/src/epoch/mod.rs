@@ -20,7 +20,7 @@ pub use self::request::request_epoch;
 use crate::container::id_from_wire;
 use crate::error::ScmError;
 use crate::lock::Mutex;
-use crate::ops::{Command, EPOCH_VERSION, RotateSecretKey, StartEpoch, sequence};
+use crate::ops::{Command, EPOCH_VERSION, RotateSecretKey, StartEpoch, SuspendDeletion, sequence};
 use crate::scm::Scm;
 
 const DETECTED: &str = "SCM has lost changes that its datanodes know, as after a start from an old copy of its directories";
@@ -114,10 +114,23 @@ impl Scm {
         Ok(())
     }
 
-    /// Discards the evidence of the datanodes that have been silent for the dead interval.
-    pub(crate) fn forget_dead_witnesses(&self, now: Duration) {
+    /// Discards the evidence of the datanodes that have been silent for the dead interval. The claim of such a one
+    /// may be true, so it first becomes a stored suspension.
+    pub(crate) async fn forget_dead_witnesses(&self, now: Duration) -> Result<(), ScmError> {
         let time = now.saturating_sub(self.settings.health_timeouts.dead);
+        let claimant = self.weigh(|evidence, leader| evidence.claimant_before(leader, time));
+        if let Some(node) = claimant.flatten() {
+            if self.log.require_version(SuspendDeletion::VERSION).is_err() {
+                return Ok(());
+            }
+            let suspend = SuspendDeletion {
+                reason: format!("a witness is dead: {}", dispute_reason(node)),
+                at_ms: self.clock.wall_ms(),
+            };
+            self.log.propose(Command::SuspendDeletion(suspend)).await?;
+        }
         self.epochs.evidence.lock().forget_before(time);
+        Ok(())
     }
 
     /// Returns the leader's position, with the index at the start of its tenure.

@@ -62,7 +62,7 @@ pub(crate) use set_operational_state::SetOperationalState;
 pub(crate) use set_safe_mode::SetSafeMode;
 pub(crate) use start_epoch::StartEpoch;
 pub(crate) use store_certificate::StoreCertificate;
-pub(crate) use suspension::ResumeDeletion;
+pub(crate) use suspension::{ResumeDeletion, SuspendDeletion};
 pub(crate) use witness_om::WitnessOm;
 
 use crate::model::{Change, QueueError, View};
@@ -109,7 +109,7 @@ pub(crate) struct Entry {
     pub(crate) version: u32,
     #[prost(
         oneof = "Command",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 25, 26, 30, 31, 32, 33, 35, 46, 50, 51, 52"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 25, 26, 30, 31, 32, 33, 35, 46, 47, 50, 51, 52"
     )]
     pub(crate) command: Option<Command>,
     /// When the proposer started, in ms since 1970. Tells two histories apart that begin a term with the same command.
@@ -182,6 +182,8 @@ pub(crate) enum Command {
     AdoptContainer(AdoptContainer),
     #[prost(message, tag = "52")]
     ResumeDeletion(ResumeDeletion),
+    #[prost(message, tag = "47")]
+    SuspendDeletion(SuspendDeletion),
 }
 
 impl Command {
@@ -219,6 +221,7 @@ impl Command {
             Self::StartEpoch(op) => op,
             Self::AdoptContainer(op) => op,
             Self::ResumeDeletion(op) => op,
+            Self::SuspendDeletion(op) => op,
         }
     }
 
@@ -227,6 +230,7 @@ impl Command {
         match self {
             Self::WitnessOm(_) => EPOCH_VERSION,
             Self::SetSafeMode(_) => 3,
+            Self::SuspendDeletion(_) => SuspendDeletion::VERSION,
             Self::ChangeTrust(_) => ChangeTrust::VERSION,
             Self::AddJoinToken(_) | Self::UseJoinToken(_) | Self::AddDataKeys(_) => ROLES_VERSION,
             Self::RaiseReplication(_) => RaiseReplication::VERSION,

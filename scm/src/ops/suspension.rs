@@ -26,6 +26,34 @@ pub(crate) fn suspend(model: &Model, reason: &str, at_ms: u64, out: &mut Vec<Cha
     }));
 }
 
+/// Begins a suspension without an epoch.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct SuspendDeletion {
+    #[prost(string, tag = "1")]
+    pub(crate) reason: String,
+    #[prost(uint64, tag = "2")]
+    pub(crate) at_ms: u64,
+}
+
+impl SuspendDeletion {
+    pub(crate) const VERSION: u32 = 8;
+}
+
+impl Op for SuspendDeletion {
+    fn name(&self) -> &'static str {
+        "SuspendDeletion"
+    }
+
+    fn validate(&self, _: View<'_>) -> Result<(), Refusal> {
+        Ok(())
+    }
+
+    fn apply(&self, view: View<'_>, out: &mut Vec<Change>) -> Result<Outcome, QueueError> {
+        suspend(view.model, &self.reason, self.at_ms, out);
+        Ok(Outcome::Done)
+    }
+}
+
 /// Ends the suspension `id`. Idempotent.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct ResumeDeletion {

@@ -385,6 +385,7 @@ fn a_replica_that_has_moved_is_found_and_a_deletion_from_before_the_epoch_is_can
 #[test]
 fn a_false_position_of_one_datanode_only_pauses_deletion() {
     let mut scms = Scms::single(options(2));
+    scms.daemons.set("ozone.scm.dead.node.interval", "10m");
     scms.start_primary();
     start_others(&mut scms.daemons);
     let (epoch, counter) = (2, 6);
@@ -440,6 +441,11 @@ fn an_old_copy_that_hears_no_witness_repeats_no_id_and_keeps_the_data_of_a_late_
     cluster.start_one(Daemon::Datanode(1));
     cluster.doctor().finds("deletion_suspended", &[DISPUTE]);
     cluster.doctor().finds("containers_unknown", &[]);
+    cluster.kill9(Daemon::Datanode(1));
+    cluster
+        .doctor()
+        .finds("deletion_suspended", &["a witness is dead"]);
+    cluster.start_one(Daemon::Datanode(1));
     restart(&mut scms, &[1], |scms, n| {
         drop(scms.succeed(n, &["scm", "--recover"]))
     });
