@@ -9,6 +9,7 @@ use ozone_tables::{Counter, EpochKey, LastCommandKey, NextIdKey, TenuresKey};
 use crate::error::Result;
 use crate::state::apply::{Apply, first_unused_id};
 use crate::store::BatchOverlay;
+use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -18,6 +19,8 @@ const MAX_TENURES: usize = 256;
 const CLOCK_ORIGIN_MS: u64 = 1_767_225_600_000;
 /// The growth of that floor. It uses half of all object ids in 70 years.
 const IDS_PER_MS: u64 = 16;
+/// The growth of that floor in an hour.
+const MAX_LEAD: u64 = 3_600_000 * IDS_PER_MS;
 /// Covers the ids and indexes that were used after the last report to SCM.
 const MARGIN: u64 = 1 << 24;
 
@@ -98,7 +101,14 @@ impl Cursor {
             self.row.tenure = tenure;
             if self.index > 0 {
                 // The database may be an unnoticed old copy.
-                let offset = clock_floor(decided.time_ns() / 1_000_000).saturating_sub(log_index);
+                let mut floor = clock_floor(decided.time_ns() / 1_000_000);
+                if self.index > floor + MAX_LEAD
+                    && decided.layout_version().has(Feature::RandomSkips)
+                {
+                    // The clock no longer separates two copies, but the id of a tenure is random.
+                    floor = self.index + (tenure >> 32);
+                }
+                let offset = floor.saturating_sub(log_index);
                 self.row.index_offset = self.row.index_offset.max(offset);
             }
             tables::EPOCH.put(rows, &EpochKey, &self.row);

@@ -69,6 +69,8 @@ pub enum Feature {
     SharedCopies,
     /// The database records its tenures, and a restore begins an epoch.
     Epochs,
+    /// A tenure skips a random number of indexes if they are ahead of the clock.
+    RandomSkips,
     /// Files can be concatenated.
     Concat,
     /// Blocks count their garbage, and are trimmed and rewritten.
@@ -106,7 +108,7 @@ impl Feature {
             Self::DirectoryReservations | Self::NetChanges | Self::TrailingCreates => 10,
             Self::Concat | Self::HadoopWrites | Self::TokenPasswords => 11,
             Self::Epochs | Self::EncryptedSecrets | Self::Subtrees | Self::MovedBlocks => 12,
-            Self::ErasureCoding => 13,
+            Self::ErasureCoding | Self::RandomSkips => 13,
         })
     }
 }

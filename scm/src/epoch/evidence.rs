@@ -9,7 +9,7 @@ use ozone_proto::scm::ScmPosition;
 /// Larger numbers in a report are false, and would exhaust the counters.
 const MAX_NUMBER: u64 = 1 << 52;
 /// A number that is further ahead of the clock needs a second witness.
-const MAX_LEAD_MS: u64 = 3_600_000;
+pub(super) const MAX_LEAD_MS: u64 = 3_600_000;
 /// Allows for the containers that were created after the last heartbeat.
 const MARGIN: u64 = 1000;
 

@@ -3,9 +3,18 @@
 //! Before its first container, a leader raises the counter to the time in ms. It records the skipped range, so that a
 //! container of the lost time does not pass for a deleted one. Every release can apply these commands.
 
+use super::evidence::MAX_LEAD_MS;
 use crate::error::ScmError;
 use crate::ops::{Command, SequenceRange, sequence};
 use crate::scm::Scm;
+
+/// Returns the counter for a new tenure. If a wrong clock has pushed it ahead, chance separates two copies instead.
+fn floor(last: u64, now_ms: u64, random: impl FnOnce() -> u64) -> u64 {
+    match last > now_ms + MAX_LEAD_MS {
+        true => last + (random() >> 32),
+        false => now_ms,
+    }
+}
 
 impl Scm {
     /// Must precede the creation of a container. Does its work once in a tenure. Fails if the tenure ends.
@@ -20,10 +29,9 @@ impl Scm {
         let (last, target) = {
             let model = self.store.model();
             let ends = model.skipped_ids().map(|range| *range.end());
-            (
-                model.last_of(sequence::CONTAINER_ID),
-                ends.fold(self.clock.wall_ms(), u64::max),
-            )
+            let last = model.last_of(sequence::CONTAINER_ID);
+            let floor = floor(last, self.clock.wall_ms(), || self.rng.u64());
+            (last, ends.fold(floor, u64::max))
         };
         // In this order, the range covers no issued id after a crash.
         let [after, through] = sequence::skipped(skip);
@@ -49,5 +57,17 @@ impl Scm {
         self.log
             .propose(Command::SequenceRange(SequenceRange { name, count }))
             .await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn copies_of_a_counter_that_is_ahead_of_the_clock_continue_far_apart() {
+        let ahead = 2 * MAX_LEAD_MS;
+        assert_eq!(floor(7, 50, || 1 << 60), 50);
+        assert_eq!(floor(ahead, 50, || 1 << 60), ahead + (1 << 28));
     }
 }
