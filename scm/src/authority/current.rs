@@ -1,5 +1,6 @@
 //! The CAs of a running SCM, which a rotation replaces.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ozone_common::worker::WorkError;
@@ -19,6 +20,8 @@ pub(crate) struct Authorities {
     pub(super) rotating: Mutex<()>,
     /// Held while a token yields a certificate, and during a revocation, which would otherwise miss it.
     pub(super) joining: Mutex<()>,
+    /// The ids of the servers that have been silent since their renewal under a new root. They may not have saved it.
+    pub(super) unconfirmed: Mutex<BTreeSet<String>>,
 }
 
 impl Authorities {
@@ -28,6 +31,23 @@ impl Authorities {
             files: Arc::default(),
             rotating: Mutex::default(),
             joining: Mutex::default(),
+            unconfirmed: Mutex::default(),
+        }
+    }
+
+    /// Records that the server `id` runs, and so completes or repeats its renewal.
+    pub(crate) async fn confirm(&self, id: &str) {
+        self.unconfirmed.lock().await.remove(id);
+    }
+
+    /// Waits until the CAs meet `condition`.
+    pub(super) async fn wait_for(&self, condition: impl Fn(&Authority) -> bool) {
+        let mut current = self.current.subscribe();
+        loop {
+            let authority = current.borrow_and_update().clone();
+            if authority.as_deref().is_some_and(&condition) || current.changed().await.is_err() {
+                return;
+            }
         }
     }
 }

@@ -27,6 +27,8 @@ use crate::setup::record_serial;
 use crate::storage_dirs::Layout;
 
 const INTERVAL: Duration = Duration::from_secs(1);
+/// How long the start of a rotation waits for the leader's new sub-CA.
+const SUB_CA_TIMEOUT: Duration = Duration::from_secs(3);
 const PRUNE_INTERVAL: Duration = Duration::from_secs(600);
 
 impl Authority {
@@ -97,11 +99,14 @@ impl Scm {
             }
             Some(next) if request.finish || !request.force => {
                 let finishes = request.finish && !request.dry_run;
+                let unconfirmed = self.authorities.unconfirmed.lock().await.clone();
+                let is_renewed = |it: &mut Record| {
+                    it.summary.root_ms >= next.created_ms
+                        && !unconfirmed.contains(&it.summary.subject.id)
+                };
+                let renewed: Vec<_> = holders.extract_if(.., is_renewed).collect();
                 if finishes {
-                    self.check_followed(&next, &holders, request.force)?;
-                }
-                holders.retain(|it| it.summary.root_ms < next.created_ms);
-                if finishes {
+                    self.check_followed(&next, &holders, &renewed, request.force)?;
                     self.change_trust(ChangeTrust {
                         finish: Some(next),
                         ..ChangeTrust::default()
@@ -149,25 +154,28 @@ impl Scm {
             start: Some(root),
             ..ChangeTrust::default()
         })
-        .await
+        .await?;
+        // A renewal that follows the reply is then under the new root.
+        tokio::select! {
+            () = self.authorities.wait_for(|it| self.is_under_newest_root(&it.sub)) => {}
+            () = self.clock.sleep(SUB_CA_TIMEOUT) => {}
+        }
+        Ok(())
     }
 
     /// Fails if the end of the old root would lock out an SCM, or without `force` any holder.
     fn check_followed(
         &self,
         next: &RootRow,
-        holders: &[Record],
+        old: &[Record],
+        new: &[Record],
         force: bool,
     ) -> Result<(), ScmError> {
-        let (old, new): (Vec<&Summary>, Vec<&Summary>) = holders
-            .iter()
-            .map(|it| &it.summary)
-            .partition(|it| it.root_ms < next.created_ms);
         for member in self.log.group().members() {
             let id = member.id.to_string();
             if !new
                 .iter()
-                .any(|it| it.subject.role == Role::ScmSub && it.subject.id == id)
+                .any(|it| it.summary.subject.role == Role::ScmSub && it.summary.subject.id == id)
             {
                 return Err(ScmError::Refused(format!(
                     "the SCM at {} has no sub-CA under the new root yet: start all SCMs, or decommission it",
@@ -177,7 +185,7 @@ impl Scm {
         }
         let left = old
             .iter()
-            .filter(|it| it.subject.role != Role::Join)
+            .filter(|it| it.summary.subject.role != Role::Join)
             .count();
         // Clients with a ticket or a token leave no record of their renewal.
         let wait_ms = (next.created_ms + FOLLOW_MS).saturating_sub(self.clock.wall_ms());

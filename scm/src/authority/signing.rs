@@ -161,6 +161,13 @@ impl Scm {
             (Role::ScmSub, None) => self.sign_without_root(&request, serial).await?,
             _ => self.sign(&authority.sub, &request, serial, requester)?,
         };
+        let root_ms = authority.sub.credentials().summary()?.root_ms;
+        if matches!(role, Role::Om | Role::Datanode)
+            && requester.is_some_and(|it| it.subject.role == role && it.root_ms < root_ms)
+        {
+            let mut unconfirmed = self.authorities.unconfirmed.lock().await;
+            unconfirmed.insert(request.node_uuid.clone());
+        }
         let store = Command::StoreCertificate(StoreCertificate {
             serial: serial.to_be_bytes().to_vec(),
             pem: response.certificate_pem.clone(),
@@ -207,7 +214,7 @@ impl Scm {
         Ok(issued)
     }
 
-    fn is_under_newest_root(&self, authority: &CertificateAuthority) -> bool {
+    pub(super) fn is_under_newest_root(&self, authority: &CertificateAuthority) -> bool {
         let model = self.store.model();
         let newest_ms = model
             .trust()

@@ -75,6 +75,9 @@ pub(super) async fn trust_list(
     scm.log
         .require_leader()
         .map_err(|error| status(scm, &error))?;
+    if let Some(server) = caller.as_ref().filter(|it| it.role.is_server()) {
+        scm.authorities.confirm(&server.id).await;
+    }
     if caller.is_some_and(|it| it.role == Role::Om)
         && let Err(error) = scm.restore_revocations(&request.get_ref().lost).await
     {
