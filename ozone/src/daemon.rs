@@ -57,7 +57,7 @@ pub(crate) struct OmArgs {
     bootstrap: bool,
     /// With --init: accepts an empty namespace although the datanodes hold data. Their blocks stay until
     /// `ozone admin fsck --accept-losses`. No effect with --bootstrap.
-    #[arg(long, requires = "format")]
+    #[arg(long, group = "destructive", requires = "format")]
     force: bool,
     /// Sets the data and the identity of this stopped OM aside, so that it can join its group again, then exits.
     #[arg(long, group = "destructive", conflicts_with_all = ["init", "bootstrap"])]
@@ -66,7 +66,7 @@ pub(crate) struct OmArgs {
     #[arg(long, group = "destructive", conflicts_with_all = ["init", "bootstrap"])]
     recover: bool,
     /// Only prints the plan.
-    #[arg(long, requires = "destructive")]
+    #[arg(long, requires = "destructive", conflicts_with = "bootstrap")]
     dry_run: bool,
 }
 
@@ -81,6 +81,8 @@ pub(crate) fn om_options(config: Config) -> OmOptions {
     }
 }
 
+const FORCED_INIT_PLAN: &str = "Would format an empty namespace, unless this OM has one. If the datanodes hold data, it would begin \
+    an epoch: clients lose their open files, and all blocks stay until `ozone admin fsck --accept-losses`.";
 /// The configuration key with the SCM address that the OM uses.
 const SCM_KEY: &str = "ozone.scm.block.client.address";
 /// How long a command waits for a server before it prints a notice.
@@ -162,6 +164,9 @@ pub(crate) async fn om(args: OmArgs, config: Config) -> Result<()> {
     let files = move || ozone_om::server::survivor(&own, &RealDisk, None);
     if args.reset {
         return blocking(move || recover::reset("om", &files()?, args.dry_run)).await?;
+    }
+    if args.dry_run {
+        return output::line(FORCED_INIT_PLAN);
     }
     let options = om_options(config);
     if args.init {

@@ -56,6 +56,9 @@ pub(crate) struct UpArgs {
     /// Decommissions all OMs and SCMs but the first, keeps their directories under other names, and exits.
     #[arg(long, conflicts_with_all = ["mount", "oms", "scms"])]
     shrink: bool,
+    /// Only prints the plan of --shrink.
+    #[arg(long, requires = "shrink")]
+    dry_run: bool,
     /// Default replication factor. If omitted, THREE with at least three datanodes, otherwise ONE.
     #[arg(long, value_parser = ozone_cli::redundancy_parser())]
     replication: Option<Redundancy>,
@@ -126,6 +129,9 @@ pub(crate) async fn run(args: UpArgs, config: Config) -> Result<()> {
     let plan = blocking(move || plan(&requested)).await??;
     if args.shrink && plan.recorded.is_empty() {
         bail!("{} holds no cluster: correct --dir", plan.dir.display());
+    }
+    if args.dry_run {
+        return shrink::print_plan(&plan);
     }
     if !args.auto_ports {
         ports::check_free(&plan.ports, &config)?;

@@ -14,10 +14,26 @@ use super::ports::{self, Counts};
 use super::start::member_dir;
 use super::{Cluster, print_status, stop};
 use crate::daemon::blocking;
+use crate::output;
 
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// For each member. A transfer is refused while its target catches up.
 const PATIENCE: Duration = Duration::from_secs(120);
+
+pub(super) fn print_plan(plan: &Plan) -> Result<()> {
+    for (kind, count) in [("om", plan.counts.oms), ("scm", plan.counts.scms)] {
+        output::line(format_args!("Would keep {kind}1."))?;
+        for node in 1..count {
+            let dir = plan.dir.join(member_dir(kind, node));
+            output::line(format_args!(
+                "Would decommission {kind}{}, and set {} aside.",
+                node + 1,
+                dir.display()
+            ))?;
+        }
+    }
+    Ok(())
+}
 
 /// Stops `cluster`, also after a failure.
 pub(super) async fn run(cluster: Cluster, plan: Plan) -> Result<()> {

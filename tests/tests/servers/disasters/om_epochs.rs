@@ -386,6 +386,11 @@ fn an_empty_namespace_over_stored_data_must_be_forced_and_keeps_the_blocks() {
     fs::remove_dir_all(&om).unwrap();
     let refused = Refused::from(&cluster.ozone(&["om", "--init"]));
     assert_refused(&refused, &["hold data", "backup restore", "--force"]);
+    assert!(
+        cluster
+            .succeed(&["om", "--init", "--force", "--dry-run"])
+            .starts_with("Would")
+    );
     assert_refused(&cluster.refused(Daemon::Om), &["no VERSION file"]);
 
     let address = cluster.property("ozone.om.address").to_owned();

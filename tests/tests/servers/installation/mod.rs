@@ -169,6 +169,12 @@ fn grow_from_up(mut hosts: Hosts, members: usize) {
         1,
         "kill $(cat /srv/cluster/up.lock); flock /srv/running true",
     );
+    let plan = hosts.run(1, &format!("{shrink} --dry-run"));
+    assert_eq!(
+        plan.contains("Would decommission om2"),
+        members > 1,
+        "{plan}"
+    );
     if members > 1 {
         hosts.run(1, &shrink);
     }
