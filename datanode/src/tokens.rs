@@ -113,6 +113,7 @@ impl Tokens {
         let key = keys.current(now_ms)?;
         let secret = BlockTokenSecret {
             virtual_block: None,
+            units: None,
             is_staged: false,
             owner: own_id.to_owned(),
             block,

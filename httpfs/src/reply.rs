@@ -138,6 +138,10 @@ pub(crate) fn file_status(status: &FileStatus, suffix: &str) -> Value {
         if row.xattrs.iter().any(|xattr| is_acl(&xattr.name)) {
             value["aclBit"] = true.into();
         }
+        if let Some(scheme) = status.scheme() {
+            value["ecBit"] = true.into();
+            value["ecPolicy"] = scheme.to_string().into();
+        }
         if status.kind == Kind::Symlink {
             value["symlink"] = String::from_utf8_lossy(&row.symlink_target).into();
         }

@@ -2,11 +2,10 @@
 
 use std::ffi::OsStr;
 
-use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
+use clap::builder::{PossibleValue, StringValueParser, TypedValueParser};
 use clap::error::ErrorKind;
 use clap::{Arg, Command, ValueEnum};
 use ozone_client::model::Redundancy;
-use ozone_client::wire::hdds::{ReplicationFactor, ReplicationType};
 use ozone_common::config::Config;
 use serde::Serialize;
 
@@ -52,18 +51,9 @@ fn unknown_kind(value: &str, origin: &str) -> String {
     format!("Invalid value '{value}' for {origin}. Supported values are: RATIS, EC.")
 }
 
-/// Returns the parser of an option that takes only a number of replicas.
+/// Returns the parser of an option that takes a number of replicas or a scheme.
 pub fn redundancy_parser() -> impl TypedValueParser<Value = Redundancy> {
-    let values = [
-        PossibleValue::new("ONE")
-            .aliases(["1", "one"])
-            .help("One replica"),
-        PossibleValue::new("THREE")
-            .aliases(["3", "three"])
-            .help("Three replicas, on different datanodes"),
-    ];
-    PossibleValuesParser::new(values)
-        .try_map(|text| text.to_ascii_uppercase().parse::<Redundancy>())
+    StringValueParser::new().try_map(|text| text.to_ascii_uppercase().parse::<Redundancy>())
 }
 
 /// Replication options.
@@ -78,7 +68,7 @@ pub(crate) struct ReplicationOptions {
         value_parser = KindParser
     )]
     kind: Option<Kind>,
-    /// Replication factor: ONE or THREE
+    /// ONE or THREE replicas, or a scheme: rs-3-2-1024k, rs-6-3-1024k or rs-10-4-1024k
     #[arg(short, long, value_name = "REPLICATION")]
     replication: Option<String>,
 }
@@ -97,8 +87,7 @@ impl ReplicationOptions {
         if self.kind.is_none() && self.replication.is_none() {
             return Ok(None);
         }
-        let kind = self.kind.unwrap_or(Kind::Ratis);
-        replication(kind, self.replication.as_deref().unwrap_or("THREE")).map(Some)
+        replication(self.kind, self.replication.as_deref().unwrap_or("THREE")).map(Some)
     }
 
     /// Like `explicit`, but falls back to `ozone.replication` and `ozone.replication.type`.
@@ -125,42 +114,72 @@ impl ReplicationOptions {
     }
 }
 
-fn replication(kind: Kind, replicas: &str) -> Result<Redundancy> {
-    let invalid = |why: &str| CliError::Argument(format!("Invalid replication {replicas}: {why}"));
-    if kind != Kind::Ratis {
-        return Err(invalid(
-            "only RATIS with ONE or THREE replicas is supported",
-        ));
-    }
-    replicas
-        .to_ascii_uppercase()
-        .parse()
-        .map_err(|_| invalid("RATIS requires ONE or THREE replicas"))
+/// Without a type, the name decides.
+fn replication(kind: Option<Kind>, name: &str) -> Result<Redundancy> {
+    let is_striped = kind.map_or(name.contains('-'), |kind| kind == Kind::Ec);
+    let parsed = name.to_ascii_uppercase().parse::<Redundancy>().ok();
+    parsed
+        .filter(|it| it.scheme().is_some() == is_striped)
+        .ok_or_else(|| {
+            let remedy = match is_striped {
+                true => "EC requires --replication rs-3-2-1024k, rs-6-3-1024k or rs-10-4-1024k",
+                false => "RATIS requires ONE or THREE replicas",
+            };
+            CliError::Argument(format!("Invalid replication {name}: {remedy}"))
+        })
 }
 
 /// `replicationConfig` of a bucket or key.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ReplicationView {
-    replication_factor: &'static str,
-    required_nodes: i32,
-    minimum_nodes: i32,
+    #[serde(flatten)]
+    parameters: Parameters,
+    required_nodes: usize,
+    minimum_nodes: usize,
     replication_type: &'static str,
 }
 
+#[derive(Debug, PartialEq, Eq, Serialize)]
+#[serde(untagged, rename_all_fields = "camelCase")]
+enum Parameters {
+    Replicated {
+        replication_factor: String,
+    },
+    ErasureCoded {
+        data: i32,
+        parity: i32,
+        ec_chunk_size: i32,
+        codec: String,
+    },
+}
+
 impl ReplicationView {
-    pub fn new(kind: ReplicationType, factor: ReplicationFactor) -> Self {
+    pub fn new(redundancy: Redundancy) -> Self {
+        let parameters = match redundancy.ec_config() {
+            Some(scheme) => Parameters::ErasureCoded {
+                data: scheme.data,
+                parity: scheme.parity,
+                ec_chunk_size: scheme.ec_chunk_size,
+                codec: scheme.codec,
+            },
+            None => Parameters::Replicated {
+                replication_factor: redundancy.name(),
+            },
+        };
         Self {
-            replication_factor: factor.as_str_name(),
-            required_nodes: factor.into(),
-            minimum_nodes: 1,
-            replication_type: kind.as_str_name(),
+            parameters,
+            required_nodes: redundancy.nodes(),
+            minimum_nodes: redundancy.min_readable(),
+            replication_type: redundancy.kind().as_str_name(),
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use ozone_client::wire::hdds::ReplicationFactor;
+
     use super::*;
 
     fn options(kind: Option<Kind>, replication: Option<&str>) -> ReplicationOptions {
@@ -193,14 +212,23 @@ mod tests {
         let error = error.to_string();
         assert!(error.contains("Invalid value 'STANDALONE'"), "{error}");
         assert!(options(None, Some("3")).or_configured(&config).is_err());
-        let ec = options(Some(Kind::Ec), Some("rs-3-2-1024k"));
-        let error = ec.explicit().unwrap_err().to_string();
-        assert!(error.contains("rs-3-2-1024k"), "{error}");
+        assert!(
+            options(Some(Kind::Ratis), Some("rs-3-2-1024k"))
+                .explicit()
+                .is_err()
+        );
+        for name in [None, Some("THREE"), Some("rs-4-2-1024k")] {
+            let error = options(Some(Kind::Ec), name)
+                .explicit()
+                .unwrap_err()
+                .to_string();
+            assert!(error.contains("rs-3-2-1024k"), "{error}");
+        }
     }
 
     #[test]
     fn three_replicas_need_three_nodes() {
-        let view = ReplicationView::new(ReplicationType::Ratis, ReplicationFactor::Three);
+        let view = ReplicationView::new(Redundancy::THREE);
         let text = serde_json::to_string(&view).unwrap();
         assert_eq!(
             text,

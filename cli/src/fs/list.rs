@@ -205,7 +205,11 @@ impl List {
             true => "-".to_owned(),
             false => status.replication.to_string(),
         };
-        let policy = if self.policy { "Replicated " } else { "" };
+        let policy = match (self.policy, status.scheme()) {
+            (false, _) => String::new(),
+            (true, Some(scheme)) => format!("{scheme} "),
+            (true, None) => "Replicated ".to_owned(),
+        };
         let time = match self.by_access {
             true => status.accessed_ms,
             false => status.modified_ms,

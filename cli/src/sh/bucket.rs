@@ -2,6 +2,7 @@
 
 use clap::builder::EnumValueParser;
 use clap::{Subcommand, ValueEnum};
+use ozone_client::model::Redundancy;
 use ozone_client::objects::{BucketName, Page};
 use ozone_client::wire::bucket::gdpr_flag;
 use ozone_client::wire::hdds::DefaultReplicationConfig;
@@ -400,7 +401,8 @@ impl From<BucketInfo> for FullView {
             bucket_layout: info.bucket_layout().as_str_name(),
             pending_delete_bytes: info.snapshot_used_bytes(),
             pending_delete_namespace: info.snapshot_used_namespace(),
-            replication_config: replication.map(|r| ReplicationView::new(r.r#type(), r.factor())),
+            replication_config: replication
+                .map(|r| ReplicationView::new(Redundancy::of_default(r))),
             link: false,
             metadata: pairs(info.metadata),
             volume_name: info.volume_name,

@@ -12,7 +12,7 @@ use ozone_proto::om::{
 };
 use tokio::io::{AsyncRead, AsyncReadExt};
 
-use super::{Objects, Page, call, read_up_to, replication_fields};
+use super::{Objects, Page, call, read_up_to};
 use crate::data::{FileReader, FileWriter, inline_extents};
 use crate::{ClientError, Result, own_session};
 
@@ -61,6 +61,16 @@ struct Content {
 }
 
 impl KeyName<'_> {
+    /// Returns the arguments of a new key, for which `replication` overrides the bucket's.
+    pub(super) fn args_with(&self, replication: Option<Redundancy>) -> KeyArgs {
+        KeyArgs {
+            r#type: replication.map(|it| it.kind().into()),
+            factor: replication.map(|it| it.factor().into()),
+            ec_replication_config: replication.and_then(Redundancy::ec_config),
+            ..self.args()
+        }
+    }
+
     pub(super) fn args(&self) -> KeyArgs {
         KeyArgs {
             volume_name: self.volume.to_owned(),
@@ -80,10 +90,7 @@ impl Objects {
         mut source: impl AsyncRead + Unpin,
         new: NewKey,
     ) -> Result<u64> {
-        let (r#type, factor) = replication_fields(new.replication);
         let args = KeyArgs {
-            r#type,
-            factor,
             metadata: new.metadata.clone(),
             mode: new.mode,
             expected_data_generation: new
@@ -92,7 +99,7 @@ impl Objects {
                 .or(new.if_generation),
             expected_object_id: new.if_object,
             tags: new.tags.clone(),
-            ..name.args()
+            ..name.args_with(new.replication)
         };
         let inline_limit = if new.in_blocks { 0 } else { self.inline_limit };
         let head = read_up_to(&mut source, inline_limit + 1).await?;

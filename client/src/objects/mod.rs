@@ -14,7 +14,6 @@ mod upload;
 mod volumes;
 
 use bytes::Bytes;
-use ozone_model::Redundancy;
 use ozone_proto::namespace::DirRef;
 use ozone_proto::om::om_request::Body as Request;
 use ozone_proto::om::om_response::Body as Response;
@@ -190,17 +189,6 @@ impl Objects {
             .lookup_bucket(dir_of(&volume)?, bucket.as_bytes())
             .await?;
         dir_of(&bucket)
-    }
-}
-
-/// Returns the `type` and `factor` fields of Ozone's messages.
-fn replication_fields(replication: Option<Redundancy>) -> (Option<i32>, Option<i32>) {
-    match replication {
-        Some(replication) => (
-            Some(replication.kind().into()),
-            Some(replication.factor().into()),
-        ),
-        None => (None, None),
     }
 }
 

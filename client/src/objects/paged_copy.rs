@@ -10,7 +10,7 @@ use ozone_proto::om::om_response::Body as Response;
 use ozone_proto::om::{CopyKeyPageRequest, CopyKeyRequest, CopyKeyResponse, KeyArgs, Status};
 
 use super::s3::GENERATION_ABSENT;
-use super::{KeyName, Objects, call_until_resolved, replication_fields};
+use super::{KeyName, Objects, call_until_resolved};
 use crate::{ClientError, Result, Session, own_session};
 
 /// Attempts of one copy. The first has no session, which only a copy of several pages needs.
@@ -36,14 +36,11 @@ impl Objects {
         to: KeyName<'_>,
         new: NewCopy,
     ) -> Result<bool> {
-        let (r#type, factor) = replication_fields(new.replication);
         let request = CopyKeyRequest {
             source: from.args(),
             key_args: KeyArgs {
-                r#type,
-                factor,
                 expected_data_generation: new.if_absent.then_some(GENERATION_ABSENT),
-                ..to.args()
+                ..to.args_with(new.replication)
             },
             replace_metadata: Some(!new.with_metadata),
             replace_tags: Some(!new.with_metadata),

@@ -9,7 +9,7 @@ use ozone_proto::om::KeyArgs;
 use ozone_proto::om::om_request::Body as Request;
 
 use super::reservation::Reservation;
-use super::{KeyName, Objects, replication_fields};
+use super::{KeyName, Objects};
 use crate::data::{FileWriter, inline_extents};
 use crate::{ClientError, Result, own_session};
 
@@ -42,14 +42,9 @@ pub(super) struct FlushedUpload {
 impl Objects {
     /// Starts the upload of a key.
     pub fn upload(&self, name: KeyName<'_>, replication: Option<Redundancy>) -> Upload {
-        let (r#type, factor) = replication_fields(replication);
         Upload {
             objects: self.clone(),
-            args: KeyArgs {
-                r#type,
-                factor,
-                ..name.args()
-            },
+            args: name.args_with(replication),
             replication,
             inline_parts: Vec::new(),
             size: 0,

@@ -5,8 +5,8 @@ use std::hash::Hash;
 use std::sync::Arc;
 
 use ozone_common::caller::{group_name, user_name};
-use ozone_model::Redundancy;
 use ozone_model::native_acl::UNMAPPED;
+use ozone_model::{Redundancy, Scheme};
 use ozone_proto::namespace::{Inode, InodeKind, InodeRow};
 use parking_lot::Mutex;
 
@@ -36,7 +36,7 @@ pub struct FileStatus {
     pub kind: Kind,
     /// Bytes of content; 0 for directories, except for the entries of `.snapshot`.
     pub length: u64,
-    /// Replication factor; 0 for the root and a volume.
+    /// Number of replicas or units; 0 for the root and a volume.
     pub replication: u32,
     /// Block size in bytes; 0 for the root, a volume and a bucket.
     pub block_size: u64,
@@ -58,6 +58,19 @@ impl FileStatus {
     /// Returns the row of the inode; none for the root.
     pub fn row(&self) -> Option<&InodeRow> {
         self.inode.as_ref()?.row.as_ref()
+    }
+
+    /// Returns the erasure-coding scheme, if any.
+    pub fn scheme(&self) -> Option<Scheme> {
+        Redundancy::of_row(self.row()?.replication).scheme()
+    }
+
+    /// Returns the bytes of content with all replicas or parity. Saturates.
+    pub fn consumed(&self) -> u64 {
+        match self.scheme() {
+            Some(scheme) => Redundancy::ErasureCoded(scheme).stored_bytes(self.length),
+            None => self.length.saturating_mul(self.replication.into()),
+        }
     }
 
     /// Whether this is a directory, a bucket, a volume or the root.

@@ -20,7 +20,7 @@ pub struct ContentSummary {
     pub files: u64,
     /// Bytes of content.
     pub length: u64,
-    /// Bytes including all replicas.
+    /// Bytes including all replicas or parity.
     pub consumed: u64,
 }
 
@@ -53,7 +53,7 @@ impl ContentSummary {
             directories: 0,
             files: 1,
             length: status.length,
-            consumed: status.length.saturating_mul(status.replication.into()),
+            consumed: status.consumed(),
         });
     }
 

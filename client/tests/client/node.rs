@@ -261,6 +261,7 @@ impl FakeNode {
         }
         let response = ReadBlockResponseProto {
             short_circuit_length: None,
+            striped_length: None,
             checksum_data: info.checksum_data.clone(),
             offset: info.offset,
             data: data.into(),

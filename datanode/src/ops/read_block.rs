@@ -182,6 +182,7 @@ fn response(piece: Piece, last: bool, short_circuit_length: Option<u64>) -> Resp
         data: piece.data,
         last: Some(last),
         short_circuit_length,
+        striped_length: None,
     })
 }
 

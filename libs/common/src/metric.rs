@@ -81,6 +81,8 @@ table! {
         "Requests rejected for a missing, expired or invalid token.";
     DATANODE_VOLUME_FAILURES = Counter("datanode_volume_failures_total", "volumes", []):
         "Volumes taken out of service after an I/O error or the loss of their disk.";
+    ERASURE_DECODED_BYTES = Counter("erasure_decoded_bytes_total", "bytes", []):
+        "Data that reads have decoded because its unit was missing, damaged or slow.";
     FS_BATCH_CHANGES = Summary("fs_batch_changes", "changes", []):
         "Queued changes in one batch, which costs the OM one write of its log.";
     FS_CACHED_INODES = Gauge("fs_cached_inodes", "inodes", []):

@@ -8,7 +8,7 @@ use std::ops::Range;
 
 use ozone_common::ids::BlockId;
 use ozone_proto::hdds::block_token_secret_proto::AccessModeProto;
-use ozone_proto::hdds::{BlockTokenSecretProto, Uuid as UuidProto};
+use ozone_proto::hdds::{BlockTokenSecretProto, Pipeline, Uuid as UuidProto};
 use ozone_proto::virtual_block::VirtualBlock;
 use prost::Message;
 use uuid::Uuid;
@@ -151,6 +151,9 @@ pub struct BlockTokenSecret {
     pub max_length: u64,
     /// The byte ranges that may be read. Empty for the whole block.
     pub readable: Vec<Range<u64>>,
+    /// The units from which a datanode decodes those ranges of a striped block. They are signed, because the holder
+    /// could learn other bytes by naming false ones.
+    pub units: Option<Box<Pipeline>>,
 }
 
 impl BlockTokenSecret {
@@ -171,6 +174,7 @@ impl BlockTokenSecret {
             modes: modes.collect(),
             max_length: self.max_length,
             secret_key_id: Some(uuid_to_proto(key.id)),
+            units: self.units.as_deref().cloned(),
             readable: self
                 .readable
                 .iter()
@@ -295,6 +299,7 @@ impl TokenVerifier {
                 .map_err(malformed)?,
             modes,
             max_length: proto.max_length,
+            units: proto.units.map(Box::new),
             readable: proto
                 .readable
                 .as_chunks()
@@ -371,6 +376,7 @@ mod tests {
     fn secret() -> BlockTokenSecret {
         BlockTokenSecret {
             virtual_block: None,
+            units: None,
             is_staged: false,
             readable: Vec::new(),
             pipeline: None,

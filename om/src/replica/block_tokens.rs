@@ -11,6 +11,7 @@ use futures::stream::FuturesUnordered;
 use ozone_common::clock::Clock;
 use ozone_common::ids::BlockId;
 use ozone_common::worker::{Next, WorkError, Worker};
+use ozone_proto::hdds::Pipeline;
 use ozone_proto::om::Status;
 use ozone_proto::scm::scm_security_service_client::ScmSecurityServiceClient;
 use ozone_proto::scm::{GetSecretKeysRequest, GetSecretKeysResponse};
@@ -109,6 +110,7 @@ impl Tokens {
         container: u64,
         local: u64,
         mut readable: Vec<Range<u64>>,
+        pipeline: Option<&Pipeline>,
     ) -> Result<String> {
         readable.sort_unstable_by_key(|range| range.start);
         readable.dedup_by(|next, kept| {
@@ -116,13 +118,14 @@ impl Tokens {
             kept.end = kept.end.max(if touches { next.end } else { 0 });
             touches
         });
-        self.sign(
-            container,
-            local,
-            vec![AccessMode::Read],
-            ANY_LENGTH,
+        let units =
+            pipeline.filter(|it| it.ec_replication_config.is_some() && !readable.is_empty());
+        let secret = BlockTokenSecret {
+            units: units.cloned().map(Box::new),
             readable,
-        )
+            ..self.claims(BlockId::new(container, local))
+        };
+        Ok(self.signed(&secret)?.encode_text())
     }
 
     /// A token to read a virtual block, which it describes. `nonce` lets datanodes tell its readers apart.
@@ -217,6 +220,7 @@ impl Tokens {
             expires_ms: self.clock.wall_ms().saturating_add(lifetime),
             pipeline: None,
             virtual_block: None,
+            units: None,
             is_staged: false,
             modes: vec![AccessMode::Read],
             max_length: ANY_LENGTH,
@@ -318,7 +322,7 @@ mod tests {
     fn a_token_is_refused_with_a_status_that_clients_retry_until_a_key_arrives() {
         let tokens = Tokens::new(Arc::new(ManualClock::new(0)));
         let refused = tokens
-            .read(1, 1, Vec::new())
+            .read(1, 1, Vec::new(), None)
             .map_err(|error| error.status());
         assert_eq!(refused, Err(Status::OmNotInitialized));
     }

@@ -371,7 +371,9 @@ impl Blocks {
         blocks
             .into_iter()
             .map(|((container, local), readable)| {
-                let token = self.tokens.read(container, local, readable)?;
+                let token =
+                    self.tokens
+                        .read(container, local, readable, pipelines.get(&container))?;
                 Ok(BlockLocation {
                     container,
                     local,

@@ -34,7 +34,7 @@ impl ReplicationArgs {
 }
 
 pub(super) fn replication_json(redundancy: Redundancy) -> Value {
-    json!(ReplicationView::new(redundancy.kind(), redundancy.factor()))
+    json!(ReplicationView::new(redundancy))
 }
 
 /// Formats a size as `251.97 GB`, or as `1 GB` if it is exact.

@@ -165,8 +165,14 @@ fn lock(dir: &Path) -> Result<Flock<File>> {
 }
 
 pub(super) fn shared_config(args: &UpArgs, config: &Config, plan: &Plan) -> Result<Config> {
-    if args.replication == Some(Redundancy::THREE) && plan.counts.datanodes < 3 {
-        bail!("--replication THREE needs --datanodes 3 or more");
+    if let Some(wanted) = args.replication
+        && wanted.nodes() > usize::from(plan.counts.datanodes).max(1)
+    {
+        bail!(
+            "--replication {} needs --datanodes {} or more",
+            wanted.name(),
+            wanted.nodes()
+        );
     }
     let replication = args.replication.unwrap_or(match plan.counts.datanodes {
         ..3 => Redundancy::ONE,

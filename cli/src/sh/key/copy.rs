@@ -4,6 +4,7 @@ use std::io;
 
 use futures::{StreamExt, TryStreamExt, stream};
 use ozone_client::Client;
+use ozone_client::model::Redundancy;
 use ozone_client::objects::{KeyName, NewCopy, NewKey};
 use tokio_util::io::StreamReader;
 
@@ -99,11 +100,8 @@ impl Rewrite {
         let client = shell.client(&address).await?;
         let content = Content::open(client, key, self.target.uri.clone()).await?;
         let info = &content.info;
-        if info.factor() == replication.factor() {
-            print_stderr(&format!(
-                "Replication unchanged: RATIS/{}",
-                info.factor().as_str_name()
-            ));
+        if Redundancy::of_key(info) == replication {
+            print_stderr(&format!("Replication unchanged: {replication}"));
             return Ok(());
         }
         if info

@@ -10,6 +10,7 @@ use ozone_proto::hdds::{
     ReplicationType,
 };
 use ozone_proto::namespace::Replication;
+use ozone_proto::om::KeyInfo;
 
 pub use scheme::{CellRange, Scheme, UnitIndex};
 
@@ -82,6 +83,18 @@ impl Redundancy {
             container.replication_factor(),
             scheme.and_then(Scheme::from_config),
         )
+    }
+
+    /// Returns the redundancy of a key that the OM has described.
+    pub fn of_key(key: &KeyInfo) -> Self {
+        let scheme = key.ec_replication_config.as_ref();
+        Self::of(key.factor(), scheme.and_then(Scheme::from_config))
+    }
+
+    /// Returns the redundancy that a bucket sets for its keys.
+    pub fn of_default(config: &DefaultReplicationConfig) -> Self {
+        let scheme = config.ec_replication_config.as_ref();
+        Self::of(config.factor(), scheme.and_then(Scheme::from_config))
     }
 
     fn of(factor: ReplicationFactor, scheme: Option<Scheme>) -> Self {

@@ -63,7 +63,12 @@ fn answer(query: Query, rows: &impl Rows, replica: &Replica) -> Result<FsckRespo
         }
         Query::File(block) => reply.file = blocks::live_file(rows, block)?,
         Query::Tokens(list) => {
-            let sign = |id| replica.blocks.tokens.read(id, WHOLE_CONTAINER, Vec::new());
+            let sign = |id| {
+                replica
+                    .blocks
+                    .tokens
+                    .read(id, WHOLE_CONTAINER, Vec::new(), None)
+            };
             let tokens = bounded(list.containers)?.into_iter().map(sign);
             reply.tokens = tokens.collect::<Result<_>>()?;
         }
