@@ -1,6 +1,7 @@
 //! Gathers ranges of many blocks in one buffer. Each block is read in ascending order, from this datanode if possible.
 
 use std::ops::Range;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::StreamExt;
@@ -98,12 +99,13 @@ async fn read(node: &Node, source: &CopySource, batch: Batch) -> OpResult<(Batch
     Ok((batch, data.map_err(failed)?))
 }
 
-pub(crate) fn located(source: &CopySource) -> OpResult<LocatedBlock> {
+pub(crate) fn located(source: &CopySource) -> OpResult<Arc<LocatedBlock>> {
     LocatedBlock::new(&location(
         source.block_id,
         source.pipeline.clone(),
         source.token.clone(),
     ))
+    .map(Arc::new)
     .map_err(failed)
 }
 

@@ -125,7 +125,9 @@ fn replication(kind: Option<Kind>, name: &str) -> Result<Redundancy> {
                 true => "EC requires --replication rs-3-2-1024k, rs-6-3-1024k or rs-10-4-1024k",
                 false => "RATIS requires ONE or THREE replicas",
             };
-            CliError::Argument(format!("Invalid replication {name}: {remedy}"))
+            CliError::Argument(format!(
+                "Invalid replication {name}: not supported, {remedy}"
+            ))
         })
 }
 

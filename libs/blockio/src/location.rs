@@ -110,6 +110,14 @@ impl LocatedBlock {
         }
     }
 
+    /// Like [`id`](Self::id), with the unit that `member` must have.
+    pub(crate) fn id_on(&self, member: &Member, bcsid: u64) -> DatanodeBlockId {
+        DatanodeBlockId {
+            replica_index: member.unit.map(|unit| unit.get().cast_signed()),
+            ..self.id(bcsid)
+        }
+    }
+
     /// Returns a reference to the start of the block.
     pub fn source(&self) -> BlockSource {
         BlockSource {

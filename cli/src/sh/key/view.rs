@@ -58,7 +58,7 @@ impl From<KeyInfo> for KeyView {
             data_size: info.data_size,
             creation_time: Instant(info.creation_time),
             modification_time: Instant(info.modification_time),
-            replication_config: ReplicationView::new(Redundancy::of_key(info)),
+            replication_config: ReplicationView::new(Redundancy::of_key(&info)),
             metadata,
             file: info.is_file(),
             tags: pairs(info.tags),

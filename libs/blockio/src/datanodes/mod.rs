@@ -4,6 +4,7 @@ mod call;
 mod exclude_list;
 pub(crate) mod local;
 mod progress;
+mod recent_cells;
 pub(crate) mod streams;
 mod verified;
 
@@ -15,6 +16,7 @@ use tokio::sync::Semaphore;
 use crate::config::BlockConfig;
 use crate::location::Member;
 use local::LocalDatanodes;
+use recent_cells::RecentCells;
 use streams::Streams;
 use verified::VerifiedRanges;
 
@@ -30,6 +32,7 @@ pub struct Datanodes {
     pub(crate) streams: Streams,
     pub(crate) local: LocalDatanodes,
     pub(crate) verified: VerifiedRanges,
+    pub(crate) recent_cells: RecentCells,
     pub(crate) exclude_list: ExcludeList,
     /// One permit per block file that is open for short-circuit reads.
     pub(crate) files: Arc<Semaphore>,
@@ -42,6 +45,7 @@ impl Datanodes {
             streams: Streams::new(channels),
             local: LocalDatanodes::default(),
             verified: VerifiedRanges::default(),
+            recent_cells: RecentCells::default(),
             exclude_list: ExcludeList::new(config.exclude_ttl),
             files: Arc::new(Semaphore::new(OPEN_FILES)),
             config,

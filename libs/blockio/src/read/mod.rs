@@ -6,22 +6,25 @@ mod peer;
 mod ranges;
 mod replicas;
 mod short_circuit;
+mod striped;
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use ozone_proto::hdds::datanode::ChunkInfo;
 
 use crate::buffers::join;
 use crate::datanodes::Datanodes;
 use crate::error::Result;
-use crate::location::BlockRange;
+use crate::location::{BlockRange, LocatedBlock};
 use short_circuit::LocalFileCache;
+use striped::StripedBlock;
 
 pub use passthrough::{MIN_PASSTHROUGH_SIZE, ShareOutcome, SharedBlockFile};
 pub use peer::fetch_from_peer;
-pub use ranges::{read_chunks, read_ranges};
 
 /// Reads the blocks of one file, and keeps a few local block files open. Reads may run concurrently.
 #[derive(Debug)]
@@ -39,9 +42,21 @@ impl BlockReader {
         }
     }
 
-    /// Returns all of `range` from any replica, verified and decrypted.
+    /// Returns all of `range` from any replica or enough units, verified and decrypted.
     pub async fn read(&self, range: &BlockRange) -> Result<Vec<Bytes>> {
-        let stored = replicas::fetch(&self.datanodes, &self.local_files, range).await?;
+        let stored = match range.location.scheme {
+            Some(scheme) => {
+                let block = StripedBlock::new(
+                    &self.datanodes,
+                    &range.location,
+                    scheme,
+                    Some(&self.local_files),
+                );
+                let wanted = range.offset..range.offset + range.length;
+                block.read(&[wanted]).boxed().await?
+            }
+            None => replicas::fetch(&self.datanodes, &self.local_files, range).await?,
+        };
         Ok(range.decrypt(stored))
     }
 
@@ -76,5 +91,54 @@ impl BlockReader {
     /// Closes the local block files. Later reads request them again.
     pub fn close_files(&self) {
         self.local_files.close();
+    }
+}
+
+/// Returns the stored bytes of `ranges`, concatenated, from any replica that has the commit `bcsid`, or enough units.
+pub async fn read_ranges(
+    datanodes: &Arc<Datanodes>,
+    block: &Arc<LocatedBlock>,
+    bcsid: u64,
+    ranges: &[Range<u64>],
+) -> Result<Bytes> {
+    let Some(scheme) = block.scheme else {
+        return ranges::read(
+            datanodes,
+            block,
+            datanodes.by_preference(block),
+            bcsid,
+            ranges,
+        )
+        .await;
+    };
+    let pieces = StripedBlock::new(datanodes, block, scheme, None)
+        .read(ranges)
+        .boxed()
+        .await?;
+    let length = pieces.iter().map(Bytes::len).sum();
+    Ok(join(pieces, length))
+}
+
+/// Returns the chunks of a block with their checksums, from any replica that has the commit `bcsid`. The chunks of a
+/// striped block are the cells of its available data units.
+pub async fn read_chunks(
+    datanodes: &Arc<Datanodes>,
+    block: &Arc<LocatedBlock>,
+    bcsid: u64,
+) -> Result<Vec<ChunkInfo>> {
+    match block.scheme {
+        Some(scheme) => Ok(StripedBlock::new(datanodes, block, scheme, None)
+            .chunks()
+            .boxed()
+            .await),
+        None => {
+            ranges::chunks(
+                datanodes,
+                block,
+                datanodes.by_preference(block),
+                block.id(bcsid),
+            )
+            .await
+        }
     }
 }

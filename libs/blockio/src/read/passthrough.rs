@@ -50,7 +50,7 @@ pub enum ShareOutcome {
 
 /// Requests a backing file, and gives up in time for the caller to fall back to ordinary reads.
 pub(super) async fn share(datanodes: Arc<Datanodes>, range: BlockRange) -> Result<ShareOutcome> {
-    if range.offset != 0 || range.secret.is_some() {
+    if range.offset != 0 || range.secret.is_some() || range.location.scheme.is_some() {
         return Ok(ShareOutcome::Unavailable);
     }
     let outcome = blocking(move || Ok(request_backing_file(&datanodes, &range)));

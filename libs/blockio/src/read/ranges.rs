@@ -7,17 +7,20 @@ use bytes::Bytes;
 use ozone_common::checksum::crc32c;
 use ozone_proto::hdds::datanode::container_command_request_proto::Body;
 use ozone_proto::hdds::datanode::container_command_response_proto::Body as Reply;
-use ozone_proto::hdds::datanode::{ChunkInfo, GetBlockRequestProto, ReadRangesRequest, Type};
+use ozone_proto::hdds::datanode::{
+    ChunkInfo, DatanodeBlockId, GetBlockRequestProto, ReadRangesRequest, Type,
+};
 use ozone_proto::ranges::to_bounds;
 
 use crate::datanodes::Datanodes;
 use crate::error::{BlockError, Result};
-use crate::location::LocatedBlock;
+use crate::location::{LocatedBlock, Member};
 
-/// Returns the stored bytes of `ranges`, concatenated, from any replica that has the commit `bcsid`.
-pub async fn read_ranges(
+/// Returns the stored bytes of `ranges`, concatenated, from the first of `members` that serves them.
+pub(super) async fn read(
     datanodes: &Arc<Datanodes>,
     block: &LocatedBlock,
+    members: Vec<&Member>,
     bcsid: u64,
     ranges: &[Range<u64>],
 ) -> Result<Bytes> {
@@ -34,34 +37,34 @@ pub async fn read_ranges(
         }
         _ => None,
     };
-    call_any(datanodes, block, (Type::ReadRanges, body), accept).await
+    call_any(datanodes, block, members, (Type::ReadRanges, body), accept).await
 }
 
-/// Returns the chunks of a block with their checksums, from any replica that has the commit `bcsid`.
-pub async fn read_chunks(
+/// Returns the chunks of a block with their checksums, from the first of `members` that serves them.
+pub(super) async fn chunks(
     datanodes: &Arc<Datanodes>,
     block: &LocatedBlock,
-    bcsid: u64,
+    members: Vec<&Member>,
+    block_id: DatanodeBlockId,
 ) -> Result<Vec<ChunkInfo>> {
-    let body = Body::GetBlock(GetBlockRequestProto {
-        block_id: block.id(bcsid),
-    });
+    let body = Body::GetBlock(GetBlockRequestProto { block_id });
     let accept = |reply| match reply {
         Reply::GetBlock(found) => Some(found.block_data.chunks),
         _ => None,
     };
-    call_any(datanodes, block, (Type::GetBlock, body), accept).await
+    call_any(datanodes, block, members, (Type::GetBlock, body), accept).await
 }
 
-/// Sends a command to the replicas in turn, until `accept` takes a reply.
+/// Sends a command to `members` in turn, until `accept` takes a reply.
 async fn call_any<T>(
     datanodes: &Arc<Datanodes>,
     block: &LocatedBlock,
+    members: Vec<&Member>,
     command: (Type, Body),
     accept: impl Fn(Reply) -> Option<T>,
 ) -> Result<T> {
     let (mut failures, timeout) = (Vec::new(), datanodes.config.read_timeout);
-    for member in datanodes.by_preference(block) {
+    for member in members {
         let reply = datanodes
             .call(block, member, command.clone(), timeout)
             .await;

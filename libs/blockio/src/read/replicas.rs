@@ -27,15 +27,15 @@ use crate::read::short_circuit::{LocalFileCache, ReplicaFile};
 /// Data bytes per response message.
 const MESSAGE_BYTES: u32 = 1 << 20;
 
-/// The replicas of a remote block take turns to serve this many bytes. A datanode reads a few MiB beyond each stripe.
-const STRIPE_BYTES: u64 = 32 << 20;
+/// The replicas of a remote block take turns to serve this many bytes. A datanode reads a few MiB beyond each turn.
+const TURN_BYTES: u64 = 32 << 20;
 
 /// Maximum bytes that are read from a block file for one response message.
 const MAX_IN_PLACE_BYTES: usize = 16 << 20;
 
 /// The reason why a read from one replica failed.
 #[derive(Debug, thiserror::Error)]
-enum Failure {
+pub(super) enum Failure {
     /// The data failed verification.
     #[error("{0}")]
     Corrupt(String),
@@ -50,7 +50,7 @@ pub(super) async fn fetch(
     local_files: &LocalFileCache,
     range: &BlockRange,
 ) -> Result<Vec<Bytes>> {
-    let file = local_files.file(datanodes, range).await;
+    let file = local_files.file(datanodes, range, None).await;
     let mut order = datanodes.by_preference(&range.location);
     if let Some(file) = &file {
         // Prefer the local replica, unless it failed recently.
@@ -61,7 +61,7 @@ pub(super) async fn fetch(
             )
         });
     } else if local_files.is_long_and_remote(range) {
-        let turn = range.offset / STRIPE_BYTES % order.len() as u64;
+        let turn = range.offset / TURN_BYTES % order.len() as u64;
         order.rotate_left(turn as usize);
         order.sort_by_key(|member| datanodes.exclude_list.has_datanode(&member.uuid));
     }
@@ -106,8 +106,9 @@ pub(super) async fn fetch(
     }
 }
 
-/// Reads from one replica, through `file` if given and over the network otherwise.
-async fn read_replica(
+/// Reads from one replica, through `file` if given and over the network otherwise. The range of a unit is in the
+/// unit's offsets and within one cell, and the result is shorter if the block ends in that stripe.
+pub(super) async fn read_replica(
     datanodes: &Datanodes,
     range: &BlockRange,
     member: &Member,
@@ -115,11 +116,11 @@ async fn read_replica(
 ) -> Result<Vec<Bytes>, Failure> {
     if let Some((file, local_files)) = file {
         let pending = start(datanodes, range, member, true);
-        match collect(pending, (datanodes, range), Some(file)).await {
+        match collect(pending, (datanodes, range, member), Some(file)).await {
             Ok(data) => return Ok(data),
             Err(Failure::Error(error)) => {
                 tracing::debug!(block = range.location.name(), %error, "short-circuit read failed");
-                local_files.back_off(range);
+                local_files.back_off(range, member.unit);
                 if matches!(error, BlockError::Timeout { .. }) {
                     return Err(Failure::Error(error));
                 }
@@ -131,13 +132,13 @@ async fn read_replica(
                     reason,
                     "short-circuit read failed verification: retrying over the network"
                 );
-                local_files.disable(range);
+                local_files.disable(range, member.unit);
             }
         }
     }
     collect(
         start(datanodes, range, member, false),
-        (datanodes, range),
+        (datanodes, range, member),
         None,
     )
     .await
@@ -152,7 +153,7 @@ fn start(
     let location = &range.location;
     let body = ReadBlockRequestProto {
         short_circuit: in_place.then_some(true),
-        block_id: location.id(range.bcsid),
+        block_id: location.id_on(member, range.bcsid),
         offset: range.offset,
         length: Some(range.length),
         response_data_size: Some(MESSAGE_BYTES),
@@ -173,10 +174,10 @@ fn start(
 /// Receives messages until they cover the range. For a message without data, reads the data from `file`.
 async fn collect(
     mut pending: PendingCall,
-    (datanodes, range): (&Datanodes, &BlockRange),
+    (datanodes, range, member): (&Datanodes, &BlockRange, &Member),
     file: Option<&Arc<ReplicaFile>>,
 ) -> Result<Vec<Bytes>, Failure> {
-    let end = range.offset + range.length;
+    let mut end = range.offset + range.length;
     let mut at = range.offset;
     let mut data = Vec::new();
     while at < end {
@@ -187,6 +188,15 @@ async fn collect(
                 "missing response body for ReadBlock",
             ));
         };
+        // A unit that lacks the whole stripe is stale, and must not pass for one with an empty cell.
+        if let Some((scheme, unit)) = range.location.scheme.zip(member.unit)
+            && range.offset / scheme.cell() < part.striped_length().div_ceil(scheme.stripe_bytes())
+        {
+            end = end.min(scheme.unit_length(unit, part.striped_length()));
+            if end <= at {
+                break;
+            }
+        }
         match (file, part.short_circuit_length) {
             (Some(file), Some(length)) => {
                 let read = read_in_place(file, part, length);
@@ -286,7 +296,7 @@ fn protocol_failure(pending: &PendingCall, what: &str) -> Failure {
 }
 
 /// Logs a failure, excludes an unreachable datanode, and marks a corrupt replica as unverified.
-fn record_failure(
+pub(super) fn record_failure(
     datanodes: &Arc<Datanodes>,
     range: &BlockRange,
     member: &Member,
@@ -310,7 +320,7 @@ fn record_failure(
     }
 }
 
-fn all_failed(range: &BlockRange, failures: Vec<(&Member, Failure)>) -> BlockError {
+pub(super) fn all_failed(range: &BlockRange, failures: Vec<(&Member, Failure)>) -> BlockError {
     let is_trimmed =
         |(_, failure): &&(&Member, Failure)| refusal(failure) == Some(Code::RangeTrimmed);
     if let Some((_, Failure::Error(error))) = failures.iter().find(is_trimmed) {
@@ -344,7 +354,7 @@ fn all_failed(range: &BlockRange, failures: Vec<(&Member, Failure)>) -> BlockErr
     }
 }
 
-fn refusal(failure: &Failure) -> Option<Code> {
+pub(super) fn refusal(failure: &Failure) -> Option<Code> {
     match failure {
         Failure::Error(BlockError::Datanode { result, .. }) => Some(*result),
         _ => None,

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ozone_common::disk::{DiskFile, RealDisk};
+use ozone_model::UnitIndex;
 use ozone_proto::local::{OpenForRead, local_request::Body};
 use parking_lot::Mutex;
 use tokio::sync::OwnedSemaphorePermit;
@@ -27,10 +28,13 @@ const FALLBACK_TIMEOUT: Duration = Duration::from_millis(100);
 /// Timeout for a datanode to open a block file.
 const OPEN_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Number of blocks in a reader's cache. The oldest entry is evicted first.
+/// Number of files in a reader's cache, besides the units of one block. The oldest entry is evicted first.
 const CACHE_CAPACITY: usize = 4;
 /// Delay before a failed request for a file is repeated.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// Container id, local id and unit.
+type Key = (u64, u64, Option<UnitIndex>);
 
 /// A reader's cache of local block files.
 #[derive(Debug, Default)]
@@ -42,8 +46,7 @@ pub(super) struct LocalFileCache {
 
 #[derive(Debug)]
 struct CacheEntry {
-    /// Container id and local id.
-    block: (u64, u64),
+    block: Key,
     replica: LocalReplica,
 }
 
@@ -65,36 +68,42 @@ pub(super) struct ReplicaFile {
 }
 
 impl LocalFileCache {
-    /// Returns the block file if this host has a replica and the range is long enough.
+    /// Returns the block file if this host has a replica, or `unit`, and the range is long enough.
     pub(super) async fn file(
         &self,
         datanodes: &Arc<Datanodes>,
         range: &BlockRange,
+        unit: Option<UnitIndex>,
     ) -> Option<Arc<ReplicaFile>> {
         if range.length < MIN_READ_BYTES {
             return None;
         }
-        if let Some(replica) = self.cached(&range.location) {
+        if let Some(replica) = self.cached(&range.location, unit) {
             return replica.file();
         }
-        match tokio::time::timeout(FALLBACK_TIMEOUT, self.find(datanodes, range)).await {
+        match tokio::time::timeout(FALLBACK_TIMEOUT, self.find(datanodes, range, unit)).await {
             Ok(replica) => replica.file(),
             Err(_) => {
-                self.back_off(range);
+                self.back_off(range, unit);
                 None
             }
         }
     }
 
-    async fn find(&self, datanodes: &Arc<Datanodes>, range: &BlockRange) -> LocalReplica {
+    async fn find(
+        &self,
+        datanodes: &Arc<Datanodes>,
+        range: &BlockRange,
+        unit: Option<UnitIndex>,
+    ) -> LocalReplica {
         let _guard = self.fetch_lock.lock().await;
-        if let Some(replica) = self.cached(&range.location) {
+        if let Some(replica) = self.cached(&range.location, unit) {
             return replica;
         }
         let (datanodes, wanted) = (datanodes.clone(), range.clone());
-        let replica = tokio::task::spawn_blocking(move || open(&datanodes, &wanted)).await;
+        let replica = tokio::task::spawn_blocking(move || open(&datanodes, &wanted, unit)).await;
         let replica = replica.unwrap_or(LocalReplica::Unavailable);
-        self.insert(&range.location, replica.clone());
+        self.insert(&range.location, unit, replica.clone());
         replica
     }
 
@@ -102,20 +111,21 @@ impl LocalFileCache {
     pub(super) fn is_long_and_remote(&self, range: &BlockRange) -> bool {
         range.length >= MIN_READ_BYTES
             && matches!(
-                self.cached(&range.location),
+                self.cached(&range.location, None),
                 Some(LocalReplica::Unavailable)
             )
     }
 
     /// Stops using a block file that failed verification.
-    pub(super) fn disable(&self, range: &BlockRange) {
-        self.insert(&range.location, LocalReplica::Unavailable);
+    pub(super) fn disable(&self, range: &BlockRange, unit: Option<UnitIndex>) {
+        self.insert(&range.location, unit, LocalReplica::Unavailable);
     }
 
     /// Stops using a block file for [`RETRY_DELAY`], because its datanode failed or is slow.
-    pub(super) fn back_off(&self, range: &BlockRange) {
+    pub(super) fn back_off(&self, range: &BlockRange, unit: Option<UnitIndex>) {
         self.insert(
             &range.location,
+            unit,
             LocalReplica::RetryAt(Instant::now() + RETRY_DELAY),
         );
     }
@@ -125,22 +135,22 @@ impl LocalFileCache {
         self.cached.lock().clear();
     }
 
-    fn cached(&self, location: &LocatedBlock) -> Option<LocalReplica> {
+    fn cached(&self, location: &LocatedBlock, unit: Option<UnitIndex>) -> Option<LocalReplica> {
         let cached = self.cached.lock();
         let cached = cached
             .iter()
-            .find(|cached| cached.block == block(location))?;
+            .find(|cached| cached.block == block(location, unit))?;
         match cached.replica {
             LocalReplica::RetryAt(then) if then <= Instant::now() => None,
             _ => Some(cached.replica.clone()),
         }
     }
 
-    fn insert(&self, location: &LocatedBlock, replica: LocalReplica) {
-        let (mut cached, block) = (self.cached.lock(), block(location));
+    fn insert(&self, location: &LocatedBlock, unit: Option<UnitIndex>, replica: LocalReplica) {
+        let (mut cached, block) = (self.cached.lock(), block(location, unit));
         cached.retain(|cached| cached.block != block);
         cached.push_back(CacheEntry { block, replica });
-        if cached.len() > CACHE_CAPACITY {
+        if cached.len() > CACHE_CAPACITY + location.scheme.map_or(0, |it| it.units()) {
             cached.pop_front();
         }
     }
@@ -155,15 +165,15 @@ impl LocalReplica {
     }
 }
 
-fn block(location: &LocatedBlock) -> (u64, u64) {
-    (location.container, location.local)
+fn block(location: &LocatedBlock, unit: Option<UnitIndex>) -> Key {
+    (location.container, location.local, unit)
 }
 
 /// Requests the file from each datanode of the block. Blocks the thread.
-fn open(datanodes: &Datanodes, range: &BlockRange) -> LocalReplica {
+fn open(datanodes: &Datanodes, range: &BlockRange, unit: Option<UnitIndex>) -> LocalReplica {
     let location = &range.location;
     let mut replica = LocalReplica::Unavailable;
-    for member in &location.members {
+    for member in location.members.iter().filter(|it| it.unit == unit) {
         if datanodes.exclude_list.has_datanode(&member.uuid) {
             replica = LocalReplica::RetryAt(Instant::now() + RETRY_DELAY);
             continue;

@@ -159,7 +159,9 @@ impl Scheme {
     /// Returns the offset in the block of the byte at `offset` of a data unit. Saturates.
     pub fn block_offset(self, unit: UnitIndex, offset: u64) -> u64 {
         let within = unit.position() as u64 * self.cell() + offset % self.cell();
-        (offset / self.cell()).saturating_mul(self.stripe_bytes()).saturating_add(within)
+        (offset / self.cell())
+            .saturating_mul(self.stripe_bytes())
+            .saturating_add(within)
     }
 
     /// Splits a range of a block at the bounds of its cells, in ascending order.
