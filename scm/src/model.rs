@@ -14,6 +14,7 @@ use ozone_proto::scm::DeletionSuspension;
 use ozone_security::secret_keys::SecretKey;
 
 use crate::container::lifecycle::{Step, step};
+use crate::container::table::ContainerTable;
 use crate::container::{Container, LifeCycleState};
 use crate::ops::sequence;
 use crate::pipeline::{Pipeline, PipelineState};
@@ -66,7 +67,7 @@ pub(crate) enum Change {
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Model {
     pipelines: BTreeMap<PipelineId, Arc<Pipeline>>,
-    containers: BTreeMap<ContainerId, Arc<Container>>,
+    containers: ContainerTable,
     datanodes: BTreeMap<DatanodeId, Arc<Datanode>>,
     sequences: BTreeMap<String, u64>,
     om_witness: OmWitnessRow,
@@ -105,13 +106,17 @@ impl Model {
             .map_or(&[], Vec::as_slice)
     }
 
-    pub(crate) fn container(&self, id: ContainerId) -> Option<&Arc<Container>> {
-        self.containers.get(&id)
+    pub(crate) fn container(&self, id: ContainerId) -> Option<Arc<Container>> {
+        self.containers.get(id).map(Arc::new)
+    }
+
+    pub(crate) fn container_ids(&self) -> impl Iterator<Item = ContainerId> {
+        self.containers.ids()
     }
 
     /// Whether this SCM has ever created the container. Its row may have been removed since.
     pub(crate) fn has_issued(&self, id: ContainerId) -> bool {
-        self.containers.contains_key(&id)
+        self.containers.contains(id)
             || (id.get() <= self.last_of(sequence::CONTAINER_ID)
                 && !self.skipped_ids().any(|range| range.contains(&id.get())))
     }
@@ -125,8 +130,8 @@ impl Model {
     }
 
     /// Returns the containers from `id` on, in id order.
-    pub(crate) fn containers_from(&self, id: ContainerId) -> impl Iterator<Item = &Arc<Container>> {
-        self.containers.range(id..).map(|(_, container)| container)
+    pub(crate) fn containers_from(&self, id: ContainerId) -> impl Iterator<Item = Arc<Container>> {
+        self.containers.iter_from(id).map(Arc::new)
     }
 
     pub(crate) fn open_containers(
@@ -269,7 +274,7 @@ impl Model {
             }
             Change::Container(container) => self.apply_container(container),
             Change::ContainerRemoved(id) => {
-                self.containers.remove(id);
+                self.containers.remove(*id);
                 self.in_transition.remove(id);
             }
             Change::Datanode(datanode) => {
@@ -334,8 +339,7 @@ impl Model {
             }
             _ => self.in_transition.remove(&container.id),
         };
-        self.containers
-            .insert(container.id, Arc::new(container.clone()));
+        self.containers.insert(container);
     }
 
     fn update_keys_version(&mut self) {

@@ -237,11 +237,7 @@ impl Scm {
     pub(crate) fn containers_after(&self, after: Option<&Arc<Container>>) -> Vec<Arc<Container>> {
         let from = ContainerId(after.map_or(0, |last| last.id.get() + 1));
         let model = self.store.model();
-        model
-            .containers_from(from)
-            .take(CONTAINER_PAGE)
-            .cloned()
-            .collect()
+        model.containers_from(from).take(CONTAINER_PAGE).collect()
     }
 
     /// Visits all containers in id order, and yields between pages.
@@ -301,7 +297,7 @@ impl Scm {
                 let may_be_gone = is_unchecked && model.predates_epoch(container.id);
                 closed && !may_be_gone && (container.blocks > 0 || container.used_bytes > 0)
             });
-            (datanodes, with_data.cloned().collect::<Vec<_>>())
+            (datanodes, with_data.collect::<Vec<_>>())
         };
         for datanode in datanodes {
             self.nodes.track(datanode.id, &datanode.details, now);

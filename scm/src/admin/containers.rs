@@ -45,7 +45,7 @@ fn origin(container: &Container, node: DatanodeId) -> Option<DatanodeId> {
 
 impl Scm {
     pub(crate) fn known_container(&self, id: i64) -> Result<Arc<Container>, ScmError> {
-        let found = id_from_wire(id).and_then(|id| self.store.model().container(id).cloned());
+        let found = id_from_wire(id).and_then(|id| self.store.model().container(id));
         found.ok_or_else(|| ScmError::NotFound(format!("container {id} does not exist")))
     }
 

@@ -35,7 +35,7 @@ impl Scm {
             let ids = model
                 .pipelines()
                 .flat_map(|it| model.open_containers(it.id));
-            ids.filter_map(|id| model.container(id).cloned()).collect()
+            ids.filter_map(|id| model.container(id)).collect()
         };
         let mut committed = HashMap::<_, u64>::new();
         for container in &open {
@@ -164,7 +164,6 @@ impl Scm {
                 .model()
                 .containers_from(ContainerId(next))
                 .take(CONTAINER_PAGE)
-                .cloned()
                 .collect();
             for container in &page {
                 if response.containers.len() == count {

@@ -122,7 +122,7 @@ impl Scm {
     pub(crate) fn current_moves(&self) -> Vec<(ContainerId, Move, bool)> {
         let moves = self.moves.lock().clone();
         let check = |(id, planned): (ContainerId, Move)| {
-            let container = self.store.model().container(id).cloned();
+            let container = self.store.model().container(id);
             let replicas = container
                 .map(|it| self.replicas.of(&it))
                 .unwrap_or_default();

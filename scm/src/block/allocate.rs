@@ -261,7 +261,7 @@ impl Scm {
         let containers: Vec<Arc<Container>> = {
             let model = self.store.model();
             let open = model.open_containers(pipeline);
-            open.filter_map(|id| model.container(id).cloned()).collect()
+            open.filter_map(|id| model.container(id)).collect()
         };
         let open: Vec<ContainerId> = containers.iter().map(|c| c.id).collect();
         let (size, limit) = (request.size, self.settings.container_size);

@@ -3,9 +3,13 @@
 //! The container state is replicated through Raft ([`lifecycle`]). Replica locations are soft state from reports
 //! ([`replicas`]). A pure function derives the next action from both ([`transition`]).
 
+pub(crate) mod id_map;
 pub(crate) mod lifecycle;
+mod packing;
 mod removal;
+mod replica_table;
 pub(crate) mod replicas;
+pub(crate) mod table;
 pub(crate) mod transition;
 
 use ozone_common::ids::{ContainerId, DatanodeId, PipelineId};

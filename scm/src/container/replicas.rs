@@ -5,8 +5,12 @@ use std::collections::{BTreeSet, HashMap};
 use ozone_common::ids::{ContainerId, DatanodeId, PipelineId};
 use ozone_proto::scm::{ContainerReplica, ReplicaState};
 
+use super::replica_table::ReplicaTable;
 use super::{Container, id_from_wire};
 use crate::lock::RwLock;
+
+/// The entries of a report that are applied at a time, while readers wait.
+const LOCKED_ENTRIES: usize = 1000;
 
 /// A replica as reported by its datanode.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -57,8 +61,9 @@ impl Replica {
 struct Maps {
     /// The last reports of open replicas that their datanodes no longer have, until the container has closed.
     lost: HashMap<ContainerId, Vec<Replica>>,
-    by_container: HashMap<ContainerId, Vec<Replica>>,
-    by_node: HashMap<DatanodeId, BTreeSet<ContainerId>>,
+    by_container: ReplicaTable,
+    /// In id order.
+    by_node: HashMap<DatanodeId, Vec<ContainerId>>,
 }
 
 #[derive(Debug, Default)]
@@ -75,31 +80,36 @@ impl Replicas {
         report: &[ContainerReplica],
         complete: bool,
     ) -> Vec<ContainerId> {
-        let mut maps = self.maps.write();
-        let mut changed = Vec::new();
-        let mut reported = BTreeSet::new();
-        for entry in report {
-            let (Some(id), Some(replica)) = (id_from_wire(entry.container_id), parse(node, entry))
-            else {
+        let parsed = report.iter().filter_map(|entry| {
+            let parsed = id_from_wire(entry.container_id).zip(parse(node, entry));
+            if parsed.is_none() {
                 tracing::warn!(%node, ?entry, "ignoring a replica report with an invalid id or state");
-                continue;
-            };
-            let differs = match replica.state {
-                ReplicaState::ReplicaDeleted => maps.remove(id, node),
-                _ => {
-                    reported.insert(id);
-                    maps.set(id, replica)
-                }
-            };
-            if differs {
-                changed.push(id);
+            }
+            parsed
+        });
+        let mut parsed: Vec<_> = parsed.collect();
+        parsed.sort_by_key(|(id, _)| *id);
+        let mut changed = Vec::new();
+        for page in parsed.chunks(LOCKED_ENTRIES) {
+            let mut maps = self.maps.write();
+            for (id, replica) in page {
+                let differs = match replica.state {
+                    ReplicaState::ReplicaDeleted => maps.remove(*id, node),
+                    _ => maps.set(*id, *replica),
+                };
+                changed.extend(differs.then_some(*id));
             }
         }
         if complete {
-            let held = maps.by_node.get(&node).cloned().unwrap_or_default();
-            for id in held.difference(&reported) {
-                maps.remove(*id, node);
-                changed.push(*id);
+            let mut maps = self.maps.write();
+            let held = maps.by_node.entry(node).or_default();
+            let is_unlisted =
+                |id: &mut ContainerId| parsed.binary_search_by_key(&*id, |it| it.0).is_err();
+            let unlisted: Vec<_> = held.extract_if(.., is_unlisted).collect();
+            held.shrink_to_fit();
+            for id in unlisted {
+                maps.remove(id, node);
+                changed.push(id);
             }
         }
         changed
@@ -110,29 +120,19 @@ impl Replicas {
         let mut maps = self.maps.write();
         let held = maps.by_node.remove(&node).unwrap_or_default();
         for id in &held {
-            if let Some(replicas) = maps.by_container.get_mut(id) {
-                replicas.retain(|replica| replica.node != node);
-                if replicas.is_empty() {
-                    maps.by_container.remove(id);
-                }
-            }
+            maps.take(*id, node);
         }
-        held.into_iter().collect()
+        held
     }
 
     /// Returns the replicas of a container, except on datanodes that were never assigned one, and foreign ones.
     pub(crate) fn of(&self, container: &Container) -> Vec<Replica> {
-        self.maps.read().of(container).copied().collect()
+        self.maps.read().of(container).collect()
     }
 
     /// Returns all replicas with this id, even if it has no row, or their datanodes were never assigned one.
     pub(crate) fn reported(&self, id: ContainerId) -> Vec<Replica> {
-        self.maps
-            .read()
-            .by_container
-            .get(&id)
-            .cloned()
-            .unwrap_or_default()
+        self.maps.read().by_container.get(id)
     }
 
     /// Returns the last reports of the replicas that vanished while they were open.
@@ -159,62 +159,62 @@ impl Replicas {
     /// Returns the containers of which a datanode reports a replica.
     pub(crate) fn containers_of(&self, node: DatanodeId) -> BTreeSet<ContainerId> {
         let maps = self.maps.read();
-        maps.by_node.get(&node).cloned().unwrap_or_default()
+        maps.by_node
+            .get(&node)
+            .into_iter()
+            .flatten()
+            .copied()
+            .collect()
     }
 
     /// Returns the number of replicas on a datanode.
     pub(crate) fn count_of(&self, node: DatanodeId) -> usize {
         let maps = self.maps.read();
-        maps.by_node.get(&node).map_or(0, BTreeSet::len)
+        maps.by_node.get(&node).map_or(0, Vec::len)
     }
 }
 
 impl Maps {
-    fn of<'a>(&'a self, container: &'a Container) -> impl Iterator<Item = &'a Replica> {
-        let reported = self.by_container.get(&container.id);
-        let reported = reported.into_iter().flatten();
+    fn of(&self, container: &Container) -> impl Iterator<Item = Replica> {
+        let reported = self.by_container.get(container.id).into_iter();
         reported.filter(|it| container.may_be_on(it.node) && !it.is_foreign_to(container.pipeline))
     }
 
     fn set(&mut self, id: ContainerId, replica: Replica) -> bool {
-        let is_new = self.by_node.entry(replica.node).or_default().insert(id);
-        let replicas = self.by_container.entry(id).or_default();
-        debug_assert_eq!(
-            is_new,
-            replicas.iter().all(|old| old.node != replica.node),
-            "the replica indexes disagree on container {id}"
-        );
+        let mut replicas = self.by_container.get(id);
         match replicas.iter_mut().find(|old| old.node == replica.node) {
-            Some(old) if *old == replica => false,
-            Some(old) => {
-                *old = replica;
-                true
-            }
+            Some(old) if *old == replica => return false,
+            Some(old) => *old = replica,
             None => {
                 replicas.push(replica);
-                true
+                let held = self.by_node.entry(replica.node).or_default();
+                held.insert(held.partition_point(|other| *other < id), id);
             }
         }
+        self.by_container.set(id, &replicas);
+        true
+    }
+
+    fn take(&mut self, id: ContainerId, node: DatanodeId) -> Option<Replica> {
+        let mut replicas = self.by_container.get(id);
+        let replica = replicas.remove(replicas.iter().position(|it| it.node == node)?);
+        self.by_container.set(id, &replicas);
+        if let Some(held) = self.by_node.get_mut(&node)
+            && let Ok(position) = held.binary_search(&id)
+        {
+            held.remove(position);
+        }
+        Some(replica)
     }
 
     fn remove(&mut self, id: ContainerId, node: DatanodeId) -> bool {
-        if let Some(replicas) = self.by_container.get_mut(&id) {
-            if let Some(replica) = replicas
-                .iter()
-                .find(|it| it.node == node && it.is_unclosed())
-            {
-                let lost = self.lost.entry(id).or_default();
-                lost.retain(|old| old.node != node);
-                lost.push(*replica);
-            }
-            replicas.retain(|replica| replica.node != node);
-            if replicas.is_empty() {
-                self.by_container.remove(&id);
-            }
+        let removed = self.take(id, node);
+        if let Some(replica) = removed.filter(Replica::is_unclosed) {
+            let lost = self.lost.entry(id).or_default();
+            lost.retain(|old| old.node != node);
+            lost.push(replica);
         }
-        self.by_node
-            .get_mut(&node)
-            .is_some_and(|held| held.remove(&id))
+        removed.is_some()
     }
 }
 

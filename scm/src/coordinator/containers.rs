@@ -63,7 +63,7 @@ impl Coordinator {
 
     /// Returns the command that records a container's first reported commit, if that is due.
     fn first_commit(&self, id: ContainerId) -> Option<Command> {
-        let found = self.scm.store.model().container(id).cloned();
+        let found = self.scm.store.model().container(id);
         let container = found.filter(|it| it.awaits_first_commit())?;
         let replicas = self.scm.replicas.of(&container);
         let commits = replicas.iter().map(|replica| replica.sequence_id);
@@ -75,7 +75,7 @@ impl Coordinator {
 
     /// Queues the datanode commands for a container and returns the state change to propose, if any.
     fn reconcile_container(&mut self, id: ContainerId, now: Duration) -> Option<MoveContainer> {
-        let found = self.scm.store.model().container(id).cloned();
+        let found = self.scm.store.model().container(id);
         let Some(container) = found else {
             self.reconcile_unknown(id, now);
             self.scm.work_queue.clear_close_request(id);

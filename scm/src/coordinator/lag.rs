@@ -92,5 +92,5 @@ fn open_containers(scm: &Scm) -> Vec<Arc<Container>> {
         .pipelines()
         .filter(|it| it.replication == Redundancy::THREE);
     let open = replicated.flat_map(|pipeline| model.open_containers(pipeline.id));
-    open.filter_map(|id| model.container(id).cloned()).collect()
+    open.filter_map(|id| model.container(id)).collect()
 }

@@ -27,7 +27,7 @@ impl Coordinator {
 
     /// Returns the command for a container that has closed below the minimum.
     pub(super) fn raise_replication(&self, id: ContainerId) -> Option<Command> {
-        let container = self.scm.store.model().container(id).cloned()?;
+        let container = self.scm.store.model().container(id)?;
         let is_due = container.state == LifeCycleState::Closed
             && container.replication < self.min_replication;
         is_due.then(|| {

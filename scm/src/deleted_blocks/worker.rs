@@ -179,7 +179,7 @@ impl BlockDeletion {
                 local_ids,
             });
         } else {
-            let found = self.scm.store.model().container(container).cloned();
+            let found = self.scm.store.model().container(container);
             let replicas = found.iter().flat_map(|it| self.scm.replicas.of(it));
             let bcsid = replicas.map(|it| it.sequence_id).max().unwrap_or(0);
             let command = round.trims.entry(node).or_default();
@@ -199,7 +199,7 @@ impl BlockDeletion {
 
     /// Returns the datanodes with a replica, or `None` if the container is unknown or deleted.
     fn holders(&self, id: ContainerId) -> Option<Holders> {
-        let container = self.scm.store.model().container(id).cloned()?;
+        let container = self.scm.store.model().container(id)?;
         if container.state == LifeCycleState::Deleted {
             return None;
         }

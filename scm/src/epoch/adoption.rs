@@ -32,6 +32,7 @@ impl Scm {
             return None;
         }
         let (known, mut replicas) = (model.container(id), self.replicas.reported(id));
+        let known = known.as_deref();
         let recorded = known.map(|row| row.pipeline).filter(|it| !it.0.is_nil());
         let pipeline = recorded.or_else(|| replicas.iter().find_map(|it| it.pipeline));
         replicas.retain(|it| pipeline.is_none_or(|pipeline| !it.is_foreign_to(pipeline)));

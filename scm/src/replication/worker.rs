@@ -137,7 +137,7 @@ impl Replicator {
                     .containers
                     .iter()
                     .filter_map(|id| model.container(*id));
-                found.cloned().collect()
+                found.collect()
             };
             self.check_in_pages(&containers).await
         }
@@ -399,7 +399,7 @@ impl Replicator {
 
     fn dispatch(&mut self, id: ContainerId, task: ReplicationTask, now: Duration) {
         let resend_interval = self.scm.settings.replication_timeout;
-        let Some(container) = self.scm.store.model().container(id).cloned() else {
+        let Some(container) = self.scm.store.model().container(id) else {
             return;
         };
         let body = task.command(&self.scm, &container);

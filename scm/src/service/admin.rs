@@ -108,7 +108,7 @@ impl ScmAdminService for AdminService {
         let count = usize::try_from(request.count).map_or(PAGE_SIZE, |count| count.min(PAGE_SIZE));
         let containers: Vec<Arc<Container>> = {
             let model = self.0.store.model();
-            model.containers_from(start).take(count).cloned().collect()
+            model.containers_from(start).take(count).collect()
         };
         let nodes = self.0.node_views();
         let containers = containers

@@ -313,7 +313,7 @@ impl BlockService {
     fn location(&self, id: ContainerId) -> Option<hdds::Pipeline> {
         let (container, pipeline) = {
             let model = self.0.store.model();
-            let container = model.container(id)?.clone();
+            let container = model.container(id)?;
             let pipeline = model.pipeline(container.pipeline).cloned();
             (container, pipeline)
         };

@@ -225,7 +225,7 @@ impl<'a> Run<'a> {
             self.probe(behind).await;
             let may_wait = Instant::now() + pause < deadline;
             for (id, watermark) in std::mem::take(&mut self.waiting) {
-                let found = self.scm.store.model().container(id).cloned();
+                let found = self.scm.store.model().container(id);
                 if let Some(container) = found {
                     self.visit(&container, watermark, may_wait);
                 }
