@@ -13,6 +13,7 @@
 //! - `heartbeat`: reports to SCM and commands from SCM
 
 mod anonymous;
+mod bandwidth;
 pub mod chunk;
 pub mod container;
 mod error;

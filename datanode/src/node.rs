@@ -12,6 +12,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
+use crate::bandwidth::RepairBandwidth;
 use crate::container::{Container, ContainerSet, NewContainer};
 use crate::error::{OpError, OpResult};
 use crate::io::Lane;
@@ -60,6 +61,7 @@ pub(crate) struct Node {
     pub(crate) virtual_blocks: VirtualBlocks,
     /// One permit for each running copy.
     pub(crate) copies: Semaphore,
+    pub(crate) repair_bandwidth: RepairBandwidth,
     pub(crate) tokens: Arc<Tokens>,
     /// Target size of a container in bytes.
     pub(crate) container_size: u64,

@@ -90,6 +90,8 @@ pub(crate) struct Settings {
     pub(crate) fill_rate_window: Duration,
     pub(crate) full_report: Duration,
     pub(crate) replication_limit: usize,
+    /// In bytes per second.
+    pub(crate) repair_bandwidth: u64,
     pub(crate) scan: Option<ScanSettings>,
 }
 
@@ -144,6 +146,7 @@ impl Settings {
             heartbeat: config.get_duration("hdds.heartbeat.interval")?,
             fill_rate_window: config.get_duration("hdds.datanode.fill.rate.window")?,
             full_report: config.get_duration("hdds.container.report.interval")?,
+            repair_bandwidth: size("hdds.datanode.replication.bytes.per.second")?,
             replication_limit: usize::try_from(
                 config.get_int("hdds.datanode.replication.streams.limit")?,
             )

@@ -150,6 +150,10 @@ async fn repair_block(
         Ok(chunks)
     };
     for chunk in on_container(container, Lane::Read, plan).await? {
+        // An open replica must catch up with its writers.
+        if !matches!(container.state(), State::Open | State::Closing) {
+            node.repair_bandwidth.acquire(chunk.live_len()).await;
+        }
         fetch(node, container, (local, chunk), peers).await?;
     }
     if !on_container(container, Lane::Sync, move |c| c.finish_repair(local)).await? {

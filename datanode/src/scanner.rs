@@ -24,17 +24,48 @@ use crate::volume::{Slot, Volume};
 const PAGE_SIZE: usize = 256;
 /// Maximum delay between checks for containers that are due.
 const IDLE_INTERVAL: Duration = Duration::from_secs(60);
-/// The bounds of the default rate, in bytes per second.
+/// The lowest default rate, in bytes per second.
 const MIN_RATE: u64 = 5 << 20;
-const MAX_RATE: u64 = 64 << 20;
+/// How much lost time a round makes up for under a configured rate.
+const MAX_BURST: Duration = Duration::from_secs(1);
+
+/// The schedule of one round. The time of the reads counts towards it.
+#[derive(Default)]
+struct Pace {
+    /// In bytes per second.
+    rate: u64,
+    /// Whether `rate` is a limit, and not a goal.
+    is_limit: bool,
+    /// The monotonic time at which the bytes read so far are due.
+    due: Duration,
+}
+
+impl Pace {
+    /// Without a `limit`, a round over `stored` bytes takes two thirds of `interval`. The rest is left for delays.
+    fn new(limit: Option<u64>, stored: u64, interval: Duration, now: Duration) -> Self {
+        let needed = (stored as f64 * 1.5 / interval.as_secs_f64()) as u64;
+        Self {
+            rate: limit.unwrap_or(needed.max(MIN_RATE)),
+            is_limit: limit.is_some(),
+            due: now,
+        }
+    }
+
+    fn pause_after(&mut self, bytes: u64, now: Duration) -> Duration {
+        if self.is_limit {
+            self.due = self.due.max(now.saturating_sub(MAX_BURST));
+        }
+        self.due += Duration::from_secs_f64(bytes as f64 / self.rate.max(1) as f64);
+        self.due.saturating_sub(now)
+    }
+}
 
 /// The scanner of one data directory.
 pub(crate) struct Scanner {
     slot: Arc<Slot>,
     node: Arc<Node>,
     configured_rate: Option<u64>,
-    /// Rate limit of the current round, in bytes per second.
-    rate: u64,
+    pace: Pace,
     /// Time between scans of a container.
     interval: Duration,
     /// The last scan of each open container. It is not in the descriptor, so that a full scan follows the close.
@@ -52,7 +83,7 @@ impl Worker for Scanner {
         let Some(volume) = self.slot.volume() else {
             return Ok(next);
         };
-        let set = &self.node.containers;
+        let set = self.node.containers.clone();
         let (shared, here) = (set.clone(), volume.clone());
         let promoted = run_blocking(move || {
             shared.promote_duplicates(&here);
@@ -64,11 +95,12 @@ impl Worker for Scanner {
         self.open_scans_ms
             .retain(|id, _| set.find(*id).is_some_and(|container| is_open(&container)));
         let mut files_due = Duration::ZERO;
-        let containers = set.list_on(&volume);
+        let mut containers = set.list_on(&volume);
+        // Otherwise restarts could keep a round from ever reaching the last ones.
+        containers.sort_by_cached_key(|it| it.descriptor().data_scan_ms);
         let stored = containers.iter().map(|it| it.counters().bytes).sum();
-        self.rate = self
-            .configured_rate
-            .unwrap_or(default_rate(stored, self.interval));
+        let began = self.node.clock.monotonic();
+        self.pace = Pace::new(self.configured_rate, stored, self.interval, began);
         for container in containers {
             // A round can take days.
             if self.node.clock.monotonic() >= files_due {
@@ -93,13 +125,12 @@ impl Worker for Scanner {
                 }
             }
         }
+        let took = self.node.clock.monotonic().saturating_sub(began);
+        if took > self.interval.max(IDLE_INTERVAL) {
+            tracing::warn!(dir = %self.slot.dir().display(), ?took, "scrubbing took longer than its interval: the disk is too busy, or hdds.container.scrub.volume.bytes.per.second is too low");
+        }
         Ok(next)
     }
-}
-
-/// Returns the rate at which the pauses of a round take two thirds of `interval`. The rest is left for the reads.
-fn default_rate(stored: u64, interval: Duration) -> u64 {
-    (stored / (interval.as_secs() / 3 * 2).max(1)).clamp(MIN_RATE, MAX_RATE)
 }
 
 fn is_open(container: &Container) -> bool {
@@ -112,7 +143,7 @@ impl Scanner {
             slot,
             node,
             configured_rate: settings.rate,
-            rate: MIN_RATE,
+            pace: Pace::default(),
             interval: settings.interval,
             open_scans_ms: HashMap::new(),
         }
@@ -128,7 +159,11 @@ impl Scanner {
         self.node.clock.wall_ms() >= scanned.unwrap_or(0).saturating_add(interval)
     }
 
-    async fn scan(&self, container: &Arc<Container>, shutdown: &CancellationToken) -> OpResult<()> {
+    async fn scan(
+        &mut self,
+        container: &Arc<Container>,
+        shutdown: &CancellationToken,
+    ) -> OpResult<()> {
         let was_open = is_open(container);
         let mut start = 0;
         let mut good = true;
@@ -166,7 +201,7 @@ impl Scanner {
 
     /// Returns false if the block is damaged.
     async fn scan_block(
-        &self,
+        &mut self,
         container: &Arc<Container>,
         local: i64,
         shutdown: &CancellationToken,
@@ -177,7 +212,10 @@ impl Scanner {
             if !verify_chunk(&self.node, container, local, chunk).await? {
                 return Ok(false);
             }
-            let pause = Duration::from_secs_f64(bytes as f64 / self.rate.max(1) as f64);
+            let pause = self.pace.pause_after(bytes, self.node.clock.monotonic());
+            if pause.is_zero() && !shutdown.is_cancelled() {
+                continue;
+            }
             tokio::select! {
                 () = shutdown.cancelled() => return Ok(true),
                 () = self.node.clock.sleep(pause) => {}
@@ -234,11 +272,28 @@ async fn check_next_files(node: Arc<Node>, container: &Arc<Container>) -> bool {
 mod tests {
     use super::*;
 
+    const DAY: Duration = Duration::from_secs(86_400);
+
+    /// Returns the duration of a weekly round on a disk that reads 128 MiB a second, and stalls for a day at first.
+    fn round(limit: Option<u64>, gib: u64) -> Duration {
+        let (mut pace, mut now) = (Pace::new(limit, gib << 30, DAY * 7, Duration::ZERO), DAY);
+        for _ in 0..gib {
+            now += Duration::from_secs(8);
+            now += pace.pause_after(1 << 30, now);
+        }
+        now
+    }
+
     #[test]
-    fn the_default_rate_covers_a_large_disk_within_the_interval() {
-        let week = Duration::from_secs(7 * 86_400);
-        assert!(default_rate(16 << 40, week) * week.as_secs() > 16 << 40);
-        assert_eq!(default_rate(1 << 30, week), MIN_RATE);
-        assert_eq!(default_rate(16 << 40, Duration::from_secs(1)), MAX_RATE);
+    fn a_round_is_spread_over_its_interval_and_ends_within_it() {
+        for tib in [4, 16, 60] {
+            let took = round(None, tib << 10);
+            assert!(DAY * 4 < took && took < DAY * 7, "{tib} TiB: {took:?}");
+        }
+    }
+
+    #[test]
+    fn a_configured_rate_holds_even_after_a_stall() {
+        assert!(round(Some(1 << 20), 10) > DAY + Duration::from_secs(10_000));
     }
 }

@@ -319,6 +319,7 @@ async fn build_node(
         virtual_blocks: VirtualBlocks::new(
             Channels::new(options.net.clone(), transport.client.clone()).to(Role::Om),
         ),
+        repair_bandwidth: crate::bandwidth::RepairBandwidth::new(settings.repair_bandwidth),
         copies: tokio::sync::Semaphore::new(crate::node::CONCURRENT_COPIES),
         container_size: settings.container_size,
         clock: options.clock.clone(),
@@ -365,9 +366,7 @@ fn start_workers(
     workers.spawn(Repairer { node: node.clone() });
     workers.spawn(crate::peer::Prober(node.clone()));
     workers.spawn(crate::pipeline::RowExpiry::new(node.clone()));
-    workers.spawn(Sweeper {
-        containers: node.containers.clone(),
-    });
+    workers.spawn(Sweeper { node: node.clone() });
     let logs = vec![
         settings.log_dir.clone(),
         settings.id_dir.join(PIPELINE_DB),

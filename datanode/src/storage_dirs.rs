@@ -60,14 +60,19 @@ impl VolumeLayout {
         self.cluster.join(&self.storage_id).join("container.db")
     }
 
-    /// Holds partially created or removed data; emptied at startup.
+    /// Holds partially created or removed data; emptied at startup, except for [`Self::imports`].
     pub fn tmp(&self) -> PathBuf {
         self.cluster.join("tmp")
     }
 
     /// The staging directory of a container import.
     pub fn incoming(&self, id: i64) -> PathBuf {
-        self.tmp().join("container-copy").join(id.to_string())
+        self.imports().join(id.to_string())
+    }
+
+    /// Holds the imports that run, or were interrupted.
+    pub fn imports(&self) -> PathBuf {
+        self.tmp().join("container-copy")
     }
 
     /// The temporary copy of a shared block file.

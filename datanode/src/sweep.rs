@@ -1,22 +1,41 @@
 //! Closes the files of idle blocks, such as those that a crashed client left open. A later write reopens the file.
+//! Also removes the imports that were never resumed.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use async_trait::async_trait;
 use futures::StreamExt;
 use ozone_common::worker::{Next, WorkError, Worker};
 use tokio_util::sync::CancellationToken;
 
-use crate::container::{Container, ContainerSet};
+use crate::container::{Container, ContainerImport};
 use crate::io::Lane;
-use crate::node::on_container;
+use crate::node::{Node, on_container, run_blocking};
 
 /// A block is closed after it has been idle for one to two intervals.
 const INTERVAL: Duration = Duration::from_secs(300);
 
 pub(crate) struct Sweeper {
-    pub(crate) containers: Arc<ContainerSet>,
+    pub(crate) node: Arc<Node>,
+}
+
+impl Sweeper {
+    async fn expire_imports(&self) {
+        let volumes: Vec<_> = self
+            .node
+            .volumes()
+            .map(|set| set.iter().collect())
+            .unwrap_or_default();
+        let now = UNIX_EPOCH + Duration::from_millis(self.node.clock.wall_ms());
+        for volume in volumes {
+            let (set, here) = (self.node.containers.clone(), volume.clone());
+            let expire = move || ContainerImport::expire(&set, &here, now);
+            if let Some(Err(error)) = volume.unless_failed(run_blocking(expire)).await {
+                tracing::warn!(%error, "cannot remove an interrupted import");
+            }
+        }
+    }
 }
 
 #[async_trait]
@@ -36,11 +55,12 @@ impl Worker for Sweeper {
             }
         };
         // Run concurrently, so that a stalled disk delays only its own blocks.
-        let all = futures::stream::iter(self.containers.list());
+        let all = futures::stream::iter(self.node.containers.list());
         tokio::select! {
             () = shutdown.cancelled() => {}
             () = all.for_each_concurrent(None, close) => {}
         }
+        shutdown.run_until_cancelled(self.expire_imports()).await;
         Ok(Next::After(INTERVAL))
     }
 }

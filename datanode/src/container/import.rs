@@ -2,9 +2,13 @@
 //!
 //! The replica is assembled in the volume's `tmp` directory and verified as it arrives. Once it is complete and
 //! durable, one rename moves it into place. A crash before the rename leaves no container.
+//!
+//! The block files of an interrupted import stay. The next one uses the chunks in them that match its source's checksums.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::{Duration, SystemTime};
 
 use bytes::{Bytes, BytesMut};
 use ozone_common::disk::{DiskFile, OpenMode, create_dir_durably};
@@ -12,12 +16,15 @@ use ozone_proto::hdds::datanode::Result as Code;
 use ozone_proto::scm::{ImportBlock, ImportHeader};
 
 use super::repair::ANY_COMMIT;
-use super::{Container, Descriptor, FILE_PER_BLOCK, State};
-use crate::chunk::Chunk;
+use super::{Container, ContainerSet, Descriptor, FILE_PER_BLOCK, State};
+use crate::chunk::{Chunk, dead_ranges};
 use crate::error::{OpError, OpResult};
 use crate::rows::{BlockRow, Change, Counters};
 use crate::storage_dirs::{chunks_dir, descriptor_path};
 use crate::volume::Volume;
+
+/// How long the files of an interrupted import stay.
+const KEPT_FOR: Duration = Duration::from_secs(3600);
 
 /// A container that is being imported. All methods are blocking.
 #[derive(Debug)]
@@ -28,6 +35,8 @@ pub struct ContainerImport {
     expected_blocks: u64,
     counters: Counters,
     current: Option<CurrentBlock>,
+    /// The files of an earlier import whose blocks the source has not named yet.
+    kept: BTreeMap<i64, u64>,
 }
 
 #[derive(Debug)]
@@ -61,9 +70,7 @@ impl ContainerImport {
         };
         let dir = volume.layout().incoming(id);
         let disk = volume.disk();
-        let created = disk
-            .remove_dir_all(&dir)
-            .and_then(|()| create_dir_durably(&**disk, &chunks_dir(&dir)))
+        let created = create_dir_durably(&**disk, &chunks_dir(&dir))
             .and_then(|()| create_dir_durably(&**disk, &dir.join("metadata")));
         created.map_err(|error| OpError::io("create", &dir, &error))?;
         let mut change = Change::new(id);
@@ -85,6 +92,7 @@ impl ContainerImport {
         };
         let expected_blocks = header.block_count;
         Ok(Self {
+            kept: Self::kept_files(&volume, id),
             volume,
             dir,
             descriptor,
@@ -121,12 +129,21 @@ impl ContainerImport {
         }
         let live: u64 = chunks.iter().map(Chunk::live_len).sum();
         self.volume.check_free_space(live)?;
-        let path = chunks_dir(&self.dir).join(format!("{}.block", block.local_id));
-        let file = self.volume.disk().open(&path, OpenMode::CreateNew);
+        let path = self.block_path(block.local_id);
+        let is_kept = self.kept.remove(&block.local_id).is_some();
+        let mode = if is_kept {
+            OpenMode::Write
+        } else {
+            OpenMode::CreateNew
+        };
+        let file = self.volume.disk().open(&path, mode);
         let file = file.map_err(|error| OpError::io("create", &path, &error))?;
-        if live < block.size {
-            file.set_len(block.size)
-                .map_err(|error| OpError::io("extend", &path, &error))?;
+        if is_kept {
+            for dead in dead_ranges(&chunks) {
+                if let Err(error) = file.punch_hole(dead.start, dead.end - dead.start) {
+                    tracing::debug!(%error, "a trimmed range keeps its space");
+                }
+            }
         }
         let (chunks, dead_chunks) = chunks.into_iter().partition(|chunk| chunk.live_len() > 0);
         self.current = Some(CurrentBlock {
@@ -181,6 +198,36 @@ impl ContainerImport {
         }
     }
 
+    /// Accepts the next chunk as an earlier import left it. If it does not match, the file is cut off before it.
+    pub fn keep_chunk(&mut self) -> OpResult<()> {
+        let unexpected = || OpError::malformed("a kept chunk is out of place");
+        let block = self
+            .current
+            .as_mut()
+            .filter(|it| it.buffer.is_empty())
+            .ok_or_else(unexpected)?;
+        let chunk = block.chunks.get(block.next).ok_or_else(unexpected)?;
+        for range in chunk.live_ranges() {
+            let read = block
+                .file
+                .read_to_vec(range.start, (range.end - range.start) as usize);
+            let verified = read
+                .map_err(|error| OpError::io("read in", &self.dir, &error))
+                .and_then(|bytes| chunk.verify_windows(chunk.window_at(range.start), &bytes));
+            if verified.is_err() {
+                let cut = block.file.set_len(chunk.offset);
+                cut.map_err(|error| OpError::io("truncate in", &self.dir, &error))?;
+                return verified;
+            }
+        }
+        block.next += 1;
+        Ok(())
+    }
+
+    fn block_path(&self, local: i64) -> PathBuf {
+        chunks_dir(&self.dir).join(format!("{local}.block"))
+    }
+
     fn end_block(&mut self) -> OpResult<()> {
         let Some(block) = self.current.take() else {
             return Ok(());
@@ -188,6 +235,8 @@ impl ContainerImport {
         if block.next < block.chunks.len() {
             return Err(self.malformed(format!("block {} is truncated", block.local)));
         }
+        let sized = block.file.set_len(block.row.size);
+        sized.map_err(|error| OpError::io("extend in", &self.dir, &error))?;
         block
             .file
             .sync_data()
@@ -221,6 +270,10 @@ impl ContainerImport {
         }
         let id = self.descriptor.id;
         let disk = self.volume.disk();
+        for path in self.kept.keys().map(|local| self.block_path(*local)) {
+            disk.remove_file(&path)
+                .map_err(|error| OpError::io("remove", &path, &error))?;
+        }
         let path = descriptor_path(&self.dir, id);
         let written = self.descriptor.write(&**disk, &path);
         written.map_err(|error| OpError::io("write", &path, &error))?;
@@ -245,16 +298,58 @@ impl ContainerImport {
         Ok(container)
     }
 
-    /// Removes the rows and files of a failed import.
-    pub fn abandon(volume: &Volume, id: i64) {
+    /// Returns the lengths of the block files that an interrupted import has left, by local id.
+    pub(crate) fn kept_files(volume: &Volume, id: i64) -> BTreeMap<i64, u64> {
+        let files = volume
+            .disk()
+            .list(&chunks_dir(&volume.layout().incoming(id)));
+        let files = files.unwrap_or_default().into_iter();
+        files
+            .filter_map(|it| Some((it.name.strip_suffix(".block")?.parse().ok()?, it.info.len)))
+            .collect()
+    }
+
+    /// Removes the imports that nothing has written to for [`KEPT_FOR`].
+    pub(crate) fn expire(
+        set: &Arc<ContainerSet>,
+        volume: &Volume,
+        now: SystemTime,
+    ) -> OpResult<()> {
+        let disk = volume.disk();
+        for dir in disk.list(&volume.layout().imports()).unwrap_or_default() {
+            let files = disk.list(&chunks_dir(&dir.path)).unwrap_or_default();
+            let is_old = files
+                .iter()
+                .chain([&dir])
+                .all(|it| it.info.modified + KEPT_FOR < now);
+            let Some(id) = dir.name.parse().ok().filter(|_| is_old) else {
+                continue;
+            };
+            let importing = set.begin_import(id);
+            if importing.is_ok() || set.find(id).is_some() {
+                disk.remove_dir_all(&dir.path)
+                    .map_err(|error| OpError::io("remove", &dir.path, &error))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes the rows of an interrupted import, and keeps its files.
+    pub(crate) fn suspend(volume: &Volume, id: i64) -> OpResult<()> {
         let mut change = Change::new(id);
         change.delete_all();
-        let rows = volume.db().write(change, false);
+        volume.db().write(change, false)?;
+        Ok(())
+    }
+
+    /// Removes the rows and files of a failed import.
+    pub fn abandon(volume: &Volume, id: i64) {
+        let rows = Self::suspend(volume, id);
         let files = volume.disk().remove_dir_all(&volume.layout().incoming(id));
         if rows.is_err() || files.is_err() {
             tracing::warn!(
                 container = id,
-                "cannot clean up a failed import: its files remain until the next start"
+                "cannot clean up a failed import: its files remain for an hour"
             );
         }
     }

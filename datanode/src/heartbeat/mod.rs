@@ -288,7 +288,7 @@ impl Endpoint {
             pipeline_actions: node.pipelines.actions(),
             close_containers,
             known_secret_keys_version: self.keys_version,
-            report: Some(report::datanode(&shared, ticket)),
+            report: Some(report::datanode(&shared, ticket, self.commands.repairing())),
             incarnation: self.incarnation,
             sequence: self.next_number(),
         };

@@ -90,7 +90,11 @@ async fn storage(node: Arc<Node>) -> Vec<StorageReport> {
 }
 
 /// Describes the datanode from memory.
-pub(super) fn datanode(heartbeats: &Heartbeats, heartbeat_ticket: u64) -> DatanodeReport {
+pub(super) fn datanode(
+    heartbeats: &Heartbeats,
+    heartbeat_ticket: u64,
+    repairing: Vec<i64>,
+) -> DatanodeReport {
     let Heartbeats {
         node,
         transport,
@@ -113,6 +117,7 @@ pub(super) fn datanode(heartbeats: &Heartbeats, heartbeat_ticket: u64) -> Datano
         supports_trim: true,
         max_layout_version: crate::storage_dirs::MAX_SCM_LAYOUT,
         heartbeat_ticket,
+        repairing,
         revision: heartbeats.revision.to_owned(),
         layout_version: crate::storage_dirs::LAYOUT_VERSION,
         stalled: stalled

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ozone_proto::hdds::datanode::Result as Code;
 use ozone_proto::scm::import_container_part::Part;
-use ozone_proto::scm::{ImportContainerPart, ImportHeader};
+use ozone_proto::scm::{
+    ImportContainerPart, ImportHeader, KeptChunk, ListKeptRequest, ListKeptResponse,
+};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
@@ -38,7 +40,19 @@ pub(crate) async fn export_container(node: &Arc<Node>, id: i64, address: &str) -
     let _export_guard = run_blocking(move || Ok(copied.begin_export())).await?;
     let (parts, outgoing) = mpsc::channel(QUEUE_CAPACITY);
     let mut client = node.peers.client(address)?;
-    let sending = send(&container, parts);
+    let listing = client.list_kept(
+        node.peers
+            .request((id, 0), ListKeptRequest { container_id: id }),
+    );
+    // An older release does not know the call.
+    let kept = match tokio::time::timeout(super::RPC_TIMEOUT, listing).await {
+        Ok(Ok(kept)) => kept.into_inner(),
+        _ => ListKeptResponse::default(),
+    };
+    if !kept.lengths.is_empty() {
+        tracing::info!(container = id, "resuming an interrupted copy");
+    }
+    let sending = send(node, &container, parts, &kept);
     let importing =
         client.import_container(node.peers.request((id, 0), ReceiverStream::new(outgoing)));
     let (sent, imported) = tokio::join!(sending, importing);
@@ -60,7 +74,12 @@ pub(crate) async fn export_container(node: &Arc<Node>, id: i64, address: &str) -
     }
 }
 
-async fn send(container: &Arc<Container>, parts: Parts) -> OpResult<()> {
+async fn send(
+    node: &Node,
+    container: &Arc<Container>,
+    parts: Parts,
+    kept: &ListKeptResponse,
+) -> OpResult<()> {
     let (descriptor, counters) = (container.descriptor(), container.counters());
     let header = ImportHeader {
         container_id: descriptor.id,
@@ -84,7 +103,8 @@ async fn send(container: &Arc<Container>, parts: Parts) -> OpResult<()> {
             return Ok(());
         };
         for (local, row) in page {
-            if !send_block(container, &parts, local, row).await? {
+            let kept = kept.lengths.get(&local).copied().unwrap_or(0);
+            if !send_block(node, container, &parts, local, row, kept).await? {
                 return Ok(());
             }
         }
@@ -95,12 +115,14 @@ async fn send(container: &Arc<Container>, parts: Parts) -> OpResult<()> {
     }
 }
 
-/// Returns false if the receiver closed the stream.
+/// Returns false if the receiver closed the stream. It already has the first `kept` bytes.
 async fn send_block(
+    node: &Node,
     container: &Arc<Container>,
     parts: &Parts,
     local: i64,
     row: BlockRow,
+    kept: u64,
 ) -> OpResult<bool> {
     let chunks = on_container(container, Lane::Read, move |c| c.chunks(local)).await?;
     let block = row.to_wire(local, &chunks);
@@ -111,6 +133,13 @@ async fn send_block(
         if chunk.live_len() == 0 {
             continue;
         }
+        if chunk.end() <= kept && container.missing_from(local).is_none() {
+            if !send_part(parts, Part::Kept(KeptChunk {})).await {
+                return Ok(false);
+            }
+            continue;
+        }
+        node.repair_bandwidth.acquire(chunk.live_len()).await;
         let read = on_container(container, Lane::Read, move |container| {
             let verified = container.read_live(local, &chunk);
             if verified.is_err() {

@@ -1,5 +1,6 @@
 //! Imports a container replica from another datanode.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ozone_proto::hdds::datanode::Result as Code;
@@ -14,7 +15,7 @@ use crate::node::{Node, run_blocking};
 use crate::tokens::Access;
 use crate::volume::Volume;
 
-/// Checks the token, receives a whole container and adds it to this datanode. Cleans up after a failure.
+/// Checks the token, receives a whole container and adds it to this datanode.
 pub(super) async fn import_container(
     node: &Arc<Node>,
     token: Option<String>,
@@ -30,7 +31,10 @@ pub(super) async fn import_container(
         .check_container(token.as_deref(), id, Access::Copy)?;
     let containers = node.containers.clone();
     let importing = run_blocking(move || containers.begin_import(id)).await?;
-    let volume = node.volumes()?.choose(1)?;
+    let volume = match find_interrupted(node, id).await? {
+        Some((volume, _)) => volume,
+        None => node.volumes()?.choose(1)?,
+    };
     if node.containers.find(id).is_some() {
         let text = format!("container {id} has returned to this datanode with its disk");
         return Err(OpError::new(Code::ContainerExists, text));
@@ -38,13 +42,16 @@ pub(super) async fn import_container(
     let begun = volume.clone();
     let received = async {
         let incoming = run_blocking(move || ContainerImport::begin(begun, &header)).await?;
-        receive(&volume, incoming, parts).await
+        receive(node, &volume, incoming, parts).await
     };
     let container = match received.await {
         Ok(container) => container,
         Err(error) => {
+            let may_resume = error.code != Code::DiskOutOfSpace && volume.failure().is_none();
             run_blocking(move || {
-                ContainerImport::abandon(&volume, id);
+                if !may_resume || ContainerImport::suspend(&volume, id).is_err() {
+                    ContainerImport::abandon(&volume, id);
+                }
                 Ok(())
             })
             .await?;
@@ -70,6 +77,22 @@ pub(super) async fn import_container(
     })
 }
 
+/// Returns the volume that holds an interrupted import of the container, and the lengths of its block files.
+pub(super) async fn find_interrupted(
+    node: &Node,
+    id: i64,
+) -> OpResult<Option<(Arc<Volume>, BTreeMap<i64, u64>)>> {
+    let mut volumes: Vec<_> = node.volumes()?.iter().collect();
+    volumes.retain(|it| it.failure().is_none() && !it.is_stalled());
+    run_blocking(move || {
+        Ok(volumes.into_iter().find_map(|volume| {
+            let kept = ContainerImport::kept_files(&volume, id);
+            (!kept.is_empty()).then_some((volume, kept))
+        }))
+    })
+    .await
+}
+
 async fn next(parts: &mut Streaming<ImportContainerPart>) -> OpResult<Option<Part>> {
     let broken = |status: tonic::Status| OpError::new(Code::IoException, status.to_string());
     Ok(parts
@@ -80,16 +103,21 @@ async fn next(parts: &mut Streaming<ImportContainerPart>) -> OpResult<Option<Par
 }
 
 async fn receive(
+    node: &Node,
     volume: &Arc<Volume>,
     mut incoming: ContainerImport,
     mut parts: Streaming<ImportContainerPart>,
 ) -> OpResult<crate::container::Container> {
     while let Some(part) = next(&mut parts).await? {
+        if let Part::Data(data) = &part {
+            node.repair_bandwidth.acquire(data.len() as u64).await;
+        }
         let work = move || {
             match part {
                 Part::Header(_) => return Err(OpError::malformed("duplicate import header")),
                 Part::Block(block) => incoming.block(&block)?,
                 Part::Data(data) => incoming.data(&data)?,
+                Part::Kept(_) => incoming.keep_chunk()?,
             }
             Ok(incoming)
         };

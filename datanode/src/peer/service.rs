@@ -8,14 +8,15 @@ use ozone_proto::ranges::to_bounds;
 use ozone_proto::scm::datanode_peer_service_server::DatanodePeerService;
 use ozone_proto::scm::{
     FetchBlockRequest, FetchBlockResponse, ImportContainerPart, ImportContainerResponse,
-    ListCommitsRequest, ListCommitsResponse, SyncBlockRequest, SyncBlockResponse,
+    ListCommitsRequest, ListCommitsResponse, ListKeptRequest, ListKeptResponse, SyncBlockRequest,
+    SyncBlockResponse,
 };
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::TOKEN_METADATA_KEY;
-use super::import::import_container;
+use super::import::{find_interrupted, import_container};
 use crate::chunk::{Chunk, MAX_CHUNK};
 use crate::container::{DataStatus, ExpectedData};
 use crate::error::{OpError, OpResult};
@@ -168,6 +169,22 @@ impl DatanodePeerService for PeerService {
         page.await
             .map(Response::new)
             .map_err(|error| status(&error))
+    }
+
+    async fn list_kept(
+        &self,
+        request: Request<ListKeptRequest>,
+    ) -> Result<Response<ListKeptResponse>, Status> {
+        let id = request.get_ref().container_id;
+        let found = async {
+            self.node
+                .tokens
+                .check_container(token_of(&request), id, Access::Copy)?;
+            find_interrupted(&self.node, id).await
+        };
+        let found = found.await.map_err(|error| status(&error))?;
+        let lengths = found.into_iter().flat_map(|(_, kept)| kept).collect();
+        Ok(Response::new(ListKeptResponse { lengths }))
     }
 
     async fn import_container(

@@ -170,8 +170,14 @@ impl Volume {
     ) -> Result<Self, StartError> {
         let layout = VolumeLayout::new(&dir, &version.cluster_id, &version.storage_id);
         let tmp = layout.tmp();
-        disk.remove_dir_all(&tmp)
-            .map_err(StartError::io("empty", &tmp))?;
+        for entry in disk.list(&tmp).unwrap_or_default() {
+            let removed = match entry.info.is_dir {
+                true if entry.path == layout.imports() => continue,
+                true => disk.remove_dir_all(&entry.path),
+                false => disk.remove_file(&entry.path),
+            };
+            removed.map_err(StartError::io("empty", &tmp))?;
+        }
         check_database(&**disk, &layout)?;
         for dir in [tmp, layout.current(), layout.db()] {
             create_dir_durably(&**disk, &dir).map_err(StartError::io("create", &dir))?;

@@ -19,6 +19,7 @@ pub mod metric;
 pub mod names;
 pub mod net;
 mod properties;
+pub mod rate;
 pub mod request;
 pub mod rng;
 pub mod rotating_file;

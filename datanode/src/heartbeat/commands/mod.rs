@@ -11,7 +11,7 @@ mod replicate_container;
 mod transactions;
 mod trim_blocks;
 
-use std::collections::HashSet;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ozone_proto::scm::command::Body;
@@ -32,7 +32,8 @@ pub(super) struct Commands {
 
 struct Shared {
     node: Arc<Node>,
-    running: Mutex<HashSet<i64>>,
+    /// By command id, with the container that it repairs.
+    running: Mutex<BTreeMap<i64, Option<i64>>>,
     done: Mutex<Vec<CommandStatus>>,
     replications: Semaphore,
     deletions: Semaphore,
@@ -60,10 +61,36 @@ impl Commands {
     /// Starts commands, skipping duplicates of running commands.
     pub(super) fn start(&self, commands: Vec<Command>) {
         for command in commands {
-            if self.shared.running.lock().insert(command.id) {
+            let repaired = match &command.body {
+                Some(Body::ReplicateContainer(it)) => Some(it.container_id),
+                Some(Body::ReconcileContainer(it)) => Some(it.container_id),
+                Some(Body::ReconstructUnit(it)) => Some(it.container_id),
+                _ => None,
+            };
+            if self
+                .shared
+                .running
+                .lock()
+                .insert(command.id, repaired)
+                .is_none()
+            {
                 tokio::spawn(self.shared.clone().run(command));
             }
         }
+    }
+
+    /// Returns the containers whose repairs SCM should go on waiting for.
+    pub(super) fn repairing(&self) -> Vec<i64> {
+        if self.shared.node.repair_bandwidth.is_idle() {
+            return Vec::new();
+        }
+        self.shared
+            .running
+            .lock()
+            .values()
+            .flatten()
+            .copied()
+            .collect()
     }
 
     /// Returns the statuses of the commands that finished since the last call.
@@ -103,7 +130,7 @@ impl Shared {
             deferred_transactions,
         };
         self.done.lock().push(status);
-        let was_running = self.running.lock().remove(&id);
+        let was_running = self.running.lock().remove(&id).is_some();
         debug_assert!(was_running, "command {id} ran twice concurrently");
         self.node.trigger_heartbeat();
     }

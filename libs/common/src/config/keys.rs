@@ -233,14 +233,15 @@ pub const KEYS: &[KeySpec] = &[
     KeySpec::new("ozone.scm.heartbeat.thread.interval", "3s", Kind::Duration, "How often the SCM checks for missed heartbeats.").above_zero(),
     KeySpec::new("ozone.scm.datanode.pipeline.limit", "2", Kind::Int, "Maximum number of three-way pipelines of one datanode."),
     KeySpec::new("ozone.scm.pipeline.owner.container.count", "3", Kind::Int, "Open containers per data disk. A pipeline gets its share by ozone.scm.datanode.pipeline.limit, rounded up.").above_zero(),
+    KeySpec::new("ozone.scm.pipeline.rotation.containers", "512", Kind::Int, "Number of new containers in the cluster after which two pipelines exchange a member. 0: never."),
     KeySpec::new("ozone.scm.pipeline.creation.interval", "120s", Kind::Duration, "How often missing pipelines are created.").unused(),
     KeySpec::new("ozone.scm.pipeline.creation.auto.factor.one", "true", Kind::Bool, "Whether single-node pipelines are created automatically."),
     KeySpec::new("hdds.scm.init.default.layout.version", "0", Kind::Int, "The layout of a new SCM service, to rehearse a finalization. 0: the newest."),
     KeySpec::new("hdds.scm.safemode.enabled", "true", Kind::Bool, "Whether the SCM waits for reports before it allocates blocks."),
     KeySpec::new("hdds.scm.safemode.min.datanode", "1", Kind::Int, "Datanodes that must have registered before safe mode ends."),
     KeySpec::new("hdds.scm.safemode.threshold.pct", "0.99", Kind::Fraction, "Share of containers with a reported replica before safe mode ends."),
-    KeySpec::new("hdds.scm.replication.thread.interval", "300s", Kind::Duration, "How often every container's replicas are checked.").above_zero(),
-    KeySpec::new("hdds.scm.replication.event.timeout", "12m", Kind::Duration, "Timeout of a replication command.").above_zero(),
+    KeySpec::new("hdds.scm.replication.thread.interval", "300s", Kind::Duration, "How often the containers that are not closed and healthy are checked again.").above_zero(),
+    KeySpec::new("hdds.scm.replication.event.timeout", "12m", Kind::Duration, "Timeout of a replication command, unless its datanode is still working on it.").above_zero(),
     KeySpec::new("hdds.scm.replication.datanode.replication.limit", "20", Kind::Int, "Maximum number of concurrent replication commands per datanode."),
 
     // Datanodes.
@@ -262,10 +263,11 @@ pub const KEYS: &[KeySpec] = &[
     KeySpec::new("hdds.datanode.failed.data.volumes.tolerated", "0", Kind::Int, "Number of failed or unmounted disks with which a datanode still starts, and passes its health check."),
     KeySpec::new("hdds.datanode.metadata.rocksdb.cache.size", "64MB", Kind::Size, "Block cache shared by the databases of a datanode."),
     KeySpec::new("hdds.datanode.replication.streams.limit", "10", Kind::Int, "Maximum number of concurrent container transfers.").above_zero(),
+    KeySpec::new("hdds.datanode.replication.bytes.per.second", "256MB", Kind::Size, "Data that a datanode sends and receives each second for repairs and moves.").above_zero(),
     KeySpec::new("hdds.container.scrub.enabled", "true", Kind::Bool, "Whether data at rest is verified in the background."),
     KeySpec::new("hdds.container.scrub.data.scan.interval", "7d", Kind::Duration, "How often all data at rest is verified.").above_zero(),
     KeySpec::new("hdds.container.scrub.metadata.scan.interval", "3h", Kind::Duration, "How often all container metadata is verified.").unused(),
-    KeySpec::unset("hdds.container.scrub.volume.bytes.per.second", Kind::Size, "Read rate limit of the scrubber, per disk and second; defaults to the rate that the scan interval needs, between 5MB and 64MB.").above_zero(),
+    KeySpec::unset("hdds.container.scrub.volume.bytes.per.second", Kind::Size, "Read rate limit of the scrubber, per disk and second; defaults to the rate that the scan interval needs, and at least 5MB.").above_zero(),
     KeySpec::new("ozone.domain.socket.path", "", Kind::Text, "Unix socket on which a datanode passes open block files to clients of the same machine.").unused(),
 
     // Clients.

@@ -7,13 +7,13 @@ use std::time::Duration;
 use anyhow::Result;
 use futures::future::try_join_all;
 use ozone_common::backoff::Backoff;
+use ozone_common::rate::RateLimit;
 use ozone_proto::fsck::fsck_request::Query;
 use ozone_proto::fsck::{Block, BlockUse, ListExtents, ListReferenced, MAX_ITEMS};
 use tokio::time::{Instant, sleep};
 
 use super::FsckArgs;
 use super::cluster::Cluster;
-use super::rate::RateLimit;
 use super::report::Report;
 use super::unreferenced::Candidates;
 use super::verifier::{Damage, Need, Verdict, Verifier};

@@ -4,7 +4,6 @@ mod check;
 mod cluster;
 mod losses;
 mod plan;
-mod rate;
 mod report;
 mod unreferenced;
 mod verifier;

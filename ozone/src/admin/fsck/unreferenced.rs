@@ -9,13 +9,13 @@ use std::time::Duration;
 use anyhow::Result;
 use futures::{StreamExt, stream};
 use ozone_client::data::BlockError;
+use ozone_common::rate::RateLimit;
 use ozone_proto::fsck::{Block, BlockPage, BlockUse, ListQueued};
 use ozone_proto::hdds::datanode::Result as Code;
 use tokio::time::{Instant, sleep};
 
 use super::FsckArgs;
 use super::cluster::Cluster;
-use super::rate::RateLimit;
 use super::report::Report;
 use super::verifier::CONCURRENCY;
 

@@ -7,6 +7,7 @@ use anyhow::Result;
 use futures::{StreamExt, stream};
 use ozone_client::data::BlockError;
 use ozone_client::data::ContainerReplica;
+use ozone_common::rate::RateLimit;
 use ozone_proto::fsck::{
     Block, BlockCheck, BlockState, MAX_ITEMS, MAX_VERIFIED_BLOCKS, MAX_VERIFIED_BYTES,
 };
@@ -15,7 +16,6 @@ use ozone_proto::hdds::datanode::Result as Code;
 use tokio::sync::Mutex;
 
 use super::cluster::{Cluster, Container};
-use super::rate::RateLimit;
 
 /// Replicas that are asked at the same time.
 pub(super) const CONCURRENCY: usize = 32;

@@ -1,4 +1,4 @@
-//! The rate limits of a check.
+//! A limit on work per second.
 
 use std::time::Duration;
 
@@ -8,7 +8,9 @@ use tokio::time::{Instant, sleep_until};
 /// The work of this period may start at once.
 const BURST: Duration = Duration::from_millis(100);
 
-pub(super) struct RateLimit {
+/// Admits its callers in order of arrival.
+#[derive(Debug)]
+pub struct RateLimit {
     per_second: u64,
     /// The time by which all admitted work is paid for.
     paid_at: Mutex<Instant>,
@@ -16,7 +18,7 @@ pub(super) struct RateLimit {
 
 impl RateLimit {
     /// `per_second` must not be 0.
-    pub(super) fn new(per_second: u64) -> Self {
+    pub fn new(per_second: u64) -> Self {
         Self {
             per_second,
             paid_at: Mutex::new(Instant::now()),
@@ -24,7 +26,7 @@ impl RateLimit {
     }
 
     /// Waits until `amount` more units keep within the rate.
-    pub(super) async fn acquire(&self, amount: u64) {
+    pub async fn acquire(&self, amount: u64) {
         let mut paid_at = self.paid_at.lock().await;
         let cost = Duration::from_secs_f64(amount as f64 / self.per_second as f64);
         let now = Instant::now();
