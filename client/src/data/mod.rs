@@ -108,10 +108,15 @@ impl Data {
     ) -> FileWriter {
         let key = PoolKey::new(bucket, replication);
         let pool = session.pool(key, &self.env);
+        let striped = session.pool(key.striped(), &self.env);
         let (secret, session) = (pool.new_secret(), session.clone());
         FileWriter::new(
             self.env.datanodes.clone(),
-            SessionAllocator { session, pool },
+            SessionAllocator {
+                session,
+                pool,
+                striped,
+            },
             secret,
             self.env.config.inline_limit,
         )

@@ -1,7 +1,7 @@
 //! Preallocated blocks, so that a small file needs no allocation call of its own.
 //!
 //! One pool serves all writers of a session with the same bucket and replication. The batch size doubles up to a limit,
-//! and the next allocation starts before the pool is empty.
+//! and the next allocation starts before the pool is empty. With erasure coding, a second pool holds the striped blocks.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use ozone_blockio::{ExcludeList, LocatedBlock};
 use ozone_common::request::carry;
-use ozone_model::Redundancy;
+use ozone_model::{Redundancy, Scheme};
 use ozone_proto::namespace::{AllocateBlocksRequest, BlockLocation, BlockSource, DirRef, Secret};
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -31,6 +31,7 @@ const RELEASE_BATCH: usize = 1000;
 pub(crate) struct PoolKey {
     bucket: DirRef,
     replication: Option<Redundancy>,
+    is_striped: bool,
 }
 
 impl PoolKey {
@@ -41,6 +42,14 @@ impl PoolKey {
         Self {
             bucket,
             replication,
+            is_striped: false,
+        }
+    }
+
+    pub(super) fn striped(self) -> Self {
+        Self {
+            is_striped: true,
+            ..self
         }
     }
 }
@@ -55,6 +64,8 @@ pub(crate) struct BlockPool {
     done: Mutex<Vec<BlockSource>>,
     /// Until this time, every pipeline is assumed to have an excluded member.
     degraded_until: Mutex<Option<Instant>>,
+    /// A block of the latest allocation, which tells the redundancy.
+    latest: Mutex<Option<Arc<LocatedBlock>>>,
     /// Size of the next allocation. The lock is held during an allocation.
     batch: tokio::sync::Mutex<u32>,
 }
@@ -73,6 +84,7 @@ impl BlockPool {
             env,
             ready: Mutex::default(),
             done: Mutex::default(),
+            latest: Mutex::default(),
             degraded_until: Mutex::default(),
             batch: tokio::sync::Mutex::new(BATCH_SIZE.0),
         })
@@ -121,6 +133,14 @@ impl BlockPool {
         }
         self.put_back(location);
         None
+    }
+
+    /// Returns the scheme for which the blocks are staged, if any.
+    pub(super) async fn scheme(self: &Arc<Self>) -> Result<Option<Scheme>> {
+        if self.latest.lock().is_none() {
+            self.put_back(self.take().await?);
+        }
+        Ok(self.latest.lock().as_ref().and_then(|it| it.staged_for()))
     }
 
     pub(super) async fn throttle(&self, bytes: usize) {
@@ -249,16 +269,24 @@ impl BlockPool {
             exclude: self.exclude_list().list(),
             replication: self.key.replication.map(Into::into),
             allocated: Vec::new(),
-            striped: false,
+            striped: self.key.is_striped,
         };
         let mut response = self.namespace.allocate_blocks(request.clone()).await;
-        if matches!(response, Err(ClientError::Om { .. })) && request.exclude.take().is_some() {
+        if self.key.is_striped
+            && let Err(error) = &response
+        {
+            tracing::info!(%error, "no striped block is available: staging the data");
+            *self.degraded_until.lock() = Some(Instant::now() + DEGRADED_PERIOD);
+        } else if matches!(response, Err(ClientError::Om { .. }))
+            && request.exclude.take().is_some()
+        {
             response = self.namespace.allocate_blocks(request).await;
         }
         let locations = response?.iter().map(locate).collect::<Result<Vec<_>>>()?;
         for location in &locations {
             self.exclude_list().update_addresses(location);
         }
+        *self.latest.lock() = locations.first().cloned();
         let healthy = locations
             .iter()
             .any(|location| !self.exclude_list().has(location));

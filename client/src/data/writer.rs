@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use ozone_blockio::{BlockAllocator, BlockWriter, LocatedBlock};
+use ozone_model::Scheme;
 use ozone_proto::namespace::BlockSource;
 
 use super::pool::BlockPool;
@@ -17,6 +18,7 @@ pub type FileWriter = BlockWriter<SessionAllocator>;
 pub struct SessionAllocator {
     pub(super) session: Arc<Session>,
     pub(super) pool: Arc<BlockPool>,
+    pub(super) striped: Arc<BlockPool>,
 }
 
 impl BlockAllocator for SessionAllocator {
@@ -38,6 +40,14 @@ impl BlockAllocator for SessionAllocator {
         self.pool.take_healthy().await
     }
 
+    async fn scheme(&self) -> Result<Option<Scheme>> {
+        self.pool.scheme().await
+    }
+
+    async fn take_striped(&self) -> Option<Arc<LocatedBlock>> {
+        self.striped.take_healthy().await
+    }
+
     async fn throttle(&self, bytes: usize) {
         self.pool.throttle(bytes).await;
     }
@@ -52,6 +62,7 @@ impl BlockAllocator for SessionAllocator {
 
     fn discard(&self) {
         self.pool.discard();
+        self.striped.discard();
     }
 
     fn finished(&self, blocks: Vec<BlockSource>) {

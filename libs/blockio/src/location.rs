@@ -34,6 +34,7 @@ pub struct LocatedBlock {
     pub(crate) members: Vec<Member>,
     /// Set if the block is striped. Each member then has a unit.
     pub(crate) scheme: Option<Scheme>,
+    pub(crate) staged_for: Option<Scheme>,
 }
 
 impl LocatedBlock {
@@ -79,6 +80,7 @@ impl LocatedBlock {
             token: location.token.clone(),
             members,
             scheme,
+            staged_for: pipeline.staged_for.as_ref().and_then(Scheme::from_config),
         })
     }
 
@@ -92,9 +94,17 @@ impl LocatedBlock {
         }
     }
 
-    /// Returns the quorum size.
+    /// Returns the scheme of the files, if the block was allocated for staged data.
+    pub fn staged_for(&self) -> Option<Scheme> {
+        self.staged_for
+    }
+
+    /// Returns the number of members that must acknowledge a write of a replicated block.
     pub(crate) fn quorum(&self) -> usize {
-        self.members.len() / 2 + 1
+        match self.staged_for {
+            Some(_) => self.members.len(),
+            None => self.members.len() / 2 + 1,
+        }
     }
 
     pub(crate) fn index(&self, uuid: &str) -> Option<usize> {

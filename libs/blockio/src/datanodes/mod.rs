@@ -1,6 +1,7 @@
 //! Connections to datanodes, and their recent failures.
 
 mod call;
+mod down;
 mod exclude_list;
 pub(crate) mod local;
 mod progress;

@@ -46,6 +46,7 @@ mod tests {
         let range = |(local, token, offset, length): (u64, &str, u64, u64)| BlockRange {
             location: Arc::new(LocatedBlock {
                 scheme: None,
+                staged_for: None,
                 container: 1,
                 local,
                 pipeline: String::new(),

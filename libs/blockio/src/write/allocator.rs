@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use ozone_model::Scheme;
 use ozone_proto::namespace::BlockSource;
 
 use crate::error::BlockError;
@@ -18,11 +19,17 @@ pub trait BlockAllocator: Send + Sync {
     /// Whether no later allocation can succeed after `error`.
     fn is_fatal(error: &Self::Error) -> bool;
 
-    /// Returns a block to write to. Its pipeline may be excluded if there is no other.
+    /// Returns a replicated block. Its pipeline may be excluded if there is no other.
     fn take(&self) -> impl Future<Output = Result<Arc<LocatedBlock>, Self::Error>> + Send;
 
-    /// Returns a block that the exclude list does not affect, if one is available.
+    /// Returns a replicated block that the exclude list does not affect, if one is available.
     fn take_healthy(&self) -> impl Future<Output = Option<Arc<LocatedBlock>>> + Send;
+
+    /// Returns the scheme, if the data is to be erasure coded. The first call allocates blocks.
+    fn scheme(&self) -> impl Future<Output = Result<Option<Scheme>, Self::Error>> + Send;
+
+    /// Returns a striped block, unless too few datanodes are available. Its redundancy differs if the bucket's has changed.
+    fn take_striped(&self) -> impl Future<Output = Option<Arc<LocatedBlock>>> + Send;
 
     /// Waits until `bytes` more may be sent. Cancel safe.
     fn throttle(&self, bytes: usize) -> impl Future<Output = ()> + Send;

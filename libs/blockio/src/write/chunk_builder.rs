@@ -148,7 +148,7 @@ fn runs(parts: &[(u64, Bytes)]) -> Vec<Run> {
     runs
 }
 
-fn checksum_data(data: &[u8], bytes_per_checksum: u32) -> ChecksumData {
+pub(super) fn checksum_data(data: &[u8], bytes_per_checksum: u32) -> ChecksumData {
     let checksums = Checksums::compute(data, bytes_per_checksum);
     let all: Bytes = checksums.to_be_bytes().concat().into();
     ChecksumData {

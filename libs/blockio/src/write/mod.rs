@@ -1,9 +1,13 @@
 //! Writes of blocks: a stream over many blocks, or one block from memory.
 
 mod allocator;
+mod block;
 mod chunk_builder;
 mod pipeline;
+mod route;
 mod short_circuit;
+mod stripe;
+mod target;
 mod writer;
 
 use std::sync::Arc;
@@ -14,14 +18,16 @@ use ozone_proto::namespace::{BlockLocation, BlockSource, extent::Source};
 use crate::datanodes::Datanodes;
 use crate::error::{BlockError, Result};
 use crate::location::LocatedBlock;
+use block::{OpenBlock, Progress};
 use chunk_builder::ChunkBuilder;
-use pipeline::{PipelineWriter, Progress};
+use pipeline::PipelineWriter;
+use stripe::StripeWriter;
 
 pub use allocator::BlockAllocator;
 pub use chunk_builder::inline_extents;
 pub use writer::BlockWriter;
 
-/// Writes `data` as the whole of a block, and makes it durable on a quorum. After an error, the caller must retry
+/// Writes `data` as the whole of a block, and makes it durable. After an error, the caller must retry
 /// with a new block.
 pub async fn write_block(
     datanodes: &Arc<Datanodes>,
@@ -44,17 +50,35 @@ pub async fn write_block_with_window(
     mut data: Bytes,
     window: u32,
 ) -> Result<BlockSource> {
-    let mut block = PipelineWriter::new(datanodes.clone(), Arc::new(LocatedBlock::new(location)?));
-    let mut builder = ChunkBuilder::default();
+    let (location, mut builder) = (
+        Arc::new(LocatedBlock::new(location)?),
+        ChunkBuilder::default(),
+    );
+    let size = location
+        .scheme
+        .map_or(datanodes.config.chunk_size, |it| it.cell() as usize);
+    let mut chunks = (0..data.len().div_ceil(size)).map(|_| {
+        builder.push(0, data.split_to(data.len().min(size)));
+        builder.build(0, window)
+    });
+    if let Some(scheme) = location.scheme {
+        let mut block = StripeWriter::new(datanodes.clone(), location, scheme, window)?;
+        while chunks.len() > 0 {
+            block.send(chunks.by_ref().take(scheme.data()).collect());
+            tokio::task::yield_now().await;
+        }
+        return commit(block).await;
+    }
+    let mut block = PipelineWriter::new(datanodes.clone(), location);
     block.prepare().await;
-    while !data.is_empty() {
-        builder.push(
-            0,
-            data.split_to(data.len().min(datanodes.config.chunk_size)),
-        );
-        block.send(builder.build(0, window));
+    for chunk in chunks {
+        block.send(chunk);
         tokio::task::yield_now().await;
     }
+    commit(block).await
+}
+
+async fn commit(mut block: impl OpenBlock) -> Result<BlockSource> {
     let mut last = None;
     while block.has_uncommitted() {
         match block.progress().await {

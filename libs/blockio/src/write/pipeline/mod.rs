@@ -3,7 +3,7 @@
 //! Chunks go to one member, which forwards them. `PutBlock` goes to the pipeline's leader and commits them: they are
 //! then durable on a quorum. The client keeps each chunk in memory until then. When a member fails, the write continues
 //! through another one as long as a quorum remains. Otherwise the block is abandoned, and the file writer sends its
-//! uncommitted chunks to a new block.
+//! uncommitted chunks to a new block. The quorum of a staged block is all members.
 
 mod put;
 mod requests;
@@ -12,9 +12,9 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use ozone_proto::hdds::datanode::container_command_response_proto::Body as ResponseBody;
 use ozone_proto::hdds::datanode::{ContainerCommandResponseProto as Response, Result as Code};
-use ozone_proto::namespace::{BlockSource, Extent};
 use ozone_rpc::liveness::Liveness;
 use tokio::time::Instant;
 
@@ -22,12 +22,10 @@ use crate::datanodes::Datanodes;
 use crate::datanodes::streams::PendingCall;
 use crate::error::{BlockError, Result};
 use crate::location::{LocatedBlock, Member};
+use crate::write::block::{Abandoned, OpenBlock, Progress, is_seal_due};
 use crate::write::chunk_builder::Chunk;
 use crate::write::short_circuit::{LocalWrite, ShortCircuit};
 use put::{Put, PutState};
-
-/// A sequential block is sealed at this multiple of the seal age: a file in one block can be read by passthrough.
-const SEQUENTIAL_AGE_FACTOR: u32 = 20;
 
 #[derive(Debug)]
 pub(super) struct PipelineWriter {
@@ -67,24 +65,6 @@ enum ChunkState {
     LocalWrite(LocalWrite),
     Sending(PendingCall),
     Stored,
-}
-
-/// The outcome of one step of a block write.
-#[derive(Debug)]
-pub(super) enum Progress {
-    /// A chunk was stored or a request is being retried. No further bytes are durable.
-    Stored,
-    /// These bytes are durable.
-    Durable(Vec<DurableExtent>),
-    /// The block has failed and accepts no more writes.
-    Failed(BlockError),
-}
-
-/// One durable run of a chunk, ready to be committed to the OM.
-#[derive(Debug)]
-pub(super) struct DurableExtent {
-    pub(super) seq: u64,
-    pub(super) extent: Extent,
 }
 
 enum Reply {
@@ -134,38 +114,9 @@ impl PipelineWriter {
         Self { uncached, ..self }
     }
 
-    pub(super) fn location(&self) -> &Arc<LocatedBlock> {
-        &self.location
-    }
-
     /// Returns the block offset of the next chunk, or `None` if the block is sealed.
     pub(super) fn next_offset(&self) -> Option<u64> {
         (!self.full).then_some(self.length)
-    }
-
-    /// Returns a reference to the end of the durable data.
-    pub(super) fn durable_end(&self) -> BlockSource {
-        BlockSource {
-            offset: self
-                .uncommitted
-                .front()
-                .map_or(self.length, |sent| sent.offset),
-            ..self.location.source()
-        }
-    }
-
-    /// Seals a block that is old, or that is long and holds scattered writes.
-    pub(super) fn seal_if_due(&mut self, is_scattered: bool) {
-        let (config, age) = (&self.datanodes.config, self.opened.elapsed());
-        self.full |= if is_scattered {
-            self.length >= config.seal_size || age >= config.seal_age
-        } else {
-            age >= config.seal_age * SEQUENTIAL_AGE_FACTOR
-        };
-    }
-
-    pub(super) fn is_untouched(&self) -> bool {
-        self.length == 0
     }
 
     pub(super) fn has_capacity(&self, bytes: usize) -> bool {
@@ -175,11 +126,6 @@ impl PipelineWriter {
     /// Stops accepting chunks.
     pub(super) fn seal(&mut self) {
         self.full = true;
-    }
-
-    /// Whether the block is full and all its chunks are committed.
-    pub(super) fn is_finished(&self) -> bool {
-        self.full && self.uncommitted.is_empty() && self.put.is_none()
     }
 
     /// Whether a new block may reach more members, because a member has just failed, has recovered or has moved.
@@ -232,33 +178,25 @@ impl PipelineWriter {
         });
     }
 
-    /// Returns the lowest uncommitted sequence number. Chunks resent from a failed block may follow newer ones.
-    pub(super) fn first_uncommitted(&self) -> Option<u64> {
-        self.uncommitted.iter().map(|sent| sent.chunk.seq).min()
-    }
-
-    pub(super) fn uncommitted_bytes(&self) -> usize {
-        self.uncommitted
-            .iter()
-            .map(|sent| sent.chunk.data.len())
-            .sum()
-    }
-
-    pub(super) fn has_uncommitted(&self) -> bool {
-        !self.uncommitted.is_empty()
-    }
-
-    /// Whether a request or a local write is in flight.
-    pub(super) fn is_waiting(&self) -> bool {
-        self.put.is_some()
-            || self
-                .uncommitted
-                .iter()
-                .any(|s| !matches!(s.state, ChunkState::Stored))
+    /// Like [`step`](Self::step), but fails as soon as any member is down.
+    async fn step_with_all_members(&mut self) -> Progress {
+        let (datanodes, location) = (self.datanodes.clone(), self.location.clone());
+        let progress = tokio::select! {
+            biased;
+            progress = self.step() => progress,
+            (member, error) = datanodes.first_down(&location.members) => {
+                self.fail_over(member, &error);
+                Progress::Failed(error)
+            }
+        };
+        if matches!(progress, Progress::Failed(_)) {
+            datanodes.exclude_while_down(&location.members);
+        }
+        progress
     }
 
     /// Waits for the next reply and handles it. Cancel safe.
-    pub(super) async fn progress(&mut self) -> Progress {
+    async fn step(&mut self) -> Progress {
         match self.reply().await {
             Reply::Chunk(index, Ok(response)) => self.chunk_stored(index, &response),
             Reply::Chunk(_, Err(error)) => self.chunk_failed(error),
@@ -277,21 +215,8 @@ impl PipelineWriter {
         }
     }
 
-    /// Returns the uncommitted chunks, to be written to another block.
-    pub(super) fn into_uncommitted(self) -> impl Iterator<Item = Chunk> {
-        self.uncommitted.into_iter().map(|sent| sent.chunk)
-    }
-
-    pub(super) fn liveness(&self) -> &[Arc<Liveness>] {
-        &self.liveness
-    }
-
-    pub(super) fn has_failed_member(&self) -> bool {
-        self.dead.contains(&true)
-    }
-
     /// Whether a quorum needs a member that is stalled.
-    pub(super) fn is_stalled(&self) -> bool {
+    fn is_stalled(&self) -> bool {
         let members = || 0..self.dead.len();
         let silent = members().filter(|index| self.is_silent(*index)).count();
         let live = members()
@@ -370,9 +295,12 @@ impl PipelineWriter {
         }
         if !enough {
             // The receiver may be the one that is cut off. As the latest failure, it is tried last for the next block.
-            self.datanodes
-                .exclude_list
-                .add_datanode(&members[self.writer].uuid);
+            // For staged data, avoiding the other members is enough, and keeps the receiver available for stripes.
+            if self.location.staged_for.is_none() {
+                self.datanodes
+                    .exclude_list
+                    .add_datanode(&members[self.writer].uuid);
+            }
             return Progress::Failed(BlockError::unavailable(self.description(), reason));
         }
         self.uncommitted[index].state = ChunkState::Stored;
@@ -426,6 +354,12 @@ impl PipelineWriter {
                     .add_pipeline(&self.location.pipeline),
                 // The leader found no quorum, which is not its own failure.
                 Code::IoException if (0..self.dead.len()).any(|index| self.is_silent(index)) => {}
+                // Any member may have caused it.
+                Code::IoException if self.location.staged_for.is_some() && self.put.is_some() => {
+                    self.datanodes
+                        .exclude_list
+                        .add_pipeline(&self.location.pipeline)
+                }
                 // The next block comes with a new token.
                 Code::BlockTokenVerificationFailed => {}
                 Code::DiskOutOfSpace | Code::IoException => self.datanodes.exclude_datanode(failed),
@@ -469,6 +403,68 @@ impl PipelineWriter {
 
     fn protocol(&self, what: &str) -> BlockError {
         BlockError::protocol(self.description(), what)
+    }
+}
+
+impl OpenBlock for PipelineWriter {
+    fn location(&self) -> &Arc<LocatedBlock> {
+        &self.location
+    }
+
+    fn uncommitted_bytes(&self) -> usize {
+        self.uncommitted
+            .iter()
+            .map(|sent| sent.chunk.data.len())
+            .sum()
+    }
+
+    fn first_uncommitted(&self) -> Option<u64> {
+        self.uncommitted.iter().map(|sent| sent.chunk.seq).min()
+    }
+
+    fn is_finished(&self) -> bool {
+        self.full && self.uncommitted.is_empty() && self.put.is_none()
+    }
+
+    fn is_waiting(&self) -> bool {
+        self.put.is_some()
+            || self
+                .uncommitted
+                .iter()
+                .any(|s| !matches!(s.state, ChunkState::Stored))
+    }
+
+    fn length(&self) -> u64 {
+        self.length
+    }
+
+    fn seal_if_due(&mut self, is_scattered: bool) {
+        self.full |= is_seal_due(
+            &self.datanodes.config,
+            self.length,
+            self.opened,
+            is_scattered,
+        );
+    }
+
+    fn put_if_due(&mut self, all: bool) {
+        self.put_stored(all);
+    }
+
+    fn progress(&mut self) -> BoxFuture<'_, Progress> {
+        match self.location.staged_for {
+            Some(_) => Box::pin(self.step_with_all_members()),
+            None => Box::pin(self.step()),
+        }
+    }
+
+    fn abandon(&mut self) -> Abandoned {
+        Abandoned {
+            chunks: self.uncommitted.drain(..).map(|sent| sent.chunk).collect(),
+            members: self.liveness.clone(),
+            is_stalled: self.is_stalled(),
+            has_failed_member: self.dead.contains(&true),
+        }
     }
 }
 

@@ -5,12 +5,11 @@ use ozone_proto::hdds::datanode::{ContainerCommandResponseProto as Response, Res
 use std::time::Duration;
 use tokio::time::Instant;
 
-use super::{ChunkState, PipelineWriter, Progress, requests};
+use super::{ChunkState, PipelineWriter};
 use crate::datanodes::streams::PendingCall;
 use crate::error::BlockError;
+use crate::write::block::{Progress, extents, put_threshold};
 
-/// Stored but uncommitted bytes that trigger a `PutBlock` without a flush.
-const PUT_THRESHOLD: usize = 16 << 20;
 /// Retry delay while the pipeline's leader is unknown.
 const ELECTION_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// Followers replace a dead leader within this time. One that they still name afterwards has another address.
@@ -36,8 +35,7 @@ pub(super) enum PutState {
 }
 
 impl PipelineWriter {
-    /// Sends a `PutBlock` once enough bytes are stored. With `all`, also once every chunk is stored.
-    pub(crate) fn put_if_due(&mut self, all: bool) {
+    pub(super) fn put_stored(&mut self, all: bool) {
         if self.put.is_some() {
             return;
         }
@@ -48,9 +46,7 @@ impl PipelineWriter {
         let (chunks, bytes) =
             stored.fold((0, 0), |(n, b), sent| (n + 1, b + sent.chunk.data.len()));
         let complete = chunks == self.uncommitted.len() && (all || self.full);
-        if chunks == 0
-            || !(complete || bytes >= PUT_THRESHOLD.min(self.datanodes.config.write_window / 2))
-        {
+        if chunks == 0 || !(complete || bytes >= put_threshold(&self.datanodes.config)) {
             return;
         }
         if complete {
@@ -91,7 +87,7 @@ impl PipelineWriter {
         let durable = self.uncommitted.drain(..put.chunks);
         Progress::Durable(
             durable
-                .flat_map(|sent| requests::extents(&location, &sent, bcsid))
+                .flat_map(|sent| extents(&location, &sent.chunk, sent.offset, bcsid))
                 .collect(),
         )
     }

@@ -1,15 +1,13 @@
-//! Builds the datanode requests for a block, and the extents of its committed chunks.
+//! Builds the datanode requests for a block.
 
 use ozone_proto::hdds::datanode::container_command_request_proto::Body;
 use ozone_proto::hdds::datanode::{
-    BlockData, ChunkInfo, ContainerCommandRequestProto as Request, PutBlockRequestProto, Type,
-    WriteChunkRequestProto,
+    BlockData, ChunkInfo, PutBlockRequestProto, WriteChunkRequestProto,
 };
-use ozone_proto::namespace::{BlockSource, Extent, extent::Source};
 
-use super::{DurableExtent, PipelineWriter, SentChunk};
-use crate::datanodes::streams::{Lane, PendingCall};
-use crate::location::LocatedBlock;
+use super::PipelineWriter;
+use crate::datanodes::streams::PendingCall;
+use crate::write::block;
 use crate::write::chunk_builder::Chunk;
 
 impl PipelineWriter {
@@ -29,12 +27,7 @@ impl PipelineWriter {
                 .collect(),
             ..Default::default()
         };
-        self.start(
-            self.writer,
-            Lane::Write,
-            Type::WriteChunk,
-            Body::WriteChunk(body),
-        )
+        self.start(self.writer, Body::WriteChunk(body))
     }
 
     pub(super) fn start_put(&self, chunks: usize, eof: bool) -> PendingCall {
@@ -61,61 +54,20 @@ impl PipelineWriter {
             short_circuit: put.clone().any(|sent| sent.in_place).then_some(true),
             stripes: None,
         };
-        self.start(
-            self.leader,
-            Lane::Commit,
-            Type::PutBlock,
-            Body::PutBlock(body),
-        )
+        self.start(self.leader, Body::PutBlock(body))
     }
 
-    fn start(&self, member: usize, lane: Lane, command: Type, body: Body) -> PendingCall {
-        let request = Request {
-            cmd_type: command.into(),
-            container_id: self.location.container as i64,
-            pipeline_id: Some(self.location.pipeline.clone()),
-            encoded_token: Some(self.location.token.clone()),
-            body: Some(body),
-            ..Default::default()
-        };
+    fn start(&self, member: usize, body: Body) -> PendingCall {
         let member = &self.location.members[member];
-        self.datanodes
-            .streams
-            .start(member, lane, request, self.datanodes.config.write_timeout)
+        block::start(&self.datanodes, &self.location, member, body)
     }
 
     fn chunk_info(&self, chunk: &Chunk, offset: u64) -> ChunkInfo {
-        ChunkInfo {
-            chunk_name: format!("{}_chunk_{offset}", self.location.local),
+        block::chunk_info(
+            &self.location,
             offset,
-            len: chunk.data.len() as u64,
-            metadata: Vec::new(),
-            checksum_data: chunk.checksums.clone(),
-            stripe_checksum: None,
-        }
+            chunk.data.len(),
+            chunk.checksums.clone(),
+        )
     }
-}
-
-/// Returns the extents of a committed chunk.
-pub(super) fn extents(location: &LocatedBlock, sent: &SentChunk, bcsid: u64) -> Vec<DurableExtent> {
-    let mut offset = sent.offset;
-    let secret = sent.chunk.secret.map(|secret| secret.moved(0, sent.offset));
-    let runs = sent.chunk.runs.iter().map(|run| {
-        let source = BlockSource {
-            offset,
-            bcsid,
-            secret,
-            ..location.source()
-        };
-        offset += run.length;
-        DurableExtent {
-            seq: sent.chunk.seq,
-            extent: Extent {
-                file_offset: run.file_offset,
-                length: run.length,
-                source: Some(Source::Block(source)),
-            },
-        }
-    });
-    runs.collect()
 }

@@ -6,6 +6,8 @@
 //!
 //! Invariant: a block is released only when it receives no more writes and all its extents are committed or abandoned.
 
+mod striping;
+
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,6 +17,7 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
 use ozone_common::backoff::Backoff;
 use ozone_common::disk::UNCACHED_WRITE_OFFSET;
+use ozone_model::Scheme;
 use ozone_proto::namespace::{BlockSource, Extent, Secret, extent::Source};
 use ozone_rpc::liveness::Liveness;
 use tokio::time::Instant;
@@ -24,8 +27,11 @@ use crate::error::BlockError;
 use crate::extents::{Overlay, part};
 use crate::location::LocatedBlock;
 use crate::write::allocator::BlockAllocator;
+use crate::write::block::{DurableExtent, Progress};
 use crate::write::chunk_builder::{Chunk, ChunkBuilder};
-use crate::write::pipeline::{DurableExtent, PipelineWriter, Progress};
+use crate::write::pipeline::PipelineWriter;
+use crate::write::route::Route;
+use crate::write::target::Target;
 
 /// Buffered bytes at which a chunk is built.
 const CHUNK_MIN: usize = 1 << 20;
@@ -44,11 +50,15 @@ pub struct BlockWriter<A: BlockAllocator> {
     allocator: A,
     inline_limit: usize,
     uncached: bool,
+    /// Set once the data is known to be erasure coded.
+    scheme: Option<Scheme>,
+    /// No stripes are written before this time.
+    stages_until: Option<Instant>,
     builder: ChunkBuilder,
     /// Chunks to send, oldest first.
     queue: VecDeque<Chunk>,
-    /// Open blocks, oldest first. New chunks go to the last one.
-    blocks: VecDeque<PipelineWriter>,
+    /// Open blocks, oldest first. New chunks go to the last one of their kind.
+    blocks: VecDeque<Target>,
     /// Sealed or failed blocks that are not released yet.
     used: Vec<BlockSource>,
     /// The blocks with durable data that the caller has not committed, and the sequence number of their last chunk.
@@ -69,6 +79,8 @@ pub struct BlockWriter<A: BlockAllocator> {
     is_out_of_space: bool,
     /// The members of the latest failed block.
     failed_pipeline: Vec<Arc<Liveness>>,
+    /// Whether that block was staged.
+    needs_all_members: bool,
     backoff: Backoff,
     /// The pause before a new block, after the latest failure.
     retry_delay: Duration,
@@ -89,6 +101,8 @@ impl<A: BlockAllocator> BlockWriter<A> {
             allocator,
             inline_limit,
             uncached: false,
+            scheme: None,
+            stages_until: None,
             queue: VecDeque::new(),
             blocks: VecDeque::new(),
             used: Vec::new(),
@@ -103,6 +117,7 @@ impl<A: BlockAllocator> BlockWriter<A> {
             failures: 0,
             failing_since: None,
             failed_pipeline: Vec::new(),
+            needs_all_members: false,
             backoff: Backoff::new(BACKOFF.0, BACKOFF.1),
             retry_delay: Duration::ZERO,
         }
@@ -126,6 +141,7 @@ impl<A: BlockAllocator> BlockWriter<A> {
             while !data.is_empty() {
                 self.allocator.check()?;
                 self.wait_for_window().await?;
+                self.update_scheme(data.len()).await?;
                 let piece = data.split_to(self.piece(data.len()));
                 let length = piece.len();
                 self.builder.push(at, piece);
@@ -150,7 +166,7 @@ impl<A: BlockAllocator> BlockWriter<A> {
         self.seal_chunk();
     }
 
-    /// Makes all written data durable on a quorum of datanodes, and returns the new extents to commit. A small flush
+    /// Makes all written data durable on the datanodes, and returns the new extents to commit. A small flush
     /// returns inline extents instead. After an error, the data stays buffered and the next flush retries it.
     pub fn flush(&mut self) -> BoxFuture<'_, Result<Vec<Extent>, A::Error>> {
         Box::pin(async move {
@@ -204,7 +220,9 @@ impl<A: BlockAllocator> BlockWriter<A> {
         Box::pin(async move {
             self.allocator.check()?;
             while self.uncommitted > 0 && !self.has_durable() {
-                self.advance(false).await?;
+                // The oldest chunks may be held for a stripe, which no write can complete now.
+                let is_idle = !self.blocks.iter().any(|block| block.has_uncommitted());
+                self.advance(is_idle && self.scheme.is_some()).await?;
                 self.wait().await?;
             }
             // Keep the pipeline busy while the caller commits these extents.
@@ -227,7 +245,7 @@ impl<A: BlockAllocator> BlockWriter<A> {
     }
 
     fn seal_if_due(&mut self) {
-        if let Some(block) = self.blocks.back_mut() {
+        for block in &mut self.blocks {
             block.seal_if_due(self.is_scattered);
         }
         self.retire();
@@ -252,7 +270,7 @@ impl<A: BlockAllocator> BlockWriter<A> {
         let sent = self
             .blocks
             .iter()
-            .filter_map(PipelineWriter::first_uncommitted);
+            .filter_map(|block| block.first_uncommitted());
         let waiting = self.queue.front().map(|chunk| chunk.seq);
         sent.chain(waiting).min().unwrap_or(u64::MAX)
     }
@@ -275,20 +293,26 @@ impl<A: BlockAllocator> BlockWriter<A> {
         overlay.into_extents()
     }
 
-    /// Returns the number of written bytes that are not durable yet.
+    /// Returns the number of written bytes that are not durable yet, plus their parity in memory.
     pub fn pending(&self) -> usize {
-        self.builder.len() + self.uncommitted
+        let parity = self.blocks.iter().map(|block| match block {
+            Target::Striped(block) => block.parity_bytes(),
+            Target::Replicated(_) => 0,
+        });
+        self.builder.len() + self.uncommitted + parity.sum::<usize>()
     }
 
     /// Returns the block offset of the next written byte, assuming that it fits in the current block. A stream that
     /// keeps this offset page-aligned bypasses the page cache.
     pub fn block_offset(&self) -> u64 {
         let queued: usize = self.queue.iter().map(|chunk| chunk.data.len()).sum();
-        let block = self
-            .blocks
-            .back()
-            .and_then(PipelineWriter::next_offset)
-            .unwrap_or(0);
+        let block = match self.blocks.back() {
+            Some(Target::Replicated(block)) if self.scheme.is_none() => {
+                block.next_offset().unwrap_or(0)
+            }
+            // Every cell is aligned in its unit.
+            _ => 0,
+        };
         block + (queued + self.builder.len()) as u64
     }
 
@@ -300,7 +324,7 @@ impl<A: BlockAllocator> BlockWriter<A> {
 
     fn assert_invariants(&self) {
         let queued = self.queue.iter().map(|chunk| chunk.data.len());
-        let sent = self.blocks.iter().map(PipelineWriter::uncommitted_bytes);
+        let sent = self.blocks.iter().map(|block| block.uncommitted_bytes());
         debug_assert_eq!(
             queued.chain(sent).sum::<usize>(),
             self.uncommitted,
@@ -318,13 +342,14 @@ impl<A: BlockAllocator> BlockWriter<A> {
     }
 
     fn chunk_min(&self) -> usize {
-        CHUNK_MIN.min(self.chunk_max())
+        let replicated = CHUNK_MIN.min(self.chunk_max());
+        self.scheme.map_or(replicated, |it| it.cell() as usize)
     }
 
     /// Returns how many of `length` bytes go into the current chunk. A large write becomes a chunk without a copy.
     fn piece(&self, length: usize) -> usize {
         let free = match self.builder.is_empty() {
-            true if length >= self.chunk_min() => self.chunk_max(),
+            true if self.scheme.is_none() && length >= self.chunk_min() => self.chunk_max(),
             _ => self.chunk_min() - self.builder.len(),
         };
         length.min(free)
@@ -344,7 +369,9 @@ impl<A: BlockAllocator> BlockWriter<A> {
     }
 
     async fn wait_for_window(&mut self) -> Result<(), A::Error> {
-        while self.uncommitted >= self.datanodes.config.write_window {
+        // One stripe fills while another is in flight.
+        let stripes = self.scheme.map_or(0, |it| 2 * it.stripe_bytes() as usize);
+        while self.uncommitted >= self.datanodes.config.write_window.max(stripes) {
             self.advance(false).await?;
             self.wait().await?;
         }
@@ -355,11 +382,7 @@ impl<A: BlockAllocator> BlockWriter<A> {
     async fn advance(&mut self, all: bool) -> Result<(), A::Error> {
         self.poll_blocks()?;
         while let Some(length) = self.queue.front().map(|chunk| chunk.data.len()) {
-            if self
-                .blocks
-                .back()
-                .is_some_and(PipelineWriter::is_closing_file)
-            {
+            if self.replicated().is_some_and(|it| it.is_closing_file()) {
                 self.wait().await?;
                 continue;
             }
@@ -368,12 +391,17 @@ impl<A: BlockAllocator> BlockWriter<A> {
                 self.wait().await?;
                 continue;
             }
+            match self.send_stripe(all).await {
+                Route::Stripe(_) => continue,
+                Route::Hold => break,
+                Route::Stage => {}
+            }
             self.allocator.throttle(length).await;
             self.ensure_block(length).await?;
-            if let Some(block) = self.blocks.back_mut() {
+            if let Some(block) = self.replicated() {
                 block.prepare().await;
             }
-            if let (Some(block), Some(chunk)) = (self.blocks.back_mut(), self.queue.pop_front()) {
+            if let (Some(chunk), Some(block)) = (self.queue.pop_front(), self.replicated()) {
                 block.send(chunk);
             }
         }
@@ -382,13 +410,21 @@ impl<A: BlockAllocator> BlockWriter<A> {
         Ok(())
     }
 
+    /// Returns the newest replicated block.
+    fn replicated(&mut self) -> Option<&mut PipelineWriter> {
+        self.blocks.iter_mut().rev().find_map(|block| match block {
+            Target::Replicated(block) => Some(&mut **block),
+            Target::Striped(_) => None,
+        })
+    }
+
     /// After a failure, the new block must commit one chunk before it receives the rest of the queue.
     fn is_probing(&self) -> bool {
         self.failures > 0
             && self
                 .blocks
                 .back()
-                .is_some_and(PipelineWriter::has_uncommitted)
+                .is_some_and(|block| block.has_uncommitted())
     }
 
     fn put(&mut self, all: bool) {
@@ -411,7 +447,7 @@ impl<A: BlockAllocator> BlockWriter<A> {
 
     /// Waits for a reply for the oldest block that has a request in flight.
     async fn wait(&mut self) -> Result<(), A::Error> {
-        let Some(index) = self.blocks.iter().position(PipelineWriter::is_waiting) else {
+        let Some(index) = self.blocks.iter().position(|block| block.is_waiting()) else {
             // No request is in flight: every chunk is stored or still queued.
             self.put(true);
             return Ok(());
@@ -459,14 +495,16 @@ impl<A: BlockAllocator> BlockWriter<A> {
     /// Abandons a failed block and requeues its uncommitted chunks.
     fn abandon_block(&mut self, index: usize, error: BlockError) -> Result<(), A::Error> {
         let (mut stalled, mut may_have_moved) = (false, false);
-        if let Some(block) = self.blocks.remove(index) {
-            stalled = block.is_stalled();
-            self.failed_pipeline = block.liveness().to_vec();
-            // Only a new allocation has the new address of a member.
-            may_have_moved = block.has_failed_member();
-            tracing::warn!(block = block.location().name(), %error, "block write failed: retrying on a new block");
+        if let Some(mut block) = self.blocks.remove(index) {
             self.used.push(block.durable_end());
-            self.queue.extend(block.into_uncommitted());
+            let abandoned = block.abandon();
+            stalled = abandoned.is_stalled;
+            self.failed_pipeline = abandoned.members;
+            self.needs_all_members = block.location().staged_for.is_some();
+            // Only a new allocation has the new address of a member.
+            may_have_moved = abandoned.has_failed_member;
+            tracing::warn!(block = block.location().name(), %error, "block write failed: retrying on a new block");
+            self.queue.extend(abandoned.chunks);
             self.queue.make_contiguous().sort_by_key(|chunk| chunk.seq);
         }
         self.release_used();
@@ -498,9 +536,9 @@ impl<A: BlockAllocator> BlockWriter<A> {
         Ok(())
     }
 
-    /// Ensures that the last block can accept a chunk of `length` bytes.
+    /// Ensures that the last replicated block can accept a chunk of `length` bytes.
     async fn ensure_block(&mut self, length: usize) -> Result<(), A::Error> {
-        if let Some(block) = self.blocks.back_mut()
+        if let Some(block) = self.replicated()
             && block.has_capacity(length)
         {
             if !block.take_degraded() {
@@ -545,7 +583,7 @@ impl<A: BlockAllocator> BlockWriter<A> {
     }
 
     /// Repeats the last attempt, up to the write timeout, while a member is down and a quorum responds. One of that
-    /// quorum may have missed the creation of the pipeline, and SCM then opens another.
+    /// quorum may have missed the creation of the pipeline, and SCM then opens another. Staged data always needs another.
     async fn extend_retries_for_successor(&mut self) {
         let config = &self.datanodes.config;
         let may_wait = self
@@ -556,20 +594,20 @@ impl<A: BlockAllocator> BlockWriter<A> {
         }
         let responses = join_all(self.failed_pipeline.iter().map(Liveness::responds)).await;
         let live = responses.iter().filter(|live| **live).count();
-        if live > responses.len() / 2 && live < responses.len() {
+        if (self.needs_all_members || live > responses.len() / 2) && live < responses.len() {
             self.failures = config.write_attempts.saturating_sub(1).max(1);
         }
     }
 
     fn start_block(&mut self, location: Arc<LocatedBlock>) {
         self.is_scattered = false;
-        if let Some(block) = self.blocks.back_mut() {
+        if let Some(block) = self.replicated() {
             block.seal();
             self.retire();
         }
-        self.blocks.push_back(
-            PipelineWriter::new(self.datanodes.clone(), location).with_uncached(self.uncached),
-        );
+        let block =
+            PipelineWriter::new(self.datanodes.clone(), location).with_uncached(self.uncached);
+        self.blocks.push_back(Target::Replicated(block.into()));
     }
 }
 
@@ -577,7 +615,7 @@ impl<A: BlockAllocator> Drop for BlockWriter<A> {
     fn drop(&mut self) {
         let mut used = std::mem::take(&mut self.used);
         for block in self.blocks.drain(..) {
-            match block.is_untouched() {
+            match block.length() == 0 && matches!(block, Target::Replicated(_)) {
                 true => self.allocator.put_back(block.location().clone()),
                 false => used.push(block.durable_end()),
             }
