@@ -60,6 +60,8 @@ pub(crate) struct Grant {
     pub(crate) is_partial: bool,
     /// Its writes serve compaction, and may use reserved space.
     pub(crate) is_copy: bool,
+    /// Its commits need all members of the pipeline.
+    pub(crate) is_staged: bool,
 }
 
 /// Verifies block tokens and signs peer tokens.
@@ -164,6 +166,7 @@ impl Tokens {
                 .map(|()| Grant {
                     virtual_block: secret.virtual_block,
                     is_partial: !secret.readable.is_empty(),
+                    is_staged: secret.is_staged,
                     is_copy: secret.modes.contains(&AccessMode::Copy),
                 })
             });

@@ -39,7 +39,7 @@ pub(super) async fn commit(
     let ends = data.chunks.iter().map(|c| c.offset.saturating_add(c.len));
     let size = data.size.and_then(|size| u64::try_from(size).ok());
     let max_offset = ends.chain(size).max().unwrap_or(0);
-    call.authorize_block(&block, Access::Write(max_offset))?;
+    let grant = call.authorize_block(&block, Access::Write(max_offset))?;
     let chunks: Vec<Chunk> = data
         .chunks
         .iter()
@@ -57,6 +57,7 @@ pub(super) async fn commit(
         flags: data.flags.unwrap_or(0),
         chunks,
         sync: request.sync.unwrap_or(false),
+        is_staged: grant.is_staged,
         eof: request.eof.unwrap_or(true),
     };
     let done = crate::pipeline::commit_block(&call.node, proposal).await?;

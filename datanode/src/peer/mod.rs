@@ -17,6 +17,7 @@ use ozone_common::clock::Clock;
 use ozone_common::metric;
 use ozone_proto::hdds::DatanodeDetailsProto;
 use ozone_proto::hdds::datanode::{ContainerCommandRequestProto, ContainerCommandResponseProto};
+use ozone_proto::scm::SyncBlockRequest;
 use ozone_proto::scm::datanode_peer_service_client::DatanodePeerServiceClient;
 use ozone_proto::scm::{FetchBlockResponse, ListCommitsRequest, ListCommitsResponse};
 use ozone_rpc::channel::Channels;
@@ -119,7 +120,7 @@ impl Peers {
         expected: &ExpectedData,
         sync: bool,
     ) -> OpResult<DataStatus> {
-        let request = ozone_proto::scm::SyncBlockRequest {
+        let request = SyncBlockRequest {
             container_id: block.0,
             local_id: block.1,
             chunks: expected.chunks.iter().map(Chunk::to_stored).collect(),
@@ -127,6 +128,27 @@ impl Peers {
             committed: expected.committed,
             bcsid: 0,
         };
+        self.sync_block(address, request).await
+    }
+
+    /// Waits until the datanode at `address` has applied the commit `bcsid`, and checks that the block lacks no data.
+    pub(crate) async fn check_commit(
+        &self,
+        address: &str,
+        block: (i64, i64),
+        bcsid: u64,
+    ) -> OpResult<DataStatus> {
+        let request = SyncBlockRequest {
+            container_id: block.0,
+            local_id: block.1,
+            bcsid,
+            ..Default::default()
+        };
+        self.sync_block(address, request).await
+    }
+
+    async fn sync_block(&self, address: &str, request: SyncBlockRequest) -> OpResult<DataStatus> {
+        let block = (request.container_id, request.local_id);
         let mut client = self.client(address)?;
         let pending = client.sync_block(self.request(block, request));
         let response = tokio::select! {

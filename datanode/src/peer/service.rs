@@ -1,6 +1,7 @@
 //! The gRPC service for other datanodes. Every call requires a token signed by a datanode.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use ozone_proto::hdds::datanode::Result as Code;
@@ -26,6 +27,9 @@ use crate::tokens::Access;
 
 /// Bytes per message of a streamed response.
 const PART_BYTES: u64 = 1 << 20;
+/// How long a leader's question waits for a commit to be applied here, and the shortest pause between checks.
+const APPLY_TIMEOUT: Duration = Duration::from_secs(10);
+const APPLY_POLL: Duration = Duration::from_micros(200);
 
 #[derive(Clone)]
 pub(crate) struct PeerService {
@@ -52,6 +56,15 @@ impl PeerService {
         let Some(container) = self.node.containers.find(request.container_id) else {
             return Ok(DataStatus::Missing("container not found".to_owned()));
         };
+        let (clock, mut waited) = (&self.node.clock, Duration::ZERO);
+        while container.counters().bcsid < request.bcsid {
+            if waited > APPLY_TIMEOUT {
+                return Ok(DataStatus::Missing("the commit is not applied".to_owned()));
+            }
+            let pause = APPLY_POLL.max(waited / 8);
+            clock.sleep(pause).await;
+            waited += pause;
+        }
         let chunks = request.chunks.iter().map(Chunk::from_stored);
         let expected = ExpectedData {
             committed: request.committed,

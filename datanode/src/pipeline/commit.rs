@@ -1,10 +1,11 @@
 //! The commit protocol: the leader confirms that a quorum stores the data, then proposes the log entry that makes it
-//! visible.
+//! visible. Staged data must survive the loss of two members, so it needs all three for both steps.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::StreamExt;
+use futures::future::try_join_all;
 use futures::stream::FuturesUnordered;
 use ozone_proto::hdds::datanode::Result as Code;
 use ozone_proto::scm::pipeline_entry::Command as Entry;
@@ -33,6 +34,8 @@ pub(crate) struct Proposal {
     pub(crate) chunks: Vec<Chunk>,
     /// Whether a quorum must fsync the data before the response.
     pub(crate) sync: bool,
+    /// Whether all members must hold the data and the commit before the response.
+    pub(crate) is_staged: bool,
     pub(crate) eof: bool,
 }
 
@@ -67,9 +70,39 @@ pub(crate) async fn commit_block(node: &Arc<Node>, proposal: Proposal) -> OpResu
         }
     }
     let commit = commit_as_leader(node, &pipeline, &container, &proposal);
-    pipeline
+    let committed = pipeline
         .transfer_if_stalled(node, proposal.container, commit)
-        .await
+        .await?;
+    if proposal.is_staged {
+        let others = pipeline.members.iter().filter(|it| it.uuid != node.uuid);
+        let checks = others.map(|member| await_applied(node, member, &proposal, committed.bcsid));
+        try_join_all(Vec::from_iter(checks)).await?;
+    }
+    Ok(committed)
+}
+
+/// Waits until `member` can serve a commit without the others.
+async fn await_applied(
+    node: &Node,
+    member: &Member,
+    proposal: &Proposal,
+    bcsid: u64,
+) -> OpResult<()> {
+    let block = (proposal.container, proposal.local);
+    match node
+        .peers
+        .check_commit(&member.address, block, bcsid)
+        .await?
+    {
+        DataStatus::Present => Ok(()),
+        DataStatus::Missing(reason) => {
+            let text = format!(
+                "staged block {}/{} is not committed on {}: {reason}",
+                block.0, block.1, member.uuid
+            );
+            Err(OpError::new(Code::IoException, text))
+        }
+    }
 }
 
 async fn commit_as_leader(
@@ -158,7 +191,11 @@ async fn await_quorum(
     proposal: &Proposal,
     expected: &ExpectedData,
 ) -> OpResult<Vec<String>> {
-    let needed = pipeline.quorum();
+    let needed = if proposal.is_staged {
+        pipeline.members.len()
+    } else {
+        pipeline.quorum()
+    };
     let mut checks: FuturesUnordered<_> = pipeline
         .members
         .iter()

@@ -168,9 +168,7 @@ impl StripeWriter {
             block_id: self.id(unit),
             chunk_data: Some(info),
             data: Some(data),
-            container_auto_create: Some(true),
             uncached: (self.uncached || self.length >= UNCACHED_WRITE_OFFSET).then_some(true),
-            ec_replication_config: Some(self.scheme.into()),
             ..Default::default()
         };
         self.start(unit, Body::WriteChunk(body))
@@ -191,10 +189,8 @@ impl StripeWriter {
                     ..Default::default()
                 },
                 eof: Some(eof),
-                container_auto_create: Some(true),
                 sync: Some(true),
                 incremental: Some(true),
-                ec_replication_config: Some(scheme.into()),
                 stripes: Some(Stripes {
                     block_group_len: length,
                     bytes_per_checksum: self.bytes_per_checksum,
