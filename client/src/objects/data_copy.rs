@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use ozone_model::Redundancy;
 use ozone_proto::bucket::GDPR_FLAG;
 use ozone_proto::hdds::KeyValue;
 use ozone_proto::om::KeyInfo;
@@ -17,13 +18,14 @@ const STEP: u64 = 4 << 20;
 
 impl Objects {
     /// Like [`copy_object`](Self::copy_object), with new blocks.
-    pub(super) async fn copy_data(
+    pub async fn copy_data(
         &self,
         from: CopyFrom<'_>,
         to: KeyName<'_>,
         mut key: S3Key,
+        replication: Option<Redundancy>,
     ) -> Result<(u64, String)> {
-        let (source, upload) = self.transfer(from, None, to).await?;
+        let (source, upload) = self.transfer(from, None, to, replication).await?;
         let etag = source.etag().to_owned();
         key.etag = Some(etag.clone());
         if !from.replace_metadata {
@@ -44,7 +46,9 @@ impl Objects {
         to: KeyName<'_>,
         (id, number, etag): (&str, u32, &str),
     ) -> Result<u64> {
-        let (_, upload) = self.transfer(from, range, to).await?;
+        let (_, upload) = self
+            .transfer(from, range, to, Redundancy::of_upload_id(id))
+            .await?;
         upload.put_part(id, number, etag).await?;
         Ok(self.data.now_ms())
     }
@@ -55,6 +59,7 @@ impl Objects {
         from: CopyFrom<'_>,
         range: Option<Range<u64>>,
         to: KeyName<'_>,
+        replication: Option<Redundancy>,
     ) -> Result<(KeyInfo, Upload)> {
         let changed =
             || ClientError::unavailable(from.name.key, "the source changed during the copy");
@@ -62,7 +67,7 @@ impl Objects {
         let is_expected = from.etag.is_none_or(|etag| etag == source.etag());
         let reader = reader.filter(|_| is_expected).ok_or_else(changed)?;
         let range = range.unwrap_or(0..source.data_size);
-        let mut upload = self.upload(to, None);
+        let mut upload = self.upload(to, replication);
         for offset in range.clone().step_by(STEP as usize) {
             let length = STEP.min(range.end - offset) as usize;
             let data = reader.read(offset, length).await?;

@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use ozone_model::Redundancy;
 use ozone_proto::om::om_request::Body as Request;
 use ozone_proto::om::om_response::Body as Response;
 use ozone_proto::om::{
@@ -100,17 +101,20 @@ impl Objects {
         from: CopyFrom<'_>,
         to: KeyName<'_>,
         key: S3Key,
+        replication: Option<Redundancy>,
     ) -> Result<(u64, String)> {
         let request = CopyKeyRequest {
             source: from.args(),
-            key_args: key.apply_to(to.args()),
+            key_args: key.apply_to(to.args_with(replication)),
             replace_metadata: Some(from.replace_metadata),
             replace_tags: Some(from.replace_tags),
             ..Default::default()
         };
         match self.copy_key(request).await {
             Ok(copied) => Ok((copied.modification_time(), copied.etag().to_owned())),
-            Err(error) if error.cannot_share() => Box::pin(self.copy_data(from, to, key)).await,
+            Err(error) if error.cannot_share() => {
+                Box::pin(self.copy_data(from, to, key, replication)).await
+            }
             Err(error) => Err(error),
         }
     }
@@ -173,9 +177,14 @@ impl Objects {
     }
 
     /// Starts a multipart upload and returns its id.
-    pub async fn begin_multipart(&self, name: KeyName<'_>, key: S3Key) -> Result<String> {
+    pub async fn begin_multipart(
+        &self,
+        name: KeyName<'_>,
+        key: S3Key,
+        replication: Option<Redundancy>,
+    ) -> Result<String> {
         let request = MultipartInfoInitiateRequest {
-            key_args: key.apply_to(name.args()),
+            key_args: key.apply_to(name.args_with(replication)),
         };
         let begun = call!(
             self,

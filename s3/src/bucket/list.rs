@@ -14,6 +14,7 @@ use crate::gateway::{Gateway, HandlerResult};
 use crate::http::fields::{owner, timestamp};
 use crate::object::names::SNAPSHOT_PREFIX;
 use crate::object::read::EMPTY_ETAG;
+use crate::object::storage_class;
 
 /// Maximum number of keys and common prefixes per response.
 const MAX_KEYS: i32 = 1000;
@@ -221,9 +222,9 @@ fn listed(page: ListedPage, encoding: &Encoding, owners: bool) -> Listing {
         last_modified: found.modification_time.map(timestamp),
         owner: owners.then(|| owner(found.owner())),
         size: i64::try_from(found.size()).ok(),
-        storage_class: Some(ObjectStorageClass::from_static(
-            ObjectStorageClass::STANDARD,
-        )),
+        storage_class: Some(ObjectStorageClass::from_static(storage_class::name(
+            found.erasure_coded(),
+        ))),
         key: found.key.map(|key| encoding.text(key)),
         ..Default::default()
     };

@@ -13,6 +13,7 @@ use crate::error::to_s3_error;
 use crate::gateway::{Gateway, HandlerResult};
 use crate::http::fields::{initiator, owner, timestamp};
 use crate::multipart::page_size;
+use crate::object::storage_class;
 
 /// Uploads per OM request.
 const SCAN_PAGE_SIZE: u32 = 1000;
@@ -182,7 +183,7 @@ impl Gateway {
             initiator: Some(initiator(upload.owner())),
             owner: Some(owner(upload.owner())),
             key: Some(encoding.text(upload.key_name)),
-            storage_class: Some(StorageClass::from_static(StorageClass::STANDARD)),
+            storage_class: Some(storage_class::of_upload(&upload.upload_id)),
             upload_id: Some(upload.upload_id),
             ..Default::default()
         };

@@ -4,6 +4,7 @@ mod list;
 mod metadata;
 
 use ozone_client::Objects;
+use ozone_client::model::Redundancy;
 use ozone_client::objects::{CopyFrom, KeyName, S3Key};
 use s3s::crypto::{Checksum as _, Md5};
 use s3s::dto::*;
@@ -18,8 +19,8 @@ use crate::http::fields::{initiator, owner, part_number, timestamp};
 use crate::object::attributes::{headers, tags_from_header};
 use crate::object::conditions::{self, Conditions};
 use crate::object::copy::{Source, source, source_conditions};
-use crate::object::names;
 use crate::object::write::{declared, stored};
+use crate::object::{names, storage_class};
 
 /// Maximum number of entries per page.
 const MAX_PAGE: i32 = 1000;
@@ -86,8 +87,9 @@ impl Gateway {
             ..Default::default()
         };
         let name = self.name(&objects, &input.bucket, &input.key).await?;
+        let replication = storage_class::requested(input.storage_class.as_ref(), &key.metadata)?;
         let id = objects
-            .begin_multipart(name, key)
+            .begin_multipart(name, key, replication)
             .await
             .map_err(to_s3_error)?;
         Ok(S3Response::new(CreateMultipartUploadOutput {
@@ -113,7 +115,7 @@ impl Gateway {
         let input = &mut request.input;
         let name = self.name(&objects, &input.bucket, &input.key).await?;
         let number = part_number(input.part_number)?;
-        let mut upload = objects.upload(name, None);
+        let mut upload = objects.upload(name, Redundancy::of_upload_id(&input.upload_id));
         let earlier_parts = u64::from(number).saturating_sub(1);
         upload.set_stream_offset(earlier_parts.saturating_mul(declared.length.unwrap_or(0)));
         let mut reservation = self.memory.upload_reservation();
@@ -283,7 +285,7 @@ impl Gateway {
             parts: Some(page.parts_list.iter().map(part).collect()),
             initiator: Some(initiator(page.owner())),
             owner: Some(owner(page.owner())),
-            storage_class: Some(StorageClass::from_static(StorageClass::STANDARD)),
+            storage_class: Some(storage_class::of_upload(&input.upload_id)),
             ..Default::default()
         }))
     }

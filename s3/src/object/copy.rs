@@ -13,8 +13,8 @@ use crate::gateway::{Gateway, HandlerResult};
 use crate::http::fields::{reject_versions, timestamp};
 use crate::object::attributes::{ETAG, Pairs, headers, tags_from_header};
 use crate::object::conditions::{self, Conditions};
-use crate::object::names;
 use crate::object::read::{EMPTY_ETAG, Key};
+use crate::object::{names, storage_class};
 
 /// Builds [`Conditions`] from the `x-amz-copy-source-if-*` fields of an input.
 macro_rules! source_conditions {
@@ -108,6 +108,7 @@ impl Gateway {
                 .map(TaggingDirective::as_str),
         )?;
         let new_metadata = headers!(input).into_pairs()?;
+        let replication = storage_class::requested(input.storage_class.as_ref(), &new_metadata)?;
         let (bucket, key) = source(&input.copy_source)?;
         let from = names::key(&objects, &self.volume, bucket, key).await?;
         let to = names::key(&objects, &self.volume, &input.bucket, &input.key).await?;
@@ -150,10 +151,15 @@ impl Gateway {
             replace_metadata: replaced,
             replace_tags: retagged,
         };
-        let (modified, etag) = objects
-            .copy_object(copy, to, new)
-            .await
-            .map_err(to_s3_error)?;
+        // The OM's copy of a key onto itself changes only the metadata.
+        let copied =
+            if from == to && replication.is_some() && found.info.ec_replication_config.is_none() {
+                new.if_match.get_or_insert_with(|| found.etag.clone());
+                Box::pin(objects.copy_data(copy, to, new, replication)).await
+            } else {
+                objects.copy_object(copy, to, new, replication).await
+            };
+        let (modified, etag) = copied.map_err(to_s3_error)?;
         Ok(copy_response(modified, etag))
     }
 }

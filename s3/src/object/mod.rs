@@ -7,4 +7,5 @@ pub(crate) mod get_request;
 pub(crate) mod names;
 pub(crate) mod read;
 mod response_headers;
+pub(crate) mod storage_class;
 pub(crate) mod write;

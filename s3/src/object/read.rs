@@ -23,12 +23,10 @@ use crate::http::fields::timestamp;
 use crate::object::attributes::{Headers, from_pairs, http_date};
 use crate::object::conditions::{Conditions, State};
 use crate::object::get_request::GetRequest;
-use crate::object::{names, response_headers};
+use crate::object::{names, response_headers, storage_class};
 
 /// The ETag of empty content, also used for directories.
 pub(crate) const EMPTY_ETAG: &str = "d41d8cd98f00b204e9800998ecf8427e";
-/// The storage class of all objects.
-const STANDARD: HeaderValue = HeaderValue::from_static("STANDARD");
 
 /// An object's metadata and ETag.
 pub(crate) struct Key {
@@ -215,8 +213,12 @@ impl Gateway {
             headers.insert("x-amz-mp-parts-count", parts.into());
         }
         headers.extend(requested.header_overrides);
-        if requested.head {
-            headers.insert("x-amz-storage-class", STANDARD);
+        let is_erasure_coded = key.info.ec_replication_config.is_some();
+        if requested.head || is_erasure_coded {
+            headers.insert(
+                "x-amz-storage-class",
+                HeaderValue::from_static(storage_class::name(is_erasure_coded)),
+            );
         }
         let status = match range.is_some() {
             true => StatusCode::PARTIAL_CONTENT,

@@ -14,7 +14,7 @@ use crate::gateway::deletions::BATCH_KEYS;
 use crate::gateway::{Gateway, HandlerResult};
 use crate::http::fields::reject_versions;
 use crate::object::attributes::{headers, tags_from_header};
-use crate::object::{conditions, names};
+use crate::object::{conditions, names, storage_class};
 
 /// Maximum number of keys per DeleteObjects request.
 const MAX_DELETES: usize = 1000;
@@ -80,7 +80,8 @@ impl Gateway {
             conditions::for_write(input.if_match.as_ref(), input.if_none_match.as_ref())?;
         let metadata = headers!(input).into_pairs()?;
         let tags = tags_from_header(input.tagging.as_deref())?;
-        let mut upload = objects.upload(name, None);
+        let replication = storage_class::requested(input.storage_class.as_ref(), &metadata)?;
+        let mut upload = objects.upload(name, replication);
         let mut reservation = self.memory.upload_reservation();
         let received =
             upload::receive(input.body.take(), declared, &mut upload, &mut reservation).await?;

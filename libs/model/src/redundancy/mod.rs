@@ -97,6 +97,19 @@ impl Redundancy {
         Self::of(config.factor(), scheme.and_then(Scheme::from_config))
     }
 
+    /// Appends a scheme to the id of a multipart upload, so that the writer of a part needs no request to learn it.
+    pub fn mark_upload_id(self, id: String) -> String {
+        match self.scheme() {
+            Some(scheme) => format!("{id}_{scheme}"),
+            None => id,
+        }
+    }
+
+    /// Returns the scheme of a [marked](Self::mark_upload_id) id.
+    pub fn of_upload_id(id: &str) -> Option<Self> {
+        Scheme::parse(id.rsplit_once('_')?.1).map(Self::ErasureCoded)
+    }
+
     fn of(factor: ReplicationFactor, scheme: Option<Scheme>) -> Self {
         match (scheme, factor) {
             (Some(scheme), _) => Self::ErasureCoded(scheme),

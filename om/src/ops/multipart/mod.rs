@@ -7,6 +7,7 @@
 pub(crate) mod list;
 pub(crate) mod write;
 
+use ozone_model::Redundancy;
 use ozone_proto::hdds::KeyValue;
 use ozone_proto::namespace::{
     DirRef, Extent, InodeKind, InodeRow, MultipartRow, PartRow, PartRun, UploadedParts,
@@ -62,6 +63,7 @@ pub fn initiate(
     check_path(apply, &root, &key_path::split(&root, &args.key_name)?)?;
     let inode = new_inode(args, &bucket, apply)?;
     let id = format!("{}-{}", args.multipart_upload_id(), inode.object_id);
+    let id = Redundancy::of_row(inode.replication).mark_upload_id(id);
     let row = MultipartRow {
         version: ROW_VERSION,
         upload_id: id.clone(),

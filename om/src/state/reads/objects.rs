@@ -8,6 +8,7 @@
 //!
 //! An object-store bucket already stores its keys in listing order.
 
+use ozone_model::Redundancy;
 use ozone_proto::namespace::{DirRef, InodeKind, InodeRow};
 use ozone_proto::om::{ListObjectsRequest, ListObjectsResponse, ListedObject};
 
@@ -311,6 +312,7 @@ impl PageBuilder<'_> {
             etag: (!namespace::is_dir(row)).then(|| etag::of(row)),
             owner: Some(row.owner.clone()),
             inode: None,
+            erasure_coded: Redundancy::of_row(row.replication).scheme().map(|_| true),
         });
         on
     }

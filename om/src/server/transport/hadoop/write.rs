@@ -9,6 +9,7 @@ use ozone_proto::om::{
 };
 
 use super::call::{Call, reply_of};
+use super::reads::hide_scheme;
 use crate::error::Result;
 
 pub(super) async fn create_file(
@@ -33,6 +34,7 @@ pub(super) async fn create_file(
     if let Some(info) = &mut created.key_info {
         // The stream uses the factor only to refuse hsync with one replica.
         info.set_factor(ReplicationFactor::Three);
+        hide_scheme(info);
     }
     Ok(CreateFileResponse {
         key_info: created.key_info,

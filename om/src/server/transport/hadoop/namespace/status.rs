@@ -59,6 +59,7 @@ pub(super) fn light(bucket: &KeyArgs, key: String, entry: Entry) -> OzoneFileSta
             modification_time: Some(row.mtime_ns / NS_PER_MS),
             r#type: Some(redundancy.kind().into()),
             factor: Some(redundancy.factor().into()),
+            ec_replication_config: redundancy.ec_config(),
             owner_name: Some(row.owner),
             is_file: Some(!is_directory),
             ..Default::default()

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use ozone_blockio::extents::end_of;
 use ozone_hadoop::om::LookupFileResponse;
 use ozone_proto::address::CLIENT_PORT;
+use ozone_proto::hdds::{ReplicationFactor, ReplicationType};
 use ozone_proto::namespace::{GetExtentsResponse, InodeRow};
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::{
@@ -80,7 +81,16 @@ async fn open_key(call: &Call<'_>, args: KeyArgs) -> Result<KeyInfo> {
         _ => Vec::new(),
     };
     set_locations(&mut key, locations);
+    hide_scheme(&mut key);
     Ok(key)
+}
+
+/// Shows an erasure-coded key as replicated. Otherwise the client would read or write units itself, and refuse `hsync`.
+pub(super) fn hide_scheme(key: &mut KeyInfo) {
+    if key.ec_replication_config.take().is_some() {
+        key.set_type(ReplicationType::Ratis);
+        key.set_factor(ReplicationFactor::Three);
+    }
 }
 
 /// Like [`lookup_key`], but refuses a directory.
