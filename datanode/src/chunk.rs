@@ -274,12 +274,12 @@ pub fn dead_ranges(chunks: &[Chunk]) -> Vec<Range<u64>> {
     join(chunks.iter().flat_map(|chunk| chunk.spans(true)))
 }
 
-/// Joins adjacent ranges.
-fn join(ranges: impl Iterator<Item = Range<u64>>) -> Vec<Range<u64>> {
+/// Joins adjacent and overlapping ranges, whose starts must ascend.
+pub(crate) fn join(ranges: impl Iterator<Item = Range<u64>>) -> Vec<Range<u64>> {
     let mut joined: Vec<Range<u64>> = Vec::new();
     for range in ranges {
         match joined.last_mut() {
-            Some(last) if last.end == range.start => last.end = range.end,
+            Some(last) if last.end >= range.start => last.end = last.end.max(range.end),
             _ => joined.push(range),
         }
     }

@@ -136,7 +136,7 @@ pub(crate) async fn read_local(
     block: DatanodeBlockId,
     ranges: Vec<Range<u64>>,
 ) -> OpResult<Bytes> {
-    let container = node.containers.get(block.container_id)?;
+    let container = node.containers.holder_of(&block)?;
     let (local, bcsid) = (block.local_id, block.block_commit_sequence_id());
     let gap = container.missing_from(local);
     let read = on_container(&container, Lane::Read, move |c| {

@@ -10,6 +10,7 @@
 //! - `pipeline`: replication of commits
 //! - `short_circuit`: block files shared with clients on this host
 //! - `peer`: calls between datanodes
+//! - [`mod@unit`] and `reconstruction`: erasure-coded containers, which have no log
 //! - `heartbeat`: reports to SCM and commands from SCM
 
 mod anonymous;
@@ -30,6 +31,7 @@ mod options;
 mod peer;
 mod pipeline;
 mod probe;
+mod reconstruction;
 mod repair;
 mod rows;
 mod scanner;
@@ -42,6 +44,7 @@ mod stall;
 pub mod storage_dirs;
 mod sweep;
 mod tokens;
+pub mod unit;
 mod volume;
 
 pub use error::{OpError, OpResult, StartError};

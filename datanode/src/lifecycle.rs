@@ -9,7 +9,7 @@ use crate::node::{Node, on_container, run_blocking};
 use crate::pipeline;
 
 /// Closes a container. The pipeline leader closes it through the log; a follower only stops accepting writes. Without a
-/// pipeline, the replica is quasi-closed locally, or closed if `force` is set.
+/// pipeline, the replica is quasi-closed locally, or closed if `force` is set. So is a unit, which has no log.
 pub(crate) async fn close(node: &Arc<Node>, id: i64, force: bool) -> OpResult<()> {
     let container = node.containers.get(id)?;
     match (container.state(), force) {
@@ -19,7 +19,7 @@ pub(crate) async fn close(node: &Arc<Node>, id: i64, force: bool) -> OpResult<()
     }
     let Ok(pipeline) = node.pipelines.get(&container.pipeline_id()) else {
         node.pipelines.check_no_unreadable_log(&container)?;
-        let state = if force {
+        let state = if force || container.unit().is_some() {
             State::Closed
         } else {
             State::QuasiClosed
@@ -54,7 +54,7 @@ pub(crate) async fn close_pipeline(node: &Arc<Node>, id: &str) -> OpResult<()> {
     let mut done = Ok(());
     for container in node.containers.list() {
         let open = matches!(container.state(), State::Open | State::Closing);
-        if open && container.pipeline_id() == id {
+        if open && container.unit().is_none() && container.pipeline_id() == id {
             // Continue after a failure, so that the other containers still close.
             done = done.and(finish(node, &container, State::QuasiClosed).await);
         }

@@ -156,6 +156,7 @@ impl Node {
             node_id: self.uuid.to_string(),
             max_size: self.container_size,
             required_space,
+            unit: None,
         }
     }
 

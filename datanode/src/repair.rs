@@ -2,6 +2,7 @@
 //! power cut lost unsynced writes, or when the scanner finds damage.
 //!
 //! The worker asks the members of the container's pipeline. If that fails, SCM names the current holders ([`reconcile`]).
+//! A unit has no other replica, and is left to [`crate::reconstruction`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,7 +41,7 @@ impl Worker for Repairer {
         for container in self.node.containers.list() {
             let usable =
                 container.state() != State::Deleted && container.volume().failure().is_none();
-            if !usable || container.incomplete_blocks().is_empty() {
+            if !usable || container.unit().is_some() || container.incomplete_blocks().is_empty() {
                 continue;
             }
             let started = self.node.clock.monotonic();
@@ -79,7 +80,7 @@ impl Worker for Repairer {
 
 /// Completes a closed replica: takes the commits that it lacks from the first of `peers`, and data from any of them.
 pub(crate) async fn reconcile(node: &Node, id: i64, peers: Vec<String>) -> OpResult<()> {
-    let container = node.containers.get(id)?;
+    let container = node.containers.get_part(id, 0)?;
     let newest = peers
         .first()
         .ok_or_else(|| OpError::malformed("no peers"))?;
@@ -100,11 +101,6 @@ async fn merge_commits(node: &Node, container: &Arc<Container>, peer: &str) -> O
             unit: 0,
         };
         let page = node.peers.list_commits(peer, request).await?;
-        if page.next.is_some_and(|next| next <= start) {
-            return Err(OpError::malformed(format!(
-                "{peer} repeats a page of commits"
-            )));
-        }
         // The peer's replica may have been replaced between two pages.
         (next, reached) = (page.next, reached.min(page.bcsid));
         let merge = move |c: &Container| {
@@ -179,7 +175,7 @@ async fn fetch(
         let stored = async {
             let fetched = node
                 .peers
-                .fetch(&peers[0], (container.id(), local), &chunk)
+                .fetch(&peers[0], (container.id(), local), None, &chunk)
                 .await?;
             let chunk = chunk.clone();
             on_container(container, Lane::Write, move |c| {

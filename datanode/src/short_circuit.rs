@@ -132,6 +132,7 @@ impl Connection {
     ) -> Result<Arc<dyn DiskFile>, ShareError> {
         let (container, local, id) = (request.container, request.local, self.id);
         let found = self.authorize(request, Access::Read)?;
+        found.check_index(0)?;
         let share_request = ShareRequest {
             local,
             length: share.length,
@@ -165,6 +166,7 @@ impl Connection {
         let local = request.local;
         // The token's length limit is checked at commit.
         let found = self.authorize(request, Access::Write(0))?;
+        found.check_index(0)?;
         on_container(&found, Lane::Write, move |c| c.share_for_write(local)).await
     }
 

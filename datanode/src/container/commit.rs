@@ -186,7 +186,7 @@ impl Container {
         Ok(block)
     }
 
-    fn was_deleted(&self, local: i64) -> OpError {
+    pub(crate) fn was_deleted(&self, local: i64) -> OpError {
         let text = format!("block {}/{local} was deleted", self.id);
         OpError::new(Code::NoSuchBlock, text)
     }

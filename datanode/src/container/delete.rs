@@ -61,7 +61,7 @@ impl Container {
         let rows_guard = self.rows_lock.lock();
         let mut next = self.counters();
         let mut change = Change::new(self.id);
-        let may_be_committed = self.state() <= State::QuasiClosed;
+        let may_be_committed = self.state() <= State::QuasiClosed || self.unit().is_some();
         // A repeated id must not be subtracted from the counters twice.
         for &local in BTreeSet::from_iter(locals) {
             // Leave a tombstone: a lagging member may apply or merge a commit of the block after its deletion.
@@ -76,6 +76,9 @@ impl Container {
             next.bytes = next.bytes.saturating_sub(row.live_len());
             next.trimmed = next.trimmed.saturating_sub(row.trimmed);
             change.delete_block(local, &self.chunks(local)?);
+            if self.unit().is_some() {
+                change.delete_stripes(local);
+            }
         }
         next.delete_tx = next.delete_tx.max(u64::try_from(transaction).unwrap_or(0));
         change.put_deletion(transaction, locals);

@@ -9,9 +9,11 @@ use std::io;
 use std::path::Path;
 
 use ozone_common::disk::{Disk, replace_file};
+use ozone_model::Redundancy;
 use sha2::{Digest, Sha256};
 
 use super::State;
+use crate::unit::Unit;
 
 const TAG: &str = "!<KeyValueContainerData>";
 /// Placeholder for the checksum field while the checksum is computed.
@@ -34,6 +36,8 @@ pub struct Descriptor {
     pub origin_node_id: String,
     /// Time of the last clean data scan, in milliseconds since the Unix epoch.
     pub data_scan_ms: Option<u64>,
+    /// `None` for a whole replica. Older software finds the checksum of a unit wrong, and so never serves it.
+    pub unit: Option<Unit>,
 }
 
 /// Why a descriptor could not be loaded.
@@ -84,6 +88,9 @@ impl Descriptor {
             self.pipeline_id,
             self.state.name(),
         );
+        if let Some(Unit { scheme, index }) = self.unit {
+            let _ = writeln!(text, "replicaIndex: {index}\nreplication: {scheme}");
+        }
         text
     }
 
@@ -111,7 +118,13 @@ impl Descriptor {
                 .map_err(|_| damaged(format!("{key} is {value:?}, expected a number")))
         };
         let state = get("state")?;
+        let unit = |name: &&str| {
+            let scheme = name.parse().ok().and_then(Redundancy::ec_config);
+            let index = u32::try_from(number("replicaIndex")?).unwrap_or(0);
+            Unit::parse(scheme.as_ref(), index).map_err(|error| damaged(error.message))
+        };
         let descriptor = Self {
+            unit: fields.get("replication").map(unit).transpose()?,
             id: i64::try_from(number("containerID")?).unwrap_or(i64::MAX),
             layout: u32::try_from(number("layOutVersion")?).unwrap_or(u32::MAX),
             state: State::from_name(state)
@@ -154,6 +167,7 @@ mod tests {
             pipeline_id: "p".into(),
             origin_node_id: "n".into(),
             data_scan_ms: Some(12),
+            unit: None,
         }
     }
 

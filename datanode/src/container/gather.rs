@@ -16,9 +16,7 @@ impl Container {
     pub fn read_ranges(&self, local: i64, bcsid: u64, ranges: &[Range<u64>]) -> OpResult<Bytes> {
         self.readable_block(local, bcsid)?;
         let end = ranges.iter().map(|range| range.end).max().unwrap_or(0);
-        if let Some(from) = self.missing_from(local).filter(|from| *from < end) {
-            return Err(self.missing_data_error(local, from));
-        }
+        self.check_no_gap(local, end)?;
         let file = self.existing_file(local)?;
         let mut last_chunk: Option<Chunk> = None;
         let (mut span, mut windows, mut out) = (0..0, Vec::new(), Vec::new());

@@ -12,7 +12,7 @@ use std::time::{Duration, SystemTime};
 
 use bytes::{Bytes, BytesMut};
 use ozone_common::disk::{DiskFile, OpenMode, create_dir_durably};
-use ozone_proto::hdds::datanode::Result as Code;
+use ozone_proto::hdds::datanode::{Result as Code, Stripes};
 use ozone_proto::scm::{ImportBlock, ImportHeader};
 
 use super::repair::ANY_COMMIT;
@@ -21,6 +21,7 @@ use crate::chunk::{Chunk, dead_ranges};
 use crate::error::{OpError, OpResult};
 use crate::rows::{BlockRow, Change, Counters};
 use crate::storage_dirs::{chunks_dir, descriptor_path};
+use crate::unit::Unit;
 use crate::volume::Volume;
 
 /// How long the files of an interrupted import stay.
@@ -43,6 +44,7 @@ pub struct ContainerImport {
 struct CurrentBlock {
     local: i64,
     row: BlockRow,
+    stripes: Option<Stripes>,
     file: Arc<dyn DiskFile>,
     chunks: Vec<Chunk>,
     /// Chunks without a live window, for which no data arrives.
@@ -68,6 +70,9 @@ impl ContainerImport {
             );
             return Err(OpError::new(Code::UnclosedContainerIo, text));
         };
+        let unit = (header.unit != 0)
+            .then(|| Unit::parse(header.scheme.as_ref(), header.unit.cast_unsigned()))
+            .transpose()?;
         let dir = volume.layout().incoming(id);
         let disk = volume.disk();
         let created = create_dir_durably(&**disk, &chunks_dir(&dir))
@@ -84,6 +89,7 @@ impl ContainerImport {
             pipeline_id: header.pipeline_id.clone(),
             origin_node_id: header.origin_node_id.clone(),
             data_scan_ms: None,
+            unit,
         };
         let counters = Counters {
             bcsid: header.bcsid,
@@ -127,6 +133,17 @@ impl ContainerImport {
             );
             return Err(self.malformed(text));
         }
+        match (self.descriptor.unit, &block.stripes) {
+            (None, None) => {}
+            (Some(unit), Some(stripes)) if unit.length(stripes) == block.size => {
+                unit.validate(stripes)?
+            }
+            _ => {
+                return Err(
+                    self.malformed(format!("block {} has the wrong stripes", block.local_id))
+                );
+            }
+        }
         let live: u64 = chunks.iter().map(Chunk::live_len).sum();
         self.volume.check_free_space(live)?;
         let path = self.block_path(block.local_id);
@@ -148,6 +165,7 @@ impl ContainerImport {
         let (chunks, dead_chunks) = chunks.into_iter().partition(|chunk| chunk.live_len() > 0);
         self.current = Some(CurrentBlock {
             local: block.local_id,
+            stripes: block.stripes.clone(),
             row: BlockRow {
                 size: block.size,
                 bcsid: block.bcsid,
@@ -243,6 +261,9 @@ impl ContainerImport {
             .map_err(|error| self.sync_failed(&error))?;
         let mut change = Change::new(self.descriptor.id);
         change.put_block(block.local, &block.row);
+        if let Some(stripes) = &block.stripes {
+            change.put_stripes(block.local, stripes);
+        }
         if let Some(from) = block.missing_from {
             change.put_missing(block.local, from);
         }

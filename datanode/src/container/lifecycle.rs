@@ -13,6 +13,7 @@ use super::{Container, Descriptor, FILE_PER_BLOCK, FilePerBlock, State};
 use crate::error::{OpError, OpResult};
 use crate::rows::{Change, Counters};
 use crate::storage_dirs::{chunks_dir, descriptor_path};
+use crate::unit::Unit;
 use crate::volume::Volume;
 
 /// Parameters of a new container.
@@ -27,6 +28,8 @@ pub struct NewContainer {
     pub max_size: u64,
     /// Free bytes that the volume must have. Zero when a commit of the pipeline requires the container.
     pub required_space: u64,
+    /// `None` for a whole replica.
+    pub unit: Option<Unit>,
 }
 
 impl Container {
@@ -41,6 +44,7 @@ impl Container {
             pipeline_id: new.pipeline_id.clone(),
             origin_node_id: new.node_id.clone(),
             data_scan_ms: None,
+            unit: new.unit,
         };
         let disk = &**volume.disk();
         let path = descriptor_path(&dir, new.id);
@@ -89,6 +93,7 @@ impl Container {
             orphan_files: Mutex::default(),
             file_check: Mutex::default(),
             shared_files: SharedFiles::default(),
+            reconstruction_lock: tokio::sync::Mutex::default(),
         }
     }
 
@@ -153,7 +158,7 @@ impl Container {
         // Sync the rows first: a closed container rejects the replay of commits that a crash has lost.
         self.db().sync()?;
         self.advance_state(to)?;
-        if to == State::Closed {
+        if to == State::Closed && self.unit().is_none() {
             let mut change = Change::new(self.id);
             change.delete_tombstones();
             self.db().write(change, false)?;

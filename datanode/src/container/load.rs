@@ -107,6 +107,7 @@ fn unhealthy(id: i64) -> Descriptor {
         pipeline_id: String::new(),
         origin_node_id: String::new(),
         data_scan_ms: None,
+        unit: None,
     }
 }
 

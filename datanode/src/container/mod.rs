@@ -25,6 +25,7 @@ mod reconcile;
 mod repair;
 mod set;
 mod shared_files;
+mod striped;
 mod trim;
 
 use std::collections::{BTreeSet, HashMap};
@@ -146,6 +147,7 @@ pub struct Container {
     file_check: Mutex<FileCheck>,
     /// Block files shared with clients on this host. Locked after `open`.
     shared_files: SharedFiles,
+    reconstruction_lock: tokio::sync::Mutex<()>,
 }
 
 impl Container {
@@ -223,8 +225,8 @@ impl Container {
             incomplete_blocks,
             first_incomplete_bcsid: first_incomplete.unwrap_or(0),
             original: descriptor.origin_node_id == self.volume.datanode(),
-            replica_index: 0,
-            scheme: None,
+            replica_index: descriptor.unit.map_or(0, |it| it.index.get()),
+            scheme: descriptor.unit.map(|it| it.scheme.into()),
         }
     }
 

@@ -128,9 +128,7 @@ impl Container {
             );
             return Err(OpError::new(Code::BlockNotCommitted, text));
         };
-        if let Some(from) = self.missing_from(local).filter(|from| *from < end) {
-            return Err(self.missing_data_error(local, from));
-        }
+        self.check_no_gap(local, end)?;
         if offset == end {
             return Ok(ReadPlan {
                 file: None,
@@ -270,6 +268,17 @@ impl Container {
         let opened = self.layout.open_block(local);
         let file = opened.map_err(|error| self.io_failed("open block in", &error))?;
         file.ok_or_else(|| self.no_file_error(local, Code::NoSuchBlock))
+    }
+
+    /// Fails if a replica lacks data before `end`. A unit serves each cell that matches its checksums, because other
+    /// units may be damaged in other stripes.
+    pub(super) fn check_no_gap(&self, local: i64, end: u64) -> OpResult<()> {
+        match self.missing_from(local) {
+            Some(from) if from < end && self.unit().is_none() => {
+                Err(self.missing_data_error(local, from))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Builds the error for committed data that is missing or damaged on this replica.

@@ -18,14 +18,17 @@ const PAGE_BLOCKS: usize = 4096;
 const PAGE_BYTES: usize = 1 << 20;
 
 impl Container {
-    /// Lists a page of the blocks that changed after commit `after`, from local id `start`.
+    /// Lists a page of the blocks that changed after commit `after`, from local id `start`. A unit lists all its
+    /// blocks, without their chunks.
     pub fn commits_after(&self, after: u64, start: i64) -> OpResult<ListCommitsResponse> {
         self.check_closed()?;
         let mut page = ListCommitsResponse {
             bcsid: self.counters().bcsid,
+            delete_transaction_id: self.counters().delete_tx,
             ..ListCommitsResponse::default()
         };
-        if page.bcsid <= after {
+        let is_unit = self.unit().is_some();
+        if page.bcsid <= after && !is_unit {
             return Ok(page);
         }
         let mut bytes = 0;
@@ -34,11 +37,13 @@ impl Container {
                 page.next = Some(local);
                 break;
             }
-            if row.bcsid > after {
-                let block = row.to_wire(local, &self.chunks(local)?);
-                bytes += block.encoded_len();
-                page.blocks.push(block);
-            }
+            let block = match self.stripes(local)? {
+                Some(stripes) => row.to_wire(local, &[], Some(stripes)),
+                None if row.bcsid > after => row.to_wire(local, &self.chunks(local)?, None),
+                None => continue,
+            };
+            bytes += block.encoded_len();
+            page.blocks.push(block);
         }
         Ok(page)
     }
@@ -96,7 +101,7 @@ impl Container {
         Ok(())
     }
 
-    fn check_closed(&self) -> OpResult<()> {
+    pub(crate) fn check_closed(&self) -> OpResult<()> {
         self.check_readable()?;
         match self.state() {
             State::Closed | State::QuasiClosed => Ok(()),

@@ -149,7 +149,7 @@ pub(super) async fn changed_containers(
     (count, reports)
 }
 
-/// Returns the open containers that are full, or whose disk is full while another has room.
+/// Returns the open containers that are full, that only a close lets SCM repair, or whose disk is full while another has room.
 pub(super) fn full_containers(node: &Arc<Node>, disks: &[StorageReport]) -> Vec<i64> {
     let has_room = disks.iter().any(|disk| Room::of(disk) == Room::Ample);
     let must_leave = |volume: &str| {
@@ -160,7 +160,8 @@ pub(super) fn full_containers(node: &Arc<Node>, disks: &[StorageReport]) -> Vec<
     };
     let all = node.containers.list();
     let full = all.iter().filter(|c| {
-        c.state() == State::Open && (c.is_full() || must_leave(c.volume().storage_id()))
+        c.state() == State::Open
+            && (c.is_full() || c.awaits_reconstruction() || must_leave(c.volume().storage_id()))
     });
     full.map(|container| container.id()).collect()
 }

@@ -58,7 +58,11 @@ pub(super) async fn run(call: &Call, request: CheckBlocksRequest) -> OpResult<Re
     }
     Ok(Response::CheckBlocks(CheckBlocksResponse {
         blocks,
-        unit: 0,
+        unit: call
+            .node
+            .containers
+            .find(call.container)
+            .map_or(0, |it| it.replica_index()),
     }))
 }
 

@@ -1,5 +1,6 @@
 //! GetBlock: returns the chunks of a block with their checksums.
 
+use ozone_proto::hdds::KeyValue;
 use ozone_proto::hdds::datanode::container_command_response_proto::Body as Response;
 use ozone_proto::hdds::datanode::{BlockData, GetBlockRequestProto, GetBlockResponseProto};
 
@@ -22,7 +23,7 @@ pub(super) async fn run(call: &Call, request: GetBlockRequestProto) -> OpResult<
         }));
     }
     call.authorize_block(&block, Access::Read)?;
-    let container = call.node.containers.get(call.container)?;
+    let container = call.node.containers.holder_of(&block)?;
     let bcsid = block.block_commit_sequence_id();
     let file = Some(container.block_path(block.local_id).display().to_string());
     let block_data = on_container(&container, Lane::Read, move |container| {
@@ -39,10 +40,14 @@ pub(super) async fn run(call: &Call, request: GetBlockRequestProto) -> OpResult<
 /// Builds the wire format of a block. Blocking.
 pub(super) fn describe(container: &Container, local: i64, row: BlockRow) -> OpResult<BlockData> {
     let chunks = container.chunks(local)?;
+    let length = container.stripes(local)?.map(|it| KeyValue {
+        key: "blockGroupLen".to_owned(),
+        value: Some(it.block_group_len.to_string()),
+    });
     Ok(BlockData {
         block_id: block_id(container.id(), local, row.bcsid),
         flags: Some(row.flags),
-        metadata: Vec::new(),
+        metadata: Vec::from_iter(length),
         chunks: chunks.iter().map(|chunk| chunk.to_info(local)).collect(),
         size: i64::try_from(row.size).ok(),
     })

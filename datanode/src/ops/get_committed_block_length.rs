@@ -15,7 +15,7 @@ pub(super) async fn run(
 ) -> OpResult<Response> {
     let block = request.block_id;
     call.authorize_block(&block, Access::Read)?;
-    let container = call.node.containers.get(call.container)?;
+    let container = call.node.containers.holder_of(&block)?;
     let bcsid = block.block_commit_sequence_id();
     let work = move |c: &crate::container::Container| c.readable_block(block.local_id, bcsid);
     let row = on_container(&container, Lane::Read, work).await?;

@@ -8,7 +8,7 @@ use ozone_proto::hdds::datanode::{
 
 use super::{Call, committed_length};
 use crate::chunk::Chunk;
-use crate::error::OpResult;
+use crate::error::{OpError, OpResult};
 use crate::io::Lane;
 use crate::node::on_container;
 use crate::pipeline::Proposal;
@@ -38,13 +38,20 @@ pub(super) async fn commit(
     let block = data.block_id;
     let ends = data.chunks.iter().map(|c| c.offset.saturating_add(c.len));
     let size = data.size.and_then(|size| u64::try_from(size).ok());
-    let max_offset = ends.chain(size).max().unwrap_or(0);
+    let logical = request.stripes.as_ref().map(|it| it.block_group_len);
+    let max_offset = ends.chain(size).chain(logical).max().unwrap_or(0);
     let grant = call.authorize_block(&block, Access::Write(max_offset))?;
     let chunks: Vec<Chunk> = data
         .chunks
         .iter()
         .map(Chunk::from_info)
         .collect::<OpResult<_>>()?;
+    if block.replica_index() != 0 {
+        return commit_unit(call, request, chunks).await;
+    }
+    if let Some(container) = call.node.containers.find(call.container) {
+        container.check_index(0)?;
+    }
     let end = chunks.last().map_or(0, Chunk::end);
     if request.short_circuit == Some(true) {
         stage_direct_writes(call, block.local_id, chunks.clone()).await?;
@@ -67,6 +74,31 @@ pub(super) async fn commit(
         done.length,
         done.bcsid,
     ))
+}
+
+/// Commits on this datanode alone. The writer does so on each unit.
+async fn commit_unit(
+    call: &Call,
+    request: PutBlockRequestProto,
+    cells: Vec<Chunk>,
+) -> OpResult<GetCommittedBlockLengthResponseProto> {
+    let (block, eof) = (request.block_data.block_id, request.eof.unwrap_or(true));
+    let container = call.node.containers.holder_of(&block)?;
+    let stripes = request
+        .stripes
+        .ok_or_else(|| OpError::malformed("the commit of a unit must describe its stripes"))?;
+    let length = on_container(&container, Lane::Sync, move |container| {
+        let length = container.commit_stripes(block.local_id, &stripes, &cells)?;
+        if eof {
+            container.finish_block(block.local_id);
+        }
+        Ok(length)
+    })
+    .await?;
+    if container.is_full() {
+        call.node.containers.mark_changed(call.container);
+    }
+    Ok(committed_length(call.container, block.local_id, length, 0))
 }
 
 /// Stages the chunks that a short-circuit writer wrote directly to the block file.

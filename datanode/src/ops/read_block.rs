@@ -31,7 +31,7 @@ pub(super) async fn run(call: &Call, request: ReadBlockRequestProto) -> OpResult
     let is_partial = call
         .authorize_block(&block, Access::ReadRange(request.offset, end))?
         .is_partial;
-    let container = call.node.containers.get(call.container)?;
+    let container = call.node.containers.holder_of(&block)?;
     let (local, bcsid) = (block.local_id, block.block_commit_sequence_id());
     let range = (request.offset, request.length);
     let piece = request

@@ -38,7 +38,7 @@ pub(super) async fn run(call: &Call, request: ReadChunkRequestProto) -> OpResult
 
 async fn read_stored(call: &Call, block: DatanodeBlockId, range: (u64, u64)) -> OpResult<Bytes> {
     call.authorize_block(&block, Access::Read)?;
-    let container = call.node.containers.get(call.container)?;
+    let container = call.node.containers.holder_of(&block)?;
     let (local, bcsid) = (block.local_id, block.block_commit_sequence_id());
     let work = move |container: &Container| container.read_range(local, bcsid, range);
     on_container(&container, Lane::Read, work).await

@@ -46,7 +46,9 @@ pub(super) async fn run(
         .data
         .ok_or_else(|| OpError::malformed("chunk without data"))?;
     let chunk = verified(Chunk::from_info(&info)?, &data).await?;
-    let pipeline = pipeline(call, request.container_auto_create)?;
+    // Only SCM creates a unit.
+    let may_create = request.container_auto_create != Some(false) && block.replica_index() == 0;
+    let pipeline = pipeline(call, may_create)?;
     let upstream = request.upstream.unwrap_or(0);
 
     let mut turn = turn;
@@ -144,11 +146,11 @@ async fn store(
 
 /// Returns the request's pipeline, or `None` if it is not open here. Fails if the container is missing and must not be
 /// created.
-fn pipeline(call: &Call, create: Option<bool>) -> OpResult<Option<Arc<Pipeline>>> {
+fn pipeline(call: &Call, may_create: bool) -> OpResult<Option<Arc<Pipeline>>> {
     let pipeline = call.node.pipelines.get(&call.pipeline);
     match call.node.containers.get(call.container) {
         Ok(_) => Ok(pipeline.ok()),
-        Err(missing) if create == Some(false) => Err(missing),
+        Err(missing) if !may_create => Err(missing),
         // A container on a datanode outside the pipeline would look like a valid replica.
         Err(_) => pipeline.map(Some),
     }
@@ -179,15 +181,17 @@ async fn write(
     uncached: bool,
 ) -> OpResult<()> {
     let id = call.container;
-    let container = match call.node.containers.find(id) {
-        Some(container) => container,
-        None => {
+    let container = match call.node.containers.get(id) {
+        Ok(container) => container,
+        Err(missing) if block.replica_index() != 0 => return Err(missing),
+        Err(_) => {
             let (node, pipeline) = (call.node.clone(), call.pipeline.clone());
             let required_space = u64::from(!grant.is_copy);
             run_blocking(move || node.get_or_create_container(id, &pipeline, required_space))
                 .await?
         }
     };
+    container.check_index(block.replica_index())?;
     call.node.traffic.count_written(data.len() as u64);
     let work = move |container: &Container| {
         if grant.is_copy {

@@ -90,8 +90,8 @@ async fn send(
         bcsid: counters.bcsid,
         delete_transaction_id: counters.delete_tx,
         block_count: counters.blocks,
-        unit: 0,
-        scheme: None,
+        unit: container.replica_index(),
+        scheme: descriptor.unit.map(|it| it.scheme.into()),
     };
     if !send_part(&parts, Part::Header(header)).await {
         return Ok(());
@@ -124,8 +124,11 @@ async fn send_block(
     row: BlockRow,
     kept: u64,
 ) -> OpResult<bool> {
-    let chunks = on_container(container, Lane::Read, move |c| c.chunks(local)).await?;
-    let block = row.to_wire(local, &chunks);
+    let (chunks, stripes) = on_container(container, Lane::Read, move |c| {
+        Ok((c.chunks(local)?, c.stripes(local)?))
+    })
+    .await?;
+    let block = row.to_wire(local, &chunks, stripes);
     if !send_part(parts, Part::Block(block)).await {
         return Ok(false);
     }

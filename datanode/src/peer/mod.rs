@@ -15,6 +15,7 @@ use dashmap::DashMap;
 use ozone_blockio::fetch_from_peer;
 use ozone_common::clock::Clock;
 use ozone_common::metric;
+use ozone_model::UnitIndex;
 use ozone_proto::hdds::DatanodeDetailsProto;
 use ozone_proto::hdds::datanode::{ContainerCommandRequestProto, ContainerCommandResponseProto};
 use ozone_proto::scm::SyncBlockRequest;
@@ -179,6 +180,7 @@ impl Peers {
         &self,
         address: &str,
         block: (i64, i64),
+        unit: Option<UnitIndex>,
         chunk: &Chunk,
     ) -> OpResult<FetchBlockResponse> {
         let request = ozone_proto::scm::FetchBlockRequest {
@@ -186,7 +188,7 @@ impl Peers {
             local_id: block.1,
             offset: chunk.offset,
             length: u64::from(chunk.len),
-            unit: 0,
+            unit: unit.map_or(0, |it| it.get().cast_signed()),
         };
         let request = self.request(block, request);
         fetch_from_peer(&self.channels, address, request, RPC_TIMEOUT)
@@ -203,6 +205,16 @@ impl Peers {
         let mut client = self.client(address)?;
         let pending = client.list_commits(self.request((request.container_id, 0), request));
         match tokio::time::timeout(RPC_TIMEOUT, pending).await {
+            Ok(Ok(page))
+                if page
+                    .get_ref()
+                    .next
+                    .is_some_and(|next| next <= request.start) =>
+            {
+                Err(OpError::malformed(format!(
+                    "{address} repeats a page of commits"
+                )))
+            }
             Ok(Ok(page)) => Ok(page.into_inner()),
             Ok(Err(status)) => Err(OpError::internal(format!("{address}: {status}"))),
             Err(_) => Err(OpError::internal(format!(

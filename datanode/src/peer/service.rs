@@ -127,7 +127,7 @@ impl DatanodePeerService for PeerService {
         let container = self
             .node
             .containers
-            .get(request.container_id)
+            .get_part(request.container_id, request.unit)
             .map_err(|e| status(&e))?;
         let (parts, stream) = mpsc::channel(4);
         tokio::spawn(async move {
@@ -167,13 +167,13 @@ impl DatanodePeerService for PeerService {
             container_id,
             after_bcsid,
             start,
-            ..
+            unit,
         } = *request.get_ref();
         let page = async {
             self.node
                 .tokens
                 .check_container(token_of(&request), container_id, Access::Copy)?;
-            let container = self.node.containers.get(container_id)?;
+            let container = self.node.containers.get_part(container_id, unit)?;
             on_container(&container, Lane::Read, move |c| {
                 c.commits_after(after_bcsid, start)
             })

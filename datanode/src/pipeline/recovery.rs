@@ -33,7 +33,11 @@ impl Pipelines {
 fn close_stale(loaded: &Loaded, replaying: &[ozone_proto::hdds::Pipeline]) -> OpResult<()> {
     let replaying: BTreeSet<_> = replaying.iter().map(|info| info.id.text()).collect();
     for container in &loaded.containers {
-        if container.state() < State::QuasiClosed && !replaying.contains(&container.pipeline_id()) {
+        // No commit is acknowledged without every unit.
+        if container.unit().is_none()
+            && container.state() < State::QuasiClosed
+            && !replaying.contains(&container.pipeline_id())
+        {
             container.close(State::QuasiClosed)?;
         }
     }

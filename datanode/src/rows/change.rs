@@ -1,11 +1,12 @@
 //! Atomic batches of row changes.
 
 use ozone_kv::{Batch, Raw, WriteTarget, prefix_end};
+use ozone_proto::hdds::datanode::Stripes;
 
 use super::values::{ChunkRow, U64Row};
 use super::{
     BLOCK_DATA, BlockRow, CHUNK_INFO, COUNTERS, Counters, DELETE_TXNS, DELETED, METADATA, MISSING,
-    block_key, chunk_key, name_key, prefix,
+    STRIPES, block_key, chunk_key, name_key, prefix, stripes_key,
 };
 use crate::chunk::Chunk;
 
@@ -26,6 +27,18 @@ impl Change {
 
     pub fn put_block(&mut self, local: i64, row: &BlockRow) {
         BLOCK_DATA.put(&mut self.batch, &block_key(self.container, local), row);
+    }
+
+    pub fn put_stripes(&mut self, local: i64, stripes: &Stripes) {
+        STRIPES.put(
+            &mut self.batch,
+            &stripes_key(self.container, local),
+            stripes,
+        );
+    }
+
+    pub fn delete_stripes(&mut self, local: i64) {
+        STRIPES.delete(&mut self.batch, &stripes_key(self.container, local));
     }
 
     /// Sets the row of a chunk, replacing any chunk at the same offset.

@@ -14,6 +14,7 @@ use ozone_kv::{
     Batch, BlockCache, CorruptionAlarm, Db, DbOptions, KeyRange, Keys, KvError, Raw, ReadView,
     Table,
 };
+use ozone_proto::hdds::datanode::Stripes;
 use uuid::Uuid;
 
 pub(crate) use self::change::Change;
@@ -28,11 +29,13 @@ const BLOCK_DATA: Table<Vec<u8>, BlockRow> = Table::new("block_data");
 const CHUNK_INFO: Table<Vec<u8>, ChunkRow> = Table::new("chunk_info");
 /// `container|#NAME` → a counter of the container.
 const METADATA: Table<Vec<u8>, U64Row> = Table::new("metadata");
+/// `container|#STRIPES|local` → the description of a striped block. It shares the column family of the counters.
+const STRIPES: Table<Vec<u8>, Stripes> = Table::new("metadata");
 /// `container|transaction` → local ids whose files are still to be removed.
 const DELETE_TXNS: Table<Vec<u8>, Raw> = Table::new("delete_txns");
 /// `container|local` → offset of the first committed byte that this replica is missing.
 const MISSING: Table<Vec<u8>, U64Row> = Table::new("missing_blocks");
-/// `container|local` → deleting transaction. Tombstones, kept while the container still accepts commits.
+/// `container|local` → deleting transaction. Tombstones, kept while the container can still gain blocks.
 const DELETED: Table<Vec<u8>, U64Row> = Table::new("deleted_blocks");
 
 const PAGE_SIZE: usize = 4096;
@@ -72,6 +75,12 @@ fn chunk_key(container: i64, local: i64, offset: u64) -> Vec<u8> {
 fn name_key(container: i64, name: &str) -> Vec<u8> {
     let mut key = prefix(container);
     key.extend_from_slice(name.as_bytes());
+    key
+}
+
+fn stripes_key(container: i64, local: i64) -> Vec<u8> {
+    let mut key = name_key(container, "#STRIPES|");
+    key.extend_from_slice(&local.to_be_bytes());
     key
 }
 
@@ -212,6 +221,11 @@ impl BlockDb {
 
     pub fn block(&self, container: i64, local: i64) -> OpResult<Option<BlockRow>> {
         let row = BLOCK_DATA.get(&self.db, &block_key(container, local));
+        row.map_err(|error| self.failed(&error))
+    }
+
+    pub fn stripes(&self, container: i64, local: i64) -> OpResult<Option<Stripes>> {
+        let row = STRIPES.get(&self.db, &stripes_key(container, local));
         row.map_err(|error| self.failed(&error))
     }
 

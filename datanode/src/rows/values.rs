@@ -1,6 +1,7 @@
 //! Row encodings: a version byte, then big-endian numbers.
 
 use ozone_kv::{CodecError, ValueCodec};
+use ozone_proto::hdds::datanode::Stripes;
 use ozone_proto::scm::ImportBlock;
 
 use crate::chunk::Chunk;
@@ -36,14 +37,19 @@ impl BlockRow {
     }
 
     /// Describes the block to another datanode.
-    pub(crate) fn to_wire(self, local: i64, chunks: &[Chunk]) -> ImportBlock {
+    pub(crate) fn to_wire(
+        self,
+        local: i64,
+        chunks: &[Chunk],
+        stripes: Option<Stripes>,
+    ) -> ImportBlock {
         ImportBlock {
             local_id: local,
             size: self.size,
             bcsid: self.bcsid,
             flags: self.flags,
             chunks: chunks.iter().map(Chunk::to_stored).collect(),
-            stripes: None,
+            stripes,
         }
     }
 }

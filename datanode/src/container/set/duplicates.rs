@@ -72,7 +72,9 @@ impl ContainerSet {
     pub(crate) fn covers_duplicate(&self, replica: &Arc<Container>) -> bool {
         let duplicate = self.duplicates.lock().get(&replica.id).cloned();
         duplicate.is_some_and(|it| {
-            it.dir != replica.dir && it.counters().bcsid <= replica.counters().bcsid
+            it.dir != replica.dir
+                && it.unit().is_none_or(|unit| Some(unit) == replica.unit())
+                && it.counters().bcsid <= replica.counters().bcsid
         }) && is_whole(replica)
             && self
                 .find(replica.id)

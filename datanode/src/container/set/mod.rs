@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use dashmap::DashMap;
-use ozone_proto::hdds::datanode::Result as Code;
+use ozone_proto::hdds::datanode::{DatanodeBlockId, Result as Code};
 use ozone_proto::scm::ContainerReplica;
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -77,6 +77,21 @@ impl ContainerSet {
             let text = format!("container {id} is not on this datanode");
             OpError::new(Code::ContainerNotFound, text)
         })
+    }
+
+    /// Like [`Self::get`], but only if the container is the unit or the whole replica that `block` names.
+    pub fn holder_of(&self, block: &DatanodeBlockId) -> OpResult<Arc<Container>> {
+        self.get_part(block.container_id, block.replica_index())
+    }
+
+    /// Like [`Self::get`], but only if the container is the unit `index`, or a whole replica for 0.
+    pub fn get_part(&self, id: i64, index: i32) -> OpResult<Arc<Container>> {
+        let container = self.get(id)?;
+        container.check_index(index).map(|()| container)
+    }
+
+    pub(crate) fn is_importing(&self, id: i64) -> bool {
+        self.importing.lock().contains(&id)
     }
 
     pub fn find(&self, id: i64) -> Option<Arc<Container>> {

@@ -51,6 +51,7 @@ fn container_creation_fails_on_a_full_disk() {
         node_id: "n".into(),
         max_size: 1,
         required_space: 1,
+        unit: None,
     };
     let error = fixture
         .set

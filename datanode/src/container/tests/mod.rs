@@ -74,6 +74,7 @@ impl Fixture {
             node_id: "dn-1".into(),
             max_size: 1 << 20,
             required_space: 1,
+            unit: None,
         };
         let create = || self.set.create(self.volumes.as_ref().unwrap(), &new);
         self.set.find(1).unwrap_or_else(|| create().unwrap())

@@ -98,6 +98,7 @@ fn a_damaged_descriptor_affects_only_its_container() {
         node_id: "n".into(),
         max_size: 1,
         required_space: 1,
+        unit: None,
     };
     fixture
         .set

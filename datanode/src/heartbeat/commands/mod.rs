@@ -4,9 +4,11 @@
 mod close_container;
 mod close_pipeline;
 mod create_pipeline;
+mod create_unit;
 mod delete_blocks;
 mod delete_container;
 mod reconcile_container;
+mod reconstruct_unit;
 mod replicate_container;
 mod transactions;
 mod trim_blocks;
@@ -158,7 +160,12 @@ impl Shared {
                 let _permit = self.replications.acquire().await;
                 reconcile_container::run(node, command).await?;
             }
-            Some(Body::CreateUnit(_) | Body::ReconstructUnit(_)) | None => {
+            Some(Body::CreateUnit(command)) => create_unit::run(node, command).await?,
+            Some(Body::ReconstructUnit(command)) => {
+                let _permit = self.replications.acquire().await;
+                reconstruct_unit::run(node, command).await?;
+            }
+            None => {
                 return Err(crate::error::OpError::malformed("unknown SCM command"));
             }
         }

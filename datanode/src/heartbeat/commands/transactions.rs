@@ -26,7 +26,12 @@ pub(super) async fn container_of(
     node.pipelines
         .await_replayed(&*node.clock, until, found.as_deref())
         .await?;
+    let is_arriving = node.containers.is_importing(id);
     let found = node.containers.get(id);
+    if found.is_err() && is_arriving {
+        let text = format!("container {id} is being imported");
+        return Err(OpError::new(Code::ContainerMissing, text));
+    }
     if found.is_err() && !node.volumes()?.failures().is_empty() {
         let text = format!("container {id} may return with its disk");
         return Err(OpError::new(Code::ContainerMissing, text));

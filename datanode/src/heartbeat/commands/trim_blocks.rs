@@ -62,8 +62,9 @@ async fn trim_block(
     let ranges = ranges.ok_or_else(|| OpError::malformed("invalid dead ranges"))?;
     for batch in ranges.chunks(BATCH) {
         let (local, batch) = (block.block.local_id, batch.to_vec());
-        let freed = on_container(container, Lane::Sync, move |c| {
-            c.trim_block(transaction, local, &batch)
+        let freed = on_container(container, Lane::Sync, move |c| match c.unit() {
+            Some(_) => c.trim_stripes(transaction, local, &batch),
+            None => c.trim_block(transaction, local, &batch),
         })
         .await?;
         metrics::counter!(metric::DATANODE_TRIMMED_BYTES).increment(freed);

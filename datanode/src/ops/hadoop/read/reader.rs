@@ -158,7 +158,10 @@ impl<'a> Reader<'a> {
     }
 
     async fn read_local(&self, source: BlockSource, length: u64) -> OpResult<Bytes> {
-        let container = self.node.containers.get(source.container.cast_signed())?;
+        let container = self
+            .node
+            .containers
+            .get_part(source.container.cast_signed(), 0)?;
         on_container(&container, Lane::Read, move |container| {
             container.read_range(
                 source.local.cast_signed(),
@@ -176,7 +179,11 @@ impl<'a> Reader<'a> {
         source: BlockSource,
         end: u64,
     ) -> OpResult<Vec<Chunk>> {
-        if let Some(container) = self.node.containers.find(source.container.cast_signed()) {
+        if let Ok(container) = self
+            .node
+            .containers
+            .get_part(source.container.cast_signed(), 0)
+        {
             let local = source.local.cast_signed();
             let found = on_container(&container, Lane::Read, move |container| {
                 container.readable_block(local, source.bcsid)?;
