@@ -59,6 +59,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         // Every request is as large as the largest body.
         .boxed(".hadoop.ozone.CopyKeyPageRequest.page")
         .boxed(".ozone.namespace.CopyRangeRequest.page")
+        .boxed(".hadoop.ozone.BucketInfo.conversion")
         .skip_debug([".ozone.namespace.Secret"])
         .compile_fds(descriptors)?;
     Ok(())

@@ -4,11 +4,11 @@ use ozone_common::ids::SessionId;
 use ozone_kv::{KeyCodec, Raw, Table, TableSpec};
 use ozone_proto::epoch::{EpochRow, TenuresRow};
 use ozone_proto::namespace::{
-    BackfillRow, BlockRefRow, BlockRow, BucketLocksRow, BucketRow, BucketRules, DelegationToken,
-    DeletedRow, ExtentSegment, FileLocksRow, FragmentedRow, FreedBlockRow, GarbageTotals, InodeRef,
-    InodeRow, LocationRow, MultipartRow, OpenBlockRow, OpenKeyRow, OrphanRow, OwnerUsage,
-    PackQueueRow, PartRow, RetryCacheClientRow, RetryCacheRow, S3SecretRow, SessionRow,
-    SnapshotRow, TrimRow, VolumeRow, WriteLeaseRow,
+    AssignmentRow, BackfillRow, BlockRefRow, BlockRow, BucketLocksRow, BucketRow, BucketRules,
+    ConversionRow, DelegationToken, DeletedRow, ExtentSegment, FileLocksRow, FragmentedRow,
+    FreedBlockRow, GarbageTotals, InodeRef, InodeRow, LocationRow, MultipartRow, OpenBlockRow,
+    OpenKeyRow, OrphanRow, OwnerUsage, PackQueueRow, PartRow, RetryCacheClientRow, RetryCacheRow,
+    S3SecretRow, SessionRow, SnapshotRow, TrimRow, UnconvertedRow, VolumeRow, WriteLeaseRow,
 };
 
 use crate::keys::binary::*;
@@ -111,6 +111,14 @@ pub const PINNED_BLOCK: Table<PinnedBlockKey, ()> = Table::queue(PACKING_QUEUE.n
 pub const FRAGMENTED: Table<FragmentedKey, FragmentedRow> = Table::queue(PACKING_QUEUE.name());
 /// The same files, in the order of their queues.
 pub const FRAGMENTED_DUE: Table<FragmentedDueKey, ()> = Table::queue(PACKING_QUEUE.name());
+/// Blocks with data that awaits conversion.
+pub const UNCONVERTED: Table<UnconvertedKey, UnconvertedRow> = Table::queue(PACKING_QUEUE.name());
+/// The same blocks, in the order of their queues.
+pub const UNCONVERTED_DUE: Table<UnconvertedDueKey, ()> = Table::queue(PACKING_QUEUE.name());
+/// Buckets whose files are being assigned a new redundancy.
+pub const ASSIGNMENT: Table<AssignmentKey, AssignmentRow> = Table::queue(PACKING_QUEUE.name());
+/// The state of conversion in each bucket.
+pub const CONVERSION: Table<ConversionKey, ConversionRow> = Table::new(META.name);
 
 /// Snapshots.
 pub const SNAPSHOT_INFO: Table<SnapshotKey, SnapshotRow> = Table::new("snapshotInfoTable");

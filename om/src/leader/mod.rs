@@ -179,7 +179,7 @@ impl Leader {
         Ok(bucket.map(|bucket| {
             bucket
                 .replication
-                .unwrap_or(self.default_replication.into())
+                .unwrap_or(self.default_redundancy().into())
         }))
     }
 

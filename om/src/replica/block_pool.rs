@@ -83,9 +83,12 @@ impl BlockPool {
                 continue;
             }
             let id = BlockId::new(block.container, block.local);
-            let token = scm
-                .tokens
-                .hadoop_write(id, self.block_bytes, pipeline.id.text())?;
+            let token = scm.tokens.hadoop_write(
+                id,
+                self.block_bytes,
+                pipeline.id.text(),
+                pipeline.staged_for.is_some(),
+            )?;
             return Ok(KeyLocation {
                 block_id: hdds::BlockId {
                     container_block_id: ContainerBlockId {
@@ -117,7 +120,7 @@ impl BlockPool {
         let count = if has_failed { 1 } else { BATCH };
         let sizes = (self.needed_bytes, self.block_bytes);
         let mut blocks = scm
-            .allocate(count, sizes, redundancy, Some(failed.clone()))
+            .allocate(count, sizes, redundancy, false, Some(failed.clone()))
             .await?;
         let block = blocks.pop().ok_or_else(no_block)?;
         let expires = self.clock.monotonic() + MAX_AGE;

@@ -158,14 +158,20 @@ impl Tokens {
     }
 
     /// A token to write the block, `length` bytes at most, and to read it.
-    pub fn write(&self, container: u64, local: u64, length: u64) -> Result<String> {
-        self.sign(
-            container,
-            local,
-            vec![AccessMode::Read, AccessMode::Write],
-            length,
-            Vec::new(),
-        )
+    pub fn write(
+        &self,
+        container: u64,
+        local: u64,
+        length: u64,
+        is_staged: bool,
+    ) -> Result<String> {
+        let secret = BlockTokenSecret {
+            modes: vec![AccessMode::Read, AccessMode::Write],
+            max_length: length,
+            is_staged,
+            ..self.claims(BlockId::new(container, local))
+        };
+        Ok(self.signed(&secret)?.encode_text())
     }
 
     /// A token with which a member of `pipeline` writes the block for a Hadoop client. It lacks the write mode, so an
@@ -175,10 +181,12 @@ impl Tokens {
         block: BlockId,
         length: u64,
         pipeline: String,
+        is_staged: bool,
     ) -> Result<Token> {
         self.signed(&BlockTokenSecret {
             max_length: length,
             pipeline: Some(pipeline),
+            is_staged,
             ..self.claims(block)
         })
     }

@@ -9,7 +9,7 @@ use ozone_blockio::{Datanodes, copy_ranges};
 use ozone_common::clock::Clock;
 use ozone_common::request::current_context;
 use ozone_common::rng::Rng;
-use ozone_model::Redundancy;
+use ozone_model::{Redundancy, Scheme};
 use ozone_proto::epoch::{WitnessOmRequest, WitnessOmResponse};
 use ozone_proto::hdds::block::scm_block_location_protocol_service_client::ScmBlockLocationProtocolServiceClient;
 use ozone_proto::hdds::block::scm_block_location_request::Body;
@@ -34,7 +34,7 @@ use ozone_security::identity::Role;
 use ozone_security::signer::scm_policy;
 use parking_lot::Mutex;
 
-use crate::error::{OmError, Result};
+use crate::error::{OmError, Result, refuse};
 use crate::replica::block_tokens::Tokens;
 use crate::replica::cluster_id::Cluster;
 use crate::state::principal::Principal;
@@ -47,7 +47,7 @@ const MAX_LOCATIONS: usize = 32_768;
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(2);
 /// Retry interval while SCM is still collecting container reports.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
-/// How long the totals for statfs are cached.
+/// How long the totals for statfs and the number of datanodes are cached.
 const SPACE_TTL: Duration = Duration::from_secs(1);
 /// The number of datanodes that share the reads of inline data and holes.
 const ANY_DATANODES: u32 = 1024;
@@ -119,6 +119,8 @@ pub struct Blocks {
     locations: Mutex<HashMap<u64, (Duration, Pipeline)>>,
     datanodes: Mutex<(Duration, Arc<[DatanodeDetailsProto]>)>,
     space: Mutex<Option<(Duration, StatFsResponse)>>,
+    /// When SCM has last told the number of datanodes, and that number.
+    cluster_size: Mutex<(Duration, usize)>,
 }
 
 pub struct BlocksOptions {
@@ -159,6 +161,7 @@ impl Blocks {
             locations: Mutex::default(),
             datanodes: Mutex::default(),
             space: Mutex::default(),
+            cluster_size: Mutex::default(),
         }
     }
 
@@ -293,13 +296,21 @@ impl Blocks {
     }
 
     /// Allocates blocks with write tokens. SCM reserves `size` bytes for each; the token allows up to `longest`.
+    /// With erasure coding, the blocks are staged unless `is_striped`.
     pub async fn allocate(
         &self,
         count: u32,
         (size, longest): (u64, u64),
-        replication: Redundancy,
+        redundancy: Redundancy,
+        is_striped: bool,
         exclude: Option<ExcludeListProto>,
     ) -> Result<Vec<BlockLocation>> {
+        let replication = if is_striped {
+            redundancy
+        } else {
+            redundancy.staged()
+        };
+        let is_staged = replication != redundancy;
         let request = AllocateScmBlockRequestProto {
             size,
             num_blocks: count,
@@ -307,9 +318,9 @@ impl Blocks {
             factor: Some(replication.factor().into()),
             owner: self.owner.clone(),
             exclude_list: exclude,
-            ec_replication_config: None,
+            ec_replication_config: replication.ec_config(),
             client: None,
-            staged: None,
+            staged: is_staged.then_some(true),
         };
         let reply = self
             .send(
@@ -322,12 +333,15 @@ impl Blocks {
         };
         let mut blocks = Vec::with_capacity(found.blocks.len());
         for block in found.blocks {
-            let (Some(id), Some(pipeline)) = (block.container_block_id, block.pipeline) else {
+            let (Some(id), Some(mut pipeline)) = (block.container_block_id, block.pipeline) else {
                 continue;
             };
             let (container, local) = (id.container_id as u64, id.local_id as u64);
             self.cache_location(container, pipeline.clone());
-            let token = self.tokens.write(container, local, longest.max(size))?;
+            pipeline.staged_for = redundancy.ec_config().filter(|_| is_staged);
+            let token = self
+                .tokens
+                .write(container, local, longest.max(size), is_staged)?;
             blocks.push(BlockLocation {
                 container,
                 local,
@@ -535,6 +549,22 @@ impl Blocks {
             Reply::GetContainerLocationsResponse(found) => Ok(found),
             _ => Err(unexpected()),
         }
+    }
+
+    /// Refuses a scheme that needs more datanodes than the cluster has.
+    pub(crate) async fn check_datanodes(&self, scheme: Scheme) -> Result<()> {
+        let (now, needed) = (self.clock.monotonic(), scheme.units());
+        let (at, mut count) = *self.cluster_size.lock();
+        if count < needed || now.saturating_sub(at) >= SPACE_TTL {
+            count = self.locations_of(Vec::new(), None).await?.datanodes() as usize;
+            *self.cluster_size.lock() = (now, count);
+        }
+        if count < needed {
+            return Err(refuse::invalid(format!(
+                "{scheme} needs {needed} datanodes, but the cluster has {count}: add datanodes, or choose another replication"
+            )));
+        }
+        Ok(())
     }
 
     /// Returns the raw disk space of the cluster, in bytes.

@@ -20,7 +20,7 @@ pub(crate) fn default_replication(config: &Config) -> Result<Redundancy> {
         .map_err(start)?;
     text.parse().map_err(|_| {
         OmError::Start(format!(
-            "ozone.server.default.replication is {text:?}: expected ONE or THREE"
+            "ozone.server.default.replication is {text:?}: expected ONE, THREE or a scheme such as rs-3-2-1024k"
         ))
     })
 }

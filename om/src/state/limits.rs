@@ -3,8 +3,7 @@
 //! They prevent arithmetic overflow in apply, where a panic would recur on every replay of the log. A slow command
 //! would recur too, so the leader bounds the work before the request is proposed.
 
-use ozone_proto::hdds::{KeyValue, ReplicationFactor};
-use ozone_proto::namespace::Replication;
+use ozone_proto::hdds::KeyValue;
 use ozone_proto::om::KeyArgs;
 
 use crate::error::{Result, refuse};
@@ -86,17 +85,6 @@ pub fn check_block_range(offset: u64, length: u64) -> Result<()> {
         true => Ok(()),
         false => Err(refuse::invalid(format!(
             "invalid block range of {length} bytes at offset {offset}: it must not end beyond {MAX_BLOCK}"
-        ))),
-    }
-}
-
-/// Refuses an unknown replication factor.
-pub fn check_replication(replication: &Replication) -> Result<()> {
-    match ReplicationFactor::try_from(replication.factor) {
-        Ok(_) => Ok(()),
-        Err(_) => Err(refuse::invalid(format!(
-            "replication factor {} is not supported: use ONE or THREE",
-            replication.factor
         ))),
     }
 }

@@ -11,6 +11,7 @@ pub mod namespace;
 pub(crate) mod open_keys;
 pub mod principal;
 pub mod reads;
+pub(crate) mod redundancy;
 pub(crate) mod retained_sessions;
 pub mod retry_cache;
 pub mod snapshots;

@@ -45,6 +45,18 @@ binary_keys! {
     /// The ranges of a block that the command `index` has trimmed.
     struct FreedRangesKey tag(&6u64.to_be_bytes()) { freed_ms: u64, index: u64, block: BlockId }
 
+    /// A block's position in the queues of conversion.
+    struct UnconvertedDueKey tag(&7u64.to_be_bytes()) { urgency: Urgency, queued_ms: u64, block: BlockId }
+
+    /// A block in the queues of conversion.
+    struct UnconvertedKey tag(&8u64.to_be_bytes()) { block: BlockId }
+
+    /// A bucket whose files are being assigned a new redundancy.
+    struct AssignmentKey tag(&9u64.to_be_bytes()) { bucket: BucketId }
+
+    /// A bucket in which data is or was converted.
+    struct ConversionKey tag(b"#CONVERSION/") { bucket: BucketId }
+
     /// A block that is open or referenced.
     struct BlockKey tag(b"#BLOCK/") { block: BlockId }
 
@@ -192,6 +204,13 @@ impl SparseBlockKey {
 }
 
 impl FragmentedDueKey {
+    /// Selects one queue, the oldest entry first.
+    pub fn in_queue(urgency: Urgency) -> Keys<Self> {
+        select(urgency)
+    }
+}
+
+impl UnconvertedDueKey {
     /// Selects one queue, the oldest entry first.
     pub fn in_queue(urgency: Urgency) -> Keys<Self> {
         select(urgency)

@@ -18,6 +18,7 @@ use crate::ops::volume::create::container_inode;
 use crate::state::apply::Apply;
 use crate::state::limits;
 use crate::state::namespace::{self, ROW_VERSION, Slot};
+use crate::state::redundancy::RequestedRedundancy;
 use crate::state::target::Target;
 use crate::state::usage::limits as quotas;
 use crate::store::layout_version::{Feature, LayoutVersion};
@@ -58,6 +59,13 @@ impl Operation for CreateBucketRequest {
 impl WriteOperation for CreateBucketRequest {
     fn space(&self) -> Space {
         Space::Takes
+    }
+
+    fn requested_redundancy(&self) -> Option<RequestedRedundancy<'_>> {
+        self.bucket_info
+            .default_replication_config
+            .as_ref()
+            .map(RequestedRedundancy::of_bucket)
     }
 
     fn acls_mut(&mut self) -> &mut [OzoneAclInfo] {
@@ -118,14 +126,10 @@ pub fn apply(request: &CreateBucketRequest, apply: &mut Apply<'_>) -> Result<Cre
         owner,
         layout,
         gdpr: apply.command.layout.has(Feature::Gdpr) && info.metadata.contains(&gdpr_flag()),
-        replication: info
-            .default_replication_config
-            .as_ref()
-            .map(|r| Replication {
-                r#type: r.r#type,
-                factor: r.factor.unwrap_or_default(),
-                ..Default::default()
-            }),
+        replication: request
+            .requested_redundancy()
+            .map(|it| it.to_row(apply.command.layout))
+            .transpose()?,
         quota_bytes: quota(info.quota_in_bytes),
         quota_namespace: quota(info.quota_in_namespace),
     };
@@ -153,9 +157,6 @@ pub fn create(apply: &mut Apply<'_>, volume: VolumeRow, new: NewBucket) -> Resul
             "an OM does not support the bucket layout LEGACY: upgrade it, or use FILE_SYSTEM_OPTIMIZED",
         ));
     }
-    new.replication
-        .as_ref()
-        .map_or(Ok(()), limits::check_replication)?;
     check_name(apply, &volume, &new.name)?;
     let mut row = container_inode(apply)?;
     if new.layout == BucketLayoutProto::ObjectStore {

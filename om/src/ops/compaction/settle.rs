@@ -54,7 +54,7 @@ impl WriteOperation for SettleCompactionRequest {
         if self.backfill > 0 {
             backfill(apply, self.backfill as usize)?;
         }
-        Ok(SettleCompactionResponse {})
+        Ok(SettleCompactionResponse::default())
     }
 }
 

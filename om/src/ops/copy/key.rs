@@ -19,6 +19,7 @@ use crate::ops::operation::{
 use crate::state::apply::Apply;
 use crate::state::content::{etag, fencing};
 use crate::state::namespace::{self, StoredInode, key_path};
+use crate::state::redundancy::RequestedRedundancy;
 use crate::state::target::Target;
 use crate::state::{limits, snapshots};
 use crate::store::layout_version::LayoutVersion;
@@ -54,6 +55,10 @@ impl Operation for CopyKeyRequest {
 impl WriteOperation for CopyKeyRequest {
     fn space(&self) -> Space {
         Space::Takes
+    }
+
+    fn requested_redundancy(&self) -> Option<RequestedRedundancy<'_>> {
+        Some(RequestedRedundancy::of_key(&self.key_args))
     }
 
     fn acls_mut(&mut self) -> &mut [OzoneAclInfo] {

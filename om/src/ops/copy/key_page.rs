@@ -28,6 +28,7 @@ use crate::state::apply::Apply;
 use crate::state::content::{etag, packing_queue};
 use crate::state::namespace::unlink::NEVER_LINKED;
 use crate::state::namespace::{ROW_VERSION, key_path};
+use crate::state::redundancy::RequestedRedundancy;
 use crate::store::layout_version::{Feature, LayoutVersion};
 use crate::tables;
 
@@ -66,6 +67,10 @@ impl Operation for CopyKeyPageRequest {
 impl WriteOperation for CopyKeyPageRequest {
     fn space(&self) -> Space {
         Space::Takes
+    }
+
+    fn requested_redundancy(&self) -> Option<RequestedRedundancy<'_>> {
+        self.copy.requested_redundancy()
     }
 
     fn acls_mut(&mut self) -> &mut [OzoneAclInfo] {

@@ -17,6 +17,7 @@ use crate::state::limits;
 use crate::state::namespace::{self, ROW_VERSION, key_path};
 use crate::state::open_keys::OpenedKey;
 use crate::state::reads::key_info;
+use crate::state::redundancy::{self, RequestedRedundancy};
 use crate::store::layout_version::{Feature, LayoutVersion};
 use crate::store::rows::Rows;
 use crate::tables;
@@ -48,6 +49,10 @@ impl Operation for CreateKeyRequest {
 impl WriteOperation for CreateKeyRequest {
     fn space(&self) -> Space {
         Space::Takes
+    }
+
+    fn requested_redundancy(&self) -> Option<RequestedRedundancy<'_>> {
+        Some(RequestedRedundancy::of_key(&self.key_args))
     }
 
     fn acls_mut(&mut self) -> &mut [OzoneAclInfo] {
@@ -138,13 +143,8 @@ pub(crate) fn replication_of(
     bucket: &BucketRow,
     apply: &Apply<'_>,
 ) -> Result<Option<Replication>> {
-    let requested = Replication {
-        r#type: args.r#type.unwrap_or_default(),
-        factor: args.factor.unwrap_or_default(),
-        ..Default::default()
-    };
-    limits::check_replication(&requested)?;
-    Ok(match requested.factor > 0 {
+    let requested = RequestedRedundancy::of_key(args).to_row(apply.command.layout)?;
+    Ok(match redundancy::named(Some(requested)).is_some() {
         true => Some(requested),
         false => bucket.replication.or(apply.command.default_replication),
     })

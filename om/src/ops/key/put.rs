@@ -20,6 +20,7 @@ use crate::state::apply::Apply;
 use crate::state::content::etag;
 use crate::state::limits;
 use crate::state::namespace::{self, bucket_layout, key_path};
+use crate::state::redundancy::RequestedRedundancy;
 use crate::store::layout_version::{Feature, LayoutVersion};
 
 impl Operation for PutKeyRequest {
@@ -49,6 +50,10 @@ impl Operation for PutKeyRequest {
 impl WriteOperation for PutKeyRequest {
     fn space(&self) -> Space {
         Space::Takes
+    }
+
+    fn requested_redundancy(&self) -> Option<RequestedRedundancy<'_>> {
+        Some(RequestedRedundancy::of_key(&self.key_args))
     }
 
     fn acls_mut(&mut self) -> &mut [OzoneAclInfo] {

@@ -17,6 +17,7 @@ use crate::ops::operation::{
 };
 use crate::state::apply::Apply;
 use crate::state::limits;
+use crate::state::redundancy::RequestedRedundancy;
 use crate::state::target::Target;
 use crate::store::layout_version::LayoutVersion;
 
@@ -43,6 +44,10 @@ impl Operation for MultipartInfoInitiateRequest {
 impl WriteOperation for MultipartInfoInitiateRequest {
     fn space(&self) -> Space {
         Space::Takes
+    }
+
+    fn requested_redundancy(&self) -> Option<RequestedRedundancy<'_>> {
+        Some(RequestedRedundancy::of_key(&self.key_args))
     }
 
     fn acls_mut(&mut self) -> &mut [OzoneAclInfo] {

@@ -175,6 +175,13 @@ macro_rules! registry {
                 }
             }
 
+            fn requested_redundancy(&self) -> Option<$crate::state::redundancy::RequestedRedundancy<'_>> {
+                match self {
+                    $(Body::$verb(op) => op.requested_redundancy(),)*
+                    _ => None,
+                }
+            }
+
             fn needs_early_check(&self) -> bool {
                 match self {
                     $(Body::$verb(op) => op.needs_early_check(),)*

@@ -27,6 +27,7 @@ use crate::ops::inode::incremental_truncate::Steps;
 use crate::replica::Replica;
 use crate::state::apply::{Apply, CommandContext};
 use crate::state::principal::Principal;
+use crate::state::redundancy::RequestedRedundancy;
 use crate::state::retry_cache::RetryCache;
 use crate::store::BatchOverlay;
 use crate::store::layout_version::LayoutVersion;
@@ -145,6 +146,11 @@ pub(crate) trait WriteOperation: Operation {
 
     /// Returns the name of the owner that the request assigns. The leader looks up its uid.
     fn new_owner(&self) -> Option<&str> {
+        None
+    }
+
+    /// Returns the redundancy of the bucket or key in the request. The leader checks that the cluster can provide it.
+    fn requested_redundancy(&self) -> Option<RequestedRedundancy<'_>> {
         None
     }
 

@@ -9,7 +9,7 @@ use ozone_model::BucketQuota;
 use ozone_proto::ids::ObjectId;
 use ozone_proto::namespace::{
     BucketRow, Change, DirRef, LimitBucketRequest, LimitBucketResponse, Quota, QuotaMode,
-    Replication, SetDirectoryQuotaRequest, SetDirectoryQuotaResponse, Usage,
+    SetDirectoryQuotaRequest, SetDirectoryQuotaResponse, Usage,
 };
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::{
@@ -27,6 +27,7 @@ use crate::ops::operation::{
 use crate::state::apply::Apply;
 use crate::state::limits;
 use crate::state::namespace::{self, implied, key_path};
+use crate::state::redundancy::RequestedRedundancy;
 use crate::state::target::Target;
 use crate::state::usage::{boundaries, limits as quotas, scopes};
 use crate::store::layout_version::{Feature, LayoutVersion};
@@ -152,6 +153,13 @@ impl WriteOperation for SetBucketPropertyRequest {
         Space::Frees
     }
 
+    fn requested_redundancy(&self) -> Option<RequestedRedundancy<'_>> {
+        args_of(self)
+            .default_replication_config
+            .as_ref()
+            .map(RequestedRedundancy::of_bucket)
+    }
+
     fn new_owner(&self) -> Option<&str> {
         args_of(self).owner_name.as_deref()
     }
@@ -204,14 +212,8 @@ impl WriteOperation for SetBucketPropertyRequest {
             .as_ref()
             .is_none_or(|it| *it != bucket.owner);
         bucket.owner = args.owner_name.clone().unwrap_or(bucket.owner);
-        if let Some(config) = &args.default_replication_config {
-            let replication = Replication {
-                r#type: config.r#type,
-                factor: config.factor.unwrap_or_default(),
-                ..Default::default()
-            };
-            limits::check_replication(&replication)?;
-            bucket.replication = Some(replication);
+        if let Some(requested) = self.requested_redundancy() {
+            bucket.replication = Some(requested.to_row(apply.command.layout)?);
         }
         apply.put_bucket(&bucket);
         set_owner_uid(apply, namespace::bucket_inode(bucket.clone()))?;

@@ -10,10 +10,12 @@ use crate::error::{Result, refuse};
 use crate::leader::Leader;
 use crate::ops::inode;
 use crate::ops::operation::{Operation, Prepare, RowBound, Space, Visitor, WriteOperation};
+use crate::replica::members::check_layout;
 use crate::state::apply::Apply;
 use crate::state::content::block_refs;
 use crate::state::namespace;
 use crate::state::target::Target;
+use crate::store::layout_version::Feature;
 
 /// Maximum number of blocks in one request.
 const MAX_BLOCKS: u32 = 64;
@@ -62,10 +64,19 @@ pub async fn prepare(request: &mut AllocateBlocksRequest, leader: &Leader) -> Re
     };
     let redundancy =
         Redundancy::try_from(replication).map_err(|error| refuse::invalid(error.to_string()))?;
+    if redundancy.scheme().is_some() {
+        check_layout(leader.common_layout(), Feature::ErasureCoding.layout())?;
+    }
     let exclude = request.exclude.take();
     request.allocated = leader
         .blocks
-        .allocate(count, (request.size, request.max_size), redundancy, exclude)
+        .allocate(
+            count,
+            (request.size, request.max_size),
+            redundancy,
+            request.striped,
+            exclude,
+        )
         .await?;
     Ok(())
 }

@@ -337,6 +337,11 @@ impl Runner {
         if let Some(body) = &mut request.body {
             disk_space::check(self.leader.group.is_out_of_space(), body)?;
             checks::check_size(body)?;
+            if let Some(requested) = body.requested_redundancy()
+                && let Some(scheme) = requested.scheme()?
+            {
+                Box::pin(self.leader.check_scheme(scheme)).await?;
+            }
             body.prepare(&mut preparation).await?;
         }
         incremental_truncate::run_steps(&request, &self.leader, self).await?;

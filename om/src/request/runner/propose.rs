@@ -91,7 +91,7 @@ impl Runner {
         let decided = request.leader_context.unwrap_or_default();
         request.leader_context = Some(LeaderContext {
             time_ns: Some(self.leader.clock.wall_ns()),
-            replication: Some(self.leader.default_replication.into()),
+            replication: Some(self.leader.default_redundancy().into()),
             layout_version: Some(layout.0),
             tenure: layout.has(Feature::Epochs).then_some(self.leader.tenure_id),
             private: self.leader.admins.enforces_acls.then_some(true),

@@ -31,6 +31,7 @@ fn ms(ns: u64) -> u64 {
 /// Converts an inode to a key. `inode_ref` is an extension for this project's clients, which read by inode.
 pub fn of(names: Names<'_>, row: InodeRow, inode_ref: Option<Inode>) -> KeyInfo {
     let replication = row.replication.unwrap_or_default();
+    let config = DefaultReplicationConfig::from(Redundancy::of_row(row.replication));
     let directory = namespace::is_dir(&row);
     let mut key = names.key.to_owned();
     if directory && !key.ends_with('/') {
@@ -45,7 +46,8 @@ pub fn of(names: Names<'_>, row: InodeRow, inode_ref: Option<Inode>) -> KeyInfo 
             ReplicationType::NoneType => ReplicationType::Ratis.into(),
             _ => replication.r#type,
         },
-        factor: Some(Redundancy::of_row(row.replication).factor().into()),
+        factor: config.factor,
+        ec_replication_config: config.ec_replication_config,
         key_location_list: vec![KeyLocationList {
             version: Some(0),
             key_locations: row.extents.iter().filter_map(location).collect(),
@@ -148,8 +150,8 @@ pub fn bucket(row: BucketRow) -> BucketInfo {
         source_bucket: link.then_some(row.source_bucket),
         default_replication_config: row.replication.map(|r| DefaultReplicationConfig {
             r#type: r.r#type,
-            factor: Some(r.factor),
-            ec_replication_config: None,
+            factor: (r.data == 0).then_some(r.factor),
+            ec_replication_config: Redundancy::of_row(Some(r)).ec_config(),
         }),
         ..Default::default()
     }

@@ -152,7 +152,7 @@ impl InlinePacker {
         let blocked = self.pass.blocked(began);
         let after = self.pass.after.clone();
         let now_ms = i64::try_from(leader.clock.wall_ms()).unwrap_or(i64::MAX);
-        let default = leader.default_replication;
+        let default = leader.default_redundancy();
         let batch = leader.read(move |store| {
             let scan = QueueScan {
                 after,

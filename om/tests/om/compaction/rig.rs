@@ -201,6 +201,7 @@ impl Rig {
             files: batch.steps,
             blocks: Vec::new(),
             backfill: if self.totals().backfilled { 0 } else { 3 },
+            ..Default::default()
         };
         if files.is_empty() {
             let queued = tables::SPARSE_BLOCK

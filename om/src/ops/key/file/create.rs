@@ -1,8 +1,8 @@
 //! CreateKey for a file: creates its parents at once, and gives it a first block.
 
 use ozone_model::Redundancy;
-use ozone_proto::hdds::{ExcludeListProto, ReplicationFactor};
-use ozone_proto::namespace::{CreateRequest, DirRef, FileWriter, InodeKind, Replication};
+use ozone_proto::hdds::ExcludeListProto;
+use ozone_proto::namespace::{CreateRequest, DirRef, FileWriter, InodeKind};
 use ozone_proto::om::{CreateKeyResponse, FileOptions, KeyArgs, Status};
 
 use super::{allocated, check_quotas};
@@ -14,6 +14,7 @@ use crate::ops::key::commit::create_parents;
 use crate::ops::key::create::open;
 use crate::state::apply::Apply;
 use crate::state::namespace::{self, bucket_layout, implied, key_path};
+use crate::state::redundancy::{self, RequestedRedundancy};
 use crate::state::target::Target;
 
 /// Deeper parents are created as for an upload, because the check of each level reads all above it.
@@ -21,30 +22,27 @@ const MAX_CHECKED_LEVELS: usize = 64;
 
 /// Decides the replication, and adds the first block.
 pub(crate) async fn prepare(args: &mut KeyArgs, leader: &Leader) -> Result<()> {
-    // A client without settings asks for THREE, even of a cluster with one datanode.
-    let has_no_choice = args.ec_replication_config.is_none()
-        && (args.factor() == ReplicationFactor::Zero
-            || (args.factor() == ReplicationFactor::Three
-                && leader.default_replication == Redundancy::ONE));
-    let replication = if has_no_choice {
-        let (volume, name) = (args.volume_name.clone(), args.bucket_name.clone());
-        let bucket = leader
-            .read_cached(move |rows| namespace::bucket(rows, &volume, &name))
-            .await?;
-        bucket
-            .replication
-            .unwrap_or(leader.default_replication.into())
-    } else {
-        Replication {
-            r#type: args.r#type.unwrap_or_default(),
-            factor: args.factor.unwrap_or_default(),
-            ..Default::default()
-        }
+    let (volume, name) = (args.volume_name.clone(), args.bucket_name.clone());
+    let bucket = leader
+        .read_cached(move |rows| namespace::bucket(rows, &volume, &name))
+        .await?;
+    let default = bucket
+        .replication
+        .unwrap_or(leader.default_redundancy().into());
+    let requested = RequestedRedundancy::of_key(args).to_row(leader.common_layout())?;
+    // A client without settings asks for THREE, even of a cluster with one datanode or an erasure-coded bucket.
+    let overrides_three = leader.default_replication == Redundancy::ONE
+        || Redundancy::of_row(Some(default)).scheme().is_some();
+    let replication = match redundancy::named(Some(requested)) {
+        None => default,
+        Some(Redundancy::THREE) if overrides_three => default,
+        Some(_) => requested,
     };
     let redundancy =
         Redundancy::try_from(replication).map_err(|error| refuse::invalid(error.to_string()))?;
     args.set_type(redundancy.kind());
     args.set_factor(redundancy.factor());
+    args.ec_replication_config = redundancy.ec_config();
     let block = leader
         .block_pool
         .take(&leader.blocks, redundancy, ExcludeListProto::default());
