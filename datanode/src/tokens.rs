@@ -1,11 +1,13 @@
 //! Authorization with block tokens, verified against the secret keys from SCM. Datanodes sign their peer tokens with
 //! the same keys.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use ozone_common::clock::Clock;
 use ozone_common::ids::BlockId;
 use ozone_common::metric;
+use ozone_proto::hdds::Pipeline;
 use ozone_proto::hdds::datanode::Result as Code;
 use ozone_proto::virtual_block::VirtualBlock;
 use ozone_security::secret_keys::{KeyStore, SecretKey, SecretKeys};
@@ -56,8 +58,10 @@ impl Access {
 pub(crate) struct Grant {
     /// The content of the block, if it is virtual.
     pub(crate) virtual_block: Option<Box<VirtualBlock>>,
-    /// It covers only parts of the block.
-    pub(crate) is_partial: bool,
+    /// The ranges that it covers. Empty for the whole block.
+    pub(crate) readable: Vec<Range<u64>>,
+    /// The units from which those ranges of a striped block can be decoded.
+    pub(crate) units: Option<Box<Pipeline>>,
     /// Its writes serve compaction, and may use reserved space.
     pub(crate) is_copy: bool,
     /// Its commits need all members of the pipeline.
@@ -165,7 +169,8 @@ impl Tokens {
                 }
                 .map(|()| Grant {
                     virtual_block: secret.virtual_block,
-                    is_partial: !secret.readable.is_empty(),
+                    readable: secret.readable,
+                    units: secret.units,
                     is_staged: secret.is_staged,
                     is_copy: secret.modes.contains(&AccessMode::Copy),
                 })

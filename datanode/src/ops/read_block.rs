@@ -17,6 +17,7 @@ use crate::error::{OpError, OpResult};
 use crate::io::Lane;
 use crate::node::on_container;
 use crate::tokens::Access;
+use crate::unit::Unit;
 
 /// Piece size in bytes, unless the request sets one.
 const DEFAULT_PIECE_BYTES: u64 = 1 << 20;
@@ -28,12 +29,16 @@ pub(super) async fn run(call: &Call, request: ReadBlockRequestProto) -> OpResult
     let end = request
         .length
         .map_or(u64::MAX, |length| request.offset.saturating_add(length));
-    let is_partial = call
-        .authorize_block(&block, Access::ReadRange(request.offset, end))?
-        .is_partial;
+    // A token has logical offsets, which `unit_range` compares with those of a unit.
+    let access = match block.replica_index() {
+        0 => Access::ReadRange(request.offset, end),
+        _ => Access::AsClient,
+    };
+    let readable = call.authorize_block(&block, access)?.readable;
+    let is_partial = !readable.is_empty();
     let container = call.node.containers.holder_of(&block)?;
     let (local, bcsid) = (block.local_id, block.block_commit_sequence_id());
-    let range = (request.offset, request.length);
+    let mut range = (request.offset, request.length);
     let piece = request
         .response_data_size
         .map_or(DEFAULT_PIECE_BYTES, u64::from)
@@ -46,21 +51,31 @@ pub(super) async fn run(call: &Call, request: ReadBlockRequestProto) -> OpResult
         Delivery::Whole
     };
     // Most reads have one piece, and so switch threads only once.
-    let (plan, first) = on_container(&container, Lane::Read, move |container| {
+    let (plan, first, striped_length) = on_container(&container, Lane::Read, move |container| {
         let row = container.readable_block(local, bcsid)?;
+        let mut striped_length = None;
+        if let Some(unit) = container.unit()
+            && (is_partial || (range.1.is_some() && end > row.size))
+        {
+            let length = container.stripes(local)?.map_or(0, |it| it.block_group_len);
+            let stored = unit_range(unit, length, range.0..end, &readable)?;
+            range = (stored.start, Some(stored.end - stored.start));
+            striped_length = Some(length);
+        }
         let plan = container.plan_read(local, row, range, piece)?;
         let first = (!plan.is_empty()).then(|| delivery.load(container, &plan, 0));
-        Ok((Arc::new(plan), first))
+        Ok((Arc::new(plan), first, striped_length))
     })
     .await?;
     let Some(first) = first else {
-        return Ok(empty(request.offset));
+        return Ok(empty(request.offset, striped_length));
     };
     let reader = Reader {
         call,
         container,
         local,
         plan,
+        striped_length,
     };
     let mut part = reader.response(0, first).await?;
     for index in 1..reader.plan.len() {
@@ -75,6 +90,36 @@ pub(super) async fn run(call: &Call, request: ReadBlockRequestProto) -> OpResult
         part = reader.response(index, loaded).await?;
     }
     Ok(part)
+}
+
+/// Returns the stored part of `range`, which must lie in one stripe of a block of `length` bytes. Fails if it depends on
+/// bytes outside `readable`: parity reveals the same offsets of all data units.
+fn unit_range(
+    unit: Unit,
+    length: u64,
+    range: Range<u64>,
+    readable: &[Range<u64>],
+) -> OpResult<Range<u64>> {
+    let Unit { scheme, index } = unit;
+    let stripe = range.start / scheme.cell();
+    if stripe >= length.div_ceil(scheme.stripe_bytes()) || range.end > (stripe + 1) * scheme.cell()
+    {
+        let text = format!("bytes {range:?} of {unit} are not within one committed stripe");
+        return Err(OpError::new(Code::BlockNotCommitted, text));
+    }
+    let is_granted = |source| {
+        let start = scheme.block_offset(source, range.start);
+        let end = length.min(start + (range.end - range.start));
+        start >= end || readable.iter().any(|it| it.start <= start && end <= it.end)
+    };
+    let data_units = scheme.indexes().take(scheme.data());
+    let mut sources = data_units.filter(|it| *it == index || scheme.is_parity(index));
+    if !readable.is_empty() && !sources.all(is_granted) {
+        let text = format!("bytes {range:?} of {unit} depend on data outside the block token");
+        return Err(OpError::new(Code::CellNotGranted, text));
+    }
+    let stored = scheme.unit_length(index, length);
+    Ok(range.start.min(stored)..range.end.min(stored))
 }
 
 /// The form in which the client receives a piece.
@@ -111,6 +156,7 @@ struct Reader<'a> {
     container: Arc<Container>,
     local: i64,
     plan: Arc<ReadPlan>,
+    striped_length: Option<u64>,
 }
 
 impl Reader<'_> {
@@ -127,7 +173,12 @@ impl Reader<'_> {
             metrics::counter!(metric::DATANODE_READ_BYTES).increment(length);
         }
         self.call.node.traffic.count_read(length);
-        Ok(response(piece, index + 1 == self.plan.len(), in_place))
+        Ok(response(
+            piece,
+            index + 1 == self.plan.len(),
+            in_place,
+            self.striped_length,
+        ))
     }
 
     /// Verifies a chunk after a failed read, and triggers a repair if it is damaged.
@@ -175,18 +226,23 @@ fn masked(mut piece: Piece, range: &Range<u64>) -> OpResult<Piece> {
     Ok(piece)
 }
 
-fn response(piece: Piece, last: bool, short_circuit_length: Option<u64>) -> Response {
+fn response(
+    piece: Piece,
+    last: bool,
+    short_circuit_length: Option<u64>,
+    striped_length: Option<u64>,
+) -> Response {
     Response::ReadBlock(ReadBlockResponseProto {
         checksum_data: piece.checksums,
         offset: piece.offset,
         data: piece.data,
         last: Some(last),
         short_circuit_length,
-        striped_length: None,
+        striped_length,
     })
 }
 
-fn empty(offset: u64) -> Response {
+fn empty(offset: u64, striped_length: Option<u64>) -> Response {
     let checksums = ChecksumData {
         r#type: ChecksumType::Crc32c.into(),
         bytes_per_checksum: 0,
@@ -200,5 +256,40 @@ fn empty(offset: u64) -> Response {
         },
         true,
         None,
+        striped_length,
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use ozone_model::Scheme;
+
+    use super::*;
+
+    const MIB: u64 = 1 << 20;
+
+    fn read(number: u32, range: Range<u64>, readable: &[Range<u64>]) -> Result<Range<u64>, Code> {
+        let unit = Unit::parse(Some(&Scheme::RS_3_2.into()), number).unwrap();
+        unit_range(unit, 4 * MIB + 7, range, readable).map_err(|error| error.code)
+    }
+
+    #[test]
+    fn only_a_read_of_the_last_stripe_ends_with_the_unit() {
+        assert_eq!(read(2, MIB..2 * MIB, &[]), Ok(MIB..MIB + 7));
+        assert_eq!(read(3, MIB + 5..2 * MIB, &[]), Ok(MIB..MIB));
+        assert_eq!(read(3, 2 * MIB..3 * MIB, &[]), Err(Code::BlockNotCommitted));
+    }
+
+    #[test]
+    fn a_limited_token_reveals_neither_other_cells_nor_their_parity() {
+        let token = [0..100, 3 * MIB..4 * MIB];
+        let granted = |range: Range<u64>| {
+            [1, 2, 3, 4, 5].map(|unit| read(unit, range.clone(), &token).is_ok())
+        };
+        assert_eq!(granted(0..100), [true, false, false, false, false]);
+        assert_eq!(granted(0..101), [false; 5]);
+        assert_eq!(granted(0..u64::MAX), [false; 5]);
+        assert_eq!(granted(MIB + 6..2 * MIB), [true, false, true, false, false]);
+        assert_eq!(granted(MIB + 7..2 * MIB), [true; 5]);
+    }
 }

@@ -1,17 +1,22 @@
-//! ReadRanges: returns many small ranges of a block in one response, for a datanode that copies them.
+//! ReadRanges: returns many small ranges of a block in one response, for a datanode that copies them. It also
+//! decodes for a client whose token does not cover the rest of a stripe.
 
 use std::ops::Range;
 
+use bytes::Bytes;
 use ozone_common::checksum::crc32c;
 use ozone_common::metric;
+use ozone_proto::hdds::Pipeline;
 use ozone_proto::hdds::datanode::container_command_response_proto::Body as Response;
-use ozone_proto::hdds::datanode::{ReadRangesRequest, ReadRangesResponse};
+use ozone_proto::hdds::datanode::{
+    CopySource, DatanodeBlockId, ReadRangesRequest, ReadRangesResponse,
+};
 use ozone_proto::ranges::from_bounds;
 
 use super::Call;
 use crate::error::{OpError, OpResult};
-use crate::gather::{MAX_BYTES, MAX_RANGES, read_local};
-use crate::tokens::Access;
+use crate::gather::{MAX_BYTES, MAX_RANGES, failed, located, read_local};
+use crate::tokens::{Access, block_of};
 
 pub(super) async fn run(call: &Call, request: ReadRangesRequest) -> OpResult<Response> {
     let fits = |ranges: &Vec<Range<u64>>| {
@@ -27,12 +32,44 @@ pub(super) async fn run(call: &Call, request: ReadRangesRequest) -> OpResult<Res
             "expected at most {MAX_RANGES} non-empty ranges of {MAX_BYTES} bytes in all"
         ))
     })?;
-    call.authorize_block(&request.block_id, Access::Read)?;
-    let data = read_local(&call.node, request.block_id, ranges).await?;
+    let block = request.block_id;
+    let data = if let Some(units) = call.authorize_block(&block, Access::AsClient)?.units {
+        Box::pin(decode(call, block, *units, &ranges)).await?
+    } else {
+        call.authorize_block(&block, Access::Read)?;
+        read_local(&call.node, block, ranges).await?
+    };
     metrics::counter!(metric::DATANODE_READ_BYTES).increment(data.len() as u64);
     call.node.traffic.count_read(data.len() as u64);
     Ok(Response::ReadRanges(ReadRangesResponse {
         crc32c: crc32c(&data),
         data,
     }))
+}
+
+/// Reads logical `ranges` from `units`, with a token of this datanode.
+async fn decode(
+    call: &Call,
+    block_id: DatanodeBlockId,
+    units: Pipeline,
+    ranges: &[Range<u64>],
+) -> OpResult<Bytes> {
+    for range in ranges {
+        call.authorize_block(&block_id, Access::ReadRange(range.start, range.end))?;
+    }
+    let (node, id) = (
+        &call.node,
+        block_of(block_id.container_id, block_id.local_id),
+    );
+    let token = node
+        .tokens
+        .read_token(&node.uuid.to_string(), id)
+        .unwrap_or_default();
+    let block = located(&CopySource {
+        block_id,
+        pipeline: Some(units),
+        token,
+    })?;
+    let read = ozone_blockio::read_ranges(&node.datanodes, &block, 0, ranges);
+    read.await.map_err(failed)
 }
