@@ -10,9 +10,11 @@ use ozone_common::clock::{Clock, SystemClock};
 use ozone_common::config::{Config, om_nodes};
 use ozone_common::net::{Net, TcpNet};
 use ozone_common::rng::{OsRng, Rng};
+use ozone_common::topology::reader_rack;
 use ozone_proto::om::ozone_manager_service_server::OzoneManagerService;
 use ozone_rpc::channel::ClientIdentity;
 use ozone_security::settings::client_identity;
+use ozone_security::settings::local_hostname;
 
 use crate::{ClientError, Result};
 
@@ -99,6 +101,7 @@ impl ClientConfig {
         client.blocks.chunk_size = as_usize(config.get_size("ozone.scm.chunk.size")?);
         let window = config.get_size("ozone.client.bytes.per.checksum")?;
         client.blocks.bytes_per_checksum = u32::try_from(window).unwrap_or(u32::MAX);
+        client.blocks.rack = reader_rack(config, &local_hostname())?;
         client.connect_timeout = config.get_duration("ozone.client.connection.timeout")?;
         client.blocks.read_timeout = config.get_duration("ozone.client.read.timeout")?;
         client.blocks.write_timeout = config.get_duration("ozone.client.write.timeout")?;

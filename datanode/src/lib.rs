@@ -17,6 +17,7 @@ mod anonymous;
 mod bandwidth;
 pub mod chunk;
 pub mod container;
+mod disk_balancer;
 mod error;
 mod footprint;
 mod gather;

@@ -107,7 +107,7 @@ impl Node {
                 let has_no_disk = self
                     .volumes()?
                     .iter()
-                    .all(|volume| volume.failure().is_some());
+                    .all(|volume| volume.failure().is_some() || volume.is_draining());
                 if error.code == Code::ContainerMissing
                     || !(has_no_disk || error.code == Code::DiskOutOfSpace)
                 {

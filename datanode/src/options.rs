@@ -10,8 +10,10 @@ use ozone_common::config::{Config, HostPort, check_listener, scm_addresses};
 use ozone_common::disk::{Disk, RealDisk};
 use ozone_common::net::{Net, TcpNet};
 use ozone_common::rng::{OsRng, Rng};
+use ozone_common::topology::{reader_rack, stated_rack};
 use ozone_security::settings::{SecuritySettings, local_hostname};
 
+use crate::disk_balancer::BalanceSettings;
 use crate::error::StartError;
 use crate::storage_dirs::make_private;
 use crate::volume::Reserve;
@@ -77,6 +79,11 @@ pub(crate) struct Settings {
     pub(crate) http_address: SocketAddr,
     /// The advertised host name. If empty, the listen address is advertised. Never empty for a wildcard listener.
     pub(crate) host_name: String,
+    /// The advertised rack. Without one, SCM looks it up.
+    pub(crate) rack: Option<String>,
+    /// The rack near which this datanode reads for others.
+    pub(crate) reader_rack: Option<String>,
+    pub(crate) balance: Option<BalanceSettings>,
     pub(crate) scm: Vec<String>,
     pub(crate) reserve: Reserve,
     pub(crate) tolerated: u64,
@@ -133,6 +140,9 @@ impl Settings {
             peer_address: at(PEER_KEY)?,
             http_address,
             host_name: host_name(config, &host)?,
+            rack: stated_rack(config)?,
+            reader_rack: reader_rack(config, &local_hostname())?,
+            balance: BalanceSettings::from_config(config)?,
             scm: match options.scm.is_empty() {
                 true => scm_addresses(config, "ozone.scm.datanode.address")?,
                 false => options.scm.clone(),

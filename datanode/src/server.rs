@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use ozone_blockio::{BlockConfig, Datanodes};
 use ozone_common::http::{Health, HttpServer, Monitoring, health_check};
+use ozone_common::topology::DEFAULT_RACK;
 use ozone_common::worker::Workers;
 use ozone_kv::BlockCache;
 use ozone_proto::address::HTTP_PORT;
@@ -28,6 +29,7 @@ use tonic::service::interceptor::InterceptedService;
 use uuid::Uuid;
 
 use crate::container::ContainerSet;
+use crate::disk_balancer::DiskBalancer;
 use crate::error::StartError;
 use crate::footprint::{FootprintMeter, Part};
 use crate::heartbeat::{Heartbeats, Membership, Witness, WitnessWriter};
@@ -310,7 +312,10 @@ async fn build_node(
         ),
         tokens,
         datanodes: Datanodes::new(
-            BlockConfig::default(),
+            BlockConfig {
+                rack: settings.reader_rack.clone(),
+                ..BlockConfig::default()
+            },
             Arc::new(
                 Channels::new(options.net.clone(), transport.client.clone()).to(Role::Datanode),
             ),
@@ -366,6 +371,9 @@ fn start_workers(
     workers.spawn(Repairer { node: node.clone() });
     workers.spawn(crate::peer::Prober(node.clone()));
     workers.spawn(crate::pipeline::RowExpiry::new(node.clone()));
+    if settings.data_dirs.len() > 1 {
+        workers.spawn(DiskBalancer::new(node.clone(), settings.balance));
+    }
     workers.spawn(Sweeper { node: node.clone() });
     let logs = vec![
         settings.log_dir.clone(),
@@ -517,7 +525,7 @@ fn details(uuid: Uuid, settings: &Settings, addresses: &Addresses) -> DatanodeDe
             port(PEER_PORT, addresses.peer),
             port(HTTP_PORT, addresses.http),
         ],
-        network_location: Some("/default-rack".to_owned()),
+        network_location: Some(settings.rack.as_deref().unwrap_or(DEFAULT_RACK).to_owned()),
         ..DatanodeDetailsProto::default()
     }
 }

@@ -21,7 +21,7 @@ impl Room {
     /// Classifies a disk.
     pub fn of(disk: &StorageReport) -> Self {
         let limit = (disk.capacity / 20).min(FULL_BELOW_BYTES);
-        if disk.failed || disk.remaining <= limit {
+        if disk.failed || disk.drain.is_some() || disk.remaining <= limit {
             Self::Full
         } else if disk.remaining <= 2 * limit {
             Self::Low
@@ -49,11 +49,15 @@ impl Space {
     }
 
     /// Sums the disks that have not failed. A filesystem shared by several volumes or datanodes counts once.
+    /// Of a draining disk, only the data counts.
     pub fn of<'a>(disks: impl Iterator<Item = &'a StorageReport>) -> Self {
         let mut sum = Self::default();
         let mut seen: HashMap<&str, u64> = HashMap::new();
         for disk in disks.filter(|disk| !disk.failed) {
             sum.used = sum.used.saturating_add(disk.used);
+            if disk.drain.is_some() {
+                continue;
+            }
             let shared = disk.filesystem.as_str();
             match seen.get_mut(shared).filter(|_| !shared.is_empty()) {
                 // Reports of the same filesystem are taken at different times. Use the lowest value.

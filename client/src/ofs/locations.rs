@@ -19,8 +19,8 @@ const SAMPLED_EXTENTS: u32 = 4;
 pub struct LocatedRange {
     /// In bytes.
     pub range: Range<u64>,
-    /// The host name and the address of each datanode with its first block. Empty for inline data and holes.
-    pub datanodes: Vec<(String, String)>,
+    /// The host name, address and rack of each datanode with its first block. Empty for inline data and holes.
+    pub datanodes: Vec<(String, String, String)>,
 }
 
 impl Ofs {
@@ -49,6 +49,7 @@ impl Ofs {
                 (
                     node.host_name.clone(),
                     node.address(CLIENT_PORT).unwrap_or_default(),
+                    node.network_location().to_owned(),
                 )
             });
             found.push(LocatedRange {

@@ -49,11 +49,11 @@ impl Container {
     pub(super) fn begin_removal(&self) -> OpResult<MutexGuard<'_, ()>> {
         let guard = self.removal_lock.lock();
         self.volume.check_healthy()?;
-        self.check_not_deleted()?;
         if self.exports.load(Ordering::Acquire) > 0 {
             let text = format!("container {} is being copied", self.id);
             return Err(OpError::new(Code::InvalidContainerState, text));
         }
+        self.check_not_deleted()?;
         Ok(guard)
     }
 

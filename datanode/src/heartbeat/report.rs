@@ -83,7 +83,13 @@ async fn storage(node: Arc<Node>) -> Vec<StorageReport> {
         let Some(volumes) = node.volumes.get() else {
             return Ok(Vec::new());
         };
-        Ok(volumes.reports(|volume| node.containers.used_on(volume)))
+        Ok(volumes.reports(|volume| {
+            let mut report = volume.report(node.containers.used_on(volume));
+            if let Some(drain) = &mut report.drain {
+                drain.containers = node.containers.list_on(volume).len() as u64;
+            }
+            report
+        }))
     });
     // Fails only at shutdown, when no report is needed.
     reports.await.unwrap_or_default()
@@ -115,6 +121,7 @@ pub(super) fn datanode(
         log_bytes: node.traffic.log_bytes.load(Ordering::Relaxed),
         started_ms: node.started_ms,
         supports_trim: true,
+        supports_disk_drain: true,
         max_layout_version: crate::storage_dirs::MAX_SCM_LAYOUT,
         heartbeat_ticket,
         repairing,
@@ -153,10 +160,10 @@ pub(super) async fn changed_containers(
 pub(super) fn full_containers(node: &Arc<Node>, disks: &[StorageReport]) -> Vec<i64> {
     let has_room = disks.iter().any(|disk| Room::of(disk) == Room::Ample);
     let must_leave = |volume: &str| {
-        has_room
-            && disks
-                .iter()
-                .any(|disk| disk.storage_uuid == volume && Room::of(disk) == Room::Full)
+        disks.iter().any(|disk| {
+            disk.storage_uuid == volume
+                && (disk.drain.is_some() || (has_room && Room::of(disk) == Room::Full))
+        })
     };
     let all = node.containers.list();
     let full = all.iter().filter(|c| {

@@ -1,5 +1,6 @@
 //! The data volumes of a datanode: identity, health and free space (docs/adr/0018-disk-identities.md).
 
+mod drain;
 mod fence;
 mod monitor;
 mod mount;
@@ -16,7 +17,7 @@ use ozone_common::disk::{Disk, OpenMode, create_dir_durably};
 use ozone_common::metric;
 use ozone_kv::BlockCache;
 use ozone_proto::hdds::datanode::Result as Code;
-use ozone_proto::scm::StorageReport;
+use ozone_proto::scm::{DiskDrain, StorageReport};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
@@ -67,6 +68,8 @@ pub struct Volume {
     failure: Mutex<Option<String>>,
     failed: CancellationToken,
     footprint: Mutex<Footprint>,
+    /// Set while the volume is draining: the reason why a container cannot leave, or an empty text.
+    drain: Mutex<Option<String>>,
     /// The container id at which the next check continues. Locked during a check.
     check_cursor: Arc<tokio::sync::Mutex<i64>>,
     /// Also the claim on the storage id, so it must be dropped after `db`.
@@ -189,6 +192,8 @@ impl Volume {
                 error,
             }
         })?;
+        let mark = dir.join(HDDS).join(drain::DRAIN_FILE);
+        let is_draining = disk.exists(&mark).map_err(StartError::io("stat", &mark))?;
         let fence = FencedDisk::new(disk.clone(), dir.join(HDDS), layout.db());
         let fence = Arc::new(fence.map_err(StartError::io("stat", &layout.db()))?);
         Ok(Self {
@@ -206,6 +211,7 @@ impl Volume {
             failure: Mutex::new(None),
             failed: CancellationToken::new(),
             footprint: Mutex::default(),
+            drain: Mutex::new(is_draining.then(String::new)),
             check_cursor: Arc::default(),
             dir,
         })
@@ -363,6 +369,10 @@ impl Volume {
             metadata,
             slack,
             daily_growth: 0,
+            drain: self.drain.lock().clone().map(|obstacle| DiskDrain {
+                containers: 0,
+                obstacle,
+            }),
             adopted_ms: self.adoption.at_ms,
             replaces: self.adoption.replaces.clone(),
         }

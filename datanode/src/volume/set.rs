@@ -76,14 +76,16 @@ impl VolumeSet {
     /// Picks the healthy volume with the most free space, which must be at least `bytes`. A stalled volume is the last
     /// resort.
     pub fn choose(&self, bytes: u64) -> OpResult<Arc<Volume>> {
-        let healthy = self.iter().filter(|v| v.failure().is_none());
+        let healthy = self
+            .iter()
+            .filter(|v| v.failure().is_none() && !v.is_draining());
         let (stalled, working): (Vec<_>, Vec<_>) = healthy.partition(|v| v.is_stalled());
         let best = working.into_iter().max_by_key(|v| v.free_space());
         let best = best.or(stalled.first().cloned());
         let best = best.ok_or_else(|| {
             OpError::new(
                 Code::IoException,
-                "every data volume of this datanode failed",
+                "every data volume of this datanode failed or is drained",
             )
         })?;
         best.check_free_space(bytes)?;
@@ -101,10 +103,10 @@ impl VolumeSet {
         self.slots.iter().filter_map(failure).collect()
     }
 
-    /// Returns a report of each directory. `used` gives the bytes in a volume's containers. Blocking.
-    pub fn reports(&self, used: impl Fn(&Volume) -> u64) -> Vec<StorageReport> {
+    /// Returns a report of each directory. `describe` reports an open volume. Blocking.
+    pub fn reports(&self, describe: impl Fn(&Arc<Volume>) -> StorageReport) -> Vec<StorageReport> {
         let report = |slot: &Arc<Slot>| match slot.content() {
-            Ok(volume) => volume.report(used(&volume)),
+            Ok(volume) => describe(&volume),
             Err(failure) => StorageReport {
                 failure,
                 location: slot.dir.display().to_string(),

@@ -178,11 +178,14 @@ pub(super) async fn locations(call: Call) -> Result<Reply> {
 }
 
 fn block_location(LocatedRange { range, datanodes }: LocatedRange) -> Value {
-    let (hosts, names): (Vec<_>, Vec<_>) = datanodes.into_iter().unzip();
-    let paths: Vec<_> = names
+    let paths: Vec<_> = datanodes
         .iter()
-        .map(|name| format!("/default-rack/{name}"))
+        .map(|(_, name, rack)| format!("{rack}/{name}"))
         .collect();
+    let (hosts, names): (Vec<_>, Vec<_>) = datanodes
+        .into_iter()
+        .map(|(host, name, _)| (host, name))
+        .unzip();
     json!({
         "offset": range.start,
         "length": range.end - range.start,

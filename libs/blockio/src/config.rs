@@ -27,6 +27,8 @@ pub struct BlockConfig {
     pub write_attempts: u32,
     /// Time that a failed datanode, pipeline or container stays on the exclude list.
     pub exclude_ttl: Duration,
+    /// Reads prefer the replicas that are nearest to this rack.
+    pub rack: Option<String>,
 }
 
 impl Default for BlockConfig {
@@ -44,6 +46,7 @@ impl Default for BlockConfig {
             write_timeout: Duration::from_secs(30),
             write_attempts: 8,
             exclude_ttl: Duration::from_secs(30),
+            rack: None,
         }
     }
 }

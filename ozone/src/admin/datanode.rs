@@ -10,8 +10,8 @@ use serde_json::{Value, json};
 
 use super::node_json::NodeJson;
 use super::target::{Admin, Target};
-use super::view::{RACK, has_member, merged, pipeline_state};
-use super::{drain, usage};
+use super::view::{has_member, merged, pipeline_state};
+use super::{drain, drain_disk, usage};
 
 const HEALTH_STATES: [&str; 3] = ["HEALTHY", "STALE", "DEAD"];
 const OPERATIONAL_STATES: [&str; 5] = [
@@ -38,6 +38,8 @@ pub(super) enum Command {
         #[arg(long, value_name = "HOURS", value_parser = drain::parse_hours)]
         end: Option<u64>,
     },
+    /// Moves the containers of one disk to the other disks of its datanode.
+    DrainDisk(drain_disk::DrainDiskArgs),
     /// Returns datanodes to service.
     Recommission {
         /// UUIDs, or hosts with an optional port; - reads them from standard input.
@@ -186,7 +188,16 @@ impl Node {
         if !adopted.is_empty() {
             own["adoptedVolumes"] = adopted.into();
         }
+        let draining = self.draining_volumes();
+        if !draining.is_empty() {
+            own["drainingVolumes"] = draining.into();
+        }
         merged(NodeJson(&self.details).summary(), own)
+    }
+
+    fn draining_volumes(&self) -> Vec<String> {
+        let draining = self.usage.storage.iter().filter(|it| it.drain.is_some());
+        draining.map(drain_disk::describe).collect()
     }
 
     fn lines(&self) -> Vec<String> {
@@ -202,7 +213,8 @@ impl Node {
         );
         let mut lines = vec![
             format!(
-                "Datanode: {id} ({RACK}/{ip_address}/{host_name}/{} pipelines)",
+                "Datanode: {id} ({}/{ip_address}/{host_name}/{} pipelines)",
+                self.details.network_location(),
                 self.pipelines.len()
             ),
             format!("Operational State: {}", self.state()),
@@ -217,6 +229,7 @@ impl Node {
         lines.extend(
             (!adopted.is_empty()).then(|| format!("Adopted volumes:\n  {}", adopted.join("\n  "))),
         );
+        lines.extend(self.draining_volumes());
         lines.push("Related pipelines:".to_owned());
         lines.extend(self.pipelines.iter().map(|pipeline| {
             let role = if pipeline.leader_id() == id {
@@ -243,6 +256,7 @@ pub(super) async fn run(command: Command, admin: &Admin) -> Result<()> {
         Command::Maintenance { drain, end } => {
             drain::start(drain, State::EnteringMaintenance, end.unwrap_or(0), admin).await
         }
+        Command::DrainDisk(args) => drain_disk::run(args, admin).await,
         Command::Recommission { hosts } => drain::recommission(hosts, admin).await,
         Command::Status(StatusCommand::Decommission(which)) => {
             drain::status(State::Decommissioning, &which, admin).await
@@ -311,23 +325,25 @@ pub(super) async fn print_topology(
         match args.order {
             true => format!(" {id}{ip_address}({host_name}) {}", node.state()),
             false => format!(
-                " {id}{ip_address}({host_name}):{}    {}    {RACK}",
+                " {id}{ip_address}({host_name}):{}    {}    {}",
                 ports.join(","),
-                node.state()
+                node.state(),
+                node.details.network_location()
             ),
         }
     };
     let mut lines = Vec::new();
     for health in HEALTH_STATES {
-        let group: Vec<_> = nodes
+        let mut group: Vec<_> = nodes
             .iter()
             .filter(|node| node.usage.health == health)
-            .map(line)
+            .map(|node| (node.details.network_location(), line(node)))
             .collect();
-        if !group.is_empty() {
-            lines.push(format!("State = {health}"));
-            lines.extend(args.order.then(|| format!("Location: {RACK}")));
-            lines.extend(group);
+        group.sort_by_key(|(rack, _)| *rack);
+        lines.extend((!group.is_empty()).then(|| format!("State = {health}")));
+        for rack in group.chunk_by(|a, b| a.0 == b.0) {
+            lines.extend(args.order.then(|| format!("Location: {}", rack[0].0)));
+            lines.extend(rack.iter().map(|(_, line)| line.clone()));
         }
     }
     admin.print(nodes.iter().map(Node::to_json).collect(), lines)

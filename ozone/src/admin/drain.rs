@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::datanode::{Node, Selection};
 use super::node_json::NodeJson;
 use super::target::{Admin, call, or_stdin};
-use super::view::{RACK, size};
+use super::view::size;
 
 #[derive(Args)]
 pub(super) struct DrainArgs {
@@ -56,8 +56,9 @@ fn to_text(progress: &DrainProgress) -> String {
     let unclosed = progress.unclosed.clone().unwrap_or_default();
     let under_replicated = progress.under_replicated.clone().unwrap_or_default();
     let mut lines = vec![format!(
-        "\nDatanode: {} ({RACK}/{}/{})",
+        "\nDatanode: {} ({}/{}/{})",
         node.uuid(),
+        node.network_location(),
         node.ip_address,
         node.host_name
     )];

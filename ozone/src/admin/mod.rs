@@ -6,6 +6,7 @@ mod cert;
 mod container;
 mod datanode;
 mod drain;
+mod drain_disk;
 mod fsck;
 mod node_json;
 mod ok_to_stop;

@@ -4,7 +4,7 @@ use ozone_proto::address::{CLIENT_PORT, HTTP_PORT, PEER_PORT};
 use ozone_proto::hdds::{DatanodeDetailsProto, NodeOperationalState as State};
 use serde_json::{Value, json};
 
-use super::view::{RACK, merged};
+use super::view::merged;
 
 /// The port that takes writes in Ozone.
 const RATIS_PORT: &str = "RATIS";
@@ -20,8 +20,6 @@ const PORTS: [(&str, &str); 7] = [
 ];
 /// Ozone's number for the datanode protocol that has `ReadBlock`.
 const PROTOCOL_VERSION: u32 = 3;
-/// The depth of a datanode in the topology: root, rack, datanode.
-const LEVEL: u32 = 3;
 
 /// Formats a datanode.
 #[derive(Clone, Copy)]
@@ -49,11 +47,11 @@ impl NodeJson<'_> {
             "persistedOpStateExpiryEpochSec": node.persisted_op_state_expiry(),
             "decommissioned": matches!(state, State::Decommissioning | State::Decommissioned),
             "maintenance": matches!(state, State::EnteringMaintenance | State::InMaintenance),
-            "level": LEVEL,
+            "level": node.network_location().split('/').count() + 1,
             "cost": 0,
             "numOfLeaves": 1,
-            "networkFullPath": format!("{RACK}/{}", node.uuid()),
-            "networkLocation": RACK,
+            "networkFullPath": format!("{}/{}", node.network_location(), node.uuid()),
+            "networkLocation": node.network_location(),
             "networkName": node.uuid(),
         })
     }

@@ -8,9 +8,6 @@ use serde_json::{Value, json};
 
 use super::node_json::{NodeJson, id_json};
 
-/// The location of every datanode: there are no racks yet.
-pub(super) const RACK: &str = "/default-rack";
-
 /// The options that select a replication.
 #[derive(clap::Args)]
 pub(super) struct ReplicationArgs {

@@ -10,6 +10,7 @@ use clap::{Args, ValueEnum};
 use ozone_common::clock::{Clock, SystemClock};
 use ozone_common::config::{Config, ConfigSources, HostPort, Source};
 use ozone_common::disk::kept_path;
+use ozone_common::topology::{RACK_KEY, parse_rack};
 use ozone_security::settings::JOIN_FILE;
 
 use super::account::{Account, Tier};
@@ -51,6 +52,9 @@ pub(super) struct HostArgs {
     /// Directory on a data disk. Repeat it for each disk. Default: hdds in --dir.
     #[arg(long = "disk", value_name = "DIR")]
     disks: Vec<PathBuf>,
+    /// The rack of this host, such as /rack1. Data is spread over racks, and read from the nearest.
+    #[arg(long, value_parser = parse_rack)]
+    rack: Option<String>,
 }
 
 /// A host as its configuration describes it.
@@ -295,6 +299,7 @@ impl HostArgs {
         let disks = self.disks.iter().map(text).collect::<Result<Vec<_>>>()?;
         let all = [
             (ADDRESS_KEY, self.address.clone()),
+            (RACK_KEY, self.rack.clone()),
             (DIR_KEY, self.dir.as_ref().map(text).transpose()?),
             (DISKS_KEY, (!disks.is_empty()).then(|| disks.join(","))),
         ];

@@ -5,6 +5,7 @@
 mod abandon;
 mod containers;
 mod datanodes;
+mod disks;
 mod fsck;
 mod report;
 mod services;

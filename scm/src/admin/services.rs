@@ -96,7 +96,10 @@ impl Scm {
         Ok(self.balancer_status())
     }
 
-    async fn dry_run(&self, config: &BalancerConfig) -> Result<BalancerStatus, ScmError> {
+    async fn dry_run(
+        self: &std::sync::Arc<Self>,
+        config: &BalancerConfig,
+    ) -> Result<BalancerStatus, ScmError> {
         let plan = self.plan_moves(config).await?;
         let run = plan.moves.is_empty().then(|| BalancerRun {
             stop_reason: plan.stop_reason().to_owned(),

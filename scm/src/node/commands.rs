@@ -25,6 +25,7 @@ pub(crate) enum CommandKey {
     /// Holds the target datanode.
     Replicate(ContainerId, DatanodeId),
     Reconcile(ContainerId),
+    DrainDisk,
     /// Holds a unique batch number.
     DeleteBlocks(u64),
 }

@@ -486,7 +486,7 @@ impl Nodes {
             .into_iter()
             .flat_map(|node| &node.storage);
         disks
-            .filter(|disk| !disk.failed)
+            .filter(|disk| !disk.failed && disk.drain.is_none())
             .map(|disk| disk.remaining)
             .max()
             .unwrap_or(0)

@@ -233,6 +233,18 @@ impl ScmAdminService for AdminService {
         .await
     }
 
+    async fn drain_disk(
+        &self,
+        request: Request<wire::DrainDiskRequest>,
+    ) -> Result<Response<wire::StorageReport>, Status> {
+        let drain = async { self.0.drain_disk(request.get_ref()) };
+        if request.get_ref().dry_run {
+            self.admit_as_leader(&request)?;
+            return self.reply(drain.await);
+        }
+        self.change("DRAIN_DISK", &request, drain).await
+    }
+
     async fn get_drain_progress(
         &self,
         request: Request<wire::GetDrainProgressRequest>,

@@ -1,6 +1,7 @@
 //! All containers of a datanode.
 
 mod duplicates;
+mod moves;
 
 use std::collections::{HashMap, HashSet};
 use std::path::Path;

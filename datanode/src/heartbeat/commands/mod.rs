@@ -7,6 +7,7 @@ mod create_pipeline;
 mod create_unit;
 mod delete_blocks;
 mod delete_container;
+mod drain_disk;
 mod reconcile_container;
 mod reconstruct_unit;
 mod replicate_container;
@@ -144,6 +145,7 @@ impl Shared {
             Some(Body::ClosePipeline(command)) => close_pipeline::run(node, command).await?,
             Some(Body::CloseContainer(command)) => close_container::run(node, command).await?,
             Some(Body::DeleteContainer(command)) => delete_container::run(node, command).await?,
+            Some(Body::DrainDisk(command)) => drain_disk::run(node, command).await?,
             Some(Body::DeleteBlocks(command)) => {
                 let _permit = self.deletions.acquire().await;
                 return Ok(delete_blocks::run(node, command).await);

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use ozone_common::topology::distance;
 use ozone_proto::hdds::datanode::container_command_request_proto::Body;
 use ozone_proto::hdds::datanode::container_command_response_proto::Body as Reply;
 use ozone_proto::hdds::datanode::{ContainerCommandRequestProto as Request, Type};
@@ -13,12 +14,21 @@ use crate::error::{BlockError, Result};
 use crate::location::{LocatedBlock, Member};
 
 impl Datanodes {
-    /// Returns the members rotated by block id to spread the load, with excluded ones last.
+    /// Sorts near members first, and excluded ones last.
+    pub(crate) fn read_cost(&self, member: &Member) -> (bool, Option<usize>) {
+        let own = self.config.rack.as_deref();
+        (
+            self.exclude_list.has_datanode(&member.uuid),
+            own.map(|own| distance(own, member.details.network_location())),
+        )
+    }
+
+    /// Returns the members by [`Self::read_cost`], and rotated by block id to spread the load.
     pub(crate) fn by_preference<'a>(&self, block: &'a LocatedBlock) -> Vec<&'a Member> {
         let members = &block.members;
         let first = (block.local % members.len() as u64) as usize;
         let mut order: Vec<_> = members[first..].iter().chain(&members[..first]).collect();
-        order.sort_by_key(|member| self.exclude_list.has_datanode(&member.uuid));
+        order.sort_by_key(|member| self.read_cost(member));
         order
     }
 

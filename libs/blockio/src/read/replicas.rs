@@ -63,7 +63,7 @@ pub(super) async fn fetch(
     } else if local_files.is_long_and_remote(range) {
         let turn = range.offset / TURN_BYTES % order.len() as u64;
         order.rotate_left(turn as usize);
-        order.sort_by_key(|member| datanodes.exclude_list.has_datanode(&member.uuid));
+        order.sort_by_key(|member| datanodes.read_cost(member));
     }
     let file = file.as_ref();
     let read_replica = |member| async move {

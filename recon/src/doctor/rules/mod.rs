@@ -28,6 +28,7 @@ mod log_stalled;
 mod member_down;
 mod member_lagging;
 mod metadata_disk_full;
+mod misplaced;
 mod mount_silent;
 mod no_leader;
 mod no_pipeline;
@@ -35,6 +36,7 @@ mod old_mount;
 mod old_server;
 mod pipeline_lagging;
 mod quota;
+mod rack_unknown;
 mod replaced_copies;
 mod replica_diverged;
 mod replication_stopped;
@@ -101,6 +103,8 @@ pub(super) const ALL: &[Rule] = rules![
     drain_blocked,
     single_copy,
     shared_host,
+    rack_unknown,
+    misplaced,
     few_members,
     backup_missing,
     backup_incomplete,

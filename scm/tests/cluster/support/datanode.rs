@@ -256,6 +256,7 @@ impl FakeDatanode {
             // The test makes the copy, because a fake datanode does not know its peers.
             Body::ReplicateContainer(_)
             | Body::ReconcileContainer(_)
+            | Body::DrainDisk(_)
             | Body::ReconstructUnit(_) => {}
             Body::CreateUnit(_) => panic!("a fake datanode stores no units"),
         }
