@@ -156,7 +156,8 @@ pub(super) async fn changed_containers(
     (count, reports)
 }
 
-/// Returns the open containers that are full, that only a close lets SCM repair, or whose disk is full while another has room.
+/// Returns the open containers that are full, that only a close lets SCM repair, or whose disk is draining, or
+/// full while another has room.
 pub(super) fn full_containers(node: &Arc<Node>, disks: &[StorageReport]) -> Vec<i64> {
     let has_room = disks.iter().any(|disk| Room::of(disk) == Room::Ample);
     let must_leave = |volume: &str| {

@@ -74,7 +74,7 @@ pub(crate) async fn export_container(node: &Arc<Node>, id: i64, address: &str) -
     }
 }
 
-async fn send(
+pub(super) async fn send(
     node: &Node,
     container: &Arc<Container>,
     parts: Parts,

@@ -83,7 +83,7 @@ pub(super) async fn find_interrupted(
     id: i64,
 ) -> OpResult<Option<(Arc<Volume>, BTreeMap<i64, u64>)>> {
     let mut volumes: Vec<_> = node.volumes()?.iter().collect();
-    volumes.retain(|it| it.failure().is_none() && !it.is_stalled());
+    volumes.retain(|it| it.failure().is_none() && !it.is_stalled() && !it.is_draining());
     run_blocking(move || {
         Ok(volumes.into_iter().find_map(|volume| {
             let kept = ContainerImport::kept_files(&volume, id);
@@ -112,16 +112,24 @@ async fn receive(
         if let Part::Data(data) = &part {
             node.repair_bandwidth.acquire(data.len() as u64).await;
         }
-        let work = move || {
-            match part {
-                Part::Header(_) => return Err(OpError::malformed("duplicate import header")),
-                Part::Block(block) => incoming.block(&block)?,
-                Part::Data(data) => incoming.data(&data)?,
-                Part::Kept(_) => incoming.keep_chunk()?,
-            }
-            Ok(incoming)
-        };
-        incoming = volume.io().run(Lane::Write, work).await?;
+        incoming = store(volume, incoming, part).await?;
     }
     volume.io().run(Lane::Sync, move || incoming.finish()).await
+}
+
+pub(super) async fn store(
+    volume: &Volume,
+    mut incoming: ContainerImport,
+    part: Part,
+) -> OpResult<ContainerImport> {
+    let work = move || {
+        match part {
+            Part::Header(_) => return Err(OpError::malformed("duplicate import header")),
+            Part::Block(block) => incoming.block(&block)?,
+            Part::Data(data) => incoming.data(&data)?,
+            Part::Kept(_) => incoming.keep_chunk()?,
+        }
+        Ok(incoming)
+    };
+    volume.io().run(Lane::Write, work).await
 }

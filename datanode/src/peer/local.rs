@@ -15,7 +15,11 @@ use crate::node::{Node, run_blocking};
 use crate::volume::Volume;
 
 /// Returns a verified, durable copy that is not in service. The caller has begun a move of the container.
-pub(crate) async fn copy_to_volume(node: &Node, container: &Arc<Container>, volume: &Arc<Volume>) -> OpResult<Container> {
+pub(crate) async fn copy_to_volume(
+    node: &Node,
+    container: &Arc<Container>,
+    volume: &Arc<Volume>,
+) -> OpResult<Container> {
     let (id, kept) = (container.id(), ListKeptResponse::default());
     let (parts, mut queue) = mpsc::channel(1);
     let sending = send(node, container, parts, &kept);

@@ -5,6 +5,7 @@ mod export;
 mod forward;
 mod import;
 mod link;
+mod local;
 mod prober;
 mod service;
 
@@ -29,6 +30,7 @@ use tonic::transport::Channel;
 
 pub(crate) use export::export_container;
 pub(crate) use forward::{Forward, Forwarded};
+pub(crate) use local::copy_to_volume;
 pub(crate) use prober::Prober;
 pub(crate) use service::PeerService;
 

@@ -12,6 +12,7 @@ mod datanodes;
 mod disks;
 mod evidence;
 mod fixture;
+mod racks;
 mod services;
 mod space;
 mod times;

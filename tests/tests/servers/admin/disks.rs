@@ -1,0 +1,104 @@
+//! Draining and balancing the disks of a datanode.
+
+use std::path::Path;
+
+use ozone_tests::power::PowerDisk;
+use ozone_tests::{Daemon, blocks};
+
+use super::*;
+
+fn set_disks(cluster: &mut Daemons, dirs: &[&Path]) {
+    let dirs: Vec<_> = dirs.iter().map(|it| it.to_str().unwrap()).collect();
+    cluster.set_datanode_property(1, "hdds.datanode.dir", &dirs.join(","));
+}
+
+fn restart_with(cluster: &mut Daemons, dirs: &[&Path]) {
+    cluster.kill9(Daemon::Datanode(1));
+    set_disks(cluster, dirs);
+    cluster.start_one(Daemon::Datanode(1));
+    await_value(
+        cluster,
+        "datanode list",
+        "/0/healthyVolumeCount",
+        dirs.len(),
+    );
+}
+
+fn await_files(dir: &Path, count: u64) {
+    wait_for(TIMEOUT, || match blocks::used(dir) / FILE_SIZE as u64 {
+        found if found == count => Ok(()),
+        found => Err(format!("{} has {found} files, not {count}", dir.display())),
+    });
+}
+
+#[test]
+fn the_only_copies_are_balanced_to_a_new_disk_and_drained_through_a_power_cut() {
+    let disks = [(); 2].map(|()| PowerDisk::sized(256 << 20));
+    let [old, new] = [0, 1].map(|n: usize| disks[n].path().join("data"));
+    let mut cluster = Daemons::new(options(1, "ONE"));
+    cluster.set("ozone.scm.container.size", "32MB");
+    cluster.set("ozone.scm.block.size", "4MB");
+    cluster.set("hdds.datanode.disk.balancer.service.interval", "500ms");
+    cluster.set(
+        "hdds.datanode.disk.balancer.volume.density.threshold",
+        "0.2",
+    );
+    set_disks(&mut cluster, &[&old]);
+    cluster.start_servers();
+    cluster.start_one(Daemon::Mount);
+    for n in 0..4 {
+        write_file(&cluster, "bucket", n);
+        close_containers(&cluster, n..n + 1);
+    }
+    let drain = format!(
+        "datanode drain-disk {} {}",
+        uuid(&cluster, 1),
+        old.display()
+    );
+    assert_admin_refused(&cluster, &drain, &["add a disk", "decommission"]);
+    assert_admin_refused(
+        &cluster,
+        &format!("{drain}2"),
+        &["has no disk", "its disks are"],
+    );
+    // This container stays open on the old disk.
+    for n in 4..6 {
+        write_file(&cluster, "bucket", n);
+    }
+
+    cluster.set("hdds.datanode.replication.bytes.per.second", "2MB");
+    restart_with(&mut cluster, &[&old, &new]);
+    wait_for(TIMEOUT, || {
+        assert_files(&cluster, "bucket", 0..4);
+        let log = cluster.log(Daemon::Datanode(1));
+        (log.matches("container moved").count() >= 3)
+            .then_some(())
+            .ok_or(log)
+    });
+    await_files(&old, 3);
+
+    admin(&cluster, &drain);
+    await_files(&old, 0);
+    assert!(admin(&cluster, &format!("{drain} --cancel")).contains("is in service"));
+    wait_for(TIMEOUT, || {
+        (blocks::used(&old) > 0)
+            .then_some(())
+            .ok_or("the disk stays empty".to_owned())
+    });
+    admin(&cluster, &drain);
+    cluster.kill9(Daemon::Datanode(1));
+    disks.iter().for_each(PowerDisk::cut);
+    cluster.start_one(Daemon::Datanode(1));
+    write_file(&cluster, "bucket", 6);
+    let drained = format!("{} is drained and can be removed", old.display());
+    await_value(
+        &cluster,
+        "datanode list",
+        "/0/drainingVolumes/0",
+        drained.as_str(),
+    );
+    assert!(admin(&cluster, &format!("{drain} --wait")).contains(&drained));
+
+    restart_with(&mut cluster, &[&new]);
+    assert_files(&cluster, "bucket", 0..7);
+}
