@@ -21,6 +21,8 @@ pub(crate) enum Rank {
     Database,
     /// The replicated state in memory. Readers block the apply thread.
     Model,
+    /// The index of settled containers, which is derived from the model and from soft state.
+    Settled,
     /// Soft state. These are leaf locks.
     #[default]
     Soft,

@@ -155,7 +155,7 @@ impl Model {
     }
 
     /// Returns all datanodes that have ever registered.
-    pub(crate) fn datanodes(&self) -> impl Iterator<Item = &Arc<Datanode>> {
+    pub(crate) fn datanodes(&self) -> impl ExactSizeIterator<Item = &Arc<Datanode>> {
         self.datanodes.values()
     }
 

@@ -115,6 +115,7 @@ impl Scm {
         self.nodes.register(id, registration, now);
         self.reports.apply_report(id, &request.pipelines, true);
         let changed = self.replicas.apply_report(id, &request.containers, true);
+        self.store.settled().unsettle(changed.iter().copied());
         self.replicas_changed(self.assigned_containers(id, changed));
         self.request_replication_sweep();
         self.deletions.schedule_resend(id);
@@ -139,8 +140,13 @@ impl Scm {
         let parsed = request.datanode_uuid.parse::<DatanodeId>();
         let id = parsed.map_err(|error| ScmError::BadRequest(error.to_string()))?;
         if !self.nodes.view(id).is_some_and(|it| it.registered) {
-            return Ok(reregister);
+            if self.invitations.invite(id, now) {
+                return Ok(reregister);
+            }
+            self.nodes.keep_waiting(id, now);
+            return Ok(HeartbeatResponse::default());
         }
+        self.invitations.end(id);
         self.hear_witness(id, request.witnessed.as_ref(), &request.containers, false)?;
         let returned = self.nodes.heartbeat(id, request.storage.clone(), now);
         let (Some(returned), Some(report_sequence)) = (returned, self.nodes.report_sequence(id))
@@ -171,6 +177,7 @@ impl Scm {
         let replicas = self
             .replicas
             .apply_report(id, &request.containers, request.full_report);
+        self.store.settled().unsettle(replicas.iter().copied());
         let replicas = self.assigned_containers(id, replicas);
         let mut changed = !replicas.is_empty();
         self.replicas_changed(replicas);

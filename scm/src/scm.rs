@@ -19,7 +19,8 @@ use tokio::sync::watch;
 use crate::authority::Authorities;
 use crate::block::{Allocator, LocalIds};
 use crate::container::Container;
-use crate::container::replicas::Replicas;
+use crate::container::id_map::IdSet;
+use crate::container::replicas::{Replica, Replicas};
 use crate::coordinator;
 use crate::deleted_blocks::Deletions;
 use crate::epoch::Epochs;
@@ -39,6 +40,8 @@ use crate::storage_dirs::Identity;
 const PASS_WAIT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Number of containers that a task handles before it yields.
 pub(crate) const CONTAINER_PAGE: usize = 1000;
+/// A round of a worker visits all datanodes or pipelines. Each hundred datanodes add this much time between rounds.
+const ROUND_SPACING: Duration = Duration::from_millis(20);
 
 /// The machine of an SCM, as far as its report describes it.
 pub(crate) struct Host {
@@ -64,6 +67,7 @@ pub(crate) struct Scm {
     pub(crate) store: Arc<Store>,
     pub(crate) log: Log,
     pub(crate) nodes: Nodes,
+    pub(crate) invitations: crate::node::Invitations,
     pub(crate) replicas: Replicas,
     pub(crate) reports: PipelineReports,
     pub(crate) safemode: SafeMode,
@@ -146,10 +150,33 @@ impl Scm {
         if containers.is_empty() {
             return;
         }
-        self.safemode.seen(&containers);
+        self.count_readable(&containers);
         self.replication_queue.mark(&containers);
-        self.work_queue.mark(containers);
+        let active: Vec<_> = containers
+            .into_iter()
+            .filter(|id| !self.is_at_rest(*id))
+            .collect();
+        self.work_queue.mark(active);
         self.workers.wake(replication::NAME);
+    }
+
+    /// Whether the coordinator has nothing to do for a container, as for nearly all in a registration.
+    fn is_at_rest(&self, id: ContainerId) -> bool {
+        let model = self.store.model();
+        let is_full = |it: &Replica| {
+            it.state == wire::ReplicaState::ReplicaClosed && !it.empty && it.blocks > 0
+        };
+        !model.predates_epoch(id)
+            && model.container(id).is_some_and(|it| {
+                it.state == LifeCycleState::Closed
+                    && it.replication >= self.settings.min_replication
+            })
+            && self.replicas.reported(id).iter().all(is_full)
+    }
+
+    /// Returns the least time between two passes of the coordinator.
+    pub(crate) fn round_spacing(&self) -> Duration {
+        ROUND_SPACING * (self.store.model().datanodes().len() / 100) as u32
     }
 
     /// Returns the least redundancy of all data. The configured one holds once enough datanodes have registered.
@@ -167,7 +194,7 @@ impl Scm {
         }
     }
 
-    /// Requests a replication check of all containers, for example after a datanode has registered or died.
+    /// Requests a replication check of the unsettled containers, for example after a datanode has registered or died.
     pub(crate) fn request_replication_sweep(&self) {
         self.replication_queue.mark_all();
         self.workers.wake(replication::NAME);
@@ -234,7 +261,7 @@ impl Scm {
     }
 
     /// Returns the next containers after `after`, few enough to handle without yielding. Empty at the end.
-    pub(crate) fn containers_after(&self, after: Option<&Arc<Container>>) -> Vec<Arc<Container>> {
+    fn containers_after(&self, after: Option<&Arc<Container>>) -> Vec<Arc<Container>> {
         let from = ContainerId(after.map_or(0, |last| last.id.get() + 1));
         let model = self.store.model();
         model.containers_from(from).take(CONTAINER_PAGE).collect()
@@ -287,9 +314,15 @@ impl Scm {
     /// Seeds the soft state from the model: starts the heartbeat timeouts of known datanodes at `now`, and sets the
     /// containers that safe mode waits for.
     pub(crate) fn seed_soft_state(&self, now: Duration) {
-        let (datanodes, with_data) = {
+        let datanodes: Vec<_> = self.store.model().datanodes().cloned().collect();
+        for datanode in datanodes {
+            self.nodes.track(datanode.id, &datanode.details, now);
+        }
+        if !self.safemode.is_on() {
+            return;
+        }
+        let with_data: IdSet = {
             let model = self.store.model();
-            let datanodes: Vec<_> = model.datanodes().cloned().collect();
             // After a loss of changes, a row may describe a container that was deleted long ago.
             let is_unchecked = model.suspension().is_some_and(|it| it.new_epoch);
             let with_data = model.containers_from(ContainerId(0)).filter(|container| {
@@ -297,16 +330,26 @@ impl Scm {
                 let may_be_gone = is_unchecked && model.predates_epoch(container.id);
                 closed && !may_be_gone && (container.blocks > 0 || container.used_bytes > 0)
             });
-            (datanodes, with_data.collect::<Vec<_>>())
+            with_data.map(|container| container.id).collect()
         };
-        for datanode in datanodes {
-            self.nodes.track(datanode.id, &datanode.details, now);
-        }
-        let ids = with_data.iter().map(|container| container.id);
-        self.safemode.track(ids.collect());
+        self.safemode.track(with_data);
         // Some reports may have arrived already.
-        let reported = with_data.iter().filter(|c| !self.replicas.of(c).is_empty());
-        let reported: Vec<_> = reported.map(|container| container.id).collect();
-        self.safemode.seen(&reported);
+        for node in self.nodes.views() {
+            let held: Vec<_> = self.replicas.containers_of(node.id).into_iter().collect();
+            self.count_readable(&held);
+        }
+    }
+
+    /// Tells safe mode which of these containers can be read.
+    fn count_readable(&self, containers: &[ContainerId]) {
+        let mut awaited = self.safemode.unseen_among(containers);
+        awaited.retain(|id| {
+            let found = self.store.model().container(*id);
+            found.is_none_or(|it| {
+                it.state != LifeCycleState::Closed
+                    || self.replicas.of(&it).len() >= it.replication.min_readable()
+            })
+        });
+        self.safemode.seen(&awaited);
     }
 }

@@ -19,6 +19,8 @@ pub(crate) struct Settings {
     /// Target number of open containers per data disk. The pipelines of a datanode share them.
     pub(crate) containers_per_disk: usize,
     pub(crate) pipelines: Limits,
+    /// New containers between two rotations of pipelines, or 0.
+    pub(crate) rotation_containers: u64,
     pub(crate) rack_mapping: Option<RackMapping>,
     /// Assumed for an adopted container if nothing shows its replication.
     pub(crate) default_replication: Redundancy,
@@ -31,7 +33,7 @@ pub(crate) struct Settings {
     pub(crate) safemode: Rules,
     /// Interval between full sweeps of the deletion queue.
     pub(crate) deletion_interval: Duration,
-    /// Interval between replication checks of all containers.
+    /// Interval between replication checks of the unsettled containers.
     pub(crate) replication_interval: Duration,
     /// After this time a replication task counts as lost.
     pub(crate) replication_timeout: Duration,
@@ -58,6 +60,7 @@ impl Settings {
             container_size: config.get_size("ozone.scm.container.size")?,
             containers_per_disk: count("ozone.scm.pipeline.owner.container.count")?.max(1),
             rack_mapping: RackMapping::from_config(config)?,
+            rotation_containers: count("ozone.scm.pipeline.rotation.containers")? as u64,
             pipelines: Limits {
                 three_per_node: count("ozone.scm.datanode.pipeline.limit")?,
                 ones: config.get_bool("ozone.scm.pipeline.creation.auto.factor.one")?,

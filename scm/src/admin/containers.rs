@@ -9,6 +9,7 @@ use ozone_model::Redundancy;
 use ozone_proto::hdds::{self, ReplicationType};
 use ozone_proto::scm as wire;
 
+use crate::container::id_map::IdSet;
 use crate::container::replicas::Replica;
 use crate::container::{Container, LifeCycleState, id_from_wire, id_to_wire};
 use crate::error::ScmError;
@@ -126,25 +127,31 @@ impl Scm {
         classify: fn(&ReplicationView<'_>, u64) -> &'static str,
     ) -> wire::ContainerReport {
         let (mut groups, nodes) = (BTreeMap::new(), &self.node_views());
-        self.for_each_container(|container| {
-            let replicas = &self.replicas.of(container);
-            let view = ReplicationView {
-                container,
-                replicas,
-                nodes,
-            };
-            let health = classify(&view, self.surveys.watermark(&view));
-            let is_closed = matches!(
-                container.state,
-                LifeCycleState::Closed | LifeCycleState::QuasiClosed
-            );
-            for name in std::iter::once(container.state.as_str_name())
-                .chain((is_closed || health != "HEALTHY").then_some(health))
-            {
-                add_to_sample(groups.entry(name).or_default(), container.id);
+        let settled = self
+            .for_each_notable(IdSet::default(), |container| {
+                let replicas = &self.replicas.of(container);
+                let view = ReplicationView {
+                    container,
+                    replicas,
+                    nodes,
+                };
+                let health = classify(&view, self.surveys.watermark(&view));
+                let is_closed = matches!(
+                    container.state,
+                    LifeCycleState::Closed | LifeCycleState::QuasiClosed
+                );
+                for name in std::iter::once(container.state.as_str_name())
+                    .chain((is_closed || health != "HEALTHY").then_some(health))
+                {
+                    add_to_sample(groups.entry(name).or_default(), container.id);
+                }
+            })
+            .await;
+        for name in [LifeCycleState::Closed.as_str_name(), "HEALTHY"] {
+            if settled > 0 {
+                groups.entry(name).or_default().count += settled;
             }
-        })
-        .await;
+        }
         let group = |(name, sample): (&str, _)| wire::ContainerGroup {
             name: name.to_owned(),
             containers: Some(sample),

@@ -147,7 +147,7 @@ impl Scm {
         state: OperationalState,
     ) -> Result<(), ScmError> {
         let mut needed = 1;
-        self.for_each_container(|container| {
+        self.for_each_notable(self.held_by(leaving), |container| {
             let is_held = |id: &DatanodeId| {
                 container.may_be_on(*id)
                     && (container.state == LifeCycleState::Open

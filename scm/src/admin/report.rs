@@ -9,6 +9,7 @@ use ozone_proto::scm::{
     DatanodeUsage, DescribeContainersRequest, DescribeContainersResponse, ScmReport, StatusResponse,
 };
 
+use crate::container::id_map::IdSet;
 use crate::container::{LifeCycleState, id_to_wire};
 use crate::replication::{ReplicationView, health_of};
 use crate::scm::{CONTAINER_PAGE, Scm};
@@ -19,12 +20,16 @@ const MAX_VISITED: usize = 100_000;
 impl Scm {
     pub(crate) async fn status(&self) -> StatusResponse {
         let mut status = self.status_without_containers();
-        self.for_each_container(|container| match container.state {
-            LifeCycleState::Open => status.open_containers += 1,
-            LifeCycleState::Closed | LifeCycleState::QuasiClosed => status.closed_containers += 1,
-            _ => {}
-        })
-        .await;
+        let settled = self
+            .for_each_notable(IdSet::default(), |container| match container.state {
+                LifeCycleState::Open => status.open_containers += 1,
+                LifeCycleState::Closed | LifeCycleState::QuasiClosed => {
+                    status.closed_containers += 1
+                }
+                _ => {}
+            })
+            .await;
+        status.closed_containers += settled as u32;
         status
     }
 
@@ -158,13 +163,21 @@ impl Scm {
         let (mut response, nodes) = (DescribeContainersResponse::default(), &self.node_views());
         let count = (request.count as usize).clamp(1, CONTAINER_PAGE);
         let mut next = u64::try_from(request.start).unwrap_or(0);
+        let wants_healthy =
+            request.health.is_empty() || request.health.iter().any(|it| it == "HEALTHY");
+        let unsettled = (!wants_healthy).then(|| self.unsettled());
         for _ in 0..MAX_VISITED / CONTAINER_PAGE {
-            let page: Vec<_> = self
-                .store
-                .model()
-                .containers_from(ContainerId(next))
-                .take(CONTAINER_PAGE)
-                .collect();
+            let page: Vec<_> = {
+                let (model, from) = (self.store.model(), ContainerId(next));
+                match &unsettled {
+                    Some(ids) => ids
+                        .iter_from(from)
+                        .filter_map(|(id, ())| model.container(id))
+                        .take(CONTAINER_PAGE)
+                        .collect(),
+                    None => model.containers_from(from).take(CONTAINER_PAGE).collect(),
+                }
+            };
             for container in &page {
                 if response.containers.len() == count {
                     response.next = id_to_wire(container.id);

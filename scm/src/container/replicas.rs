@@ -37,6 +37,11 @@ pub(crate) struct Replica {
 }
 
 impl Replica {
+    /// Whether it counts as a replica of `container`, whose id it has.
+    pub(crate) fn belongs_to(&self, container: &Container) -> bool {
+        container.may_be_on(self.node) && !self.is_foreign_to(container.pipeline)
+    }
+
     /// Whether another pipeline wrote it, so that it shares only the id with that pipeline's container.
     pub(crate) fn is_foreign_to(&self, pipeline: PipelineId) -> bool {
         !pipeline.0.is_nil() && self.pipeline.is_some_and(|own| own != pipeline)
@@ -177,7 +182,7 @@ impl Replicas {
 impl Maps {
     fn of(&self, container: &Container) -> impl Iterator<Item = Replica> {
         let reported = self.by_container.get(container.id).into_iter();
-        reported.filter(|it| container.may_be_on(it.node) && !it.is_foreign_to(container.pipeline))
+        reported.filter(|it| it.belongs_to(container))
     }
 
     fn set(&mut self, id: ContainerId, replica: Replica) -> bool {

@@ -10,6 +10,7 @@ mod min_replication;
 mod pipelines;
 mod renewal;
 mod replacement;
+mod rotation;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -49,6 +50,10 @@ pub(crate) struct Coordinator {
     min_replication: Redundancy,
     /// Containers that the next sweep checks again, in case their last action had no effect.
     unfinished: BTreeSet<ContainerId>,
+    /// Monotonic time before which requests for a pass are only collected.
+    next_pass: Duration,
+    /// The number of rotations that the container ids called for at the last one.
+    rotations: Option<u64>,
 }
 
 #[async_trait]
@@ -58,6 +63,11 @@ impl Worker for Coordinator {
     }
 
     async fn work(&mut self, _: &CancellationToken) -> Result<Next, WorkError> {
+        let now = self.scm.clock.monotonic();
+        if now < self.next_pass {
+            return Ok(Next::After(self.next_pass - now));
+        }
+        self.next_pass = now + self.scm.round_spacing();
         let ticket = self.scm.work_queue.requested();
         let result = self.run_pass().await;
         self.scm.work_queue.finish(ticket);
@@ -81,6 +91,8 @@ impl Coordinator {
             min_replication: Redundancy::ONE,
             lag: lag::LagTracker::default(),
             unfinished: BTreeSet::new(),
+            next_pass: Duration::ZERO,
+            rotations: None,
         }
     }
 
@@ -112,6 +124,7 @@ impl Coordinator {
             }
             self.rotate_key().await?;
             self.record_datanodes().await?;
+            self.rotate_pipelines().await?;
             let changed = self.reconcile_pipelines(now).await?;
             if sweep || changed {
                 let in_transition: Vec<ContainerId> =
@@ -151,6 +164,7 @@ impl Coordinator {
         if view.is_some_and(|view| view.health == Health::Dead) {
             self.scm.reports.drop_node(node);
             let held = self.scm.replicas.drop_node(node);
+            self.scm.store.settled().unsettle(held.iter().copied());
             self.scm.replicas_changed(held);
         }
     }

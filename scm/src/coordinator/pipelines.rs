@@ -244,6 +244,16 @@ impl Coordinator {
 }
 
 impl Scm {
+    pub(super) fn add_pipeline(&self, new: &NewPipeline) -> AddPipeline {
+        AddPipeline {
+            id: uuid_bytes(crate::pipeline::id::generate(&*self.rng, new.replication)),
+            factor: new.replication.factor() as i32,
+            members: new.members.iter().map(|m| uuid_bytes(*m)).collect(),
+            suggested_leader: uuid_bytes(new.leader),
+            at_ms: self.clock.wall_ms(),
+        }
+    }
+
     /// Returns the pipelines that `limits` allow in addition to the existing ones.
     pub(crate) fn plan_pipelines(
         &self,
@@ -255,16 +265,9 @@ impl Scm {
             .pipelines()
             .map(AsRef::as_ref)
             .filter(|p: &&Pipeline| p.is_alive());
-        let command = |new: NewPipeline| AddPipeline {
-            id: uuid_bytes(crate::pipeline::id::generate(&*self.rng, new.replication)),
-            factor: new.replication.factor() as i32,
-            members: new.members.iter().map(|m| uuid_bytes(*m)).collect(),
-            suggested_leader: uuid_bytes(new.leader),
-            at_ms: self.clock.wall_ms(),
-        };
         plan(candidates, alive, limits)
             .into_iter()
-            .map(command)
+            .map(|new| self.add_pipeline(&new))
             .collect()
     }
 }

@@ -301,6 +301,18 @@ impl Nodes {
         Some(returned)
     }
 
+    /// Restarts the timeouts of a datanode that waits for its turn to register.
+    pub(crate) fn keep_waiting(&self, id: DatanodeId, now: Duration) {
+        let mut state = self.state.write();
+        if let Some(node) = state
+            .nodes
+            .get_mut(&id)
+            .filter(|it| it.health != Health::Dead)
+        {
+            node.last_heartbeat = now;
+        }
+    }
+
     /// Keeps the report in a heartbeat that has arrived at `wall_ms`. Datanodes of older releases send none.
     pub(crate) fn set_report(&self, id: DatanodeId, report: Option<DatanodeReport>, wall_ms: u64) {
         let server = report.as_ref().and_then(|report| report.server.as_ref());

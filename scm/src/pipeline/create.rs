@@ -78,6 +78,10 @@ impl Candidates {
         placement.correction(members, fit, |_| ()).is_some()
     }
 
+    pub(super) fn is_fit(&self, id: DatanodeId) -> bool {
+        self.all[..self.fit].contains(&id)
+    }
+
     /// Whether a three-way pipeline can consist of fit datanodes.
     pub(crate) fn has_fit_pipeline(&self) -> bool {
         self.fit >= Redundancy::THREE.nodes()

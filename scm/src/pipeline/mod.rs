@@ -7,6 +7,7 @@
 pub(crate) mod create;
 pub(crate) mod id;
 pub(crate) mod reports;
+pub(crate) mod rotation;
 pub(crate) mod transition;
 pub(crate) mod wire;
 

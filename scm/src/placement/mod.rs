@@ -24,6 +24,11 @@ pub(crate) struct Rack {
 }
 
 impl Rack {
+    /// Whether both are the same rack, whatever their counts.
+    pub(crate) fn is(self, other: Self) -> bool {
+        self.id == other.id
+    }
+
     pub(crate) fn named(name: &str) -> Self {
         let mut hasher = DefaultHasher::new();
         name.hash(&mut hasher);
@@ -47,6 +52,14 @@ pub(crate) fn count_racks(nodes: &mut [NodeView]) {
         rack.writable = sizes.get(&rack.id).copied().unwrap_or(0);
         rack.writable_anywhere = total;
     }
+}
+
+/// Returns all that [`Placement::misplaced`] depends on besides the holders: how many of them each rack could take.
+pub(crate) fn rack_choices(writable: &[NodeView], redundancy: Redundancy) -> HashMap<u64, usize> {
+    let sizes = sizes(writable.iter().map(|node| node.rack)).into_iter();
+    sizes
+        .map(|(rack, size)| (rack, size.min(redundancy.nodes())))
+        .collect()
 }
 
 fn sizes(racks: impl Iterator<Item = Rack>) -> HashMap<u64, usize> {

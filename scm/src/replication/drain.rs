@@ -112,7 +112,7 @@ impl Scm {
             .map(|id| self.begin_check(*id, nodes))
             .collect();
         if !drains.is_empty() {
-            self.for_each_container(|container| {
+            self.for_each_notable(self.held_by(leaving), |container| {
                 for drain in drains
                     .iter_mut()
                     .filter(|drain| container.may_be_on(drain.node))

@@ -12,11 +12,13 @@
 //! A replica on a datanode that is being decommissioned serves as a source, but does not count. One in maintenance
 //! counts, even while its datanode is down, as long as [`MAINTENANCE_MINIMUM`] others are in service.
 
+mod backlog;
 pub(crate) mod drain;
 mod health;
 mod moves;
 mod queue;
 mod repair;
+mod settled;
 mod task;
 mod worker;
 
@@ -35,6 +37,7 @@ use crate::placement::Placement;
 pub(crate) use health::{detailed_health_of, health_of};
 pub(crate) use moves::{Move, is_movable};
 pub(crate) use queue::{CheckQueue, TaskEnd};
+pub(crate) use settled::SettledIndex;
 pub(crate) use task::ReplicationTask;
 pub(crate) use worker::{NAME, Replicator};
 
@@ -128,6 +131,17 @@ impl ReplicationView<'_> {
 
     fn is_under_replicated(&self) -> bool {
         !self.suffices(self.lasting().filter(|r| self.in_service(r.node)).count())
+    }
+
+    /// Returns how many further losses the container survives, or `usize::MAX` if it lacks nothing.
+    fn spare(&self) -> usize {
+        if !self.is_under_replicated() {
+            return usize::MAX;
+        }
+        let answering = self.lasting().filter(|it| self.usable(it.node));
+        answering
+            .count()
+            .saturating_sub(self.container.replication.min_readable())
     }
 
     /// Whether the replica is closed, undamaged and up to date.

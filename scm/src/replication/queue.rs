@@ -1,9 +1,10 @@
 //! The work queue of the replication worker.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use ozone_common::ids::{ContainerId, DatanodeId};
 
+use crate::container::id_map::IdSet;
 use crate::lock::Mutex;
 use crate::node::CommandKey;
 
@@ -14,9 +15,9 @@ pub(crate) struct CheckQueue(Mutex<PendingChecks>);
 /// The checks requested since the worker last ran.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct PendingChecks {
-    /// Check all containers, because a datanode has registered or died.
+    /// Check all unsettled containers, because a datanode has registered or died.
     pub(crate) all: bool,
-    pub(crate) containers: BTreeSet<ContainerId>,
+    pub(crate) containers: IdSet,
     /// The last command that each datanode has finished for a container in `containers`.
     pub(crate) ended: BTreeMap<(ContainerId, DatanodeId), TaskEnd>,
 }
@@ -32,13 +33,13 @@ pub(crate) struct TaskEnd {
 
 impl CheckQueue {
     pub(crate) fn mark(&self, containers: &[ContainerId]) {
-        self.0.lock().containers.extend(containers);
+        self.0.lock().containers.extend(containers.iter().copied());
     }
 
     /// Records the result of a task, and requests a check.
     pub(crate) fn end(&self, end: TaskEnd) {
         let mut checks = self.0.lock();
-        checks.containers.insert(end.container);
+        checks.containers.insert(end.container, ());
         checks.ended.insert((end.container, end.node), end);
     }
 

@@ -1,6 +1,7 @@
 //! The worker that finds and repairs under-replicated and over-replicated containers.
 //!
-//! It checks a container when a report changes its replicas, and all containers periodically.
+//! It checks a container when a report changes its replicas, and the [unsettled](super::settled) ones periodically.
+//! The most endangered containers get their tasks first.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -12,10 +13,12 @@ use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_proto::scm::ReplicaState;
 use tokio_util::sync::CancellationToken;
 
+use super::backlog::{Backlog, Ticket};
 use super::task::{InFlight, RETRY_DELAY};
-use super::{FAILED, ReplicationTask, ReplicationView, TaskEnd, decide};
+use super::{FAILED, Move, ReplicationTask, ReplicationView, TaskEnd, decide};
+use crate::container::id_map::IdSet;
 use crate::container::replicas::Replica;
-use crate::container::{Container, LifeCycleState};
+use crate::container::{Container, LifeCycleState, id_from_wire};
 use crate::error::ScmError;
 use crate::node::{Health, NodeCommand, NodeView};
 use crate::ops::add_copies::{AddCopies, Copy};
@@ -27,6 +30,8 @@ use crate::scm::{CONTAINER_PAGE, Scm};
 pub(crate) const NAME: &str = "scm-replication";
 /// How long followers get to close and complete their replicas after the first member has closed.
 const CLOSE_GRACE_MS: u64 = 3_000;
+/// The pages of containers that a sweep or the scheduling gets before new reports are read.
+const PAGES_PER_ROUND: usize = 50;
 
 /// Schedules replica copies and deletions.
 pub(crate) struct Replicator {
@@ -34,13 +39,24 @@ pub(crate) struct Replicator {
     in_flight: HashMap<ContainerId, InFlight>,
     /// When a datanode last failed a task for a container. Other datanodes are preferred.
     failed: HashMap<(ContainerId, DatanodeId), Duration>,
-    /// Containers whose task could not be dispatched yet.
-    postponed: BTreeSet<ContainerId>,
+    /// The number of tasks in flight that involve each datanode.
+    load: HashMap<DatanodeId, usize>,
+    /// The repairs that an earlier leader has ordered, with the datanodes that run them.
+    inherited: HashMap<ContainerId, DatanodeId>,
+    backlog: Backlog,
+    /// What the current sweep has yet to visit.
+    sweep: IdSet,
+    /// Containers whose task must wait for time to pass or for space.
+    postponed: IdSet,
+    /// Postponed containers, of which each retry takes a page.
+    retrying: IdSet,
+    /// Monotonic time before which reports are only collected.
+    next_round: Duration,
     /// The datanodes that a check has passed over because they were silent.
     silent: BTreeSet<DatanodeId>,
     /// Monotonic time of the last check of `postponed`.
     last_retry: Duration,
-    /// Monotonic time of the last check of all containers.
+    /// Monotonic time at which the last sweep began. `None` if another is due.
     last_sweep: Option<Duration>,
     /// Monotonic time of the last check of the datanodes that are out of service.
     last_drain_check: Duration,
@@ -54,7 +70,7 @@ impl Worker for Replicator {
         NAME.to_owned()
     }
 
-    async fn work(&mut self, gate: &CancellationToken) -> Result<Next, WorkError> {
+    async fn work(&mut self, _: &CancellationToken) -> Result<Next, WorkError> {
         let term = self.scm.log.serving_term();
         if term.is_none() || self.scm.in_safe_mode() {
             return Ok(Next::WhenWoken);
@@ -65,18 +81,31 @@ impl Worker for Replicator {
                 term,
                 ..Self::new(self.scm.clone())
             };
+            self.begin_term();
         }
+        let now = self.scm.clock.monotonic();
+        if now < self.next_round {
+            return Ok(Next::After(self.next_round - now));
+        }
+        let is_stopped = self.scm.store.model().services().replication_stopped;
         let interval = self.scm.settings.replication_interval;
         let result = async {
-            let is_stopped = self.scm.store.model().services().replication_stopped;
             if !is_stopped {
-                self.run_checks(gate).await?;
+                self.run_checks().await?;
             }
             self.check_drains().await
         };
-        match result.await {
+        let result = result.await;
+        let has_work =
+            self.backlog.has_work() || !self.sweep.is_empty() || self.last_sweep.is_none();
+        if result.is_ok() && has_work && !is_stopped {
+            return Ok(Next::Now);
+        }
+        self.next_round = now + self.scm.round_spacing() / 2;
+        match result {
             Ok(false)
                 if self.postponed.is_empty()
+                    && self.retrying.is_empty()
                     && self.in_flight.is_empty()
                     && self.silent.is_empty() =>
             {
@@ -95,7 +124,13 @@ impl Replicator {
             scm,
             in_flight: HashMap::new(),
             failed: HashMap::new(),
-            postponed: BTreeSet::new(),
+            load: HashMap::new(),
+            inherited: HashMap::new(),
+            backlog: Backlog::default(),
+            sweep: IdSet::default(),
+            postponed: IdSet::default(),
+            retrying: IdSet::default(),
+            next_round: Duration::ZERO,
             silent: BTreeSet::new(),
             last_retry: Duration::ZERO,
             last_sweep: None,
@@ -104,42 +139,123 @@ impl Replicator {
         }
     }
 
-    async fn run_checks(&mut self, gate: &CancellationToken) -> Result<(), ScmError> {
+    fn begin_term(&mut self) {
+        // The first sweep covers all earlier changes.
+        self.scm.replication_queue.take();
+        for node in self.scm.nodes.views() {
+            let running = repairs_of(&self.scm, node.id);
+            self.inherited
+                .extend(running.into_iter().map(|id| (id, node.id)));
+        }
+    }
+
+    async fn run_checks(&mut self) -> Result<(), ScmError> {
         let now = self.scm.clock.monotonic();
-        let interval = self.scm.settings.replication_interval;
-        let mut checks = self.scm.replication_queue.take();
-        // Ordinary writes wake this worker too, and must not cost a check of the whole backlog.
-        let mut changed = checks.containers.iter();
-        if changed.any(|id| self.in_flight.contains_key(id)) || now >= self.last_retry + RETRY_DELAY
-        {
+        let checks = self.scm.replication_queue.take();
+        let mut changed = checks.containers;
+        if now >= self.last_retry + RETRY_DELAY {
             self.last_retry = now;
-            checks
-                .containers
-                .extend(std::mem::take(&mut self.postponed));
+            if self.retrying.is_empty() {
+                self.retrying = std::mem::take(&mut self.postponed);
+            }
+            changed.extend(self.retrying.take(CONTAINER_PAGE));
         }
         for end in checks.ended.values() {
             self.record_end(end, now);
         }
-        checks.containers.extend(self.drop_lost_tasks(now));
+        changed.extend(self.drop_lost_tasks(now));
+        let timeout = self.scm.settings.replication_timeout;
+        self.failed
+            .retain(|_, at| now.saturating_sub(*at) < timeout);
         let silent = self.silent.len();
         self.silent.retain(|id| self.scm.is_silent(*id));
-        checks.all |= self.silent.len() < silent;
-        let sweep = self
-            .last_sweep
-            .is_none_or(|last| now.saturating_sub(last) >= interval);
-        if checks.all || sweep {
+        if checks.all || self.silent.len() < silent {
+            self.last_sweep = None;
+        }
+        // The containers of a dead datanode do not wait for a sweep.
+        let sweep_pages = PAGES_PER_ROUND
+            .saturating_sub(changed.len() / CONTAINER_PAGE)
+            .max(1);
+        while !changed.is_empty() {
+            self.triage(&changed.take(CONTAINER_PAGE));
+            tokio::task::yield_now().await;
+        }
+        self.continue_sweep(sweep_pages, now).await?;
+        for _ in 0..PAGES_PER_ROUND {
+            if self.backlog.has_work() {
+                self.schedule_page().await?;
+                tokio::task::yield_now().await;
+            }
+        }
+        Ok(())
+    }
+
+    async fn continue_sweep(&mut self, pages: usize, now: Duration) -> Result<(), ScmError> {
+        let interval = self.scm.settings.replication_interval;
+        if self.sweep.is_empty() && self.last_sweep.is_none_or(|last| now >= last + interval) {
             self.last_sweep = Some(now);
-            self.check_all(gate).await
-        } else {
-            let containers: Vec<_> = {
-                let model = self.scm.store.model();
-                let found = checks
-                    .containers
-                    .iter()
-                    .filter_map(|id| model.container(*id));
-                found.collect()
+            self.sweep = self.scm.unsettled();
+            self.sweep.extend(self.scm.moves.lock().keys().copied());
+        }
+        for _ in 0..pages.min(self.sweep.len().div_ceil(CONTAINER_PAGE)) {
+            let page = self.sweep.take(CONTAINER_PAGE);
+            let unsettled = self.triage(&page);
+            self.scm.remove_deleted(&unsettled).await?;
+            tokio::task::yield_now().await;
+        }
+        Ok(())
+    }
+
+    /// Ends the completed tasks of a page of containers, and queues those that may need another. Returns the rows that
+    /// it has looked at, which include the unsettled ones.
+    fn triage(&mut self, ids: &[ContainerId]) -> Vec<Arc<Container>> {
+        let mut rows = self.scm.settle(ids);
+        let (nodes, now) = (&self.node_views(), self.scm.clock.monotonic());
+        for id in ids {
+            let is_moving = self.scm.moves.lock().contains_key(id);
+            if (is_moving || self.in_flight.contains_key(id)) && rows.iter().all(|it| it.id != *id)
+            {
+                rows.extend(self.scm.store.model().container(*id));
+            }
+        }
+        for container in &rows {
+            let (id, replicas) = (container.id, &self.scm.replicas.of(container));
+            match self.in_flight.get(&id) {
+                Some(running) if !running.task.is_done(replicas) => continue,
+                // The same command may be needed again when another datanode is lost.
+                Some(_) => self.end_task(id, now),
+                None => {}
+            }
+            let view = ReplicationView {
+                container,
+                replicas,
+                nodes,
             };
-            self.check_in_pages(&containers).await
+            if !container.accepts_commits() && !view.awaits_reports() {
+                self.backlog.push(Ticket {
+                    spare: view.spare(),
+                    id,
+                });
+            }
+        }
+        rows
+    }
+
+    /// Frees the slots of a container's task, whose command may be repeated from `repeat_at`.
+    fn end_task(&mut self, id: ContainerId, repeat_at: Duration) {
+        let Some(InFlight { task, .. }) = self.in_flight.remove(&id) else {
+            return;
+        };
+        self.scm
+            .nodes
+            .allow_repeat(task.receiver(), task.key(id), repeat_at);
+        self.release(task);
+    }
+
+    fn release(&mut self, task: ReplicationTask) {
+        for node in task.involved() {
+            self.load.entry(node).and_modify(|count| *count -= 1);
+            self.backlog.free(node);
         }
     }
 
@@ -170,10 +286,7 @@ impl Replicator {
             return;
         }
         let task = running.task;
-        self.in_flight.remove(&id);
-        self.scm
-            .nodes
-            .allow_repeat(end.node, end.key, now + task.retry_delay());
+        self.end_task(id, now + task.retry_delay());
         self.failed
             .extend(task.involved().map(|node| ((id, node), now)));
     }
@@ -181,40 +294,19 @@ impl Replicator {
     /// Drops the tasks that will never end, and returns their containers.
     fn drop_lost_tasks(&mut self, now: Duration) -> Vec<ContainerId> {
         let (scm, mut lost) = (&self.scm, Vec::new());
-        self.in_flight.retain(|id, running| {
-            let is_lost = now >= running.deadline || running.is_interrupted(scm, *id, now);
-            if is_lost {
-                scm.nodes
-                    .allow_repeat(running.task.receiver(), running.task.key(*id), now);
+        for (id, running) in &mut self.in_flight {
+            // Under a bandwidth limit, a transfer can take any time.
+            if now >= running.deadline && repairs_of(scm, running.task.receiver()).contains(id) {
+                running.deadline = now + RETRY_DELAY + scm.settings.heartbeat;
+            }
+            if now >= running.deadline || running.is_interrupted(scm, *id, now) {
                 lost.push(*id);
             }
-            !is_lost
-        });
+        }
+        for id in &lost {
+            self.end_task(*id, now);
+        }
         lost
-    }
-
-    async fn check_all(&mut self, gate: &CancellationToken) -> Result<(), ScmError> {
-        let mut page = self.scm.containers_after(None);
-        while !page.is_empty() && !gate.is_cancelled() {
-            self.check(&page).await?;
-            self.scm.remove_deleted(&page).await?;
-            tokio::task::yield_now().await;
-            page = self.scm.containers_after(page.last());
-        }
-        Ok(())
-    }
-
-    /// Yields between pages: after a datanode's death, all its containers may be waiting for a free slot.
-    async fn check_in_pages(&mut self, containers: &[Arc<Container>]) -> Result<(), ScmError> {
-        for page in containers.chunks(CONTAINER_PAGE) {
-            if let Err(error) = self.check(page).await {
-                self.postponed
-                    .extend(containers.iter().map(|container| container.id));
-                return Err(error);
-            }
-            tokio::task::yield_now().await;
-        }
-        Ok(())
     }
 
     /// Returns the datanodes as tasks see them: a silent one is stale, and only the best disk counts as free space.
@@ -232,103 +324,127 @@ impl Replicator {
         nodes
     }
 
-    /// Counts the tasks in flight that involve each datanode.
-    fn task_counts(&self) -> HashMap<DatanodeId, usize> {
-        let mut counts = HashMap::new();
-        for node in self
-            .in_flight
-            .values()
-            .flat_map(|running| running.task.involved())
-        {
-            *counts.entry(node).or_default() += 1;
-        }
-        counts
-    }
-
-    async fn check(&mut self, containers: &[Arc<Container>]) -> Result<(), ScmError> {
-        let now = self.scm.clock.monotonic();
-        let timeout = self.scm.settings.replication_timeout;
-        let nodes = self.node_views();
-        self.failed
-            .retain(|_, at| now.saturating_sub(*at) < timeout);
-        let (mut scheduled, mut moved) = (Vec::new(), Vec::new());
-        let mut counts = self.task_counts();
-        for container in containers {
-            let replicas = self.scm.replicas.of(container);
-            match self.in_flight.get(&container.id).map(|it| it.task) {
-                Some(task) if !task.is_done(&replicas) => continue,
-                // The same command may be needed again when another datanode is lost.
-                Some(done) => {
-                    self.scm
-                        .nodes
-                        .allow_repeat(done.receiver(), done.key(container.id), now)
-                }
-                None => {}
-            }
-            if let Some(done) = self.in_flight.remove(&container.id) {
-                for node in done.task.involved() {
-                    counts.entry(node).and_modify(|count| *count -= 1);
-                }
-            }
-            let busy = |id: DatanodeId| counts.get(&id).copied().unwrap_or(0);
-            let load = |id: DatanodeId| match self.failed.contains_key(&(container.id, id)) {
-                true => FAILED,
-                false => busy(id),
+    /// Gives tasks to the next page of the backlog.
+    async fn schedule_page(&mut self) -> Result<(), ScmError> {
+        let (nodes, now) = (&self.node_views(), self.scm.clock.monotonic());
+        let limit = self.scm.settings.replication_limit;
+        let (mut scheduled, mut condemned) = (Vec::new(), Vec::new());
+        for _ in 0..CONTAINER_PAGE {
+            let is_at_limit = |id: DatanodeId| self.load.get(&id).copied().unwrap_or(0) >= limit;
+            let Some(ticket) = self.backlog.pop(is_at_limit) else {
+                break;
             };
-            let planned = self.scm.moves.lock().get(&container.id).copied();
+            let (id, found) = (ticket.id, self.scm.store.model().container(ticket.id));
+            let Some(container) = found.filter(|_| !self.in_flight.contains_key(&id)) else {
+                continue;
+            };
+            let replicas = &self.scm.replicas.of(&container);
             let view = ReplicationView {
-                container,
-                replicas: &replicas,
-                nodes: &nodes,
+                container: &container,
+                replicas,
+                nodes,
             };
-            let is_at_limit = |id: DatanodeId| busy(id) >= self.scm.settings.replication_limit;
-            if view.awaits_slot(is_at_limit) {
-                self.postponed.insert(container.id);
+            let spare = view.spare();
+            if spare > ticket.spare {
+                self.backlog.push(Ticket { spare, id });
                 continue;
             }
-            let task = planned.and_then(|planned| planned.next_task(&view));
-            let Some(task) = task.or_else(|| decide(container, &replicas, &nodes, load)) else {
-                if view.awaits_space() {
-                    self.postponed.insert(container.id);
-                }
+            let planned = self.scm.moves.lock().get(&id).copied();
+            let Some(task) = self.next_task(&view, planned, ticket, now) else {
                 continue;
             };
-            if matches!(task, ReplicationTask::Delete { .. }) && self.scm.is_deletion_suspended() {
-                continue;
-            }
-            if is_at_limit(task.receiver())
-                || self.is_backing_off(container.id, task, now)
-                || self.is_early(container, &replicas, task)
-            {
-                self.postponed.insert(container.id);
-                continue;
-            }
+            let deadline = now + self.scm.settings.replication_timeout;
             self.in_flight.insert(
-                container.id,
+                id,
                 InFlight {
                     task,
                     started: now,
-                    deadline: now + timeout,
+                    deadline,
                 },
             );
             for node in task.involved() {
-                *counts.entry(node).or_default() += 1;
+                *self.load.entry(node).or_default() += 1;
             }
-            scheduled.push((container.id, task));
-            if let (Some(_), ReplicationTask::Delete { node }) = (planned, task) {
-                moved.push((container.id, node));
+            scheduled.push((id, task));
+            if let ReplicationTask::Delete { node } = task
+                && (planned.is_some() || container.replication.scheme().is_some())
+            {
+                condemned.push((id, node));
             }
         }
-        if let Err(error) = self.record_tasks(&scheduled, &moved).await {
-            let ids: Vec<_> = scheduled.into_iter().map(|(id, _)| id).collect();
-            self.in_flight.retain(|id, _| !ids.contains(id));
-            self.scm.replication_queue.mark(&ids);
+        if let Err(error) = self.record_tasks(&scheduled, &condemned).await {
+            for (id, _) in scheduled {
+                self.end_task(id, now);
+                self.scm.replication_queue.mark(&[id]);
+            }
             return Err(error);
         }
         for (id, task) in scheduled {
             self.dispatch(id, task, now);
         }
         Ok(())
+    }
+
+    /// Returns the task that can start now. If one can only start later, arranges for another check.
+    fn next_task(
+        &mut self,
+        view: &ReplicationView<'_>,
+        planned: Option<Move>,
+        ticket: Ticket,
+        now: Duration,
+    ) -> Option<ReplicationTask> {
+        let (container, replicas, id) = (view.container, view.replicas, ticket.id);
+        if self.continues_from_earlier_term(container) {
+            self.postponed.insert(id, ());
+            return None;
+        }
+        let busy = |node: DatanodeId| self.load.get(&node).copied().unwrap_or(0);
+        let is_at_limit = |node: DatanodeId| busy(node) >= self.scm.settings.replication_limit;
+        if view.awaits_slot(is_at_limit) {
+            for replica in replicas.iter().filter(|it| is_at_limit(it.node)) {
+                self.backlog.wait_for(replica.node, ticket);
+            }
+            return None;
+        }
+        // The target of an interrupted copy has kept a part of it.
+        let resuming = container.copies.last().copied().filter(|node| {
+            replicas.iter().all(|it| it.node != *node)
+                && !view.is_condemned(*node)
+                && !is_at_limit(*node)
+        });
+        let load = |node: DatanodeId| match self.failed.contains_key(&(id, node)) {
+            true => FAILED,
+            false if resuming == Some(node) => 0,
+            false => busy(node) + 1,
+        };
+        let task = planned.and_then(|planned| planned.next_task(view));
+        let Some(task) = task.or_else(|| decide(container, replicas, view.nodes, load)) else {
+            self.postponed.extend(view.awaits_space().then_some(id));
+            return None;
+        };
+        if matches!(task, ReplicationTask::Delete { .. }) && self.scm.is_deletion_suspended() {
+            None
+        } else if is_at_limit(task.receiver()) {
+            self.backlog.wait_for(task.receiver(), ticket);
+            None
+        } else if self.is_backing_off(id, task, now) || self.is_early(container, replicas, task) {
+            self.postponed.insert(id, ());
+            None
+        } else {
+            Some(task)
+        }
+    }
+
+    fn continues_from_earlier_term(&mut self, container: &Container) -> bool {
+        let continues = self.inherited.get(&container.id).is_some_and(|node| {
+            let mut involved = container.copies.last().into_iter().chain([node]);
+            involved.all(|it| !self.scm.is_silent(*it))
+                && repairs_of(&self.scm, *node).contains(&container.id)
+        });
+        if !continues {
+            self.inherited.remove(&container.id);
+        }
+        continues
     }
 
     /// Whether the task has just failed on the same datanodes. It must not take a slot from other containers.
@@ -412,7 +528,17 @@ impl Replicator {
             tracing::info!(container = %id, ?task, "scheduled replication task");
         } else {
             self.in_flight.remove(&id);
-            self.postponed.insert(id);
+            self.release(task);
+            self.postponed.insert(id, ());
         }
     }
+}
+
+/// Returns the containers that a datanode was repairing at its last heartbeat.
+fn repairs_of(scm: &Scm, node: DatanodeId) -> Vec<ContainerId> {
+    let reports = scm.nodes.last_report(node).into_iter();
+    reports
+        .flat_map(|(report, _)| report.repairing)
+        .filter_map(id_from_wire)
+        .collect()
 }

@@ -6,12 +6,12 @@
 
 mod status;
 
-use std::collections::HashSet;
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use ozone_common::ids::ContainerId;
 
+use crate::container::id_map::IdSet;
 use crate::deleted_blocks;
 use crate::lock::Mutex;
 use crate::scm::Scm;
@@ -119,7 +119,7 @@ pub(crate) struct SafeMode {
 #[derive(Debug)]
 struct State {
     containers: usize,
-    unseen: HashSet<ContainerId>,
+    unseen: IdSet,
     reason: String,
     /// The counts of the last check. `None` until this SCM has caught up with the log.
     counts: Option<ReportCounts>,
@@ -133,7 +133,7 @@ impl SafeMode {
             on: AtomicBool::new(rules.enabled),
             state: Mutex::new(State {
                 containers: 0,
-                unseen: HashSet::new(),
+                unseen: IdSet::default(),
                 reason: "SCM has not caught up with its log yet".to_owned(),
                 counts: None,
             }),
@@ -141,10 +141,19 @@ impl SafeMode {
     }
 
     /// Sets the containers whose replicas must be reported.
-    pub(crate) fn track(&self, containers: HashSet<ContainerId>) {
+    pub(crate) fn track(&self, containers: IdSet) {
         let mut state = self.state.lock();
         state.containers = containers.len();
         state.unseen = containers;
+    }
+
+    pub(crate) fn unseen_among(&self, containers: &[ContainerId]) -> Vec<ContainerId> {
+        let state = self.state.lock();
+        containers
+            .iter()
+            .copied()
+            .filter(|id| state.unseen.contains(*id))
+            .collect()
     }
 
     /// Records that these containers have a reported replica.
@@ -152,7 +161,7 @@ impl SafeMode {
         if self.is_on() {
             let mut state = self.state.lock();
             for id in containers {
-                state.unseen.remove(id);
+                state.unseen.remove(*id);
             }
         }
     }
@@ -189,7 +198,7 @@ impl SafeMode {
             }
             None => {
                 self.on.store(false, Ordering::Release);
-                state.unseen = HashSet::new();
+                state.unseen = IdSet::default();
                 true
             }
         }
@@ -198,7 +207,7 @@ impl SafeMode {
     /// Ends safe mode regardless of the rules.
     pub(crate) fn force_exit(&self) {
         self.on.store(false, Ordering::Release);
-        self.state.lock().unseen = HashSet::new();
+        self.state.lock().unseen = IdSet::default();
     }
 }
 
@@ -287,7 +296,7 @@ mod tests {
     #[test]
     fn safe_mode_ends_permanently_when_the_last_container_is_reported() {
         let mode = SafeMode::new(RULES);
-        mode.track(HashSet::from([ContainerId(1), ContainerId(2)]));
+        mode.track(IdSet::from_iter([ContainerId(1), ContainerId(2)]));
         let counts = ReportCounts {
             containers: 0,
             containers_unseen: 0,

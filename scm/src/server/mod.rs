@@ -324,6 +324,7 @@ impl ScmServer {
             started_ns: clock.wall_ns(),
             nodes: Nodes::new(settings.health_timeouts, first_command, uptime),
             surveys: crate::survey::Surveys::new(options.net.clone()),
+            invitations: crate::node::Invitations::default(),
             replicas: Replicas::default(),
             reports: PipelineReports::default(),
             safemode: SafeMode::new(settings.safemode),

@@ -15,9 +15,10 @@ use ozone_kv::{
 use ozone_raft::{ApplyBatch, StateMachine, StateMachineError, TableChecksum};
 use prost::Message;
 
-use crate::lock::{Rank, ReadGuard, RwLock};
-use crate::model::{DeletedQueue, Model, QueueError, View};
+use crate::lock::{Mutex, MutexGuard, Rank, ReadGuard, RwLock};
+use crate::model::{Change, DeletedQueue, Model, QueueError, View};
 use crate::ops::{COMMAND_VERSION, Entry, Refusal, Reply};
+use crate::replication::SettledIndex;
 use crate::rows::{CertificateRow, DeletedBlocksRow};
 use crate::tables::{self, TableError};
 
@@ -33,6 +34,7 @@ pub(crate) struct Store {
     /// `None` during a snapshot install, after a failed one, and if the database is too corrupt to be opened.
     db: RwLock<Option<Db>>,
     model: RwLock<Model>,
+    settled: Mutex<SettledIndex>,
     alarm: CorruptionAlarm,
 }
 
@@ -64,7 +66,10 @@ impl Store {
             Err(_) if alarm.cause().is_some() => (None, Model::default()),
             Err(error) => return Err(error),
         };
+        let mut settled = SettledIndex::default();
+        settled.unsettle(model.container_ids());
         Ok(Self {
+            settled: Mutex::ranked(Rank::Settled, settled),
             alarm,
             path: path.to_owned(),
             checkpoints: None,
@@ -84,6 +89,11 @@ impl Store {
     /// Locks the model for reading. Hold the guard briefly, because it blocks apply.
     pub(crate) fn model(&self) -> ReadGuard<'_, Model> {
         self.model.read()
+    }
+
+    /// Locks the index, which each change of a container's row updates.
+    pub(crate) fn settled(&self) -> MutexGuard<'_, SettledIndex> {
+        self.settled.lock()
     }
 
     /// Returns up to `limit` deletion transactions with ids above `after`, in order. Blocking.
@@ -115,7 +125,10 @@ impl Store {
         swap_in(&RealDisk, &self.path, copy).map_err(|e| table_error(&self.path, e.into()))?;
         self.alarm.clear();
         let (db, model) = open(&self.path, &self.alarm)?;
-        *self.model.write() = model;
+        let mut current = self.model.write();
+        self.settled()
+            .unsettle(current.container_ids().chain(model.container_ids()));
+        *current = model;
         *guard = Some(db);
         Ok(())
     }
@@ -134,7 +147,7 @@ impl StateMachine for Store {
             let mut rows = Overlay::new(db);
             let mut replies = Vec::with_capacity(batch.commands.len());
             for command in batch.commands {
-                let reply = apply_one(&mut model, &mut rows, &command.data);
+                let reply = apply_one(&mut model, &self.settled, &mut rows, &command.data);
                 match reply {
                     Ok(reply) => replies.push(Bytes::from(reply.encode_to_vec())),
                     Err(error) => return Ok(Err(error)),
@@ -208,6 +221,7 @@ impl<V: ReadView> DeletedQueue for Queue<'_, V> {
 /// restart. An entry with a newer version stops this replica, because skipping it would make the replicas diverge.
 fn apply_one<V: ReadView>(
     model: &mut Model,
+    settled: &Mutex<SettledIndex>,
     rows: &mut Overlay<V>,
     data: &[u8],
 ) -> Result<Reply, StateMachineError> {
@@ -250,6 +264,11 @@ fn apply_one<V: ReadView>(
         );
         tables::write(rows, change);
         model.apply(change);
+        match change {
+            Change::Container(row) => settled.lock().unsettle([row.id]),
+            Change::ContainerRemoved(id) => settled.lock().unsettle([*id]),
+            _ => {}
+        }
     }
     metrics::counter!(metric::SCM_APPLIED_COMMANDS, "op" => op.name()).increment(1);
     Ok(Reply::from(outcome))

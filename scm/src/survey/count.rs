@@ -20,6 +20,15 @@ impl Evidence {
         self.0.extend(probes);
     }
 
+    /// Returns the containers of which a replica is about to be deleted.
+    pub(super) fn deleting(&self) -> impl Iterator<Item = ContainerId> {
+        self.0
+            .values()
+            .flatten()
+            .flat_map(|it| &it.deleting)
+            .copied()
+    }
+
     fn confirmation(&self, node: DatanodeId) -> Option<&Confirmation> {
         self.0.get(&node)?.as_ref().ok()
     }
@@ -105,6 +114,12 @@ impl Count {
             .iter()
             .filter(|node| !self.stopping.contains(node) && !self.in_maintenance.contains(node))
             .count()
+    }
+
+    /// Returns the datanodes that have confirmed nothing, or are about to stop.
+    pub(super) fn doubtful_nodes(&self, evidence: &Evidence) -> Vec<DatanodeId> {
+        let unreachable = evidence.0.keys().filter(|id| evidence.is_unreachable(**id));
+        unreachable.chain(&self.stopping).copied().collect()
     }
 
     /// Counts a container that has data.

@@ -165,7 +165,10 @@ impl<'a> Run<'a> {
         let mut reuse = REUSE_PER_DATANODE * expected.len() as u32;
         self.probe(expected).await;
         let mut watermarks = HashMap::new();
-        scm.for_each_container(|container| {
+        // A settled container has all its copies, unless one of its datanodes is in doubt.
+        let mut doubtful = scm.held_by(&self.count.doubtful_nodes(&self.evidence));
+        doubtful.extend(self.evidence.deleting());
+        scm.for_each_notable(doubtful, |container| {
             let watermark = self.visit(container, u64::MAX, true);
             watermarks.extend(
                 container
@@ -235,25 +238,23 @@ impl<'a> Run<'a> {
     }
 
     async fn count_unknown(&mut self) {
-        for node in &self.nodes {
-            let mut held = self.scm.replicas.containers_of(node.id);
-            {
+        for id in self.scm.unsettled().ids() {
+            let (row, is_unknown) = {
                 let model = self.scm.store.model();
-                let awaits_adoption =
-                    |id| model.predates_epoch(id) && model.container(id).is_none();
-                let is_foreign = |id| {
-                    model.container(id).is_some_and(|row| {
-                        self.scm
-                            .replicas
-                            .reported(id)
-                            .iter()
-                            .any(|it| it.node == node.id && it.is_foreign_to(row.pipeline))
-                    })
-                };
-                held.retain(|id| !model.has_issued(*id) || awaits_adoption(*id) || is_foreign(*id));
+                let row = model.container(id);
+                let awaits_adoption = model.predates_epoch(id) && row.is_none();
+                (row, !model.has_issued(id) || awaits_adoption)
+            };
+            for replica in self.scm.replicas.reported(id) {
+                if is_unknown
+                    || row
+                        .as_ref()
+                        .is_some_and(|it| replica.is_foreign_to(it.pipeline))
+                {
+                    self.count.add_unknown(replica.node, BTreeSet::from([id]));
+                }
             }
-            self.count.add_unknown(node.id, held);
-            tokio::task::yield_now().await;
+            tokio::task::coop::consume_budget().await;
         }
     }
 }

@@ -1,0 +1,36 @@
+//! Executes a [rotation](crate::pipeline::rotation) each time that the cluster has created enough containers.
+
+use ozone_model::Redundancy;
+
+use super::Coordinator;
+use crate::error::ScmError;
+use crate::ops::{ClosePipeline, Command, sequence};
+use crate::pipeline::rotation::rotate;
+use crate::rows::uuid_bytes;
+
+impl Coordinator {
+    pub(super) async fn rotate_pipelines(&mut self) -> Result<(), ScmError> {
+        let containers = self.scm.store.model().last_of(sequence::CONTAINER_ID);
+        let due = containers.checked_div(self.scm.settings.rotation_containers);
+        if std::mem::replace(&mut self.rotations, due).is_none_or(|done| Some(done) == due) {
+            return Ok(());
+        }
+        let candidates = self.scm.pipeline_candidates(|id| self.lag.lags(id));
+        let mut open = self.pipelines();
+        open.retain(|it| it.is_open() && it.replication == Redundancy::THREE);
+        let at_ms = self.scm.clock.wall_ms();
+        let mut commands = Vec::new();
+        for (old, new) in rotate(&open, &candidates, &*self.scm.rng)
+            .into_iter()
+            .flatten()
+        {
+            tracing::info!(pipeline = %old, reason = "its members get other partners", "closing pipeline");
+            commands.push(Command::AddPipeline(self.scm.add_pipeline(&new)));
+            commands.push(Command::ClosePipeline(ClosePipeline {
+                id: uuid_bytes(old),
+                at_ms,
+            }));
+        }
+        self.propose_all(commands).await.map(drop)
+    }
+}
