@@ -9,7 +9,7 @@ use ozone_tables::{Counter, EpochKey, LastCommandKey, NextIdKey, TenuresKey};
 use crate::error::Result;
 use crate::state::apply::{Apply, first_unused_id};
 use crate::store::BatchOverlay;
-use crate::store::layout_version::Feature;
+use crate::store::layout_version::{Feature, LayoutVersion};
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -103,7 +103,7 @@ impl Cursor {
                 // The database may be an unnoticed old copy.
                 let mut floor = clock_floor(decided.time_ns() / 1_000_000);
                 if self.index > floor + MAX_LEAD
-                    && decided.layout_version().has(Feature::RandomSkips)
+                    && LayoutVersion(decided.layout_version()).has(Feature::RandomSkips)
                 {
                     // The clock no longer separates two copies, but the id of a tenure is random.
                     floor = self.index + (tenure >> 32);
