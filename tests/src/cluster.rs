@@ -13,6 +13,7 @@ use nix::unistd::Pid;
 use tempfile::TempDir;
 
 use crate::daemons::is_mounted;
+use crate::erasure;
 use crate::fsck::{FsckOutcome, responds};
 use crate::metrics;
 use crate::panics::assert_no_panic;
@@ -104,7 +105,13 @@ impl Cluster {
     }
 
     /// Creates a cluster without starting it.
-    pub fn new(options: ClusterOptions) -> Self {
+    pub fn new(mut options: ClusterOptions) -> Self {
+        if erasure::is_default() && options.datanodes >= 3 && options.replication != Some("ONE") {
+            let (key, value) = erasure::SHORT_DELAY;
+            options.sets.insert(0, format!("{key}={value}"));
+            options.replication = Some(erasure::SCHEME);
+            options.datanodes = options.datanodes.max(erasure::DATANODES);
+        }
         assert_fuse();
         let temp = cluster_dir("ozone-test-");
         let dir = options

@@ -14,6 +14,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::cluster::{assert_fuse, binary, cluster_dir, pause, send_signal};
+use crate::erasure;
 use crate::fsck::{FsckOutcome, responds};
 use crate::http;
 use crate::panics::assert_no_panic_in;
@@ -64,7 +65,7 @@ impl fmt::Display for Daemon {
 pub struct DaemonOptions {
     /// Number of datanodes.
     pub datanodes: usize,
-    /// `ONE` or `THREE`.
+    /// `ONE`, `THREE` or a scheme.
     pub replication: &'static str,
     /// Additional site properties, which override the harness's defaults. `{dir}` expands to the cluster's directory.
     pub properties: Vec<(&'static str, &'static str)>,
@@ -116,7 +117,12 @@ pub struct Daemons {
 
 impl Daemons {
     /// Writes the site file, without formatting or starting any server.
-    pub fn new(options: DaemonOptions) -> Self {
+    pub fn new(mut options: DaemonOptions) -> Self {
+        if erasure::is_default() && options.replication == "THREE" {
+            options.properties.insert(0, erasure::SHORT_DELAY);
+            options.replication = erasure::SCHEME;
+            options.datanodes = options.datanodes.max(erasure::DATANODES.into());
+        }
         let temp = cluster_dir("ozone-daemons-");
         let site = site_properties(temp.path(), &options, &free_ports(SITE_PORTS.len()));
         fs::create_dir(temp.path().join("mnt")).expect("a mount point");
