@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ozone_blockio::{Datanodes, copy_ranges};
+use ozone_common::cache::Cache;
 use ozone_common::clock::Clock;
 use ozone_common::request::current_context;
 use ozone_common::rng::Rng;
@@ -51,6 +52,9 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 const SPACE_TTL: Duration = Duration::from_secs(1);
 /// The number of datanodes that share the reads of inline data and holes.
 const ANY_DATANODES: u32 = 1024;
+/// How long the rack of a client is cached, and for how many clients.
+const RACK_TTL: Duration = Duration::from_secs(300);
+const MAX_RACKS: usize = 16_384;
 /// Protocol version, as sent by Apache Ozone's clients.
 const VERSION: u32 = 3;
 
@@ -119,6 +123,8 @@ pub struct Blocks {
     locations: Mutex<HashMap<u64, (Duration, Pipeline)>>,
     datanodes: Mutex<(Duration, Arc<[DatanodeDetailsProto]>)>,
     space: Mutex<Option<(Duration, StatFsResponse)>>,
+    /// By the IP address of a client.
+    racks: Cache<String, (Duration, Option<String>)>,
     /// When SCM has last told the number of datanodes, and that number.
     cluster_size: Mutex<(Duration, usize)>,
 }
@@ -161,6 +167,7 @@ impl Blocks {
             locations: Mutex::default(),
             datanodes: Mutex::default(),
             space: Mutex::default(),
+            racks: Cache::new(MAX_RACKS),
             cluster_size: Mutex::default(),
         }
     }
@@ -535,10 +542,34 @@ impl Blocks {
         container_i_ds: Vec<i64>,
         any_datanodes: Option<u32>,
     ) -> Result<GetContainerLocationsResponse> {
-        let request = GetContainerLocationsRequest {
+        self.query_locations(GetContainerLocationsRequest {
             container_i_ds,
             any_datanodes,
+            client_ip: None,
+        })
+        .await
+    }
+
+    /// Returns the rack of the client at `ip`, if SCM knows it and answers soon.
+    pub(crate) async fn client_rack(&self, ip: String) -> Option<String> {
+        let now = self.clock.monotonic();
+        if let Some((_, rack)) = self.racks.get(&ip).filter(|(at, _)| now < *at + RACK_TTL) {
+            return rack;
+        }
+        let request = GetContainerLocationsRequest {
+            client_ip: Some(ip.clone()),
+            ..Default::default()
         };
+        let found = tokio::time::timeout(REFRESH_TIMEOUT, self.query_locations(request)).await;
+        let rack = found.ok().and_then(|it| it.ok()?.client_rack);
+        self.racks.insert(ip, (now, rack.clone()), 1);
+        rack
+    }
+
+    async fn query_locations(
+        &self,
+        request: GetContainerLocationsRequest,
+    ) -> Result<GetContainerLocationsResponse> {
         match self
             .send(
                 Type::GetContainerLocations,

@@ -1,4 +1,4 @@
-//! Finds the rack of a datanode when it registers.
+//! Finds the rack of a registering datanode, and of a Hadoop client.
 
 use std::io;
 
@@ -10,6 +10,19 @@ use ozone_proto::hdds::DatanodeDetailsProto;
 use crate::scm::Scm;
 
 impl Scm {
+    /// Returns the rack of a datanode at this address, or else the mapped one.
+    pub(crate) async fn client_rack(&self, ip: String) -> Option<String> {
+        let nodes = self.nodes.registrations();
+        if let Some((_, beside, _)) = nodes.iter().find(|(_, it, _)| it.ip_address == ip) {
+            return beside.network_location.clone();
+        }
+        let mapping = self.settings.rack_mapping.clone()?;
+        blocking(move || mapping.rack_of(&[ip.as_str()]))
+            .await
+            .ok()?
+            .ok()?
+    }
+
     /// Returns the rack that the datanode states, or else the mapped one. If the mapping fails, the last rack stays, so
     /// that no data moves.
     pub(crate) async fn resolve_rack(

@@ -130,10 +130,13 @@ impl BlockService {
                 Ok(Response::TrimBlocksResponse(TrimBlocksResponse {}))
             }
             Some(Request::GetScmInfoRequest(_)) => Ok(Response::GetScmInfoResponse(self.info())),
-            Some(Request::GetContainerLocationsRequest(body)) => self
-                .locations(&body)
-                .await
-                .map(Response::GetContainerLocationsResponse),
+            Some(Request::GetContainerLocationsRequest(body)) => {
+                let mut found = self.locations(&body).await?;
+                if let Some(ip) = body.client_ip {
+                    found.client_rack = self.0.client_rack(ip).await;
+                }
+                Ok(Response::GetContainerLocationsResponse(found))
+            }
             Some(Request::WitnessOmRequest(body)) => {
                 self.witness_om(body).await.map(Response::WitnessOmResponse)
             }
@@ -283,6 +286,7 @@ impl BlockService {
         let uptime = self.0.nodes.uptime(self.0.clock.monotonic());
         Ok(GetContainerLocationsResponse {
             locations: locations.collect(),
+            client_rack: None,
             awaiting_reports: Some(uptime < REREGISTRATION_PERIOD),
             datanodes: u32::try_from(self.0.staying_datanodes()).ok(),
             capacity: Some(space.capacity),

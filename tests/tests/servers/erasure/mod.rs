@@ -1,5 +1,7 @@
 //! Erasure-coded buckets on seven datanodes in separate processes.
 
+mod racks;
+
 use ozone_tests::erasure::{DATANODES, SCHEME};
 use ozone_tests::{DaemonOptions, Daemons};
 

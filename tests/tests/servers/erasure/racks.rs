@@ -22,7 +22,9 @@ fn units_leave_a_crowded_rack_whose_loss_then_stops_no_read_or_write() {
     let (content, local) = (bytes(1, 6 << 20), cluster.dir().join("local"));
     fs::write(&local, &content).unwrap();
     let keys = ["before", "after", "without"].map(|name| format!("{BUCKET}/{name}"));
-    let put = |cluster: &Daemons, key: &str| cluster.succeed(&["sh", "key", "put", key, local.to_str().unwrap()]);
+    let put = |cluster: &Daemons, key: &str| {
+        cluster.succeed(&["sh", "key", "put", key, local.to_str().unwrap()])
+    };
     put(&cluster, &keys[0]);
 
     // Three holders stay in the default rack.
@@ -34,19 +36,27 @@ fn units_leave_a_crowded_rack_whose_loss_then_stops_no_read_or_write() {
         cluster.set_datanode_property(*n, "ozone.rack", rack);
         cluster.start_one(Daemon::Datanode(*n));
     }
-    let await_spread = |key: &str| wait_for(TIMEOUT, || {
-        let info = json(&cluster, &["sh", "key", "info", key]);
-        for block in info["ozoneKeyLocations"].as_array().unwrap() {
-            let id = block["containerID"].to_string();
-            let container = json(&cluster, &["admin", "container", "info", &id, "--json"]);
-            let replicas = container["replicas"].as_array().unwrap().iter();
-            let racks: Vec<_> = replicas.map(|it| it["datanodeDetails"]["networkLocation"].as_str().unwrap()).collect();
-            if racks.len() < 3 || racks.iter().any(|rack| racks.iter().filter(|it| *it == rack).count() > 2) {
-                return Err(format!("container {id} of {key} is in {racks:?}"));
+    let await_spread = |key: &str| {
+        wait_for(TIMEOUT, || {
+            let info = json(&cluster, &["sh", "key", "info", key]);
+            for block in info["ozoneKeyLocations"].as_array().unwrap() {
+                let id = block["containerID"].to_string();
+                let container = json(&cluster, &["admin", "container", "info", &id, "--json"]);
+                let replicas = container["replicas"].as_array().unwrap().iter();
+                let racks: Vec<_> = replicas
+                    .map(|it| it["datanodeDetails"]["networkLocation"].as_str().unwrap())
+                    .collect();
+                if racks.len() < 3
+                    || racks
+                        .iter()
+                        .any(|rack| racks.iter().filter(|it| *it == rack).count() > 2)
+                {
+                    return Err(format!("container {id} of {key} is in {racks:?}"));
+                }
             }
-        }
-        Ok(())
-    });
+            Ok(())
+        })
+    };
     await_spread(&keys[0]);
     put(&cluster, &keys[1]);
     await_spread(&keys[1]);
@@ -57,7 +67,11 @@ fn units_leave_a_crowded_rack_whose_loss_then_stops_no_read_or_write() {
     put(&cluster, &keys[2]);
     for key in &keys {
         let read = cluster.ozone(&["sh", "key", "cat", key]);
-        assert!(read.stdout == content, "{key}: {}", String::from_utf8_lossy(&read.stderr));
+        assert!(
+            read.stdout == content,
+            "{key}: {}",
+            String::from_utf8_lossy(&read.stderr)
+        );
     }
     for n in crowded {
         cluster.start_one(Daemon::Datanode(*n));

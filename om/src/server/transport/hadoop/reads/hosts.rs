@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::IpAddr;
 
 use futures::future::join_all;
+use ozone_common::topology::distance;
 use ozone_proto::address::CLIENT_PORT;
 use ozone_proto::hdds::{
     DatanodeDetailsProto, Pipeline, PipelineId, PipelineState, ReplicationType,
@@ -28,6 +29,7 @@ pub(super) struct Hosts {
     /// The addresses that have not answered a probe.
     silent: BTreeSet<String>,
     client: String,
+    client_rack: Option<String>,
 }
 
 impl Hosts {
@@ -37,6 +39,7 @@ impl Hosts {
             pipelines,
             spares: Vec::new(),
             silent: BTreeSet::new(),
+            client_rack: None,
             client: client.to_canonical().to_string(),
         }
     }
@@ -68,6 +71,18 @@ impl Hosts {
             .zip(outcomes)
             .filter_map(|(address, responds)| (!responds).then_some(address))
             .collect();
+    }
+
+    /// Looks up the client's rack, if the datanodes are in several.
+    pub(super) async fn locate_client(&mut self, blocks: &Blocks) {
+        if self.spans_racks() {
+            self.client_rack = blocks.client_rack(self.client.clone()).await;
+        }
+    }
+
+    fn spans_racks(&self) -> bool {
+        let mut pairs = self.pipelines.values().flat_map(|it| it.members.windows(2));
+        pairs.any(|pair| pair[0].network_location != pair[1].network_location)
     }
 
     fn addresses(&self) -> BTreeSet<String> {
@@ -110,7 +125,16 @@ impl Hosts {
             let is_silent = node
                 .address(CLIENT_PORT)
                 .is_none_or(|address| self.silent.contains(&address));
-            (is_silent, Reverse(*bytes), node.ip_address != self.client)
+            let levels = self
+                .client_rack
+                .as_deref()
+                .map(|own| distance(own, node.network_location()));
+            (
+                is_silent,
+                Reverse(*bytes),
+                node.ip_address != self.client,
+                levels,
+            )
         });
         pipeline_of(
             nodes
@@ -152,4 +176,31 @@ fn pipeline_of(members: Vec<DatanodeDetailsProto>) -> Pipeline {
         uuid128: None,
     };
     pipeline
+}
+
+#[cfg(test)]
+mod tests {
+    use ozone_proto::namespace::BlockSource;
+
+    use super::*;
+
+    #[test]
+    fn the_holder_in_the_rack_of_the_client_comes_first_in_every_turn() {
+        let node = |rack: &str| DatanodeDetailsProto {
+            uuid: Some(rack.to_owned()),
+            network_location: Some(rack.to_owned()),
+            ..Default::default()
+        };
+        let pipeline = pipeline_of(["/a", "/b", "/c"].map(node).into());
+        let mut hosts = Hosts::new(HashMap::from([(0, pipeline)]), IpAddr::from([10, 0, 0, 1]));
+        assert!(hosts.spans_racks());
+        hosts.client_rack = Some("/b".to_owned());
+        let extents = [Extent {
+            source: Some(Source::Block(BlockSource::default())),
+            ..Default::default()
+        }];
+        for turn in 0..3 {
+            assert_eq!(hosts.pipeline(&extents, turn).members[0].uuid(), "/b");
+        }
+    }
 }

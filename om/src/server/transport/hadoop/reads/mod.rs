@@ -151,6 +151,7 @@ async fn locate(
         );
     }
     hosts.probe(&replica.blocks).await;
+    hosts.locate_client(&replica.blocks).await;
     let (oms, nonce) = (om_addresses(replica), replica.rng.u64());
     let sign = |(range, page): (Range<u64>, MapPage)| {
         let (id, length) = (
