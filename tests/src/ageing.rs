@@ -12,7 +12,7 @@ use serde_json::Value;
 use crate::cluster::SecondMount;
 use crate::content::{bytes, rng, write_unsplit};
 use crate::wait::wait_for;
-use crate::{Daemon, Daemons, blocks, metrics};
+use crate::{Daemon, Daemons, blocks, erasure, metrics};
 
 /// Properties with which garbage leaves the disks within seconds.
 pub const EAGER: [(&str, &str); 4] = [
@@ -25,6 +25,15 @@ pub const EAGER: [(&str, &str); 4] = [
 pub const PAGE: usize = 4096;
 const WRITES_PER_FSYNC: usize = 256;
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(240);
+
+/// Returns the most that `live` bytes may take after compaction, as [`Daemons::stored_bytes`] counts.
+pub fn aged_size(live: usize) -> usize {
+    if erasure::is_default() {
+        live * 2
+    } else {
+        live * 3 / 2
+    }
+}
 
 /// Overwrites random pages of a file and of its `model` durably, `bytes` in all.
 pub fn overwrite(file: &File, model: &mut [u8], bytes: usize, rng: &mut impl Rng) {
@@ -66,14 +75,17 @@ impl Daemons {
         SecondMount::spawn(command, dir)
     }
 
-    /// Returns the bytes that are allocated to block files on the fullest datanode.
+    /// Returns the bytes that are allocated to block files on the fullest datanode. If stripes are the default, returns
+    /// the data that the block files of all datanodes would hold as full stripes.
     pub fn stored_bytes(&self) -> u64 {
         let dirs = self
             .datanode_numbers()
             .map(|n| self.datanode_property(n, "hdds.datanode.dir"));
-        dirs.map(|dir| blocks::used(Path::new(dir)))
-            .max()
-            .unwrap_or(0)
+        let used = dirs.map(|dir| blocks::used(Path::new(dir)));
+        match self.property("ozone.server.default.replication") {
+            erasure::SCHEME => used.sum::<u64>() * 3 / 5,
+            _ => used.max().unwrap_or(0),
+        }
     }
 
     /// Waits until no datanode stores more than `limit` bytes, and returns [`stored_bytes`](Self::stored_bytes).

@@ -1,11 +1,11 @@
-//! Each workload settles at 1.5 times its live bytes, plus a fixed allowance. `AGED_MIB` scales the workloads.
+//! Each workload settles at 1.5 times its live bytes (twice in stripes), plus a fixed allowance. `AGED_MIB` scales the workloads.
 
 use std::fs::{self, File};
 use std::io::Write;
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 
-use ozone_tests::ageing::{EAGER, PAGE, overwrite, punch};
+use ozone_tests::ageing::{EAGER, PAGE, aged_size, overwrite, punch};
 use ozone_tests::content::{bytes, number, rng, write_unsplit};
 use ozone_tests::shell::run;
 use ozone_tests::wait::wait_for;
@@ -41,7 +41,7 @@ impl Fixture {
     /// Waits until the datanodes store little more than `live` bytes, and then reads the files through a new mount.
     fn settles(&self, live: usize, files: &[(impl AsRef<str>, &[u8])]) {
         // The allowance shrinks with the workload, which could otherwise fit into it.
-        let limit = live * 3 / 2 + MAX_ALLOWANCE.min(self.size / 4);
+        let limit = aged_size(live) + MAX_ALLOWANCE.min(self.size / 4);
         let stored = self.cluster.await_stored_at_most(limit as u64);
         let [written, rewritten] = self.cluster.garbage_totals(["written", "rewritten"]);
         println!(
@@ -80,7 +80,7 @@ fn a_cold_read_of_an_overwritten_file_takes_at_most_twice_the_requests() {
     let file = write_unsplit(&it.bucket.join("image"), &model).unwrap();
     let fresh = cold_read(&model);
     let becomes_cheap = |model: &[u8]| {
-        it.cluster.await_stored_at_most(it.size as u64 * 3 / 2);
+        it.cluster.await_stored_at_most(aged_size(it.size) as u64);
         let aged = wait_for(TIMEOUT, || match cold_read(model) {
             aged if aged <= 2 * fresh => Ok(aged),
             aged => Err(format!("{aged} requests, and {fresh} for the fresh file")),
