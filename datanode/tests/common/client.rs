@@ -84,6 +84,8 @@ pub struct Client {
     responses: Streaming<ContainerCommandResponseProto>,
     pub key: SecretKey,
     pub pipeline: String,
+    /// The `replicaIndex` of reads and writes.
+    pub unit: Option<i32>,
     next: u64,
 }
 
@@ -109,7 +111,15 @@ impl Client {
             responses,
             key: key.clone(),
             pipeline: pipeline.to_owned(),
+            unit: None,
             next: 1,
+        }
+    }
+
+    fn id(&self, block: (i64, i64)) -> DatanodeBlockId {
+        DatanodeBlockId {
+            replica_index: self.unit,
+            ..block_id(block.0, block.1)
         }
     }
 
@@ -165,7 +175,7 @@ impl Client {
         forward: &[DatanodeDetailsProto],
     ) -> ContainerCommandRequestProto {
         let write = WriteChunkRequestProto {
-            block_id: block_id(block.0, block.1),
+            block_id: self.id(block),
             chunk_data: Some(chunk_info(offset, data)),
             data: Some(Bytes::copy_from_slice(data)),
             forward: forward.to_vec(),
@@ -183,7 +193,7 @@ impl Client {
         let size = chunks.last().map(|c| (c.offset + c.len) as i64);
         let put = PutBlockRequestProto {
             block_data: BlockData {
-                block_id: block_id(block.0, block.1),
+                block_id: self.id(block),
                 chunks,
                 size,
                 ..Default::default()
@@ -245,7 +255,7 @@ impl Client {
     ) -> Result<Vec<u8>, (Code, String)> {
         let read = ReadBlockRequestProto {
             short_circuit: None,
-            block_id: block_id(block.0, block.1),
+            block_id: self.id(block),
             offset,
             length,
             response_data_size: Some(256 << 10),

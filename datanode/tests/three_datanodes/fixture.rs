@@ -11,7 +11,7 @@ use tempfile::TempDir;
 use uuid::Uuid;
 
 use crate::common::client::BlockWriter;
-use crate::common::{Client, FakeScm, start, until};
+use crate::common::{Client, FakeScm, find, start, until};
 
 /// Datanodes that can be killed one by one.
 pub(crate) struct Fixture {
@@ -121,20 +121,6 @@ impl Fixture {
         })
         .await
     }
-}
-
-pub(crate) fn find(dir: &Path, name: &str) -> Option<PathBuf> {
-    for entry in std::fs::read_dir(dir).unwrap() {
-        let path = entry.unwrap().path();
-        if path.is_dir() {
-            if let Some(found) = find(&path, name) {
-                return Some(found);
-            }
-        } else if path.file_name().is_some_and(|n| n == name) {
-            return Some(path);
-        }
-    }
-    None
 }
 
 pub(crate) fn sorted(mut names: Vec<String>) -> Vec<String> {

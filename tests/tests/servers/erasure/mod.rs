@@ -1,6 +1,7 @@
 //! Erasure-coded buckets on seven datanodes in separate processes.
 
 mod racks;
+mod reconstruction;
 
 use ozone_tests::erasure::{DATANODES, SCHEME};
 use ozone_tests::{DaemonOptions, Daemons};
