@@ -52,9 +52,9 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 const SPACE_TTL: Duration = Duration::from_secs(1);
 /// The number of datanodes that share the reads of inline data and holes.
 const ANY_DATANODES: u32 = 1024;
-/// How long the rack of a client is cached, and for how many clients.
+/// How long the rack of a client is cached, and the size of that cache.
 const RACK_TTL: Duration = Duration::from_secs(300);
-const MAX_RACKS: usize = 16_384;
+const RACK_CACHE_BYTES: usize = 4 << 20;
 /// Protocol version, as sent by Apache Ozone's clients.
 const VERSION: u32 = 3;
 
@@ -167,7 +167,7 @@ impl Blocks {
             locations: Mutex::default(),
             datanodes: Mutex::default(),
             space: Mutex::default(),
-            racks: Cache::new(MAX_RACKS),
+            racks: Cache::new(RACK_CACHE_BYTES),
             cluster_size: Mutex::default(),
         }
     }
@@ -562,7 +562,8 @@ impl Blocks {
         };
         let found = tokio::time::timeout(REFRESH_TIMEOUT, self.query_locations(request)).await;
         let rack = found.ok().and_then(|it| it.ok()?.client_rack);
-        self.racks.insert(ip, (now, rack.clone()), 1);
+        let weight = ip.len() + rack.as_ref().map_or(0, String::len);
+        self.racks.insert(ip, (now, rack.clone()), weight);
         rack
     }
 

@@ -67,7 +67,8 @@ fn assert_web_is_separate(hosts: &Hosts, host: usize, dirs: &str) {
 #[test]
 fn after_one_command_on_each_host_a_file_survives_the_loss_of_any() {
     let mut hosts = Hosts::new(5);
-    let printed = hosts.run(1, &page("The first host"));
+    let in_rack = |command: &str| command.replacen("--disk", "--rack r1 --disk", 1);
+    let printed = hosts.run(1, &in_rack(&page("The first host")));
     // The datanode and the client come first, so they must learn of the other managers.
     let commands = [
         (4, join(SERVER, &printed, 2)),
@@ -76,8 +77,9 @@ fn after_one_command_on_each_host_a_file_survives_the_loss_of_any() {
         (3, join(SERVER, &printed, 1)),
     ];
     for (host, command) in &commands {
-        hosts.run(*host, command);
+        hosts.run(*host, &in_rack(command));
     }
+    hosts.eventually(1, "test $(ozone admin printTopology | grep -c /r1$) = 4");
     assert_three_managers(&hosts, 3);
     let key = hosts.run(2, &page("First steps"));
     let write = |name| format!("{CONTENT} | dd of=/mnt/ozone/s3v/work/{name} conv=fsync");
