@@ -105,8 +105,8 @@ impl Cursor {
                 if self.index > floor + MAX_LEAD
                     && LayoutVersion(decided.layout_version()).has(Feature::RandomSkips)
                 {
-                    // The clock no longer separates two copies, but the id of a tenure is random.
-                    floor = self.index + (tenure >> 32);
+                    // The floor no longer separates two copies. The low bits of a tenure, a time in ns, serve as a random number.
+                    floor = self.index + u64::from(tenure as u32);
                 }
                 let offset = floor.saturating_sub(log_index);
                 self.row.index_offset = self.row.index_offset.max(offset);
