@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use ozone_tests::content::{bytes, rng, rounds};
 use ozone_tests::power::PowerDisk;
-use ozone_tests::{Cluster, ClusterOptions};
+use ozone_tests::{Cluster, ClusterOptions, erasure};
 use rand::Rng;
 use rand::rngs::StdRng;
 
@@ -42,6 +42,7 @@ impl Content {
     fn random(rng: &mut StdRng) -> Self {
         let len = match rng.random_range(0..4) {
             0 => 4 << 10,
+            1 if erasure::is_default() => rng.random_range(3 << 20..9 << 20),
             1 => 1 << 20,
             2 => rng.random_range(1..4 << 10),
             _ => rng.random_range(4 << 10..300 << 10),

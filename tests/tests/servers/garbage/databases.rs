@@ -41,7 +41,7 @@ impl Drop for Disk {
 /// The fields are dropped in order: the final fsck needs the disks.
 struct Fixture {
     cluster: Daemons,
-    _disks: [Disk; 3],
+    _disks: Vec<Disk>,
     capacity: usize,
 }
 
@@ -52,11 +52,18 @@ impl Fixture {
         SHORT_INTERVALS
             .iter()
             .for_each(|(key, _)| cluster.unset(key));
-        let disks = [1, 2, 3].map(|n| {
-            let disk = Disk::new(capacity);
-            cluster.set_datanode_property(n, "hdds.datanode.dir", disk.0.path().to_str().unwrap());
-            disk
-        });
+        let disks = cluster
+            .datanode_numbers()
+            .map(|n| {
+                let disk = Disk::new(capacity);
+                cluster.set_datanode_property(
+                    n,
+                    "hdds.datanode.dir",
+                    disk.0.path().to_str().unwrap(),
+                );
+                disk
+            })
+            .collect();
         cluster.start_servers();
         cluster.start_one(Daemon::Mount);
         Self {

@@ -1,4 +1,4 @@
-//! Three OMs, SCM and three datanodes on a disk that can lose power, and their faults.
+//! Three OMs, SCM and the datanodes on a disk that can lose power, and their faults.
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -68,7 +68,8 @@ impl Fault {
             Self::KillDatanode => vec![datanode],
             Self::KillScm => vec![Daemon::Scm],
             Self::PowerCut => (1..=3)
-                .flat_map(|n| [Daemon::Datanode(n), Daemon::OmNode(n)])
+                .map(Daemon::OmNode)
+                .chain(cluster.datanode_numbers().map(Daemon::Datanode))
                 .chain([Daemon::Scm])
                 .collect(),
         };

@@ -91,7 +91,8 @@ fn files_and_snapshots_equal_a_model_through_compaction_kills_and_power_cuts() {
             "round {round}: {fault:?}, rewritten and trimmed {:?}",
             cluster.garbage_totals(["rewritten", "trimmed"])
         );
-        run_round(&mut cluster, &disk, &user, fault, rng.random_range(1..=3));
+        let datanode = rng.random_range(cluster.datanode_numbers());
+        run_round(&mut cluster, &disk, &user, fault, datanode);
         if (round + 1) % ROUNDS_PER_MOUNT_KILL == 0 {
             mounts[0].kill9();
             user.run(Files::close_all);
