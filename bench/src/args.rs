@@ -72,6 +72,8 @@ pub(crate) enum Part {
     Aged,
     /// Objects through the S3 gateway.
     S3,
+    /// RS 3-2 on seven datanodes, beside three copies and MinIO. Runs only if it is named.
+    Erasure,
     /// Apache Ozone's Hadoop client, with three copies. Runs only if it is named.
     Hadoop,
     /// One OM with up to 50 million keys. Runs only if it is named.

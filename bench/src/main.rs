@@ -8,6 +8,7 @@ mod aged;
 mod args;
 mod commits;
 mod deployed;
+mod erasure;
 mod error;
 mod hadoop;
 mod machine;
@@ -80,7 +81,8 @@ fn bench(args: &RunArgs) -> Result<()> {
     } else if args.wants(Part::Deployed) {
         deployed::sandbox::run(&base)?;
     }
-    if args.only != [Part::Deployed] && args.only != [Part::Hadoop] {
+    if args.only != [Part::Deployed] && args.only != [Part::Hadoop] && args.only != [Part::Erasure]
+    {
         println!("{}\n", machine::conditions(args, &sizes));
     }
     if [
@@ -119,6 +121,9 @@ fn bench(args: &RunArgs) -> Result<()> {
         let dir = dir.path().join("s3");
         fs::create_dir(&dir).map_err(io_error("create", &dir))?;
         s3::run(&dir, args, &sizes)?;
+    }
+    if args.only.contains(&Part::Erasure) {
+        erasure::run(&dir.path().join("erasure"), args, &sizes)?;
     }
     if args.only.contains(&Part::Hadoop) {
         hadoop::run(&dir.path().join("hadoop"), &args.hadoop, &sizes)?;

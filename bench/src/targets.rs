@@ -121,7 +121,7 @@ impl Targets {
             }
             TargetKind::Raw | TargetKind::Floor => drop_caches(&[file])?,
         }
-        touch_memory(file)
+        touch_memory(fs::metadata(file).map_err(io_error("stat", file))?.len())
     }
 }
 
@@ -148,10 +148,9 @@ pub(crate) fn drop_caches(paths: &[&Path]) -> Result<()> {
     paths.iter().try_for_each(|path| evict_pages(path))
 }
 
-/// Touches as much memory as reading `file` may need. A hypervisor reclaims memory that has been idle for a few
+/// Touches as much memory as reading `length` bytes may need. A hypervisor reclaims memory that has been idle for a few
 /// seconds, so the result would otherwise depend on the preceding idle time.
-fn touch_memory(file: &Path) -> Result<()> {
-    let length = fs::metadata(file).map_err(io_error("stat", file))?.len();
+pub(crate) fn touch_memory(length: u64) -> Result<()> {
     let free = Meminfo::current()?.mem_available.unwrap_or(0);
     let bytes = usize::try_from((3 * length).min(free / 2)).unwrap_or(usize::MAX);
     std::hint::black_box(vec![1_u8; bytes]);

@@ -1,11 +1,11 @@
-//! Runs MinIO on the measured disk, with its default single-drive setup.
+//! Runs MinIO on the measured disk.
 
 use std::fs::{self, File};
-use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+use ozone_tests::ports::free_ports;
 use ozone_tests::s3::S3;
 use ozone_tests::wait::wait_for;
 
@@ -27,56 +27,76 @@ pub(crate) fn server(binary: &Path, user: &str, secret: &str) -> Command {
     command
 }
 
-/// A running server, killed on drop.
+/// Running servers, killed on drop.
 pub(crate) struct Minio {
-    child: Child,
+    servers: Vec<Child>,
+    /// A client of the first server.
     pub(crate) s3: S3,
 }
 
 impl Minio {
-    pub(crate) fn start(binary: &Path, dir: &Path) -> Result<Self> {
-        let data = dir.join("disk");
-        fs::create_dir_all(&data).map_err(io_error("create", &data))?;
-        let log = dir.join("log");
-        let log = File::create(&log).map_err(io_error("create", &log))?;
-        // Best effort: another process may take the port before MinIO binds it.
-        let free = TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr());
-        let address = free
-            .map_err(io_error("find a port for", binary))?
-            .to_string();
-        let errors = log
-            .try_clone()
-            .map_err(io_error("open the log for", binary))?;
-        let child = server(binary, USER, SECRET)
-            .args(["--address", &address])
-            .arg(&data)
-            .stdin(Stdio::null())
-            .stdout(log)
-            .stderr(errors)
-            .spawn()
-            .map_err(io_error("start", binary))?;
+    /// Starts `count` servers with one drive each. Several store two parity shards.
+    pub(crate) fn start(binary: &Path, dir: &Path, count: usize) -> Result<Self> {
+        fs::create_dir_all(dir).map_err(io_error("create", dir))?;
+        let (ports, address) = (free_ports(count), |port: &u16| format!("127.0.0.1:{port}"));
         let s3 = S3 {
-            endpoint: address,
+            endpoint: address(&ports[0]),
             id: USER.to_owned(),
             secret: SECRET.to_owned(),
         };
-        let minio = Self { child, s3 };
-        let port = minio.s3.endpoint.rsplit(':').next();
-        let port = port.and_then(|port| port.parse().ok()).unwrap_or(0);
-        wait_for(START_TIMEOUT, || {
-            match ozone_tests::http::get(port, "/minio/health/live") {
-                Ok((200, _)) => Ok(()),
-                other => Err(format!("MinIO is not responding: {other:?}")),
+        let mut minio = Self {
+            servers: Vec::new(),
+            s3,
+        };
+        for port in &ports {
+            let path = dir.join(format!("log{port}"));
+            let log = File::create(&path).map_err(io_error("create", &path))?;
+            let errors = log.try_clone().map_err(io_error("open", &path))?;
+            let mut command = server(binary, USER, SECRET);
+            command.args(["--address", &address(port)]);
+            if count == 1 {
+                command.arg(dir.join("disk"));
+            } else {
+                let drive =
+                    |port: &u16| format!("http://{}{}/disk{port}", address(port), dir.display());
+                // The first setting accepts drives on the root filesystem.
+                command
+                    .env("MINIO_CI_CD", "1")
+                    .env("MINIO_STORAGE_CLASS_STANDARD", "EC:2")
+                    .args(ports.iter().map(drive));
             }
-        });
+            let child = command
+                .stdin(Stdio::null())
+                .stdout(log)
+                .stderr(errors)
+                .spawn();
+            minio
+                .servers
+                .push(child.map_err(io_error("start", binary))?);
+        }
+        for port in ports {
+            wait_for(START_TIMEOUT, || {
+                match ozone_tests::http::get(port, "/minio/health/cluster")? {
+                    (200, _) => Ok(()),
+                    (status, _) => Err(format!("MinIO answers {status}")),
+                }
+            });
+        }
         Ok(minio)
+    }
+
+    /// Kills all servers but the first `count`.
+    pub(crate) fn keep_servers(&mut self, count: usize) {
+        for mut child in self.servers.drain(count..) {
+            // The process may have exited already.
+            let _ = child.kill();
+            let _ = child.wait();
+        }
     }
 }
 
 impl Drop for Minio {
     fn drop(&mut self) {
-        // The process may have exited already.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        self.keep_servers(0);
     }
 }

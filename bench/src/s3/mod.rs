@@ -81,7 +81,7 @@ pub(crate) fn run(dir: &Path, args: &RunArgs, sizes: &Sizes) -> Result<()> {
         ..ClusterOptions::single_replica()
     });
     let minio = args.minio.as_deref();
-    let minio = minio.map(|binary| Minio::start(binary, &dir.join("minio")));
+    let minio = minio.map(|binary| Minio::start(binary, &dir.join("minio"), 1));
     let minio = minio.transpose()?;
     let (small, part) = (content::bytes(1, SMALL_SIZE), content::bytes(2, PART_SIZE));
     let gateway = Store::new("ozone", S3::of(&cluster, "bench"), &small, &part)?;

@@ -46,7 +46,7 @@ impl BigFile {
     }
 
     /// Writes and fsyncs the file. Each block starts with its index.
-    fn write(&self, path: &Path) -> Result<()> {
+    pub(crate) fn write(&self, path: &Path) -> Result<()> {
         let mut block = self.block.clone();
         let mut file = File::create(path).map_err(io_error("create", path))?;
         for n in 0..self.blocks {
@@ -57,7 +57,7 @@ impl BigFile {
     }
 
     /// Reads the file and verifies both ends of each block.
-    fn read(&self, path: &Path) -> Result<()> {
+    pub(crate) fn read(&self, path: &Path) -> Result<()> {
         let mut block = vec![0; BLOCK_SIZE];
         let mut file = File::open(path).map_err(io_error("open", path))?;
         for n in 0..self.blocks {

@@ -43,7 +43,7 @@ async fn get_block(
     block: &LocatedBlock,
     member: &Member,
 ) -> Result<GetBlockResponseProto> {
-    let block_id = block.id(0);
+    let block_id = block.id_on(member, 0);
     let request = Request {
         cmd_type: Type::GetBlock.into(),
         container_id: block_id.container_id,

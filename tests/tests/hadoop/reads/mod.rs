@@ -2,6 +2,7 @@
 
 mod faults;
 mod layouts;
+mod striped;
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;

@@ -1,6 +1,7 @@
 //! Erasure-coded buckets on seven datanodes in separate processes.
 
 mod racks;
+mod reads;
 mod reconstruction;
 
 use ozone_tests::erasure::{DATANODES, SCHEME};
