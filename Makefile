@@ -15,7 +15,7 @@ TEST_CONFIG := $(if $(filter no,$(OPTIMIZE)),--config .cargo/unoptimized.toml --
 # Huge pages for rustc's allocator save a sixth of a rebuild. Not exported: the servers would read it too.
 BUILD := MALLOC_CONF=thp:always,metadata_thp:always,dirty_decay_ms:-1 cargo build
 
-.PHONY: help setup tools build test-binaries up demo dist check lint docs deny doctests root test upgrade-test conformance one simulate soak bench
+.PHONY: help setup tools build test-binaries up demo dist check lint docs deny doctests root test upgrade-test conformance one simulate soak bench bench-scm
 
 help:
 	@echo 'make up      set up, build, and run a mounted cluster   (DIR=$(DIR) MOUNT=$(MOUNT) ARGS="--datanodes 1")'
@@ -40,6 +40,7 @@ help:
 	@echo 'make dist    build a binary tarball and a Debian package in dist/out'
 	@echo 'make bench   benchmark the mount, Raft, snapshots and S3   (ARGS="--quick --minio FILE --older OZONE")'
 	@echo '             as root, first a cluster on a network   (ARGS="--only deployed"; "scripts/setup.sh peers" adds its peers)'
+	@echo 'make bench-scm   measure SCM with simulated datanodes   (DATANODES=10,100,1000 CONTAINERS=40000)'
 
 setup:
 	@scripts/setup.sh
@@ -163,3 +164,7 @@ bench: setup
 	@[ "$$(id -u)" != 0 ] || scripts/setup.sh bench
 	$(BUILD) --release -p ozone -p ozone-bench
 	"$(RELEASE)/ozone-bench" $(ARGS)
+
+bench-scm: setup
+	$(BUILD) --release -p ozone
+	cargo test --release -p ozone-tests-wire --test scale -- --ignored --nocapture

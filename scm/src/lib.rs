@@ -46,6 +46,7 @@ mod setup;
 mod state_machine;
 mod storage_dirs;
 mod survey;
+mod synthetic;
 mod tables;
 mod transport;
 
@@ -60,3 +61,5 @@ pub use server::backups::backed_up_dirs;
 pub use server::{Addresses, ScmOptions, ScmServer};
 pub use setup::{bootstrap, bootstrap_unless_primary, init, init_if_primary, survivor};
 pub use storage_dirs::{Identity, LAYOUT_VERSION, Layout};
+#[doc(hidden)]
+pub use synthetic::add_synthetic_containers;
