@@ -17,6 +17,7 @@ use crate::error::{CliError, Result};
 use crate::output::json::{Instant, Pairs, pairs};
 use crate::output::{Listing, print_json, print_line};
 use crate::sh::acl::AclCommand;
+use crate::sh::conversion::{self, ConversionView};
 use crate::sh::page::ListOptions;
 use crate::sh::quota::{QuotaCommand, QuotaOptions};
 use crate::sh::recursive::{RecursiveOptions, empty_bucket, is_link};
@@ -47,12 +48,15 @@ pub(crate) enum BucketCommand {
         #[arg(short, long)]
         user: Option<String>,
     },
-    /// Set the replication of new keys
+    /// Set the replication of a bucket, and convert its files in the background
     SetReplicationConfig {
         #[command(flatten)]
         target: Target,
         #[command(flatten)]
         replication: ReplicationOptions,
+        /// Print the progress until the existing files are converted
+        #[arg(long)]
+        wait: bool,
     },
     #[command(flatten)]
     Quota(QuotaCommand),
@@ -156,7 +160,8 @@ impl BucketCommand {
             Self::SetReplicationConfig {
                 target,
                 replication,
-            } => target.set_replication(&replication, shell).await,
+                wait,
+            } => target.set_replication(&replication, wait, shell).await,
             Self::Acl(acl) => acl.run(shell, ObjectType::Bucket).await,
             Self::Quota(quota) => quota.run(shell, |it| it.bucket().map(drop)).await,
         }
@@ -244,7 +249,12 @@ impl Target {
         self.info(shell).await
     }
 
-    async fn set_replication(self, options: &ReplicationOptions, shell: &Shell<'_>) -> Result<()> {
+    async fn set_replication(
+        self,
+        options: &ReplicationOptions,
+        wait: bool,
+        shell: &Shell<'_>,
+    ) -> Result<()> {
         let missing =
             || CliError::Argument("Replication type and config must be specified.".to_owned());
         let args = BucketArgs {
@@ -253,7 +263,13 @@ impl Target {
             )),
             ..Default::default()
         };
-        self.change(args, shell).await.map(drop)
+        self.change(args, shell).await?;
+        if wait {
+            let address = Address::parse(&self.uri)?;
+            let (volume, bucket) = address.bucket()?;
+            conversion::wait(shell.client(&address).await?.objects(), volume, bucket).await?;
+        }
+        Ok(())
     }
 
     async fn info(self, shell: &Shell<'_>) -> Result<()> {
@@ -362,6 +378,8 @@ struct FullView {
     pending_delete_namespace: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     replication_config: Option<ReplicationView>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    conversion: Option<ConversionView>,
     link: bool,
 }
 
@@ -403,6 +421,7 @@ impl From<BucketInfo> for FullView {
             pending_delete_namespace: info.snapshot_used_namespace(),
             replication_config: replication
                 .map(|r| ReplicationView::new(Redundancy::of_default(r))),
+            conversion: info.conversion.as_deref().map(Into::into),
             link: false,
             metadata: pairs(info.metadata),
             volume_name: info.volume_name,

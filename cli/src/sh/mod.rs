@@ -2,6 +2,7 @@
 
 mod acl;
 mod bucket;
+mod conversion;
 mod key;
 mod page;
 mod quota;

@@ -21,6 +21,7 @@ use crate::request::serving::Serving;
 use crate::server::epochs::EpochKeeper;
 use crate::server::start;
 use crate::store::storage_dirs::StorageDirs;
+use crate::workers::assignment::Assigner;
 use crate::workers::compaction::worker::{Compactor, Settings};
 use crate::workers::inline_packing::worker::InlinePacker;
 use crate::workers::recount::Recount;
@@ -133,6 +134,7 @@ impl Tenures {
                 .get_bool("ozone.om.compaction.enabled")
                 .map_err(start)?,
             delay: duration("ozone.om.compaction.delay")?,
+            conversion_delay: duration("ozone.om.conversion.delay")?,
             rate: self
                 .config
                 .get_size("ozone.om.compaction.rate")
@@ -171,6 +173,7 @@ impl Tenures {
         ));
         workers.spawn(EncryptSecrets(runner.clone()));
         workers.spawn(Recount(runner.clone()));
+        workers.spawn(Assigner(runner.clone()));
         if let Some(emptier) = EmptyTrash::from_config(&self.config, runner)? {
             workers.spawn(emptier);
         }

@@ -219,6 +219,25 @@ impl Apply<'_> {
         table.delete(&mut self.rows, key);
     }
 
+    /// Adds, moves or removes an entry of a queue. Returns whether the queue has changed.
+    pub(crate) fn move_entry<K: EncodeKey + PartialEq>(
+        &mut self,
+        queue: Table<K, ()>,
+        old: Option<K>,
+        new: Option<K>,
+    ) -> bool {
+        if old == new {
+            return false;
+        }
+        if let Some(key) = old {
+            queue.delete(&mut self.rows, &key);
+        }
+        if let Some(key) = new {
+            queue.put(&mut self.rows, &key, &());
+        }
+        true
+    }
+
     /// Allocates an object id. Ids start at 2, are never reused, and stay below the flag bits of bucket ids.
     pub fn next_id(&mut self) -> Result<u64> {
         self.next_ids(1)

@@ -1,6 +1,7 @@
 //! The replicated state and its rules. This code is deterministic and has no async functions.
 
 pub mod apply;
+pub mod assignment;
 pub mod content;
 pub(crate) mod gdpr;
 pub(crate) mod history;

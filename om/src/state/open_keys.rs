@@ -1,6 +1,7 @@
 //! Open keys, and the blocks that they hold for writers without a session (docs/adr/0033).
 
 use ozone_common::ids::BlockId;
+use ozone_model::Redundancy;
 use ozone_proto::ids::ObjectId;
 use ozone_proto::namespace::{DirRef, Extent, OpenKeyRow};
 use ozone_proto::om::{KeyArgs, Status};
@@ -91,7 +92,12 @@ impl OpenedKey {
         writer.blocks += 1;
         writer.renewed_ms = apply.time_ms();
         apply.put(tables::OPEN_KEY, &self.key, &self.row);
-        block_refs::open_block(apply, 0, block)
+        block_refs::open_block(apply, 0, block, Some(self.redundancy().staged()))
+    }
+
+    /// Returns the redundancy with which the key was opened.
+    pub(crate) fn redundancy(&self) -> Redundancy {
+        Redundancy::of_row(self.row.inode.as_ref().and_then(|inode| inode.replication))
     }
 
     /// Refuses `content` unless it consists of the beginnings of the key's own blocks, in the order of allocation.

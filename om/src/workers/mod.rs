@@ -1,6 +1,7 @@
 //! The leader's background workers. They expire sessions, purge deleted files and snapshots, and hand freed blocks to
 //! SCM. Each bounded unit of work goes through the Raft log like a client request.
 
+pub(crate) mod assignment;
 pub(crate) mod bootstrap;
 pub mod compaction;
 pub(crate) mod defrag;

@@ -40,17 +40,20 @@ pub(super) async fn close_session(runner: &Runner, session: u64) -> Result<()> {
         .map(drop)
 }
 
-/// Allocates a block of `size` bytes, away from the datanodes that have failed.
+/// Allocates a block of `size` bytes, away from the datanodes that have failed. With erasure coding, it is staged
+/// unless `striped`.
 pub(super) async fn allocate(
     runner: &Runner,
     datanodes: &Datanodes,
     session: u64,
     redundancy: Redundancy,
+    striped: bool,
     size: u64,
 ) -> Result<BlockLocation> {
     let mut request = AllocateBlocksRequest {
         session,
         count: 1,
+        striped,
         size,
         replication: Some(redundancy.into()),
         exclude: datanodes.exclude_list().list(),

@@ -191,10 +191,19 @@ impl Om {
     }
 
     pub(crate) fn block(&mut self, session: u64, local: u64) {
+        self.block_in(session, local, None);
+    }
+
+    pub(crate) fn block_in(
+        &mut self,
+        session: u64,
+        local: u64,
+        pipeline: Option<ozone_proto::hdds::Pipeline>,
+    ) {
         let block = BlockLocation {
             container: 1,
             local,
-            pipeline: None,
+            pipeline,
             token: String::new(),
         };
         let request = AllocateBlocksRequest {

@@ -11,6 +11,7 @@ use crate::error::{OmError, Result};
 use crate::ops::inode::unlink::detach_directory;
 use crate::ops::operation::{LeaseEffects, Operation, RowBound, Space, Visitor, WriteOperation};
 use crate::state::apply::Apply;
+use crate::state::assignment;
 use crate::state::namespace::{self, bucket_layout, implied};
 use crate::state::snapshots;
 use crate::state::target::Target;
@@ -100,6 +101,7 @@ pub fn delete(apply: &mut Apply<'_>, volume_name: &str, name: &str) -> Result<()
         check_empty(apply, &bucket)?;
     }
     let id = bucket.id();
+    assignment::forget(apply, id);
     if bucket.has_rules {
         apply.delete(tables::RULES, &RulesKey(id));
     }

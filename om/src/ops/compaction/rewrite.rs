@@ -15,7 +15,7 @@ use crate::error::{Result, refuse};
 use crate::ops::compaction::settle::adopt_if_sealed;
 use crate::ops::operation::{Operation, RowBound, Space, Visitor, WriteOperation};
 use crate::state::apply::Apply;
-use crate::state::content::{block_refs, block_usage, file_map};
+use crate::state::content::{block_refs, block_usage, conversion, file_map};
 use crate::state::namespace::{StoredInode, locations, unlink};
 use crate::state::{limits, snapshots};
 use crate::store::layout_version::{Feature, LayoutVersion};
@@ -65,6 +65,7 @@ impl WriteOperation for RewriteExtentsRequest {
                 block_usage::mark_moved(apply, source)?;
             }
         }
+        let mut bucket = None;
         let file_of =
             |range: &MovedRange| FileId::new(BucketId(range.bucket_id), ObjectId(range.object_id));
         for ranges in self.ranges.chunk_by(|a, b| file_of(a) == file_of(b)) {
@@ -74,10 +75,20 @@ impl WriteOperation for RewriteExtentsRequest {
                 continue;
             }
             if let Some(StoredInode { slot, mut row }) = locations::find_file(apply, file)? {
+                // The bucket may have changed again during the copy.
+                if self.read_at == conversion::DESPITE_SNAPSHOTS
+                    && conversion::wanted(apply, file.bucket, block, row.replication)?.is_some()
+                {
+                    continue;
+                }
                 let referrer = unlink::referrer(apply, file, &slot)?;
                 file_map::redirect(apply, referrer, &mut row, &target, ranges)?;
                 apply.store_unchanged(&slot, row)?;
+                bucket = Some(file.bucket);
             }
+        }
+        if let Some(bucket) = bucket {
+            conversion::note_partial_stripe(apply, bucket, &target)?;
         }
         Ok(RewriteExtentsResponse {})
     }

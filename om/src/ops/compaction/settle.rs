@@ -1,4 +1,4 @@
-//! SettleCompaction: applies the leader's surveys of blocks and files, and indexes the data of older layouts.
+//! SettleCompaction: applies the leader's surveys and steps of conversion, and indexes the data of older layouts.
 
 use ozone_common::ids::BlockId;
 use ozone_kv::{EncodeKey, Keys};
@@ -11,7 +11,8 @@ use crate::access::rights::Access;
 use crate::error::Result;
 use crate::ops::operation::{Operation, RowBound, Space, Visitor, WriteOperation};
 use crate::state::apply::Apply;
-use crate::state::content::{block_refs, block_usage, fragmented_files};
+use crate::state::assignment;
+use crate::state::content::{block_refs, block_usage, conversion, fragmented_files};
 use crate::state::namespace::{self, ROW_VERSION, locations};
 use crate::store::layout_version::{Feature, LayoutVersion};
 use crate::tables;
@@ -49,12 +50,20 @@ impl WriteOperation for SettleCompactionRequest {
                 let block = BlockId::new(block.container, block.local);
                 adopt_if_sealed(apply, block)?;
                 block_usage::enqueue(apply, block, Urgency::Requested)?;
+                conversion::hasten(apply, block, Urgency::Requested)?;
             }
         }
         if self.backfill > 0 {
             backfill(apply, self.backfill as usize)?;
         }
-        Ok(SettleCompactionResponse::default())
+        if let Some(attempt) = &self.conversion {
+            conversion::settle(apply, attempt)?;
+        }
+        let assigned = match &self.assignment {
+            Some(step) => assignment::advance(apply, step)? as u32,
+            None => 0,
+        };
+        Ok(SettleCompactionResponse { assigned })
     }
 }
 

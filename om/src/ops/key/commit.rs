@@ -20,6 +20,7 @@ use crate::ops::operation::{
     ContentAccess, Operation, Prepare, RowBound, Space, Visitor, WriteOperation, visit_key,
 };
 use crate::state::apply::Apply;
+use crate::state::assignment;
 use crate::state::content::block_refs::Referrer;
 use crate::state::content::file_map::{self, Change};
 use crate::state::content::{etag, extents, packing_queue, write_lease};
@@ -285,6 +286,7 @@ pub fn with_content(
         mtime_ns: apply.time_ns,
         ctime_ns: apply.time_ns,
         size: limits::file_size(size)?,
+        replication: assignment::changed_during(apply, root, &new)?.or(new.replication),
         ..new
     };
     let reach = extents.iter().map(extents::end).max().unwrap_or(0);

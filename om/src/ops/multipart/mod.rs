@@ -26,6 +26,7 @@ use super::key::commit::{put, with_content};
 use super::key::create::{check_path, new_inode};
 use crate::error::{OmError, Result, refuse};
 use crate::state::apply::Apply;
+use crate::state::assignment;
 use crate::state::content::etag;
 use crate::state::namespace::{self, ROW_VERSION, key_path, unlink};
 use crate::state::reads::uploads::find;
@@ -262,6 +263,10 @@ pub fn complete(
             let message = format!("cannot complete an upload with more than {MAX_EXTENTS} extents");
             return Err(refuse::invalid(message));
         }
+    }
+    if let Some(begun) = &upload.row.inode {
+        new.replication =
+            assignment::changed_during(apply, &upload.root, begun)?.or(new.replication);
     }
     let row = with_content(args, new, (size, extents), &upload.root, apply)?;
     let hash = etag::of(&row);

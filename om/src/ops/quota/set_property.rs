@@ -25,6 +25,7 @@ use crate::ops::operation::{
     LeaseEffects, Operation, Prepare, RowBound, Space, Visitor, WriteOperation,
 };
 use crate::state::apply::Apply;
+use crate::state::assignment;
 use crate::state::limits;
 use crate::state::namespace::{self, implied, key_path};
 use crate::state::redundancy::RequestedRedundancy;
@@ -214,6 +215,7 @@ impl WriteOperation for SetBucketPropertyRequest {
         bucket.owner = args.owner_name.clone().unwrap_or(bucket.owner);
         if let Some(requested) = self.requested_redundancy() {
             bucket.replication = Some(requested.to_row(apply.command.layout)?);
+            assignment::begin(apply, &bucket)?;
         }
         apply.put_bucket(&bucket);
         set_owner_uid(apply, namespace::bucket_inode(bucket.clone()))?;

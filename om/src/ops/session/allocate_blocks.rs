@@ -94,6 +94,7 @@ pub fn apply(
             apply,
             request.session,
             BlockId::new(block.container, block.local),
+            block.pipeline.as_ref().map(Redundancy::of_pipeline),
         )?;
     }
     Ok(AllocateBlocksResponse {

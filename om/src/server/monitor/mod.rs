@@ -274,6 +274,7 @@ impl MonitorService {
             let rows = &store.view();
             Ok(LeaderReport {
                 quotas: space::quotas(rows)?,
+                conversions: space::conversions(rows)?,
                 snapshots: space::snapshots(rows, default_replication)?,
                 uploads: space::stale_uploads(rows, now_ms, stale_age)?,
                 ..LeaderReport::default()
@@ -282,12 +283,14 @@ impl MonitorService {
         let (clients, space) = tokio::join!(self.clients.get(clients), self.space.get(space));
         let LeaderReport {
             quotas,
+            conversions,
             snapshots,
             uploads,
             ..
         } = space.unwrap_or_default();
         LeaderReport {
             quotas,
+            conversions,
             snapshots,
             uploads,
             default_replication: default_replication.nodes() as u32,

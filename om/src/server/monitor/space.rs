@@ -6,7 +6,7 @@ use std::time::Duration;
 use ozone_kv::Keys;
 use ozone_model::Redundancy;
 use ozone_proto::ids::BucketId;
-use ozone_proto::monitor::{QuotaReport, SnapshotSpace, StaleUploads};
+use ozone_proto::monitor::{ConversionReport, QuotaReport, SnapshotSpace, StaleUploads};
 use ozone_proto::namespace::SnapshotRow;
 
 use super::millis;
@@ -42,6 +42,34 @@ pub(super) fn quotas(rows: &impl Rows) -> Result<Vec<QuotaReport>> {
         }
     }
     reports.truncate(MAX_REPORTED);
+    Ok(reports)
+}
+
+/// Returns the buckets with data that awaits conversion: those that fail, and then those with the most.
+pub(super) fn conversions(rows: &impl Rows) -> Result<Vec<ConversionReport>> {
+    let all = tables::CONVERSION.scan(rows, &Keys::all(), MAX_ROWS)?;
+    let mut busy: Vec<_> = all
+        .into_iter()
+        .filter_map(|(key, row)| Some((key.bucket, row.conversion?)))
+        .collect();
+    busy.sort_by_key(|(_, it)| {
+        (
+            it.failure.is_empty(),
+            std::cmp::Reverse(it.pending.iter().map(|it| it.bytes).max()),
+        )
+    });
+    let mut reports = Vec::new();
+    for (id, conversion) in busy.into_iter().take(MAX_REPORTED) {
+        let location = namespace::locations::get(rows, id.root(), BucketId::NONE)?;
+        if let Some(dir) = location.and_then(|it| it.dir)
+            && let Some(bucket) = namespace::bucket_by_id(rows, dir.volume(), id)?
+        {
+            reports.push(ConversionReport {
+                bucket: format!("/{}/{}", bucket.volume, bucket.name),
+                conversion: Some(conversion),
+            });
+        }
+    }
     Ok(reports)
 }
 

@@ -8,13 +8,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use ozone_common::ids::{BlockId, SessionId};
+use ozone_model::Redundancy;
 use ozone_proto::namespace::extent::Source;
-use ozone_proto::namespace::{BlockRefRow, Extent, FreedBlockRow, OpenBlockRow};
+use ozone_proto::namespace::{BlockRefRow, Extent, FreedBlockRow, InodeRow, OpenBlockRow};
 use ozone_tables::{BlockRefKey, FileId, FreedBlockKey, InlineKey, OpenBlockKey, SnapshotBlockKey};
 
 use crate::error::Result;
 use crate::state::apply::Apply;
-use crate::state::content::{block_usage, extents};
+use crate::state::content::{block_usage, conversion, extents};
 use crate::state::namespace::ROW_VERSION;
 use crate::state::snapshots;
 use crate::state::snapshots::span::SnapshotSpan;
@@ -100,7 +101,12 @@ impl RefChange {
     }
 
     /// Updates the reference counts, and frees the blocks and inline values that are no longer used.
-    pub(crate) fn write(self, apply: &mut Apply<'_>, referrer: Referrer) -> Result<()> {
+    pub(crate) fn write(
+        self,
+        apply: &mut Apply<'_>,
+        referrer: Referrer,
+        inode: &InodeRow,
+    ) -> Result<()> {
         let FileId { bucket, object } = referrer.file;
         for id in self.inline_before.difference(&self.inline_after) {
             apply.delete(tables::INLINE, &InlineKey::new(referrer.file, *id));
@@ -132,7 +138,9 @@ impl RefChange {
                 };
                 (row.from, row.to) = (known.start.min(span.start), known.end.max(span.end));
                 row.grown = apply.index;
+                row.wanted = conversion::wanted(apply, bucket, block, inode.replication)?;
             }
+            conversion::count(apply, bucket, block, &old, &row)?;
             if row.bytes > 0 {
                 apply.put(tables::BLOCK_REF, &key, &row);
                 continue;
@@ -250,7 +258,12 @@ fn free_if_unused(apply: &mut Apply<'_>, block: BlockId) -> Result<()> {
 }
 
 /// Records that `session` writes to the block, or for 0 an open key.
-pub fn open_block(apply: &mut Apply<'_>, session: u64, block: BlockId) -> Result<()> {
+pub fn open_block(
+    apply: &mut Apply<'_>,
+    session: u64,
+    block: BlockId,
+    redundancy: Option<Redundancy>,
+) -> Result<()> {
     let row = OpenBlockRow {
         version: ROW_VERSION,
         session,
@@ -266,7 +279,7 @@ pub fn open_block(apply: &mut Apply<'_>, session: u64, block: BlockId) -> Result
         &OpenBlockKey::new(SessionId(session), block),
         &row,
     );
-    block_usage::open(apply, block)
+    block_usage::open(apply, block, redundancy)
 }
 
 /// Ends the session's hold on the block, to which it has written `length` bytes. Frees the block if it is unreferenced.

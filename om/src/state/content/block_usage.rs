@@ -8,6 +8,7 @@ use std::ops::Range;
 
 use ozone_common::ids::BlockId;
 use ozone_kv::Keys;
+use ozone_model::{Redundancy, Scheme};
 use ozone_proto::ids::BucketId;
 use ozone_proto::namespace::{
     BlockRow, BlockSource, GarbageTotals, SurveyedBlock, TrimRow, Urgency,
@@ -89,15 +90,21 @@ pub fn garbage(row: &BlockRow) -> u64 {
     stored(row).saturating_sub(row.needed.max(0).cast_unsigned())
 }
 
-/// Returns the space that the deletion of `dead` frees in a block of `length` bytes.
-pub(crate) fn freed_by(dead: &RangeSet, length: u64) -> u64 {
+/// Returns the scheme of a striped block.
+pub(crate) fn scheme(row: &BlockRow) -> Option<Scheme> {
+    Redundancy::of_row(row.replication).scheme()
+}
+
+/// Returns the space that the deletion of `dead` frees in a block of `length` bytes. Stripes are freed only whole.
+pub(crate) fn freed_by(row: &BlockRow, dead: &RangeSet, length: u64) -> u64 {
+    let window = scheme(row).map_or(WINDOW, Scheme::stripe_bytes);
     let whole_windows = |range: Range<u64>| {
         let end = if range.end >= length {
             length
         } else {
-            range.end / WINDOW * WINDOW
+            range.end / window * window
         };
-        end.saturating_sub(range.start.min(MAX_BLOCK).next_multiple_of(WINDOW))
+        end.saturating_sub(range.start.min(MAX_BLOCK).next_multiple_of(window))
     };
     dead.iter().map(whole_windows).sum()
 }
@@ -144,14 +151,7 @@ fn replace(
         (row.urgency() != Urgency::None)
             .then(|| SparseBlockKey::new(row.urgency(), row.queued_ms, block))
     };
-    if entry(old) != entry(new) {
-        if let Some(key) = entry(old) {
-            apply.delete(tables::SPARSE_BLOCK, &key);
-        }
-        if let Some(key) = entry(new) {
-            apply.put(tables::SPARSE_BLOCK, &key, &());
-        }
-    }
+    apply.move_entry(tables::SPARSE_BLOCK, entry(old), entry(new));
     let shift = |sum: &mut u64, share: fn(&BlockRow) -> u64| {
         *sum = sum.saturating_add(share(new)).saturating_sub(share(old));
     };
@@ -185,11 +185,18 @@ fn collectable(row: &BlockRow) -> u64 {
 }
 
 /// Starts to count a new block.
-pub(super) fn open(apply: &mut Apply<'_>, block: BlockId) -> Result<()> {
+pub(super) fn open(
+    apply: &mut Apply<'_>,
+    block: BlockId,
+    redundancy: Option<Redundancy>,
+) -> Result<()> {
     if !is_enabled(apply)? {
         return Ok(());
     }
     let old = find(apply, block)?.unwrap_or_default();
+    let replication = redundancy
+        .filter(|_| apply.command.layout.has(Feature::ErasureCoding))
+        .map(Into::into);
     replace(
         apply,
         block,
@@ -197,6 +204,7 @@ pub(super) fn open(apply: &mut Apply<'_>, block: BlockId) -> Result<()> {
         Some(BlockRow {
             version: ROW_VERSION,
             open: true,
+            replication,
             epoch: apply.index,
             ..old
         }),
@@ -433,7 +441,7 @@ pub(crate) fn settle(apply: &mut Apply<'_>, survey: &SurveyedBlock) -> Result<()
 fn trim(apply: &mut Apply<'_>, block: BlockId, row: &mut BlockRow, dead: &RangeSet) -> Result<()> {
     let mut all = trimmed(apply, block)?;
     dead.iter().for_each(|range| all.insert(range));
-    let bytes = freed_by(&all, row.length).saturating_sub(row.trimmed);
+    let bytes = freed_by(row, &all, row.length).saturating_sub(row.trimmed);
     if bytes == 0 {
         return Ok(());
     }

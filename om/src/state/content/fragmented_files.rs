@@ -127,14 +127,8 @@ fn replace(
         None => apply.delete(tables::FRAGMENTED, &FragmentedKey::new(file)),
     }
     let entry = |row: FragmentedRow| FragmentedDueKey::new(row.urgency(), row.queued_ms, file);
-    if old.map(entry) == new.map(entry) {
+    if !apply.move_entry(tables::FRAGMENTED_DUE, old.map(entry), new.map(entry)) {
         return Ok(());
-    }
-    if let Some(key) = old.map(entry) {
-        apply.delete(tables::FRAGMENTED_DUE, &key);
-    }
-    if let Some(key) = new.map(entry) {
-        apply.put(tables::FRAGMENTED_DUE, &key, &());
     }
     block_usage::update_totals(apply, |totals| {
         totals.requested = (totals.requested + requests(new)).saturating_sub(requests(old));

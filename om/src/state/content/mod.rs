@@ -2,6 +2,7 @@
 
 pub mod block_refs;
 pub mod block_usage;
+pub mod conversion;
 pub mod etag;
 pub mod extents;
 pub(crate) mod fencing;

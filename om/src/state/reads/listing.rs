@@ -13,6 +13,7 @@ use ozone_tables::{BucketKey, VolumeKey};
 use super::inode::without_map;
 use super::{PAGE_BYTES, reply_size, snapshots};
 use crate::error::{OmError, Result, refuse};
+use crate::state::content::conversion;
 use crate::state::namespace::{self, Level, StoredInode, bucket_layout};
 use crate::state::reads::key_info;
 use crate::store::rows::Rows;
@@ -178,8 +179,12 @@ pub fn info_bucket(request: &InfoBucketRequest, rows: &impl Rows) -> Result<Info
             Err(fault) => return Err(fault),
         }
     }
+    let mut info = key_info::bucket(row);
+    if let Some(root) = root {
+        info.conversion = conversion::progress(rows, root.bucket())?.map(Box::new);
+    }
     Ok(InfoBucketResponse {
-        bucket_info: Some(key_info::bucket(row)),
+        bucket_info: Some(info),
         root,
     })
 }

@@ -6,7 +6,9 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
 use ozone_common::ids::BlockId;
-use ozone_proto::namespace::{BlockSource, Extent, FragmentedRow, SurveyedFile, Urgency};
+use ozone_proto::namespace::{
+    BlockRefRow, BlockSource, Extent, FragmentedRow, SurveyedFile, Urgency,
+};
 use ozone_tables::{BlockRefKey, FileId};
 
 use super::plan::Piece;
@@ -101,7 +103,7 @@ impl Batch {
         )?;
         self.extents += page.len();
         step.next = page.last().filter(|_| more).map(extents::end);
-        let mut blocks = BTreeMap::new();
+        let mut blocks: BTreeMap<BlockId, Option<BlockRefRow>> = BTreeMap::new();
         let segments: Vec<_> = page
             .chunk_by(|a, b| a.file_offset / SEGMENT == b.file_offset / SEGMENT)
             .collect();
@@ -116,7 +118,9 @@ impl Batch {
                 let runs = movable.chunk_by(|a, b| extents::end(a) == b.file_offset);
                 for extent in runs.filter(|run| run.len() > 1).flatten() {
                     self.bytes += extent.length;
-                    self.pieces.extend(Piece::new(file, extent));
+                    let reference = extents::in_block(extent).and_then(|(block, _)| blocks[&block]);
+                    self.pieces
+                        .extend(reference.and_then(|it| Piece::new(file, extent, &it)));
                 }
             }
         }
@@ -132,12 +136,12 @@ impl Batch {
     }
 }
 
-/// Returns the short extents of `map` that only this file has. `blocks` caches [`is_exclusive`].
+/// Returns the short extents of `map` that only this file has. `blocks` caches [`exclusive_reference`].
 fn movable(
     rows: &impl Rows,
     file: FileId,
     map: &[Extent],
-    blocks: &mut BTreeMap<BlockId, bool>,
+    blocks: &mut BTreeMap<BlockId, Option<BlockRefRow>>,
 ) -> Result<Vec<Extent>> {
     let mut movable = Vec::new();
     for extent in map {
@@ -146,22 +150,25 @@ fn movable(
         };
         let exclusive = match blocks.entry(block) {
             Entry::Occupied(known) => *known.get(),
-            Entry::Vacant(new) => *new.insert(is_exclusive(rows, file, block)?),
+            Entry::Vacant(new) => *new.insert(exclusive_reference(rows, file, block)?),
         };
-        if exclusive && extent.length < LONG_EXTENT {
+        if exclusive.is_some() && extent.length < LONG_EXTENT {
             movable.push(extent.clone());
         }
     }
     Ok(movable)
 }
 
-/// Whether no copy and no snapshot can have the file's ranges of the block.
-fn is_exclusive(rows: &impl Rows, file: FileId, block: BlockId) -> Result<bool> {
+/// Returns the file's reference to the block, if no copy and no snapshot can have its ranges.
+fn exclusive_reference(
+    rows: &impl Rows,
+    file: FileId,
+    block: BlockId,
+) -> Result<Option<BlockRefRow>> {
     let reference = tables::BLOCK_REF
         .get(rows, &BlockRefKey::new(block, file, None))?
         .unwrap_or_default();
-    Ok(
-        block_usage::find(rows, block)?.is_some_and(|row| !row.shared)
-            && snapshots::newest_before(rows, file.bucket, u64::MAX)? < Some(reference.birth),
-    )
+    let is_exclusive = block_usage::find(rows, block)?.is_some_and(|row| !row.shared)
+        && snapshots::newest_before(rows, file.bucket, u64::MAX)? < Some(reference.birth);
+    Ok(is_exclusive.then_some(reference))
 }

@@ -1,13 +1,19 @@
 //! Lays out extents in new blocks, in file order. Bytes that several extents share are copied once.
 
+use std::collections::BTreeSet;
+
+use ozone_blockio::{MAX_COPY_RANGES, MAX_COPY_SOURCES};
 use ozone_common::ids::BlockId;
+use ozone_model::{Redundancy, Scheme};
 use ozone_proto::namespace::extent::Source;
-use ozone_proto::namespace::{BlockSource, Extent, MovedRange, RewriteExtentsRequest};
+use ozone_proto::namespace::{BlockRefRow, BlockSource, Extent, MovedRange, RewriteExtentsRequest};
 use ozone_tables::FileId;
 
-/// Maximum length of a new block. It fits into the reserve of a full datanode.
+use crate::state::redundancy;
+
+/// Maximum length of a new block, unless one stripe is longer. It fits into the reserve of a full datanode.
 const BLOCK_BYTES: u64 = 16 << 20;
-/// Maximum number of ranges that a datanode reads for one block.
+/// Maximum number of ranges that a datanode reads for one block, unless one stripe has more.
 const MAX_SOURCES: usize = 4096;
 /// Maximum number of ranges in one command.
 const MAX_RANGES: usize = 1024;
@@ -16,7 +22,10 @@ const MAX_RANGES: usize = 1024;
 #[derive(Debug, Clone, Copy)]
 pub struct Piece {
     pub(super) file: FileId,
-    pub(super) block: BlockId,
+    /// The block that has the bytes now.
+    pub block: BlockId,
+    /// The redundancy of the copy, if it is not that of the block.
+    pub wanted: Option<Redundancy>,
     file_offset: u64,
     offset: u64,
     length: u64,
@@ -25,13 +34,14 @@ pub struct Piece {
 
 impl Piece {
     /// Returns `None` for inline data.
-    pub(super) fn new(file: FileId, extent: &Extent) -> Option<Self> {
+    pub(super) fn new(file: FileId, extent: &Extent, reference: &BlockRefRow) -> Option<Self> {
         let Some(Source::Block(source)) = &extent.source else {
             return None;
         };
         Some(Self {
             file,
             block: BlockId::new(source.container, source.local),
+            wanted: redundancy::named(reference.wanted),
             file_offset: extent.file_offset,
             offset: source.offset,
             length: extent.length,
@@ -60,6 +70,20 @@ struct Run {
     /// Its place in a file is that of its first piece.
     whole: Piece,
     pieces: Vec<Piece>,
+}
+
+impl Run {
+    /// Returns the part in `[from, to)` of the block.
+    fn clip(&self, from: u64, to: u64) -> Option<Self> {
+        Some(Self {
+            whole: self.whole.clip(from, to)?,
+            pieces: self
+                .pieces
+                .iter()
+                .filter_map(|piece| piece.clip(from, to))
+                .collect(),
+        })
+    }
 }
 
 /// The content of one new block.
@@ -124,22 +148,61 @@ impl NewBlock {
 }
 
 /// Distributes the pieces to new blocks. Each bucket gets its own, so that its snapshots do not pin other data.
-pub fn lay_out(pieces: Vec<Piece>) -> Vec<NewBlock> {
+///
+/// With a `scheme`, a block has either whole stripes or one partial stripe.
+pub fn lay_out(pieces: Vec<Piece>, scheme: Option<Scheme>) -> Vec<NewBlock> {
     let mut runs = runs(pieces);
     runs.sort_by_key(|run| (run.whole.file, run.whole.file_offset));
-    let (mut blocks, mut bucket) = (Vec::<NewBlock>::new(), None);
-    for run in runs {
-        let is_same_bucket = bucket.replace(run.whole.file.bucket) == Some(run.whole.file.bucket);
+    let groups = match scheme {
+        Some(scheme) => stripes(&runs, scheme.stripe_bytes()),
+        None => runs.into_iter().map(|run| vec![run]).collect(),
+    };
+    let is_whole = |length: u64| scheme.is_none_or(|it| length.is_multiple_of(it.stripe_bytes()));
+    let (mut blocks, mut last_bucket) = (Vec::<NewBlock>::new(), None);
+    for group in groups {
+        let length: u64 = group.iter().map(|run| run.whole.length).sum();
+        let bucket = group[0].whole.file.bucket;
+        let is_same_bucket = last_bucket.replace(bucket) == Some(bucket);
         let fits = |block: &mut NewBlock| {
             is_same_bucket
-                && block.length + run.whole.length <= BLOCK_BYTES
-                && block.sources.len() < MAX_SOURCES
+                && is_whole(block.length)
+                && is_whole(length)
+                && block.length + length <= BLOCK_BYTES
+                && block.sources.len() + group.len() <= MAX_SOURCES
         };
         let mut block = blocks.pop_if(fits).unwrap_or_default();
-        block.push(run);
+        group.into_iter().for_each(|run| block.push(run));
         blocks.push(block);
     }
     blocks
+}
+
+/// Cuts the runs into stripes of `stripe_bytes`. One ends early with its bucket, or at the limits of a copy.
+fn stripes(runs: &[Run], stripe_bytes: u64) -> Vec<Vec<Run>> {
+    let (mut stripes, mut sources, mut room) = (Vec::<Vec<Run>>::new(), BTreeSet::new(), 0);
+    for run in runs {
+        let mut from = run.whole.offset;
+        while from < run.whole.end() {
+            let is_open = |stripe: &mut Vec<Run>| {
+                room > 0
+                    && stripe[0].whole.file.bucket == run.whole.file.bucket
+                    && stripe.len() < MAX_COPY_RANGES
+                    && sources.len() < MAX_COPY_SOURCES
+            };
+            let mut stripe = stripes.pop_if(is_open).unwrap_or_default();
+            if stripe.is_empty() {
+                room = stripe_bytes;
+                sources.clear();
+            }
+            let to = run.whole.end().min(from + room);
+            stripe.extend(run.clip(from, to));
+            stripes.push(stripe);
+            sources.insert(run.whole.block);
+            room -= to - from;
+            from = to;
+        }
+    }
+    stripes
 }
 
 /// Joins the pieces that overlap, and splits the results so that each fits into a block.
@@ -164,14 +227,9 @@ fn runs(mut pieces: Vec<Piece>) -> Vec<Run> {
     let mut runs = Vec::new();
     for run in joined {
         let mut from = run.whole.offset;
-        while let Some(whole) = run.whole.clip(from, from + BLOCK_BYTES) {
-            let pieces = run
-                .pieces
-                .iter()
-                .filter_map(|piece| piece.clip(from, whole.end()))
-                .collect();
-            runs.push(Run { whole, pieces });
-            from = whole.end();
+        while let Some(part) = run.clip(from, from + BLOCK_BYTES) {
+            from = part.whole.end();
+            runs.push(part);
         }
     }
     runs

@@ -41,7 +41,7 @@ const MIN_GAIN: u64 = 4 << 10;
 const PAGE: usize = 16_384;
 
 /// The references to read in one view of the database, by file.
-type Referrers = BTreeMap<FileId, BTreeMap<BlockId, BlockRefRow>>;
+pub(super) type Referrers = BTreeMap<FileId, BTreeMap<BlockId, BlockRefRow>>;
 type Findings = BTreeMap<BlockId, Finding>;
 
 /// The decision about one block.
@@ -192,7 +192,9 @@ fn read_live(rows: &impl Rows, referrers: Referrers, findings: &mut Findings) ->
                     finding.length = finding.length.max(range.end);
                     finding.needed.insert(range);
                     if finding.pieces.len() <= MAX_PIECES {
-                        finding.pieces.extend(Piece::new(file, extent));
+                        finding
+                            .pieces
+                            .extend(Piece::new(file, extent, &references[&block]));
                     }
                 },
             )?;
@@ -251,7 +253,7 @@ fn read_snapshot(
 }
 
 /// Calls `visit` for each extent of the file in one of the referenced blocks.
-fn visit_extents(
+pub(super) fn visit_extents(
     rows: &impl Rows,
     (file, row): (FileId, &InodeRow),
     references: &BTreeMap<BlockId, BlockRefRow>,
@@ -318,7 +320,7 @@ impl Finding {
         } else {
             WINDOW
         });
-        let stored = self.length - block_usage::freed_by(&dead, self.length);
+        let stored = self.length - block_usage::freed_by(&self.row, &dead, self.length);
         let needed = if self.is_in_doubt {
             stored
         } else {

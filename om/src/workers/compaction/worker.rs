@@ -13,6 +13,7 @@ use ozone_common::metric;
 use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_kv::Keys;
 use ozone_model::Redundancy;
+use ozone_proto::hdds::datanode::BlockData;
 use ozone_proto::namespace::extent::Source;
 use ozone_proto::namespace::{
     BlockLocation, BlockRow, BlockSource, Extent, ReleaseBlocksRequest, SettleCompactionRequest,
@@ -24,11 +25,12 @@ use ozone_tables::{FragmentedDueKey, LastCommandKey, SparseBlockKey};
 use tokio_util::sync::CancellationToken;
 
 use super::plan::{self, NewBlock, Piece};
-use super::{fragments, survey};
+use super::{fragments, survey, unconverted};
 use crate::error::{OmError, Result};
 use crate::ops::operation::Proposer;
 use crate::request::runner::Runner;
 use crate::state::content::block_usage;
+use crate::state::content::conversion::DESPITE_SNAPSHOTS;
 use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
 use crate::tables;
@@ -55,11 +57,13 @@ pub(crate) struct Settings {
     pub(crate) enabled: bool,
     /// The wait in a queue, during which more of a block can die.
     pub(crate) delay: Duration,
+    /// The age at which staged data is cold.
+    pub(crate) conversion_delay: Duration,
     /// Bytes copied in a second.
     pub(crate) rate: u64,
 }
 
-/// Trims and rewrites sparse blocks, and rewrites fragmented files.
+/// Trims and rewrites sparse blocks, rewrites fragmented files, and converts data.
 pub(crate) struct Compactor {
     runner: Arc<Runner>,
     datanodes: Arc<Datanodes>,
@@ -104,6 +108,7 @@ impl Compactor {
         let is_idle = leader.read_cached(|rows| {
             Ok(block_usage::totals(rows)?.backfilled
                 && !tables::SPARSE_BLOCK.any(rows, &Keys::all())?
+                && !tables::UNCONVERTED_DUE.any(rows, &Keys::all())?
                 && !tables::FRAGMENTED_DUE.any(rows, &Keys::all())?)
         });
         if !leader.common_layout().has(Feature::Compaction) || is_idle.await? {
@@ -111,7 +116,7 @@ impl Compactor {
         }
         let mut has_worked = self.serve_requests().await?;
         if !self.settings.enabled {
-            return Ok(has_worked);
+            return Ok(self.serve_conversions().await? || has_worked);
         }
         for urgency in [Urgency::Soon, Urgency::Retry, Urgency::Later] {
             if !self.is_space_short() {
@@ -124,7 +129,55 @@ impl Compactor {
         has_worked |= self.serve_blocks(Urgency::Retry, false).await?;
         has_worked |=
             self.serve_blocks(Urgency::Later, is_last_resort).await? || self.backfill().await?;
+        Ok(self.serve_conversions().await? || has_worked)
+    }
+
+    /// The change of a bucket counts as a request, so only cold data depends on the setting.
+    async fn serve_conversions(&self) -> Result<bool> {
+        let mut has_worked = self.convert(Urgency::Soon).await?;
+        has_worked |= self.convert(Urgency::Retry).await?;
+        has_worked |= self.settings.enabled && self.convert(Urgency::Later).await?;
         Ok(has_worked)
+    }
+
+    async fn convert(&self, urgency: Urgency) -> Result<bool> {
+        let leader = &self.runner.leader;
+        let cold_ms = self
+            .shortened(self.settings.conversion_delay)
+            .max(INTERVAL)
+            .as_millis();
+        let terms = match urgency {
+            Urgency::Requested | Urgency::Soon => (0, CANDIDATES),
+            Urgency::Retry => self.terms(urgency),
+            Urgency::Later | Urgency::None => {
+                (u64::try_from(cold_ms).unwrap_or(u64::MAX), CANDIDATES)
+            }
+        };
+        let (now_ms, budget) = (leader.clock.wall_ms(), self.budget());
+        let found = leader.read(move |store| {
+            let rows = store.view();
+            Ok((
+                unconverted::collect(&rows, urgency, now_ms, terms, budget)?,
+                log_index(&rows)?,
+            ))
+        });
+        let (Some(mut batch), read_at) = found.await? else {
+            return Ok(false);
+        };
+        let outcome = self
+            .rewrite(
+                std::mem::take(&mut batch.pieces),
+                DESPITE_SNAPSHOTS,
+                urgency,
+            )
+            .await;
+        let failure = outcome.err().map(|error| error.to_string());
+        self.settle(SettleCompactionRequest {
+            conversion: Some(batch.attempt(read_at, failure)),
+            ..Default::default()
+        })
+        .await?;
+        Ok(true)
     }
 
     /// Requests have no rate limit, but take only half of the time while clients write.
@@ -134,6 +187,7 @@ impl Compactor {
         let (before, began) = (written().await?, leader.now());
         // Files come first, because their rewrite empties blocks.
         let has_worked = self.serve_files(Urgency::Requested).await?
+            || self.convert(Urgency::Requested).await?
             || self.serve_blocks(Urgency::Requested, true).await?;
         if has_worked && written().await? != before {
             self.pause(leader.now().saturating_sub(began)).await;
@@ -158,14 +212,27 @@ impl Compactor {
             .is_last_resort(&totals, free, leader.now()))
     }
 
+    fn shortened(&self, delay: Duration) -> Duration {
+        if self.is_space_short() {
+            delay.min(INTERVAL)
+        } else {
+            delay
+        }
+    }
+
+    /// Returns the bytes to copy in one batch.
+    fn budget(&self) -> u64 {
+        if self.is_space_short() {
+            SHORT_BATCH_BYTES
+        } else {
+            BATCH_BYTES
+        }
+    }
+
     /// Returns the wait of a queue in ms, and the number of its entries to consider.
     fn terms(&self, urgency: Urgency) -> (u64, usize) {
         let usual = self.settings.delay;
-        let delay = if self.is_space_short() {
-            usual.min(INTERVAL)
-        } else {
-            usual
-        };
+        let delay = self.shortened(usual);
         let (wait, entries) = match urgency {
             Urgency::Requested => (Duration::ZERO, CANDIDATES),
             Urgency::Soon => (delay, CANDIDATES),
@@ -224,7 +291,7 @@ impl Compactor {
             return Ok(false);
         }
         let moving: BTreeSet<_> = pieces.iter().map(|piece| piece.file.object.0).collect();
-        if !self.rewrite(pieces, read_at, urgency).await {
+        if self.rewrite(pieces, read_at, urgency).await.is_err() {
             for step in &mut steps {
                 step.failed = moving.contains(&step.object_id);
             }
@@ -246,11 +313,7 @@ impl Compactor {
         } else {
             urgency
         });
-        let budget = if self.is_space_short() {
-            SHORT_BATCH_BYTES
-        } else {
-            BATCH_BYTES
-        };
+        let budget = self.budget();
         let due = leader
             .read(move |store| due_blocks(&store.view(), urgency, now_ms, terms, budget))
             .await?;
@@ -294,7 +357,7 @@ impl Compactor {
             ..Default::default()
         })
         .await?;
-        if !self.rewrite(pieces, read_at, urgency).await {
+        if self.rewrite(pieces, read_at, urgency).await.is_err() {
             rewritten.iter_mut().for_each(|survey| survey.failed = true);
         }
         self.settle(SettleCompactionRequest {
@@ -354,31 +417,60 @@ impl Compactor {
             .unwrap_or_default())
     }
 
-    /// Returns the length of the longest replica, or `None` if no datanode tells it.
+    /// Returns the longest length that a replica or a unit knows, or `None` if no datanode tells it.
     async fn measure(&self, block: BlockId) -> Option<u64> {
         let location = self.locate(block).await.ok()?;
         let replicas = block_replicas(&self.datanodes, &location).await.ok()?;
-        let sizes = replicas
+        let length =
+            |data: BlockData| match data.metadata.iter().find(|it| it.key == "blockGroupLen") {
+                Some(striped) => striped.value().parse::<u64>().ok(),
+                None => u64::try_from(data.size?).ok(),
+            };
+        replicas
             .into_iter()
-            .filter_map(|replica| replica.block.ok()?.block_data.size);
-        u64::try_from(sizes.max()?).ok()
+            .filter_map(|replica| length(replica.block.ok()?.block_data))
+            .max()
     }
 
-    /// Moves the pieces, which were read at the log index `read_at`, to new blocks. Returns whether it has moved all.
-    async fn rewrite(&self, pieces: Vec<Piece>, read_at: u64, urgency: Urgency) -> bool {
-        let Err(error) = self.try_rewrite(pieces, read_at, urgency).await else {
-            return true;
+    /// Moves the pieces, which were read at the log index `read_at`, to new blocks.
+    async fn rewrite(&self, pieces: Vec<Piece>, read_at: u64, urgency: Urgency) -> Result<()> {
+        let mut outcome = self
+            .try_rewrite(pieces.clone(), read_at, urgency, true)
+            .await;
+        if outcome.is_err()
+            && urgency == Urgency::Retry
+            && pieces.iter().any(|it| it.wanted.is_some())
+        {
+            // An unreadable partial stripe must not end all conversion in its bucket.
+            outcome = self.try_rewrite(pieces, read_at, urgency, false).await;
+        }
+        let Err(error) = outcome else {
+            return Ok(());
         };
         metrics::counter!(metric::OM_COMPACTION_FAILURES).increment(1);
         tracing::warn!(%error, "cannot copy live data to a new block: will retry");
         self.throttle(urgency, INTERVAL).await;
-        false
+        Err(error)
     }
 
-    async fn try_rewrite(&self, pieces: Vec<Piece>, read_at: u64, urgency: Urgency) -> Result<()> {
+    async fn try_rewrite(
+        &self,
+        pieces: Vec<Piece>,
+        read_at: u64,
+        urgency: Urgency,
+        completes_stripes: bool,
+    ) -> Result<()> {
         for (redundancy, pieces) in self.by_redundancy(pieces).await? {
-            let blocks = ozone_kv::blocking(move || plan::lay_out(pieces)).await;
-            for block in blocks.map_err(|error| OmError::Storage(error.to_string()))? {
+            let blocks = self.runner.leader.read(move |store| {
+                let pieces = match redundancy.scheme() {
+                    Some(scheme) if completes_stripes => {
+                        unconverted::with_partial_stripes(&store.view(), pieces, scheme)?
+                    }
+                    _ => pieces,
+                };
+                Ok(plan::lay_out(pieces, redundancy.scheme()))
+            });
+            for block in blocks.await? {
                 let length = block.length;
                 let session = own_block::open_session(&self.runner, "compaction").await?;
                 let filled = self.fill(session, redundancy, block, read_at).await;
@@ -395,16 +487,19 @@ impl Compactor {
         Ok(())
     }
 
-    /// Groups the pieces by the redundancy of their containers, which their copies keep.
+    /// Groups the pieces by the redundancy of their copies. Unless they await conversion, it is that of their containers.
     async fn by_redundancy(&self, pieces: Vec<Piece>) -> Result<BTreeMap<Redundancy, Vec<Piece>>> {
         let mut containers: BTreeMap<_, Vec<Piece>> = BTreeMap::new();
-        for piece in pieces {
-            containers
-                .entry(piece.block.container)
-                .or_default()
-                .push(piece);
-        }
         let mut groups: BTreeMap<_, Vec<Piece>> = BTreeMap::new();
+        for piece in pieces {
+            match piece.wanted {
+                Some(wanted) => groups.entry(wanted).or_default().push(piece),
+                None => containers
+                    .entry(piece.block.container)
+                    .or_default()
+                    .push(piece),
+            }
+        }
         for (container, pieces) in containers {
             let pipeline = self.locate(pieces[0].block).await?.pipeline;
             let pipeline = pipeline
@@ -427,7 +522,7 @@ impl Compactor {
     ) -> Result<()> {
         let (runner, length) = (&*self.runner, block.length);
         let target =
-            own_block::allocate(runner, &self.datanodes, session, redundancy, length).await?;
+            own_block::allocate(runner, &self.datanodes, session, redundancy, true, length).await?;
         let copy = runner
             .leader
             .blocks

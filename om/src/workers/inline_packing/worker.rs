@@ -192,6 +192,7 @@ impl InlinePacker {
             &self.datanodes,
             session,
             replication,
+            false,
             bytes as u64,
         )
         .await?;

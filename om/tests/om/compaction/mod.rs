@@ -1,5 +1,6 @@
 //! Compaction frees garbage, and never a byte that a file or a snapshot needs.
 
+mod conversion;
 mod rig;
 
 use std::collections::BTreeSet;
@@ -221,10 +222,11 @@ fn moved_ciphertext_keeps_its_keystream() {
 }
 
 /// Each step has an action, a file and some cells. The first `old` steps have the old layout.
-fn run_history(steps: Vec<(u8, usize, Vec<u64>)>, old: usize) {
+fn run_history(steps: Vec<(u8, usize, Vec<u64>)>, old: usize, converts: bool) {
     const NAMES: [&str; 3] = ["a", "b", "c"];
     let mut rig = Rig::new();
     let mut files = NAMES.map(|name| rig.create(name));
+    let mut redundancy = None;
     let (mut snapshots, mut pending) = (Vec::new(), Vec::new());
     for (step, (action, n, cells)) in steps.into_iter().enumerate() {
         rig.om.layout = OLD_LAYOUT.filter(|_| step < old);
@@ -234,12 +236,19 @@ fn run_history(steps: Vec<(u8, usize, Vec<u64>)>, old: usize) {
             4..6 => _ = rig.write(&files[n], run),
             6 => rig.punch(&files[n], cells),
             7 => rig.punch(&files[n], run),
-            8 => rig.copy(&files[n], &files[(n + 1) % 3]),
+            8 if rig.row(NAMES[n]).replication == rig.row(NAMES[(n + 1) % 3]).replication => {
+                rig.copy(&files[n], &files[(n + 1) % 3])
+            }
             9 => snapshots.push((rig.snapshot(), NAMES.map(|name| rig.map(name)))),
             10 | 11 if n < snapshots.len() => rig.delete_snapshot(snapshots.remove(n).0),
             12 => {
                 rig.ok(unlink(rig.root, NAMES[n], false, None));
                 files[n] = rig.create(NAMES[n]);
+            }
+            13 if converts && step >= old => {
+                let new = ["ONE", "rs-3-2-512k", "rs-6-3-512k"][n].parse().unwrap();
+                assert_eq!(rig.set_redundancy(new), Status::Ok);
+                redundancy = Some(new);
             }
             _ if step >= old => {
                 let before = NAMES.map(|name| rig.content(name));
@@ -258,6 +267,8 @@ fn run_history(steps: Vec<(u8, usize, Vec<u64>)>, old: usize) {
         rig.delete_snapshot(index);
     }
     rig.compact();
+    assert_eq!(rig.conversion(), None);
+    assert!(redundancy.is_none_or(|it| NAMES.iter().all(|name| rig.is_stored_as(name, it))));
     let mut live = BTreeSet::new();
     for extent in NAMES.iter().flat_map(|name| rig.map(name)) {
         let (block, range) = ozone_om::state::content::extents::in_block(&extent).unwrap();
@@ -284,13 +295,14 @@ fn run_history(steps: Vec<(u8, usize, Vec<u64>)>, old: usize) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 16, max_shrink_iters: 0, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: 24, max_shrink_iters: 0, ..ProptestConfig::default() })]
 
     #[test]
     fn random_histories_lose_no_data_and_leave_little_garbage(
         steps in vec((0..18u8, 0..3usize, vec(0..100u64, 1..60)), 100),
         old in 0..20usize,
+        converts in any::<bool>(),
     ) {
-        run_history(steps, old);
+        run_history(steps, old, converts);
     }
 }

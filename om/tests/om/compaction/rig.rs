@@ -3,14 +3,19 @@
 use std::collections::BTreeMap;
 
 use ozone_kv::Keys;
+use ozone_model::Redundancy;
+use ozone_om::state::content::conversion::{DESPITE_SNAPSHOTS, progress};
 use ozone_om::state::content::{block_usage, extents, file_map};
-use ozone_om::state::namespace;
+use ozone_om::state::{assignment, namespace};
 use ozone_om::tables;
 use ozone_om::workers::compaction::plan::{self, Piece};
-use ozone_om::workers::compaction::{fragments, survey};
+use ozone_om::workers::compaction::{fragments, survey, unconverted};
+use ozone_proto::hdds::Pipeline;
 use ozone_proto::namespace::*;
 use ozone_proto::om::om_request::Body;
-use ozone_proto::om::{CreateSnapshotRequest, DeleteSnapshotRequest, Status};
+use ozone_proto::om::{
+    BucketArgs, CreateSnapshotRequest, DeleteSnapshotRequest, SetBucketPropertyRequest, Status,
+};
 use ozone_tables::FileId;
 
 use crate::support::{Om, extent};
@@ -25,6 +30,7 @@ pub(super) struct Rig {
     pub(super) root: DirRef,
     pub(super) session: u64,
     blocks: BTreeMap<u64, Cells>,
+    redundancies: BTreeMap<u64, Redundancy>,
     _dir: tempfile::TempDir,
 }
 
@@ -42,6 +48,7 @@ impl Rig {
             root,
             session,
             blocks: BTreeMap::new(),
+            redundancies: BTreeMap::new(),
             _dir: dir,
         }
     }
@@ -57,8 +64,18 @@ impl Rig {
 
     /// Opens a block with new stamps, and returns its local id.
     pub(super) fn block(&mut self, cells: u64) -> u64 {
+        self.block_as(cells, Redundancy::THREE)
+    }
+
+    fn block_as(&mut self, cells: u64, redundancy: Redundancy) -> u64 {
         let local = self.om.log.len() as u64;
-        self.om.block(self.session, local);
+        let pipeline = Pipeline {
+            factor: Some(redundancy.factor().into()),
+            ec_replication_config: redundancy.ec_config(),
+            ..Default::default()
+        };
+        self.om.block_in(self.session, local, Some(pipeline));
+        self.redundancies.insert(local, redundancy);
         self.blocks
             .insert(local, (0..cells).map(|at| (at, local << 16 | at)).collect());
         local
@@ -188,7 +205,7 @@ impl Rig {
         block_usage::totals(&*self.om.state.store().unwrap()).unwrap()
     }
 
-    /// Surveys all queued files, or else all queued blocks, and copies their data. Returns the remaining commands.
+    /// Surveys all queued files, or else all queued blocks, or else converts. Copies the data. Returns the remaining commands.
     pub(super) fn prepare(&mut self) -> Vec<Body> {
         let store = self.om.state.store().unwrap();
         let files = tables::FRAGMENTED_DUE
@@ -225,17 +242,94 @@ impl Rig {
                 pieces.extend(verdict.pieces);
             }
         }
-        let mut commands = self.copy_to_new_blocks(pieces);
+        let mut read_at = self.om.log.len() as u64;
+        if settle == SettleCompactionRequest::default() {
+            settle.assignment = self.assignment_step();
+            let collect =
+                |queue| unconverted::collect(&*store, queue, 0, (0, 1000), u64::MAX).unwrap();
+            if let Some(mut batch) = [Urgency::Requested, Urgency::Soon, Urgency::Later]
+                .into_iter()
+                .find_map(collect)
+            {
+                pieces = std::mem::take(&mut batch.pieces);
+                settle.conversion = Some(batch.attempt(read_at, None));
+                read_at = DESPITE_SNAPSHOTS;
+            }
+        }
+        let mut groups: BTreeMap<_, Vec<Piece>> = BTreeMap::new();
+        for piece in pieces {
+            let redundancy = piece
+                .wanted
+                .unwrap_or(self.redundancies[&piece.block.local.0]);
+            groups.entry(redundancy).or_default().push(piece);
+        }
+        let mut commands = Vec::new();
+        for (redundancy, mut pieces) in groups {
+            if let Some(scheme) = redundancy.scheme() {
+                pieces = unconverted::with_partial_stripes(&*store, pieces, scheme).unwrap();
+            }
+            commands.extend(self.copy_to_new_blocks(pieces, redundancy, read_at));
+        }
         if settle != SettleCompactionRequest::default() {
             commands.push(Body::SettleCompaction(settle));
         }
         commands
     }
 
-    fn copy_to_new_blocks(&mut self, pieces: Vec<Piece>) -> Vec<Body> {
-        let (session, read_at, mut commands) = (self.session, self.om.log.len() as u64, Vec::new());
-        for new in plan::lay_out(pieces) {
-            let local = self.block(0);
+    fn assignment_step(&self) -> Option<AssignmentStep> {
+        self.conversion().filter(|it| it.assigning)?;
+        let (store, mut files) = (self.om.state.store().unwrap(), Vec::new());
+        let complete = assignment::scan(&*store, &self.root, &mut |file| {
+            files.extend(file);
+            Ok(())
+        });
+        Some(AssignmentStep {
+            bucket_id: self.root.bucket_id,
+            files,
+            completes: complete.unwrap().unwrap_or(0),
+        })
+    }
+
+    pub(super) fn conversion(&self) -> Option<Conversion> {
+        progress(&*self.om.state.store().unwrap(), self.root.bucket()).unwrap()
+    }
+
+    pub(super) fn set_redundancy(&mut self, redundancy: Redundancy) -> Status {
+        let bucket_args = Some(BucketArgs {
+            volume_name: "vol".into(),
+            bucket_name: "bucket".into(),
+            default_replication_config: Some(redundancy.into()),
+            ..Default::default()
+        });
+        self.om
+            .call(Body::SetBucketPropertyRequest(SetBucketPropertyRequest {
+                bucket_args,
+            }))
+            .status()
+    }
+
+    /// Whether the file and all its blocks have this redundancy.
+    pub(super) fn is_stored_as(&self, name: &str, redundancy: Redundancy) -> bool {
+        let map = self.map(name);
+        let mut blocks = map.iter().filter_map(extents::in_block);
+        Redundancy::of_row(self.row(name).replication) == redundancy
+            && blocks.all(|(block, _)| self.redundancies[&block.local.0] == redundancy)
+    }
+
+    /// The number of cells in each block, the oldest first.
+    pub(super) fn block_lengths(&self) -> Vec<usize> {
+        self.blocks.values().map(Cells::len).collect()
+    }
+
+    fn copy_to_new_blocks(
+        &mut self,
+        pieces: Vec<Piece>,
+        redundancy: Redundancy,
+        read_at: u64,
+    ) -> Vec<Body> {
+        let (session, mut commands) = (self.session, Vec::new());
+        for new in plan::lay_out(pieces, redundancy.scheme()) {
+            let local = self.block_as(0, redundancy);
             self.blocks.insert(local, self.read(&new.sources));
             let block = BlockSource {
                 container: 1,
@@ -269,9 +363,13 @@ impl Rig {
             .unwrap()
         {
             let cells = self.blocks.get_mut(&key.block.local.0).unwrap();
+            let scheme = self.redundancies[&key.block.local.0].scheme();
+            let window = scheme.map_or(CELL, |it| it.stripe_bytes());
+            let length = cells.keys().next_back().map_or(0, |last| (last + 1) * CELL);
             for dead in row.ranges {
                 cells.retain(|at, _| {
-                    !(dead.offset..dead.offset + dead.length).contains(&(at * CELL))
+                    let start = at * CELL / window * window;
+                    start < dead.offset || dead.offset + dead.length < length.min(start + window)
                 });
             }
         }

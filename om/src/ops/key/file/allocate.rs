@@ -1,6 +1,5 @@
 //! AllocateBlock: gives an open file a further block.
 
-use ozone_model::Redundancy;
 use ozone_proto::hdds::ExcludeListProto;
 use ozone_proto::om::{AllocateBlockRequest, AllocateBlockResponse};
 
@@ -45,7 +44,7 @@ impl WriteOperation for AllocateBlockRequest {
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
         let (leader, args, client) = (ctx.leader, self.key_args.clone(), self.client_id);
         let opened = leader.read_cached(move |rows| {
-            OpenedKey::find(rows, &args, client).map(|it| redundancy_of(&it))
+            OpenedKey::find(rows, &args, client).map(|it| it.redundancy())
         });
         let redundancy = Box::pin(opened).await?;
         let failed = self
@@ -80,26 +79,11 @@ impl WriteOperation for AllocateBlockRequest {
                 .blocks()
                 .saturating_mul(block.length)
                 .saturating_add(1);
-            check_quotas(
-                apply,
-                &opened,
-                &dir,
-                redundancy_of(&opened).stored_bytes(size),
-            )?;
+            check_quotas(apply, &opened, &dir, opened.redundancy().stored_bytes(size))?;
         }
         opened.hold(apply, allocated(self.key_location.as_ref())?)?;
         Ok(AllocateBlockResponse {
             key_location: self.key_location.clone(),
         })
     }
-}
-
-fn redundancy_of(opened: &OpenedKey) -> Redundancy {
-    Redundancy::of_row(
-        opened
-            .row
-            .inode
-            .as_ref()
-            .and_then(|inode| inode.replication),
-    )
 }

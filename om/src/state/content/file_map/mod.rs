@@ -155,7 +155,7 @@ pub fn change(
         edit_row(apply, referrer.file, row, change, &mut refs)?;
     }
     row.data_version = apply.index;
-    refs.write(apply, referrer)
+    refs.write(apply, referrer, row)
 }
 
 /// Redirects the bytes of `ranges` that still have their old source to their copy in `block`. The file's content does
@@ -201,7 +201,7 @@ pub fn redirect(
         change.extents.iter().for_each(|extent| refs.gain(extent));
         edit_row(apply, referrer.file, row, change, &mut refs)?;
     }
-    refs.write(apply, referrer)
+    refs.write(apply, referrer, row)
 }
 
 /// Returns an extent within `range` with its source in `block`, or `None` if it was written after the copy.
@@ -410,7 +410,7 @@ pub fn pack_inline(
     } else {
         pack(&mut row.extents);
     }
-    refs.write(apply, referrer)?;
+    refs.write(apply, referrer, row)?;
     Ok(changed)
 }
 
@@ -439,6 +439,6 @@ pub fn release(
             apply.delete(tables::EXTENT, &key);
         }
     }
-    refs.write(apply, referrer)?;
+    refs.write(apply, referrer, row)?;
     Ok(done)
 }

@@ -1,0 +1,208 @@
+//! Assigns a bucket's new redundancy to its files, which queues their data for [`conversion`].
+//!
+//! The leader finds the files in one view of the database, so that no rename hides one. The assignment is complete once
+//! a view has none left.
+
+use std::collections::BTreeSet;
+
+use ozone_model::{ContentUsage, Redundancy};
+use ozone_proto::ids::{BucketId, ObjectId};
+use ozone_proto::namespace::{
+    AssignmentRow, AssignmentStep, BucketRow, DirRef, InodeKind, InodeRef, InodeRow,
+    RedundancyChange, Replication,
+};
+use ozone_proto::om::Status;
+use ozone_tables::{AssignmentKey, BucketIdKey, ConversionKey, FileId};
+
+use crate::error::{OmError, Result};
+use crate::state::apply::{Apply, first_unused_id};
+use crate::state::content::{conversion, extents, file_map};
+use crate::state::namespace::{self, ROW_VERSION, Slot, StoredInode, flat, locations};
+use crate::state::redundancy;
+use crate::store::layout_version::Feature;
+use crate::store::rows::Rows;
+use crate::tables;
+
+/// Maximum number of extents that one command reads.
+const MAX_EXTENTS: usize = 4096;
+
+/// Begins to assign the redundancy of `bucket`, in place of any earlier one. Fails if the result may exceed its quota.
+pub(crate) fn begin(apply: &mut Apply<'_>, bucket: &BucketRow) -> Result<()> {
+    let to = redundancy::named(bucket.replication);
+    let Some(to) = to.filter(|_| apply.command.layout.has(Feature::ErasureCoding)) else {
+        return Ok(());
+    };
+    check_quota(bucket, to)?;
+    let change = RedundancyChange {
+        to: Some(to.into()),
+        next_id: first_unused_id(apply)?,
+        index: apply.index,
+    };
+    let key = AssignmentKey::new(bucket.id());
+    let row = AssignmentRow {
+        version: ROW_VERSION,
+        root: Some(namespace::bucket_root(bucket)),
+        ..tables::ASSIGNMENT.get(apply, &key)?.unwrap_or_default()
+    };
+    apply.put(tables::ASSIGNMENT, &key, &row);
+    conversion::update(apply, bucket.id(), |row| {
+        row.change = Some(change);
+        let conversion = row.conversion.get_or_insert_default();
+        conversion.assigning = true;
+        conversion.older_bytes = conversion
+            .pending
+            .iter()
+            .map(|it| it.bytes)
+            .fold(0, u64::saturating_add);
+    })
+}
+
+fn check_quota(bucket: &BucketRow, to: Redundancy) -> Result<()> {
+    // Both bound the data: the sizes include holes, and the used bytes include copies.
+    let needed = to.stored_bytes(bucket.usage().size.cast_unsigned().min(bucket.used_bytes));
+    match bucket.quota().space {
+        Some(limit) if needed > limit.max(bucket.used_bytes) => Err(OmError::refused(
+            Status::QuotaExceeded,
+            format!(
+                "With {to}, bucket {} needs up to {needed} bytes, but its space quota is {limit}: raise the quota first.",
+                bucket.name
+            ),
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// Removes the rows of a deleted bucket.
+pub(crate) fn forget(apply: &mut Apply<'_>, bucket: BucketId) {
+    if apply.command.layout.has(Feature::ErasureCoding) {
+        apply.delete(tables::ASSIGNMENT, &AssignmentKey::new(bucket));
+        apply.delete(tables::CONVERSION, &ConversionKey::new(bucket));
+    }
+}
+
+/// Returns the bucket's redundancy if it has changed since the `upload` began.
+pub(crate) fn changed_during(
+    rows: &impl Rows,
+    root: &DirRef,
+    upload: &InodeRow,
+) -> Result<Option<Replication>> {
+    let change = last_change(rows, root)?;
+    Ok(change.to.filter(|_| upload.object_id < change.next_id))
+}
+
+fn last_change(rows: &impl Rows, root: &DirRef) -> Result<RedundancyChange> {
+    Ok(conversion::of_bucket(rows, root.bucket())?
+        .change
+        .unwrap_or_default())
+}
+
+fn lacks(row: &InodeRow, change: &RedundancyChange) -> bool {
+    namespace::kind(row) == InodeKind::File
+        && row.object_id < change.next_id
+        && redundancy::named(row.replication) != redundancy::named(change.to)
+}
+
+/// Reports each file that lacks the bucket's last change, and `None` for every other row. An error ends the scan. Returns
+/// the log index of the change if no file lacks it. `rows` must be a consistent view. Blocks.
+pub fn scan(
+    rows: &impl Rows,
+    root: &DirRef,
+    report: &mut dyn FnMut(Option<InodeRef>) -> Result<()>,
+) -> Result<Option<u64>> {
+    let (change, mut is_complete) = (last_change(rows, root)?, true);
+    let mut visit = |dir: DirRef, name: &[u8], row: &InodeRow| {
+        let file = lacks(row, &change).then(|| InodeRef {
+            dir: Some(dir),
+            name: name.to_vec().into(),
+            object_id: row.object_id,
+        });
+        is_complete &= file.is_none();
+        report(file)
+    };
+    let bucket = BucketIdKey::of(root);
+    if root.is_object_store() {
+        let objects = flat::bucket_key(rows, root)?.objects(b"");
+        tables::KEY.for_each(rows, objects, |key, row| visit(*root, key.name(), &row))?;
+    } else {
+        tables::FILE.for_each(rows, bucket.entries(), |key, row| {
+            visit(root.with_parent(key.parent()), key.name(), &row)
+        })?;
+        tables::INODE.for_each(rows, bucket.inodes(), |_, row| visit(*root, b"", &row))?;
+    }
+    // An orphan can get a name.
+    tables::ORPHAN.for_each(rows, bucket.inodes(), |_, orphan| {
+        visit(*root, b"", &orphan.inode.unwrap_or_default())
+    })?;
+    Ok(is_complete.then_some(change.index))
+}
+
+/// Assigns the redundancy to the first files of the step, and returns their number.
+pub(crate) fn advance(apply: &mut Apply<'_>, step: &AssignmentStep) -> Result<usize> {
+    let key = AssignmentKey::new(BucketId(step.bucket_id));
+    let Some(mut cursor) = tables::ASSIGNMENT.get(apply, &key)? else {
+        return Ok(step.files.len());
+    };
+    let root = cursor.root.unwrap_or_default();
+    let (change, mut budget, mut taken) = (last_change(apply, &root)?, MAX_EXTENTS, 0);
+    apply.usage.is_exempt = true;
+    let unfinished = std::mem::take(&mut cursor.object_id);
+    if unfinished != 0
+        && let Some(found) =
+            locations::find_file(apply, FileId::new(root.bucket(), ObjectId(unfinished)))?
+    {
+        budget -= queue_blocks(apply, &found.row, &mut cursor, budget)?;
+    }
+    for file in &step.files {
+        if budget == 0 {
+            break;
+        }
+        taken += 1;
+        let StoredInode { slot, mut row } = match namespace::find(apply, file) {
+            Ok(found) if lacks(&found.row, &change) => found,
+            Err(fault) if !fault.is_refusal() => return Err(fault),
+            _ => continue,
+        };
+        let before = row.content_usage();
+        row.replication = change.to;
+        apply.account_content(&root, &slot, before, &row)?;
+        if let Slot::Key { dir, name } = &slot {
+            // The backfill may not have reached the key.
+            locations::set_key(apply, &row, dir, name)?;
+        }
+        cursor.offset = 0;
+        budget -= queue_blocks(apply, &row, &mut cursor, budget)?;
+        apply.store_unchanged(&slot, row)?;
+    }
+    if cursor.object_id == 0 && step.completes == change.index {
+        apply.delete(tables::ASSIGNMENT, &key);
+        conversion::update(apply, root.bucket(), |row| {
+            row.conversion.get_or_insert_default().assigning = false
+        })?;
+    } else {
+        apply.put(tables::ASSIGNMENT, &key, &cursor);
+    }
+    Ok(taken)
+}
+
+/// Queues the blocks of up to `limit` extents from the cursor's offset, and returns the number of extents. If more
+/// follow, the cursor names the file.
+fn queue_blocks(
+    apply: &mut Apply<'_>,
+    row: &InodeRow,
+    cursor: &mut AssignmentRow,
+    limit: usize,
+) -> Result<usize> {
+    let file = FileId::of(&cursor.root.unwrap_or_default(), row);
+    let (page, more) = file_map::read(apply, file, row, cursor.offset, u64::MAX, limit)?;
+    let blocks = page
+        .iter()
+        .filter_map(extents::in_block)
+        .map(|(block, _)| block);
+    for block in blocks.collect::<BTreeSet<_>>() {
+        conversion::reconsider(apply, file, block, row.replication)?;
+    }
+    if let Some(last) = page.last().filter(|_| more) {
+        (cursor.object_id, cursor.offset) = (row.object_id, extents::end(last));
+    }
+    Ok(page.len())
+}

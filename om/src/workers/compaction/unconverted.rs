@@ -1,0 +1,153 @@
+//! Finds the extents that await conversion. It takes whole blocks, so that copies stay shared.
+
+use std::collections::BTreeSet;
+
+use ozone_common::ids::BlockId;
+use ozone_kv::Keys;
+use ozone_model::Scheme;
+use ozone_proto::ids::BucketId;
+use ozone_proto::namespace::{BlockRefRow, BlockSource, ConversionAttempt, Urgency};
+use ozone_tables::{BlockRefKey, UnconvertedDueKey, UnconvertedKey};
+
+use super::plan::Piece;
+use super::survey::{Referrers, visit_extents};
+use crate::error::Result;
+use crate::state::content::{block_usage, conversion};
+use crate::state::namespace::locations;
+use crate::store::rows::Rows;
+use crate::tables;
+
+/// A batch takes no further block after this many references. A partial stripe with more stays as it is.
+const MAX_REFERENCES: usize = 16_384;
+/// Maximum number of extents in a batch.
+const MAX_PIECES: usize = 131_072;
+
+/// The data of some queued blocks.
+#[derive(Debug, Default)]
+pub struct Batch {
+    /// The extents to copy.
+    pub pieces: Vec<Piece>,
+    blocks: Vec<BlockSource>,
+    buckets: BTreeSet<BucketId>,
+    is_partial: bool,
+}
+
+impl Batch {
+    /// Returns the command that ends the work on this batch, which was read at the log index `read_at`.
+    pub fn attempt(self, read_at: u64, failure: Option<String>) -> ConversionAttempt {
+        let stays_due = self.is_partial && failure.is_none();
+        ConversionAttempt {
+            blocks: if stays_due { Vec::new() } else { self.blocks },
+            read_at,
+            buckets: self.buckets.into_iter().map(|bucket| bucket.0).collect(),
+            failure: failure.unwrap_or_default(),
+        }
+    }
+}
+
+/// Takes up to `entries` blocks with about `budget` bytes from a queue, once one has waited for `wait_ms`.
+pub fn collect(
+    rows: &impl Rows,
+    urgency: Urgency,
+    now_ms: u64,
+    (wait_ms, entries): (u64, usize),
+    budget: u64,
+) -> Result<Option<Batch>> {
+    // A file that is converted before the assignment reaches its copy would no longer share its bytes.
+    if urgency == Urgency::Soon && tables::ASSIGNMENT.any(rows, &Keys::all())? {
+        return Ok(None);
+    }
+    let queued =
+        tables::UNCONVERTED_DUE.scan_keys(rows, &UnconvertedDueKey::in_queue(urgency), entries)?;
+    let age = |key: &UnconvertedDueKey| now_ms.abs_diff(key.queued_ms);
+    if queued.iter().all(|key| age(key) < wait_ms) {
+        return Ok(None);
+    }
+    let (mut batch, mut referrers) = (Batch::default(), Referrers::new());
+    let (mut bytes, mut references) = (0u64, 0);
+    // Younger blocks join, so that a trickle of writes causes few rewrites of a partial stripe.
+    for key in queued.iter().filter(|key| age(key) >= wait_ms / 2) {
+        if bytes >= budget || references >= MAX_REFERENCES {
+            break;
+        }
+        let row = tables::UNCONVERTED.get(rows, &UnconvertedKey::new(key.block))?;
+        bytes = bytes.saturating_add(row.unwrap_or_default().bytes);
+        references += add_referrers(rows, key.block, &mut referrers, |it| it.wanted.is_some())?;
+        batch.blocks.push(BlockSource {
+            container: key.block.container.0,
+            local: key.block.local.0,
+            ..Default::default()
+        });
+    }
+    batch.pieces = pieces_of(rows, referrers)?;
+    batch.is_partial = batch.pieces.len() == MAX_PIECES;
+    batch.buckets = buckets_of(&batch.pieces);
+    Ok(Some(batch))
+}
+
+/// Adds the data of the partial stripes that earlier rewrites have left in the buckets of `pieces`.
+pub fn with_partial_stripes(
+    rows: &impl Rows,
+    mut pieces: Vec<Piece>,
+    scheme: Scheme,
+) -> Result<Vec<Piece>> {
+    for bucket in buckets_of(&pieces) {
+        for source in conversion::of_bucket(rows, bucket)?.partial_stripes {
+            let (block, mut referrers) = (
+                BlockId::new(source.container, source.local),
+                Referrers::new(),
+            );
+            if block_usage::find(rows, block)?
+                .is_some_and(|row| block_usage::scheme(&row) == Some(scheme))
+                && add_referrers(rows, block, &mut referrers, |it| it.wanted.is_none())?
+                    <= MAX_REFERENCES
+            {
+                pieces.retain(|piece| piece.block != block);
+                pieces.extend(pieces_of(rows, referrers)?);
+            }
+        }
+    }
+    Ok(pieces)
+}
+
+fn buckets_of(pieces: &[Piece]) -> BTreeSet<BucketId> {
+    pieces.iter().map(|piece| piece.file.bucket).collect()
+}
+
+/// Adds the selected live references to a block, and returns their number.
+fn add_referrers(
+    rows: &impl Rows,
+    block: BlockId,
+    referrers: &mut Referrers,
+    select: fn(&BlockRefRow) -> bool,
+) -> Result<usize> {
+    let mut added = 0;
+    tables::BLOCK_REF.for_each(rows, BlockRefKey::of_block(block), |key, reference| {
+        if key.birth.is_none() && select(&reference) && added < MAX_PIECES {
+            referrers
+                .entry(key.file)
+                .or_default()
+                .insert(block, reference);
+            added += 1;
+        }
+        Ok(())
+    })?;
+    Ok(added)
+}
+
+fn pieces_of(rows: &impl Rows, referrers: Referrers) -> Result<Vec<Piece>> {
+    let mut pieces = Vec::new();
+    for (file, references) in referrers {
+        // Each growth of an hsynced file maps its whole tail again.
+        let Some(found) = locations::find_file(rows, file)?.filter(|it| it.row.hsync_client == 0)
+        else {
+            continue;
+        };
+        visit_extents(rows, (file, &found.row), &references, |block, _, extent| {
+            if pieces.len() < MAX_PIECES {
+                pieces.extend(Piece::new(file, extent, &references[&block]));
+            }
+        })?;
+    }
+    Ok(pieces)
+}
