@@ -31,11 +31,13 @@ pub enum ScmError {
     },
     /// The cluster is too small for the replication, even if all its datanodes run.
     #[error(
-        "replication {replication} needs more datanodes than the {known} of this cluster: add some, or use RATIS/ONE"
+        "replication {replication} needs {needed} datanodes, and this cluster has {known}: add some, or use a replication that needs fewer"
     )]
     TooFewDatanodes {
         /// The requested replication.
         replication: String,
+        /// The number of datanodes that it needs.
+        needed: usize,
         /// The number of datanodes that have ever registered.
         known: usize,
     },
@@ -54,7 +56,9 @@ pub enum ScmError {
         max_count: u64,
     },
     /// The replication type or factor is not supported.
-    #[error("replication {requested} is not supported: use RATIS/ONE or RATIS/THREE")]
+    #[error(
+        "replication {requested} is not supported: use RATIS/ONE, RATIS/THREE, or a scheme such as EC/rs-3-2-1024k"
+    )]
     Unsupported {
         /// The requested type and factor.
         requested: String,

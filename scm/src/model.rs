@@ -100,6 +100,11 @@ impl Model {
         self.pipelines.values()
     }
 
+    /// Returns the pipelines that are not striped. Datanodes know only these.
+    pub(crate) fn raft_pipelines(&self) -> impl Iterator<Item = &Arc<Pipeline>> {
+        self.pipelines().filter(|it| !it.is_striped())
+    }
+
     pub(crate) fn open_pipelines(&self, replication: Redundancy) -> &[PipelineId] {
         self.open_pipelines
             .get(&replication)

@@ -252,6 +252,7 @@ impl Scm {
             Some(
                 key @ (CommandKey::Replicate(container, _)
                 | CommandKey::Reconcile(container)
+                | CommandKey::Reconstruct(container)
                 | CommandKey::DeleteContainer(container)),
             ) => {
                 self.replication_queue.end(TaskEnd {

@@ -6,7 +6,8 @@ use ozone_common::ids::{ContainerId, DatanodeId, PipelineId};
 use ozone_model::Redundancy;
 use ozone_proto::epoch::OmRecord;
 use ozone_proto::hdds::{
-    BlockRanges, DatanodeDetailsProto, LifeCycleState, PipelineState, ReplicationType,
+    BlockRanges, DatanodeDetailsProto, EcReplicationConfig, LifeCycleState, PipelineState,
+    ReplicationType,
 };
 use ozone_proto::scm::{BalancerRun, DeletionSuspension};
 use ozone_security::secret_keys::SecretKey;
@@ -88,6 +89,8 @@ pub(crate) struct PipelineRow {
     pub(crate) suggested_leader: Vec<u8>,
     #[prost(uint64, tag = "8")]
     pub(crate) changed_ms: u64,
+    #[prost(message, optional, tag = "9")]
+    pub(crate) scheme: Option<EcReplicationConfig>,
 }
 
 /// Row of `containers`.
@@ -123,6 +126,8 @@ pub(crate) struct ContainerRow {
     pub(crate) condemned: Vec<Vec<u8>>,
     #[prost(bool, tag = "15")]
     pub(crate) emptied: bool,
+    #[prost(message, optional, tag = "16")]
+    pub(crate) scheme: Option<EcReplicationConfig>,
 }
 
 /// Row of `datanodes`.
@@ -396,6 +401,15 @@ impl Datanode {
     }
 }
 
+/// Parses the redundancy of a message without a type. Returns `None` if it is not supported.
+pub(crate) fn redundancy_from(
+    factor: i32,
+    scheme: Option<&EcReplicationConfig>,
+) -> Option<Redundancy> {
+    let kind = scheme.map_or(ReplicationType::Ratis, |_| ReplicationType::Ec);
+    Redundancy::from_config(kind.into(), factor, scheme)
+}
+
 pub(crate) fn uuid_bytes(id: impl Into<Uuid>) -> Vec<u8> {
     id.into().as_bytes().to_vec()
 }
@@ -423,7 +437,8 @@ impl Row for Pipeline {
         PipelineRow {
             version: ROW_VERSION,
             id: uuid_bytes(self.id),
-            replication_type: ReplicationType::Ratis as i32,
+            replication_type: self.replication.kind() as i32,
+            scheme: self.replication.ec_config(),
             factor: self.replication.factor() as i32,
             state: self.state as i32,
             members: self.members.iter().map(|m| uuid_bytes(*m)).collect(),
@@ -435,8 +450,12 @@ impl Row for Pipeline {
     fn from_message(row: PipelineRow) -> Result<Self, &'static str> {
         Ok(Self {
             id: uuid_from::<PipelineId>(&row.id).ok_or("id")?,
-            replication: Redundancy::from_proto(row.replication_type, row.factor)
-                .ok_or("replication")?,
+            replication: Redundancy::from_config(
+                row.replication_type,
+                row.factor,
+                row.scheme.as_ref(),
+            )
+            .ok_or("replication")?,
             state: PipelineState::try_from(row.state).map_err(|_| "state")?,
             members: uuids_from(&row.members).ok_or("members")?,
             suggested_leader: uuid_from(&row.suggested_leader),
@@ -459,7 +478,8 @@ impl Row for Container {
             id: self.id.get(),
             state: self.state as i32,
             pipeline: uuid_bytes(self.pipeline),
-            replication_type: ReplicationType::Ratis as i32,
+            replication_type: self.replication.kind() as i32,
+            scheme: self.replication.ec_config(),
             factor: self.replication.factor() as i32,
             owner: self.owner.clone(),
             used_bytes: self.used_bytes,
@@ -478,8 +498,12 @@ impl Row for Container {
             id: ContainerId(row.id),
             state: LifeCycleState::try_from(row.state).map_err(|_| "state")?,
             pipeline: uuid_from(&row.pipeline).ok_or("pipeline")?,
-            replication: Redundancy::from_proto(row.replication_type, row.factor)
-                .ok_or("replication")?,
+            replication: Redundancy::from_config(
+                row.replication_type,
+                row.factor,
+                row.scheme.as_ref(),
+            )
+            .ok_or("replication")?,
             owner: row.owner,
             used_bytes: row.used_bytes,
             blocks: row.blocks,

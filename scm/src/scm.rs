@@ -321,7 +321,8 @@ impl Scm {
         if !self.safemode.is_on() {
             return;
         }
-        let with_data: IdSet = {
+        let (mut replicated, mut striped) = (IdSet::default(), IdSet::default());
+        {
             let model = self.store.model();
             // After a loss of changes, a row may describe a container that was deleted long ago.
             let is_unchecked = model.suspension().is_some_and(|it| it.new_epoch);
@@ -330,9 +331,16 @@ impl Scm {
                 let may_be_gone = is_unchecked && model.predates_epoch(container.id);
                 closed && !may_be_gone && (container.blocks > 0 || container.used_bytes > 0)
             });
-            with_data.map(|container| container.id).collect()
-        };
-        self.safemode.track(with_data);
+            for container in with_data {
+                let kind = if container.is_striped() {
+                    &mut striped
+                } else {
+                    &mut replicated
+                };
+                kind.insert(container.id);
+            }
+        }
+        self.safemode.track(replicated, striped);
         // Some reports may have arrived already.
         for node in self.nodes.views() {
             let held: Vec<_> = self.replicas.containers_of(node.id).into_iter().collect();
@@ -347,7 +355,7 @@ impl Scm {
             let found = self.store.model().container(*id);
             found.is_none_or(|it| {
                 it.state != LifeCycleState::Closed
-                    || self.replicas.of(&it).len() >= it.replication.min_readable()
+                    || it.distinct(&self.replicas.of(&it)) >= it.replication.min_readable()
             })
         });
         self.safemode.seen(&awaited);

@@ -82,7 +82,7 @@ pub(super) enum Command {
         /// Container id.
         id: i64,
     },
-    /// Gives up a container that has lost all replicas. Its files stay unreadable, even if a disk returns.
+    /// Gives up a container that has lost all replicas, or too many units. Its files stay unreadable, even if a disk returns.
     ///
     /// If replicas remain and all lack the last commits, gives up only these commits.
     Abandon {
@@ -144,17 +144,14 @@ pub(super) async fn run(command: Command, admin: &Admin) -> Result<()> {
             ))
         }
         Command::Create { owner, replication } => {
-            let redundancy = replication.redundancy();
+            let redundancy = replication.redundancy()?;
             let new = call!(admin.create_container(CreateContainerRequest {
-                scheme: None,
+                scheme: redundancy.ec_config(),
                 factor: redundancy.factor().into(),
                 owner
             }))?;
             let id = new.container.as_ref().map_or(0, |it| it.container_id);
-            let line = format!(
-                "Container {id} is created with replication config RATIS/{}.",
-                redundancy.name()
-            );
+            let line = format!("Container {id} is created with replication config {redundancy}.");
             admin.print(info_json(&new), [line])
         }
     }
@@ -224,7 +221,7 @@ fn origin(replica: &ReplicaInfo) -> Option<&str> {
 fn info_json(info: &GetContainerResponse) -> Value {
     let replica = |replica: &ReplicaInfo| {
         let report = replica.replica.clone().unwrap_or_default();
-        json!({
+        let mut json = json!({
             "containerID": report.container_id,
             "state": replica_state(replica),
             "datanodeDetails": replica.datanode.as_ref().map(|node| NodeJson(node).details()),
@@ -232,7 +229,11 @@ fn info_json(info: &GetContainerResponse) -> Value {
             "sequenceId": report.bcsid,
             "keyCount": report.block_count,
             "bytesUsed": report.used_bytes,
-        })
+        });
+        if report.replica_index > 0 {
+            json["replicaIndex"] = report.replica_index.into();
+        }
+        json
     };
     let container = info.container.as_ref();
     json!({
@@ -251,12 +252,13 @@ fn info_text(info: &GetContainerResponse, verbose: bool) -> String {
         format!("{}/{}", node.uuid(), node.host_name)
     };
     let replica = |replica: &ReplicaInfo| {
-        let (state, sequence_id) = (
+        let (state, unit, sequence_id) = (
             replica_state(replica),
+            replica.replica.as_ref().map_or(0, |it| it.replica_index),
             replica.replica.as_ref().map_or(0, |it| it.bcsid),
         );
         format!(
-            "State: {state}; ReplicaIndex: 0; SequenceId: {sequence_id}; Origin: {}; Location: {}",
+            "State: {state}; ReplicaIndex: {unit}; SequenceId: {sequence_id}; Origin: {}; Location: {}",
             origin(replica).unwrap_or("unknown"),
             location(replica)
         )

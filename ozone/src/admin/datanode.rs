@@ -238,7 +238,11 @@ impl Node {
                 "Follower"
             };
             let (redundancy, state) = (Redundancy::of_pipeline(pipeline), pipeline_state(pipeline));
-            format!("{}/{redundancy}/RATIS/{state}/{role}", pipeline.id.text())
+            format!(
+                "{}/{redundancy}/{}/{state}/{role}",
+                pipeline.id.text(),
+                redundancy.kind().as_str_name()
+            )
         }));
         if self.pipelines.is_empty() {
             lines.push("No related pipelines or the node is not in Healthy state.".to_owned());

@@ -41,7 +41,7 @@ async fn check(stopping: Vec<String>, admin: &Admin) -> Result<ExitCode> {
     }))?;
     let is_ok = survey.blocking_containers.is_none() && survey.blocking_pipelines.is_empty();
     let (code, verdict, reasons) = if is_ok {
-        let reason = "Each affected container and pipeline keeps a majority of its replicas.";
+        let reason = "Each affected container and pipeline keeps a majority of its replicas, or a unit to spare.";
         (ExitCode::SUCCESS, "ok", vec![reason.to_owned()])
     } else {
         (ExitCode::FAILURE, "not ok", obstacles(&survey))
@@ -68,7 +68,7 @@ fn obstacles(survey: &Survey) -> Vec<String> {
             .map(|id| format!("#{id}"))
             .collect();
         format!(
-            "Containers that would lack a majority of their copies: {} ({}).",
+            "Containers that would lack a majority of their copies, or a unit to spare: {} ({}).",
             sample.count,
             ids.join(", ")
         )

@@ -75,10 +75,10 @@ pub(super) async fn run(command: Command, admin: &Admin) -> Result<()> {
             )
         }
         Command::Create(replication) => {
-            let factor = replication.redundancy().factor().into();
+            let redundancy = replication.redundancy()?;
             let new = call!(admin.create_pipeline(CreatePipelineRequest {
-                factor,
-                scheme: None
+                factor: redundancy.factor().into(),
+                scheme: redundancy.ec_config()
             }))?;
             admin.print(
                 pipeline_json(&new),

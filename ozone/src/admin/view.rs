@@ -12,9 +12,9 @@ use super::node_json::{NodeJson, id_json};
 #[derive(clap::Args)]
 pub(super) struct ReplicationArgs {
     /// Replication type.
-    #[arg(short = 't', long = "type", alias = "replication-type", ignore_case = true, value_parser = ["RATIS"])]
+    #[arg(short = 't', long = "type", alias = "replication-type", ignore_case = true, value_parser = ["RATIS", "EC"])]
     kind: Option<String>,
-    /// Number of replicas.
+    /// Number of replicas, or a scheme such as rs-3-2-1024k.
     #[arg(short, long, short_alias = 'f', aliases = ["factor", "filter-by-factor", "replication-factor"], ignore_case = true, value_parser = redundancy_parser())]
     replication: Option<Redundancy>,
 }
@@ -22,11 +22,20 @@ pub(super) struct ReplicationArgs {
 impl ReplicationArgs {
     pub(super) fn matches(&self, redundancy: Redundancy) -> bool {
         self.replication.is_none_or(|wanted| redundancy == wanted)
+            && self
+                .kind
+                .as_ref()
+                .is_none_or(|kind| kind.eq_ignore_ascii_case(redundancy.kind().as_str_name()))
     }
 
     /// Returns the redundancy of something new.
-    pub(super) fn redundancy(&self) -> Redundancy {
-        self.replication.unwrap_or(Redundancy::ONE)
+    pub(super) fn redundancy(&self) -> anyhow::Result<Redundancy> {
+        let redundancy = self.replication.unwrap_or(Redundancy::ONE);
+        anyhow::ensure!(
+            self.matches(redundancy),
+            "--type RATIS needs --replication ONE or THREE, and --type EC a scheme such as rs-3-2-1024k"
+        );
+        Ok(redundancy)
     }
 }
 
@@ -73,13 +82,23 @@ pub(super) fn has_member(pipeline: &Pipeline, node: &DatanodeDetailsProto) -> bo
         .any(|member| member.uuid == node.uuid)
 }
 
+/// Returns the name of each member with the number of its unit, or 0.
+fn numbered_members(pipeline: &Pipeline) -> impl Iterator<Item = (String, u32)> {
+    let units = pipeline
+        .member_replica_indexes
+        .iter()
+        .copied()
+        .chain(std::iter::repeat(0));
+    pipeline.members.iter().map(node_name).zip(units)
+}
+
 pub(super) fn pipeline_line(pipeline: &Pipeline) -> String {
-    let member = |node| format!(" {{{}, ReplicaIndex: 0}},", node_name(node));
+    let member = |(name, unit)| format!(" {{{name}, ReplicaIndex: {unit}}},");
     format!(
-        "Pipeline{{ Id: {}, Nodes: [{}], ReplicationConfig: RATIS/{}, State:{}, leaderId:{}, CreationTimestamp{}[Etc/UTC]}}",
+        "Pipeline{{ Id: {}, Nodes: [{}], ReplicationConfig: {}, State:{}, leaderId:{}, CreationTimestamp{}[Etc/UTC]}}",
         pipeline.id.text(),
-        pipeline.members.iter().map(member).collect::<String>(),
-        Redundancy::of_pipeline(pipeline).name(),
+        numbered_members(pipeline).map(member).collect::<String>(),
+        Redundancy::of_pipeline(pipeline),
         pipeline_state(pipeline),
         pipeline.leader_id(),
         Instant(pipeline.creation_time_stamp()),
@@ -94,7 +113,7 @@ pub(super) fn pipeline_json(pipeline: &Pipeline) -> Value {
     json!({
         "id": { "id": pipeline.id.text() },
         "replicationConfig": replication_json(Redundancy::of_pipeline(pipeline)),
-        "replicaIndexes": members.iter().map(|node| (node_name(node), 0)).collect::<Value>(),
+        "replicaIndexes": numbered_members(pipeline).collect::<Value>(),
         "nodesInOrder": nodes,
         "leaderId": pipeline.leader_id.as_deref().map(id_json),
         "creationTimestamp": changed,

@@ -35,7 +35,12 @@ impl Scm {
             ));
         }
         let replicas = self.replicas.of(&container);
-        if let Some(newest) = replicas.iter().max_by_key(|it| it.sequence_id) {
+        let is_readable = container.distinct(&replicas) >= container.replication.min_readable();
+        if let Some(newest) = replicas
+            .iter()
+            .max_by_key(|it| it.sequence_id)
+            .filter(|_| is_readable)
+        {
             if container.accepts_commits() || newest.sequence_id >= container.sequence_id {
                 return refusal(format!("datanode {} has a replica", newest.node));
             }

@@ -5,10 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ozone_common::ids::{DatanodeId, PipelineId};
-use ozone_model::Redundancy;
-use ozone_proto::hdds::{self, ReplicationType};
+use ozone_model::{Redundancy, UnitIndex};
+use ozone_proto::hdds::{self, EcReplicationConfig};
 use ozone_proto::scm as wire;
 
+use crate::block::allocate::BlockRequest;
 use crate::container::id_map::IdSet;
 use crate::container::replicas::Replica;
 use crate::container::{Container, LifeCycleState, id_from_wire, id_to_wire};
@@ -19,7 +20,7 @@ use crate::pipeline::create::Limits;
 use crate::pipeline::{Pipeline, PipelineState};
 use crate::replication::drain::{SAMPLE_SIZE, add_to_sample};
 use crate::replication::{ReplicationView, detailed_health_of, health_of};
-use crate::rows::{uuid_bytes, uuid_from};
+use crate::rows::{redundancy_from, uuid_bytes, uuid_from};
 use crate::scm::Scm;
 
 /// Maximum length of a container's owner, in bytes.
@@ -27,11 +28,9 @@ const MAX_OWNER: usize = 255;
 /// A heartbeat is overdue this long after it was due.
 const HEARTBEAT_GRACE: Duration = Duration::from_millis(1500);
 
-fn replication(factor: i32) -> Result<Redundancy, ScmError> {
-    Redundancy::from_proto(ReplicationType::Ratis.into(), factor).ok_or_else(|| {
-        ScmError::Unsupported {
-            requested: format!("factor {factor}"),
-        }
+fn replication(factor: i32, scheme: Option<&EcReplicationConfig>) -> Result<Redundancy, ScmError> {
+    redundancy_from(factor, scheme).ok_or_else(|| ScmError::Unsupported {
+        requested: format!("factor {factor}"),
     })
 }
 
@@ -71,7 +70,7 @@ impl Scm {
         info.health_state = Some(detailed_health_of(&view, watermark).to_owned());
         info.copies = view
             .has_data()
-            .then(|| view.complete(watermark).count() as u32);
+            .then(|| container.distinct(view.complete(watermark)) as u32);
         info
     }
 
@@ -102,6 +101,7 @@ impl Scm {
                 used_bytes: replica.used_bytes,
                 block_count: replica.blocks,
                 bcsid: replica.sequence_id,
+                replica_index: replica.unit.map_or(0, UnitIndex::get),
                 incomplete_blocks: replica.incomplete_blocks,
                 first_incomplete_bcsid: replica.first_incomplete_bcsid,
                 ..Default::default()
@@ -175,7 +175,13 @@ impl Scm {
                 "the owner has over {MAX_OWNER} bytes"
             )));
         }
-        let replication = replication(request.factor)?;
+        let replication = replication(request.factor, request.scheme.as_ref())?;
+        if replication.scheme().is_some() {
+            let (_, id) = self
+                .add_pipeline_for(&BlockRequest::without_blocks(replication, &request.owner))
+                .await?;
+            return self.describe_container(id_to_wire(id));
+        }
         let pipeline = self.open_pipelines(replication).pop().ok_or_else(|| {
             ScmError::Refused(format!(
                 "no {replication} pipeline is open: see `ozone admin pipeline list`"
@@ -193,10 +199,11 @@ impl Scm {
                 now <= at + Duration::from_millis(report.heartbeat_interval_ms) + HEARTBEAT_GRACE
             });
             let report = self.reports.report(pipeline.id, *member);
-            is_heard && report.is_some_and(|report| report.leader == leader)
+            is_heard
+                && (pipeline.is_striped() || report.is_some_and(|report| report.leader == leader))
         };
         let works = pipeline.is_alive()
-            && leader.is_some()
+            && (leader.is_some() || pipeline.is_striped())
             && self.reports.close_request(pipeline).is_none();
         hdds::Pipeline {
             healthy: Some(works && pipeline.members.iter().all(follows)),
@@ -205,8 +212,20 @@ impl Scm {
     }
 
     /// Creates a pipeline that the coordinator has not: within the limits, it creates all but the optional single ones.
-    pub(crate) async fn create_pipeline(&self, factor: i32) -> Result<hdds::Pipeline, ScmError> {
-        let replication = replication(factor)?;
+    pub(crate) async fn create_pipeline(
+        &self,
+        request: &wire::CreatePipelineRequest,
+    ) -> Result<hdds::Pipeline, ScmError> {
+        let replication = replication(request.factor, request.scheme.as_ref())?;
+        if replication.scheme().is_some() {
+            if let Some(reason) = self.safe_mode_reason() {
+                return Err(ScmError::SafeMode { reason });
+            }
+            let (pipeline, _) = self
+                .add_pipeline_for(&BlockRequest::without_blocks(replication, "OZONE"))
+                .await?;
+            return Ok(self.describe_pipeline(&pipeline));
+        }
         let mut possible = self
             .plan_pipelines(
                 &self.pipeline_candidates(|_| false),
@@ -222,7 +241,7 @@ impl Scm {
             ))
         };
         let add = possible
-            .find(|add| add.factor == factor)
+            .find(|add| add.factor == request.factor)
             .ok_or_else(refusal)?;
         let id = uuid_from(&add.id);
         self.log.propose(Command::AddPipeline(add)).await?;

@@ -11,7 +11,7 @@ use crate::error::ScmError;
 use crate::node::identity::is_replaced;
 use crate::node::{Absence, Health, NodeView, OperationalState, is_maintenance};
 use crate::ops::{Command, SetOperationalState};
-use crate::replication::MAINTENANCE_MINIMUM;
+use crate::replication::min_in_service;
 use crate::rows::uuid_bytes;
 use crate::scm::Scm;
 
@@ -153,14 +153,16 @@ impl Scm {
                     && (container.state == LifeCycleState::Open
                         || self.replicas.of(container).iter().any(|it| it.node == *id))
             };
-            if container.replication.nodes() > needed && leaving.iter().any(is_held) {
-                needed = container.replication.nodes();
+            let wanted = if is_maintenance(state) {
+                min_in_service(container.replication)
+            } else {
+                container.replication.nodes()
+            };
+            if wanted > needed && leaving.iter().any(is_held) {
+                needed = wanted;
             }
         })
         .await;
-        if is_maintenance(state) {
-            needed = needed.min(MAINTENANCE_MINIMUM);
-        }
         match nodes.iter().filter(|node| node.is_writable()).count() {
             remaining if remaining < needed => Err(ScmError::Refused(format!(
                 "Insufficient nodes: {remaining} healthy datanodes would stay in service, and {needed} are required. \

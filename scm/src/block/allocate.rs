@@ -22,7 +22,7 @@ use crate::scm::Scm;
 /// Maximum number of blocks per request.
 pub(crate) const MAX_BLOCKS_PER_REQUEST: u64 = 10_000;
 /// How long a request waits for a pipeline to open. Exceeds the time that a new pipeline waits for its third member.
-const PIPELINE_WAIT_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const PIPELINE_WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// For this long after its start, SCM expects the datanodes of a new cluster to join.
 const JOIN_PERIOD: Duration = Duration::from_secs(60);
 /// Once a pipeline has this multiple of its target number of open containers, exclude lists no longer cause new
@@ -38,6 +38,22 @@ pub(crate) struct BlockRequest {
     /// The requesting service.
     pub(crate) owner: String,
     pub(crate) excluded: ExcludeList,
+    /// The blocks are replicated, and their writer needs all members.
+    pub(crate) is_staged: bool,
+}
+
+impl BlockRequest {
+    /// Describes an administrator's request for a pipeline.
+    pub(crate) fn without_blocks(replication: Redundancy, owner: &str) -> Self {
+        Self {
+            size: 0,
+            count: 0,
+            replication,
+            owner: owner.to_owned(),
+            excluded: ExcludeList::default(),
+            is_staged: false,
+        }
+    }
 }
 
 #[derive(Debug, Clone)]
@@ -52,6 +68,8 @@ pub(crate) struct Allocator {
     /// Round-robin counter over pipelines and containers. It counts requests, not blocks: a short-lived client uses only
     /// the first block of its batch, and batches of equal size would all begin in the same container.
     turn: AtomicUsize,
+    /// Serializes the creation of pipelines on demand.
+    pub(super) pipeline_creation: Arc<tokio::sync::Mutex<()>>,
     /// Serializes container creation per pipeline.
     creation_locks: Mutex<HashMap<PipelineId, Weak<tokio::sync::Mutex<()>>>>,
     /// The time of the last allocation in each open container, in ms since the epoch.
@@ -115,7 +133,7 @@ impl Scm {
                     self.store
                         .model()
                         .pipeline(pipeline.id)
-                        .is_some_and(|it| it.is_open())
+                        .is_some_and(|it| it.is_open() && !it.is_striped())
                 };
                 if container.is_ok() || is_open() {
                     break (pipeline, container?);
@@ -134,7 +152,14 @@ impl Scm {
     }
 
     /// Returns at least one writable pipeline. Waits for a pipeline to open if enough datanodes are healthy.
-    async fn candidates(&self, request: &BlockRequest) -> Result<Vec<Arc<Pipeline>>, ScmError> {
+    async fn candidates(
+        self: &Arc<Self>,
+        request: &BlockRequest,
+    ) -> Result<Vec<Arc<Pipeline>>, ScmError> {
+        if request.is_staged || request.replication.scheme().is_some() {
+            let whole = self.whole_pipelines(request).await?;
+            return Ok(choose::by_free_space(whole, |it| self.free_space(it)));
+        }
         let mut passes = self.work_queue.watch();
         let deadline = self.clock.monotonic() + PIPELINE_WAIT_TIMEOUT;
         loop {
@@ -147,24 +172,31 @@ impl Scm {
             }
             let left = deadline.saturating_sub(self.clock.monotonic());
             let usable = self.writable_nodes().len();
-            let needed = request.replication.nodes();
-            let known = self.store.model().datanodes().take(needed).count();
-            if known.max(usable) < needed
-                && self.nodes.uptime(self.clock.monotonic()) >= JOIN_PERIOD
-            {
-                let replication = request.replication.to_string();
-                return Err(ScmError::TooFewDatanodes { replication, known });
-            }
-            if usable < needed || left.is_zero() {
-                return Err(ScmError::NoPipeline {
-                    replication: request.replication.to_string(),
-                    reason: format!("{usable} healthy datanodes, {needed} are needed"),
-                });
+            if usable < request.replication.nodes() || left.is_zero() {
+                return Err(self.shortage(request.replication, usable));
             }
             tokio::select! {
                 changed = passes.changed() => changed.map_err(|_| ScmError::ShuttingDown)?,
                 () = self.clock.sleep(left) => {}
             }
+        }
+    }
+
+    /// Explains why `usable` datanodes give no pipeline.
+    pub(super) fn shortage(&self, replication: Redundancy, usable: usize) -> ScmError {
+        let (needed, replication) = (replication.nodes(), replication.to_string());
+        let known = self.store.model().datanodes().take(needed).count();
+        if known.max(usable) < needed && self.nodes.uptime(self.clock.monotonic()) >= JOIN_PERIOD {
+            return ScmError::TooFewDatanodes {
+                replication,
+                needed,
+                known,
+            };
+        }
+        let reason = format!("{usable} healthy datanodes, {needed} are needed");
+        ScmError::NoPipeline {
+            replication,
+            reason,
         }
     }
 
@@ -226,6 +258,11 @@ impl Scm {
         turn: usize,
         request: &BlockRequest,
     ) -> Result<ContainerId, ScmError> {
+        if pipeline.is_striped() {
+            let only = self.striped_container(pipeline).map(|it| it.id);
+            return only
+                .ok_or_else(|| ScmError::Refused(format!("pipeline {} is closing", pipeline.id)));
+        }
         let target_count = self.target_container_count(pipeline);
         let choose = || self.choose_container(pipeline.id, (turn, target_count), request);
         let (count, found) = choose();
@@ -291,7 +328,7 @@ impl Scm {
         });
     }
 
-    fn forget_use_of_closed_containers(&self) {
+    pub(super) fn forget_use_of_closed_containers(&self) {
         let model = self.store.model();
         let is_open = |id| {
             model

@@ -33,7 +33,7 @@ impl ExcludeList {
         }
     }
 
-    fn allows(&self, pipeline: &Pipeline) -> bool {
+    pub(super) fn allows(&self, pipeline: &Pipeline) -> bool {
         !self.pipelines.contains(&pipeline.id)
             && !pipeline
                 .members

@@ -14,8 +14,11 @@ pub(crate) mod transition;
 
 use ozone_common::ids::{ContainerId, DatanodeId, PipelineId};
 use ozone_model::Redundancy;
+use ozone_proto::hdds;
 pub(crate) use ozone_proto::hdds::LifeCycleState;
-use ozone_proto::hdds::{self, ReplicationType};
+
+/// The owner of an adopted container: datanodes do not know the service for which it was created.
+pub(crate) const ADOPTED: &str = "adopted";
 
 /// The replicated record of a container. Sizes and counts date from the last state change; reports have current values.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -65,7 +68,32 @@ impl Container {
 
     /// Whether it accepts commits, and none is on record.
     pub(crate) fn awaits_first_commit(&self) -> bool {
-        self.accepts_commits() && self.sequence_id == 0
+        self.accepts_commits() && self.sequence_id == 0 && !(self.is_striped() && self.blocks > 0)
+    }
+
+    pub(crate) fn is_striped(&self) -> bool {
+        self.replication.scheme().is_some()
+    }
+
+    /// Whether `members` are in the order of the pipeline, and thus of the units.
+    pub(crate) fn has_ordered_members(&self) -> bool {
+        self.owner != ADOPTED
+    }
+
+    /// Counts replicas, or the different units of a striped container.
+    pub(crate) fn distinct<'r>(
+        &self,
+        replicas: impl IntoIterator<Item = &'r replicas::Replica>,
+    ) -> usize {
+        let Some(scheme) = self.replication.scheme() else {
+            return replicas.into_iter().count();
+        };
+        let units = replicas
+            .into_iter()
+            .filter_map(|it| scheme.index(it.unit?.get()));
+        units
+            .fold(0_u32, |set, unit| set | (1 << unit.position()))
+            .count_ones() as usize
     }
 
     /// Converts to Apache Ozone's message.
@@ -82,7 +110,8 @@ impl Container {
                 .ok()
                 .filter(|_| self.state != LifeCycleState::Open),
             replication_factor: Some(self.replication.factor() as i32),
-            replication_type: ReplicationType::Ratis as i32,
+            replication_type: self.replication.kind() as i32,
+            ec_replication_config: self.replication.ec_config(),
             ..Default::default()
         }
     }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeSet, HashMap};
 
 use ozone_common::ids::{ContainerId, DatanodeId, PipelineId};
+use ozone_model::{Scheme, UnitIndex};
 use ozone_proto::scm::{ContainerReplica, ReplicaState};
 
 use super::replica_table::ReplicaTable;
@@ -34,6 +35,9 @@ pub(crate) struct Replica {
     pub(crate) pipeline: Option<PipelineId>,
     /// Whether its datanode wrote it as a member of that pipeline.
     pub(crate) original: bool,
+    /// `None` unless the container is striped, and for a unit that has lost its descriptor.
+    pub(crate) unit: Option<UnitIndex>,
+    pub(crate) scheme: Option<Scheme>,
 }
 
 impl Replica {
@@ -237,6 +241,8 @@ fn parse(node: DatanodeId, entry: &ContainerReplica) -> Option<Replica> {
         first_incomplete_bcsid: entry.first_incomplete_bcsid,
         pipeline: entry.pipeline_id.parse().ok(),
         original: entry.original,
+        unit: UnitIndex::new(entry.replica_index),
+        scheme: entry.scheme.as_ref().and_then(Scheme::from_config),
     })
 }
 

@@ -66,10 +66,12 @@ impl Coordinator {
         let found = self.scm.store.model().container(id);
         let container = found.filter(|it| it.awaits_first_commit())?;
         let replicas = self.scm.replicas.of(&container);
-        let commits = replicas.iter().map(|replica| replica.sequence_id);
+        let written = replicas
+            .iter()
+            .filter(|it| it.sequence_id > 0 || (container.is_striped() && it.blocks > 0));
         Some(Command::RecordCommit(RecordCommit {
             container: id.get(),
-            sequence_id: commits.filter(|id| *id > 0).min()?,
+            sequence_id: written.map(|it| it.sequence_id).min()?,
         }))
     }
 
@@ -177,6 +179,9 @@ impl Coordinator {
     }
 
     fn pipeline_status(&self, container: &Container, now: Duration) -> PipelineStatus {
+        if container.is_striped() {
+            return self.striped_status(container);
+        }
         let pipeline = self.scm.store.model().pipeline(container.pipeline).cloned();
         // A pipeline that still has closing containers is removed only when a member is dead.
         let Some(pipeline) = pipeline else {

@@ -11,6 +11,7 @@ mod pipelines;
 mod renewal;
 mod replacement;
 mod rotation;
+mod striped;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -45,6 +45,7 @@ impl Coordinator {
             .plan_pipelines(&candidates, self.scm.settings.pipelines);
         let planned = planned.into_iter().map(Command::AddPipeline).collect();
         changed += self.propose_all(planned).await?;
+        changed += self.propose_all(self.striped_transitions(now)).await?;
         Ok(changed > 0)
     }
 
@@ -96,7 +97,7 @@ impl Coordinator {
     }
 
     pub(super) fn pipelines(&self) -> Vec<Arc<Pipeline>> {
-        self.scm.store.model().pipelines().cloned().collect()
+        self.scm.store.model().raft_pipelines().cloned().collect()
     }
 
     fn pipeline_transitions(&self, candidates: &Candidates, now: Duration) -> Vec<Command> {
@@ -251,6 +252,7 @@ impl Scm {
             members: new.members.iter().map(|m| uuid_bytes(*m)).collect(),
             suggested_leader: uuid_bytes(new.leader),
             at_ms: self.clock.wall_ms(),
+            ..AddPipeline::default()
         }
     }
 
@@ -262,7 +264,7 @@ impl Scm {
     ) -> Vec<AddPipeline> {
         let model = self.store.model();
         let alive = model
-            .pipelines()
+            .raft_pipelines()
             .map(AsRef::as_ref)
             .filter(|p: &&Pipeline| p.is_alive());
         plan(candidates, alive, limits)

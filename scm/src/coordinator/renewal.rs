@@ -60,6 +60,7 @@ impl Coordinator {
                     members: pipeline.members.iter().map(|id| uuid_bytes(*id)).collect(),
                     suggested_leader: leader.map(|id| uuid_bytes(*id)).unwrap_or_default(),
                     at_ms,
+                    ..AddPipeline::default()
                 }));
             }
         }

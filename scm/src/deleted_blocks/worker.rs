@@ -207,13 +207,14 @@ impl BlockDeletion {
         // The replacement of a replica may have been copied before the deletion, so it must execute the deletion too.
         let moved_from = self.scm.moves.lock().get(&id).map(|planned| planned.source);
         let model = self.scm.store.model();
-        let is_replaced = |node: &&DatanodeId| {
-            let state = model.datanode(**node).map(|node| node.state());
-            moved_from == Some(**node) || state.is_some_and(is_decommission)
+        let is_replaced = |node: DatanodeId| {
+            let state = model.datanode(node).map(|node| node.state());
+            moved_from == Some(node) || state.is_some_and(is_decommission)
         };
         let nodes: BTreeSet<_> = replicas.iter().map(|replica| replica.node).collect();
+        let lasting = container.distinct(replicas.iter().filter(|it| !is_replaced(it.node)));
         Some(Holders {
-            needed: container.replication.nodes() + nodes.iter().filter(is_replaced).count(),
+            needed: container.replication.nodes() + nodes.len() - lasting,
             nodes,
         })
     }

@@ -53,16 +53,19 @@ impl Scm {
         // A container may have gained replicas since it was written.
         let is_replicated = replicas.len() >= Redundancy::THREE.nodes()
             || replicas.iter().filter(|it| it.original).count() > 1;
-        let replication = is_replicated
-            .then_some(Redundancy::THREE)
+        let scheme = replicas.iter().find_map(|it| it.scheme);
+        let replication = scheme
+            .map(Redundancy::ErasureCoded)
+            .or(is_replicated.then_some(Redundancy::THREE))
             .or_else(|| pipeline.and_then(replication_of))
             .or_else(|| known.map(|row| row.replication))
             .or_else(|| Some(model.pipeline(pipeline?)?.replication))
-            .unwrap_or(self.settings.default_replication);
+            .unwrap_or(self.settings.default_replication.staged());
         Some(Command::AdoptContainer(AdoptContainer {
             id: id.get(),
             pipeline: uuid_bytes(pipeline.unwrap_or(PipelineId(Uuid::nil()))),
             factor: replication.factor() as i32,
+            scheme: replication.ec_config(),
             members: holders(true),
             copies: holders(false),
             blocks: replicas.iter().map(|it| it.blocks).max().unwrap_or(0),

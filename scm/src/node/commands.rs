@@ -26,6 +26,8 @@ pub(crate) enum CommandKey {
     Replicate(ContainerId, DatanodeId),
     Reconcile(ContainerId),
     DrainDisk,
+    CreateUnit(ContainerId),
+    Reconstruct(ContainerId),
     /// Holds a unique batch number.
     DeleteBlocks(u64),
 }

@@ -6,6 +6,7 @@ use ozone_proto::hdds::LifeCycleState;
 use super::{Op, Outcome, Refusal, sequence};
 use crate::container::Container;
 use crate::model::{Change, QueueError, View};
+use crate::pipeline::Pipeline;
 use crate::rows::{ROW_VERSION, SequenceRow, uuid_from, uuids_from};
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -30,6 +31,9 @@ impl Op for AddContainer {
         let id: PipelineId = uuid_from(&self.pipeline).ok_or(Refusal::Malformed("pipeline id"))?;
         uuids_from::<DatanodeId>(&self.members).ok_or(Refusal::Malformed("member id"))?;
         match view.model.pipeline(id) {
+            Some(pipeline) if pipeline.is_striped() => {
+                Err(Refusal::bad_state("pipeline", id, "striped"))
+            }
             Some(pipeline) if pipeline.is_open() => Ok(()),
             Some(pipeline) => {
                 let state = pipeline.state.as_str_name();
@@ -41,9 +45,19 @@ impl Op for AddContainer {
 
     fn apply(&self, view: View<'_>, out: &mut Vec<Change>) -> Result<Outcome, QueueError> {
         let found = uuid_from::<PipelineId>(&self.pipeline).and_then(|id| view.model.pipeline(id));
-        let Some(pipeline) = found else {
-            return Ok(Outcome::First(0));
-        };
+        Ok(found.map_or(Outcome::First(0), |pipeline| {
+            self.add_to(pipeline, view, out)
+        }))
+    }
+}
+
+impl AddContainer {
+    pub(super) fn add_to(
+        &self,
+        pipeline: &Pipeline,
+        view: View<'_>,
+        out: &mut Vec<Change>,
+    ) -> Outcome {
         let id = view.model.last_of(sequence::CONTAINER_ID) + 1;
         let counter = SequenceRow {
             version: ROW_VERSION,
@@ -65,7 +79,7 @@ impl Op for AddContainer {
             condemned: Vec::new(),
             emptied: false,
         }));
-        Ok(Outcome::First(id))
+        Outcome::First(id)
     }
 }
 

@@ -1,15 +1,15 @@
-//! Adds a pipeline in the ALLOCATED state.
+//! Adds a pipeline in the ALLOCATED state. A striped one gets its only container at once.
 
 use std::collections::BTreeSet;
 
 use ozone_common::ids::DatanodeId;
 use ozone_model::Redundancy;
-use ozone_proto::hdds::{PipelineState, ReplicationType};
+use ozone_proto::hdds::{EcReplicationConfig, PipelineState};
 
-use super::{Op, Outcome, Refusal};
+use super::{AddContainer, Op, Outcome, Refusal};
 use crate::model::{Change, QueueError, View};
 use crate::pipeline::Pipeline;
-use crate::rows::{uuid_from, uuids_from};
+use crate::rows::{redundancy_from, uuid_from, uuids_from};
 
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct AddPipeline {
@@ -23,12 +23,17 @@ pub(crate) struct AddPipeline {
     pub(crate) suggested_leader: Vec<u8>,
     #[prost(uint64, tag = "5")]
     pub(crate) at_ms: u64,
+    #[prost(message, optional, tag = "6")]
+    pub(crate) scheme: Option<EcReplicationConfig>,
+    /// The owner of a striped pipeline's container.
+    #[prost(string, tag = "7")]
+    pub(crate) owner: String,
 }
 
 impl AddPipeline {
     fn pipeline(&self) -> Option<Pipeline> {
         let members: Vec<DatanodeId> = uuids_from(&self.members)?;
-        let replication = Redundancy::from_proto(ReplicationType::Ratis as i32, self.factor)?;
+        let replication = redundancy_from(self.factor, self.scheme.as_ref())?;
         let distinct = members.iter().collect::<BTreeSet<_>>().len();
         if distinct != replication.nodes() || members.len() != distinct {
             return None;
@@ -84,8 +89,17 @@ impl Op for AddPipeline {
         }
     }
 
-    fn apply(&self, _: View<'_>, out: &mut Vec<Change>) -> Result<Outcome, QueueError> {
+    fn apply(&self, view: View<'_>, out: &mut Vec<Change>) -> Result<Outcome, QueueError> {
         out.extend(self.pipeline().map(Change::Pipeline));
+        if let Some(pipeline) = self.pipeline().filter(Pipeline::is_striped) {
+            let container = AddContainer {
+                pipeline: self.id.clone(),
+                owner: self.owner.clone(),
+                at_ms: self.at_ms,
+                members: self.members.clone(),
+            };
+            return Ok(container.add_to(&pipeline, view, out));
+        }
         Ok(Outcome::Done)
     }
 }

@@ -1,16 +1,12 @@
 //! Records a container of an earlier epoch, or further holders of it, from the reports of datanodes.
 
 use ozone_common::ids::{ContainerId, DatanodeId, PipelineId};
-use ozone_model::Redundancy;
-use ozone_proto::hdds::{LifeCycleState, ReplicationType};
+use ozone_proto::hdds::{EcReplicationConfig, LifeCycleState};
 
 use super::{Op, Outcome, Refusal};
-use crate::container::Container;
+use crate::container::{ADOPTED, Container};
 use crate::model::{Change, Model, QueueError, View};
-use crate::rows::{uuid_from, uuids_from};
-
-/// Datanodes do not know the service for which a container was created.
-const OWNER: &str = "adopted";
+use crate::rows::{redundancy_from, uuid_from, uuids_from};
 
 /// A new row is CLOSING, and the usual transitions take it to the state of its replicas.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -30,13 +26,15 @@ pub(crate) struct AdoptContainer {
     pub(crate) blocks: u64,
     #[prost(uint64, tag = "7")]
     pub(crate) at_ms: u64,
+    #[prost(message, optional, tag = "8")]
+    pub(crate) scheme: Option<EcReplicationConfig>,
 }
 
 impl AdoptContainer {
     /// Returns the resulting row, or `None` if the command is malformed.
     fn row(&self, model: &Model) -> Option<Container> {
         let id = ContainerId(self.id);
-        let replication = Redundancy::from_proto(ReplicationType::Ratis as i32, self.factor)?;
+        let replication = redundancy_from(self.factor, self.scheme.as_ref())?;
         let mut row = match model.container(id) {
             Some(known) => known.as_ref().clone(),
             None => Container {
@@ -44,7 +42,7 @@ impl AdoptContainer {
                 state: LifeCycleState::Closing,
                 pipeline: uuid_from::<PipelineId>(&self.pipeline)?,
                 replication,
-                owner: OWNER.to_owned(),
+                owner: ADOPTED.to_owned(),
                 used_bytes: 0,
                 blocks: self.blocks,
                 sequence_id: 0,

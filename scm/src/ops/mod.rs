@@ -228,6 +228,12 @@ impl Command {
     /// Returns the version that a member's software needs to apply the command.
     pub(crate) fn version(&self) -> u32 {
         match self {
+            Self::AddPipeline(AddPipeline {
+                scheme: Some(_), ..
+            })
+            | Self::AdoptContainer(AdoptContainer {
+                scheme: Some(_), ..
+            }) => ERASURE_VERSION,
             Self::WitnessOm(_) => EPOCH_VERSION,
             Self::SetSafeMode(_) => 3,
             Self::SuspendDeletion(_) => SuspendDeletion::VERSION,

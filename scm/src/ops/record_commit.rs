@@ -6,7 +6,7 @@ use super::{Op, Outcome, Refusal};
 use crate::container::Container;
 use crate::model::{Change, QueueError, View};
 
-/// Has no effect on a container that is closed or has a sequence id.
+/// Has no effect on a container that is closed or has a commit on record. A striped one records a block instead.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct RecordCommit {
     #[prost(uint64, tag = "1")]
@@ -32,6 +32,7 @@ impl Op for RecordCommit {
         if let Some(container) = found.filter(|it| it.awaits_first_commit()) {
             out.push(Change::Container(Container {
                 sequence_id: self.sequence_id,
+                blocks: container.blocks.max(container.is_striped().into()),
                 ..container.as_ref().clone()
             }));
         }

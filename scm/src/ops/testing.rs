@@ -123,5 +123,6 @@ pub(crate) fn add_pipeline(id: u128, members: &[u128]) -> AddPipeline {
         members: members.iter().map(|m| uuid_bytes(node_id(*m))).collect(),
         suggested_leader: uuid_bytes(node_id(members[0])),
         at_ms: 1,
+        ..AddPipeline::default()
     }
 }

@@ -35,6 +35,11 @@ impl Pipeline {
         self.state != PipelineState::PipelineClosed
     }
 
+    /// Whether its members store units, in their order, and have no Raft group.
+    pub(crate) fn is_striped(&self) -> bool {
+        self.replication.scheme().is_some()
+    }
+
     pub(crate) fn is_open(&self) -> bool {
         self.state == PipelineState::PipelineOpen
     }

@@ -1,7 +1,7 @@
 //! Conversions between pipelines and their protobuf messages.
 
 use ozone_common::ids::{DatanodeId, PipelineId};
-use ozone_proto::hdds::{self, DatanodeDetailsProto, ReplicationType};
+use ozone_proto::hdds::{self, DatanodeDetailsProto};
 
 use super::Pipeline;
 
@@ -33,25 +33,28 @@ pub(crate) fn to_proto(
     leader: Option<DatanodeId>,
     details: impl Fn(DatanodeId) -> Option<DatanodeDetailsProto>,
 ) -> hdds::Pipeline {
-    let members: Vec<_> = pipeline
-        .members
-        .iter()
-        .filter_map(|id| details(*id))
-        .collect();
+    let numbered = pipeline.members.iter().zip(1..);
+    let (members, units): (Vec<_>, Vec<u32>) = numbered
+        .filter_map(|(id, unit)| Some((details(*id)?, unit)))
+        .unzip();
     hdds::Pipeline {
         member_orders: (0..).take(members.len()).collect(),
         members,
         healthy: None,
         staged_for: None,
         state: Some(pipeline.state as i32),
-        r#type: Some(ReplicationType::Ratis as i32),
+        r#type: Some(pipeline.replication.kind() as i32),
         factor: Some(pipeline.replication.factor() as i32),
         id: pipeline_id(pipeline.id),
         leader_id: leader.map(|id| id.to_string()),
         creation_time_stamp: Some(pipeline.changed_ms),
         suggested_leader_id: pipeline.suggested_leader.map(|id| uuid_halves(id.uuid())),
-        member_replica_indexes: Vec::new(),
-        ec_replication_config: None,
+        member_replica_indexes: if pipeline.is_striped() {
+            units
+        } else {
+            Vec::new()
+        },
+        ec_replication_config: pipeline.replication.ec_config(),
         leader_id128: leader.map(|id| uuid_halves(id.uuid())),
     }
 }

@@ -68,7 +68,7 @@ impl Drain {
                 return;
             }
             LifeCycleState::Closing if self.held.is_none() && view.is_unwritten() => return,
-            LifeCycleState::Closed if !is_changing && view.suffices(view.safe().count()) => return,
+            LifeCycleState::Closed if !is_changing && view.suffices(view.safe()) => return,
             LifeCycleState::Closed => &mut self.progress.under_replicated,
             LifeCycleState::QuasiClosed if view.is_stuck() && view.has_enough_quasi_closed() => {
                 return;
@@ -89,7 +89,8 @@ fn is_spared(pipeline: &Pipeline, node: DatanodeId, nodes: &[NodeView]) -> bool 
         .iter()
         .filter(|id| is(**id, NodeView::is_writable));
     let writable = nodes.iter().filter(|node| node.is_writable());
-    is(node, |node| is_maintenance(node.state))
+    !pipeline.is_striped()
+        && is(node, |node| is_maintenance(node.state))
         && others.count() >= pipeline.replication.quorum()
         && writable.count() < pipeline.replication.nodes()
 }

@@ -1,6 +1,6 @@
 //! The health of a container, in the terms of Apache Ozone's container report.
 //!
-//! Two of Ozone's states cannot occur. `MISSING_UNDER_REPLICATED` needs erasure coding,
+//! Two of Ozone's states cannot occur. A `MISSING_UNDER_REPLICATED` container counts as `MISSING`,
 //! and no container is `OPEN_WITHOUT_PIPELINE`, because the command that closes a pipeline also closes its containers.
 
 use std::cmp::Ordering;
@@ -48,17 +48,17 @@ pub(crate) fn health_of(view: &ReplicationView<'_>, watermark: u64) -> &'static 
         replicas,
         ..
     } = view;
-    let has_data = view.has_data();
+    let (has_data, readable) = (view.has_data(), container.replication.min_readable());
     let is_short = || {
         let staying = view
             .complete(watermark)
             .filter(|it| view.in_service(it.node));
         has_data
-            && view.complete(watermark).count() < container.replication.nodes()
-            && !view.suffices(staying.count())
+            && view.distinct(view.complete(watermark)) < container.replication.nodes()
+            && !view.suffices(staying)
     };
     match container.state {
-        _ if has_data && replicas.is_empty() => "MISSING",
+        _ if has_data && view.distinct(replicas.iter()) < readable => "MISSING",
         LifeCycleState::Open
             if replicas
                 .iter()
@@ -71,7 +71,7 @@ pub(crate) fn health_of(view: &ReplicationView<'_>, watermark: u64) -> &'static 
         {
             "EMPTY"
         }
-        _ if has_data && replicas.iter().all(is_damaged) => "UNHEALTHY",
+        _ if has_data && view.distinct(view.complete(0)) < readable => "UNHEALTHY",
         LifeCycleState::QuasiClosed if view.is_stuck() => "QUASI_CLOSED_STUCK",
         LifeCycleState::Closed if view.is_under_replicated() => "UNDER_REPLICATED",
         LifeCycleState::Closed if view.safe().count() > container.replication.nodes() => {

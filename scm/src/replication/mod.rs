@@ -10,7 +10,9 @@
 //! because a quorum of its members is dead or has lost its replicas, is copied in the quasi-closed state.
 //!
 //! A replica on a datanode that is being decommissioned serves as a source, but does not count. One in maintenance
-//! counts, even while its datanode is down, as long as [`MAINTENANCE_MINIMUM`] others are in service.
+//! counts, even while its datanode is down, as long as [`min_in_service`] others are in service.
+//!
+//! The replicas of a striped container are its units, which cannot stand in for one another ([`units`]).
 
 mod backlog;
 pub(crate) mod drain;
@@ -20,12 +22,14 @@ mod queue;
 mod repair;
 mod settled;
 mod task;
+mod units;
 mod worker;
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use ozone_common::ids::DatanodeId;
+use ozone_model::Redundancy;
 use ozone_proto::hdds::LifeCycleState;
 use ozone_proto::scm::ReplicaState;
 
@@ -41,8 +45,10 @@ pub(crate) use settled::SettledIndex;
 pub(crate) use task::ReplicationTask;
 pub(crate) use worker::{NAME, Replicator};
 
-/// Replicas that stay in service during a maintenance; the default of Apache Ozone.
-pub(crate) const MAINTENANCE_MINIMUM: usize = 2;
+/// Returns how many replicas or units stay in service during a maintenance: one to spare, as in Apache Ozone.
+pub(crate) fn min_in_service(redundancy: Redundancy) -> usize {
+    redundancy.nodes().min(redundancy.min_readable() + 1)
+}
 
 /// The load of a datanode that has recently failed a task for the container.
 const FAILED: usize = usize::MAX;
@@ -111,26 +117,43 @@ impl ReplicationView<'_> {
         self.lasting().filter(|replica| self.writable(replica.node))
     }
 
-    /// Whether `in_service` replicas and those in maintenance are enough. A datanode that is down reports nothing, so
-    /// it is assumed to have the replica that it was once given.
-    fn suffices(&self, in_service: usize) -> bool {
-        let wanted = self.container.replication.nodes();
-        let has_replica = |node: &&NodeView| {
-            let is_down = !node.registered || node.health == Health::Dead;
-            is_maintenance(node.state)
-                && !self.is_condemned(node.id)
-                && (is_down || self.good().any(|r| r.node == node.id))
+    /// Counts replicas, or different units.
+    pub(crate) fn distinct<'r>(&self, replicas: impl IntoIterator<Item = &'r Replica>) -> usize {
+        self.container.distinct(replicas)
+    }
+
+    /// Returns the holders in maintenance. One that is down reports nothing, so it is assumed to have the replica that it
+    /// was once given.
+    fn in_maintenance(&self) -> impl Iterator<Item = DatanodeId> {
+        let holders = self.holders().into_iter().filter_map(|id| self.node(id));
+        holders
+            .filter(|node| {
+                let is_down = !node.registered || node.health == Health::Dead;
+                is_maintenance(node.state)
+                    && !self.is_condemned(node.id)
+                    && (is_down || self.good().any(|r| r.node == node.id))
+            })
+            .map(|node| node.id)
+    }
+
+    /// Whether the replicas `in_service` and those in maintenance are enough.
+    fn suffices<'r>(&self, in_service: impl Iterator<Item = &'r Replica>) -> bool {
+        let (replication, mut units) = (self.container.replication, Vec::new());
+        let count = self.distinct(in_service.inspect(|it| units.extend(it.unit)));
+        let adds_unit = |id: &DatanodeId| {
+            self.unit_on(*id).is_none_or(|unit| {
+                let is_new = !units.contains(&unit);
+                units.push(unit);
+                is_new
+            })
         };
-        let in_maintenance = || {
-            let holders = self.holders().into_iter().filter_map(|id| self.node(id));
-            holders.filter(has_replica).count()
-        };
-        in_service >= wanted
-            || (in_service >= MAINTENANCE_MINIMUM && in_service + in_maintenance() >= wanted)
+        count >= replication.nodes()
+            || (count >= min_in_service(replication)
+                && count + self.in_maintenance().filter(adds_unit).count() >= replication.nodes())
     }
 
     fn is_under_replicated(&self) -> bool {
-        !self.suffices(self.lasting().filter(|r| self.in_service(r.node)).count())
+        !self.suffices(self.lasting().filter(|r| self.in_service(r.node)))
     }
 
     /// Returns how many further losses the container survives, or `usize::MAX` if it lacks nothing.
@@ -139,13 +162,15 @@ impl ReplicationView<'_> {
             return usize::MAX;
         }
         let answering = self.lasting().filter(|it| self.usable(it.node));
-        answering
-            .count()
+        self.distinct(answering)
             .saturating_sub(self.container.replication.min_readable())
     }
 
-    /// Whether the replica is closed, undamaged and up to date.
+    /// Whether the replica is closed, undamaged and up to date. A unit has all acknowledged writes even before it closes.
     fn is_good(&self, replica: &Replica) -> bool {
+        if self.container.is_striped() {
+            return replica.unit.is_some() && !is_damaged(replica);
+        }
         replica.state == ReplicaState::ReplicaClosed
             && replica.sequence_id >= self.highest_sequence_id()
     }
@@ -292,6 +317,7 @@ fn decide(
     let wanted = container.replication.nodes();
     let task = match container.state {
         LifeCycleState::Closed | LifeCycleState::QuasiClosed if view.awaits_reports() => None,
+        LifeCycleState::Closed if container.is_striped() => view.decide_units(&busy),
         LifeCycleState::QuasiClosed => view.restore_quasi_closed(&busy),
         LifeCycleState::Closed if view.is_under_replicated() => view.restore(&busy),
         LifeCycleState::Closed => view

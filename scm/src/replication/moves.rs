@@ -24,7 +24,8 @@ impl Move {
         let Self { source, target, .. } = self;
         let surplus = surplus(view).filter(|_| holds(view.replicas, source))?;
         match holds(view.replicas, target) {
-            true => (surplus > 0).then_some(ReplicationTask::Delete { node: source }),
+            true => (surplus > 0 && view.unit_on(source) == view.unit_on(target))
+                .then_some(ReplicationTask::Delete { node: source }),
             false => (surplus == 0 && view.writable(target))
                 .then_some(ReplicationTask::Copy { source, target }),
         }
@@ -46,6 +47,8 @@ fn surplus(view: &ReplicationView<'_>) -> Option<usize> {
         .filter(|replica| view.in_service(replica.node));
     let is_settled = view.container.state == LifeCycleState::Closed
         && in_service.count() == safe
+        && view.distinct(view.safe()) >= view.container.replication.nodes()
+        && !view.safe().any(Replica::is_unclosed)
         && !view.awaits_reports();
     safe.checked_sub(view.container.replication.nodes())
         .filter(|_| is_settled)

@@ -9,7 +9,7 @@ use crate::container::replicas::Replica;
 use crate::node::{NodeView, OperationalState};
 
 /// Returns the number of tasks of a datanode, or [`FAILED`].
-type Load<'a> = &'a dyn Fn(DatanodeId) -> usize;
+pub(super) type Load<'a> = &'a dyn Fn(DatanodeId) -> usize;
 
 fn target_cost(node: &NodeView, load: Load<'_>) -> (usize, u64, DatanodeId) {
     (load(node.id), u64::MAX - node.remaining, node.id)
@@ -45,6 +45,7 @@ impl ReplicationView<'_> {
         let holders = self.replicas.iter().map(|replica| replica.node);
         let mut receivers = holders.filter(|id| self.usable(*id)).peekable();
         self.container.state == LifeCycleState::Closed
+            && !self.container.is_striped()
             && receivers.peek().is_some()
             && receivers.all(is_at_limit)
             && self.is_under_replicated()
@@ -55,7 +56,7 @@ impl ReplicationView<'_> {
         let lacks_replica = |id| self.good().all(|replica| replica.node != id);
         self.container.state == LifeCycleState::Closed
             && self.is_under_replicated()
-            && self.good().next().is_some()
+            && self.distinct(self.good()) >= self.container.replication.min_readable()
             && self
                 .nodes
                 .iter()
@@ -115,16 +116,25 @@ impl ReplicationView<'_> {
         let free = free.filter(|node| !excluded.contains(&node.id));
         let staying = self.complete(source.sequence_id).map(|it| it.node);
         let holders: Vec<_> = staying.filter(|id| self.in_service(*id)).collect();
-        let (placement, cost) = (self.placement(), |node: &NodeView| target_cost(node, load));
-        // Redundancy comes before racks.
-        let working = free.clone().filter(|node| load(node.id) != FAILED);
-        let target = placement
-            .target(&holders, working, cost)
-            .or_else(|| placement.target(&holders, free, cost))?;
+        let target = self.choose_target(&holders, free, load)?;
         Some(ReplicationTask::Copy {
             source: source.node,
             target,
         })
+    }
+
+    pub(super) fn choose_target<'n>(
+        &self,
+        holders: &[DatanodeId],
+        free: impl Iterator<Item = &'n NodeView> + Clone,
+        load: Load<'_>,
+    ) -> Option<DatanodeId> {
+        let (placement, cost) = (self.placement(), |node: &NodeView| target_cost(node, load));
+        // Redundancy comes before racks.
+        let working = free.clone().filter(|node| load(node.id) != FAILED);
+        placement
+            .target(holders, working, cost)
+            .or_else(|| placement.target(holders, free, cost))
     }
 
     /// Copies a misplaced replica to a better rack. One in the crowded rack then becomes the surplus.

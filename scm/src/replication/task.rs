@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use ozone_common::ids::{ContainerId, DatanodeId};
+use ozone_model::UnitIndex;
 use ozone_proto::scm::{self as wire, command::Body};
 
 use super::{has_rows, is_damaged};
@@ -26,6 +27,8 @@ pub(crate) enum ReplicationTask {
     },
     /// Complete the replica on `node` in place, from all others.
     Reconcile { node: DatanodeId },
+    /// Decode `unit` on `target` from the others. The target may have a part of it already.
+    Reconstruct { target: DatanodeId, unit: UnitIndex },
     /// Delete the replica on `node`.
     Delete { node: DatanodeId },
 }
@@ -35,15 +38,24 @@ impl ReplicationTask {
     pub(super) fn involved(self) -> impl Iterator<Item = DatanodeId> {
         let target = match self {
             Self::Copy { target, .. } => Some(target),
-            Self::Reconcile { .. } | Self::Delete { .. } => None,
+            Self::Reconstruct { .. } | Self::Reconcile { .. } | Self::Delete { .. } => None,
         };
         std::iter::once(self.receiver()).chain(target)
+    }
+
+    /// Returns the datanode that gains a replica.
+    pub(super) fn target(self) -> Option<DatanodeId> {
+        match self {
+            Self::Copy { target, .. } | Self::Reconstruct { target, .. } => Some(target),
+            Self::Reconcile { .. } | Self::Delete { .. } => None,
+        }
     }
 
     /// Returns the datanode that receives the command.
     pub(super) fn receiver(self) -> DatanodeId {
         match self {
             Self::Copy { source, .. } => source,
+            Self::Reconstruct { target, .. } => target,
             Self::Reconcile { node } | Self::Delete { node } => node,
         }
     }
@@ -53,6 +65,7 @@ impl ReplicationTask {
         let on = |id| replicas.iter().find(|replica| replica.node == id);
         match self {
             Self::Copy { target, .. } => on(target).is_some(),
+            Self::Reconstruct { target, .. } => on(target).is_some_and(|it| !is_damaged(it)),
             Self::Reconcile { node } => on(node).is_none_or(|own| {
                 !is_damaged(own) && replicas.iter().all(|it| it.sequence_id <= own.sequence_id)
             }),
@@ -62,7 +75,9 @@ impl ReplicationTask {
 
     pub(super) fn retry_delay(self) -> Duration {
         match self {
-            Self::Copy { .. } | Self::Reconcile { .. } => TRANSFER_RETRY_DELAY,
+            Self::Copy { .. } | Self::Reconcile { .. } | Self::Reconstruct { .. } => {
+                TRANSFER_RETRY_DELAY
+            }
             // A datanode that has just returned refuses deletions until it has replayed its logs.
             Self::Delete { .. } => RETRY_DELAY,
         }
@@ -72,6 +87,7 @@ impl ReplicationTask {
         match self {
             Self::Copy { target, .. } => CommandKey::Replicate(id, target),
             Self::Reconcile { .. } => CommandKey::Reconcile(id),
+            Self::Reconstruct { .. } => CommandKey::Reconstruct(id),
             Self::Delete { .. } => CommandKey::DeleteContainer(id),
         }
     }
@@ -96,6 +112,26 @@ impl ReplicationTask {
                 Body::ReconcileContainer(wire::ReconcileContainer {
                     container_id,
                     peers,
+                })
+            }
+            Self::Reconstruct { target, unit } => {
+                let mut units = scm.replicas.of(container);
+                units
+                    .retain(|it| it.node != target && !it.is_unclosed() && !scm.is_silent(it.node));
+                units.sort_by_key(|it| (is_damaged(it), it.unit));
+                let source = |it: &Replica| {
+                    Some(wire::UnitSource {
+                        datanode: Some(scm.details(it.node)?),
+                        replica_index: it.unit?.get(),
+                        damaged: is_damaged(it),
+                    })
+                };
+                Body::ReconstructUnit(wire::ReconstructUnit {
+                    container_id,
+                    pipeline_id: container.pipeline.to_string(),
+                    replica_index: unit.get(),
+                    scheme: container.replication.ec_config(),
+                    sources: units.iter().filter_map(source).collect(),
                 })
             }
             Self::Delete { .. } => Body::DeleteContainer(wire::DeleteContainer {

@@ -8,7 +8,7 @@ use crate::ops::testing::{node_id, pipeline_id};
 use crate::placement::Rack;
 use crate::placement::tests::in_racks;
 
-fn closed() -> Container {
+pub(super) fn closed() -> Container {
     Container {
         id: ContainerId(1),
         state: LifeCycleState::Closed,
@@ -26,7 +26,7 @@ fn closed() -> Container {
     }
 }
 
-fn replica(node: u128, sequence_id: u64) -> Replica {
+pub(super) fn replica(node: u128, sequence_id: u64) -> Replica {
     Replica {
         node: node_id(node),
         state: ReplicaState::ReplicaClosed,
@@ -39,10 +39,12 @@ fn replica(node: u128, sequence_id: u64) -> Replica {
         first_incomplete_bcsid: 0,
         pipeline: None,
         original: true,
+        unit: None,
+        scheme: None,
     }
 }
 
-fn node(id: u128, remaining: u64) -> NodeView {
+pub(super) fn node(id: u128, remaining: u64) -> NodeView {
     NodeView {
         id: node_id(id),
         health: Health::Healthy,

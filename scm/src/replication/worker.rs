@@ -491,12 +491,11 @@ impl Replicator {
         scheduled: &[(ContainerId, ReplicationTask)],
         moved: &[(ContainerId, DatanodeId)],
     ) -> Result<(), ScmError> {
-        let copies = scheduled.iter().filter_map(|(id, task)| match task {
-            ReplicationTask::Copy { target, .. } => Some(Copy {
+        let copies = scheduled.iter().filter_map(|(id, task)| {
+            Some(Copy {
                 container: id.get(),
-                node: uuid_bytes(*target),
-            }),
-            ReplicationTask::Reconcile { .. } | ReplicationTask::Delete { .. } => None,
+                node: uuid_bytes(task.target()?),
+            })
         });
         let copies: Vec<_> = copies.collect();
         if !copies.is_empty() {

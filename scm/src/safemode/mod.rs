@@ -1,7 +1,7 @@
 //! Safe mode: after a start, SCM allocates no blocks until it has rebuilt enough soft state.
 //!
 //! Safe mode ends when the configured number of datanodes has registered, the configured share of non-empty closed
-//! containers has a reported replica, and the open pipelines (at least one) are reported. Every coordinator pass checks
+//! containers can be read, and the open pipelines (at least one) are reported. Every coordinator pass checks
 //! these rules, on followers too. After that only an administrator can put a running SCM into safe mode.
 
 mod status;
@@ -34,10 +34,13 @@ pub(crate) struct Rules {
 pub(crate) struct ReportCounts {
     /// Registered datanodes.
     pub(crate) datanodes: usize,
-    /// Closed containers with data.
+    /// Closed replicated containers with data.
     pub(crate) containers: usize,
     /// Closed containers with data but no reported replica.
     pub(crate) containers_unseen: usize,
+    /// Closed striped containers with data, and those with too few reported units for a read.
+    pub(crate) striped: usize,
+    pub(crate) striped_unseen: usize,
     /// Open pipelines that a member reports.
     pub(crate) pipelines_reported: usize,
     /// Unreported open pipelines that are still within the grace period.
@@ -62,6 +65,8 @@ pub(crate) enum UnmetRule {
         /// Required fraction.
         share: f64,
     },
+    /// Too many striped containers that cannot be read.
+    Units { have: usize, of: usize },
     /// Some open pipelines are not reported.
     Pipelines { awaited: usize },
     /// No open pipeline at all.
@@ -78,6 +83,10 @@ impl fmt::Display for UnmetRule {
                 f,
                 "{have} of {of} closed containers have a reported replica, {:.1} % are needed",
                 share * 100.0
+            ),
+            Self::Units { have, of } => write!(
+                f,
+                "only {have} of {of} striped containers have enough reported units"
             ),
             Self::Pipelines { awaited } => {
                 write!(f, "{awaited} open pipelines are not reported by any member")
@@ -100,6 +109,13 @@ pub(crate) fn check_exit(rules: &Rules, counts: &ReportCounts) -> Option<UnmetRu
         let (of, share) = (counts.containers, rules.container_share);
         return Some(UnmetRule::Containers { have, of, share });
     }
+    let (have, of) = (
+        counts.striped.saturating_sub(counts.striped_unseen),
+        counts.striped,
+    );
+    if (have as f64) < rules.container_share * of as f64 {
+        return Some(UnmetRule::Units { have, of });
+    }
     if counts.pipelines_awaited > 0 {
         return Some(UnmetRule::Pipelines {
             awaited: counts.pipelines_awaited,
@@ -120,6 +136,8 @@ pub(crate) struct SafeMode {
 struct State {
     containers: usize,
     unseen: IdSet,
+    striped: usize,
+    striped_unseen: IdSet,
     reason: String,
     /// The counts of the last check. `None` until this SCM has caught up with the log.
     counts: Option<ReportCounts>,
@@ -134,6 +152,8 @@ impl SafeMode {
             state: Mutex::new(State {
                 containers: 0,
                 unseen: IdSet::default(),
+                striped: 0,
+                striped_unseen: IdSet::default(),
                 reason: "SCM has not caught up with its log yet".to_owned(),
                 counts: None,
             }),
@@ -141,10 +161,12 @@ impl SafeMode {
     }
 
     /// Sets the containers whose replicas must be reported.
-    pub(crate) fn track(&self, containers: IdSet) {
+    pub(crate) fn track(&self, containers: IdSet, striped: IdSet) {
         let mut state = self.state.lock();
         state.containers = containers.len();
         state.unseen = containers;
+        state.striped = striped.len();
+        state.striped_unseen = striped;
     }
 
     pub(crate) fn unseen_among(&self, containers: &[ContainerId]) -> Vec<ContainerId> {
@@ -152,7 +174,7 @@ impl SafeMode {
         containers
             .iter()
             .copied()
-            .filter(|id| state.unseen.contains(*id))
+            .filter(|id| state.unseen.contains(*id) || state.striped_unseen.contains(*id))
             .collect()
     }
 
@@ -162,6 +184,7 @@ impl SafeMode {
             let mut state = self.state.lock();
             for id in containers {
                 state.unseen.remove(*id);
+                state.striped_unseen.remove(*id);
             }
         }
     }
@@ -188,6 +211,8 @@ impl SafeMode {
         let counts = ReportCounts {
             containers: state.containers,
             containers_unseen: state.unseen.len(),
+            striped: state.striped,
+            striped_unseen: state.striped_unseen.len(),
             ..counts
         };
         state.counts = Some(counts);
@@ -199,6 +224,7 @@ impl SafeMode {
             None => {
                 self.on.store(false, Ordering::Release);
                 state.unseen = IdSet::default();
+                state.striped_unseen = IdSet::default();
                 true
             }
         }
@@ -207,7 +233,7 @@ impl SafeMode {
     /// Ends safe mode regardless of the rules.
     pub(crate) fn force_exit(&self) {
         self.on.store(false, Ordering::Release);
-        self.state.lock().unseen = IdSet::default();
+        self.track(IdSet::default(), IdSet::default());
     }
 }
 
@@ -296,7 +322,10 @@ mod tests {
     #[test]
     fn safe_mode_ends_permanently_when_the_last_container_is_reported() {
         let mode = SafeMode::new(RULES);
-        mode.track(IdSet::from_iter([ContainerId(1), ContainerId(2)]));
+        mode.track(
+            IdSet::from_iter([ContainerId(1), ContainerId(2)]),
+            IdSet::default(),
+        );
         let counts = ReportCounts {
             containers: 0,
             containers_unseen: 0,

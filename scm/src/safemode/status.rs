@@ -72,8 +72,15 @@ fn describe(rules: &Rules, checked: Option<ReportCounts>) -> Vec<SafeModeRule> {
                 "reported Ratis/THREE pipelines with at least one datanode (={threes}) >= threshold (={expected})"
             ),
         ),
-        // SCM creates no erasure-coded containers.
-        container_rule("ECContainerSafeModeRule", "EC", (0, 0), cutoff),
+        container_rule(
+            "ECContainerSafeModeRule",
+            "EC",
+            (
+                counts.striped.saturating_sub(counts.striped_unseen),
+                counts.striped,
+            ),
+            cutoff,
+        ),
     ];
     let ones = counts.pipelines_awaited - counts.threes_awaited;
     if ones > 0 {
@@ -106,12 +113,14 @@ mod tests {
             min_datanodes: 1,
             container_share: 0.99,
         };
-        for bits in 0..64 {
+        for bits in 0..128 {
             let bit = |n: usize| (bits >> n) & 1;
             let counts = ReportCounts {
                 datanodes: bit(0),
                 containers: 1,
                 containers_unseen: bit(1),
+                striped: 1,
+                striped_unseen: bit(6),
                 pipelines_reported: bit(2) + bit(3),
                 pipelines_awaited: bit(4) + bit(5),
                 threes_reported: bit(3),

@@ -304,7 +304,7 @@ impl ScmAdminService for AdminService {
         self.change(
             "CREATE_PIPELINE",
             &request,
-            self.0.create_pipeline(request.get_ref().factor),
+            self.0.create_pipeline(request.get_ref()),
         )
         .await
     }

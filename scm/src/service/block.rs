@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use ozone_common::ids::ContainerId;
 use ozone_common::metric;
 use ozone_common::request::proceed;
-use ozone_model::Redundancy;
+use ozone_model::{Redundancy, UnitIndex};
 use ozone_proto::epoch::{WitnessOmRequest, WitnessOmResponse};
 use ozone_proto::hdds::block::scm_block_location_protocol_service_server::ScmBlockLocationProtocolService;
 use ozone_proto::hdds::block::{
@@ -18,6 +18,7 @@ use ozone_proto::hdds::block::{
     scm_block_location_request::Body as Request, scm_block_location_response::Body as Response,
 };
 use ozone_proto::hdds::{self, LifeCycleState, PipelineState, ReplicationType};
+use ozone_proto::scm::ReplicaState;
 use ozone_security::identity::Role;
 use tonic::{Request as GrpcRequest, Response as GrpcResponse};
 
@@ -152,13 +153,15 @@ impl BlockService {
         body: AllocateScmBlockRequestProto,
     ) -> Result<AllocateScmBlockResponseProto, ScmError> {
         let factor = body.factor.unwrap_or_default();
-        let replication = Redundancy::from_proto(body.r#type, factor);
+        let replication =
+            Redundancy::from_config(body.r#type, factor, body.ec_replication_config.as_ref());
         let replication = replication.ok_or_else(|| ScmError::Unsupported {
             requested: format!("type {} factor {factor}", body.r#type),
         })?;
         let excluded = body.exclude_list.as_ref().map(ExcludeList::from_proto);
         let request = BlockRequest {
             size: body.size,
+            is_staged: body.staged() && replication == Redundancy::THREE,
             count: u64::from(body.num_blocks),
             replication: replication.max(self.0.min_replication()),
             owner: body.owner,
@@ -334,20 +337,38 @@ impl BlockService {
         let is_healthy = |id| self.0.nodes.view(id).is_some_and(|node| node.is_usable());
         replicas.sort_by_key(|replica| {
             let behind = replica.sequence_id < container.sequence_id;
-            (!is_healthy(replica.node), behind, replica.node)
+            let is_damaged_unit =
+                replica.unit.is_some() && replica.state == ReplicaState::ReplicaUnhealthy;
+            (
+                replica.unit,
+                !is_healthy(replica.node),
+                behind || is_damaged_unit,
+                replica.node,
+            )
         });
-        let members: Vec<_> = replicas
+        replicas.retain(|it| it.unit.is_some() == container.is_striped());
+        let (members, units): (Vec<_>, Vec<_>) = replicas
             .iter()
-            .filter_map(|r| self.0.details(r.node))
-            .collect();
-        if members.is_empty() {
+            .filter_map(|r| Some((self.0.details(r.node)?, r.unit)))
+            .unzip();
+        let awaits_units = container.distinct(&replicas) < container.replication.min_readable()
+            && self.0.nodes.uptime(self.0.clock.monotonic()) < REREGISTRATION_PERIOD;
+        if members.is_empty() || awaits_units {
             return None;
         }
         Some(hdds::Pipeline {
             member_orders: (0..).take(members.len()).collect(),
             members,
             state: Some(PipelineState::PipelineClosed as i32),
-            r#type: Some(ReplicationType::StandAlone as i32),
+            r#type: Some(
+                container
+                    .replication
+                    .scheme()
+                    .map_or(ReplicationType::StandAlone, |_| ReplicationType::Ec)
+                    .into(),
+            ),
+            ec_replication_config: container.replication.ec_config(),
+            member_replica_indexes: units.into_iter().flatten().map(UnitIndex::get).collect(),
             factor: Some(container.replication.factor() as i32),
             id: wire::pipeline_id(container.pipeline),
             ..hdds::Pipeline::default()

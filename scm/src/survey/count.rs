@@ -8,8 +8,8 @@ use ozone_proto::scm::{LaggingMember, Survey};
 use super::probe::{Confirmation, Probed};
 use crate::node::{NodeView, OperationalState};
 use crate::pipeline::Pipeline;
-use crate::replication::ReplicationView;
 use crate::replication::drain::add_to_sample;
+use crate::replication::{ReplicationView, min_in_service};
 
 /// The last probe of each datanode.
 #[derive(Default)]
@@ -109,11 +109,12 @@ impl Count {
         }
     }
 
-    fn staying(&self, nodes: &[DatanodeId]) -> usize {
+    fn staying(&self, nodes: &[DatanodeId]) -> Vec<DatanodeId> {
         nodes
             .iter()
+            .copied()
             .filter(|node| !self.stopping.contains(node) && !self.in_maintenance.contains(node))
-            .count()
+            .collect()
     }
 
     /// Returns the datanodes that have confirmed nothing, or are about to stop.
@@ -135,7 +136,11 @@ impl Count {
             view.replicas.iter().any(|it| it.node == *node)
                 || (evidence.is_unreachable(*node) && container.may_be_on(*node))
         };
-        if self.staying(&copies) < container.replication.quorum()
+        let count_on = |nodes: &[DatanodeId]| {
+            view.distinct(view.replicas.iter().filter(|it| nodes.contains(&it.node)))
+        };
+        let (confirmed, readable) = (count_on(&copies), container.replication.min_readable());
+        if count_on(&self.staying(&copies)) < min_in_service(container.replication)
             && self.stopping.iter().any(may_hold)
         {
             add_to_sample(
@@ -148,21 +153,22 @@ impl Count {
             survey
                 .fewest_copies
                 .unwrap_or(u32::MAX)
-                .min(copies.len() as u32),
+                .min((confirmed + 1).saturating_sub(readable) as u32),
         );
         let wanted = container.replication.nodes();
-        if copies.len() >= wanted {
+        if confirmed >= wanted {
             return;
         }
-        let unconfirmed = view
-            .complete(0)
-            .filter(|it| evidence.is_unreachable(it.node))
-            .count();
-        let sample = if copies.len() + unconfirmed >= wanted {
+        let unconfirmed = || {
+            view.complete(0)
+                .filter(|it| evidence.is_unreachable(it.node))
+        };
+        let possible: Vec<_> = unconfirmed().map(|it| it.node).chain(copies).collect();
+        let sample = if count_on(&possible) >= wanted {
             &mut survey.unconfirmed
-        } else if view.replicas.is_empty() {
+        } else if view.distinct(view.replicas) < readable {
             &mut survey.missing
-        } else if unconfirmed == 0 && view.complete(watermark).next().is_none() {
+        } else if view.distinct(unconfirmed().chain(view.complete(watermark))) < readable {
             &mut survey.damaged
         } else {
             &mut survey.under_replicated
@@ -191,7 +197,7 @@ impl Count {
             }));
         let is_affected =
             members.len() > 1 && members.iter().any(|node| self.stopping.contains(node));
-        if is_affected && self.staying(&following) < pipeline.replication.quorum() {
+        if is_affected && self.staying(&following).len() < pipeline.replication.quorum() {
             self.survey.blocking_pipelines.push(pipeline.id.to_string());
         }
     }

@@ -117,7 +117,7 @@ impl Scm {
     /// Returns the pipelines whose members must follow.
     fn running_pipelines(&self) -> Vec<Arc<Pipeline>> {
         let model = self.store.model();
-        let running = model.pipelines().filter(|pipeline| {
+        let running = model.raft_pipelines().filter(|pipeline| {
             matches!(
                 pipeline.state,
                 PipelineState::PipelineOpen | PipelineState::PipelineDormant

@@ -83,6 +83,15 @@ impl Scm {
         all
     }
 
+    /// Makes `nodes` send a heartbeat now, which fetches their commands. Returns those that have not.
+    pub(crate) async fn request_heartbeats(&self, nodes: &[DatanodeId]) -> Vec<DatanodeId> {
+        let probes = self.probe_all(nodes.iter().copied().collect(), &[]).await;
+        probes
+            .into_iter()
+            .filter_map(|(node, outcome)| outcome.is_err().then_some(node))
+            .collect()
+    }
+
     async fn probe(&self, node: DatanodeId, pipelines: Vec<String>) -> Probed {
         let details = self.nodes.details(node);
         let address = details

@@ -6,6 +6,8 @@
 //! wins, because every quorum contains all acknowledged writes. A container is deleted if it was never written, or if
 //! it is closed and all its replicas are empty.
 
+mod striped;
+
 use ozone_common::ids::DatanodeId;
 use ozone_proto::hdds::LifeCycleState;
 use ozone_proto::scm::ReplicaState;
@@ -254,6 +256,9 @@ impl ContainerView<'_> {
 
 /// Returns the next actions for a container.
 pub(crate) fn decide(view: &ContainerView<'_>) -> Vec<Action> {
+    if let Some(actions) = view.decide_striped() {
+        return actions;
+    }
     match view.container.state {
         LifeCycleState::Open => view.decide_open(),
         LifeCycleState::Closing => view.decide_closing(),

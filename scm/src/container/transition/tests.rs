@@ -57,6 +57,8 @@ fn replica(node: u128, state: ReplicaState, sequence_id: u64) -> Replica {
         first_incomplete_bcsid: 0,
         pipeline: None,
         original: true,
+        unit: None,
+        scheme: None,
     }
 }
 

@@ -1,0 +1,228 @@
+//! Pipelines for writers that need every member: those of striped and of staged blocks.
+//!
+//! Such a writer cannot wait until a failed datanode is stale. SCM opens a pipeline without the datanodes that it excludes.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use ozone_common::ids::{ContainerId, DatanodeId, PipelineId};
+use ozone_model::Redundancy;
+use ozone_proto::space::Room;
+
+use super::allocate::{BlockRequest, PIPELINE_WAIT_TIMEOUT};
+use crate::container::Container;
+use crate::error::ScmError;
+use crate::ops::{AddPipeline, ClosePipeline, Command, ERASURE_VERSION};
+use crate::pipeline::{self, Pipeline, PipelineState};
+use crate::placement::Placement;
+use crate::rows::uuid_bytes;
+use crate::scm::Scm;
+
+/// With this many pipelines of one redundancy for each datanode, a new one replaces the oldest.
+const MAX_PIPELINES_PER_NODE: usize = 2;
+
+impl Scm {
+    /// Returns at least one open pipeline whose members can all be written. Fails at once if too few datanodes can.
+    pub(super) async fn whole_pipelines(
+        self: &Arc<Self>,
+        request: &BlockRequest,
+    ) -> Result<Vec<Arc<Pipeline>>, ScmError> {
+        let mut request = request.clone();
+        let deadline = self.clock.monotonic() + PIPELINE_WAIT_TIMEOUT;
+        loop {
+            self.log.require_leader()?;
+            let mut open = self.suitable_pipelines(&request);
+            open.retain(|it| it.is_open());
+            if let Some(first) = open.first() {
+                self.widen_in_background(first, &request);
+                return Ok(open);
+            }
+            let left = deadline.saturating_sub(self.clock.monotonic());
+            if left.is_zero() {
+                return Err(ScmError::NoPipeline {
+                    replication: request.replication.to_string(),
+                    reason: "the members of a new one do not answer".to_owned(),
+                });
+            }
+            let opening = {
+                let _guard = self.allocator.pipeline_creation.lock().await;
+                match self.suitable_pipelines(&request).pop() {
+                    Some(pipeline) => pipeline,
+                    None => self.add_pipeline_for(&request).await?.0,
+                }
+            };
+            let failed = tokio::select! {
+            biased;
+            () = self.await_opening(opening.id) => continue,
+            () = self.clock.sleep(left) => continue,
+            failed = self.replaceable_failures(&opening, &request) => failed,
+            };
+            request.excluded.nodes.extend(failed);
+        }
+    }
+
+    /// Returns the container of a striped pipeline, while it is open.
+    pub(crate) fn striped_container(&self, pipeline: &Pipeline) -> Option<Arc<Container>> {
+        let model = self.store.model();
+        let id = model.open_containers(pipeline.id).next()?;
+        model.container(id)
+    }
+
+    fn alive_pipelines(&self, replication: Redundancy) -> Vec<Arc<Pipeline>> {
+        let model = self.store.model();
+        model
+            .pipelines()
+            .filter(|it| it.is_alive() && it.replication == replication)
+            .cloned()
+            .collect()
+    }
+
+    /// Returns the datanodes that can take part, in id order. Staged writes go to full ones too, and get their error.
+    fn available_nodes(&self, request: &BlockRequest) -> Vec<DatanodeId> {
+        let mut nodes = self.writable_nodes();
+        let model = self.store.model();
+        nodes.retain(|id| {
+            model.datanode(*id).is_some()
+                && !request.excluded.nodes.contains(id)
+                && !self.is_silent(*id)
+                && (request.is_staged || self.nodes.room(*id) != Room::Full)
+        });
+        nodes
+    }
+
+    /// Returns the open and opening pipelines that suit a request. Closes the striped containers that are too full.
+    fn suitable_pipelines(&self, request: &BlockRequest) -> Vec<Arc<Pipeline>> {
+        let takes_block = |container: Arc<Container>| {
+            let size = request
+                .size
+                .div_ceil(request.replication.min_readable() as u64);
+            if self.replicas.used_bytes(&container).saturating_add(size)
+                > self.settings.container_size
+            {
+                self.work_queue.request_close(container.id);
+            }
+            !self.work_queue.is_close_requested(container.id)
+                && !request.excluded.containers.contains(&container.id)
+        };
+        let available = self.available_nodes(request);
+        let mut pipelines = self.alive_pipelines(request.replication);
+        pipelines.retain(|it| {
+            it.state != PipelineState::PipelineDormant
+                && request.excluded.allows(it)
+                && it
+                    .members
+                    .iter()
+                    .all(|id| available.binary_search(id).is_ok())
+                && (!it.is_striped() || self.striped_container(it).is_some_and(takes_block))
+        });
+        pipelines
+    }
+
+    /// Adds a striped pipeline while there are too few to keep all disks busy.
+    fn widen_in_background(self: &Arc<Self>, open: &Pipeline, request: &BlockRequest) {
+        if !open.is_striped() {
+            return;
+        }
+        let Ok(guard) = self.allocator.pipeline_creation.clone().try_lock_owned() else {
+            return;
+        };
+        let nodes = self.available_nodes(request).len();
+        let disks = nodes * self.nodes.fewest_disks(&open.members).max(1);
+        if self.alive_pipelines(open.replication).len()
+            >= disks.div_ceil(open.members.len()).min(nodes)
+        {
+            return;
+        }
+        let (scm, request) = (self.clone(), request.clone());
+        tokio::spawn(async move {
+            if let Err(error) = scm.add_pipeline_for(&request).await {
+                tracing::debug!(%error, "cannot create an additional pipeline");
+            }
+            drop(guard);
+        });
+    }
+
+    /// Adds a pipeline on the available datanodes that have the fewest. Returns it, with its container if it is striped.
+    pub(crate) async fn add_pipeline_for(
+        &self,
+        request: &BlockRequest,
+    ) -> Result<(Arc<Pipeline>, ContainerId), ScmError> {
+        let replication = request.replication;
+        if replication.scheme().is_some() {
+            self.log.require_version(ERASURE_VERSION)?;
+            self.skip_container_ids().await?;
+            self.forget_use_of_closed_containers();
+        }
+        let alive = self.alive_pipelines(replication);
+        let mut load = HashMap::<DatanodeId, usize>::new();
+        for member in alive.iter().flat_map(|it| &it.members) {
+            *load.entry(*member).or_default() += 1;
+        }
+        let mut available = self.available_nodes(request);
+        available.sort_by_cached_key(|id| {
+            (
+                self.nodes.room(*id) != Room::Ample,
+                load.get(id).copied(),
+                self.rng.u64(),
+            )
+        });
+        let nodes = self.node_views();
+        let members = Placement::new(&nodes, replication).members(&available);
+        let members = members.ok_or_else(|| self.shortage(replication, available.len()))?;
+        let at_ms = self.clock.wall_ms();
+        if alive.len() >= nodes.len() * MAX_PIPELINES_PER_NODE
+            && let Some(oldest) = alive.iter().min_by_key(|it| it.changed_ms)
+        {
+            let id = uuid_bytes(oldest.id);
+            self.log
+                .propose(Command::ClosePipeline(ClosePipeline { id, at_ms }))
+                .await?;
+        }
+        let id = pipeline::id::generate(&*self.rng, replication);
+        let leader = members.first().filter(|_| replication.scheme().is_none());
+        let add = AddPipeline {
+            id: uuid_bytes(id),
+            factor: replication.factor().into(),
+            scheme: replication.ec_config(),
+            members: members.iter().copied().map(uuid_bytes).collect(),
+            suggested_leader: leader.copied().map(uuid_bytes).unwrap_or_default(),
+            owner: request.owner.clone(),
+            at_ms,
+        };
+        let container = ContainerId(self.log.propose(Command::AddPipeline(add)).await?);
+        let added = self.store.model().pipeline(id).cloned();
+        self.request_pass();
+        Ok((
+            added.ok_or_else(|| self.shortage(replication, available.len()))?,
+            container,
+        ))
+    }
+
+    /// Waits until a new pipeline has opened or closed.
+    async fn await_opening(&self, id: PipelineId) {
+        let mut passes = self.work_queue.watch();
+        let is_opening = || {
+            let model = self.store.model();
+            model
+                .pipeline(id)
+                .is_some_and(|it| it.state == PipelineState::PipelineAllocated)
+        };
+        while is_opening() && passes.changed().await.is_ok() {}
+    }
+
+    /// Makes the members of a new pipeline fetch their commands. Returns only if some fail, and others can replace them.
+    async fn replaceable_failures(
+        &self,
+        pipeline: &Pipeline,
+        request: &BlockRequest,
+    ) -> Vec<DatanodeId> {
+        self.wait_for_pass().await;
+        let failed = self.request_heartbeats(&pipeline.members).await;
+        let mut others = self.available_nodes(request);
+        others.retain(|id| !failed.contains(id));
+        if failed.is_empty() || others.len() < pipeline.members.len() {
+            return std::future::pending().await;
+        }
+        failed
+    }
+}

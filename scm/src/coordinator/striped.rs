@@ -1,0 +1,143 @@
+//! Striped pipelines. Each has one container, opens when all members report their unit, and ends with the container.
+
+use std::time::Duration;
+
+use ozone_common::ids::DatanodeId;
+use ozone_proto::scm::{CreateUnit, command::Body};
+use ozone_proto::space::Room;
+
+use super::Coordinator;
+use crate::container::transition::PipelineStatus;
+use crate::container::{Container, LifeCycleState, id_to_wire};
+use crate::node::{CommandKey, Health, NodeCommand, NodeView, OperationalState};
+use crate::ops::{ClosePipeline, Command, OpenPipeline, RemovePipeline};
+use crate::pipeline::transition::Decision;
+use crate::pipeline::{Pipeline, PipelineState};
+use crate::placement::Placement;
+use crate::rows::uuid_bytes;
+
+const RESEND_INTERVAL: Duration = Duration::from_secs(3);
+/// The time that a datanode gets to create and report a unit.
+const CREATION_TIMEOUT_MS: u64 = 60_000;
+/// A younger pipeline may avoid a rack of whose failure only the writers know.
+const MISPLACED_GRACE_MS: u64 = 300_000;
+
+impl Coordinator {
+    /// Queues the creation of units, and returns the changes of striped pipelines.
+    pub(super) fn striped_transitions(&self, now: Duration) -> Vec<Command> {
+        let striped: Vec<_> = {
+            let model = self.scm.store.model();
+            model
+                .pipelines()
+                .filter(|it| it.is_striped())
+                .cloned()
+                .collect()
+        };
+        if striped.is_empty() {
+            return Vec::new();
+        }
+        let (nodes, at_ms) = (self.scm.node_views(), self.scm.clock.wall_ms());
+        let commands = striped.iter().filter_map(|pipeline| {
+let id = uuid_bytes(pipeline.id);
+match self.advance_striped(pipeline, &nodes, now) {
+Decision::Keep => None,
+Decision::Open => {
+tracing::info!(pipeline = %pipeline.id, kind = %pipeline.replication, "opening pipeline");
+Some(Command::OpenPipeline(OpenPipeline { id }))
+}
+Decision::Close(reason) => {
+tracing::info!(pipeline = %pipeline.id, reason, "closing pipeline");
+Some(Command::ClosePipeline(ClosePipeline { id, at_ms }))
+}
+Decision::Remove => Some(Command::RemovePipeline(RemovePipeline { id })),
+}
+});
+        commands.collect()
+    }
+
+    fn advance_striped(&self, pipeline: &Pipeline, nodes: &[NodeView], now: Duration) -> Decision {
+        if !pipeline.is_alive() {
+            return Decision::Remove;
+        }
+        let Some(container) = self.scm.striped_container(pipeline) else {
+            return Decision::Close("its container is closed".to_owned());
+        };
+        let units = self.scm.replicas.of(&container);
+        let has_unit = |node: DatanodeId| units.iter().any(|it| it.node == node);
+        let is_new = pipeline.state == PipelineState::PipelineAllocated;
+        let age_ms = self.scm.clock.wall_ms().abs_diff(pipeline.changed_ms);
+        for node in pipeline
+            .members
+            .iter()
+            .filter_map(|id| NodeView::find(nodes, *id))
+        {
+            let is_overdue = if is_new {
+                age_ms >= CREATION_TIMEOUT_MS || self.scm.is_silent(node.id)
+            } else {
+                self.scm.reports.is_settled(node.id)
+            };
+            let fault = if node.health != Health::Healthy {
+                "sends no heartbeats"
+            } else if node.state != OperationalState::InService {
+                "leaves service"
+            } else if node.registered && self.scm.nodes.room(node.id) == Room::Full {
+                "is full"
+            } else if is_overdue && !has_unit(node.id) {
+                "lacks its unit"
+            } else {
+                continue;
+            };
+            return Decision::Close(format!("{} {fault}", node.id));
+        }
+        let placement = Placement::new(nodes, pipeline.replication);
+        if age_ms >= MISPLACED_GRACE_MS && placement.misplaced(&pipeline.members).is_some() {
+            return Decision::Close("too many members share a rack".to_owned());
+        }
+        if !is_new {
+            return Decision::Keep;
+        }
+        let mut decision = Decision::Open;
+        for (&node, unit) in pipeline
+            .members
+            .iter()
+            .zip(1..)
+            .filter(|(node, _)| !has_unit(**node))
+        {
+            self.scm
+                .nodes
+                .queue_command(node, create_command(&container, unit), now);
+            decision = Decision::Keep;
+        }
+        decision
+    }
+
+    /// The pipeline counts as cleared once a quorum of its members would have reported their units.
+    pub(super) fn striped_status(&self, container: &Container) -> PipelineStatus {
+        if container.state == LifeCycleState::Open {
+            return PipelineStatus::Open;
+        }
+        let scm = &self.scm;
+        let answering = container.members.iter().filter(|&&id| {
+            scm.reports.is_settled(id) && !scm.is_silent(id) && scm.nodes.has_all_disks(id)
+        });
+        PipelineStatus::Closed {
+            cleared: container.state == LifeCycleState::Closing
+                && scm.clock.wall_ms().abs_diff(container.changed_ms) >= CREATION_TIMEOUT_MS
+                && answering.count() >= container.replication.quorum(),
+            member_lost: false,
+        }
+    }
+}
+
+fn create_command(container: &Container, replica_index: u32) -> NodeCommand {
+    NodeCommand {
+        key: CommandKey::CreateUnit(container.id),
+        body: Body::CreateUnit(CreateUnit {
+            container_id: id_to_wire(container.id),
+            pipeline_id: container.pipeline.to_string(),
+            replica_index,
+            scheme: container.replication.ec_config(),
+        }),
+        resend_interval: RESEND_INTERVAL,
+    }
+}
