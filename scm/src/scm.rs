@@ -337,7 +337,7 @@ impl Scm {
                 } else {
                     &mut replicated
                 };
-                kind.insert(container.id);
+                kind.insert(container.id, ());
             }
         }
         self.safemode.track(replicated, striped);

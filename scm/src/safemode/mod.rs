@@ -274,6 +274,8 @@ mod tests {
         datanodes: 2,
         containers: 100,
         containers_unseen: 1,
+        striped: 0,
+        striped_unseen: 0,
         pipelines_reported: 1,
         pipelines_awaited: 0,
         threes_reported: 0,

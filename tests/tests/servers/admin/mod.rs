@@ -4,6 +4,7 @@ mod balancer;
 mod disks;
 mod drain;
 mod listings;
+mod stripes;
 
 use std::fs;
 use std::time::Duration;

@@ -1,0 +1,190 @@
+//! Striped containers while datanodes leave, return and die, and after the loss of SCM.
+
+use ozone_tests::Daemon;
+use ozone_tests::blocks::BlockLocation;
+use ozone_tests::erasure::SCHEME;
+
+use super::*;
+
+const STRIPE: usize = 3 << 20;
+
+/// Returns a cluster without a mount, and the UUIDs of its datanodes.
+fn start(datanodes: usize, properties: &[(&'static str, &'static str)]) -> (Daemons, Vec<String>) {
+    let mut options = options(datanodes, SCHEME);
+    options.properties.extend_from_slice(properties);
+    let mut cluster = Daemons::new(options);
+    cluster.start_servers();
+    let ids = cluster
+        .datanode_numbers()
+        .map(|n| uuid(&cluster, n))
+        .collect();
+    cluster.succeed(&["sh", "volume", "create", "vol"]);
+    cluster.succeed(&["sh", "bucket", "create", "vol/bucket"]);
+    (cluster, ids)
+}
+
+/// Writes a key that is named by its size, and returns its container. A stalled datanode can turn a stripe into copies.
+fn put(cluster: &Daemons, size: usize) -> String {
+    let (key, input) = (format!("vol/bucket/{size}"), cluster.dir().join("input"));
+    fs::write(&input, bytes(1, size)).unwrap();
+    wait_for(TIMEOUT, || {
+        cluster.succeed(&["sh", "key", "put", &key, input.to_str().unwrap()]);
+        let blocks = BlockLocation::parse_all(&cluster.succeed(&["sh", "key", "info", &key]));
+        let container = blocks[0].container.to_string();
+        let info = json(cluster, &format!("container info {container}"));
+        let is_striped = info["containerInfo"]["replicationConfig"]["replicationType"] == "EC";
+        (blocks.len() == 1 && is_striped == (size >= STRIPE))
+            .then_some(container)
+            .ok_or(info.to_string())
+    })
+}
+
+fn assert_key(cluster: &Daemons, size: usize) {
+    let output = cluster.ozone(&["sh", "key", "cat", &format!("vol/bucket/{size}")]);
+    assert!(
+        output.stdout == bytes(1, size),
+        "{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
+}
+
+/// Returns the holders other than `ignored` in the order of their units, if these are exactly `expected`.
+fn holders(
+    cluster: &Daemons,
+    container: &str,
+    expected: &[u64],
+    ignored: &[String],
+) -> Result<Vec<String>, String> {
+    let output = cluster.ozone(&["admin", "container", "info", container, "--json"]);
+    let info: Value = serde_json::from_slice(&output.stdout).map_err(|_| format!("{output:?}"))?;
+    let good = info["replicas"]
+        .as_array()
+        .ok_or(info.to_string())?
+        .iter()
+        .filter(|it| it["state"] != "UNHEALTHY");
+    let mut found: Vec<_> = good
+        .map(|it| {
+            (
+                it["replicaIndex"].as_u64().unwrap_or(0),
+                it["datanodeDetails"]["uuid"].as_str().unwrap().to_owned(),
+            )
+        })
+        .collect();
+    found.retain(|(_, node)| !ignored.contains(node));
+    found.sort();
+    let (units, nodes): (Vec<_>, Vec<_>) = found.into_iter().unzip();
+    (units == expected)
+        .then_some(nodes)
+        .ok_or(format!("container {container} has the units {units:?}"))
+}
+
+fn await_units(cluster: &Daemons, container: &str, ignored: &[String]) -> Vec<String> {
+    wait_for(TIMEOUT, || {
+        holders(cluster, container, &[1, 2, 3, 4, 5], ignored)
+    })
+}
+
+fn await_state(cluster: &Daemons, node: &str, state: &str) {
+    await_value(
+        cluster,
+        &format!("datanode list --node-id {node}"),
+        "/0/opState",
+        state,
+    );
+}
+
+fn number(ids: &[String], id: &str) -> usize {
+    ids.iter().position(|it| it == id).unwrap() + 1
+}
+
+#[test]
+fn units_are_drained_kept_once_and_deleted_with_their_last_key() {
+    let (cluster, _) = start(
+        6,
+        &[
+            ("ozone.scm.stale.node.interval", "5m"),
+            ("ozone.scm.dead.node.interval", "10m"),
+            ("ozone.block.deleting.service.interval", "1s"),
+        ],
+    );
+    assert_admin_refused(&cluster, "pipeline create -t EC -r rs-6-3-1024k", &[" 9 "]);
+    assert_admin_refused(&cluster, "pipeline create -t EC", &[SCHEME]);
+    let container = put(&cluster, STRIPE);
+    let nodes = await_units(&cluster, &container, &[]);
+    let (one, two) = (&nodes[0], nodes[..2].join(" "));
+    wait_for(TIMEOUT, || {
+        let output = cluster.ozone(&words(&format!("datanode ok-to-stop {one}")));
+        output
+            .status
+            .success()
+            .then_some(())
+            .ok_or(format!("{output:?}"))
+    });
+    let verdict = cluster.ozone(&words(&format!("datanode ok-to-stop {two}")));
+    assert!(
+        String::from_utf8_lossy(&verdict.stdout).contains(&format!("#{container}")),
+        "{verdict:?}"
+    );
+    assert_admin_refused(
+        &cluster,
+        &format!("datanode decommission {two}"),
+        &["5 are required"],
+    );
+
+    admin(&cluster, &format!("datanode maintenance {one}"));
+    await_state(&cluster, one, "IN_MAINTENANCE");
+    assert_eq!(
+        holders(&cluster, &container, &[1, 2, 3, 4, 5], &[]).unwrap(),
+        nodes
+    );
+    admin(&cluster, &format!("datanode recommission {one}"));
+    admin(&cluster, &format!("datanode decommission {one}"));
+    await_state(&cluster, one, "DECOMMISSIONED");
+    holders(&cluster, &container, &[1, 2, 3, 4, 5], &nodes[..1]).unwrap();
+    admin(&cluster, &format!("datanode recommission {one}"));
+    await_units(&cluster, &container, &[]);
+    assert_key(&cluster, STRIPE);
+
+    cluster.succeed(&["sh", "key", "delete", &format!("vol/bucket/{STRIPE}")]);
+    await_value(
+        &cluster,
+        &format!("container info {container}"),
+        "/containerInfo/state",
+        "DELETED",
+    );
+}
+
+#[test]
+fn a_rebuilt_scm_adopts_units_and_repairs_stripes_and_staged_data_after_two_deaths() {
+    let (mut cluster, ids) = start(7, &[("ozone.scm.dead.node.interval", "6s")]);
+    let striped = put(&cluster, STRIPE);
+    cluster.kill9(Daemon::Scm);
+    for entry in fs::read_dir(cluster.property("ozone.metadata.dirs"))
+        .unwrap()
+        .flatten()
+    {
+        if entry.file_name().to_string_lossy().starts_with("scm") && entry.path().is_dir() {
+            fs::remove_dir_all(entry.path()).unwrap();
+        }
+    }
+    cluster.succeed(&["scm", "--rebuild", cluster.data_dir(1).to_str().unwrap()]);
+    cluster.start_one(Daemon::Scm);
+    let units = await_units(&cluster, &striped, &[]);
+
+    let staged = put(&cluster, FILE_SIZE);
+    let mut dead = wait_for(TIMEOUT, || holders(&cluster, &staged, &[0; 3], &[]));
+    dead.sort_by_key(|id| !units.contains(id));
+    let survivor = dead.pop().unwrap();
+    for id in &dead {
+        cluster.retire_datanode(number(&ids, id));
+    }
+    put(&cluster, 2 * STRIPE);
+    await_units(&cluster, &striped, &dead);
+    wait_for(TIMEOUT, || holders(&cluster, &staged, &[0; 3], &dead));
+    let survivor = Daemon::Datanode(number(&ids, &survivor));
+    cluster.kill9(survivor);
+    for size in [FILE_SIZE, STRIPE, 2 * STRIPE] {
+        assert_key(&cluster, size);
+    }
+    cluster.start_one(survivor);
+}
