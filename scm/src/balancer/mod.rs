@@ -71,7 +71,7 @@ impl Scm {
         let (nodes, config): (Vec<_>, _) = (nodes.into_values().collect(), config.clone());
         let scm = self.clone();
         let allows = move |id: ContainerId, source: DatanodeId, target: DatanodeId| {
-            let container = scm.store.model().container(id).cloned();
+            let container = scm.store.model().container(id);
             container.is_some_and(|container| {
                 let view = ReplicationView {
                     container: &container,
