@@ -102,7 +102,7 @@ pub fn of_result(result: NodeResult) -> i32 {
         R::UnsupportedRequest => libc::EOPNOTSUPP,
         R::MalformedRequest | R::InvalidArgument | R::InvalidWriteSize => libc::EINVAL,
         R::DiskOutOfSpace => libc::ENOSPC,
-        R::BlockTokenVerificationFailed => libc::EACCES,
+        R::BlockTokenVerificationFailed | R::CellNotGranted => libc::EACCES,
         R::ContainerInternalError
         | R::ContainerExists
         | R::ContainerNotFound
