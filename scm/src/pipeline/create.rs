@@ -60,22 +60,16 @@ impl Candidates {
         }
     }
 
-    /// Whether a new pipeline of fit datanodes would withstand the loss of a rack better.
+    /// Whether a new Raft pipeline of fit datanodes would withstand the loss of a rack better.
     pub(crate) fn can_improve(&self, pipeline: &Pipeline) -> bool {
         let (placement, members) = (
             Placement::new(&self.views, pipeline.replication),
             &pipeline.members,
         );
-        if pipeline.replication == Redundancy::THREE {
-            return self.has_fit_pipeline()
-                && members
-                    .iter()
-                    .any(|id| placement.neighbours(members, *id) >= self.per_rack);
-        }
-        let fit = self.all[..self.fit]
-            .iter()
-            .filter_map(|id| NodeView::find(&self.views, *id));
-        placement.correction(members, fit, |_| ()).is_some()
+        self.has_fit_pipeline()
+            && members
+                .iter()
+                .any(|id| placement.neighbours(members, *id) >= self.per_rack)
     }
 
     pub(super) fn is_fit(&self, id: DatanodeId) -> bool {
