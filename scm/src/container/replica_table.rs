@@ -1,6 +1,7 @@
 //! The reported replicas of all containers in memory, at about 32 bytes each.
 
 use ozone_common::ids::{ContainerId, DatanodeId, PipelineId};
+use ozone_model::{Scheme, UnitIndex};
 use ozone_proto::scm::ReplicaState;
 
 use super::id_map::IdMap;
@@ -14,6 +15,8 @@ struct Kind {
     state: ReplicaState,
     empty: bool,
     original: bool,
+    unit: Option<UnitIndex>,
+    scheme: Option<Scheme>,
     pipeline: PipelineField,
 }
 
@@ -64,6 +67,8 @@ impl ReplicaTable {
             state: replica.state,
             empty: replica.empty,
             original: replica.original,
+            unit: replica.unit,
+            scheme: replica.scheme,
             pipeline: match replica.pipeline {
                 None => PipelineField::Absent,
                 own if own == previous => PipelineField::Repeated,
@@ -89,6 +94,8 @@ impl ReplicaTable {
             state: kind.state,
             empty: kind.empty,
             original: kind.original,
+            unit: kind.unit,
+            scheme: kind.scheme,
             pipeline: match kind.pipeline {
                 PipelineField::Absent => None,
                 PipelineField::Repeated => previous,

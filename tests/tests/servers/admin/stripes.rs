@@ -66,7 +66,10 @@ fn holders(
         .map(|it| {
             (
                 it["replicaIndex"].as_u64().unwrap_or(0),
-                it["datanodeDetails"]["uuid"].as_str().unwrap().to_owned(),
+                it["datanodeDetails"]["uuidString"]
+                    .as_str()
+                    .unwrap()
+                    .to_owned(),
             )
         })
         .collect();
