@@ -102,10 +102,19 @@ impl Layout {
     pub(crate) fn new(config: &Config, members: &Members) -> Result<Self, StartError> {
         let dir = |key: &str| config.get_dir(&members.key(config, key));
         let data = dir("ozone.scm.db.dirs")?;
+        // An OM keeps its own transfers and marks of damage in `db.checkpoints`.
+        let is_shared = config
+            .get_dir("ozone.om.db.dirs")
+            .is_ok_and(|om| om == data)
+            || data.join("om.db").exists();
         Ok(Self {
             db: data.join("scm.db"),
             version: data.join("scm").join("current"),
-            checkpoints: data.join("db.checkpoints"),
+            checkpoints: data.join(if is_shared {
+                "scm.checkpoints"
+            } else {
+                "db.checkpoints"
+            }),
             snapshots: data.join("snapshot"),
             ratis: dir("ozone.scm.ratis.storage.dir")?,
             authority: dir("hdds.scm.ca.location")?,

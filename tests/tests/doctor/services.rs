@@ -99,6 +99,16 @@ fn an_om_that_is_marked_as_diverged_is_named_until_it_has_a_new_copy() {
 }
 
 #[test]
+fn scm_leaves_the_checkpoints_of_an_om_in_the_same_directory_alone() {
+    let mut cluster = start(options(1));
+    let transfer = cluster.dir().join("metadata/db.checkpoints/out-1");
+    fs::create_dir(&transfer).unwrap();
+    cluster.kill9(Daemon::Scm);
+    cluster.start_one(Daemon::Scm);
+    assert!(transfer.exists());
+}
+
+#[test]
 fn a_single_om_with_a_corrupt_database_serves_its_intact_rows_and_is_named() {
     let mut cluster = start(options(1));
     let doctor = cluster.doctor();
