@@ -255,9 +255,12 @@ impl Scm {
     /// Fails for a member of the group.
     fn revocation(&self, (serial, id): Target, records: &[Record]) -> Result<Revocation, ScmError> {
         let policy = self.authority()?.policy;
-        if self.is_scm_member(&id) {
+        let members = self.log.group().members();
+        if let Some(member) = members.iter().find(|it| it.id.to_string() == id) {
             return Err(ScmError::Refused(format!(
-                "SCM {id} is a member of the group: run `ozone admin scm decommission` first"
+                "SCM {id} at {} is a member of the group: run `ozone admin scm decommission` first. If it was restored \
+                 from the backup of another host, it has that host's key: give it a new one with `ozone scm --reset` and a join",
+                member.info.address
             )));
         }
         // The clock of the issuer may have been ahead.

@@ -417,12 +417,17 @@ impl fmt::Display for Report {
         }
         if let Some(reason) = &self.suspension {
             writeln!(f, "Deletion is suspended, because {}.", printable(reason))?;
-            let plan = self.plan().map(|it| format!(" --plan {}", it.digest()));
-            writeln!(
-                f,
-                "Next, unless a newer copy of the metadata exists: ozone admin fsck --accept-losses{}",
-                plan.unwrap_or_default()
-            )?;
+            match self.plan() {
+                Some(plan) => writeln!(
+                    f,
+                    "Next, unless a newer copy of the metadata exists: ozone admin fsck --accept-losses --plan {}",
+                    plan.digest()
+                )?,
+                None => writeln!(
+                    f,
+                    "Next: a complete `ozone admin fsck`, which prints the plan for --accept-losses"
+                )?,
+            }
         } else if !self.is_accepted && self.unreferenced.iter().any(|it| it.is_deletable) {
             writeln!(f, "Next: ozone admin fsck --delete-leaked")?;
         }
