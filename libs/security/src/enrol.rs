@@ -22,6 +22,7 @@ use crate::identity::Subject;
 use crate::live::LiveCredentials;
 use crate::settings::{JOIN_FILE, SecuritySettings};
 use crate::signer::{CertificateSpec, SignError, Signer};
+use crate::summary::Summary;
 use crate::tls::{Transport, client_config};
 use crate::trust::{Follower, SERVER_INTERVAL, load_copy};
 
@@ -180,9 +181,20 @@ impl Enrolment {
         let enrolment = self.clone();
         let found = blocking(move || Credentials::load(&enrolment.dir)).await?;
         match found {
-            Some(found) if self.is_usable(&found)? => Ok(Some(found)),
+            Some(found) if self.is_usable(&found)? && !self.is_retired(&found).await? => {
+                Ok(Some(found))
+            }
             _ => Ok(None),
         }
+    }
+
+    /// Whether the join bundle shows that the cluster has finished a rotation since, as after a restore.
+    async fn is_retired(self: &Arc<Self>, found: &Credentials) -> Result<bool, EnrolError> {
+        let Ok(bundle) = self.join().await else {
+            return Ok(false);
+        };
+        let (root, own) = (Summary::of(bundle.credentials().root())?, found.summary()?);
+        Ok(root.subject.cluster_id == own.subject.cluster_id && root.root_ms > own.root_ms)
     }
 
     fn is_usable(&self, found: &Credentials) -> Result<bool, EnrolError> {

@@ -10,9 +10,8 @@ use super::credentials::{self, PENDING};
 use super::files;
 use super::service::Service;
 use super::site::Host;
+use crate::output;
 
-/// The name of this setup.
-pub(super) const NAME: &str = "restore";
 const SERVICES: [Service; 2] = [Service::Scm, Service::Om];
 
 #[derive(Args)]
@@ -23,11 +22,43 @@ pub(super) struct RestoreArgs {
     /// The backup of SCM or of the OM. Repeat it for both. Default: the newest.
     #[arg(long = "backup", value_name = "ID", requires = "place")]
     ids: Vec<String>,
+    /// Only checks that the backups exist, and prints the plan.
+    #[arg(long, requires = "place")]
+    pub(super) dry_run: bool,
 }
 
 impl RestoreArgs {
     pub(super) fn is_requested(&self) -> bool {
         self.place.is_some()
+    }
+
+    /// Returns the name under which this setup is recorded.
+    pub(super) fn setup_name(&self) -> String {
+        match self.is_requested() {
+            true => format!(
+                "restore{}",
+                SERVICES
+                    .map(|it| self.id_of(it).unwrap_or_default())
+                    .concat()
+            ),
+            false => "init".to_owned(),
+        }
+    }
+
+    fn id_of(&self, service: Service) -> Option<&str> {
+        let mut ids = self.ids.iter().map(String::as_str);
+        ids.find(|id| id.starts_with(&service.to_string()))
+    }
+
+    pub(super) fn print_plan(&self, host: &Host) -> Result<()> {
+        for service in SERVICES {
+            let backup = self.id_of(service).unwrap_or("its newest backup");
+            output::line(format_args!(
+                "Would restore the {service} from {backup} into {}.",
+                host.dir.display()
+            ))?;
+        }
+        output::line("Would keep replaced directories, begin an epoch, and suspend deletion.")
     }
 
     /// Checks that the backups exist, or that a new cluster would abandon no data. Changes nothing.
@@ -37,7 +68,7 @@ impl RestoreArgs {
         };
         if let Some(name) = credentials::completed(host) {
             ensure!(
-                name == NAME,
+                name == self.setup_name(),
                 "this host is already in a cluster: use `ozone admin backup restore`"
             );
             return Ok(());
@@ -53,6 +84,10 @@ impl RestoreArgs {
                 "there is no backup {id}: {remedy}"
             );
         }
+        ensure!(
+            SERVICES.into_iter().filter_map(|it| self.id_of(it)).count() == self.ids.len(),
+            "name at most one --backup of SCM and one of the OM"
+        );
         for service in SERVICES.map(|it| it.to_string()) {
             ensure!(
                 found.iter().any(|it| it.service == service),
@@ -67,15 +102,20 @@ impl RestoreArgs {
         let Some(place) = &self.place else {
             return Ok(());
         };
-        for service in SERVICES.map(|it| it.to_string()) {
+        for service in SERVICES {
+            let (id, service) = (self.id_of(service), service.to_string());
             let marker = host.dir.join(PENDING).join(format!("{service}-restored"));
-            if marker.exists() {
+            if let Ok(restored) = std::fs::read_to_string(&marker) {
+                ensure!(
+                    restored == id.unwrap_or_default(),
+                    "the {service} is already restored from another backup: repeat the earlier command, and then use `ozone admin backup restore`"
+                );
                 continue;
             }
             let mut command = host.ozone()?;
             command
                 .args(["admin", "backup", "restore", &service, "--from", place])
-                .args(self.ids.iter().filter(|id| id.starts_with(&service)))
+                .args(id)
                 .stderr(std::io::stderr());
             let output = command.output()?;
             ensure!(
@@ -86,7 +126,7 @@ impl RestoreArgs {
             // The other lines describe steps that this setup takes.
             let plan = String::from_utf8_lossy(&output.stdout);
             eprintln!("ozone: {}", plan.lines().next().unwrap_or_default());
-            files::publish(&marker, "")?;
+            files::publish(&marker, id.unwrap_or_default())?;
         }
         Ok(())
     }

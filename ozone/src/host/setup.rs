@@ -17,7 +17,7 @@ use super::account::Tier;
 use super::control::{self, capture};
 use super::credentials::{self, Holder};
 use super::discovery::{self, MANAGERS};
-use super::restore::{self, RestoreArgs};
+use super::restore::RestoreArgs;
 use super::service::{Service, port};
 use super::site::{Host, HostArgs, Plan};
 use super::token::{self, Kind};
@@ -77,6 +77,9 @@ pub(crate) fn init(args: &InitArgs, given: &Config) -> Result<()> {
         "this host has joined a cluster: `ozone host start` starts its services"
     );
     restore.check(&plan.host)?;
+    if restore.dry_run {
+        return restore.print_plan(&plan.host);
+    }
     let _lock = prepare(&plan, args)?;
     up::hand_over(&plan.host.dir)?;
     if plan.earlier.is_none() {
@@ -120,14 +123,7 @@ fn found(host: &Host, restore: &RestoreArgs) -> Result<()> {
     let scm = HostPort::new(host.address.as_str(), port(&host.config, JOIN_PORT_KEY)?);
     credentials::redeem(host, &scm.to_string(), &own)?;
     start_clients(host)?;
-    credentials::complete(
-        host,
-        if restore.is_requested() {
-            restore::NAME
-        } else {
-            "init"
-        },
-    )
+    credentials::complete(host, &restore.setup_name())
 }
 
 /// `ozone join`. Blocks.

@@ -30,6 +30,16 @@ fn backups_and_data_disks_restore_the_cluster_on_empty_hosts() {
         format!("cd /mnt/ozone/s3v/work; for n in $(seq 8); do {CONTENT} | {command}; done")
     };
     hosts.run(5, &each("dd of=old$n conv=fsync"));
+    // The certificate in this backup of the OM ends with its root.
+    let created = hosts.run(1, "ozone admin backup create");
+    let mut words = created.split_whitespace();
+    let old = words.rfind(|it| it.starts_with("om-")).expect(&created);
+    hosts.run(1, "ozone admin cert rotate");
+    for host in 1..=3 {
+        hosts.run(host, "ozone admin cert renew");
+    }
+    hosts.eventually(1, "ozone admin cert rotate --finish");
+    hosts.eventually(3, "test $(ozone admin cert root | grep -c BEGIN) = 1");
     hosts.run(1, "ozone admin backup create");
     for host in 1..=3 {
         hosts.crash(host);
@@ -46,7 +56,11 @@ fn backups_and_data_disks_restore_the_cluster_on_empty_hosts() {
     hosts.refuses(6, &restore, "there is no backup");
     // These lack the key of the root.
     hosts.copy("backups", 3, 6);
+    let (newest, restore) = (&restore, format!("{} --backup {old}", restore.trim()));
+    hosts.refuses(6, &format!("{restore} --backup {old}"), "at most one");
+    assert!(hosts.run(6, &format!("{restore} --dry-run")).contains(old));
     hosts.run(6, &restore);
+    hosts.refuses(6, newest, "already in a cluster");
     let printed = hosts.run(6, &restore);
     let commands = [
         (7, manager(&printed, 0)),
