@@ -32,6 +32,7 @@ mod preconditions;
 mod reclaim;
 mod redundancy;
 mod refusals;
+mod resumed_copies;
 mod security;
 mod shutdown;
 mod startup;

@@ -13,7 +13,8 @@ use ozone_proto::monitor::InspectRequest;
 use ozone_proto::scm::scm_admin_service_client::ScmAdminServiceClient;
 use ozone_proto::scm::{GetContainerReportRequest, ReplicaState, StatusRequest, StatusResponse};
 use ozone_tests::memory::{peak_kib, resident_kib};
-use ozone_tests::{Daemon, DaemonOptions, Daemons, wait_for};
+use ozone_tests::wait::wait_for;
+use ozone_tests::{Daemon, DaemonOptions, Daemons};
 use tokio::runtime::Runtime;
 use tonic::transport::Channel;
 
@@ -306,9 +307,7 @@ fn print_the_costs_of_scm_by_the_number_of_datanodes() {
     let variable = |name, default: &str| std::env::var(name).unwrap_or_else(|_| default.to_owned());
     let each = variable("CONTAINERS", "40000").parse().unwrap();
     let sizes = variable("DATANODES", "10,100,1000");
-    let (_, most) =
-        nix::sys::resource::getrlimit(nix::sys::resource::Resource::RLIMIT_NOFILE).unwrap();
-    nix::sys::resource::setrlimit(nix::sys::resource::Resource::RLIMIT_NOFILE, most, most).unwrap();
+    ozone_common::descriptors::raise_limit().unwrap();
     let rows: Vec<_> = sizes
         .split(',')
         .map(|size| measure(size.parse().unwrap(), each))
