@@ -1,5 +1,6 @@
 //! Erasure-coded buckets on seven datanodes in separate processes.
 
+mod conversion;
 mod racks;
 mod reads;
 mod reconstruction;

@@ -1,0 +1,130 @@
+//! Cold data becomes stripes, and the files of a bucket follow its redundancy.
+
+use std::fs;
+use std::os::unix::fs::symlink;
+use std::time::Duration;
+
+use ozone_tests::ageing::EAGER;
+use ozone_tests::content::{bytes, number, write_durably};
+use ozone_tests::erasure::SCHEME;
+use ozone_tests::power::PowerDisk;
+use ozone_tests::wait::wait_for;
+use ozone_tests::{Daemon, DaemonOptions, Daemons, blocks};
+use serde_json::Value;
+
+use super::{BUCKET, start};
+
+const TIMEOUT: Duration = Duration::from_secs(240);
+const RATE: &str = "ozone.om.compaction.rate";
+
+fn info(cluster: &Daemons, kind: &str, path: &str) -> Value {
+    serde_json::from_str(&cluster.succeed(&["sh", kind, "info", path])).unwrap()
+}
+
+/// Waits until `accept` holds for the bytes in the block files of all datanodes.
+fn await_used(cluster: &Daemons, accept: impl Fn(usize) -> bool) -> usize {
+    wait_for(TIMEOUT, || {
+        let each = cluster
+            .datanode_numbers()
+            .map(|n| blocks::used(cluster.datanode_property(n, "hdds.datanode.dir").as_ref()));
+        let used = each.sum::<u64>() as usize;
+        accept(used)
+            .then_some(used)
+            .ok_or(format!("the datanodes store {used} bytes"))
+    })
+}
+
+#[test]
+fn cold_small_files_take_less_than_1_8_bytes_for_each_byte() {
+    const SIZE: usize = 20 << 10;
+    let files = number("COLD_FILES", 600);
+    let mut cluster = start(&[&EAGER[..], &[("ozone.om.conversion.delay", "2s")]].concat());
+    let site = cluster.site_file();
+    for command in [
+        &["bucket", "create", "vol/wide"][..],
+        &["bucket", "set-replication-config", BUCKET],
+        &["key", "put", "vol/striped/key", site.to_str().unwrap()],
+    ] {
+        let refused =
+            cluster.ozone(&[&["sh"], command, &["-t", "EC", "-r", "rs-6-3-1024k"]].concat());
+        let message = String::from_utf8_lossy(&refused.stderr);
+        assert!(
+            message.contains("needs 9 datanodes, but the cluster has 7"),
+            "{message}"
+        );
+    }
+
+    let dir = cluster.mountpoint().join(BUCKET);
+    for n in 0..files {
+        fs::write(dir.join(n.to_string()), bytes(n as u64, SIZE)).unwrap();
+    }
+    cluster.stop(Daemon::Mount);
+    let charged = files * (SIZE * 5).div_ceil(3);
+    assert_eq!(info(&cluster, "bucket", BUCKET)["usedBytes"], charged);
+    let used = await_used(&cluster, |used| used <= files * SIZE * 9 / 5);
+    println!("{files} files of {SIZE} bytes take {used} bytes");
+    assert_eq!(info(&cluster, "bucket", BUCKET)["usedBytes"], charged);
+    let mount = cluster.mount_again();
+    for n in 0..files {
+        let content = fs::read(mount.path().join(BUCKET).join(n.to_string())).unwrap();
+        assert!(content == bytes(n as u64, SIZE), "file {n} differs");
+    }
+    cluster.assert_fsck_passes("/");
+}
+
+fn power_cut(cluster: &mut Daemons, disk: &PowerDisk) {
+    let datanodes = cluster.datanode_numbers().map(Daemon::Datanode);
+    let servers: Vec<_> = datanodes.chain([Daemon::Om, Daemon::Scm]).collect();
+    servers.iter().for_each(|server| cluster.kill9(*server));
+    disk.cut();
+    servers.iter().for_each(|server| cluster.spawn(*server));
+    for server in servers {
+        wait_for(TIMEOUT, || cluster.ready(server));
+    }
+}
+
+#[test]
+fn a_bucket_is_converted_and_back_through_power_cuts() {
+    // One stripe and a partial one, which are two blocks.
+    const SIZE: usize = 5 << 20;
+    let disk = PowerDisk::new();
+    let mut cluster = Daemons::new(DaemonOptions {
+        datanodes: 5,
+        // The conversion stalls after its first block.
+        properties: [&EAGER[..], &[(RATE, "1KB")]].concat(),
+        datanodes_in: Some(disk.path()),
+        ..DaemonOptions::default()
+    });
+    fs::create_dir(disk.path().join("metadata")).unwrap();
+    symlink(disk.path().join("metadata"), cluster.dir().join("metadata")).unwrap();
+    cluster.start_servers();
+    cluster.start_one(Daemon::Mount);
+    let (dir, content) = (cluster.bucket("vol", "bucket"), bytes(1, SIZE));
+    write_durably(&dir.join("file"), &content).unwrap();
+    fs::hard_link(dir.join("file"), dir.join("link")).unwrap();
+    cluster.stop(Daemon::Mount);
+    let verify = |cluster: &Daemons, nodes: usize, charged: usize| {
+        let mount = cluster.mount_again();
+        assert!(fs::read(mount.path().join("vol/bucket/link")).unwrap() == content);
+        let key = info(cluster, "key", "vol/bucket/file");
+        assert_eq!(key["replicationConfig"]["requiredNodes"], nodes);
+        assert_eq!(info(cluster, "bucket", "vol/bucket")["usedBytes"], charged);
+    };
+    let set = ["sh", "bucket", "set-replication-config", "vol/bucket"];
+
+    let replicated = await_used(&cluster, |used| used >= 3 * SIZE);
+    cluster.succeed(&[&set[..], &["-t", "EC", "-r", SCHEME]].concat());
+    assert!(info(&cluster, "bucket", "vol/bucket")["conversion"].is_object());
+    cluster.unset(RATE);
+    await_used(&cluster, |used| used > replicated);
+    power_cut(&mut cluster, &disk);
+    // Less than three copies: the stripes alone must survive.
+    await_used(&cluster, |used| used < 3 * SIZE);
+    power_cut(&mut cluster, &disk);
+    verify(&cluster, 5, (SIZE * 5).div_ceil(3));
+
+    cluster.succeed(&[&set[..], &["-t", "RATIS", "-r", "THREE", "--wait"]].concat());
+    assert!(info(&cluster, "bucket", "vol/bucket")["conversion"].is_null());
+    verify(&cluster, 3, 3 * SIZE);
+    cluster.assert_fsck_passes("/");
+}
