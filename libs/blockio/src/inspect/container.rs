@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use ozone_proto::address::CLIENT_PORT;
-use ozone_proto::fsck::{BlockCheck, BlockState, CheckBlocksRequest, ListStoredRequest};
+use ozone_proto::fsck::{BlockCheck, CheckBlocksRequest, CheckBlocksResponse, ListStoredRequest};
 use ozone_proto::hdds::DatanodeDetailsProto;
 use ozone_proto::hdds::datanode::container_command_request_proto::Body;
 use ozone_proto::hdds::datanode::container_command_response_proto::Body as Reply;
@@ -52,15 +52,13 @@ impl ContainerReplica {
     }
 
     /// Returns the state of each block, in order.
-    pub async fn check_blocks(&self, checks: &[BlockCheck]) -> Result<Vec<BlockState>> {
+    pub async fn check_blocks(&self, checks: &[BlockCheck]) -> Result<CheckBlocksResponse> {
         let body = Body::CheckBlocks(CheckBlocksRequest {
             blocks: checks.to_vec(),
             datanode: self.datanode.uuid_text(),
         });
         match self.call(Type::CheckBlocks, body).await? {
-            Some(Reply::CheckBlocks(reply)) if reply.blocks.len() == checks.len() => {
-                Ok(reply.blocks)
-            }
+            Some(Reply::CheckBlocks(reply)) if reply.blocks.len() == checks.len() => Ok(reply),
             _ => Err(self.mismatch()),
         }
     }

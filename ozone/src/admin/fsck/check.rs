@@ -16,7 +16,8 @@ use super::FsckArgs;
 use super::cluster::Cluster;
 use super::report::Report;
 use super::unreferenced::Candidates;
-use super::verifier::{Damage, Need, Verdict, Verifier};
+use super::verdict::{Need, Verdict};
+use super::verifier::{Damage, Verifier};
 
 /// Containers that are checked together.
 const CONTAINERS: u32 = 16;

@@ -6,6 +6,7 @@ mod losses;
 mod plan;
 mod report;
 mod unreferenced;
+mod verdict;
 mod verifier;
 
 use std::process::ExitCode;

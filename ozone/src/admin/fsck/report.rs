@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep_until};
 use super::FsckArgs;
 use super::plan::Plan;
 use super::unreferenced::Unreferenced;
-use super::verifier::Verdict;
+use super::verdict::Verdict;
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -170,7 +170,8 @@ impl Report {
         let both = earlier
             .into_iter()
             .chain([((state, path.to_owned()), finding)]);
-        let worst = both.min_by_key(|((state, _), it)| (*state, it.verdict.replicas));
+        let worst =
+            both.min_by_key(|((state, _), it)| (*state, it.verdict.spare(), it.verdict.replicas));
         self.affected.extend(worst);
         if self.affected.len() > self.max_listed {
             self.affected.pop_last();
@@ -312,7 +313,7 @@ impl Report {
                 "state": state.name(),
                 "block": it.block.map(|block| block.to_string()),
                 "replicas": it.verdict.replicas,
-                "replicationFactor": it.verdict.expected_replicas,
+                "replicationFactor": it.verdict.expected_replicas(),
                 "faults": it.verdict.faults,
             })
         });
@@ -362,8 +363,10 @@ impl fmt::Display for Report {
             if let Some(block) = block {
                 writeln!(
                     f,
-                    "  block {block} has {} of {} replicas",
-                    verdict.replicas, verdict.expected_replicas
+                    "  block {block} has {} of {} {}",
+                    verdict.replicas,
+                    verdict.expected_replicas(),
+                    verdict.noun()
                 )?;
             }
             for fault in &verdict.faults {

@@ -1,121 +1,36 @@
-//! Asks the datanodes for blocks, and counts the good replicas of each.
+//! Asks the datanodes for blocks.
 
 use std::collections::{BTreeMap, HashMap};
-use std::ops::Range;
 
 use anyhow::Result;
 use futures::{StreamExt, stream};
 use ozone_client::data::BlockError;
 use ozone_client::data::ContainerReplica;
 use ozone_common::rate::RateLimit;
+use ozone_model::{Redundancy, UnitIndex};
 use ozone_proto::fsck::{
     Block, BlockCheck, BlockState, MAX_ITEMS, MAX_VERIFIED_BLOCKS, MAX_VERIFIED_BYTES,
 };
-use ozone_proto::hdds::NodeOperationalState;
-use ozone_proto::hdds::datanode::Result as Code;
 use tokio::sync::Mutex;
 
-use super::cluster::{Cluster, Container};
+use super::cluster::Cluster;
+use super::verdict::{Answer, Need, Verdict, block_offset, judge, stored_range};
 
 /// Replicas that are asked at the same time.
 pub(super) const CONCURRENCY: usize = 32;
 /// Entries at which the cache of verified lengths is emptied.
 const MAX_CACHED: usize = 500_000;
 
-/// The bytes that a good replica has. A datanode serves nothing after a gap, so all before `end` must be
-/// intact or trimmed.
-#[derive(Clone, Copy)]
-pub(super) struct Need {
-    pub(super) block: Block,
-    /// No byte from here to `end` may be trimmed.
-    pub(super) start: u64,
-    /// `None` for all bytes that the replica has committed.
-    pub(super) end: Option<u64>,
-    pub(super) bcsid: u64,
-    /// Whether their checksums must be verified.
-    pub(super) deep: bool,
-}
-
-/// The state of the replicas for one [`Need`].
-#[derive(Clone, Default)]
-pub(super) struct Verdict {
-    /// Good replicas, except those on decommissioned datanodes.
-    pub(super) replicas: usize,
-    pub(super) expected_replicas: usize,
-    pub(super) is_readable: bool,
-    /// Whether a datanode has refused the check itself.
-    pub(super) is_refused: bool,
-    /// The offset of a needed byte that a replica has trimmed.
-    pub(super) trimmed_at: Option<u64>,
-    /// One for each replica that does not count.
-    pub(super) faults: Vec<String>,
-}
-
 /// Damage that a datanode has found for this check.
 pub(super) struct Damage {
     pub(super) block: Block,
+    /// The first affected byte of the block.
     pub(super) offset: u64,
     pub(super) fault: String,
 }
 
-impl Verdict {
-    pub(super) fn is_whole(&self) -> bool {
-        self.is_readable && self.replicas >= self.expected_replicas
-    }
-
-    fn count(&mut self, need: &Need, replica: &ContainerReplica, state: &BlockState) {
-        if let Some(at) = need
-            .end
-            .and_then(|end| first_dead(&state.dead, need.start..end))
-        {
-            self.trimmed_at = Some(at);
-            self.faults
-                .push(format!("{replica}: the bytes at offset {at} are trimmed"));
-            return;
-        }
-        let has_bytes = need
-            .end
-            .map_or(state.fault.is_none(), |end| end <= state.intact);
-        let is_good = has_bytes && state.bcsid >= need.bcsid;
-        self.is_readable |= is_good;
-        if !is_good {
-            let fault = state.fault.clone().unwrap_or_else(|| {
-                format!(
-                    "has only {} bytes, up to commit {}",
-                    state.committed, state.bcsid
-                )
-            });
-            self.faults.push(format!("{replica}: {fault}"));
-        } else if replica.datanode().persisted_op_state() == NodeOperationalState::Decommissioned {
-            self.faults.push(format!("{replica}: decommissioned"));
-        } else {
-            self.replicas += 1;
-        }
-    }
-
-    fn count_failure(&mut self, error: &BlockError) {
-        self.is_refused |= matches!(
-            error,
-            BlockError::Datanode {
-                result: Code::UnsupportedRequest | Code::BlockTokenVerificationFailed,
-                ..
-            }
-        );
-        self.faults.push(error.to_string());
-    }
-}
-
-/// Returns the first dead offset in `range`. `bounds` has the start and the end of each dead range, in order.
-fn first_dead(bounds: &[u64], range: Range<u64>) -> Option<u64> {
-    let (dead, _) = bounds.as_chunks::<2>();
-    let [start, _] = dead.get(dead.partition_point(|[_, end]| *end <= range.start))?;
-    Some(range.start.max(*start)).filter(|at| *at < range.end)
-}
-
 /// The blocks to check in one container: local id → the length to verify.
 type Wanted = BTreeMap<u64, u64>;
-/// By local id.
-type States = BTreeMap<u64, BlockState>;
 
 pub(super) struct Verifier<'a> {
     cluster: &'a Cluster,
@@ -156,8 +71,16 @@ impl<'a> Verifier<'a> {
             .await?;
         let mut calls = Vec::new();
         for (id, blocks) in &wanted {
-            for replica in containers.get(id).into_iter().flat_map(|it| &it.replicas) {
-                calls.push(async move { (replica, self.ask(replica, blocks).await) });
+            let Some(container) = containers.get(id) else {
+                continue;
+            };
+            for replica in &container.replicas {
+                calls.push(async move {
+                    (
+                        replica,
+                        self.ask(replica, container.redundancy, blocks).await,
+                    )
+                });
             }
         }
         let mut replies: HashMap<u64, Vec<_>> = HashMap::new();
@@ -169,22 +92,29 @@ impl<'a> Verifier<'a> {
             let id = &need.block.container;
             judge(
                 need,
-                containers.get(id),
+                containers.get(id).map(|it| it.redundancy),
                 replies.get(id).map_or(&[], Vec::as_slice),
             )
         };
         Ok(needs.iter().map(verdict).collect())
     }
 
-    async fn ask(&self, replica: &ContainerReplica, wanted: &Wanted) -> Result<States, BlockError> {
-        let mut states = States::new();
+    async fn ask(
+        &self,
+        replica: &ContainerReplica,
+        redundancy: Redundancy,
+        wanted: &Wanted,
+    ) -> Result<Answer, BlockError> {
+        let (mut states, mut unit) = (BTreeMap::new(), None);
         let shallow = wanted.keys().map(|&local| BlockCheck {
             local,
             ..BlockCheck::default()
         });
         for checks in Vec::from_iter(shallow).chunks(MAX_ITEMS) {
             let locals = checks.iter().map(|check| check.local);
-            states.extend(locals.zip(replica.check_blocks(checks).await?));
+            let reply = replica.check_blocks(checks).await?;
+            unit = UnitIndex::new(reply.unit.cast_unsigned());
+            states.extend(locals.zip(reply.blocks));
         }
         let (container, uuid) = (replica.container(), replica.datanode().uuid_text());
         let key = |local| (Block { container, local }, uuid.clone());
@@ -193,19 +123,22 @@ impl<'a> Verifier<'a> {
             let range = |((&local, &length), state): ((&u64, &u64), &BlockState)| BlockCheck {
                 local,
                 verify_from: verified.get(&key(local)).copied().unwrap_or(0),
-                verify_to: length.min(state.committed),
+                verify_to: stored_range(redundancy, 0..length).end.min(state.committed),
             };
             wanted.iter().zip(states.values()).map(range).collect()
         };
         for checks in batches(ranges) {
             let bytes = checks.iter().map(BlockCheck::verified_bytes).sum();
             self.bandwidth.acquire(bytes).await;
-            for (check, state) in checks.iter().zip(replica.check_blocks(&checks).await?) {
+            for (check, state) in checks
+                .iter()
+                .zip(replica.check_blocks(&checks).await?.blocks)
+            {
                 let key = key(check.local);
                 if state.newly_damaged {
                     self.damage.lock().await.push(Damage {
                         block: key.0,
-                        offset: state.intact,
+                        offset: block_offset(redundancy, state.intact),
                         fault: format!("{replica}: {}", state.fault()),
                     });
                 }
@@ -226,41 +159,13 @@ impl<'a> Verifier<'a> {
             state.dead = replica
                 .check_blocks(&alone)
                 .await?
+                .blocks
                 .pop()
                 .unwrap_or_default()
                 .dead;
         }
-        Ok(states)
+        Ok(Answer { unit, states })
     }
-}
-
-fn judge(
-    need: &Need,
-    container: Option<&Container>,
-    replies: &[(&ContainerReplica, Result<States, BlockError>)],
-) -> Verdict {
-    let mut verdict = Verdict {
-        expected_replicas: container.map_or(0, |it| it.redundancy.nodes()),
-        ..Verdict::default()
-    };
-    for (replica, reply) in replies {
-        match reply {
-            Ok(states) => verdict.count(need, replica, &states[&need.block.local]),
-            Err(error) => verdict.count_failure(error),
-        }
-    }
-    if container.is_none() {
-        verdict
-            .faults
-            .push("SCM does not know the container".to_owned());
-    } else if replies.len() < verdict.expected_replicas {
-        let known = replies.len();
-        verdict
-            .faults
-            .push(format!("replicas that SCM knows: {known}"));
-    }
-    verdict.faults.sort();
-    verdict
 }
 
 /// Splits and groups ranges into requests that a datanode accepts. Drops empty ones.
@@ -281,16 +186,4 @@ fn batches(ranges: Vec<BlockCheck>) -> Vec<Vec<BlockCheck>> {
     }
     batches.extend((!batch.is_empty()).then_some(batch));
     batches
-}
-
-#[cfg(test)]
-mod tests {
-    use super::first_dead;
-
-    #[test]
-    fn a_range_that_only_touches_dead_ranges_is_alive() {
-        let found = [0..10, 20..30, 40..50, 0..11, 19..21, 20..50]
-            .map(|range| first_dead(&[10, 20, 30, 40], range));
-        assert_eq!(found, [None, None, None, Some(10), Some(19), Some(30)]);
-    }
 }

@@ -1,0 +1,270 @@
+//! Counts the good replicas or units of an extent, without I/O.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use ozone_client::data::{BlockError, ContainerReplica};
+use ozone_model::{Redundancy, UnitIndex};
+use ozone_proto::fsck::{Block, BlockState};
+use ozone_proto::hdds::NodeOperationalState;
+use ozone_proto::hdds::datanode::Result as Code;
+
+/// The bytes that a good replica has. A datanode serves nothing after a gap, so all before `end` must be
+/// intact or trimmed.
+#[derive(Clone, Copy)]
+pub(super) struct Need {
+    pub(super) block: Block,
+    /// No byte from here to `end` may be trimmed.
+    pub(super) start: u64,
+    /// `None` for all bytes that the replica has committed.
+    pub(super) end: Option<u64>,
+    pub(super) bcsid: u64,
+    /// Whether their checksums must be verified.
+    pub(super) deep: bool,
+}
+
+impl Need {
+    /// Returns a needed offset of the block that a datanode has freed.
+    fn trimmed_at(&self, redundancy: Redundancy, state: &BlockState) -> Option<u64> {
+        let at = first_dead(&state.dead, stored_range(redundancy, self.start..self.end?))?;
+        Some(block_offset(redundancy, at).max(self.start))
+    }
+
+    fn is_met(&self, redundancy: Redundancy, unit: Option<UnitIndex>, state: &BlockState) -> bool {
+        let has_bytes = self.end.map_or(state.fault.is_none(), |end| {
+            // The cells of the last stripe can be short or empty.
+            let least = redundancy
+                .scheme()
+                .zip(unit)
+                .map_or(end, |(scheme, unit)| scheme.unit_length(unit, end));
+            stored_range(redundancy, 0..end).end <= state.intact
+                || (state.fault.is_none() && least <= state.intact)
+        });
+        has_bytes && state.bcsid >= self.bcsid
+    }
+
+    /// Whether the `good` replicas or units can decode the bytes, or hold them as they are.
+    fn is_readable(&self, redundancy: Redundancy, good: &[Option<UnitIndex>]) -> bool {
+        distinct(good) >= redundancy.min_readable()
+            || redundancy
+                .scheme()
+                .zip(self.end)
+                .is_some_and(|(scheme, end)| {
+                    scheme
+                        .cells(self.start..end)
+                        .all(|cell| good.contains(&Some(cell.unit)))
+                })
+    }
+}
+
+/// Returns the offsets that protect a range of a block on each datanode: in a unit, the cells of all its stripes.
+pub(super) fn stored_range(redundancy: Redundancy, range: Range<u64>) -> Range<u64> {
+    let Some(scheme) = redundancy.scheme() else {
+        return range;
+    };
+    let (stripe, cell) = (scheme.stripe_bytes(), scheme.cell());
+    range.start / stripe * cell..range.end.div_ceil(stripe) * cell
+}
+
+/// Returns the first offset of a block that the byte at `stored` on a datanode protects.
+pub(super) fn block_offset(redundancy: Redundancy, stored: u64) -> u64 {
+    redundancy
+        .scheme()
+        .map_or(stored, |it| stored / it.cell() * it.stripe_bytes())
+}
+
+/// Counts each whole replica, and each unit once.
+fn distinct(parts: &[Option<UnitIndex>]) -> usize {
+    parts.iter().filter(|it| it.is_none()).count()
+        + BTreeSet::from_iter(parts.iter().flatten()).len()
+}
+
+/// What one datanode has of a container.
+pub(super) struct Answer {
+    /// `None` for a whole replica.
+    pub(super) unit: Option<UnitIndex>,
+    /// By local id.
+    pub(super) states: BTreeMap<u64, BlockState>,
+}
+
+/// The state of the replicas for one [`Need`].
+#[derive(Clone, Default)]
+pub(super) struct Verdict {
+    /// Good replicas or different good units, except those on decommissioned datanodes.
+    pub(super) replicas: usize,
+    /// `None` if the container is unknown.
+    pub(super) redundancy: Option<Redundancy>,
+    pub(super) is_readable: bool,
+    /// Whether a datanode has refused the check itself.
+    pub(super) is_refused: bool,
+    /// The offset of a needed byte that a replica has trimmed.
+    pub(super) trimmed_at: Option<u64>,
+    /// One for each replica that does not count.
+    pub(super) faults: Vec<String>,
+}
+
+impl Verdict {
+    pub(super) fn expected_replicas(&self) -> usize {
+        self.redundancy.map_or(0, Redundancy::nodes)
+    }
+
+    /// Returns the plural for what `replicas` counts.
+    pub(super) fn noun(&self) -> &'static str {
+        self.redundancy
+            .and_then(Redundancy::scheme)
+            .map_or("replicas", |_| "units")
+    }
+
+    /// Returns the number of further failures that the bytes survive.
+    pub(super) fn spare(&self) -> usize {
+        self.replicas
+            .saturating_sub(self.redundancy.map_or(0, Redundancy::min_readable))
+    }
+
+    pub(super) fn is_whole(&self) -> bool {
+        self.is_readable && self.replicas >= self.expected_replicas()
+    }
+
+    fn count_failure(&mut self, error: &BlockError) {
+        self.is_refused |= matches!(
+            error,
+            BlockError::Datanode {
+                result: Code::UnsupportedRequest | Code::BlockTokenVerificationFailed,
+                ..
+            }
+        );
+        self.faults.push(error.to_string());
+    }
+}
+
+/// Returns the first dead offset in `range`. `bounds` has the start and the end of each dead range, in order.
+fn first_dead(bounds: &[u64], range: Range<u64>) -> Option<u64> {
+    let (dead, _) = bounds.as_chunks::<2>();
+    let [start, _] = dead.get(dead.partition_point(|[_, end]| *end <= range.start))?;
+    Some(range.start.max(*start)).filter(|at| *at < range.end)
+}
+
+pub(super) fn judge(
+    need: &Need,
+    redundancy: Option<Redundancy>,
+    replies: &[(&ContainerReplica, Result<Answer, BlockError>)],
+) -> Verdict {
+    let mut verdict = Verdict {
+        redundancy,
+        ..Verdict::default()
+    };
+    let Some(redundancy) = redundancy else {
+        verdict
+            .faults
+            .push("SCM does not know the container".to_owned());
+        return verdict;
+    };
+    let (mut good, mut lasting) = (Vec::new(), Vec::new());
+    for (replica, reply) in replies {
+        let (unit, state) = match reply {
+            Ok(answer) => (answer.unit, &answer.states[&need.block.local]),
+            Err(error) => {
+                verdict.count_failure(error);
+                continue;
+            }
+        };
+        let fault = if unit.is_some() != redundancy.scheme().is_some() {
+            format!("its container is not stored as {redundancy}")
+        } else if let Some(at) = need.trimmed_at(redundancy, state) {
+            verdict.trimmed_at = Some(at);
+            format!("the bytes at offset {at} are trimmed")
+        } else if !need.is_met(redundancy, unit, state) {
+            state.fault.clone().unwrap_or_else(|| {
+                format!(
+                    "has only {} bytes, up to commit {}",
+                    state.committed, state.bcsid
+                )
+            })
+        } else if replica.datanode().persisted_op_state() == NodeOperationalState::Decommissioned {
+            good.push(unit);
+            "decommissioned".to_owned()
+        } else {
+            good.push(unit);
+            lasting.push(unit);
+            continue;
+        };
+        verdict.faults.push(format!("{replica}: {fault}"));
+    }
+    verdict.replicas = distinct(&lasting);
+    verdict.is_readable = need.is_readable(redundancy, &good);
+    if let Some(scheme) = redundancy.scheme() {
+        let lacking = scheme
+            .indexes()
+            .filter(|unit| !lasting.contains(&Some(*unit)));
+        verdict
+            .faults
+            .extend(lacking.map(|unit| format!("unit {unit} of {scheme} has no good copy")));
+    } else if replies.len() < redundancy.nodes() {
+        verdict
+            .faults
+            .push(format!("replicas that SCM knows: {}", replies.len()));
+    }
+    verdict.faults.sort();
+    verdict
+}
+
+#[cfg(test)]
+mod tests {
+    use ozone_model::Scheme;
+
+    use super::*;
+
+    const MIB: u64 = 1 << 20;
+    const STRIPED: Redundancy = Redundancy::ErasureCoded(Scheme::RS_3_2);
+
+    fn need(range: Range<u64>) -> Need {
+        Need {
+            block: Block::default(),
+            start: range.start,
+            end: Some(range.end),
+            bcsid: 0,
+            deep: false,
+        }
+    }
+
+    #[test]
+    fn a_range_that_only_touches_dead_ranges_is_alive() {
+        let found = [0..10, 20..30, 40..50, 0..11, 19..21, 20..50]
+            .map(|range| first_dead(&[10, 20, 30, 40], range));
+        assert_eq!(found, [None, None, None, Some(10), Some(19), Some(30)]);
+    }
+
+    #[test]
+    fn a_freed_cell_concerns_the_extents_of_its_stripe() {
+        let state = BlockState {
+            dead: vec![MIB, 2 * MIB],
+            ..BlockState::default()
+        };
+        let found = [0..3, 6..7, 2..4, 5..7]
+            .map(|it| need(it.start * MIB..it.end * MIB).trimmed_at(STRIPED, &state));
+        assert_eq!(found, [None, None, Some(3 * MIB), Some(5 * MIB)]);
+    }
+
+    #[test]
+    fn an_extent_needs_the_other_cells_of_its_stripe_unless_they_are_empty() {
+        let is_met = |unit, intact, is_damaged: bool| {
+            let state = BlockState {
+                intact,
+                fault: is_damaged.then(String::new),
+                ..BlockState::default()
+            };
+            need(3 * MIB..3 * MIB + 7).is_met(STRIPED, UnitIndex::new(unit), &state)
+        };
+        assert!(is_met(2, MIB, false) && is_met(4, MIB + 7, false) && is_met(2, 2 * MIB, true));
+        assert!(!is_met(2, MIB, true) && !is_met(4, MIB, false));
+    }
+
+    #[test]
+    fn an_extent_is_readable_from_three_different_units_or_from_its_own() {
+        let is_readable = |units: [u32; 3]| {
+            need(MIB - 1..MIB + 1).is_readable(STRIPED, &units.map(UnitIndex::new))
+        };
+        assert!(is_readable([3, 4, 5]) && is_readable([1, 2, 2]));
+        assert!(!is_readable([1, 4, 4]));
+    }
+}
