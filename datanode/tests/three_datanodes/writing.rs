@@ -1,9 +1,10 @@
 //! Chunk forwarding and quorum commits.
 
 use ozone_proto::hdds::datanode::Result as Code;
+use ozone_security::token::AccessMode;
 use uuid::Uuid;
 
-use crate::common::client::{BlockWriter, chunk_info};
+use crate::common::client::{BlockWriter, chunk_info, claims};
 use crate::common::{data, until};
 use crate::fixture::{Fixture, sorted};
 
@@ -61,6 +62,43 @@ async fn bytes_on_a_minority_are_not_committed() {
     .await;
     assert_eq!(refused.0, Code::IoException);
     assert!(refused.1.contains("on 1 of 3 members"), "{}", refused.1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn staged_data_is_acknowledged_only_when_every_member_serves_it() {
+    let fixture = Fixture::new(&[]).await;
+    let mut blocks = 7..;
+    for (followers, expected) in [(1, Code::IoException), (2, Code::Success)] {
+        let block = until("the verdict of the leader", async || {
+            let (block, id) = ((1, blocks.next().unwrap()), fixture.leader().await);
+            let mut leader = fixture.client(id).await;
+            let rest = fixture.details(&fixture.others(id)[..followers]);
+            BlockWriter::new(block.0, block.1)
+                .chunk(&mut leader, &rest, b"bytes")
+                .await;
+            let mut secret = claims(block, u64::MAX / 2, vec![AccessMode::Write]);
+            secret.is_staged = true;
+            let mut put = leader.put_request(block, vec![chunk_info(0, b"bytes")], true);
+            put.encoded_token = Some(secret.sign(&leader.key).encode_text());
+            let result = leader.call(put).await.result();
+            assert!(followers == 2 || result != Code::Success);
+            (result == expected).then_some(block)
+        })
+        .await;
+        if expected == Code::Success {
+            for member in &fixture.members {
+                assert_eq!(
+                    fixture
+                        .client(*member)
+                        .await
+                        .read(block, 0, None)
+                        .await
+                        .unwrap(),
+                    b"bytes"
+                );
+            }
+        }
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

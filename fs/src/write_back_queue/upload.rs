@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
+use ozone_client::model::Redundancy;
 use ozone_client::{ClientError, FileWriter, inline_extents};
 use ozone_common::request::carry;
 use parking_lot::Mutex;
@@ -41,10 +42,11 @@ pub(crate) struct Uploader {
     failed: Arc<AtomicBool>,
 }
 
-/// Files of one bucket and one session. Dropping the group releases its blocks.
+/// Files of one bucket, session and redundancy. Dropping the group releases its blocks.
 struct Group {
     bucket: u64,
     session: u64,
+    redundancy: Option<Redundancy>,
     intake: Arc<Intake>,
     stored: Shared<BoxFuture<'static, Option<Stored>>>,
 }
@@ -93,13 +95,15 @@ impl Uploader {
         &self,
         dir: DirRef,
         session: u64,
+        redundancy: Option<Redundancy>,
         pieces: Vec<Piece>,
         writer: impl FnOnce() -> FileWriter,
     ) -> Upload {
         let mut newest = self.newest.lock();
         if let Some(group) = newest.upgrade() {
             // Each file of a GDPR bucket needs a secret of its own.
-            if (group.bucket, group.session) == (dir.bucket_id, session)
+            if (group.bucket, group.session, group.redundancy)
+                == (dir.bucket_id, session, redundancy)
                 && !dir.bucket().is_gdpr()
                 && let Some(index) = group.intake.add(&pieces)
             {
@@ -122,6 +126,7 @@ impl Uploader {
         let task = AbortOnDropHandle::new(self.runtime.spawn(carry(task)));
         let group = Arc::new(Group {
             bucket: dir.bucket_id,
+            redundancy,
             session,
             intake,
             stored: async move { task.await.ok().flatten() }.boxed().shared(),

@@ -7,6 +7,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::join_all;
 use ozone_common::clock::Clock;
 use ozone_common::config::{Config, ConfigError};
 use ozone_common::ids::BlockId;
@@ -73,6 +74,9 @@ impl BlockPool {
         loop {
             let block = self.next(scm, redundancy, &failed).await?;
             let pipeline = block.pipeline.unwrap_or_default();
+            if pipeline.staged_for.is_some() && exclude_silent(scm, &pipeline, &mut failed).await {
+                continue;
+            }
             let (entry, responds) = choose_entry(scm, &pipeline, &failed)
                 .await
                 .ok_or_else(no_block)?;
@@ -146,6 +150,26 @@ fn no_block() -> OmError {
     OmError::Scm("no block could be allocated".into())
 }
 
+/// Adds the members that do not respond to `failed`, and returns whether any is new there. A staged block needs all
+/// members, and the client sees only one.
+async fn exclude_silent(scm: &Blocks, pipeline: &Pipeline, failed: &mut ExcludeListProto) -> bool {
+    let probes = Vec::from_iter(pipeline.members.iter().map(|it| responds(scm, it)));
+    let known = failed.datanodes.len();
+    for (member, is_up) in pipeline.members.iter().zip(join_all(probes).await) {
+        if !is_up && !failed.datanodes.contains(&member.uuid_text()) {
+            failed.datanodes.push(member.uuid_text());
+        }
+    }
+    failed.datanodes.len() > known
+}
+
+async fn responds(scm: &Blocks, member: &DatanodeDetailsProto) -> bool {
+    match member.address(CLIENT_PORT) {
+        Some(address) => scm.responds(&address).await,
+        None => false,
+    }
+}
+
 /// Returns the best member, and whether it responds. The leader needs no relay.
 async fn choose_entry<'p>(
     scm: &Blocks,
@@ -160,9 +184,7 @@ async fn choose_entry<'p>(
     let failures_of = failure_counts(failed);
     members.sort_by_cached_key(|member| failures_of(member));
     for member in &members {
-        if let Some(address) = member.address(CLIENT_PORT)
-            && scm.responds(&address).await
-        {
+        if responds(scm, member).await {
             return Some((*member, true));
         }
     }

@@ -17,6 +17,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
+use ozone_client::model::Redundancy;
 use parking_lot::Mutex;
 
 use crate::cache::alias::KernelView;
@@ -245,6 +246,12 @@ impl Inode {
 
     pub(crate) fn set_quota_scope(&self, scope: Option<wire::QuotaScope>) {
         self.state.lock().quota_scope = scope;
+    }
+
+    /// Returns the file's redundancy if it has a scheme. Other files are written with that of their bucket.
+    pub(crate) fn erasure_coding(&self) -> Option<Redundancy> {
+        Some(self.with_row(|row| Redundancy::of_row(row.replication)))
+            .filter(|it| it.scheme().is_some())
     }
 
     pub(crate) fn is_directory(&self) -> bool {

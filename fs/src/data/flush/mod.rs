@@ -359,12 +359,11 @@ impl Flusher {
             return Ok(writer);
         }
         let session = self.sessions.ensure_open().await?;
-        Ok(writer.insert(
-            self.sessions
-                .client()
-                .data()
-                .writer(inode.parent(), &session),
-        ))
+        Ok(writer.insert(self.sessions.client().data().writer_with(
+            inode.parent(),
+            &session,
+            inode.erasure_coding(),
+        )))
     }
 
     /// Closes a failed writer. The next writer resends the in-flight data.

@@ -160,9 +160,15 @@ impl ContentWriteBack {
 
     fn start_upload(&self, inode: &Inode, pieces: Vec<Piece>) -> Upload {
         let session = self.sessions.current();
-        let dir = inode.parent();
-        let writer = || self.sessions.client().data().writer(dir, &session);
-        self.uploader.start(dir, session.id(), pieces, writer)
+        let (dir, redundancy) = (inode.parent(), inode.erasure_coding());
+        let writer = || {
+            self.sessions
+                .client()
+                .data()
+                .writer_with(dir, &session, redundancy)
+        };
+        self.uploader
+            .start(dir, session.id(), redundancy, pieces, writer)
     }
 
     /// Applies the times of a commit to the cached row, and returns the part to queue.

@@ -4,6 +4,7 @@ mod conversion;
 mod racks;
 mod reads;
 mod reconstruction;
+mod writes;
 
 use ozone_tests::erasure::{DATANODES, SCHEME};
 use ozone_tests::{DaemonOptions, Daemons};

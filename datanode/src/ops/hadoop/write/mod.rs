@@ -36,7 +36,7 @@ pub(crate) async fn write_chunk(call: Call, request: WriteChunkRequestProto) -> 
         ));
     };
     let (node, block_id) = (call.node.clone(), request.block_id);
-    call.authorize_block(
+    let grant = call.authorize_block(
         &block_id,
         Access::Write(info.offset.saturating_add(info.len)),
     )?;
@@ -62,14 +62,35 @@ pub(crate) async fn write_chunk(call: Call, request: WriteChunkRequestProto) -> 
         forward,
         ..Default::default()
     };
+    let needed = if grant.is_staged {
+        pipeline.members.len()
+    } else {
+        0
+    };
     let write = move |turn| {
-        Box::pin(async move { ops::write_chunk::run(&call, request, turn).await.map(drop) })
-            .in_current_span()
+        Box::pin(async move {
+            check_stored(&ops::write_chunk::run(&call, request, turn).await?, needed)
+        })
+        .in_current_span()
     };
     node.hadoop_writes
         .start(&block_id, (chunk, digest), write)
         .await?;
     Ok(Response::WriteChunk(WriteChunkResponseProto::default()))
+}
+
+/// Fails a chunk that cannot be committed. Its PutBlock could otherwise wait for a leader in vain.
+fn check_stored(response: &Response, needed: usize) -> OpResult<()> {
+    match response {
+        Response::WriteChunk(written) if written.stored.len() < needed => {
+            let text = format!(
+                "a staged chunk is on {} of {needed} members",
+                written.stored.len()
+            );
+            Err(OpError::new(Code::IoException, text))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Moves the client to a new block after [`MAX_CHUNKS`]. The name of a chunk ends with its number.
