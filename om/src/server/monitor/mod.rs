@@ -294,6 +294,7 @@ impl MonitorService {
             snapshots,
             uploads,
             default_replication: default_replication.nodes() as u32,
+            default_redundancy: Some(default_replication.into()),
             ..clients.unwrap_or_default()
         }
     }
