@@ -57,6 +57,8 @@ fn units_leave_a_crowded_rack_whose_loss_then_stops_no_read_or_write() {
             Ok(())
         })
     };
+    // SCM would wait a minute.
+    cluster.succeed(&["admin", "pipeline", "close", "--all"]);
     await_spread(&keys[0]);
     put(&cluster, &keys[1]);
     await_spread(&keys[1]);
