@@ -121,7 +121,10 @@ impl Daemons {
         if erasure::is_default() && options.replication == "THREE" {
             options.properties.insert(0, erasure::SHORT_DELAY);
             options.replication = erasure::SCHEME;
-            options.datanodes = options.datanodes.max(erasure::DATANODES.into());
+            // A test that starts without datanodes adds its own.
+            if options.datanodes > 0 {
+                options.datanodes = options.datanodes.max(erasure::DATANODES.into());
+            }
         }
         let temp = cluster_dir("ozone-daemons-");
         let site = site_properties(temp.path(), &options, &free_ports(SITE_PORTS.len()));

@@ -5,13 +5,20 @@ use std::path::PathBuf;
 
 use nix::sys::signal::Signal;
 use ozone_tests::power::assert_root;
-use ozone_tests::{Daemon, DaemonOptions, Daemons};
+use ozone_tests::{Daemon, DaemonOptions, Daemons, erasure};
 use tempfile::TempDir;
 
 use super::disk::Disk;
 
 /// The number at the start. It varies by one.
-pub(super) const DATANODES: usize = 5;
+pub(super) fn datanodes() -> usize {
+    if erasure::is_default() {
+        erasure::DATANODES.into()
+    } else {
+        5
+    }
+}
+
 const PROPERTIES: [(&str, &str); 11] = [
     ("ozone.backup.dir", "{dir}/backups"),
     // Otherwise a datanode that starts without a disk waits for it, and SCM copies nothing until it is dead.
@@ -55,7 +62,7 @@ impl Fleet {
             mountpoints: TempDir::new().unwrap(),
             addresses: 0,
         };
-        (0..DATANODES).for_each(|_| fleet.add());
+        (0..datanodes()).for_each(|_| fleet.add());
         fleet.daemons.start_one(Daemon::Mount);
         fleet
     }

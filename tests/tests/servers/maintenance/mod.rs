@@ -1,5 +1,5 @@
 //! The maintenance drill: an operator changes disks and datanodes under load, and goes on as soon as the doctor says
-//! "healthy". At that moment the disks must hold three good copies of all data from before the step.
+//! "healthy". At that moment the disks must hold three good copies, or five good units, of all data from before the step.
 //!
 //! docs/internals/maintenance-drill.md has the options.
 
@@ -8,6 +8,7 @@ mod disk;
 mod fleet;
 mod oracle;
 mod steps;
+mod stored;
 mod writers;
 
 use std::fmt::Debug;
@@ -16,6 +17,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use ozone_tests::content::{number, rng};
+use ozone_tests::erasure;
 use ozone_tests::s3::Gateway;
 use ozone_tests::wait::{SetOnDrop, wait_for};
 use rand::rngs::StdRng;
@@ -105,8 +107,8 @@ impl Drill<'_> {
             .expect(&self.fleet.daemons, self.writers.acknowledged());
     }
 
-    fn faults(&self) -> Vec<String> {
-        self.fleet.while_paused(|| self.oracle.faults(self.fleet))
+    fn faults(&mut self) -> Vec<String> {
+        self.oracle.faults(self.fleet)
     }
 
     /// Each step begins with one of `disasters`, if there are any.
@@ -131,13 +133,15 @@ impl Drill<'_> {
                 self.await_healthy();
             }
             println!(
-                "  healthy after {:.1?}, {} ranges checked",
+                "  healthy after {:.1?}, {} ranges checked, in {} stripes",
                 start.elapsed(),
-                self.oracle.ranges().count()
+                self.oracle.ranges().count(),
+                self.oracle.stripes()
             );
         }
         self.expect_acknowledged();
         self.await_healthy();
+        assert_eq!(self.oracle.stripes() > 0, erasure::is_default());
     }
 }
 

@@ -1,14 +1,13 @@
 //! Counts the copies of acknowledged data by reading the disks. It asks neither SCM nor a datanode.
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::path::{Path, PathBuf};
 
-use ozone_tests::Daemons;
 use ozone_tests::blocks::BlockLocation;
+use ozone_tests::{Daemons, erasure};
 use serde_json::{Deserializer, Value};
 
 use super::fleet::Fleet;
+use super::stored::Stored;
 use super::writers::{BUCKET, Ledger};
 
 /// Acknowledged bytes, from the start of `location` on.
@@ -21,33 +20,26 @@ pub(super) struct Range {
 pub(super) struct Oracle {
     /// By key.
     ranges: BTreeMap<String, Vec<Range>>,
-}
-
-/// Returns the directories of a disk that hold containers.
-pub(super) fn container_dirs(disk: &Path) -> Vec<PathBuf> {
-    let children = |dir: PathBuf| {
-        fs::read_dir(dir)
-            .into_iter()
-            .flatten()
-            .flatten()
-            .map(|entry| entry.path())
-    };
-    children(disk.join("hdds"))
-        .flat_map(|cluster| children(cluster.join("current")))
-        .collect()
+    stripes: usize,
 }
 
 impl Oracle {
     /// Looks up the blocks of the keys in `ledger`, and forgets all other keys.
     pub(super) fn expect(&mut self, daemons: &Daemons, mut ledger: Ledger) {
+        if erasure::is_default() {
+            self.ranges.clear();
+        }
         self.ranges.retain(|key, ranges| {
             ledger.get(key).map(|content| content.len())
                 == Some(ranges.iter().map(|range| range.content.len()).sum())
         });
         ledger.retain(|key, _| !self.ranges.contains_key(key));
-        if ledger.is_empty() {
-            return;
+        if !ledger.is_empty() {
+            self.look_up(daemons, ledger);
         }
+    }
+
+    fn look_up(&mut self, daemons: &Daemons, ledger: Ledger) {
         let lines: Vec<_> = ledger
             .keys()
             .map(|key| format!("--execute=key info s3v/{BUCKET}/{key}"))
@@ -88,25 +80,36 @@ impl Oracle {
         self.ranges.values().flatten()
     }
 
-    /// Describes the ranges that have good copies on fewer than three datanodes.
-    pub(super) fn faults(&self, fleet: &Fleet) -> Vec<String> {
-        let mut dirs = Vec::new();
-        for (node, disks) in &fleet.disks {
-            let mounted = disks.iter().filter_map(|disk| disk.mountpoint());
-            dirs.extend(mounted.flat_map(container_dirs).map(|dir| (node, dir)));
+    /// The number of stripes in the last check.
+    pub(super) fn stripes(&self) -> usize {
+        self.stripes
+    }
+
+    /// Describes the ranges that lack a copy or a unit now.
+    pub(super) fn faults(&mut self, fleet: &Fleet) -> Vec<String> {
+        loop {
+            let mut stored =
+                fleet.while_paused(|| Stored::read(fleet, self.ranges().map(|it| &it.location)));
+            let (mut faults, mut affected) = (Vec::new(), Ledger::new());
+            for (key, ranges) in &self.ranges {
+                for Range { location, content } in ranges {
+                    if let Some(fault) = stored.fault(location, content) {
+                        faults.push((location.clone(), format!("{key}: {location:?} {fault}")));
+                        let parts = Vec::from_iter(ranges.iter().map(|it| &it.content[..]));
+                        affected.insert(key.clone(), parts.concat().into());
+                    }
+                }
+            }
+            self.stripes = stored.checked_stripes();
+            // A conversion may have moved the ranges. The lookup cannot be part of the pause: it may wait for a writer.
+            if erasure::is_default() && !faults.is_empty() {
+                self.look_up(&fleet.daemons, affected);
+                faults.retain(|(location, _)| self.ranges().any(|it| it.location == *location));
+                if faults.is_empty() {
+                    continue;
+                }
+            }
+            return faults.into_iter().map(|(_, text)| text).collect();
         }
-        let fault = |Range { location, content }: &Range| {
-            let has_copy = |dir: &Path| {
-                location.read_file(&dir.join(location.path())).as_ref() == Some(content)
-            };
-            let mut holders: Vec<_> = dirs
-                .iter()
-                .filter(|(_, dir)| has_copy(dir))
-                .map(|(node, _)| node)
-                .collect();
-            holders.dedup();
-            (holders.len() < 3).then(|| format!("{location:?} is on the datanodes {holders:?}"))
-        };
-        self.ranges().filter_map(fault).collect()
     }
 }

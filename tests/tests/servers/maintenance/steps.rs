@@ -10,8 +10,8 @@ use rand::seq::IteratorRandom;
 use rand::{Rng, SeedableRng};
 
 use super::disk::Disk;
-use super::fleet::{DATANODES, Fleet};
-use super::oracle::container_dirs;
+use super::fleet::{Fleet, datanodes};
+use super::stored::{container_dirs, stored_part};
 use super::{Drill, TIMEOUT};
 
 #[derive(Debug, Clone, Copy)]
@@ -60,8 +60,8 @@ impl Drill<'_> {
         let off = [During::Stopped, During::Killed][self.rng.random_range(0..2)];
         let any = [During::Running, off][self.rng.random_range(0..2)];
         let step = match step {
-            Step::Add if self.fleet.disks.len() > DATANODES => Step::Decommission,
-            Step::Decommission if self.fleet.disks.len() < DATANODES => Step::Add,
+            Step::Add if self.fleet.disks.len() > datanodes() => Step::Decommission,
+            Step::Decommission if self.fleet.disks.len() < datanodes() => Step::Add,
             step => step,
         };
         println!("{step:?}, datanode {node}, disk {slot}");
@@ -133,13 +133,14 @@ impl Drill<'_> {
             let stored_on = |node| {
                 let disks = self.fleet.disks[node].iter().filter_map(Disk::mountpoint);
                 let files = disks.flat_map(container_dirs).flat_map(|dir| {
-                    self.oracle
-                        .ranges()
-                        .map(move |range| (dir.join(range.location.path()), &range.location))
+                    self.oracle.ranges().filter_map(move |range| {
+                        Some((
+                            dir.join(range.location.path()),
+                            stored_part(&dir, &range.location)?,
+                        ))
+                    })
                 });
-                files
-                    .filter(|(file, location)| location.read_file(file).is_some())
-                    .collect::<Vec<_>>()
+                files.collect::<Vec<_>>()
             };
             // A datanode that has just joined may have no data yet.
             let nodes = [&node].into_iter().chain(self.fleet.disks.keys());

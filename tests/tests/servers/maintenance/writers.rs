@@ -8,15 +8,19 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, RwLock};
 use std::time::Duration;
 
-use ozone_tests::Daemons;
 use ozone_tests::content::bytes;
 use ozone_tests::s3::S3;
 use ozone_tests::wait::wait_for;
+use ozone_tests::{Daemons, erasure};
 use rand::seq::IteratorRandom;
+
+use super::stored::STRIPE;
 
 pub(super) const BUCKET: &str = "drill";
 /// Bytes of a write: too many to be stored inline.
 const PIECE: usize = 40_000;
+/// In an erasure-coded bucket, one of so many objects is long enough to be striped directly.
+const STRIPED_EVERY: u64 = 50;
 /// Appends to each file, which stays open in between.
 const APPENDS: u64 = 4;
 /// Limits the rate, because the disks are small.
@@ -69,15 +73,19 @@ impl Writers {
     }
 
     pub(super) fn put_by_s3(&self, stop: &AtomicBool) {
+        let mut puts = 0u64;
         self.repeat(stop, |seed| {
-            let (key, content) = (format!("{seed:08}-s3"), bytes(seed, PIECE));
+            let is_long = erasure::is_default() && puts.is_multiple_of(STRIPED_EVERY);
+            puts += 1;
+            let length = PIECE + if is_long { STRIPE } else { 0 };
+            let (key, content) = (format!("{seed:08}-s3"), bytes(seed, length));
             self.call("PUT", &key, &content)?;
             self.acknowledge(&key, &content);
             self.verify_any(|key| self.call("GET", key, b""))
         });
     }
 
-    fn repeat(&self, stop: &AtomicBool, write: impl Fn(u64) -> io::Result<()>) {
+    fn repeat(&self, stop: &AtomicBool, mut write: impl FnMut(u64) -> io::Result<()>) {
         while !stop.load(Ordering::Acquire) {
             let Ok(_writing) = self.writing.read() else {
                 return;
