@@ -19,7 +19,7 @@ pub(crate) struct Point {
     /// `None` while no SCM leads.
     used_bytes: Option<u64>,
     free_bytes: Option<u64>,
-    /// The free space divided by the default number of copies.
+    /// The content that still fits at the default replication.
     usable_bytes: Option<u64>,
     read_bytes_per_second: f64,
     written_bytes_per_second: f64,

@@ -69,7 +69,11 @@ async fn shares(call: &Call) -> Result<[u64; 3]> {
         after = *last;
         let added = call.read(move |view| {
             for (container, info) in page {
-                let mut left = info.used_bytes;
+                let redundancy = Redundancy::of_container(&info);
+                // The size of a striped container is that of its largest unit.
+                let mut left = info
+                    .used_bytes
+                    .saturating_mul(redundancy.min_readable() as u64);
                 let totals = [
                     Total::Garbage { container },
                     Total::Pinned { container },
@@ -78,7 +82,7 @@ async fn shares(call: &Call) -> Result<[u64; 3]> {
                 for (share, total) in shares.iter_mut().zip(totals) {
                     let bytes = view.total(total)?.size.unsigned_abs().min(left);
                     left -= bytes;
-                    *share += Redundancy::of_container(&info).stored_bytes(bytes);
+                    *share += redundancy.stored_bytes(bytes);
                 }
             }
             Ok(shares)

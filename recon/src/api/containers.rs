@@ -90,6 +90,7 @@ pub(super) async fn list(call: Call) -> Result<Containers> {
             state: info.state().as_str_name(),
             used_bytes: info.used_bytes,
             expected_replica_count: Redundancy::of_container(info).nodes() as i64,
+            min_replica_count: Redundancy::of_container(info).min_readable() as i64,
             actual_replica_count: info.copies,
             replicas: replicas.iter().map(replica).collect(),
         };
@@ -115,6 +116,7 @@ fn replica(info: &ReplicaInfo) -> Replica {
         datanode_address: node.address(CLIENT_PORT),
         datanode_host: node.host_name,
         last_bcs_id: replica.bcsid,
+        replica_index: replica.replica_index,
         state: replica.state().as_str_name().trim_start_matches("REPLICA_"),
     }
 }
@@ -150,8 +152,10 @@ async fn search(call: &Call, health: &[&str]) -> Result<(Vec<UnhealthyContainer>
                 .as_ref()
                 .is_some_and(|it| it.state() != ReplicaState::ReplicaUnhealthy)
         };
+        let redundancy = Redundancy::of_container(&info);
+        let parts = redundancy.scheme().map_or("copies", |_| "units");
         let (expected, actual) = (
-            Redundancy::of_container(&info).nodes() as i64,
+            redundancy.nodes() as i64,
             info.copies.map_or_else(
                 || found.replicas.iter().filter(is_intact).count() as i64,
                 i64::from,
@@ -161,10 +165,11 @@ async fn search(call: &Call, health: &[&str]) -> Result<(Vec<UnhealthyContainer>
             container_id: info.container_id,
             container_state: found.health.clone(),
             expected_replica_count: expected,
+            min_replica_count: redundancy.min_readable() as i64,
             actual_replica_count: actual,
             replica_delta_count: expected - actual,
             reason: format!(
-                "{actual} of {expected} copies are intact and on datanodes that are not dead"
+                "{actual} of {expected} {parts} are intact and on datanodes that are not dead"
             ),
             keys,
             pipeline_id: info.pipeline_id.map(|id| id.text()),

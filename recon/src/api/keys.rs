@@ -1,7 +1,7 @@
 //! Keys that are open, and keys and directories that wait to be purged.
 
 use ozone_kv::{EncodeKey, Keys, Table};
-use ozone_model::ContentUsage;
+use ozone_model::{ContentUsage, Redundancy};
 use ozone_proto::namespace::{DeletedRow, InodeRow, Usage};
 use ozone_tables::{self as tables, InodeKey, OpenKey};
 
@@ -35,7 +35,7 @@ fn entry(key: &impl EncodeKey, path: &str, since_ms: i64, inode: Option<&InodeRo
         replicated_size: usage.space,
         replication_info: ReplicationInfo {
             replication_type: replication.r#type().as_str_name(),
-            replication_factor: replication.factor().as_str_name(),
+            replication_factor: Redundancy::of_row(Some(replication)).name(),
         },
     }
 }

@@ -9,9 +9,11 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
+use ozone_model::Redundancy;
 use ozone_proto::address::CLIENT_PORT;
 use ozone_proto::hdds::NodeOperationalState;
 use ozone_proto::monitor::{InterfaceCount, LeaderReport, ReplicaReport};
+use ozone_proto::namespace::Conversion;
 use ozone_proto::scm::{
     ContainerSample, DatanodeUsage, ScmReport, StatusResponse, StorageReport, Survey,
 };
@@ -329,9 +331,24 @@ impl Observation {
         )
     }
 
+    /// The redundancy of files whose bucket sets none. `None` while no OM leads.
+    pub fn default_redundancy(&self) -> Option<Redundancy> {
+        let om = self.om()?;
+        match om.default_redundancy {
+            Some(row) => row.try_into().ok(),
+            None => om.default_replication.to_string().parse().ok(),
+        }
+    }
+
+    /// The paths of the buckets with data that awaits conversion. The OM reports a limited number, the failing ones first.
+    pub fn conversions(&self) -> impl Iterator<Item = (&str, &Conversion)> {
+        let reports = self.om().into_iter().flat_map(|om| &om.conversions);
+        reports.filter_map(|it| Some((it.bucket.as_str(), it.conversion.as_ref()?)))
+    }
+
     /// The bytes of files that still fit at the default replication, as `df` shows them. `None` without both leaders.
     pub fn usable_bytes(&self) -> Option<u64> {
-        let copies = self.status().and(self.om())?.default_replication;
+        let redundancy = self.status().and(self.default_redundancy())?;
         let leaving = [
             NodeOperationalState::Decommissioning,
             NodeOperationalState::Decommissioned,
@@ -340,7 +357,7 @@ impl Observation {
             .datanodes()
             .filter(|node| !node.is_dead() && !leaving.contains(&node.state()));
         let free = Space::of(staying.flat_map(|node| &node.0.storage)).remaining;
-        free.checked_div(u64::from(copies))
+        Some(redundancy.usable_bytes(free))
     }
 
     /// The containers in a lifecycle state or a health state, if there are any.

@@ -114,7 +114,17 @@ fn tasks(seen: &Observation, scm: &ScmReport) -> Vec<Task> {
             silent,
         ),
     ];
-    tasks.extend(others.into_iter().filter(|task| task.remaining > 0));
+    let conversions = seen.conversions().map(|(bucket, conversion)| {
+        let bytes = conversion.pending.iter().map(|it| it.bytes).sum();
+        let failure = Some(conversion.failure.clone()).filter(|it| !it.is_empty());
+        task(format!("Converting {bucket}"), (bytes, "bytes"), failure)
+    });
+    tasks.extend(
+        others
+            .into_iter()
+            .chain(conversions)
+            .filter(|task| task.remaining > 0),
+    );
     tasks
 }
 

@@ -34,7 +34,8 @@ fn spare_copies(seen: &Observation) -> Option<u64> {
         let reachable = seen
             .expected_datanodes()
             .filter(|node| seen.probe_failure(*node).is_none());
-        Some(seen.om()?.default_replication.min(reachable.count() as u32))
+        let copies = seen.default_redundancy()?.staged().nodes();
+        Some(copies.min(reachable.count()) as u32)
     };
     let survey = seen.survey().filter(|survey| survey.unknown.is_none())?;
     let copies = survey.fewest_copies.or_else(of_new_data)?;

@@ -15,4 +15,5 @@ mod fixture;
 mod racks;
 mod services;
 mod space;
+mod stripes;
 mod times;

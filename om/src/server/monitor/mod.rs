@@ -258,7 +258,7 @@ impl MonitorService {
     /// Leaves out a part that fails or hangs: the member must still show as the leader.
     async fn leader_report(&self, leader: Arc<Leader>) -> LeaderReport {
         let (stale_age, now_ms) = (self.stale_upload_age, leader.clock.wall_ms());
-        let default_replication = leader.default_replication;
+        let default_replication = leader.default_redundancy();
         let activity = self.activity.clone();
         let clients = self.read(move |store| {
             let (rows, now) = (&store.view(), leader.now());

@@ -108,17 +108,18 @@ const MEMBERS: Column<Schema<'Server'>>[] = [
 const PIPELINES: Column<Schema<'PipelineInfo'>>[] = [
   ['Pipeline', (pipeline) => <code title={pipeline.pipelineId}>{pipeline.pipelineId.slice(0, 8)}</code>],
   ['State', (pipeline) => <State of={pipeline.status} />],
+  ['Replication', (pipeline) => pipeline.replicationFactor],
   ['Datanodes', (pipeline) => pipeline.datanodes.map((node) => node.address ?? node.hostName).join(', ')],
   ['Open containers', (pipeline) => number(pipeline.containers), 'number'],
   ['Age', (pipeline) => duration(pipeline.duration), 'number'],
 ];
-function copies({ actualReplicaCount: actual, expectedReplicaCount: expected }: Schema<'Container' | 'UnhealthyContainer'>) {
+function copies({ actualReplicaCount: actual, expectedReplicaCount: expected, minReplicaCount: least }: Schema<'Container' | 'UnhealthyContainer'>) {
   if (actual == null) return 'No data';
-  const text = `${actual} of ${expected}`;
-  return actual < expected ? <Badge tone={actual ? 'warning' : 'critical'}>{text}</Badge> : text;
+  const text = `${actual} of ${expected}${least > 1 ? ' units' : ''}`;
+  return actual < expected ? <Badge tone={actual >= least ? 'warning' : 'critical'}>{text}</Badge> : text;
 }
-const replica = ({ datanodeAddress, datanodeHost, state }: Schema<'Replica'>) => (
-  <Badge tone={state === 'UNHEALTHY' ? 'critical' : ''}>{datanodeAddress ?? datanodeHost} · {words(state)}</Badge>
+const replica = ({ datanodeAddress, datanodeHost, replicaIndex, state }: Schema<'Replica'>) => (
+  <Badge tone={state === 'UNHEALTHY' ? 'critical' : ''}>{replicaIndex > 0 && `Unit ${replicaIndex} · `}{datanodeAddress ?? datanodeHost} · {words(state)}</Badge>
 );
 const replicas = (container: Schema<'Container' | 'UnhealthyContainer'>) => <span class="replicas">{container.replicas.map(replica)}</span>;
 const CONTAINERS: Column<Schema<'Container'>>[] = [
@@ -176,7 +177,7 @@ export function Cluster() {
       </section>
       <Card title="Long tasks">
         <FromLeader service="SCM" live={live}>
-          {({ rates }) => <Table columns={TASKS} rows={rates.tasks} empty="Nothing is being drained, copied, balanced or deleted." />}
+          {({ rates }) => <Table columns={TASKS} rows={rates.tasks} empty="Nothing is being drained, copied, converted, balanced or deleted." />}
         </FromLeader>
       </Card>
       <Card title="Metadata servers"><Loaded of={live}>{({ members }) => <Table compact columns={MEMBERS} rows={members} />}</Loaded></Card>

@@ -100,7 +100,7 @@ function Space({ used, usedTotal, reserved, otherFiles, free, usable, capacity, 
       <p class="muted footnote">
         {size(content.logical)} of content takes {size(usedTotal)} in all. The disks hold {size(capacity)}: {size(free)} is
         free, {size(reserved)} is reserved, and other programs use {size(otherFiles)}.
-        {usable != null && ` With the default number of copies, ${size(usable)} of files still fit.`}
+        {usable != null && ` With the default replication, ${size(usable)} of files still fit.`}
       </p>
     </>
   );

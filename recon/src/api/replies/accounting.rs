@@ -86,7 +86,7 @@ pub(crate) struct ClusterSpace {
     pub(crate) used_total: u64,
     pub(crate) reserved: u64,
     pub(crate) free: u64,
-    /// The content that still fits, at the default number of copies. Null while no OM leads.
+    /// The content that still fits, at the default replication. Null while no OM leads.
     pub(crate) usable: Option<u64>,
     /// Used by other programs.
     pub(crate) other_files: u64,

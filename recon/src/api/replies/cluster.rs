@@ -44,7 +44,7 @@ pub(crate) struct DatanodePipeline {
     #[serde(rename = "pipelineID")]
     pub(crate) pipeline_id: String,
     pub(crate) replication_type: &'static str,
-    pub(crate) replication_factor: &'static str,
+    pub(crate) replication_factor: String,
     pub(crate) leader_node: Option<String>,
 }
 
@@ -115,7 +115,7 @@ pub(crate) struct PipelineInfo {
     /// Its age in ms.
     pub(crate) duration: u64,
     pub(crate) replication_type: &'static str,
-    pub(crate) replication_factor: &'static str,
+    pub(crate) replication_factor: String,
     /// Only the open ones.
     pub(crate) containers: u32,
 }

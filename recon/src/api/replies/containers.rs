@@ -15,6 +15,8 @@ pub(crate) struct Container {
     pub(crate) state: &'static str,
     pub(crate) used_bytes: u64,
     pub(crate) expected_replica_count: i64,
+    /// The copies or units that a read needs.
+    pub(crate) min_replica_count: i64,
     pub(crate) actual_replica_count: Option<u32>,
     pub(crate) replicas: Vec<Replica>,
 }
@@ -46,6 +48,8 @@ pub(crate) struct Replica {
     /// `host:port` for clients.
     pub(crate) datanode_address: Option<String>,
     pub(crate) last_bcs_id: u64,
+    /// The unit of a striped container, or 0.
+    pub(crate) replica_index: u32,
     pub(crate) state: &'static str,
 }
 
@@ -57,6 +61,8 @@ pub(crate) struct UnhealthyContainer {
     pub(crate) container_id: i64,
     pub(crate) container_state: String,
     pub(crate) expected_replica_count: i64,
+    /// The copies or units that a read needs.
+    pub(crate) min_replica_count: i64,
     pub(crate) actual_replica_count: i64,
     pub(crate) replica_delta_count: i64,
     pub(crate) reason: String,

@@ -8,7 +8,7 @@ use utoipa::ToSchema;
 #[serde(rename_all = "camelCase")]
 pub(crate) struct ReplicationInfo {
     pub(crate) replication_type: &'static str,
-    pub(crate) replication_factor: &'static str,
+    pub(crate) replication_factor: String,
 }
 
 /// A key that is open, or an inode that waits to be purged.

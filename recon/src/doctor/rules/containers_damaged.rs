@@ -1,4 +1,4 @@
-//! All copies of some containers are damaged.
+//! All copies of some containers are damaged, or more units than the parity covers.
 
 use super::containers;
 use crate::cluster::Observation;
@@ -10,7 +10,7 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
     let finding = damaged.map(|sample| {
         Finding::new(Critical, format!("there is no intact copy of {}", containers(sample)))
             .cause("their datanodes have found blocks with wrong checksums or missing files, or have lost the disk")
-            .effect("reading a block that no copy has intact fails with EIO. Recon lists the files at /api/v1/containers/ID/keys. If all copies lack the last commits, `ozone admin container abandon` accepts that loss")
+            .effect("reading a block that no copy has intact, or a stripe with too few good cells, fails with EIO. Recon lists the files at /api/v1/containers/ID/keys. If all copies lack the last commits, `ozone admin container abandon` accepts that loss")
             .command(format!("ozone admin container info {}", sample.ids.first().unwrap_or(&0)))
     });
     finding.into_iter().collect()

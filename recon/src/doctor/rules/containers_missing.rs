@@ -1,4 +1,4 @@
-//! No running datanode has a copy of some containers.
+//! No running datanode has a copy of some containers, or too few have a unit.
 
 use super::{containers, lost_copies};
 use crate::cluster::Observation;
@@ -14,7 +14,7 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
     let finding = missing.map(|sample| {
         Finding::new(Critical, format!("there is no copy of {}", containers(sample)))
             .cause(lost_copies(seen))
-            .effect("reading their files fails with EIO until a copy returns. `ozone admin fsck` names them, and `ozone admin container abandon` accepts the loss")
+            .effect("reading their files fails with EIO until a copy returns, or enough units to decode one. `ozone admin fsck` names them, and `ozone admin container abandon` accepts the loss")
             .command(format!("ozone admin container info {}", sample.ids.first().unwrap_or(&0)))
     });
     finding.into_iter().collect()

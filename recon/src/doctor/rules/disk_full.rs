@@ -7,7 +7,9 @@ use crate::doctor::Severity::{Critical, Warning};
 
 pub(super) fn check(seen: &Observation) -> Vec<Finding> {
     let working = || seen.disks().filter(|(_, disk)| !disk.failed);
-    let copies = seen.om().map_or(1, |om| om.default_replication as usize);
+    let copies = seen
+        .default_redundancy()
+        .map_or(1, |it| it.staged().nodes());
     let mut with_room: Vec<_> = working()
         .filter(|(_, disk)| !is_full(disk))
         .map(|(node, _)| node.uuid())

@@ -7,6 +7,7 @@ mod clock_skew;
 mod containers_damaged;
 mod containers_missing;
 mod containers_unknown;
+mod conversion_failing;
 mod copies_unconfirmed;
 mod database_corrupt;
 mod datanode_dead;
@@ -48,6 +49,7 @@ mod simple_authentication;
 mod single_copy;
 mod snapshot_space;
 mod stale_uploads;
+mod unconverted;
 mod under_replicated;
 mod upgrade_pending;
 
@@ -101,6 +103,8 @@ pub(super) const ALL: &[Rule] = rules![
     copies_unconfirmed,
     replication_stopped,
     drain_blocked,
+    conversion_failing,
+    unconverted,
     single_copy,
     shared_host,
     rack_unknown,

@@ -20,34 +20,37 @@ fn has_quorum(seen: &Observation, pipeline: &Pipeline) -> bool {
 }
 
 pub(super) fn check(seen: &Observation) -> Vec<Finding> {
-    let Some((om, status)) = seen
-        .om()
+    let Some((redundancy, status)) = seen
+        .default_redundancy()
         .zip(seen.status().filter(|status| !status.safe_mode))
     else {
         return Vec::new();
     };
-    let copies = om.default_replication;
+    let copies = redundancy.staged().nodes() as u64;
     let takes_data = |pipeline: &Pipeline| {
         let is_open = matches!(
             pipeline.state(),
             PipelineState::PipelineOpen | PipelineState::PipelineAllocated
         );
-        is_open
-            && Redundancy::of_pipeline(pipeline).nodes() as u32 == copies
-            && has_quorum(seen, pipeline)
+        is_open && Redundancy::of_pipeline(pipeline) == redundancy && has_quorum(seen, pipeline)
     };
-    if status.pipelines.iter().any(takes_data) {
-        return Vec::new();
-    }
     let usable = seen
         .datanodes()
         .filter(|node| !node.is_silent() && node.state() == NodeOperationalState::InService)
         .count() as u64;
-    let (cause, command) = match usable < u64::from(copies) {
+    let is_writable = match redundancy.scheme() {
+        // Any write can be staged, and SCM opens a pipeline for that on demand.
+        Some(_) => usable >= copies,
+        None => status.pipelines.iter().any(takes_data),
+    };
+    if is_writable {
+        return Vec::new();
+    }
+    let (cause, command) = match usable < copies {
         true => (
             format!(
                 "ozone.server.default.replication needs {}, and SCM has {usable} in service",
-                counted(copies.into(), "datanode")
+                counted(copies, "datanode")
             ),
             "ozone admin datanode list",
         ),

@@ -1,5 +1,6 @@
 //! Data has one copy, although the cluster has several datanodes.
 
+use ozone_model::Redundancy;
 use ozone_proto::hdds::NodeOperationalState;
 
 use crate::cluster::Observation;
@@ -12,7 +13,7 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
         .filter(|node| !node.is_dead() && node.state() == NodeOperationalState::InService)
         .count();
     let is_raised = seen.scm().is_some_and(|scm| scm.min_replication > 1);
-    if is_raised || datanodes < 3 || seen.om().is_none_or(|om| om.default_replication != 1) {
+    if is_raised || datanodes < 3 || seen.default_redundancy() != Some(Redundancy::ONE) {
         return stored_once(seen)
             .filter(|_| datanodes > 1)
             .into_iter()

@@ -1,0 +1,43 @@
+//! Data that awaits conversion survives fewer failures than the redundancy of its files promises.
+
+use ozone_model::Redundancy;
+use ozone_proto::namespace::{Conversion, PendingConversion};
+
+use super::{counted, quoted, size};
+use crate::cluster::Observation;
+use crate::doctor::Finding;
+use crate::doctor::Severity::Notice;
+
+pub(super) fn check(seen: &Observation) -> Vec<Finding> {
+    let of_bucket = |(bucket, conversion): (&str, &Conversion)| {
+        Vec::from_iter(
+            conversion
+                .pending
+                .iter()
+                .filter_map(|it| finding(bucket, it)),
+        )
+    };
+    seen.conversions().flat_map(of_bucket).collect()
+}
+
+fn survives(redundancy: Redundancy) -> u64 {
+    (redundancy.nodes() - redundancy.min_readable()) as u64
+}
+
+fn finding(bucket: &str, pending: &PendingConversion) -> Option<Finding> {
+    let [from, to] = [pending.from?, pending.to?].map(|it| Redundancy::of_row(Some(it)));
+    (survives(from) < survives(to)).then(|| {
+        let problem = format!(
+            "{} in {bucket} survive the loss of {}, not of {}",
+            size(pending.bytes),
+            counted(survives(from), "datanode"),
+            survives(to)
+        );
+        Finding::new(Notice, problem)
+            .cause(format!(
+                "they are stored as {from}, and are not yet converted to {to}"
+            ))
+            .effect("they stay less safe until then. New data waits for ozone.om.conversion.delay")
+            .command(format!("ozone admin compact {}", quoted(bucket)))
+    })
+}
