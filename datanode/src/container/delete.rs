@@ -175,11 +175,9 @@ impl Container {
             })
             .and_then(|()| disk.remove_dir_all(&trash));
         removed.map_err(|error| self.io_failed("remove", &error))?;
-        match self.dir.parent() {
-            Some(parent) => disk
-                .sync_dir(parent)
-                .map_err(|error| self.sync_failed(&error)),
-            None => Ok(()),
-        }
+        let mut parents = trash.parent().into_iter().chain(self.dir.parent());
+        parents
+            .try_for_each(|parent| disk.sync_dir(parent))
+            .map_err(|error| self.sync_failed(&error))
     }
 }
