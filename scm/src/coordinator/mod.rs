@@ -53,8 +53,8 @@ pub(crate) struct Coordinator {
     unfinished: BTreeSet<ContainerId>,
     /// Monotonic time before which requests for a pass are only collected.
     next_pass: Duration,
-    /// The number of rotations that the container ids called for at the last one.
-    rotations: Option<u64>,
+    /// The number of skips of container ids, and the last id, at the last rotation or skip.
+    last_rotation: Option<(u64, u64)>,
 }
 
 #[async_trait]
@@ -93,7 +93,7 @@ impl Coordinator {
             lag: lag::LagTracker::default(),
             unfinished: BTreeSet::new(),
             next_pass: Duration::ZERO,
-            rotations: None,
+            last_rotation: None,
         }
     }
 

@@ -10,11 +10,21 @@ use crate::rows::uuid_bytes;
 
 impl Coordinator {
     pub(super) async fn rotate_pipelines(&mut self) -> Result<(), ScmError> {
-        let containers = self.scm.store.model().last_of(sequence::CONTAINER_ID);
-        let due = containers.checked_div(self.scm.settings.rotation_containers);
-        if std::mem::replace(&mut self.rotations, due).is_none_or(|done| Some(done) == due) {
+        let (skips, last) = {
+            let model = self.scm.store.model();
+            (
+                model.last_of(sequence::SKIPS),
+                model.last_of(sequence::CONTAINER_ID),
+            )
+        };
+        // Skipped ids are not containers.
+        self.last_rotation.take_if(|(before, _)| *before != skips);
+        let (_, since) = self.last_rotation.get_or_insert((skips, last));
+        let period = self.scm.settings.rotation_containers;
+        if period == 0 || last.saturating_sub(*since) < period {
             return Ok(());
         }
+        *since = last;
         let candidates = self.scm.pipeline_candidates(|id| self.lag.lags(id));
         let mut open = self.pipelines();
         open.retain(|it| it.is_open() && it.replication == Redundancy::THREE);

@@ -62,7 +62,7 @@ fn a_copy_keeps_to_its_bandwidth_and_sends_only_the_rest_after_a_crash() {
     assert!(began.elapsed().as_secs() + 1 >= arrived >> 20);
 
     let both = [target, 1].map(Daemon::Datanode);
-    for datanode in both {
+    for datanode in both.into_iter().rev() {
         cluster.kill9(datanode);
     }
     // A copy that began anew would stop at this damage.

@@ -228,7 +228,8 @@ fn dead_datanodes_are_rebuilt_from_many_peers_and_last_copies_go_first() {
     let before = sets().unwrap();
     site.wait("pipelines with other members", || {
         site.cluster.ozone(&["admin", "container", "create"]);
-        Some(sets()?.difference(&before).count() >= 2)
+        let has_rotated = site.cluster.log(Daemon::Scm).contains("get other partners");
+        Some(has_rotated && sets()?.difference(&before).count() >= 2)
     });
 }
 
