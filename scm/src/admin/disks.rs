@@ -8,7 +8,7 @@ use ozone_proto::scm::{DrainDisk, DrainDiskRequest, StorageReport, command::Body
 use ozone_proto::space::Space;
 
 use crate::error::ScmError;
-use crate::node::{CommandKey, NodeCommand};
+use crate::node::{CommandKey, Health, NodeCommand};
 use crate::scm::Scm;
 
 const RESEND_INTERVAL: Duration = Duration::from_secs(1);
@@ -18,11 +18,12 @@ impl Scm {
     pub(crate) fn drain_disk(&self, request: &DrainDiskRequest) -> Result<StorageReport, ScmError> {
         let (name, cancel) = (&request.datanode, request.cancel);
         let ids = self.resolve_datanodes(std::slice::from_ref(name))?;
-        let found = self
-            .nodes
-            .status()
-            .into_iter()
-            .find(|(id, node)| ids.contains(id) && node.heard && !self.is_silent(*id));
+        let found = self.nodes.status().into_iter().find(|(id, node)| {
+            ids.contains(id)
+                && node.heard
+                && node.health != Health::Dead
+                && !node.storage.is_empty()
+        });
         let (id, node) = found.ok_or_else(|| {
             ScmError::Refused(format!(
                 "Datanode {name} does not answer: repeat the command once it runs"

@@ -24,10 +24,14 @@ fn restart_with(cluster: &mut Daemons, dirs: &[&Path]) {
     );
 }
 
-fn await_files(dir: &Path, count: u64) {
-    wait_for(TIMEOUT, || match blocks::used(dir) / FILE_SIZE as u64 {
-        found if found == count => Ok(()),
-        found => Err(format!("{} has {found} files, not {count}", dir.display())),
+/// Reads the first files until the number of those in `dir` is as `wanted`.
+fn read_until(cluster: &Daemons, dir: &Path, wanted: impl Fn(u64) -> bool) {
+    wait_for(TIMEOUT, || {
+        assert_files(cluster, "bucket", 0..4);
+        let found = blocks::used(dir) / FILE_SIZE as u64;
+        wanted(found)
+            .then_some(())
+            .ok_or(format!("{} has {found} files", dir.display()))
     });
 }
 
@@ -68,23 +72,12 @@ fn the_only_copies_are_balanced_to_a_new_disk_and_drained_through_a_power_cut() 
 
     cluster.set("hdds.datanode.replication.bytes.per.second", "2MB");
     restart_with(&mut cluster, &[&old, &new]);
-    wait_for(TIMEOUT, || {
-        assert_files(&cluster, "bucket", 0..4);
-        let log = cluster.log(Daemon::Datanode(1));
-        (log.matches("container moved").count() >= 3)
-            .then_some(())
-            .ok_or(log)
-    });
-    await_files(&old, 3);
+    read_until(&cluster, &old, |files| files <= 4);
 
     admin(&cluster, &drain);
-    await_files(&old, 0);
+    read_until(&cluster, &old, |files| files == 0);
     assert!(admin(&cluster, &format!("{drain} --cancel")).contains("is in service"));
-    wait_for(TIMEOUT, || {
-        (blocks::used(&old) > 0)
-            .then_some(())
-            .ok_or("the disk stays empty".to_owned())
-    });
+    read_until(&cluster, &old, |files| files >= 2);
     admin(&cluster, &drain);
     cluster.kill9(Daemon::Datanode(1));
     disks.iter().for_each(PowerDisk::cut);

@@ -31,6 +31,8 @@ fn units_leave_a_crowded_rack_whose_loss_then_stops_no_read_or_write() {
     let mut nodes: Vec<_> = cluster.datanode_numbers().collect();
     nodes.sort_by_cached_key(|n| blocks::used(&cluster.data_dir(*n)) == 0);
     let (crowded, others) = nodes.split_at(3);
+    let disk = cluster.data_dir(others[0]).display().to_string();
+    cluster.set_datanode_property(others[0], "hdds.datanode.dir", &format!("{disk},{disk}2"));
     for (n, rack) in others.iter().zip(["/b", "/c", "/b", "/c"]) {
         cluster.kill9(Daemon::Datanode(*n));
         cluster.set_datanode_property(*n, "ozone.rack", rack);
@@ -62,6 +64,17 @@ fn units_leave_a_crowded_rack_whose_loss_then_stops_no_read_or_write() {
     await_spread(&keys[0]);
     put(&cluster, &keys[1]);
     await_spread(&keys[1]);
+
+    // The reads below need a unit that has moved to another disk.
+    let port = cluster.datanode_property(others[0], "hdds.container.ipc.port");
+    cluster.succeed(&[
+        "admin",
+        "datanode",
+        "drain-disk",
+        &format!("127.0.0.1:{port}"),
+        &disk,
+        "--wait",
+    ]);
 
     for n in crowded {
         cluster.kill9(Daemon::Datanode(*n));
