@@ -305,7 +305,7 @@ async fn build_node(
             settings.max_log_bytes,
         ),
         peers: Peers::new(
-            Channels::new(options.net.clone(), transport.client.clone()).to(Role::Datanode),
+            || Channels::new(options.net.clone(), transport.client.clone()).to(Role::Datanode),
             options.clock.clone(),
             tokens.clone(),
             uuid.to_string(),

@@ -216,7 +216,7 @@ impl ContainerImport {
         }
     }
 
-    /// Accepts the next chunk as an earlier import left it. If it does not match, the file is cut off before it.
+    /// Accepts the next chunk as an earlier import left it. If it does not match, it is dropped with all that follows.
     pub fn keep_chunk(&mut self) -> OpResult<()> {
         let unexpected = || OpError::malformed("a kept chunk is out of place");
         let block = self
@@ -235,10 +235,18 @@ impl ContainerImport {
             if verified.is_err() {
                 let cut = block.file.set_len(chunk.offset);
                 cut.map_err(|error| OpError::io("truncate in", &self.dir, &error))?;
-                return verified;
+                return self.remove_kept().and(verified);
             }
         }
         block.next += 1;
+        Ok(())
+    }
+
+    fn remove_kept(&self) -> OpResult<()> {
+        for path in self.kept.keys().map(|local| self.block_path(*local)) {
+            let removed = self.volume.disk().remove_file(&path);
+            removed.map_err(|error| OpError::io("remove", &path, &error))?;
+        }
         Ok(())
     }
 
@@ -291,10 +299,7 @@ impl ContainerImport {
         }
         let id = self.descriptor.id;
         let disk = self.volume.disk();
-        for path in self.kept.keys().map(|local| self.block_path(*local)) {
-            disk.remove_file(&path)
-                .map_err(|error| OpError::io("remove", &path, &error))?;
-        }
+        self.remove_kept()?;
         let path = descriptor_path(&self.dir, id);
         let written = self.descriptor.write(&**disk, &path);
         written.map_err(|error| OpError::io("write", &path, &error))?;

@@ -53,6 +53,7 @@ pub(crate) async fn export_container(node: &Arc<Node>, id: i64, address: &str) -
         tracing::info!(container = id, "resuming an interrupted copy");
     }
     let sending = send(node, &container, parts, &kept);
+    let mut client = node.peers.bulk_client(address)?;
     let importing =
         client.import_container(node.peers.request((id, 0), ReceiverStream::new(outgoing)));
     let (sent, imported) = tokio::join!(sending, importing);

@@ -62,6 +62,8 @@ pub(crate) fn address(member: &DatanodeDetailsProto, port: &str) -> OpResult<Str
 /// Connections to other datanodes.
 pub(crate) struct Peers {
     channels: Channels,
+    /// For container copies. Throttled ones fill the window of their connection, and must not hold up writes.
+    bulk_channels: Channels,
     links: DashMap<String, Arc<Link>>,
     /// The exclude list: address → expiry in monotonic time.
     excluded: DashMap<String, Duration>,
@@ -75,7 +77,7 @@ pub(crate) struct Peers {
 
 impl Peers {
     pub(crate) fn new(
-        channels: Channels,
+        connect: impl Fn() -> Channels,
         clock: Arc<dyn Clock>,
         tokens: Arc<Tokens>,
         own_id: String,
@@ -83,7 +85,8 @@ impl Peers {
         Self {
             tokens,
             own_id,
-            channels,
+            channels: connect(),
+            bulk_channels: connect(),
             links: DashMap::new(),
             excluded: DashMap::new(),
             rerouted_until: Mutex::default(),
@@ -93,8 +96,18 @@ impl Peers {
 
     /// Returns a client of the peer service at `address`.
     pub(crate) fn client(&self, address: &str) -> OpResult<DatanodePeerServiceClient<Channel>> {
-        let channel = self
-            .channels
+        Self::client_on(&self.channels, address)
+    }
+
+    fn bulk_client(&self, address: &str) -> OpResult<DatanodePeerServiceClient<Channel>> {
+        Self::client_on(&self.bulk_channels, address)
+    }
+
+    fn client_on(
+        channels: &Channels,
+        address: &str,
+    ) -> OpResult<DatanodePeerServiceClient<Channel>> {
+        let channel = channels
             .get(address)
             .map_err(|e| OpError::malformed(e.to_string()))?;
         Ok(DatanodePeerServiceClient::new(channel)

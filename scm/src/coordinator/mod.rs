@@ -53,8 +53,8 @@ pub(crate) struct Coordinator {
     unfinished: BTreeSet<ContainerId>,
     /// Monotonic time before which requests for a pass are only collected.
     next_pass: Duration,
-    /// The number of skips of container ids, and the last id, at the last rotation or skip.
-    last_rotation: Option<(u64, u64)>,
+    /// The first container after the last rotation of pipelines.
+    rotated_at: Option<ContainerId>,
 }
 
 #[async_trait]
@@ -93,7 +93,7 @@ impl Coordinator {
             lag: lag::LagTracker::default(),
             unfinished: BTreeSet::new(),
             next_pass: Duration::ZERO,
-            last_rotation: None,
+            rotated_at: None,
         }
     }
 

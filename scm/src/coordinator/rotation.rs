@@ -1,5 +1,6 @@
 //! Executes a [rotation](crate::pipeline::rotation) each time that the cluster has created enough containers.
 
+use ozone_common::ids::ContainerId;
 use ozone_model::Redundancy;
 
 use super::Coordinator;
@@ -10,21 +11,19 @@ use crate::rows::uuid_bytes;
 
 impl Coordinator {
     pub(super) async fn rotate_pipelines(&mut self) -> Result<(), ScmError> {
-        let (skips, last) = {
-            let model = self.scm.store.model();
-            (
-                model.last_of(sequence::SKIPS),
-                model.last_of(sequence::CONTAINER_ID),
-            )
-        };
-        // Skipped ids are not containers.
-        self.last_rotation.take_if(|(before, _)| *before != skips);
-        let (_, since) = self.last_rotation.get_or_insert((skips, last));
-        let period = self.scm.settings.rotation_containers;
-        if period == 0 || last.saturating_sub(*since) < period {
-            return Ok(());
+        {
+            let (model, period) = (
+                self.scm.store.model(),
+                self.scm.settings.rotation_containers as usize,
+            );
+            let next = ContainerId(model.last_of(sequence::CONTAINER_ID) + 1);
+            // Rows are counted, because leaders skip ids.
+            let new = model.containers_from(*self.rotated_at.get_or_insert(next));
+            if period == 0 || new.take(period).count() < period {
+                return Ok(());
+            }
+            self.rotated_at = Some(next);
         }
-        *since = last;
         let candidates = self.scm.pipeline_candidates(|id| self.lag.lags(id));
         let mut open = self.pipelines();
         open.retain(|it| it.is_open() && it.replication == Redundancy::THREE);

@@ -149,3 +149,36 @@ fn commits_after_a_finalization_are_stored_but_late_also_after_a_restart() {
     fixture.restart();
     assert_eq!(append(&fixture.container(), 10, 4), (15, true));
 }
+
+#[test]
+fn an_interrupted_import_keeps_only_matching_chunks_and_expires() {
+    let fixture = Fixture::real();
+    let volume = fixture.container().volume().clone();
+    let header = ImportHeader {
+        container_id: 99,
+        state: "CLOSED".to_owned(),
+        ..ImportHeader::default()
+    };
+    let begin = |second_seed| {
+        let chunks = [(0, 1), (2_000, second_seed)]
+            .map(|(at, seed)| chunk_of(at, &data(2_000, seed)).to_stored());
+        let block = ImportBlock {
+            local_id: 5,
+            size: 4_000,
+            chunks: chunks.to_vec(),
+            ..ImportBlock::default()
+        };
+        let mut incoming = ContainerImport::begin(volume.clone(), &header).unwrap();
+        incoming.block(&block).unwrap();
+        incoming
+    };
+    begin(1).data(&data(2_000, 1).repeat(2).into()).unwrap();
+    let mut resumed = begin(2);
+    resumed.keep_chunk().unwrap();
+    resumed.keep_chunk().unwrap_err();
+    for (hours, kept) in [(0, Some(&2_000)), (2, None)] {
+        let now = std::time::SystemTime::now() + std::time::Duration::from_secs(hours * 3600);
+        ContainerImport::expire(&fixture.set, &volume, now).unwrap();
+        assert_eq!(ContainerImport::kept_files(&volume, 99).get(&5), kept);
+    }
+}
