@@ -444,7 +444,7 @@ fn an_old_copy_that_hears_no_witness_repeats_no_id_and_keeps_the_data_of_a_late_
     cluster.kill9(Daemon::Datanode(1));
     cluster
         .doctor()
-        .finds("deletion_suspended", &["a witness is dead"]);
+        .finds("deletion_suspended", &["witness is dead"]);
     cluster.start_one(Daemon::Datanode(1));
     restart(&mut scms, &[1], |scms, n| {
         drop(scms.succeed(n, &["scm", "--recover"]))
