@@ -205,9 +205,16 @@ impl ReadAhead {
             return;
         }
         let mut at = fetched.max(next);
-        let until = (next + self.window).min(size);
+        // Aligned segments cut all cells of a stripe alike, so that a degraded read fetches each cell once.
+        let alignment = if self.window > REFILL_BYTES {
+            SEGMENT_BYTES
+        } else {
+            1
+        };
+        let align = |offset: u64| offset - offset % alignment;
+        let until = align(next + self.window).min(size);
         while at < until {
-            let end = (at + SEGMENT_BYTES).min(until);
+            let end = align(at + SEGMENT_BYTES).min(until);
             let kib = u32::try_from((end - at).div_ceil(1024)).unwrap_or(u32::MAX);
             let Ok(permit) = self.budget.clone().try_acquire_many_owned(kib) else {
                 return;
@@ -326,6 +333,19 @@ mod tests {
         let mut pass = || [0_u64, 1, 2].map(|n| fetches(&mut read_ahead, n << 20..(n + 1) << 20));
         let first = pass();
         assert_eq!(pass(), first);
+    }
+
+    #[test]
+    fn a_stream_of_odd_reads_fetches_aligned_segments() {
+        let mut read_ahead = read_ahead();
+        let all = Vec::from_iter(
+            (0..200).flat_map(|n| fetches(&mut read_ahead, n * 100_001..(n + 1) * 100_001)),
+        );
+        assert!(all.is_sorted_by(|a, b| a.end == b.start), "{all:?}");
+        assert!(
+            all[10..].iter().all(|it| it.end % SEGMENT_BYTES == 0),
+            "{all:?}"
+        );
     }
 
     #[test]

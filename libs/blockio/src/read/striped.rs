@@ -179,6 +179,10 @@ fn parts(scheme: Scheme, ranges: &[Range<u64>]) -> Vec<CellRange> {
     parts
 }
 
+fn is_denied(failure: &Failure) -> bool {
+    refusal(failure) == Some(Code::CellNotGranted)
+}
+
 type Holder<'a> = (UnitIndex, &'a Member);
 
 enum Event<'a> {
@@ -230,7 +234,14 @@ impl<'a> CellRead<'a> {
                         break self.decode();
                     }
                 }
-                Some(Event::Read(holder, Err(failure))) => self.record(holder, failure),
+                Some(Event::Read(holder, Err(failure))) => {
+                    self.record(holder, failure);
+                    // The caller can look for moved data without waiting for a paused datanode.
+                    let left = self.units_left();
+                    if !left.contains(&self.cell.unit) && left.len() < self.block.scheme.data() {
+                        return Err(self.into_error());
+                    }
+                }
                 Some(Event::Late(holder, read)) => {
                     self.expected.remove(&holder.0);
                     self.block.datanodes.suspect_datanode(holder.1);
@@ -300,7 +311,6 @@ impl<'a> CellRead<'a> {
         let (block, cell) = (self.block, self.cell);
         self.expected.remove(&unit);
         record_failure(block.datanodes, &block.unit_range(cell), member, &failure);
-        let is_denied = |failure: &Failure| refusal(failure) == Some(Code::CellNotGranted);
         if is_denied(&failure) && !self.failures.iter().any(|(_, earlier)| is_denied(earlier)) {
             self.waiting.retain(|holder| holder.0 == cell.unit);
             self.running.push(Box::pin(async move {
@@ -317,13 +327,24 @@ impl<'a> CellRead<'a> {
         decoded.pop().unwrap_or_default()
     }
 
+    /// Returns the units that have not failed.
+    fn units_left(&self) -> BTreeSet<UnitIndex> {
+        let mut holders = self.block.holders();
+        for (member, failure) in &self.failures {
+            holders.retain(|holder| holder.1.uuid != member.uuid || is_denied(failure));
+        }
+        holders.into_iter().map(|holder| holder.0).collect()
+    }
+
     fn into_error(self) -> BlockError {
+        let (found, needed) = (self.units_left().len(), self.block.scheme.data());
         let mut error = all_failed(&self.block.unit_range(self.cell), self.failures);
-        if let BlockError::Unavailable { reason, .. } = &mut error {
-            let (found, needed) = (self.known.len(), self.block.scheme.data());
+        if let BlockError::Unavailable { reason, .. } = &mut error
+            && found < needed
+        {
             let separator = if reason.is_empty() { "" } else { ": " };
             *reason = format!(
-                "only {found} of the {needed} units that a read needs are readable{separator}{reason}"
+                "only {found} of the {needed} units that a read needs are left{separator}{reason}"
             );
         }
         error

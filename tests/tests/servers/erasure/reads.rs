@@ -210,6 +210,7 @@ fn options_and_storage_classes_stripe_single_keys_of_a_replicated_bucket() {
             assert_eq!(response.status, 200, "{}", response.text);
             response
         };
+    run(&cluster, "sh volume create s3v");
     run(
         &cluster,
         "sh bucket create --layout FILE_SYSTEM_OPTIMIZED s3v/mixed",
