@@ -5,7 +5,7 @@ use std::io::Write;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
-use ozone_tests::blocks::BlockLocation;
+use ozone_tests::blocks::{BlockLocation, used};
 use ozone_tests::content::{bytes, write_durably};
 use ozone_tests::java::Jvm;
 use ozone_tests::wait::wait_for;
@@ -83,17 +83,21 @@ fn a_stream_stays_striped_without_two_datanodes_and_is_staged_without_three() {
 
     let mut file = File::create(cluster.mountpoint().join(BUCKET).join("stream")).unwrap();
     let mut content = Vec::new();
+    // It watches the disks: another client's look at the file would make the mount commit each write on its own.
     let mut append_stripe = |cluster: &Daemons| {
         wait_for(TIMEOUT, || {
+            let cells = |n: usize| used(&cluster.data_dir(n)) / MIB as u64;
+            let before = Vec::from_iter(cluster.datanode_numbers().map(cells));
             let data = bytes(content.len() as u64, 3 * MIB);
             file.write_all(&data).unwrap();
             file.sync_all().unwrap();
             content.extend(data);
-            let (_, on) = extents(cluster, "stream").pop().unwrap();
+            let has_cell = |n: &usize| cells(*n) == before[n - 1] + 1;
+            let on = Vec::from_iter(cluster.datanode_numbers().filter(has_cell));
             if on.len() == 5 {
                 Ok(on)
             } else {
-                Err(format!("staged on {on:?}"))
+                Err(format!("one more cell on {on:?}"))
             }
         })
     };
@@ -101,9 +105,7 @@ fn a_stream_stays_striped_without_two_datanodes_and_is_staged_without_three() {
     let [killed, paused, third] = [0, 1, 2].map(|n| Daemon::Datanode(first[n]));
     cluster.kill9(killed);
     cluster.signal(paused, Signal::SIGSTOP);
-    let second = append_stripe(&cluster);
-    assert!(!second.contains(&first[0]) && !second.contains(&first[1]));
-    assert_content(&cluster, "stream", &content);
+    append_stripe(&cluster);
 
     cluster.kill9(third);
     let data = bytes(2, 3 * MIB);
@@ -113,9 +115,9 @@ fn a_stream_stays_striped_without_two_datanodes_and_is_staged_without_three() {
     assert_eq!(extents(&cluster, "stream").pop().unwrap().1.len(), 3);
 
     cluster.signal(paused, Signal::SIGCONT);
+    assert_content(&cluster, "stream", &content);
     cluster.start_one(killed);
     cluster.start_one(third);
-    assert_content(&cluster, "stream", &content);
 }
 
 #[test]
