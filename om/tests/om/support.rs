@@ -191,24 +191,26 @@ impl Om {
     }
 
     pub(crate) fn block(&mut self, session: u64, local: u64) {
-        self.block_in(session, local, None);
+        self.block_as(session, local, None);
     }
 
-    pub(crate) fn block_in(
+    pub(crate) fn block_as(
         &mut self,
         session: u64,
         local: u64,
-        pipeline: Option<ozone_proto::hdds::Pipeline>,
+        redundancy: Option<ozone_model::Redundancy>,
     ) {
         let block = BlockLocation {
             container: 1,
             local,
-            pipeline,
+            pipeline: None,
             token: String::new(),
         };
         let request = AllocateBlocksRequest {
             session,
             allocated: vec![block],
+            replication: redundancy.map(Into::into),
+            striped: true,
             ..Default::default()
         };
         let response = self.call(Body::AllocateBlocks(request));

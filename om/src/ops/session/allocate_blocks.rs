@@ -13,8 +13,8 @@ use crate::ops::operation::{Operation, Prepare, RowBound, Space, Visitor, WriteO
 use crate::replica::members::check_layout;
 use crate::state::apply::Apply;
 use crate::state::content::block_refs;
-use crate::state::namespace;
 use crate::state::target::Target;
+use crate::state::{namespace, redundancy};
 use crate::store::layout_version::Feature;
 
 /// Maximum number of blocks in one request.
@@ -67,6 +67,7 @@ pub async fn prepare(request: &mut AllocateBlocksRequest, leader: &Leader) -> Re
     if redundancy.scheme().is_some() {
         check_layout(leader.common_layout(), Feature::ErasureCoding.layout())?;
     }
+    request.replication = Some(replication);
     let exclude = request.exclude.take();
     request.allocated = leader
         .blocks
@@ -89,12 +90,15 @@ pub fn apply(
     if request.session == 0 {
         return Err(refuse::invalid("block allocation requires a session"));
     }
+    // SCM may give more copies than requested, which no conversion could take away.
+    let requested = redundancy::named(request.replication)
+        .map(|it| if request.striped { it } else { it.staged() });
     for block in &request.allocated {
         block_refs::open_block(
             apply,
             request.session,
             BlockId::new(block.container, block.local),
-            block.pipeline.as_ref().map(Redundancy::of_pipeline),
+            requested,
         )?;
     }
     Ok(AllocateBlocksResponse {

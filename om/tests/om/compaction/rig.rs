@@ -10,7 +10,6 @@ use ozone_om::state::{assignment, namespace};
 use ozone_om::tables;
 use ozone_om::workers::compaction::plan::{self, Piece};
 use ozone_om::workers::compaction::{fragments, survey, unconverted};
-use ozone_proto::hdds::Pipeline;
 use ozone_proto::namespace::*;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::{
@@ -69,12 +68,7 @@ impl Rig {
 
     fn block_as(&mut self, cells: u64, redundancy: Redundancy) -> u64 {
         let local = self.om.log.len() as u64;
-        let pipeline = Pipeline {
-            factor: Some(redundancy.factor().into()),
-            ec_replication_config: redundancy.ec_config(),
-            ..Default::default()
-        };
-        self.om.block_in(self.session, local, Some(pipeline));
+        self.om.block_as(self.session, local, Some(redundancy));
         self.redundancies.insert(local, redundancy);
         self.blocks
             .insert(local, (0..cells).map(|at| (at, local << 16 | at)).collect());
