@@ -178,7 +178,7 @@ fn an_interrupted_import_keeps_only_matching_chunks_and_expires() {
     resumed.keep_chunk().unwrap_err();
     for (hours, kept) in [(0, Some(&2_000)), (2, None)] {
         let now = std::time::SystemTime::now() + std::time::Duration::from_secs(hours * 3600);
-        ContainerImport::expire(&fixture.set, &volume, now).unwrap();
+        ContainerImport::expire(&Arc::default(), &volume, now).unwrap();
         assert_eq!(ContainerImport::kept_files(&volume, 99).get(&5), kept);
     }
 }
