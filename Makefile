@@ -127,6 +127,7 @@ soak: root tools test-binaries upgrade-test erasure-test
 	  "$${FILES:-100000} files, $${MIB:-2048} MiB"
 	ROUNDS=$${ROUNDS:-50} cargo test -p ozone-tests --test servers --test mount -- \
 	  durability:: write_back:: inline_packing:: --test-threads=1 --nocapture
+	cargo test -p ozone-tests --test servers -- admin::stripes:: --ignored
 	LOST_HOSTS=4 cargo test -p ozone-tests --test servers -- installation:: --include-ignored --test-threads=1
 	FILES=$${FILES:-100000} cargo test -p ozone-tests --test mount -- many_files:: --test-threads=1 --nocapture
 	TREE_FILES=$${TREE_FILES:-1000000} cargo test -p ozone-tests --test mount -- cached_trees:: --test-threads=1 --nocapture

@@ -126,7 +126,8 @@ impl ReplicationView<'_> {
         self.choose_target(&holders, free, load)
     }
 
-    /// Picks a unit of which another datanode has a safe copy, in the order of [`Self::delete`].
+    /// Picks a unit of which another datanode has a safe copy, in the order of [`Self::delete`]. Of two with the same
+    /// deletions, the one with fewer blocks may come from an old disk.
     fn delete_surplus_unit(&self) -> Option<ReplicationTask> {
         let (replication, safe) = (self.container.replication, self.distinct(self.safe()));
         if safe < replication.min_readable() {
@@ -148,6 +149,7 @@ impl ReplicationView<'_> {
             (
                 !is_bad(it),
                 it.delete_transaction,
+                it.blocks,
                 crowding,
                 self.remaining(it.node),
                 it.node,

@@ -98,6 +98,9 @@ fn a_second_copy_of_a_unit_does_not_replace_another_unit() {
 fn only_a_unit_with_a_safe_copy_is_surplus() {
     let mut case = Case::new(&[1, 2, 3, 4, 5, 3]);
     assert_eq!(case.task(&[]), Some(delete(3)));
+    case.replicas[2].blocks += 1;
+    assert_eq!(case.task(&[]), Some(delete(6)));
+    case.replicas[5].blocks += 1;
     case.container.condemned.push(node_id(6));
     assert_eq!(case.task(&[]), Some(delete(6)));
     case.nodes[2].health = Health::Stale;

@@ -159,7 +159,7 @@ fn units_are_drained_kept_once_and_deleted_with_their_last_key() {
 
 #[test]
 fn a_rebuilt_scm_adopts_units_and_repairs_stripes_and_staged_data_after_two_deaths() {
-    let (mut cluster, ids) = start(7, &[("ozone.scm.dead.node.interval", "6s")]);
+    let (mut cluster, ids) = start(7, &[]);
     let striped = put(&cluster, STRIPE);
     cluster.kill9(Daemon::Scm);
     for entry in fs::read_dir(cluster.property("ozone.metadata.dirs"))
@@ -190,4 +190,79 @@ fn a_rebuilt_scm_adopts_units_and_repairs_stripes_and_staged_data_after_two_deat
         assert_key(&cluster, size);
     }
     cluster.start_one(survivor);
+}
+
+#[test]
+#[ignore = "long: make soak"]
+fn units_are_balanced_and_too_few_hold_safe_mode_until_they_are_abandoned() {
+    let (mut cluster, mut ids) = start(5, &[("ozone.block.deleting.service.interval", "1s")]);
+    let sizes = [STRIPE, 2 * STRIPE];
+    let containers = sizes.map(|size| {
+        let container = put(&cluster, size);
+        admin(&cluster, &format!("container close {container}"));
+        for n in 0..5 {
+            await_value(
+                &cluster,
+                &format!("container info {container}"),
+                &format!("/replicas/{n}/state"),
+                "CLOSED",
+            );
+        }
+        container
+    });
+    let added = cluster.add_datanode();
+    cluster.start_one(Daemon::Datanode(added));
+    ids.push(uuid(&cluster, added));
+    admin(&cluster, "containerbalancer start --threshold 0.00005 -i 1");
+    await_value(&cluster, "containerbalancer status", "/movedContainers", 1);
+    let [first, second] = containers
+        .each_ref()
+        .map(|it| await_units(&cluster, it, &[]));
+    assert!(first.contains(&ids[5]) || second.contains(&ids[5]));
+    for size in sizes {
+        assert_key(&cluster, size);
+    }
+
+    let dead: Vec<_> = first
+        .into_iter()
+        .filter(|id| second.contains(id))
+        .take(3)
+        .collect();
+    cluster.kill9(Daemon::Scm);
+    for id in &dead {
+        cluster.retire_datanode(number(&ids, id));
+    }
+    cluster.spawn(Daemon::Scm);
+    wait_for(TIMEOUT, || {
+        let status = format!("{:?}", cluster.ozone(&words("safemode status --verbose")));
+        (status.contains("registered datanodes (=3)") && status.contains("[EC] Containers(0 / 2)"))
+            .then_some(())
+            .ok_or(status)
+    });
+    admin(&cluster, "safemode exit");
+    await_value(&cluster, "container report", "/stats/MISSING", 2);
+    assert_admin_refused(
+        &cluster,
+        &format!("container abandon --force {}", containers[0]),
+        &["Start it"],
+    );
+    admin(
+        &cluster,
+        &format!("datanode decommission --force {}", dead.join(" ")),
+    );
+    for (container, size) in containers.iter().zip(sizes) {
+        admin(&cluster, &format!("container abandon --force {container}"));
+        cluster.succeed(&["sh", "key", "delete", &format!("vol/bucket/{size}")]);
+    }
+    for container in &containers {
+        await_value(
+            &cluster,
+            &format!("container info {container}"),
+            "/containerInfo/state",
+            "DELETED",
+        );
+    }
+    for id in &dead {
+        await_state(&cluster, id, "DECOMMISSIONED");
+    }
 }
