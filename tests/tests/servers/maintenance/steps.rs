@@ -194,9 +194,16 @@ impl Drill<'_> {
                 .then_some(())
                 .ok_or(format!("{draining}\n{said:?}"))
         });
-        self.fleet
-            .daemons
-            .succeed(&["admin", "datanode", "ok-to-stop", &host]);
+        wait_for(TIMEOUT, || {
+            let output = self
+                .fleet
+                .daemons
+                .ozone(&["admin", "datanode", "ok-to-stop", &host]);
+            let (is_ok, said) = (output.status.success(), format!("{output:?}"));
+            // Only a datanode that is too slow for the survey justifies a refusal.
+            assert!(is_ok || said.contains("does not count"), "{said}");
+            is_ok.then_some(()).ok_or(said)
+        });
         self.fleet.daemons.retire_datanode(node);
         self.fleet.disks.remove(&node);
         let faults = self.faults();
