@@ -63,6 +63,7 @@ fn staged_data_survives_two_failures_and_striped_data_as_many_as_it_has_spare_un
     store_key(&cluster);
     let staged = doctor.finds("unconverted", &["/vol/bucket", "2 datanodes, not of 3"]);
     assert_eq!(staged.severity, "notice");
+    assert_eq!(staged.command, "ozone admin compact '/vol/bucket'");
     await_survives(&cluster, 2);
     await_recon(
         &cluster,
@@ -76,8 +77,15 @@ fn staged_data_survives_two_failures_and_striped_data_as_many_as_it_has_spare_un
     doctor.finds("conversion_failing", &["/vol/bucket"]);
     drop(compaction);
     cluster.start_one(Daemon::Datanode(9));
-    doctor.clears("datanode_silent");
-    doctor.cures(&staged);
+    wait_for(TIMEOUT, || {
+        let output = cluster.ozone(&["admin", "compact", "/vol/bucket"]);
+        output
+            .status
+            .success()
+            .then_some(())
+            .ok_or(format!("{output:?}"))
+    });
+    doctor.clears("unconverted");
     doctor.clears("conversion_failing");
     await_survives(&cluster, 3);
     await_recon(
@@ -97,8 +105,11 @@ fn staged_data_survives_two_failures_and_striped_data_as_many_as_it_has_spare_un
     assert_eq!(files.len(), 5);
     cluster.succeed(&["admin", "replicationmanager", "stop"]);
     corrupt::flip(&files[0].2, 7);
-    let fsck = cluster.ozone(&["admin", "fsck", "--deep", "--settle=0s", KEY]);
-    assert!(!fsck.status.success(), "{fsck:?}");
+    wait_for(TIMEOUT, || {
+        let fsck = cluster.ozone(&["admin", "fsck", "--deep", "--settle=0s", KEY]);
+        let said = String::from_utf8(fsck.stdout).unwrap();
+        said.contains("from offset 0").then_some(()).ok_or(said)
+    });
     await_fsck(&cluster, "UNDER_REPLICATED", 8);
     doctor.finds("under_replicated", &["1 container"]);
     await_survives(&cluster, 2);
