@@ -4,6 +4,7 @@
 
 mod delete;
 mod lifecycle;
+mod moves;
 mod read_write;
 mod recovery;
 mod repair;
