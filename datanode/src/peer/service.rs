@@ -19,10 +19,11 @@ use tonic::{Request, Response, Status, Streaming};
 use super::TOKEN_METADATA_KEY;
 use super::import::{find_interrupted, import_container};
 use crate::chunk::{Chunk, MAX_CHUNK};
-use crate::container::{DataStatus, ExpectedData};
+use crate::container::{Container, DataStatus, ExpectedData};
 use crate::error::{OpError, OpResult};
 use crate::io::Lane;
 use crate::node::{Node, on_container};
+use crate::scanner::verify_chunk;
 use crate::tokens::Access;
 
 /// Bytes per message of a streamed response.
@@ -50,6 +51,15 @@ impl PeerService {
                 .tokens
                 .check_block(token_of(request), block.0, block.1, Access::Copy);
         allowed.map(drop).map_err(|error| status(&error))
+    }
+
+    /// Reports damage in a cell that a reconstruction asks for, so that SCM no longer counts on this unit.
+    async fn scan_cell(&self, container: &Arc<Container>, local: i64, offset: u64) -> OpResult<()> {
+        let find = move |c: &Container| c.present_chunks(local, offset, offset.saturating_add(1));
+        for cell in on_container(container, Lane::Read, find).await? {
+            verify_chunk(&self.node, container, local, cell).await?;
+        }
+        Ok(())
     }
 
     async fn check_data(&self, request: &SyncBlockRequest) -> OpResult<DataStatus> {
@@ -129,6 +139,11 @@ impl DatanodePeerService for PeerService {
             .containers
             .get_part(request.container_id, request.unit)
             .map_err(|e| status(&e))?;
+        if container.unit().is_some() {
+            self.scan_cell(&container, request.local_id, request.offset)
+                .await
+                .map_err(|e| status(&e))?;
+        }
         let (parts, stream) = mpsc::channel(4);
         tokio::spawn(async move {
             let mut offset = request.offset;

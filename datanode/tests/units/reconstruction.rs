@@ -61,6 +61,9 @@ async fn a_reconstruction_resumes_after_a_power_cut() {
     units.remove(1).await;
     units.flip(2, block, 0);
     units.reconstruct(1, &[2, 3, 4]).await.unwrap_err();
+    units
+        .await_report(2, |it| it.state() == ReplicaUnhealthy)
+        .await;
     units.cut_power(1).await;
     units
         .await_report(1, |it| it.state() == ReplicaUnhealthy)

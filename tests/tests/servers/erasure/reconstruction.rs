@@ -27,7 +27,7 @@ fn scrubbed_and_lost_units_are_rebuilt_although_a_target_is_killed() {
     let mut cluster = start(&[
         ("hdds.heartbeat.interval", "500ms"),
         ("ozone.scm.stale.node.interval", "3s"),
-        ("ozone.scm.dead.node.interval", "6s"),
+        ("ozone.scm.dead.node.interval", "10s"),
         ("hdds.container.scrub.data.scan.interval", "1s"),
         ("hdds.datanode.replication.bytes.per.second", "4MB"),
     ]);
