@@ -143,11 +143,16 @@ async fn commit_as_leader(
             late: false,
         });
     }
+    let staged = if proposal.is_staged {
+        BlockRow::STAGED
+    } else {
+        0
+    };
     let entry = Entry::CommitBlock(CommitBlock {
         container_id: proposal.container,
         local_id: local,
         size,
-        flags: proposal.flags & !BlockRow::FINALIZED,
+        flags: (proposal.flags & !(BlockRow::FINALIZED | BlockRow::STAGED)) | staged,
         chunks: new.iter().map(Chunk::to_stored).collect(),
         replicas,
         eof: proposal.eof,

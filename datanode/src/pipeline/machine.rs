@@ -42,6 +42,8 @@ pub(super) struct PipelineStateMachine {
     flush_sequence: Mutex<u64>,
     fault: Mutex<Option<String>>,
     replayed: AtomicBool,
+    /// The other members left before the replay had ended here.
+    left_behind: AtomicBool,
     /// Entries after this index may be uncommitted. `u64::MAX` until [`Self::abandon`].
     commit_bound: AtomicU64,
 }
@@ -62,6 +64,7 @@ impl PipelineStateMachine {
             flush_sequence: Mutex::default(),
             fault: Mutex::default(),
             replayed: replayed.into(),
+            left_behind: false.into(),
             commit_bound: AtomicU64::new(u64::MAX),
         }
     }
@@ -80,6 +83,16 @@ impl PipelineStateMachine {
 
     pub(super) fn mark_replayed(&self) {
         self.replayed.store(true, Ordering::Release);
+    }
+
+    /// Like [`Self::is_replayed`], but only if the entries were applied here.
+    pub(super) fn is_replayed_here(&self) -> bool {
+        self.is_replayed() && !self.left_behind.load(Ordering::Acquire)
+    }
+
+    pub(super) fn mark_replayed_elsewhere(&self) {
+        self.left_behind.store(true, Ordering::Release);
+        self.mark_replayed();
     }
 
     pub(super) fn mark_unreplayed(&self) {

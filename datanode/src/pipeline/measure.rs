@@ -29,10 +29,18 @@ pub(crate) async fn measure_block(
         None => request.pipeline_id.clone(),
     };
     let pipeline = node.pipelines.get(&name)?;
+    // Each member has applied all acknowledged commits of a staged block, so a single survivor knows its length.
+    if !request.finalize
+        && pipeline.machine.is_replayed_here()
+        && has_flag(node, id, local, BlockRow::STAGED).await?
+        && let Some(container) = node.containers.find(id)
+    {
+        return stored(&container, local).await;
+    }
     if !pipeline.group.is_leader() {
         return Ok(None);
     }
-    if request.finalize && !is_finalized(node, id, local).await? {
+    if request.finalize && !has_flag(node, id, local, BlockRow::FINALIZED).await? {
         let entry = Entry::CommitBlock(CommitBlock {
             container_id: id,
             local_id: local,
@@ -53,7 +61,7 @@ pub(crate) async fn measure_block(
     Ok((!is_lost).then_some((0, 0)))
 }
 
-async fn is_finalized(node: &Node, id: i64, local: i64) -> OpResult<bool> {
+async fn has_flag(node: &Node, id: i64, local: i64, flag: i64) -> OpResult<bool> {
     let Some(container) = node.containers.find(id) else {
         return Ok(false);
     };
@@ -61,7 +69,7 @@ async fn is_finalized(node: &Node, id: i64, local: i64) -> OpResult<bool> {
         container.block(local)
     })
     .await?;
-    Ok(row.is_some_and(BlockRow::is_finalized))
+    Ok(row.is_some_and(|row| row.flags & flag != 0))
 }
 
 async fn stored(container: &Arc<Container>, local: i64) -> OpResult<Option<(u64, u64)>> {

@@ -81,7 +81,7 @@ pub(super) fn track(node: &Arc<Node>, pipeline: &Arc<Pipeline>) {
                 // The members that left have all acknowledged commits, because they replayed or fully applied their
                 // logs. This log may end with uncommitted entries. SCM replaces the local replicas if they are behind.
                 Err(RaftError::Timeout(_)) if group.all_peers_have_left().await => {
-                    return machine.mark_replayed();
+                    return machine.mark_replayed_elsewhere();
                 }
                 Err(RaftError::Timeout(_)) => {}
                 Err(_) => return,

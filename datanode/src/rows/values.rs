@@ -17,7 +17,7 @@ pub struct BlockRow {
     pub size: u64,
     /// Sequence id of the block's latest commit.
     pub bcsid: u64,
-    /// Opaque client flags, and one bit that marks a finalized block.
+    /// Opaque client flags, and the bits that mark a finalized or a staged block.
     pub flags: i64,
     /// Bytes in dead checksum windows.
     pub trimmed: u64,
@@ -26,6 +26,8 @@ pub struct BlockRow {
 impl BlockRow {
     /// The flag of a block for which no further commit is acknowledged. Older software stores it like a client's.
     pub(crate) const FINALIZED: i64 = 1 << 62;
+    /// The flag of a block whose commits are acknowledged only when all members have applied them.
+    pub(crate) const STAGED: i64 = 1 << 61;
 
     pub(crate) fn is_finalized(self) -> bool {
         self.flags & Self::FINALIZED != 0

@@ -18,7 +18,8 @@ use crate::location::LocatedBlock;
 const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Returns a length that includes every acknowledged commit, and its sequence id. With `finalize`, no further commit is
-/// acknowledged. The token must allow copies. Fails while the block has neither a leader nor a closed replica.
+/// acknowledged. The token must allow copies. Fails while the block has neither a leader nor a closed replica,
+/// except that any member measures a staged block without `finalize`.
 pub async fn measure_block(
     datanodes: &Arc<Datanodes>,
     location: &BlockLocation,

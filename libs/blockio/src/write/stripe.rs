@@ -16,7 +16,6 @@ use ozone_proto::hdds::datanode::{
     BlockData, ChunkInfo, DatanodeBlockId, PutBlockRequestProto, Result as Code, Stripes,
     WriteChunkRequestProto,
 };
-
 use tokio::time::Instant;
 
 use crate::datanodes::Datanodes;
