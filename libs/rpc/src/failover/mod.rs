@@ -116,7 +116,7 @@ impl Default for FailoverPolicy {
 /// Why a call failed.
 #[derive(Debug)]
 pub enum FailoverError<E> {
-    /// A server rejected the request, or TLS failed with all servers.
+    /// A server rejected the request, or TLS failed with most servers and no other one replied.
     Refused(E),
     /// The deadline expired.
     DeadlineExceeded {
@@ -274,7 +274,10 @@ impl Failover {
             match (verdict, error) {
                 (Verdict::Fatal, Some(error)) => return Err(FailoverError::Refused(error)),
                 (verdict, error) => {
-                    round.last = error.or(round.last);
+                    // An absent server must not hide the reason of the others.
+                    if verdict != Verdict::Retry || !round.is_locked_out() {
+                        round.last = error.or(round.last);
+                    }
                     round.next(verdict).await?;
                 }
             }
@@ -296,6 +299,8 @@ struct RetryState<'a, E> {
     tried: usize,
     /// Servers with which TLS failed.
     untrusted: BTreeSet<String>,
+    /// Whether a follower has accepted the connection.
+    is_admitted: bool,
     backoff: Backoff,
 }
 
@@ -310,6 +315,7 @@ impl<'a, E> RetryState<'a, E> {
             attempts: 0,
             tried: 0,
             untrusted: BTreeSet::new(),
+            is_admitted: false,
             backoff: Backoff::new(failover.policy.initial_backoff, failover.policy.max_backoff),
         }
     }
@@ -322,6 +328,11 @@ impl<'a, E> RetryState<'a, E> {
         self.failover.policy.deadline.saturating_sub(self.waited())
     }
 
+    /// Whether a majority fails TLS, so that it is no use to wait for the absent servers.
+    fn is_locked_out(&self) -> bool {
+        !self.is_admitted && self.untrusted.len() > self.failover.servers().len() / 2
+    }
+
     /// Selects the next server, and backs off if all have been tried.
     async fn next(&mut self, verdict: Verdict) -> Result<(), FailoverError<E>> {
         self.attempts += 1;
@@ -329,10 +340,11 @@ impl<'a, E> RetryState<'a, E> {
         if verdict == Verdict::Untrusted {
             self.untrusted.insert(self.server.clone());
         }
+        self.is_admitted |= matches!(verdict, Verdict::NotLeader(_));
         let servers = self.failover.servers();
-        if servers.iter().all(|s| self.untrusted.contains(s))
-            && let Some(error) = self.last.take()
-        {
+        let is_refused = servers.iter().all(|s| self.untrusted.contains(s))
+            || (self.tried > servers.len() && self.is_locked_out());
+        if is_refused && let Some(error) = self.last.take() {
             return Err(FailoverError::Refused(error));
         }
         let hint = match verdict {

@@ -69,12 +69,9 @@ async fn refusals_are_final() {
     assert_eq!(*calls.lock(), 1);
 }
 
-#[derive(Debug)]
-struct Untrusted;
-
-impl Classify for Untrusted {
+impl Classify for Verdict {
     fn verdict(&self) -> Verdict {
-        Verdict::Untrusted
+        self.clone()
     }
 }
 
@@ -85,11 +82,33 @@ async fn untrusted_servers_are_tried_once_each() {
     let reply: Result<(), _> = failover
         .call(|server| {
             called.lock().push(server);
-            async { Err(Untrusted) }
+            async { Err(Verdict::Untrusted) }
         })
         .await;
-    assert!(matches!(reply, Err(FailoverError::Refused(Untrusted))));
+    assert!(matches!(
+        reply,
+        Err(FailoverError::Refused(Verdict::Untrusted))
+    ));
     assert_eq!(*called.lock(), ["a:1", "b:1", "c:1"]);
+}
+
+#[tokio::test]
+async fn a_refusal_by_most_servers_does_not_wait_for_an_absent_one() {
+    for absent in ["a:1", "b:1", "c:1"] {
+        let failover = failover(Arc::new(SystemClock::new()));
+        let reply: Result<(), _> = failover
+            .call(|server: String| async move {
+                match server == absent {
+                    true => Err(Verdict::Retry),
+                    false => Err(Verdict::Untrusted),
+                }
+            })
+            .await;
+        assert!(matches!(
+            reply,
+            Err(FailoverError::Refused(Verdict::Untrusted))
+        ));
+    }
 }
 
 #[tokio::test]
