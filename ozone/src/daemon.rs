@@ -113,11 +113,11 @@ pub(crate) async fn scm(args: ScmArgs, config: Config) -> Result<()> {
     if args.recover {
         return blocking(move || recover::scm(&config, args.dry_run)).await?;
     }
+    if args.reset {
+        return blocking(move || recover::reset_scm(&config, args.dry_run)).await?;
+    }
     let own = config.clone();
     let files = move || ozone_scm::survivor(&own, &RealDisk, None);
-    if args.reset {
-        return blocking(move || recover::reset("scm", &files()?, args.dry_run)).await?;
-    }
     let options = ScmOptions::new(config);
     if let Some(data_dir) = args.rebuild {
         return crate::rebuild::scm(options, data_dir, args.dry_run).await;
@@ -160,11 +160,11 @@ pub(crate) async fn om(args: OmArgs, config: Config) -> Result<()> {
     if args.recover {
         return blocking(move || recover::om(&config, args.dry_run)).await?;
     }
+    if args.reset {
+        return blocking(move || recover::reset_om(&config, args.dry_run)).await?;
+    }
     let own = config.clone();
     let files = move || ozone_om::server::survivor(&own, &RealDisk, None);
-    if args.reset {
-        return blocking(move || recover::reset("om", &files()?, args.dry_run)).await?;
-    }
     if args.dry_run {
         return output::line(FORCED_INIT_PLAN);
     }

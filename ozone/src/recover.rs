@@ -2,7 +2,7 @@
 //! lets the others join it.
 
 use std::net::{TcpStream, ToSocketAddrs};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
@@ -10,6 +10,7 @@ use ozone_common::clock::{Clock, SystemClock};
 use ozone_common::config::Config;
 use ozone_common::disk::{RealDisk, keep_copy, kept_path, set_aside};
 use ozone_common::units::rounded_size;
+use ozone_common::version_file::VersionFile;
 use ozone_om::store::storage_dirs::StorageDirs;
 use ozone_raft::{LogPosition, Survivor, replaced_copies};
 
@@ -72,8 +73,33 @@ fn recover(
     print_next_steps(service)
 }
 
-/// Sets the directories of a member aside. Blocks.
-pub(crate) fn reset(service: &str, member: &Survivor, dry_run: bool) -> Result<()> {
+/// Blocks.
+pub(crate) fn reset_om(config: &Config, dry_run: bool) -> Result<()> {
+    check_formatted("om", &StorageDirs::from_config(config)?.current())?;
+    let member = ozone_om::server::survivor(config, &RealDisk, None)?;
+    reset("om", &member, dry_run)
+}
+
+/// Blocks.
+pub(crate) fn reset_scm(config: &Config, dry_run: bool) -> Result<()> {
+    check_formatted("scm", &ozone_scm::backed_up_dirs(config)?.version)?;
+    let member = ozone_scm::survivor(config, &RealDisk, None)?;
+    reset("scm", &member, dry_run)
+}
+
+/// The server's own error would recommend `--init`, which begins another group.
+fn check_formatted(service: &str, version_dir: &Path) -> Result<()> {
+    if VersionFile::read(&RealDisk, version_dir)?.is_none() {
+        bail!(
+            "{} has no VERSION file, so there is no member to reset: run `ozone {service} --bootstrap`, or `ozone join` with a new token",
+            version_dir.display()
+        );
+    }
+    Ok(())
+}
+
+/// Sets the directories of a member aside.
+fn reset(service: &str, member: &Survivor, dry_run: bool) -> Result<()> {
     let (name, now_ms) = (service.to_uppercase(), SystemClock::new().wall_ms());
     if member.database.exists()
         && member.fence(&RealDisk)?.is_none()

@@ -127,6 +127,11 @@ fn bootstrap_again(cluster: &mut Daemons, oms: &[usize]) {
             .lines()
             .find_map(|line| line.strip_prefix("Keeps the old directory as "));
         assert!(Path::new(kept.unwrap()).join("CURRENT").exists());
+        let again = String::from_utf8(reset(cluster, *om, &[]).stderr).unwrap();
+        assert!(
+            again.contains("--bootstrap") && !again.contains("--init"),
+            "{again}"
+        );
         cluster.spawn_with(OmNode(*om), &["--bootstrap"]);
     }
     cluster.wait_for_voters(3);
