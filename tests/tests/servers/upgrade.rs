@@ -8,6 +8,7 @@ use std::thread::JoinHandle;
 
 use nix::sys::signal::Signal;
 use ozone_tests::content::{bytes, write_durably};
+use ozone_tests::erasure::SCHEME;
 use ozone_tests::refused::{Refused, assert_refused};
 use ozone_tests::scms::{ALL, Scms, TIMEOUT};
 use ozone_tests::wait::wait_for;
@@ -42,6 +43,11 @@ fn assert_fails(cluster: &Daemons, args: &[&str], words: &str) {
         !output.status.success() && error.contains(words),
         "{output:?}"
     );
+}
+
+fn assert_stripes_fail(cluster: &Daemons, bucket: &str, words: &str) {
+    let command = format!("sh bucket create --type EC --replication {SCHEME} {bucket}");
+    assert_fails(cluster, &command.split(' ').collect::<Vec<_>>(), words);
 }
 
 #[test]
@@ -84,6 +90,7 @@ fn new_formats_wait_for_a_finalization_that_all_members_answer() {
     for command in newer {
         assert_fails(&cluster, command, "ozone admin upgrade finalize");
     }
+    assert_stripes_fail(&cluster, "vol1/striped", "ozone admin upgrade finalize");
 
     finalize(&cluster);
     wait_for(TIMEOUT, || {
@@ -98,6 +105,7 @@ fn new_formats_wait_for_a_finalization_that_all_members_answer() {
     for command in newer {
         cluster.succeed(command);
     }
+    assert_stripes_fail(&cluster, "vol1/striped", "needs 5 datanodes");
     assert_fails(&cluster, &["fs", "-touch", "/vol1/bucket1/fifth"], "quota");
 }
 
@@ -218,8 +226,14 @@ fn a_cluster_under_load_returns_to_the_previous_release_until_it_is_finalized() 
     for layout in status["layouts"].as_array().unwrap() {
         assert_ne!(layout["finalized"], layout["supported"]);
     }
+    assert_stripes_fail(
+        &cluster.daemons,
+        "vol/striped",
+        "ozone admin upgrade finalize",
+    );
     finalize(&cluster.daemons);
     restart_host(&mut cluster, 1, &load);
+    assert_stripes_fail(&cluster.daemons, "vol/striped", "needs 5 datanodes");
 
     cluster.daemons.set_binary(Some(old.clone()));
     cluster.kill9(2);
