@@ -6,12 +6,14 @@ use std::path::PathBuf;
 use nix::sys::signal::Signal;
 use ozone_tests::blocks::BlockLocation;
 use ozone_tests::content::{bytes, write_durably};
+use ozone_tests::erasure::SCHEME;
 use ozone_tests::refused::{Refused, assert_refused};
 use ozone_tests::scms::{ALL, Scms, TIMEOUT};
 use ozone_tests::wait::wait_for;
 use ozone_tests::{Daemon, DaemonOptions, Daemons, metrics};
 
 use super::{accept_losses, copy_dir, put_back};
+use crate::upgrade::finalize;
 
 /// Too large to be stored inline.
 const KEY_SIZE: usize = 100 << 10;
@@ -380,6 +382,41 @@ fn a_replica_that_has_moved_is_found_and_a_deletion_from_before_the_epoch_is_can
     assert!(spared.file(&scms.daemons.data_dir(2)).is_some());
     run(&scms.daemons, &decommission);
     accept(&scms.daemons);
+}
+
+#[test]
+fn a_copy_from_before_the_finalization_adopts_stripes_after_another_one() {
+    let mut scms = Scms::single(options(5));
+    scms.daemons
+        .set("hdds.scm.init.default.layout.version", "7");
+    scms.start_primary();
+    start_others(&mut scms.daemons);
+    take_copies(&mut scms, &[1]);
+    finalize(&scms.daemons);
+    let (source, content) = (scms.daemons.dir().join("source"), bytes(1, 10 << 20));
+    fs::write(&source, &content).unwrap();
+    run(
+        &scms.daemons,
+        &format!("sh bucket create --type EC --replication {SCHEME} vol/striped"),
+    );
+    run(
+        &scms.daemons,
+        &format!("sh key put vol/striped/key {}", source.display()),
+    );
+
+    go_back(&mut scms, &[1]);
+    let cluster = &scms.daemons;
+    wait_for_epoch(cluster, "old copy");
+    cluster.doctor().finds("containers_unknown", &[]);
+    finalize(cluster);
+    cluster.doctor().clears("containers_unknown");
+    accept(cluster);
+    assert!(
+        cluster
+            .ozone(&["sh", "key", "cat", "vol/striped/key"])
+            .stdout
+            == content
+    );
 }
 
 #[test]
