@@ -12,22 +12,55 @@ const CONCURRENT: usize = 16;
 /// After this time, a datanode that has not registered gives way to another.
 const VALIDITY: Duration = Duration::from_secs(10);
 
-/// The monotonic time of each open invitation.
 #[derive(Debug, Default)]
-pub(crate) struct Invitations(Mutex<HashMap<DatanodeId, Duration>>);
+pub(crate) struct Invitations {
+    /// The monotonic time of each open invitation.
+    open: Mutex<HashMap<DatanodeId, Duration>>,
+    last_deferral: Mutex<Option<Duration>>,
+}
 
 impl Invitations {
     /// Returns whether the datanode may register now.
     pub(crate) fn invite(&self, node: DatanodeId, now: Duration) -> bool {
-        let mut open = self.0.lock();
+        let mut open = self.open.lock();
         open.retain(|_, since| now < *since + VALIDITY);
         if open.len() < CONCURRENT {
             open.entry(node).or_insert(now);
         }
-        open.contains_key(&node)
+        let is_invited = open.contains_key(&node);
+        drop(open);
+        if !is_invited {
+            *self.last_deferral.lock() = Some(now);
+        }
+        is_invited
+    }
+
+    /// Whether a datanode has had to wait within the `period` before `now`.
+    pub(crate) fn has_deferred(&self, period: Duration, now: Duration) -> bool {
+        self.last_deferral
+            .lock()
+            .is_some_and(|at| now < at + period)
     }
 
     pub(crate) fn end(&self, node: DatanodeId) {
-        self.0.lock().remove(&node);
+        self.open.lock().remove(&node);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ops::testing::node_id;
+
+    #[test]
+    fn a_datanode_that_had_to_wait_is_expected_for_a_while() {
+        let (invitations, now) = (Invitations::default(), Duration::from_secs(60));
+        assert!((1..=CONCURRENT as u128).all(|n| invitations.invite(node_id(n), now)));
+        assert!(!invitations.has_deferred(VALIDITY, now));
+        assert!(!invitations.invite(node_id(99), now));
+        invitations.end(node_id(1));
+        assert!(invitations.invite(node_id(99), now));
+        assert!(invitations.has_deferred(VALIDITY, now));
+        assert!(!invitations.has_deferred(VALIDITY, now + VALIDITY));
     }
 }

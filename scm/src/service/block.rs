@@ -32,7 +32,7 @@ use crate::pipeline::wire;
 use crate::scm::Scm;
 use crate::transport::require;
 
-/// Within this time after an SCM restart, all live datanodes have registered again.
+/// Within this time after an SCM restart, or after the last wait for an invitation, all live datanodes have registered.
 const REREGISTRATION_PERIOD: Duration = Duration::from_secs(15);
 
 #[derive(Clone)]
@@ -268,6 +268,12 @@ impl BlockService {
         }
     }
 
+    fn awaits_reports(&self) -> bool {
+        let now = self.0.clock.monotonic();
+        self.0.nodes.uptime(now) < REREGISTRATION_PERIOD
+            || self.0.invitations.has_deferred(REREGISTRATION_PERIOD, now)
+    }
+
     async fn locations(
         &self,
         body: &GetContainerLocationsRequest,
@@ -286,11 +292,11 @@ impl BlockService {
             container_id: *id,
             pipeline: id_from_wire(*id).and_then(|id| self.location(id)),
         });
-        let uptime = self.0.nodes.uptime(self.0.clock.monotonic());
+        let awaiting_reports = Some(self.awaits_reports());
         Ok(GetContainerLocationsResponse {
             locations: locations.collect(),
             client_rack: None,
-            awaiting_reports: Some(uptime < REREGISTRATION_PERIOD),
+            awaiting_reports,
             datanodes: u32::try_from(self.0.staying_datanodes()).ok(),
             capacity: Some(space.capacity),
             used: Some(space.used),
@@ -352,7 +358,7 @@ impl BlockService {
             .filter_map(|r| Some((self.0.details(r.node)?, r.unit)))
             .unzip();
         let awaits_units = container.distinct(&replicas) < container.replication.min_readable()
-            && self.0.nodes.uptime(self.0.clock.monotonic()) < REREGISTRATION_PERIOD;
+            && self.awaits_reports();
         if members.is_empty() || awaits_units {
             return None;
         }
