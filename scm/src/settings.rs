@@ -55,8 +55,10 @@ impl Settings {
         let min = config.get_str(MIN_REPLICATION)?;
         Ok(Self {
             min_replication: min
-                .parse()
-                .map_err(|_| config.bad(MIN_REPLICATION, min, "ONE or THREE"))?,
+                .parse::<Redundancy>()
+                .ok()
+                .filter(|it| it.scheme().is_none())
+                .ok_or_else(|| config.bad(MIN_REPLICATION, min, "ONE or THREE"))?,
             container_size: config.get_size("ozone.scm.container.size")?,
             containers_per_disk: count("ozone.scm.pipeline.owner.container.count")?.max(1),
             rack_mapping: RackMapping::from_config(config)?,
@@ -103,4 +105,17 @@ fn administrators(config: &Config) -> Vec<String> {
         .chain(names)
         .map(str::to_owned)
         .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_scheme_is_refused_as_the_minimum_replication() {
+        for (min, is_valid) in [("THREE", true), ("rs-3-2-1024k", false)] {
+            let config = Config::from_pairs([("ozone.scm.min.replication", min)]).unwrap();
+            assert_eq!(Settings::from_config(&config).is_ok(), is_valid);
+        }
+    }
 }
