@@ -38,20 +38,20 @@ impl Coordinator {
         }
         let (nodes, at_ms) = (self.scm.node_views(), self.scm.clock.wall_ms());
         let commands = striped.iter().filter_map(|pipeline| {
-let id = uuid_bytes(pipeline.id);
-match self.advance_striped(pipeline, &nodes, now) {
-Decision::Keep => None,
-Decision::Open => {
-tracing::info!(pipeline = %pipeline.id, kind = %pipeline.replication, "opening pipeline");
-Some(Command::OpenPipeline(OpenPipeline { id }))
-}
-Decision::Close(reason) => {
-tracing::info!(pipeline = %pipeline.id, reason, "closing pipeline");
-Some(Command::ClosePipeline(ClosePipeline { id, at_ms }))
-}
-Decision::Remove => Some(Command::RemovePipeline(RemovePipeline { id })),
-}
-});
+            let id = uuid_bytes(pipeline.id);
+            match self.advance_striped(pipeline, &nodes, now) {
+                Decision::Keep => None,
+                Decision::Open => {
+                    tracing::info!(pipeline = %pipeline.id, kind = %pipeline.replication, "opening pipeline");
+                    Some(Command::OpenPipeline(OpenPipeline { id }))
+                }
+                Decision::Close(reason) => {
+                    tracing::info!(pipeline = %pipeline.id, reason, "closing pipeline");
+                    Some(Command::ClosePipeline(ClosePipeline { id, at_ms }))
+                }
+                Decision::Remove => Some(Command::RemovePipeline(RemovePipeline { id })),
+            }
+        });
         commands.collect()
     }
 
@@ -90,7 +90,15 @@ Decision::Remove => Some(Command::RemovePipeline(RemovePipeline { id })),
             return Decision::Close(format!("{} {fault}", node.id));
         }
         let placement = Placement::new(nodes, pipeline.replication);
-        if age_ms >= MISPLACED_GRACE_MS && placement.misplaced(&pipeline.members).is_some() {
+        // While the other racks are full, a successor would be no better.
+        let with_room = nodes
+            .iter()
+            .filter(|it| it.is_writable() && self.scm.nodes.room(it.id) != Room::Full);
+        if age_ms >= MISPLACED_GRACE_MS
+            && placement
+                .correction(&pipeline.members, with_room, |_| ())
+                .is_some()
+        {
             return Decision::Close("too many members share a rack".to_owned());
         }
         if !is_new {

@@ -44,10 +44,10 @@ impl Scm {
         let mapped = blocking(move || mapping.rack_of(&[address.as_str(), name.as_str()])).await;
         let mapped = mapped.unwrap_or_else(|_| Err(io::ErrorKind::Interrupted.into()));
         let rack = mapped.unwrap_or_else(|error| {
-let mapping = &self.settings.rack_mapping;
-tracing::error!(datanode = %id, ?mapping, %error, "cannot look up the rack: keeping the last one");
-self.nodes.details(id)?.network_location.clone()
-});
+            let mapping = &self.settings.rack_mapping;
+            tracing::error!(datanode = %id, ?mapping, %error, "cannot look up the rack: keeping the last one");
+            self.nodes.details(id)?.network_location.clone()
+        });
         rack.unwrap_or(stated)
     }
 }
