@@ -1,7 +1,8 @@
 //! The blocks of a container that is a unit.
 //!
 //! No log orders their commits, so each is durable before it is acknowledged. Every block has a row with its
-//! [`Stripes`], even if this unit holds none of its bytes.
+//! [`Stripes`], even if this unit holds none of its bytes. In place of a commit sequence id, a unit counts the stripes
+//! that it has ever committed.
 
 use std::ops::Range;
 
@@ -57,6 +58,15 @@ impl Container {
             .map_or(Ok(None), |_| self.db().stripes(self.id, local))
     }
 
+    /// Like [`Self::chunks`], without the cells whose checksums a reconstruction has yet to compute.
+    pub(crate) fn known_chunks(&self, local: i64) -> OpResult<Vec<Chunk>> {
+        let mut chunks = self.chunks(local)?;
+        if let Some((unit, stripes)) = self.unit().zip(self.stripes(local)?) {
+            chunks.retain(|cell| unit.check_cell(&stripes, cell).is_ok());
+        }
+        Ok(chunks)
+    }
+
     /// Durably commits the written `cells`, which must extend the block to `stripes`. Returns the length of the block
     /// in this unit. Idempotent.
     pub fn commit_stripes(&self, local: i64, stripes: &Stripes, cells: &[Chunk]) -> OpResult<u64> {
@@ -103,6 +113,8 @@ impl Container {
             dead: Vec::new(),
             ..stripes.clone()
         };
+        let count = |it: &Stripes| it.block_group_len.div_ceil(unit.scheme.stripe_bytes());
+        let mut added = count(stripes);
         if let Some(old) = self.stripes(local)? {
             if continues(unit, stripes, &old) {
                 return Ok(());
@@ -114,6 +126,7 @@ impl Container {
                 );
                 return Err(OpError::new(Code::ChunkFileInconsistency, text));
             }
+            added -= count(&old);
             next.dead = old.dead;
         }
         let old = self.block(local)?;
@@ -139,6 +152,9 @@ impl Container {
         let mut counters = self.counters();
         counters.blocks += u64::from(old.is_none());
         counters.bytes += size.saturating_sub(old_size);
+        if state == Cells::Stored {
+            counters.bcsid += added;
+        }
         change.commit_counters(&counters);
         self.db().write(change, false)?;
         *self.counters.lock() = counters;

@@ -39,7 +39,7 @@ pub(super) async fn run(call: &Call, request: GetBlockRequestProto) -> OpResult<
 
 /// Builds the wire format of a block. Blocking.
 pub(super) fn describe(container: &Container, local: i64, row: BlockRow) -> OpResult<BlockData> {
-    let chunks = container.chunks(local)?;
+    let chunks = container.known_chunks(local)?;
     let length = container.stripes(local)?.map(|it| KeyValue {
         key: "blockGroupLen".to_owned(),
         value: Some(it.block_group_len.to_string()),

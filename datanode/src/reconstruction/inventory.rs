@@ -17,6 +17,8 @@ pub(super) struct Listing {
     pub(super) is_damaged: bool,
     /// Its latest deletion transaction.
     pub(super) delete_tx: u64,
+    /// The stripes that it has ever committed.
+    pub(super) stripe_count: u64,
     pub(super) blocks: BTreeMap<i64, Stripes>,
 }
 
@@ -42,6 +44,15 @@ impl Inventory {
     pub(super) fn delete_tx(&self) -> u64 {
         let whole = self.listings.iter().filter(|it| !it.is_damaged);
         whole.map(|it| it.delete_tx).max().unwrap_or(0)
+    }
+
+    /// Returns the highest count of stripes that enough units for decoding have reached. SCM expects it of every unit.
+    pub(super) fn stripe_count(&self) -> u64 {
+        let counts = self.listings.iter().map(|it| it.stripe_count);
+        counts
+            .filter(|count| self.count_units(|it| it.stripe_count >= *count) >= self.scheme.data())
+            .max()
+            .unwrap_or(0)
     }
 
     /// Returns the blocks that may hold acknowledged data, by local id.
@@ -108,6 +119,7 @@ mod tests {
                 index,
                 is_damaged: index.position() < damaged,
                 delete_tx: 0,
+                stripe_count: count,
                 blocks: BTreeMap::from_iter((count > 0).then_some((1, stripes))),
             }
         });

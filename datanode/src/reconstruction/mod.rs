@@ -64,6 +64,7 @@ async fn create(node: &Arc<Node>, target: &Target, sources: &mut Sources<'_>) ->
         state: State::Closed.name().to_owned(),
         pipeline_id: target.pipeline.clone(),
         max_size: node.container_size,
+        bcsid: inventory.stripe_count(),
         delete_transaction_id: inventory.delete_tx(),
         block_count: blocks.len() as u64,
         unit: unit.index.get().cast_signed(),
@@ -122,6 +123,10 @@ async fn complete(container: &Arc<Container>, sources: &mut Sources<'_>) -> OpRe
             c.merge_stripes(local, &stripes)
         });
         done = done.and(merged.await);
+    }
+    if done.is_ok() {
+        let count = inventory.stripe_count();
+        on_container(container, Lane::Sync, move |c| c.finish_merge(count)).await?;
     }
     for (local, _) in container.incomplete_blocks() {
         let completed = complete_block(container, local, &inventory, sources).await;

@@ -78,6 +78,7 @@ impl<'a> Sources<'a> {
             index: source.unit.index,
             is_damaged: source.is_damaged,
             delete_tx: u64::MAX,
+            stripe_count: u64::MAX,
             blocks: BTreeMap::new(),
         };
         let mut next = Some(first);
@@ -94,6 +95,7 @@ impl<'a> Sources<'a> {
                 .list_commits(&source.address, request)
                 .await?;
             listing.delete_tx = listing.delete_tx.min(page.delete_transaction_id);
+            listing.stripe_count = listing.stripe_count.min(page.bcsid);
             for block in page.blocks {
                 let stripes = block.stripes.unwrap_or_default();
                 source.unit.validate(&stripes)?;

@@ -11,7 +11,10 @@ use ozone_common::disk::{FaultyDisk, PowerCut, RealDisk};
 use ozone_datanode::DatanodeServer;
 use ozone_model::Scheme;
 use ozone_proto::hdds::datanode::container_command_request_proto::Body as Request;
-use ozone_proto::hdds::datanode::{Result as Code, Stripes};
+use ozone_proto::hdds::datanode::container_command_response_proto::Body as Reply;
+use ozone_proto::hdds::datanode::{
+    DatanodeBlockId, GetBlockRequestProto, Result as Code, Stripes, Type,
+};
 use ozone_proto::hdds::{BlockRanges, ContainerBlockId, DatanodeDetailsProto};
 use ozone_proto::scm::command::Body;
 use ozone_proto::scm::{
@@ -178,6 +181,25 @@ impl Fixture {
             Err((code, _)) => return code,
         }
         Code::Success
+    }
+
+    /// Returns the offsets of the cells whose checksums a unit tells.
+    pub(crate) async fn listed_cells(&self, unit: u32, block: &Block) -> Vec<u64> {
+        let mut client = self.client(unit).await;
+        let block_id = DatanodeBlockId {
+            container_id: CONTAINER,
+            local_id: block.local,
+            replica_index: client.unit,
+            ..Default::default()
+        };
+        let body = Request::GetBlock(GetBlockRequestProto { block_id });
+        let request = client.request(Type::GetBlock, (CONTAINER, block.local), body);
+        match client.call(request).await.body {
+            Some(Reply::GetBlock(found)) => {
+                found.block_data.chunks.iter().map(|it| it.offset).collect()
+            }
+            other => panic!("{other:?}"),
+        }
     }
 
     pub(crate) async fn assert_holds(&self, unit: u32, block: &Block) {

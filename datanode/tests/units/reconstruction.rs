@@ -29,6 +29,32 @@ async fn any_two_units_are_rebuilt_from_the_other_three() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_stale_unit_reports_fewer_stripes_until_it_is_completed() {
+    let units = Fixture::new(4).await;
+    let blocks = [Block::new(1, 2 * STRIPE), Block::new(2, 7)];
+    for unit in 1..=4 {
+        assert_eq!(
+            units.write(unit, &Block::new(1, STRIPE)).await,
+            Code::Success
+        );
+        if unit > 1 {
+            for block in &blocks {
+                assert_eq!(units.write(unit, block).await, Code::Success);
+            }
+        }
+        units.close(unit).await;
+    }
+    units.await_report(1, |it| it.bcsid == 1).await;
+    units.reconstruct(1, &[2, 3, 4]).await.unwrap();
+    units
+        .await_report(1, |it| (it.state(), it.bcsid) == (ReplicaClosed, 3))
+        .await;
+    for block in &blocks {
+        units.assert_holds(1, block).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn units_that_are_all_damaged_repair_each_other() {
     let blocks = [Block::new(1, 3 * STRIPE)];
     let (units, block) = (Fixture::closed(&blocks).await, &blocks[0]);
@@ -69,6 +95,7 @@ async fn a_reconstruction_resumes_after_a_power_cut() {
         .await_report(1, |it| it.state() == ReplicaUnhealthy)
         .await;
     assert_eq!(units.read(1, block, 0..1).await, Code::ChecksumMismatch);
+    assert_eq!(units.listed_cells(1, block).await, [CELL]);
 
     // Now only the other stripe can be decoded.
     units.flip(2, block, 0);

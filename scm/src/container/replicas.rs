@@ -21,7 +21,7 @@ pub(crate) struct Replica {
     /// Bytes of block data.
     pub(crate) used_bytes: u64,
     pub(crate) blocks: u64,
-    /// Sequence id of the last block commit.
+    /// Sequence id of the last block commit. A unit reports its count of stripes, which [`Replicas::of`] evaluates and clears.
     pub(crate) sequence_id: u64,
     /// Id of the newest block deletion transaction that the replica has applied.
     pub(crate) delete_transaction: u64,
@@ -64,6 +64,12 @@ impl Replica {
             ReplicaState::ReplicaOpen | ReplicaState::ReplicaClosing
         )
     }
+}
+
+/// Whether the replica is closed and its metadata is usable, even if it lacks data.
+pub(crate) fn has_rows(replica: &Replica) -> bool {
+    !replica.is_unclosed()
+        && (replica.state != ReplicaState::ReplicaUnhealthy || replica.incomplete_blocks > 0)
 }
 
 #[derive(Debug, Default)]
@@ -149,7 +155,14 @@ impl Replicas {
         let maps = self.maps.read();
         let lost = maps.lost.get(&container.id).into_iter().flatten();
         lost.filter(|replica| container.may_be_on(replica.node))
-            .copied()
+            .map(|it| Replica {
+                sequence_id: if container.is_striped() {
+                    0
+                } else {
+                    it.sequence_id
+                },
+                ..*it
+            })
             .collect()
     }
 
@@ -185,8 +198,10 @@ impl Replicas {
 
 impl Maps {
     fn of(&self, container: &Container) -> impl Iterator<Item = Replica> {
-        let reported = self.by_container.get(container.id).into_iter();
-        reported.filter(|it| it.belongs_to(container))
+        let mut replicas = self.by_container.get(container.id);
+        replicas.retain(|it| it.belongs_to(container));
+        mark_stale_units(container, &mut replicas);
+        replicas.into_iter()
     }
 
     fn set(&mut self, id: ContainerId, replica: Replica) -> bool {
@@ -224,6 +239,28 @@ impl Maps {
             lost.push(replica);
         }
         removed.is_some()
+    }
+}
+
+/// Marks a closed unit as damaged if enough others for decoding have committed more stripes. It may be an old copy.
+/// The counts are then cleared: failed writes raise them too, so they are no sequence ids.
+pub(crate) fn mark_stale_units(container: &Container, units: &mut [Replica]) {
+    if !container.is_striped() {
+        return;
+    }
+    let is_reached = |count: &u64| {
+        let ahead = units
+            .iter()
+            .filter(|it| has_rows(it) && it.sequence_id >= *count);
+        container.distinct(ahead) >= container.replication.min_readable()
+    };
+    let counts = units.iter().map(|it| it.sequence_id);
+    let expected = counts.filter(is_reached).max().unwrap_or(0);
+    for unit in units {
+        if unit.state == ReplicaState::ReplicaClosed && unit.sequence_id < expected {
+            (unit.state, unit.incomplete_blocks) = (ReplicaState::ReplicaUnhealthy, 1);
+        }
+        unit.sequence_id = 0;
     }
 }
 
@@ -279,6 +316,31 @@ mod tests {
             used_bytes,
             ..ContainerReplica::default()
         }
+    }
+
+    #[test]
+    fn a_unit_with_fewer_stripes_than_can_be_decoded_counts_as_damaged() {
+        let striped = Container {
+            replication: Redundancy::ErasureCoded(Scheme::RS_3_2),
+            ..container(1, &[])
+        };
+        let damaged = |counts: [u64; 5]| {
+            let replicas = Replicas::default();
+            for (replica_index, bcsid) in (1_u32..).zip(counts) {
+                let report = ContainerReplica {
+                    replica_index,
+                    bcsid,
+                    ..entry(1, ReplicaState::ReplicaClosed, 5)
+                };
+                replicas.apply_report(node_id(replica_index.into()), &[report], false);
+            }
+            let mut units = replicas.of(&striped);
+            assert!(units.iter().all(|it| it.sequence_id == 0 && has_rows(it)));
+            units.retain(|it| it.state == ReplicaState::ReplicaUnhealthy);
+            Vec::from_iter(units.iter().map(|it| it.node))
+        };
+        assert_eq!(damaged([7, 2, 7, 8, 7]), [node_id(2)]);
+        assert!(damaged([7, 7, 7, 8, 8]).is_empty());
     }
 
     #[test]

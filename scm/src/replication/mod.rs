@@ -34,7 +34,7 @@ use ozone_proto::hdds::LifeCycleState;
 use ozone_proto::scm::ReplicaState;
 
 use crate::container::Container;
-use crate::container::replicas::Replica;
+use crate::container::replicas::{Replica, has_rows};
 use crate::node::{Health, NodeView, OperationalState, is_maintenance};
 use crate::placement::Placement;
 
@@ -293,11 +293,6 @@ impl ReplicationView<'_> {
 
 fn is_damaged(replica: &Replica) -> bool {
     replica.state == ReplicaState::ReplicaUnhealthy
-}
-
-/// Whether the replica is closed and its metadata is usable, even if it lacks data.
-fn has_rows(replica: &Replica) -> bool {
-    !replica.is_unclosed() && (!is_damaged(replica) || replica.incomplete_blocks > 0)
 }
 
 /// Returns the next repair step, or `None` if the container is healthy, is not closed, or lacks a source or a target.

@@ -12,7 +12,7 @@ use ozone_model::Redundancy;
 use super::drain::SAMPLE_SIZE;
 use super::{ReplicationView, health_of};
 use crate::container::id_map::IdSet;
-use crate::container::replicas::Replicas;
+use crate::container::replicas::{Replicas, mark_stale_units};
 use crate::container::{Container, LifeCycleState};
 use crate::node::NodeView;
 use crate::placement::rack_choices;
@@ -117,16 +117,17 @@ impl Scm {
             if !index.unsettled.contains(id) {
                 continue;
             }
-            let replicas = &self.replicas.reported(id);
+            let mut replicas = self.replicas.reported(id);
             let Some(row) = model.container(id) else {
                 if replicas.is_empty() {
                     index.unsettled.remove(id);
                 }
                 continue;
             };
+            mark_stale_units(&row, &mut replicas);
             let view = ReplicationView {
                 container: &row,
-                replicas,
+                replicas: &replicas,
                 nodes,
             };
             if let Some(class) = view.class() {

@@ -115,7 +115,9 @@ impl ReplicationTask {
                 })
             }
             Self::Reconstruct { target, unit } => {
-                let mut units = scm.replicas.of(container);
+                // A unit that only seems stale still shows which stripes were never acknowledged.
+                let mut units = scm.replicas.reported(container.id);
+                units.retain(|it| it.belongs_to(container));
                 units
                     .retain(|it| it.node != target && !it.is_unclosed() && !scm.is_silent(it.node));
                 units.sort_by_key(|it| (is_damaged(it), it.unit));
