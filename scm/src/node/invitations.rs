@@ -8,7 +8,7 @@ use ozone_common::ids::DatanodeId;
 
 use crate::lock::Mutex;
 
-const CONCURRENT: usize = 16;
+const CONCURRENT: usize = 8;
 /// After this time, a datanode that has not registered gives way to another.
 const VALIDITY: Duration = Duration::from_secs(10);
 

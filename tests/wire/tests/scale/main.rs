@@ -284,14 +284,19 @@ fn measure(datanodes: usize, each: u64) -> String {
         "the restart has caused copies"
     );
     site.fleet.node(0).is_dead = true;
-    let lost = site.fleet.node(0).closed.len();
-    site.wait("all copies", || {
-        Some(site.fleet.orders().concat().len() >= lost)
+    let awaited = site.fleet.node(0).closed.len().min(1000 + 10 * datanodes);
+    site.wait("copies", || {
+        Some(site.fleet.orders().concat().len() >= awaited)
     });
-    site.wait_until_healthy();
     let log = site.cluster.log(Daemon::Scm);
     let (died, rest) = find_line(&log[from..], DEATH);
-    let first_order = (find_line(rest, "scheduled replication task").0 - died).rem_euclid(86_400.0);
+    // The datanode's open containers may be repaired before its death.
+    let order = rest.lines().find(|line| {
+        let fields = line.split("scheduled replication task container=").nth(1);
+        let id = fields.and_then(|it| it.split(' ').next()?.parse::<u64>().ok());
+        id.is_some_and(|id| id <= site.closed)
+    });
+    let first_order = (find_line(order.unwrap(), "scheduled").0 - died).rem_euclid(86_400.0);
     let pid = site.cluster.pid(Daemon::Scm);
     format!(
         "| {datanodes} | {} | {} MiB | {} MiB | {cores:.3} | {restart:.1} s | {first_order:.2} s | {} |",
