@@ -58,7 +58,10 @@ pub(crate) fn run(dir: &Path, args: &RunArgs, sizes: &Sizes) -> Result<()> {
         let rates = columns
             .iter()
             .map(|it| format!("{:.0}", median(&it[step])).replace("NaN", "-"));
-        [name.to_owned()].into_iter().chain(rates).collect()
+        [name.to_owned()]
+            .into_iter()
+            .chain(rates)
+            .collect::<Vec<_>>()
     };
     println!(
         "{}\n",
