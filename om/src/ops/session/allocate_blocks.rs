@@ -67,7 +67,7 @@ pub async fn prepare(request: &mut AllocateBlocksRequest, leader: &Leader) -> Re
     if redundancy.scheme().is_some() {
         check_layout(leader.common_layout(), Feature::ErasureCoding.layout())?;
     }
-    request.replication = Some(replication);
+    request.replication = Some(redundancy.into());
     let exclude = request.exclude.take();
     request.allocated = leader
         .blocks
