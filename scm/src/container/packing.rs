@@ -51,7 +51,7 @@ impl Packer {
     }
 }
 
-/// Reads what a [`Packer`] wrote. Each method returns `None` at the end.
+/// Reads the output of a [`Packer`]. Each method returns `None` at the end.
 pub(super) struct Unpacker<'a>(pub(super) &'a [u8]);
 
 impl Unpacker<'_> {

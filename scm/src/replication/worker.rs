@@ -44,7 +44,7 @@ pub(crate) struct Replicator {
     /// The repairs that an earlier leader has ordered, with the datanodes that run them.
     inherited: HashMap<ContainerId, DatanodeId>,
     backlog: Backlog,
-    /// What the current sweep has yet to visit.
+    /// The containers that the current sweep has yet to visit.
     sweep: IdSet,
     /// Containers whose task must wait for time to pass or for space.
     postponed: IdSet,

@@ -1,4 +1,4 @@
-//! What the writers of replicated and of striped blocks have in common.
+//! The common parts of the writers of replicated and of striped blocks.
 
 use std::sync::Arc;
 

@@ -57,7 +57,7 @@ pub(crate) struct Datanode {
     pub(crate) closed: Vec<(i64, PipelineId)>,
     /// The containers that were open at the start. They grow until SCM closes them.
     pub(crate) written: Vec<ContainerReplica>,
-    /// The containers that it was told to copy, in order.
+    /// The containers of its copy commands, in order.
     pub(crate) orders: Vec<i64>,
     pub(crate) is_dead: bool,
     pub(crate) changed: Vec<ContainerReplica>,
