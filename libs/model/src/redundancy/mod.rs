@@ -239,7 +239,8 @@ impl From<Redundancy> for Replication {
         let scheme = redundancy.scheme();
         Self {
             r#type: redundancy.kind().into(),
-            factor: redundancy.factor().into(),
+            // A client of 0.2 reads only the factor, and would append one copy without it.
+            factor: redundancy.staged().factor().into(),
             data: scheme.map_or(0, |it| it.data() as u32),
             parity: scheme.map_or(0, |it| it.parity() as u32),
             cell: scheme.map_or(0, |it| it.cell() as u32),

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use ozone_common::ids::BlockId;
+use ozone_model::Redundancy;
 use ozone_proto::ids::{BucketId, ObjectId};
 use ozone_proto::namespace::{MovedRange, RewriteExtentsRequest, RewriteExtentsResponse};
 use ozone_tables::FileId;
@@ -65,6 +66,7 @@ impl WriteOperation for RewriteExtentsRequest {
                 block_usage::mark_moved(apply, source)?;
             }
         }
+        let is_single = conversion::stored_as(apply, block)? == Some(Redundancy::ONE.into());
         let mut bucket = None;
         let file_of =
             |range: &MovedRange| FileId::new(BucketId(range.bucket_id), ObjectId(range.object_id));
@@ -76,7 +78,7 @@ impl WriteOperation for RewriteExtentsRequest {
             }
             if let Some(StoredInode { slot, mut row }) = locations::find_file(apply, file)? {
                 // The bucket may have changed again during the copy.
-                if self.read_at == conversion::DESPITE_SNAPSHOTS
+                if (is_single || self.read_at == conversion::DESPITE_SNAPSHOTS)
                     && conversion::wanted(apply, file.bucket, block, row.replication)?.is_some()
                 {
                     continue;

@@ -55,7 +55,8 @@ pub(crate) fn update(
     Ok(())
 }
 
-fn stored_as(rows: &impl Rows, block: BlockId) -> Result<Option<Replication>> {
+/// Returns the recorded redundancy of a block.
+pub(crate) fn stored_as(rows: &impl Rows, block: BlockId) -> Result<Option<Replication>> {
     Ok(block_usage::find(rows, block)?.and_then(|row| row.replication))
 }
 
@@ -184,6 +185,12 @@ pub(crate) fn settle(apply: &mut Apply<'_>, attempt: &ConversionAttempt) -> Resu
         }
         let row = at_end(apply, old, queue);
         replace(apply, block, Some(old), Some(row))?;
+    }
+    // The success of other blocks must not hide one that keeps failing.
+    if !has_failed
+        && tables::UNCONVERTED_DUE.any(apply, &UnconvertedDueKey::in_queue(Urgency::Retry))?
+    {
+        return Ok(());
     }
     let since_ms = if has_failed {
         apply.time_ms().cast_unsigned()
