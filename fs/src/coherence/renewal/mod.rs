@@ -263,6 +263,8 @@ impl LeaseRenewer {
     /// Releases unlinked inodes that the OM keeps in case this mount was about to open them. Those that are open by
     /// then stay until they are closed.
     async fn release_unlinked(&self, gone: Vec<u64>) {
+        // Before the table is read: the reply to an earlier lookup can still add an inode, and an open follows.
+        let _direct = self.releases.begin_direct(&gone).await;
         let mut unknown = Vec::new();
         for id in gone {
             match self.inodes.peek(id) {

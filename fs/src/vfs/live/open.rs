@@ -101,6 +101,7 @@ impl Opener {
         if self.local_opens.begin(inode, is_writable(flags)) {
             return Ok(());
         }
+        self.releases.wait_direct(inode.id).await;
         let session = self.sessions.ensure_open().await?;
         session.track_open(inode.id);
         let mut opened = Box::pin(self.open_at_om(caller, inode, flags)).await;
