@@ -51,13 +51,13 @@ class Shell:
             text = text.replace(value, name)
         return text
 
-    def prints(self, text, words):
-        """Repeats a command until it prints `text`, fails or times out."""
+    def prints(self, text, words, wanted):
+        """Repeats a command until the presence of `text` is as `wanted`, or it fails or times out."""
         deadline = time.monotonic() + TIMEOUT_SECONDS
         while True:
             code, stdout, _ = self.run(words)
-            if text in stdout or code != 0 or time.monotonic() > deadline:
-                return text in stdout
+            if (text in stdout) == wanted or code != 0 or time.monotonic() > deadline:
+                return (text in stdout) == wanted
 
 
 def replay(shell):
@@ -67,8 +67,8 @@ def replay(shell):
         if not line or line.startswith("#"):
             continue
         label, *words = shlex.split(line)
-        if label == "until":
-            failure = not shell.prints(words[0], words[1:]) and "the text did not appear"
+        if label in ("until", "while"):
+            failure = not shell.prints(words[0], words[1:], label == "until") and "the text did not change"
         else:
             code, stdout, stderr = shell.run(words)
             failure = label == "setup" and code != 0 and f"exit {code}: {stderr}"
