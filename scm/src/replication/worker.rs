@@ -37,8 +37,8 @@ const PAGES_PER_ROUND: usize = 50;
 pub(crate) struct Replicator {
     scm: Arc<Scm>,
     in_flight: HashMap<ContainerId, InFlight>,
-    /// When a datanode last failed a task for a container. Other datanodes are preferred.
-    failed: HashMap<(ContainerId, DatanodeId), Duration>,
+    /// The last task for a container that a datanode has failed, and when. Other datanodes are preferred.
+    failed: HashMap<(ContainerId, DatanodeId), (ReplicationTask, Duration)>,
     /// The number of tasks in flight that involve each datanode.
     load: HashMap<DatanodeId, usize>,
     /// The repairs that an earlier leader has ordered, with the datanodes that run them.
@@ -166,7 +166,7 @@ impl Replicator {
         changed.extend(self.drop_lost_tasks(now));
         let timeout = self.scm.settings.replication_timeout;
         self.failed
-            .retain(|_, at| now.saturating_sub(*at) < timeout);
+            .retain(|_, (_, at)| now.saturating_sub(*at) < timeout);
         let silent = self.silent.len();
         self.silent.retain(|id| self.scm.is_silent(*id));
         if checks.all || self.silent.len() < silent {
@@ -288,7 +288,7 @@ impl Replicator {
         let task = running.task;
         self.end_task(id, now + task.retry_delay());
         self.failed
-            .extend(task.involved().map(|node| ((id, node), now)));
+            .extend(task.involved().map(|node| ((id, node), (task, now))));
     }
 
     /// Drops the tasks that will never end, and returns their containers.
@@ -412,7 +412,14 @@ impl Replicator {
                 && !view.is_condemned(*node)
                 && !is_at_limit(*node)
         });
-        let load = |node: DatanodeId| match self.failed.contains_key(&(id, node)) {
+        let has_failed = |node| match self.failed.get(&(id, node)) {
+            // Once that replica is lost, its datanode can take a copy.
+            Some((ReplicationTask::Reconcile { .. }, _)) => {
+                replicas.iter().any(|it| it.node == node)
+            }
+            other => other.is_some(),
+        };
+        let load = |node: DatanodeId| match has_failed(node) {
             true => FAILED,
             false if resuming == Some(node) => 0,
             false => busy(node) + 1,
@@ -450,7 +457,7 @@ impl Replicator {
     /// Whether the task has just failed on the same datanodes. It must not take a slot from other containers.
     fn is_backing_off(&self, id: ContainerId, task: ReplicationTask, now: Duration) -> bool {
         let mut failures = task.involved().map(|node| self.failed.get(&(id, node)));
-        failures.all(|at| at.is_some_and(|at| now < *at + task.retry_delay()))
+        failures.all(|at| at.is_some_and(|(_, at)| now < *at + task.retry_delay()))
     }
 
     /// Whether the pipeline may still complete or create a replica, so that the task would be wasted.

@@ -219,6 +219,10 @@ fn a_container_in_which_all_replicas_lack_a_block_is_still_copied() {
     }
     let checked = fixture.cluster.ozone(&["admin", "fsck", "--deep"]);
     assert_eq!(checked.status.code(), Some(2), "{checked:?}");
+    wait_for(TIMEOUT, || {
+        let log = fixture.cluster.log(Daemon::Datanode(1));
+        log.contains("SCM command failed").then_some(()).ok_or(log)
+    });
     fixture.cluster.kill9(Daemon::Datanode(1));
     fixture.empty_disks(1);
     fixture.cluster.start_one(Daemon::Datanode(1));
