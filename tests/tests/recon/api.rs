@@ -197,7 +197,14 @@ fn a_closed_container_is_a_mismatch_once_no_file_refers_to_its_blocks() {
         let mut all = reply["data"]["containers"].as_array().unwrap().iter();
         all.find(|it| it["NumberOfKeys"] == 1).unwrap().clone()
     };
-    let id = used(&api.get("containers"))["ContainerID"].clone();
+    // The file of the startup probe counts until it is purged.
+    let containers = api.until("containers", |reply| {
+        let all = reply["data"]["containers"].as_array().into_iter().flatten();
+        all.filter_map(|it| it["NumberOfKeys"].as_u64())
+            .sum::<u64>()
+            == 1
+    });
+    let id = used(&containers)["ContainerID"].clone();
     let closed = std::process::Command::new(ozone_tests::cluster::binary())
         .arg("--conf")
         .arg(cluster.dir().join("conf/ozone-site.xml"))
