@@ -137,9 +137,10 @@ async fn damaged_data_is_not_copied() {
         status.message
     );
     assert!(fixture.datanodes[&target].containers().find(1).is_none());
+    let kept = fixture.file(target, 3).and_then(|it| it.metadata().ok());
     assert!(
-        fixture.file(target, 0).is_none(),
-        "the failed import is cleaned up"
+        kept.is_none_or(|it| it.len() <= 50_000),
+        "only the data before the damage is kept for another source"
     );
     fixture
         .scm
