@@ -207,6 +207,22 @@ fn new_data_reaches_a_datanode_that_joins_and_avoids_full_disks() {
 
 #[test]
 fn a_container_in_which_all_replicas_lack_a_block_is_still_copied() {
+    lose_a_block_and_a_replica(|_, _| {});
+}
+
+#[test]
+fn a_datanode_that_has_failed_to_repair_its_lost_replica_gets_a_copy() {
+    lose_a_block_and_a_replica(|cluster, lost| {
+        // SCM may have closed it already.
+        cluster.ozone(&["admin", "container", "close", &lost.container.to_string()]);
+        wait_for(TIMEOUT, || {
+            let log = cluster.log(Daemon::Datanode(1));
+            log.contains("SCM command failed").then_some(()).ok_or(log)
+        });
+    });
+}
+
+fn lose_a_block_and_a_replica(in_between: impl FnOnce(&Daemons, &BlockLocation)) {
     let mut fixture = Fixture::start(3, None);
     let lost = fixture.put_beside_files();
     for file in fixture
@@ -219,10 +235,7 @@ fn a_container_in_which_all_replicas_lack_a_block_is_still_copied() {
     }
     let checked = fixture.cluster.ozone(&["admin", "fsck", "--deep"]);
     assert_eq!(checked.status.code(), Some(2), "{checked:?}");
-    wait_for(TIMEOUT, || {
-        let log = fixture.cluster.log(Daemon::Datanode(1));
-        log.contains("SCM command failed").then_some(()).ok_or(log)
-    });
+    in_between(&fixture.cluster, &lost);
     fixture.cluster.kill9(Daemon::Datanode(1));
     fixture.empty_disks(1);
     fixture.cluster.start_one(Daemon::Datanode(1));

@@ -2,6 +2,7 @@
 
 use super::*;
 
+const THIRD_OM: &str = "om-10-9-0-3";
 const DISKS: [&str; 2] = ["disk1", "disk2"];
 const SETTINGS: &str =
     "--set ozone.backup.remote=/srv/backups --set ozone.backup.key.file=/srv/backup.key";
@@ -32,8 +33,11 @@ fn backups_and_data_disks_restore_the_cluster_on_empty_hosts() {
     hosts.run(5, &each("dd of=old$n conv=fsync"));
     // The certificate in this backup of the OM ends with its root.
     let created = hosts.run(1, "ozone admin backup create");
-    let mut words = created.split_whitespace();
-    let old = words.rfind(|it| it.starts_with("om-")).expect(&created);
+    let third = created.lines().filter(|it| it.contains(THIRD_OM));
+    let mut words = third.flat_map(str::split_whitespace);
+    let old = words
+        .find(|it| it.starts_with("om-") && !it.contains(THIRD_OM))
+        .expect(&created);
     hosts.run(1, "ozone admin cert rotate");
     for host in 1..=3 {
         hosts.run(host, "ozone admin cert renew");
