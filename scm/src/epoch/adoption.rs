@@ -6,7 +6,7 @@ use uuid::Uuid;
 
 use crate::container::LifeCycleState;
 use crate::container::replicas::Replica;
-use crate::node::Health;
+use crate::node::{Health, OperationalState};
 use crate::ops::{AdoptContainer, Command};
 use crate::pipeline::id::replication_of;
 use crate::rows::uuid_bytes;
@@ -78,7 +78,9 @@ impl Scm {
     pub(crate) async fn vanished_containers(&self) -> Vec<u64> {
         let mut awaited = self.node_views();
         awaited.retain(|node| {
-            node.health != Health::Dead && !(node.registered && self.nodes.has_all_disks(node.id))
+            node.health != Health::Dead
+                && node.state != OperationalState::Decommissioned
+                && !(node.registered && self.nodes.has_all_disks(node.id))
         });
         let (epoch, mut vanished) = (self.store.model().epoch().number, Vec::new());
         self.for_each_container(|container| {
