@@ -3,8 +3,8 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-# 0.2.0
-readonly COMMIT=9a2f0e93
+# 0.3.0
+readonly COMMIT=1011e86e
 readonly DIR=${CARGO_TARGET_DIR:-$PWD/target}/release-$COMMIT
 
 if [[ ! -x $DIR/ozone ]]; then

@@ -10,7 +10,7 @@ impl LayoutVersion {
     /// The oldest layout that this software can open. It added bucket ids to keys (docs/adr/0009).
     pub const FIRST: Self = Self(2);
     /// The layout that this software writes: that of the newest [`Feature`].
-    pub const CURRENT: Self = Self(13);
+    pub const CURRENT: Self = Self(14);
 
     /// Returns whether commands of this layout follow the rules of `feature`.
     pub const fn has(self, feature: Feature) -> bool {
@@ -87,6 +87,8 @@ pub enum Feature {
     MovedBlocks,
     /// Buckets and keys can be erasure-coded, and stored data follows a change of redundancy.
     ErasureCoding,
+    /// Buckets hold the settings of S3, such as tags, CORS and lifecycle rules.
+    BucketSettings,
 }
 
 impl Feature {
@@ -109,6 +111,7 @@ impl Feature {
             Self::Concat | Self::HadoopWrites | Self::TokenPasswords => 11,
             Self::Epochs | Self::EncryptedSecrets | Self::Subtrees | Self::MovedBlocks => 12,
             Self::ErasureCoding | Self::RandomSkips => 13,
+            Self::BucketSettings => 14,
         })
     }
 }
