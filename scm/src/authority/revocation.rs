@@ -130,8 +130,8 @@ impl Scm {
     /// Refuses a certificate under a retired root, and one that a revoked SCM has issued to itself. TLS follows only a
     /// moment later, and a certificate from that moment would last.
     pub(super) fn check_issuer(&self, certificate: &Summary) -> Result<(), ScmError> {
-        let is_former_scm =
-            certificate.subject.role == Role::Scm && !self.is_scm_member(&certificate.issuer_id);
+        let is_former_scm = certificate.subject.role == Role::Scm
+            && self.member_address(&certificate.issuer_id).is_none();
         let model = self.store.model();
         let trust = model.trust();
         let is_retired = trust
@@ -255,12 +255,10 @@ impl Scm {
     /// Fails for a member of the group.
     fn revocation(&self, (serial, id): Target, records: &[Record]) -> Result<Revocation, ScmError> {
         let policy = self.authority()?.policy;
-        let members = self.log.group().members();
-        if let Some(member) = members.iter().find(|it| it.id.to_string() == id) {
+        if let Some(address) = self.member_address(&id) {
             return Err(ScmError::Refused(format!(
-                "SCM {id} at {} is a member of the group: run `ozone admin scm decommission` first. If it was restored \
-                 from the backup of another host, it has that host's key: give it a new one with `ozone scm --reset` and a join",
-                member.info.address
+                "SCM {id} at {address} is a member of the group: run `ozone admin scm decommission` first. If it was restored \
+                 from the backup of another host, it has that host's key: give it a new one with `ozone scm --reset` and a join"
             )));
         }
         // The clock of the issuer may have been ahead.
@@ -305,7 +303,9 @@ impl Scm {
     /// Takes back the revocations that an OM has kept while SCM went back in time.
     pub(crate) async fn restore_revocations(&self, known: &[Revocation]) -> Result<(), ScmError> {
         let mut revoke = missing_from(&self.store.model().trust().revocations, known);
-        revoke.retain(|it| it.until_ms > self.clock.wall_ms() && !self.is_scm_member(&it.id));
+        revoke.retain(|it| {
+            it.until_ms > self.clock.wall_ms() && self.member_address(&it.id).is_none()
+        });
         if revoke.is_empty() {
             return Ok(());
         }
@@ -316,11 +316,10 @@ impl Scm {
         self.revoke(revoke).await
     }
 
-    fn is_scm_member(&self, id: &str) -> bool {
-        self.log
-            .group()
-            .members()
-            .iter()
-            .any(|member| member.id.to_string() == id)
+    /// Returns the address of the SCM `id`, if it is a member of the group.
+    fn member_address(&self, id: &str) -> Option<String> {
+        let members = self.log.group().members();
+        let member = members.iter().find(|it| it.id.to_string() == id)?;
+        Some(member.info.address.clone())
     }
 }

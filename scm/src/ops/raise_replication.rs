@@ -21,7 +21,7 @@ impl RaiseReplication {
     pub(crate) const VERSION: u32 = 7;
 
     fn raised(&self, view: View<'_>) -> Result<Container, Refusal> {
-        let wanted = Redundancy::from_proto(ReplicationType::Ratis.into(), self.factor);
+        let wanted = Redundancy::from_config(ReplicationType::Ratis.into(), self.factor, None);
         let wanted = wanted.ok_or(Refusal::Malformed("replication factor"))?;
         let found = view.model.container(ContainerId(self.id));
         let container = found.ok_or_else(|| Refusal::not_found("container", self.id))?;

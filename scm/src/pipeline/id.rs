@@ -19,6 +19,6 @@ pub(crate) fn generate(rng: &dyn Rng, replication: Redundancy) -> PipelineId {
 /// Returns `None` for the ids of older releases.
 pub(crate) fn replication_of(id: PipelineId) -> Option<Redundancy> {
     let factor = i32::from(id.0.as_bytes()[FACTOR_BYTE]);
-    Redundancy::from_proto(ReplicationType::Ratis as i32, factor)
+    Redundancy::from_config(ReplicationType::Ratis as i32, factor, None)
         .filter(|_| id.0.get_version() == Some(Version::Custom))
 }

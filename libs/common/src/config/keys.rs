@@ -268,7 +268,7 @@ pub const KEYS: &[KeySpec] = &[
     KeySpec::new("hdds.container.scrub.enabled", "true", Kind::Bool, "Whether data at rest is verified in the background."),
     KeySpec::new("hdds.container.scrub.data.scan.interval", "7d", Kind::Duration, "How often all data at rest is verified.").above_zero(),
     KeySpec::new("hdds.container.scrub.metadata.scan.interval", "3h", Kind::Duration, "How often all container metadata is verified.").unused(),
-    KeySpec::unset("hdds.container.scrub.volume.bytes.per.second", Kind::Size, "Read rate limit of the scrubber, per disk and second; defaults to the rate that the scan interval needs, and at least 5MB.").above_zero(),
+    KeySpec::unset("hdds.container.scrub.volume.bytes.per.second", Kind::Size, "Read rate limit of the scrubber, per disk and second; defaults to the rate that the scan interval needs, from 5MB to 64MB.").above_zero(),
     KeySpec::new("ozone.domain.socket.path", "", Kind::Text, "Unix socket on which a datanode passes open block files to clients of the same machine.").unused(),
 
     // Clients.

@@ -45,13 +45,7 @@ impl Redundancy {
     /// RATIS/THREE.
     pub const THREE: Self = Self::Replicated(Copies::Three);
 
-    /// Parses a replication type and factor. Returns `None` if they are not supported.
-    pub fn from_proto(kind: i32, factor: i32) -> Option<Self> {
-        let matches = |it: &Self| (it.kind() as i32, it.factor() as i32) == (kind, factor);
-        [Self::ONE, Self::THREE].into_iter().find(matches)
-    }
-
-    /// Like [`from_proto`](Self::from_proto), for a message that can also name a scheme.
+    /// Parses a replication type with its factor or scheme. Returns `None` if they are not supported.
     pub fn from_config(
         kind: i32,
         factor: i32,
@@ -60,7 +54,8 @@ impl Redundancy {
         if kind == ReplicationType::Ec as i32 {
             return Scheme::from_config(scheme?).map(Self::ErasureCoded);
         }
-        Self::from_proto(kind, factor)
+        let matches = |it: &Self| (it.kind() as i32, it.factor() as i32) == (kind, factor);
+        [Self::ONE, Self::THREE].into_iter().find(matches)
     }
 
     /// Returns the redundancy at which a row of the OM is accounted. A row keeps the type that its client has sent, so
@@ -229,7 +224,7 @@ impl TryFrom<Replication> for Redundancy {
                 .map(Self::ErasureCoded)
                 .ok_or_else(|| UnsupportedRedundancy(format!("rs-{data}-{parity}-{cell}")));
         }
-        Self::from_proto(kind, factor)
+        Self::from_config(kind, factor, None)
             .ok_or_else(|| UnsupportedRedundancy(format!("type {kind} factor {factor}")))
     }
 }
