@@ -59,9 +59,10 @@ impl Minio {
             } else {
                 let drive =
                     |port: &u16| format!("http://{}{}/disk{port}", address(port), dir.display());
-                // The first setting accepts drives on the root filesystem.
+                // The first setting accepts drives on the root filesystem, the second loopback addresses in a container.
                 command
                     .env("MINIO_CI_CD", "1")
+                    .env("_MINIO_SERVER_LOCAL", address(port))
                     .env("MINIO_STORAGE_CLASS_STANDARD", "EC:2")
                     .args(ports.iter().map(drive));
             }
