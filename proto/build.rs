@@ -8,6 +8,7 @@ use protox::prost_reflect::prost_types::field_descriptor_proto::Type;
 const FILES: &[&str] = &[
     "hdds.proto",
     "backup.proto",
+    "bucket_settings.proto",
     "epoch.proto",
     "fsck.proto",
     "namespace.proto",

@@ -48,6 +48,9 @@ mod generated {
         pub mod scm {
             tonic::include_proto!("ozone.scm");
         }
+        pub mod settings {
+            tonic::include_proto!("ozone.settings");
+        }
         pub mod virtual_block {
             tonic::include_proto!("ozone.virtual_block");
         }
@@ -65,6 +68,7 @@ pub mod latency;
 mod quota;
 pub mod ranges;
 mod secret;
+pub mod settings;
 pub mod space;
 mod verbs;
 pub mod virtual_block;

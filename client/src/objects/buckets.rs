@@ -9,6 +9,7 @@ use ozone_proto::om::{
     BucketInfo, BucketLayoutProto, CreateBucketRequest, DeleteBucketRequest, InfoBucketRequest,
     ListBucketsRequest, StorageTypeProto,
 };
+use ozone_proto::settings::BucketSetting;
 
 use super::{Objects, Page, call};
 use crate::{ClientError, Result};
@@ -27,6 +28,8 @@ pub struct NewBucket {
     pub owner: Option<String>,
     /// The whole ACL besides the owner, instead of the default one.
     pub acls: Option<Vec<AclEntry>>,
+    /// Its first settings, which are applied in this order.
+    pub settings: Vec<BucketSetting>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -47,6 +50,7 @@ impl Objects {
             storage_type: StorageTypeProto::Disk.into(),
             bucket_layout: new.layout.map(Into::into),
             owner: Some(owner),
+            settings: new.settings,
             exact_acl: new.acls.is_some().then_some(true),
             acls: new.acls.into_iter().flatten().map(Into::into).collect(),
             default_replication_config: new.replication.map(Into::into),

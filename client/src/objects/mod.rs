@@ -9,6 +9,7 @@ mod quotas;
 mod reservation;
 mod rights;
 mod s3;
+mod settings;
 mod snapshots;
 mod upload;
 mod volumes;

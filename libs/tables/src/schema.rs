@@ -10,6 +10,7 @@ use ozone_proto::namespace::{
     OpenKeyRow, OrphanRow, OwnerUsage, PackQueueRow, PartRow, RetryCacheClientRow, RetryCacheRow,
     S3SecretRow, SessionRow, SnapshotRow, TrimRow, UnconvertedRow, VolumeRow, WriteLeaseRow,
 };
+use ozone_proto::settings::BucketSetting;
 
 use crate::keys::binary::*;
 use crate::keys::decimal::*;
@@ -31,6 +32,8 @@ pub const LAST_SNAPSHOT: Table<LastSnapshotKey, SnapshotRow> = Table::new(META.n
 pub const SNAPSHOT_COUNT: Table<SnapshotCountKey, Counter> = Table::new(META.name);
 /// The policies and prefix ACLs of buckets.
 pub const RULES: Table<RulesKey, BucketRules> = Table::new(META.name);
+/// The settings that are not in the row of their bucket.
+pub const BUCKET_SETTING: Table<BucketSettingKey, BucketSetting> = Table::new(META.name);
 /// The usage of each owner in each bucket.
 pub const OWNER_USAGE: Table<OwnerKey, OwnerUsage> = Table::new(META.name);
 /// Delegation tokens.

@@ -1,6 +1,8 @@
 //! The actions that a policy may name, in lower case and without `s3:`. They come from AWS's Service Authorization
 //! Reference. The gateway refuses the operations that it does not implement, so a Deny of their actions holds too.
 
+use ozone_proto::settings::SettingKind;
+
 const ON_KEYS: &str = "\
     abortmultipartupload bypassgovernanceretention deleteobject deleteobjecttagging deleteobjectversion \
     deleteobjectversiontagging getobject getobjectacl getobjectattributes getobjectlegalhold getobjectretention \
@@ -51,11 +53,32 @@ pub(super) fn of_version(action: &str) -> &str {
         "deleteobject" => "deleteobjectversion",
         "getobjectacl" => "getobjectversionacl",
         "putobjectacl" => "putobjectversionacl",
+        "getobjectattributes" => "getobjectversionattributes",
         READ_TAGS => "getobjectversiontagging",
         WRITE_TAGS => "putobjectversiontagging",
         "deleteobjecttagging" => "deleteobjectversiontagging",
         other => other,
     }
+}
+
+/// Returns the action that reads a setting, and the one that changes or removes it.
+pub(crate) fn of_setting(kind: SettingKind) -> Option<(&'static str, &'static str)> {
+    Some(match kind {
+        SettingKind::Unknown => return None,
+        SettingKind::Versioning => ("getbucketversioning", "putbucketversioning"),
+        SettingKind::ObjectLock => (
+            "getbucketobjectlockconfiguration",
+            "putbucketobjectlockconfiguration",
+        ),
+        SettingKind::Lifecycle => ("getlifecycleconfiguration", "putlifecycleconfiguration"),
+        SettingKind::Encryption => ("getencryptionconfiguration", "putencryptionconfiguration"),
+        SettingKind::Cors => ("getbucketcors", "putbucketcors"),
+        SettingKind::Tags => ("getbuckettagging", "putbuckettagging"),
+        SettingKind::PublicAccessBlock => {
+            ("getbucketpublicaccessblock", "putbucketpublicaccessblock")
+        }
+        SettingKind::Ownership => ("getbucketownershipcontrols", "putbucketownershipcontrols"),
+    })
 }
 
 /// Returns whether only a Deny can refuse the action. Clients ask for these constants before any other request.

@@ -41,7 +41,7 @@ impl Right {
             Self::Delete | Self::DeleteTree | Self::Move => "DELETE",
             Self::ReadAcl => "READ_ACL",
             Self::WriteAcl | Self::Grant => "WRITE_ACL",
-            Self::Own => "ALL",
+            Self::Own | Self::Action(_) => "ALL",
         }
     }
 
@@ -49,6 +49,7 @@ impl Right {
     fn action(self, depth: Depth) -> Option<&'static str> {
         Some(match (self, depth) {
             (Self::Name | Self::Stat | Self::Enter | Self::Lock | Self::Own, _) => return None,
+            (Self::Action(action), _) => action,
             (Self::List, Depth::Root | Depth::Volume) => "listallmybuckets",
             (Self::List, _) | (Self::Read, Depth::Bucket) => "listbucket",
             (Self::Create, Depth::Bucket) => "createbucket",
@@ -73,7 +74,7 @@ impl Right {
         matches!(
             self,
             Self::Stat | Self::Read | Self::List | Self::ReadAcl | Self::Lock
-        )
+        ) || matches!(self, Self::Action(action) if action.starts_with("get"))
     }
 }
 
@@ -93,7 +94,10 @@ impl Principal {
                 return Ok(Ground::Authority);
             }
         }
-        let action = self.s3_action.as_deref().or(action);
+        let action = match right {
+            Right::Action(own) => Some(own),
+            _ => self.s3_action.as_deref().or(action),
+        };
         let ground = match self.by_policies(right, action, place) {
             Ok(false) if action.is_some_and(actions::needs_no_grant) => Ok(Ground::Authority),
             Ok(true)
@@ -319,7 +323,7 @@ impl Principal {
         }
         match self.is_granted(right, place) {
             true => Ok(Ground::Acl),
-            false if matches!(right, Right::Own | Right::DeleteTree) => {
+            false if matches!(right, Right::Own | Right::DeleteTree | Right::Action(_)) => {
                 Err(Refusal::of(right, place, "it is reserved to owners"))
             }
             false => Err(Refusal::of(right, place, NO_ENTRY)),
@@ -338,6 +342,7 @@ impl Principal {
         let Some(target) = &place.target else {
             return match right {
                 Right::Create | Right::Put | Right::Grant => may_create(),
+                Right::Action(_) => false,
                 _ => {
                     !caller.is_anonymous
                         || shared(upwards(), |dir| dir.rights_of(caller) & LIST != 0)
@@ -381,6 +386,7 @@ impl Principal {
                     || (!self.may_write(target) && may_create())
             }
             Right::Own => target.is_owned_by(caller),
+            Right::Action(_) => false,
         }
     }
 

@@ -4,7 +4,7 @@
 //! checked when it is applied, so that it cannot race with a change of names or rights. The leader checks most writes
 //! earlier too, so that a refused one disturbs no other user.
 
-mod actions;
+pub(crate) mod actions;
 pub mod admins;
 mod decision;
 pub(crate) mod new_objects;

@@ -31,6 +31,8 @@ pub(crate) enum Right {
     Grant,
     /// To do what only the owner may.
     Own,
+    /// To do what no ACL grants: only the bucket's owner may, and those whom a policy allows this action.
+    Action(&'static str),
 }
 
 /// Receives each right that a request needs, with its target.

@@ -87,10 +87,13 @@ impl Gateway {
                 "directory buckets are not implemented"
             ));
         }
-        match self
-            .create_with_volume(&objects, bucket, Holder::Bucket.initial(&request.headers)?)
-            .await
-        {
+        let new = NewBucket {
+            layout: Some(self.layout),
+            acls: Holder::Bucket.initial(&request.headers)?,
+            settings: Vec::new(),
+            ..Default::default()
+        };
+        match self.create_with_volume(&objects, bucket, new).await {
             Err(error) if has_status(&error, Status::BucketAlreadyExists) => {
                 self.reject_existing(&objects, bucket).await?;
             }
@@ -105,14 +108,12 @@ impl Gateway {
         &self,
         objects: &Objects,
         bucket: &str,
-        acls: Option<Vec<AclEntry>>,
+        new: NewBucket,
     ) -> Result<(), ClientError> {
-        let new = || NewBucket {
-            layout: Some(self.layout),
-            acls: acls.clone(),
-            ..Default::default()
-        };
-        match objects.create_bucket(&self.volume, bucket, new()).await {
+        match objects
+            .create_bucket(&self.volume, bucket, new.clone())
+            .await
+        {
             Err(error) if has_status(&error, Status::VolumeNotFound) => {}
             created => return created,
         }
@@ -131,7 +132,7 @@ impl Gateway {
             Err(error) if has_status(&error, Status::VolumeAlreadyExists) => {}
             created => created?,
         }
-        objects.create_bucket(&self.volume, bucket, new()).await
+        objects.create_bucket(&self.volume, bucket, new).await
     }
 
     /// Fails with `BucketAlreadyOwnedByYou` or `BucketAlreadyExists`, depending on the existing bucket's owner.

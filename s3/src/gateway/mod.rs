@@ -2,6 +2,7 @@
 
 pub(crate) mod deletions;
 pub(crate) mod query_params;
+mod settings;
 
 use ozone_client::Objects;
 use ozone_client::wire::om::BucketLayoutProto;

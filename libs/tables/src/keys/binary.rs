@@ -2,8 +2,9 @@
 
 use ozone_common::ids::{BlockId, ContainerId, SessionId};
 use ozone_kv::{CodecError, EncodeKey, KeyCodec, Keys};
-use ozone_proto::ids::{BucketId, ObjectId};
-use ozone_proto::namespace::{DirRef, InodeRow, Urgency};
+use ozone_proto::ids::{BucketId, ObjectId, VolumeId};
+use ozone_proto::namespace::{BucketRow, DirRef, InodeRow, Urgency};
+use ozone_proto::settings::SettingKind;
 
 use super::part::{Part, binary_keys, select, tagged};
 
@@ -56,6 +57,9 @@ binary_keys! {
 
     /// A bucket in which data is or was converted.
     struct ConversionKey tag(b"#CONVERSION/") { bucket: BucketId }
+
+    /// A setting of a bucket. The kind comes first, so that a worker finds the buckets that have one.
+    struct BucketSettingKey tag(b"#SETTING/") { kind: u64, volume: VolumeId, bucket: BucketId }
 
     /// A block that is open or referenced.
     struct BlockKey tag(b"#BLOCK/") { block: BlockId }
@@ -127,6 +131,22 @@ binary_keys! {
 
     /// A temporary S3 key.
     struct S3ExpiryKey tag(b"#S3EXPIRY/") { expires_ms: u64, access_id: Vec<u8> }
+}
+
+impl BucketSettingKey {
+    /// The key of one setting of `bucket`.
+    pub fn of(bucket: &BucketRow, kind: SettingKind) -> Self {
+        Self {
+            kind: kind as u64,
+            volume: VolumeId(bucket.volume_id),
+            bucket: bucket.id(),
+        }
+    }
+
+    /// Selects one setting of all buckets.
+    pub fn of_kind(kind: SettingKind) -> Keys<Self> {
+        select(kind as u64)
+    }
 }
 
 impl FileId {

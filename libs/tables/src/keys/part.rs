@@ -2,7 +2,7 @@
 
 use ozone_common::ids::{BlockId, ContainerId, SessionId};
 use ozone_kv::{KeyCodec, Keys};
-use ozone_proto::ids::{BucketId, ObjectId};
+use ozone_proto::ids::{BucketId, ObjectId, VolumeId};
 
 pub(super) trait Part: Sized {
     fn write(&self, out: &mut Vec<u8>);
@@ -102,7 +102,7 @@ macro_rules! id_parts {
     )*};
 }
 
-id_parts!(BucketId, ContainerId, ObjectId, SessionId);
+id_parts!(BucketId, ContainerId, ObjectId, SessionId, VolumeId);
 
 /// Defines keys that consist of an optional `tag` and their fields. `foreign` implements [`KeyCodec::is_foreign`].
 macro_rules! binary_keys {

@@ -1,5 +1,7 @@
 //! CreateBucket: a bucket, or a link to one.
 
+use std::collections::BTreeSet;
+
 use ozone_common::names;
 use ozone_proto::bucket::gdpr_flag;
 use ozone_proto::ids::BucketId;
@@ -9,11 +11,14 @@ use ozone_proto::om::{
 };
 use ozone_tables::{BucketIdKey, BucketKey};
 
+use super::settings;
 use crate::access::new_objects;
 use crate::access::privileged_attributes::Owner;
 use crate::access::rights::{Access, Right};
-use crate::error::{OmError, Result};
-use crate::ops::operation::{LeaseEffects, Operation, RowBound, Space, Visitor, WriteOperation};
+use crate::error::{OmError, Result, refuse};
+use crate::ops::operation::{
+    LeaseEffects, Operation, Prepare, RowBound, Space, Visitor, WriteOperation,
+};
 use crate::ops::volume::create::container_inode;
 use crate::state::apply::Apply;
 use crate::state::limits;
@@ -73,6 +78,9 @@ impl WriteOperation for CreateBucketRequest {
     }
 
     fn since_layout(&self) -> LayoutVersion {
+        if !self.bucket_info.settings.is_empty() {
+            return Feature::BucketSettings.layout();
+        }
         if self.bucket_info.exact_acl() {
             return Feature::ExactAcls.layout();
         }
@@ -91,7 +99,22 @@ impl WriteOperation for CreateBucketRequest {
     }
 
     fn validate(&self) -> Result<()> {
+        let info = &self.bucket_info;
+        let kinds: BTreeSet<_> = info.settings.iter().map(|it| it.kind()).collect();
+        if kinds.len() < info.settings.len() {
+            return Err(refuse::invalid("a bucket has one setting of each kind"));
+        }
+        if !kinds.is_empty() && !info.source_bucket().is_empty() {
+            return Err(refuse::invalid("a link has the settings of its source"));
+        }
         limits::check_label(self.bucket_info.owner())
+    }
+
+    async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
+        for value in &mut self.bucket_info.settings {
+            settings::prepare(value, ctx).await?;
+        }
+        Ok(())
     }
 
     fn lease_effects(&self) -> LeaseEffects {
@@ -144,6 +167,10 @@ pub fn apply(request: &CreateBucketRequest, apply: &mut Apply<'_>) -> Result<Cre
         bucket: info.bucket_name.clone(),
     };
     apply.store_unchanged(&slot, row)?;
+    for value in &info.settings {
+        let bucket = namespace::bucket(apply, &info.volume_name, &info.bucket_name)?;
+        settings::change(apply, bucket, value.kind(), Some(value))?;
+    }
     Ok(CreateBucketResponse {})
 }
 

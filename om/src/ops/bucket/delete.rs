@@ -11,10 +11,10 @@ use crate::error::{OmError, Result};
 use crate::ops::inode::unlink::detach_directory;
 use crate::ops::operation::{LeaseEffects, Operation, RowBound, Space, Visitor, WriteOperation};
 use crate::state::apply::Apply;
-use crate::state::assignment;
 use crate::state::namespace::{self, bucket_layout, implied};
 use crate::state::snapshots;
 use crate::state::target::Target;
+use crate::state::{assignment, bucket_settings};
 use crate::store::layout_version::Feature;
 use crate::tables;
 
@@ -102,6 +102,9 @@ pub fn delete(apply: &mut Apply<'_>, volume_name: &str, name: &str) -> Result<()
     }
     let id = bucket.id();
     assignment::forget(apply, id);
+    if apply.command.layout.has(Feature::BucketSettings) {
+        bucket_settings::forget(apply, &bucket);
+    }
     if bucket.has_rules {
         apply.delete(tables::RULES, &RulesKey(id));
     }

@@ -4,3 +4,4 @@ pub mod create;
 pub mod delete;
 pub(crate) mod policy;
 pub(crate) mod read;
+pub(crate) mod settings;

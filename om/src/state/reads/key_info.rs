@@ -128,9 +128,11 @@ pub fn volume(row: VolumeRow) -> VolumeInfo {
 
 /// Converts a bucket's row.
 pub fn bucket(row: BucketRow) -> BucketInfo {
+    let settings = row.settings();
     let link = namespace::is_link(&row);
     let inode = row.inode.unwrap_or_default();
     BucketInfo {
+        settings,
         volume_name: row.volume,
         bucket_name: row.name,
         is_version_enabled: false,

@@ -167,6 +167,9 @@ pub fn info_bucket(request: &InfoBucketRequest, rows: &impl Rows) -> Result<Info
         match namespace::bucket(rows, volume, name) {
             Ok(source) => {
                 root = Some(namespace::bucket_root(&source));
+                for value in source.settings() {
+                    row.set_setting(value.kind(), Some(&value));
+                }
                 row.layout = source.layout;
                 row.replication = source.replication;
                 row.quota_bytes = source.quota_bytes;

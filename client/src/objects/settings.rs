@@ -1,0 +1,59 @@
+//! The settings of buckets. A link stands for its source.
+
+use ozone_proto::om::om_request::Body as Request;
+use ozone_proto::om::om_response::Body as Response;
+use ozone_proto::settings::{GetBucketSettingRequest, SetBucketSettingRequest, TypedSetting};
+
+use super::{Objects, call};
+use crate::{ClientError, Result};
+
+impl Objects {
+    /// Returns a setting of a bucket, if it is set.
+    pub async fn bucket_setting<T: TypedSetting>(
+        &self,
+        volume: &str,
+        bucket: &str,
+    ) -> Result<Option<T>> {
+        let request = GetBucketSettingRequest {
+            volume: volume.to_owned(),
+            bucket: bucket.to_owned(),
+            kind: T::KIND.into(),
+        };
+        let found = call!(self, GetBucketSetting, GetBucketSetting, request)?;
+        Ok(found.value.as_ref().and_then(T::of).cloned())
+    }
+
+    /// Replaces a setting of a bucket.
+    pub async fn set_bucket_setting<T: TypedSetting>(
+        &self,
+        volume: &str,
+        bucket: &str,
+        value: T,
+    ) -> Result<()> {
+        self.change_setting(volume, bucket, Some(value)).await
+    }
+
+    /// Removes a setting of a bucket. It need not be set.
+    pub async fn remove_bucket_setting<T: TypedSetting>(
+        &self,
+        volume: &str,
+        bucket: &str,
+    ) -> Result<()> {
+        self.change_setting::<T>(volume, bucket, None).await
+    }
+
+    async fn change_setting<T: TypedSetting>(
+        &self,
+        volume: &str,
+        bucket: &str,
+        value: Option<T>,
+    ) -> Result<()> {
+        let request = SetBucketSettingRequest {
+            volume: volume.to_owned(),
+            bucket: bucket.to_owned(),
+            kind: T::KIND.into(),
+            value: value.map(Into::into),
+        };
+        call!(self, SetBucketSetting, SetBucketSetting, request).map(drop)
+    }
+}

@@ -1,0 +1,163 @@
+//! SetBucketSetting and GetBucketSetting. Each kind of setting has its [`Rules`] in a file of this folder.
+
+mod cors;
+mod encryption;
+mod lifecycle;
+mod object_lock;
+mod ownership;
+mod public_access_block;
+mod tags;
+mod versioning;
+
+use ozone_proto::namespace::BucketRow;
+use ozone_proto::settings::{
+    BucketSetting, Cors, Encryption, GetBucketSettingRequest, GetBucketSettingResponse, Lifecycle,
+    ObjectLock, Ownership, PublicAccessBlock, SetBucketSettingRequest, SetBucketSettingResponse,
+    Setting, SettingKind, Tags, TypedSetting, Versioning,
+};
+
+use crate::access::actions;
+use crate::access::rights::{Access, Right};
+use crate::error::{OmError, Result, refuse};
+use crate::ops::operation::{
+    LeaseEffects, Operation, Prepare, ReadOperation, RowBound, Space, Visitor, WriteOperation,
+};
+use crate::state::apply::Apply;
+use crate::state::target::Target;
+use crate::state::{bucket_settings, namespace};
+use crate::store::layout_version::{Feature, LayoutVersion};
+use crate::store::rows::Rows;
+
+/// The conditions under which one kind of setting may change. They hold for a new bucket too.
+trait Rules: TypedSetting {
+    /// Checks or completes a new value on the leader.
+    async fn prepare(&mut self, _ctx: &mut Prepare<'_>) -> Result<()> {
+        Ok(())
+    }
+
+    /// Refuses a new value, or with `None` the removal. `bucket` still has the old one, and is stored afterwards.
+    fn admit(_new: Option<&Self>, _bucket: &mut BucketRow, _apply: &mut Apply<'_>) -> Result<()> {
+        Ok(())
+    }
+}
+
+fn unknown_kind() -> OmError {
+    refuse::invalid("this kind of bucket setting is unknown: upgrade the OMs")
+}
+
+pub(super) async fn prepare(value: &mut BucketSetting, ctx: &mut Prepare<'_>) -> Result<()> {
+    bucket_settings::check_size(value)?;
+    match value.setting.as_mut().ok_or_else(unknown_kind)? {
+        Setting::Versioning(it) => it.prepare(ctx).await,
+        Setting::ObjectLock(it) => it.prepare(ctx).await,
+        Setting::Lifecycle(it) => it.prepare(ctx).await,
+        Setting::Encryption(it) => it.prepare(ctx).await,
+        Setting::Cors(it) => it.prepare(ctx).await,
+        Setting::Tags(it) => it.prepare(ctx).await,
+        Setting::PublicAccessBlock(it) => it.prepare(ctx).await,
+        Setting::Ownership(it) => it.prepare(ctx).await,
+    }
+}
+
+/// Sets a setting, or without `value` removes it.
+pub(crate) fn change(
+    apply: &mut Apply<'_>,
+    bucket: BucketRow,
+    kind: SettingKind,
+    value: Option<&BucketSetting>,
+) -> Result<()> {
+    match kind {
+        SettingKind::Unknown => Err(unknown_kind()),
+        SettingKind::Versioning => change_as::<Versioning>(apply, bucket, value),
+        SettingKind::ObjectLock => change_as::<ObjectLock>(apply, bucket, value),
+        SettingKind::Lifecycle => change_as::<Lifecycle>(apply, bucket, value),
+        SettingKind::Encryption => change_as::<Encryption>(apply, bucket, value),
+        SettingKind::Cors => change_as::<Cors>(apply, bucket, value),
+        SettingKind::Tags => change_as::<Tags>(apply, bucket, value),
+        SettingKind::PublicAccessBlock => change_as::<PublicAccessBlock>(apply, bucket, value),
+        SettingKind::Ownership => change_as::<Ownership>(apply, bucket, value),
+    }
+}
+
+fn change_as<T: Rules>(
+    apply: &mut Apply<'_>,
+    mut bucket: BucketRow,
+    value: Option<&BucketSetting>,
+) -> Result<()> {
+    if value.is_some_and(|it| it.kind() != T::KIND) {
+        return Err(refuse::invalid("the value is of another kind of setting"));
+    }
+    T::admit(value.and_then(T::of), &mut bucket, apply)?;
+    bucket_settings::store(apply, bucket, T::KIND, value);
+    Ok(())
+}
+
+impl Operation for SetBucketSettingRequest {
+    type Reply = SetBucketSettingResponse;
+
+    fn access(&self) -> Access<'_> {
+        let actions = actions::of_setting(self.kind());
+        Access::Right(actions.map_or(Right::Own, |(_, write)| Right::Action(write)))
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::Bucket(&self.volume, &self.bucket));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Few
+    }
+}
+
+impl WriteOperation for SetBucketSettingRequest {
+    fn space(&self) -> Space {
+        // On a full disk, access must be revocable, and lifecycle rules can free space.
+        Space::Frees
+    }
+
+    fn since_layout(&self) -> LayoutVersion {
+        Feature::BucketSettings.layout()
+    }
+
+    async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
+        match &mut self.value {
+            Some(value) => prepare(value, ctx).await,
+            None => Ok(()),
+        }
+    }
+
+    fn lease_effects(&self) -> LeaseEffects {
+        LeaseEffects::GLOBAL
+    }
+
+    fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
+        let bucket = namespace::bucket(apply, &self.volume, &self.bucket)?;
+        change(apply, bucket, self.kind(), self.value.as_ref())?;
+        Ok(SetBucketSettingResponse {})
+    }
+}
+
+impl Operation for GetBucketSettingRequest {
+    type Reply = GetBucketSettingResponse;
+
+    fn access(&self) -> Access<'_> {
+        let actions = actions::of_setting(self.kind());
+        Access::Right(actions.map_or(Right::Own, |(read, _)| Right::Action(read)))
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::BucketMetadata(&self.volume, &self.bucket));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Few
+    }
+}
+
+impl ReadOperation for GetBucketSettingRequest {
+    fn read(&self, rows: &impl Rows) -> Result<Self::Reply> {
+        let bucket = namespace::bucket(rows, &self.volume, &self.bucket)?;
+        let value = bucket_settings::get(rows, &bucket, self.kind())?;
+        Ok(GetBucketSettingResponse { value })
+    }
+}
