@@ -1,0 +1,10 @@
+#!/usr/bin/env bash
+# Cargo compiles the crates of the workspace through this script: `scripts/rustc-wrapper.sh RUSTC ARGUMENT...`.
+#
+# Optimising a test program takes longer than running it, and a profile cannot tell it from the libraries that it links.
+case ${CARGO_PKG_NAME:-} in
+  # These spend their time in their own code.
+  ozone-lease-model | ozone-tests) ;;
+  *) [[ " $* " == *' --test '* && " $* " == *' debug-assertions=on '* ]] && set -- "$@" -C opt-level=0 ;;
+esac
+exec "$@"
