@@ -59,6 +59,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .codec_path("crate::codec::ReservingCodec")
         // Every request is as large as the largest body.
         .boxed(".hadoop.ozone.CopyKeyPageRequest.page")
+        .boxed(".hadoop.ozone.KeyArgs.checksum")
+        .boxed(".ozone.namespace.InodeRow.checksum")
         .boxed(".ozone.namespace.CopyRangeRequest.page")
         .boxed(".hadoop.ozone.BucketInfo.conversion")
         .skip_debug([".ozone.namespace.Secret"])

@@ -11,6 +11,7 @@
     clippy::pedantic,
     clippy::too_many_lines
 )]
+mod key_info;
 mod generated {
     pub mod hadoop {
         pub mod hdds {

@@ -32,9 +32,9 @@ pub(crate) fn custom(code: &'static str, status: StatusCode, message: String) ->
     error
 }
 
-/// An internal header that carries the `<Condition>` element from a handler to [`add_error_details`]. `s3s` itself writes only
+/// An internal header that carries further elements from a handler to [`add_error_details`]. `s3s` itself writes only
 /// the code and the message.
-const CONDITION_HEADER: HeaderName = HeaderName::from_static("x-ozone-error-element");
+const ELEMENTS_HEADER: HeaderName = HeaderName::from_static("x-ozone-error-element");
 
 /// An internal header that marks a write with an unknown outcome. The server must not send such a response.
 const OUTCOME_UNKNOWN_HEADER: HeaderName = HeaderName::from_static("x-ozone-outcome-unknown");
@@ -49,8 +49,23 @@ pub(crate) fn is_outcome_unknown(response: &Response<Body>) -> bool {
 pub(crate) fn precondition_failed(condition: &str) -> S3Error {
     let message = "At least one of the pre-conditions you specified did not hold";
     let mut error = S3Error::with_message(S3ErrorCode::PreconditionFailed, message);
-    if let Ok(condition) = HeaderValue::from_str(condition) {
-        error.set_headers(HeaderMap::from_iter([(CONDITION_HEADER, condition)]));
+    if let Ok(condition) = HeaderValue::try_from(format!("<Condition>{condition}</Condition>")) {
+        error.set_headers(HeaderMap::from_iter([(ELEMENTS_HEADER, condition)]));
+    }
+    error
+}
+
+/// Builds a 416 error. Clients on the AWS Common Runtime recognise an empty object by the size in it.
+pub(crate) fn invalid_range(requested: &str, size: u64) -> S3Error {
+    let mut error = S3Error::with_message(
+        S3ErrorCode::InvalidRange,
+        "The requested range is not satisfiable",
+    );
+    let elements = format!(
+        "<RangeRequested>{requested}</RangeRequested><ActualObjectSize>{size}</ActualObjectSize>"
+    );
+    if let Ok(elements) = HeaderValue::try_from(elements) {
+        error.set_headers(HeaderMap::from_iter([(ELEMENTS_HEADER, elements)]));
     }
     error
 }
@@ -77,19 +92,25 @@ const DEFAULT_MESSAGES: [(&str, &str); 5] = [
     ),
 ];
 
-/// Adds missing elements to an error response: the message, the failed condition, and clock skew details. `date` is the
-/// time at which the request was signed.
+/// Adds missing elements to an error response: the message, those of the handler, clock skew details and the request id.
+/// `date` is the time at which the request was signed.
 pub(crate) fn add_error_details(response: &mut Response<Body>, date: Option<&str>) {
     let body = match response.status().is_success() {
         true => return,
         false => response.body().bytes().unwrap_or_default(),
     };
     let text = String::from_utf8_lossy(&body);
-    let condition = response.headers_mut().remove(CONDITION_HEADER);
-    let condition = condition.as_ref().and_then(|value| value.to_str().ok());
-    let mut elements = condition.map_or(String::new(), |condition| {
-        format!("<Condition>{condition}</Condition>")
-    });
+    let carried = response.headers_mut().remove(ELEMENTS_HEADER);
+    let carried = carried.as_ref().and_then(|value| value.to_str().ok());
+    let mut elements = carried.unwrap_or_default().to_owned();
+    if !text.ends_with("</Error>") || response.status() == StatusCode::NOT_MODIFIED {
+        return;
+    }
+    // `s3s` drops the type from an error that has headers.
+    response.headers_mut().insert(
+        http::header::CONTENT_TYPE,
+        HeaderValue::from_static("application/xml"),
+    );
     let is = |code: &str| text.contains(&format!("<Code>{code}</Code>"));
     if let Some((_, message)) = DEFAULT_MESSAGES.iter().find(|(code, _)| is(code))
         && !text.contains("<Message>")
@@ -98,6 +119,9 @@ pub(crate) fn add_error_details(response: &mut Response<Body>, date: Option<&str
     }
     if is("RequestTimeTooSkewed") {
         elements += &skew(date.unwrap_or_default());
+    }
+    if let Some(id) = ozone_common::request::current_id() {
+        elements += &format!("<RequestId>{id}</RequestId>");
     }
     if !elements.is_empty() {
         let end = format!("{elements}</Error>");
@@ -189,7 +213,7 @@ mod tests {
     fn document(error: S3Error, date: Option<&str>) -> String {
         let mut response = error.to_http_response().unwrap();
         add_error_details(&mut response, date);
-        assert!(!response.headers().contains_key(CONDITION_HEADER));
+        assert!(!response.headers().contains_key(ELEMENTS_HEADER));
         let body = response.body().bytes().unwrap();
         String::from_utf8(body.to_vec()).unwrap()
     }

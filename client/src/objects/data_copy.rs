@@ -28,6 +28,9 @@ impl Objects {
         let (source, upload) = self.transfer(from, None, to, replication).await?;
         let etag = source.etag().to_owned();
         key.etag = Some(etag.clone());
+        key.checksum = key
+            .checksum
+            .or_else(|| source.unchanged_row()?.checksum.as_deref().cloned());
         if !from.replace_metadata {
             key.metadata = source.metadata.into_iter().map(pair).collect();
             key.metadata
@@ -44,12 +47,12 @@ impl Objects {
         &self,
         (from, range): (CopyFrom<'_>, Option<Range<u64>>),
         to: KeyName<'_>,
-        (id, number, etag): (&str, u32, &str),
+        (id, number, digests): (&str, u32, &S3Key),
     ) -> Result<u64> {
         let (_, upload) = self
             .transfer(from, range, to, Redundancy::of_upload_id(id))
             .await?;
-        upload.put_part(id, number, etag).await?;
+        upload.put_part(id, number, digests).await?;
         Ok(self.data.now_ms())
     }
 

@@ -53,11 +53,7 @@ fn upload_args(args: KeyArgs, id: &str) -> KeyArgs {
     }
 }
 
-fn part_args(args: KeyArgs, (id, number, etag): (&str, u32, &str)) -> KeyArgs {
-    let key = S3Key {
-        etag: Some(etag.to_owned()),
-        ..Default::default()
-    };
+fn part_args(args: KeyArgs, (id, number, key): (&str, u32, &S3Key)) -> KeyArgs {
     KeyArgs {
         multipart_number: Some(number),
         ..upload_args(key.apply_to(args), id)
@@ -75,10 +71,10 @@ impl CopyFrom<'_> {
 
 impl Upload {
     /// Commits the written data as a part of a multipart upload.
-    pub async fn put_part(self, id: &str, number: u32, etag: &str) -> Result<()> {
+    pub async fn put_part(self, id: &str, number: u32, digests: &S3Key) -> Result<()> {
         let (objects, written) = self.finish().await?;
         let request = MultipartCommitUploadPartRequest {
-            key_args: part_args(written.args, (id, number, etag)),
+            key_args: part_args(written.args, (id, number, digests)),
             client_id: 0,
         };
         let put = call_until_resolved!(
@@ -119,13 +115,13 @@ impl Objects {
         }
     }
 
-    /// Copies a key or a range of it to `part`: upload id, part number and ETag. Returns the modification time in
+    /// Copies a key or a range of it to `part`: upload id, part number and digests. Returns the modification time in
     /// milliseconds since the epoch.
     pub async fn copy_part(
         &self,
         (from, range): (CopyFrom<'_>, Option<Range<u64>>),
         to: KeyName<'_>,
-        part: (&str, u32, &str),
+        part: (&str, u32, &S3Key),
     ) -> Result<u64> {
         let request = CopyKeyRequest {
             source: from.args(),

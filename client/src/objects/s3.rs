@@ -2,7 +2,7 @@
 //! order. A small key is written or read with one call.
 
 use ozone_proto::hdds::KeyValue;
-use ozone_proto::namespace::AclEntry;
+use ozone_proto::namespace::{AclEntry, ObjectChecksum};
 use ozone_proto::om::om_request::Body as Request;
 use ozone_proto::om::om_response::Body as Response;
 use ozone_proto::om::{
@@ -27,6 +27,8 @@ pub(super) const GENERATION_ABSENT: u64 = u64::MAX;
 pub struct S3Key {
     /// Digest of the content, without quotes. `None` if there is no content.
     pub etag: Option<String>,
+    /// The checksum of the content. With `None`, a copy keeps that of its source.
+    pub checksum: Option<ObjectChecksum>,
     /// Metadata as name-value pairs.
     pub metadata: Vec<(String, String)>,
     /// Tags as name-value pairs.
@@ -86,6 +88,7 @@ impl S3Key {
         KeyArgs {
             metadata,
             tags: pairs(&self.tags),
+            checksum: self.checksum.clone().map(Box::new),
             acls: self
                 .acls
                 .iter()

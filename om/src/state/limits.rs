@@ -32,6 +32,15 @@ pub(crate) fn key_pieces(args: &KeyArgs) -> usize {
 /// Refuses oversized attributes of a key: every listing returns them.
 pub(crate) fn check_key(args: &KeyArgs) -> Result<()> {
     check_label(args.owner_name())?;
+    if args
+        .checksum
+        .as_ref()
+        .is_some_and(|it| it.digest.len() + it.part_digests.len() > MAX_METADATA)
+    {
+        return Err(refuse::invalid(format!(
+            "the limit of a checksum is {MAX_METADATA} bytes"
+        )));
+    }
     for (what, pairs) in [("metadata", &args.metadata), ("tags", &args.tags)] {
         let bytes = pairs.iter().map(pair_bytes).sum::<usize>();
         if bytes > MAX_METADATA {

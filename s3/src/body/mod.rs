@@ -1,5 +1,6 @@
 //! The bodies of requests and responses, and their digests.
 
+pub(crate) mod checksum;
 pub(crate) mod download;
 pub(crate) mod upload;
 pub(crate) mod xml_digests;

@@ -4,123 +4,167 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use futures::StreamExt;
+use http::HeaderMap;
 use ozone_client::objects::Upload;
+use ozone_client::proto::ObjectChecksum;
+use ozone_client::proto::object_checksum::Algorithm;
 use ozone_common::gateway::{BODY_TIMEOUT, UploadReservation};
-use s3s::checksum::ChecksumHasher;
-use s3s::crypto::{Checksum as _, Crc32, Crc32c, Crc64Nvme, Md5, Sha1, Sha256};
-use s3s::dto::{Checksum, StreamingBlob};
+use s3s::crypto::{Checksum as _, Md5};
+use s3s::dto::StreamingBlob;
 use s3s::{S3Error, S3ErrorCode, S3Result, TrailingHeaders, s3_error};
 
+use crate::body::checksum::{self, Hasher};
 use crate::error::{error_with_message, slow_down, to_s3_error};
-
-/// The header that announces trailers.
-const TRAILER: &str = "x-amz-trailer";
-/// The prefix of checksum header names.
-const CHECKSUM_PREFIX: &str = "x-amz-checksum-";
 
 /// The length and digests that the client declared for a body.
 #[derive(Default)]
 pub(crate) struct Declared {
     /// In bytes.
     pub(crate) length: Option<u64>,
-    /// Base64-encoded.
-    pub(crate) md5: Option<String>,
-    /// Checksums from headers.
-    pub(crate) checksum: Checksum,
-    /// The announced checksum trailer, or else the requested checksum algorithm.
-    pub(crate) algorithm: Option<String>,
-    pub(crate) trailers: Option<TrailingHeaders>,
+    md5: Option<[u8; 16]>,
+    /// The checksum in a header.
+    checksum: Option<(Algorithm, String)>,
+    /// The checksum that a trailer must have.
+    announced: Option<Algorithm>,
+    /// The checksum to store, if it is not the one that the client sends.
+    pub(crate) algorithm: Option<Algorithm>,
+    trailers: Option<TrailingHeaders>,
 }
 
 /// The digests computed from a received body.
 pub(crate) struct Received {
     /// The MD5 in hexadecimal.
     pub(crate) etag: String,
-    /// The checksums that the client requested.
-    pub(crate) checksum: Checksum,
-}
-
-/// Selects the field of a [`Checksum`] that corresponds to a checksum header.
-type Field = fn(&mut Checksum) -> &mut Option<String>;
-const FIELDS: [(&str, Field); 5] = [
-    ("x-amz-checksum-crc32", |c| &mut c.checksum_crc32),
-    ("x-amz-checksum-crc32c", |c| &mut c.checksum_crc32c),
-    ("x-amz-checksum-crc64nvme", |c| &mut c.checksum_crc64nvme),
-    ("x-amz-checksum-sha1", |c| &mut c.checksum_sha1),
-    ("x-amz-checksum-sha256", |c| &mut c.checksum_sha256),
-];
-
-/// Returns the announced trailer names, in lower case.
-pub(crate) fn announced(headers: &http::HeaderMap) -> Option<String> {
-    let value = headers.get(TRAILER)?.to_str().ok()?;
-    Some(value.trim().to_ascii_lowercase())
-}
-
-/// Whether `name` is a supported checksum algorithm.
-pub(crate) fn is_algorithm(name: &str) -> bool {
-    FIELDS
-        .iter()
-        .any(|(header, _)| header.strip_prefix(CHECKSUM_PREFIX) == Some(name))
+    pub(crate) checksum: Option<ObjectChecksum>,
 }
 
 impl Declared {
-    /// Reads `Content-MD5` and the checksum headers.
-    pub(crate) fn from_headers(headers: &http::HeaderMap) -> Self {
-        let text = |name: &str| Some(headers.get(name)?.to_str().ok()?.to_owned());
-        let mut declared = Self {
-            md5: text("content-md5"),
+    /// Reads only `Content-MD5`. Fails if it is malformed.
+    pub(crate) fn md5_of(headers: &HeaderMap) -> S3Result<Self> {
+        let md5 = headers
+            .get("content-md5")
+            .map(|text| parse_md5(text.as_bytes()));
+        Ok(Self {
+            md5: md5.transpose()?,
             ..Self::default()
-        };
-        for (name, field) in FIELDS {
-            *field(&mut declared.checksum) = text(name);
-        }
-        declared
+        })
     }
 
-    /// Whether the client declared a checksum other than MD5.
-    pub(crate) fn has_checksums(&mut self) -> bool {
-        let checksum = &mut self.checksum;
-        FIELDS.iter().any(|(_, field)| field(checksum).is_some())
+    /// Also reads the checksum header.
+    pub(crate) fn of_document(headers: &HeaderMap) -> S3Result<Self> {
+        Ok(Self {
+            checksum: checksum::declared(headers)?,
+            ..Self::md5_of(headers)?
+        })
+    }
+
+    /// Also reads the length, and expects the announced trailer.
+    pub(crate) fn of_upload(
+        headers: &HeaderMap,
+        trailers: Option<TrailingHeaders>,
+    ) -> S3Result<Self> {
+        let text = |name: &str| headers.get(name)?.to_str().ok();
+        let announced = text("x-amz-trailer")
+            .unwrap_or_default()
+            .to_ascii_lowercase();
+        let announced = announced
+            .split(',')
+            .find_map(|name| checksum::of_header(name.trim()));
+        let declared = Self::of_document(headers)?;
+        let sends_none = announced.is_none() && declared.checksum.is_none();
+        Ok(Self {
+            length: text("content-length").and_then(|length| length.parse().ok()),
+            announced,
+            algorithm: checksum::requested(headers).filter(|_| sends_none),
+            trailers,
+            ..declared
+        })
+    }
+
+    pub(crate) fn has_digest(&self) -> bool {
+        self.md5.is_some() || self.checksum.is_some()
+    }
+
+    /// Returns the trailing checksum. Fails if an announced one is missing.
+    fn trailer(&self) -> S3Result<Option<(Algorithm, String)>> {
+        let trailers = self
+            .trailers
+            .as_ref()
+            .and_then(TrailingHeaders::take)
+            .unwrap_or_default();
+        let mut names = trailers
+            .keys()
+            .filter_map(|name| name.as_str().strip_prefix(checksum::PREFIX));
+        if let Some(name) = names.find(|name| checksum::algorithm(name).is_none()) {
+            let message = format!("the checksum {name:?} is not implemented");
+            return Err(error_with_message(S3ErrorCode::NotImplemented, message));
+        }
+        let sent = checksum::declared(&trailers)?;
+        match self.announced {
+            Some(announced) if sent.as_ref().is_none_or(|(it, _)| *it != announced) => {
+                let name = checksum::header(announced);
+                let message = format!("the trailer {name} was announced but not sent");
+                Err(error_with_message(S3ErrorCode::InvalidRequest, message))
+            }
+            _ => Ok(sent),
+        }
     }
 }
 
 /// Running digests of a body.
 pub(crate) struct Digests {
+    declared: Declared,
     md5: Md5,
-    checksums: ChecksumHasher,
+    /// The first one is stored.
+    checksums: Vec<Hasher>,
 }
 
 impl Digests {
     /// Starts MD5 and every checksum that the client declared.
-    pub(crate) fn new(declared: &mut Declared) -> Self {
+    pub(crate) fn new(declared: Declared) -> Self {
+        let in_header = declared.checksum.as_ref().map(|(algorithm, _)| *algorithm);
+        let mut algorithms: Vec<_> = [declared.algorithm, in_header, declared.announced]
+            .into_iter()
+            .flatten()
+            .collect();
+        algorithms.dedup();
         Self {
+            declared,
             md5: Md5::new(),
-            checksums: hasher(declared),
+            checksums: algorithms.into_iter().map(Hasher::new).collect(),
         }
     }
 
     pub(crate) fn update(&mut self, data: &[u8]) {
         self.md5.update(data);
-        self.checksums.update(data);
+        for hasher in &mut self.checksums {
+            hasher.update(data);
+        }
     }
 
     /// Finishes the digests. Fails with `BadDigest` if one differs from its declared value.
-    pub(crate) fn verify(self, declared: &mut Declared) -> S3Result<Received> {
-        let md5 = declared.md5.take();
-        let md5 = md5.map(|text| parse_md5(&text)).transpose()?;
+    pub(crate) fn verify(self) -> S3Result<Received> {
         let digest = self.md5.finalize();
-        if md5.is_some_and(|md5| md5 != digest) {
+        if self.declared.md5.is_some_and(|md5| md5 != digest) {
             return Err(s3_error!(
                 BadDigest,
                 "The Content-MD5 you specified did not match what we received"
             ));
         }
-        let mut checksum = self.checksums.finalize();
-        add_trailers(declared)?;
-        check(&mut declared.checksum, &mut checksum)?;
+        let computed: Vec<_> = self.checksums.into_iter().map(Hasher::finish).collect();
+        for sent in self
+            .declared
+            .trailer()?
+            .iter()
+            .chain(&self.declared.checksum)
+        {
+            if !computed.iter().any(|it| checksum::matches(it, sent)) {
+                return Err(checksum::mismatch(sent.0));
+            }
+        }
         Ok(Received {
             etag: hex::encode(digest),
-            checksum,
+            checksum: computed.into_iter().next(),
         })
     }
 }
@@ -129,22 +173,23 @@ impl Digests {
 /// backpressure when memory is exhausted.
 pub(crate) async fn receive(
     body: Option<StreamingBlob>,
-    mut declared: Declared,
+    declared: Declared,
     upload: &mut Upload,
     reservation: &mut UploadReservation,
 ) -> S3Result<Received> {
-    // Reject a malformed digest before writing any data.
-    declared.md5.as_deref().map(parse_md5).transpose()?;
-    let length = declared.length.unwrap_or_default();
-    upload.prepare(length).await.map_err(to_s3_error)?;
-    let mut digests = Digests::new(&mut declared);
+    let length = declared.length;
+    upload
+        .prepare(length.unwrap_or_default())
+        .await
+        .map_err(to_s3_error)?;
+    let mut digests = Digests::new(declared);
     let mut body = body.unwrap_or_else(empty);
     loop {
         let next = tokio::time::timeout(BODY_TIMEOUT, body.next()).await;
         let next =
             next.map_err(|_| s3_error!(RequestTimeout, "timed out reading the request body"))?;
         let Some(data) = next else { break };
-        let data = data.map_err(|error| stream_error(&*error))?;
+        let data = data.map_err(stream_error)?;
         digests.update(&data);
         if !reservation.resize(upload.pending() + data.len()) {
             upload.drain().await.map_err(to_s3_error)?;
@@ -156,102 +201,32 @@ pub(crate) async fn receive(
         upload.write(data).await.map_err(to_s3_error)?;
         reservation.resize(upload.pending());
     }
-    if declared
-        .length
-        .is_some_and(|length| length != upload.size())
-    {
+    if let Some(length) = length.filter(|length| *length != upload.size()) {
         let message = format!(
-            "expected a body of {} bytes, received {}",
-            declared.length.unwrap_or_default(),
+            "expected a body of {length} bytes, received {}",
             upload.size()
         );
         return Err(error_with_message(S3ErrorCode::IncompleteBody, message));
     }
-    digests.verify(&mut declared)
+    digests.verify()
 }
 
 fn empty() -> StreamingBlob {
     StreamingBlob::wrap(futures::stream::empty::<Result<bytes::Bytes, std::io::Error>>())
 }
 
-/// Creates a hasher for the checksums that the client declared or requested.
-fn hasher(declared: &mut Declared) -> ChecksumHasher {
-    let algorithm = declared.algorithm.clone().unwrap_or_default();
-    let algorithm = algorithm.trim_start_matches(CHECKSUM_PREFIX).to_owned();
-    let mut wanted = |name: &str| {
-        let field = FIELDS
-            .iter()
-            .find(|(header, _)| header.ends_with(&format!("-{name}")));
-        let declared = field.is_some_and(|(_, field)| field(&mut declared.checksum).is_some());
-        declared || algorithm.eq_ignore_ascii_case(name)
-    };
-    ChecksumHasher {
-        crc32: wanted("crc32").then(Crc32::new),
-        crc32c: wanted("crc32c").then(Crc32c::new),
-        sha1: wanted("sha1").then(Sha1::new),
-        sha256: wanted("sha256").then(Sha256::new),
-        crc64nvme: wanted("crc64nvme").then(Crc64Nvme::new),
-    }
-}
-
-/// Adds the trailing checksums to `declared`. Fails if an announced trailer is missing.
-fn add_trailers(declared: &mut Declared) -> S3Result<()> {
-    let Some(trailers) = declared
-        .trailers
-        .take()
-        .and_then(|trailers| trailers.take())
-    else {
-        return match &declared.algorithm {
-            Some(name) if name.starts_with(CHECKSUM_PREFIX) => Err(missing_trailer(name)),
-            _ => Ok(()),
-        };
-    };
-    let names = trailers.keys().map(|name| name.as_str());
-    let mut checksums = names.filter_map(|name| name.strip_prefix(CHECKSUM_PREFIX));
-    if let Some(name) = checksums.find(|name| !is_algorithm(name)) {
-        let message = format!("the checksum {name:?} is not implemented");
-        return Err(error_with_message(S3ErrorCode::NotImplemented, message));
-    }
-    for (name, field) in FIELDS {
-        if let Some(value) = trailers.get(name).and_then(|value| value.to_str().ok()) {
-            *field(&mut declared.checksum) = Some(value.to_owned());
-        }
-    }
-    let announced = declared.algorithm.clone().unwrap_or_default();
-    match announced.starts_with(CHECKSUM_PREFIX) && !trailers.contains_key(&announced) {
-        true => Err(missing_trailer(&announced)),
-        false => Ok(()),
-    }
-}
-
-fn missing_trailer(name: &str) -> S3Error {
-    let message = format!("the trailer {name} was announced but not sent");
-    error_with_message(S3ErrorCode::InvalidRequest, message)
-}
-
-fn check(declared: &mut Checksum, computed: &mut Checksum) -> S3Result<()> {
-    for (name, field) in FIELDS {
-        let Some(declared) = field(declared) else {
-            continue;
-        };
-        if field(computed).as_ref() != Some(declared) {
-            let algorithm = name.trim_start_matches(CHECKSUM_PREFIX).to_uppercase();
-            let message = format!("The {algorithm} you specified did not match what we received");
-            return Err(error_with_message(S3ErrorCode::BadDigest, message));
-        }
-    }
-    Ok(())
-}
-
-fn parse_md5(text: &str) -> S3Result<[u8; 16]> {
+fn parse_md5(text: &[u8]) -> S3Result<[u8; 16]> {
     let bytes = STANDARD.decode(text).ok();
     let bytes = bytes.and_then(|bytes| <[u8; 16]>::try_from(bytes).ok());
     bytes.ok_or_else(|| s3_error!(InvalidDigest, "The Content-MD5 you specified is not valid"))
 }
 
 /// Maps a body stream error to an S3 error. Matches on the text because `s3s` does not export the error types.
-fn stream_error(error: &(dyn std::error::Error + 'static)) -> S3Error {
-    let text = error.to_string();
+fn stream_error(error: s3s::StdError) -> S3Error {
+    let text = match error.downcast::<S3Error>() {
+        Ok(refusal) => return *refusal,
+        Err(error) => error.to_string(),
+    };
     let code = match &text {
         text if text.contains("Sha256Mismatch") => {
             return crate::error::custom(

@@ -10,14 +10,14 @@ use http::{HeaderMap, Method, Uri};
 use http_body_util::{BodyDataStream, StreamBody};
 use hyper::body::Frame;
 use parking_lot::Mutex;
-use s3s::{Body, S3Request, S3Result};
+use s3s::{Body, S3Request, S3Result, s3_error};
 
 use crate::body::upload::{Declared, Digests};
 use crate::http::uri::{bucket_and_key, parameters};
 
 /// A request extension that holds the declared and the running digests.
 #[derive(Clone)]
-struct DigestState(Arc<Mutex<Option<(Declared, Digests)>>>);
+struct DigestState(Arc<Mutex<Option<S3Result<Digests>>>>);
 
 /// Whether the body is an XML document: true for every POST, and for every PUT except uploads.
 fn is_document(method: &Method, uri: &Uri) -> bool {
@@ -26,7 +26,7 @@ fn is_document(method: &Method, uri: &Uri) -> bool {
         || bucket_and_key(uri.path()).is_none()
         || query
             .iter()
-            .any(|(name, _)| name == "tagging" || name == "acl")
+            .any(|(name, _)| ["tagging", "acl", "retention", "legal-hold"].contains(&name.as_str()))
 }
 
 /// Maximum size of an XML body, in bytes. `s3s` enforces this limit.
@@ -50,25 +50,24 @@ pub(crate) fn size(method: &Method, uri: &Uri, headers: &HeaderMap) -> usize {
     }
 }
 
-/// Returns the digests declared in the headers, if any.
-fn declared(headers: &HeaderMap) -> Option<Declared> {
-    let mut declared = Declared::from_headers(headers);
-    let any = declared.md5.is_some() || declared.has_checksums();
-    any.then_some(declared)
-}
-
 /// Wraps an XML body that has declared digests, so that it is hashed as it is read.
 pub(crate) fn watch(request: &mut Parts, body: Body) -> Body {
-    let declared =
-        declared(&request.headers).filter(|_| is_document(&request.method, &request.uri));
-    let Some(mut declared) = declared else {
+    if !is_document(&request.method, &request.uri) {
         return body;
-    };
-    let digests = Digests::new(&mut declared);
-    let state = DigestState(Arc::new(Mutex::new(Some((declared, digests)))));
+    }
+    // The checksum header of CompleteMultipartUpload describes the object.
+    let declared =
+        match request.method == Method::POST && bucket_and_key(request.uri.path()).is_some() {
+            true => Declared::md5_of(&request.headers),
+            false => Declared::of_document(&request.headers),
+        };
+    if declared.as_ref().is_ok_and(|it| !it.has_digest()) {
+        return body;
+    }
+    let state = DigestState(Arc::new(Mutex::new(Some(declared.map(Digests::new)))));
     request.extensions.insert(state.clone());
     let stream = BodyDataStream::new(body).map(move |data| {
-        if let (Ok(data), Some((_, digests))) = (&data, state.0.lock().as_mut()) {
+        if let (Ok(data), Some(Ok(digests))) = (&data, state.0.lock().as_mut()) {
             digests.update(data);
         }
         data.map(Frame::data)
@@ -81,6 +80,17 @@ pub(crate) fn verify<T>(request: &S3Request<T>) -> S3Result<()> {
     let state = request.extensions.get::<DigestState>();
     match state.and_then(|state| state.0.lock().take()) {
         None => Ok(()),
-        Some((mut declared, digests)) => digests.verify(&mut declared).map(drop),
+        Some(digests) => digests?.verify().map(drop),
+    }
+}
+
+/// Like [`verify`], for an operation that must have a digest.
+pub(crate) fn require<T>(request: &S3Request<T>) -> S3Result<()> {
+    match request.extensions.get::<DigestState>() {
+        Some(_) => verify(request),
+        None => Err(s3_error!(
+            InvalidRequest,
+            "Missing required header for this request: Content-MD5 or x-amz-checksum-*"
+        )),
     }
 }

@@ -48,18 +48,15 @@ impl Encoding {
     }
 }
 
-/// Encodes like an HTML form, but keeps `/`.
+/// Percent-encodes, but keeps `/`. Not every client reads `+` as a space.
 fn escape(text: &str) -> String {
     const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
         .remove(b'-')
         .remove(b'_')
         .remove(b'.')
         .remove(b'*')
-        .remove(b'/')
-        .remove(b' ');
-    utf8_percent_encode(text, ESCAPED)
-        .to_string()
-        .replace(' ', "+")
+        .remove(b'/');
+    utf8_percent_encode(text, ESCAPED).to_string()
 }
 
 /// The parameters common to both versions of the operation.
@@ -145,7 +142,10 @@ impl Gateway {
             next_marker: listed.next.map(|next| encoding.text(next)),
             contents: Some(listed.contents),
             common_prefixes: Some(listed.prefixes),
-            delimiter: input.delimiter.map(|text| encoding.text(text)),
+            delimiter: input
+                .delimiter
+                .filter(|text| !text.is_empty())
+                .map(|text| encoding.text(text)),
             encoding_type: input.encoding_type,
             ..Default::default()
         }))
@@ -185,7 +185,10 @@ impl Gateway {
             next_continuation_token: listed.next.map(|next| URL_SAFE_NO_PAD.encode(next)),
             contents: Some(listed.contents),
             common_prefixes: Some(listed.prefixes),
-            delimiter: input.delimiter.map(|text| encoding.text(text)),
+            delimiter: input
+                .delimiter
+                .filter(|text| !text.is_empty())
+                .map(|text| encoding.text(text)),
             encoding_type: input.encoding_type,
             start_after: input.start_after.map(|text| encoding.text(text)),
             ..Default::default()
@@ -244,6 +247,6 @@ mod tests {
 
     #[test]
     fn url_encoding_escapes_special_characters() {
-        assert_eq!(escape("a b+c/ü\u{1}"), "a+b%2Bc/%C3%BC%01");
+        assert_eq!(escape("a b+c/ü\u{1}"), "a%20b%2Bc/%C3%BC%01");
     }
 }

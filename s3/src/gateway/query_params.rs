@@ -14,15 +14,26 @@ use crate::http::uri::parameters;
 pub(crate) fn check_parameters(operation: &str, known: &[&str], uri: &Uri) -> S3Result<()> {
     let query = parameters(uri.query().unwrap_or_default());
     let presigned = signature::presigned(&query);
-    let unsupported =
-        |name: &&String| !known.contains(&name.as_str()) && !is_always_allowed(name, presigned);
-    match query.iter().map(|(name, _)| name).find(unsupported) {
+    let is_read = ["Get", "Head", "List"]
+        .iter()
+        .any(|verb| operation.starts_with(verb));
+    let unsupported = |(name, value): &&(String, String)| {
+        !(known.contains(&name.as_str())
+            || is_always_allowed(name, presigned)
+            || (is_read && is_vendor_option(name, value)))
+    };
+    match query.iter().find(unsupported) {
         None => Ok(()),
-        Some(name) => {
+        Some((name, _)) => {
             let message = format!("{operation} with the parameter {name:?} is not implemented");
             Err(error_with_message(S3ErrorCode::NotImplemented, message))
         }
     }
+}
+
+/// Whether a read may ignore an unknown parameter, such as `metadata=true` of MinIO's client. A subresource has no value.
+fn is_vendor_option(name: &str, value: &str) -> bool {
+    !value.is_empty() && name != "versionId" && !name.to_ascii_lowercase().starts_with("x-amz-")
 }
 
 /// Whether every operation allows the parameter: signature fields, presigned headers, and `x-*` log annotations.

@@ -61,6 +61,7 @@ fn allows_extension(operation: &str, name: &str, is_read: bool) -> bool {
         "expected-bucket-owner" => operation != "CreateBucket",
         "bucket-object-lock-enabled" | "object-ownership" => operation == "CreateBucket",
         "confirm-remove-self-bucket-access" => operation == "PutBucketPolicy",
+        "object-attributes" | "max-parts" | "part-number-marker" => is_read,
         "mp-object-size" => operation == "CompleteMultipartUpload",
         _ => GENERAL
             .iter()

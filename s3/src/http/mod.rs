@@ -4,3 +4,4 @@ pub(crate) mod allowed_headers;
 pub(crate) mod chunks;
 pub(crate) mod fields;
 pub(crate) mod uri;
+pub(crate) mod xml;

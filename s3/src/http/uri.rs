@@ -28,6 +28,12 @@ pub(crate) fn parameters(query: &str) -> Vec<(String, String)> {
         .collect()
 }
 
+pub(crate) fn has_parameter(uri: &Uri, name: &str) -> bool {
+    parameters(uri.query().unwrap_or_default())
+        .iter()
+        .any(|(found, _)| found == name)
+}
+
 /// Percent-decodes a query or form value, in which `+` is a space.
 pub(crate) fn unescape(text: &str) -> String {
     decode(&text.replace('+', " "))

@@ -1,13 +1,18 @@
 //! The whole-object ETag, size and checksum of a multipart upload, as CompleteMultipartUpload needs them.
 
-use std::collections::HashSet;
+use std::collections::HashMap;
 
+use http::HeaderMap;
 use ozone_client::Objects;
 use ozone_client::objects::KeyName;
+use ozone_client::proto::ObjectChecksum;
+use ozone_client::proto::object_checksum::Algorithm;
+use ozone_client::wire::om::{MultipartUploadListPartsResponse, PartInfo, Status};
 use s3s::crypto::{Checksum as _, Md5};
-use s3s::dto::CompleteMultipartUploadInput;
+use s3s::dto::{ChecksumType, CompleteMultipartUploadInput, CompletedPart};
 use s3s::{S3ErrorCode, S3Result, s3_error};
 
+use crate::body::checksum;
 use crate::error::{error_with_message, to_s3_error};
 
 /// Parts per OM request.
@@ -22,49 +27,204 @@ pub(crate) fn etag(parts: &[(u32, String)]) -> String {
     format!("{}-{}", hex::encode(digest.finalize()), parts.len())
 }
 
-/// Rejects whole-object checksums: verifying one would require reading all parts again.
-pub(crate) fn reject_checksums(input: &CompleteMultipartUploadInput) -> S3Result<()> {
-    let given = input.checksum_crc32.is_some()
-        || input.checksum_crc32c.is_some()
-        || input.checksum_crc64nvme.is_some()
-        || input.checksum_sha1.is_some()
-        || input.checksum_sha256.is_some();
-    match given {
-        false => Ok(()),
-        true => Err(s3_error!(
-            NotImplemented,
-            "full-object checksums of multipart uploads are not implemented"
-        )),
-    }
+/// Returns the checksum of a new upload, which has no digest yet. Fails if the algorithm has no such type.
+pub(crate) fn checksum_kind(
+    algorithm: Algorithm,
+    requested: Option<&ChecksumType>,
+) -> S3Result<ObjectChecksum> {
+    let composite = match requested.map(ChecksumType::as_str) {
+        None => algorithm != Algorithm::Crc64nvme,
+        Some("COMPOSITE") if algorithm != Algorithm::Crc64nvme => true,
+        Some("FULL_OBJECT") if checksum::crc(algorithm).is_some() => false,
+        Some(other) => {
+            let message = format!(
+                "{} has no checksum of the type {other}",
+                algorithm.as_str_name()
+            );
+            return Err(error_with_message(S3ErrorCode::InvalidRequest, message));
+        }
+    };
+    Ok(ObjectChecksum {
+        algorithm: algorithm.into(),
+        composite,
+        ..Default::default()
+    })
 }
 
-/// Checks that the listed parts add up to `size` bytes (`x-amz-mp-object-size`).
-pub(crate) async fn check_size(
+/// Lists parts with the gateway's rights, because an uploader may lack that right. Leaves a missing upload to the write
+/// that follows, which first checks the caller.
+async fn page(
     objects: &Objects,
     name: KeyName<'_>,
     id: &str,
-    parts: &[(u32, String)],
-    size: i64,
-) -> S3Result<()> {
-    let wanted: HashSet<u32> = parts.iter().map(|(number, _)| *number).collect();
-    let (mut after, mut found) = (0, 0);
-    loop {
-        let page = objects.list_parts(name, id, (after, PAGE_SIZE));
-        let page = page.await.map_err(to_s3_error)?;
-        let listed = page.parts_list.iter();
-        let listed = listed.filter(|part| wanted.contains(&part.part_number));
-        found += listed.map(|part| part.size).sum::<u64>();
-        let next = page.next_part_number_marker.unwrap_or(after);
-        if !page.is_truncated() || next <= after {
-            break;
+    range: (u32, u32),
+) -> S3Result<Option<MultipartUploadListPartsResponse>> {
+    match objects.as_process().list_parts(name, id, range).await {
+        Err(error) if error.om_status() == Some(Status::NoSuchMultipartUploadError) => Ok(None),
+        page => page.map(Some).map_err(to_s3_error),
+    }
+}
+
+/// Returns the algorithm with which an upload was created.
+pub(crate) async fn algorithm(
+    objects: &Objects,
+    name: KeyName<'_>,
+    id: &str,
+) -> S3Result<Option<Algorithm>> {
+    let page = page(objects, name, id, (0, 1)).await?;
+    Ok(page
+        .and_then(|page| page.checksum)
+        .map(|kind| kind.algorithm()))
+}
+
+/// Returns the checksum for the response to a repeated completion, if the key still has `etag`.
+pub(crate) async fn completed_checksum(
+    objects: &Objects,
+    name: KeyName<'_>,
+    etag: &str,
+) -> Option<ObjectChecksum> {
+    let info = objects.as_process().head_object(name).await.ok()?;
+    info.unchanged_row()?
+        .checksum
+        .as_deref()
+        .filter(|_| info.etag() == etag)
+        .cloned()
+}
+
+/// The stored parts that a completion lists, in its order.
+pub(crate) struct Uploaded {
+    kind: Option<ObjectChecksum>,
+    parts: Vec<PartInfo>,
+}
+
+impl Uploaded {
+    /// Returns `None` where the OM decides alone: the list is out of order, or the upload has ended.
+    pub(crate) async fn load(
+        objects: &Objects,
+        name: KeyName<'_>,
+        id: &str,
+        listed: &[(u32, String)],
+    ) -> S3Result<Option<Self>> {
+        if !listed.is_sorted_by(|a, b| a.0 < b.0) {
+            return Ok(None);
         }
-        after = next;
+        let (mut after, mut stored) = (0, HashMap::new());
+        let kind = loop {
+            let Some(page) = page(objects, name, id, (after, PAGE_SIZE)).await? else {
+                return Ok(None);
+            };
+            let next = page
+                .next_part_number_marker
+                .filter(|next| page.is_truncated() && *next > after);
+            stored.extend(
+                page.parts_list
+                    .into_iter()
+                    .map(|part| (part.part_number, part)),
+            );
+            match next {
+                Some(next) => after = next,
+                None => break page.checksum,
+            }
+        };
+        let parts = listed.iter().map(|(number, etag)| {
+            let part = stored
+                .remove(number)
+                .filter(|part| part.e_tag() == etag.as_str());
+            part.ok_or_else(|| invalid_part(*number, "ETag"))
+        });
+        let parts = parts.collect::<S3Result<_>>()?;
+        Ok(Some(Self { kind, parts }))
     }
-    if u64::try_from(size) == Ok(found) {
+
+    /// Checks the size and the checksums that the request declares, and returns the checksum of the object.
+    pub(crate) async fn verify(
+        &self,
+        input: &CompleteMultipartUploadInput,
+        headers: &HeaderMap,
+    ) -> S3Result<Option<ObjectChecksum>> {
+        let found: u64 = self.parts.iter().map(|part| part.size).sum();
+        if let Some(size) = input
+            .mpu_object_size
+            .filter(|size| u64::try_from(*size) != Ok(found))
+        {
+            let message =
+                format!("The parts total {found} bytes, but x-amz-mp-object-size is {size}");
+            return Err(error_with_message(S3ErrorCode::InvalidRequest, message));
+        }
+        let listed = input
+            .multipart_upload
+            .as_ref()
+            .and_then(|it| it.parts.as_deref());
+        for (listed, stored) in listed.unwrap_or_default().iter().zip(&self.parts) {
+            check_part(listed, stored)?;
+        }
+        let (declared, requested) = (checksum::declared(headers)?, input.checksum_type.as_ref());
+        let kind = match (&self.kind, &declared) {
+            (Some(kind), _) => kind.clone(),
+            (None, Some((algorithm, _))) => checksum_kind(*algorithm, requested)?,
+            (None, None) => return Ok(None),
+        };
+        if requested.is_some_and(|it| *it != checksum::type_of(&kind)) {
+            return Err(s3_error!(
+                BadDigest,
+                "The upload was created with another x-amz-checksum-type"
+            ));
+        }
+        match (self.combine(kind).await?, declared) {
+            (Some(whole), Some(declared)) if !checksum::matches(&whole, &declared) => {
+                Err(checksum::mismatch(declared.0))
+            }
+            (None, Some(_)) => Err(s3_error!(
+                InvalidRequest,
+                "A part has no stored checksum of this algorithm: name it when you create the upload. An upgraded \
+                 cluster stores checksums after `ozone admin upgrade finalize`"
+            )),
+            (whole, _) => Ok(whole),
+        }
+    }
+
+    /// Returns `None` if a part lacks the checksum. Combining 10,000 CRCs would stall an async thread.
+    async fn combine(&self, kind: ObjectChecksum) -> S3Result<Option<ObjectChecksum>> {
+        let digest = |part: &PartInfo| {
+            let stored = part
+                .checksum
+                .as_ref()
+                .filter(|it| it.algorithm == kind.algorithm)?;
+            Some((stored.digest.clone(), part.size))
+        };
+        let parts: Option<Vec<_>> = self.parts.iter().map(digest).collect();
+        let combined = tokio::task::spawn_blocking(move || {
+            parts.map(|parts| checksum::combine(&kind, &parts))
+        });
+        combined
+            .await
+            .map_err(|error| s3_error!(error, InternalError))
+    }
+}
+
+/// Compares the listed checksum with the stored one. The ETag alone identifies a part that lacks either.
+fn check_part(listed: &CompletedPart, stored: &PartInfo) -> S3Result<()> {
+    let Some(sum) = &stored.checksum else {
         return Ok(());
+    };
+    let value = match sum.algorithm() {
+        Algorithm::Crc32 => &listed.checksum_crc32,
+        Algorithm::Crc32c => &listed.checksum_crc32c,
+        Algorithm::Crc64nvme => &listed.checksum_crc64nvme,
+        Algorithm::Sha1 => &listed.checksum_sha1,
+        Algorithm::Sha256 => &listed.checksum_sha256,
+    };
+    match value {
+        Some(value) if !value.is_empty() && *value != checksum::text(sum) => {
+            Err(invalid_part(stored.part_number, "checksum"))
+        }
+        _ => Ok(()),
     }
-    let message = format!("The parts total {found} bytes, but x-amz-mp-object-size is {size}");
-    Err(error_with_message(S3ErrorCode::InvalidRequest, message))
+}
+
+fn invalid_part(number: u32, field: &str) -> s3s::S3Error {
+    let message = format!("Part {number} was not uploaded, or has a different {field}");
+    error_with_message(S3ErrorCode::InvalidPart, message)
 }
 
 #[cfg(test)]

@@ -8,9 +8,10 @@ use ozone_client::model::Redundancy;
 use ozone_client::objects::{CopyFrom, KeyName, S3Key};
 use s3s::crypto::{Checksum as _, Md5};
 use s3s::dto::*;
-use s3s::{S3Error, S3ErrorCode, S3Request, S3Response, S3Result, s3_error};
+use s3s::{S3Error, S3Request, S3Response, S3Result, s3_error};
 
 use crate::auth::grants::Holder;
+use crate::body::checksum::{self, with_checksum};
 use crate::body::upload::{self, Declared};
 use crate::body::xml_digests;
 use crate::error::to_s3_error;
@@ -19,7 +20,7 @@ use crate::http::fields::{initiator, owner, part_number, timestamp};
 use crate::object::attributes::{headers, tags_from_header};
 use crate::object::conditions::{self, Conditions};
 use crate::object::copy::{Source, source, source_conditions};
-use crate::object::write::{declared, stored};
+use crate::object::write::stored;
 use crate::object::{names, storage_class};
 
 /// Maximum number of entries per page.
@@ -80,7 +81,11 @@ impl Gateway {
             .objects_for_bucket(&request, &input.bucket, owner)
             .await?;
         let input = &mut request.input;
+        let kind = checksum::requested(&request.headers)
+            .map(|algorithm| metadata::checksum_kind(algorithm, input.checksum_type.as_ref()))
+            .transpose()?;
         let key = S3Key {
+            checksum: kind.clone(),
             metadata: headers!(input).into_pairs()?,
             tags: tags_from_header(input.tagging.as_deref())?,
             acls: Holder::Key.initial(&request.headers)?,
@@ -96,6 +101,8 @@ impl Gateway {
             bucket: Some(input.bucket.clone()),
             key: Some(input.key.clone()),
             upload_id: Some(id),
+            checksum_algorithm: kind.as_ref().map(checksum::name_of),
+            checksum_type: kind.as_ref().map(checksum::type_of),
             ..Default::default()
         }))
     }
@@ -111,19 +118,25 @@ impl Gateway {
         let objects = self
             .objects_for_bucket(&request, &bucket, owner.as_ref())
             .await?;
-        let declared = declared!(request, request.input);
+        let mut declared = Declared::of_upload(&request.headers, request.trailing_headers.take())?;
         let input = &mut request.input;
         let name = self.name(&objects, &input.bucket, &input.key).await?;
         let number = part_number(input.part_number)?;
+        declared.algorithm = metadata::algorithm(&objects, name, &input.upload_id)
+            .await?
+            .or(declared.algorithm);
         let mut upload = objects.upload(name, Redundancy::of_upload_id(&input.upload_id));
         let earlier_parts = u64::from(number).saturating_sub(1);
         upload.set_stream_offset(earlier_parts.saturating_mul(declared.length.unwrap_or(0)));
         let mut reservation = self.memory.upload_reservation();
         let received =
             upload::receive(input.body.take(), declared, &mut upload, &mut reservation).await?;
-        let stored = upload
-            .put_part(&input.upload_id, number, &received.etag)
-            .await;
+        let digests = S3Key {
+            etag: Some(received.etag.clone()),
+            checksum: received.checksum.clone(),
+            ..Default::default()
+        };
+        let stored = upload.put_part(&input.upload_id, number, &digests).await;
         stored.map_err(to_s3_error)?;
         Ok(S3Response::new(stored!(UploadPartOutput, received)))
     }
@@ -157,7 +170,15 @@ impl Gateway {
             replace_metadata: false,
             replace_tags: false,
         };
-        let part = (input.upload_id.as_str(), number, etag.as_str());
+        let algorithm = metadata::algorithm(&objects, to, &input.upload_id).await?;
+        let digests = S3Key {
+            etag: Some(etag.clone()),
+            checksum: self
+                .source_checksum(&objects, (from, &found), range.clone(), algorithm)
+                .await?,
+            ..Default::default()
+        };
+        let part = (input.upload_id.as_str(), number, &digests);
         let modified = objects
             .copy_part((copy, range), to, part)
             .await
@@ -166,7 +187,7 @@ impl Gateway {
             copy_part_result: Some(CopyPartResult {
                 e_tag: Some(ETag::Strong(etag)),
                 last_modified: Some(timestamp(modified)),
-                ..Default::default()
+                ..with_checksum!(CopyPartResult, digests.checksum.as_ref())
             }),
             ..Default::default()
         }))
@@ -177,7 +198,6 @@ impl Gateway {
         request: S3Request<CompleteMultipartUploadInput>,
     ) -> HandlerResult<CompleteMultipartUploadOutput> {
         let input = &request.input;
-        metadata::reject_checksums(input)?;
         xml_digests::verify(&request)?;
         let owner = input.expected_bucket_owner.as_ref();
         let objects = self
@@ -199,16 +219,15 @@ impl Gateway {
         if parts.is_empty() {
             return Err(s3_error!(MalformedXML, "The list of parts is empty"));
         }
-        if let Some(size) = input.mpu_object_size {
-            match metadata::check_size(&objects, name, &input.upload_id, &parts, size).await {
-                // This may be a retry of a completed upload. Completion is idempotent, so let the OM decide.
-                Err(error) if error.code() == &S3ErrorCode::NoSuchUpload => {}
-                checked => checked?,
-            }
-        }
+        let uploaded = metadata::Uploaded::load(&objects, name, &input.upload_id, &parts).await?;
+        let mut sum = match &uploaded {
+            Some(uploaded) => uploaded.verify(input, &request.headers).await?,
+            None => None,
+        };
         let etag = metadata::etag(&parts);
         let key = S3Key {
             etag: Some(etag.clone()),
+            checksum: sum.clone(),
             if_absent,
             if_match,
             ..Default::default()
@@ -217,12 +236,16 @@ impl Gateway {
             .complete_multipart(name, &input.upload_id, (&parts, key))
             .await;
         completed.map_err(to_s3_error)?;
+        if uploaded.is_none() {
+            sum = metadata::completed_checksum(&objects, name, &etag).await;
+        }
         Ok(S3Response::new(CompleteMultipartUploadOutput {
+            checksum_type: sum.as_ref().map(checksum::type_of),
             location: Some(format!("/{}/{}", input.bucket, input.key)),
             bucket: Some(input.bucket.clone()),
             key: Some(input.key.clone()),
             e_tag: Some(ETag::Strong(etag)),
-            ..Default::default()
+            ..with_checksum!(CompleteMultipartUploadOutput, sum.as_ref())
         }))
     }
 
@@ -270,7 +293,10 @@ impl Gateway {
             last_modified: Some(timestamp(part.modification_time)),
             part_number: i32::try_from(part.part_number).ok(),
             size: i64::try_from(part.size).ok(),
-            ..Default::default()
+            ..with_checksum!(
+                Part,
+                part.checksum.as_ref().filter(|_| page.checksum.is_some())
+            )
         };
         let more = page.is_truncated();
         let last = page.next_part_number_marker.filter(|_| more);
@@ -282,6 +308,8 @@ impl Gateway {
             next_part_number_marker: last.and_then(|last| i32::try_from(last).ok()),
             max_parts: i32::try_from(limit).ok(),
             is_truncated: Some(more),
+            checksum_algorithm: page.checksum.as_ref().map(checksum::name_of),
+            checksum_type: page.checksum.as_ref().map(checksum::type_of),
             parts: Some(page.parts_list.iter().map(part).collect()),
             initiator: Some(initiator(page.owner())),
             owner: Some(owner(page.owner())),

@@ -12,7 +12,7 @@ use crate::error::{error_with_message, is_xml_char};
 /// Maximum total size of user metadata, in bytes.
 const MAX_METADATA: usize = 2048;
 /// Limits on the number of tags per object, and on tag key and value length in characters.
-const MAX_TAGS: usize = 10;
+pub(crate) const MAX_TAGS: usize = 10;
 const MAX_TAG_KEY: usize = 128;
 const MAX_TAG_VALUE: usize = 256;
 /// The metadata name that stores the ETag.
@@ -100,11 +100,13 @@ fn user_pairs(metadata: Metadata) -> S3Result<Pairs> {
 
 /// Removes `aws-chunked` from a `Content-Encoding`: it describes the transfer, not the content.
 fn stored_encoding(header: &str) -> Option<String> {
-    let codings = header.split(',').map(str::trim);
+    let codings = header.split(',');
     let stored: Vec<_> = codings
-        .filter(|coding| !coding.is_empty() && !coding.eq_ignore_ascii_case("aws-chunked"))
+        .filter(|coding| {
+            !coding.trim().is_empty() && !coding.trim().eq_ignore_ascii_case("aws-chunked")
+        })
         .collect();
-    (!stored.is_empty()).then(|| stored.join(","))
+    (!stored.is_empty()).then(|| stored.join(",").trim().to_owned())
 }
 
 pub(crate) fn http_date(time: &Timestamp) -> S3Result<String> {
@@ -147,23 +149,23 @@ pub(crate) fn tags_from_header(header: Option<&str>) -> S3Result<Pairs> {
             crate::http::uri::unescape(value),
         )
     });
-    check_tags(pairs.collect())
+    check_tags(pairs.collect(), MAX_TAGS)
 }
 
-/// Converts and validates the tags of an XML `TagSet`.
-pub(crate) fn tags_from_set(tags: &[Tag]) -> S3Result<Pairs> {
+/// Converts and validates the tags of an XML `TagSet`, which may have `limit` tags.
+pub(crate) fn tags_from_set(tags: &[Tag], limit: usize) -> S3Result<Pairs> {
     let pair = |tag: &Tag| {
         (
             tag.key.clone().unwrap_or_default(),
             tag.value.clone().unwrap_or_default(),
         )
     };
-    check_tags(tags.iter().map(pair).collect())
+    check_tags(tags.iter().map(pair).collect(), limit)
 }
 
-fn check_tags(tags: Pairs) -> S3Result<Pairs> {
-    if tags.len() > MAX_TAGS {
-        let message = format!("Object tags cannot be greater than {MAX_TAGS}");
+fn check_tags(mut tags: Pairs, limit: usize) -> S3Result<Pairs> {
+    if tags.len() > limit {
+        let message = format!("The number of tags cannot be greater than {limit}");
         return Err(error_with_message(S3ErrorCode::InvalidTag, message));
     }
     for (n, (name, value)) in tags.iter().enumerate() {
@@ -187,6 +189,7 @@ fn check_tags(tags: Pairs) -> S3Result<Pairs> {
             return Err(error_with_message(S3ErrorCode::InvalidTag, message));
         }
     }
+    tags.sort();
     Ok(tags)
 }
 

@@ -3,11 +3,13 @@
 use http::header::{IF_MATCH, IF_NONE_MATCH};
 use ozone_client::Objects;
 use ozone_client::objects::{CopyFrom, KeyName, S3Key};
+use ozone_client::proto::ObjectChecksum;
 use ozone_client::wire::hdds::KeyValue;
 use s3s::dto::*;
 use s3s::{S3Request, S3Response, S3Result, s3_error};
 
 use crate::auth::grants::Holder;
+use crate::body::checksum::{self, with_checksum};
 use crate::error::to_s3_error;
 use crate::gateway::{Gateway, HandlerResult};
 use crate::http::fields::{reject_versions, timestamp};
@@ -109,10 +111,16 @@ impl Gateway {
         )?;
         let new_metadata = headers!(input).into_pairs()?;
         let replication = storage_class::requested(input.storage_class.as_ref(), &new_metadata)?;
+        let algorithm = checksum::requested(&request.headers);
         let (bucket, key) = source(&input.copy_source)?;
         let from = names::key(&objects, &self.volume, bucket, key).await?;
         let to = names::key(&objects, &self.volume, &input.bucket, &input.key).await?;
-        if from == to && !replaced && !retagged && input.storage_class.is_none() {
+        if from == to
+            && !replaced
+            && !retagged
+            && input.storage_class.is_none()
+            && algorithm.is_none()
+        {
             return Err(s3_error!(
                 InvalidRequest,
                 "This copy request is illegal because it is trying to copy an object to itself without changing the \
@@ -127,7 +135,11 @@ impl Gateway {
             expected_bucket_owner: input.expected_source_bucket_owner.as_ref(),
         };
         let found = self.source_key(&objects, source).await?;
+        let computed = self
+            .source_checksum(&objects, (from, &found), None, algorithm)
+            .await?;
         let mut new = S3Key {
+            checksum: computed.clone(),
             metadata: new_metadata,
             tags: tags_from_header(input.tagging.as_deref())?,
             acls: Holder::Key.initial(&request.headers)?,
@@ -147,7 +159,7 @@ impl Gateway {
         let to = names::file(&objects, to.volume, to.bucket, to.key).await?;
         let copy = CopyFrom {
             name: from,
-            etag: conditions.any().then_some(found.etag.as_str()),
+            etag: (conditions.any() || computed.is_some()).then_some(found.etag.as_str()),
             replace_metadata: replaced,
             replace_tags: retagged,
         };
@@ -160,16 +172,22 @@ impl Gateway {
                 objects.copy_object(copy, to, new, replication).await
             };
         let (modified, etag) = copied.map_err(to_s3_error)?;
-        Ok(copy_response(modified, etag))
+        let kept = found.checksum().filter(|_| etag == found.etag);
+        Ok(copy_response(modified, etag, computed.as_ref().or(kept)))
     }
 }
 
-fn copy_response(modified: u64, etag: String) -> S3Response<CopyObjectOutput> {
+fn copy_response(
+    modified: u64,
+    etag: String,
+    sum: Option<&ObjectChecksum>,
+) -> S3Response<CopyObjectOutput> {
     S3Response::new(CopyObjectOutput {
         copy_object_result: Some(CopyObjectResult {
             e_tag: Some(ETag::Strong(etag)),
             last_modified: Some(timestamp(modified)),
-            ..Default::default()
+            checksum_type: sum.map(checksum::type_of),
+            ..with_checksum!(CopyObjectResult, sum)
         }),
         ..Default::default()
     })
@@ -189,13 +207,14 @@ async fn put_marker(
     to: KeyName<'_>,
     mut new: S3Key,
 ) -> HandlerResult<CopyObjectOutput> {
+    let sum = new.checksum.clone();
     new.etag = Some(EMPTY_ETAG.to_owned());
     let modified = objects
         .upload(to, None)
         .put(new)
         .await
         .map_err(to_s3_error)?;
-    Ok(copy_response(modified, EMPTY_ETAG.to_owned()))
+    Ok(copy_response(modified, EMPTY_ETAG.to_owned(), sum.as_ref()))
 }
 
 /// Whether a metadata or tagging directive is `REPLACE`.

@@ -28,7 +28,11 @@ const HEADER_OVERRIDES: [(&str, HeaderName); 6] = [
 pub(crate) struct GetRequest {
     pub(crate) bucket: String,
     pub(crate) key: String,
+    /// Whether the response lacks the content.
     pub(crate) head: bool,
+    /// Whether the operation is GetObjectAttributes.
+    pub(crate) is_for_attributes: bool,
+    pub(crate) wants_checksum: bool,
     /// The expected bucket owner.
     pub(crate) owner: Option<String>,
     pub(crate) conditions: Conditions,
@@ -67,6 +71,9 @@ impl GetRequest {
             bucket,
             key,
             head: request.method == Method::HEAD,
+            is_for_attributes: false,
+            wants_checksum: text(headers, "x-amz-checksum-mode")
+                .is_some_and(|mode| mode.eq_ignore_ascii_case("ENABLED")),
             owner: text(headers, "x-amz-expected-bucket-owner"),
             conditions: Conditions {
                 if_match: tags(headers, IF_MATCH),
@@ -92,6 +99,9 @@ impl GetRequest {
     fn parameter(&mut self, name: &str, value: String) -> S3Result<()> {
         if name == "versionId" {
             return reject_versions(Some(&value));
+        }
+        if name == "attributes" && !self.head {
+            (self.head, self.is_for_attributes) = (true, true);
         }
         if name == "partNumber" {
             let number = value.parse().unwrap_or_default();

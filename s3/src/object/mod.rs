@@ -1,8 +1,10 @@
 //! Reads, writes, copies and deletes objects.
 
 pub(crate) mod attributes;
+mod checksums;
 pub(crate) mod conditions;
 pub(crate) mod copy;
+mod get_attributes;
 pub(crate) mod get_request;
 pub(crate) mod names;
 pub(crate) mod read;

@@ -10,20 +10,20 @@ use http::header::{ACCEPT_RANGES, CONTENT_LENGTH, CONTENT_RANGE, ETAG, LAST_MODI
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use ozone_client::FileReader;
 use ozone_client::objects::KeyName;
-use ozone_client::proto::{InodeKind, InodeRow, PartRun};
+use ozone_client::proto::{InodeKind, PartRun};
 use ozone_client::wire::om::KeyInfo;
 use ozone_client::{ClientError, Objects};
 use s3s::dto::Range;
 use s3s::{Body, S3Error, S3Request, S3Response, S3Result, s3_error};
 
 use crate::body::download::content;
-use crate::error::{custom, to_s3_error};
+use crate::error::{custom, invalid_range, to_s3_error};
 use crate::gateway::Gateway;
 use crate::http::fields::timestamp;
 use crate::object::attributes::{Headers, from_pairs, http_date};
 use crate::object::conditions::{Conditions, State};
 use crate::object::get_request::GetRequest;
-use crate::object::{names, response_headers, storage_class};
+use crate::object::{get_attributes, names, response_headers, storage_class};
 
 /// The ETag of empty content, also used for directories.
 pub(crate) const EMPTY_ETAG: &str = "d41d8cd98f00b204e9800998ecf8427e";
@@ -89,25 +89,16 @@ impl Key {
         // A suffix range of an empty object is also unsatisfiable.
         match requested.check(self.size()) {
             Ok(range) if !range.is_empty() => Ok(Some(range)),
-            _ => Err(s3_error!(
-                InvalidRange,
-                "The requested range is not satisfiable"
-            )),
+            _ => Err(invalid_range(&requested.to_header_string(), self.size())),
         }
     }
 
     /// Returns the run-length encoded part sizes of a multipart object; empty for other objects.
-    fn parts(&self) -> &[PartRun] {
-        let row = self
+    pub(super) fn parts(&self) -> &[PartRun] {
+        let uploaded = self
             .info
-            .inode
-            .as_ref()
-            .and_then(|inode| inode.row.as_ref());
-        // The part sizes are stale if the content has changed since the upload.
-        let same = |row: &&InodeRow| {
-            (row.etag_data_version, row.etag_size) == (row.data_version, row.size)
-        };
-        let uploaded = row.filter(same).and_then(|row| row.uploaded.as_ref());
+            .unchanged_row()
+            .and_then(|row| row.uploaded.as_ref());
         uploaded.map_or(&[], |uploaded| &uploaded.runs)
     }
 
@@ -212,6 +203,9 @@ impl Gateway {
         if requested.part.is_some() && parts > 0 {
             headers.insert("x-amz-mp-parts-count", parts.into());
         }
+        if requested.wants_checksum {
+            headers.extend(key.checksum_headers(requested.part, range.as_ref())?);
+        }
         headers.extend(requested.header_overrides);
         let is_erasure_coded = key.info.ec_replication_config.is_some();
         if requested.head || is_erasure_coded {
@@ -219,6 +213,9 @@ impl Gateway {
                 "x-amz-storage-class",
                 HeaderValue::from_static(storage_class::name(is_erasure_coded)),
             );
+        }
+        if requested.is_for_attributes {
+            return get_attributes::response(&key, &request.headers, &headers);
         }
         let status = match range.is_some() {
             true => StatusCode::PARTIAL_CONTENT,

@@ -21,42 +21,13 @@ const MAX_DELETES: usize = 1000;
 /// Concurrent deletions of one request. They fill the next batch while one is in flight.
 const DELETE_CONCURRENCY: usize = 2 * BATCH_KEYS;
 
-/// Extracts the declared length and digests from an upload request.
-macro_rules! declared {
-    ($request:expr, $input:expr) => {
-        Declared {
-            length: $input.content_length.and_then(|n| u64::try_from(n).ok()),
-            md5: $input.content_md5.take(),
-            checksum: Checksum {
-                checksum_crc32: $input.checksum_crc32.take(),
-                checksum_crc32c: $input.checksum_crc32c.take(),
-                checksum_crc64nvme: $input.checksum_crc64nvme.take(),
-                checksum_sha1: $input.checksum_sha1.take(),
-                checksum_sha256: $input.checksum_sha256.take(),
-                ..Default::default()
-            },
-            algorithm: upload::announced(&$request.headers).or_else(|| {
-                let named = $input.checksum_algorithm.as_ref();
-                named.map(|name| name.as_str().to_owned())
-            }),
-            trailers: $request.trailing_headers.take(),
-        }
-    };
-}
-pub(crate) use declared;
-
 /// Builds an upload's output from the computed ETag and checksums.
 macro_rules! stored {
     ($output:ident, $received:expr) => {{
         let received = $received;
         $output {
             e_tag: Some(ETag::Strong(received.etag)),
-            checksum_crc32: received.checksum.checksum_crc32,
-            checksum_crc32c: received.checksum.checksum_crc32c,
-            checksum_crc64nvme: received.checksum.checksum_crc64nvme,
-            checksum_sha1: received.checksum.checksum_sha1,
-            checksum_sha256: received.checksum.checksum_sha256,
-            ..Default::default()
+            ..$crate::body::checksum::with_checksum!($output, received.checksum.as_ref())
         }
     }};
 }
@@ -72,7 +43,7 @@ impl Gateway {
         let objects = self
             .objects_for_bucket(&request, &bucket, owner.as_ref())
             .await?;
-        let declared = declared!(request, request.input);
+        let declared = Declared::of_upload(&request.headers, request.trailing_headers.take())?;
         let acls = Holder::Key.initial(&request.headers)?;
         let input = &mut request.input;
         let name = names::key(&objects, &self.volume, &input.bucket, &input.key).await?;
@@ -82,11 +53,16 @@ impl Gateway {
         let tags = tags_from_header(input.tagging.as_deref())?;
         let replication = storage_class::requested(input.storage_class.as_ref(), &metadata)?;
         let mut upload = objects.upload(name, replication);
+        if request.credentials.is_none() && request.headers.contains_key(http::header::EXPECT) {
+            // Otherwise only the commit checks the rights to a small object, which saves a request.
+            upload.check().await.map_err(to_s3_error)?;
+        }
         let mut reservation = self.memory.upload_reservation();
         let received =
             upload::receive(input.body.take(), declared, &mut upload, &mut reservation).await?;
         let key = S3Key {
             etag: Some(received.etag.clone()),
+            checksum: received.checksum.clone(),
             metadata,
             tags,
             acls,
@@ -141,7 +117,7 @@ impl Gateway {
         &self,
         request: S3Request<DeleteObjectsInput>,
     ) -> HandlerResult<DeleteObjectsOutput> {
-        xml_digests::verify(&request)?;
+        xml_digests::require(&request)?;
         let input = &request.input;
         let owner = input.expected_bucket_owner.as_ref();
         let objects = self

@@ -33,7 +33,7 @@ use crate::body::xml_digests;
 use crate::error::{add_error_details, is_outcome_unknown};
 use crate::gateway::Gateway;
 use crate::gateway::deletions::Deletions;
-use crate::http::chunks;
+use crate::http::{chunks, xml};
 use crate::object::names::AnyBucketName;
 use crate::server::access_check::AccessCheck;
 use crate::server::audit::Audit;
@@ -118,6 +118,7 @@ async fn handle(
             broken
         });
         add_error_details(&mut response, date.as_deref());
+        xml::escape_controls(&mut response);
         // The body of a rejected request may never arrive, because the client may be waiting for "100 Continue". If the
         // body is empty, such a client (boto3) confuses this response with the next one.
         if (has_body && !response.status().is_success()) || (expects && !has_body) {

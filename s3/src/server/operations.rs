@@ -68,6 +68,7 @@ operations! {
     + "GetObjectInput"
         ["versionId" "partNumber" "response-content-type" "response-content-language" "response-expires"
          "response-cache-control" "response-content-disposition" "response-content-encoding"];
+    "GetObjectAttributesInput" ["attributes" "versionId"];
     "HeadObjectInput"
         ["versionId" "partNumber" "response-content-type" "response-content-language" "response-expires"
          "response-cache-control" "response-content-disposition" "response-content-encoding"];
@@ -102,6 +103,7 @@ mod tests {
             ("ListObjectsV2", "/b?list-type=2&fetch-owner=true&prefix=a"),
             ("GetBucketLocation", "/b?location"),
             ("DeleteBucket", "/b"),
+            ("ListObjectsV2", "/b?list-type=2&metadata=true"),
         ] {
             assert!(!refused(operation, target), "{operation} {target}");
         }
@@ -113,7 +115,7 @@ mod tests {
             ("PutObject", "/b/k?x-amz-meta-a=b"),
             ("DeleteBucket", "/b?metadataConfiguration"),
             ("DeleteObject", "/b/k?annotation"),
-            ("GetObject", "/b/k?prefix=a"),
+            ("GetObject", "/b/k?annotation"),
             ("PutBucketCors", "/b?cors"),
             ("", "/b"),
         ] {

@@ -7,14 +7,13 @@ use s3s::{Body, S3Request, S3Response, S3Result};
 use crate::auth::unsigned::unsigned;
 use crate::gateway::Gateway;
 use crate::http::allowed_headers;
-use crate::http::uri::{bucket_and_key, is_sts, parameters};
+use crate::http::uri::{bucket_and_key, has_parameter, is_sts, parameters};
 use crate::server::operations;
 use crate::subresource::unconfigured;
 
 /// Query parameters that select a subresource instead of the object.
-const SUBRESOURCES: [&str; 7] = [
+const SUBRESOURCES: [&str; 6] = [
     "acl",
-    "attributes",
     "legal-hold",
     "retention",
     "tagging",
@@ -59,6 +58,7 @@ impl S3Route for CustomRoute {
         }
         let operation = match request.method == Method::HEAD {
             true => "HeadObject",
+            false if has_parameter(&request.uri, "attributes") => "GetObjectAttributes",
             false => "GetObject",
         };
         operations::check(operation, &request.uri)?;

@@ -4,7 +4,7 @@
 use http::request::Parts;
 use s3s::{S3ErrorCode, S3Result};
 
-use crate::body::upload;
+use crate::body::checksum::{self, PREFIX as CHECKSUM_PREFIX};
 use crate::error::error_with_message;
 use crate::http::uri::parameters;
 
@@ -21,8 +21,6 @@ const UNSUPPORTED: [(&str, &str); 7] = [
     ("x-amz-rename-source", "renaming an object"),
     ("x-amz-if-match-", "a condition on size or time"),
 ];
-/// The prefix of checksum header names.
-const CHECKSUM_PREFIX: &str = "x-amz-checksum-";
 
 /// Rejects unsupported headers. Also checks the query, where presigned URLs carry their headers.
 pub(crate) fn check(request: &Parts) -> S3Result<()> {
@@ -71,7 +69,7 @@ fn unsupported_feature(name: &str, value: &str) -> Option<String> {
 }
 
 fn checksum(algorithm: &str) -> Option<String> {
-    let known = algorithm.is_empty() || upload::is_algorithm(algorithm);
+    let known = algorithm.is_empty() || checksum::algorithm(algorithm).is_some();
     (!known).then(|| format!("the checksum {algorithm:?}"))
 }
 

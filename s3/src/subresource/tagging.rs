@@ -7,7 +7,7 @@ use crate::body::xml_digests;
 use crate::error::to_s3_error;
 use crate::gateway::{Gateway, HandlerResult};
 use crate::http::fields::reject_versions;
-use crate::object::attributes::tags_from_set;
+use crate::object::attributes::{MAX_TAGS, tags_from_set};
 use crate::object::names;
 use crate::object::read::Key;
 
@@ -24,7 +24,7 @@ impl Gateway {
             .objects_for_bucket(&request, &input.bucket, owner)
             .await?;
         let name = names::key(&objects, &self.volume, &input.bucket, &input.key).await?;
-        let tags = tags_from_set(&input.tagging.tag_set)?;
+        let tags = tags_from_set(&input.tagging.tag_set, MAX_TAGS)?;
         let objects = objects.for_s3_action("putobjecttagging");
         objects.set_tags(name, &tags).await.map_err(to_s3_error)?;
         Ok(S3Response::new(PutObjectTaggingOutput::default()))

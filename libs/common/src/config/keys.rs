@@ -335,7 +335,7 @@ pub const KEYS: &[KeySpec] = &[
     // S3.
     KeySpec::address("ozone.s3g.http-address", "127.0.0.1:9878", 9878, "Address of the S3 gateway."),
     KeySpec::address("ozone.s3g.webadmin.http-address", "127.0.0.1:19878", 19878, "Metrics and health of `ozone s3g`."),
-    KeySpec::new("ozone.s3g.domain.name", "", Kind::List, "Domains under which a host name is a bucket name.").unused(),
+    KeySpec::new("ozone.s3g.domain.name", "localhost", Kind::List, "Domains under which a host name is a bucket name."),
     KeySpec::new("ozone.s3.administrators", "", Kind::List, "Users allowed to manage the S3 secrets of others, except those of administrators."),
     KeySpec::new("ozone.s3g.default.bucket.layout", "OBJECT_STORE", Kind::Choice(&["FILE_SYSTEM_OPTIMIZED", "OBJECT_STORE"]), "Layout of buckets created through S3."),
     KeySpec::new("ozone.s3g.memory", "512MB", Kind::Size, "Total memory for request and response bodies: uploads, downloads and XML documents."),

@@ -10,7 +10,7 @@ use crate::access::privileged_attributes::Owner;
 use crate::access::rights::{Access, NeedVisitor, Right};
 use crate::error::Result;
 use crate::ops::key::commit::{put, with_content};
-use crate::ops::key::create::{check_path, new_inode};
+use crate::ops::key::create::{check_path, checksum_of, new_inode};
 use crate::ops::multipart;
 use crate::ops::operation::{
     ContentAccess, LeaseEffects, Operation, Prepare, RowBound, Space, Visitor, WriteOperation,
@@ -22,7 +22,7 @@ use crate::state::namespace::{self, StoredInode, key_path};
 use crate::state::redundancy::RequestedRedundancy;
 use crate::state::target::Target;
 use crate::state::{limits, snapshots};
-use crate::store::layout_version::LayoutVersion;
+use crate::store::layout_version::{Feature, LayoutVersion};
 use crate::store::rows::Rows;
 
 impl Operation for CopyKeyRequest {
@@ -148,8 +148,9 @@ pub(super) fn source(args: &KeyArgs, rows: &Apply<'_>) -> Result<(FileId, Stored
     Ok((FileId::of(&root, &found.row), found))
 }
 
-/// Sets the metadata and tags of the copy, from the source or from the request.
-fn attributes(request: &CopyKeyRequest, source: &InodeRow, row: &mut InodeRow) {
+/// Sets the checksum, metadata and tags of the copy, from the source or from the request.
+fn attributes(request: &CopyKeyRequest, source: &InodeRow, row: &mut InodeRow, apply: &Apply<'_>) {
+    row.checksum = checksum_of(&request.key_args, apply).or_else(|| etag::checksum(source));
     let digest = etag::metadata(source);
     let digest = digest.into_iter().filter(|pair| pair.key == etag::KEY);
     if request.replace_metadata() {
@@ -173,7 +174,7 @@ fn update_metadata(
     etag::check_conditions(&request.key_args, Some(&found.row))?;
     let mut row = found.row;
     let source = row.clone();
-    attributes(request, &source, &mut row);
+    attributes(request, &source, &mut row, apply);
     if row.tags != source.tags {
         new_objects::check_tagging(apply, &request.key_args)?;
     }
@@ -184,6 +185,9 @@ fn update_metadata(
             &new_objects::entries(&request.key_args.acls),
         )?;
         fencing::check_and_stamp(&mut row.attribute_stamp, None, apply.command)?;
+    }
+    if apply.command.layout.has(Feature::Checksums) && etag::parts(&source).is_none() {
+        row.uploaded = None;
     }
     etag::bind(&mut row);
     row.mtime_ns = apply.time_ns;
@@ -209,7 +213,7 @@ pub(super) fn new_key(
         new_objects::check_tagging(apply, args)?;
     }
     let mut new = new_inode(args, &bucket, apply)?;
-    attributes(request, source, &mut new);
+    attributes(request, source, &mut new, apply);
     new.uploaded = etag::parts(source);
     Ok((root, new))
 }

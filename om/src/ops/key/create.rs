@@ -1,6 +1,8 @@
 //! CreateKey: opens a key for writing. It is not visible until it is committed.
 
-use ozone_proto::namespace::{BucketRow, DirRef, InodeRow, OpenKeyRow, Replication};
+use ozone_proto::namespace::{
+    BucketRow, DirRef, InodeRow, ObjectChecksum, OpenKeyRow, Replication,
+};
 use ozone_proto::om::{CreateKeyRequest, CreateKeyResponse, KeyArgs, OzoneAclInfo, Status};
 use ozone_tables::OpenKey;
 
@@ -167,10 +169,18 @@ pub fn new_inode(args: &KeyArgs, bucket: &BucketRow, apply: &mut Apply<'_>) -> R
             .unwrap_or_else(|| apply.command.caller.user.clone()),
         metadata: args.metadata.clone(),
         tags: args.tags.clone(),
+        checksum: checksum_of(args, apply),
         // They take effect when the key is published.
         acls: new_objects::entries(&args.acls),
         ..Default::default()
     })
+}
+
+/// Returns the checksum of a request, if the layout stores checksums.
+pub(crate) fn checksum_of(args: &KeyArgs, apply: &Apply<'_>) -> Option<Box<ObjectChecksum>> {
+    args.checksum
+        .clone()
+        .filter(|_| apply.command.layout.has(Feature::Checksums))
 }
 
 /// Refuses a key whose path leads through a file, or ends at a directory.

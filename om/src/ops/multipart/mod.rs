@@ -23,7 +23,7 @@ use ozone_tables::{FileId, PartKey, UploadKey};
 use super::copy::page::{self, MAX_EXTENTS};
 use super::inode::commit::{check_session, store_extents};
 use super::key::commit::{put, with_content};
-use super::key::create::{check_path, new_inode};
+use super::key::create::{check_path, checksum_of, new_inode};
 use crate::error::{OmError, Result, refuse};
 use crate::state::apply::Apply;
 use crate::state::assignment;
@@ -39,7 +39,7 @@ use crate::tables;
 pub const MAX_PARTS: u32 = 10_000;
 /// Minimum size in bytes of every part except the last.
 pub const MIN_PART: u64 = 5 << 20;
-/// Maximum bytes of a part's ETag. The end of an upload reads the rows of all its parts.
+/// Maximum bytes of a part's ETag, and of its checksum. The end of an upload reads the rows of all its parts.
 const MAX_ETAG: usize = 128;
 /// The weight, in extents and inline KiB, up to which a copied part is no more fragmented than an uploaded one.
 const LIGHT_PART: u64 = 2;
@@ -197,8 +197,21 @@ fn put_part(
         let message = format!("an ETag of {} bytes: the limit is {MAX_ETAG}", etag.len());
         return Err(refuse::invalid(message));
     }
+    if args
+        .checksum
+        .as_ref()
+        .is_some_and(|it| it.digest.len() + it.part_digests.len() > MAX_ETAG)
+    {
+        return Err(refuse::invalid(format!(
+            "the limit of a part's checksum is {MAX_ETAG} bytes"
+        )));
+    }
     let inode = with_content(args, inode, (size, extents), &upload.root, apply)?;
-    let inode = InodeRow { nlink: 0, ..inode };
+    let inode = InodeRow {
+        nlink: 0,
+        checksum: checksum_of(args, apply),
+        ..inode
+    };
     apply.account(&upload.root, usage::of_part(&inode));
     let key = PartKey::new(&upload.row.upload_id, number);
     if let Some(old) = tables::MULTIPART_PARTS.get(apply, &key)? {
@@ -240,6 +253,7 @@ pub fn complete(
     let mut new = InodeRow {
         object_id: apply.next_id()?,
         btime_ns: apply.time_ns,
+        checksum: checksum_of(args, apply),
         uploaded: Some(UploadedParts {
             upload_id: upload.row.upload_id.clone(),
             runs: runs(&parts),

@@ -5,7 +5,7 @@
 //! digest gets an ETag derived from its object id and data version.
 
 use ozone_proto::hdds::KeyValue;
-use ozone_proto::namespace::{InodeRow, UploadedParts};
+use ozone_proto::namespace::{InodeRow, ObjectChecksum, UploadedParts};
 use ozone_proto::om::{KeyArgs, Status};
 
 use crate::error::{OmError, Result};
@@ -52,6 +52,11 @@ pub fn parts(row: &InodeRow) -> Option<UploadedParts> {
         upload_id: String::new(),
         ..uploaded
     })
+}
+
+/// Returns the S3 checksum, unless the content has changed since it was computed.
+pub fn checksum(row: &InodeRow) -> Option<Box<ObjectChecksum>> {
+    row.checksum.clone().filter(|_| is_bound(row))
 }
 
 /// Returns the generation that the key must have, which is the log index of its last change.

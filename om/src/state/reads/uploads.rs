@@ -1,6 +1,6 @@
 //! Paged listings of unfinished multipart uploads and their parts.
 
-use ozone_proto::namespace::{BucketRow, MultipartRow};
+use ozone_proto::namespace::{BucketRow, InodeRow, MultipartRow, ObjectChecksum};
 use ozone_proto::om::{
     KeyArgs, ListMultipartUploadsRequest, ListMultipartUploadsResponse, MultipartUploadInfo,
     MultipartUploadListPartsRequest, MultipartUploadListPartsResponse, PartInfo, Status,
@@ -19,6 +19,10 @@ fn page_size(requested: Option<u32>) -> usize {
     requested.map_or(MAX_PAGE, |requested| {
         (requested as usize).clamp(1, MAX_PAGE)
     })
+}
+
+fn checksum(inode: Option<&InodeRow>) -> Option<ObjectChecksum> {
+    inode?.checksum.as_deref().cloned()
 }
 
 /// ListMultiPartUploadParts.
@@ -47,6 +51,7 @@ pub fn parts(
             part_number: part.number,
             part_name: String::new(),
             modification_time: u64::try_from(part.modified_ms).unwrap_or_default(),
+            checksum: checksum(part.inode.as_ref()),
             size: part.inode.map_or(0, |inode| inode.size),
             e_tag: Some(part.etag),
         })
@@ -54,6 +59,7 @@ pub fn parts(
     Ok(MultipartUploadListPartsResponse {
         next_part_number_marker: parts.last().map(|part| part.part_number),
         is_truncated: Some(more),
+        checksum: checksum(upload.inode.as_ref()),
         owner: upload.inode.map(|inode| inode.owner),
         parts_list: parts,
     })

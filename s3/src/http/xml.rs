@@ -1,0 +1,55 @@
+//! XML in responses.
+
+use http::header::CONTENT_TYPE;
+use http::{HeaderValue, Response};
+use s3s::xml::{SerResult, Serializer};
+use s3s::{Body, S3Error, S3Response, S3Result};
+
+use crate::error::is_xml_char;
+
+pub(crate) const NAMESPACE: &str = "http://s3.amazonaws.com/doc/2006-03-01/";
+
+/// Returns a response with the root element that `write` produces.
+pub(crate) fn response(
+    write: impl FnOnce(&mut Serializer<&mut Vec<u8>>) -> SerResult,
+) -> S3Result<S3Response<Body>> {
+    let mut text = Vec::new();
+    let mut xml = Serializer::new(&mut text);
+    xml.decl()
+        .and_then(|()| write(&mut xml))
+        .map_err(S3Error::internal_error)?;
+    let mut response = S3Response::new(Body::from(text));
+    response
+        .headers
+        .insert(CONTENT_TYPE, HeaderValue::from_static("application/xml"));
+    Ok(response)
+}
+
+/// Writes control characters as references, as Amazon does. Parsers read a literal carriage return as a line feed.
+pub(crate) fn escape_controls(response: &mut Response<Body>) {
+    let headers = response.headers();
+    // Only the content of an object has ranges.
+    if headers.contains_key(http::header::ACCEPT_RANGES)
+        || headers
+            .get(CONTENT_TYPE)
+            .is_none_or(|it| it != "application/xml")
+    {
+        return;
+    }
+    let body = response.body().bytes().unwrap_or_default();
+    let is_control = |character: char| character == '\r' || !is_xml_char(character);
+    let Some(text) = str::from_utf8(&body)
+        .ok()
+        .filter(|text| text.contains(is_control))
+    else {
+        return;
+    };
+    let mut escaped = String::with_capacity(text.len());
+    for character in text.chars() {
+        match is_control(character) {
+            true => escaped += &format!("&#x{:x};", u32::from(character)),
+            false => escaped.push(character),
+        }
+    }
+    *response.body_mut() = Body::from(escaped);
+}
