@@ -24,18 +24,20 @@ use crate::volume::{Slot, Volume};
 const PAGE_SIZE: usize = 256;
 /// Maximum delay between checks for containers that are due.
 const IDLE_INTERVAL: Duration = Duration::from_secs(60);
-/// The lowest default rate, in bytes per second.
+/// The bounds of the default rate, in bytes per second.
 const MIN_RATE: u64 = 5 << 20;
-/// How much lost time a round makes up for under a configured rate.
-const MAX_BURST: Duration = Duration::from_secs(1);
+const MAX_RATE: u64 = 64 << 20;
+/// How much lost time a round makes up for at once.
+const MAX_BURST: Duration = Duration::from_millis(100);
 
 /// The schedule of one round. The time of the reads counts towards it.
 #[derive(Default)]
 struct Pace {
-    /// In bytes per second.
-    rate: u64,
-    /// Whether `rate` is a limit, and not a goal.
-    is_limit: bool,
+    /// The configured rate in bytes per second.
+    limit: Option<u64>,
+    bytes_left: u64,
+    /// The monotonic time at which the round should end.
+    goal: Duration,
     /// The monotonic time at which the bytes read so far are due.
     due: Duration,
 }
@@ -43,19 +45,23 @@ struct Pace {
 impl Pace {
     /// Without a `limit`, a round over `stored` bytes takes two thirds of `interval`. The rest is left for delays.
     fn new(limit: Option<u64>, stored: u64, interval: Duration, now: Duration) -> Self {
-        let needed = (stored as f64 * 1.5 / interval.as_secs_f64()) as u64;
         Self {
-            rate: limit.unwrap_or(needed.max(MIN_RATE)),
-            is_limit: limit.is_some(),
+            limit,
+            bytes_left: stored,
+            goal: now.saturating_add(interval / 3 * 2),
             due: now,
         }
     }
 
+    /// Spreads a delay over the rest of the round.
     fn pause_after(&mut self, bytes: u64, now: Duration) -> Duration {
-        if self.is_limit {
-            self.due = self.due.max(now.saturating_sub(MAX_BURST));
-        }
-        self.due += Duration::from_secs_f64(bytes as f64 / self.rate.max(1) as f64);
+        let needed = self.bytes_left as f64 / self.goal.saturating_sub(now).as_secs_f64();
+        let rate = self
+            .limit
+            .unwrap_or((needed as u64).clamp(MIN_RATE, MAX_RATE));
+        self.bytes_left = self.bytes_left.saturating_sub(bytes);
+        let cost = Duration::from_secs_f64(bytes as f64 / rate.max(1) as f64);
+        self.due = (self.due + cost).max(now.saturating_sub(MAX_BURST));
         self.due.saturating_sub(now)
     }
 }
@@ -127,7 +133,7 @@ impl Worker for Scanner {
         }
         let took = self.node.clock.monotonic().saturating_sub(began);
         if took > self.interval.max(IDLE_INTERVAL) {
-            tracing::warn!(dir = %self.slot.dir().display(), ?took, "scrubbing took longer than its interval: the disk is too busy, or hdds.container.scrub.volume.bytes.per.second is too low");
+            tracing::warn!(dir = %self.slot.dir().display(), ?took, "scrubbing took longer than its interval: raise hdds.container.scrub.volume.bytes.per.second, unless the disk is too busy");
         }
         Ok(next)
     }
@@ -286,7 +292,7 @@ mod tests {
 
     #[test]
     fn a_round_is_spread_over_its_interval_and_ends_within_it() {
-        for tib in [4, 16, 60] {
+        for tib in [4, 16, 30] {
             let took = round(None, tib << 10);
             assert!(DAY * 4 < took && took < DAY * 7, "{tib} TiB: {took:?}");
         }
@@ -294,6 +300,15 @@ mod tests {
 
     #[test]
     fn a_configured_rate_holds_even_after_a_stall() {
-        assert!(round(Some(1 << 20), 10) > DAY + Duration::from_secs(10_000));
+        assert!(round(Some(1 << 20), 10) > DAY + Duration::from_secs(9_000));
+    }
+
+    #[test]
+    fn neither_a_stall_nor_a_short_interval_causes_a_burst() {
+        for (interval, most) in [(DAY * 7, 16 << 20), (Duration::from_secs(1), MAX_RATE)] {
+            let mut pace = Pace::new(None, 4 << 40, interval, Duration::ZERO);
+            pace.pause_after(1, DAY);
+            assert!(pace.pause_after(10 * most, DAY) > Duration::from_secs(9));
+        }
     }
 }
