@@ -140,6 +140,7 @@ impl DatanodePeerService for PeerService {
             .get_part(request.container_id, request.unit)
             .map_err(|e| status(&e))?;
         if container.unit().is_some() {
+            self.node.repair_bandwidth.acquire(request.length).await;
             self.scan_cell(&container, request.local_id, request.offset)
                 .await
                 .map_err(|e| status(&e))?;
