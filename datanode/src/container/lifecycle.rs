@@ -65,7 +65,9 @@ impl Container {
             change.delete_all();
             volume.db().write(change, false)?;
         }
-        Ok(Self::assemble(volume, descriptor, Counters::default()))
+        let mut container = Self::assemble(volume, descriptor, Counters::default());
+        container.is_new = true;
+        Ok(container)
     }
 
     /// Builds the in-memory state for an existing container directory.
@@ -94,6 +96,8 @@ impl Container {
             file_check: Mutex::default(),
             shared_files: SharedFiles::default(),
             reconstruction_lock: tokio::sync::Mutex::default(),
+            is_new: false,
+            agreed_bcsid: std::sync::OnceLock::new(),
         }
     }
 
@@ -129,6 +133,18 @@ impl Container {
         written.map_err(|error| OpError::io("write", path, &error))?;
         *self.descriptor.lock() = next;
         Ok(())
+    }
+
+    /// Records in memory that an unclosed replica has lost no commit, and has only those that a quorum has logged.
+    pub(crate) fn note_agreed_commits(&self) {
+        if self.state() <= State::Closing {
+            self.agreed_bcsid.get_or_init(|| self.counters().bcsid);
+        }
+    }
+
+    /// Whether the commit `bcsid` precedes [`Self::note_agreed_commits`].
+    pub(crate) fn is_agreed(&self, bcsid: u64) -> bool {
+        self.agreed_bcsid.get().is_some_and(|last| bcsid <= *last)
     }
 
     /// Stops accepting writes. Staged data can still be committed.

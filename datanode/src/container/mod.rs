@@ -148,6 +148,10 @@ pub struct Container {
     /// Block files shared with clients on this host. Locked after `open`.
     shared_files: SharedFiles,
     reconstruction_lock: tokio::sync::Mutex<()>,
+    /// Whether it was created empty, and not found on a disk.
+    is_new: bool,
+    /// See [`Self::note_agreed_commits`].
+    agreed_bcsid: std::sync::OnceLock<u64>,
 }
 
 impl Container {

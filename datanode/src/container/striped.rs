@@ -42,9 +42,9 @@ impl Container {
         Err(OpError::new(Code::ContainerNotFound, text))
     }
 
-    /// Whether this is a unit with missing or damaged cells.
-    pub(crate) fn awaits_reconstruction(&self) -> bool {
-        self.unit().is_some() && !self.missing.lock().is_empty()
+    /// Whether this is a unit that lacks cells, or that was found on a disk, which may be an old copy.
+    pub(crate) fn may_need_reconstruction(&self) -> bool {
+        self.unit().is_some() && !(self.is_new && self.missing.lock().is_empty())
     }
 
     fn own_unit(&self) -> OpResult<Unit> {

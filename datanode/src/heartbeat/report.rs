@@ -169,7 +169,7 @@ pub(super) fn full_containers(node: &Arc<Node>, disks: &[StorageReport]) -> Vec<
     let all = node.containers.list();
     let full = all.iter().filter(|c| {
         c.state() == State::Open
-            && (c.is_full() || c.awaits_reconstruction() || must_leave(c.volume().storage_id()))
+            && (c.is_full() || c.may_need_reconstruction() || must_leave(c.volume().storage_id()))
     });
     full.map(|container| container.id()).collect()
 }

@@ -28,6 +28,17 @@ pub(crate) async fn leave(node: &Arc<Node>, id: &str) -> OpResult<()> {
     if open.as_ref().is_some_and(|it| it.members.len() == 1) {
         check_no_disk_away(node, id).await?;
     }
+    if open
+        .as_ref()
+        .is_some_and(|it| it.machine.is_replayed_here() && it.fault().is_none())
+        && pipelines.host.group(uuid).is_some()
+    {
+        let containers = node.containers.list();
+        containers
+            .iter()
+            .filter(|it| it.pipeline_id() == id)
+            .for_each(|it| it.note_agreed_commits());
+    }
     let unapplied = match &open {
         Some(pipeline) if pipeline.machine.is_replayed() => apply_rest(node, pipeline).await?,
         Some(pipeline) => {

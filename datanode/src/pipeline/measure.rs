@@ -22,7 +22,7 @@ pub(crate) async fn measure_block(
     let (id, local) = (request.block_id.container_id, request.block_id.local_id);
     let name = match node.containers.find(id) {
         Some(container) => match container.state() {
-            State::Closed => return stored(&container, local).await,
+            State::Closed | State::QuasiClosed => return stored(&container, local).await,
             State::Open | State::Closing => container.pipeline_id(),
             _ => return Ok(None),
         },
@@ -74,11 +74,18 @@ async fn has_flag(node: &Node, id: i64, local: i64, flag: i64) -> OpResult<bool>
 
 async fn stored(container: &Arc<Container>, local: i64) -> OpResult<Option<(u64, u64)>> {
     on_container(container, Lane::Read, move |container| {
-        let found = container
-            .block(local)?
-            .map_or((0, 0), |row| (row.size, row.bcsid));
+        let was_quasi_closed = container.state() == State::QuasiClosed;
+        let row = container.block(local)?;
         container.check_readable()?;
-        Ok((container.state() != State::QuasiClosed).then_some(found))
+        // No commit of a staged block is acknowledged without this member, which has left the pipeline.
+        let is_known = if was_quasi_closed {
+            row.is_some_and(|row| {
+                row.flags & BlockRow::STAGED != 0 && container.is_agreed(row.bcsid)
+            })
+        } else {
+            container.state() != State::QuasiClosed
+        };
+        Ok(is_known.then(|| row.map_or((0, 0), |row| (row.size, row.bcsid))))
     })
     .await
 }

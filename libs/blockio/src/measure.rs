@@ -19,7 +19,7 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Returns a length that includes every acknowledged commit, and its sequence id. With `finalize`, no further commit is
 /// acknowledged. The token must allow copies. Fails while the block has neither a leader nor a closed replica,
-/// except that any member measures a staged block without `finalize`.
+/// except that any member measures a staged block without `finalize`, or after it has left the pipeline.
 pub async fn measure_block(
     datanodes: &Arc<Datanodes>,
     location: &BlockLocation,
