@@ -54,7 +54,7 @@ impl ReplicationView<'_> {
         urgent
             .filter(|task| !has_failed(*task, load))
             .or_else(|| self.delete_surplus_unit())
-            .or_else(|| self.delete_unusable_unit())
+            .or_else(|| self.delete_unusable_unit(urgent.is_none()))
             .or(urgent)
     }
 
@@ -158,14 +158,16 @@ impl ReplicationView<'_> {
         Some(ReplicationTask::Delete { node: worst.node })
     }
 
-    /// Frees a target by deleting a unit that cannot be completed in place, while the others hold all data.
-    fn delete_unusable_unit(&self) -> Option<ReplicationTask> {
+    /// Frees a target by deleting a unit that cannot be completed in place, while the others have one to spare. Without a
+    /// spare, only a unit that no reconstruction can read is deleted, and only as the last resort.
+    fn delete_unusable_unit(&self, is_last_resort: bool) -> Option<ReplicationTask> {
         let good = self.lasting().filter(|it| self.usable(it.node));
-        if self.distinct(good) < self.container.replication.min_readable() {
-            return None;
-        }
+        let spare = self
+            .distinct(good)
+            .checked_sub(self.container.replication.min_readable())?;
         let unusable = self.sources().find(|it| {
             is_damaged(it)
+                && (spare > 0 || (is_last_resort && !has_rows(it)))
                 && (!has_rows(it) || it.unit.is_none() || self.is_condemned(it.node))
                 && self.writable(it.node)
                 && self.remaining(it.node) > self.unit_size()

@@ -153,3 +153,12 @@ fn a_datanode_that_is_down_for_maintenance_counts_only_for_its_own_unit() {
         assert_eq!(case.task(&[]), task);
     }
 }
+
+#[test]
+fn without_a_spare_a_failed_reconstruction_deletes_no_unit() {
+    let mut case = Case::new(&[1, 2, 3, 4, 5, 0]);
+    case.damage(1, 0);
+    assert_eq!(case.task(&[6]), Some(delete(1)));
+    case.damage(2, 0);
+    assert_eq!(case.task(&[6]), reconstruct(6, 1));
+}
