@@ -243,6 +243,10 @@ impl Scm {
                 self.reports.left(pipeline, id);
                 true
             }
+            Some(CommandKey::CreateUnit(container)) if !status.success => {
+                self.unit_creation_failed(container, id);
+                true
+            }
             Some(key @ CommandKey::ClosePipeline(_)) => {
                 // A member that has just started refuses until it has replayed its log.
                 self.nodes

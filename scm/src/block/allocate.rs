@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use ozone_common::ids::{BlockId, ContainerId, LocalId, PipelineId};
+use ozone_common::ids::{BlockId, ContainerId, DatanodeId, LocalId, PipelineId};
 use ozone_model::Redundancy;
 use ozone_proto::space::Room;
 
@@ -70,6 +70,8 @@ pub(crate) struct Allocator {
     turn: AtomicUsize,
     /// Serializes the creation of pipelines on demand.
     pub(super) pipeline_creation: Arc<tokio::sync::Mutex<()>>,
+    /// The monotonic time at which each datanode has last failed to create a unit.
+    pub(super) unit_failures: Mutex<HashMap<DatanodeId, Duration>>,
     /// Serializes container creation per pipeline.
     creation_locks: Mutex<HashMap<PipelineId, Weak<tokio::sync::Mutex<()>>>>,
     /// The time of the last allocation in each open container, in ms since the epoch.

@@ -4,6 +4,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use ozone_common::ids::{ContainerId, DatanodeId, PipelineId};
 use ozone_model::Redundancy;
@@ -20,6 +21,8 @@ use crate::scm::Scm;
 
 /// With this many pipelines of one redundancy for each datanode, a new one replaces the oldest.
 const MAX_PIPELINES_PER_NODE: usize = 2;
+/// How long new striped pipelines avoid a datanode that has failed to create a unit.
+const FAILURE_PAUSE: Duration = Duration::from_secs(30);
 
 impl Scm {
     /// Returns at least one open pipeline whose members can all be written. Fails at once if too few datanodes can.
@@ -66,6 +69,26 @@ impl Scm {
         let model = self.store.model();
         let id = model.open_containers(pipeline.id).next()?;
         model.container(id)
+    }
+
+    /// Gives up a new striped container at once, so that the waiting writers get one without `node`.
+    pub(crate) fn unit_creation_failed(&self, container: ContainerId, node: DatanodeId) {
+        self.allocator
+            .unit_failures
+            .lock()
+            .insert(node, self.clock.monotonic());
+        self.work_queue.request_close(container);
+    }
+
+    /// Returns the available datanodes that can join a new pipeline.
+    fn candidates(&self, request: &BlockRequest) -> Vec<DatanodeId> {
+        let mut nodes = self.available_nodes(request);
+        if request.replication.scheme().is_some() {
+            let (now, mut failures) = (self.clock.monotonic(), self.allocator.unit_failures.lock());
+            failures.retain(|_, at| now < *at + FAILURE_PAUSE);
+            nodes.retain(|id| !failures.contains_key(id));
+        }
+        nodes
     }
 
     fn alive_pipelines(&self, replication: Redundancy) -> Vec<Arc<Pipeline>> {
@@ -126,7 +149,7 @@ impl Scm {
         let Ok(guard) = self.allocator.pipeline_creation.clone().try_lock_owned() else {
             return;
         };
-        let nodes = self.available_nodes(request).len();
+        let nodes = self.candidates(request).len();
         let disks = nodes * self.nodes.fewest_disks(&open.members).max(1);
         if self.alive_pipelines(open.replication).len()
             >= disks.div_ceil(open.members.len()).min(nodes)
@@ -158,7 +181,7 @@ impl Scm {
         for member in alive.iter().flat_map(|it| &it.members) {
             *load.entry(*member).or_default() += 1;
         }
-        let mut available = self.available_nodes(request);
+        let mut available = self.candidates(request);
         available.sort_by_cached_key(|id| {
             (
                 self.nodes.room(*id) != Room::Ample,
@@ -202,10 +225,11 @@ impl Scm {
     async fn await_opening(&self, id: PipelineId) {
         let mut passes = self.work_queue.watch();
         let is_opening = || {
-            let model = self.store.model();
-            model
-                .pipeline(id)
-                .is_some_and(|it| it.state == PipelineState::PipelineAllocated)
+            let found = self.store.model().pipeline(id).cloned();
+            found.is_some_and(|it| {
+                it.state == PipelineState::PipelineAllocated
+                    && (!it.is_striped() || self.striped_container(&it).is_some())
+            })
         };
         while is_opening() && passes.changed().await.is_ok() {}
     }
@@ -218,7 +242,7 @@ impl Scm {
     ) -> Vec<DatanodeId> {
         self.wait_for_pass().await;
         let failed = self.request_heartbeats(&pipeline.members).await;
-        let mut others = self.available_nodes(request);
+        let mut others = self.candidates(request);
         others.retain(|id| !failed.contains(id));
         if failed.is_empty() || others.len() < pipeline.members.len() {
             return std::future::pending().await;
