@@ -42,6 +42,8 @@ pub(crate) struct ContainerView<'a> {
     pub(crate) pipeline: PipelineStatus,
     /// The pipeline's members, or `None` if the pipeline has been removed.
     pub(crate) members: Option<&'a [DatanodeId]>,
+    /// The members that are dead and decommissioned, if the container is quasi-closed.
+    pub(crate) retired: &'a [DatanodeId],
     /// Maximum container size in bytes.
     pub(crate) size_limit: u64,
     /// Whether a datanode or an operator has requested the close.
@@ -184,6 +186,16 @@ impl ContainerView<'_> {
         member_lost || (failed && self.close_open().is_empty())
     }
 
+    /// Whether the operator has given up every member that could have a later commit, and none is known to be lost.
+    fn lacks_only_retired_members(&self) -> bool {
+        let quasi = || self.in_state(ReplicaState::ReplicaQuasiClosed);
+        let is_settled =
+            |id: &DatanodeId| self.retired.contains(id) || quasi().any(|it| it.node == *id);
+        !self.retired.is_empty()
+            && self.container.members.iter().all(is_settled)
+            && quasi().any(|it| it.sequence_id >= self.container.sequence_id)
+    }
+
     fn decide_quasi_closed(&self) -> Vec<Action> {
         if self.has(ReplicaState::ReplicaClosed) {
             let closed = self.in_state(ReplicaState::ReplicaClosed);
@@ -197,7 +209,7 @@ impl ContainerView<'_> {
         // Copies do not count toward the quorum: they only repeat their source.
         let wrote = |replica: &&Replica| !self.container.copies.contains(&replica.node);
         let quasi = self.in_state(ReplicaState::ReplicaQuasiClosed);
-        if quasi.filter(wrote).count() < needed {
+        if quasi.filter(wrote).count() < needed && !self.lacks_only_retired_members() {
             return self.close_open();
         }
         let quasi = || self.in_state(ReplicaState::ReplicaQuasiClosed);

@@ -29,6 +29,20 @@ impl ContainerView<'_> {
                 Some(vec![Self::to(Deleting, [].iter())])
             }
             Closed => Some(closes),
+            // The units of an abandoned container go with their last blocks. An earlier command would only fail.
+            Deleting
+                if closes.is_empty() && !self.container.emptied && !self.replicas.is_empty() =>
+            {
+                let empty = self.replicas.iter().filter(|it| it.empty);
+                Some(
+                    empty
+                        .map(|it| Action::Delete {
+                            node: it.node,
+                            force: false,
+                        })
+                        .collect(),
+                )
+            }
             _ => (!closes.is_empty()).then_some(closes),
         }
     }

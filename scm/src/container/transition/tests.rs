@@ -73,6 +73,7 @@ fn decide_three(
         pipeline,
         members: Some(&[node_id(1), node_id(2), node_id(3)]),
         lost: &[],
+        retired: &[],
         size_limit: LIMIT,
         close_requested: false,
     })
@@ -136,6 +137,7 @@ fn container_closes_when_full_unhealthy_requested_or_without_pipeline() {
         pipeline: OPEN,
         members: Some(&[node_id(1)]),
         lost: &[],
+        retired: &[],
         size_limit: LIMIT,
         close_requested: true,
     });
@@ -215,6 +217,7 @@ fn copies_do_not_count_toward_the_quorum() {
             pipeline: LOST,
             members: None,
             lost: &[],
+            retired: &[],
             size_limit: LIMIT,
             close_requested: false,
         })
@@ -292,6 +295,7 @@ fn container_is_empty_only_after_all_members_report() {
             pipeline: LOST,
             members,
             lost: &[],
+            retired: &[],
             size_limit: LIMIT,
             close_requested: false,
         });
@@ -329,6 +333,7 @@ fn a_container_that_loses_its_last_replica_closes_and_is_not_taken_for_unwritten
             lost,
             pipeline,
             members: None,
+            retired: &[],
             size_limit: LIMIT,
             close_requested: false,
         })
@@ -359,6 +364,7 @@ fn a_container_that_had_blocks_is_deleted_only_if_deletions_have_emptied_it() {
             pipeline: LEFT,
             members: None,
             lost: &[],
+            retired: &[],
             size_limit: LIMIT,
             close_requested: false,
         })
@@ -388,4 +394,29 @@ fn a_container_that_had_blocks_is_deleted_only_if_deletions_have_emptied_it() {
             }]
         );
     }
+}
+
+#[test]
+fn a_single_survivor_closes_once_the_other_members_are_decommissioned() {
+    let container = &Container {
+        members: (1..=3).map(node_id).collect(),
+        sequence_id: 5,
+        ..container(LifeCycleState::QuasiClosed, Redundancy::THREE)
+    };
+    let decide = |sequence_id, retired: &[DatanodeId]| {
+        decide(&ContainerView {
+            container,
+            replicas: &[replica(1, Quasi, sequence_id)],
+            pipeline: LOST,
+            members: None,
+            lost: &[],
+            retired,
+            size_limit: LIMIT,
+            close_requested: false,
+        })
+    };
+    let others = [node_id(2), node_id(3)];
+    assert_eq!(decide(5, &others), [close(1, true)]);
+    assert_eq!(decide(5, &others[..1]), []);
+    assert_eq!(decide(4, &others), [], "it lacks a known commit");
 }
