@@ -18,6 +18,7 @@ use ozone_proto::space::Space;
 use tokio_util::sync::CancellationToken;
 
 use crate::error::ScmError;
+use crate::node::NodeView;
 use crate::ops::{Command, SetBalancer};
 use crate::replication::{self, Move, ReplicationView, is_movable};
 use crate::scm::Scm;
@@ -45,53 +46,68 @@ impl Plan {
     }
 }
 
+/// The containers as the datanodes report them.
+struct Reported {
+    scm: Arc<Scm>,
+    nodes: Vec<NodeView>,
+}
+
+impl Reported {
+    fn inspect<T>(
+        &self,
+        id: ContainerId,
+        look: impl FnOnce(&ReplicationView<'_>) -> T,
+    ) -> Option<T> {
+        let container = self.scm.store.model().container(id)?;
+        Some(look(&ReplicationView {
+            container: &container,
+            replicas: &self.scm.replicas.of(&container),
+            nodes: &self.nodes,
+        }))
+    }
+}
+
+impl plan::Containers for Reported {
+    fn movable(&self, node: DatanodeId) -> Vec<(ContainerId, u64)> {
+        let size = |view: &ReplicationView<'_>| {
+            let own = view.replicas.iter().find(|it| it.node == node)?;
+            is_movable(view).then_some((view.container.id, own.used_bytes))
+        };
+        let held = self.scm.replicas.containers_of(node).into_iter();
+        held.filter_map(|id| self.inspect(id, size)?).collect()
+    }
+
+    fn allows_move(&self, id: ContainerId, source: DatanodeId, target: DatanodeId) -> bool {
+        let allows = self.inspect(id, |view| {
+            view.replicas.iter().all(|it| it.node != target)
+                && view
+                    .placement()
+                    .allows_move(&view.safe_holders(), source, target)
+        });
+        allows == Some(true)
+    }
+}
+
 impl Scm {
     pub(crate) async fn plan_moves(
         self: &Arc<Self>,
         config: &BalancerConfig,
     ) -> Result<Plan, ScmError> {
-        let views = self.node_views();
-        let mut nodes = self.balanced_nodes(config);
-        self.for_each_container(|container| {
-            let replicas = &self.replicas.of(container);
-            let movable = is_movable(&ReplicationView {
-                container,
-                replicas,
-                nodes: &views,
-            });
-            for replica in replicas {
-                if let Some(node) = nodes.get_mut(&replica.node) {
-                    node.used = node.used.saturating_add(replica.used_bytes);
-                    node.containers
-                        .extend(movable.then_some((container.id, replica.used_bytes)));
-                }
-            }
-        })
-        .await;
-        let (nodes, config): (Vec<_>, _) = (nodes.into_values().collect(), config.clone());
-        let scm = self.clone();
-        let allows = move |id: ContainerId, source: DatanodeId, target: DatanodeId| {
-            let container = scm.store.model().container(id);
-            container.is_some_and(|container| {
-                let view = ReplicationView {
-                    container: &container,
-                    replicas: &scm.replicas.of(&container),
-                    nodes: &views,
-                };
-                view.placement()
-                    .allows_move(&view.safe_holders(), source, target)
-            })
+        let (nodes, config) = (self.balanced_nodes(config), config.clone());
+        let reported = Reported {
+            scm: self.clone(),
+            nodes: self.node_views(),
         };
         let planning = blocking(move || Plan {
             is_balanced: plan::is_balanced(&nodes, config.threshold),
-            moves: plan::plan(nodes, &config, &allows),
+            moves: plan::plan(nodes, &config, &reported),
         });
         planning.await.map_err(|_| ScmError::ShuttingDown)
     }
 
-    /// Returns the datanodes that take part, still empty. Their usage comes from replicas, whose reports are newer
+    /// Returns the datanodes that take part. Their usage comes from replicas, whose reports are newer
     /// than those of disks.
-    fn balanced_nodes(&self, config: &BalancerConfig) -> BTreeMap<DatanodeId, plan::Node> {
+    fn balanced_nodes(&self, config: &BalancerConfig) -> Vec<plan::Node> {
         let writable = self.writable_nodes();
         let takes_part = |id: &DatanodeId| {
             let name = id.to_string();
@@ -106,16 +122,14 @@ impl Scm {
             .filter(|(id, _)| takes_part(id));
         let nodes = all.map(|(id, status)| {
             let capacity = Space::of(status.storage.iter()).attainable();
-            (
+            plan::Node {
                 id,
-                plan::Node {
-                    id,
-                    capacity,
-                    ..plan::Node::default()
-                },
-            )
+                capacity,
+                used: self.replicas.bytes_on(id),
+                moved: 0,
+            }
         });
-        nodes.filter(|(_, node)| node.capacity > 0).collect()
+        nodes.filter(|node| node.capacity > 0).collect()
     }
 
     /// Returns the moves of the current iteration, each with whether it is done.

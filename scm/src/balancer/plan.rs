@@ -12,15 +12,13 @@ use ozone_proto::scm::BalancerConfig;
 use crate::replication::Move;
 
 /// A datanode that takes part.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone)]
 pub(super) struct Node {
     pub(super) id: DatanodeId,
     /// Bytes of block data.
     pub(super) used: u64,
     /// Bytes of block data that would fill it. Not 0.
     pub(super) capacity: u64,
-    /// Its movable containers, with their sizes in bytes.
-    pub(super) containers: BTreeMap<ContainerId, u64>,
     /// Bytes that enter or leave it in this iteration.
     pub(super) moved: u64,
 }
@@ -44,11 +42,17 @@ pub(super) fn is_balanced(nodes: &[Node], threshold: f64) -> bool {
         .all(|node| (node.percent_with(0) - average).abs() <= threshold)
 }
 
-/// Whether the racks allow the move of a container from a source to a target.
-type RackRule<'a> = &'a dyn Fn(ContainerId, DatanodeId, DatanodeId) -> bool;
+/// What a plan needs to know of containers. It asks only for those of the datanodes that it relieves.
+pub(super) trait Containers {
+    /// Returns the movable containers of a datanode, with their sizes in bytes.
+    fn movable(&self, node: DatanodeId) -> Vec<(ContainerId, u64)>;
+
+    /// Whether `target` lacks the container, and the racks allow the move.
+    fn allows_move(&self, id: ContainerId, source: DatanodeId, target: DatanodeId) -> bool;
+}
 
 struct Planner<'a> {
-    allows: RackRule<'a>,
+    containers: &'a dyn Containers,
     config: &'a BalancerConfig,
     average: f64,
     max_nodes: usize,
@@ -82,7 +86,13 @@ impl Planner<'_> {
 
     /// Moves the largest containers of `source` first, each to the least utilized target.
     fn relieve(&mut self, source: &mut Node, targets: &mut [Node]) {
-        let mut containers: Vec<_> = source.containers.clone().into_iter().collect();
+        if !targets
+            .iter()
+            .any(|target| self.may_pair(source, target) && self.fits(1, source, target))
+        {
+            return;
+        }
+        let mut containers = self.containers.movable(source.id);
         containers.sort_by_key(|(_, bytes)| Reverse(*bytes));
         for (id, bytes) in containers {
             let mut paired = targets
@@ -94,9 +104,8 @@ impl Planner<'_> {
             }
             let target = paired
                 .filter(|target| {
-                    !target.containers.contains_key(&id)
-                        && self.fits(bytes, source, target)
-                        && (self.allows)(id, source.id, target.id)
+                    self.fits(bytes, source, target)
+                        && self.containers.allows_move(id, source.id, target.id)
                 })
                 .min_by(|a, b| a.percent_with(0).total_cmp(&b.percent_with(0)));
             let Some(target) = target.filter(|_| bytes > 0 && !self.moves.contains_key(&id)) else {
@@ -123,11 +132,11 @@ impl Planner<'_> {
 pub(super) fn plan(
     mut nodes: Vec<Node>,
     config: &BalancerConfig,
-    allows: RackRule<'_>,
+    containers: &dyn Containers,
 ) -> BTreeMap<ContainerId, Move> {
     let average = average(&nodes);
     let mut planner = Planner {
-        allows,
+        containers,
         config,
         average,
         max_nodes: (nodes.len() * config.max_datanodes_percent as usize / 100).max(2),
@@ -146,6 +155,8 @@ pub(super) fn plan(
 
 #[cfg(test)]
 mod tests {
+    use std::cell::Cell;
+
     use super::*;
     use crate::ops::testing::node_id;
 
@@ -160,25 +171,54 @@ mod tests {
         }
     }
 
-    /// Three datanodes with the same containers of these sizes, and two empty ones, one of them larger.
-    fn cluster(sizes: &[u64]) -> Vec<Node> {
-        let node = |n| {
-            let sizes = if n <= 3 { sizes } else { &[] };
-            Node {
-                id: node_id(n),
-                used: sizes.iter().sum(),
-                capacity: if n == 5 { 2000 } else { 1000 },
-                containers: (1..).map(ContainerId).zip(sizes.iter().copied()).collect(),
+    #[derive(Default)]
+    struct Cluster {
+        held: BTreeMap<DatanodeId, BTreeMap<ContainerId, u64>>,
+        /// The racks allow no move to this datanode.
+        barred: Option<DatanodeId>,
+        listings: Cell<usize>,
+    }
+
+    impl Containers for Cluster {
+        fn movable(&self, node: DatanodeId) -> Vec<(ContainerId, u64)> {
+            self.listings.set(self.listings.get() + 1);
+            self.held[&node].clone().into_iter().collect()
+        }
+
+        fn allows_move(&self, id: ContainerId, _: DatanodeId, target: DatanodeId) -> bool {
+            !self.held[&target].contains_key(&id) && self.barred != Some(target)
+        }
+    }
+
+    impl Cluster {
+        fn nodes(&self) -> Vec<Node> {
+            let nodes = self.held.iter().map(|(&id, held)| Node {
+                id,
+                used: held.values().sum(),
+                capacity: if id == node_id(5) { 2000 } else { 1000 },
                 moved: 0,
-            }
-        };
-        (1..=5).map(node).collect()
+            });
+            nodes.collect()
+        }
+    }
+
+    /// Three datanodes with the same containers of these sizes, and two empty ones, one of them larger.
+    fn cluster(sizes: &[u64]) -> Cluster {
+        let mut cluster = Cluster::default();
+        for n in 1..=5 {
+            let sizes = if n <= 3 { sizes } else { &[] };
+            cluster.held.insert(
+                node_id(n),
+                (1..).map(ContainerId).zip(sizes.iter().copied()).collect(),
+            );
+        }
+        cluster
     }
 
     /// Runs iterations until one has no moves, and checks the limits of each.
-    fn run(nodes: &mut [Node], config: &BalancerConfig) {
+    fn run(cluster: &mut Cluster, config: &BalancerConfig) {
         for _ in 0..100 {
-            let moves = plan(nodes.to_vec(), config, &|_, _, _| true);
+            let moves = plan(cluster.nodes(), config, &*cluster);
             if moves.is_empty() {
                 return;
             }
@@ -190,15 +230,13 @@ mod tests {
                     .sum::<u64>()
             };
             assert!(sum(&|_| true) <= config.max_bytes);
-            for node in &mut *nodes {
-                assert!(sum(&|it| it.source == node.id) <= config.max_bytes_leaving);
-                assert!(sum(&|it| it.target == node.id) <= config.max_bytes_entering);
-                node.containers
-                    .retain(|id, _| moves.get(id).is_none_or(|it| it.source != node.id));
-                for (id, planned) in moves.iter().filter(|(_, it)| it.target == node.id) {
-                    assert_eq!(node.containers.insert(*id, planned.bytes), None);
+            for (&node, held) in &mut cluster.held {
+                assert!(sum(&|it| it.source == node) <= config.max_bytes_leaving);
+                assert!(sum(&|it| it.target == node) <= config.max_bytes_entering);
+                held.retain(|id, _| moves.get(id).is_none_or(|it| it.source != node));
+                for (id, planned) in moves.iter().filter(|(_, it)| it.target == node) {
+                    assert_eq!(held.insert(*id, planned.bytes), None);
                 }
-                node.used = node.containers.values().sum();
             }
         }
         panic!("the run does not end");
@@ -206,29 +244,29 @@ mod tests {
 
     #[test]
     fn iterations_keep_their_limits_and_end_balanced() {
-        let mut nodes = cluster(&[20; 40]);
-        run(&mut nodes, &config());
-        assert!(is_balanced(&nodes, 5.0), "{nodes:?}");
+        let mut cluster = cluster(&[20; 40]);
+        run(&mut cluster, &config());
+        assert!(is_balanced(&cluster.nodes(), 5.0), "{:?}", cluster.nodes());
     }
 
     #[test]
     fn a_run_ends_although_no_placement_is_balanced() {
-        let (mut nodes, threshold) = (cluster(&[60, 59, 3]), 0.0);
+        let (mut cluster, threshold) = (cluster(&[60, 59, 3]), 0.0);
         run(
-            &mut nodes,
+            &mut cluster,
             &BalancerConfig {
                 threshold,
                 ..config()
             },
         );
-        assert!(!is_balanced(&nodes, threshold));
+        assert!(!is_balanced(&cluster.nodes(), threshold));
     }
 
     #[test]
     fn only_moves_that_the_racks_allow_are_planned() {
-        let moves = plan(cluster(&[20; 40]), &config(), &|_, _, target| {
-            target == node_id(4)
-        });
+        let mut cluster = cluster(&[20; 40]);
+        cluster.barred = Some(node_id(5));
+        let moves = plan(cluster.nodes(), &config(), &cluster);
         let targets: BTreeSet<_> = moves.values().map(|it| it.target).collect();
         assert_eq!(targets, BTreeSet::from([node_id(4)]));
     }
@@ -239,7 +277,9 @@ mod tests {
             max_datanodes_percent: 1,
             ..config()
         };
-        let moves = plan(cluster(&[20; 40]), &config, &|_, _, _| true);
+        let cluster = cluster(&[20; 40]);
+        let moves = plan(cluster.nodes(), &config, &cluster);
+        assert_eq!(cluster.listings.get(), 1, "only the source is listed");
         let pairs: BTreeSet<_> = moves.values().map(|it| (it.source, it.target)).collect();
         assert_eq!(pairs.len(), 1);
     }

@@ -1,6 +1,7 @@
 //! Replica locations: soft state from container reports.
 
 use std::collections::{BTreeSet, HashMap};
+use std::num::Wrapping;
 
 use ozone_common::ids::{ContainerId, DatanodeId, PipelineId};
 use ozone_model::{Scheme, UnitIndex};
@@ -79,6 +80,8 @@ struct Maps {
     by_container: ReplicaTable,
     /// In id order.
     by_node: HashMap<DatanodeId, Vec<ContainerId>>,
+    /// The sum of `used_bytes`. It wraps, so that an absurd report leaves no trace.
+    bytes_by_node: HashMap<DatanodeId, Wrapping<u64>>,
 }
 
 #[derive(Debug, Default)]
@@ -189,6 +192,15 @@ impl Replicas {
             .collect()
     }
 
+    /// Returns the bytes of block data in all replicas on a datanode.
+    pub(crate) fn bytes_on(&self, node: DatanodeId) -> u64 {
+        self.maps
+            .read()
+            .bytes_by_node
+            .get(&node)
+            .map_or(0, |sum| sum.0)
+    }
+
     /// Returns the number of replicas on a datanode.
     pub(crate) fn count_of(&self, node: DatanodeId) -> usize {
         let maps = self.maps.read();
@@ -208,13 +220,17 @@ impl Maps {
         let mut replicas = self.by_container.get(id);
         match replicas.iter_mut().find(|old| old.node == replica.node) {
             Some(old) if *old == replica => return false,
-            Some(old) => *old = replica,
+            Some(old) => {
+                *self.bytes_by_node.entry(replica.node).or_default() -= old.used_bytes;
+                *old = replica;
+            }
             None => {
                 replicas.push(replica);
                 let held = self.by_node.entry(replica.node).or_default();
                 held.insert(held.partition_point(|other| *other < id), id);
             }
         }
+        *self.bytes_by_node.entry(replica.node).or_default() += replica.used_bytes;
         self.by_container.set(id, &replicas);
         true
     }
@@ -222,6 +238,7 @@ impl Maps {
     fn take(&mut self, id: ContainerId, node: DatanodeId) -> Option<Replica> {
         let mut replicas = self.by_container.get(id);
         let replica = replicas.remove(replicas.iter().position(|it| it.node == node)?);
+        *self.bytes_by_node.entry(node).or_default() -= replica.used_bytes;
         self.by_container.set(id, &replicas);
         if let Some(held) = self.by_node.get_mut(&node)
             && let Ok(position) = held.binary_search(&id)
@@ -431,5 +448,29 @@ mod tests {
             replicas.apply_report(node_id(1), &report, true),
             [ContainerId(3)]
         );
+    }
+
+    #[test]
+    fn the_bytes_of_a_datanode_follow_its_reports() {
+        let (replicas, node) = (Replicas::default(), node_id(1));
+        let report = |id, bytes, complete| {
+            replicas.apply_report(
+                node,
+                &[entry(id, ReplicaState::ReplicaClosed, bytes)],
+                complete,
+            );
+            replicas.bytes_on(node)
+        };
+        assert_eq!(
+            [
+                report(1, 5, false),
+                report(2, 7, false),
+                report(1, 3, false),
+                report(2, 7, true)
+            ],
+            [5, 12, 10, 7]
+        );
+        replicas.drop_node(node);
+        assert_eq!(replicas.bytes_on(node), 0);
     }
 }
