@@ -41,8 +41,9 @@ impl Rebuild {
         let layout = Layout::new(&options.config, &members)?;
         check_stopped(&layout)?;
         let log = layout.ratis.join(group_of(&cluster_id)?.to_string());
+        let checkpoints = layout.checkpoints(options.disk.as_ref())?;
         // `VERSION` goes first and returns last, so that SCM cannot start after an interrupted run.
-        let mut replaced = vec![layout.version, layout.db, layout.checkpoints, log];
+        let mut replaced = vec![layout.version, layout.db, checkpoints, log];
         replaced.retain(|dir| dir.exists());
         let mut keeps_authority = false;
         for (dir, cluster) in Authority::clusters(&layout.authority)? {

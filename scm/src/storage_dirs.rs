@@ -9,13 +9,15 @@
 //! ```
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::io;
+use std::path::{Path, PathBuf};
 
 use ozone_common::clock::Clock;
 use ozone_common::config::Config;
-use ozone_common::disk::Disk;
+use ozone_common::disk::{Disk, replace_file};
 use ozone_common::rng::Rng;
 use ozone_common::version_file::{NodeType, VersionFile};
+use ozone_raft::{CORRUPT_MARK, DIVERGED_MARK};
 use uuid::Uuid;
 
 use crate::error::StartError;
@@ -81,6 +83,10 @@ const DIRS: [&str; 3] = [
     "hdds.scm.ca.location",
 ];
 
+const CHECKPOINTS: &str = "db.checkpoints";
+/// Replaces [`CHECKPOINTS`] beside an OM, which keeps its own transfers and marks of damage there.
+const SEPARATE_CHECKPOINTS: &str = "scm.checkpoints";
+
 /// The directories of one SCM.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Layout {
@@ -88,8 +94,10 @@ pub struct Layout {
     pub db: PathBuf,
     /// Holds `VERSION`.
     pub version: PathBuf,
-    /// Database checkpoints for external tools.
-    pub checkpoints: PathBuf,
+    /// Holds the database and its checkpoints.
+    data: PathBuf,
+    /// Whether the configuration puts an OM into `data` too.
+    is_shared: bool,
     /// Snapshots under construction.
     pub snapshots: PathBuf,
     /// Holds the directory of the Raft group.
@@ -102,23 +110,50 @@ impl Layout {
     pub(crate) fn new(config: &Config, members: &Members) -> Result<Self, StartError> {
         let dir = |key: &str| config.get_dir(&members.key(config, key));
         let data = dir("ozone.scm.db.dirs")?;
-        // An OM keeps its own transfers and marks of damage in `db.checkpoints`.
         let is_shared = config
             .get_dir("ozone.om.db.dirs")
-            .is_ok_and(|om| om == data)
-            || data.join("om.db").exists();
+            .is_ok_and(|om| om == data);
         Ok(Self {
             db: data.join("scm.db"),
             version: data.join("scm").join("current"),
-            checkpoints: data.join(if is_shared {
-                "scm.checkpoints"
-            } else {
-                "db.checkpoints"
-            }),
             snapshots: data.join("snapshot"),
             ratis: dir("ozone.scm.ratis.storage.dir")?,
             authority: dir("hdds.scm.ca.location")?,
+            data,
+            is_shared,
         })
+    }
+
+    /// Returns the directory of the database's checkpoints and marks of damage. Blocking.
+    pub(crate) fn checkpoints(&self, disk: &dyn Disk) -> Result<PathBuf, StartError> {
+        let has = |name| {
+            disk.exists(&self.data.join(name))
+                .map_err(failed_at(&self.data))
+        };
+        let is_separate = self.is_shared || has(SEPARATE_CHECKPOINTS)? || has("om.db")?;
+        Ok(self.data.join(if is_separate {
+            SEPARATE_CHECKPOINTS
+        } else {
+            CHECKPOINTS
+        }))
+    }
+
+    /// Atomically creates `dir` with the `marks` that a database has from the time when it shared [`CHECKPOINTS`]. They may be
+    /// those of the OM, so they also stay there.
+    fn inherit_marks(&self, disk: &dyn Disk, dir: &Path, marks: &[&str]) -> io::Result<()> {
+        if disk.exists(dir)? || !disk.exists(&self.db)? {
+            return Ok(());
+        }
+        let new = dir.with_extension("checkpoints.new");
+        disk.create_dir_all(&new)?;
+        for mark in marks {
+            let old = self.data.join(CHECKPOINTS).join(mark);
+            if disk.exists(&old)? {
+                replace_file(disk, &new.join(mark), &disk.read(&old)?)?;
+            }
+        }
+        disk.rename(&new, dir)?;
+        disk.sync_dir(&self.data)
     }
 
     /// Reads and validates the `VERSION` file. Blocking.
@@ -191,14 +226,23 @@ impl Layout {
 
     /// Creates the directories that no component creates by itself. Blocking.
     pub(crate) fn create_dirs(&self, disk: &dyn Disk) -> Result<(), StartError> {
-        for dir in [&self.checkpoints, &self.snapshots, &self.ratis] {
-            let created = disk.create_dir_all(dir);
-            created.map_err(|source| StartError::Io {
-                path: dir.clone(),
-                source,
-            })?;
+        let checkpoints = self.checkpoints(disk)?;
+        let mut marks = vec![CORRUPT_MARK];
+        // A single SCM has no majority to differ from.
+        marks.extend(self.was_member(disk)?.then_some(DIVERGED_MARK));
+        self.inherit_marks(disk, &checkpoints, &marks)
+            .map_err(failed_at(&checkpoints))?;
+        for dir in [&checkpoints, &self.snapshots, &self.ratis] {
+            disk.create_dir_all(dir).map_err(failed_at(dir))?;
         }
         Ok(())
+    }
+}
+
+fn failed_at(path: &Path) -> impl FnOnce(io::Error) -> StartError {
+    move |source| StartError::Io {
+        path: path.to_owned(),
+        source,
     }
 }
 
@@ -278,7 +322,7 @@ mod tests {
 
     use super::*;
 
-    fn config(dir: &std::path::Path) -> Config {
+    fn config(dir: &Path) -> Config {
         let base = dir.to_str().unwrap();
         Config::from_pairs([
             ("ozone.metadata.dirs", base.to_owned()),
@@ -287,11 +331,7 @@ mod tests {
         .unwrap()
     }
 
-    fn run(
-        dir: &std::path::Path,
-        cluster: Option<&str>,
-        seed: u64,
-    ) -> Result<(Layout, Identity), StartError> {
+    fn run(dir: &Path, cluster: Option<&str>, seed: u64) -> Result<(Layout, Identity), StartError> {
         let env = Environment {
             disk: &RealDisk,
             clock: &ManualClock::new(1_000 + seed),
@@ -342,5 +382,22 @@ mod tests {
             Err(StartError::ClusterId { .. })
         ));
         assert!(!other.path().join("data/scm/current/VERSION").exists());
+    }
+
+    #[test]
+    fn marks_of_damage_are_copied_once_from_the_directory_of_an_om() {
+        let dir = tempfile::tempdir().unwrap();
+        let (layout, _) = run(dir.path(), None, 1).unwrap();
+        let old = layout.checkpoints(&RealDisk).unwrap().join(CORRUPT_MARK);
+        std::fs::write(&old, "cause").unwrap();
+        for db in ["om.db", "scm.db"] {
+            std::fs::create_dir(layout.data.join(db)).unwrap();
+        }
+        layout.create_dirs(&RealDisk).unwrap();
+        let new = layout.checkpoints(&RealDisk).unwrap().join(CORRUPT_MARK);
+        assert_eq!(std::fs::read(&new).unwrap(), b"cause");
+        std::fs::remove_file(&new).unwrap();
+        layout.create_dirs(&RealDisk).unwrap();
+        assert!(old.exists() && !new.exists());
     }
 }

@@ -36,8 +36,8 @@ pub use config::{
 pub use connect::{ChannelConnect, Connect, PlainConnect};
 pub use error::{RaftError, Result};
 pub use group::{
-    Comparison, DISK_RESERVE, Directories, Group, GroupStatus, Leadership, LogPosition,
-    MAX_COMMAND_BYTES, Member, MemberRole, Tenure,
+    CORRUPT_MARK, Comparison, DISK_RESERVE, DIVERGED_MARK, Directories, Group, GroupStatus,
+    Leadership, LogPosition, MAX_COMMAND_BYTES, Member, MemberRole, Tenure,
 };
 pub use history::{Survivor, force_sole_member, incarnation, replaced_copies};
 pub use host::{CloseMode, RaftHost};

@@ -163,7 +163,9 @@ fn open(options: &ScmOptions) -> Result<StartupState, StartError> {
         settings: Settings::from_config(config)?,
         epoch_request: EpochRequest::read(options.disk.clone(), &layout.version)?,
         ratis: resolve("ozone.scm.ratis.port", members.ratis())?,
-        store: Arc::new(Store::open(&layout.db)?.with_checkpoints(&layout.checkpoints)),
+        store: Arc::new(
+            Store::open(&layout.db)?.with_checkpoints(&layout.checkpoints(options.disk.as_ref())?),
+        ),
         members,
         layout,
         identity,

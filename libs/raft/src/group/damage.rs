@@ -21,6 +21,11 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// The pause after a failed copy doubles up to this, because each attempt costs the leader a checkpoint.
 const MAX_PAUSE: Duration = Duration::from_secs(30);
 
+/// The file in the directory of checkpoints that marks a replica which differs from the majority.
+pub const DIVERGED_MARK: &str = "diverged";
+/// The file in the directory of checkpoints that marks a corrupt replica.
+pub const CORRUPT_MARK: &str = "corrupt";
+
 /// A fact about the replica that survives a restart: a file that holds its cause.
 pub(super) struct Mark {
     disk: Arc<dyn Disk>,
@@ -72,8 +77,8 @@ impl Damage {
     /// Reads the marks in `dir`. Blocks.
     pub(super) fn load(disk: &Arc<dyn Disk>, dir: &Path) -> io::Result<Self> {
         Ok(Self {
-            diverged: Mark::load(disk.clone(), dir.join("diverged"))?,
-            corrupt: Mark::load(disk.clone(), dir.join("corrupt"))?,
+            diverged: Mark::load(disk.clone(), dir.join(DIVERGED_MARK))?,
+            corrupt: Mark::load(disk.clone(), dir.join(CORRUPT_MARK))?,
         })
     }
 

@@ -37,6 +37,7 @@ use uuid::Uuid;
 
 use self::barrier::Barriers;
 pub use self::comparison::Comparison;
+pub use self::damage::{CORRUPT_MARK, DIVERGED_MARK};
 pub use self::disk_space::DISK_RESERVE;
 pub use self::membership::{Member, MemberRole};
 pub(crate) use self::open::Shared;
