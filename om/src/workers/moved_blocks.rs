@@ -27,6 +27,9 @@ const MIN_STRAGGLER_WAIT: Duration = Duration::from_secs(3);
 /// A longer backup continues, and the next attempt builds on it.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(600);
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
+/// The pause after a backup, as a multiple of its duration, and its bound. A conversion moves data for days.
+const REST_FACTOR: u32 = 10;
+const MAX_REST: Duration = Duration::from_secs(3600);
 
 /// The entries of a queue of freed data that may go to SCM.
 pub struct Due<K, V> {
@@ -77,8 +80,8 @@ struct Pending {
     since: Duration,
     /// Cancelled once an attempt has failed.
     failed: CancellationToken,
-    /// Returns the log index that the backups include.
-    task: AbortOnDropHandle<u64>,
+    /// Returns the log index that the backups include, and the end of the pause after them.
+    task: AbortOnDropHandle<(u64, Instant)>,
 }
 
 /// The moves that backups of this tenure have recorded. Earlier backups may belong to a history that a restore has left.
@@ -88,6 +91,8 @@ pub struct MovedBlocks {
     channels: Arc<Channels>,
     /// The log index up to which moves are recorded.
     recorded: u64,
+    /// No backup starts before this time, unless space is short.
+    rests_until: Instant,
     pending: Option<Pending>,
 }
 
@@ -98,6 +103,7 @@ impl MovedBlocks {
             backups,
             channels,
             recorded,
+            rests_until: Instant::now(),
             pending: None,
         }
     }
@@ -112,7 +118,9 @@ impl MovedBlocks {
             return false;
         };
         self.pending = None;
-        self.recorded = ended.unwrap_or(self.recorded);
+        if let Ok(ended) = ended {
+            (self.recorded, self.rests_until) = ended;
+        }
         true
     }
 
@@ -128,19 +136,23 @@ impl MovedBlocks {
 
     /// Starts backups if `due` needs them.
     pub(super) fn request_backups<K, V>(&mut self, leader: &Leader, due: &Due<K, V>) {
-        if due.wanted > self.recorded && self.pending.is_none() {
+        let may_start =
+            Instant::now() >= self.rests_until || leader.space_pressure.is_high(leader.now());
+        if due.wanted > self.recorded && self.pending.is_none() && may_start {
             let (applied, failed) = (leader.state.position().index, CancellationToken::new());
             let (backups, channels, failure) =
                 (self.backups.clone(), self.channels.clone(), failed.clone());
             let task = tokio::spawn(async move {
                 let mut done = HashSet::new();
-                while timeout(ATTEMPT_TIMEOUT, back_up_all(&backups, &channels, &mut done)).await
-                    != Ok(true)
-                {
+                loop {
+                    if let Ok(Some(took)) =
+                        timeout(ATTEMPT_TIMEOUT, back_up_all(&backups, &channels, &mut done)).await
+                    {
+                        return (applied, Instant::now() + MAX_REST.min(took * REST_FACTOR));
+                    }
                     failure.cancel();
                     tokio::time::sleep(RETRY_PAUSE).await;
                 }
-                applied
             });
             self.pending = Some(Pending {
                 since: leader.now(),
@@ -154,13 +166,13 @@ impl MovedBlocks {
 /// The client address of another OM, or `None` for this one.
 type Voter = Option<String>;
 
-/// Asks each voter that is not `done` for a backup. Returns whether a majority is done, so that no loss of hosts that
-/// the service survives loses the move.
+/// Asks each voter that is not `done` for a backup. Returns the time until a majority is done, so that no loss of hosts
+/// that the service survives loses the move.
 async fn back_up_all(
     backups: &Arc<Backups>,
     channels: &Arc<Channels>,
     done: &mut HashSet<Voter>,
-) -> bool {
+) -> Option<Duration> {
     let mut voters = HashSet::from([None]);
     for peer in backups.peers() {
         if peer.role != MemberRole::Learner {
@@ -173,15 +185,13 @@ async fn back_up_all(
         calls.push(back_up(backups.clone(), channels.clone(), voter.clone()).boxed());
     }
     while done.len() <= voters.len() / 2 {
-        match calls.next().await {
-            Some(succeeded) => done.extend(succeeded),
-            None => return false,
-        }
+        done.extend(calls.next().await?);
     }
+    let took = start.elapsed();
     // The calls outlast the wait: a member takes no backup for a call that has ended.
     let others = tokio::spawn(timeout(ATTEMPT_TIMEOUT, calls.count()));
-    let _ = timeout(start.elapsed().max(MIN_STRAGGLER_WAIT), others).await;
-    true
+    let _ = timeout(took.max(MIN_STRAGGLER_WAIT), others).await;
+    Some(took)
 }
 
 /// Returns `voter` if it has taken a backup.
