@@ -21,10 +21,54 @@ struct SessionState {
     protocol: u32,
 }
 
+/// The Open requests of one session for one inode that have no reply yet.
+struct Attempts {
+    count: u32,
+    /// Whether the inode stays open even if they all fail.
+    is_open: bool,
+}
+
+/// An Open request in progress. Its [hold](OpenFiles::hold) ends with it, unless it or another open succeeds.
+#[must_use]
+pub(crate) struct OpenAttempt<'a> {
+    files: &'a OpenFiles,
+    session: u64,
+    object: u64,
+}
+
+impl OpenAttempt<'_> {
+    pub(crate) fn succeed(self) {
+        if let Some(mut attempts) = self.files.attempts.get_mut(&(self.session, self.object)) {
+            attempts.is_open = true;
+        }
+    }
+}
+
+impl Drop for OpenAttempt<'_> {
+    fn drop(&mut self) {
+        let Self {
+            files,
+            session,
+            object,
+        } = *self;
+        files
+            .attempts
+            .remove_if_mut(&(session, object), |_, attempts| {
+                attempts.count -= 1;
+                if attempts.count == 0 && !attempts.is_open {
+                    files.released(session, object);
+                }
+                attempts.count == 0
+            });
+    }
+}
+
 /// Open inodes and the sessions that hold them.
 #[derive(Default)]
 pub struct OpenFiles {
     holders: DashMap<u64, BTreeSet<u64>>,
+    /// By session and inode. Locked before the other maps.
+    attempts: DashMap<(u64, u64), Attempts>,
     sessions: DashMap<u64, SessionState>,
     /// The current locations of open inodes that were renamed.
     locations: DashMap<u64, (DirRef, Vec<u8>)>,
@@ -200,8 +244,33 @@ impl OpenFiles {
             .collect()
     }
 
+    pub(crate) fn begin_open(&self, session: u64, object: u64) -> OpenAttempt<'_> {
+        let first = || Attempts {
+            count: 0,
+            is_open: self.has_open(session, object),
+        };
+        self.attempts
+            .entry((session, object))
+            .or_insert_with(first)
+            .count += 1;
+        OpenAttempt {
+            files: self,
+            session,
+            object,
+        }
+    }
+
     /// Records an open by `session`.
     pub fn opened(&self, session: u64, object: u64) {
+        let _locked = self
+            .attempts
+            .entry((session, object))
+            .and_modify(|it| it.is_open = true);
+        self.hold(session, object);
+    }
+
+    /// Counts the inode as open during an [`OpenAttempt`].
+    pub(crate) fn hold(&self, session: u64, object: u64) {
         if session != 0 {
             self.holders.entry(object).or_default().insert(session);
         }

@@ -154,3 +154,24 @@ fn a_reference_is_not_redirected_to_another_bucket() {
         assert_eq!(inode.dir, dir);
     }
 }
+
+#[test]
+fn a_refused_open_undoes_only_its_own_hold() {
+    let opens = OpenFiles::default();
+    let begin = || {
+        let attempt = opens.begin_open(7, 42);
+        opens.hold(7, 42);
+        attempt
+    };
+    let (first, second) = (begin(), begin());
+    drop(first);
+    assert!(opens.has_open(7, 42));
+    drop(second);
+    assert!(!opens.has_open(7, 42));
+
+    let refused = begin();
+    begin().succeed();
+    drop(refused);
+    drop(begin());
+    assert!(opens.has_open(7, 42) && opens.attempts.is_empty());
+}

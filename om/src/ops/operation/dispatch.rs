@@ -336,6 +336,13 @@ macro_rules! registry {
     (@read $($verb:ident $reply:ident)*) => {
         #[deny(clippy::missing_trait_methods)]
         impl ReadOperation for Body {
+            fn opens(&self) -> Option<(u64, u64)> {
+                match self {
+                    $(Body::$verb(op) => op.opens(),)*
+                    _ => None,
+                }
+            }
+
             async fn prepare_read(&mut self, leader: &Leader) -> Result<()> {
                 match self {
                     $(Body::$verb(op) => op.prepare_read(leader).await,)*

@@ -238,6 +238,11 @@ pub(crate) trait ReadOperation: Operation {
     /// Builds the reply. May run more than once.
     fn read(&self, rows: &impl Rows) -> Result<Self::Reply>;
 
+    /// Returns the session and the inode for which `prepare_read` takes a hold.
+    fn opens(&self) -> Option<(u64, u64)> {
+        None
+    }
+
     /// Runs on the leader before a read of the live tables.
     async fn prepare_read(&mut self, _leader: &Leader) -> Result<()> {
         Ok(())

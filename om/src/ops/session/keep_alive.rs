@@ -50,10 +50,9 @@ impl LeaderOperation for KeepAliveRequest {
             }
             leader.open_files.announced(session, &self.open_files);
             let orphans = Orphans::new(leader, ctx.proposer);
-            let mut closed = orphans.of_session(session).await?;
+            let kept = orphans.of_session(session).await?;
             // The announcement lacks an unnamed file that was created after it was sent.
-            closed.retain(|id| !leader.open_files.may_have_open(session, *id));
-            orphans.release(session, closed).await?;
+            orphans.drop_unopened(session, kept).await?;
         }
         Ok(KeepAliveResponse {
             reannounce: must_announce && !self.announcing,

@@ -60,6 +60,10 @@ impl Operation for OpenRequest {
 }
 
 impl ReadOperation for OpenRequest {
+    fn opens(&self) -> Option<(u64, u64)> {
+        Some((self.session, self.r#ref.as_ref()?.object_id))
+    }
+
     async fn prepare_read(&mut self, leader: &Leader) -> Result<()> {
         leader.open_files.refresh_location(self.r#ref.as_mut());
         let Some(inode) = &self.r#ref else {
@@ -74,7 +78,7 @@ impl ReadOperation for OpenRequest {
             return Err(refuse::session(self.session));
         }
         // Before the read, so that a concurrent unlink keeps the inode for this session.
-        leader.open_files.opened(self.session, inode.object_id);
+        leader.open_files.hold(self.session, inode.object_id);
         leader.pending_unlinks.wait_applied(inode.object_id).await;
         Ok(())
     }

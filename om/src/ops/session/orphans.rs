@@ -57,6 +57,11 @@ impl<'a> Orphans<'a> {
 
     /// Releases the orphans that the session does not have open. After a cache reset, it no longer knows their names.
     pub(crate) async fn drop_unopened(&self, session: u64, mut orphans: Vec<u64>) -> Result<()> {
+        // An open that this check misses must not succeed before the file is gone.
+        let _pending: Vec<_> = orphans
+            .iter()
+            .map(|id| self.leader.pending_unlinks.begin(*id))
+            .collect();
         orphans.retain(|id| !self.leader.open_files.may_have_open(session, *id));
         self.drop_orphans(session, orphans).await
     }
@@ -74,11 +79,16 @@ impl<'a> Orphans<'a> {
                     .map(|session| (session, *id)),
             );
         }
+        self.release_unopened(pairs).await
+    }
+
+    /// Releases each (session, object id) that is an orphan of the session, and not open.
+    pub(crate) async fn release_unopened(&self, pairs: Vec<(u64, u64)>) -> Result<()> {
         if pairs.is_empty() {
             return Ok(());
         }
         for (session, id) in self.leader.read(move |rows| orphaned(rows, pairs)).await? {
-            self.drop_orphans(session, vec![id]).await?;
+            self.drop_unopened(session, vec![id]).await?;
         }
         Ok(())
     }

@@ -32,6 +32,7 @@ use crate::ops::inode::incremental_truncate;
 use crate::ops::operation::{
     Kind, LeaderOperation, Operation, Prepare, ReadOperation, Serve, WriteOperation,
 };
+use crate::ops::session::orphans::Orphans;
 use crate::replica::members::check_layout;
 use crate::request::activity::Activity;
 use crate::request::runner::revoke::Applied;
@@ -141,20 +142,30 @@ impl Runner {
         let guard = self
             .enter(body, targets, session_of(request), principal.is_some())
             .await?;
+        let opens = body.opens();
+        let open = opens.map(|(session, id)| self.leader.open_files.begin_open(session, id));
         let mut rounds = 0;
-        loop {
+        let outcome = loop {
             guard.recall().await;
-            if let Some(response) = self
+            if let Some(outcome) = self
                 .attempt(request, body, principal.clone(), &guard)
-                .await?
+                .await
+                .transpose()
             {
-                return Ok(response);
+                break outcome;
             }
             rounds += 1;
             if rounds == MAX_RECALL_ROUNDS && !body.lease_effects().queued {
                 guard.cover_all();
             }
+        };
+        if let Some(open) = open.filter(|_| outcome.is_ok()) {
+            open.succeed();
+        } else if let Some(refused) = opens {
+            // An unlink may have kept the file for this request.
+            Box::pin(Orphans::new(&self.leader, self).release_unopened(vec![refused])).await?;
         }
+        outcome
     }
 
     /// Returns `None` if the request has met a directory delegation. It then holds no lock that the recall could need.
