@@ -40,24 +40,76 @@ impl Datanodes {
     pub(crate) fn exclude_while_down(self: &Arc<Self>, members: &[Member]) {
         for member in members {
             self.suspect_datanode(member);
-            let Some(liveness) = self.streams.liveness(member) else {
+            let is_probed = self
+                .probed
+                .lock()
+                .insert(member.address.clone(), true)
+                .is_some();
+            if is_probed {
                 continue;
-            };
-            let (datanodes, uuid) = (self.clone(), member.uuid.clone());
-            tokio::spawn(timeout(self.config.exclude_ttl, async move {
-                // The probe before the failure counts for this long.
-                if liveness.responds().await {
-                    sleep(PROBE_AFTER).await;
+            }
+            let (datanodes, member) = (self.clone(), member.clone());
+            tokio::spawn(async move {
+                while datanodes.take_probe(&member) {
+                    let _ = timeout(datanodes.config.exclude_ttl, datanodes.probe(&member)).await;
                 }
-                if liveness.responds().await || liveness.is_unresponsive() {
-                    return;
-                }
-                datanodes.exclude_list.add_datanode(&uuid);
-                while !liveness.responds().await {
-                    sleep(RETURN_PROBE_INTERVAL).await;
-                }
-                datanodes.exclude_list.remove_datanode(&uuid);
-            }));
+            });
+        }
+    }
+
+    /// Returns whether a probe is due. If not, the next failure starts a new task.
+    fn take_probe(&self, member: &Member) -> bool {
+        let mut probed = self.probed.lock();
+        let is_due = probed.get_mut(&member.address).is_some_and(std::mem::take);
+        if !is_due {
+            probed.remove(&member.address);
+        }
+        is_due
+    }
+
+    async fn probe(&self, member: &Member) {
+        let Some(liveness) = self.streams.liveness(member) else {
+            return;
+        };
+        // The probe before the failure counts for this long.
+        if liveness.responds().await {
+            sleep(PROBE_AFTER).await;
+        }
+        if liveness.responds().await || liveness.is_unresponsive() {
+            return;
+        }
+        self.exclude_list.add_datanode(&member.uuid);
+        while !liveness.responds().await {
+            sleep(RETURN_PROBE_INTERVAL).await;
+        }
+        self.exclude_list.remove_datanode(&member.uuid);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ozone_common::net::TcpNet;
+    use ozone_rpc::channel::{Channels, ClientIdentity};
+
+    use super::*;
+    use crate::config::BlockConfig;
+
+    #[tokio::test]
+    async fn the_failed_writes_to_a_datanode_share_one_task() {
+        let channels = Channels::new(TcpNet::shared(), ClientIdentity::Plaintext);
+        let datanodes = Datanodes::new(BlockConfig::default(), Arc::new(channels));
+        let members = [Member {
+            uuid: "down".to_owned(),
+            address: "127.0.0.1:1".into(),
+            details: Default::default(),
+            unit: None,
+        }];
+        for _ in 0..100 {
+            datanodes.exclude_while_down(&members);
+        }
+        assert_eq!(Arc::strong_count(&datanodes), 2);
+        while !datanodes.exclude_list.has_datanode("down") {
+            tokio::task::yield_now().await;
         }
     }
 }

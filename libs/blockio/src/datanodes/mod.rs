@@ -9,9 +9,11 @@ mod recent_cells;
 pub(crate) mod streams;
 mod verified;
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use ozone_rpc::channel::Channels;
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use crate::config::BlockConfig;
@@ -35,6 +37,8 @@ pub struct Datanodes {
     pub(crate) verified: VerifiedRanges,
     pub(crate) recent_cells: RecentCells,
     pub(crate) exclude_list: ExcludeList,
+    /// The addresses that a task probes after a failed write, and whether another write has failed since its probe began.
+    probed: Mutex<HashMap<Arc<str>, bool>>,
     /// One permit per block file that is open for short-circuit reads.
     pub(crate) files: Arc<Semaphore>,
 }
@@ -48,6 +52,7 @@ impl Datanodes {
             verified: VerifiedRanges::default(),
             recent_cells: RecentCells::default(),
             exclude_list: ExcludeList::new(config.exclude_ttl),
+            probed: Mutex::default(),
             files: Arc::new(Semaphore::new(OPEN_FILES)),
             config,
         })
