@@ -87,6 +87,8 @@ pub enum Feature {
     MovedBlocks,
     /// Buckets and keys can be erasure-coded, and stored data follows a change of redundancy.
     ErasureCoding,
+    /// The data of a multipart upload awaits conversion only once the upload is complete.
+    UnqueuedParts,
     /// Keys and parts store their S3 checksums.
     Checksums,
     /// Buckets hold the settings of S3, such as tags, CORS and lifecycle rules.
@@ -113,7 +115,7 @@ impl Feature {
             Self::Concat | Self::HadoopWrites | Self::TokenPasswords => 11,
             Self::Epochs | Self::EncryptedSecrets | Self::Subtrees | Self::MovedBlocks => 12,
             Self::ErasureCoding | Self::RandomSkips => 13,
-            Self::BucketSettings | Self::Checksums => 14,
+            Self::BucketSettings | Self::Checksums | Self::UnqueuedParts => 14,
         })
     }
 }

@@ -35,7 +35,7 @@ fn with_etag(args: KeyArgs, etag: &str) -> KeyArgs {
     }
 }
 
-fn initiate(om: &mut Om, key: &str) -> String {
+pub(crate) fn initiate(om: &mut Om, key: &str) -> String {
     let key_args = KeyArgs {
         multipart_upload_id: Some("by-the-leader".into()),
         ..args(key)
@@ -49,7 +49,11 @@ fn initiate(om: &mut Om, key: &str) -> String {
     }
 }
 
-fn part(om: &mut Om, (key, id, number): (&str, &str, u32), extents: Vec<Extent>) -> Status {
+pub(crate) fn part(
+    om: &mut Om,
+    (key, id, number): (&str, &str, u32),
+    extents: Vec<Extent>,
+) -> Status {
     let size = extents.iter().map(|e| e.file_offset + e.length).max();
     let key_args = KeyArgs {
         multipart_upload_id: Some(id.into()),
@@ -66,7 +70,7 @@ fn part(om: &mut Om, (key, id, number): (&str, &str, u32), extents: Vec<Extent>)
         .status()
 }
 
-fn complete(om: &mut Om, key: &str, id: &str, parts: &[u32]) -> Status {
+pub(crate) fn complete(om: &mut Om, key: &str, id: &str, parts: &[u32]) -> Status {
     let key_args = KeyArgs {
         multipart_upload_id: Some(id.into()),
         ..with_etag(args(key), "whole-2")

@@ -27,7 +27,9 @@ use super::key::create::{check_path, checksum_of, new_inode};
 use crate::error::{OmError, Result, refuse};
 use crate::state::apply::Apply;
 use crate::state::assignment;
+use crate::state::content::conversion;
 use crate::state::content::etag;
+use crate::state::content::extents::in_block;
 use crate::state::namespace::{self, ROW_VERSION, key_path, unlink};
 use crate::state::reads::uploads::find;
 use crate::state::{limits, usage};
@@ -206,7 +208,13 @@ fn put_part(
             "the limit of a part's checksum is {MAX_ETAG} bytes"
         )));
     }
+    let blocks = extents
+        .iter()
+        .filter_map(in_block)
+        .map(|(block, _)| block)
+        .collect();
     let inode = with_content(args, inode, (size, extents), &upload.root, apply)?;
+    conversion::exempt_part(apply, FileId::of(&upload.root, &inode), blocks)?;
     let inode = InodeRow {
         nlink: 0,
         checksum: checksum_of(args, apply),

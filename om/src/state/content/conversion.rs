@@ -3,6 +3,8 @@
 //! Invariant: the bytes of each live reference with a `wanted` redundancy are counted once for its block, which is then
 //! queued, and once for its bucket.
 
+use std::collections::BTreeSet;
+
 use ozone_common::ids::BlockId;
 use ozone_proto::ids::BucketId;
 use ozone_proto::namespace::{
@@ -16,6 +18,7 @@ use crate::state::apply::Apply;
 use crate::state::content::block_usage;
 use crate::state::namespace::ROW_VERSION;
 use crate::state::redundancy;
+use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -139,17 +142,42 @@ pub(crate) fn reconsider(
     block: BlockId,
     replication: Option<Replication>,
 ) -> Result<()> {
+    let wanted = wanted(apply, file.bucket, block, replication)?;
+    if set_wanted(apply, file, block, wanted)? {
+        hasten(apply, block, Urgency::Soon)?;
+    }
+    Ok(())
+}
+
+/// Takes a new part of an upload out of the queue, because no rewrite finds it. The completed key queues its data again.
+pub(crate) fn exempt_part(
+    apply: &mut Apply<'_>,
+    part: FileId,
+    blocks: BTreeSet<BlockId>,
+) -> Result<()> {
+    if apply.command.layout.has(Feature::UnqueuedParts) {
+        for block in blocks {
+            set_wanted(apply, part, block, None)?;
+        }
+    }
+    Ok(())
+}
+
+/// Returns whether the file refers to the block.
+fn set_wanted(
+    apply: &mut Apply<'_>,
+    file: FileId,
+    block: BlockId,
+    wanted: Option<Replication>,
+) -> Result<bool> {
     let key = BlockRefKey::new(block, file, None);
     let Some(old) = tables::BLOCK_REF.get(apply, &key)? else {
-        return Ok(());
+        return Ok(false);
     };
-    let new = BlockRefRow {
-        wanted: wanted(apply, file.bucket, block, replication)?,
-        ..old
-    };
+    let new = BlockRefRow { wanted, ..old };
     apply.put(tables::BLOCK_REF, &key, &new);
     count(apply, file.bucket, block, &old, &new)?;
-    hasten(apply, block, Urgency::Soon)
+    Ok(true)
 }
 
 /// Moves a queued block to a more urgent queue.
@@ -227,6 +255,19 @@ pub(crate) fn note_partial_stripe(
         }
     }
     update(apply, bucket, |row| row.partial_stripes = blocks)
+}
+
+/// Returns the bytes with which a block is in the queue.
+pub(crate) fn queued_bytes(rows: &impl Rows, block: BlockId) -> Result<u64> {
+    let Some(row) = find(rows, block)? else {
+        return Ok(0);
+    };
+    let entry = UnconvertedDueKey::new(row.urgency(), row.queued_ms, block);
+    Ok(if tables::UNCONVERTED_DUE.contains(rows, &entry)? {
+        row.bytes
+    } else {
+        0
+    })
 }
 
 fn find(rows: &impl Rows, block: BlockId) -> Result<Option<UnconvertedRow>> {

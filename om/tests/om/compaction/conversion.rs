@@ -7,6 +7,7 @@ use ozone_proto::om::om_response::Body as Reply;
 use ozone_proto::om::{CommitKeyRequest, CreateKeyRequest, KeyArgs, Status};
 
 use super::rig::{CELL, Rig};
+use crate::multipart::{complete, initiate, part};
 use crate::object_store::object_store;
 use crate::objects::{args, put_with};
 use crate::quotas::set_quota;
@@ -151,4 +152,21 @@ fn a_change_stays_within_the_quota_of_the_bucket() {
     rig.compact();
     let bucket = namespace::bucket(&*rig.om.state.store().unwrap(), "vol", "bucket");
     assert_eq!(bucket.unwrap().used_bytes, 5 * CELL);
+}
+
+#[test]
+fn a_multipart_upload_awaits_conversion_only_once_it_is_complete() {
+    let mut rig = rig_with(STRIPED);
+    let (id, block) = (initiate(&mut rig.om, "key"), rig.block(1));
+    assert_eq!(
+        part(
+            &mut rig.om,
+            ("key", &id, 1),
+            vec![extent(0, CELL, block, 0)]
+        ),
+        Status::Ok
+    );
+    assert_eq!(rig.conversion(), None);
+    assert_eq!(complete(&mut rig.om, "key", &id, &[1]), Status::Ok);
+    assert_eq!(rig.conversion().unwrap().pending[0].bytes, CELL);
 }

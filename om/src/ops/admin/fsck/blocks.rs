@@ -4,11 +4,11 @@ use ozone_common::ids::{BlockId, ContainerId};
 use ozone_kv::{EncodeKey, Keys};
 use ozone_proto::fsck::{Block, BlockPage, BlockUse, ListReferenced, MAX_ITEMS};
 use ozone_proto::ids::BucketId;
-use ozone_proto::namespace::{BlockRow, DirRef, InodeRef};
+use ozone_proto::namespace::{BlockRefRow, BlockRow, DirRef, InodeRef};
 use ozone_tables::{BlockRefKey, FileId, InodeKey};
 
 use crate::error::Result;
-use crate::state::content::{block_refs, block_usage};
+use crate::state::content::{block_refs, block_usage, conversion};
 use crate::state::namespace::{links, locations};
 use crate::state::reads::paths;
 use crate::store::rows::Rows;
@@ -43,10 +43,14 @@ pub(crate) fn referenced(
                 .iter()
                 .map(|(_, row)| row.bytes)
                 .fold(0, u64::saturating_add);
-            miscounts.extend(
-                block_usage::find(rows, key.block)?
-                    .and_then(|row| miscount(listed(key.block), &row, bytes)),
-            );
+            let live = block_usage::find(rows, key.block)?
+                .and_then(|row| miscount(listed(key.block), &row, bytes));
+            let queued = conversion::queued_bytes(rows, key.block)?;
+            let of_files = references
+                .iter()
+                .filter(|(key, _)| key.birth.is_none())
+                .map(|(_, row)| row);
+            miscounts.extend(live.or(conversion_miscount(listed(key.block), queued, of_files)));
         }
         page.blocks.push(listed(key.block));
         after = BlockRefKey::cursor_after(key.block);
@@ -59,6 +63,21 @@ fn miscount(block: Block, row: &BlockRow, referenced: u64) -> Option<String> {
     let live = row.needed.saturating_sub_unsigned(row.pinned);
     (!row.shared && live != referenced.cast_signed())
         .then(|| format!("block {block} counts {live} live bytes, but files refer to {referenced}"))
+}
+
+/// Compares the `queued` bytes of a block with those that its live `references` want converted.
+fn conversion_miscount<'a>(
+    block: Block,
+    queued: u64,
+    references: impl Iterator<Item = &'a BlockRefRow>,
+) -> Option<String> {
+    let wanted = references
+        .filter(|row| row.wanted.is_some())
+        .map(|row| row.bytes)
+        .fold(0, u64::saturating_add);
+    (queued != wanted).then(|| {
+        format!("block {block} has {queued} bytes queued for conversion, but files await {wanted}")
+    })
 }
 
 pub(super) fn listed(block: BlockId) -> Block {
@@ -147,5 +166,17 @@ mod tests {
             [true, false, true]
         );
         assert!(!is_wrong(true, 40));
+    }
+
+    #[test]
+    fn the_queue_must_hold_the_bytes_that_await_conversion() {
+        let references = [None, Some(Default::default())].map(|wanted| BlockRefRow {
+            bytes: 5,
+            wanted,
+            ..BlockRefRow::default()
+        });
+        let is_wrong =
+            |queued| conversion_miscount(Block::default(), queued, references.iter()).is_some();
+        assert_eq!([0, 5, 10].map(is_wrong), [true, false, true]);
     }
 }
