@@ -46,6 +46,14 @@ impl Replica {
         }
     }
 
+    /// Refuses a new bucket that would inherit a scheme for which the cluster has too few datanodes.
+    pub(crate) async fn check_default_scheme(&self) -> Result<()> {
+        match self.default_redundancy().scheme() {
+            Some(scheme) => Box::pin(self.check_scheme(scheme)).await,
+            None => Ok(()),
+        }
+    }
+
     /// Refuses a scheme before its layout is finalized, or if the cluster has too few datanodes.
     pub(crate) async fn check_scheme(&self, scheme: Scheme) -> Result<()> {
         check_layout(self.common_layout(), Feature::ErasureCoding.layout())?;

@@ -111,6 +111,9 @@ impl WriteOperation for CreateBucketRequest {
     }
 
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
+        if self.requested_redundancy().is_none() && self.bucket_info.source_bucket().is_empty() {
+            ctx.leader.check_default_scheme().await?;
+        }
         for value in &mut self.bucket_info.settings {
             settings::prepare(value, ctx).await?;
         }

@@ -16,7 +16,9 @@ use crate::error::{OmError, Result, refuse};
 use crate::leader::Leader;
 use crate::leader::leases::Leasable;
 use crate::leader::write_delegation::Grantor;
-use crate::ops::operation::{LeaseEffects, Operation, RowBound, Space, Visitor, WriteOperation};
+use crate::ops::operation::{
+    LeaseEffects, Operation, Prepare, RowBound, Space, Visitor, WriteOperation,
+};
 use crate::ops::{bucket, session, volume};
 use crate::state::apply::{Apply, without_location};
 use crate::state::namespace::{self, Level, ROW_VERSION, SETGID, bucket_layout, implied};
@@ -66,6 +68,16 @@ impl WriteOperation for CreateRequest {
 
     fn lease_effects(&self) -> LeaseEffects {
         LeaseEffects::system_call_in(self.dir)
+    }
+
+    async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
+        if matches!(
+            self.dir.as_ref().map(namespace::level),
+            Some(Level::Volume(_))
+        ) {
+            ctx.leader.check_default_scheme().await?;
+        }
+        Ok(())
     }
 
     fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
