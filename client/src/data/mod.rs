@@ -28,6 +28,7 @@ use crate::session::Session;
 use crate::{OwnSession, Result};
 
 pub use cache::{PAGE_BYTES, PageKey, PageStore};
+pub use ozone_blockio::erasure::Codec;
 pub use ozone_blockio::{
     BlockError, BlockReplica, ContainerReplica, MIN_PASSTHROUGH_SIZE, ShareOutcome,
     SharedBlockFile, inline_extents,

@@ -1,5 +1,6 @@
 //! CheckBlocks: returns the state of many blocks, and on request verifies their checksums as the scanner does.
 
+use ozone_blockio::erasure::fold;
 use ozone_proto::fsck::{
     BlockCheck, CheckBlocksRequest, CheckBlocksResponse, MAX_ITEMS, MAX_VERIFIED_BLOCKS,
     MAX_VERIFIED_BYTES,
@@ -29,9 +30,9 @@ pub(super) async fn run(call: &Call, request: CheckBlocksRequest) -> OpResult<Re
     let mut blocks = Vec::with_capacity(request.blocks.len());
     let mut bounds_left = MAX_BOUNDS;
     for checks in request.blocks.chunks(BATCH) {
-        let mut damage = Vec::with_capacity(checks.len());
+        let mut findings = Vec::with_capacity(checks.len());
         for check in checks {
-            damage.push(find_damage(call, *check).await?);
+            findings.push(verify(call, *check).await?);
         }
         let container = call.node.containers.get(call.container)?;
         let locals: Vec<_> = checks.iter().map(|it| it.local.cast_signed()).collect();
@@ -40,9 +41,10 @@ pub(super) async fn run(call: &Call, request: CheckBlocksRequest) -> OpResult<Re
             let states = locals.into_iter().map(|local| container.block_state(local));
             states.collect::<OpResult<Vec<_>>>()
         });
-        for (mut state, damage) in states.await?.into_iter().zip(damage) {
+        for (mut state, found) in states.await?.into_iter().zip(findings) {
+            state.folds.extend(found.folds);
             // The repair may have finished already.
-            if let Some(from) = damage {
+            if let Some(from) = found.damage {
                 state.newly_damaged = true;
                 state.intact = state.intact.min(from);
                 state
@@ -85,10 +87,19 @@ fn check_limits(checks: &[BlockCheck]) -> OpResult<()> {
     Ok(())
 }
 
-/// Returns the offset of the first damaged chunk in the range to verify.
-async fn find_damage(call: &Call, check: BlockCheck) -> OpResult<Option<u64>> {
+/// The result of reading a range of a block.
+#[derive(Default)]
+struct Findings {
+    /// The offset of the first damaged chunk.
+    damage: Option<u64>,
+    /// The offset and the fold of each whole cell before it.
+    folds: Vec<(u64, u64)>,
+}
+
+async fn verify(call: &Call, check: BlockCheck) -> OpResult<Findings> {
+    let mut found = Findings::default();
     if check.verified_bytes() == 0 {
-        return Ok(None);
+        return Ok(found);
     }
     let (container, local) = (
         call.node.containers.get(call.container)?,
@@ -99,10 +110,21 @@ async fn find_damage(call: &Call, check: BlockCheck) -> OpResult<Option<u64>> {
         container.present_chunks(local, check.verify_from, check.verify_to)
     });
     for chunk in chunks.await? {
-        let offset = chunk.offset;
+        let (offset, len) = (chunk.offset, u64::from(chunk.len));
         if !verify_chunk(&call.node, &container, local, chunk).await? {
-            return Ok(Some(offset));
+            found.damage = Some(offset);
+            break;
+        }
+        if container.unit().is_some() {
+            // The read of a trimmed cell fails.
+            let folded = on_container(&container, Lane::Read, move |container| {
+                Ok(container
+                    .read_range(local, 0, (offset, len))
+                    .ok()
+                    .map(|cell| (offset, fold(&cell))))
+            });
+            found.folds.extend(folded.await?);
         }
     }
-    Ok(None)
+    Ok(found)
 }

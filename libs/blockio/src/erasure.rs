@@ -41,6 +41,13 @@ impl Codec {
         })
     }
 
+    /// Whether the parity of a stripe matches its data, given the [`fold`] of each cell in the order of the units.
+    pub fn is_consistent(&self, folds: &[u64]) -> bool {
+        let cells = Vec::from_iter(folds.iter().map(|it| it.to_le_bytes()));
+        let data = Vec::from_iter(cells.iter().take(self.scheme.data()).map(|it| &it[..]));
+        self.encode(&data).concat() == cells[data.len()..].concat()
+    }
+
     /// Returns the cells of the `wanted` units in that order, each as long as the longest known cell.
     ///
     /// # Panics
@@ -56,6 +63,23 @@ impl Codec {
             self.coder.recover(&stripe, &wanted, out)
         })
     }
+}
+
+/// Returns the XOR of all 7-byte pieces of a cell. The code is linear, so the folds of a stripe are a stripe too. With a width
+/// that divides the cell, an error that repeats would cancel itself.
+pub fn fold(cell: &[u8]) -> u64 {
+    const WIDTH: usize = 7;
+    let add = |sum: &mut [u8], data: &[u8]| {
+        for piece in data.chunks(sum.len()) {
+            sum.iter_mut()
+                .zip(piece)
+                .for_each(|(sum, byte)| *sum ^= byte);
+        }
+    };
+    let (mut wide, mut sum) = ([0; WIDTH * 128], [0; 8]);
+    add(&mut wide, cell);
+    add(&mut sum[..WIDTH], &wide);
+    u64::from_le_bytes(sum)
 }
 
 /// Pads `cells` to one length, and lets `fill` write `count` cells of that length.

@@ -3,6 +3,7 @@
 mod check;
 mod cluster;
 mod losses;
+mod parity;
 mod plan;
 mod report;
 mod unreferenced;

@@ -125,6 +125,12 @@ impl Verdict {
         self.is_readable && self.replicas >= self.expected_replicas()
     }
 
+    /// Discounts the parity, which contradicts the data of the stripe at `offset` of the block.
+    pub(super) fn discount_parity(&mut self, offset: u64) {
+        self.replicas -= self.spare();
+        self.faults.push(format!("the parity of the stripe at offset {offset} does not match its data: check the file, and write it again"));
+    }
+
     fn count_failure(&mut self, error: &BlockError) {
         self.is_refused |= matches!(
             error,

@@ -1,6 +1,6 @@
 //! Asks the datanodes for blocks.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use anyhow::Result;
 use futures::{StreamExt, stream};
@@ -14,6 +14,7 @@ use ozone_proto::fsck::{
 use tokio::sync::Mutex;
 
 use super::cluster::Cluster;
+use super::parity::inconsistent_stripes;
 use super::verdict::{Answer, Need, Verdict, block_offset, judge, stored_range};
 
 /// Replicas that are asked at the same time.
@@ -38,6 +39,8 @@ pub(super) struct Verifier<'a> {
     /// By block and datanode. Spares the disks when files share a block, and when a suspect is checked again.
     verified_lengths: Mutex<HashMap<(Block, String), u64>>,
     damage: Mutex<Vec<Damage>>,
+    /// The offsets in the units of the stripes with wrong parity. A later check does not read them again.
+    inconsistent: Mutex<HashMap<Block, BTreeSet<u64>>>,
 }
 
 impl<'a> Verifier<'a> {
@@ -47,6 +50,7 @@ impl<'a> Verifier<'a> {
             bandwidth: RateLimit::new(bandwidth),
             verified_lengths: Mutex::default(),
             damage: Mutex::default(),
+            inconsistent: Mutex::default(),
         }
     }
 
@@ -88,13 +92,34 @@ impl<'a> Verifier<'a> {
         while let Some(reply) = calls.next().await {
             replies.entry(reply.0.container()).or_default().push(reply);
         }
+        let mut inconsistent = self.inconsistent.lock().await;
+        for (&container, replies) in &replies {
+            if let Some(scheme) = containers
+                .get(&container)
+                .and_then(|it| it.redundancy.scheme())
+            {
+                let answers = Vec::from_iter(replies.iter().flat_map(|(_, reply)| reply));
+                for (local, offset) in inconsistent_stripes(scheme, &answers) {
+                    inconsistent
+                        .entry(Block { container, local })
+                        .or_default()
+                        .insert(offset);
+                }
+            }
+        }
         let verdict = |need: &Need| {
             let id = &need.block.container;
-            judge(
-                need,
-                containers.get(id).map(|it| it.redundancy),
-                replies.get(id).map_or(&[], Vec::as_slice),
-            )
+            let redundancy = containers.get(id).map(|it| it.redundancy);
+            let mut verdict = judge(need, redundancy, replies.get(id).map_or(&[], Vec::as_slice));
+            if let Some((redundancy, offsets)) = redundancy.zip(inconsistent.get(&need.block))
+                && let Some(end) = need.end
+                && let Some(at) = offsets
+                    .range(stored_range(redundancy, need.start..end))
+                    .next()
+            {
+                verdict.discount_parity(block_offset(redundancy, *at));
+            }
+            verdict
         };
         Ok(needs.iter().map(verdict).collect())
     }
@@ -130,7 +155,7 @@ impl<'a> Verifier<'a> {
         for checks in batches(ranges) {
             let bytes = checks.iter().map(BlockCheck::verified_bytes).sum();
             self.bandwidth.acquire(bytes).await;
-            for (check, state) in checks
+            for (check, mut state) in checks
                 .iter()
                 .zip(replica.check_blocks(&checks).await?.blocks)
             {
@@ -148,6 +173,9 @@ impl<'a> Verifier<'a> {
                 }
                 // The repair of a gap verifies all bytes after it.
                 verified.insert(key, check.verify_to);
+                state
+                    .folds
+                    .extend(states.remove(&check.local).unwrap_or_default().folds);
                 states.insert(check.local, state);
             }
         }
