@@ -101,6 +101,7 @@ impl ReconServer {
                 secure,
                 has_tls: config.get_bool(TLS_KEY)?,
                 keys: keys.clone(),
+                shares: Default::default(),
                 sessions: Sessions::new(config.get_duration("ozone.recon.session.lifetime")?),
                 audit: AuditLog::open(&config, ("recon", "ReconAudit"), address.port()).await?,
                 config: config.clone(),

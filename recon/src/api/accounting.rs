@@ -1,7 +1,11 @@
 //! Where the space goes: for the cluster and its disks, for a path, or for a user (docs/operations/monitoring.md).
 
+use std::time::Duration;
+
 use ozone_model::Redundancy;
 use ozone_proto::namespace::Usage;
+use tokio::sync::Mutex;
+use tokio::time::Instant;
 
 use super::replies::accounting::{
     Accounting, ClusterSpace, Content, DatanodeSpace, DiskSpace, PartSpace, UsedSpace,
@@ -9,6 +13,25 @@ use super::replies::accounting::{
 use super::{ApiError, Call, Result, cluster, containers};
 use crate::cluster::{Datanode, Storage};
 use crate::mirror::{Node, Total};
+
+/// How long the result of a scan is reused, for each container that it has read.
+const REUSE_PER_CONTAINER: Duration = Duration::from_micros(500);
+
+/// The last result of [`shares`] with its expiry, so that polls cost SCM the same in a cluster of any size.
+#[derive(Default)]
+pub(crate) struct RecentShares(Mutex<Option<([u64; 3], Instant)>>);
+
+impl RecentShares {
+    async fn get(&self, scan: impl Future<Output = Result<([u64; 3], u32)>>) -> Result<[u64; 3]> {
+        let mut last = self.0.lock().await;
+        if let Some((shares, _)) = last.filter(|(_, until)| Instant::now() < *until) {
+            return Ok(shares);
+        }
+        let (shares, containers) = scan.await?;
+        *last = Some((shares, Instant::now() + REUSE_PER_CONTAINER * containers));
+        Ok(shares)
+    }
+}
 
 pub(super) fn content(usage: Usage) -> Content {
     Content {
@@ -59,13 +82,15 @@ async fn of_path(call: &Call, path: String) -> Result<PartSpace> {
 
 /// Splits the block data into garbage and the shares of snapshots and of files, with their copies. Shared blocks are
 /// referred to more than once, so a share takes only the bytes that the earlier ones leave of a container.
-async fn shares(call: &Call) -> Result<[u64; 3]> {
-    let (mut shares, mut after) = ([0; 3], 0);
+/// Also returns the number of containers.
+async fn shares(call: &Call) -> Result<([u64; 3], u32)> {
+    let (mut shares, mut after, mut count) = ([0; 3], 0, 0);
     loop {
         let page = containers::page_after(call, after).await?;
         let Some(last) = page.keys().next_back() else {
-            return Ok(shares);
+            return Ok((shares, count));
         };
+        count += page.len() as u32;
         after = *last;
         let added = call.read(move |view| {
             for (container, info) in page {
@@ -93,7 +118,8 @@ async fn shares(call: &Call) -> Result<[u64; 3]> {
 
 async fn of_cluster(call: &Call) -> Result<ClusterSpace> {
     let usage = call.read(|view| view.usage(&Node::Root)).await?;
-    let ([garbage, snapshots, files], seen) = (shares(call).await?, call.seen());
+    let ([garbage, snapshots, files], seen) =
+        (call.app.shares.get(shares(call)).await?, call.seen());
     cluster::status(&seen)?;
     let Storage {
         capacity,
@@ -143,4 +169,18 @@ async fn of_cluster(call: &Call) -> Result<ClusterSpace> {
             .map(datanode)
             .collect(),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn only_a_long_scan_is_reused() {
+        let recent = RecentShares::default();
+        for (bytes, containers, expected) in [(1, 0, 1), (2, u32::MAX, 2), (3, 0, 2)] {
+            let shares = recent.get(async { Ok(([bytes; 3], containers)) }).await;
+            assert_eq!(shares.ok(), Some([expected; 3]));
+        }
+    }
 }

@@ -39,6 +39,7 @@ pub(crate) use self::routes::routes;
 use crate::cluster::Observation;
 use crate::mirror::{self, View};
 use crate::web::{App, Visitor};
+pub(crate) use accounting::RecentShares;
 
 /// Entries of a page, by default and at most.
 const PAGE: usize = 1000;

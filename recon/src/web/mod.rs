@@ -70,6 +70,7 @@ pub(crate) struct App {
     pub(crate) has_tls: bool,
     pub(crate) keys: Arc<KeyCache>,
     pub(crate) sessions: Sessions,
+    pub(crate) shares: api::RecentShares,
     pub(crate) audit: Option<AuditLog>,
 }
 
