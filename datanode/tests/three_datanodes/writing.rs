@@ -1,6 +1,9 @@
 //! Chunk forwarding and quorum commits.
 
-use ozone_proto::hdds::datanode::Result as Code;
+use ozone_proto::hdds::datanode::container_command_request_proto::Body as Request;
+use ozone_proto::hdds::datanode::container_command_response_proto::Body as Reply;
+use ozone_proto::hdds::datanode::{DatanodeBlockId, MeasureBlockRequest, Result as Code, Type};
+use ozone_proto::scm::{ClosePipeline, command::Body};
 use ozone_security::token::AccessMode;
 use uuid::Uuid;
 
@@ -66,7 +69,13 @@ async fn bytes_on_a_minority_are_not_committed() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn staged_data_is_acknowledged_only_when_every_member_serves_it() {
-    let fixture = Fixture::new(&[]).await;
+    let mut fixture = Fixture::new(&[]).await;
+    let mut ordinary = BlockWriter::new(1, 6);
+    let rest = fixture.details(&fixture.others(fixture.leader));
+    ordinary
+        .chunk(&mut fixture.client(fixture.leader).await, &rest, b"bytes")
+        .await;
+    fixture.commit(&ordinary).await;
     let mut blocks = 7..;
     for (followers, expected) in [(1, Code::IoException), (2, Code::Success)] {
         let block = until("the verdict of the leader", async || {
@@ -97,7 +106,44 @@ async fn staged_data_is_acknowledged_only_when_every_member_serves_it() {
                     b"bytes"
                 );
             }
+            let survivor = fixture.members[0];
+            fixture.datanodes.retain(|id, _| *id == survivor);
+            let leave = ClosePipeline {
+                pipeline_id: fixture.pipeline.clone(),
+            };
+            assert!(
+                fixture
+                    .scm
+                    .execute(survivor, Body::ClosePipeline(leave))
+                    .await
+                    .success
+            );
+            assert_eq!(final_length(&fixture, survivor, block).await, Some(5));
+            assert_eq!(final_length(&fixture, survivor, ordinary.block).await, None);
         }
+    }
+}
+
+async fn final_length(fixture: &Fixture, member: Uuid, block: (i64, i64)) -> Option<i64> {
+    let mut client = fixture.client(member).await;
+    let body = Request::MeasureBlock(MeasureBlockRequest {
+        block_id: DatanodeBlockId {
+            container_id: block.0,
+            local_id: block.1,
+            ..Default::default()
+        },
+        pipeline_id: fixture.pipeline.clone(),
+        finalize: true,
+    });
+    let mut request = client.request(Type::MeasureBlock, block, body);
+    request.encoded_token = Some(
+        claims(block, u64::MAX / 2, vec![AccessMode::Copy])
+            .sign(&client.key)
+            .encode_text(),
+    );
+    match client.call(request).await.body {
+        Some(Reply::MeasureBlock(reply)) => reply.committed.map(|it| it.block_length),
+        other => panic!("{other:?}"),
     }
 }
 

@@ -24,7 +24,7 @@ use ozone_proto::scm::{
 use tempfile::TempDir;
 
 use crate::common::client::{WINDOW, chunk_info};
-use crate::common::{Client, FakeScm, data, find, start_on};
+use crate::common::{Client, FakeScm, data, find, start, start_on};
 
 pub(crate) const CONTAINER: i64 = 1;
 pub(crate) const CELL: u64 = 512 << 10;
@@ -129,6 +129,13 @@ impl Fixture {
         drop(server);
         disk.crash(PowerCut::Clean).unwrap();
         let server = start_on(&self.scm, dir.path(), disk.clone()).await;
+        self.members.insert(unit, Member { server, disk, dir });
+    }
+
+    pub(crate) async fn restart(&mut self, unit: u32, settings: &[(&str, &str)]) {
+        let Member { server, disk, dir } = self.members.remove(&unit).unwrap();
+        drop(server);
+        let server = start(&self.scm, dir.path(), settings).await;
         self.members.insert(unit, Member { server, disk, dir });
     }
 

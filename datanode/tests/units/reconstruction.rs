@@ -1,5 +1,7 @@
 //! Decoding of lost and damaged units.
 
+use std::time::{Duration, Instant};
+
 use ozone_proto::hdds::datanode::Result as Code;
 use ozone_proto::scm::ReplicaState::{ReplicaClosed, ReplicaUnhealthy};
 
@@ -167,4 +169,19 @@ async fn failed_writes_trims_and_deletions_do_not_keep_a_unit_damaged() {
     for unit in [1, 5] {
         assert_eq!(units.read(unit, &block, 0..CELL).await, Code::Success);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_source_keeps_its_own_bandwidth_limit() {
+    let mut units = Fixture::closed(&[Block::new(1, STRIPE)]).await;
+    units
+        .restart(
+            2,
+            &[("hdds.datanode.replication.bytes.per.second", "200KB")],
+        )
+        .await;
+    units.remove(1).await;
+    let began = Instant::now();
+    units.reconstruct(1, &[2, 3, 4]).await.unwrap();
+    assert!(began.elapsed() > Duration::from_secs(2));
 }

@@ -1,10 +1,14 @@
 //! Striped containers while datanodes leave, return and die, and after the loss of SCM.
 
+use std::os::unix::fs::FileExt;
+
+use nix::sys::signal::Signal;
 use ozone_tests::Daemon;
 use ozone_tests::blocks::BlockLocation;
 use ozone_tests::erasure::SCHEME;
 
 use super::*;
+use crate::disasters::{copy_dir, put_back};
 
 const STRIPE: usize = 3 << 20;
 
@@ -184,12 +188,121 @@ fn a_rebuilt_scm_adopts_units_and_repairs_stripes_and_staged_data_after_two_deat
     put(&cluster, 2 * STRIPE);
     await_units(&cluster, &striped, &dead);
     wait_for(TIMEOUT, || holders(&cluster, &staged, &[0; 3], &dead));
+    admin(
+        &cluster,
+        &format!("datanode decommission --force {}", dead.join(" ")),
+    );
+    await_value(
+        &cluster,
+        &format!("container info {staged}"),
+        "/containerInfo/state",
+        "CLOSED",
+    );
     let survivor = Daemon::Datanode(number(&ids, &survivor));
     cluster.kill9(survivor);
     for size in [FILE_SIZE, STRIPE, 2 * STRIPE] {
         assert_key(&cluster, size);
     }
     cluster.start_one(survivor);
+}
+
+/// Returns the first block of the key of this size.
+fn block_of(cluster: &Daemons, size: usize) -> BlockLocation {
+    let info = cluster.succeed(&["sh", "key", "info", &format!("vol/bucket/{size}")]);
+    BlockLocation::parse_all(&info).remove(0)
+}
+
+#[test]
+fn an_old_copy_of_an_open_unit_is_completed_and_fsck_finds_wrong_parity() {
+    let (mut cluster, ids) = start(
+        5,
+        &[
+            ("ozone.scm.stale.node.interval", "5m"),
+            ("ozone.scm.dead.node.interval", "10m"),
+        ],
+    );
+    let container = put(&cluster, STRIPE);
+    let parity = number(&ids, &await_units(&cluster, &container, &[])[4]);
+    let (datanode, dir, image) = (
+        Daemon::Datanode(parity),
+        cluster.data_dir(parity),
+        cluster.dir().join("image"),
+    );
+    cluster.signal(datanode, Signal::SIGSTOP);
+    copy_dir(&dir, &image);
+    cluster.signal(datanode, Signal::SIGCONT);
+    put(&cluster, 2 * STRIPE);
+    let block = block_of(&cluster, 2 * STRIPE);
+    let file = block.file(&dir).unwrap();
+    let written = fs::read(&file).unwrap();
+    cluster.kill9(datanode);
+    put_back(&image, &dir);
+    cluster.start_one(datanode);
+    wait_for(TIMEOUT, || {
+        fs::read(&file)
+            .is_ok_and(|it| it == written)
+            .then_some(())
+            .ok_or("the unit lacks a block".to_owned())
+    });
+    cluster.succeed(&["admin", "fsck", "--deep", "--settle", "2m"]);
+
+    // A checksum cannot detect the addition of its own polynomial.
+    let mut forged = written.clone();
+    for (byte, term) in forged[1 << 20..]
+        .iter_mut()
+        .zip(0x1_05ec_76f1_u64.to_le_bytes())
+    {
+        *byte ^= term;
+    }
+    let unit = fs::File::options().write(true).open(&file).unwrap();
+    unit.write_all_at(&forged, 0).unwrap();
+    wait_for(TIMEOUT, || {
+        let output = cluster.ozone(&["admin", "fsck", "--deep", "--settle", "1s"]);
+        let report = String::from_utf8_lossy(&output.stdout);
+        (output.status.code() == Some(1)
+            && report.contains(&format!("parity of the stripe at offset {STRIPE} ")))
+        .then_some(())
+        .ok_or(format!("{output:?}"))
+    });
+    unit.write_all_at(&written, 0).unwrap();
+}
+
+#[test]
+fn a_default_scheme_needs_its_datanodes_and_one_that_creates_no_unit_is_avoided() {
+    let mut cluster = Daemons::new(options(4, SCHEME));
+    cluster.start_servers();
+    cluster.succeed(&["sh", "volume", "create", "vol"]);
+    let create = ["sh", "bucket", "create", "vol/bucket"];
+    let refused = format!("{:?}", cluster.ozone(&create));
+    assert!(
+        refused.contains("needs 5 datanodes, but the cluster has 4"),
+        "{refused}"
+    );
+    let added = cluster.add_datanode();
+    cluster.start_one(Daemon::Datanode(added));
+    cluster.succeed(&create);
+
+    let mut entries = fs::read_dir(cluster.data_dir(added).join("hdds"))
+        .unwrap()
+        .flatten();
+    let stored = entries
+        .find(|it| it.file_name().to_string_lossy().starts_with("CID-"))
+        .unwrap()
+        .path()
+        .join("current");
+    fs::create_dir_all(&stored).unwrap();
+    fs::write(stored.join("containerDir0"), "").unwrap();
+    let create = ["admin", "pipeline", "create", "-t", "EC", "-r", SCHEME];
+    wait_for(TIMEOUT, || {
+        let output = format!("{:?}", cluster.ozone(&create));
+        output
+            .contains("4 healthy datanodes")
+            .then_some(())
+            .ok_or(output)
+    });
+    let spare = cluster.add_datanode();
+    cluster.start_one(Daemon::Datanode(spare));
+    put(&cluster, STRIPE);
 }
 
 #[test]
