@@ -72,6 +72,7 @@ mod secret;
 pub mod settings;
 pub mod space;
 mod verbs;
+pub mod version;
 pub mod virtual_block;
 
 pub use generated::hadoop::hdds;

@@ -73,7 +73,7 @@ fn request(volume: &str, bucket: &str, list: &ListRequest) -> ListObjectsRequest
         delimiter: Some(list.delimiter.clone()),
         after: Some(list.after.clone().into_bytes().into()),
         limit: Some(list.limit),
-        inodes: None,
+        ..Default::default()
     }
 }
 

@@ -70,10 +70,14 @@ pub const LOCATION: Table<LocationKey, InodeRef> = Table::new("locationTable");
 pub const FILE: Table<ChildKey, InodeRow> = Table::new("fileTable");
 /// The keys of object-store buckets.
 pub const KEY: Table<ObjectKey, InodeRow> = Table::new("keyTable");
-/// Inodes with several names.
+/// Inodes with several names. In object-store buckets: noncurrent versions and delete markers.
 pub const INODE: Table<InodeKey, InodeRow> = Table::new("inodeTable");
 /// The names of the inodes in [`INODE`].
 pub const LINK: Table<LinkKey, ()> = Table::new("linkTable");
+/// The object ids of the versions and delete markers in [`INODE`].
+pub const VERSION: Table<VersionKey, Counter> = Table::new(LINK.name());
+/// The same for those with the version id `null`.
+pub const NULL_VERSION: Table<NullVersionKey, Counter> = Table::new(LINK.name());
 /// Unlinked files that sessions have open.
 pub const ORPHAN: Table<InodeKey, OrphanRow> = Table::new("orphanTable");
 /// Deleted files that await purging.

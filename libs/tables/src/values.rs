@@ -2,6 +2,7 @@
 
 use ozone_kv::{CodecError, EncodeKey, KeyCodec, Projection, ValueCodec};
 use ozone_proto::namespace::{BucketRow, InodeRow, InodeShare};
+use ozone_proto::settings::Versioning;
 
 use crate::keys::decimal::InodeKey;
 use crate::keys::named::{AccessId, BucketKey, SnapshotKey};
@@ -74,6 +75,15 @@ pub struct BucketIds {
 }
 
 impl Projection<BucketRow> for BucketIds {}
+
+/// The versioning of a [`BucketRow`].
+#[derive(prost::Message)]
+pub struct BucketVersioning {
+    #[prost(message, optional, tag = "2400")]
+    pub versioning: Option<Versioning>,
+}
+
+impl Projection<BucketRow> for BucketVersioning {}
 
 /// The object id of an [`InodeRow`].
 #[derive(prost::Message)]

@@ -169,7 +169,7 @@ impl Principal {
         let question = |resource| Question {
             caller: &self.identity,
             action,
-            is_versioned: self.is_versioned,
+            is_versioned: self.is_versioned || place.version.is_some(),
             resource,
             prefix: (right == Right::List).then_some(key),
         };
@@ -321,6 +321,16 @@ impl Principal {
         if self.enters_foreign_trash(right, place) {
             return Err(Refusal::of(right, place, "each user's trash is private"));
         }
+        if place.has_versions
+            && place.version.is_some()
+            && matches!(right, Right::Delete | Right::DeleteTree)
+        {
+            return Err(Refusal::of(
+                right,
+                place,
+                "only the bucket's owner deletes versions, unless a policy allows s3:DeleteObjectVersion",
+            ));
+        }
         match self.is_granted(right, place) {
             true => Ok(Ground::Acl),
             false if matches!(right, Right::Own | Right::DeleteTree | Right::Action(_)) => {
@@ -342,6 +352,8 @@ impl Principal {
         let Some(target) = &place.target else {
             return match right {
                 Right::Create | Right::Put | Right::Grant => may_create(),
+                // This adds a delete marker.
+                Right::Delete | Right::DeleteTree if place.has_versions => may_create(),
                 Right::Action(_) => false,
                 _ => {
                     !caller.is_anonymous

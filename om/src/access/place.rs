@@ -5,12 +5,13 @@ use ozone_proto::namespace::{
     BucketRow, BucketRules, DirRef, InodeRef, InodeRow, LocateRequest, VolumeRow,
 };
 use ozone_proto::om::Status;
+use ozone_proto::version::{self, VersionId};
 use ozone_tables::{BucketKey, InodeKey, VolumeKey};
 
 use super::{rules, subtree};
 use crate::access::rights::Right;
 use crate::error::{Result, refuse};
-use crate::state::namespace::{self, Level, Slot, key_path, links, locations, unlink};
+use crate::state::namespace::{self, Level, Slot, key_path, links, locations, unlink, versions};
 use crate::state::principal::Principal;
 use crate::state::target::Target;
 use crate::state::{limits, snapshots};
@@ -43,6 +44,10 @@ pub(super) struct Place {
     pub(super) rules: BucketRules,
     /// The target is an unlinked file whose directory is unknown or gone.
     pub(super) is_detached: bool,
+    /// The version that the request names.
+    pub(super) version: Option<VersionId>,
+    /// The bucket has versioning, also if that is suspended.
+    pub(super) has_versions: bool,
 }
 
 fn text(name: &[u8]) -> String {
@@ -74,6 +79,7 @@ impl Place {
             }
             Target::Key(volume, bucket, key) | Target::Upload(volume, bucket, key) => {
                 let mut place = Self::of_key(rows, (volume, bucket), key, right == Right::List)?;
+                let key = version::split(key).0;
                 // Most operations ignore the slash. Only the gateway is trusted to create nothing but a directory with it.
                 let is_directory = place
                     .target
@@ -95,7 +101,18 @@ impl Place {
                 Self::of_directory(rows, namespace::dir_of(page.dir.as_ref())?)?
             }
             Target::Blocks(dir) => Self::of_directory(rows, &bucket_root(namespace::dir_of(dir)?))?,
-            Target::Inode(inode) => Self::of_inode(rows, namespace::ref_of(inode)?.0, session)?,
+            Target::Inode(inode) => {
+                let mut place = Self::of_inode(rows, namespace::ref_of(inode)?.0, session)?;
+                // A gateway or a mount continues a read that began at the current version. Other callers may guess ids.
+                let noncurrent = place
+                    .target
+                    .as_ref()
+                    .filter(|it| it.noncurrent_key().is_some());
+                place.version = noncurrent
+                    .filter(|_| principal.is_confined)
+                    .map(InodeRow::version_id);
+                place
+            }
             Target::ObjectId(object_id) => {
                 match locations::locate(&LocateRequest { object_id }, rows) {
                     // Unlinked files and the keys of object stores have no location, but can be locked.
@@ -155,6 +172,7 @@ impl Place {
     fn of_bucket(rows: &impl Rows, volume: VolumeRow, bucket: BucketRow) -> Result<Self> {
         let mut place = Self::of_volume(volume);
         place.rules = rules::of(rows, &bucket)?;
+        place.has_versions = bucket.versioning.is_some();
         place.descend(
             Depth::Bucket,
             bucket.inode.map(|inode| InodeRow {
@@ -194,6 +212,12 @@ impl Place {
         is_listing: bool,
     ) -> Result<Self> {
         let (mut place, mut dir) = Self::bucket_named(rows, volume, bucket)?;
+        let (key, version) = if is_listing {
+            (key, None)
+        } else {
+            version::split(key)
+        };
+        place.version = version;
         let names = match (is_listing, dir.is_object_store()) {
             (true, true) => Vec::new(),
             (true, false) => {
@@ -211,7 +235,11 @@ impl Place {
         };
         for (at, name) in names.iter().enumerate() {
             let found = match !is_listing && at + 1 == names.len() {
-                true => namespace::child(rows, &dir, name)?.map(|found| found.row),
+                true => match version {
+                    Some(id) => versions::find(rows, &dir, name, id)?,
+                    None => namespace::child(rows, &dir, name)?,
+                }
+                .map(|found| found.row),
                 false => namespace::subdirectory(rows, &dir, name)?,
             };
             let Some(row) = found else {
@@ -330,6 +358,10 @@ impl Place {
                 return Self::bucket_entry(rows, namespace::volume(rows, volume)?, bucket);
             }
             Slot::Key { name, .. } => (dir.bucket().root(), name.clone()),
+            Slot::Version(_) => (
+                dir.bucket().root(),
+                found.row.noncurrent_key().ok_or_else(stale)?.to_vec(),
+            ),
             Slot::Orphan(_)
                 if unlink::session_orphans(rows, session, found.row.id())?.is_empty() =>
             {

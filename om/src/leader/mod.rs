@@ -161,7 +161,7 @@ impl Leader {
         );
         self.read_cached(move |rows| {
             let root = namespace::root_of(rows, &volume, &bucket)?;
-            let found = key_path::resolve(rows, &root, &key)?;
+            let found = key_path::resolve_with_markers(rows, &root, &key)?;
             Ok(found.map(|(dir, name, found)| InodeRef {
                 dir: Some(dir),
                 name: name.to_vec().into(),

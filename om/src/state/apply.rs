@@ -307,7 +307,11 @@ impl Apply<'_> {
                 name: None,
                 is_implied: false,
             }),
-            Slot::Root | Slot::Volume(_) | Slot::Bucket { .. } | Slot::Orphan(_) => {}
+            Slot::Root
+            | Slot::Volume(_)
+            | Slot::Bucket { .. }
+            | Slot::Version(_)
+            | Slot::Orphan(_) => {}
         }
         let row = InodeRow {
             version: ROW_VERSION,
@@ -333,7 +337,7 @@ impl Apply<'_> {
             }
             Slot::Directory(key) => self.put(tables::DIRECTORY, key, &row),
             Slot::File(key) => self.put(tables::FILE, key, &row),
-            Slot::Inode(key) => self.put(tables::INODE, key, &row),
+            Slot::Inode(key) | Slot::Version(key) => self.put(tables::INODE, key, &row),
             Slot::Key { dir, name } => {
                 let key = bucket_layout::of(dir).row_key(self, dir, name)?;
                 key.put(&mut self.rows, &row);

@@ -98,6 +98,7 @@ fn last_change(rows: &impl Rows, root: &DirRef) -> Result<RedundancyChange> {
 
 fn lacks(row: &InodeRow, change: &RedundancyChange) -> bool {
     namespace::kind(row) == InodeKind::File
+        && !row.is_delete_marker()
         && row.object_id < change.next_id
         && redundancy::named(row.replication) != redundancy::named(change.to)
 }
@@ -127,8 +128,8 @@ pub fn scan(
         tables::FILE.for_each(rows, bucket.entries(), |key, row| {
             visit(root.with_parent(key.parent()), key.name(), &row)
         })?;
-        tables::INODE.for_each(rows, bucket.inodes(), |_, row| visit(*root, b"", &row))?;
     }
+    tables::INODE.for_each(rows, bucket.inodes(), |_, row| visit(*root, b"", &row))?;
     // An orphan can get a name.
     tables::ORPHAN.for_each(rows, bucket.inodes(), |_, orphan| {
         visit(*root, b"", &orphan.inode.unwrap_or_default())

@@ -5,6 +5,7 @@ use std::fmt;
 use bytes::Bytes;
 use ozone_proto::namespace::{DirRef, InodeRef, ReadDirRequest};
 use ozone_proto::om::{KeyArgs, ListBucketsRequest};
+use ozone_proto::version;
 
 use crate::state::namespace;
 
@@ -61,7 +62,7 @@ impl fmt::Display for Target<'_> {
             }
             Self::BucketList(list) => write!(f, "/{}", list.volume_name),
             Self::Key(volume, bucket, key) | Self::Upload(volume, bucket, key) => {
-                write!(f, "/{volume}/{bucket}/{key}")
+                write!(f, "/{volume}/{bucket}/{}", version::describe(key))
             }
             Self::Entry(dir, name) | Self::EntryInBucket(dir, name) => {
                 write!(f, "#{}/{}", id(dir), String::from_utf8_lossy(name))

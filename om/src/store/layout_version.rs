@@ -93,6 +93,8 @@ pub enum Feature {
     Checksums,
     /// Buckets hold the settings of S3, such as tags, CORS and lifecycle rules.
     BucketSettings,
+    /// Buckets keep versions, and a request can name one.
+    Versions,
 }
 
 impl Feature {
@@ -115,7 +117,7 @@ impl Feature {
             Self::Concat | Self::HadoopWrites | Self::TokenPasswords => 11,
             Self::Epochs | Self::EncryptedSecrets | Self::Subtrees | Self::MovedBlocks => 12,
             Self::ErasureCoding | Self::RandomSkips => 13,
-            Self::BucketSettings | Self::Checksums | Self::UnqueuedParts => 14,
+            Self::BucketSettings | Self::Checksums | Self::Versions | Self::UnqueuedParts => 14,
         })
     }
 }

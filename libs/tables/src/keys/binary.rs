@@ -19,6 +19,10 @@ binary_keys! {
     /// One name of an inode that has several.
     struct LinkKey { file: FileId, directory: ObjectId, name: Vec<u8> }
 
+    /// A noncurrent version or a delete marker.
+    struct VersionKey { space: VersionSpace<0xfe>, name: SortedName, time_ms: NewestFirst }
+    /// A key whose null version is such an entry.
+    struct NullVersionKey { space: VersionSpace<0xff>, name: Vec<u8> }
     /// The extents that begin in one segment of a file.
     struct ExtentKey { file: FileId, segment: u64 }
 
@@ -176,6 +180,65 @@ impl FileId {
     }
 }
 
+/// A bucket, followed by a byte with which no object id begins. No [`LinkKey`] has such a prefix.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct VersionSpace<const BYTE: u8>(BucketId);
+
+impl<const BYTE: u8> Part for VersionSpace<BYTE> {
+    fn write(&self, out: &mut Vec<u8>) {
+        (self.0, [BYTE]).write(out);
+    }
+
+    fn read(bytes: &mut &[u8]) -> Option<Self> {
+        let (bucket, [byte]) = <(BucketId, [u8; 1])>::read(bytes)?;
+        (byte == BYTE).then_some(Self(bucket))
+    }
+}
+
+/// A name that further parts follow. It ends with NUL, and so precedes all longer names.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SortedName(pub Vec<u8>);
+
+impl Part for SortedName {
+    fn write(&self, out: &mut Vec<u8>) {
+        out.extend_from_slice(&self.0);
+        out.push(0);
+    }
+
+    fn read(bytes: &mut &[u8]) -> Option<Self> {
+        let length = bytes.iter().position(|byte| *byte == 0)?;
+        Some(Self(bytes.split_off(..=length)?[..length].to_vec()))
+    }
+}
+
+impl VersionKey {
+    /// The entry of the key `name` with this time.
+    pub fn of(bucket: BucketId, name: &[u8], time_ms: u64) -> Self {
+        Self::new(
+            VersionSpace(bucket),
+            SortedName(name.to_vec()),
+            NewestFirst(time_ms),
+        )
+    }
+
+    /// Selects the entries of the keys that begin with `prefix`.
+    pub fn with_prefix(bucket: BucketId, prefix: &[u8]) -> Keys<Self> {
+        select((VersionSpace::<0xfe>(bucket), prefix.to_vec()))
+    }
+
+    /// Selects the entries of one key that are older than `time_ms`, the newest first.
+    pub fn older_than(bucket: BucketId, name: &[u8], time_ms: u64) -> Keys<Self> {
+        Self::with_prefix(bucket, &[name, &[0]].concat()).after(&Self::of(bucket, name, time_ms))
+    }
+}
+
+impl NullVersionKey {
+    /// The key `name` of a bucket.
+    pub fn of(bucket: BucketId, name: &[u8]) -> Self {
+        Self::new(VersionSpace(bucket), name.to_vec())
+    }
+}
+
 impl LocationKey {
     /// Selects the inodes with this id in all buckets, the oldest bucket first.
     pub fn of_object(object: ObjectId) -> Keys<Self> {
@@ -265,7 +328,7 @@ impl OpenBlockKey {
     }
 }
 
-/// A log index that sorts in descending order.
+/// A log index or a time that sorts in descending order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct NewestFirst(pub u64);
 

@@ -75,6 +75,11 @@ fn binary_keys_keep_their_bytes() {
         LinkKey::new(F, ObjectId(7), b"n".into()),
         with(&[20, 30, 7], b"n"),
     );
+    pin(
+        VersionKey::of(B, b"n", 1),
+        with(&[20], b"\xfen\0\xff\xff\xff\xff\xff\xff\xff\xfe"),
+    );
+    pin(NullVersionKey::of(B, b"n"), with(&[20], b"\xffn"));
     pin(F.segment(7), numbers(&[20, 30, 7]));
     pin(InlineKey::new(F, 7), numbers(&[20, 30, 7]));
     pin(PackingDueKey::new(7, F), numbers(&[0, 7, 20, 30]));

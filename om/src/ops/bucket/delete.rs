@@ -122,9 +122,12 @@ pub fn delete(apply: &mut Apply<'_>, volume_name: &str, name: &str) -> Result<()
 fn check_empty(apply: &Apply<'_>, bucket: &BucketRow) -> Result<()> {
     let (volume_name, name) = (&bucket.volume, &bucket.name);
     if !namespace::is_empty(apply, &namespace::bucket_root(bucket))? {
+        let hint = bucket
+            .versioning
+            .map_or("", |_| ": delete all versions and delete markers too");
         return Err(OmError::refused(
             Status::BucketNotEmpty,
-            format!("Bucket {name} is not empty"),
+            format!("Bucket {name} is not empty{hint}"),
         ));
     }
     if tables::MULTIPART_INFO.any(apply, &BucketKey::new(volume_name, name).uploads(""))? {

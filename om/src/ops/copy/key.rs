@@ -2,6 +2,7 @@
 
 use ozone_proto::namespace::{DirRef, InodeRow};
 use ozone_proto::om::{CopyKeyRequest, CopyKeyResponse, KeyArgs, OzoneAclInfo};
+use ozone_proto::version;
 use ozone_tables::FileId;
 
 use super::page;
@@ -18,7 +19,7 @@ use crate::ops::operation::{
 };
 use crate::state::apply::Apply;
 use crate::state::content::{etag, fencing};
-use crate::state::namespace::{self, StoredInode, key_path};
+use crate::state::namespace::{self, StoredInode, key_path, versions};
 use crate::state::redundancy::RequestedRedundancy;
 use crate::state::target::Target;
 use crate::state::{limits, snapshots};
@@ -79,6 +80,7 @@ impl WriteOperation for CopyKeyRequest {
     }
 
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
+        ctx.adapt_address(&mut self.source.key_name);
         let replaced = ctx.leader.key(&self.key_args).await?;
         self.key_args.holders = ctx.begin_unlink(replaced);
         Ok(())
@@ -86,7 +88,8 @@ impl WriteOperation for CopyKeyRequest {
 
     fn lease_effects(&self) -> LeaseEffects {
         LeaseEffects {
-            acl: self.key_args.exact_acl() && self.source.key_name == self.key_args.key_name,
+            acl: self.key_args.exact_acl()
+                && version::split(&self.source.key_name).0 == self.key_args.key_name,
             ..LeaseEffects::DEFAULT
         }
     }
@@ -108,19 +111,20 @@ fn apply(request: &CopyKeyRequest, apply: &mut Apply<'_>) -> Result<CopyKeyRespo
     // An ACL for another user's key makes the copy a new key of the caller.
     let takes_over =
         to.exact_acl() && apply.command.private && source.row.owner != apply.command.caller.user;
-    let etag = if is_same(from, to, apply)? && !takes_over {
+    let row = if is_in_place(from, to, apply)? && !takes_over {
         update_metadata(request, source, apply)?
     } else {
         copy(request, (file, &source.row), apply)?
     };
-    Ok(reply(Some(etag), apply))
+    Ok(reply(Some(&row), apply))
 }
 
-/// Returns the reply for a complete copy. A part has no `etag`.
-pub(super) fn reply(etag: Option<String>, apply: &Apply<'_>) -> CopyKeyResponse {
+/// Returns the reply for a complete copy. A part has no `key`.
+pub(super) fn reply(key: Option<&InodeRow>, apply: &Apply<'_>) -> CopyKeyResponse {
     CopyKeyResponse {
         modification_time: u64::try_from(apply.time_ms()).ok(),
-        etag,
+        etag: key.map(etag::of),
+        version_id: key.and_then(versions::id_in_reply),
     }
 }
 
@@ -129,12 +133,15 @@ pub(super) fn is_from_snapshot(request: &CopyKeyRequest) -> bool {
     snapshots::reads::split(&request.source.key_name).is_some()
 }
 
-fn is_same(a: &KeyArgs, b: &KeyArgs, rows: &impl Rows) -> Result<bool> {
+/// Whether this is a copy onto itself that makes no new version.
+fn is_in_place(a: &KeyArgs, b: &KeyArgs, rows: &impl Rows) -> Result<bool> {
     let bucket = |args: &KeyArgs| -> Result<_> {
         let bucket = namespace::bucket(rows, &args.volume_name, &args.bucket_name)?;
         Ok(namespace::bucket_root(&bucket))
     };
-    Ok(a.key_name == b.key_name && bucket(a)? == bucket(b)?)
+    Ok(version::split(&a.key_name).0 == b.key_name
+        && bucket(a)? == bucket(b)?
+        && versions::setting(rows, &bucket(b)?)?.is_none())
 }
 
 /// Resolves the source file and checks its preconditions.
@@ -165,12 +172,12 @@ fn attributes(request: &CopyKeyRequest, source: &InodeRow, row: &mut InodeRow, a
     };
 }
 
-/// Updates the metadata of a key in place, and returns its ETag.
+/// Updates the metadata of a key in place, and returns its row.
 fn update_metadata(
     request: &CopyKeyRequest,
     found: StoredInode,
     apply: &mut Apply<'_>,
-) -> Result<String> {
+) -> Result<InodeRow> {
     etag::check_conditions(&request.key_args, Some(&found.row))?;
     let mut row = found.row;
     let source = row.clone();
@@ -193,7 +200,7 @@ fn update_metadata(
     row.mtime_ns = apply.time_ns;
     row.ctime_ns = apply.time_ns;
     apply.store(&found.slot, &row)?;
-    Ok(etag::of(&row))
+    Ok(row)
 }
 
 /// Returns the root of the target's bucket, and the inode of the copy without content.
@@ -222,15 +229,13 @@ fn copy(
     request: &CopyKeyRequest,
     (file, source): (FileId, &InodeRow),
     apply: &mut Apply<'_>,
-) -> Result<String> {
+) -> Result<InodeRow> {
     let args = &request.key_args;
     let (root, mut new) = new_key(request, source, apply)?;
     let target = FileId::of(&root, &new);
     let extents = page::share_all(apply, (file, source), (0, source.size), (target, 0))?;
     page::match_redundancy(apply, source, &mut new, &extents)?;
     let row = with_content(args, new, (source.size, extents), &root, apply)?;
-    let etag = etag::of(&row);
     let path = key_path::split(&root, &args.key_name)?;
-    put(args, &root, &path, row, apply)?;
-    Ok(etag)
+    put(args, &root, &path, row, apply)
 }

@@ -25,7 +25,7 @@ use crate::ops::operation::{
     ContentAccess, LeaseEffects, Operation, Prepare, RowBound, Space, Visitor, WriteOperation,
 };
 use crate::state::apply::Apply;
-use crate::state::content::{etag, packing_queue};
+use crate::state::content::packing_queue;
 use crate::state::namespace::unlink::NEVER_LINKED;
 use crate::state::namespace::{ROW_VERSION, key_path};
 use crate::state::redundancy::RequestedRedundancy;
@@ -131,9 +131,9 @@ fn source_range(copy: &CopyKeyRequest) -> (u64, u64) {
     (from, from.saturating_add(copy.length.unwrap_or(u64::MAX)))
 }
 
-fn done(etag: Option<String>, apply: &Apply<'_>) -> CopyKeyPageResponse {
+fn done(row: Option<&InodeRow>, apply: &Apply<'_>) -> CopyKeyPageResponse {
     CopyKeyPageResponse {
-        done: Some(key::reply(etag, apply)),
+        done: Some(key::reply(row, apply)),
         ..Default::default()
     }
 }
@@ -188,7 +188,7 @@ fn append(
     }
     let (dir, row) = publish(args, &root, &path, row, apply)?;
     packing_queue::update_location(apply, &dir, name, &row)?;
-    Ok(done(Some(etag::of(&row)), apply))
+    Ok(done(Some(&row), apply))
 }
 
 /// Stores an incomplete copy as an orphan of `session`.

@@ -8,4 +8,5 @@ mod key;
 mod key_page;
 pub(crate) mod page;
 mod range;
+pub(crate) mod rename;
 mod snapshot;

@@ -14,13 +14,14 @@ use crate::access::rights::{Access, NeedVisitor, Right};
 use crate::error::{OmError, Result, refuse};
 use crate::leader::Leader;
 use crate::leader::leases::Leasable;
+use crate::ops::copy;
 use crate::ops::operation::{
     LeaseEffects, Operation, Prepare, RowBound, Space, Visitor, WriteOperation,
 };
 use crate::state::apply::{Apply, without_location};
 use crate::state::content::packing_queue;
 use crate::state::namespace::{
-    self, ROW_VERSION, StoredInode, bucket_layout, implied, links, unlink,
+    self, ROW_VERSION, StoredInode, bucket_layout, implied, links, unlink, versions,
 };
 use crate::state::target::Target;
 use crate::state::{limits, usage};
@@ -137,6 +138,9 @@ pub fn apply(request: &RenameRequest, apply: &mut Apply<'_>) -> Result<RenameRes
     let source = namespace::child(apply, &from, &request.from_name)?
         .ok_or_else(|| refuse::not_found(&request.from_name))?;
     let target = namespace::child(apply, &to, &request.to_name)?;
+    if versions::setting(apply, &to)?.is_some() {
+        return copy::rename::apply(request, &to, (source, target), apply);
+    }
     let moves = Move {
         from,
         from_name: &request.from_name,

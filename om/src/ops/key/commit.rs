@@ -25,7 +25,7 @@ use crate::state::content::block_refs::Referrer;
 use crate::state::content::file_map::{self, Change};
 use crate::state::content::{etag, extents, packing_queue, write_lease};
 use crate::state::limits;
-use crate::state::namespace::{self, key_path, unlink};
+use crate::state::namespace::{self, key_path, versions};
 use crate::state::open_keys::OpenedKey;
 use crate::state::target::Target;
 use crate::store::layout_version::{Feature, LayoutVersion};
@@ -143,27 +143,28 @@ pub fn store_key(
     root: &DirRef,
     new: InodeRow,
     apply: &mut Apply<'_>,
-) -> Result<()> {
+) -> Result<InodeRow> {
     let path = key_path::split(root, &args.key_name)?;
     check_path(apply, root, &path)?;
     let row = committed_inode(args, new, root, apply)?;
     put(args, root, &path, row, apply)
 }
 
-/// Inserts a file at `path`, replacing any existing file. The caller must have called [`check_path`].
+/// Inserts a file at `path`, replacing any existing file, and returns its row. The caller must have called [`check_path`].
 pub fn put(
     args: &KeyArgs,
     root: &DirRef,
     path: &[&[u8]],
     row: InodeRow,
     apply: &mut Apply<'_>,
-) -> Result<()> {
+) -> Result<InodeRow> {
     let (dir, row) = publish(args, root, path, row, apply)?;
     let name = path[path.len() - 1];
     // This command has written the whole map, so its own limits bound the read.
     let file = FileId::of(&dir, &row);
     let (extents, _) = file_map::read(apply, file, &row, 0, u64::MAX, usize::MAX)?;
-    packing_queue::add(apply, &dir, name, &row, &extents)
+    packing_queue::add(apply, &dir, name, &row, &extents)?;
+    Ok(row)
 }
 
 /// Like [`put`], but does not queue the file for packing. Returns its directory and its final row.
@@ -227,9 +228,7 @@ pub(crate) fn publish(
         .as_ref()
         .filter(|_| apply.command.layout.has(Feature::FirstObjectIds));
     row.first_object_id = overwritten.map_or(0, |old| namespace::first_id(&old.row));
-    if let Some(old) = old {
-        unlink::drop_name(apply, &dir, name, old, args.holders.as_ref())?;
-    }
+    versions::supersede(apply, (&dir, name), old, &mut row, args.holders.as_ref())?;
     insert_entry(apply, &dir, name, &row)?;
     Ok((dir, row))
 }

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use ozone_proto::ids::ObjectId;
 use ozone_proto::namespace::{DirRef, InodeKind, OpenHolders};
 use ozone_proto::om::{DeleteKeyRequest, DeleteKeyResponse, Status};
+use ozone_proto::version;
 
 use crate::access::rights::{Access, Right};
 use crate::error::{OmError, Result};
@@ -16,7 +17,9 @@ use crate::ops::operation::{
 };
 use crate::state::apply::Apply;
 use crate::state::content::etag;
-use crate::state::namespace::{self, StoredInode, bucket_layout, implied, key_path, unlink};
+use crate::state::namespace::{
+    self, StoredInode, bucket_layout, implied, key_path, unlink, versions,
+};
 
 impl Operation for DeleteKeyRequest {
     type Reply = DeleteKeyResponse;
@@ -48,6 +51,7 @@ impl WriteOperation for DeleteKeyRequest {
     }
 
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
+        ctx.adapt_address(&mut self.key_args.key_name);
         let removed = ctx.leader.key(&self.key_args).await?;
         self.holders = ctx.begin_unlink(removed);
         Ok(())
@@ -64,9 +68,25 @@ impl WriteOperation for DeleteKeyRequest {
 
 pub fn apply(request: &DeleteKeyRequest, apply: &mut Apply<'_>) -> Result<DeleteKeyResponse> {
     let args = &request.key_args;
-    apply.usage.is_exempt = true;
     let bucket = namespace::bucket(apply, &args.volume_name, &args.bucket_name)?;
     let root = namespace::bucket_root(&bucket);
+    if bucket.versioning.is_some() {
+        let found = key_path::resolve_with_markers(apply, &root, &args.key_name)?;
+        if found.is_none() && !request.as_object() {
+            return Err(key_path::not_found(&args.key_name));
+        }
+        etag::check_conditions(args, found.as_ref().map(|(.., it)| &it.row))?;
+        return Ok(DeleteKeyResponse {
+            delete_marker: delete_versioned(
+                apply,
+                &root,
+                &args.key_name,
+                request.holders.as_ref(),
+            )?,
+            ..Default::default()
+        });
+    }
+    apply.usage.is_exempt = true;
     if request.as_object() {
         let object = Object::find(apply, &root, &args.key_name)?
             .ok_or_else(|| key_path::not_found(&args.key_name))?;
@@ -102,6 +122,34 @@ pub fn apply(request: &DeleteKeyRequest, apply: &mut Apply<'_>) -> Result<Delete
         unlink::reclaim(apply, dir.volume(), dir.bucket(), found.row, death);
     }
     Ok(DeleteKeyResponse::default())
+}
+
+/// Adds a delete marker to a key, or removes the entry at an address. Returns the id of a marker that came or went.
+pub(super) fn delete_versioned(
+    apply: &mut Apply<'_>,
+    root: &DirRef,
+    address: &str,
+    holders: Option<&OpenHolders>,
+) -> Result<Option<String>> {
+    let entry = match version::split(address) {
+        (key, Some(id)) => versions::remove(apply, root, key.as_bytes(), id, holders)?,
+        (key, None) => {
+            let current = key_path::resolve(apply, root, key)?.map(|(.., found)| found);
+            // Without this limit, markers of missing keys could grow beyond any quota.
+            apply.usage.is_exempt |= current.is_some();
+            apply.touch_directory(root, 0)?;
+            Some(versions::add_marker(
+                apply,
+                root,
+                key.as_bytes(),
+                current,
+                holders,
+            )?)
+        }
+    };
+    Ok(entry
+        .filter(|row| row.is_delete_marker())
+        .map(|row| row.version_id().to_string()))
 }
 
 /// An entry that S3 shows as a key.

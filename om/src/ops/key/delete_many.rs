@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use ozone_proto::om::{DeleteObjectsRequest, DeleteObjectsResponse};
 
-use super::delete::{Object, prune};
+use super::delete::{Object, delete_versioned, prune};
 use crate::access::rights::{Access, Right};
 use crate::error::{Result, refuse};
 use crate::ops::operation::{
@@ -57,10 +57,11 @@ impl WriteOperation for DeleteObjectsRequest {
             .read_cached(move |rows| namespace::bucket(rows, &volume, &name));
         let root = namespace::bucket_root(&bucket.await?);
         self.holders.clear();
-        for key in &self.keys {
+        for key in &mut self.keys {
+            ctx.adapt_address(key);
             let key = key.clone();
             let removed = ctx.leader.read_cached(move |rows| {
-                let found = key_path::resolve(rows, &root, &key)?;
+                let found = key_path::resolve_with_markers(rows, &root, &key)?;
                 Ok(found.map(|(_, _, found)| found.row.object_id))
             });
             let removed = removed.await?;
@@ -78,6 +79,14 @@ impl WriteOperation for DeleteObjectsRequest {
     fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
         let bucket = namespace::bucket(ctx, &self.volume_name, &self.bucket_name)?;
         let root = namespace::bucket_root(&bucket);
+        if bucket.versioning.is_some() {
+            let mut delete_markers = Vec::new();
+            for (at, key) in self.keys.iter().enumerate() {
+                let marker = delete_versioned(ctx, &root, key, self.holders.get(at))?;
+                delete_markers.push(marker.unwrap_or_default());
+            }
+            return Ok(DeleteObjectsResponse { delete_markers });
+        }
         let mut emptied = BTreeSet::new();
         for (at, key) in self.keys.iter().enumerate() {
             if let Some(object) = Object::find(ctx, &root, key)? {

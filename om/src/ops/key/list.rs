@@ -43,6 +43,10 @@ impl ReadOperation for ListKeysRequest {
 impl Operation for ListObjectsRequest {
     type Reply = ListObjectsResponse;
 
+    fn s3_action(&self) -> Option<&'static str> {
+        self.versions().then_some("listbucketversions")
+    }
+
     fn access(&self) -> Access<'_> {
         Access::Right(Right::List)
     }

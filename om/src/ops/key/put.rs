@@ -19,7 +19,7 @@ use crate::ops::quota::reserve_upload;
 use crate::state::apply::Apply;
 use crate::state::content::etag;
 use crate::state::limits;
-use crate::state::namespace::{self, bucket_layout, key_path};
+use crate::state::namespace::{self, bucket_layout, key_path, versions};
 use crate::state::redundancy::RequestedRedundancy;
 use crate::store::layout_version::{Feature, LayoutVersion};
 
@@ -104,13 +104,15 @@ pub fn apply(request: &PutKeyRequest, apply: &mut Apply<'_>) -> Result<PutKeyRes
     let mut bucket = namespace::bucket(apply, &args.volume_name, &args.bucket_name)?;
     reserve_upload::redeem(args, &mut bucket, apply);
     let root = namespace::bucket_root(&bucket);
-    if bucket_layout::of(&root).is_directory_name(&args.key_name) {
+    let version_id = if bucket_layout::of(&root).is_directory_name(&args.key_name) {
         directory(args, &root, apply)?;
+        None
     } else {
         let new = new_inode(args, &bucket, apply)?;
-        store_key(args, &root, new, apply)?;
-    }
+        versions::id_in_reply(&store_key(args, &root, new, apply)?)
+    };
     Ok(PutKeyResponse {
+        version_id,
         modification_time: u64::try_from(apply.time_ms()).ok(),
     })
 }

@@ -4,10 +4,12 @@ use ozone_proto::om::{KeyArgs, PutObjectTaggingRequest, PutObjectTaggingResponse
 
 use crate::access::rights::{Access, Right};
 use crate::error::Result;
-use crate::ops::operation::{Operation, RowBound, Space, Visitor, WriteOperation, visit_key};
+use crate::ops::operation::{
+    Operation, Prepare, RowBound, Space, Visitor, WriteOperation, visit_key,
+};
 use crate::state::apply::Apply;
 use crate::state::limits;
-use crate::state::namespace::{self, bucket_layout, key_path};
+use crate::state::namespace::{self, bucket_layout, key_path, versions};
 
 impl Operation for PutObjectTaggingRequest {
     type Reply = PutObjectTaggingResponse;
@@ -42,6 +44,11 @@ impl WriteOperation for PutObjectTaggingRequest {
         limits::check_key(&self.key_args)
     }
 
+    async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
+        ctx.adapt_address(&mut self.key_args.key_name);
+        Ok(())
+    }
+
     fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
         apply(&self.key_args, ctx)
     }
@@ -61,5 +68,7 @@ pub fn apply(args: &KeyArgs, apply: &mut Apply<'_>) -> Result<PutObjectTaggingRe
     found.row.tags = args.tags.clone();
     found.row.ctime_ns = apply.time_ns;
     apply.store(&found.slot, &found.row)?;
-    Ok(PutObjectTaggingResponse {})
+    Ok(PutObjectTaggingResponse {
+        version_id: versions::id_in_reply(&found.row),
+    })
 }

@@ -29,7 +29,7 @@ use crate::state::apply::Apply;
 use crate::state::assignment;
 use crate::state::content::extents::in_block;
 use crate::state::content::{conversion, etag};
-use crate::state::namespace::{self, ROW_VERSION, key_path, unlink};
+use crate::state::namespace::{self, ROW_VERSION, key_path, unlink, versions};
 use crate::state::reads::uploads::find;
 use crate::state::{limits, usage};
 use crate::store::layout_version::Feature;
@@ -290,22 +290,22 @@ pub fn complete(
             assignment::changed_during(apply, &upload.root, begun)?.or(new.replication);
     }
     let row = with_content(args, new, (size, extents), &upload.root, apply)?;
-    let hash = etag::of(&row);
     let args = &KeyArgs {
         exact_acl: Some(upload.row.exact_acl),
         ..args.clone()
     };
-    put(args, &upload.root, &path, row, apply)?;
+    let row = put(args, &upload.root, &path, row, apply)?;
     end(&upload, apply)?;
-    Ok(completed(args, hash))
+    Ok(completed(args, &row))
 }
 
-fn completed(args: &KeyArgs, hash: String) -> MultipartUploadCompleteResponse {
+fn completed(args: &KeyArgs, row: &InodeRow) -> MultipartUploadCompleteResponse {
     MultipartUploadCompleteResponse {
         volume: Some(args.volume_name.clone()),
         bucket: Some(args.bucket_name.clone()),
         key: Some(args.key_name.clone()),
-        hash: Some(hash),
+        hash: Some(etag::of(row)),
+        version_id: versions::id_in_reply(row),
     }
 }
 
@@ -324,7 +324,7 @@ fn already_completed(
         let same = uploaded.is_some_and(|uploaded| uploaded.upload_id == id);
         same && !id.is_empty() && stored_digest(&row.metadata) == digest(args)
     });
-    Ok(created.map(|row| completed(args, etag::of(&row))))
+    Ok(created.map(|row| completed(args, &row)))
 }
 
 /// Returns the part sizes, run-length encoded.

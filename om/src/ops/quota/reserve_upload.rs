@@ -15,7 +15,7 @@ use crate::ops::operation::{
 };
 use crate::state::apply::Apply;
 use crate::state::limits;
-use crate::state::namespace::{self, key_path};
+use crate::state::namespace::{self, key_path, versions};
 use crate::state::target::Target;
 use crate::state::usage::limits as quotas;
 use crate::store::layout_version::{Feature, LayoutVersion};
@@ -119,6 +119,7 @@ fn reserve(
     inode::commit::check_session(apply, args.session())?;
     let redundancy = Redundancy::of_row(replication_of(args, bucket, apply)?);
     let replaced = key_path::resolve(apply, &namespace::bucket_root(bucket), &args.key_name)?;
+    let replaced = replaced.filter(|(.., old)| !versions::keeps(bucket.versioning, &old.row));
     let freed = replaced.map_or_else(Amount::default, |(_, _, old)| Amount {
         space: old.row.content_usage().amount().space,
         names: 1,

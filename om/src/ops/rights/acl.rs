@@ -13,7 +13,7 @@ use crate::access::rights::{Access, NeedVisitor, Right};
 use crate::access::{new_objects, rules};
 use crate::error::{Result, refuse};
 use crate::ops::operation::{
-    LeaseEffects, Operation, ReadOperation, RowBound, Space, Visitor, WriteOperation,
+    LeaseEffects, Operation, Prepare, ReadOperation, RowBound, Space, Visitor, WriteOperation,
 };
 use crate::replica::Replica;
 use crate::state::apply::Apply;
@@ -233,6 +233,11 @@ macro_rules! acl_change {
 
             fn acls_mut(&mut self) -> &mut [OzoneAclInfo] {
                 $entries_mut(&mut self.acl)
+            }
+
+            async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
+                ctx.adapt_address(&mut self.obj.path);
+                Ok(())
             }
 
             fn lease_effects(&self) -> LeaseEffects {

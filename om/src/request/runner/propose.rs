@@ -16,7 +16,7 @@ use crate::replica::members::check_layout;
 use crate::request::runner::Runner;
 use crate::request::runner::revoke::Applied;
 use crate::request::state_machine;
-use crate::request::targets::RequestTargets;
+use crate::request::targets::{self, RequestTargets};
 use crate::state::message::session_of;
 use crate::store::layout_version::{Feature, LayoutVersion};
 
@@ -65,6 +65,9 @@ impl Runner {
         let layout = self.decide(request);
         if let Some(body) = &request.body {
             check_layout(layout, body.since_layout())?;
+            if !layout.has(Feature::Versions) && targets::names_version(body) {
+                check_layout(layout, Feature::Versions.layout())?;
+            }
         }
         if self.leader.group.is_damaged() {
             // A command that reads a corrupt row would keep this OM from applying all later ones.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use ozone_proto::namespace::{DirRef, InodeRef};
 use ozone_proto::om::om_request::Body;
+use ozone_proto::version;
 
 use super::recorder::{Recorder, directory_of_link};
 use crate::error::Result;
@@ -159,7 +160,7 @@ fn add(target: Target<'_>, rows: &impl Rows, found: &mut Footprint) -> Result<()
 /// Adds the directories on the path. A change of a key that is a directory may concern all below it.
 fn add_key(mut dir: DirRef, key: &str, rows: &impl Rows, found: &mut Footprint) -> Result<()> {
     if !key.trim_matches('/').is_empty() {
-        for name in key_path::split(&dir, key)? {
+        for name in key_path::split(&dir, version::split(key).0)? {
             let Some(child) = namespace::subdirectory_id(rows, &dir, name)? else {
                 found.change(DirectoryId::of(&dir));
                 return Ok(());
@@ -179,6 +180,8 @@ fn covering(inode: &InodeRef, rows: &impl Rows) -> Result<Option<DirectoryId>> {
         Slot::Directory(key) => Some(DirectoryId::new(key.bucket().0, inode.object_id)),
         Slot::File(key) => Some(DirectoryId::new(key.bucket().0, key.parent().0)),
         Slot::Inode(key) => directory_of_link(rows, &key)?,
-        Slot::Root | Slot::Volume(_) | Slot::Key { .. } | Slot::Orphan(_) => None,
+        Slot::Root | Slot::Volume(_) | Slot::Key { .. } | Slot::Version(_) | Slot::Orphan(_) => {
+            None
+        }
     })
 }

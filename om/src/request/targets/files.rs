@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use ozone_proto::om::om_request::Body;
+use ozone_proto::version;
 
 use crate::access::rights::{Access, Right};
 use crate::leader::leases::{AccessGuard, DirectoryId, Files};
@@ -22,7 +23,10 @@ pub(crate) fn of(body: &Body, guard: &AccessGuard<'_>) -> Vec<Files> {
         }
         Target::Key(..) if body.access() == Access::Right(Right::List) => lists_keys = true,
         Target::Key(_, _, key) => {
-            let name = key.rsplit('/').find(|name| !name.is_empty());
+            let name = version::split(key)
+                .0
+                .rsplit('/')
+                .find(|name| !name.is_empty());
             let name = Bytes::copy_from_slice(name.unwrap_or_default().as_bytes());
             files.extend(buckets().map(|bucket| Files::Named(bucket, name.clone())));
         }

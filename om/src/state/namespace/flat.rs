@@ -82,7 +82,10 @@ impl Layout for Flat {
     }
 
     fn is_empty(&self, rows: &dyn Rows, dir: &DirRef) -> Result<bool> {
-        Ok(!tables::KEY.any(rows, &bucket_key(rows, dir)?.objects(b""))?)
+        Ok(
+            !tables::KEY.any(rows, &bucket_key(rows, dir)?.objects(b""))?
+                && !tables::INODE.any(rows, &BucketIdKey::of(dir).inodes())?,
+        )
     }
 
     fn children(

@@ -1,11 +1,12 @@
 //! Resolves keys of the object interface to locations in their bucket.
 
 use ozone_proto::ids::ObjectId;
-use ozone_proto::namespace::{DirRef, LocationRow};
+use ozone_proto::namespace::{DirRef, InodeRow, LocationRow};
 use ozone_proto::om::Status;
+use ozone_proto::version;
 
 use crate::error::{OmError, Result};
-use crate::state::namespace::{self, StoredInode, bucket_layout};
+use crate::state::namespace::{self, StoredInode, bucket_layout, versions};
 use crate::store::rows::Rows;
 
 /// Validates a key and splits it into path components, according to the bucket's layout.
@@ -25,18 +26,40 @@ pub fn parent(rows: &impl Rows, root: &DirRef, path: &[&[u8]]) -> Result<Option<
     Ok(Some(dir))
 }
 
-/// Returns the key's parent directory, last component and inode, if the key exists.
+/// Returns the key's parent directory, last component and inode, if the key exists. `key` may be the
+/// [address](version::address) of a version. That of a delete marker fails with `DELETE_MARKER`.
 pub fn resolve<'k>(
     rows: &impl Rows,
     root: &DirRef,
     key: &'k str,
 ) -> Result<Option<(DirRef, &'k [u8], StoredInode)>> {
+    match resolve_with_markers(rows, root, key)? {
+        Some((.., found)) if found.row.is_delete_marker() => Err(deleted(
+            Status::DeleteMarker,
+            version::split(key).0,
+            &found.row,
+        )),
+        found => Ok(found),
+    }
+}
+
+/// Like [`resolve`], but an address may name a delete marker.
+pub fn resolve_with_markers<'k>(
+    rows: &impl Rows,
+    root: &DirRef,
+    key: &'k str,
+) -> Result<Option<(DirRef, &'k [u8], StoredInode)>> {
+    let (key, version) = version::split(key);
     let path = split(root, key)?;
     let Some(dir) = parent(rows, root, &path)? else {
         return Ok(None);
     };
     let name = path[path.len() - 1];
-    Ok(namespace::child(rows, &dir, name)?.map(|found| (dir, name, found)))
+    let found = match version {
+        Some(id) => versions::find(rows, &dir, name, id)?,
+        None => namespace::child(rows, &dir, name)?,
+    };
+    Ok(found.map(|found| (dir, name, found)))
 }
 
 /// Returns the id of the directory `key`, and its row with usage and quota.
@@ -49,7 +72,32 @@ pub fn directory(rows: &impl Rows, root: &DirRef, key: &str) -> Result<(u64, Loc
     Ok((id, row.ok_or_else(refusal)?))
 }
 
-/// Returns the `KEY_NOT_FOUND` refusal.
+/// Returns the `KEY_NOT_FOUND` refusal, or for the address of a version `NO_SUCH_VERSION`.
 pub fn not_found(key: &str) -> OmError {
-    OmError::refused(Status::KeyNotFound, format!("Key:{key} not found"))
+    let status = version::split(key)
+        .1
+        .map_or(Status::KeyNotFound, |_| Status::NoSuchVersion);
+    OmError::refused(status, format!("Key:{} not found", version::describe(key)))
+}
+
+/// Like [`not_found`], but names the delete marker that hides the key.
+pub fn explain_absence(rows: &impl Rows, root: &DirRef, key: &str) -> Result<OmError> {
+    if version::split(key).1.is_none()
+        && versions::setting(rows, root)?.is_some()
+        && let Some(marker) = versions::newest_before(rows, root, key.as_bytes(), u64::MAX)?
+    {
+        return Ok(deleted(Status::KeyNotFound, key, &marker));
+    }
+    Ok(not_found(key))
+}
+
+fn deleted(status: Status, key: &str, marker: &InodeRow) -> OmError {
+    OmError::refused(
+        status,
+        format!(
+            "Key:{key} not found{}{}",
+            version::MARKER_IN_REFUSAL,
+            marker.version_id()
+        ),
+    )
 }

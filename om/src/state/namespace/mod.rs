@@ -12,6 +12,7 @@ pub mod links;
 pub mod locations;
 pub mod tree;
 pub mod unlink;
+pub mod versions;
 
 use std::collections::HashSet;
 
@@ -59,6 +60,8 @@ pub enum Slot {
     Inode(InodeKey),
     /// The row of a key of an object-store bucket.
     Key { dir: DirRef, name: Vec<u8> },
+    /// A noncurrent version or a delete marker of such a key.
+    Version(InodeKey),
     /// Unlinked, kept for the sessions that have it open.
     Orphan(InodeKey),
 }
@@ -454,10 +457,12 @@ fn find_by_id(
 ) -> Result<Option<StoredInode>> {
     let key = InodeKey::new(volume, bucket, id);
     if let Some(row) = tables::INODE.get(rows, &key)? {
-        return Ok(Some(StoredInode {
-            slot: Slot::Inode(key),
-            row,
-        }));
+        let slot = if bucket.is_object_store() {
+            Slot::Version(key)
+        } else {
+            Slot::Inode(key)
+        };
+        return Ok((!row.is_delete_marker()).then_some(StoredInode { slot, row }));
     }
     if let Some(orphan) = tables::ORPHAN.get(rows, &key)? {
         let row = orphan.inode.unwrap_or_default();

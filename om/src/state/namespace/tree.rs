@@ -2,6 +2,7 @@
 //! interface are paths in that tree.
 
 use ozone_proto::namespace::DirRef;
+use ozone_proto::version;
 use ozone_tables::{ChildKey, EntryKey};
 
 use super::bucket_layout::Layout;
@@ -40,7 +41,7 @@ impl Layout for Tree {
     }
 
     fn is_directory_name(&self, key: &str) -> bool {
-        key.ends_with('/')
+        version::split(key).0.ends_with('/')
     }
 
     fn check_new_name(&self, dir: &DirRef, name: &[u8]) -> Result<()> {

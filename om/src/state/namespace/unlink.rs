@@ -10,7 +10,9 @@ use ozone_tables::{FileId, InodeKey, SessionOrphanKey};
 use crate::error::Result;
 use crate::state::apply::Apply;
 use crate::state::content::block_refs::Referrer;
-use crate::state::namespace::{self, Level, ROW_VERSION, Slot, StoredInode, bucket_layout, links};
+use crate::state::namespace::{
+    self, Level, ROW_VERSION, Slot, StoredInode, bucket_layout, links, versions,
+};
 use crate::state::snapshots::change_log::Changed;
 use crate::state::{retained_sessions, usage};
 use crate::store::layout_version::Feature;
@@ -18,11 +20,8 @@ use crate::store::rows::Rows;
 use crate::store::secrets;
 use crate::tables;
 
-/// Removes the entry `name` of `dir`, whose inode `found` is not a directory. Returns the updated row.
-///
-/// After its last name, the inode is queued for reclamation, or becomes an orphan of the sessions in `keep`. If `keep`
-/// does not refer to this inode, the name changed after the leader prepared the command. The inode then becomes an
-/// orphan of all sessions.
+/// Deletes the entry `name` of `dir`, whose inode `found` is not a directory. Returns the updated row. A bucket with
+/// versioning gets a delete marker.
 pub fn drop_name(
     apply: &mut Apply<'_>,
     dir: &DirRef,
@@ -30,9 +29,32 @@ pub fn drop_name(
     found: StoredInode,
     keep: Option<&OpenHolders>,
 ) -> Result<InodeRow> {
-    let Level::Bucket { volume, bucket, .. } = namespace::level(dir) else {
-        return Ok(found.row);
+    if versions::setting(apply, dir)?.is_none() {
+        return remove_name(apply, dir, name, found, keep);
+    }
+    let row = InodeRow {
+        nlink: 0,
+        ..found.row.clone()
     };
+    versions::add_marker(apply, dir, name, Some(found), keep)?;
+    Ok(row)
+}
+
+/// Like [`drop_name`], but keeps no version.
+///
+/// After its last name, the inode is queued for reclamation, or becomes an orphan of the sessions in `keep`. If `keep`
+/// does not refer to this inode, the name changed after the leader prepared the command. The inode then becomes an
+/// orphan of all sessions.
+pub(super) fn remove_name(
+    apply: &mut Apply<'_>,
+    dir: &DirRef,
+    name: &[u8],
+    found: StoredInode,
+    keep: Option<&OpenHolders>,
+) -> Result<InodeRow> {
+    if !matches!(namespace::level(dir), Level::Bucket { .. }) {
+        return Ok(found.row);
+    }
     let key = bucket_layout::of(dir).row_key(apply, dir, name)?;
     key.delete(&mut apply.rows);
     apply.name_changed(dir, name);
@@ -56,6 +78,28 @@ pub fn drop_name(
         apply.store(&found.slot, &row)?;
         return Ok(row);
     }
+    dispose(
+        apply,
+        dir,
+        name,
+        StoredInode {
+            slot: found.slot,
+            row,
+        },
+        keep,
+    )
+}
+
+/// Queues an inode that has lost its last name for reclamation, or makes it an orphan; see [`remove_name`].
+pub(super) fn dispose(
+    apply: &mut Apply<'_>,
+    dir: &DirRef,
+    name: &[u8],
+    found: StoredInode,
+    keep: Option<&OpenHolders>,
+) -> Result<InodeRow> {
+    let (volume, bucket, row) = (dir.volume(), dir.bucket(), found.row);
+    let file = FileId::of(dir, &row);
     namespace::locations::remove(apply, row.id(), dir);
     namespace::locations::remove_key(apply, file)?;
     let mut death = apply.removal_index;

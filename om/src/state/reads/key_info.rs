@@ -135,7 +135,7 @@ pub fn bucket(row: BucketRow) -> BucketInfo {
         settings,
         volume_name: row.volume,
         bucket_name: row.name,
-        is_version_enabled: false,
+        is_version_enabled: row.versioning.is_some_and(|it| it.enabled),
         metadata: Vec::from_iter(BucketId(inode.object_id).is_gdpr().then(gdpr_flag)),
         storage_type: StorageTypeProto::Disk.into(),
         creation_time: Some(ms(inode.btime_ns)),

@@ -8,12 +8,13 @@ use ozone_proto::namespace::{BucketRow, DirRef, Inode, InodeRow};
 use ozone_proto::om::{
     KeyArgs, KeyInfo, ListKeysRequest, ListKeysResponse, ReadKeyRequest, ReadKeyResponse,
 };
+use ozone_proto::version;
 use ozone_tables::FileId;
 
 use super::{PAGE_BYTES, listing, reply_size};
 use crate::error::Result;
 use crate::state::content::file_map;
-use crate::state::namespace::{self, bucket_layout, flat, key_path};
+use crate::state::namespace::{self, bucket_layout, flat, key_path, versions};
 use crate::state::reads::key_info::{self, Names};
 use crate::store::rows::Rows;
 use crate::tables;
@@ -34,18 +35,18 @@ pub fn info(args: &KeyArgs, rows: &impl Rows) -> Result<KeyInfo> {
 
 fn describe(args: &KeyArgs, with_locations: bool, rows: &impl Rows) -> Result<KeyInfo> {
     let root = root_of(&args.volume_name, &args.bucket_name, rows)?;
-    let (dir, name, found) = key_path::resolve(rows, &root, &args.key_name)?
-        .filter(|(.., found)| {
-            namespace::is_dir(&found.row)
-                || !bucket_layout::of(&root).is_directory_name(&args.key_name)
-        })
-        .ok_or_else(|| key_path::not_found(&args.key_name))?;
+    let found = key_path::resolve(rows, &root, &args.key_name)?.filter(|(.., found)| {
+        namespace::is_dir(&found.row) || !bucket_layout::of(&root).is_directory_name(&args.key_name)
+    });
+    let Some((dir, name, found)) = found else {
+        return Err(key_path::explain_absence(rows, &root, &args.key_name)?);
+    };
     let mut row = found.row;
     let inode_ref = namespace::inode(&dir, name, super::inode::without_map(row.clone()));
     let names = Names {
         volume: &args.volume_name,
         bucket: &args.bucket_name,
-        key: &args.key_name,
+        key: version::split(&args.key_name).0,
     };
     if !with_locations {
         row.extents.clear();
@@ -53,7 +54,12 @@ fn describe(args: &KeyArgs, with_locations: bool, rows: &impl Rows) -> Result<Ke
         let file = FileId::of(&dir, &row);
         row.extents = file_map::read(rows, file, &row, 0, u64::MAX, MAX_PAGE)?.0;
     }
-    Ok(key_info::of(names, row, Some(inode_ref)))
+    let is_versioned = row.object_version.is_some() || versions::setting(rows, &root)?.is_some();
+    let version_id = is_versioned.then(|| row.version_id().to_string());
+    Ok(KeyInfo {
+        version_id,
+        ..key_info::of(names, row, Some(inode_ref))
+    })
 }
 
 /// Returns the attributes of a key, without its blocks. The empty key is the root of the bucket.

@@ -11,13 +11,14 @@
 use ozone_model::Redundancy;
 use ozone_proto::namespace::{DirRef, InodeKind, InodeRow};
 use ozone_proto::om::{ListObjectsRequest, ListObjectsResponse, ListedObject};
+use ozone_proto::version::VersionId;
 
 use super::inode::without_map;
 use super::order::{Entries, before};
 use super::{PAGE_BYTES, reply_size};
-use crate::error::Result;
+use crate::error::{Result, refuse};
 use crate::state::content::etag;
-use crate::state::namespace::{self, bucket_layout, flat, implied};
+use crate::state::namespace::{self, bucket_layout, flat, implied, versions};
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -57,7 +58,11 @@ pub fn list(request: &ListObjectsRequest, rows: &impl Rows) -> Result<ListObject
         snapshot: rows.snapshot(),
         ..namespace::bucket_root(&bucket)
     };
-    bucket_layout::of(&root).list_objects(&root, &mut walk)?;
+    if request.versions() && bucket.versioning.is_some() {
+        walk.versions(&root, request)?;
+    } else {
+        bucket_layout::of(&root).list_objects(&root, &mut walk)?;
+    }
     Ok(walk.page)
 }
 
@@ -182,6 +187,53 @@ impl PageBuilder<'_> {
                 return Ok(());
             }
         }
+    }
+
+    /// Lists the versions and delete markers of an object-store bucket.
+    fn versions(&mut self, root: &DirRef, request: &ListObjectsRequest) -> Result<()> {
+        if self.prefix.contains(&0) {
+            return Ok(());
+        }
+        let (after, mut before_ms) = (request.after(), u64::MAX);
+        if let Some(id) = &request.after_version
+            && self.from == successor(after)
+        {
+            self.from = after.to_vec();
+            before_ms = match id
+                .parse::<VersionId>()
+                .map_err(|error| refuse::invalid(error.to_string()))?
+            {
+                VersionId::Unique { time_ms, .. } => time_ms,
+                null => versions::find(&self.rows, root, after, null)?
+                    .map_or(u64::MAX, |it| it.row.version_time_ms()),
+            };
+        }
+        let mut entries = versions::Entries::new(self.rows, root, self.prefix)?;
+        entries.seek(&self.from, before_ms);
+        while let Some(versions::Entry {
+            key,
+            row,
+            is_latest,
+        }) = entries.take()?
+        {
+            let next = self.page.objects.len();
+            if self.offer(&key, &row)? == Flow::Stop {
+                break;
+            }
+            let Some(listed) = self.page.objects.get_mut(next) else {
+                self.page.last_version = None;
+                entries.seek(&self.from.clone().max(successor(&key)), u64::MAX);
+                continue;
+            };
+            let (time_ms, object_id) = (row.version_time_ms(), row.object_id);
+            listed.modification_time = Some(time_ms);
+            listed.version_id = Some(row.version_id().to_string());
+            listed.is_latest = Some(is_latest);
+            listed.is_delete_marker = Some(row.is_delete_marker());
+            // Unlike `null`, this id keeps its position when the entry is deleted or replaced.
+            self.page.last_version = Some(VersionId::Unique { time_ms, object_id }.to_string());
+        }
+        Ok(())
     }
 
     /// Attaches the inode, if requested and if the key was just listed as an object.
@@ -311,8 +363,8 @@ impl PageBuilder<'_> {
             modification_time: Some(row.mtime_ns / 1_000_000),
             etag: (!namespace::is_dir(row)).then(|| etag::of(row)),
             owner: Some(row.owner.clone()),
-            inode: None,
             erasure_coded: Redundancy::of_row(row.replication).scheme().map(|_| true),
+            ..Default::default()
         });
         on
     }

@@ -115,16 +115,16 @@ pub fn compare(
         *sums.entry((inode.owner, inode.gid)).or_default() += usage;
         go_on()
     };
+    let bucket = BucketIdKey::of(root);
     if root.is_object_store() {
         let objects = flat::bucket_key(rows, root)?.objects(b"");
         tables::KEY.for_each_as(rows, objects, |_, inode| count(inode))?;
     } else {
-        let bucket = BucketIdKey::of(root);
         for table in [tables::FILE, tables::DIRECTORY] {
             table.for_each_as(rows, bucket.entries(), |_, inode| count(inode))?;
         }
-        tables::INODE.for_each_as(rows, bucket.inodes(), |_, inode| count(inode))?;
     }
+    tables::INODE.for_each_as(rows, bucket.inodes(), |_, inode| count(inode))?;
     tables::OWNER_USAGE.for_each(rows, OwnerKey::in_bucket(root.bucket()), |_, row| {
         *sums.entry((row.user, row.gid)).or_default() += -row.usage.unwrap_or_default();
         Ok(())

@@ -43,7 +43,7 @@ pub fn compare(rows: &impl Rows, root: &DirRef, report: Report<'_>) -> Result<()
         };
         let mut change = sum_of_entries(rows, &dir, report)? - stored;
         if directory == root.bucket_id {
-            change = change.without_link_balance();
+            change = change.without_link_balance() + sum_of_versions(rows, root, report)?;
         }
         report((change != Usage::default()).then_some(Correction {
             directory,
@@ -88,6 +88,21 @@ fn of_entry(rows: &impl Rows, dir: &DirRef, name: &[u8], found: &StoredInode) ->
     let mut sum = usage::of_name(false) + links::balance(file, 1);
     if links::first(rows, file)?.is_some_and(|first| first.0 == dir.parent() && first.1 == name) {
         sum += row.content_usage() - links::balance(file, row.nlink.into());
+    }
+    Ok(sum)
+}
+
+/// Returns the usage of noncurrent versions and delete markers.
+fn sum_of_versions(rows: &impl Rows, root: &DirRef, report: Report<'_>) -> Result<Usage> {
+    let mut sum = Usage::default();
+    if root.is_object_store() {
+        tables::INODE.for_each(rows, BucketIdKey::of(root).inodes(), |_, row| {
+            sum += usage::of_name(false) + row.content_usage();
+            if sum.names % PAGE as i64 == 0 {
+                report(None)?;
+            }
+            Ok(())
+        })?;
     }
     Ok(sum)
 }

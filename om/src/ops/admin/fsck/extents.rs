@@ -1,4 +1,4 @@
-//! Lists the extents below a path. For each bucket: its names, orphans and uploads, and then the names of each snapshot.
+//! Lists the extents below a path. For each bucket: its names, versions, orphans and uploads, and then the names of each snapshot.
 //!
 //! Names are visited in table order, which the rename of a directory does not change. The rename of a file may move it
 //! behind the cursor, so a second sweep lists the files that have changed since the first page.
@@ -7,11 +7,12 @@ use ozone_kv::{EncodeKey, Encoded, KeyCodec, Keys, Table};
 use ozone_proto::fsck::{ExtentCursor, ExtentPage, ListExtents, PartialFile, Scope, Stage};
 use ozone_proto::ids::{BucketId, ObjectId};
 use ozone_proto::namespace::{DirRef, InodeKind, InodeRow};
-use ozone_tables::{BucketIdKey, BucketKey, LastCommandKey, PartKey};
+use ozone_tables::{BucketIdKey, BucketKey, LastCommandKey, PartKey, VersionKey};
 
 use super::page::Page;
 use super::scope;
 use crate::error::{OmError, Result};
+use crate::state::namespace::versions;
 use crate::state::{limits, namespace, snapshots};
 use crate::store::checkpoints::Checkpoints;
 use crate::store::rows::Rows;
@@ -188,7 +189,10 @@ impl Walk<'_> {
                 continue;
             }
             let (more, then) = match self.at.stage() {
-                Stage::Names if tree.root.is_object_store() => (self.next_key(&tree)?, after_names),
+                Stage::Names if tree.root.is_object_store() => {
+                    (self.next_key(&tree)?, Stage::Versions)
+                }
+                Stage::Versions => (self.next_version(&tree)?, after_names),
                 Stage::Names => (self.next_file(&mut tree)?, after_names),
                 Stage::Orphans => (self.next_orphan(&tree)?, Stage::Uploads),
                 Stage::Uploads => (self.next_part(&tree)?, Stage::NextSnapshot),
@@ -218,13 +222,29 @@ impl Walk<'_> {
         let Some((key, value)) = self.next_row(tree, tables::KEY, objects)? else {
             return Ok(false);
         };
-        if self.scope.name.is_empty()
-            || matches!(key.name().get(self.scope.name.len()), None | Some(b'/'))
-        {
+        if self.covers(key.name()) {
             let path = format!("{}/{}", tree.path, String::from_utf8_lossy(key.name()));
             self.add(tree, path, &tables::KEY.decode(&value)?)?;
         }
         Ok(true)
+    }
+
+    fn next_version(&mut self, tree: &Tree<'_>) -> Result<bool> {
+        let entries = VersionKey::with_prefix(tree.root.bucket(), &self.scope.name);
+        let Some((key, value)) = self.next_row(tree, tables::VERSION, entries)? else {
+            return Ok(false);
+        };
+        let row = versions::indexed(tree.rows, &tree.root, tables::VERSION.decode(&value)?)?;
+        if self.covers(&key.name.0) && !row.is_delete_marker() {
+            let name = row.noncurrent_name().unwrap_or_default();
+            self.add(tree, format!("{}/{name}", tree.path), &row)?;
+        }
+        Ok(true)
+    }
+
+    /// Returns whether the scope has a key that begins with its name.
+    fn covers(&self, key: &[u8]) -> bool {
+        self.scope.name.is_empty() || matches!(key.get(self.scope.name.len()), None | Some(b'/'))
     }
 
     fn next_file(&mut self, tree: &mut Tree<'_>) -> Result<bool> {

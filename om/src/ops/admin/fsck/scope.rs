@@ -3,7 +3,7 @@
 use ozone_kv::EncodeKey;
 use ozone_proto::fsck::Scope;
 use ozone_proto::namespace::DirRef;
-use ozone_tables::BucketKey;
+use ozone_tables::{BucketKey, VersionKey};
 
 use crate::error::Result;
 use crate::state::namespace::{self, flat, key_path};
@@ -58,7 +58,12 @@ fn narrow(scope: &mut Scope, tree: &impl Rows, root: &DirRef, key: &str) -> Resu
         }
         None => {
             let below = flat::bucket_key(tree, root)?.objects(format!("{key}/").as_bytes());
-            if !tables::KEY.any(tree, &below)? {
+            let has_versions = |end| {
+                let entries =
+                    VersionKey::with_prefix(root.bucket(), format!("{key}{end}").as_bytes());
+                tables::VERSION.any(tree, &entries)
+            };
+            if !(tables::KEY.any(tree, &below)? || has_versions('/')? || has_versions('\0')?) {
                 return Err(key_path::not_found(key));
             }
             scope.name = key.to_owned().into();
