@@ -35,6 +35,8 @@ pub fn of_status(status: Status) -> i32 {
         S::VolumeNotFound
         | S::BucketNotFound
         | S::KeyNotFound
+        | S::NoSuchVersion
+        | S::DeleteMarker
         | S::FileNotFound
         | S::DirectoryNotFound
         | S::S3SecretNotFound

@@ -1,9 +1,12 @@
 //! Maps cluster errors to S3 errors, and completes XML error responses.
 
+use http::header::{ALLOW, CONTENT_TYPE};
 use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode};
 use ozone_client::ClientError;
 use ozone_client::wire::om::Status;
+use ozone_client::wire::version::{MARKER_IN_REFUSAL, VersionId};
 use ozone_common::gateway::NoMemory;
+use s3s::header::{X_AMZ_DELETE_MARKER, X_AMZ_VERSION_ID};
 use s3s::{Body, S3Error, S3ErrorCode};
 
 /// Maximum clock skew between client and server, in seconds.
@@ -143,6 +146,26 @@ fn skew(date: &str) -> String {
     )
 }
 
+/// Builds an error whose headers describe the delete marker that the OM's `message` names, if any.
+fn with_marker(code: S3ErrorCode, message: String) -> S3Error {
+    let named = message.rsplit_once(MARKER_IN_REFUSAL);
+    let marker = named.and_then(|(_, id)| id.parse::<VersionId>().ok());
+    let mut fields = vec![
+        (CONTENT_TYPE, "application/xml".to_owned()),
+        (X_AMZ_DELETE_MARKER, marker.is_some().to_string()),
+    ];
+    fields.extend(marker.map(|id| (X_AMZ_VERSION_ID, id.to_string())));
+    if code == S3ErrorCode::MethodNotAllowed {
+        fields.push((ALLOW, "DELETE".to_owned()));
+    }
+    let valid = fields
+        .into_iter()
+        .filter_map(|(name, value)| Some((name, HeaderValue::try_from(value).ok()?)));
+    let mut error = error_with_message(code, message);
+    error.set_headers(valid.collect());
+    error
+}
+
 pub(crate) fn to_s3_error(error: ClientError) -> S3Error {
     use S3ErrorCode as C;
     use Status as S;
@@ -174,7 +197,10 @@ pub(crate) fn to_s3_error(error: ClientError) -> S3Error {
     };
     let code = match status {
         S::VolumeNotFound | S::BucketNotFound => C::NoSuchBucket,
-        S::KeyNotFound | S::FileNotFound | S::DirectoryNotFound => C::NoSuchKey,
+        S::KeyNotFound => return with_marker(C::NoSuchKey, message),
+        S::DeleteMarker => return with_marker(C::MethodNotAllowed, message),
+        S::NoSuchVersion => C::NoSuchVersion,
+        S::FileNotFound | S::DirectoryNotFound => C::NoSuchKey,
         S::BucketNotEmpty | S::ContainsSnapshot => C::BucketNotEmpty,
         S::BucketAlreadyExists => C::BucketAlreadyExists,
         S::KeyAlreadyExists => return precondition_failed("If-None-Match"),

@@ -5,7 +5,7 @@ use std::ops::Range;
 use ozone_model::Redundancy;
 use ozone_proto::bucket::GDPR_FLAG;
 use ozone_proto::hdds::KeyValue;
-use ozone_proto::om::KeyInfo;
+use ozone_proto::om::{CopyKeyResponse, KeyInfo};
 
 use super::multipart::CopyFrom;
 use super::s3::{ETAG, S3Key};
@@ -24,7 +24,7 @@ impl Objects {
         to: KeyName<'_>,
         mut key: S3Key,
         replication: Option<Redundancy>,
-    ) -> Result<(u64, String)> {
+    ) -> Result<CopyKeyResponse> {
         let (source, upload) = self.transfer(from, None, to, replication).await?;
         let etag = source.etag().to_owned();
         key.etag = Some(etag.clone());
@@ -39,7 +39,7 @@ impl Objects {
         if !from.replace_tags {
             key.tags = source.tags.into_iter().map(pair).collect();
         }
-        Ok((upload.put(key).await?, etag))
+        Ok(upload.put(key).await?.into_copy(etag))
     }
 
     /// Like [`copy_part`](Self::copy_part), with new blocks.

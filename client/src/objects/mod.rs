@@ -12,6 +12,7 @@ mod s3;
 mod settings;
 mod snapshots;
 mod upload;
+mod versions;
 mod volumes;
 
 use bytes::Bytes;
@@ -33,6 +34,7 @@ pub use rights::{AclTarget, canned_acl};
 pub use s3::{ListRequest, ListedPage, S3Key};
 pub use snapshots::{BucketName, DiffPage, NewSnapshot, SnapshotPair};
 pub use upload::Upload;
+pub use versions::VersionsRequest;
 
 /// The object interface for one caller. Cheap to clone.
 #[derive(Debug, Clone)]

@@ -8,8 +8,9 @@ use ozone_proto::om::om_response::Body as Response;
 use ozone_proto::om::{
     CopyKeyRequest, CopyKeyResponse, KeyArgs, ListMultipartUploadsRequest,
     ListMultipartUploadsResponse, MultipartCommitUploadPartRequest, MultipartInfoInitiateRequest,
-    MultipartUploadAbortRequest, MultipartUploadCompleteRequest, MultipartUploadListPartsRequest,
-    MultipartUploadListPartsResponse, Part, PutObjectTaggingRequest, Status,
+    MultipartUploadAbortRequest, MultipartUploadCompleteRequest, MultipartUploadCompleteResponse,
+    MultipartUploadListPartsRequest, MultipartUploadListPartsResponse, Part,
+    PutObjectTaggingRequest, Status,
 };
 
 use super::s3::{S3Key, pairs};
@@ -91,14 +92,14 @@ impl Upload {
 }
 
 impl Objects {
-    /// Copies a key. Returns the modification time (milliseconds since the epoch) and the ETag of the copy.
+    /// Copies a key.
     pub async fn copy_object(
         &self,
         from: CopyFrom<'_>,
         to: KeyName<'_>,
         key: S3Key,
         replication: Option<Redundancy>,
-    ) -> Result<(u64, String)> {
+    ) -> Result<CopyKeyResponse> {
         let request = CopyKeyRequest {
             source: from.args(),
             key_args: key.apply_to(to.args_with(replication)),
@@ -107,7 +108,7 @@ impl Objects {
             ..Default::default()
         };
         match self.copy_key(request).await {
-            Ok(copied) => Ok((copied.modification_time(), copied.etag().to_owned())),
+            Ok(copied) => Ok(copied),
             Err(error) if error.cannot_share() => {
                 Box::pin(self.copy_data(from, to, key, replication)).await
             }
@@ -155,8 +156,12 @@ impl Objects {
         call_until_resolved!(self, CopyKey, CopyKey, request)
     }
 
-    /// Sets a key's tags.
-    pub async fn set_tags(&self, name: KeyName<'_>, tags: &[(String, String)]) -> Result<()> {
+    /// Sets a key's tags, and returns its version id unless that is `null`.
+    pub async fn set_tags(
+        &self,
+        name: KeyName<'_>,
+        tags: &[(String, String)],
+    ) -> Result<Option<String>> {
         let request = PutObjectTaggingRequest {
             key_args: KeyArgs {
                 tags: pairs(tags),
@@ -169,7 +174,7 @@ impl Objects {
             PutObjectTaggingResponse,
             request
         )
-        .map(drop)
+        .map(|reply| reply.version_id)
     }
 
     /// Starts a multipart upload and returns its id.
@@ -197,7 +202,7 @@ impl Objects {
         name: KeyName<'_>,
         id: &str,
         (parts, key): (&[(u32, String)], S3Key),
-    ) -> Result<()> {
+    ) -> Result<MultipartUploadCompleteResponse> {
         let part = |(number, etag): &(u32, String)| Part {
             part_number: *number,
             part_name: String::new(),
@@ -207,13 +212,12 @@ impl Objects {
             key_args: upload_args(key.apply_to(name.args()), id),
             parts_list: parts.iter().map(part).collect(),
         };
-        let done = call_until_resolved!(
+        call_until_resolved!(
             self,
             CompleteMultiPartUploadRequest,
             CompleteMultiPartUploadResponse,
             request
-        );
-        done.map(drop)
+        )
     }
 
     /// Aborts a multipart upload.
@@ -237,7 +241,9 @@ impl Objects {
             deleted => return deleted,
         };
         let dir = self.bucket_dir(volume, bucket).await?;
-        if !self.namespace.read_dir(dir, b"", 1).await?.0.is_empty() {
+        if !self.namespace.read_dir(dir, b"", 1).await?.0.is_empty()
+            || (dir.is_object_store() && self.as_process().has_versions(volume, bucket).await?)
+        {
             return Err(refused);
         }
         loop {

@@ -8,9 +8,10 @@ use ozone_proto::om::om_response::Body as Response;
 use ozone_proto::om::{
     DeleteKeyRequest, DeleteObjectsRequest, GetKeyInfoRequest, GetS3SecretRequest, KeyArgs,
     KeyInfo, ListObjectsRequest, ListObjectsResponse, LookupS3SecretRequest,
-    LookupS3SecretResponse, PutKeyRequest, ReadKeyRequest, RevokeS3SecretRequest,
+    LookupS3SecretResponse, PutKeyRequest, PutKeyResponse, ReadKeyRequest, RevokeS3SecretRequest,
     SetS3SecretRequest,
 };
+use ozone_proto::version;
 
 use super::upload::Upload;
 use super::{KeyName, Objects, call, call_until_resolved};
@@ -65,7 +66,7 @@ pub(super) fn pairs(pairs: &[(String, String)]) -> Vec<KeyValue> {
     pairs.iter().map(pair).collect()
 }
 
-fn request(volume: &str, bucket: &str, list: &ListRequest) -> ListObjectsRequest {
+pub(super) fn request(volume: &str, bucket: &str, list: &ListRequest) -> ListObjectsRequest {
     ListObjectsRequest {
         volume_name: volume.to_owned(),
         bucket_name: bucket.to_owned(),
@@ -105,8 +106,8 @@ impl S3Key {
 }
 
 impl Upload {
-    /// Commits the key, replacing an existing one. Returns its modification time in milliseconds since the epoch.
-    pub async fn put(self, key: S3Key) -> Result<u64> {
+    /// Commits the key, replacing an existing one.
+    pub async fn put(self, key: S3Key) -> Result<PutKeyResponse> {
         let (objects, written) = self.finish().await?;
         let upload = written.args.upload;
         let request = PutKeyRequest {
@@ -120,7 +121,7 @@ impl Upload {
         if let Some(reservation) = written.reservation {
             reservation.redeemed_by(upload);
         }
-        Ok(put.modification_time())
+        Ok(put)
     }
 }
 
@@ -151,12 +152,30 @@ impl Objects {
             return Ok((info, None));
         };
         let inode = info.inode.clone().ok_or_else(missing)?;
-        let reader = self.data.key_reader(inode, Some(map), &self.session)?;
+        // Later requests of the reader name only the inode.
+        let of_version = version::split(name.key)
+            .1
+            .map(|_| self.for_s3_version(true));
+        let reader =
+            of_version
+                .as_ref()
+                .unwrap_or(self)
+                .data
+                .key_reader(inode, Some(map), &self.session)?;
         Ok((info, Some(reader)))
     }
 
     /// Removes a key as S3 does.
     pub async fn delete_object(&self, name: KeyName<'_>, if_match: Option<String>) -> Result<()> {
+        self.delete_with_marker(name, if_match).await.map(drop)
+    }
+
+    /// Like [`delete_object`](Self::delete_object). Returns the version id of the delete marker that was added or removed.
+    pub async fn delete_with_marker(
+        &self,
+        name: KeyName<'_>,
+        if_match: Option<String>,
+    ) -> Result<Option<String>> {
         let request = DeleteKeyRequest {
             key_args: KeyArgs {
                 expected_e_tag: if_match,
@@ -165,23 +184,30 @@ impl Objects {
             holders: None,
             as_object: Some(true),
         };
-        call_until_resolved!(self, DeleteKeyRequest, DeleteKeyResponse, request).map(drop)
+        call_until_resolved!(self, DeleteKeyRequest, DeleteKeyResponse, request)
+            .map(|reply| reply.delete_marker)
     }
 
-    /// Removes up to 1,000 keys as S3 does, all or none. Skips missing keys.
+    /// Removes up to 1,000 keys as S3 does, all or none. Skips missing keys. Returns for each key the result of
+    /// [`delete_with_marker`](Self::delete_with_marker).
     pub async fn delete_objects(
         &self,
         volume: &str,
         bucket: &str,
         keys: Vec<String>,
-    ) -> Result<()> {
+    ) -> Result<Vec<Option<String>>> {
+        let count = keys.len();
         let request = DeleteObjectsRequest {
             volume_name: volume.to_owned(),
             bucket_name: bucket.to_owned(),
             keys,
             holders: Vec::new(),
         };
-        call_until_resolved!(self, DeleteObjects, DeleteObjects, request).map(drop)
+        let reply = call_until_resolved!(self, DeleteObjects, DeleteObjects, request)?;
+        let mut markers = reply.delete_markers.into_iter();
+        Ok((0..count)
+            .map(|_| markers.next().filter(|id| !id.is_empty()))
+            .collect())
     }
 
     /// Lists one page of a bucket's keys in byte order.

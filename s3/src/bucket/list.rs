@@ -19,7 +19,7 @@ use crate::object::storage_class;
 /// Maximum number of keys and common prefixes per response.
 const MAX_KEYS: i32 = 1000;
 
-fn limit(requested: Option<i32>) -> S3Result<u32> {
+pub(super) fn limit(requested: Option<i32>) -> S3Result<u32> {
     let requested = requested.unwrap_or(MAX_KEYS).min(MAX_KEYS);
     u32::try_from(requested)
         .map_err(|_| s3_error!(InvalidArgument, "max-keys must not be negative"))
@@ -97,13 +97,7 @@ impl Gateway {
         let page = objects
             .list_objects(&self.volume, requested.bucket, &list)
             .await;
-        let page = match page {
-            // A nonexistent snapshot lists as empty.
-            Err(error) if list.prefix.starts_with(SNAPSHOT_PREFIX) && is_missing(&error) => {
-                ListedPage::default()
-            }
-            page => page.map_err(to_s3_error)?,
-        };
+        let page = page_or_empty(page, &list.prefix)?;
         Ok(match requested.limit {
             0 => Listing {
                 contents: Vec::new(),
@@ -196,6 +190,19 @@ impl Gateway {
     }
 }
 
+/// A nonexistent snapshot lists as empty.
+pub(super) fn page_or_empty(
+    page: Result<ListedPage, ClientError>,
+    prefix: &str,
+) -> S3Result<ListedPage> {
+    match page {
+        Err(error) if prefix.starts_with(SNAPSHOT_PREFIX) && is_missing(&error) => {
+            Ok(ListedPage::default())
+        }
+        page => page.map_err(to_s3_error),
+    }
+}
+
 fn is_missing(error: &ClientError) -> bool {
     matches!(
         error.om_status(),
@@ -203,7 +210,7 @@ fn is_missing(error: &ClientError) -> bool {
     )
 }
 
-fn from_token(token: &str) -> S3Result<String> {
+pub(super) fn from_token(token: &str) -> S3Result<String> {
     let bytes = URL_SAFE_NO_PAD.decode(token).ok();
     bytes
         .and_then(|bytes| String::from_utf8(bytes).ok())

@@ -1,6 +1,7 @@
 //! Bucket operations. All buckets are in the gateway's volume, which is created with the first bucket.
 
 pub(crate) mod list;
+pub(crate) mod versions;
 
 use ozone_client::native_acl::{CREATE, LIST, READ};
 use ozone_client::objects::{NewBucket, Page};
@@ -201,23 +202,5 @@ impl Gateway {
         info.map_err(to_s3_error)?;
         // An empty location constraint means us-east-1.
         Ok(S3Response::new(GetBucketLocationOutput::default()))
-    }
-
-    /// Reports that versioning is off. Tools check this before they delete objects.
-    pub(crate) async fn bucket_versioning(
-        &self,
-        request: S3Request<GetBucketVersioningInput>,
-    ) -> HandlerResult<GetBucketVersioningOutput> {
-        let input = &request.input;
-        let owner = input.expected_bucket_owner.as_ref();
-        let objects = self
-            .objects_for_bucket(&request, &input.bucket, owner)
-            .await?;
-        let info = objects
-            .for_s3_action("getbucketversioning")
-            .bucket_properties(&self.volume, &input.bucket)
-            .await;
-        info.map_err(to_s3_error)?;
-        Ok(S3Response::new(GetBucketVersioningOutput::default()))
     }
 }

@@ -17,7 +17,8 @@ use tokio::sync::oneshot;
 /// Most keys in one command, which delays all others while it is applied.
 pub(crate) const BATCH_KEYS: usize = 250;
 
-type Outcome = Result<(), ClientError>;
+/// With the id of the delete marker that was added or removed.
+type Outcome = Result<Option<String>, ClientError>;
 
 /// The waiting deletions. Cheap to clone.
 #[derive(Clone, Default)]
@@ -63,7 +64,7 @@ impl Deletions {
             });
         match outcome.await {
             Ok(outcome) => outcome,
-            Err(_) => objects.delete_object(name, None).await,
+            Err(_) => objects.delete_with_marker(name, None).await,
         }
     }
 
@@ -82,9 +83,12 @@ impl Deletions {
             if replies.len() > 1 && outcome.as_ref().is_err_and(may_concern_one_key) {
                 continue;
             }
-            for reply in replies {
+            for (at, reply) in replies.into_iter().enumerate() {
+                let marker = outcome
+                    .as_ref()
+                    .map(|markers| markers.get(at).cloned().flatten());
                 // The client may have disconnected.
-                let _ = reply.send(outcome.clone());
+                let _ = reply.send(marker.map_err(Clone::clone));
             }
         }
     }

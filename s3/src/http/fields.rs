@@ -1,7 +1,10 @@
 //! Fields that the requests and responses of several operations have.
 
+use ozone_client::wire::version::VersionId;
 use s3s::dto::{Initiator, Owner, Timestamp};
-use s3s::{S3Result, s3_error};
+use s3s::{S3ErrorCode, S3Result, s3_error};
+
+use crate::error::error_with_message;
 
 /// The canonical id of a user is its name.
 pub(crate) fn owner(name: &str) -> Owner {
@@ -34,10 +37,11 @@ pub(crate) fn part_number(number: i32) -> S3Result<u32> {
     })
 }
 
-/// Rejects any version id except `null`: versioning is not implemented.
-pub(crate) fn reject_versions(version: Option<&String>) -> S3Result<()> {
-    match version.map(String::as_str) {
-        None | Some("" | "null") => Ok(()),
-        Some(_) => Err(s3_error!(NotImplemented, "versions are not implemented")),
-    }
+/// Parses a version id. An empty one counts as none.
+pub(crate) fn version_id(text: Option<&str>) -> S3Result<Option<VersionId>> {
+    let parsed = text
+        .filter(|text| !text.is_empty())
+        .map(str::parse::<VersionId>)
+        .transpose();
+    parsed.map_err(|error| error_with_message(S3ErrorCode::InvalidArgument, error.to_string()))
 }

@@ -152,7 +152,7 @@ impl Gateway {
             .await?;
         let number = part_number(input.part_number)?;
         let (bucket, key) = source(&input.copy_source)?;
-        let from = self.name(&objects, bucket, key).await?;
+        let from = self.name(&objects, bucket, &key).await?;
         let to = self.name(&objects, &input.bucket, &input.key).await?;
         let conditions = source_conditions!(input);
         let source = Source {
@@ -184,6 +184,7 @@ impl Gateway {
             .await
             .map_err(to_s3_error)?;
         Ok(S3Response::new(UploadPartCopyOutput {
+            copy_source_version_id: found.info.version_id,
             copy_part_result: Some(CopyPartResult {
                 e_tag: Some(ETag::Strong(etag)),
                 last_modified: Some(timestamp(modified)),
@@ -235,11 +236,12 @@ impl Gateway {
         let completed = objects
             .complete_multipart(name, &input.upload_id, (&parts, key))
             .await;
-        completed.map_err(to_s3_error)?;
+        let completed = completed.map_err(to_s3_error)?;
         if uploaded.is_none() {
             sum = metadata::completed_checksum(&objects, name, &etag).await;
         }
         Ok(S3Response::new(CompleteMultipartUploadOutput {
+            version_id: completed.version_id,
             checksum_type: sum.as_ref().map(checksum::type_of),
             location: Some(format!("/{}/{}", input.bucket, input.key)),
             bucket: Some(input.bucket.clone()),

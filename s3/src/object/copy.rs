@@ -5,6 +5,7 @@ use ozone_client::Objects;
 use ozone_client::objects::{CopyFrom, KeyName, S3Key};
 use ozone_client::proto::ObjectChecksum;
 use ozone_client::wire::hdds::KeyValue;
+use ozone_client::wire::om::CopyKeyResponse;
 use s3s::dto::*;
 use s3s::{S3Request, S3Response, S3Result, s3_error};
 
@@ -12,7 +13,7 @@ use crate::auth::grants::Holder;
 use crate::body::checksum::{self, with_checksum};
 use crate::error::to_s3_error;
 use crate::gateway::{Gateway, HandlerResult};
-use crate::http::fields::{reject_versions, timestamp};
+use crate::http::fields::timestamp;
 use crate::object::attributes::{ETAG, Pairs, headers, tags_from_header};
 use crate::object::conditions::{self, Conditions};
 use crate::object::read::{EMPTY_ETAG, Key};
@@ -37,17 +38,14 @@ macro_rules! source_conditions {
 }
 pub(crate) use source_conditions;
 
-/// Returns the bucket and key of a copy source. Rejects versions and access points.
-pub(crate) fn source(source: &CopySource) -> S3Result<(&str, &str)> {
+/// Returns the bucket and the address of a copy source. Rejects access points.
+pub(crate) fn source(source: &CopySource) -> S3Result<(&str, String)> {
     match source {
         CopySource::Bucket {
             bucket,
             key,
             version_id,
-        } => {
-            reject_versions(version_id.as_deref().map(str::to_owned).as_ref())?;
-            Ok((bucket, key))
-        }
+        } => Ok((bucket, names::address(key, version_id.as_deref())?)),
         _ => Err(s3_error!(
             NotImplemented,
             "access points are not implemented"
@@ -113,7 +111,7 @@ impl Gateway {
         let replication = storage_class::requested(input.storage_class.as_ref(), &new_metadata)?;
         let algorithm = checksum::requested(&request.headers);
         let (bucket, key) = source(&input.copy_source)?;
-        let from = names::key(&objects, &self.volume, bucket, key).await?;
+        let from = names::key(&objects, &self.volume, bucket, &key).await?;
         let to = names::key(&objects, &self.volume, &input.bucket, &input.key).await?;
         if from == to
             && !replaced
@@ -154,7 +152,7 @@ impl Gateway {
             if !retagged {
                 new.tags = pairs(&found.info.tags);
             }
-            return put_marker(&objects, to, new).await;
+            return put_marker(&objects, &found, to, new).await;
         }
         let to = names::file(&objects, to.volume, to.bucket, to.key).await?;
         let copy = CopyFrom {
@@ -171,24 +169,26 @@ impl Gateway {
             } else {
                 objects.copy_object(copy, to, new, replication).await
             };
-        let (modified, etag) = copied.map_err(to_s3_error)?;
-        let kept = found.checksum().filter(|_| etag == found.etag);
-        Ok(copy_response(modified, etag, computed.as_ref().or(kept)))
+        let copied = copied.map_err(to_s3_error)?;
+        let kept = found.checksum().filter(|_| copied.etag() == found.etag);
+        Ok(copy_response(&found, copied, computed.as_ref().or(kept)))
     }
 }
 
 fn copy_response(
-    modified: u64,
-    etag: String,
+    source: &Key,
+    copied: CopyKeyResponse,
     sum: Option<&ObjectChecksum>,
 ) -> S3Response<CopyObjectOutput> {
     S3Response::new(CopyObjectOutput {
         copy_object_result: Some(CopyObjectResult {
-            e_tag: Some(ETag::Strong(etag)),
-            last_modified: Some(timestamp(modified)),
+            e_tag: Some(ETag::Strong(copied.etag().to_owned())),
+            last_modified: Some(timestamp(copied.modification_time())),
             checksum_type: sum.map(checksum::type_of),
             ..with_checksum!(CopyObjectResult, sum)
         }),
+        version_id: copied.version_id,
+        copy_source_version_id: source.info.version_id.clone(),
         ..Default::default()
     })
 }
@@ -204,17 +204,22 @@ fn pairs(stored: &[KeyValue]) -> Pairs {
 /// copies such markers when it renames a directory.
 async fn put_marker(
     objects: &Objects,
+    source: &Key,
     to: KeyName<'_>,
     mut new: S3Key,
 ) -> HandlerResult<CopyObjectOutput> {
     let sum = new.checksum.clone();
     new.etag = Some(EMPTY_ETAG.to_owned());
-    let modified = objects
+    let put = objects
         .upload(to, None)
         .put(new)
         .await
         .map_err(to_s3_error)?;
-    Ok(copy_response(modified, EMPTY_ETAG.to_owned(), sum.as_ref()))
+    Ok(copy_response(
+        source,
+        put.into_copy(EMPTY_ETAG.to_owned()),
+        sum.as_ref(),
+    ))
 }
 
 /// Whether a metadata or tagging directive is `REPLACE`.

@@ -10,9 +10,10 @@ use s3s::dto::{Range, Timestamp, TimestampFormat};
 use s3s::{Body, S3ErrorCode, S3Request, S3Result, s3_error};
 
 use crate::error::error_with_message;
-use crate::http::fields::{part_number, reject_versions};
+use crate::http::fields::part_number;
 use crate::http::uri::{bucket_and_key, parameters};
 use crate::object::conditions::{Conditions, ETags};
+use crate::object::names;
 
 /// Query parameters that override response headers.
 const HEADER_OVERRIDES: [(&str, HeaderName); 6] = [
@@ -27,6 +28,7 @@ const HEADER_OVERRIDES: [(&str, HeaderName); 6] = [
 /// A GetObject or HeadObject request.
 pub(crate) struct GetRequest {
     pub(crate) bucket: String,
+    /// The [address](names::address) of the key or the version.
     pub(crate) key: String,
     /// Whether the response lacks the content.
     pub(crate) head: bool,
@@ -67,6 +69,15 @@ impl GetRequest {
         let headers = &request.headers;
         let (bucket, key) = bucket_and_key(request.uri.path())
             .ok_or_else(|| s3_error!(InvalidURI, "the request path has no key"))?;
+        let query = parameters(request.uri.query().unwrap_or_default());
+        let mut versions = query.iter().filter(|(name, _)| name == "versionId");
+        let key = names::address(&key, versions.next().map(|(_, id)| id.as_str()))?;
+        if versions.next().is_some() {
+            return Err(s3_error!(
+                InvalidArgument,
+                "a request can name only one version"
+            ));
+        }
         let mut parsed = Self {
             bucket,
             key,
@@ -86,7 +97,7 @@ impl GetRequest {
             if_range: text(headers, IF_RANGE),
             header_overrides: HeaderMap::new(),
         };
-        for (name, value) in parameters(request.uri.query().unwrap_or_default()) {
+        for (name, value) in query {
             parsed.parameter(&name, value)?;
         }
         if parsed.part.is_some() && parsed.range.is_some() {
@@ -97,9 +108,6 @@ impl GetRequest {
     }
 
     fn parameter(&mut self, name: &str, value: String) -> S3Result<()> {
-        if name == "versionId" {
-            return reject_versions(Some(&value));
-        }
         if name == "attributes" && !self.head {
             (self.head, self.is_for_attributes) = (true, true);
         }
@@ -184,16 +192,17 @@ mod tests {
     }
 
     #[test]
-    fn query_sets_header_overrides_and_part_number_but_rejects_versions() {
+    fn query_sets_header_overrides_and_part_number_and_version() {
         let target = "/b/a%2Fk?response-content-type=a%2Fb&versionId=null";
         let request = parse(target, &[]).unwrap();
-        assert_eq!(request.key, "a/k");
+        assert_eq!(request.key, "a/k\0null");
         assert_eq!(request.header_overrides.get(CONTENT_TYPE).unwrap(), "a/b");
         assert_eq!(parse("/b/k?partNumber=7", &[]).unwrap().part, Some(7));
         let range = [("range", "bytes=0-1")];
         assert!(parse("/b/k?partNumber=7", &range).is_err());
         for bad in [
             "/b/k?versionId=1",
+            "/b/k%00null",
             "/b/k?partNumber=0",
             "/b/k?partNumber=x",
             "/b/k?response-expires=a%0D%0Ab",

@@ -3,11 +3,13 @@
 use ozone_client::Objects;
 use ozone_client::objects::KeyName;
 use ozone_client::wire::om::BucketLayoutProto;
+use ozone_client::wire::version;
 use ozone_common::names::validate_key_component;
 use s3s::validation::NameValidation;
 use s3s::{S3Error, S3ErrorCode, S3Result};
 
 use crate::error::{error_with_message, to_s3_error};
+use crate::http::fields::version_id;
 
 /// S3's maximum key length, in bytes.
 const MAX_KEY: usize = 1024;
@@ -30,7 +32,19 @@ impl NameValidation for AnyBucketName {
     }
 }
 
-/// Validates a key for its bucket. A filesystem bucket rejects non-canonical paths, so that two keys never alias one
+/// Returns the name by which the cluster finds a key, or one of its versions.
+pub(crate) fn address(key: &str, version: Option<&str>) -> S3Result<String> {
+    if key.contains('\0') {
+        return Err(error_with_message(
+            S3ErrorCode::InvalidArgument,
+            "a key must not contain NUL",
+        ));
+    }
+    Ok(version_id(version)?.map_or_else(|| key.to_owned(), |id| version::address(key, id)))
+}
+
+/// Validates a key or an [`address`] for its bucket.
+/// A filesystem bucket rejects non-canonical paths, so that two keys never alias one
 /// file. Only such keys cost an OM request, to look up the bucket layout.
 pub(crate) async fn key<'a>(
     objects: &Objects,
@@ -49,7 +63,7 @@ pub(crate) async fn file<'a>(
     key: &'a str,
 ) -> S3Result<KeyName<'a>> {
     let directory = "a trailing slash denotes a directory".to_owned();
-    let allowed = match key.ends_with('/') {
+    let allowed = match version::split(key).0.ends_with('/') {
         true => Err(directory),
         false => check_path(key),
     };
@@ -63,8 +77,9 @@ async fn checked<'a>(
     key: &'a str,
     path_check: Result<(), String>,
 ) -> S3Result<KeyName<'a>> {
-    if key.len() > MAX_KEY {
-        let message = format!("the key has {} bytes; the limit is {MAX_KEY}", key.len());
+    let length = version::split(key).0.len();
+    if length > MAX_KEY {
+        let message = format!("the key has {length} bytes; the limit is {MAX_KEY}");
         return Err(error_with_message(S3ErrorCode::KeyTooLongError, message));
     }
     if let Err(reason) = path_check {
@@ -86,6 +101,7 @@ async fn checked<'a>(
 
 /// Checks that the key is a valid filesystem path. The error is the reason.
 fn check_path(key: &str) -> Result<(), String> {
+    let key = version::split(key).0;
     let path = key.strip_suffix('/').unwrap_or(key);
     let mut parts = path.split('/');
     parts.try_for_each(|part| validate_key_component(part).map_err(|error| error.to_string()))

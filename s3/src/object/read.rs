@@ -12,8 +12,10 @@ use ozone_client::FileReader;
 use ozone_client::objects::KeyName;
 use ozone_client::proto::{InodeKind, PartRun};
 use ozone_client::wire::om::KeyInfo;
+use ozone_client::wire::version;
 use ozone_client::{ClientError, Objects};
 use s3s::dto::Range;
+use s3s::header::X_AMZ_VERSION_ID;
 use s3s::{Body, S3Error, S3Request, S3Response, S3Result, s3_error};
 
 use crate::body::download::content;
@@ -48,7 +50,7 @@ fn has_slash(info: &KeyInfo) -> Option<bool> {
 impl Key {
     /// Fails with `NoSuchKey` if a directory was requested as a file or vice versa, or if the inode is neither.
     pub(crate) fn new(info: KeyInfo, requested: &str) -> S3Result<Self> {
-        if has_slash(&info) != Some(requested.ends_with('/')) {
+        if has_slash(&info) != Some(version::split(requested).0.ends_with('/')) {
             return Err(no_such_key());
         }
         let etag = info.etag.clone();
@@ -153,6 +155,9 @@ impl Key {
                 CONTENT_RANGE,
                 format!("bytes {}-{last}/{size}", range.start),
             )?;
+        }
+        if let Some(id) = &self.info.version_id {
+            set(X_AMZ_VERSION_ID, id.clone())?;
         }
         if !self.info.tags.is_empty() {
             let name = HeaderName::from_static("x-amz-tagging-count");

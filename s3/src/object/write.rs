@@ -12,7 +12,6 @@ use crate::body::xml_digests;
 use crate::error::{error_with_message, is_xml_char, to_s3_error};
 use crate::gateway::deletions::BATCH_KEYS;
 use crate::gateway::{Gateway, HandlerResult};
-use crate::http::fields::reject_versions;
 use crate::object::attributes::{headers, tags_from_header};
 use crate::object::{conditions, names, storage_class};
 
@@ -69,8 +68,11 @@ impl Gateway {
             if_absent,
             if_match,
         };
-        upload.put(key).await.map_err(to_s3_error)?;
-        Ok(S3Response::new(stored!(PutObjectOutput, received)))
+        let put = upload.put(key).await.map_err(to_s3_error)?;
+        Ok(S3Response::new(PutObjectOutput {
+            version_id: put.version_id,
+            ..stored!(PutObjectOutput, received)
+        }))
     }
 
     pub(crate) async fn object_delete(
@@ -78,35 +80,46 @@ impl Gateway {
         request: S3Request<DeleteObjectInput>,
     ) -> HandlerResult<DeleteObjectOutput> {
         let input = &request.input;
-        reject_versions(input.version_id.as_ref())?;
+        let key = names::address(&input.key, input.version_id.as_deref())?;
         let owner = input.expected_bucket_owner.as_ref();
         let objects = self
             .objects_for_bucket(&request, &input.bucket, owner)
             .await?;
         let if_match = conditions::for_write(input.if_match.as_ref(), None)?.1;
-        self.delete(&objects, &input.bucket, &input.key, if_match)
-            .await?;
-        Ok(S3Response::new(DeleteObjectOutput::default()))
+        let marker = self.delete(&objects, &input.bucket, &key, if_match).await?;
+        Ok(S3Response::new(DeleteObjectOutput {
+            delete_marker: marker.is_some().then_some(true),
+            version_id: marker.or(request.input.version_id),
+            ..Default::default()
+        }))
     }
 
-    /// Deletes a key. Without `if_match` this is idempotent: a missing key is not an error.
+    /// Deletes a key or a version, and returns the id of the delete marker that was added or removed.
+    /// Without `if_match` this is idempotent: a missing key is not an error.
     async fn delete(
         &self,
         objects: &Objects,
         bucket: &str,
         key: &str,
         if_match: Option<String>,
-    ) -> S3Result<()> {
+    ) -> S3Result<Option<String>> {
         let name = names::key(objects, &self.volume, bucket, key).await?;
         if if_match.is_some() {
             return objects
-                .delete_object(name, if_match)
+                .delete_with_marker(name, if_match)
                 .await
                 .map_err(to_s3_error);
         }
         match self.deletions.delete(objects, name).await {
             Err(error) if error.is_not_found() => match to_s3_error(error) {
-                error if error.code() == &s3s::S3ErrorCode::NoSuchKey => Ok(()),
+                error
+                    if matches!(
+                        error.code(),
+                        s3s::S3ErrorCode::NoSuchKey | s3s::S3ErrorCode::NoSuchVersion
+                    ) =>
+                {
+                    Ok(None)
+                }
                 error => Err(error),
             },
             deleted => deleted.map_err(to_s3_error),
@@ -144,14 +157,13 @@ impl Gateway {
             .await;
         info.map_err(to_s3_error)?;
         let delete_one = |item: &ObjectIdentifier| {
-            let (key, etag) = (item.key.clone(), item.e_tag.as_ref());
-            let etag = etag.map(|etag| etag.value().to_owned());
-            let refused = reject_versions(item.version_id.as_ref()).and(reject_conditions(item));
+            let etag = item.e_tag.as_ref().map(|etag| etag.value().to_owned());
+            let key =
+                reject_conditions(item).and(names::address(&item.key, item.version_id.as_deref()));
             let objects = objects.for_s3_version(item.version_id.is_some());
             async move {
-                refused.map_err(|error| (key.clone(), error))?;
-                let deleted = self.delete(&objects, &input.bucket, &key, etag).await;
-                deleted.map(|()| key.clone()).map_err(|error| (key, error))
+                let key = key?;
+                self.delete(&objects, &input.bucket, &key, etag).await
             }
         };
         let outcomes: Vec<_> = futures::stream::iter(input.delete.objects.iter().map(delete_one))
@@ -160,18 +172,21 @@ impl Gateway {
             .await;
         let quiet = input.delete.quiet == Some(true);
         let (mut deleted, mut errors) = (Vec::new(), Vec::new());
-        for outcome in outcomes {
+        for (item, outcome) in input.delete.objects.iter().zip(outcomes) {
+            let (key, version_id) = (Some(item.key.clone()), item.version_id.clone());
             match outcome {
-                Ok(key) if !quiet => deleted.push(DeletedObject {
-                    key: Some(key),
-                    ..Default::default()
+                Ok(marker) if !quiet => deleted.push(DeletedObject {
+                    key,
+                    version_id,
+                    delete_marker: marker.is_some().then_some(true),
+                    delete_marker_version_id: marker,
                 }),
                 Ok(_) => {}
-                Err((key, error)) => errors.push(Error {
+                Err(error) => errors.push(Error {
                     code: Some(error.code().as_str().to_owned()),
                     message: error.message().map(str::to_owned),
-                    key: Some(key),
-                    version_id: None,
+                    key,
+                    version_id,
                 }),
             }
         }

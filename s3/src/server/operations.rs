@@ -35,7 +35,8 @@ operations! {
     head_bucket(HeadBucketInput) -> HeadBucketOutput => bucket_head [];
     delete_bucket(DeleteBucketInput) -> DeleteBucketOutput => bucket_delete [];
     get_bucket_location(GetBucketLocationInput) -> GetBucketLocationOutput => bucket_location ["location"];
-    get_bucket_versioning(GetBucketVersioningInput) -> GetBucketVersioningOutput => bucket_versioning ["versioning"];
+    get_bucket_versioning(GetBucketVersioningInput) -> GetBucketVersioningOutput => versioning_get ["versioning"];
+    put_bucket_versioning(PutBucketVersioningInput) -> PutBucketVersioningOutput => versioning_put ["versioning"];
     get_bucket_acl(GetBucketAclInput) -> GetBucketAclOutput => bucket_acl_get ["acl"];
     put_bucket_acl(PutBucketAclInput) -> PutBucketAclOutput => bucket_acl_put ["acl"];
     get_object_acl(GetObjectAclInput) -> GetObjectAclOutput => object_acl_get ["acl" "versionId"];
@@ -69,6 +70,8 @@ operations! {
         ["versionId" "partNumber" "response-content-type" "response-content-language" "response-expires"
          "response-cache-control" "response-content-disposition" "response-content-encoding"];
     "GetObjectAttributesInput" ["attributes" "versionId"];
+    "ListObjectVersionsInput"
+        ["versions" "prefix" "delimiter" "key-marker" "version-id-marker" "continuation-token" "max-keys" "encoding-type"];
     "HeadObjectInput"
         ["versionId" "partNumber" "response-content-type" "response-content-language" "response-expires"
          "response-cache-control" "response-content-disposition" "response-content-encoding"];

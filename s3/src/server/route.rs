@@ -5,6 +5,7 @@ use s3s::route::S3Route;
 use s3s::{Body, S3Request, S3Response, S3Result};
 
 use crate::auth::unsigned::unsigned;
+use crate::bucket::versions;
 use crate::gateway::Gateway;
 use crate::http::allowed_headers;
 use crate::http::uri::{bucket_and_key, has_parameter, is_sts, parameters};
@@ -21,13 +22,16 @@ const SUBRESOURCES: [&str; 6] = [
     "uploadId",
 ];
 
-/// The custom route for GetObject, HeadObject, AssumeRole and [`unconfigured`] subresources.
+/// The custom route for GetObject, HeadObject, ListObjectVersions, AssumeRole and [`unconfigured`] subresources.
 pub(crate) struct CustomRoute(pub(crate) Gateway);
 
 #[async_trait::async_trait]
 impl S3Route for CustomRoute {
     fn is_match(&self, method: &Method, uri: &Uri, _: &HeaderMap, _: &mut Extensions) -> bool {
-        if unconfigured::is_match(method, uri) || is_sts(method, uri) {
+        if unconfigured::is_match(method, uri)
+            || is_sts(method, uri)
+            || versions::is_listing(method, uri)
+        {
             return true;
         }
         let query = parameters(uri.query().unwrap_or_default());
@@ -56,13 +60,18 @@ impl S3Route for CustomRoute {
         if unconfigured::is_match(&request.method, &request.uri) {
             return self.0.unconfigured(&request).await;
         }
+        let lists_versions = versions::is_listing(&request.method, &request.uri);
         let operation = match request.method == Method::HEAD {
             true => "HeadObject",
+            false if lists_versions => "ListObjectVersions",
             false if has_parameter(&request.uri, "attributes") => "GetObjectAttributes",
             false => "GetObject",
         };
         operations::check(operation, &request.uri)?;
         allowed_headers::check(operation, &request.method, &request.headers)?;
+        if lists_versions {
+            return self.0.versions_list(&request).await;
+        }
         self.0.object_read(&request).await
     }
 }

@@ -12,7 +12,7 @@ use crate::auth::grants::Holder;
 use crate::body::xml_digests;
 use crate::error::to_s3_error;
 use crate::gateway::{Gateway, HandlerResult};
-use crate::http::fields::{owner, reject_versions};
+use crate::http::fields::owner;
 use crate::object::names;
 
 /// A bucket or a key, with the client of the request's user.
@@ -157,10 +157,10 @@ impl Gateway {
         request: S3Request<GetObjectAclInput>,
     ) -> HandlerResult<GetObjectAclOutput> {
         let input = &request.input;
-        reject_versions(input.version_id.as_ref())?;
+        let key = names::address(&input.key, input.version_id.as_deref())?;
         let expected_owner = input.expected_bucket_owner.as_ref();
         let (grants, owner) = self
-            .acl_target(&request, &input.bucket, Some(&input.key), expected_owner)
+            .acl_target(&request, &input.bucket, Some(&key), expected_owner)
             .await?
             .get()
             .await?;
@@ -177,10 +177,10 @@ impl Gateway {
     ) -> HandlerResult<PutObjectAclOutput> {
         xml_digests::verify(&request)?;
         let input = &request.input;
-        reject_versions(input.version_id.as_ref())?;
+        let key = names::address(&input.key, input.version_id.as_deref())?;
         let expected_owner = input.expected_bucket_owner.as_ref();
         let target = self
-            .acl_target(&request, &input.bucket, Some(&input.key), expected_owner)
+            .acl_target(&request, &input.bucket, Some(&key), expected_owner)
             .await?;
         target
             .put(&request.headers, input.access_control_policy.as_ref())
