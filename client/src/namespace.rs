@@ -13,8 +13,8 @@ use ozone_proto::namespace::{
     CommitRequest, CopyRangeRequest, CopyRangeResponse, CreateRequest, CreateResponse, DirRef,
     GetAttrRequest, GetExtentsRequest, GetExtentsResponse, Inode, InodeRef, LinkRequest,
     LinkResponse, LookupRequest, OpenRequest, ReadDirRequest, ReleaseBlocksRequest, ReleaseRequest,
-    RenameRequest, RenameResponse, ReserveIdsRequest, ReturnDelegationRequest, SetAttrRequest,
-    StatFsRequest, StatFsResponse, UnlinkRequest, UnlinkResponse,
+    RenamePrefixRequest, RenameRequest, RenameResponse, ReserveIdsRequest, ReturnDelegationRequest,
+    SetAttrRequest, StatFsRequest, StatFsResponse, UnlinkRequest, UnlinkResponse,
 };
 use ozone_proto::namespace::{
     DelegateDirectoryRequest, DelegateDirectoryResponse, DelegateLocksRequest, GetUsageRequest,
@@ -98,6 +98,16 @@ impl Namespace {
     /// Replaces the locks of a session on a file. A conflict is an outcome, not an error.
     pub async fn set_locks(&self, request: SetLocksRequest) -> Result<LockResponse> {
         call!(self.om, SetLocks, request)
+    }
+
+    /// Renames a directory of an object-store bucket. Returns the number of its keys, or `None` if the caller has to
+    /// copy them because the OMs are too old.
+    pub async fn rename_prefix(&self, request: RenamePrefixRequest) -> Result<Option<u64>> {
+        let renamed: Result<_> = async { call!(self.om, RenamePrefix, request) }.await;
+        match renamed {
+            Err(error) if error.cannot_share() => Ok(None),
+            renamed => Ok(Some(renamed?.keys)),
+        }
     }
 
     /// Tests or waits for a lock without taking it.

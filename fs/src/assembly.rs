@@ -416,6 +416,7 @@ pub(crate) fn spawn_tasks(
     );
     let revoker = Revoker::new(
         &base.settings,
+        &base.objects,
         &base.leases,
         &base.inodes,
         &metadata.invalidator,

@@ -2,6 +2,7 @@
 
 mod buckets;
 mod data_copy;
+mod draft;
 mod keys;
 mod multipart;
 mod paged_copy;
@@ -26,6 +27,7 @@ use crate::namespace::{Namespace, ROOT, dir_of};
 use crate::{ClientError, OwnSession, Result};
 
 pub use buckets::NewBucket;
+pub use draft::Draft;
 pub use keys::{KeyName, NewKey};
 pub use multipart::{CopyFrom, UploadsPage};
 pub use paged_copy::NewCopy;
@@ -116,6 +118,11 @@ impl Objects {
     /// Returns an interface whose requests count in policies as those for a version, if `is_versioned`.
     pub fn for_s3_version(&self, is_versioned: bool) -> Self {
         self.claiming(|claims| claims.s3_versioned = is_versioned)
+    }
+
+    /// Returns an interface with the caller and the session of `namespace`.
+    pub fn with_namespace(&self, namespace: &Namespace) -> Self {
+        self.with_om(namespace.om().clone())
     }
 
     fn claiming(&self, change: impl FnOnce(&mut crate::Claims)) -> Self {

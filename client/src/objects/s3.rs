@@ -79,6 +79,17 @@ pub(super) fn request(volume: &str, bucket: &str, list: &ListRequest) -> ListObj
 }
 
 impl S3Key {
+    /// Returns a key with the metadata of an object, but not its ETag.
+    pub fn with_metadata_of(row: &crate::proto::InodeRow) -> Self {
+        let kept = row.metadata.iter().filter(|pair| pair.key != ETAG);
+        Self {
+            metadata: kept
+                .map(|pair| (pair.key.clone(), pair.value().to_owned()))
+                .collect(),
+            ..Self::default()
+        }
+    }
+
     /// Adds the attributes and preconditions to `args`.
     pub(super) fn apply_to(&self, args: KeyArgs) -> KeyArgs {
         let mut metadata = pairs(&self.metadata);

@@ -115,13 +115,59 @@ impl Upload {
         reservation.cover(size).await
     }
 
-    /// Discards the bytes written so far. The key's name stays reserved.
-    pub fn truncate(&mut self) {
-        self.inline_parts.clear();
-        self.extents.clear();
-        (self.size, self.writer) = (0, None);
+    /// Changes the key within its bucket.
+    pub fn rename(&mut self, key: &str) {
+        key.clone_into(&mut self.args.key_name);
+    }
+
+    pub(super) fn objects(&self) -> &Objects {
+        &self.objects
+    }
+
+    /// Returns an empty upload of the same key, which takes over the reserved quota.
+    pub(super) fn restart(&mut self) -> Self {
+        let name = KeyName {
+            volume: &self.args.volume_name,
+            bucket: &self.args.bucket_name,
+            key: &self.args.key_name,
+        };
         if let Some(reservation) = &mut self.reservation {
             reservation.reassess();
+        }
+        Self {
+            args: self.args.clone(),
+            reservation: self.reservation.take(),
+            ..self.objects.upload(name, self.replication)
+        }
+    }
+
+    /// Returns the block writer to a caller that keeps the extents itself.
+    pub(super) async fn block_writer(&mut self) -> Result<&mut FileWriter> {
+        if self.writer.is_none() {
+            Box::pin(self.open()).await?;
+        }
+        let writer = self.writer.as_mut().map(|(writer, _)| writer);
+        writer.ok_or(ClientError::SessionExpired)
+    }
+
+    /// Returns the key with this content, and with the session that holds its blocks and its quota.
+    pub(super) fn args_for(&self, size: u64, extents: Vec<Extent>) -> KeyArgs {
+        let mut args = KeyArgs {
+            data_size: Some(size),
+            extents,
+            session: self.writer.as_ref().map(|(_, session)| *session),
+            ..self.args.clone()
+        };
+        if let Some(reservation) = &self.reservation {
+            reservation.attach(&mut args);
+        }
+        args
+    }
+
+    /// Records that a PutKey with the number `upload` has succeeded.
+    pub(super) fn redeemed_by(&mut self, upload: Option<u64>) {
+        if let Some(reservation) = self.reservation.take() {
+            reservation.redeemed_by(upload);
         }
     }
 

@@ -19,6 +19,7 @@ use crate::cache::leases::Leases;
 use crate::kernel::Stale;
 use crate::kernel::entries::Entries;
 use crate::kernel::invalidator::Invalidator;
+use crate::objects::Objects;
 use crate::session::own_changes::OwnChanges;
 use crate::settings::Settings;
 use crate::wire::Change;
@@ -47,6 +48,7 @@ struct Plan {
 /// Carries out revocations.
 pub(crate) struct Revoker {
     ttl: Duration,
+    objects: Arc<Objects>,
     leases: Arc<Leases>,
     inodes: Arc<InodeTable>,
     invalidator: Arc<Invalidator>,
@@ -60,6 +62,7 @@ impl Revoker {
     #[expect(clippy::too_many_arguments, reason = "names each dependency")]
     pub(crate) fn new(
         settings: &Settings,
+        objects: &Arc<Objects>,
         leases: &Arc<Leases>,
         inodes: &Arc<InodeTable>,
         invalidator: &Arc<Invalidator>,
@@ -70,6 +73,7 @@ impl Revoker {
     ) -> Arc<Self> {
         Arc::new(Self {
             ttl: settings.ttl,
+            objects: objects.clone(),
             leases: leases.clone(),
             inodes: inodes.clone(),
             invalidator: invalidator.clone(),
@@ -87,6 +91,7 @@ impl Revoker {
             .iter()
             .filter(|change| !change.recall && !change.unlinked)
         {
+            self.objects.paths.invalidate(change, &self.leases);
             if change.joined {
                 self.plan_own_changes(change.object_id, &mut plan);
             } else if change.name.is_empty() {

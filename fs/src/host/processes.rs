@@ -16,6 +16,11 @@ use rustix::process::{Pid, PidfdFlags, pidfd_open};
 /// `PIDFD_THREAD`, since Linux 6.9. Without it, only the first thread of a process has a pidfd.
 const ANY_THREAD: PidfdFlags = PidfdFlags::from_bits_retain(nix::libc::O_EXCL.cast_unsigned());
 
+/// Shells redirect to low descriptors.
+const SEARCHED_DESCRIPTORS: usize = 32;
+/// Ends a wait for a lock that the caller itself may hold, during exec.
+const PROC_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// `NSpid` has one number for each namespace from that of `/proc` down to that of the process.
 static IS_PROC_OURS: LazyLock<bool> = LazyLock::new(|| {
     read("/proc/self/status").is_some_and(|status| numbers(&status, "NSpid:").count() <= 1)
@@ -45,6 +50,21 @@ impl Process {
         };
         tokio::task::spawn_blocking(find).await.ok()?
     }
+}
+
+/// Whether one of the thread's first descriptors is known to be open for writing the inode `ino`.
+pub(crate) async fn can_write(thread: Option<NonZeroU32>, ino: u64) -> bool {
+    let find = move || {
+        let dir = fs::read_dir(format!("/proc/{}/fdinfo", number_in_proc(thread?)?)).ok()?;
+        let wanted = format!("\nino:\t{ino}\n");
+        // The last octal digit of the flags is the access mode.
+        let is_writable = |line: &str| line.starts_with("flags:") && !line.ends_with('0');
+        dir.take(SEARCHED_DESCRIPTORS)
+            .filter_map(|entry| fs::read_to_string(entry.ok()?.path()).ok())
+            .find(|info| info.contains(&wanted) && info.lines().any(is_writable))
+    };
+    let found = tokio::time::timeout(PROC_TIMEOUT, tokio::task::spawn_blocking(find)).await;
+    matches!(found, Ok(Ok(Some(_))))
 }
 
 /// Returns the CPU time of a thread. The kernel takes no lock for this, so the call does not block.

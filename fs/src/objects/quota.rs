@@ -1,12 +1,11 @@
 //! Quota reservations of uploads.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use ozone_client::objects::Upload;
 
 use crate::errno::Result;
-use crate::objects::writer::{ObjectWriter, State};
+use crate::objects::node::Node;
 use crate::objects::{ObjectPath, Objects};
 use crate::wire::QuotaMode;
 use crate::write_back::quota_modes::QuotaModes;
@@ -51,29 +50,25 @@ impl UploadQuotas {
         Ok(())
     }
 
-    /// Like [`reserve`](Self::reserve), but an unlinked file needs no quota.
-    pub(crate) async fn reserve_for(
-        &self,
-        writer: &ObjectWriter,
-        upload: &mut Upload,
-        size: u64,
-    ) -> Result<()> {
-        if writer.unlinked.load(Ordering::Relaxed) {
-            upload.release().await;
-            return Ok(());
-        }
-        self.reserve(&writer.location, upload, size).await
-    }
-
     /// Reserves the bytes that uploads have accepted while their bucket had no quota.
     pub(crate) async fn reserve_uploads(&self, bucket: u64) {
-        let reserve = async |writer: Arc<ObjectWriter>| {
-            if let State::Uploading(upload, _) = &mut *writer.state.lock().await
-                && let Err(error) = self.reserve_for(&writer, upload, upload.size()).await
+        let reserve = async |node: Arc<Node>| {
+            let (location, mut content) = (node.location(), node.content.lock().await);
+            if let Some(edit) = &mut content.edit
+                && let Err(error) = self
+                    .reserve(&location, edit.draft.upload(), node.attr().size)
+                    .await
             {
-                tracing::warn!(key = writer.location.path, %error, "cannot reserve quota for an upload");
+                tracing::warn!(key = location.path, %error, "cannot reserve quota for an upload");
             }
         };
-        futures::future::join_all(self.objects.uploads_in(bucket).into_iter().map(reserve)).await;
+        futures::future::join_all(
+            self.objects
+                .nodes
+                .drafts(bucket, "")
+                .into_iter()
+                .map(reserve),
+        )
+        .await;
     }
 }

@@ -17,6 +17,7 @@ async fn revoke(it: &Fixture, object_id: u64, name: &'static str) {
     let Fixture { base, metadata, .. } = it;
     let revoker = Revoker::new(
         &base.settings,
+        &base.objects,
         &base.leases,
         &base.inodes,
         &metadata.invalidator,

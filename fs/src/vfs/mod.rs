@@ -134,7 +134,7 @@ impl Vfs {
         );
         let live = live_tree(&base, &metadata, &data, &files, &opener);
         Ok(Arc::new(Self {
-            trees: Trees::new(&base, &metadata, live),
+            trees: Trees::new(&base, &metadata, live, mask),
             root: AtomicU64::new(ROOT),
             mask,
             stale_retries: Arc::default(),

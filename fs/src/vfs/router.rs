@@ -20,6 +20,7 @@ use crate::data::write::AdmittedWrite;
 use crate::disk_cache::STATUS_XATTR;
 use crate::errno::Result;
 use crate::host::caller::Caller;
+use crate::kernel::NodeMask;
 use crate::kernel::entries::LookupReply;
 use crate::objects::ObjectPath;
 use crate::vfs::Vfs;
@@ -79,7 +80,7 @@ pub(super) struct Trees {
 }
 
 impl Trees {
-    pub(super) fn new(base: &Base, metadata: &Metadata, live: LiveTree) -> Self {
+    pub(super) fn new(base: &Base, metadata: &Metadata, live: LiveTree, mask: NodeMask) -> Self {
         Self {
             live,
             snapshots: SnapshotTree::new(
@@ -92,6 +93,8 @@ impl Trees {
             ),
             objects: ObjectTree::new(
                 &base.settings,
+                mask,
+                &base.leases,
                 &base.inodes,
                 &base.positions,
                 &base.sessions,

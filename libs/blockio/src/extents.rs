@@ -6,17 +6,27 @@ use ozone_proto::namespace::{Extent, extent::Source};
 
 /// Disjoint extents by file offset.
 #[derive(Debug, Default)]
-pub(crate) struct Overlay {
+pub struct Overlay {
     extents: BTreeMap<u64, Extent>,
 }
 
 impl Overlay {
     /// Inserts an extent, replacing the ranges that it overlaps.
-    pub(crate) fn put(&mut self, extent: Extent) {
+    pub fn put(&mut self, extent: Extent) {
         if extent.length == 0 {
             return;
         }
         let (start, end) = (extent.file_offset, end_of(&extent));
+        self.remove(start, end);
+        let before = self.extents.range_mut(..start).next_back().map(|(_, e)| e);
+        match before {
+            Some(before) if continues(before, &extent) => extend(before, &extent),
+            _ => drop(self.extents.insert(start, extent)),
+        }
+    }
+
+    /// Removes the file range `start..end`.
+    pub fn remove(&mut self, start: u64, end: u64) {
         for under in self.take_overlapping(start, end) {
             for piece in [part(&under, 0, start), part(&under, end, u64::MAX)]
                 .into_iter()
@@ -25,15 +35,22 @@ impl Overlay {
                 self.extents.insert(piece.file_offset, piece);
             }
         }
-        let before = self.extents.range_mut(..start).next_back().map(|(_, e)| e);
-        match before {
-            Some(before) if continues(before, &extent) => extend(before, &extent),
-            _ => drop(self.extents.insert(start, extent)),
-        }
+    }
+
+    /// Returns the number of extents.
+    pub fn count(&self) -> usize {
+        self.extents.len()
+    }
+
+    /// Returns the extents in file order, clipped to the range `start..end`.
+    pub fn within(&self, start: u64, end: u64) -> impl Iterator<Item = Extent> {
+        let before = self.extents.range(..start).next_back();
+        let found = before.into_iter().chain(self.extents.range(start..end));
+        found.filter_map(move |(_, extent)| part(extent, start, end))
     }
 
     /// Returns the extents in file order.
-    pub(crate) fn into_extents(self) -> Vec<Extent> {
+    pub fn into_extents(self) -> Vec<Extent> {
         debug_assert!(
             self.extents
                 .values()

@@ -91,6 +91,8 @@ pub enum Feature {
     UnqueuedParts,
     /// Keys and parts store their S3 checksums.
     Checksums,
+    /// A key can be put over the content of another, and the keys of a prefix can be renamed together.
+    ObjectEdits,
     /// Buckets hold the settings of S3, such as tags, CORS and lifecycle rules.
     BucketSettings,
     /// Buckets keep versions, and a request can name one.
@@ -117,7 +119,11 @@ impl Feature {
             Self::Concat | Self::HadoopWrites | Self::TokenPasswords => 11,
             Self::Epochs | Self::EncryptedSecrets | Self::Subtrees | Self::MovedBlocks => 12,
             Self::ErasureCoding | Self::RandomSkips => 13,
-            Self::BucketSettings | Self::Checksums | Self::Versions | Self::UnqueuedParts => 14,
+            Self::BucketSettings
+            | Self::Checksums
+            | Self::Versions
+            | Self::UnqueuedParts
+            | Self::ObjectEdits => 14,
         })
     }
 }

@@ -13,7 +13,8 @@ use crate::errno::Result;
 use crate::host::caller::Caller;
 use crate::objects::{Handle, ObjectPath};
 use crate::vfs::listing::{DirEntry, Sink};
-use crate::vfs::object::{ObjectTree, bucket_name, file_at, is_valid_name};
+use crate::vfs::object::lookup::file_at;
+use crate::vfs::object::{ObjectTree, bucket_name, is_valid_name};
 use crate::wire::{self, InodeKind, InodeRef, InodeRow};
 
 impl ObjectTree {
@@ -62,15 +63,18 @@ impl ObjectTree {
             return Ok(false);
         };
         let location = dir.child(name);
-        let node = match &entry.row {
+        let found = match &entry.row {
             // An entry without a row is hidden.
             None => return Ok(false),
             Some(row) if row.kind() == InodeKind::Directory => self.directory_at(&location, None),
             Some(_) => file_at(&location, without_snapshot_prefix(entry))?,
         };
         let attrs = match plus {
-            true => self.attr_reply(&self.objects.insert(node)),
-            false => AttrReply::new(node.attr(), Duration::ZERO),
+            true => self.attr_reply(&self.objects.nodes.insert(found)),
+            false => AttrReply::new(
+                Attr::of(self.objects.nodes.number(&found), &found.row),
+                Duration::ZERO,
+            ),
         };
         let full = sink(DirEntry {
             name: name.as_bytes(),
@@ -79,7 +83,7 @@ impl ObjectTree {
             valid: attrs.valid,
         });
         if full && plus {
-            self.objects.forget(attrs.attr.ino, 1);
+            self.objects.nodes.forget(attrs.attr.ino, 1);
         }
         Ok(full)
     }

@@ -1,27 +1,24 @@
-//! Creates, removes and renames entries in object-store buckets.
+//! Creates and removes entries in object-store buckets.
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use nix::errno::Errno;
 use nix::libc;
-use ozone_client::objects::{ListRequest, S3Key};
+use ozone_client::objects::{Draft, ListRequest, S3Key};
+use tokio::sync::MutexGuard;
 
-use crate::cache::alias::KernelView;
 use crate::cache::attr::AttrReply;
 use crate::cache::handles::open::Opened;
 use crate::errno::Result;
 use crate::host::caller::Caller;
-use crate::objects::writer::ObjectWriter;
-use crate::objects::{Kind, Node, ObjectPath};
-use crate::vfs::arguments::{NewNode, Target};
-use crate::vfs::object::upload::EMPTY_DIGEST;
+use crate::objects::ObjectPath;
+use crate::objects::node::{Content, Entry, Node};
+use crate::vfs::arguments::NewNode;
 use crate::vfs::object::{ObjectTree, check_writable, is_valid_name};
-use crate::vfs::tree::Tree;
-use crate::wire::{InodeKind, RenameRequest};
+use crate::wire::{InodeKind, InodeRow};
 
 /// Validates a new name and returns its path.
-fn new_path(dir: &ObjectPath, name: &[u8]) -> Result<ObjectPath> {
+pub(super) fn new_path(dir: &ObjectPath, name: &[u8]) -> Result<ObjectPath> {
     let name = std::str::from_utf8(name).map_err(|_| Errno::EILSEQ)?;
     let location = dir.child(name);
     check_writable(&location)?;
@@ -32,7 +29,7 @@ fn new_path(dir: &ObjectPath, name: &[u8]) -> Result<ObjectPath> {
 }
 
 /// Returns the path of a name to remove or rename. A name that is not UTF-8 cannot exist.
-fn existing_path(dir: &ObjectPath, name: &[u8]) -> Result<ObjectPath> {
+pub(super) fn existing_path(dir: &ObjectPath, name: &[u8]) -> Result<ObjectPath> {
     let name = std::str::from_utf8(name).map_err(|_| Errno::ENOENT)?;
     let location = dir.child(name);
     check_writable(&location)?;
@@ -54,23 +51,22 @@ impl ObjectTree {
             InodeKind::File => location.path.clone(),
             _ => return Err(Errno::EPERM.into()),
         };
-        if self.object_at(caller, &location).await?.is_some() {
+        if self.entry_at(caller, &location).await?.is_some() {
             return Err(Errno::EEXIST.into());
         }
         let objects = self.callers.objects(caller).await;
         let mut upload = objects.upload(location.named(&key), None);
         upload.set_mode(node.mode);
         let empty = S3Key {
-            etag: Some(EMPTY_DIGEST.to_owned()),
             if_absent: true,
             ..Default::default()
         };
-        upload.put(empty).await?;
+        Draft::new(upload, None).put(&empty).await?;
         let created = self
-            .object_at(caller, &location)
+            .node_at(caller, &location)
             .await?
             .ok_or(Errno::ENOENT)?;
-        Ok(self.attr_reply(&self.objects.insert(created)))
+        Ok(self.attr_reply(&created))
     }
 
     /// Implements `Vfs::create`. A new file appears in the bucket when it is closed.
@@ -82,42 +78,100 @@ impl ObjectTree {
         (mode, flags): (u32, i32),
     ) -> Result<(AttrReply, Opened)> {
         let location = new_path(dir, name)?;
-        let exclusive = flags & libc::O_EXCL != 0;
-        let node = match self.object_at(caller, &location).await? {
-            Some(_) if exclusive => return Err(Errno::EEXIST.into()),
-            Some(node) => node,
-            None => {
-                let ino = self.objects.unpublished_ino();
-                let objects = self.callers.objects(caller).await;
-                let mut upload = objects.upload(location.key(), None);
-                upload.set_mode(mode);
-                self.upload_quotas
-                    .reserve(&location, &mut upload, 0)
-                    .await?;
-                let writer =
-                    ObjectWriter::new(caller, location.clone(), ino, mode, upload, exclusive);
-                writer.owners.add(caller.pid).await;
-                return Ok(self.created(Arc::new(writer)));
-            }
+        let found = self.node_at(caller, &location).await?;
+        let exists = found.is_some();
+        let node = found.unwrap_or_else(|| self.new_file(caller, location, mode));
+        let opened = self.open_created(caller, &node, exists, flags).await;
+        // The kernel does not receive the entry of a failed call, so it sends no FORGET.
+        let opened = opened.inspect_err(|_| self.objects.nodes.forget(node.ino, 1))?;
+        Ok((self.attr_reply(&node), opened))
+    }
+
+    fn new_file(&self, caller: &Caller, location: ObjectPath, mode: u32) -> Arc<Node> {
+        let now = self.clock.wall_ns();
+        let row = InodeRow {
+            kind: InodeKind::File.into(),
+            mode,
+            uid: caller.uid,
+            gid: caller.gid,
+            nlink: 1,
+            atime_ns: now,
+            btime_ns: now,
+            ctime_ns: now,
+            mtime_ns: now,
+            ..Default::default()
         };
-        let node = self.objects.insert(node);
-        match self.object_open(caller, node.ino, flags).await {
-            Ok(opened) => Ok((self.attr_reply(&node), opened)),
-            Err(error) => {
-                // The kernel does not receive this entry, so it sends no FORGET.
-                self.objects.forget(node.ino, 1);
-                Err(error)
+        self.objects.nodes.insert(Entry {
+            location,
+            row,
+            object: None,
+        })
+    }
+
+    async fn open_created(
+        &self,
+        caller: &Caller,
+        node: &Arc<Node>,
+        exists: bool,
+        flags: i32,
+    ) -> Result<Opened> {
+        let exclusive = flags & libc::O_EXCL != 0;
+        if !exists {
+            let mut content = node.content.lock().await;
+            self.edit(caller, node, &mut content, 0)
+                .await?
+                .key
+                .if_absent = exclusive;
+            drop(content);
+            // Even a read-only handle has to publish the file.
+            return self.object_open(caller, node, libc::O_RDWR).await;
+        }
+        if exclusive {
+            return Err(Errno::EEXIST.into());
+        }
+        let opened = self.object_open(caller, node, flags).await?;
+        if flags & libc::O_TRUNC != 0
+            && let Err(error) = self.object_resize(caller, node, |_| 0).await
+        {
+            self.object_release(opened.handle).await?;
+            return Err(error);
+        }
+        Ok(opened)
+    }
+
+    /// Keeps open files from being published while their keys change, and from losing their content.
+    pub(super) async fn lock_files<'n>(
+        &self,
+        caller: &Caller,
+        files: &'n [Arc<Node>],
+    ) -> Result<Vec<(&'n Arc<Node>, MutexGuard<'n, Content>)>> {
+        let mut locked = Vec::new();
+        for node in files {
+            let mut content = node.content.lock().await;
+            if !content.is_unlinked {
+                self.check_editor(caller, &content)?;
+                self.keep_content(caller, node, &mut content).await;
+                locked.push((node, content));
             }
+        }
+        Ok(locked)
+    }
+
+    /// Records that an open file has lost its name, and frees the quota of its draft.
+    pub(super) async fn unlink_open(&self, node: &Node, content: &mut Content) {
+        content.is_unlinked = true;
+        self.objects.nodes.unlink(node);
+        if let Some(edit) = &mut content.edit {
+            edit.draft.upload().release().await;
         }
     }
 
-    fn created(&self, writer: Arc<ObjectWriter>) -> (AttrReply, Opened) {
-        writer.record_size(0, self.clock.wall_ns());
-        self.objects.begin(&writer);
-        let kind = Kind::Unpublished(writer.clone());
-        let node = Node::new(writer.location.clone(), kind, writer.row(), writer.ino);
-        let node = self.objects.insert(node);
-        (self.attr_reply(&node), self.opened_to_write(writer))
+    pub(super) fn has_drafts(&self, dir: &ObjectPath) -> bool {
+        !self
+            .objects
+            .nodes
+            .drafts(dir.bucket.root.bucket_id, &dir.prefix())
+            .is_empty()
     }
 
     pub(super) async fn object_unlink(
@@ -127,18 +181,19 @@ impl ObjectTree {
         name: &[u8],
     ) -> Result<()> {
         let location = existing_path(dir, name)?;
-        let writer = self.objects.writer(&location);
-        if let Some(writer) = &writer {
-            self.check_uploader(caller, writer.caller.uid)?;
-            self.unlink_upload(writer).await;
+        let open = self.objects.open_files(|it| *it == location);
+        let mut locked = self.lock_files(caller, &open).await?;
+        // A file that was never published needs no delete marker.
+        if self.objects.nodes.draft_at(&location).is_none()
+            || self.entry_at(caller, &location).await?.is_some()
+        {
+            let objects = self.callers.objects(caller).await;
+            objects.delete_object(location.key(), None).await?;
         }
-        let objects = self.callers.objects(caller).await;
-        match objects.delete_object(location.key(), None).await {
-            // The file was never published.
-            Err(error) if error.is_not_found() && writer.is_some() => {}
-            deleted => deleted?,
+        for (node, content) in &mut locked {
+            self.unlink_open(node, content).await;
         }
-        self.objects.removed_from(dir.directory_ino());
+        self.objects.nodes.set_emptied(dir, true);
         Ok(())
     }
 
@@ -160,78 +215,20 @@ impl ObjectTree {
         let found = objects.list_objects(volume, bucket, &inside).await?.objects;
         let marker = location.prefix();
         let others = found.iter().any(|object| object.key() != marker);
-        if others || self.objects.is_written_below(&location) {
+        if others || self.has_drafts(&location) {
             return Err(Errno::ENOTEMPTY.into());
         }
         if !found.is_empty() {
             objects.delete_object(location.named(&marker), None).await?;
-        } else if self.objects.emptied(&location).is_none() {
-            let exists = self.published_object(caller, &location).await?.is_some();
+        } else if self.objects.nodes.emptied(&location).is_none() {
+            let exists = self.entry_at(caller, &location).await?.is_some();
             return Err(match exists {
                 true => Errno::ENOTDIR.into(),
                 false => Errno::ENOENT.into(),
             });
         }
-        self.objects.removed(location.directory_ino());
-        self.objects.removed_from(dir.directory_ino());
-        Ok(())
-    }
-
-    /// Renames a file atomically within its bucket. Fails with EXDEV for a directory, which may consist of many keys.
-    pub(super) async fn object_rename(
-        &self,
-        caller: &Caller,
-        (from_dir, from_name): (&ObjectPath, &[u8]),
-        (to_dir, to_name): (&ObjectPath, &[u8]),
-        target: Target,
-    ) -> Result<()> {
-        let (from, to) = (
-            existing_path(from_dir, from_name)?,
-            new_path(to_dir, to_name)?,
-        );
-        if from.bucket != to.bucket {
-            return Err(Errno::EXDEV.into());
-        }
-        if let Some(writer) = self.objects.writer(&from) {
-            tracing::debug!(
-                key = writer.location.path,
-                "cannot rename an object during its upload"
-            );
-            return Err(Errno::EBUSY.into());
-        }
-        if let Some(writer) = self.objects.writer(&to) {
-            self.check_uploader(caller, writer.caller.uid)?;
-        }
-        match self.object_at(caller, &from).await? {
-            None => return Err(Errno::ENOENT.into()),
-            Some(node) if node.is_directory() => return Err(Errno::EXDEV.into()),
-            Some(_) => {}
-        }
-        let request = RenameRequest {
-            from_dir: Some(from.bucket.root),
-            from_name: Bytes::from(from.path.clone()),
-            to_dir: Some(to.bucket.root),
-            to_name: Bytes::from(to.path.clone()),
-            no_replace: target == Target::NoReplace,
-            exchange: target == Target::Exchange,
-            whiteout: false,
-            holders: None,
-        };
-        let moved = self
-            .requests
-            .drain_and_call(caller, |ns| {
-                let request = request.clone();
-                async move { ns.rename(request).await }
-            })
-            .await?;
-        for id in [moved.object_id, moved.replaced_id] {
-            // The kernel caches no entries here, so a rename by this mount needs no alias.
-            self.kernel_view(to.file_ino(id, false), |file| *file = KernelView::default());
-        }
-        if let Some(writer) = self.objects.writer(&to) {
-            self.unlink_upload(&writer).await;
-        }
-        self.objects.removed_from(from_dir.directory_ino());
+        self.objects.nodes.set_emptied(&location, false);
+        self.objects.nodes.set_emptied(dir, true);
         Ok(())
     }
 }

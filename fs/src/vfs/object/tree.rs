@@ -12,11 +12,11 @@ use crate::cache::write_buffer::request::Write;
 use crate::errno::Result;
 use crate::host::caller::Caller;
 use crate::kernel::entries::LookupReply;
-use crate::objects::owners::Closer;
-use crate::objects::{Handle, Kind, ObjectPath};
+use crate::objects::{Handle, ObjectPath};
 use crate::vfs::arguments::{Changes, FileRange, NewNode, Target};
 use crate::vfs::listing::Sink;
-use crate::vfs::object::{ObjectTree, read};
+use crate::vfs::object::ObjectTree;
+use crate::vfs::object::names::{existing_path, new_path};
 use crate::vfs::resource::Resource;
 use crate::vfs::tree::Tree;
 use crate::wire::{DirRef, InodeRef, XAttr};
@@ -29,14 +29,14 @@ impl Tree for ObjectTree {
         let Ok(name) = std::str::from_utf8(name) else {
             return Ok(LookupReply::Absent(self.ttl));
         };
-        Ok(match self.object_at(caller, &dir.child(name)).await? {
-            Some(node) => LookupReply::Inode(self.attr_reply(&self.objects.insert(node))),
+        Ok(match self.node_at(caller, &dir.child(name)).await? {
+            Some(node) => LookupReply::Inode(self.attr_reply(&node)),
             None => LookupReply::Absent(self.ttl),
         })
     }
 
     fn forget(&self, ino: u64, count: u64) {
-        self.objects.forget(ino, count);
+        self.objects.nodes.forget(ino, count);
     }
 
     async fn get_attr(&self, ino: u64) -> Result<AttrReply> {
@@ -48,7 +48,7 @@ impl Tree for ObjectTree {
     }
 
     async fn get_xattr(&self, ino: u64, name: &[u8]) -> Result<Bytes> {
-        let row = self.objects.get(ino)?.row();
+        let row = self.objects.nodes.get(ino)?.row();
         let found = row.xattrs.iter().find(|xattr| xattr.name == name);
         found
             .map(|xattr| xattr.value.clone())
@@ -56,20 +56,19 @@ impl Tree for ObjectTree {
     }
 
     async fn xattrs(&self, ino: u64) -> Result<Vec<XAttr>> {
-        Ok(self.objects.get(ino)?.row().xattrs)
+        Ok(self.objects.nodes.get(ino)?.row().xattrs)
     }
 
     fn resource(&self, ino: u64) -> Result<Resource> {
-        let node = self.objects.get(ino)?;
-        let path = node.location.clone();
-        Ok(match &node.kind {
-            Kind::Directory(_) => Resource::Prefix(path),
-            Kind::File(_) | Kind::Unpublished(_) => Resource::Object(path),
+        let node = self.objects.nodes.get(ino)?;
+        Ok(match node.is_directory() {
+            true => Resource::Prefix(node.location()),
+            false => Resource::Object(node.location()),
         })
     }
 
     fn statfs_dir(&self, ino: u64) -> Result<DirRef> {
-        Ok(self.objects.get(ino)?.location.bucket.root)
+        Ok(self.objects.nodes.get(ino)?.location().bucket.root)
     }
 
     async fn open(
@@ -79,34 +78,16 @@ impl Tree for ObjectTree {
         flags: i32,
         _: &dyn BackingRegistry,
     ) -> Result<Opened> {
-        self.object_open(caller, ino, flags).await
+        Box::pin(self.object_open(caller, &self.objects.nodes.get(ino)?, flags)).await
     }
 
     async fn read(&self, handle: u64, offset: u64, len: usize) -> Result<Bytes> {
-        let handle = self.objects.handle(handle)?;
-        match &*handle {
-            Handle::Reading(reader, size, _) => read(reader, *size, offset, len).await,
-            Handle::Writing(writer) => {
-                let found = writer.untouched().await.ok_or(Errno::EOPNOTSUPP)?;
-                let size = found.row.as_ref().map_or(0, |row| row.size);
-                read(
-                    &self.sessions.client().data().reader(found),
-                    size,
-                    offset,
-                    len,
-                )
-                .await
-            }
-            Handle::Directory(..) => Err(Errno::EISDIR.into()),
-        }
+        self.object_read(&self.objects.file(handle)?, offset, len)
+            .await
     }
 
     async fn seek(&self, handle: u64, offset: u64, whence: i32) -> Result<u64> {
-        let size = match &*self.objects.handle(handle)? {
-            Handle::Reading(_, size, _) => *size,
-            Handle::Writing(writer) => writer.row().size,
-            Handle::Directory(..) => return Err(Errno::EINVAL.into()),
-        };
+        let size = self.objects.file(handle)?.node.attr().size;
         match whence {
             _ if offset >= size => Err(Errno::ENXIO.into()),
             libc::SEEK_DATA => Ok(offset),
@@ -116,36 +97,14 @@ impl Tree for ObjectTree {
     }
 
     async fn copy_source(&self, handle: u64) -> Result<InodeRef> {
-        match &*self.objects.handle(handle)? {
-            Handle::Reading(reader, ..) => Ok(reader.location()?),
-            Handle::Writing(_) | Handle::Directory(..) => Err(Errno::EOPNOTSUPP.into()),
-        }
+        let file = self.objects.file(handle)?;
+        let content = file.node.content.lock().await;
+        let reader = content.reader.as_ref().filter(|_| content.edit.is_none());
+        Ok(reader.ok_or(Errno::EOPNOTSUPP)?.location()?)
     }
 
     async fn release(&self, handle: u64) -> Result<()> {
-        let Some((handle, closed)) = self.objects.close(handle) else {
-            return Err(Errno::EBADF.into());
-        };
-        if let Handle::Writing(writer) = &*handle
-            && let Err(error) = self.publish(writer).await
-        {
-            tracing::warn!(key = writer.location.path, %error, "cannot publish the object: written data is lost");
-            self.losses.record();
-        }
-        if let Some(id) = closed {
-            let session = self.sessions.current();
-            session.track_close(id);
-            // If this fails, the next announcement of open files corrects the OM.
-            if let Err(error) = self
-                .sessions
-                .namespace()
-                .release(session.id(), vec![id])
-                .await
-            {
-                tracing::warn!(%error, "a closed object is still held open by the OM");
-            }
-        }
-        Ok(())
+        Box::pin(self.object_release(handle)).await
     }
 
     fn open_dir(&self, dir: ObjectPath) -> Result<u64> {
@@ -170,11 +129,13 @@ impl Tree for ObjectTree {
     }
 
     fn kernel_view<T>(&self, ino: u64, change: impl FnOnce(&mut KernelView) -> T) -> Option<T> {
-        Some(change(&mut self.objects.get(ino).ok()?.kernel_view.lock()))
+        Some(change(
+            &mut self.objects.nodes.get(ino).ok()?.kernel_view.lock(),
+        ))
     }
 
     async fn set_attr(&self, caller: &Caller, ino: u64, changes: Changes) -> Result<AttrReply> {
-        self.object_set_attr(caller, ino, changes).await
+        Box::pin(self.object_set_attr(caller, ino, changes)).await
     }
 
     async fn set_xattr(&self, _: &Caller, _: u64, _: XAttr, _: i32) -> Result<()> {
@@ -194,7 +155,7 @@ impl Tree for ObjectTree {
     ) -> Result<AttrReply> {
         let mode = node.mode & !node.umask;
         let node = NewNode { mode, ..node };
-        self.object_create_node(caller, &dir, name, node).await
+        Box::pin(self.object_create_node(caller, &dir, name, node)).await
     }
 
     async fn create(
@@ -206,7 +167,7 @@ impl Tree for ObjectTree {
         flags: i32,
     ) -> Result<(AttrReply, Opened)> {
         let mode = node.mode & !node.umask;
-        self.object_create(caller, &dir, name, (mode, flags)).await
+        Box::pin(self.object_create(caller, &dir, name, (mode, flags))).await
     }
 
     async fn create_tmpfile(
@@ -224,7 +185,7 @@ impl Tree for ObjectTree {
     }
 
     async fn unlink(&self, caller: &Caller, dir: ObjectPath, name: &[u8]) -> Result<()> {
-        self.object_unlink(caller, &dir, name).await
+        Box::pin(self.object_unlink(caller, &dir, name)).await
     }
 
     async fn rmdir(&self, caller: &Caller, dir: ObjectPath, name: &[u8]) -> Result<()> {
@@ -242,38 +203,33 @@ impl Tree for ObjectTree {
         if whiteout {
             return Err(Errno::EINVAL.into());
         }
-        self.object_rename(caller, (&from.0, from.1), (&to.0, to.1), target)
-            .await
+        let (from, to) = (existing_path(&from.0, from.1)?, new_path(&to.0, to.1)?);
+        Box::pin(self.object_rename(caller, &from, &to, target)).await
     }
 
     async fn write(&self, caller: &Caller, write: Write, data: Bytes) -> Result<()> {
-        self.object_write(caller, write, data).await
+        Box::pin(self.object_write(caller, write, data)).await
     }
 
-    async fn fallocate(&self, _: &Caller, _: FileRange, _: i32) -> Result<()> {
-        Err(Errno::EOPNOTSUPP.into())
+    async fn fallocate(&self, caller: &Caller, range: FileRange, mode: i32) -> Result<()> {
+        if mode != 0 {
+            return Err(Errno::EOPNOTSUPP.into());
+        }
+        let (file, end) = (
+            self.objects.file(range.handle)?,
+            range.offset.saturating_add(range.length),
+        );
+        Box::pin(self.object_resize(caller, &file.node, |size| size.max(end))).await
     }
 
     async fn flush(&self, caller: &Caller, handle: u64, lock_owner: u64) -> Result<()> {
-        let handle = self.objects.handle(handle)?;
-        let Handle::Writing(writer) = &*handle else {
-            return Ok(());
-        };
-        match writer.owners.close(caller.pid, lock_owner).await {
-            Closer::Owner => self.publish(writer).await,
-            // `touch` never writes, and close(2) does not wait for the release.
-            Closer::Unknown if writer.is_creator() => {
-                self.publish_if(writer, |upload| upload.size() == 0).await
-            }
-            Closer::Unknown | Closer::Other => Ok(()),
-        }
+        Box::pin(self.object_flush(caller, &self.objects.file(handle)?, lock_owner)).await
     }
 
     async fn fsync(&self, handle: u64) -> Result<()> {
-        let handle = self.objects.handle(handle)?;
-        let Handle::Writing(writer) = &*handle else {
-            return Ok(());
-        };
-        self.publish(writer).await
+        match &*self.objects.handle(handle)? {
+            Handle::File(file) => Box::pin(self.object_fsync(file)).await,
+            Handle::Directory(..) => Ok(()),
+        }
     }
 }

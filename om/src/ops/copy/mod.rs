@@ -7,6 +7,7 @@ mod concat;
 mod key;
 mod key_page;
 pub(crate) mod page;
+mod patch;
 mod range;
 pub(crate) mod rename;
 mod snapshot;

@@ -4,6 +4,7 @@ use ozone_proto::om::{ListKeysRequest, ListKeysResponse, ListObjectsRequest, Lis
 
 use crate::access::rights::{Access, Right};
 use crate::error::Result;
+use crate::leader::leases::Leasable;
 use crate::ops::operation::{Operation, ReadOperation, RowBound, Visitor};
 use crate::state::reads::{keys, objects};
 use crate::state::snapshots;
@@ -61,6 +62,15 @@ impl Operation for ListObjectsRequest {
 
     fn row_bound(&self) -> RowBound {
         RowBound::Limited
+    }
+
+    fn leasable<'r>(&self, reply: &'r mut Self::Reply) -> Option<Leasable<'r>> {
+        let root = reply.root?;
+        let inodes = reply
+            .objects
+            .iter_mut()
+            .filter_map(|object| object.inode.as_mut());
+        Some(Leasable::entries(Some(&root), inodes).with_absence(reply.leased.insert(false)))
     }
 }
 

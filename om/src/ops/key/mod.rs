@@ -9,4 +9,5 @@ pub(crate) mod list;
 pub mod put;
 pub(crate) mod read;
 pub mod rename;
+mod rename_prefix;
 pub mod tags;

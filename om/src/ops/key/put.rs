@@ -1,7 +1,7 @@
 //! PutKey: creates and publishes a key in one command. In a filesystem bucket, a trailing slash creates a directory.
 
 use ozone_proto::namespace::extent::Source;
-use ozone_proto::namespace::{DirRef, Extent};
+use ozone_proto::namespace::{DirRef, Extent, InodeRow};
 use ozone_proto::om::{KeyArgs, OzoneAclInfo, PutKeyRequest, PutKeyResponse, Status};
 
 use super::commit::{create_parents, store_key};
@@ -93,6 +93,15 @@ impl WriteOperation for PutKeyRequest {
 }
 
 pub fn apply(request: &PutKeyRequest, apply: &mut Apply<'_>) -> Result<PutKeyResponse> {
+    apply_over(request, apply, |new, _, _| Ok(new))
+}
+
+/// Like [`apply`], but `fill` first gives content to the new inode. It also receives the root of the bucket.
+pub(crate) fn apply_over(
+    request: &PutKeyRequest,
+    apply: &mut Apply<'_>,
+    fill: impl FnOnce(InodeRow, &DirRef, &mut Apply<'_>) -> Result<InodeRow>,
+) -> Result<PutKeyResponse> {
     let args = &request.key_args;
     // The bytes of an inline upload outlive the session of its reservation.
     let is_inline = |extent: &Extent| !matches!(extent.source, Some(Source::Block(_)));
@@ -104,15 +113,19 @@ pub fn apply(request: &PutKeyRequest, apply: &mut Apply<'_>) -> Result<PutKeyRes
     let mut bucket = namespace::bucket(apply, &args.volume_name, &args.bucket_name)?;
     reserve_upload::redeem(args, &mut bucket, apply);
     let root = namespace::bucket_root(&bucket);
+    let mut object_id = None;
     let version_id = if bucket_layout::of(&root).is_directory_name(&args.key_name) {
         directory(args, &root, apply)?;
         None
     } else {
         let new = new_inode(args, &bucket, apply)?;
+        let new = fill(new, &root, apply)?;
+        object_id = Some(new.object_id);
         versions::id_in_reply(&store_key(args, &root, new, apply)?)
     };
     Ok(PutKeyResponse {
         version_id,
+        object_id: object_id.filter(|_| apply.command.layout.has(Feature::ObjectEdits)),
         modification_time: u64::try_from(apply.time_ms()).ok(),
     })
 }

@@ -8,7 +8,6 @@ use std::collections::HashSet;
 
 use bytes::Bytes;
 use ozone_common::metric;
-use ozone_proto::ids::BucketId;
 use ozone_proto::namespace::Change;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::{OmRequest, OmResponse};
@@ -72,15 +71,7 @@ impl Runner {
             self.leader.leases.wait_grace_period(author.session).await;
             return Box::pin(self.revoke_and_log(request, author, effects, buckets, guard)).await;
         }
-        // Mounts cache nothing inside object stores.
-        let cached = buckets
-            .iter()
-            .filter(|id| !BucketId(**id).is_object_store());
-        let Some(unshared) = self
-            .leader
-            .leases
-            .begin_unshared(cached.copied().collect(), author)
-        else {
+        let Some(unshared) = self.leader.leases.begin_unshared(buckets.to_vec(), author) else {
             return Box::pin(self.revoke_and_log(request, author, effects, buckets, guard)).await;
         };
         let response = decode(self.propose_raw(request).await?)?;

@@ -63,6 +63,7 @@ pub fn list(request: &ListObjectsRequest, rows: &impl Rows) -> Result<ListObject
     } else {
         bucket_layout::of(&root).list_objects(&root, &mut walk)?;
     }
+    walk.page.root = (request.inodes() && root.is_object_store()).then_some(root);
     Ok(walk.page)
 }
 

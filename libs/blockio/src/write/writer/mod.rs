@@ -62,7 +62,7 @@ pub struct BlockWriter<A: BlockAllocator> {
     /// Sealed or failed blocks that are not released yet.
     used: Vec<BlockSource>,
     /// The blocks with durable data that the caller has not committed, and the sequence number of their last chunk.
-    awaiting_commit: HashMap<(u64, u64), u64>,
+    awaiting_commit: HashMap<(u64, u64), (Arc<LocatedBlock>, u64)>,
     /// The caller has received the extents of all chunks up to this sequence number.
     returned_seq: u64,
     /// The file offset after the last write, and whether a write has started elsewhere during the current block.
@@ -235,8 +235,34 @@ impl<A: BlockAllocator> BlockWriter<A> {
     /// collects garbage only in released blocks.
     pub fn committed(&mut self) {
         self.awaiting_commit
-            .retain(|_, seq| *seq > self.returned_seq);
+            .retain(|_, (_, seq)| *seq > self.returned_seq);
         self.seal_if_due();
+    }
+
+    /// Reads an extent, or a part of one, that a flush has returned and that is not committed yet.
+    pub fn read_back(&self, extent: &Extent) -> BoxFuture<'static, Result<Bytes, BlockError>> {
+        let range = match &extent.source {
+            Some(Source::Block(block)) => {
+                let written = self.awaiting_commit.get(&(block.container, block.local));
+                written.map(|(location, _)| crate::BlockRange {
+                    location: location.clone(),
+                    offset: block.offset,
+                    length: extent.length,
+                    bcsid: block.bcsid,
+                    secret: block.secret,
+                })
+            }
+            _ => None,
+        };
+        let reader = crate::BlockReader::new(self.datanodes.clone());
+        Box::pin(async move {
+            let range = range
+                .ok_or_else(|| BlockError::unavailable("extent", "another writer has stored it"))?;
+            Ok(crate::join(
+                reader.read(&range).await?,
+                range.length as usize,
+            ))
+        })
     }
 
     /// Whether dropping the writer would release a block.
@@ -467,10 +493,10 @@ impl<A: BlockAllocator> BlockWriter<A> {
                 if let Some(last) = durable.iter().max_by_key(|durable| durable.seq)
                     && let Some(Source::Block(block)) = &last.extent.source
                 {
-                    let seq = self
+                    let (_, seq) = self
                         .awaiting_commit
                         .entry((block.container, block.local))
-                        .or_default();
+                        .or_insert_with(|| (self.blocks[index].location().clone(), 0));
                     *seq = last.seq.max(*seq);
                 }
                 self.durable.extend(durable);

@@ -1,0 +1,154 @@
+//! Publishing a draft, which replaces the object atomically.
+//!
+//! Any close by one of a handle's [owners](crate::objects::owners) publishes, because the kernel does not report which
+//! close is the last. So do fsync and the release of the last write handle.
+
+use std::sync::Arc;
+
+use nix::errno::Errno;
+
+use crate::errno::{FsError, Result};
+use crate::host::caller::Caller;
+use crate::host::processes;
+use crate::objects::FileHandle;
+use crate::objects::node::{Content, Edit, Node};
+use crate::objects::owners::Closer;
+use crate::vfs::object::ObjectTree;
+use crate::wire::SetAttrRequest;
+
+impl ObjectTree {
+    pub(super) async fn object_flush(
+        &self,
+        caller: &Caller,
+        file: &FileHandle,
+        lock_owner: u64,
+    ) -> Result<()> {
+        let (node, Some(writer)) = (&file.node, &file.writer) else {
+            return Ok(());
+        };
+        let closer = writer.owners.close(caller.pid, lock_owner).await;
+        let mut content = node.content.lock().await;
+        let is_empty = content
+            .edit
+            .as_ref()
+            .is_some_and(|edit| edit.draft.size() == 0);
+        let publishes = match closer {
+            // A shell's `>` duplicates the descriptor and closes the first, before the command writes.
+            Closer::Owner if is_empty => {
+                !processes::can_write(caller.pid, self.mask.toggle(node.ino)).await
+            }
+            Closer::Owner => true,
+            // `touch` never writes, and close(2) does not wait for the release.
+            Closer::Unknown => is_empty && node.object().is_none(),
+            Closer::Other => false,
+        };
+        if publishes {
+            writer.check()?;
+            self.publish(node, &mut content).await?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn object_fsync(&self, file: &FileHandle) -> Result<()> {
+        let mut content = file.node.content.lock().await;
+        file.writer.iter().try_for_each(|writer| writer.check())?;
+        self.publish(&file.node, &mut content).await?;
+        self.keep_content(&file.caller, &file.node, &mut content)
+            .await;
+        Ok(())
+    }
+
+    pub(super) async fn object_release(&self, handle: u64) -> Result<()> {
+        let file = self.objects.file(handle).map_err(|_| Errno::EBADF)?;
+        let node = &file.node;
+        let mut content = node.content.lock().await;
+        if let Some(writer) = &file.writer {
+            content.writers.retain(|other| !Arc::ptr_eq(other, writer));
+            let mut outcome = writer.check();
+            if content.writers.is_empty() {
+                outcome = outcome.and(self.publish(node, &mut content).await);
+            }
+            if let Err(error) = outcome {
+                tracing::warn!(key = node.location().path, %error, "cannot publish the object: written data is lost");
+                self.losses.record();
+            }
+        }
+        content.handles -= 1;
+        if content.handles == 0 {
+            // Only an unlinked file still has a draft.
+            content.edit = None;
+            self.unpin(&mut content).await;
+        }
+        // Last, so that an unlink or a rename waits for the publication.
+        self.objects.close(handle);
+        Ok(())
+    }
+
+    /// Makes the draft, if the file has one and a name, the object of its key.
+    pub(super) async fn publish(&self, node: &Arc<Node>, content: &mut Content) -> Result<()> {
+        let has_name = !content.is_unlinked;
+        let Some(mut edit) = content.edit.take_if(|_| has_name) else {
+            return Ok(());
+        };
+        let put = Box::pin(self.put(node, &mut edit)).await;
+        let id = put.map_err(|error| self.lose(node, content, error))?;
+        self.objects.nodes.set_object(node, id);
+        let (caller, attributes) = (edit.caller, std::mem::take(&mut edit.attributes));
+        let outcome = Box::pin(self.set_deferred(&caller, node, attributes)).await;
+        self.objects.nodes.end_draft(node);
+        self.unpin(content).await;
+        if content.handles > content.writers.len() {
+            self.keep_content(&caller, node, content).await;
+        }
+        outcome
+    }
+
+    /// Returns the id of the new object.
+    async fn put(&self, node: &Node, edit: &mut Edit) -> Result<u64> {
+        let location = node.location();
+        edit.draft.upload().rename(&location.path);
+        if let Some(id) = edit.draft.put(&edit.key).await? {
+            return Ok(id);
+        }
+        let found = self
+            .sessions
+            .namespace()
+            .lookup(location.bucket.root, location.path.as_bytes())
+            .await;
+        // The content is stored, so only further use of the open file may fail.
+        let row = found
+            .ok()
+            .and_then(|found| found.row)
+            .filter(|row| row.size == edit.draft.size());
+        Ok(row.map_or(0, |row| row.object_id))
+    }
+
+    async fn set_deferred(
+        &self,
+        caller: &Caller,
+        node: &Node,
+        mut request: SetAttrRequest,
+    ) -> Result<()> {
+        while request != SetAttrRequest::default() {
+            match self.send_set_attr(caller, node, request.clone()).await {
+                // A default retention has locked the new version, and its time with it.
+                Err(error) if error.is(Errno::EPERM) && request.mtime_ns.is_some() => {
+                    request.mtime_ns = None
+                }
+                outcome => return outcome,
+            }
+        }
+        Ok(())
+    }
+
+    /// Drops the draft after `error`, which all present write handles return from now on.
+    pub(super) fn lose(&self, node: &Node, content: &mut Content, error: FsError) -> FsError {
+        content.edit = None;
+        content
+            .writers
+            .iter()
+            .for_each(|writer| writer.fail(&error));
+        self.objects.nodes.end_draft(node);
+        error
+    }
+}

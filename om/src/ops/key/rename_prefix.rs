@@ -1,0 +1,160 @@
+//! RenamePrefix: renames a directory of an object-store bucket, that is all keys below it, in one command.
+
+use ozone_proto::namespace::{
+    DirRef, InodeRow, RenamePrefixRequest, RenamePrefixResponse, RenameRequest,
+};
+use ozone_proto::om::Status;
+use ozone_tables::ObjectKey;
+
+use crate::access::rights::{Access, NeedVisitor, Right};
+use crate::error::{OmError, Result, refuse};
+use crate::leader::Leader;
+use crate::ops::inode;
+use crate::ops::operation::{
+    LeaseEffects, Operation, RowBound, Space, Visitor, WriteOperation, check_rights,
+};
+use crate::state::apply::Apply;
+use crate::state::namespace::{self, bucket_layout, flat};
+use crate::state::target::Target;
+use crate::store::Store;
+use crate::store::layout_version::{Feature, LayoutVersion};
+use crate::store::rows::Rows;
+use crate::tables;
+
+/// Maximum number of keys. All other changes wait for the command.
+const MAX_KEYS: usize = 4096;
+/// Maximum number of extents that the command reads. A versioned bucket copies the map of each key.
+const MAX_ITEMS_READ: usize = 100_000;
+
+impl Operation for RenamePrefixRequest {
+    type Reply = RenamePrefixResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Right(Right::Move)
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::EntryInBucket(
+            self.root.as_ref(),
+            self.from.as_bytes(),
+        ));
+        visit(Target::EntryInBucket(
+            self.root.as_ref(),
+            self.to.as_bytes(),
+        ));
+    }
+
+    /// Those of the directory's marker. `apply` checks each key.
+    fn needs(&self, visit: NeedVisitor<'_>) {
+        rename_of(self, b"").needs(visit);
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Limited
+    }
+}
+
+impl WriteOperation for RenamePrefixRequest {
+    fn space(&self) -> Space {
+        Space::Takes
+    }
+
+    fn since_layout(&self) -> LayoutVersion {
+        Feature::ObjectEdits.layout()
+    }
+
+    fn lease_effects(&self) -> LeaseEffects {
+        LeaseEffects::SYSTEM_CALL
+    }
+
+    fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
+        let root = namespace::dir_of(self.root.as_ref())?;
+        check_target(self, root, ctx)?;
+        let keys = keys_below(ctx, root, &self.from, MAX_KEYS + 1)?;
+        for (key, _) in &keys {
+            if keys.len() > MAX_KEYS || ctx.command.items_read.get() > MAX_ITEMS_READ {
+                let message = format!(
+                    "{} has over {MAX_KEYS} keys or {MAX_ITEMS_READ} extents: move its entries one by one",
+                    self.from
+                );
+                return Err(OmError::refused(Status::CrossDevice, message));
+            }
+            let rename = rename_of(self, &key.name()[self.from.len()..]);
+            if let Some(principal) = &ctx.command.principal {
+                check_rights(principal, &rename, ctx)?;
+            }
+            inode::rename::apply(&rename, ctx)?;
+        }
+        Ok(RenamePrefixResponse {
+            keys: keys.len() as u64,
+        })
+    }
+
+    async fn after_apply(
+        &self,
+        reply: Option<&Self::Reply>,
+        _client: &[u8],
+        leader: &Leader,
+    ) -> Result<()> {
+        let (Some(_), Some(root)) = (reply, self.root) else {
+            return Ok(());
+        };
+        let to = self.to.clone();
+        let moved = move |rows: &Store| keys_below(rows, &root, &to, 2 * MAX_KEYS);
+        for (key, row) in leader.read(moved).await? {
+            leader
+                .open_files
+                .record_rename(row.object_id, root, key.name());
+        }
+        Ok(())
+    }
+}
+
+/// Returns the rename of the key that has `rest` after the prefix. Only a marker can replace a key.
+fn rename_of(request: &RenamePrefixRequest, rest: &[u8]) -> RenameRequest {
+    RenameRequest {
+        from_dir: request.root,
+        from_name: [request.from.as_bytes(), rest].concat().into(),
+        to_dir: request.root,
+        to_name: [request.to.as_bytes(), rest].concat().into(),
+        no_replace: request.no_replace || !rest.is_empty(),
+        ..Default::default()
+    }
+}
+
+fn keys_below(
+    rows: &impl Rows,
+    root: &DirRef,
+    prefix: &str,
+    limit: usize,
+) -> Result<Vec<(ObjectKey, InodeRow)>> {
+    let keys = flat::bucket_key(rows, root)?.objects(prefix.as_bytes());
+    tables::KEY.scan(rows, &keys, limit)
+}
+
+/// Applies the rules of rename(2): the target is absent or an empty directory, and is not inside the source.
+fn check_target(request: &RenamePrefixRequest, root: &DirRef, rows: &impl Rows) -> Result<()> {
+    let RenamePrefixRequest { from, to, .. } = request;
+    let is_valid = root.is_object_store() && from.ends_with('/');
+    let Some(name) = to.strip_suffix('/').filter(|_| is_valid) else {
+        return Err(refuse::invalid(
+            "a prefix must end with a slash, and be in an object-store bucket",
+        ));
+    };
+    for prefix in [from, to] {
+        bucket_layout::of(root).check_new_name(root, prefix.as_bytes())?;
+    }
+    let found = keys_below(rows, root, to, 2)?;
+    let (status, reason) = if to.starts_with(from.as_str()) {
+        (Status::InvalidLoop, "is inside the source")
+    } else if request.no_replace && !found.is_empty() {
+        return Err(refuse::exists(name.as_bytes()));
+    } else if found.iter().any(|(key, _)| key.name() != to.as_bytes()) {
+        (Status::DirectoryNotEmpty, "is not empty")
+    } else if found.is_empty() && namespace::child(rows, root, name.as_bytes())?.is_some() {
+        (Status::NotADirectory, "is a file")
+    } else {
+        return Ok(());
+    };
+    Err(OmError::refused(status, format!("{name} {reason}")))
+}
