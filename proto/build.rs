@@ -9,6 +9,7 @@ const FILES: &[&str] = &[
     "hdds.proto",
     "backup.proto",
     "bucket_settings.proto",
+    "encryption.proto",
     "epoch.proto",
     "fsck.proto",
     "namespace.proto",
@@ -64,7 +65,11 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .boxed(".ozone.namespace.CopyRangeRequest.page")
         .boxed(".ozone.namespace.InodeRow.object_version")
         .boxed(".hadoop.ozone.BucketInfo.conversion")
-        .skip_debug([".ozone.namespace.Secret"])
+        .boxed(".ozone.namespace.InodeRow.encryption")
+        .boxed(".ozone.namespace.InlineSource.secret")
+        .boxed(".hadoop.ozone.KeyArgs.encryption")
+        .boxed(".hadoop.ozone.CallContext.keys")
+        .skip_debug([".ozone.namespace.Secret", ".ozone.encryption.CallerKeys"])
         .compile_fds(descriptors)?;
     Ok(())
 }

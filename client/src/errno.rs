@@ -71,6 +71,9 @@ pub fn of_status(status: Status) -> i32 {
         | S::MalformedPolicy
         | S::KeyAlreadyClosed
         | S::InvalidLoop => libc::EINVAL,
+        S::BucketEncryptionKeyNotFound | S::MasterKeyUnavailable | S::CustomerKeyNeeded => {
+            libc::ENOKEY
+        }
         S::TooManyLinks => libc::EMLINK,
         S::DetectedLoopInBucketLinks => libc::ELOOP,
         S::NoData => libc::ENODATA,

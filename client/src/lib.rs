@@ -53,7 +53,7 @@ pub mod authentication {
 
 /// The protocol types for volumes, buckets and keys.
 pub mod wire {
-    pub use ozone_proto::{UNFENCED, bucket, hdds, om, settings, version};
+    pub use ozone_proto::{UNFENCED, bucket, encryption, hdds, om, settings, version};
 }
 
 /// A connection to a cluster, on behalf of one caller. Cheap to clone.

@@ -242,12 +242,20 @@ impl Namespace {
 
     /// Registers the inode as open in the session, and returns its current attributes.
     pub async fn open(&self, inode: InodeRef, session: u64, write: bool) -> Result<Inode> {
+        let bucket = inode.dir.unwrap_or_default().bucket();
         let request = OpenRequest {
             r#ref: Some(inode),
             session,
             write,
         };
-        complete_inode(call!(self.om, Open, request)?.inode)
+        let reply = call!(self.om, Open, request)?;
+        self.om.encryption().record_bucket(bucket, reply.encrypts);
+        complete_inode(reply.inode)
+    }
+
+    /// Whether an open for writing or a directory delegation has shown that the bucket of `dir` encrypts new data.
+    pub fn encrypts(&self, dir: DirRef) -> bool {
+        self.om.encryption().encrypts(dir.bucket())
     }
 
     /// Reports that the session has closed these inodes.
@@ -297,11 +305,15 @@ impl Namespace {
             limit,
             ..Default::default()
         });
-        call!(
+        let reply = call!(
             self.om,
             DelegateDirectory,
             DelegateDirectoryRequest { page, changes }
-        )
+        )?;
+        self.om
+            .encryption()
+            .record_bucket(dir.bucket(), reply.encrypts);
+        Ok(reply)
     }
 
     /// Returns the capacity and usage of the filesystem that contains `dir`.

@@ -9,6 +9,7 @@ use ozone_common::ids::BlockId;
 use ozone_common::metric;
 use ozone_proto::hdds::Pipeline;
 use ozone_proto::hdds::datanode::Result as Code;
+use ozone_proto::namespace::Secret;
 use ozone_proto::virtual_block::VirtualBlock;
 use ozone_security::secret_keys::{KeyStore, SecretKey, SecretKeys};
 use ozone_security::token::{AccessMode, BlockTokenSecret, TokenVerifier};
@@ -66,6 +67,8 @@ pub(crate) struct Grant {
     pub(crate) is_copy: bool,
     /// Its commits need all members of the pipeline.
     pub(crate) is_staged: bool,
+    /// Encrypts the chunks of a Hadoop client.
+    pub(crate) cipher: Option<Secret>,
 }
 
 /// Verifies block tokens and signs peer tokens.
@@ -119,6 +122,7 @@ impl Tokens {
         let key = keys.current(now_ms)?;
         let secret = BlockTokenSecret {
             virtual_block: None,
+            cipher: None,
             units: None,
             is_staged: false,
             owner: own_id.to_owned(),
@@ -172,6 +176,7 @@ impl Tokens {
                     readable: secret.readable,
                     units: secret.units,
                     is_staged: secret.is_staged,
+                    cipher: secret.cipher,
                     is_copy: secret.modes.contains(&AccessMode::Copy),
                 })
             });

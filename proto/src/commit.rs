@@ -15,6 +15,7 @@ impl PutKeyResponse {
         CopyKeyResponse {
             modification_time: self.modification_time,
             version_id: self.version_id,
+            encryption: self.encryption,
             etag: Some(etag),
         }
     }

@@ -31,6 +31,9 @@ mod generated {
         pub mod backup {
             tonic::include_proto!("ozone.backup");
         }
+        pub mod encryption {
+            tonic::include_proto!("ozone.encryption");
+        }
         pub mod epoch {
             tonic::include_proto!("ozone.epoch");
         }
@@ -63,6 +66,7 @@ pub mod address;
 pub mod bucket;
 mod codec;
 mod commit;
+pub mod encryption;
 pub mod fsck;
 pub mod ids;
 pub mod latency;
@@ -92,7 +96,9 @@ pub use generated::ozone::namespace;
 pub use generated::ozone::scm;
 
 /// Version of the protocol between clients and the OM. An OM serves newer clients too, except for unknown requests.
-pub const CLIENT_VERSION: u32 = GDPR_CLIENT_VERSION;
+pub const CLIENT_VERSION: u32 = ENCRYPTION_CLIENT_VERSION;
+/// The first version whose clients encrypt the blocks of buckets with a default encryption.
+pub const ENCRYPTION_CLIENT_VERSION: u32 = 6;
 /// The first version whose clients encrypt and decrypt the blocks of GDPR buckets.
 pub const GDPR_CLIENT_VERSION: u32 = 5;
 

@@ -1,4 +1,4 @@
-//! The cipher of GDPR buckets: AES-256 in counter mode (docs/operations/security.md).
+//! The cipher of file content: AES-256 in counter mode (docs/operations/security.md).
 //!
 //! The counter starts at zero, because each writer has its own random key and uses each position of its keystream once.
 //! The ciphertext does not depend on the block, so a writer resends a chunk to another block unchanged.
@@ -6,6 +6,7 @@
 use std::fmt;
 
 use aes::Aes256;
+use aes::cipher::{BlockCipherDecrypt, BlockCipherEncrypt, KeyInit};
 use ctr::Ctr128BE;
 use ctr::cipher::{KeyIvInit, StreamCipher, StreamCipherSeek};
 
@@ -19,7 +20,7 @@ impl Secret {
             key1: random(),
             key2: random(),
             key3: random(),
-            shift: 0,
+            ..Self::default()
         }
     }
 
@@ -32,12 +33,92 @@ impl Secret {
 
     /// Encrypts or decrypts `data`, which starts at `offset` of its block.
     pub fn apply(&self, offset: u64, data: &mut [u8]) {
-        let words = [self.key0, self.key1, self.key2, self.key3].map(u64::to_be_bytes);
-        let key: [u8; 32] = std::array::from_fn(|index| words[index / 8][index % 8]);
-        let mut cipher = Ctr128BE::<Aes256>::new(&key.into(), &[0; 16].into());
+        let mut cipher = Ctr128BE::<Aes256>::new(&self.key().into(), &[0; 16].into());
         // A 128-bit counter cannot run out, so neither call panics.
         cipher.seek(offset.wrapping_add(self.shift));
         cipher.apply_keystream(data);
+    }
+
+    fn key(&self) -> [u8; 32] {
+        let words = [self.key0, self.key1, self.key2, self.key3].map(u64::to_be_bytes);
+        std::array::from_fn(|index| words[index / 8][index % 8])
+    }
+
+    fn with_key(self, key: [u8; 32], wrapped_by: u64) -> Self {
+        let [key0, key1, key2, key3] =
+            std::array::from_fn(|index| u64::from_be_bytes(key.as_chunks::<8>().0[index]));
+        Self {
+            key0,
+            key1,
+            key2,
+            key3,
+            wrapped_by,
+            ..self
+        }
+    }
+}
+
+/// Encrypts secrets, as two blocks of AES-256. Secrets are random, so they need no nonce, and the extents of one writer
+/// stay mergeable.
+#[derive(Clone, Copy)]
+pub struct WrappingKey {
+    id: u64,
+    bytes: [u8; 32],
+}
+
+impl WrappingKey {
+    /// The id of all keys that derive from a customer's.
+    pub const CUSTOMER: u64 = 1;
+
+    /// `id` must not be 0.
+    pub fn new(id: u64, bytes: [u8; 32]) -> Self {
+        Self { id, bytes }
+    }
+
+    /// Derives the key of one file from a customer's. Both arguments must have 32 bytes.
+    pub fn of_customer(key: &[u8], salt: &[u8]) -> Option<Self> {
+        let customer = Self::new(Self::CUSTOMER, key.try_into().ok()?);
+        Some(Self::new(
+            Self::CUSTOMER,
+            customer.encrypt(salt.try_into().ok()?),
+        ))
+    }
+
+    /// Returns the value of `wrapped_by` in its secrets.
+    pub fn id(&self) -> u64 {
+        self.id
+    }
+
+    /// Returns the key itself.
+    pub fn bytes(&self) -> &[u8; 32] {
+        &self.bytes
+    }
+
+    /// Returns a public value that tells this key from others.
+    pub fn check(&self) -> u64 {
+        self.wrap(Secret::default()).key0
+    }
+
+    /// Returns the stored form of a secret.
+    pub fn wrap(&self, secret: Secret) -> Secret {
+        secret.with_key(self.encrypt(secret.key()), self.id)
+    }
+
+    /// Reverses [`wrap`](Self::wrap).
+    pub fn reveal(&self, secret: Secret) -> Secret {
+        let (cipher, mut key) = (Aes256::new(&self.bytes.into()), secret.key());
+        for block in key.as_chunks_mut::<16>().0 {
+            cipher.decrypt_block(block.into());
+        }
+        secret.with_key(key, 0)
+    }
+
+    fn encrypt(&self, mut data: [u8; 32]) -> [u8; 32] {
+        let cipher = Aes256::new(&self.bytes.into());
+        for block in data.as_chunks_mut::<16>().0 {
+            cipher.encrypt_block(block.into());
+        }
+        data
     }
 }
 
@@ -67,6 +148,16 @@ mod tests {
         secret.apply(5, &mut data);
         secret.moved(5, 1000).apply(1016, &mut data[16..]);
         assert!(data.ends_with(b"forgotten") && !data.starts_with(b"the"));
+    }
+
+    #[test]
+    fn a_wrapped_secret_can_move() {
+        let (key, secret) = (WrappingKey::new(5, [0; 32]), Secret::generate(|| 7));
+        // The hash key of test case 13 of the GCM specification.
+        assert_eq!(key.check(), 0xdc95_c078_a240_8989);
+        let wrapped = key.wrap(secret).moved(9, 2);
+        assert!(wrapped.key0 != 7 && wrapped.key3 != 7);
+        assert_eq!(key.reveal(wrapped), secret.moved(9, 2));
     }
 
     #[test]

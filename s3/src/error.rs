@@ -220,6 +220,17 @@ pub(crate) fn to_s3_error(error: ClientError) -> S3Error {
         S::AccessDenied | S::PermissionDenied => C::AccessDenied,
         S::MalformedPolicy => C::MalformedPolicy,
         S::NoSuchMultipartUploadError => C::NoSuchUpload,
+        S::BucketEncryptionKeyNotFound => {
+            return custom("KMS.NotFoundException", StatusCode::BAD_REQUEST, message);
+        }
+        S::MasterKeyUnavailable => {
+            return custom(
+                "KMS.KeyUnavailableException",
+                StatusCode::SERVICE_UNAVAILABLE,
+                message,
+            );
+        }
+        S::CustomerKeyNeeded => C::InvalidRequest,
         S::EntityTooSmall => C::EntityTooSmall,
         S::InvalidPart => C::InvalidPart,
         S::InvalidPartOrder => C::InvalidPartOrder,

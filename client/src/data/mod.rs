@@ -15,7 +15,7 @@ use std::sync::Arc;
 use ozone_blockio::{Datanodes, block_replicas};
 use ozone_model::Redundancy;
 use ozone_proto::hdds::DatanodeDetailsProto;
-use ozone_proto::namespace::{BlockLocation, DirRef, GetExtentsResponse, Inode};
+use ozone_proto::namespace::{BlockLocation, DirRef, GetExtentsResponse, Inode, Secret};
 use ozone_rpc::channel::Channels;
 use tokio::sync::Semaphore;
 
@@ -97,20 +97,24 @@ impl Data {
 
     /// Creates a writer for one file, with the bucket's replication. `bucket` may be any directory in the bucket.
     pub fn writer(&self, bucket: DirRef, session: &Arc<Session>) -> FileWriter {
-        self.writer_with(bucket, session, None)
+        self.writer_with(bucket, session, None, false)
     }
 
-    /// Like [`writer`](Self::writer), but `replication` overrides the bucket's.
+    /// Like [`writer`](Self::writer), but `replication` overrides the bucket's. Blocks are encrypted with `encrypts`,
+    /// and in a GDPR bucket.
     pub fn writer_with(
         &self,
         bucket: DirRef,
         session: &Arc<Session>,
         replication: Option<Redundancy>,
+        encrypts: bool,
     ) -> FileWriter {
         let key = PoolKey::new(bucket, replication);
         let pool = session.pool(key, &self.env);
         let striped = session.pool(key.striped(), &self.env);
-        let (secret, session) = (pool.new_secret(), session.clone());
+        let secret = (encrypts || bucket.bucket().is_gdpr())
+            .then(|| Secret::generate(|| self.env.config.rng.u64()));
+        let session = session.clone();
         FileWriter::new(
             self.env.datanodes.clone(),
             SessionAllocator {

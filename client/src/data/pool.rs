@@ -10,7 +10,7 @@ use std::time::Duration;
 use ozone_blockio::{ExcludeList, LocatedBlock};
 use ozone_common::request::carry;
 use ozone_model::{Redundancy, Scheme};
-use ozone_proto::namespace::{AllocateBlocksRequest, BlockLocation, BlockSource, DirRef, Secret};
+use ozone_proto::namespace::{AllocateBlocksRequest, BlockLocation, BlockSource, DirRef};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -92,15 +92,6 @@ impl BlockPool {
 
     pub(crate) fn key(&self) -> &PoolKey {
         &self.key
-    }
-
-    /// Draws the secret for a new writer, if the bucket enforces GDPR.
-    pub(super) fn new_secret(&self) -> Option<Secret> {
-        self.key
-            .bucket
-            .bucket()
-            .is_gdpr()
-            .then(|| Secret::generate(|| self.env.config.rng.u64()))
     }
 
     /// Returns a block to write to. Its pipeline may be excluded if the OM has no other.

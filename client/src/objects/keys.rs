@@ -210,11 +210,13 @@ impl Objects {
         mut source: impl AsyncRead + Unpin,
         new: &NewKey,
     ) -> Result<Content> {
-        let dir = self
+        let (dir, encrypts) = self
             .dir_for_key(name.volume, name.bucket, Some(name.key))
             .await?;
         let session = own_session(&self.session, &self.namespace).await?;
-        let mut writer = self.data.writer_with(dir, &session, new.replication);
+        let mut writer = self
+            .data
+            .writer_with(dir, &session, new.replication, encrypts);
         match copy(&mut writer, &mut source, new).await {
             Ok((size, extents)) => Ok(Content {
                 size,

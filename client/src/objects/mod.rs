@@ -3,6 +3,7 @@
 mod buckets;
 mod data_copy;
 mod draft;
+mod encryption;
 mod keys;
 mod multipart;
 mod paged_copy;
@@ -21,6 +22,7 @@ use ozone_proto::namespace::DirRef;
 use ozone_proto::om::om_request::Body as Request;
 use ozone_proto::om::om_response::Body as Response;
 use ozone_proto::om::{InfoBucketRequest, ServiceInfo, ServiceListRequest};
+use ozone_proto::settings::{Encryption, TypedSetting};
 
 use crate::data::Data;
 use crate::namespace::{Namespace, ROOT, dir_of};
@@ -171,16 +173,26 @@ impl Objects {
             ServiceListResponse,
             ServiceListRequest {}
         )?;
+        self.namespace
+            .om()
+            .encryption()
+            .record_support(response.encrypts());
         Ok(response.service_info)
     }
 
     /// Returns the root directory of a bucket.
     pub async fn bucket_dir(&self, volume: &str, bucket: &str) -> Result<DirRef> {
-        self.dir_for_key(volume, bucket, None).await
+        Ok(self.dir_for_key(volume, bucket, None).await?.0)
     }
 
-    /// Like [`bucket_dir`](Self::bucket_dir). With `key`, it fails unless the caller may write that key.
-    async fn dir_for_key(&self, volume: &str, bucket: &str, key: Option<&str>) -> Result<DirRef> {
+    /// Like [`bucket_dir`](Self::bucket_dir). With `key`, it fails unless the caller may write that key. Also returns
+    /// whether a new key must be encrypted.
+    async fn dir_for_key(
+        &self,
+        volume: &str,
+        bucket: &str,
+        key: Option<&str>,
+    ) -> Result<(DirRef, bool)> {
         let request = InfoBucketRequest {
             usage_may_lag: Some(true),
             key_to_write: key.map(str::to_owned),
@@ -189,8 +201,13 @@ impl Objects {
             bucket_name: bucket.to_owned(),
         };
         let response = call!(self, InfoBucketRequest, InfoBucketResponse, request)?;
+        let settings = response
+            .bucket_info
+            .map(|it| it.settings)
+            .unwrap_or_default();
+        let encrypts = self.requests_encryption() || Encryption::find(&settings).is_some();
         if let Some(root) = response.root {
-            return Ok(root);
+            return Ok((root, encrypts));
         }
         // A dangling link. The lookup's error names the missing volume or bucket.
         let volume = self.namespace.lookup(ROOT, volume.as_bytes()).await?;
@@ -198,7 +215,7 @@ impl Objects {
             .namespace
             .lookup_bucket(dir_of(&volume)?, bucket.as_bytes())
             .await?;
-        dir_of(&bucket)
+        Ok((dir_of(&bucket)?, encrypts))
     }
 }
 

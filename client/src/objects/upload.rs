@@ -173,13 +173,13 @@ impl Upload {
 
     async fn open(&mut self) -> Result<()> {
         let (volume, bucket) = (&self.args.volume_name, &self.args.bucket_name);
-        let dir = self
+        let (dir, encrypts) = self
             .objects
             .dir_for_key(volume, bucket, Some(&self.args.key_name))
             .await?;
         let session = own_session(&self.objects.session, &self.objects.namespace).await?;
         let data = &self.objects.data;
-        let mut writer = data.writer_with(dir, &session, self.replication);
+        let mut writer = data.writer_with(dir, &session, self.replication, encrypts);
         writer.set_stream_offset(self.stream_offset);
         self.writer = Some((writer, session.id()));
         Ok(())

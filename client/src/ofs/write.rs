@@ -162,6 +162,7 @@ impl Ofs {
             upload: self
                 .client
                 .objects()
+                .encrypting_like(file.row.as_ref().and_then(|row| row.encryption.as_deref()))
                 .upload(key_name(path, &path.key()), replication),
             target: Target::EndOf(location_of(file)?.clone()),
         })

@@ -1,6 +1,7 @@
 //! Calls to the OM, with leader failover. A retry keeps its call id, so the OM's retry cache makes it idempotent.
 
 mod attempt;
+mod encryption;
 mod followers;
 mod history;
 
@@ -13,6 +14,7 @@ use futures::future::BoxFuture;
 use ozone_common::caller::Caller;
 use ozone_common::clock::Clock;
 use ozone_common::request::{current_context, current_service};
+use ozone_proto::encryption::CallerKeys;
 use ozone_proto::om::om_request::Body as Request;
 use ozone_proto::om::om_response::Body as Response;
 use ozone_proto::om::ozone_manager_service_client::OzoneManagerServiceClient;
@@ -26,6 +28,7 @@ use parking_lot::Mutex;
 use tonic::metadata::AsciiMetadataValue;
 
 use self::attempt::AttemptError;
+use self::encryption::KnownEncryption;
 use self::followers::Followers;
 use self::history::{Generation, History};
 use crate::config::{ClientConfig, LocalOm};
@@ -46,6 +49,8 @@ pub struct Claims {
     pub kernel_checked: bool,
     /// The caller has not authenticated.
     pub anonymous: bool,
+    /// The encryption of new keys, and the keys of a customer.
+    pub keys: Option<Box<CallerKeys>>,
     /// The policy of the caller's S3 key, as the OM has returned it.
     pub session_policy: Option<Bytes>,
     /// The action in policies, in lower case, of an S3 operation that shares its OM request with others.
@@ -88,6 +93,7 @@ struct Shared {
     /// The cluster of the first OM that replied. OMs of other clusters refuse this client.
     cluster_id: OnceLock<AsciiMetadataValue>,
     history: History,
+    encryption: KnownEncryption,
     last_transport_error: Mutex<String>,
 }
 
@@ -123,6 +129,7 @@ impl OmClient {
             reached: AtomicBool::new(false),
             cluster_id: OnceLock::new(),
             history: History::default(),
+            encryption: KnownEncryption::default(),
             last_transport_error: Mutex::default(),
         };
         Ok(Self {
@@ -187,6 +194,10 @@ impl OmClient {
             claims,
             ..self.clone()
         }
+    }
+
+    pub(crate) fn encryption(&self) -> &KnownEncryption {
+        &self.shared.encryption
     }
 
     pub(crate) fn claims(&self) -> &Claims {
@@ -312,6 +323,7 @@ impl OmClient {
             session,
             follower_read: None,
             subtree: None,
+            keys: self.claims.keys.clone(),
             kernel_checked: self.claims.kernel_checked.then_some(true),
             anonymous: self.claims.anonymous.then_some(true),
             session_policy: self.claims.session_policy.clone(),

@@ -42,11 +42,12 @@ pub(crate) struct Uploader {
     failed: Arc<AtomicBool>,
 }
 
-/// Files of one bucket, session and redundancy. Dropping the group releases its blocks.
+/// Files of one bucket, session, redundancy and encryption. Dropping the group releases its blocks.
 struct Group {
     bucket: u64,
     session: u64,
     redundancy: Option<Redundancy>,
+    encrypts: bool,
     intake: Arc<Intake>,
     stored: Shared<BoxFuture<'static, Option<Stored>>>,
 }
@@ -96,14 +97,19 @@ impl Uploader {
         dir: DirRef,
         session: u64,
         redundancy: Option<Redundancy>,
+        encrypts: bool,
         pieces: Vec<Piece>,
         writer: impl FnOnce() -> FileWriter,
     ) -> Upload {
         let mut newest = self.newest.lock();
         if let Some(group) = newest.upgrade() {
             // Each file of a GDPR bucket needs a secret of its own.
-            if (group.bucket, group.session, group.redundancy)
-                == (dir.bucket_id, session, redundancy)
+            if (
+                group.bucket,
+                group.session,
+                group.redundancy,
+                group.encrypts,
+            ) == (dir.bucket_id, session, redundancy, encrypts)
                 && !dir.bucket().is_gdpr()
                 && let Some(index) = group.intake.add(&pieces)
             {
@@ -127,6 +133,7 @@ impl Uploader {
         let group = Arc::new(Group {
             bucket: dir.bucket_id,
             redundancy,
+            encrypts,
             session,
             intake,
             stored: async move { task.await.ok().flatten() }.boxed().shared(),

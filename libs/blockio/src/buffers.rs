@@ -19,7 +19,7 @@ pub fn join(parts: impl IntoIterator<Item = Bytes>, length: usize) -> Bytes {
 }
 
 /// Encrypts or decrypts `data` at `offset` of its block. A shared buffer is copied first.
-pub(crate) fn apply_secret(secret: &Secret, offset: u64, data: Bytes) -> Bytes {
+pub fn apply_secret(secret: &Secret, offset: u64, data: Bytes) -> Bytes {
     let mut data = BytesMut::from(data);
     secret.apply(offset, &mut data);
     data.freeze()

@@ -17,7 +17,7 @@ mod measure;
 mod read;
 mod write;
 
-pub use buffers::join;
+pub use buffers::{apply_secret, join};
 pub use config::BlockConfig;
 pub use copy::{MAX_COPY_BYTES, MAX_COPY_RANGES, MAX_COPY_SOURCES, copy_ranges};
 pub use datanodes::{Datanodes, ExcludeList};

@@ -10,8 +10,8 @@ pub use crate::generated::om::*;
 
 /// Maximum number of messages and strings in a request. An empty one takes two bytes, but up to 500 once decoded.
 const MAX_ITEMS: usize = 100_000;
-/// The field numbers that lead to an encryption key in CreateBucket and SetBucketProperty. Decoding would drop the key.
-const ENCRYPTION_KEYS: [[u32; 3]; 2] = [[21, 1, 8], [23, 1, 12]];
+/// The field numbers that lead to an encryption key in SetBucketProperty. Decoding would drop the key.
+const ENCRYPTION_KEY: [u32; 3] = [23, 1, 12];
 
 /// The numbers and shapes of those fields of a message that are messages.
 #[derive(Clone, Copy)]
@@ -29,7 +29,7 @@ pub enum InvalidRequest {
     #[error("the request has more than {} items: split it", MAX_ITEMS)]
     TooManyItems,
     #[error(
-        "buckets with an encryption key are not supported: omit the key, and encrypt the disks"
+        "this client cannot change an encryption key: use `ozone sh bucket set-encryption-key`"
     )]
     EncryptionKey,
 }
@@ -37,7 +37,7 @@ pub enum InvalidRequest {
 /// Decodes a request that has no extension.
 pub fn decode_request(bytes: &[u8]) -> Result<OmRequest, InvalidRequest> {
     check(HADOOP_OM_OMREQUEST, bytes, &mut 0)?;
-    if ENCRYPTION_KEYS.iter().any(|path| contains(bytes, path)) {
+    if contains(bytes, &ENCRYPTION_KEY) {
         return Err(InvalidRequest::EncryptionKey);
     }
     Ok(OmRequest::decode(bytes)?)

@@ -21,7 +21,7 @@ pub fn is_encrypted(text: &str) -> bool {
     text.starts_with(PREFIX)
 }
 
-/// The keys of a cluster. The first one encrypts. There are several only after SCM has lost its state.
+/// The keys of a cluster. The first one encrypts. There are several after a rotation, or after SCM has lost its state.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct DataKeys(Vec<[u8; KEY_LEN]>);
 

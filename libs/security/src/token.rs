@@ -9,6 +9,7 @@ use std::ops::Range;
 use ozone_common::ids::BlockId;
 use ozone_proto::hdds::block_token_secret_proto::AccessModeProto;
 use ozone_proto::hdds::{BlockTokenSecretProto, Pipeline, Uuid as UuidProto};
+use ozone_proto::namespace::Secret;
 use ozone_proto::virtual_block::VirtualBlock;
 use prost::Message;
 use uuid::Uuid;
@@ -141,6 +142,8 @@ pub struct BlockTokenSecret {
     pub expires_ms: u64,
     /// The pipeline whose members write the block on behalf of the holder, which needs no write mode.
     pub pipeline: Option<String>,
+    /// The secret with which that member encrypts the block.
+    pub cipher: Option<Secret>,
     /// The block is staged: a commit is acknowledged only when all members of its pipeline hold it.
     pub is_staged: bool,
     /// The content of the block, if it is virtual.
@@ -160,6 +163,12 @@ impl BlockTokenSecret {
     /// Returns a token with these claims, signed with `key`.
     pub fn sign(&self, key: &SecretKey) -> Token {
         let modes = self.modes.iter().map(|mode| mode.to_proto() as i32);
+        let uses_cipher = self.cipher.is_some()
+            || self
+                .virtual_block
+                .as_ref()
+                .is_some_and(|it| it.is_encrypted);
+        let (cipher_modes, modes) = modes.partition(|_| uses_cipher);
         let service = block_text(self.block);
         let secret = BlockTokenSecretProto {
             owner_id: self.owner.clone(),
@@ -171,7 +180,9 @@ impl BlockTokenSecret {
                 .virtual_block
                 .as_ref()
                 .map(|block| block.encode_to_vec().into()),
-            modes: modes.collect(),
+            modes,
+            cipher_modes,
+            secret: self.cipher.map(|it| it.encode_to_vec().into()),
             max_length: self.max_length,
             secret_key_id: Some(uuid_to_proto(key.id)),
             units: self.units.as_deref().cloned(),
@@ -282,7 +293,11 @@ impl TokenVerifier {
                 wanted: block,
             });
         }
-        let modes: Vec<_> = proto.modes().map(AccessMode::from_proto).collect();
+        let modes: Vec<_> = proto
+            .modes()
+            .chain(proto.cipher_modes())
+            .map(AccessMode::from_proto)
+            .collect();
         if !modes.contains(&mode) {
             return Err(TokenError::ModeNotAllowed { owner, block, mode });
         }
@@ -291,6 +306,11 @@ impl TokenVerifier {
             block,
             expires_ms: proto.expiry_date,
             pipeline: proto.pipeline,
+            cipher: proto
+                .secret
+                .map(Secret::decode)
+                .transpose()
+                .map_err(malformed)?,
             is_staged: proto.staged == Some(true),
             virtual_block: proto
                 .virtual_block
@@ -376,6 +396,7 @@ mod tests {
     fn secret() -> BlockTokenSecret {
         BlockTokenSecret {
             virtual_block: None,
+            cipher: None,
             units: None,
             is_staged: false,
             readable: Vec::new(),

@@ -2,6 +2,7 @@
 
 use ozone_common::ids::SessionId;
 use ozone_kv::{KeyCodec, Raw, Table, TableSpec};
+use ozone_proto::encryption::NamedKey;
 use ozone_proto::epoch::{EpochRow, TenuresRow};
 use ozone_proto::namespace::{
     AssignmentRow, BackfillRow, BlockRefRow, BlockRow, BucketLocksRow, BucketRow, BucketRules,
@@ -36,6 +37,8 @@ pub const RULES: Table<RulesKey, BucketRules> = Table::new(META.name);
 pub const BUCKET_SETTING: Table<BucketSettingKey, BucketSetting> = Table::new(META.name);
 /// The usage of each owner in each bucket.
 pub const OWNER_USAGE: Table<OwnerKey, OwnerUsage> = Table::new(META.name);
+/// The wrapped keys of encryption at rest.
+pub const NAMED_KEY: Table<NamedKeyId, NamedKey> = Table::new(META.name);
 /// Delegation tokens.
 pub const TOKEN: Table<TokenKey, DelegationToken> = Table::new(META.name);
 /// The further S3 keys of each user.

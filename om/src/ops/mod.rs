@@ -8,6 +8,7 @@ pub mod bucket;
 mod compaction;
 mod copy;
 pub mod credentials;
+pub(crate) mod encryption;
 pub(crate) mod epoch;
 pub mod inode;
 pub mod key;
@@ -102,6 +103,7 @@ registry! {
         SetS3SecretRequest => SetS3SecretResponse,
         SetVolumePropertyRequest => SetVolumePropertyResponse,
         SettleCompaction => SettleCompaction,
+        StoreNamedKey => StoreNamedKey,
         Unlink => Unlink,
         UpdateWriteLease => UpdateWriteLease,
     }
@@ -144,6 +146,7 @@ registry! {
         KeepAlive => KeepAlive,
         ListOpenFiles => ListOpenFiles,
         ListSnapshotDiffJobRequest => ListSnapshotDiffJobResponse,
+        ManageKeys => ManageKeys,
         QueryLock => QueryLock,
         RecoverWriteLease => RecoverWriteLease,
         RefetchSecretKey => RefetchSecretKey,

@@ -12,6 +12,7 @@ use ozone_common::clock::Clock;
 use ozone_common::ids::BlockId;
 use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_proto::hdds::Pipeline;
+use ozone_proto::namespace::Secret;
 use ozone_proto::om::Status;
 use ozone_proto::scm::scm_security_service_client::ScmSecurityServiceClient;
 use ozone_proto::scm::{GetSecretKeysRequest, GetSecretKeysResponse};
@@ -191,6 +192,22 @@ impl Tokens {
         })
     }
 
+    /// Adds the secret of the block to a token of [`Self::hadoop_write`].
+    pub(crate) fn with_cipher(
+        &self,
+        token: &[u8],
+        block: BlockId,
+        cipher: Secret,
+    ) -> Result<Token> {
+        let claims = TokenVerifier::new(self.keys.clone())
+            .verify(token, block, AccessMode::Read, self.clock.wall_ms())
+            .map_err(|error| OmError::Scm(error.to_string()))?;
+        self.signed(&BlockTokenSecret {
+            cipher: Some(cipher),
+            ..claims
+        })
+    }
+
     /// A token to fill the block with a copy of `length` bytes, even on a full disk. Clients never get one.
     pub(crate) fn copy(&self, container: u64, local: u64, length: u64) -> Result<String> {
         self.sign(
@@ -228,6 +245,7 @@ impl Tokens {
             expires_ms: self.clock.wall_ms().saturating_add(lifetime),
             pipeline: None,
             virtual_block: None,
+            cipher: None,
             units: None,
             is_staged: false,
             modes: vec![AccessMode::Read],

@@ -4,6 +4,7 @@ pub(crate) mod block_pool;
 pub mod block_tokens;
 pub mod cluster_id;
 pub mod diff_jobs;
+pub(crate) mod keyring;
 pub(crate) mod members;
 pub mod scm_client;
 pub(crate) mod scm_security;
@@ -31,6 +32,7 @@ use crate::access::users::Users;
 use crate::error::{OmError, Result};
 use crate::replica::block_pool::BlockPool;
 use crate::replica::diff_jobs::Jobs;
+use crate::replica::keyring::Keyring;
 use crate::replica::scm_client::Blocks;
 use crate::replica::secrets::Secrets;
 use crate::replica::state::OmState;
@@ -59,6 +61,7 @@ pub struct Replica {
     pub rng: Arc<dyn Rng>,
     pub admins: Admins,
     pub(crate) secrets: Secrets,
+    pub(crate) keyring: Keyring,
     pub users: Users,
     pub(crate) token_periods: Periods,
     /// The connections through which the leader measures the tails of files under hsync.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use ozone_common::worker::{Next, WorkError, Worker};
-use ozone_security::data_keys::{DataKeys, is_encrypted};
+use ozone_security::data_keys::{DataKeys, KEY_LEN, is_encrypted};
 use parking_lot::RwLock;
 use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;
@@ -53,7 +53,10 @@ impl Secrets {
     }
 
     /// Calls SCM only if `work` fails with the known keys.
-    async fn with_keys(&self, work: impl Fn(&DataKeys) -> Option<String>) -> Result<String> {
+    pub(super) async fn with_keys(
+        &self,
+        work: impl Fn(&DataKeys) -> Option<String>,
+    ) -> Result<String> {
         let attempt = || work(&self.keys.read());
         if let Some(text) = attempt() {
             return Ok(text);
@@ -65,7 +68,12 @@ impl Secrets {
     }
 
     async fn exchange(&self) -> Result<()> {
-        let known = self.keys.read().clone();
+        self.add(None).await
+    }
+
+    /// Exchanges the keys with SCM, which appends `new` to them.
+    pub(super) async fn add(&self, new: Option<[u8; KEY_LEN]>) -> Result<()> {
+        let known = DataKeys::new(self.keys.read().keys().iter().chain(&new));
         let all = self.scm.exchange(&known).await?;
         let dir = self.dir.clone().lock_owned().await;
         if all.keys().len() > self.keys.read().keys().len() {

@@ -51,6 +51,7 @@ impl Replica {
                 page_of(&map.extents, range)
             }
         };
+        self.reveal(&mut page.extents, None).await?;
         page.pipelines = self
             .blocks
             .best_pipelines(containers(&page.extents), request.fresh_locations)

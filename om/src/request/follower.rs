@@ -19,7 +19,7 @@ use crate::ops::operation::Operation;
 use crate::replica::Replica;
 use crate::request::runner::client_body;
 use crate::request::targets::RequestTargets;
-use crate::request::{authorize, read};
+use crate::request::{authorize, encryption, read};
 use crate::state::message::build_response;
 use crate::state::principal::Principal;
 
@@ -80,7 +80,12 @@ impl Follower {
             return Err(replica.not_leader());
         }
         metrics::counter!(metric::OM_FOLLOWER_READS).increment(1);
-        Ok(build_response(request, reply))
+        let mut response = build_response(request, reply);
+        // The leader may have a key that this member lacks.
+        encryption::reveal_response(request, &mut response, replica)
+            .await
+            .map_err(|_| replica.not_leader())?;
+        Ok(response)
     }
 
     async fn read_index(&self, request: &OmRequest) -> Option<u64> {

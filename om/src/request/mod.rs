@@ -6,6 +6,7 @@ mod authorize;
 pub mod callers;
 pub mod checks;
 pub mod disk_space;
+mod encryption;
 pub(crate) mod follower;
 pub(crate) mod handler;
 pub(crate) mod peer;

@@ -48,6 +48,7 @@ use crate::replica::block_pool::BlockPool;
 use crate::replica::block_tokens::{KeyRefresh, KeySource, Tokens};
 use crate::replica::cluster_id::{self, Cluster, ClusterWatch};
 use crate::replica::diff_jobs::Jobs;
+use crate::replica::keyring::{KeyCheck, Keyring};
 use crate::replica::scm_client::{Blocks, BlocksOptions};
 use crate::replica::secrets::{KeyExchange, Secrets};
 use crate::replica::state::OmState;
@@ -488,6 +489,7 @@ fn replica(
         rng: options.rng.clone(),
         admins: Admins::from_config(&options.config),
         secrets,
+        keyring: Keyring::from_config(&options.config)?,
         users: Users::new(options.clock.clone()),
 
         token_periods: Periods::from_config(&options.config).map_err(start)?,
@@ -523,6 +525,7 @@ fn start_workers(
     workers.spawn(metrics.clone());
     workers.spawn(ClusterWatch(replica.clone()));
     workers.spawn(KeyExchange(replica.clone()));
+    workers.spawn(KeyCheck(replica.clone()));
     workers.spawn(KeyRefresh(tokens));
     Ok((workers, metrics))
 }

@@ -1,4 +1,5 @@
-//! The rules of GDPR buckets (docs/operations/security.md). A block extent has a secret if and only if its bucket enforces GDPR.
+//! The rules of GDPR buckets (docs/operations/security.md). All their block extents have a secret. Other buckets
+//! hold only wrapped secrets.
 
 use ozone_proto::ids::BucketId;
 use ozone_proto::namespace::BlockSource;
@@ -15,6 +16,7 @@ pub(crate) fn admit(
 ) -> Result<BlockSource> {
     let message = match (bucket.is_gdpr(), block.secret.is_some()) {
         (true, true) | (false, false) => return Ok(*block),
+        (false, true) if block.secret.is_some_and(|it| it.wrapped_by != 0) => return Ok(*block),
         // An older OM in the group drops the unknown field.
         (false, true) if !layout.has(Feature::Gdpr) => {
             return Ok(BlockSource {

@@ -1,6 +1,7 @@
 //! Reads and builds the envelopes of requests and responses.
 
 use bytes::Bytes;
+use ozone_proto::ENCRYPTION_CLIENT_VERSION;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::{OmRequest, OmResponse, Status};
 use prost::Message;
@@ -46,7 +47,7 @@ pub(crate) fn build_response(
     match outcome {
         Ok(body) => response.body = Some(body),
         Err(error) => {
-            response.status = error.status().into();
+            response.status = status_for(request, error.status()).into();
             response.message = Some(error.message());
             match error {
                 OmError::NotLeader { leader } => response.leader_om_node_id = leader,
@@ -56,6 +57,23 @@ pub(crate) fn build_response(
         }
     }
     response
+}
+
+/// Replaces a status that the client does not know, and would take for a success.
+fn status_for(request: &OmRequest, status: Status) -> Status {
+    let is_old = request
+        .version
+        .is_some_and(|it| it < ENCRYPTION_CLIENT_VERSION);
+    match status {
+        Status::BucketEncryptionKeyNotFound
+        | Status::MasterKeyUnavailable
+        | Status::CustomerKeyNeeded
+            if is_old =>
+        {
+            Status::AccessDenied
+        }
+        _ => status,
+    }
 }
 
 /// Builds a request that the OM itself issues.

@@ -4,6 +4,7 @@ pub mod apply;
 pub mod assignment;
 pub(crate) mod bucket_settings;
 pub mod content;
+pub(crate) mod encryption;
 pub(crate) mod gdpr;
 pub(crate) mod history;
 pub mod limits;

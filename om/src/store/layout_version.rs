@@ -51,6 +51,8 @@ pub enum Feature {
     FirstObjectIds,
     /// GDPR buckets, whose block extents hold secrets.
     Gdpr,
+    /// Files are encrypted at rest, with wrapped secrets.
+    Encryption,
     /// Uploads reserve quota.
     UploadReservations,
     /// A request can set the exact ACL of a new object.
@@ -123,7 +125,8 @@ impl Feature {
             | Self::Checksums
             | Self::Versions
             | Self::UnqueuedParts
-            | Self::ObjectEdits => 14,
+            | Self::ObjectEdits
+            | Self::Encryption => 14,
         })
     }
 }

@@ -1,4 +1,4 @@
-//! Removes the secrets of GDPR blocks from rows (docs/operations/security.md).
+//! Removes the secrets of encrypted extents from rows (docs/operations/security.md).
 
 use ozone_proto::namespace::extent::Source;
 use ozone_proto::namespace::{InodeRow, PartRow};
@@ -10,9 +10,11 @@ use crate::tables;
 pub(crate) fn drop_secrets(row: &mut InodeRow) -> bool {
     let mut had_any = false;
     for extent in &mut row.extents {
-        if let Some(Source::Block(block)) = &mut extent.source {
-            had_any |= block.secret.take().is_some();
-        }
+        had_any |= match &mut extent.source {
+            Some(Source::Block(block)) => block.secret.take().is_some(),
+            Some(Source::Inline(inline)) => inline.secret.take().is_some(),
+            None => false,
+        };
     }
     had_any
 }

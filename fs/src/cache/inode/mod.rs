@@ -17,6 +17,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
+use ozone_client::Namespace;
 use ozone_client::model::Redundancy;
 use parking_lot::Mutex;
 
@@ -252,6 +253,11 @@ impl Inode {
     pub(crate) fn erasure_coding(&self) -> Option<Redundancy> {
         Some(self.with_row(|row| Redundancy::of_row(row.replication)))
             .filter(|it| it.scheme().is_some())
+    }
+
+    /// Whether new blocks must be encrypted. The row of a buffered file does not tell.
+    pub(crate) fn encrypts(&self, namespace: &Namespace) -> bool {
+        self.with_row(|row| row.encryption.is_some()) || namespace.encrypts(self.parent())
     }
 
     pub(crate) fn is_directory(&self) -> bool {

@@ -363,6 +363,7 @@ impl Flusher {
             inode.parent(),
             &session,
             inode.erasure_coding(),
+            inode.encrypts(self.sessions.client().namespace()),
         )))
     }
 

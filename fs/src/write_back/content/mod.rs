@@ -161,14 +161,15 @@ impl ContentWriteBack {
     fn start_upload(&self, inode: &Inode, pieces: Vec<Piece>) -> Upload {
         let session = self.sessions.current();
         let (dir, redundancy) = (inode.parent(), inode.erasure_coding());
+        let encrypts = inode.encrypts(self.sessions.client().namespace());
         let writer = || {
             self.sessions
                 .client()
                 .data()
-                .writer_with(dir, &session, redundancy)
+                .writer_with(dir, &session, redundancy, encrypts)
         };
         self.uploader
-            .start(dir, session.id(), redundancy, pieces, writer)
+            .start(dir, session.id(), redundancy, encrypts, pieces, writer)
     }
 
     /// Applies the times of a commit to the cached row, and returns the part to queue.

@@ -8,14 +8,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::{Method, Request, StatusCode, Uri};
 use http_body_util::{BodyExt, Full, Limited};
-use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
-use hyper_util::client::legacy::Client;
-use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::rt::TokioExecutor;
 use ozone_common::config::Config;
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject;
-use rustls::{ClientConfig, RootCertStore};
+use ozone_security::web_client::{self, WebClient};
 use rusty_s3::actions::ListObjectsV2;
 use rusty_s3::{Bucket, Credentials, S3Action, UrlStyle};
 use tokio::runtime::Handle;
@@ -29,12 +23,6 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// The pauses before the repetitions of a request.
 const RETRY_PAUSES: [Duration; 2] = [Duration::from_millis(200), Duration::from_secs(1)];
 const MAX_RESPONSE_BYTES: usize = 1 << 30;
-/// The system's authorities on Debian, Red Hat and SUSE.
-const SYSTEM_ROOTS: [&str; 3] = [
-    "/etc/ssl/certs/ca-certificates.crt",
-    "/etc/pki/tls/certs/ca-bundle.crt",
-    "/etc/ssl/ca-bundle.pem",
-];
 
 type Reply = Result<(StatusCode, Bytes), Box<dyn Error + Send + Sync>>;
 
@@ -44,7 +32,7 @@ pub(crate) struct S3 {
     /// Empty, or ends with a slash.
     prefix: String,
     credentials: Credentials,
-    client: Client<HttpsConnector<HttpConnector>, Full<Bytes>>,
+    client: WebClient,
     runtime: Handle,
     stop: CancellationToken,
 }
@@ -72,26 +60,6 @@ fn read_credentials(config: &Config) -> Result<Credentials> {
     Ok(Credentials::new(key, secret))
 }
 
-fn tls_config(config: &Config) -> Result<ClientConfig> {
-    let system = SYSTEM_ROOTS
-        .into_iter()
-        .find(|path| Path::new(path).exists());
-    let mut roots = RootCertStore::empty();
-    if let Some(path) = config
-        .get("ozone.backup.s3.ca.file")
-        .or(system)
-        .map(Path::new)
-    {
-        let pem = std::fs::read(path).map_err(at(path))?;
-        roots.add_parsable_certificates(CertificateDer::pem_slice_iter(&pem).map_while(Result::ok));
-    }
-    let builder =
-        ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
-            .with_safe_default_protocol_versions()
-            .map_err(|error| BackupError::Invalid(error.to_string()))?;
-    Ok(builder.with_root_certificates(roots).with_no_client_auth())
-}
-
 /// Returns the code of an error response. The rest of it may repeat the signed request.
 fn error_code(body: &[u8]) -> Option<&str> {
     let (_, rest) = std::str::from_utf8(body).ok()?.split_once("<Code>")?;
@@ -105,17 +73,15 @@ impl S3 {
             .ok_or_else(|| {
                 BackupError::Invalid(format!("{url}: expected https://HOST/BUCKET/PREFIX"))
             })?;
-        let connector = HttpsConnectorBuilder::new()
-            .with_tls_config(tls_config(config)?)
-            .https_or_http()
-            .enable_http1()
-            .build();
+        let authorities = config.get("ozone.backup.s3.ca.file").map(Path::new);
+        let client = web_client::new(authorities)
+            .map_err(|error| BackupError::Invalid(error.to_string()))?;
         Ok(Self {
             url: url.to_owned(),
             bucket,
             prefix,
             credentials: read_credentials(config)?,
-            client: Client::builder(TokioExecutor::new()).build(connector),
+            client,
             runtime: Handle::current(),
             stop,
         })

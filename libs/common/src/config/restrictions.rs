@@ -26,7 +26,6 @@ const RESTRICTIONS: &[(&str, &[&str], &str)] = &[
     ("ozone.om.volume.listall.allowed", &["true"], "keep secrets out of the names of volumes"),
     ("fs.permissions.umask-mode", &["022", "0022", "002", "0002", "000", "0000"], USE_ACLS),
     ("hadoop.security.auth_to_local", &["DEFAULT"], "put the rules into krb5.conf on the hosts of SCM, the OM and HttpFS"),
-    ("hadoop.security.key.provider.path", &[], USE_DISKS),
     ("ozone.secret.s3.store.provider", &["org.apache.hadoop.ozone.om.s3.LocalS3StoreProvider"], USE_DISKS),
     ("ozone.security.crypto.compliance.mode", &["unrestricted"], "check the algorithms in docs/operations/security.md"),
     (".permissions", &["755", "775", "777"], "set the mode of the directory with chmod"),
@@ -46,9 +45,8 @@ const RESTRICTIONS: &[(&str, &[&str], &str)] = &[
     (".https-bind-host", &["0.0.0.0", "::"], USE_ADDRESS),
 ];
 /// The restrictions that a client would enforce. The others stop only servers.
-const CLIENT_KEYS: [&str; 3] = [
+const CLIENT_KEYS: [&str; 2] = [
     "fs.permissions.umask-mode",
-    "hadoop.security.key.provider.path",
     "ozone.security.crypto.compliance.mode",
 ];
 /// The prefixes of keys that restrict other systems, which may share the site file.

@@ -130,6 +130,9 @@ binary_keys! {
     /// A call in the retry cache.
     struct ReplyKey foreign(|key: &[u8]| key.len() != 24) { client: [u8; 16], call: u64 }
 
+    /// A named key of encryption at rest. The id is a hash of the name.
+    struct NamedKeyId tag(b"#NAMEDKEY/") { id: u64 }
+
     /// A delegation token. Ids sort by the hour of their creation.
     struct TokenKey tag(b"#TOKEN/") { id: u64 }
 

@@ -9,6 +9,7 @@ use ozone_proto::namespace::{Accounting, BucketRow, InodeKind, InodeRow, Replica
 use ozone_proto::om::{
     BucketLayoutProto, CreateBucketRequest, CreateBucketResponse, OzoneAclInfo, Status,
 };
+use ozone_proto::settings::Encryption;
 use ozone_tables::{BucketIdKey, BucketKey};
 
 use super::settings;
@@ -113,6 +114,12 @@ impl WriteOperation for CreateBucketRequest {
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
         if self.requested_redundancy().is_none() && self.bucket_info.source_bucket().is_empty() {
             ctx.leader.check_default_scheme().await?;
+        }
+        if let Some(key) = self.bucket_info.beinfo.take() {
+            self.bucket_info
+                .settings
+                .push(Encryption::named(key.key_name).into());
+            self.validate()?;
         }
         for value in &mut self.bucket_info.settings {
             settings::prepare(value, ctx).await?;

@@ -14,8 +14,8 @@ use crate::ops::key::commit::{put, with_content};
 use crate::ops::key::create::{check_path, checksum_of, new_inode};
 use crate::ops::multipart;
 use crate::ops::operation::{
-    ContentAccess, LeaseEffects, Operation, Prepare, RowBound, Space, Visitor, WriteOperation,
-    visit_key,
+    Content, ContentAccess, LeaseEffects, Operation, Prepare, RowBound, Space, Visitor,
+    WriteOperation, visit_key,
 };
 use crate::state::apply::Apply;
 use crate::state::content::{etag, fencing};
@@ -94,6 +94,13 @@ impl WriteOperation for CopyKeyRequest {
         }
     }
 
+    fn content(&mut self) -> Vec<Content<'_>> {
+        match self.key_args.multipart_upload_id {
+            Some(_) => vec![Content::Part(&mut self.key_args)],
+            None => vec![Content::NewKey(&mut self.key_args)],
+        }
+    }
+
     fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
         apply(self, ctx)
     }
@@ -111,17 +118,19 @@ fn apply(request: &CopyKeyRequest, apply: &mut Apply<'_>) -> Result<CopyKeyRespo
     // An ACL for another user's key makes the copy a new key of the caller.
     let takes_over =
         to.exact_acl() && apply.command.private && source.row.owner != apply.command.caller.user;
-    let row = if is_in_place(from, to, apply)? && !takes_over {
-        update_metadata(request, source, apply)?
-    } else {
-        copy(request, (file, &source.row), apply)?
-    };
+    let row =
+        if is_in_place(from, to, apply)? && !takes_over && source.row.encryption == to.encryption {
+            update_metadata(request, source, apply)?
+        } else {
+            copy(request, (file, &source.row), apply)?
+        };
     Ok(reply(Some(&row), apply))
 }
 
 /// Returns the reply for a complete copy. A part has no `key`.
 pub(super) fn reply(key: Option<&InodeRow>, apply: &Apply<'_>) -> CopyKeyResponse {
     CopyKeyResponse {
+        encryption: key.and_then(|row| row.encryption.as_deref().cloned()),
         modification_time: u64::try_from(apply.time_ms()).ok(),
         etag: key.map(etag::of),
         version_id: key.and_then(versions::id_in_reply),

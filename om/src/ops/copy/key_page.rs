@@ -22,7 +22,8 @@ use crate::ops::inode::commit::{check_session, store_copied_extents};
 use crate::ops::key::commit::{publish, with_content};
 use crate::ops::multipart;
 use crate::ops::operation::{
-    ContentAccess, LeaseEffects, Operation, Prepare, RowBound, Space, Visitor, WriteOperation,
+    Content, ContentAccess, LeaseEffects, Operation, Prepare, RowBound, Space, Visitor,
+    WriteOperation,
 };
 use crate::state::apply::Apply;
 use crate::state::content::packing_queue;
@@ -100,6 +101,10 @@ impl WriteOperation for CopyKeyPageRequest {
 
     fn lease_effects(&self) -> LeaseEffects {
         LeaseEffects::METADATA
+    }
+
+    fn content(&mut self) -> Vec<Content<'_>> {
+        self.copy.content()
     }
 
     fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {

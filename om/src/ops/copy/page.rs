@@ -106,13 +106,19 @@ pub(crate) fn share_all(
     store_copied_extents(apply, target, &found)
 }
 
-/// Refuses to share blocks that have another redundancy than `target` needs. Older layouts change the target instead.
+/// Refuses to share blocks that have another redundancy or encryption than `target` needs. Older layouts change the
+/// redundancy of the target instead.
 pub(crate) fn match_redundancy(
     apply: &Apply<'_>,
     source: &InodeRow,
     target: &mut InodeRow,
     shared: &[Extent],
 ) -> Result<()> {
+    if source.encryption != target.encryption {
+        return Err(cannot_share(
+            "the source and the target differ in their encryption",
+        ));
+    }
     if !apply.command.layout.has(Feature::SharedCopies) {
         target.replication = source.replication;
     }
@@ -156,7 +162,7 @@ fn load_inline(rows: &impl Rows, file: FileId, map: &mut [Extent]) -> Result<()>
             // A slice would keep its whole value in memory.
             let data = file_map::inline_bytes(rows, file, inline, extent.length as usize)?;
             inline.data = data.to_vec().into();
-            inline.offset = 0;
+            inline.rebase();
         }
     }
     Ok(())

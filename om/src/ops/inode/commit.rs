@@ -18,7 +18,8 @@ use crate::leader::leases::Leasable;
 use crate::leader::write_delegation::Grantor;
 use crate::ops::inode::incremental_truncate::{self, Steps};
 use crate::ops::operation::{
-    ContentAccess, LeaseEffects, Operation, Prepare, RowBound, Space, Visitor, WriteOperation,
+    Content, ContentAccess, LeaseEffects, Operation, Prepare, RowBound, Space, Visitor,
+    WriteOperation,
 };
 use crate::state::apply::Apply;
 use crate::state::content::file_map::{self, Change};
@@ -96,6 +97,10 @@ impl WriteOperation for CommitRequest {
             write_back: self.fencing_token.is_some(),
             ..LeaseEffects::DEFAULT
         }
+    }
+
+    fn content(&mut self) -> Vec<Content<'_>> {
+        vec![Content::File(self)]
     }
 
     fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
@@ -290,7 +295,7 @@ impl InlineWriter {
         let mut extent = extent.clone();
         let (data, crc) = match &mut extent.source {
             Some(Source::Inline(inline)) => {
-                inline.offset = 0;
+                inline.rebase();
                 (std::mem::take(&mut inline.data), inline.crc32c.take())
             }
             _ => (Bytes::new(), None),
@@ -313,7 +318,7 @@ impl InlineWriter {
                 return Err(refuse::invalid(message));
             }
             if let Some(Source::Inline(inline)) = &mut piece.source {
-                let from = std::mem::take(&mut inline.offset) as usize;
+                let from = inline.rebase() as usize;
                 inline.id = apply.index << 16 | apply.inline_values;
                 let value = data[from..from + piece.length as usize].to_vec();
                 tables::INLINE.put_owned(

@@ -21,6 +21,7 @@ use crate::ops::operation::{
 };
 use crate::ops::{bucket, session, volume};
 use crate::state::apply::{Apply, without_location};
+use crate::state::encryption;
 use crate::state::namespace::{self, Level, ROW_VERSION, SETGID, bucket_layout, implied};
 use crate::state::target::Target;
 use crate::state::usage;
@@ -262,6 +263,9 @@ pub(super) fn new_row(
         owner: apply.command.caller.user.clone(),
     };
     let mut row = initial_row(apply, attributes, parent)?;
+    if request.kind() == InodeKind::File {
+        row.encryption = encryption::default_of(&bucket);
+    }
     row.rdev = request.rdev;
     row.symlink_target = request.symlink_target.clone();
     if row.kind == i32::from(InodeKind::Symlink) {

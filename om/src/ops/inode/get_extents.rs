@@ -42,6 +42,10 @@ impl ReadOperation for GetExtentsRequest {
         inode::get_extents(self, rows)
     }
 
+    fn extent_map<'r>(&self, reply: &'r mut Self::Reply) -> Option<&'r mut GetExtentsResponse> {
+        Some(reply)
+    }
+
     async fn complete(
         &self,
         reply: &mut Self::Reply,

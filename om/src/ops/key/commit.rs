@@ -17,7 +17,7 @@ use crate::leader::Leader;
 use crate::ops::inode;
 use crate::ops::inode::create::{Attributes, initial_row, insert_entry};
 use crate::ops::operation::{
-    ContentAccess, Operation, Prepare, RowBound, Space, Visitor, WriteOperation, visit_key,
+    Content, ContentAccess, Operation, Prepare, RowBound, Space, Visitor, WriteOperation, visit_key,
 };
 use crate::state::apply::Apply;
 use crate::state::assignment;
@@ -81,6 +81,10 @@ impl WriteOperation for CommitKeyRequest {
         let replaced = ctx.leader.key(&self.key_args).await?;
         self.key_args.holders = ctx.begin_unlink(replaced);
         Ok(())
+    }
+
+    fn content(&mut self) -> Vec<Content<'_>> {
+        vec![Content::OpenKey(&mut self.key_args, self.client_id)]
     }
 
     fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {

@@ -12,7 +12,7 @@ use crate::access::privileged_attributes::Owner;
 use crate::access::rights::{Access, NeedVisitor, Right};
 use crate::error::{OmError, Result};
 use crate::ops::operation::{
-    Operation, Prepare, RowBound, Space, Visitor, WriteOperation, visit_key,
+    Content, Operation, Prepare, RowBound, Space, Visitor, WriteOperation, visit_key,
 };
 use crate::state::apply::Apply;
 use crate::state::limits;
@@ -88,6 +88,10 @@ impl WriteOperation for CreateKeyRequest {
         Ok(())
     }
 
+    fn content(&mut self) -> Vec<Content<'_>> {
+        vec![Content::NewKey(&mut self.key_args)]
+    }
+
     fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
         apply(self, ctx)
     }
@@ -161,6 +165,7 @@ pub fn new_inode(args: &KeyArgs, bucket: &BucketRow, apply: &mut Apply<'_>) -> R
     Ok(InodeRow {
         object_id: apply.next_id()?,
         replication,
+        encryption: args.encryption.clone(),
         btime_ns: apply.time_ns,
         mtime_ns: apply.time_ns,
         owner: args

@@ -12,8 +12,8 @@ use crate::access::rights::{Access, NeedVisitor, Right};
 use crate::error::{OmError, Result, refuse};
 use crate::ops::inode;
 use crate::ops::operation::{
-    ContentAccess, LeaseEffects, Operation, Prepare, RowBound, Space, Visitor, WriteOperation,
-    visit_key,
+    Content, ContentAccess, LeaseEffects, Operation, Prepare, RowBound, Space, Visitor,
+    WriteOperation, visit_key,
 };
 use crate::ops::quota::reserve_upload;
 use crate::state::apply::Apply;
@@ -87,6 +87,10 @@ impl WriteOperation for PutKeyRequest {
         LeaseEffects::METADATA
     }
 
+    fn content(&mut self) -> Vec<Content<'_>> {
+        vec![Content::NewKey(&mut self.key_args)]
+    }
+
     fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
         apply(self, ctx)
     }
@@ -126,6 +130,7 @@ pub(crate) fn apply_over(
     Ok(PutKeyResponse {
         version_id,
         object_id: object_id.filter(|_| apply.command.layout.has(Feature::ObjectEdits)),
+        encryption: args.encryption.as_deref().cloned(),
         modification_time: u64::try_from(apply.time_ms()).ok(),
     })
 }

@@ -1,5 +1,6 @@
 //! GetKeyInfo, LookupKey and ReadKey: the attributes and block locations of a key.
 
+use ozone_proto::namespace::GetExtentsResponse;
 use ozone_proto::om::{
     GetKeyInfoRequest, GetKeyInfoResponse, KeyInfo, LookupKeyRequest, LookupKeyResponse,
     ReadKeyRequest, ReadKeyResponse,
@@ -161,6 +162,10 @@ impl Operation for ReadKeyRequest {
 impl ReadOperation for ReadKeyRequest {
     fn read(&self, rows: &impl Rows) -> Result<Self::Reply> {
         keys::read(self, rows)
+    }
+
+    fn extent_map<'r>(&self, reply: &'r mut Self::Reply) -> Option<&'r mut GetExtentsResponse> {
+        reply.map.as_mut()
     }
 
     fn read_snapshot(&mut self, bucket: (&str, &str), rows: &impl Rows) -> Result<Self::Reply> {

@@ -13,7 +13,7 @@ use crate::access::rights::{Access, NeedVisitor, Right};
 use crate::error::Result;
 use crate::ops::multipart;
 use crate::ops::operation::{
-    ContentAccess, Operation, Prepare, RowBound, Space, Visitor, WriteOperation, visit_key,
+    Content, ContentAccess, Operation, Prepare, RowBound, Space, Visitor, WriteOperation, visit_key,
 };
 use crate::state::apply::Apply;
 use crate::state::limits;
@@ -72,6 +72,10 @@ impl WriteOperation for MultipartInfoInitiateRequest {
         Ok(())
     }
 
+    fn content(&mut self) -> Vec<Content<'_>> {
+        vec![Content::NewKey(&mut self.key_args)]
+    }
+
     fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
         multipart::initiate(self, ctx)
     }
@@ -106,6 +110,10 @@ impl WriteOperation for MultipartCommitUploadPartRequest {
 
     fn validate(&self) -> Result<()> {
         limits::check_key(&self.key_args)
+    }
+
+    fn content(&mut self) -> Vec<Content<'_>> {
+        vec![Content::Part(&mut self.key_args)]
     }
 
     fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {

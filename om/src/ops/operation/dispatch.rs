@@ -224,6 +224,13 @@ macro_rules! registry {
                 }
             }
 
+            fn content(&mut self) -> Vec<Content<'_>> {
+                match self {
+                    $(Body::$verb(op) => WriteOperation::content(op),)*
+                    _ => Vec::new(),
+                }
+            }
+
             async fn run_steps(&self, steps: &mut Steps<'_>) -> Result<()> {
                 match self {
                     $(Body::$verb(op) => op.run_steps(steps).await,)*
@@ -375,6 +382,13 @@ macro_rules! registry {
                 match (self, reply) {
                     $((Body::$verb(op), Reply::$reply(reply)) => op.complete(reply, replica, principal).await,)*
                     _ => Ok(()),
+                }
+            }
+
+            fn extent_map<'r>(&self, reply: &'r mut Reply) -> Option<&'r mut ozone_proto::namespace::GetExtentsResponse> {
+                match (self, reply) {
+                    $((Body::$verb(op), Reply::$reply(reply)) => op.extent_map(reply),)*
+                    _ => None,
                 }
             }
 

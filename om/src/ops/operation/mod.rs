@@ -8,13 +8,13 @@ mod context;
 mod declarations;
 pub(crate) mod dispatch;
 
-use ozone_proto::namespace::{Change, CreateRequest};
+use ozone_proto::namespace::{Change, CreateRequest, GetExtentsResponse};
 use ozone_proto::om::OzoneAclInfo;
 use ozone_security::identity::Role;
 
 pub(crate) use self::context::{Prepare, Proposer, Serve};
 pub(crate) use self::declarations::{
-    ContentAccess, Kind, LeaseEffects, RowBound, SnapshotStep, Space, Visitor, visit_key,
+    Content, ContentAccess, Kind, LeaseEffects, RowBound, SnapshotStep, Space, Visitor, visit_key,
 };
 use crate::access::Filter;
 use crate::access::privileged_attributes::Owner;
@@ -164,6 +164,11 @@ pub(crate) trait WriteOperation: Operation {
         Ok(())
     }
 
+    /// Returns the new keys and the data in the request.
+    fn content(&mut self) -> Vec<Content<'_>> {
+        Vec::new()
+    }
+
     /// Proposes preliminary commands, so that the request itself stays within its row bound.
     async fn run_steps(&self, _steps: &mut Steps<'_>) -> Result<()> {
         Ok(())
@@ -268,6 +273,11 @@ pub(crate) trait ReadOperation: Operation {
         _principal: Option<&Principal>,
     ) -> Result<()> {
         Ok(())
+    }
+
+    /// Returns the extent map in the reply, whose secrets the OM unwraps.
+    fn extent_map<'r>(&self, _reply: &'r mut Self::Reply) -> Option<&'r mut GetExtentsResponse> {
+        None
     }
 
     /// Returns the inode that a name resolved to. The runner repeats the read if that inode is being unlinked.

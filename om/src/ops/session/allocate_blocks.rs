@@ -9,7 +9,9 @@ use crate::access::rights::{Access, Right};
 use crate::error::{Result, refuse};
 use crate::leader::Leader;
 use crate::ops::inode;
-use crate::ops::operation::{Operation, Prepare, RowBound, Space, Visitor, WriteOperation};
+use crate::ops::operation::{
+    Content, Operation, Prepare, RowBound, Space, Visitor, WriteOperation,
+};
 use crate::replica::members::check_layout;
 use crate::state::apply::Apply;
 use crate::state::content::block_refs;
@@ -44,6 +46,10 @@ impl WriteOperation for AllocateBlocksRequest {
 
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
         prepare(self, ctx.leader).await
+    }
+
+    fn content(&mut self) -> Vec<Content<'_>> {
+        Vec::from_iter(self.bucket.map(Content::Blocks))
     }
 
     fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {

@@ -15,6 +15,7 @@ use crate::error::{Result, refuse};
 use crate::leader::leases::{DirectoryId, LEASE_DURATION, Leasable, RETRY_DELAY};
 use crate::ops::operation::{LeaderOperation, Operation, RowBound, Serve, Visitor};
 use crate::state::apply::without_location;
+use crate::state::encryption;
 use crate::state::namespace;
 use crate::state::reads::listing;
 use crate::state::target::Target;
@@ -83,6 +84,7 @@ impl LeaderOperation for DelegateDirectoryRequest {
             Ok(DelegateDirectoryResponse {
                 directory: without_location(namespace::directory(&rows, &dir)?.row),
                 page: Some(page),
+                encrypts: encryption::default_in(&rows, &dir)?.is_some(),
                 ..Default::default()
             })
         });

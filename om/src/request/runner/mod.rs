@@ -37,7 +37,7 @@ use crate::replica::members::check_layout;
 use crate::request::activity::Activity;
 use crate::request::runner::revoke::Applied;
 use crate::request::targets::RequestTargets;
-use crate::request::{authorize, checks, disk_space, read};
+use crate::request::{authorize, checks, disk_space, encryption, read};
 use crate::state::message::{build_response, client_of, decode, session_of};
 use crate::state::principal::Principal;
 use crate::state::snapshots;
@@ -75,7 +75,10 @@ impl Runner {
     }
 
     async fn execute_confirmed(&self, request: &OmRequest) -> Result<OmResponse> {
-        let response = self.execute_when_unreserved(request).await;
+        let mut response = self.execute_when_unreserved(request).await;
+        if let Ok(response) = &mut response {
+            encryption::reveal_response(request, response, &self.leader).await?;
+        }
         // A refusal that was not logged may rest on the rows of a deposed leader. Reads have passed a barrier.
         let is_read = request
             .body
@@ -355,6 +358,7 @@ impl Runner {
             }
             body.prepare(&mut preparation).await?;
         }
+        encryption::conceal_request(&mut request, &self.leader, self).await?;
         incremental_truncate::run_steps(&request, &self.leader, self).await?;
         let read_stamp = self.leader.leases.read_stamp();
         let applied = self

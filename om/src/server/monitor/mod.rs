@@ -246,6 +246,7 @@ impl MonitorService {
             cluster_id: self.cluster_id.clone(),
             simple_networks: self.simple_networks.to_string(),
             backups: Some(self.backups.report()),
+            unavailable_keys: self.replica.keyring.unavailable(),
             ..member
         };
         OmReport {

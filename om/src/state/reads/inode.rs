@@ -12,6 +12,7 @@ use super::snapshots;
 use crate::error::{Result, refuse};
 use crate::state::content::file_map;
 use crate::state::content::write_lease;
+use crate::state::encryption;
 use crate::state::namespace::{self, Slot, unlink};
 use crate::store::rows::Rows;
 
@@ -108,6 +109,15 @@ pub fn open(request: &OpenRequest, rows: &impl Rows) -> Result<OpenResponse> {
     let found = namespace::find(rows, location)?;
     if request.write {
         write_lease::check_absent(&found.row)?;
+        if !dir.is_object_store()
+            && found
+                .row
+                .encryption
+                .as_ref()
+                .is_some_and(|it| it.is_customer())
+        {
+            return Err(encryption::customer_key_needed());
+        }
     }
     if matches!(found.slot, Slot::Orphan(_))
         && request.session != 0
@@ -120,7 +130,8 @@ pub fn open(request: &OpenRequest, rows: &impl Rows) -> Result<OpenResponse> {
         &location.name,
         without_map(found.row),
     ));
-    Ok(OpenResponse { inode })
+    let encrypts = request.write && encryption::default_in(rows, dir)?.is_some();
+    Ok(OpenResponse { inode, encrypts })
 }
 
 /// GetExtents: a piece of a file's map, with the bytes of inline extents.

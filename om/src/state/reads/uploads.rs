@@ -59,6 +59,10 @@ pub fn parts(
     Ok(MultipartUploadListPartsResponse {
         next_part_number_marker: parts.last().map(|part| part.part_number),
         is_truncated: Some(more),
+        encryption: upload
+            .inode
+            .as_ref()
+            .and_then(|it| it.encryption.as_deref().cloned()),
         checksum: checksum(upload.inode.as_ref()),
         owner: upload.inode.map(|inode| inode.owner),
         parts_list: parts,

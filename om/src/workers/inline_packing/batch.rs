@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::BytesMut;
 use ozone_common::rng::Rng;
 use ozone_model::Redundancy;
+use ozone_proto::encryption::WrappingKey;
 use ozone_proto::ids::BucketId;
 use ozone_proto::namespace::{
     Extent, InodeRow, PackQueueRow, PackedFile, PackedRange, Secret, extent::Source,
@@ -48,6 +49,8 @@ pub struct BlockContent {
     /// The source files of `data`.
     pub files: Vec<PackedFile>,
     pieces: usize,
+    /// The wrapped secrets of the encrypted pieces, by their offset in `data`.
+    secrets: BTreeMap<u64, Secret>,
 }
 
 /// The result of one scan.
@@ -123,19 +126,50 @@ impl Batch {
 }
 
 impl BlockContent {
-    /// Encrypts the data of each file in a GDPR bucket, with a new secret for each file.
-    pub(super) fn encrypt(&mut self, rng: &dyn Rng) {
-        for file in self
-            .files
-            .iter_mut()
-            .filter(|file| BucketId(file.bucket_id).is_gdpr())
-        {
-            let secret = file.secret.insert(Secret::generate(|| rng.u64()));
+    /// Gives each encrypted file, and each file in a GDPR bucket, one new secret, so that its pieces can merge. Pieces
+    /// whose key is not in `keys` keep their ciphertext and their secret.
+    pub(super) fn encrypt(&mut self, keys: &BTreeMap<u64, WrappingKey>, rng: &dyn Rng) {
+        let span =
+            |it: &PackedRange| it.block_offset as usize..(it.block_offset + it.length) as usize;
+        let old_of = |it: &PackedRange| self.secrets.get(&it.block_offset);
+        for file in &mut self.files {
+            if file
+                .ranges
+                .iter()
+                .filter_map(old_of)
+                .any(|old| !keys.contains_key(&old.wrapped_by))
+            {
+                // Plain pieces wait for the next round, in which they can get a secret.
+                for plain in file.ranges.extract_if(.., |it| old_of(it).is_none()) {
+                    self.data[span(&plain)].fill(0);
+                }
+                continue;
+            }
+            let key = file
+                .ranges
+                .iter()
+                .find_map(old_of)
+                .map(|old| keys[&old.wrapped_by]);
+            if key.is_none() && !BucketId(file.bucket_id).is_gdpr() {
+                continue;
+            }
+            let secret = Secret::generate(|| rng.u64());
             for range in &file.ranges {
-                let data = &mut self.data[range.block_offset as usize..][..range.length as usize];
+                let data = &mut self.data[span(range)];
+                if let Some(old) = old_of(range) {
+                    keys[&old.wrapped_by]
+                        .reveal(*old)
+                        .apply(range.offset.into(), data);
+                }
                 secret.apply(range.block_offset, data);
             }
+            file.secret = Some(key.map_or(secret, |key| key.wrap(secret)));
         }
+    }
+
+    /// Returns the ids of the keys of its encrypted pieces.
+    pub(super) fn key_ids(&self) -> BTreeSet<u64> {
+        self.secrets.values().map(|it| it.wrapped_by).collect()
     }
 
     fn is_full(&self) -> bool {
@@ -195,6 +229,8 @@ impl BlockContent {
             inline,
             extent.length as usize,
         )?);
+        self.secrets
+            .extend(extent.secret().map(|it| (append_extent.block_offset, *it)));
         self.pieces += 1;
         Ok(Some(append_extent))
     }

@@ -184,7 +184,13 @@ impl InlinePacker {
         replication: Redundancy,
         mut group: BlockContent,
     ) -> Result<()> {
-        group.encrypt(&*self.runner.leader.rng);
+        let mut keys = BTreeMap::new();
+        for id in group.key_ids() {
+            if let Ok(Some(key)) = self.runner.leader.find_key(id).await {
+                keys.insert(id, key);
+            }
+        }
+        group.encrypt(&keys, &*self.runner.leader.rng);
         let data: Bytes = group.data.freeze();
         let (bytes, files) = (data.len(), group.files.len());
         let location = own_block::allocate(

@@ -89,6 +89,7 @@ async fn stored_runs(reader: &Reader<'_>, page: &MapPage, extents: &[Extent]) ->
     let mut blocks: BTreeMap<_, Vec<(&Extent, BlockSource)>> = BTreeMap::new();
     for extent in extents {
         if let Some(Source::Block(source)) = extent.source
+            && source.secret.is_none()
             && layout.is_worth_a_run(extent.length)
         {
             blocks

@@ -112,6 +112,7 @@ impl<'a> Reader<'a> {
         if let [only] = &extents[..]
             && only.length == length
             && let Some(Source::Block(source)) = only.source
+            && source.secret.is_none()
             && let Ok(data) = self.read_local(source, length).await
         {
             return Ok(data);
@@ -154,6 +155,14 @@ impl<'a> Reader<'a> {
             .map(|source| self.locate(page, source))
             .collect();
         Box::pin(gather::gather(self.node, &sources, ranges, &mut data)).await?;
+        for extent in &extents {
+            if let Some(Source::Block(block)) = &extent.source
+                && let Some(secret) = block.secret
+            {
+                let target = (extent.file_offset - range.start) as usize;
+                secret.apply(block.offset, &mut data[target..][..extent.length as usize]);
+            }
+        }
         Ok(data.into())
     }
 

@@ -1,8 +1,11 @@
 //! Verifies the checksums of a Hadoop client, whatever their type, and replaces them with CRC-32C.
 
+use bytes::Bytes;
 use md5::Md5;
+use ozone_blockio::apply_secret;
 use ozone_common::checksum::{BYTES_PER_CHECKSUM, RunningCrc, crc32c};
 use ozone_proto::hdds::datanode::{ChecksumType, ChunkInfo, Result as Code};
+use ozone_proto::namespace::Secret;
 use ozone_proto::scm::StoredChunk;
 use prost::Message;
 use sha2::Sha256;
@@ -11,7 +14,11 @@ use crate::chunk::{Chunk, MIN_WINDOW};
 use crate::error::{OpError, OpResult};
 
 /// Returns the chunk as datanodes store it. The new checksums come first, so the data is never without any.
-pub(super) fn convert(info: &ChunkInfo, data: &[u8]) -> OpResult<Chunk> {
+pub(super) fn convert(
+    info: &ChunkInfo,
+    data: &Bytes,
+    cipher: Option<Secret>,
+) -> OpResult<(Chunk, Bytes)> {
     if info.len != data.len() as u64 {
         let text = format!(
             "chunk length is {}, but its data has {} bytes",
@@ -20,7 +27,11 @@ pub(super) fn convert(info: &ChunkInfo, data: &[u8]) -> OpResult<Chunk> {
         );
         return Err(OpError::new(Code::InvalidWriteSize, text));
     }
-    let windows = data.chunks(BYTES_PER_CHECKSUM as usize);
+    let stored = cipher.map_or_else(
+        || data.clone(),
+        |it| apply_secret(&it, info.offset, data.clone()),
+    );
+    let windows = stored.chunks(BYTES_PER_CHECKSUM as usize);
     let chunk = Chunk::from_stored(&StoredChunk {
         offset: info.offset,
         len: u32::try_from(info.len).unwrap_or(u32::MAX),
@@ -31,7 +42,7 @@ pub(super) fn convert(info: &ChunkInfo, data: &[u8]) -> OpResult<Chunk> {
         ..Default::default()
     })?;
     verify(info, data)?;
-    Ok(chunk)
+    Ok((chunk, stored))
 }
 
 /// Identifies the position and the content of a chunk in the list of a PutBlock.

@@ -42,11 +42,11 @@ pub(crate) async fn write_chunk(call: Call, request: WriteChunkRequestProto) -> 
     )?;
     check_count(&info)?;
     let pipeline = node.pipelines.get(&call.pipeline).map_err(for_client)?;
-    let (digest, content) = (checksums::digest(&info), data.clone());
-    let chunk = if data.len() <= MAX_INLINE_VERIFY_BYTES {
-        checksums::convert(&info, &content)?
+    let (digest, cipher) = (checksums::digest(&info), grant.cipher);
+    let (chunk, data) = if data.len() <= MAX_INLINE_VERIFY_BYTES {
+        checksums::convert(&info, &data, cipher)?
     } else {
-        run_blocking(move || checksums::convert(&info, &content)).await?
+        run_blocking(move || checksums::convert(&info, &data, cipher)).await?
     };
     let mut forward: Vec<_> = pipeline
         .members

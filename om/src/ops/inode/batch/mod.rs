@@ -25,7 +25,8 @@ use crate::leader::leases::{DirectoryId, Footprint, Leasable};
 use crate::leader::write_delegation::Grantor;
 use crate::ops::inode::incremental_truncate::Steps;
 use crate::ops::operation::{
-    LeaseEffects, Operation, Prepare, RowBound, Space, Visitor, WriteOperation, check_rights,
+    Content, LeaseEffects, Operation, Prepare, RowBound, Space, Visitor, WriteOperation,
+    check_rights,
 };
 use crate::state::apply::{Apply, CommandContext};
 use crate::state::namespace;
@@ -217,6 +218,30 @@ impl WriteOperation for BatchRequest {
             system_call: self.trailing_create().is_some(),
             ..LeaseEffects::DEFAULT
         }
+    }
+
+    fn content(&mut self) -> Vec<Content<'_>> {
+        let (mut created, mut content) = (HashSet::new(), Vec::new());
+        for part in &mut self.parts {
+            match &mut part.change {
+                Some(Part::Create(r)) => {
+                    created.insert(r.object_id);
+                }
+                Some(Part::Commit(r)) => {
+                    let is_new = r
+                        .r#ref
+                        .as_ref()
+                        .is_some_and(|it| created.contains(&it.object_id));
+                    content.push(if is_new {
+                        Content::NewFile(r)
+                    } else {
+                        Content::File(r)
+                    });
+                }
+                _ => {}
+            }
+        }
+        content
     }
 
     fn apply(&self, _ctx: &mut Apply<'_>) -> Result<Self::Reply> {

@@ -1,5 +1,7 @@
 //! CommitKey for a file: publishes it in the directory in which it was opened.
 
+use ozone_common::ids::BlockId;
+use ozone_proto::namespace::extent::Source;
 use ozone_proto::namespace::{DirRef, Extent, InodeRow};
 use ozone_proto::om::{CommitKeyRequest, CommitKeyResponse, KeyArgs, Status};
 
@@ -8,6 +10,7 @@ use crate::error::{OmError, Result, refuse};
 use crate::ops::key::commit::{self, from_locations, with_content};
 use crate::state::apply::Apply;
 use crate::state::content::extents;
+use crate::state::encryption;
 use crate::state::limits;
 use crate::state::namespace::{self, key_path};
 use crate::state::open_keys::OpenedKey;
@@ -56,8 +59,12 @@ pub(crate) fn content(
     opened: &OpenedKey,
     apply: &Apply<'_>,
 ) -> Result<Vec<Extent>> {
-    let content = from_locations(&args.key_locations);
-    for extent in &content {
+    let mut content = from_locations(&args.key_locations);
+    for extent in &mut content {
+        if let (Some(Source::Block(block)), Some(file)) = (&mut extent.source, &opened.row.inode) {
+            block.secret =
+                encryption::hadoop_secret(file, BlockId::new(block.container, block.local));
+        }
         limits::check_block_range(0, extent.length)?;
     }
     opened.check_blocks(apply, &content)?;

@@ -17,7 +17,7 @@ use crate::state::open_keys::OpenedKey;
 use crate::state::usage::limits as quotas;
 
 /// Returns the id of the block that the leader has added to a request.
-fn allocated(location: Option<&KeyLocation>) -> Result<BlockId> {
+pub(crate) fn allocated(location: Option<&KeyLocation>) -> Result<BlockId> {
     let id = &location
         .ok_or_else(refuse::not_applicable)?
         .block_id

@@ -5,17 +5,22 @@ use ozone_proto::hdds::ReplicationFactor;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::{
     AllocateBlockRequest, AllocateBlockResponse, CommitKeyRequest, CommitKeyResponse,
-    CreateKeyRequest, FileOptions, KeyArgs, Status,
+    CreateKeyRequest, FileOptions, KeyArgs, KeyLocation, Status,
 };
+use prost::Message;
 
 use super::call::{Call, reply_of};
 use super::reads::hide_scheme;
 use crate::error::Result;
+use crate::ops::key::file::allocated;
+use crate::state::encryption::hadoop_secret;
+use crate::state::open_keys::OpenedKey;
 
 pub(super) async fn create_file(
     call: &Call<'_>,
     request: CreateFileRequest,
 ) -> Result<CreateFileResponse> {
+    let name = name_of(&request.key_args);
     let create = CreateKeyRequest {
         file: Some(FileOptions {
             overwrite: request.is_overwrite,
@@ -35,6 +40,11 @@ pub(super) async fn create_file(
         // The stream uses the factor only to refuse hsync with one replica.
         info.set_factor(ReplicationFactor::Three);
         hide_scheme(info);
+        let first = info
+            .key_location_list
+            .first_mut()
+            .and_then(|list| list.key_locations.first_mut());
+        add_cipher(call, name, created.id.unwrap_or_default(), first).await?;
     }
     Ok(CreateFileResponse {
         key_info: created.key_info,
@@ -48,10 +58,41 @@ pub(super) async fn allocate_block(
     mut request: AllocateBlockRequest,
 ) -> Result<AllocateBlockResponse> {
     request.key_args = name_of(&request.key_args);
-    reply_of!(
+    let (name, client) = (request.key_args.clone(), request.client_id);
+    let mut reply = reply_of!(
         call.write(Body::AllocateBlockRequest(request)).await?,
         AllocateBlockResponse
-    )
+    )?;
+    add_cipher(call, name, client, reply.key_location.as_mut()).await?;
+    Ok(reply)
+}
+
+/// Makes the datanode encrypt a new block of an encrypted file. The token in the log must not have the secret.
+async fn add_cipher(
+    call: &Call<'_>,
+    name: KeyArgs,
+    client: u64,
+    location: Option<&mut KeyLocation>,
+) -> Result<()> {
+    let (replica, block) = (call.replica(), allocated(location.as_deref())?);
+    let secret = replica.read_cached(move |rows| {
+        let file = OpenedKey::find(rows, &name, client)?.row.inode;
+        Ok(file.and_then(|file| hadoop_secret(&file, block)))
+    });
+    if let Some(secret) = Box::pin(secret).await?
+        && let Some(token) = location.and_then(|it| it.token.as_mut())
+    {
+        let cipher = replica
+            .wrapping_key(secret.wrapped_by)
+            .await?
+            .reveal(secret);
+        *token = replica
+            .blocks
+            .tokens
+            .with_cipher(&token.encode_to_vec(), block, cipher)?
+            .to_proto();
+    }
+    Ok(())
 }
 
 pub(super) async fn commit_key(

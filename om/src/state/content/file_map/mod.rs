@@ -22,6 +22,7 @@ use crate::error::{OmError, Result};
 use crate::state::apply::Apply;
 use crate::state::content::block_refs::{RefChange, Referrer};
 use crate::state::content::{block_usage, extents, fragmented_files};
+use crate::state::encryption;
 use crate::state::namespace::ROW_VERSION;
 use crate::store::rows::Rows;
 use crate::tables;
@@ -132,6 +133,7 @@ pub fn change(
     row: &mut InodeRow,
     mut change: Change,
 ) -> Result<()> {
+    encryption::admit(row, &change.extents)?;
     if apply.command.skip_holes {
         change.holes.clear();
     }
@@ -384,7 +386,14 @@ pub fn pack_inline(
         })?;
         let skipped = from - u64::from(piece.offset);
         let offset = piece.block_offset.saturating_add(skipped);
-        Some(Source::Block(BlockSource { offset, ..*block }))
+        let secret = block
+            .secret
+            .or(extent.secret().map(|own| own.moved(from, offset)));
+        Some(Source::Block(BlockSource {
+            offset,
+            secret,
+            ..*block
+        }))
     };
     let mut refs = RefChange::default();
     let mut changed = 0;

@@ -152,6 +152,8 @@ impl Rights {
             | Body::SettleCompaction(_)
             | Body::DropOrphans(_)
             | Body::EncryptS3Secrets(_)
+            | Body::StoreNamedKey(_)
+            | Body::ManageKeys(_)
             | Body::ReclaimSnapshot(_)
             | Body::Checksum(_)
             | Body::Fsck(_)

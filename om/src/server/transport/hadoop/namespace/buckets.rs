@@ -3,10 +3,11 @@
 use ozone_proto::hdds::{ReplicationFactor, ReplicationType};
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::{
-    BucketInfo, BucketLayoutProto, InfoBucketRequest, InfoBucketResponse, InfoVolumeRequest,
-    InfoVolumeResponse, ListBucketsRequest, ListBucketsResponse, ListVolumeRequest,
-    ListVolumeResponse, Status, VolumeInfo,
+    BucketEncryptionInfoProto, BucketInfo, BucketLayoutProto, InfoBucketRequest,
+    InfoBucketResponse, InfoVolumeRequest, InfoVolumeResponse, ListBucketsRequest,
+    ListBucketsResponse, ListVolumeRequest, ListVolumeResponse, Status, VolumeInfo,
 };
+use ozone_proto::settings::{Encryption, TypedSetting};
 
 use crate::error::Result;
 use crate::server::transport::hadoop::call::{Call, reply_of};
@@ -58,6 +59,9 @@ pub(super) async fn list(
 }
 
 fn adapt_bucket(bucket: &mut BucketInfo) {
+    bucket.beinfo = Encryption::find(&bucket.settings).map(|it| BucketEncryptionInfoProto {
+        key_name: it.key_name.clone(),
+    });
     // It is stored as a tree. Under its own name, the client would rename and delete directories key by key.
     if bucket.bucket_layout() == BucketLayoutProto::Legacy {
         bucket.set_bucket_layout(BucketLayoutProto::FileSystemOptimized);

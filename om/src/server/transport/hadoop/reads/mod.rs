@@ -166,6 +166,8 @@ async fn locate(
             offset: range.start,
             length,
             map: None,
+            is_encrypted: row.encryption.is_some()
+                || page.extents.iter().any(|it| it.secret().is_some()),
             oms: oms.clone(),
             first_datanode: first
                 .and_then(|it| it.address(CLIENT_PORT))

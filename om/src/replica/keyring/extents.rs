@@ -1,0 +1,74 @@
+//! Converts extents between the form that clients see and the stored one, which has no plain text and no clear secret.
+
+use ozone_blockio::apply_secret;
+use ozone_common::checksum::crc32c;
+use ozone_common::rng::Rng;
+use ozone_proto::encryption::WrappingKey;
+use ozone_proto::namespace::extent::Source;
+use ozone_proto::namespace::{Extent, InlineSource, Secret};
+
+use crate::error::{Result, refuse};
+use crate::replica::Replica;
+use crate::state::encryption::customer_key_needed;
+
+/// Wraps the secrets of blocks, and encrypts inline data.
+pub(crate) fn conceal(extents: &mut [Extent], key: &WrappingKey, rng: &dyn Rng) -> Result<()> {
+    for extent in extents {
+        match &mut extent.source {
+            Some(Source::Block(block)) => block.secret = block.secret.map(|it| key.wrap(it)),
+            Some(Source::Inline(inline)) => {
+                let secret = Secret::generate(|| rng.u64());
+                apply_cipher(inline, &secret)?;
+                inline.secret = Some(Box::new(key.wrap(secret)));
+            }
+            None => {}
+        }
+    }
+    Ok(())
+}
+
+fn apply_cipher(inline: &mut InlineSource, secret: &Secret) -> Result<()> {
+    if inline.crc32c.is_some_and(|crc| crc != crc32c(&inline.data)) {
+        return Err(refuse::invalid(
+            "inline data was damaged in transit: checksum mismatch",
+        ));
+    }
+    inline.data = apply_secret(
+        secret,
+        inline.offset.into(),
+        std::mem::take(&mut inline.data),
+    );
+    inline.crc32c = Some(crc32c(&inline.data));
+    Ok(())
+}
+
+impl Replica {
+    /// Reverses [`conceal`]. `customer` is the verified key of the file, if a customer has it.
+    pub(crate) async fn reveal(
+        &self,
+        extents: &mut [Extent],
+        customer: Option<WrappingKey>,
+    ) -> Result<()> {
+        let mut last = customer;
+        for extent in extents {
+            let Some(id) = extent.wrapped_by() else {
+                continue;
+            };
+            let key = match last.filter(|key| key.id() == id) {
+                Some(key) => key,
+                None if id == WrappingKey::CUSTOMER => return Err(customer_key_needed()),
+                None => *last.insert(Box::pin(self.wrapping_key(id)).await?),
+            };
+            match &mut extent.source {
+                Some(Source::Block(block)) => block.secret = block.secret.map(|it| key.reveal(it)),
+                Some(Source::Inline(inline)) => {
+                    if let Some(secret) = inline.secret.take() {
+                        apply_cipher(inline, &key.reveal(*secret))?;
+                    }
+                }
+                None => {}
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,198 @@
+//! The unwrapped keys of encryption at rest, which exist only in memory (docs/adr/0052).
+
+pub(crate) mod extents;
+mod master;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use ozone_common::config::Config;
+use ozone_common::worker::{Next, WorkError, Worker};
+use ozone_kv::Keys;
+use ozone_proto::encryption::{KeyStatus, MasterKeySource, NamedKey, WrappingKey};
+use ozone_proto::om::Status;
+use ozone_tables::NamedKeyId;
+use parking_lot::RwLock;
+use tokio_util::sync::CancellationToken;
+
+use self::master::MasterKeys;
+use crate::error::{OmError, Result};
+use crate::replica::Replica;
+use crate::tables;
+
+/// Named keys in a cluster.
+pub(crate) const MAX_KEYS: usize = 1000;
+/// After this time a key is unwrapped again, so that the withdrawal of a master key takes effect.
+const MAX_AGE: Duration = Duration::from_secs(60);
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+
+pub(crate) struct Keyring {
+    master: MasterKeys,
+    default_name: String,
+    /// By check value: after a restore, a name can stand for another key.
+    attempts: RwLock<BTreeMap<u64, Attempt>>,
+}
+
+/// The last attempt to unwrap a key.
+#[derive(Default)]
+struct Attempt {
+    at: Duration,
+    /// Outlasts a transient failure.
+    key: Option<WrappingKey>,
+    status: KeyStatus,
+}
+
+fn describe(row: &NamedKey) -> KeyStatus {
+    let master_key = match (&row.envelope, row.source()) {
+        (Some(envelope), _) => format!("KMS {}", envelope.version),
+        (None, MasterKeySource::File) => "file".to_owned(),
+        (None, _) => "cluster".to_owned(),
+    };
+    KeyStatus {
+        name: row.name.clone(),
+        master_key,
+        wrapped_ms: row.wrapped_ms,
+        problem: String::new(),
+    }
+}
+
+impl Keyring {
+    pub(crate) fn from_config(config: &Config) -> Result<Self> {
+        Ok(Self {
+            master: MasterKeys::from_config(config)?,
+            default_name: config
+                .get("ozone.om.encryption.default.key")
+                .unwrap_or_default()
+                .to_owned(),
+            attempts: RwLock::default(),
+        })
+    }
+
+    pub(crate) fn name_or_default<'a>(&'a self, name: &'a str) -> &'a str {
+        if name.is_empty() {
+            &self.default_name
+        } else {
+            name
+        }
+    }
+
+    pub(crate) fn creates_on_demand(&self, name: &str) -> bool {
+        name == self.default_name || self.master.source() == MasterKeySource::Kms
+    }
+
+    pub(crate) fn status(&self, row: &NamedKey) -> KeyStatus {
+        let attempts = self.attempts.read();
+        let last = attempts
+            .get(&row.check)
+            .filter(|it| it.status.wrapped_ms == row.wrapped_ms);
+        last.map_or_else(|| describe(row), |it| it.status.clone())
+    }
+
+    pub(crate) fn unavailable(&self) -> Vec<KeyStatus> {
+        let attempts = self.attempts.read();
+        attempts
+            .values()
+            .map(|it| &it.status)
+            .filter(|it| !it.problem.is_empty())
+            .cloned()
+            .collect()
+    }
+
+    fn is_fresh(&self, row: &NamedKey, now: Duration) -> bool {
+        let attempts = self.attempts.read();
+        attempts
+            .get(&row.check)
+            .is_some_and(|it| now < it.at + MAX_AGE && it.status == describe(row))
+    }
+}
+
+impl Replica {
+    pub(crate) async fn named_keys(&self) -> Result<Vec<NamedKey>> {
+        let rows =
+            self.read(|store| Ok(tables::NAMED_KEY.scan(&store.view(), &Keys::all(), MAX_KEYS)?));
+        Ok(rows.await?.into_iter().map(|(_, row)| row).collect())
+    }
+
+    /// Returns a named key, if it exists. Fails with `MASTER_KEY_UNAVAILABLE`.
+    pub(crate) async fn find_key(&self, id: u64) -> Result<Option<WrappingKey>> {
+        let row =
+            self.read_cached(move |rows| Ok(tables::NAMED_KEY.get(rows, &NamedKeyId::new(id))?));
+        let Some(row) = row.await? else {
+            return Ok(None);
+        };
+        let cached = self
+            .keyring
+            .attempts
+            .read()
+            .get(&row.check)
+            .and_then(|it| it.key);
+        match cached {
+            Some(key) => Ok(Some(key)),
+            None => Box::pin(self.load_key(&row)).await.map(Some),
+        }
+    }
+
+    /// Like [`find_key`](Self::find_key), for a key that must exist.
+    pub(crate) async fn wrapping_key(&self, id: u64) -> Result<WrappingKey> {
+        let unknown = || {
+            OmError::refused(
+                Status::BucketEncryptionKeyNotFound,
+                format!("no encryption key has the id {id:x}"),
+            )
+        };
+        self.find_key(id).await?.ok_or_else(unknown)
+    }
+
+    async fn load_key(&self, row: &NamedKey) -> Result<WrappingKey> {
+        let outcome = self.unwrap_key(row).await;
+        let mut attempts = self.keyring.attempts.write();
+        let attempt = attempts.entry(row.check).or_default();
+        (attempt.at, attempt.status) = (self.now(), describe(row));
+        match outcome {
+            Ok(key) => Ok(*attempt.key.insert(key)),
+            Err(error) => {
+                attempt.key.take_if(|_| !error.is_transient());
+                attempt.status.problem = error.to_string();
+                Err(error.refusal(Status::MasterKeyUnavailable, &row.name))
+            }
+        }
+    }
+}
+
+/// Unwraps all keys on every member, so that the doctor knows of a missing master key before a failover needs it.
+pub(crate) struct KeyCheck(pub(crate) Arc<Replica>);
+
+impl KeyCheck {
+    async fn check_all(&self) -> Result<()> {
+        let (replica, rows) = (&self.0, self.0.named_keys().await?);
+        let keyring = &replica.keyring;
+        keyring
+            .attempts
+            .write()
+            .retain(|check, _| rows.iter().any(|row| row.check == *check));
+        for row in &rows {
+            if !keyring.is_fresh(row, replica.now())
+                && let Err(error) = replica.load_key(row).await
+            {
+                tracing::debug!(%error, "will retry");
+            }
+        }
+        Ok(())
+    }
+}
+
+#[async_trait]
+impl Worker for KeyCheck {
+    fn name(&self) -> String {
+        "encryption-keys".to_owned()
+    }
+
+    async fn work(&mut self, gate: &CancellationToken) -> Result<Next, WorkError> {
+        if let Some(Err(error)) = gate.run_until_cancelled(self.check_all()).await {
+            tracing::debug!(%error, "cannot list the encryption keys: will retry");
+        }
+        Ok(Next::After(CHECK_INTERVAL))
+    }
+}

@@ -1,0 +1,245 @@
+//! Encrypts the content of a request before it enters the log, and decrypts that of a reply (docs/adr/0052).
+
+use bytes::Bytes;
+use ozone_proto::ENCRYPTION_CLIENT_VERSION;
+use ozone_proto::encryption::{CallerKeys, FileEncryption, KeyKind, WrappingKey};
+use ozone_proto::namespace::{BucketRow, CommitRequest, DirRef, Extent, InodeRow};
+use ozone_proto::om::{KeyArgs, OmRequest, OmResponse, Status};
+
+use crate::error::{OmError, Result, refuse};
+use crate::leader::Leader;
+use crate::ops::encryption::provide;
+use crate::ops::operation::{Content, Proposer, ReadOperation, WriteOperation};
+use crate::replica::Replica;
+use crate::replica::keyring::extents::conceal;
+use crate::replica::members::check_layout;
+use crate::state::encryption::{customer_key_needed, default_in, default_of};
+use crate::state::namespace;
+use crate::state::open_keys::OpenedKey;
+use crate::state::reads::uploads;
+use crate::store::View;
+use crate::store::layout_version::Feature;
+
+type Encryption = Option<Box<FileEncryption>>;
+
+/// Decides the encryption of new keys, and removes plain text, clear secrets and customers' keys from `request`.
+pub(super) async fn conceal_request(
+    request: &mut OmRequest,
+    leader: &Leader,
+    proposer: &dyn Proposer,
+) -> Result<()> {
+    let keys = request.context.as_mut().and_then(|it| it.keys.take());
+    let mut concealer = Concealer {
+        leader,
+        proposer,
+        keys: keys.map(|it| *it).unwrap_or_default(),
+        is_old_client: request
+            .version
+            .is_some_and(|it| it < ENCRYPTION_CLIENT_VERSION),
+        last_bucket: None,
+    };
+    let all = request.body.as_mut().map(|body| body.content());
+    for content in all.unwrap_or_default() {
+        Box::pin(concealer.conceal(content)).await?;
+    }
+    Ok(())
+}
+
+/// Gives the extents in `response` the form that clients read. Leaves out the neighbours whose key is missing.
+pub(super) async fn reveal_response(
+    request: &OmRequest,
+    response: &mut OmResponse,
+    replica: &Replica,
+) -> Result<()> {
+    let bodies = request.body.as_ref().zip(response.body.as_mut());
+    let Some(map) = bodies.and_then(|(body, reply)| body.extent_map(reply)) else {
+        return Ok(());
+    };
+    let keys = request.context.as_ref().and_then(|it| it.keys.as_ref());
+    let row = map.inode.as_ref().and_then(|it| it.row.as_ref());
+    let customer = row.and_then(|row| row.encryption.as_ref()?.unlock(&keys?.read_key));
+    replica.reveal(&mut map.extents, customer).await?;
+    for mut file in std::mem::take(&mut map.neighbours) {
+        if replica.reveal(&mut file.extents, None).await.is_ok() {
+            map.neighbours.push(file);
+        }
+    }
+    Ok(())
+}
+
+struct Concealer<'a> {
+    leader: &'a Leader,
+    proposer: &'a dyn Proposer,
+    keys: CallerKeys,
+    is_old_client: bool,
+    /// The id and the default of a bucket, for the further parts of a batch.
+    last_bucket: Option<(u64, Encryption)>,
+}
+
+/// Leaves a refusal to apply, which checks the caller's rights first.
+fn unless_refused<T>(outcome: Result<T>) -> Result<Option<T>> {
+    match outcome {
+        Err(error) if error.is_refusal() => Ok(None),
+        outcome => outcome.map(Some),
+    }
+}
+
+impl Concealer<'_> {
+    async fn conceal(&mut self, content: Content<'_>) -> Result<()> {
+        match content {
+            Content::NewKey(args) => self.new_key(args).await,
+            Content::OpenKey(args, client) => {
+                self.begun_key(args, move |rows, name, _| {
+                    Ok(OpenedKey::find(rows, name, client)?.row.inode)
+                })
+                .await
+            }
+            Content::Part(args) => {
+                self.begun_key(args, |rows, name, bucket| {
+                    Ok(uploads::find(name, bucket, rows)?.inode)
+                })
+                .await
+            }
+            Content::NewFile(commit) => self.file(commit, None).await,
+            Content::File(commit) => {
+                let file = commit.r#ref.clone().unwrap_or_default();
+                let own = self
+                    .leader
+                    .read_cached(move |rows| Ok(namespace::find(rows, &file)?.row.encryption));
+                let own = unless_refused(own.await)?.flatten();
+                self.file(commit, own).await
+            }
+            Content::Blocks(dir) => {
+                if self.is_old_client && self.default_in(dir).await?.is_some() {
+                    let message = "an encrypted bucket needs a client of release 0.4 or later: upgrade the client";
+                    return Err(OmError::refused(Status::NotSupportedOperation, message));
+                }
+                Ok(())
+            }
+        }
+    }
+
+    async fn default_in(&mut self, dir: DirRef) -> Result<Encryption> {
+        if let Some((id, default)) = &self.last_bucket
+            && *id == dir.bucket_id
+        {
+            return Ok(default.clone());
+        }
+        let default = self
+            .leader
+            .read_cached(move |rows| default_in(rows, &dir))
+            .await?;
+        self.last_bucket = Some((dir.bucket_id, default.clone()));
+        Ok(default)
+    }
+
+    async fn file(&mut self, commit: &mut CommitRequest, own: Encryption) -> Result<()> {
+        if commit.extents.is_empty() {
+            return Ok(());
+        }
+        let dir = commit
+            .r#ref
+            .as_ref()
+            .and_then(|it| it.dir)
+            .unwrap_or_default();
+        let encryption = own.or(self.default_in(dir).await?);
+        self.extents(&mut commit.extents, encryption.as_deref(), dir)
+            .await
+    }
+
+    async fn new_key(&self, args: &mut KeyArgs) -> Result<()> {
+        let (volume, name) = (args.volume_name.clone(), args.bucket_name.clone());
+        let bucket = self
+            .leader
+            .read_cached(move |rows| namespace::bucket(rows, &volume, &name));
+        let bucket = unless_refused(bucket.await)?.unwrap_or_default();
+        args.encryption = self.requested()?.or_else(|| default_of(&bucket));
+        self.extents(
+            &mut args.extents,
+            args.encryption.as_deref(),
+            namespace::bucket_root(&bucket),
+        )
+        .await
+    }
+
+    /// `find` returns the inode that the start of the upload has stored.
+    async fn begun_key(
+        &self,
+        args: &mut KeyArgs,
+        find: impl Fn(&View<'_>, &KeyArgs, &BucketRow) -> Result<Option<InodeRow>> + Send + 'static,
+    ) -> Result<()> {
+        args.encryption = None;
+        if args.extents.is_empty() {
+            return Ok(());
+        }
+        let name = Box::new(args.clone());
+        let found = self.leader.read_cached(move |rows| {
+            let bucket = namespace::bucket(rows, &name.volume_name, &name.bucket_name)?;
+            let own = unless_refused(find(rows, &name, &bucket))?
+                .flatten()
+                .and_then(|row| row.encryption);
+            Ok((
+                own.or_else(|| default_of(&bucket)),
+                namespace::bucket_root(&bucket),
+            ))
+        });
+        let (encryption, root) = unless_refused(found.await)?.unwrap_or_default();
+        self.extents(&mut args.extents, encryption.as_deref(), root)
+            .await
+    }
+
+    fn requested(&self) -> Result<Encryption> {
+        let Some(kind) = self.keys.kind else {
+            return Ok(None);
+        };
+        check_layout(self.leader.common_layout(), Feature::Encryption.layout())?;
+        let mut encryption = FileEncryption {
+            kind,
+            ..Default::default()
+        };
+        if KeyKind::try_from(kind).map_err(|_| refuse::not_supported())? == KeyKind::Customer {
+            let mut salt = [0; 32];
+            self.leader.rng.fill(&mut salt);
+            let key = WrappingKey::of_customer(&self.keys.write_key, &salt)
+                .ok_or_else(customer_key_needed)?;
+            (encryption.salt, encryption.check) = (Bytes::copy_from_slice(&salt), key.check());
+        } else {
+            self.leader
+                .keyring
+                .name_or_default(&self.keys.key_name)
+                .clone_into(&mut encryption.key_name);
+        }
+        Ok(Some(Box::new(encryption)))
+    }
+
+    /// Also fails without extents if the key is missing.
+    async fn extents(
+        &self,
+        extents: &mut [Extent],
+        encryption: Option<&FileEncryption>,
+        dir: DirRef,
+    ) -> Result<()> {
+        let leader = self.leader;
+        // Otherwise a client could have the secrets of a stolen database unwrapped.
+        if extents.iter().any(Extent::is_concealed) {
+            return Err(refuse::invalid(
+                "only the OM wraps secrets and encrypts inline data",
+            ));
+        }
+        let key = match encryption {
+            Some(it) if it.is_customer() => it
+                .unlock(&self.keys.write_key)
+                .ok_or_else(customer_key_needed)?,
+            Some(it) => provide(&it.key_name, leader, self.proposer).await?,
+            // The bucket has lost its default since the client learned of it.
+            None if !dir.bucket().is_gdpr()
+                && dir.bucket_id != 0
+                && extents.iter().any(|it| it.secret().is_some()) =>
+            {
+                provide(leader.keyring.name_or_default(""), leader, self.proposer).await?
+            }
+            None => return Ok(()),
+        };
+        conceal(extents, &key, &*leader.rng)
+    }
+}

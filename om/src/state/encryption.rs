@@ -1,0 +1,68 @@
+//! The rules of encryption at rest that need no key (docs/adr/0052).
+
+use ozone_common::ids::BlockId;
+use ozone_proto::encryption::{FileEncryption, WrappingKey};
+use ozone_proto::namespace::{BucketRow, DirRef, Extent, InodeRow, Secret};
+use ozone_proto::om::Status;
+use sha2::{Digest, Sha256};
+
+use crate::error::{OmError, Result};
+use crate::state::namespace;
+use crate::store::rows::Rows;
+
+/// Returns the id of a named key. It is neither 0 nor that of customers' keys.
+pub(crate) fn key_id(name: &str) -> u64 {
+    let hash = Sha256::digest(name.as_bytes());
+    hash.iter()
+        .fold(0, |id: u64, byte| id << 8 | u64::from(*byte))
+        | 1 << 63
+}
+
+fn wrapping_id(encryption: &FileEncryption) -> u64 {
+    if encryption.is_customer() {
+        WrappingKey::CUSTOMER
+    } else {
+        key_id(&encryption.key_name)
+    }
+}
+
+/// Returns the encryption of a new file that asks for none.
+pub(crate) fn default_of(bucket: &BucketRow) -> Option<Box<FileEncryption>> {
+    bucket.encryption.as_ref().map(|it| Box::new(it.into()))
+}
+
+/// Like [`default_of`], for the bucket of a directory.
+pub(crate) fn default_in(rows: &impl Rows, dir: &DirRef) -> Result<Option<Box<FileEncryption>>> {
+    let bucket = namespace::bucket_by_id(rows, dir.volume(), dir.bucket())?;
+    Ok(bucket.as_ref().and_then(default_of))
+}
+
+/// Refuses new extents of an encrypted file, unless its key wraps their secrets.
+pub(crate) fn admit(file: &InodeRow, extents: &[Extent]) -> Result<()> {
+    let key = file.encryption.as_deref().map(wrapping_id);
+    if key.is_none() || extents.iter().all(|extent| extent.wrapped_by() == key) {
+        return Ok(());
+    }
+    let message = "the file must be encrypted, but this data is not: write it again, with a client of release 0.4 or later";
+    Err(OmError::refused(Status::MetadataError, message))
+}
+
+/// Returns the wrapped secret of a block that a datanode encrypts for a Hadoop client. Any unique value unwraps to an
+/// unpredictable key, so apply can derive it.
+pub(crate) fn hadoop_secret(file: &InodeRow, block: BlockId) -> Option<Secret> {
+    Some(Secret {
+        key0: block.local.0,
+        key1: block.container.0,
+        key2: block.local.0,
+        key3: file.btime_ns,
+        shift: 0,
+        wrapped_by: wrapping_id(file.encryption.as_deref()?),
+    })
+}
+
+/// The caller lacks the customer's key of a file.
+pub(crate) fn customer_key_needed() -> OmError {
+    let message =
+        "the object is encrypted with a customer's key (SSE-C): send that key, through S3";
+    OmError::refused(Status::CustomerKeyNeeded, message)
+}
