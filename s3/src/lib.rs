@@ -2,7 +2,7 @@
 //!
 //! A request passes through these stages:
 //!
-//! 1. [`server`] accepts the connection.
+//! 1. [`server`] accepts the connection. It answers OPTIONS by the [`cors`] rules, and turns a [`form`] into a PutObject.
 //! 2. `server::preflight` checks the URI and headers.
 //! 3. `s3s` verifies the signature with the secret from [`auth::users`].
 //! 4. `server::access_check` rejects unsupported operations, parameters and headers.
@@ -13,7 +13,9 @@
 mod auth;
 mod body;
 mod bucket;
+mod cors;
 mod error;
+mod form;
 mod gateway;
 mod http;
 mod multipart;

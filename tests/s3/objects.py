@@ -21,7 +21,8 @@ def buckets():
     assert "round" in {bucket["Name"] for bucket in s3.list_buckets()["Buckets"]}
     s3.head_bucket(Bucket="round")
     assert s3.get_bucket_location(Bucket="round")["LocationConstraint"] is None
-    refused(409, "BucketAlreadyOwnedByYou", s3.create_bucket, Bucket="round")
+    s3.create_bucket(Bucket="round")
+    refused(409, "BucketAlreadyOwnedByYou", s3.create_bucket, Bucket="round", ACL="private")
     refused(404, "404", s3.head_bucket, Bucket="nothing")
     refused(404, "NoSuchBucket", s3.delete_bucket, Bucket="nothing")
     refused(404, "NoSuchBucket", s3.list_objects_v2, Bucket="nothing")

@@ -7,6 +7,7 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
+use base64::prelude::*;
 use hmac::{Hmac, KeyInit, Mac};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use sha2::{Digest, Sha256};
@@ -138,8 +139,18 @@ impl S3 {
         signature
     }
 
-    /// Adds an `Authorization` header that also covers the body. Returns the signature.
+    /// Adds an `Authorization` header that also covers the body, and the checksum that DeleteObjects needs.
+    /// Returns the signature.
     pub fn sign(&self, request: &mut Request) -> String {
+        let is_digest = |name: &str| name == "content-md5" || name.starts_with("x-amz-checksum-");
+        if request.query.iter().any(|(name, _)| name == "delete")
+            && !request.headers.iter().any(|(name, _)| is_digest(name))
+        {
+            let digest = BASE64_STANDARD.encode(Sha256::digest(&request.body));
+            request
+                .headers
+                .push(("x-amz-checksum-sha256".into(), digest));
+        }
         let payload = hex::encode(Sha256::digest(&request.body));
         self.sign_at(request, &payload, OffsetDateTime::now_utc())
     }

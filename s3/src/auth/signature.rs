@@ -1,13 +1,16 @@
 //! Finds the signature of a request and checks its form; `s3s` verifies it.
 //!
-//! AWS Signature Version 4 is accepted in the Authorization header and in presigned URLs. Version 2, boto3's default
-//! for presigned URLs, is accepted only in presigned object URLs: it leaves most parameters of a bucket URL unsigned.
+//! AWS Signature Versions 4 and 2 are accepted in the Authorization header and in presigned URLs. Version 2, boto3's
+//! default for presigned URLs, leaves most parameters unsigned. So it cannot presign the URL of a bucket, or select a newer
+//! subresource.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use http::request::Parts;
-use http::{HeaderName, HeaderValue, header};
+use http::{HeaderMap, HeaderName, HeaderValue, header};
 use s3s::{S3Error, S3ErrorCode, S3Result, s3_error};
+use time::format_description::well_known::Rfc2822;
+use time::{OffsetDateTime, UtcOffset};
 
 use crate::error::{MAX_SKEW, error_with_message};
 use crate::http::uri::{bucket_and_key, is_sts, parameters};
@@ -15,7 +18,7 @@ use crate::http::uri::{bucket_and_key, is_sts, parameters};
 /// Maximum lifetime of a presigned URL, in seconds.
 const MAX_EXPIRES: u64 = 7 * 24 * 3600;
 /// The algorithm of Version 4.
-const ALGORITHM: &str = "AWS4-HMAC-SHA256";
+pub(crate) const ALGORITHM: &str = "AWS4-HMAC-SHA256";
 /// The query parameters of a Version 4 signature.
 const V4: [&str; 6] = [
     "x-amz-algorithm",
@@ -29,10 +32,21 @@ const V4: [&str; 6] = [
 const V2: [&str; 3] = ["AWSAccessKeyId", "Signature", "Expires"];
 /// Headers outside `x-amz-*` that Version 2 signs and that boto3 puts in the query.
 const V2_HEADERS: [&str; 2] = ["content-type", "content-md5"];
+/// The subresources that Version 2 does not sign.
+const NOT_IN_V2: [&str; 8] = [
+    "attributes",
+    "encryption",
+    "intelligent-tiering",
+    "legal-hold",
+    "ownershipControls",
+    "policyStatus",
+    "publicAccessBlock",
+    "retention",
+];
 /// The default payload hash of presigned URLs.
 const UNSIGNED: &str = "UNSIGNED-PAYLOAD";
 /// The end of a credential scope.
-const SCOPE_END: &str = "/s3/aws4_request";
+pub(crate) const SCOPE_END: &str = "/s3/aws4_request";
 const STS_SCOPE_END: &str = "/sts/aws4_request";
 /// Checksums of empty content.
 const EMPTY_CHECKSUMS: [(&str, &str); 5] = [
@@ -129,6 +143,9 @@ pub(crate) fn find(request: &Parts) -> S3Result<Signed> {
             InvalidArgument,
             "Only one auth mechanism is allowed: an Authorization header or query parameters"
         )),
+        (Some(header), None, None) if header.as_bytes().starts_with(b"AWS ") => {
+            parse_v2_header(request, &query)
+        }
         (Some(header), None, None) => {
             let is_sts = is_sts(&request.method, &request.uri);
             parse_header(
@@ -186,6 +203,9 @@ fn parse_v4_query(query: &[(String, String)]) -> S3Result<Signed> {
         return Err(malformed("X-Amz-Algorithm must be AWS4-HMAC-SHA256"));
     }
     let expires = one("X-Amz-Expires").and_then(|text| text.parse::<u64>().ok());
+    if expires == Some(0) {
+        return Err(s3_error!(AccessDenied, "Request has expired"));
+    }
     if !expires.is_some_and(|expires| (1..=MAX_EXPIRES).contains(&expires)) {
         return Err(malformed(
             "X-Amz-Expires must be between 1 and 604800 seconds",
@@ -200,30 +220,102 @@ fn parse_v4_query(query: &[(String, String)]) -> S3Result<Signed> {
     })
 }
 
-/// Version 2 signs neither repeated parameters nor those added to S3 later. The former are rejected; the latter do not
-/// affect object operations.
-fn parse_v2_query(path: &str, query: &[(String, String)]) -> S3Result<Signed> {
-    let denied = |reason: &str| {
-        let message = format!("Access Denied: {reason}; sign with Signature Version 4 (s3v4)");
-        error_with_message(S3ErrorCode::AccessDenied, message)
-    };
-    if bucket_and_key(path).is_none() {
-        return Err(denied(
-            "Signature Version 2 is accepted for keys only, not for buckets",
-        ));
-    }
+fn v2_refusal(reason: &str) -> S3Error {
+    let message = format!("Access Denied: {reason}; sign with Signature Version 4 (s3v4)");
+    error_with_message(S3ErrorCode::AccessDenied, message)
+}
+
+/// Version 2 signs neither repeated parameters nor those added to S3 later, so anyone could append them.
+fn check_v2_parameters(query: &[(String, String)]) -> S3Result<()> {
     let mut names: Vec<&str> = query.iter().map(|(name, _)| name.as_str()).collect();
     names.sort_unstable();
     if names.windows(2).any(|pair| pair[0] == pair[1]) {
-        return Err(denied("duplicate query parameter"));
+        return Err(v2_refusal("duplicate query parameter"));
     }
+    match names.into_iter().find(|name| NOT_IN_V2.contains(name)) {
+        Some(name) => Err(v2_refusal(&format!(
+            "Signature Version 2 does not cover ?{name}"
+        ))),
+        None => Ok(()),
+    }
+}
+
+fn http_time(value: &HeaderValue) -> Option<OffsetDateTime> {
+    OffsetDateTime::parse(value.to_str().ok()?, &Rfc2822).ok()
+}
+
+/// Also checks the age of the request, which `s3s` does not.
+fn parse_v2_header(request: &Parts, query: &[(String, String)]) -> S3Result<Signed> {
+    check_v2_parameters(query)?;
+    if is_sts(&request.method, &request.uri) {
+        return Err(v2_refusal(
+            "Signature Version 2 does not cover the body of AssumeRole",
+        ));
+    }
+    let headers = &request.headers;
+    // `s3s` leaves a repeated header out of the signature.
+    let is_repeated = |name: &&str| headers.get_all(*name).iter().count() > 1;
+    if V2_HEADERS
+        .iter()
+        .chain(&["date", "x-amz-date"])
+        .any(is_repeated)
+    {
+        return Err(v2_refusal("duplicate header"));
+    }
+    let date = headers.get("x-amz-date").or(headers.get(header::DATE));
+    let Some(date) = date
+        .and_then(http_time)
+        .filter(|it| it.unix_timestamp() >= 0)
+    else {
+        return Err(s3_error!(
+            AccessDenied,
+            "The request needs a valid Date or x-amz-date header"
+        ));
+    };
+    match (OffsetDateTime::now_utc() - date)
+        .whole_seconds()
+        .unsigned_abs()
+        <= MAX_SKEW
+    {
+        true => Ok(Signed::AllAmz),
+        false => Err(s3_error!(
+            RequestTimeTooSkewed,
+            "request time is too far from server time"
+        )),
+    }
+}
+
+/// Derives a missing `x-amz-date` of Version 4 from `Date`, because `s3s` reads only the former.
+pub(crate) fn copy_date(headers: &mut HeaderMap) {
+    let is_v4 = headers
+        .get(header::AUTHORIZATION)
+        .is_some_and(|it| it.as_bytes().starts_with(ALGORITHM.as_bytes()));
+    let Some(date) = headers.get(header::DATE).filter(|_| is_v4).cloned() else {
+        return;
+    };
+    let format = time::macros::format_description!("[year][month][day]T[hour][minute][second]Z");
+    let converted =
+        http_time(&date).and_then(|it| it.checked_to_offset(UtcOffset::UTC)?.format(format).ok());
+    let converted = converted.and_then(|text| HeaderValue::try_from(text).ok());
+    headers
+        .entry("x-amz-date")
+        .or_insert(converted.unwrap_or(date));
+}
+
+fn parse_v2_query(path: &str, query: &[(String, String)]) -> S3Result<Signed> {
+    if bucket_and_key(path).is_none() {
+        return Err(v2_refusal(
+            "Signature Version 2 presigns keys only, not buckets",
+        ));
+    }
+    check_v2_parameters(query)?;
     let expires = query.iter().find(|(name, _)| name == "Expires");
     let expires = expires.and_then(|(_, value)| value.parse::<u64>().ok());
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
     let latest = now.map_or(0, |now| now.as_secs()) + MAX_EXPIRES + MAX_SKEW;
     match expires {
         Some(expires) if expires <= latest => Ok(Signed::AllAmz),
-        _ => Err(denied("a presigned URL is valid for a week at most")),
+        _ => Err(v2_refusal("a presigned URL is valid for a week at most")),
     }
 }
 

@@ -221,6 +221,15 @@ fn parse_md5(text: &[u8]) -> S3Result<[u8; 16]> {
     bytes.ok_or_else(|| s3_error!(InvalidDigest, "The Content-MD5 you specified is not valid"))
 }
 
+pub(super) fn payload_mismatch() -> S3Error {
+    let message = "The provided 'x-amz-content-sha256' header does not match the computed hash.";
+    crate::error::custom(
+        "XAmzContentSHA256Mismatch",
+        http::StatusCode::BAD_REQUEST,
+        message.into(),
+    )
+}
+
 /// Maps a body stream error to an S3 error. Matches on the text because `s3s` does not export the error types.
 fn stream_error(error: s3s::StdError) -> S3Error {
     let text = match error.downcast::<S3Error>() {
@@ -228,14 +237,7 @@ fn stream_error(error: s3s::StdError) -> S3Error {
         Err(error) => error.to_string(),
     };
     let code = match &text {
-        text if text.contains("Sha256Mismatch") => {
-            return crate::error::custom(
-                "XAmzContentSHA256Mismatch",
-                http::StatusCode::BAD_REQUEST,
-                "The provided 'x-amz-content-sha256' header does not match the computed hash."
-                    .into(),
-            );
-        }
+        text if text.contains("Sha256Mismatch") => return payload_mismatch(),
         text if text.contains("SignatureMismatch") => S3ErrorCode::SignatureDoesNotMatch,
         text if text.contains("FormatError") || text.contains("TooLarge") => {
             S3ErrorCode::InvalidRequest

@@ -20,7 +20,7 @@ use crate::http::uri::{bucket_and_key, parameters};
 struct DigestState(Arc<Mutex<Option<S3Result<Digests>>>>);
 
 /// Whether the body is an XML document: true for every POST, and for every PUT except uploads.
-fn is_document(method: &Method, uri: &Uri) -> bool {
+pub(super) fn is_document(method: &Method, uri: &Uri) -> bool {
     let query = parameters(uri.query().unwrap_or_default());
     *method == Method::POST
         || bucket_and_key(uri.path()).is_none()

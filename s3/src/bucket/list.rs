@@ -5,13 +5,13 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ozone_client::ClientError;
 use ozone_client::objects::{ListRequest, ListedPage};
 use ozone_client::wire::om::Status;
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use s3s::dto::*;
 use s3s::{S3Request, S3Response, S3Result, s3_error};
 
 use crate::error::to_s3_error;
 use crate::gateway::{Gateway, HandlerResult};
 use crate::http::fields::{owner, timestamp};
+use crate::http::uri::escape;
 use crate::object::names::SNAPSHOT_PREFIX;
 use crate::object::read::EMPTY_ETAG;
 use crate::object::storage_class;
@@ -46,17 +46,6 @@ impl Encoding {
             false => text,
         }
     }
-}
-
-/// Percent-encodes, but keeps `/`. Not every client reads `+` as a space.
-fn escape(text: &str) -> String {
-    const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
-        .remove(b'-')
-        .remove(b'_')
-        .remove(b'.')
-        .remove(b'*')
-        .remove(b'/');
-    utf8_percent_encode(text, ESCAPED).to_string()
 }
 
 /// The parameters common to both versions of the operation.

@@ -94,9 +94,12 @@ impl Gateway {
             settings: Vec::new(),
             ..Default::default()
         };
+        let is_plain = new.acls.is_none()
+            && new.settings.is_empty()
+            && request.input.create_bucket_configuration.is_none();
         match self.create_with_volume(&objects, bucket, new).await {
             Err(error) if has_status(&error, Status::BucketAlreadyExists) => {
-                self.reject_existing(&objects, bucket).await?;
+                self.check_existing(&objects, bucket, is_plain).await?;
             }
             created => created.map_err(to_s3_error)?,
         }
@@ -136,14 +139,20 @@ impl Gateway {
         objects.create_bucket(&self.volume, bucket, new).await
     }
 
-    /// Fails with `BucketAlreadyOwnedByYou` or `BucketAlreadyExists`, depending on the existing bucket's owner.
-    async fn reject_existing(&self, objects: &Objects, bucket: &str) -> S3Result<()> {
+    /// As in us-east-1, the owner may create a bucket again. That changes nothing, so the request must have no settings.
+    async fn check_existing(
+        &self,
+        objects: &Objects,
+        bucket: &str,
+        is_plain: bool,
+    ) -> S3Result<()> {
         let info = objects
             .as_process()
             .bucket_properties(&self.volume, bucket)
             .await
             .map_err(to_s3_error)?;
         match info.owner.as_deref() == Some(objects.user()) {
+            true if is_plain => Ok(()),
             true => Err(s3_error!(
                 BucketAlreadyOwnedByYou,
                 "Your previous request to create the named bucket succeeded and you already own it"

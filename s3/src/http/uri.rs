@@ -1,7 +1,7 @@
 //! Decodes the path and the query of a request.
 
 use http::{Method, Uri};
-use percent_encoding::percent_decode_str;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 
 /// Returns the decoded bucket and key, or `None` if the path has no key.
 pub(crate) fn bucket_and_key(path: &str) -> Option<(String, String)> {
@@ -37,6 +37,17 @@ pub(crate) fn has_parameter(uri: &Uri, name: &str) -> bool {
 /// Percent-decodes a query or form value, in which `+` is a space.
 pub(crate) fn unescape(text: &str) -> String {
     decode(&text.replace('+', " "))
+}
+
+/// Percent-encodes, but keeps `/`. Not every client reads `+` as a space.
+pub(crate) fn escape(text: &str) -> String {
+    const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
+        .remove(b'-')
+        .remove(b'_')
+        .remove(b'.')
+        .remove(b'*')
+        .remove(b'/');
+    utf8_percent_encode(text, ESCAPED).to_string()
 }
 
 /// Whether the request is for the Security Token Service: S3 has no POST to the root.

@@ -10,7 +10,7 @@ use ozone_client::proto::object_checksum::Algorithm;
 use ozone_client::wire::om::{MultipartUploadListPartsResponse, PartInfo, Status};
 use s3s::crypto::{Checksum as _, Md5};
 use s3s::dto::{ChecksumType, CompleteMultipartUploadInput, CompletedPart};
-use s3s::{S3ErrorCode, S3Result, s3_error};
+use s3s::{S3ErrorCode, S3Request, S3Result, s3_error};
 
 use crate::body::checksum;
 use crate::error::{error_with_message, to_s3_error};
@@ -91,15 +91,49 @@ pub(crate) async fn completed_checksum(
         .cloned()
 }
 
+/// The result of comparing a completion with its upload.
+#[derive(Default)]
+pub(crate) struct Verified {
+    /// False if the OM decides alone, as for a repeated completion.
+    pub(crate) is_known: bool,
+    pub(crate) checksum: Option<ObjectChecksum>,
+}
+
+/// Compares a completion with the stored parts. `listed` has their numbers and ETags.
+pub(crate) async fn verify(
+    objects: &Objects,
+    name: KeyName<'_>,
+    request: &S3Request<CompleteMultipartUploadInput>,
+    listed: &[(u32, String)],
+) -> S3Result<Verified> {
+    let id = &request.input.upload_id;
+    let checksum = match Uploaded::load(objects, name, id, listed).await {
+        Ok(None) => return Ok(Verified::default()),
+        Ok(Some(uploaded)) => uploaded.verify(&request.input, &request.headers).await,
+        Err(error) => Err(error),
+    };
+    if checksum.is_err() {
+        // A mismatch would let any caller test guesses about the parts.
+        objects
+            .list_parts(name, id, (0, 1))
+            .await
+            .map_err(to_s3_error)?;
+    }
+    Ok(Verified {
+        is_known: true,
+        checksum: checksum?,
+    })
+}
+
 /// The stored parts that a completion lists, in its order.
-pub(crate) struct Uploaded {
+struct Uploaded {
     kind: Option<ObjectChecksum>,
     parts: Vec<PartInfo>,
 }
 
 impl Uploaded {
     /// Returns `None` where the OM decides alone: the list is out of order, or the upload has ended.
-    pub(crate) async fn load(
+    async fn load(
         objects: &Objects,
         name: KeyName<'_>,
         id: &str,
@@ -137,7 +171,7 @@ impl Uploaded {
     }
 
     /// Checks the size and the checksums that the request declares, and returns the checksum of the object.
-    pub(crate) async fn verify(
+    async fn verify(
         &self,
         input: &CompleteMultipartUploadInput,
         headers: &HeaderMap,

@@ -16,6 +16,7 @@ use crate::body::upload::{self, Declared};
 use crate::body::xml_digests;
 use crate::error::to_s3_error;
 use crate::gateway::{Gateway, HandlerResult};
+use crate::http::address::Address;
 use crate::http::fields::{initiator, owner, part_number, timestamp};
 use crate::object::attributes::{headers, tags_from_header};
 use crate::object::conditions::{self, Conditions};
@@ -220,15 +221,11 @@ impl Gateway {
         if parts.is_empty() {
             return Err(s3_error!(MalformedXML, "The list of parts is empty"));
         }
-        let uploaded = metadata::Uploaded::load(&objects, name, &input.upload_id, &parts).await?;
-        let mut sum = match &uploaded {
-            Some(uploaded) => uploaded.verify(input, &request.headers).await?,
-            None => None,
-        };
+        let verified = metadata::verify(&objects, name, &request, &parts).await?;
         let etag = metadata::etag(&parts);
         let key = S3Key {
             etag: Some(etag.clone()),
-            checksum: sum.clone(),
+            checksum: verified.checksum.clone(),
             if_absent,
             if_match,
             ..Default::default()
@@ -237,13 +234,14 @@ impl Gateway {
             .complete_multipart(name, &input.upload_id, (&parts, key))
             .await;
         let completed = completed.map_err(to_s3_error)?;
-        if uploaded.is_none() {
-            sum = metadata::completed_checksum(&objects, name, &etag).await;
-        }
+        let sum = match verified.is_known {
+            true => verified.checksum,
+            false => metadata::completed_checksum(&objects, name, &etag).await,
+        };
         Ok(S3Response::new(CompleteMultipartUploadOutput {
             version_id: completed.version_id,
             checksum_type: sum.as_ref().map(checksum::type_of),
-            location: Some(format!("/{}/{}", input.bucket, input.key)),
+            location: Some(Address::of(&request.extensions).url(&input.bucket, &input.key)),
             bucket: Some(input.bucket.clone()),
             key: Some(input.key.clone()),
             e_tag: Some(ETag::Strong(etag)),

@@ -220,6 +220,9 @@ impl Gateway {
             );
         }
         if requested.is_for_attributes {
+            // Policies must allow this action too.
+            let objects = objects.for_s3_action("getobjectattributes");
+            objects.head_object(name).await.map_err(to_s3_error)?;
             return get_attributes::response(&key, &request.headers, &headers);
         }
         let status = match range.is_some() {

@@ -1,13 +1,14 @@
 //! The checks between the verification of the signature and the parsing of the request.
 
 use ozone_common::gateway::Memory;
-use s3s::S3Result;
 use s3s::access::{S3Access, S3AccessContext};
+use s3s::dto::{PutObjectInput, UploadPartInput};
+use s3s::{S3Request, S3Result};
 
 use crate::auth::unsigned::unsigned;
-use crate::body::xml_digests;
+use crate::body::{unsized_body, xml_digests};
 use crate::error::slow_down;
-use crate::http::allowed_headers;
+use crate::http::{address, allowed_headers};
 use crate::server::operations;
 
 /// The operations that an ACL or a policy can open to unsigned requests, besides GetObject and HeadObject.
@@ -35,8 +36,10 @@ pub(crate) struct AccessCheck(pub(crate) Memory);
 #[async_trait::async_trait]
 impl S3Access for AccessCheck {
     async fn check(&self, request: &mut S3AccessContext<'_>) -> S3Result<()> {
+        let signed = request.uri().clone();
+        let uri = address::path_style(&signed, request.extensions_mut());
         let operation = request.s3_op().name();
-        let bytes = xml_digests::size(request.method(), request.uri(), request.headers());
+        let bytes = xml_digests::size(request.method(), &uri, request.headers());
         if request.credentials().is_none()
             && (!PUBLIC_OPERATIONS.contains(&operation) || bytes > MAX_UNSIGNED_DOCUMENT)
         {
@@ -48,6 +51,16 @@ impl S3Access for AccessCheck {
             let reservation = self.0.reservation(bytes).await.map_err(slow_down)?;
             request.extensions_mut().insert(reservation);
         }
+        Ok(())
+    }
+
+    async fn put_object(&self, request: &mut S3Request<PutObjectInput>) -> S3Result<()> {
+        unsized_body::attach(&request.extensions, &mut request.input.body);
+        Ok(())
+    }
+
+    async fn upload_part(&self, request: &mut S3Request<UploadPartInput>) -> S3Result<()> {
+        unsized_body::attach(&request.extensions, &mut request.input.body);
         Ok(())
     }
 }

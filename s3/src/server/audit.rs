@@ -3,7 +3,8 @@
 
 use std::net::IpAddr;
 
-use http::{Request, StatusCode};
+use http::StatusCode;
+use http::request::Parts;
 use ozone_common::audit::{AuditLog, Event, Pending, shortened};
 use serde_json::json;
 
@@ -31,15 +32,18 @@ fn access_id(authorization: &str, query: &[(String, String)]) -> Option<String> 
     let v4 = in_header
         .or(value("X-Amz-Credential"))
         .and_then(|credential| credential.rsplitn(5, '/').last());
-    v4.or(value("AWSAccessKeyId")).map(shortened)
+    let v2 = authorization
+        .strip_prefix("AWS ")
+        .and_then(|rest| rest.split(':').next());
+    v4.or(v2).or(value("AWSAccessKeyId")).map(shortened)
 }
 
 impl Audit {
     /// Must run within the request, whose id the OM's lines repeat. Logs only the names of parameters: a value may be the
     /// signature of a presigned URL.
-    pub(crate) fn begin<T>(self, request: &Request<T>) -> Pending {
-        let query = parameters(request.uri().query().unwrap_or_default());
-        let header = request.headers().get(http::header::AUTHORIZATION);
+    pub(crate) fn begin(self, request: &Parts) -> Pending {
+        let query = parameters(request.uri.query().unwrap_or_default());
+        let header = request.headers.get(http::header::AUTHORIZATION);
         let authorization = header
             .and_then(|value| value.to_str().ok())
             .unwrap_or_default();
@@ -47,9 +51,9 @@ impl Audit {
         self.log.begin(Event {
             user: access_id(authorization, &query).unwrap_or_default(),
             ip: Some(self.ip),
-            op: shortened(request.method().as_str()).replace('|', "_"),
+            op: shortened(request.method.as_str()).replace('|', "_"),
             params: json!({
-                "path": shortened(&unescape(request.uri().path())),
+                "path": shortened(&unescape(request.uri.path())),
                 "parameters": shortened(&names.join("&")),
                 "requestId": ozone_common::request::current_id(),
             }),

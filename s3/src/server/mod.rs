@@ -2,15 +2,16 @@
 
 mod access_check;
 mod audit;
+mod dispatch;
 mod operations;
 mod preflight;
 mod route;
 mod unsupported_headers;
 
+use std::sync::Arc;
 use std::time::Instant;
 
 use futures::future::BoxFuture;
-use http::request::Parts;
 use http::{HeaderValue, Request, Response};
 use hyper::body::{Body as _, Incoming};
 use ozone_client::Client;
@@ -23,21 +24,17 @@ use ozone_common::gateway::{
 use ozone_common::metric;
 use ozone_common::net::Net;
 use ozone_common::request;
-use s3s::service::{S3Service, S3ServiceBuilder};
-use s3s::{Body, HttpError, StdError};
+use s3s::{Body, S3Error};
 
-use crate::auth::unsigned::{Admission, unsigned};
+use crate::auth::signature;
 use crate::auth::users::{SourceAddress, Users};
-use crate::auth::{region, signature};
-use crate::body::xml_digests;
 use crate::error::{add_error_details, is_outcome_unknown};
 use crate::gateway::Gateway;
 use crate::gateway::deletions::Deletions;
-use crate::http::{chunks, xml};
-use crate::object::names::AnyBucketName;
-use crate::server::access_check::AccessCheck;
+use crate::http::address::Domains;
+use crate::http::xml;
 use crate::server::audit::Audit;
-use crate::server::route::CustomRoute;
+use crate::server::dispatch::Dispatcher;
 
 const ADDRESS_KEY: &str = "ozone.s3g.http-address";
 
@@ -55,7 +52,15 @@ pub fn start<'a>(
             BucketLayoutProto::from_str_name(config.get_str("ozone.s3g.default.bucket.layout")?);
         let layout = layout.unwrap_or(BucketLayoutProto::ObjectStore);
         let memory = Memory::new(config.get_size("ozone.s3g.memory")?);
-        let service = service(client, volume.to_owned(), layout, memory.clone());
+        let gateway = Gateway {
+            users: Users::new(client),
+            volume: volume.to_owned(),
+            layout,
+            memory: memory.clone(),
+            deletions: Deletions::default(),
+        };
+        let domains = Domains::new(&config.get_list("ozone.s3g.domain.name")?);
+        let service = Arc::new(Dispatcher::new(gateway, domains));
         let audit = AuditLog::open(config, ("s3g", "S3GAudit"), listener.address().port()).await;
         let audit = audit.map_err(StartError::new)?;
         Ok(listener.serve(memory, move |mut request, ip, pending| {
@@ -66,25 +71,8 @@ pub fn start<'a>(
     })
 }
 
-fn service(client: Client, volume: String, layout: BucketLayoutProto, memory: Memory) -> S3Service {
-    let users = Users::new(client);
-    let gateway = Gateway {
-        users: users.clone(),
-        volume,
-        layout,
-        memory: memory.clone(),
-        deletions: Deletions::default(),
-    };
-    let mut builder = S3ServiceBuilder::new(gateway.clone());
-    builder.set_auth(users);
-    builder.set_access(AccessCheck(memory));
-    builder.set_route(CustomRoute(gateway));
-    builder.set_validation(AnyBucketName);
-    builder.build()
-}
-
 async fn handle(
-    service: S3Service,
+    service: Arc<Dispatcher>,
     request: Request<Incoming>,
     response_pending: ResponsePending,
     audit: Option<Audit>,
@@ -93,26 +81,19 @@ async fn handle(
     let (method, target) = (request.method().clone(), request.uri().path().to_owned());
     let date = signature::date(&request);
     let work = async {
-        let line = audit.map(|audit| audit.begin(&request));
         let (mut parts, body) = request.into_parts();
+        let resolved = service.domains.resolve(&mut parts, false);
+        let line = audit.map(|audit| audit.begin(&parts));
         let has_body = !body.is_end_stream();
         let expects = parts.headers.contains_key(http::header::EXPECT);
         let body = RequestBody::new(body, expects, response_pending.clone());
-        let refusal =
-            preflight::inspect(&parts).and_then(|()| signature::copy_query_headers(&mut parts));
-        let response = match (region::error_response(&parts), refusal) {
-            (Some(refused), _) => Ok(refused),
-            (None, Ok(())) => {
-                let body = chunks::bounded(&parts.headers, body);
-                let body = xml_digests::watch(&mut parts, body);
-                dispatch(&service, parts, body).await
-            }
-            (None, Err(refusal)) => refusal
-                .to_http_response()
-                .map_err(|error| error.to_string()),
+        let response = match resolved {
+            Ok(()) => service.answer(parts, body).await,
+            Err(refusal) => Err(refusal),
         };
+        let response = response.or_else(S3Error::to_http_response);
         let mut response = response.unwrap_or_else(|error| {
-            tracing::error!(error, "cannot build the S3 response: returning 500");
+            tracing::error!(%error, "cannot build the S3 response: returning 500");
             let mut broken = Response::new(Body::empty());
             *broken.status_mut() = http::StatusCode::INTERNAL_SERVER_ERROR;
             broken
@@ -149,25 +130,6 @@ async fn handle(
     Ok(response)
 }
 
-/// Answers an unsigned request that matches no public operation with `AccessDenied`, whatever else is wrong with it.
-async fn dispatch(
-    service: &S3Service,
-    mut parts: Parts,
-    body: Body,
-) -> Result<Response<Body>, String> {
-    let is_unsigned = matches!(signature::find(&parts), Ok(signature::Signed::Anonymous));
-    let admission = is_unsigned.then(|| Admission::watch(&mut parts.extensions));
-    let response = service.call(Request::from_parts(parts, body)).await;
-    let response = response.map_err(text)?;
-    let is_unmatched = admission.is_some_and(|it| !it.is_granted());
-    match is_unmatched && matches!(response.status().as_u16(), 400 | 405 | 500 | 501) {
-        true => unsigned()
-            .to_http_response()
-            .map_err(|error| error.to_string()),
-        false => Ok(response),
-    }
-}
-
 fn add_common_headers(response: &mut Response<Body>) {
     let headers = response.headers_mut();
     headers.insert(http::header::SERVER, HeaderValue::from_static("Ozone"));
@@ -176,8 +138,4 @@ fn add_common_headers(response: &mut Response<Body>) {
         headers.insert("x-amz-request-id", id.clone());
         headers.insert("x-amz-id-2", id);
     }
-}
-
-fn text(error: HttpError) -> String {
-    StdError::from(error).to_string()
 }

@@ -5,8 +5,19 @@ use s3s::dto::*;
 use s3s::{S3, S3ErrorCode, S3Request, S3Result};
 
 use crate::error::error_with_message;
+use crate::form::Signer;
 use crate::gateway::query_params::check_parameters;
 use crate::gateway::{Gateway, HandlerResult};
+use crate::http::address;
+
+/// Adds the path-style URI and the signer of a form, which `s3s` does not know.
+fn completed<T>(mut request: S3Request<T>) -> S3Request<T> {
+    request.uri = address::path_style(&request.uri, &request.extensions);
+    if let Some(Signer(signer)) = request.extensions.remove() {
+        request.credentials = Some(signer);
+    }
+    request
+}
 
 /// Dispatches each operation to a method of [`Gateway`] and records its supported query parameters. The operations
 /// after `+` have no method, because [`super::route`] routes them.
@@ -16,7 +27,7 @@ macro_rules! operations {
         #[async_trait::async_trait]
         impl S3 for Gateway {
             $(async fn $name(&self, request: S3Request<$input>) -> HandlerResult<$output> {
-                self.$method(request).await
+                self.$method(completed(request)).await
             })*
         }
 
@@ -45,6 +56,12 @@ operations! {
     get_bucket_policy_status(GetBucketPolicyStatusInput) -> GetBucketPolicyStatusOutput => policy_status ["policyStatus"];
     put_bucket_policy(PutBucketPolicyInput) -> PutBucketPolicyOutput => policy_put ["policy"];
     delete_bucket_policy(DeleteBucketPolicyInput) -> DeleteBucketPolicyOutput => policy_delete ["policy"];
+    get_bucket_cors(GetBucketCorsInput) -> GetBucketCorsOutput => cors_get ["cors"];
+    put_bucket_cors(PutBucketCorsInput) -> PutBucketCorsOutput => cors_put ["cors"];
+    delete_bucket_cors(DeleteBucketCorsInput) -> DeleteBucketCorsOutput => cors_delete ["cors"];
+    get_bucket_tagging(GetBucketTaggingInput) -> GetBucketTaggingOutput => bucket_tagging_get ["tagging"];
+    put_bucket_tagging(PutBucketTaggingInput) -> PutBucketTaggingOutput => bucket_tagging_put ["tagging"];
+    delete_bucket_tagging(DeleteBucketTaggingInput) -> DeleteBucketTaggingOutput => bucket_tagging_delete ["tagging"];
     list_objects(ListObjectsInput) -> ListObjectsOutput => objects_list
         ["prefix" "delimiter" "marker" "max-keys" "encoding-type"];
     list_objects_v2(ListObjectsV2Input) -> ListObjectsV2Output => objects_list_v2
@@ -119,7 +136,7 @@ mod tests {
             ("DeleteBucket", "/b?metadataConfiguration"),
             ("DeleteObject", "/b/k?annotation"),
             ("GetObject", "/b/k?annotation"),
-            ("PutBucketCors", "/b?cors"),
+            ("PutBucketWebsite", "/b?website"),
             ("", "/b"),
         ] {
             assert!(refused(operation, target), "{operation} {target}");

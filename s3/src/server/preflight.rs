@@ -4,7 +4,6 @@
 //! ([`crate::auth::signature`]), which must cover the `x-amz-*` headers.
 
 use http::request::Parts;
-use http::{Method, header};
 use s3s::{S3ErrorCode, S3Result, s3_error};
 
 use crate::auth::signature;
@@ -19,10 +18,6 @@ const MAX_TARGET: usize = 16 << 10;
 /// Rejects a request that cannot be served even if its signature is valid.
 pub(crate) fn inspect(request: &Parts) -> S3Result<()> {
     check_size(request)?;
-    if is_form(request) {
-        let message = "Uploads by HTML forms (POST) are not implemented";
-        return Err(error_with_message(S3ErrorCode::NotImplemented, message));
-    }
     let signed = signature::find(request)?;
     let mut names = request.headers.keys().map(|name| name.as_str());
     if let Some(name) = names.find(|name| !signed.covers(name)) {
@@ -58,15 +53,6 @@ fn check_size(request: &Parts) -> S3Result<()> {
         return Err(error_with_message(S3ErrorCode::InvalidURI, message));
     }
     Ok(())
-}
-
-fn is_form(request: &Parts) -> bool {
-    let types = request.headers.get_all(header::CONTENT_TYPE);
-    request.method == Method::POST
-        && types.iter().any(|kind| {
-            let kind = kind.as_bytes().to_ascii_lowercase();
-            kind.trim_ascii_start().starts_with(b"multipart/")
-        })
 }
 
 #[cfg(test)]
@@ -148,7 +134,7 @@ mod tests {
         );
         let copy = refused(&url("60"), &[("x-amz-copy-source", "/b/secret")]);
         assert_eq!(copy, Some("AccessDenied".to_owned()));
-        for bad in ["604801", "0", "-1", ""] {
+        for bad in ["604801", "-1", ""] {
             let wrong = Some("AuthorizationQueryParametersError".to_owned());
             assert_eq!(refused(&url(bad), &[]), wrong, "{bad}");
         }
@@ -168,13 +154,9 @@ mod tests {
     }
 
     #[test]
-    fn large_headers_and_forms_are_refused() {
+    fn large_headers_are_refused() {
         let long = "x".repeat(MAX_HEADERS);
         let large = refused("/b/k", &[("authorization", HEADER), ("a", &long)]);
         assert_eq!(large, Some("RequestHeaderSectionTooLarge".to_owned()));
-        let mut form = request("/b", &[("content-type", "Multipart/form-data; boundary=x")]);
-        form.method = Method::POST;
-        let refused = inspect(&form).unwrap_err();
-        assert_eq!(refused.code(), &S3ErrorCode::NotImplemented);
     }
 }

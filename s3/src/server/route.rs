@@ -7,8 +7,8 @@ use s3s::{Body, S3Request, S3Response, S3Result};
 use crate::auth::unsigned::unsigned;
 use crate::bucket::versions;
 use crate::gateway::Gateway;
-use crate::http::allowed_headers;
 use crate::http::uri::{bucket_and_key, has_parameter, is_sts, parameters};
+use crate::http::{address, allowed_headers};
 use crate::server::operations;
 use crate::subresource::unconfigured;
 
@@ -27,7 +27,14 @@ pub(crate) struct CustomRoute(pub(crate) Gateway);
 
 #[async_trait::async_trait]
 impl S3Route for CustomRoute {
-    fn is_match(&self, method: &Method, uri: &Uri, _: &HeaderMap, _: &mut Extensions) -> bool {
+    fn is_match(
+        &self,
+        method: &Method,
+        uri: &Uri,
+        _: &HeaderMap,
+        extensions: &mut Extensions,
+    ) -> bool {
+        let uri = &address::path_style(uri, extensions);
         if unconfigured::is_match(method, uri)
             || is_sts(method, uri)
             || versions::is_listing(method, uri)
@@ -46,6 +53,7 @@ impl S3Route for CustomRoute {
 
     /// The OM decides about unsigned reads.
     async fn check_access(&self, request: &mut S3Request<Body>) -> S3Result<()> {
+        request.uri = address::path_style(&request.uri, &request.extensions);
         match request.credentials.is_none() && unconfigured::is_match(&request.method, &request.uri)
         {
             true => Err(unsigned()),

@@ -1,5 +1,6 @@
 //! The subresources of buckets and objects, such as `?acl`, `?policy` and `?tagging`.
 
 mod access;
+mod bucket_tagging;
 mod tagging;
 pub(crate) mod unconfigured;

@@ -1,4 +1,4 @@
-//! Unimplemented subresources, such as CORS rules and lifecycle rules. GET returns S3's "not configured"
+//! Unimplemented subresources, such as replication and websites. GET returns S3's "not configured"
 //! response, which clients treat as normal. DELETE succeeds, and PUT yields `NotImplemented`.
 
 use http::{HeaderValue, Method, StatusCode, Uri, header};
@@ -28,7 +28,7 @@ type Actions = (&'static str, Option<&'static str>);
 const NO_LOCK: &str = "Object Lock configuration does not exist for this bucket";
 const ONE_PAGE: &str = "<IsTruncated>false</IsTruncated>";
 
-const BUCKET_SUBRESOURCES: [(&str, Actions, DefaultResponse); 17] = [
+const BUCKET_SUBRESOURCES: &[(&str, Actions, DefaultResponse)] = &[
     (
         "accelerate",
         ("getaccelerateconfiguration", None),
@@ -38,14 +38,6 @@ const BUCKET_SUBRESOURCES: [(&str, Actions, DefaultResponse); 17] = [
         "analytics",
         ("getanalyticsconfiguration", None),
         Document("ListBucketAnalyticsConfigurationResult", ONE_PAGE),
-    ),
-    (
-        "cors",
-        ("getbucketcors", Some("putbucketcors")),
-        Missing(
-            "NoSuchCORSConfiguration",
-            "The CORS configuration does not exist",
-        ),
     ),
     (
         "encryption",
@@ -138,11 +130,6 @@ const BUCKET_SUBRESOURCES: [(&str, Actions, DefaultResponse); 17] = [
         Document("RequestPaymentConfiguration", "<Payer>BucketOwner</Payer>"),
     ),
     (
-        "tagging",
-        ("getbuckettagging", Some("putbuckettagging")),
-        Missing("NoSuchTagSet", "The TagSet does not exist"),
-    ),
-    (
         "website",
         ("getbucketwebsite", Some("deletebucketwebsite")),
         Missing(
@@ -174,7 +161,7 @@ fn find(method: &Method, uri: &Uri) -> Option<(&'static str, &'static str, Defau
     let known = match is_object {
         true => &OBJECT_SUBRESOURCES[..],
         // The root has no subresources.
-        false if uri.path().len() > 1 => &BUCKET_SUBRESOURCES[..],
+        false if uri.path().len() > 1 => BUCKET_SUBRESOURCES,
         false => &[],
     };
     let (name, (get, delete), default) = *known.iter().find(|(name, ..)| has(name))?;
@@ -260,26 +247,31 @@ mod tests {
 
     #[test]
     fn only_get_and_delete_of_subresources_are_handled() {
-        for target in ["/b?cors", "/b/?website=", "/b?%63ors", "/b/k?retention"] {
+        for target in [
+            "/b?replication",
+            "/b/?website=",
+            "/b?%72eplication",
+            "/b/k?retention",
+        ] {
             assert!(found(Method::GET, target).is_some(), "{target}");
         }
         for target in [
             "/b",
             "/",
-            "/?cors",
+            "/?replication",
             "/b?versioning",
-            "/b/k?cors",
+            "/b/k?replication",
             "/b/k?tagging",
-            "/b?xcors",
+            "/b?xreplication",
         ] {
             assert_eq!(found(Method::GET, target), None, "{target}");
             assert_eq!(found(Method::DELETE, target), None, "{target}");
         }
-        assert!(found(Method::DELETE, "/b?cors").is_some());
+        assert!(found(Method::DELETE, "/b?replication").is_some());
         for target in ["/b?acl", "/b?logging", "/b?object-lock", "/b/k?retention"] {
             assert_eq!(found(Method::DELETE, target), None, "{target}");
         }
-        assert_eq!(found(Method::PUT, "/b?cors"), None);
+        assert_eq!(found(Method::PUT, "/b?replication"), None);
         let one = found(Method::GET, "/b?inventory&id=x").unwrap();
         assert!(matches!(one, Missing("NoSuchConfiguration", _)));
     }

@@ -25,6 +25,8 @@ const CLI: &[&str] = &[
 const S3: &[&str] = &[
     "server",
     "sts",
+    "form",
+    "cors",
     "subresource",
     "multipart",
     "bucket",

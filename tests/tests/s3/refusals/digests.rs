@@ -85,13 +85,14 @@ impl<'a> Upload<'a> {
 }
 
 #[test]
-fn whole_object_multipart_headers_are_verified_or_refused() {
+fn whole_object_multipart_headers_are_verified() {
     let store = store("whole");
     let upload = Upload::new(&store);
     let size = |size| upload.complete(&[("x-amz-mp-object-size", size)]);
     refused(&size("4"), 400, "InvalidRequest");
     let sum = upload.complete(&[("x-amz-checksum-crc32", "NhCmhg==")]);
-    refused(&sum, 501, "NotImplemented");
+    // The default type is composite.
+    refused(&sum, 400, "BadDigest");
     let document = upload.complete(&[("content-md5", DELETE_MD5)]);
     refused(&document, 400, "BadDigest");
     store.assert_absent("/whole/key");

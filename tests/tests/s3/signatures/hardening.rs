@@ -134,9 +134,7 @@ fn no_user_gets_sets_or_revokes_the_secret_of_another() {
 fn non_s3_methods_are_refused() {
     let vault = shared();
     let s3 = &vault.s3;
-    for method in [
-        "PATCH", "TRACE", "PROPFIND", "MOVE", "COPY", "get", "OPTIONS",
-    ] {
+    for method in ["PATCH", "TRACE", "PROPFIND", "MOVE", "COPY", "get"] {
         refused(
             &s3.send(&bare(method, "/vault/secret")),
             403,

@@ -38,7 +38,9 @@ const OPERATIONS: &[(&str, &str)] = &[
     ("DELETE", "/vault/secret?uploadId=x"),
     ("GET", "/vault/secret?uploadId=x"),
     ("POST", "/vault/secret?select&select-type=2"),
-    ("OPTIONS", "/vault/secret"),
+    ("GET", "/vault/secret?attributes"),
+    ("GET", "/vault?cors"),
+    ("PUT", "/vault?tagging"),
 ];
 
 pub(crate) struct Vault {
@@ -275,7 +277,7 @@ fn a_presigned_url_allows_only_its_request_until_it_expires() {
 }
 
 #[test]
-fn other_signature_schemes_are_refused() {
+fn stale_and_malformed_signatures_of_other_schemes_are_refused() {
     let vault = shared();
     let s3 = &vault.s3;
     let mut second = get("/vault/secret");
@@ -285,7 +287,7 @@ fn other_signature_schemes_are_refused() {
         "AWS bilbo:frJIUN8DYpKDtOLCwo//yllqDzg=",
     );
     header(&mut second, "date", "Tue, 27 Mar 2007 19:36:42 +0000");
-    refused(&s3.send(&second), 403, "AccessDenied");
+    refused(&s3.send(&second), 403, "RequestTimeTooSkewed");
     let mut presigned = get("/vault/secret");
     for (name, value) in [
         ("AWSAccessKeyId", "bilbo"),
@@ -303,7 +305,7 @@ fn other_signature_schemes_are_refused() {
         )
     };
     header(&mut form, "content-type", "multipart/form-data; boundary=x");
-    refused(&s3.send(&form), 501, "NotImplemented");
+    refused(&s3.send(&form), 400, "MalformedPOSTRequest");
     let mut twice = get("/vault/secret");
     s3.sign(&mut twice);
     let again = twice.headers.last().unwrap().clone();

@@ -1,0 +1,120 @@
+//! Takes a request through the gateway's own stages, and then to `s3s`.
+
+use http::request::Parts;
+use http::{Method, Request, Response};
+use ozone_common::gateway::RequestBody;
+use s3s::service::{S3Service, S3ServiceBuilder};
+use s3s::{Body, S3Error, S3ErrorCode, S3Result, s3_error};
+
+use crate::auth::unsigned::{Admission, unsigned};
+use crate::auth::{region, signature};
+use crate::body::{unsized_body, xml_digests};
+use crate::cors;
+use crate::form::{self, Form, Signer};
+use crate::gateway::Gateway;
+use crate::http::address::{self, Domains};
+use crate::http::chunks;
+use crate::http::uri::bucket_of;
+use crate::object::names::AnyBucketName;
+use crate::server::access_check::AccessCheck;
+use crate::server::preflight;
+use crate::server::route::CustomRoute;
+
+pub(super) struct Dispatcher {
+    service: S3Service,
+    gateway: Gateway,
+    pub(super) domains: Domains,
+}
+
+impl Dispatcher {
+    pub(super) fn new(gateway: Gateway, domains: Domains) -> Self {
+        let mut builder = S3ServiceBuilder::new(gateway.clone());
+        builder.set_auth(gateway.users.clone());
+        builder.set_access(AccessCheck(gateway.memory.clone()));
+        builder.set_route(CustomRoute(gateway.clone()));
+        builder.set_host(domains.clone());
+        builder.set_validation(AnyBucketName);
+        Self {
+            service: builder.build(),
+            gateway,
+            domains,
+        }
+    }
+
+    /// Answers a request with a path-style URI. Refusals have CORS headers too, so that a web page can read them.
+    pub(super) async fn answer(
+        &self,
+        request: Parts,
+        body: RequestBody,
+    ) -> S3Result<Response<Body>> {
+        let granted = self.gateway.cors_headers(&request).await?;
+        let response = if request.method == Method::OPTIONS {
+            cors::answer_options(&request, &granted)
+        } else if form::is_form(&request) {
+            Box::pin(self.form(request, Body::http_body_unsync(body))).await
+        } else {
+            self.operation(request, body).await
+        };
+        let mut response = response.or_else(S3Error::to_http_response)?;
+        response.headers_mut().extend(granted);
+        Ok(response)
+    }
+
+    async fn form(&self, mut request: Parts, body: Body) -> S3Result<Response<Body>> {
+        let (form, file) = Form::open(&mut request, body, &self.gateway.users).await?;
+        preflight::inspect(&request)?;
+        form.finish(self.call(request, file).await?)
+    }
+
+    async fn operation(&self, mut request: Parts, body: RequestBody) -> S3Result<Response<Body>> {
+        if let Some(refusal) = region::error_response(&request) {
+            return Ok(refusal);
+        }
+        preflight::inspect(&request)?;
+        signature::copy_query_headers(&mut request)?;
+        signature::copy_date(&mut request.headers);
+        let body = chunks::bounded(&request.headers, body);
+        let body = xml_digests::watch(&mut request, body);
+        let body = unsized_body::detach(&mut request, body);
+        self.call(request, body).await
+    }
+
+    /// Answers an unsigned request that matches no public operation with `AccessDenied`, whatever else is wrong with it.
+    async fn call(&self, mut request: Parts, body: Body) -> S3Result<Response<Body>> {
+        let is_unsigned = matches!(signature::find(&request), Ok(signature::Signed::Anonymous))
+            && request.extensions.get::<Signer>().is_none();
+        let watched = is_unsigned.then(|| {
+            (
+                Admission::watch(&mut request.extensions),
+                bucket_of(request.uri.path()),
+            )
+        });
+        address::restore_signed(&mut request)?;
+        let response = self.service.call(Request::from_parts(request, body)).await;
+        let response = response
+            .map_err(|error| S3Error::with_source(S3ErrorCode::InternalError, error.into()))?;
+        let Some((admission, bucket)) = watched else {
+            return Ok(response);
+        };
+        match (admission.is_granted(), response.status().as_u16()) {
+            (false, 400 | 405 | 500 | 501) => Err(unsigned()),
+            (true, 403) => self.check_exists(&bucket).await.map(|()| response),
+            _ => Ok(response),
+        }
+    }
+
+    /// The OM hides missing names from anonymous callers, but the names of buckets are no secret in S3.
+    async fn check_exists(&self, bucket: &str) -> S3Result<()> {
+        let objects = self.gateway.users.gateway_client().objects();
+        match objects
+            .bucket_properties(&self.gateway.volume, bucket)
+            .await
+        {
+            Err(error) if error.is_not_found() => Err(s3_error!(
+                NoSuchBucket,
+                "The specified bucket does not exist"
+            )),
+            _ => Ok(()),
+        }
+    }
+}
