@@ -60,6 +60,17 @@ pub struct Response {
 }
 
 impl Request {
+    /// Adds a checksum to a DeleteObjects that has none.
+    pub fn add_required_checksum(&mut self) {
+        let is_digest = |name: &str| name == "content-md5" || name.starts_with("x-amz-checksum-");
+        if self.query.iter().any(|(name, _)| name == "delete")
+            && !self.headers.iter().any(|(name, _)| is_digest(name))
+        {
+            let digest = BASE64_STANDARD.encode(Sha256::digest(&self.body));
+            self.headers.push(("x-amz-checksum-sha256".into(), digest));
+        }
+    }
+
     /// Returns the path and query for the request line.
     pub fn target(&self) -> String {
         match query(&self.query) {
@@ -142,15 +153,7 @@ impl S3 {
     /// Adds an `Authorization` header that also covers the body, and the checksum that DeleteObjects needs.
     /// Returns the signature.
     pub fn sign(&self, request: &mut Request) -> String {
-        let is_digest = |name: &str| name == "content-md5" || name.starts_with("x-amz-checksum-");
-        if request.query.iter().any(|(name, _)| name == "delete")
-            && !request.headers.iter().any(|(name, _)| is_digest(name))
-        {
-            let digest = BASE64_STANDARD.encode(Sha256::digest(&request.body));
-            request
-                .headers
-                .push(("x-amz-checksum-sha256".into(), digest));
-        }
+        request.add_required_checksum();
         let payload = hex::encode(Sha256::digest(&request.body));
         self.sign_at(request, &payload, OffsetDateTime::now_utc())
     }

@@ -1,4 +1,4 @@
-//! Compatibility with boto3, the AWS CLI, s3cmd and rclone.
+//! Compatibility with boto3, the AWS CLI, s3cmd, rclone and Chromium.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -84,6 +84,22 @@ fn boto3_keeps_metadata_and_tags_and_copies_keys() {
 fn boto3_works_with_its_defaults() {
     let (_cluster, s3) = cluster();
     s3.script("defaults.py");
+}
+
+#[test]
+fn checksums_are_stored_and_the_details_of_the_protocol_are_amazons() {
+    let cluster = Cluster::start(ClusterOptions::with_fso_buckets());
+    let s3 = S3::of(&cluster, "bilbo");
+    let volume = cluster.mountpoint().join("s3v");
+    s3.script_with("checksums.py", &[volume.to_str().unwrap()]);
+    s3.script("protocol.py");
+}
+
+#[test]
+fn browsers_upload_within_form_policies_and_cors_rules() {
+    let (cluster, s3) = cluster();
+    s3.script("forms.py");
+    s3.script_with("browser.py", &[cluster.scratch().to_str().unwrap()]);
 }
 
 #[test]

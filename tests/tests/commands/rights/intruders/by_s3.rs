@@ -160,6 +160,7 @@ impl Client {
             false => template.to_owned(),
         };
         let mut request = request(&self.fill_in(&template, place, rng));
+        request.add_required_checksum();
         let (id, is_genuine) = self.sign(&mut request, place.owner, rng);
         let response = self.s3.send(&request);
         let (method, target) = (request.method, request.target());

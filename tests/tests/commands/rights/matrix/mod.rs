@@ -79,6 +79,7 @@ impl Interface {
             }
             Self::S3(s3) => {
                 let mut request = request(action);
+                request.add_required_checksum();
                 if user != ANONYMOUS {
                     s3.sign(&mut request);
                 }

@@ -1,0 +1,87 @@
+"""Details of requests and responses on which single clients depend."""
+
+import os
+import socket
+
+from common import client, refused, send, signed
+
+s3 = client()
+BUCKET = {"Bucket": "details"}
+PORT = int(os.environ["S3_ENDPOINT"].rpartition(":")[2])
+
+
+def call(method, target, headers=None, body=b""):
+    return send(method, target, signed(method, target, headers, body), body)
+
+
+def listings_ignore_vendor_options_and_escape_keys():
+    s3.put_object(Key="a b\r\x08", **BUCKET)
+    listed = call("GET", "/details?delimiter=&list-type=2&metadata=true").text
+    assert "<Key>a b&#xd;&#x8;</Key>" in listed.replace("&#13;", "&#xd;") and "Delimiter" not in listed, listed
+    assert "<Key>a%20b%0D%08</Key>" in call("GET", "/details?encoding-type=url").text
+    s3.put_object(Key="xml", Body=b"<a>\r\n</a>", ContentType="application/xml", **BUCKET)
+    assert call("GET", "/details/xml").text == "<a>\r\n</a>"
+
+
+def errors_have_their_details():
+    s3.put_object(Key="empty", **BUCKET)
+    error = call("GET", "/details/empty", {"Range": "bytes=0-9"})
+    assert error.status == 416 and "<ActualObjectSize>0<" in error.text, error.text
+    assert f"<RequestId>{error.headers['x-amz-request-id']}<" in error.text
+    assert call("PUT", "/details/empty", {"Content-MD5": ""}).outcome == (400, "InvalidDigest")
+    keys = b"<Delete><Object><Key>empty</Key></Object></Delete>"
+    assert call("POST", "/details?delete", body=keys).outcome == (400, "InvalidRequest")
+    assert send("GET", "/no-such-bucket/key").outcome == (404, "NoSuchBucket")
+    with socket.create_connection(("127.0.0.1", PORT)) as stream:
+        stream.sendall(b"PUT /details/k HTTP/1.1\r\nHost: h\r\nContent-Length: 1\r\nExpect: 100-continue\r\n\r\n")
+        assert stream.makefile().readline().split()[1] == "403"
+
+
+def a_request_needs_neither_a_length_nor_amazons_date():
+    headers = signed("PUT", "/details/chunks", {"Date": "now"}, b"onetwo")
+    assert "X-Amz-Date" not in headers
+    assert send("PUT", "/details/chunks", headers, [b"one", b"two"]).outcome == (200, "")
+    assert send("PUT", "/details/chunks", headers, [b"one"]).outcome == (400, "XAmzContentSHA256Mismatch")
+    assert call("GET", "/details/chunks").text == "onetwo"
+
+
+def tags_are_sorted_and_encodings_kept():
+    tags = [{"Key": f"{n:02}", "Value": "v"} for n in range(51)]
+    refused(400, "InvalidTag", s3.put_bucket_tagging, Tagging={"TagSet": tags}, **BUCKET)
+    s3.put_bucket_tagging(Tagging={"TagSet": tags[:50]}, **BUCKET)
+    assert s3.get_bucket_tagging(**BUCKET)["TagSet"] == tags[:50]
+    s3.delete_bucket_tagging(**BUCKET)
+    refused(404, "NoSuchTagSet", s3.get_bucket_tagging, **BUCKET)
+    s3.put_object(Key="k", Tagging="01=v&00=v", ContentEncoding="deflate, gzip", **BUCKET)
+    assert s3.get_object_tagging(Key="k", **BUCKET)["TagSet"] == tags[:2]
+    assert s3.head_object(Key="k", **BUCKET)["ContentEncoding"] == "deflate, gzip"
+
+
+def both_signatures_work_with_both_addresses():
+    resolve = socket.getaddrinfo
+    socket.getaddrinfo = lambda _, *rest: resolve("127.0.0.1", *rest)
+    for version, style in ("s3v4", "virtual"), ("s3", "virtual"), ("s3", "path"):
+        other = client(f"http://localhost:{PORT}", signature_version=version, s3={"addressing_style": style})
+        bucket = {"Bucket": f"{version}-{style}"}
+        other.create_bucket(**bucket)
+        for key in "details/k", "k":
+            other.put_object(Key=key, Body=b"here", **bucket)
+            assert other.get_object(Key=key, **bucket)["Body"].read() == b"here"
+        assert [it["Key"] for it in other.list_objects(**bucket)["Contents"]] == ["details/k", "k"]
+        assert other.get_bucket_acl(**bucket)["Grants"]
+
+
+def version_2_allows_no_unsigned_subresource():
+    url = client(signature_version="s3").generate_presigned_url("put_object", {"Key": "k", **BUCKET})
+    target = url.removeprefix(os.environ["S3_ENDPOINT"])
+    assert send("PUT", target).status == 200
+    assert send("PUT", target + "&legal-hold").outcome == (403, "AccessDenied")
+
+
+s3.create_bucket(**BUCKET)
+listings_ignore_vendor_options_and_escape_keys()
+errors_have_their_details()
+a_request_needs_neither_a_length_nor_amazons_date()
+tags_are_sorted_and_encodings_kept()
+both_signatures_work_with_both_addresses()
+version_2_allows_no_unsigned_subresource()
