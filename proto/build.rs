@@ -62,6 +62,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .boxed(".hadoop.ozone.CopyKeyPageRequest.page")
         .boxed(".hadoop.ozone.KeyArgs.checksum")
         .boxed(".ozone.namespace.InodeRow.checksum")
+        .boxed(".ozone.namespace.InodeRow.lock")
         .boxed(".ozone.namespace.CopyRangeRequest.page")
         .boxed(".ozone.namespace.InodeRow.object_version")
         .boxed(".hadoop.ozone.BucketInfo.conversion")

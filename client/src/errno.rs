@@ -67,6 +67,8 @@ pub fn of_status(status: Status) -> i32 {
         | S::InvalidSnapshotError
         | S::InvalidPart
         | S::InvalidPartOrder
+        | S::InvalidBucketState
+        | S::NoObjectLock
         | S::EntityTooSmall
         | S::MalformedPolicy
         | S::KeyAlreadyClosed

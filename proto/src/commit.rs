@@ -16,6 +16,7 @@ impl PutKeyResponse {
             modification_time: self.modification_time,
             version_id: self.version_id,
             encryption: self.encryption,
+            expiry: self.expiry,
             etag: Some(etag),
         }
     }

@@ -70,6 +70,7 @@ pub mod encryption;
 pub mod fsck;
 pub mod ids;
 pub mod latency;
+mod object_lock;
 mod quota;
 pub mod ranges;
 mod secret;

@@ -206,7 +206,8 @@ pub(crate) fn to_s3_error(error: ClientError) -> S3Error {
         S::KeyAlreadyExists => return precondition_failed("If-None-Match"),
         S::EtagMismatch => return precondition_failed("If-Match"),
         S::InvalidBucketName => C::InvalidBucketName,
-        S::DetectedLoopInBucketLinks => C::InvalidRequest,
+        S::DetectedLoopInBucketLinks | S::NoObjectLock => C::InvalidRequest,
+        S::InvalidBucketState => C::InvalidBucketState,
         S::NameTooLong => C::KeyTooLongError,
         S::InvalidKeyName | S::InvalidPath | S::InvalidRequest => C::InvalidArgument,
         S::NotAFile | S::FileAlreadyExists | S::NotADirectory | S::IsADirectory => {

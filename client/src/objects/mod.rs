@@ -6,6 +6,7 @@ mod draft;
 mod encryption;
 mod keys;
 mod multipart;
+mod object_lock;
 mod paged_copy;
 mod quotas;
 mod reservation;

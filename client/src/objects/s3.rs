@@ -11,6 +11,7 @@ use ozone_proto::om::{
     LookupS3SecretResponse, PutKeyRequest, PutKeyResponse, ReadKeyRequest, RevokeS3SecretRequest,
     SetS3SecretRequest,
 };
+use ozone_proto::settings::LockChange;
 use ozone_proto::version;
 
 use super::upload::Upload;
@@ -36,6 +37,8 @@ pub struct S3Key {
     pub tags: Vec<(String, String)>,
     /// The whole ACL besides the owner. With `None`, the key inherits one, or keeps that of the key that it replaces.
     pub acls: Option<Vec<AclEntry>>,
+    /// The retention and the legal hold. Without a retention, the key gets its bucket's default.
+    pub lock: Option<LockChange>,
     /// Write only if the key does not exist.
     pub if_absent: bool,
     /// Write only if the key exists with this ETag. `*` matches any.
@@ -100,6 +103,7 @@ impl S3Key {
         KeyArgs {
             metadata,
             tags: pairs(&self.tags),
+            lock: self.lock,
             checksum: self.checksum.clone().map(Box::new),
             acls: self
                 .acls

@@ -47,6 +47,8 @@ const OUTCOME_TIMEOUT: Duration = Duration::from_secs(300);
 pub struct Claims {
     /// The kernel has checked the caller's permissions.
     pub kernel_checked: bool,
+    /// The caller asks to override governance retention. The OM checks its right.
+    pub bypass_governance: bool,
     /// The caller has not authenticated.
     pub anonymous: bool,
     /// The encryption of new keys, and the keys of a customer.
@@ -322,6 +324,7 @@ impl OmClient {
             groups: caller.groups.clone(),
             session,
             follower_read: None,
+            bypass_governance: self.claims.bypass_governance.then_some(true),
             subtree: None,
             keys: self.claims.keys.clone(),
             kernel_checked: self.claims.kernel_checked.then_some(true),

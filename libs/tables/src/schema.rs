@@ -6,10 +6,11 @@ use ozone_proto::encryption::NamedKey;
 use ozone_proto::epoch::{EpochRow, TenuresRow};
 use ozone_proto::namespace::{
     AssignmentRow, BackfillRow, BlockRefRow, BlockRow, BucketLocksRow, BucketRow, BucketRules,
-    ConversionRow, DelegationToken, DeletedRow, ExtentSegment, FileLocksRow, FragmentedRow,
-    FreedBlockRow, GarbageTotals, InodeRef, InodeRow, LocationRow, MultipartRow, OpenBlockRow,
-    OpenKeyRow, OrphanRow, OwnerUsage, PackQueueRow, PartRow, RetryCacheClientRow, RetryCacheRow,
-    S3SecretRow, SessionRow, SnapshotRow, TrimRow, UnconvertedRow, VolumeRow, WriteLeaseRow,
+    ClockRow, ConversionRow, DelegationToken, DeletedRow, ExtentSegment, FileLocksRow,
+    FragmentedRow, FreedBlockRow, GarbageTotals, InodeRef, InodeRow, LocationRow, MultipartRow,
+    OpenBlockRow, OpenKeyRow, OrphanRow, OwnerUsage, PackQueueRow, PartRow, RetryCacheClientRow,
+    RetryCacheRow, S3SecretRow, SessionRow, SnapshotRow, TrimRow, UnconvertedRow, VolumeRow,
+    WriteLeaseRow,
 };
 use ozone_proto::settings::BucketSetting;
 
@@ -27,6 +28,8 @@ pub const TRANSACTION_INFO: TableSpec = TableSpec::lookup("transactionInfoTable"
 pub const ROOT: Table<RootKey, InodeRow> = Table::new(META.name);
 /// The object id that is allocated next.
 pub const NEXT_ID: Table<NextIdKey, Counter> = Table::new(META.name);
+/// The replicated clock, once a bucket has had object lock.
+pub const CLOCK: Table<ClockKey, ClockRow> = Table::new(META.name);
 /// The most recently created snapshot.
 pub const LAST_SNAPSHOT: Table<LastSnapshotKey, SnapshotRow> = Table::new(META.name);
 /// The number of snapshots.

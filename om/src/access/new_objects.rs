@@ -54,6 +54,9 @@ pub(crate) fn since_layout(entries: &[OzoneAclInfo]) -> LayoutVersion {
 
 /// Returns the layout that a request for a new key needs.
 pub(crate) fn key_layout(args: &KeyArgs) -> LayoutVersion {
+    if args.lock.is_some() {
+        return Feature::ObjectLock.layout();
+    }
     if args.exact_acl() {
         Feature::ExactAcls.layout()
     } else {

@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use ozone_kv::Keys;
 use ozone_proto::epoch::Position;
-use ozone_proto::namespace::{DirRef, InodeRef, OpenHolders, Replication, SessionRow};
+use ozone_proto::namespace::{DirRef, InodeRef, Moment, OpenHolders, Replication, SessionRow};
 use ozone_proto::om::KeyArgs;
 use ozone_raft::Tenure;
 use tokio::sync::Notify;
@@ -38,6 +38,7 @@ use crate::leader::witness::Witnessed;
 use crate::leader::write_delegation::Delegations;
 use crate::leader::write_lease_buckets::WriteLeaseBuckets;
 use crate::replica::Replica;
+use crate::state::clock;
 use crate::state::namespace::{self, key_path};
 use crate::tables;
 
@@ -47,6 +48,8 @@ pub struct Leader {
     pub tenure: Tenure,
     /// Identifies the tenure in positions.
     pub(crate) tenure_id: u64,
+    /// The stored uptime in ms at the start of the tenure, and the monotonic time of that start.
+    uptime_base: (u64, Duration),
     /// Locked during an exchange with SCM.
     pub(crate) witnessed: tokio::sync::Mutex<Witnessed>,
     /// Files whose writes a mount may buffer.
@@ -88,9 +91,11 @@ impl Leader {
         });
         let sessions: Vec<SessionRow> = sessions.await?;
         let write_lease_buckets = replica.read(WriteLeaseBuckets::load).await?;
+        let last_tick = replica.read(clock::last_tick).await?;
         let leader = Self {
             tenure,
             tenure_id: replica.clock.wall_ns(),
+            uptime_base: (last_tick.uptime_ms, replica.now()),
             witnessed: tokio::sync::Mutex::default(),
             delegations: Delegations::default(),
             open_files: OpenFiles::default(),
@@ -116,6 +121,20 @@ impl Leader {
             leader.open_files.set_only_downloads(session.id);
         }
         Ok(leader)
+    }
+
+    /// Returns the time of the replicated [`clock`].
+    pub(crate) fn uptime_ms(&self) -> u64 {
+        let (stored_ms, since) = self.uptime_base;
+        stored_ms + self.now().saturating_sub(since).as_millis() as u64
+    }
+
+    /// Returns the time that a command would get now.
+    pub(crate) fn moment(&self) -> Moment {
+        Moment {
+            wall_ms: self.clock.wall_ms(),
+            uptime_ms: self.uptime_ms(),
+        }
     }
 
     /// Like [`Replica::has_passed`], but `false` is final. Fails if this OM no longer leads.

@@ -5,6 +5,7 @@
 
 pub mod admin;
 pub mod bucket;
+mod clock;
 mod compaction;
 mod copy;
 pub mod credentials;
@@ -12,7 +13,9 @@ pub(crate) mod encryption;
 pub(crate) mod epoch;
 pub mod inode;
 pub mod key;
+mod lifecycle;
 pub mod multipart;
+pub(crate) mod object_lock;
 pub(crate) mod operation;
 pub mod quota;
 pub mod rights;
@@ -36,8 +39,10 @@ registry! {
     write {
         AbortMultiPartUploadRequest => AbortMultiPartUploadResponse,
         AddAclRequest => AddAclResponse,
+        AdvanceClock => AdvanceClock,
         AllocateBlockRequest => AllocateBlockResponse,
         AllocateBlocks => AllocateBlocks,
+        ApplyLifecycle => ApplyLifecycle,
         Batch => Batch,
         BeginEpoch => BeginEpoch,
         CancelDelegationToken => CancelDelegationToken,
@@ -100,6 +105,7 @@ registry! {
         SetBucketPropertyRequest => SetBucketPropertyResponse,
         SetDirectoryQuota => SetDirectoryQuota,
         SetLocks => SetLocks,
+        SetObjectLock => SetObjectLock,
         SetS3SecretRequest => SetS3SecretResponse,
         SetVolumePropertyRequest => SetVolumePropertyResponse,
         SettleCompaction => SettleCompaction,
@@ -170,6 +176,13 @@ pub fn apply(request: &OmRequest, ctx: &mut Apply<'_>) -> Result<Reply> {
         Some(body) => {
             if let Some(principal) = &ctx.command.principal {
                 check_rights(principal, body, ctx)?;
+            }
+            if request
+                .context
+                .as_ref()
+                .is_some_and(|it| it.bypass_governance())
+            {
+                ctx.bypasses_governance = object_lock::may_bypass(body, ctx)?;
             }
             body.apply(ctx)
         }

@@ -208,6 +208,7 @@ fn command_context(request: &OmRequest, index: u64) -> CommandContext {
         private: has_acls && decided.private(),
         owner_uid: decided.owner_uid.filter(|_| has_acls),
         time_ns: decided.time_ns(),
+        uptime_ms: decided.uptime_ms(),
         default_replication: decided.replication,
         scanned_rows: 0.into(),
         items_read: 0.into(),

@@ -22,8 +22,10 @@ use crate::server::epochs::EpochKeeper;
 use crate::server::start;
 use crate::store::storage_dirs::StorageDirs;
 use crate::workers::assignment::Assigner;
+use crate::workers::clock::ClockTicker;
 use crate::workers::compaction::worker::{Compactor, Settings};
 use crate::workers::inline_packing::worker::InlinePacker;
+use crate::workers::lifecycle::LifecycleWorker;
 use crate::workers::recount::Recount;
 use crate::workers::s3_secrets::EncryptSecrets;
 use crate::workers::write_leases::WriteLeaseWatch;
@@ -174,6 +176,12 @@ impl Tenures {
         workers.spawn(EncryptSecrets(runner.clone()));
         workers.spawn(Recount(runner.clone()));
         workers.spawn(Assigner(runner.clone()));
+        workers.spawn(ClockTicker(runner.clone()));
+        workers.spawn(LifecycleWorker::new(
+            runner.clone(),
+            duration("ozone.lifecycle.service.interval")?,
+            duration("ozone.lifecycle.day")?,
+        ));
         if let Some(emptier) = EmptyTrash::from_config(&self.config, runner)? {
             workers.spawn(emptier);
         }

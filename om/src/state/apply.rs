@@ -8,13 +8,16 @@ use std::collections::HashSet;
 
 use ozone_kv::{EncodeKey, Overlay, Row, RowSource, Table, TableSpec, ValueCodec};
 use ozone_proto::ids::ObjectId;
-use ozone_proto::namespace::{BucketRow, Change, DirRef, Inode, InodeRow, Replication, VolumeRow};
+use ozone_proto::namespace::{
+    BucketRow, Change, DirRef, Inode, InodeRow, Moment, Replication, VolumeRow,
+};
 use ozone_proto::om::Status;
 use ozone_tables::{BucketKey, Counter, InodeKey, NextIdKey, RootKey, VolumeKey};
 
 use crate::error::{OmError, Result, refuse};
 use crate::state::limits::MAX_DEPTH;
 use crate::state::namespace::{self, Level, ROW_VERSION, Slot, StoredInode, bucket_layout};
+use crate::state::object_lock;
 use crate::state::principal::Principal;
 use crate::state::retry_cache::ClientId;
 use crate::state::snapshots::change_log::{self, Changed};
@@ -48,6 +51,8 @@ pub struct CommandContext {
     pub layout: LayoutVersion,
     /// The leader's clock when it accepted the command, ns since the epoch.
     pub time_ns: u64,
+    /// The [replicated clock](crate::state::clock) at that time.
+    pub uptime_ms: u64,
     /// The leader's default, used if neither the request nor the bucket sets a replication.
     pub default_replication: Option<Replication>,
     /// Rows of file maps that the operations of the command have scanned so far.
@@ -77,6 +82,14 @@ impl CommandContext {
         i64::try_from(self.time_ns / 1_000_000).unwrap_or(i64::MAX)
     }
 
+    /// Returns the time against which deadlines are checked.
+    pub(crate) fn now(&self) -> Moment {
+        Moment {
+            wall_ms: self.time_ns / 1_000_000,
+            uptime_ms: self.uptime_ms,
+        }
+    }
+
     pub(crate) fn count_items_read(&self, items: usize) {
         self.items_read.update(|read| read + items);
     }
@@ -90,6 +103,7 @@ impl CommandContext {
     ) -> Result<(T, Vec<Change>)> {
         let mut apply = self.begin(rows);
         let response = operation(&mut apply)?;
+        object_lock::guard::settle(&mut apply)?;
         usage::settle(&mut apply)?;
         usage::owners::settle(&mut apply)?;
         change_log::write(&mut apply, &self.begin(rows))?;
@@ -98,13 +112,14 @@ impl CommandContext {
         Ok((response, changes))
     }
 
-    fn begin<'a>(&'a self, rows: &'a BatchOverlay) -> Apply<'a> {
+    pub(super) fn begin<'a>(&'a self, rows: &'a BatchOverlay) -> Apply<'a> {
         Apply {
             rows: Overlay::new(rows),
             index: self.index,
             time_ns: self.time_ns,
             command: self,
             inline_values: 0,
+            bypasses_governance: false,
             reachable_dirs: HashSet::new(),
             removal_index: self.index,
             changes: Vec::new(),
@@ -126,6 +141,8 @@ pub struct Apply<'a> {
     pub command: &'a CommandContext,
     /// Number of inline values that the command has stored so far, and thus the number of the next value.
     pub inline_values: u64,
+    /// Whether the caller has asked to override governance retention, and may do so.
+    pub bypasses_governance: bool,
     /// Directories that the command has verified to be reachable from the bucket's root.
     pub reachable_dirs: HashSet<ObjectId>,
     /// Log index at which removed inodes left the tree; later snapshots do not contain them. This is the command's own

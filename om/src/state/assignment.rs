@@ -18,13 +18,14 @@ use crate::error::{OmError, Result};
 use crate::state::apply::{Apply, first_unused_id};
 use crate::state::content::{conversion, extents, file_map};
 use crate::state::namespace::{self, ROW_VERSION, Slot, StoredInode, flat, locations};
+use crate::state::object_lock;
 use crate::state::redundancy;
 use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
 use crate::tables;
 
 /// Maximum number of extents that one command reads.
-const MAX_EXTENTS: usize = 4096;
+pub(crate) const MAX_EXTENTS: usize = 4096;
 
 /// Begins to assign the redundancy of `bucket`, in place of any earlier one. Fails if the result may exceed its quota.
 pub(crate) fn begin(apply: &mut Apply<'_>, bucket: &BucketRow) -> Result<()> {
@@ -101,6 +102,7 @@ fn lacks(row: &InodeRow, change: &RedundancyChange) -> bool {
         && !row.is_delete_marker()
         && row.object_id < change.next_id
         && redundancy::named(row.replication) != redundancy::named(change.to)
+        && !object_lock::forbids_redundancy(row, change.to)
 }
 
 /// Reports each file that lacks the bucket's last change, and `None` for every other row. An error ends the scan. Returns
@@ -111,6 +113,10 @@ pub fn scan(
     report: &mut dyn FnMut(Option<InodeRef>) -> Result<()>,
 ) -> Result<Option<u64>> {
     let (change, mut is_complete) = (last_change(rows, root)?, true);
+    if !conversion::progress(rows, root.bucket())?.is_some_and(|it| it.assigning) {
+        // Only the rest of a file of `assign_one` is left.
+        return Ok(Some(change.index));
+    }
     let mut visit = |dir: DirRef, name: &[u8], row: &InodeRow| {
         let file = lacks(row, &change).then(|| InodeRef {
             dir: Some(dir),
@@ -158,21 +164,12 @@ pub(crate) fn advance(apply: &mut Apply<'_>, step: &AssignmentStep) -> Result<us
             break;
         }
         taken += 1;
-        let StoredInode { slot, mut row } = match namespace::find(apply, file) {
+        let found = match namespace::find(apply, file) {
             Ok(found) if lacks(&found.row, &change) => found,
             Err(fault) if !fault.is_refusal() => return Err(fault),
             _ => continue,
         };
-        let before = row.content_usage();
-        row.replication = change.to;
-        apply.account_content(&root, &slot, before, &row)?;
-        if let Slot::Key { dir, name } = &slot {
-            // The backfill may not have reached the key.
-            locations::set_key(apply, &row, dir, name)?;
-        }
-        cursor.offset = 0;
-        budget -= queue_blocks(apply, &row, &mut cursor, budget)?;
-        apply.store_unchanged(&slot, row)?;
+        budget -= assign(apply, found, change.to, &mut cursor, budget)?;
     }
     if cursor.object_id == 0 && step.completes == change.index {
         apply.delete(tables::ASSIGNMENT, &key);
@@ -183,6 +180,56 @@ pub(crate) fn advance(apply: &mut Apply<'_>, step: &AssignmentStep) -> Result<us
         apply.put(tables::ASSIGNMENT, &key, &cursor);
     }
     Ok(taken)
+}
+
+/// Whether the bucket's cursor is in use.
+pub(crate) fn is_running(rows: &impl Rows, bucket: BucketId) -> Result<bool> {
+    tables::ASSIGNMENT.contains(rows, &AssignmentKey::new(bucket))
+}
+
+/// Gives one file its own redundancy, and returns the number of extents that it has read. A longer map than
+/// [`MAX_EXTENTS`] takes the bucket's cursor, which must be free.
+pub(crate) fn assign_one(
+    apply: &mut Apply<'_>,
+    root: &DirRef,
+    file: StoredInode,
+    to: Redundancy,
+) -> Result<usize> {
+    let mut cursor = AssignmentRow {
+        version: ROW_VERSION,
+        root: Some(*root),
+        ..Default::default()
+    };
+    let extents = assign(apply, file, Some(to.into()), &mut cursor, MAX_EXTENTS)?;
+    if cursor.object_id != 0 {
+        apply.put(
+            tables::ASSIGNMENT,
+            &AssignmentKey::new(root.bucket()),
+            &cursor,
+        );
+    }
+    Ok(extents)
+}
+
+/// Sets the redundancy of a file, and begins to [queue its blocks](queue_blocks).
+fn assign(
+    apply: &mut Apply<'_>,
+    StoredInode { slot, mut row }: StoredInode,
+    to: Option<Replication>,
+    cursor: &mut AssignmentRow,
+    limit: usize,
+) -> Result<usize> {
+    let before = row.content_usage();
+    row.replication = to;
+    apply.account_content(&cursor.root.unwrap_or_default(), &slot, before, &row)?;
+    if let Slot::Key { dir, name } = &slot {
+        // The backfill may not have reached the key.
+        locations::set_key(apply, &row, dir, name)?;
+    }
+    cursor.offset = 0;
+    let extents = queue_blocks(apply, &row, cursor, limit)?;
+    apply.store_unchanged(&slot, row)?;
+    Ok(extents)
 }
 
 /// Queues the blocks of up to `limit` extents from the cursor's offset, and returns the number of extents. If more

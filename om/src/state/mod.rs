@@ -3,14 +3,17 @@
 pub mod apply;
 pub mod assignment;
 pub(crate) mod bucket_settings;
+pub(crate) mod clock;
 pub mod content;
 pub(crate) mod encryption;
 pub(crate) mod gdpr;
 pub(crate) mod history;
+pub(crate) mod lifecycle;
 pub mod limits;
 pub mod locks;
 pub(crate) mod message;
 pub mod namespace;
+pub(crate) mod object_lock;
 pub(crate) mod open_keys;
 pub mod principal;
 pub mod reads;

@@ -95,6 +95,10 @@ pub enum Feature {
     Checksums,
     /// A key can be put over the content of another, and the keys of a prefix can be renamed together.
     ObjectEdits,
+    /// Files and versions can be locked, and commands carry the replicated clock.
+    ObjectLock,
+    /// The leader carries out lifecycle rules.
+    Lifecycle,
     /// Buckets hold the settings of S3, such as tags, CORS and lifecycle rules.
     BucketSettings,
     /// Buckets keep versions, and a request can name one.
@@ -126,7 +130,9 @@ impl Feature {
             | Self::Versions
             | Self::UnqueuedParts
             | Self::ObjectEdits
-            | Self::Encryption => 14,
+            | Self::Encryption
+            | Self::ObjectLock
+            | Self::Lifecycle => 14,
         })
     }
 }

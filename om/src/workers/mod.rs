@@ -3,10 +3,12 @@
 
 pub(crate) mod assignment;
 pub(crate) mod bootstrap;
+pub(crate) mod clock;
 pub mod compaction;
 pub(crate) mod defrag;
 mod expired_rows;
 pub mod inline_packing;
+pub(crate) mod lifecycle;
 mod moved_blocks;
 mod open_keys;
 mod own_block;

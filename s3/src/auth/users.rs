@@ -61,6 +61,10 @@ impl Users {
         Admission::grant(&request.extensions);
         let query = parameters(request.uri.query().unwrap_or_default());
         let mut claims = Claims {
+            bypass_governance: request
+                .headers
+                .get("x-amz-bypass-governance-retention")
+                .is_some_and(|it| it.as_bytes().eq_ignore_ascii_case(b"true")),
             s3_versioned: query.iter().any(|(name, _)| name == "versionId"),
             ..Claims::default()
         };

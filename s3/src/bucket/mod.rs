@@ -7,6 +7,7 @@ use ozone_client::native_acl::{CREATE, LIST, READ};
 use ozone_client::objects::{NewBucket, Page};
 use ozone_client::proto::{AclEntry, AclType};
 use ozone_client::wire::om::{Status, VolumeInfo};
+use ozone_client::wire::settings::{BucketSetting, ObjectLock};
 use ozone_client::{ClientError, Objects};
 use s3s::dto::*;
 use s3s::{S3Request, S3Response, S3Result, s3_error};
@@ -78,9 +79,7 @@ impl Gateway {
         xml_digests::verify(&request)?;
         let objects = self.objects(&request).await?;
         let bucket = &request.input.bucket;
-        if request.input.object_lock_enabled_for_bucket == Some(true) {
-            return Err(s3_error!(NotImplemented, "object lock is not implemented"));
-        }
+        let has_lock = request.input.object_lock_enabled_for_bucket == Some(true);
         let settings = request.input.create_bucket_configuration.as_ref();
         if settings.is_some_and(|it| it.bucket.is_some() || it.location.is_some()) {
             return Err(s3_error!(
@@ -91,7 +90,7 @@ impl Gateway {
         let new = NewBucket {
             layout: Some(self.layout),
             acls: Holder::Bucket.initial(&request.headers)?,
-            settings: Vec::new(),
+            settings: Vec::from_iter(has_lock.then(|| BucketSetting::from(ObjectLock::default()))),
             ..Default::default()
         };
         let is_plain = new.acls.is_none()

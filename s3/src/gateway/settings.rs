@@ -42,7 +42,7 @@ impl Gateway {
         removed.await.map_err(to_s3_error)
     }
 
-    async fn objects_for_setting<I>(
+    pub(crate) async fn objects_for_setting<I>(
         &self,
         request: &S3Request<I>,
         bucket: &str,

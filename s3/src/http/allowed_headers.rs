@@ -16,8 +16,10 @@ const GENERAL: &[&str] = &[
     "meta-", "metadata-directive", "storage-class", "tagging", "tagging-directive",
     // Remarks of clients and proxies.
     "api-version", "cf-id", "optional-object-attributes", "sdk-", "user-agent",
+    // The OM decides where it applies.
+    "bypass-governance-retention",
     // Consent to something that no bucket demands.
-    "bypass-governance-retention", "mfa", "request-payer",
+    "bucket-object-lock-token", "mfa", "request-payer",
 ];
 const WITH_ACL: &[&str] = &[
     "CreateBucket",
@@ -57,6 +59,13 @@ fn allows_extension(operation: &str, name: &str, is_read: bool) -> bool {
         | "copy-source-if-modified-since"
         | "copy-source-if-unmodified-since"
         | "source-expected-bucket-owner" => COPIES.contains(&operation),
+        "object-lock-mode" | "object-lock-retain-until-date" | "object-lock-legal-hold" => {
+            matches!(
+                operation,
+                "PutObject" | "CopyObject" | "CreateMultipartUpload"
+            )
+        }
+        "transition-default-minimum-object-size" => operation == "PutBucketLifecycleConfiguration",
         "copy-source-range" => operation == "UploadPartCopy",
         "expected-bucket-owner" => operation != "CreateBucket",
         "bucket-object-lock-enabled" | "object-ownership" => operation == "CreateBucket",

@@ -6,6 +6,9 @@ use s3s::{S3ErrorCode, S3Result, s3_error};
 
 use crate::error::error_with_message;
 
+/// The end of the year 9999. A timestamp cannot hold a later time.
+const LAST_MS: u64 = 253_402_300_799_999;
+
 /// The canonical id of a user is its name.
 pub(crate) fn owner(name: &str) -> Owner {
     Owner {
@@ -21,8 +24,14 @@ pub(crate) fn initiator(name: &str) -> Initiator {
 
 /// Converts milliseconds since the epoch.
 pub(crate) fn timestamp(ms: u64) -> Timestamp {
-    let time = std::time::UNIX_EPOCH + std::time::Duration::from_millis(ms);
+    let time = std::time::UNIX_EPOCH + std::time::Duration::from_millis(ms.min(LAST_MS));
     time.into()
+}
+
+/// Reverses [`timestamp`]. A time before the epoch gives 0.
+pub(crate) fn millis_of(time: &Timestamp) -> u64 {
+    let nanos = time::OffsetDateTime::from(time.clone()).unix_timestamp_nanos();
+    u64::try_from(nanos / 1_000_000).unwrap_or(0)
 }
 
 pub(crate) fn part_number(number: i32) -> S3Result<u32> {

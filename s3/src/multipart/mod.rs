@@ -22,7 +22,7 @@ use crate::object::attributes::{headers, tags_from_header};
 use crate::object::conditions::{self, Conditions};
 use crate::object::copy::{Source, source, source_conditions};
 use crate::object::write::stored;
-use crate::object::{names, storage_class};
+use crate::object::{expiration, lock, names, storage_class};
 
 /// Maximum number of entries per page.
 const MAX_PAGE: i32 = 1000;
@@ -89,6 +89,7 @@ impl Gateway {
             checksum: kind.clone(),
             metadata: headers!(input).into_pairs()?,
             tags: tags_from_header(input.tagging.as_deref())?,
+            lock: lock::requested(&request.headers)?,
             acls: Holder::Key.initial(&request.headers)?,
             ..Default::default()
         };
@@ -239,6 +240,7 @@ impl Gateway {
             false => metadata::completed_checksum(&objects, name, &etag).await,
         };
         Ok(S3Response::new(CompleteMultipartUploadOutput {
+            expiration: expiration::header(completed.expiry.as_ref()),
             version_id: completed.version_id,
             checksum_type: sum.as_ref().map(checksum::type_of),
             location: Some(Address::of(&request.extensions).url(&input.bucket, &input.key)),

@@ -17,7 +17,7 @@ use crate::http::fields::timestamp;
 use crate::object::attributes::{ETAG, Pairs, headers, tags_from_header};
 use crate::object::conditions::{self, Conditions};
 use crate::object::read::{EMPTY_ETAG, Key};
-use crate::object::{names, storage_class};
+use crate::object::{expiration, lock, names, storage_class};
 
 /// Builds [`Conditions`] from the `x-amz-copy-source-if-*` fields of an input.
 macro_rules! source_conditions {
@@ -140,6 +140,7 @@ impl Gateway {
             checksum: computed.clone(),
             metadata: new_metadata,
             tags: tags_from_header(input.tagging.as_deref())?,
+            lock: lock::requested(&request.headers)?,
             acls: Holder::Key.initial(&request.headers)?,
             if_absent,
             if_match,
@@ -187,6 +188,7 @@ fn copy_response(
             checksum_type: sum.map(checksum::type_of),
             ..with_checksum!(CopyObjectResult, sum)
         }),
+        expiration: expiration::header(copied.expiry.as_ref()),
         version_id: copied.version_id,
         copy_source_version_id: source.info.version_id.clone(),
         ..Default::default()

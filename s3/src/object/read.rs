@@ -25,7 +25,7 @@ use crate::http::fields::timestamp;
 use crate::object::attributes::{Headers, from_pairs, http_date};
 use crate::object::conditions::{Conditions, State};
 use crate::object::get_request::GetRequest;
-use crate::object::{get_attributes, names, response_headers, storage_class};
+use crate::object::{expiration, get_attributes, lock, names, response_headers, storage_class};
 
 /// The ETag of empty content, also used for directories.
 pub(crate) const EMPTY_ETAG: &str = "d41d8cd98f00b204e9800998ecf8427e";
@@ -163,6 +163,10 @@ impl Key {
             let name = HeaderName::from_static("x-amz-tagging-count");
             set(name, self.info.tags.len().to_string())?;
         }
+        if let Some(expiry) = expiration::header(self.info.expiry.as_ref()) {
+            set(HeaderName::from_static("x-amz-expiration"), expiry)?;
+        }
+        lock::add_headers(&mut headers, &self.info)?;
         Ok(headers)
     }
 }

@@ -13,7 +13,7 @@ use crate::error::{error_with_message, is_xml_char, to_s3_error};
 use crate::gateway::deletions::BATCH_KEYS;
 use crate::gateway::{Gateway, HandlerResult};
 use crate::object::attributes::{headers, tags_from_header};
-use crate::object::{conditions, names, storage_class};
+use crate::object::{conditions, expiration, lock, names, storage_class};
 
 /// Maximum number of keys per DeleteObjects request.
 const MAX_DELETES: usize = 1000;
@@ -44,6 +44,7 @@ impl Gateway {
             .await?;
         let declared = Declared::of_upload(&request.headers, request.trailing_headers.take())?;
         let acls = Holder::Key.initial(&request.headers)?;
+        let lock = lock::requested(&request.headers)?;
         let input = &mut request.input;
         let name = names::key(&objects, &self.volume, &input.bucket, &input.key).await?;
         let (if_absent, if_match) =
@@ -64,12 +65,14 @@ impl Gateway {
             checksum: received.checksum.clone(),
             metadata,
             tags,
+            lock,
             acls,
             if_absent,
             if_match,
         };
         let put = upload.put(key).await.map_err(to_s3_error)?;
         Ok(S3Response::new(PutObjectOutput {
+            expiration: expiration::header(put.expiry.as_ref()),
             version_id: put.version_id,
             ..stored!(PutObjectOutput, received)
         }))

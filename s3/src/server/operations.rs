@@ -73,6 +73,24 @@ operations! {
     get_object_tagging(GetObjectTaggingInput) -> GetObjectTaggingOutput => tagging_get ["tagging" "versionId"];
     delete_object_tagging(DeleteObjectTaggingInput) -> DeleteObjectTaggingOutput => tagging_delete
         ["tagging" "versionId"];
+    put_bucket_lifecycle_configuration(PutBucketLifecycleConfigurationInput) -> PutBucketLifecycleConfigurationOutput
+        => lifecycle_put ["lifecycle"];
+    get_bucket_lifecycle_configuration(GetBucketLifecycleConfigurationInput) -> GetBucketLifecycleConfigurationOutput
+        => lifecycle_get ["lifecycle"];
+    delete_bucket_lifecycle(DeleteBucketLifecycleInput) -> DeleteBucketLifecycleOutput
+        => lifecycle_delete ["lifecycle"];
+    put_object_lock_configuration(PutObjectLockConfigurationInput) -> PutObjectLockConfigurationOutput
+        => object_lock_put ["object-lock"];
+    get_object_lock_configuration(GetObjectLockConfigurationInput) -> GetObjectLockConfigurationOutput
+        => object_lock_get ["object-lock"];
+    put_object_retention(PutObjectRetentionInput) -> PutObjectRetentionOutput
+        => retention_put ["retention" "versionId"];
+    get_object_retention(GetObjectRetentionInput) -> GetObjectRetentionOutput
+        => retention_get ["retention" "versionId"];
+    put_object_legal_hold(PutObjectLegalHoldInput) -> PutObjectLegalHoldOutput
+        => legal_hold_put ["legal-hold" "versionId"];
+    get_object_legal_hold(GetObjectLegalHoldInput) -> GetObjectLegalHoldOutput
+        => legal_hold_get ["legal-hold" "versionId"];
     create_multipart_upload(CreateMultipartUploadInput) -> CreateMultipartUploadOutput => multipart_create ["uploads"];
     upload_part(UploadPartInput) -> UploadPartOutput => multipart_part ["partNumber" "uploadId"];
     upload_part_copy(UploadPartCopyInput) -> UploadPartCopyOutput => multipart_copy ["partNumber" "uploadId"];

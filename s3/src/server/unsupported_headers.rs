@@ -1,4 +1,4 @@
-//! Rejects requests for unsupported features (server-side encryption, object lock) instead of ignoring them
+//! Rejects requests for unsupported features (server-side encryption) instead of ignoring them
 //! silently.
 
 use http::request::Parts;
@@ -9,13 +9,12 @@ use crate::error::error_with_message;
 use crate::http::uri::parameters;
 
 /// Header name prefixes, each with the unsupported feature that it requests.
-const UNSUPPORTED: [(&str, &str); 7] = [
+const UNSUPPORTED: [(&str, &str); 6] = [
     ("x-amz-server-side-encryption", "server-side encryption"),
     (
         "x-amz-copy-source-server-side-encryption",
         "server-side encryption",
     ),
-    ("x-amz-object-lock-", "object lock"),
     ("x-amz-website-redirect-location", "website redirection"),
     ("x-amz-write-offset-bytes", "writing at an offset"),
     ("x-amz-rename-source", "renaming an object"),

@@ -2,5 +2,7 @@
 
 mod access;
 mod bucket_tagging;
+mod lifecycle;
+mod object_lock;
 mod tagging;
 pub(crate) mod unconfigured;

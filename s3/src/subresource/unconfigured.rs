@@ -8,8 +8,7 @@ use crate::error::{custom, to_s3_error};
 use crate::gateway::{Gateway, query_params};
 use crate::http::allowed_headers;
 use crate::http::uri::{bucket_and_key, parameters};
-use crate::object::read::Key;
-use crate::object::{get_request, names};
+use crate::object::get_request;
 
 /// The response to a GET of an unconfigured subresource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,7 +24,6 @@ use DefaultResponse::{Document, Missing};
 /// The actions in policies for reading a subresource, and for deleting it if that is possible.
 type Actions = (&'static str, Option<&'static str>);
 
-const NO_LOCK: &str = "Object Lock configuration does not exist for this bucket";
 const ONE_PAGE: &str = "<IsTruncated>false</IsTruncated>";
 
 const BUCKET_SUBRESOURCES: &[(&str, Actions, DefaultResponse)] = &[
@@ -61,17 +59,6 @@ const BUCKET_SUBRESOURCES: &[(&str, Actions, DefaultResponse)] = &[
         Document("ListInventoryConfigurationsResult", ONE_PAGE),
     ),
     (
-        "lifecycle",
-        (
-            "getlifecycleconfiguration",
-            Some("putlifecycleconfiguration"),
-        ),
-        Missing(
-            "NoSuchLifecycleConfiguration",
-            "The lifecycle configuration does not exist",
-        ),
-    ),
-    (
         "logging",
         ("getbucketlogging", None),
         Document("BucketLoggingStatus", ""),
@@ -85,11 +72,6 @@ const BUCKET_SUBRESOURCES: &[(&str, Actions, DefaultResponse)] = &[
         "notification",
         ("getbucketnotification", None),
         Document("NotificationConfiguration", ""),
-    ),
-    (
-        "object-lock",
-        ("getbucketobjectlockconfiguration", None),
-        Missing("ObjectLockConfigurationNotFoundError", NO_LOCK),
     ),
     (
         "ownershipControls",
@@ -138,18 +120,6 @@ const BUCKET_SUBRESOURCES: &[(&str, Actions, DefaultResponse)] = &[
         ),
     ),
 ];
-const OBJECT_SUBRESOURCES: [(&str, Actions, DefaultResponse); 2] = [
-    (
-        "legal-hold",
-        ("getobjectlegalhold", None),
-        Missing("NoSuchObjectLockConfiguration", NO_LOCK),
-    ),
-    (
-        "retention",
-        ("getobjectretention", None),
-        Missing("NoSuchObjectLockConfiguration", NO_LOCK),
-    ),
-];
 /// Subresources where an `id` parameter selects one of several configurations.
 const WITH_IDS: [&str; 4] = ["analytics", "intelligent-tiering", "inventory", "metrics"];
 
@@ -157,14 +127,12 @@ const WITH_IDS: [&str; 4] = ["analytics", "intelligent-tiering", "inventory", "m
 fn find(method: &Method, uri: &Uri) -> Option<(&'static str, &'static str, DefaultResponse)> {
     let query = parameters(uri.query()?);
     let has = |wanted: &str| query.iter().any(|(name, _)| name == wanted);
-    let is_object = bucket_and_key(uri.path()).is_some();
-    let known = match is_object {
-        true => &OBJECT_SUBRESOURCES[..],
-        // The root has no subresources.
-        false if uri.path().len() > 1 => BUCKET_SUBRESOURCES,
-        false => &[],
-    };
-    let (name, (get, delete), default) = *known.iter().find(|(name, ..)| has(name))?;
+    // Objects and the root have none of them.
+    if bucket_and_key(uri.path()).is_some() || uri.path().len() <= 1 {
+        return None;
+    }
+    let (name, (get, delete), default) =
+        *BUCKET_SUBRESOURCES.iter().find(|(name, ..)| has(name))?;
     let has_ids = WITH_IDS.contains(&name);
     match *method {
         Method::GET if has_ids && has("id") => {
@@ -190,7 +158,7 @@ fn document(element: &str, inside: &str) -> String {
 }
 
 impl Gateway {
-    /// Handles a request accepted by [`is_match`]. Fails if the bucket or key does not exist.
+    /// Handles a request accepted by [`is_match`]. Fails if the bucket does not exist.
     pub(crate) async fn unconfigured(
         &self,
         request: &S3Request<Body>,
@@ -198,26 +166,16 @@ impl Gateway {
         let Some((name, action, default)) = find(&request.method, &request.uri) else {
             return Err(s3s::s3_error!(NotImplemented, "Unknown operation"));
         };
-        query_params::check_parameters(name, &[name, "id", "versionId"], &request.uri)?;
+        query_params::check_parameters(name, &[name, "id"], &request.uri)?;
         allowed_headers::check(name, &request.method, &request.headers)?;
         let owner = get_request::text(&request.headers, "x-amz-expected-bucket-owner");
-        let key = bucket_and_key(request.uri.path());
         let path = crate::http::uri::bucket_of(request.uri.path());
         let objects = self
             .objects_for_bucket(request, &path, owner.as_ref())
             .await?
             .for_s3_action(action);
-        match &key {
-            Some((bucket, key)) => {
-                let name = names::key(&objects, &self.volume, bucket, key).await?;
-                let info = objects.head_object(name).await.map_err(to_s3_error)?;
-                Key::new(info, key)?;
-            }
-            None => {
-                let info = objects.bucket_properties(&self.volume, &path).await;
-                info.map_err(to_s3_error)?;
-            }
-        }
+        let info = objects.bucket_properties(&self.volume, &path).await;
+        info.map_err(to_s3_error)?;
         if request.method == Method::DELETE {
             return Ok(S3Response::with_status(
                 Body::empty(),
@@ -251,7 +209,6 @@ mod tests {
             "/b?replication",
             "/b/?website=",
             "/b?%72eplication",
-            "/b/k?retention",
         ] {
             assert!(found(Method::GET, target).is_some(), "{target}");
         }

@@ -248,6 +248,7 @@ single_keys! {
     LastSnapshotKey = "#LASTSNAPSHOT";
     SnapshotCountKey = "#SNAPSHOTS";
     GarbageKey = "#GARBAGE";
+    ClockKey = "#CLOCK";
     BackfillKey = "#BACKFILL";
     EpochKey = "#EPOCH";
     TenuresKey = "#TENURES";

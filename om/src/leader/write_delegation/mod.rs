@@ -12,7 +12,7 @@ mod table;
 
 use std::time::Duration;
 
-use ozone_proto::namespace::{Change, CreateRequest, Inode, InodeRef};
+use ozone_proto::namespace::{Change, CreateRequest, Inode, InodeRef, InodeRow};
 
 pub(crate) use self::table::Recall;
 pub use self::table::{Delegations, FileGuard};
@@ -92,7 +92,9 @@ impl Leader {
         let mut others = self.open_files.holders(guard.object);
         others.retain(|other| *other != session && !self.open_files.only_downloads(*other));
         let shared = others.iter().any(|other| responsive(*other));
-        let inode = inode.filter(|it| it.row.as_ref().is_none_or(|row| row.hsync_client == 0));
+        let accepts_writes =
+            |row: &InodeRow| row.hsync_client == 0 && !row.object_lock().is_active(self.moment());
+        let inode = inode.filter(|it| it.row.as_ref().is_none_or(accepts_writes));
         if let Some(inode) = inode.filter(|_| !shared && responsive(session)) {
             let bypassing = !others.is_empty() || self.has_silent_reader(guard.object, session);
             self.delegations.grant(session, guard.object, bypassing);
@@ -139,6 +141,7 @@ impl Grantor<'_> {
         if inode.delegated
             && inode.read_delegated
             && !request.unnamed
+            && inode.row.as_ref().is_none_or(|row| row.lock.is_none())
             && let Some(file) = &inode.r#ref
         {
             inode.row_delegated = self.leader.leases.delegate_row(self.session, file);

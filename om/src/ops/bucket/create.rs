@@ -9,7 +9,7 @@ use ozone_proto::namespace::{Accounting, BucketRow, InodeKind, InodeRow, Replica
 use ozone_proto::om::{
     BucketLayoutProto, CreateBucketRequest, CreateBucketResponse, OzoneAclInfo, Status,
 };
-use ozone_proto::settings::Encryption;
+use ozone_proto::settings::{BucketSetting, Encryption, ObjectLock, TypedSetting, Versioning};
 use ozone_tables::{BucketIdKey, BucketKey};
 
 use super::settings;
@@ -177,7 +177,10 @@ pub fn apply(request: &CreateBucketRequest, apply: &mut Apply<'_>) -> Result<Cre
         bucket: info.bucket_name.clone(),
     };
     apply.store_unchanged(&slot, row)?;
-    for value in &info.settings {
+    let needs_versions = ObjectLock::find(&info.settings).is_some()
+        && namespace::root_of(apply, &info.volume_name, &info.bucket_name)?.is_object_store();
+    let implied = needs_versions.then(|| BucketSetting::from(Versioning { enabled: true }));
+    for value in implied.iter().chain(&info.settings) {
         let bucket = namespace::bucket(apply, &info.volume_name, &info.bucket_name)?;
         settings::change(apply, bucket, value.kind(), Some(value))?;
     }

@@ -19,6 +19,7 @@ use crate::ops::operation::{
 };
 use crate::state::apply::Apply;
 use crate::state::content::{etag, fencing};
+use crate::state::lifecycle;
 use crate::state::namespace::{self, StoredInode, key_path, versions};
 use crate::state::redundancy::RequestedRedundancy;
 use crate::state::target::Target;
@@ -113,7 +114,7 @@ fn apply(request: &CopyKeyRequest, apply: &mut Apply<'_>) -> Result<CopyKeyRespo
         multipart::put_copy(request, &source.row, apply, |apply, range, part| {
             page::share_all(apply, (file, &source.row), range, (part, 0))
         })?;
-        return Ok(reply(None, apply));
+        return reply(to, None, apply);
     }
     // An ACL for another user's key makes the copy a new key of the caller.
     let takes_over =
@@ -124,17 +125,25 @@ fn apply(request: &CopyKeyRequest, apply: &mut Apply<'_>) -> Result<CopyKeyRespo
         } else {
             copy(request, (file, &source.row), apply)?
         };
-    Ok(reply(Some(&row), apply))
+    reply(to, Some(&row), apply)
 }
 
 /// Returns the reply for a complete copy. A part has no `key`.
-pub(super) fn reply(key: Option<&InodeRow>, apply: &Apply<'_>) -> CopyKeyResponse {
-    CopyKeyResponse {
+pub(super) fn reply(
+    to: &KeyArgs,
+    key: Option<&InodeRow>,
+    apply: &Apply<'_>,
+) -> Result<CopyKeyResponse> {
+    let root = namespace::root_of(apply, &to.volume_name, &to.bucket_name)?;
+    Ok(CopyKeyResponse {
         encryption: key.and_then(|row| row.encryption.as_deref().cloned()),
         modification_time: u64::try_from(apply.time_ms()).ok(),
         etag: key.map(etag::of),
         version_id: key.and_then(versions::id_in_reply),
-    }
+        expiry: key.map_or(Ok(None), |row| {
+            lifecycle::expiry(apply, &root, &to.key_name, row)
+        })?,
+    })
 }
 
 /// Whether the source is a key below `.snapshot`. [`super::snapshot`] checks the rights on such a key.
@@ -150,6 +159,7 @@ fn is_in_place(a: &KeyArgs, b: &KeyArgs, rows: &impl Rows) -> Result<bool> {
     };
     Ok(version::split(&a.key_name).0 == b.key_name
         && bucket(a)? == bucket(b)?
+        && b.lock.is_none()
         && versions::setting(rows, &bucket(b)?)?.is_none())
 }
 

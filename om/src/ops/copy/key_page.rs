@@ -79,7 +79,7 @@ impl WriteOperation for CopyKeyPageRequest {
     }
 
     fn since_layout(&self) -> LayoutVersion {
-        Feature::SharedCopies.layout()
+        self.copy.since_layout().max(Feature::SharedCopies.layout())
     }
 
     fn restrict(&mut self, owner: &Owner<'_>) -> Result<()> {
@@ -136,11 +136,15 @@ fn source_range(copy: &CopyKeyRequest) -> (u64, u64) {
     (from, from.saturating_add(copy.length.unwrap_or(u64::MAX)))
 }
 
-fn done(row: Option<&InodeRow>, apply: &Apply<'_>) -> CopyKeyPageResponse {
-    CopyKeyPageResponse {
-        done: Some(key::reply(row, apply)),
+fn done(
+    copy: &CopyKeyRequest,
+    row: Option<&InodeRow>,
+    apply: &Apply<'_>,
+) -> Result<CopyKeyPageResponse> {
+    Ok(CopyKeyPageResponse {
+        done: Some(key::reply(&copy.key_args, row, apply)?),
         ..Default::default()
-    }
+    })
 }
 
 fn put_part(
@@ -155,7 +159,7 @@ fn put_part(
         let shared = page::extents_for(page, range, (part.bucket, 0))?;
         store_copied_extents(apply, part, &shared)
     })?;
-    Ok(done(None, apply))
+    done(copy, None, apply)
 }
 
 /// Adds the page to the copy, and then stages or publishes it.
@@ -193,7 +197,7 @@ fn append(
     }
     let (dir, row) = publish(args, &root, &path, row, apply)?;
     packing_queue::update_location(apply, &dir, name, &row)?;
-    Ok(done(Some(&row), apply))
+    done(&request.copy, Some(&row), apply)
 }
 
 /// Stores an incomplete copy as an orphan of `session`.

@@ -65,6 +65,7 @@ fn copy(
         extents: Vec::new(),
         extents_in_table: false,
         allocated: 0,
+        lock: None,
         acls: Vec::new(),
         metadata: etag::metadata(source),
         uploaded: etag::parts(source),

@@ -267,6 +267,11 @@ pub(super) fn new_row(
         row.encryption = encryption::default_of(&bucket);
     }
     row.rdev = request.rdev;
+    // A change of the mode can lock such a file, so the leader does not delegate its row.
+    row.lock = bucket
+        .object_lock
+        .filter(|_| request.kind() == InodeKind::File)
+        .map(|_| Box::default());
     row.symlink_target = request.symlink_target.clone();
     if row.kind == i32::from(InodeKind::Symlink) {
         row.size = row.symlink_target.len() as u64;

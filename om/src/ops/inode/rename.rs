@@ -23,6 +23,7 @@ use crate::state::content::packing_queue;
 use crate::state::namespace::{
     self, ROW_VERSION, StoredInode, bucket_layout, implied, links, unlink, versions,
 };
+use crate::state::object_lock;
 use crate::state::target::Target;
 use crate::state::{limits, usage};
 use crate::tables;
@@ -166,7 +167,8 @@ pub fn apply(request: &RenameRequest, apply: &mut Apply<'_>) -> Result<RenameRes
     let id = source.row.object_id;
     let directory = namespace::is_dir(&source.row);
     usage::boundaries::check_move(apply, &source.row, &from, &to)?;
-    let row = detach(apply, &moves.from, moves.from_name, &source)?;
+    let mut row = detach(apply, &moves.from, moves.from_name, &source)?;
+    object_lock::on_rename(apply, moves.from_name, &to, &mut row)?;
     attach(apply, &moves.to, moves.to_name, id, row)?;
     if request.whiteout {
         leave_whiteout(apply, &from, moves.from_name)?;

@@ -20,6 +20,7 @@ use crate::state::content::file_map::{self, Change};
 use crate::state::content::{fencing, write_lease};
 use crate::state::limits;
 use crate::state::namespace::{self, Slot, bucket_layout, implied, unlink};
+use crate::state::object_lock;
 use crate::state::target::Target;
 
 /// Maximum bytes of an inode's extended attribute names and values: 16 times the limit of ext4 with 4 KiB blocks.
@@ -114,6 +115,7 @@ pub fn apply(request: &SetAttrRequest, apply: &mut Apply<'_>) -> Result<SetAttrR
     check_fencing(request, &mut row, apply.command)?;
     if let Some(mode) = request.mode {
         row.chmod(caller.mode(&row, mode));
+        object_lock::on_chmod(apply, dir, &found.slot, &mut row)?;
     }
     if let Some(uid) = request.uid.filter(|_| !caller.ordinary) {
         row.uid = uid;

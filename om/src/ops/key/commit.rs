@@ -26,6 +26,7 @@ use crate::state::content::file_map::{self, Change};
 use crate::state::content::{etag, extents, packing_queue, write_lease};
 use crate::state::limits;
 use crate::state::namespace::{self, key_path, versions};
+use crate::state::object_lock;
 use crate::state::open_keys::OpenedKey;
 use crate::state::target::Target;
 use crate::store::layout_version::{Feature, LayoutVersion};
@@ -232,6 +233,7 @@ pub(crate) fn publish(
         .as_ref()
         .filter(|_| apply.command.layout.has(Feature::FirstObjectIds));
     row.first_object_id = overwritten.map_or(0, |old| namespace::first_id(&old.row));
+    object_lock::on_upload(apply, &dir, name, &mut row)?;
     versions::supersede(apply, (&dir, name), old, &mut row, args.holders.as_ref())?;
     insert_entry(apply, &dir, name, &row)?;
     Ok((dir, row))

@@ -11,6 +11,7 @@ use crate::access::new_objects;
 use crate::access::privileged_attributes::Owner;
 use crate::access::rights::{Access, NeedVisitor, Right};
 use crate::error::{OmError, Result};
+use crate::ops::object_lock;
 use crate::ops::operation::{
     Content, Operation, Prepare, RowBound, Space, Visitor, WriteOperation, visit_key,
 };
@@ -62,6 +63,9 @@ impl WriteOperation for CreateKeyRequest {
     }
 
     fn since_layout(&self) -> LayoutVersion {
+        if self.key_args.lock.is_some() {
+            return Feature::ObjectLock.layout();
+        }
         if self.file.is_some() {
             return Feature::HadoopWrites.layout();
         }
@@ -174,6 +178,7 @@ pub fn new_inode(args: &KeyArgs, bucket: &BucketRow, apply: &mut Apply<'_>) -> R
             .unwrap_or_else(|| apply.command.caller.user.clone()),
         metadata: args.metadata.clone(),
         tags: args.tags.clone(),
+        lock: object_lock::of_new_key(args, bucket, apply)?,
         checksum: checksum_of(args, apply),
         // They take effect when the key is published.
         acls: new_objects::entries(&args.acls),

@@ -153,7 +153,7 @@ pub(super) fn delete_versioned(
 }
 
 /// An entry that S3 shows as a key.
-pub(super) struct Object<'k> {
+pub(crate) struct Object<'k> {
     dir: DirRef,
     name: &'k [u8],
     found: StoredInode,
@@ -162,7 +162,7 @@ pub(super) struct Object<'k> {
 impl<'k> Object<'k> {
     /// Only a key with a trailing slash matches a directory, and only a key without one matches a file. Inodes that S3
     /// does not list are not found.
-    pub(super) fn find(apply: &Apply<'_>, root: &DirRef, key: &'k str) -> Result<Option<Self>> {
+    pub(crate) fn find(apply: &Apply<'_>, root: &DirRef, key: &'k str) -> Result<Option<Self>> {
         let Some((dir, name, found)) = key_path::resolve(apply, root, key)? else {
             return Ok(None);
         };
@@ -173,7 +173,7 @@ impl<'k> Object<'k> {
     }
 
     /// Removes a file, or marks a directory as implied. Returns the id of the directory to [`prune`].
-    pub(super) fn remove(
+    pub(crate) fn remove(
         self,
         apply: &mut Apply<'_>,
         holders: Option<&OpenHolders>,
@@ -197,7 +197,7 @@ impl<'k> Object<'k> {
 
 /// Removes the directories `ids` and their ancestors while they are empty, transient and without settings. Goes up
 /// level by level, because each test for emptiness skips all entries that this command has removed there.
-pub(super) fn prune(apply: &mut Apply<'_>, root: &DirRef, mut ids: BTreeSet<u64>) -> Result<()> {
+pub(crate) fn prune(apply: &mut Apply<'_>, root: &DirRef, mut ids: BTreeSet<u64>) -> Result<()> {
     let (volume, bucket) = (root.volume(), root.bucket());
     let dir = |parent_id| DirRef { parent_id, ..*root };
     while !ids.is_empty() {

@@ -21,6 +21,7 @@ use crate::state::content::etag;
 use crate::state::limits;
 use crate::state::namespace::{self, bucket_layout, key_path, versions};
 use crate::state::redundancy::RequestedRedundancy;
+use crate::state::{lifecycle, object_lock};
 use crate::store::layout_version::{Feature, LayoutVersion};
 
 impl Operation for PutKeyRequest {
@@ -118,17 +119,22 @@ pub(crate) fn apply_over(
     reserve_upload::redeem(args, &mut bucket, apply);
     let root = namespace::bucket_root(&bucket);
     let mut object_id = None;
-    let version_id = if bucket_layout::of(&root).is_directory_name(&args.key_name) {
+    let (version_id, expiry) = if bucket_layout::of(&root).is_directory_name(&args.key_name) {
         directory(args, &root, apply)?;
-        None
+        (None, None)
     } else {
         let new = new_inode(args, &bucket, apply)?;
         let new = fill(new, &root, apply)?;
         object_id = Some(new.object_id);
-        versions::id_in_reply(&store_key(args, &root, new, apply)?)
+        let row = store_key(args, &root, new, apply)?;
+        (
+            versions::id_in_reply(&row),
+            lifecycle::expiry(apply, &root, &args.key_name, &row)?,
+        )
     };
     Ok(PutKeyResponse {
         version_id,
+        expiry,
         object_id: object_id.filter(|_| apply.command.layout.has(Feature::ObjectEdits)),
         encryption: args.encryption.as_deref().cloned(),
         modification_time: u64::try_from(apply.time_ms()).ok(),
@@ -137,6 +143,9 @@ pub(crate) fn apply_over(
 
 /// Creates an explicit directory, which remains after its last key is deleted.
 fn directory(args: &KeyArgs, root: &DirRef, apply: &mut Apply<'_>) -> Result<()> {
+    if args.lock.is_some() {
+        return Err(object_lock::not_lockable());
+    }
     if args.data_size() > 0 || !args.extents.is_empty() {
         return Err(refuse::invalid(
             "a key with a trailing slash is a directory and cannot have content",

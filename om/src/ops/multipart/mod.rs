@@ -30,6 +30,7 @@ use crate::state::apply::Apply;
 use crate::state::assignment;
 use crate::state::content::extents::in_block;
 use crate::state::content::{conversion, etag};
+use crate::state::lifecycle;
 use crate::state::namespace::{self, ROW_VERSION, key_path, unlink, versions};
 use crate::state::reads::uploads::find;
 use crate::state::{limits, usage};
@@ -302,7 +303,10 @@ pub fn complete(
     };
     let row = put(args, &upload.root, &path, row, apply)?;
     end(&upload, apply)?;
-    Ok(completed(args, &row))
+    Ok(MultipartUploadCompleteResponse {
+        expiry: lifecycle::expiry(apply, &upload.root, &args.key_name, &row)?,
+        ..completed(args, &row)
+    })
 }
 
 fn completed(args: &KeyArgs, row: &InodeRow) -> MultipartUploadCompleteResponse {
@@ -312,6 +316,7 @@ fn completed(args: &KeyArgs, row: &InodeRow) -> MultipartUploadCompleteResponse 
         key: Some(args.key_name.clone()),
         hash: Some(etag::of(row)),
         version_id: versions::id_in_reply(row),
+        expiry: None,
     }
 }
 

@@ -116,6 +116,11 @@ impl<'a> Prepare<'a> {
         }
     }
 
+    /// Whether the OM itself has made the request. Authentication gives every other one a context.
+    pub(crate) fn is_internal(&self) -> bool {
+        self.request.context.is_none()
+    }
+
     /// Records that the caller's session has the inode open, unless the session has ended.
     pub(crate) fn record_open(&self, inode: u64) {
         let opens = &self.leader.open_files;

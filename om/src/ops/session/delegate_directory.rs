@@ -17,6 +17,7 @@ use crate::ops::operation::{LeaderOperation, Operation, RowBound, Serve, Visitor
 use crate::state::apply::without_location;
 use crate::state::encryption;
 use crate::state::namespace;
+use crate::state::object_lock;
 use crate::state::reads::listing;
 use crate::state::target::Target;
 use crate::store::rows::Rows;
@@ -136,6 +137,9 @@ async fn may_buffer(dir: DirRef, ctx: &Serve<'_>) -> Result<bool> {
     let allowed = ctx.leader.read_cached(move |rows| {
         namespace::directory(rows, &dir)?;
         namespace::check_reachable(rows, &dir, &mut HashSet::new())?;
+        if object_lock::of_bucket(rows, &dir)?.is_some() {
+            return Ok(false);
+        }
         match &principal {
             Some(principal) => principal.controls(rows, dir.bucket_id),
             None => Ok(true),

@@ -94,6 +94,9 @@ impl Runner {
         let decided = request.leader_context.unwrap_or_default();
         request.leader_context = Some(LeaderContext {
             time_ns: Some(self.leader.clock.wall_ns()),
+            uptime_ms: layout
+                .has(Feature::ObjectLock)
+                .then(|| self.leader.uptime_ms()),
             replication: Some(self.leader.default_redundancy().into()),
             layout_version: Some(layout.0),
             tenure: layout.has(Feature::Epochs).then_some(self.leader.tenure_id),

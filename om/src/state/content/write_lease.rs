@@ -17,6 +17,7 @@ use crate::error::{OmError, Result};
 use crate::state::apply::Apply;
 use crate::state::limits;
 use crate::state::namespace::{self, Slot, links, locations, unlink};
+use crate::state::object_lock;
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -112,9 +113,9 @@ impl WriteLease {
     /// Makes the file an ordinary one. The caller removes the open key.
     pub(crate) fn end(&self, apply: &mut Apply<'_>) -> Result<()> {
         apply.delete(tables::WRITE_LEASE, &WriteLeaseKey::new(self.file));
-        self.change_inode(apply, |_, _, row| {
+        self.change_inode(apply, |apply, slot, row| {
             row.hsync_client = 0;
-            Ok(())
+            object_lock::on_close(apply, slot, row)
         })
     }
 

@@ -14,6 +14,7 @@ use crate::state::content::file_map;
 use crate::state::content::write_lease;
 use crate::state::encryption;
 use crate::state::namespace::{self, Slot, unlink};
+use crate::state::object_lock;
 use crate::store::rows::Rows;
 
 /// Maximum number of extents in one reply.
@@ -117,6 +118,10 @@ pub fn open(request: &OpenRequest, rows: &impl Rows) -> Result<OpenResponse> {
                 .is_some_and(|it| it.is_customer())
         {
             return Err(encryption::customer_key_needed());
+        }
+        // In an object store, the writer makes a new version.
+        if !dir.is_object_store() {
+            object_lock::check_writable(rows, &location.name, &found.row)?;
         }
     }
     if matches!(found.slot, Slot::Orphan(_))

@@ -14,6 +14,7 @@ use ozone_tables::FileId;
 use super::{PAGE_BYTES, listing, reply_size};
 use crate::error::Result;
 use crate::state::content::file_map;
+use crate::state::lifecycle;
 use crate::state::namespace::{self, bucket_layout, flat, key_path, versions};
 use crate::state::reads::key_info::{self, Names};
 use crate::store::rows::Rows;
@@ -58,6 +59,7 @@ fn describe(args: &KeyArgs, with_locations: bool, rows: &impl Rows) -> Result<Ke
     let version_id = is_versioned.then(|| row.version_id().to_string());
     Ok(KeyInfo {
         version_id,
+        expiry: lifecycle::expiry(rows, &root, names.key, &row)?,
         ..key_info::of(names, row, Some(inode_ref))
     })
 }

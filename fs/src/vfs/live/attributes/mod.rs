@@ -125,8 +125,9 @@ impl Attributes {
             }
             return Ok(self.entries.attr_reply(&inode));
         }
-        if changes.size.is_some() || changes.mtime.is_some() {
-            // A later commit of buffered data would override this change.
+        let may_lock = request.mode.is_some_and(|mode| mode & 0o222 == 0);
+        if changes.size.is_some() || changes.mtime.is_some() || may_lock {
+            // A later commit of buffered data would override this change, or meet an object lock.
             self.flusher.write_out(&inode).await;
         }
         if changes.size.is_some() {

@@ -25,7 +25,7 @@ impl Rules for Versioning {
         match new {
             None => Err(refuse::invalid("versioning cannot be removed: suspend it")),
             Some(Self { enabled: false }) if bucket.object_lock.is_some() => Err(OmError::refused(
-                Status::InvalidRequest,
+                Status::InvalidBucketState,
                 format!(
                     "Bucket {} has object lock, so its versioning cannot be suspended",
                     bucket.name

@@ -1,0 +1,39 @@
+//! AdvanceClock: stores the replicated clock, so that the next leader continues it.
+
+use ozone_proto::namespace::{AdvanceClockRequest, AdvanceClockResponse};
+
+use crate::access::rights::Access;
+use crate::error::Result;
+use crate::ops::operation::{Operation, RowBound, Space, Visitor, WriteOperation};
+use crate::state::apply::Apply;
+use crate::state::clock;
+use crate::store::layout_version::{Feature, LayoutVersion};
+
+impl Operation for AdvanceClockRequest {
+    type Reply = AdvanceClockResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Internal
+    }
+
+    fn targets(&self, _visit: Visitor<'_>) {}
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Few
+    }
+}
+
+impl WriteOperation for AdvanceClockRequest {
+    fn space(&self) -> Space {
+        Space::Frees
+    }
+
+    fn since_layout(&self) -> LayoutVersion {
+        Feature::ObjectLock.layout()
+    }
+
+    fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
+        clock::advance(apply, None)?;
+        Ok(AdvanceClockResponse {})
+    }
+}

@@ -1,0 +1,129 @@
+//! ApplyLifecycle: expires and transitions the candidates of a scan. Apply evaluates the rules again, so a key that was
+//! replaced, restored, tagged or locked since the scan is safe, and so is one whose rule was removed.
+
+use std::collections::BTreeSet;
+
+use ozone_kv::KeyCodec;
+use ozone_model::Redundancy;
+use ozone_proto::namespace::{ApplyLifecycleRequest, ApplyLifecycleResponse};
+use ozone_proto::om::Status;
+use ozone_tables::UploadKey;
+
+use crate::access::rights::{Access, Right};
+use crate::error::{OmError, Result};
+use crate::ops::key::delete::{Object, prune};
+use crate::ops::multipart;
+use crate::ops::operation::{
+    LeaseEffects, Operation, Prepare, RowBound, Space, Visitor, WriteOperation,
+};
+use crate::state::apply::Apply;
+use crate::state::assignment;
+use crate::state::lifecycle::{self, Action, Rank, Schedule, scan};
+use crate::state::namespace::{self, versions};
+use crate::state::target::Target;
+use crate::store::layout_version::{Feature, LayoutVersion};
+use crate::tables;
+
+impl Operation for ApplyLifecycleRequest {
+    type Reply = ApplyLifecycleResponse;
+
+    /// It takes the path of a client's request, which recalls delegations. `prepare` refuses clients.
+    fn access(&self) -> Access<'_> {
+        Access::Right(Right::Own)
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        for candidate in &self.candidates {
+            visit(Target::Key(&self.volume, &self.bucket, &candidate.key));
+        }
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::PerItem(self.candidates.len())
+    }
+}
+
+impl WriteOperation for ApplyLifecycleRequest {
+    fn space(&self) -> Space {
+        Space::Frees
+    }
+
+    fn since_layout(&self) -> LayoutVersion {
+        Feature::Lifecycle.layout()
+    }
+
+    async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
+        if !ctx.is_internal() {
+            return Err(OmError::refused(
+                Status::PermissionDenied,
+                "only the OM itself carries out lifecycle rules",
+            ));
+        }
+        for candidate in &mut self.candidates {
+            candidate.holders = ctx.begin_unlink(Some(candidate.object_id));
+        }
+        Ok(())
+    }
+
+    fn lease_effects(&self) -> LeaseEffects {
+        LeaseEffects::METADATA
+    }
+
+    fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
+        let bucket = namespace::bucket(apply, &self.volume, &self.bucket)?;
+        let (root, now) = (namespace::bucket_root(&bucket), apply.command.now());
+        let mut schedule = Schedule::of(apply, &bucket, self.day_ms)?;
+        if !self.may_transition || assignment::is_running(apply, root.bucket())? {
+            schedule.drop_transitions();
+        }
+        apply.usage.is_exempt = true;
+        let mut reply = ApplyLifecycleResponse::default();
+        let (mut emptied, mut extents) = (BTreeSet::new(), 0);
+        for candidate in &self.candidates {
+            if extents >= assignment::MAX_EXTENTS {
+                break;
+            }
+            reply.taken += 1;
+            let Some((found, rank)) = scan::confirm(apply, &root, candidate, &schedule)? else {
+                continue;
+            };
+            let (key, holders) = (&candidate.key, candidate.holders.as_ref());
+            match schedule.action(key, &found.row, rank, now) {
+                None => {}
+                Some(Action::Transition) => {
+                    extents += assignment::assign_one(
+                        apply,
+                        &root,
+                        found,
+                        Redundancy::ErasureCoded(lifecycle::SCHEME),
+                    )?;
+                    reply.transitioned += 1;
+                }
+                Some(Action::Expire) => {
+                    if rank != Rank::Current {
+                        versions::remove(
+                            apply,
+                            &root,
+                            key.as_bytes(),
+                            found.row.version_id(),
+                            holders,
+                        )?;
+                    } else if let Some(object) = Object::find(apply, &root, key)? {
+                        emptied.insert(object.remove(apply, holders)?);
+                    }
+                    reply.expired += 1;
+                }
+            }
+        }
+        prune(apply, &root, emptied)?;
+        if let Ok(key) = UploadKey::decode(&self.upload)
+            && tables::MULTIPART_INFO
+                .get(apply, &key)?
+                .is_some_and(|upload| schedule.aborts(&upload, now))
+        {
+            multipart::expire(&key, apply)?;
+            reply.aborted = 1;
+        }
+        Ok(reply)
+    }
+}
