@@ -15,13 +15,14 @@ TEST_CONFIG := $(if $(filter no,$(OPTIMIZE)),--config .cargo/unoptimized.toml --
 # Huge pages for rustc's allocator save a sixth of a rebuild. Not exported: the servers would read it too.
 BUILD := MALLOC_CONF=thp:always,metadata_thp:always,dirty_decay_ms:-1 cargo build
 
-.PHONY: help setup tools build test-binaries up demo dist check lint docs deny doctests root test upgrade-test erasure-test conformance one simulate soak bench bench-scm
+.PHONY: help setup tools build test-binaries up demo dist check lint docs deny doctests root test long-test upgrade-test erasure-test conformance one simulate soak bench bench-scm
 
 help:
 	@echo 'make up      set up, build, and run a mounted cluster   (DIR=$(DIR) MOUNT=$(MOUNT) ARGS="--datanodes 1")'
 	@echo '             PROFILE=release   as in packages: faster, but compiled separately'
 	@echo 'make demo    run nine servers as separate processes, and kill the leaders during a copy'
-	@echo 'make test    set up, and run every check and test; without root, it names the tests that it skips'
+	@echo 'make test    set up, and run the checks and tests; without root, it names the tests that it skips'
+	@echo 'make long-test   run the tests of .config/long-tests.txt, which "make test" leaves out'
 	@echo 'make conformance   run pjdfstest, fsx, the contract tests of Hadoop, Spark and DistCp; needs root   (OPERATIONS=10000 SEED=)'
 	@echo 'make upgrade-test   upgrade a cluster from the previous release, and go back; needs root   (OLD_BINARY=)'
 	@echo 'make erasure-test   run the POSIX, S3, crash and ageing tests and the drill on RS 3-2 with seven datanodes; needs root'
@@ -108,6 +109,9 @@ simulate: setup
 test: tools test-binaries
 	@scripts/test.sh
 
+long-test: tools test-binaries
+	@scripts/test.sh --long
+
 conformance: root tools build
 	@scripts/setup.sh conformance
 	@scripts/conformance.sh "$(BIN)"
@@ -120,7 +124,7 @@ upgrade-test: root tools build
 erasure-test: root tools test-binaries
 	ERASURE_CODED=1 cargo nextest run --workspace --profile erasure-coded
 
-soak: root tools test-binaries upgrade-test erasure-test
+soak: root tools test-binaries long-test upgrade-test erasure-test
 	@scripts/setup.sh soak
 	@echo "soak: ROUNDS=$${ROUNDS:-50} per kill and power-cut test, for at least" \
 	  "MINUTES=$${MINUTES:-0} each; SEED=$${SEED:-(random, printed by each test)};" \

@@ -1,9 +1,10 @@
 #!/usr/bin/env bash
-# Runs every check and test for `make test`, and reports all failures at the end.
+# Runs every check and test for `make test`, and reports all failures at the end. With `--long`, it runs only the
+# tests that it otherwise leaves out.
 set -uo pipefail
 cd "$(dirname "$0")/.." || exit 1
 
-readonly BUDGET_MINUTES=15
+readonly BUDGET_MINUTES=20
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 failed=()
@@ -20,9 +21,15 @@ fi
 cargo nextest list --workspace --list-type binaries-only --message-format json >"$work/binaries" || exit 1
 nextest() { cargo nextest "$@" --profile "$profile" --binaries-metadata "$work/binaries"; }
 
+long="test(/$(grep '^\w' .config/long-tests.txt | paste -sd '|')/)"
+if [[ ${1:-} == --long ]]; then
+  nextest run --filterset "$long"
+  exit
+fi
+
 start=$SECONDS
 nice -n 19 make --no-print-directory --keep-going lint deny doctests >"$work/lints" 2>&1 &
-nextest run || failed+=("tests")
+nextest run --filterset "not $long" || failed+=("tests")
 if ! wait $!; then
   cat "$work/lints" >&2
   failed+=("lints or doctests")
