@@ -205,11 +205,7 @@ mod tests {
 
     #[test]
     fn only_get_and_delete_of_subresources_are_handled() {
-        for target in [
-            "/b?replication",
-            "/b/?website=",
-            "/b?%72eplication",
-        ] {
+        for target in ["/b?replication", "/b/?website=", "/b?%72eplication"] {
             assert!(found(Method::GET, target).is_some(), "{target}");
         }
         for target in [
