@@ -114,9 +114,14 @@ impl ClientError {
     pub fn cannot_share(&self) -> bool {
         match self.om_status() {
             Some(Status::NotSupportedOperation | Status::AtomicWriteConflict) => true,
-            Some(Status::InvalidRequest) => self.to_string().contains("by this version"),
-            _ => false,
+            _ => self.is_unknown_request(),
         }
+    }
+
+    /// Whether the OM is of a release that lacks the request.
+    pub(crate) fn is_unknown_request(&self) -> bool {
+        self.om_status() == Some(Status::InvalidRequest)
+            && self.to_string().contains("by this version")
     }
 
     /// Returns the status if the OM rejected the request.

@@ -24,6 +24,17 @@ pub const NONE: u32 = 1 << 8;
 /// The seven rights.
 pub const EVERY: u32 = ALL - 1;
 
+/// The bits of [`AclEntry::s3_grants`]. Native rights alone cannot tell which grants S3 must show.
+pub mod s3 {
+    pub const READ: u32 = 1;
+    pub const WRITE: u32 = 1 << 1;
+    pub const READ_ACP: u32 = 1 << 2;
+    pub const WRITE_ACP: u32 = 1 << 3;
+    pub const FULL_CONTROL: u32 = 1 << 4;
+    /// The entry belongs to a complete list of grants, so the owner shows only those of its own entry.
+    pub const COMPLETE: u32 = 1 << 5;
+}
+
 /// The letter and the name of each bit.
 const RIGHTS: [(char, &str); 9] = [
     ('r', "READ"),
@@ -66,6 +77,19 @@ impl AclEntry {
             rights,
             ..Self::default()
         }
+    }
+
+    /// Creates an entry that only shows the S3 grants of an owner. With rights, it would outlast the ownership.
+    pub fn nominal(owner: &str, s3_grants: u32) -> Self {
+        Self {
+            s3_grants,
+            ..Self::new(AclType::User, owner, NONE)
+        }
+    }
+
+    /// Returns whether the entry is a [`nominal`](Self::nominal) one.
+    pub fn is_nominal(&self) -> bool {
+        self.rights == NONE && self.s3_grants != 0
     }
 
     /// Returns the rights, with [`ALL`] and [`NONE`] resolved.
@@ -173,6 +197,7 @@ impl From<&OzoneAclInfo> for AclEntry {
         Self {
             is_default: info.acl_scope() == OzoneAclScope::Default,
             id: info.id,
+            s3_grants: info.s3_grants(),
             ..Self::new(kind, &info.name, byte(0) | (byte(1) & 1) << 8)
         }
     }
@@ -186,6 +211,7 @@ impl From<AclEntry> for OzoneAclInfo {
             rights: entry.rights.to_le_bytes()[..length].to_vec().into(),
             acl_scope: i32::from(entry.is_default),
             id: entry.id,
+            s3_grants: Some(entry.s3_grants).filter(|it| *it != 0),
             name: entry.name,
         }
     }

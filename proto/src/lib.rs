@@ -67,6 +67,7 @@ pub mod bucket;
 mod codec;
 mod commit;
 pub mod encryption;
+pub mod facts;
 pub mod fsck;
 pub mod ids;
 pub mod latency;

@@ -3,6 +3,7 @@
 use http::header::{ALLOW, CONTENT_TYPE};
 use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode};
 use ozone_client::ClientError;
+use ozone_client::native_acl::{ACL_IN_USE, ACLS_DISABLED};
 use ozone_client::wire::om::Status;
 use ozone_client::wire::version::{MARKER_IN_REFUSAL, VersionId};
 use ozone_common::gateway::NoMemory;
@@ -209,6 +210,20 @@ pub(crate) fn to_s3_error(error: ClientError) -> S3Error {
         S::DetectedLoopInBucketLinks | S::NoObjectLock => C::InvalidRequest,
         S::InvalidBucketState => C::InvalidBucketState,
         S::NameTooLong => C::KeyTooLongError,
+        S::InvalidRequest if message.contains(ACLS_DISABLED) => {
+            return custom(
+                "AccessControlListNotSupported",
+                StatusCode::BAD_REQUEST,
+                message,
+            );
+        }
+        S::InvalidRequest if message.contains(ACL_IN_USE) => {
+            return custom(
+                "InvalidBucketAclWithObjectOwnership",
+                StatusCode::BAD_REQUEST,
+                message,
+            );
+        }
         S::InvalidKeyName | S::InvalidPath | S::InvalidRequest => C::InvalidArgument,
         S::NotAFile | S::FileAlreadyExists | S::NotADirectory | S::IsADirectory => {
             // Not 409: clients interpret that as a failed precondition (`object_store`: "already exists").

@@ -67,6 +67,9 @@ impl Objects {
             bucket_info.volume_name.clone(),
             bucket_info.bucket_name.clone(),
         );
+        if !bucket_info.settings.is_empty() {
+            self.check_knows_settings(&volume, &bucket).await?;
+        }
         let request = CreateBucketRequest { bucket_info };
         call!(self, CreateBucketRequest, CreateBucketResponse, request)?;
         // An older OM ignores the flag.

@@ -1,6 +1,6 @@
 //! Native ACLs, bucket policies, and the further S3 keys of a user.
 
-use ozone_model::native_acl::{AclEdit, CREATE, DELETE, LIST, READ, WRITE};
+use ozone_model::native_acl::{AclEdit, CREATE, DELETE, LIST, READ, WRITE, s3};
 use ozone_proto::namespace::{AclEntry, AclType};
 use ozone_proto::om::om_request::Body as Request;
 use ozone_proto::om::om_response::Body as Response;
@@ -59,15 +59,18 @@ pub fn canned_acl(name: &str, is_key: bool) -> Option<Vec<AclEntry>> {
     } else {
         (READ | LIST, WRITE | CREATE | DELETE)
     };
-    let (kind, rights) = match &*name.trim().to_ascii_lowercase() {
+    let (kind, rights, s3_grants) = match &*name.trim().to_ascii_lowercase() {
         // The owner of a bucket has all rights on its keys.
         "private" | "bucket-owner-read" | "bucket-owner-full-control" => return Some(Vec::new()),
-        "public-read" => (AclType::Anonymous, read),
-        "public-read-write" => (AclType::Anonymous, read | write),
-        "authenticated-read" => (AclType::World, read),
+        "public-read" => (AclType::Anonymous, read, s3::READ),
+        "public-read-write" => (AclType::Anonymous, read | write, s3::READ | s3::WRITE),
+        "authenticated-read" => (AclType::World, read, s3::READ),
         _ => return None,
     };
-    Some(vec![AclEntry::new(kind, "", rights)])
+    Some(vec![AclEntry {
+        s3_grants,
+        ..AclEntry::new(kind, "", rights)
+    }])
 }
 
 impl Objects {
@@ -87,7 +90,14 @@ impl Objects {
         // The caller of a gateway may have the right to write the ACL, but not to read it.
         let (old, owner) = self.as_process().acl(target).await?;
         // An entry for the owner would outlast a change of the owner.
-        entries.retain(|entry| entry.r#type() != AclType::User || entry.name != owner);
+        let own = entries.extract_if(.., |it| it.r#type() == AclType::User && it.name == owner);
+        let own = own.fold(s3::COMPLETE, |all, it| all | it.s3_grants);
+        for entry in &mut entries {
+            entry.s3_grants &= !s3::COMPLETE;
+        }
+        if !is_canned && !owner.is_empty() && own != s3::COMPLETE | s3::FULL_CONTROL {
+            entries.push(AclEntry::nominal(&owner, own));
+        }
         entries.extend(old.into_iter().filter(stays));
         self.edit_acl(target, AclEdit::Set(&entries))
             .await

@@ -39,6 +39,8 @@ pub struct S3Key {
     pub acls: Option<Vec<AclEntry>>,
     /// The retention and the legal hold. Without a retention, the key gets its bucket's default.
     pub lock: Option<LockChange>,
+    /// The [grants](ozone_model::native_acl::s3) of the bucket's owner.
+    pub bucket_owner_grants: Option<u32>,
     /// Write only if the key does not exist.
     pub if_absent: bool,
     /// Write only if the key exists with this ETag. `*` matches any.
@@ -112,6 +114,7 @@ impl S3Key {
                 .cloned()
                 .map(Into::into)
                 .collect(),
+            bucket_owner_grants: self.bucket_owner_grants,
             exact_acl: self.acls.is_some().then_some(true),
             expected_data_generation: self.if_absent.then_some(GENERATION_ABSENT),
             expected_e_tag: self.if_match.clone(),

@@ -61,6 +61,8 @@ pub struct Claims {
     pub s3_versioned: bool,
     /// The OM must protect owners, modes and set-uid bits from the caller, as on a connection of the caller's own.
     pub unprivileged: bool,
+    /// The encoded `RequestFacts` of the request to a gateway.
+    pub facts: Option<Bytes>,
 }
 
 /// A client of the OM service for one caller. Cheap to clone.
@@ -327,6 +329,7 @@ impl OmClient {
             bypass_governance: self.claims.bypass_governance.then_some(true),
             subtree: None,
             keys: self.claims.keys.clone(),
+            facts: self.claims.facts.clone(),
             kernel_checked: self.claims.kernel_checked.then_some(true),
             anonymous: self.claims.anonymous.then_some(true),
             session_policy: self.claims.session_policy.clone(),

@@ -11,6 +11,7 @@ use base64::engine::general_purpose::STANDARD;
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 use ozone_client::authentication::{Acceptor, Networks, ProxyUsers};
 use ozone_client::proto::DelegationToken;
+use ozone_client::proto::RequestFacts;
 use ozone_client::{Claims, Client};
 use ozone_common::caller::{Caller, group_name, groups_of, user_id};
 use ozone_common::config::Config;
@@ -223,6 +224,7 @@ impl Authenticator {
         caller.remote = Some(ip.to_canonical());
         let claims = Claims {
             unprivileged: self.is_secure,
+            facts: Some(RequestFacts::of_transport(self.has_tls).to_bytes()),
             ..Claims::default()
         };
         Ok(self.client.with_claims(&caller, claims))

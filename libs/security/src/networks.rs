@@ -16,11 +16,16 @@ pub struct Networks(pub(crate) Vec<IpNet>);
 impl Networks {
     /// Reads [`SIMPLE_NETWORKS`].
     pub fn simple(config: &Config) -> Result<Self, ConfigError> {
+        Self::from_config(config, SIMPLE_NETWORKS)
+    }
+
+    /// Reads the list under `key`.
+    pub fn from_config(config: &Config, key: &'static str) -> Result<Self, ConfigError> {
         let expected = "addresses or networks, such as 10.1.0.0/16";
-        let listed = config.get_list(SIMPLE_NETWORKS)?;
+        let listed = config.get_list(key)?;
         let parsed = listed
             .iter()
-            .map(|text| parse(text).ok_or_else(|| config.bad(SIMPLE_NETWORKS, text, expected)));
+            .map(|text| parse(text).ok_or_else(|| config.bad(key, text, expected)));
         parsed.collect::<Result<_, _>>().map(Self)
     }
 

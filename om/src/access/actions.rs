@@ -85,8 +85,3 @@ pub(crate) fn of_setting(kind: SettingKind) -> Option<(&'static str, &'static st
 pub(super) fn needs_no_grant(action: &str) -> bool {
     matches!(action, "getbucketlocation" | "getbucketversioning")
 }
-
-/// Returns whether requests for the action have the condition key `s3:prefix`.
-pub(super) fn has_prefix(action: &str) -> bool {
-    action.starts_with("listbucket")
-}

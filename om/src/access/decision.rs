@@ -4,16 +4,18 @@ use ozone_model::NativeAcl;
 use ozone_model::native_acl::{
     CREATE, DELETE, LIST, MISSING_RIGHT, READ, READ_ACL, WRITE, WRITE_ACL,
 };
+use ozone_proto::hdds::KeyValue;
 use ozone_proto::namespace::{AclType, InodeRow};
 use ozone_proto::om::{Standing, Status};
 
-use super::place::{Depth, Place};
+use super::place::{BUCKET, Depth, Place};
 use super::policy::{self, Effect, Question};
 use super::{actions, rules};
 use crate::access::rights::Right;
 use crate::error::{OmError, Result};
 use crate::state::namespace;
 use crate::state::principal::Principal;
+use crate::store::layout_version::Feature;
 
 /// Why a right is granted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -25,8 +27,6 @@ pub(super) enum Ground {
     Acl,
 }
 
-/// The position of the bucket in [`Place::above`]. The volume precedes it.
-const BUCKET: usize = 1;
 const NO_ENTRY: &str = "no entry of the ACL grants it";
 
 impl Right {
@@ -107,10 +107,20 @@ impl Principal {
                 Ok(Ground::Authority)
             }
             Ok(true) => Ok(Ground::Policy),
+            Ok(false) if self.sees_absence(right, place) => Ok(Ground::Policy),
             Ok(false) => self.by_acls(right, place),
             Err(rule) => Err(Refusal::of(right, place, rule)),
         };
         ground.map_err(|refusal| self.refused(&refusal, place))
+    }
+
+    /// Returns whether the key of a read is missing, and the policy lets the caller find that out by a listing.
+    fn sees_absence(&self, right: Right, place: &Place) -> bool {
+        (right, place.depth) == (Right::Read, Depth::Key)
+            && place.target.is_none()
+            && place.version.is_none()
+            && self.layout.has(Feature::S3Access)
+            && self.by_policies(Right::List, None, place) == Ok(true)
     }
 
     fn refused(&self, refusal: &Refusal, place: &Place) -> OmError {
@@ -167,11 +177,11 @@ impl Principal {
             false => String::new(),
         };
         let question = |resource| Question {
-            caller: &self.identity,
-            action,
             is_versioned: self.is_versioned || place.version.is_some(),
-            resource,
             prefix: (right == Right::List).then_some(key),
+            version: place.version,
+            tags: Some(place.tags()),
+            ..self.question(action, resource)
         };
         if self.standing != Standing::Exempt || self.session_policy.is_some() {
             self.check_escape(right, place, &question(&inside))?;
@@ -229,13 +239,7 @@ impl Principal {
         else {
             return false;
         };
-        let question = Question {
-            caller: &self.identity,
-            action: actions::READ_TAGS,
-            is_versioned: false,
-            resource: &format!("/{}", place.key),
-            prefix: None,
-        };
+        let question = self.question(actions::READ_TAGS, "");
         if right == Right::List {
             return policy::denies_anywhere(policy, &question);
         }
@@ -244,6 +248,7 @@ impl Principal {
             let resource = &format!("/{key}");
             let question = Question {
                 resource,
+                tags: Some(place.tags()),
                 ..question
             };
             matches!(policy::evaluate(policy, &question), Effect::Deny(_))
@@ -302,7 +307,11 @@ impl Principal {
             if at <= BUCKET && place.depth != Depth::Root && row.is_owned_by(caller) {
                 return Ok(Ground::Authority);
             }
-            if at < place.above.len() && !(row.may_search(caller) || (is_public && at <= BUCKET)) {
+            if at < place.above.len()
+                && !(row.may_search(caller)
+                    || (is_public && at <= BUCKET)
+                    || (at == BUCKET && self.passes_bucket(right, place)))
+            {
                 let depth = [Depth::Volume, Depth::Bucket]
                     .get(at)
                     .copied()
@@ -317,6 +326,17 @@ impl Principal {
                     ..Refusal::of(Right::Read, place, rule)
                 });
             }
+        }
+        // The users of a policy must still reach their keys.
+        if place.controls.disables_acls()
+            && !matches!(
+                right,
+                Right::Name | Right::Stat | Right::Enter | Right::Lock
+            )
+        {
+            let rule =
+                "the bucket's ownership is BucketOwnerEnforced, so only its policy grants rights";
+            return Err(Refusal::of(right, place, rule));
         }
         if self.enters_foreign_trash(right, place) {
             return Err(Refusal::of(right, place, "each user's trash is private"));
@@ -361,7 +381,8 @@ impl Principal {
                 }
             };
         };
-        let has = |wanted: u32| (target.rights_of(caller) | by_prefix) & wanted != 0;
+        let withheld = self.rights_only_inside(place);
+        let has = |wanted: u32| (target.rights_of(caller) | by_prefix) & !withheld & wanted != 0;
         let may_delete = || has(DELETE) || shared(upwards(), |dir| dir.may_remove_entries(caller));
         match right {
             _ if place.is_detached => target.is_owned_by(caller),
@@ -436,6 +457,10 @@ fn is_public(key: &InodeRow) -> bool {
 }
 
 impl Place {
+    fn tags(&self) -> &[KeyValue] {
+        self.target.as_ref().map_or(&[], |it| &it.tags)
+    }
+
     pub(super) fn is_directory(&self) -> bool {
         self.target.as_ref().is_some_and(namespace::is_dir)
     }

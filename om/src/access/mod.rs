@@ -6,15 +6,15 @@
 
 pub(crate) mod actions;
 pub mod admins;
+pub(crate) mod controls;
 mod decision;
 pub(crate) mod new_objects;
 mod place;
 pub(crate) mod policy;
-mod policy_checks;
-pub(crate) mod policy_document;
 pub mod privileged_attributes;
 pub(crate) mod rights;
 pub(crate) mod rules;
+mod s3_grants;
 pub(crate) mod subtree;
 mod trash;
 pub mod users;
@@ -24,6 +24,7 @@ use ozone_proto::namespace::BucketRow;
 use ozone_proto::om::Status;
 
 pub(crate) use self::actions::READ_TAGS;
+use self::controls::Controls;
 use self::decision::Ground;
 use self::place::Place;
 pub(crate) use self::views::{AsOf, Remembered, Visible};
@@ -49,6 +50,7 @@ struct Listing {
     follows_acls: bool,
     /// The object id of the bucket's `.Trash`.
     trash: Option<u64>,
+    controls: Controls,
 }
 
 impl Principal {
@@ -114,6 +116,7 @@ impl Principal {
                 start: place.ids(),
                 follows_acls,
                 trash,
+                controls: place.controls,
             });
         }
         Ok(Filter {

@@ -3,13 +3,15 @@
 use ozone_model::acl;
 use ozone_model::native_acl::AclEdit;
 use ozone_model::{NativeAcl, PosixAcl};
-use ozone_proto::namespace::{AclEntry, AclType, BucketRow, DirRef, InodeRow};
+use ozone_proto::namespace::{AclEntry, AclType, BucketRow, DirRef, InodeRow, RequestFacts};
 use ozone_proto::om::{KeyArgs, OzoneAclInfo};
 
+use super::controls::Controls;
 use super::{actions, rules};
 use crate::access::rights::{NeedVisitor, Right};
 use crate::error::{Result, refuse};
 use crate::state::apply::{Apply, CommandContext};
+use crate::state::bucket_settings;
 use crate::state::namespace::{self, SETGID};
 use crate::state::target::Target;
 use crate::store::layout_version::{Feature, LayoutVersion};
@@ -119,6 +121,44 @@ pub(crate) fn entries(requested: &[OzoneAclInfo]) -> Vec<AclEntry> {
     requested.iter().map(AclEntry::from).collect()
 }
 
+/// Returns the entries that a request asks for on its key, unless the settings of the bucket forbid them.
+pub(crate) fn key_entries(
+    apply: &Apply<'_>,
+    args: &KeyArgs,
+    bucket: &BucketRow,
+) -> Result<Vec<AclEntry>> {
+    let mut requested = entries(&args.acls);
+    let is_guest = apply.command.caller.user != bucket.owner;
+    if is_guest && args.bucket_owner_grants() != 0 && apply.command.layout.has(Feature::S3Access) {
+        requested.push(AclEntry::nominal(&bucket.owner, args.bucket_owner_grants()));
+    }
+    let excludes_owner = is_guest && args.exact_acl() && requested.is_empty();
+    Controls::of(bucket).check_new(&requested, &bucket.owner, excludes_owner)?;
+    Ok(requested)
+}
+
+/// Gives a key that is being published to the bucket's owner, if the bucket's ownership says so.
+pub(crate) fn settle_owner(
+    apply: &Apply<'_>,
+    row: &mut InodeRow,
+    root: &DirRef,
+    requested: &[AclEntry],
+) -> Result<()> {
+    if let Some(bucket) = namespace::bucket_by_id(apply, root.volume(), root.bucket())?
+        && bucket_settings::owner_takes_key(&bucket, requested)
+    {
+        give_to_bucket_owner(row, &bucket);
+    }
+    Ok(())
+}
+
+/// Adds the tags of a request to its facts.
+pub(crate) fn add_facts(args: &KeyArgs, facts: &mut RequestFacts) {
+    for tag in &args.tags {
+        facts.add_tag(&tag.key, tag.value());
+    }
+}
+
 /// Gives a new volume or bucket its owner's uid, and its first ACL.
 pub(crate) fn init_container(
     apply: &Apply<'_>,
@@ -201,7 +241,7 @@ pub(crate) fn give_to_bucket_owner(row: &mut InodeRow, bucket: &BucketRow) {
 }
 
 /// Makes the new content of a public key as public as a new key, which `inherit` prepares. As in S3, publishing one
-/// object does not publish its successors.
+/// object does not publish its successors, and no other grant of S3 passes to them.
 pub(crate) fn unpublish(
     row: &mut InodeRow,
     inherit: impl Fn(&mut InodeRow) -> Result<()>,
@@ -212,10 +252,14 @@ pub(crate) fn unpublish(
             .find(|entry| entry.r#type() == AclType::Anonymous)
             .cloned()
     };
-    let Some(old) = public(row) else {
+    let was_public = public(row);
+    let granted = row.acls.iter().filter(|it| it.s3_grants != 0).cloned();
+    for old in granted.chain(was_public.clone()).collect::<Vec<_>>() {
+        row.edit_native_acl(AclEdit::Remove(&old));
+    }
+    if was_public.is_none() {
         return Ok(());
-    };
-    row.edit_native_acl(AclEdit::Remove(&old));
+    }
     let mut fresh = InodeRow {
         kind: row.kind,
         mode: 0o600,

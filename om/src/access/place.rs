@@ -8,6 +8,7 @@ use ozone_proto::om::Status;
 use ozone_proto::version::{self, VersionId};
 use ozone_tables::{BucketKey, InodeKey, VolumeKey};
 
+use super::controls::Controls;
 use super::{rules, subtree};
 use crate::access::rights::Right;
 use crate::error::{Result, refuse};
@@ -17,6 +18,9 @@ use crate::state::target::Target;
 use crate::state::{limits, snapshots};
 use crate::store::rows::Rows;
 use crate::tables;
+
+/// The position of the bucket in [`Place::above`]. The volume precedes it.
+pub(super) const BUCKET: usize = 1;
 
 /// The level of a target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -42,6 +46,8 @@ pub(super) struct Place {
     /// The path in the bucket, or the prefix of a listing.
     pub(super) key: String,
     pub(super) rules: BucketRules,
+    pub(super) controls: Controls,
+    pub(super) is_in_snapshot: bool,
     /// The target is an unlinked file whose directory is unknown or gone.
     pub(super) is_detached: bool,
     /// The version that the request names.
@@ -131,7 +137,7 @@ impl Place {
                 }
             }
         };
-        Ok(Some(place))
+        Ok(Some(place.without_suspended_grants()))
     }
 
     /// Returns the object ids of the target and the directories above it.
@@ -172,6 +178,8 @@ impl Place {
     fn of_bucket(rows: &impl Rows, volume: VolumeRow, bucket: BucketRow) -> Result<Self> {
         let mut place = Self::of_volume(volume);
         place.rules = rules::of(rows, &bucket)?;
+        place.controls = Controls::of(&bucket);
+        place.is_in_snapshot = rows.snapshot() != 0;
         place.has_versions = bucket.versioning.is_some();
         place.descend(
             Depth::Bucket,

@@ -9,7 +9,7 @@ use ozone_proto::namespace::{DirRef, InodeRow};
 use ozone_proto::om::Status;
 
 use super::place::Place;
-use super::policy::{self, Question};
+use super::policy;
 use crate::access::rights::Right;
 use crate::error::{OmError, Result};
 use crate::state::namespace;
@@ -92,13 +92,7 @@ impl Principal {
     /// Returns the name of a `Deny` that may hold for keys in `place`, if that is a trash or a checkpoint.
     fn denial_in_checkpoint<'p>(&self, place: &'p Place) -> Option<&'p str> {
         self.trash_level(place).filter(|_| place.is_directory())?;
-        let question = Question {
-            caller: &self.identity,
-            action: "getobject",
-            is_versioned: false,
-            resource: "",
-            prefix: None,
-        };
+        let question = self.question("getobject", "");
         policy::denial_below(place.rules.policy.as_ref()?, &question)
     }
 

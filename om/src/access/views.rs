@@ -159,7 +159,8 @@ impl<'a> Visible<'a> {
             parent_id: entries.parent().0,
             snapshot: 0,
         };
-        let StoredInode { slot, row } = namespace::directory(&self.rows, &dir)?;
+        let StoredInode { slot, mut row } = namespace::directory(&self.rows, &dir)?;
+        listing.controls.hide_ignored(&mut row, false);
         let location = match &slot {
             Slot::Directory(key) => Some(key),
             _ => None,

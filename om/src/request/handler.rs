@@ -92,6 +92,10 @@ impl Handler {
         if let Err(error) = checked.await {
             return Ok(entry.finish(build_response(&request, Err(error))));
         }
+        if let Some(decided) = &mut request.leader_context {
+            // Policies need the time of a read too.
+            decided.time_ns = Some(self.replica.clock.wall_ns());
+        }
         let runner = self.serving.runner_soon(&self.replica).await;
         if let Some(holder) = peer.token() {
             let admitted = match &runner {

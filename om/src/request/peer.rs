@@ -65,6 +65,13 @@ impl Peer {
             .filter(|path| *path != "/")
     }
 
+    pub(super) fn has_tls(&self) -> bool {
+        match self {
+            Self::InProcess | Self::Loopback(_) | Self::Hadoop { .. } => false,
+            Self::Certificate { .. } => true,
+        }
+    }
+
     pub(super) fn address(&self) -> Option<IpAddr> {
         match self {
             Self::InProcess => None,

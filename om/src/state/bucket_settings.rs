@@ -1,6 +1,8 @@
 //! Stores the settings of a bucket: small ones in its row, and the others beside it.
 
-use ozone_proto::namespace::BucketRow;
+use ozone_model::native_acl::s3;
+use ozone_proto::namespace::{AclEntry, BucketRow};
+use ozone_proto::settings::ownership::Rule;
 use ozone_proto::settings::{BucketSetting, SettingKind};
 use ozone_tables::BucketSettingKey;
 use prost::Message;
@@ -60,5 +62,16 @@ pub(crate) fn store(
 pub(crate) fn forget(apply: &mut Apply<'_>, bucket: &BucketRow) {
     for kind in SettingKind::SEPARATE {
         apply.delete(tables::BUCKET_SETTING, &BucketSettingKey::of(bucket, kind));
+    }
+}
+
+/// Returns whether the bucket's owner owns a new key that asks for the entries `requested`.
+pub(crate) fn owner_takes_key(bucket: &BucketRow, requested: &[AclEntry]) -> bool {
+    match bucket.ownership.unwrap_or_default().rule() {
+        Rule::ObjectWriter => false,
+        Rule::BucketOwnerPreferred => {
+            requested.contains(&AclEntry::nominal(&bucket.owner, s3::FULL_CONTROL))
+        }
+        Rule::BucketOwnerEnforced => true,
     }
 }

@@ -1,7 +1,7 @@
 //! The identity against which [`crate::access`] checks rights.
 
 use ozone_model::native_acl::{Identity, UNMAPPED};
-use ozone_proto::namespace::Policy;
+use ozone_proto::namespace::{Policy, RequestFacts};
 use ozone_proto::om::{OmRequest, Standing};
 use prost::Message;
 
@@ -22,6 +22,10 @@ pub struct Principal {
     pub(crate) s3_action: Option<String>,
     /// Whether the request to the gateway names a version.
     pub(crate) is_versioned: bool,
+    /// `None` for a gateway of release 0.3, which sends none.
+    pub(crate) facts: Option<RequestFacts>,
+    /// The OM's time of the request, since the epoch.
+    pub(crate) time_ns: u64,
     pub(crate) session: u64,
     /// The layout whose rules apply. Only a logged command has an older one.
     pub(crate) layout: LayoutVersion,
@@ -60,6 +64,11 @@ impl Principal {
             session_policy: context.session_policy.as_ref().map(decode),
             s3_action: context.s3_action.clone().filter(|_| has_actions),
             is_versioned: context.s3_versioned() && has_actions,
+            facts: context
+                .facts
+                .as_deref()
+                .and_then(|it| RequestFacts::decode(it).ok()),
+            time_ns: decided.time_ns(),
             session: session_of(request),
             layout,
         })

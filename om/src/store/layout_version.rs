@@ -101,6 +101,8 @@ pub enum Feature {
     Lifecycle,
     /// Buckets hold the settings of S3, such as tags, CORS and lifecycle rules.
     BucketSettings,
+    /// Policies have all conditions, and the grants of S3 have Amazon's meaning.
+    S3Access,
     /// Buckets keep versions, and a request can name one.
     Versions,
 }
@@ -126,6 +128,7 @@ impl Feature {
             Self::Epochs | Self::EncryptedSecrets | Self::Subtrees | Self::MovedBlocks => 12,
             Self::ErasureCoding | Self::RandomSkips => 13,
             Self::BucketSettings
+            | Self::S3Access
             | Self::Checksums
             | Self::Versions
             | Self::UnqueuedParts

@@ -1,7 +1,8 @@
 //! The sender of a request, and its rights (docs/operations/monitoring.md).
 
 use axum::http::{HeaderMap, StatusCode};
-use ozone_client::Client;
+use ozone_client::proto::RequestFacts;
+use ozone_client::{Claims, Client};
 use ozone_common::caller::Caller;
 use ozone_proto::monitor::StandingResponse;
 use subtle::ConstantTimeEq;
@@ -165,10 +166,14 @@ impl Visitor {
     pub(crate) async fn client(&self, app: &App) -> Result<Client> {
         self.check_sees_anything()?;
         let own = app.recon.client().await?;
+        let claims = Claims {
+            facts: Some(RequestFacts::of_transport(app.has_tls).to_bytes()),
+            ..Claims::default()
+        };
         Ok(self
             .user
             .as_ref()
-            .map_or_else(|| own.clone(), |user| own.as_caller(user.caller.clone())))
+            .map_or_else(|| own.clone(), |user| own.with_claims(&user.caller, claims)))
     }
 
     pub(super) fn session(&self) -> SessionInfo {

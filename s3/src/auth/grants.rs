@@ -2,7 +2,7 @@
 
 use http::HeaderMap;
 use ozone_client::native_acl::{
-    ALL, CREATE, DELETE, EVERY, LIST, READ, READ_ACL, WRITE, WRITE_ACL,
+    ALL, CREATE, DELETE, EVERY, LIST, READ, READ_ACL, WRITE, WRITE_ACL, s3,
 };
 use ozone_client::objects::canned_acl;
 use ozone_client::proto::{AclEntry, AclType};
@@ -16,21 +16,14 @@ const SHARED_ID: &str = "bb2bd7ca4a327f84e6cd3979f8fa3828a50a08893c1b68f9d671535
 const ALL_USERS: &str = "http://acs.amazonaws.com/groups/global/AllUsers";
 const AUTHENTICATED_USERS: &str = "http://acs.amazonaws.com/groups/global/AuthenticatedUsers";
 
-/// The name of each permission, its header, and its rights on a bucket and on a key.
-const PERMISSIONS: [(&str, &str, [u32; 2]); 5] = [
-    (
-        "FULL_CONTROL",
-        "x-amz-grant-full-control",
-        [EVERY, READ | WRITE | READ_ACL | WRITE_ACL],
-    ),
-    ("READ", "x-amz-grant-read", [READ | LIST, READ]),
-    (
-        "WRITE",
-        "x-amz-grant-write",
-        [WRITE | CREATE | DELETE, WRITE],
-    ),
-    ("READ_ACP", "x-amz-grant-read-acp", [READ_ACL, READ_ACL]),
-    ("WRITE_ACP", "x-amz-grant-write-acp", [WRITE_ACL, WRITE_ACL]),
+/// The name of each permission, its header, its bit, and its rights on a bucket and on a key.
+#[rustfmt::skip]
+const PERMISSIONS: [(&str, &str, u32, [u32; 2]); 5] = [
+    ("READ", "x-amz-grant-read", s3::READ, [READ | LIST, READ]),
+    ("WRITE", "x-amz-grant-write", s3::WRITE, [WRITE | CREATE | DELETE, WRITE]),
+    ("READ_ACP", "x-amz-grant-read-acp", s3::READ_ACP, [READ_ACL, READ_ACL]),
+    ("WRITE_ACP", "x-amz-grant-write-acp", s3::WRITE_ACP, [WRITE_ACL, WRITE_ACL]),
+    ("FULL_CONTROL", "x-amz-grant-full-control", s3::FULL_CONTROL, [EVERY, READ | WRITE | READ_ACL | WRITE_ACL]),
 ];
 
 /// The holder of an ACL.
@@ -47,20 +40,23 @@ fn invalid(message: String) -> S3Error {
 impl Holder {
     fn entry(self, (kind, name): (AclType, &str), permission: &str) -> S3Result<AclEntry> {
         let found = PERMISSIONS.iter().find(|(name, ..)| *name == permission);
-        let (_, _, rights) =
+        let (_, _, bit, rights) =
             found.ok_or_else(|| invalid(format!("{permission:?} is no permission")))?;
         let rights = if permission == Permission::FULL_CONTROL {
             ALL
         } else {
             rights[self as usize]
         };
-        Ok(AclEntry::new(kind, name, rights))
+        Ok(AclEntry {
+            s3_grants: bit | s3::COMPLETE,
+            ..AclEntry::new(kind, name, rights)
+        })
     }
 
     /// Returns the entries that a canned ACL or grant headers ask for, or `None` if there are neither.
     pub(crate) fn requested(self, headers: &HeaderMap) -> S3Result<Option<Vec<AclEntry>>> {
         let mut granted = Vec::new();
-        for (permission, header, _) in PERMISSIONS {
+        for (permission, header, ..) in PERMISSIONS {
             let values = headers
                 .get_all(header)
                 .iter()
@@ -80,7 +76,7 @@ impl Holder {
             None => Ok(Some(granted).filter(|_| {
                 PERMISSIONS
                     .iter()
-                    .any(|(_, header, _)| headers.contains_key(*header))
+                    .any(|(_, header, ..)| headers.contains_key(*header))
             })),
             Some(canned) if granted.is_empty() => self
                 .canned(&String::from_utf8_lossy(canned.as_bytes()))
@@ -95,8 +91,7 @@ impl Holder {
     /// Like [`requested`](Self::requested), for a new bucket or key. A grant to the bucket's owner, which has all rights
     /// anyway, keeps the default ACL.
     pub(crate) fn initial(self, headers: &HeaderMap) -> S3Result<Option<Vec<AclEntry>>> {
-        let canned = headers.get("x-amz-acl");
-        let only_widens = canned.is_some_and(|name| name.as_bytes().starts_with(b"bucket-owner-"));
+        let only_widens = of_bucket_owner(headers).is_some();
         Ok(self.requested(headers)?.filter(|_| !only_widens))
     }
 
@@ -119,6 +114,13 @@ impl Holder {
             {
                 Some((Some(id), _)) => grantee_of("id", id)?,
                 Some((None, Some(uri))) => grantee_of("uri", uri)?,
+                _ if grant
+                    .grantee
+                    .as_ref()
+                    .is_some_and(|it| it.email_address.is_some()) =>
+                {
+                    grantee_of("emailaddress", "")?
+                }
                 _ => grantee_of("", "")?,
             };
             entries.push(self.entry(
@@ -129,19 +131,20 @@ impl Holder {
         Ok(entries)
     }
 
-    /// Returns the grants that an ACL amounts to. S3 has no form for the entries of groups and addresses.
-    pub(crate) fn grants(self, entries: &[AclEntry]) -> Vec<Grant> {
+    /// Returns the grants that an ACL amounts to, the public ones first. S3 has no form for the entries of groups and
+    /// addresses.
+    pub(crate) fn grants(self, entries: &[AclEntry], owner: &str) -> Vec<Grant> {
+        let is_complete = entries.iter().any(|it| it.s3_grants & s3::COMPLETE != 0);
+        let mut entries: Vec<_> = entries.iter().filter(|it| !it.is_default).collect();
+        entries.sort_by_key(|it| it.r#type() == AclType::User);
         let mut grants = Vec::new();
-        for entry in entries.iter().filter(|entry| !entry.is_default) {
-            let is_granted = |(_, _, rights): &&(_, _, [u32; 2])| {
-                entry.grants() & rights[self as usize] == rights[self as usize]
+        for entry in entries {
+            let shown = match is_complete && entry.r#type() == AclType::User && entry.name == owner
+            {
+                true => entry.s3_grants,
+                false => entry.s3_grants | self.native_grants(entry),
             };
-            let count = if is_granted(&&PERMISSIONS[0]) {
-                1
-            } else {
-                PERMISSIONS.len()
-            };
-            for (permission, ..) in PERMISSIONS[..count].iter().filter(is_granted) {
+            for (permission, ..) in PERMISSIONS.iter().filter(|(_, _, bit, _)| shown & bit != 0) {
                 grants.extend(grantee(entry).map(|grantee| Grant {
                     grantee: Some(grantee),
                     permission: Some(Permission::from_static(permission)),
@@ -149,6 +152,35 @@ impl Holder {
             }
         }
         grants
+    }
+
+    /// Returns the fewest permissions that stand for those rights of the entry that S3 has not granted.
+    fn native_grants(self, entry: &AclEntry) -> u32 {
+        let all = PERMISSIONS.map(|(_, _, bit, rights)| (bit, rights[self as usize]));
+        let granted = all.iter().filter(|(bit, _)| entry.s3_grants & bit != 0);
+        let mut covered = granted.fold(0, |sum, (_, rights)| sum | rights);
+        let mut found = 0;
+        for (bit, rights) in all.into_iter().rev() {
+            if entry.grants() & rights == rights && rights & !covered != 0 {
+                found |= bit;
+                covered |= rights;
+            }
+        }
+        found
+    }
+}
+
+/// Returns the grants that a canned ACL gives to the owner of the bucket.
+pub(crate) fn of_bucket_owner(headers: &HeaderMap) -> Option<u32> {
+    match &headers
+        .get("x-amz-acl")?
+        .as_bytes()
+        .trim_ascii()
+        .to_ascii_lowercase()[..]
+    {
+        b"bucket-owner-read" => Some(s3::READ),
+        b"bucket-owner-full-control" => Some(s3::FULL_CONTROL),
+        _ => None,
     }
 }
 
@@ -159,6 +191,10 @@ fn grantee_of<'v>(kind: &str, value: &'v str) -> S3Result<(AclType, &'v str)> {
             "this canonical id names no user: use id=USER".to_owned(),
         )),
         ("id", name) => Ok((AclType::User, name)),
+        ("emailaddress", _) => Err(error_with_message(
+            S3ErrorCode::UnresolvableGrantByEmailAddress,
+            "users have no email addresses: use id=USER",
+        )),
         ("uri", ALL_USERS) => Ok((AclType::Anonymous, "")),
         ("uri", AUTHENTICATED_USERS) => Ok((AclType::World, "")),
         _ => Err(invalid(format!(

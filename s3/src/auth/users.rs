@@ -4,7 +4,6 @@
 //! revoked secret still works. If the lookup fails, the request is rejected.
 
 use std::collections::HashMap;
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -17,6 +16,8 @@ use parking_lot::Mutex;
 use s3s::auth::{S3Auth, SecretKey};
 use s3s::{S3Request, S3Result, s3_error};
 
+use crate::auth::facts;
+use crate::auth::origin::Origin;
 use crate::auth::unsigned::Admission;
 use crate::error::to_s3_error;
 use crate::http::uri::parameters;
@@ -30,10 +31,6 @@ pub(crate) struct Users {
     gateway_client: Client,
     cached: Arc<Mutex<HashMap<String, Arc<User>>>>,
 }
-
-/// A request extension with the address of the client.
-#[derive(Clone, Copy)]
-pub(crate) struct SourceAddress(pub(crate) IpAddr);
 
 struct User {
     secret: SecretKey,
@@ -60,11 +57,18 @@ impl Users {
     pub(crate) async fn objects<T>(&self, request: &S3Request<T>) -> S3Result<Objects> {
         Admission::grant(&request.extensions);
         let query = parameters(request.uri.query().unwrap_or_default());
+        let origin = request
+            .extensions
+            .get::<Origin>()
+            .filter(|it| it.address.is_some());
+        let origin = *origin
+            .ok_or_else(|| s3_error!(InvalidArgument, "X-Forwarded-For must list IP addresses"))?;
         let mut claims = Claims {
             bypass_governance: request
                 .headers
                 .get("x-amz-bypass-governance-retention")
                 .is_some_and(|it| it.as_bytes().eq_ignore_ascii_case(b"true")),
+            facts: Some(facts::of(request, &query, origin.is_secure).to_bytes()),
             s3_versioned: query.iter().any(|(name, _)| name == "versionId"),
             ..Claims::default()
         };
@@ -80,10 +84,7 @@ impl Users {
                 Caller::anonymous()
             }
         };
-        caller.remote = request
-            .extensions
-            .get::<SourceAddress>()
-            .map(|source| source.0);
+        caller.remote = origin.address;
         Ok(self
             .gateway_client
             .with_claims(&caller, claims)

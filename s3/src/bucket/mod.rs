@@ -1,5 +1,6 @@
 //! Bucket operations. All buckets are in the gateway's volume, which is created with the first bucket.
 
+mod controls;
 pub(crate) mod list;
 pub(crate) mod versions;
 
@@ -47,14 +48,13 @@ impl Gateway {
                 listed => listed.map_err(to_s3_error)?,
             };
             let full = buckets.len() == PAGE_SIZE as usize;
-            found.extend(buckets);
+            if let Some(last) = buckets.last() {
+                page.start.clone_from(&last.bucket_name);
+            }
+            found.extend(buckets.into_iter().filter(|it| !it.is_foreign()));
             if !full || found.len() > limit {
                 break;
             }
-            page.start = found
-                .last()
-                .map(|b| b.bucket_name.clone())
-                .unwrap_or_default();
         }
         let more = found.len() > limit;
         found.truncate(limit);
@@ -87,10 +87,12 @@ impl Gateway {
                 "directory buckets are not implemented"
             ));
         }
+        let lock = has_lock.then(|| BucketSetting::from(ObjectLock::default()));
+        let ownership = controls::initial_ownership(&request.input)?;
         let new = NewBucket {
             layout: Some(self.layout),
             acls: Holder::Bucket.initial(&request.headers)?,
-            settings: Vec::from_iter(has_lock.then(|| BucketSetting::from(ObjectLock::default()))),
+            settings: lock.into_iter().chain(ownership).collect(),
             ..Default::default()
         };
         let is_plain = new.acls.is_none()
@@ -172,6 +174,7 @@ impl Gateway {
         let objects = self
             .objects_for_bucket(&request, &input.bucket, owner)
             .await?;
+        let objects = objects.for_s3_action("listbucket");
         let info = objects.bucket_properties(&self.volume, &input.bucket).await;
         info.map_err(to_s3_error)?;
         Ok(S3Response::new(HeadBucketOutput {

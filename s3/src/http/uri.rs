@@ -55,7 +55,8 @@ pub(crate) fn is_sts(method: &Method, uri: &Uri) -> bool {
     *method == Method::POST && uri.path() == "/"
 }
 
-fn decode(text: &str) -> String {
+/// Percent-decodes a path.
+pub(crate) fn decode(text: &str) -> String {
     percent_decode_str(text).decode_utf8_lossy().into_owned()
 }
 

@@ -10,7 +10,7 @@ use s3s::crypto::{Checksum as _, Md5};
 use s3s::dto::*;
 use s3s::{S3Error, S3Request, S3Response, S3Result, s3_error};
 
-use crate::auth::grants::Holder;
+use crate::auth::grants::{self, Holder};
 use crate::body::checksum::{self, with_checksum};
 use crate::body::upload::{self, Declared};
 use crate::body::xml_digests;
@@ -91,6 +91,7 @@ impl Gateway {
             tags: tags_from_header(input.tagging.as_deref())?,
             lock: lock::requested(&request.headers)?,
             acls: Holder::Key.initial(&request.headers)?,
+            bucket_owner_grants: grants::of_bucket_owner(&request.headers),
             ..Default::default()
         };
         let name = self.name(&objects, &input.bucket, &input.key).await?;
@@ -314,7 +315,7 @@ impl Gateway {
             checksum_type: page.checksum.as_ref().map(checksum::type_of),
             parts: Some(page.parts_list.iter().map(part).collect()),
             initiator: Some(initiator(page.owner())),
-            owner: Some(owner(page.owner())),
+            owner: Some(owner(page.key_owner.as_deref().unwrap_or(page.owner()))),
             storage_class: Some(storage_class::of_upload(&input.upload_id)),
             ..Default::default()
         }))

@@ -9,7 +9,7 @@ use ozone_client::wire::om::CopyKeyResponse;
 use s3s::dto::*;
 use s3s::{S3Request, S3Response, S3Result, s3_error};
 
-use crate::auth::grants::Holder;
+use crate::auth::grants::{self, Holder};
 use crate::body::checksum::{self, with_checksum};
 use crate::error::to_s3_error;
 use crate::gateway::{Gateway, HandlerResult};
@@ -142,6 +142,7 @@ impl Gateway {
             tags: tags_from_header(input.tagging.as_deref())?,
             lock: lock::requested(&request.headers)?,
             acls: Holder::Key.initial(&request.headers)?,
+            bucket_owner_grants: grants::of_bucket_owner(&request.headers),
             if_absent,
             if_match,
             ..Default::default()

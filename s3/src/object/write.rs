@@ -6,7 +6,7 @@ use ozone_client::objects::S3Key;
 use s3s::dto::*;
 use s3s::{S3Request, S3Response, S3Result, s3_error};
 
-use crate::auth::grants::Holder;
+use crate::auth::grants::{self, Holder};
 use crate::body::upload::{self, Declared};
 use crate::body::xml_digests;
 use crate::error::{error_with_message, is_xml_char, to_s3_error};
@@ -67,6 +67,7 @@ impl Gateway {
             tags,
             lock,
             acls,
+            bucket_owner_grants: grants::of_bucket_owner(&request.headers),
             if_absent,
             if_match,
         };

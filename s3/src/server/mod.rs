@@ -26,8 +26,9 @@ use ozone_common::net::Net;
 use ozone_common::request;
 use s3s::{Body, S3Error};
 
+use crate::auth::origin::Proxies;
 use crate::auth::signature;
-use crate::auth::users::{SourceAddress, Users};
+use crate::auth::users::Users;
 use crate::error::{add_error_details, is_outcome_unknown};
 use crate::gateway::Gateway;
 use crate::gateway::deletions::Deletions;
@@ -63,8 +64,11 @@ pub fn start<'a>(
         let service = Arc::new(Dispatcher::new(gateway, domains));
         let audit = AuditLog::open(config, ("s3g", "S3GAudit"), listener.address().port()).await;
         let audit = audit.map_err(StartError::new)?;
+        let proxies = Proxies::from_config(config)?;
         Ok(listener.serve(memory, move |mut request, ip, pending| {
-            request.extensions_mut().insert(SourceAddress(ip));
+            let origin = proxies.origin(ip, request.headers());
+            request.extensions_mut().insert(origin);
+            let ip = origin.address.unwrap_or(ip);
             let audit = audit.clone().map(|log| Audit { log, ip });
             handle(service.clone(), request, pending, audit)
         }))

@@ -54,6 +54,18 @@ operations! {
     put_object_acl(PutObjectAclInput) -> PutObjectAclOutput => object_acl_put ["acl" "versionId"];
     get_bucket_policy(GetBucketPolicyInput) -> GetBucketPolicyOutput => policy_get ["policy"];
     get_bucket_policy_status(GetBucketPolicyStatusInput) -> GetBucketPolicyStatusOutput => policy_status ["policyStatus"];
+    get_bucket_ownership_controls(GetBucketOwnershipControlsInput) -> GetBucketOwnershipControlsOutput
+        => ownership_get ["ownershipControls"];
+    put_bucket_ownership_controls(PutBucketOwnershipControlsInput) -> PutBucketOwnershipControlsOutput
+        => ownership_put ["ownershipControls"];
+    delete_bucket_ownership_controls(DeleteBucketOwnershipControlsInput) -> DeleteBucketOwnershipControlsOutput
+        => ownership_delete ["ownershipControls"];
+    get_public_access_block(GetPublicAccessBlockInput) -> GetPublicAccessBlockOutput
+        => public_block_get ["publicAccessBlock"];
+    put_public_access_block(PutPublicAccessBlockInput) -> PutPublicAccessBlockOutput
+        => public_block_put ["publicAccessBlock"];
+    delete_public_access_block(DeletePublicAccessBlockInput) -> DeletePublicAccessBlockOutput
+        => public_block_delete ["publicAccessBlock"];
     put_bucket_policy(PutBucketPolicyInput) -> PutBucketPolicyOutput => policy_put ["policy"];
     delete_bucket_policy(DeleteBucketPolicyInput) -> DeleteBucketPolicyOutput => policy_delete ["policy"];
     get_bucket_cors(GetBucketCorsInput) -> GetBucketCorsOutput => cors_get ["cors"];

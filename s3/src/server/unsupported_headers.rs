@@ -56,9 +56,6 @@ fn unsupported_feature(name: &str, value: &str) -> Option<String> {
             let mut announced = announced.filter_map(|name| name.strip_prefix(CHECKSUM_PREFIX));
             announced.find_map(checksum)
         }
-        "x-amz-object-ownership" => {
-            (value != "objectwriter").then(|| "an ownership other than ObjectWriter".to_owned())
-        }
         "x-amz-confirm-remove-self-bucket-access" => {
             (value != "false").then(|| "locking the owner out of the policy".to_owned())
         }

@@ -41,7 +41,10 @@ impl Target<'_> {
 
     async fn get(&self) -> S3Result<(Option<Grants>, Option<Owner>)> {
         let (entries, name) = self.objects.acl(self.acl()).await.map_err(to_s3_error)?;
-        Ok((Some(self.holder.grants(&entries)), Some(owner(&name))))
+        Ok((
+            Some(self.holder.grants(&entries, &name)),
+            Some(owner(&name)),
+        ))
     }
 
     /// Replaces the entries that S3 shows. DEFAULT entries stay. A canned ACL closes to groups and addresses too.

@@ -74,28 +74,6 @@ const BUCKET_SUBRESOURCES: &[(&str, Actions, DefaultResponse)] = &[
         Document("NotificationConfiguration", ""),
     ),
     (
-        "ownershipControls",
-        (
-            "getbucketownershipcontrols",
-            Some("putbucketownershipcontrols"),
-        ),
-        Missing(
-            "OwnershipControlsNotFoundError",
-            "The bucket ownership controls were not found",
-        ),
-    ),
-    (
-        "publicAccessBlock",
-        (
-            "getbucketpublicaccessblock",
-            Some("putbucketpublicaccessblock"),
-        ),
-        Missing(
-            "NoSuchPublicAccessBlockConfiguration",
-            "The public access block configuration was not found",
-        ),
-    ),
-    (
         "replication",
         (
             "getreplicationconfiguration",

@@ -10,7 +10,7 @@ use std::net::IpAddr;
 use ozone_proto::namespace::{AclEntry, AclType};
 
 pub use ozone_proto::acl_entry::{
-    ALL, CREATE, DELETE, EVERY, LIST, NONE, READ, READ_ACL, WRITE, WRITE_ACL, network,
+    ALL, CREATE, DELETE, EVERY, LIST, NONE, READ, READ_ACL, WRITE, WRITE_ACL, network, s3,
 };
 pub use posix::NativeAcl;
 pub(crate) use posix::trim_native_acl;
@@ -21,6 +21,12 @@ pub const UNMAPPED: u32 = u32::MAX - 1;
 /// Marks the message of a `PERMISSION_DENIED` from an ACL or a policy, as in Apache Ozone. It is part of the protocol:
 /// the OMs store and compare their replies, so a field in its place needs a new layout version.
 pub const MISSING_RIGHT: &str = " permission to access ";
+
+/// Begins the message of an `INVALID_REQUEST` for an ACL in a bucket that has disabled them. Release 0.3 would take a
+/// new status for success.
+pub const ACLS_DISABLED: &str = "The bucket does not allow ACLs";
+/// Like [`ACLS_DISABLED`], for the attempt to disable ACLs while that of the bucket has grants.
+pub const ACL_IN_USE: &str = "The ACL of the bucket has grants";
 
 /// The caller whose rights are computed.
 #[derive(Debug, Clone, Default)]
@@ -79,7 +85,14 @@ impl AclEdit<'_> {
     pub fn apply(self, list: &mut Vec<AclEntry>) {
         match self {
             Self::Add(new) => match list.iter_mut().find(|old| has_same_grantee(old, new)) {
-                Some(old) => old.rights |= new.rights,
+                Some(old) => {
+                    if old.is_nominal() {
+                        old.rights = new.rights;
+                    } else if !new.is_nominal() {
+                        old.rights |= new.rights;
+                    }
+                    old.s3_grants |= new.s3_grants;
+                }
                 None => list.push(new.clone()),
             },
             Self::Remove(gone) => {
@@ -99,6 +112,9 @@ impl AclEdit<'_> {
 }
 
 fn remove_rights(entry: &mut AclEntry, gone: u32) {
+    if entry.grants() & gone != 0 {
+        entry.s3_grants = 0;
+    }
     if gone & ALL != 0 {
         entry.rights = 0;
     } else if entry.rights & ALL != 0 && gone & EVERY != 0 {

@@ -98,8 +98,12 @@ impl NativeAcl for InodeRow {
         }
         for entry in self.acls.iter().chain(&posix_defaults(self)) {
             match list.iter_mut().find(|shown| has_same_grantee(shown, entry)) {
-                Some(shown) if shown.rights != ALL => shown.rights |= entry.grants(),
-                Some(_) => {}
+                Some(shown) => {
+                    if shown.rights != ALL {
+                        shown.rights |= entry.grants();
+                    }
+                    shown.s3_grants |= entry.s3_grants;
+                }
                 None => list.push(entry.clone()),
             }
         }

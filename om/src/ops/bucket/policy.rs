@@ -6,8 +6,9 @@ use ozone_proto::om::{
 };
 
 use crate::access::admins::ACL_KEY;
+use crate::access::controls::Controls;
 use crate::access::rights::{Access, Right};
-use crate::access::{policy, policy_document, rules};
+use crate::access::{policy, rules};
 use crate::error::{OmError, Result};
 use crate::ops::operation::{
     LeaseEffects, Operation, Prepare, ReadOperation, RowBound, Space, Visitor, WriteOperation,
@@ -16,7 +17,7 @@ use crate::replica::Replica;
 use crate::state::apply::Apply;
 use crate::state::namespace;
 use crate::state::target::Target;
-use crate::store::layout_version::{Feature, LayoutVersion};
+use crate::store::layout_version::LayoutVersion;
 use crate::store::rows::Rows;
 
 impl Operation for SetBucketPolicyRequest {
@@ -50,16 +51,21 @@ impl WriteOperation for SetBucketPolicyRequest {
     }
 
     fn since_layout(&self) -> LayoutVersion {
-        Feature::Acls.layout()
+        policy::since_layout(self.policy.as_ref())
     }
 
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
-        let parse = || policy_document::parse(&self.document, Some(&self.bucket_name));
+        let parse = || policy::document::parse(&self.document, Some(&self.bucket_name));
         self.policy = (!self.document.is_empty()).then(parse).transpose()?;
         let statements = self.policy.as_ref().map_or(&[][..], |it| &it.statements);
         for statement in statements {
             if statement.deny {
-                check_denial(&statement.users, ctx.leader).await?;
+                let named = if statement.except_users {
+                    &[][..]
+                } else {
+                    &statement.users[..]
+                };
+                check_denial(named, ctx.leader).await?;
             }
         }
         Ok(())
@@ -71,6 +77,9 @@ impl WriteOperation for SetBucketPolicyRequest {
 
     fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
         let bucket = namespace::bucket(apply, &self.volume_name, &self.bucket_name)?;
+        if let Some(new) = &self.policy {
+            Controls::of(&bucket).check_policy(new)?;
+        }
         let mut rules = rules::of(apply, &bucket)?;
         (rules.policy, rules.policy_text) = (self.policy.clone(), self.document.clone());
         rules::store(apply, bucket, rules)?;

@@ -1,12 +1,14 @@
 //! InfoBucket and ListBuckets.
 
 use ozone_proto::om::{
-    InfoBucketRequest, InfoBucketResponse, ListBucketsRequest, ListBucketsResponse,
+    InfoBucketRequest, InfoBucketResponse, ListBucketsRequest, ListBucketsResponse, Standing,
 };
 
 use crate::access::rights::{Access, NeedVisitor, Right};
 use crate::error::Result;
 use crate::ops::operation::{Operation, ReadOperation, RowBound, Visitor};
+use crate::replica::Replica;
+use crate::state::principal::Principal;
 use crate::state::reads::listing;
 use crate::state::snapshots;
 use crate::state::target::Target;
@@ -88,5 +90,19 @@ impl Operation for ListBucketsRequest {
 impl ReadOperation for ListBucketsRequest {
     fn read(&self, rows: &impl Rows) -> Result<Self::Reply> {
         listing::list_buckets(self, rows)
+    }
+
+    async fn complete(
+        &self,
+        reply: &mut Self::Reply,
+        _: &Replica,
+        principal: Option<&Principal>,
+    ) -> Result<()> {
+        if let Some(caller) = principal.filter(|it| it.standing == Standing::Ordinary) {
+            for bucket in &mut reply.bucket_info {
+                bucket.is_foreign = Some(bucket.owner() != caller.identity.user);
+            }
+        }
+        Ok(())
     }
 }

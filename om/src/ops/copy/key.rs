@@ -1,6 +1,6 @@
 //! CopyKey: copies a live key in one command. A copy onto itself keeps the content and updates the metadata.
 
-use ozone_proto::namespace::{DirRef, InodeRow};
+use ozone_proto::namespace::{DirRef, InodeRow, RequestFacts};
 use ozone_proto::om::{CopyKeyRequest, CopyKeyResponse, KeyArgs, OzoneAclInfo};
 use ozone_proto::version;
 use ozone_tables::FileId;
@@ -42,6 +42,12 @@ impl Operation for CopyKeyRequest {
     fn needs(&self, visit: NeedVisitor<'_>) {
         visit(Right::Read, Target::key(&self.source));
         new_objects::key_needs(&self.key_args, visit);
+    }
+
+    fn add_facts(&self, facts: &mut RequestFacts) {
+        if self.replace_tags() {
+            new_objects::add_facts(&self.key_args, facts);
+        }
     }
 
     fn row_bound(&self) -> RowBound {
@@ -205,11 +211,10 @@ fn update_metadata(
         new_objects::check_tagging(apply, &request.key_args)?;
     }
     if request.key_args.exact_acl() {
-        new_objects::set_exact(
-            apply,
-            &mut row,
-            &new_objects::entries(&request.key_args.acls),
-        )?;
+        let args = &request.key_args;
+        let bucket = namespace::bucket(apply, &args.volume_name, &args.bucket_name)?;
+        let entries = new_objects::key_entries(apply, args, &bucket)?;
+        new_objects::set_exact(apply, &mut row, &entries)?;
         fencing::check_and_stamp(&mut row.attribute_stamp, None, apply.command)?;
     }
     if apply.command.layout.has(Feature::Checksums) && etag::parts(&source).is_none() {

@@ -5,7 +5,9 @@
 
 use ozone_common::ids::SessionId;
 use ozone_proto::ids::ObjectId;
-use ozone_proto::namespace::{DirRef, InodeRow, OrphanRow, SourcePage, SourceVersion};
+use ozone_proto::namespace::{
+    DirRef, InodeRow, OrphanRow, RequestFacts, SourcePage, SourceVersion,
+};
 use ozone_proto::om::{
     CopyKeyPageRequest, CopyKeyPageResponse, CopyKeyRequest, OzoneAclInfo, Status,
 };
@@ -49,6 +51,12 @@ impl Operation for CopyKeyPageRequest {
             new_objects::key_needs(&self.copy.key_args, visit);
         } else {
             self.copy.needs(visit);
+        }
+    }
+
+    fn add_facts(&self, facts: &mut RequestFacts) {
+        if self.copy.replace_tags() {
+            new_objects::add_facts(&self.copy.key_args, facts);
         }
     }
 

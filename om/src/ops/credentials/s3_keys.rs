@@ -12,7 +12,7 @@ use ozone_security::identity::Role;
 use ozone_tables::{AccessId, S3ExpiryKey, S3UserKey};
 
 use super::s3_secret::{check_id, find, not_found, random_hex};
-use crate::access::policy_document;
+use crate::access::policy;
 use crate::access::rights::Access;
 use crate::error::{Result, refuse};
 use crate::ops::operation::{
@@ -76,7 +76,9 @@ impl WriteOperation for CreateS3KeyRequest {
     }
 
     fn since_layout(&self) -> LayoutVersion {
-        Feature::S3Keys.layout()
+        Feature::S3Keys
+            .layout()
+            .max(policy::since_layout(self.policy.as_ref()))
     }
 
     fn validate(&self) -> Result<()> {
@@ -96,7 +98,7 @@ impl WriteOperation for CreateS3KeyRequest {
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
         let (rng, is_temporary) = (&*ctx.leader.rng, self.lifetime_seconds.is_some());
         let prefix = wanted_kind(self)?.prefix();
-        let parse = |document: &String| policy_document::parse(document, None);
+        let parse = |document: &String| policy::document::parse(document, None);
         self.policy = self.document.take().as_ref().map(parse).transpose()?;
         let mut secret = random_hex::<32>(rng);
         ctx.leader.encrypt_secret(&mut secret).await?;
@@ -177,6 +179,11 @@ fn remove_expired(apply: &mut Apply<'_>) -> Result<()> {
 fn access_ids(rows: &impl Rows, user: &str) -> Result<Vec<String>> {
     let found = tables::S3_USER.scan(rows, &S3UserKey::of_user(user), MAX_KEYS)?;
     Ok(found.iter().map(|(_, id)| id.to_string()).collect())
+}
+
+/// Returns whether the user has a permanent key.
+pub(crate) fn has_key(rows: &impl Rows, user: &str) -> Result<bool> {
+    Ok(find(rows, user)?.is_some() || !access_ids(rows, user)?.is_empty())
 }
 
 impl Operation for ListS3KeysRequest {

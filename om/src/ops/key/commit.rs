@@ -3,7 +3,7 @@
 
 use ozone_model::{PosixAcl, acl};
 use ozone_proto::namespace::extent::Source;
-use ozone_proto::namespace::{BlockSource, DirRef, Extent, InodeKind, InodeRow};
+use ozone_proto::namespace::{AclEntry, BlockSource, DirRef, Extent, InodeKind, InodeRow};
 use ozone_proto::om::{CommitKeyRequest, CommitKeyResponse, KeyArgs, KeyLocation, Status};
 use ozone_tables::FileId;
 
@@ -190,7 +190,7 @@ pub(crate) fn publish(
         .principal
         .as_ref()
         .filter(|principal| principal.is_bound_by_acls());
-    if let Some(principal) = principal.filter(|_| !requested.is_empty()) {
+    if let Some(principal) = principal.filter(|_| !requested.iter().all(AclEntry::is_nominal)) {
         // The key may have appeared since the upload began.
         principal.check_need(Right::Grant, Target::key(args), None, apply)?;
     }
@@ -224,6 +224,7 @@ pub(crate) fn publish(
         }
         None => inherit(&mut row)?,
     }
+    new_objects::settle_owner(apply, &mut row, root, &requested)?;
     if is_exact {
         new_objects::set_exact(apply, &mut row, &requested)?;
     } else {

@@ -1,7 +1,7 @@
 //! CreateKey: opens a key for writing. It is not visible until it is committed.
 
 use ozone_proto::namespace::{
-    BucketRow, DirRef, InodeRow, ObjectChecksum, OpenKeyRow, Replication,
+    BucketRow, DirRef, InodeRow, ObjectChecksum, OpenKeyRow, Replication, RequestFacts,
 };
 use ozone_proto::om::{CreateKeyRequest, CreateKeyResponse, KeyArgs, OzoneAclInfo, Status};
 use ozone_tables::OpenKey;
@@ -42,6 +42,10 @@ impl Operation for CreateKeyRequest {
 
     fn audit_name(&self) -> Option<String> {
         self.file.map(|_| "CREATE_FILE".to_owned())
+    }
+
+    fn add_facts(&self, facts: &mut RequestFacts) {
+        new_objects::add_facts(&self.key_args, facts);
     }
 
     fn row_bound(&self) -> RowBound {
@@ -181,7 +185,7 @@ pub fn new_inode(args: &KeyArgs, bucket: &BucketRow, apply: &mut Apply<'_>) -> R
         lock: object_lock::of_new_key(args, bucket, apply)?,
         checksum: checksum_of(args, apply),
         // They take effect when the key is published.
-        acls: new_objects::entries(&args.acls),
+        acls: new_objects::key_entries(apply, args, bucket)?,
         ..Default::default()
     })
 }

@@ -1,7 +1,7 @@
 //! PutKey: creates and publishes a key in one command. In a filesystem bucket, a trailing slash creates a directory.
 
 use ozone_proto::namespace::extent::Source;
-use ozone_proto::namespace::{DirRef, Extent, InodeRow};
+use ozone_proto::namespace::{DirRef, Extent, InodeRow, RequestFacts};
 use ozone_proto::om::{KeyArgs, OzoneAclInfo, PutKeyRequest, PutKeyResponse, Status};
 
 use super::commit::{create_parents, store_key};
@@ -37,6 +37,10 @@ impl Operation for PutKeyRequest {
 
     fn needs(&self, visit: NeedVisitor<'_>) {
         new_objects::key_needs(&self.key_args, visit);
+    }
+
+    fn add_facts(&self, facts: &mut RequestFacts) {
+        new_objects::add_facts(&self.key_args, facts);
     }
 
     fn row_bound(&self) -> RowBound {

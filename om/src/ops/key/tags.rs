@@ -1,7 +1,9 @@
 //! PutObjectTagging and DeleteObjectTagging: replace a key's tags. The content and the modification time do not change.
 
+use ozone_proto::namespace::RequestFacts;
 use ozone_proto::om::{KeyArgs, PutObjectTaggingRequest, PutObjectTaggingResponse};
 
+use crate::access::new_objects;
 use crate::access::rights::{Access, Right};
 use crate::error::Result;
 use crate::ops::operation::{
@@ -28,6 +30,10 @@ impl Operation for PutObjectTaggingRequest {
         } else {
             "putobjecttagging"
         })
+    }
+
+    fn add_facts(&self, facts: &mut RequestFacts) {
+        new_objects::add_facts(&self.key_args, facts);
     }
 
     fn row_bound(&self) -> RowBound {

@@ -1,5 +1,6 @@
 //! Initiate, commit part, complete and abort: the writes of a multipart upload. [`multipart`] has their shared logic.
 
+use ozone_proto::namespace::RequestFacts;
 use ozone_proto::om::{
     MultipartCommitUploadPartRequest, MultipartCommitUploadPartResponse,
     MultipartInfoInitiateRequest, MultipartInfoInitiateResponse, MultipartUploadAbortRequest,
@@ -34,6 +35,10 @@ impl Operation for MultipartInfoInitiateRequest {
 
     fn needs(&self, visit: NeedVisitor<'_>) {
         new_objects::key_needs(&self.key_args, visit);
+    }
+
+    fn add_facts(&self, facts: &mut RequestFacts) {
+        new_objects::add_facts(&self.key_args, facts);
     }
 
     fn row_bound(&self) -> RowBound {

@@ -88,6 +88,12 @@ macro_rules! registry {
                 }
             }
 
+            fn add_facts(&self, facts: &mut ozone_proto::namespace::RequestFacts) {
+                match self {
+                    $(Body::$verb(op) => op.add_facts(facts),)*
+                }
+            }
+
             fn s3_action(&self) -> Option<&'static str> {
                 match self {
                     $(Body::$verb(op) => op.s3_action(),)*

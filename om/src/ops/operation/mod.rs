@@ -8,7 +8,7 @@ mod context;
 mod declarations;
 pub(crate) mod dispatch;
 
-use ozone_proto::namespace::{Change, CreateRequest, GetExtentsResponse};
+use ozone_proto::namespace::{Change, CreateRequest, GetExtentsResponse, RequestFacts};
 use ozone_proto::om::OzoneAclInfo;
 use ozone_security::identity::Role;
 
@@ -63,6 +63,9 @@ pub(crate) trait Operation {
     fn s3_action(&self) -> Option<&'static str> {
         None
     }
+
+    /// Adds the values of condition keys that the request itself holds.
+    fn add_facts(&self, _facts: &mut RequestFacts) {}
 
     /// Returns the name of the request in the audit log, if that is not the one of its verb.
     fn audit_name(&self) -> Option<String> {

@@ -1,14 +1,15 @@
 //! GetAcl, AddAcl, RemoveAcl and SetAcl: the native ACLs of volumes, buckets, keys and prefixes.
 
 use ozone_model::NativeAcl;
-use ozone_model::native_acl::{AclEdit, READ, WRITE};
-use ozone_proto::namespace::{AclEntry, AclType, InodeRow, PrefixAcl};
+use ozone_model::native_acl::{ALL, AclEdit, READ, WRITE};
+use ozone_proto::namespace::{AclEntry, AclType, BucketRow, InodeRow, PrefixAcl};
 use ozone_proto::om::ozone_obj::ObjectType;
 use ozone_proto::om::{
     AddAclRequest, AddAclResponse, GetAclRequest, GetAclResponse, OzoneAclInfo, OzoneObj,
     RemoveAclRequest, RemoveAclResponse, SetAclRequest, SetAclResponse,
 };
 
+use crate::access::controls::Controls;
 use crate::access::rights::{Access, NeedVisitor, Right};
 use crate::access::{new_objects, rules};
 use crate::error::{Result, refuse};
@@ -68,6 +69,15 @@ fn find(rows: &impl Rows, object: &OzoneObj, follow: bool) -> Result<(StoredInod
     Ok((found, owner))
 }
 
+/// Returns the bucket whose settings limit the ACL of the object.
+fn bucket_of(rows: &impl Rows, object: &OzoneObj) -> Result<Option<BucketRow>> {
+    let [volume, bucket, _] = names(object);
+    let has_one = object.res_type() != ObjectType::Volume;
+    has_one
+        .then(|| namespace::bucket(rows, volume, bucket))
+        .transpose()
+}
+
 fn prefix_of(object: &OzoneObj) -> Result<&str> {
     match names(object)[2] {
         prefix if prefix.ends_with('/') && !prefix.starts_with('/') && !prefix.contains("//") => {
@@ -117,6 +127,15 @@ impl ReadOperation for GetAclRequest {
         }
         let (found, owner) = find(rows, &self.obj, false)?;
         let is_link = self.obj.res_type() == ObjectType::Bucket && !namespace::is_dir(&found.row);
+        if !is_link
+            && let Some(bucket) = bucket_of(rows, &self.obj)?
+            && Controls::of(&bucket).disables_acls()
+        {
+            return Ok(GetAclResponse {
+                acls: vec![AclEntry::new(AclType::User, &bucket.owner, ALL).into()],
+                owner: Some(bucket.owner),
+            });
+        }
         Ok(GetAclResponse {
             acls: match is_link {
                 true => link_acl(found.row, &owner),
@@ -165,6 +184,9 @@ fn edit(apply: &mut Apply<'_>, object: &OzoneObj, edit: AclEdit<'_>) -> Result<b
         return edit_prefix(apply, object, edit);
     }
     let (StoredInode { slot, mut row }, _) = find(apply, object, true)?;
+    if let Some(bucket) = bucket_of(apply, object)? {
+        Controls::of(&bucket).check_edit(edit, &row.acls)?;
+    }
     let changed = row.edit_native_acl(edit);
     if !namespace::is_dir(&row) && row.acls.iter().any(|entry| entry.is_default) {
         return Err(refuse::invalid(
@@ -193,6 +215,7 @@ fn edit_prefix(apply: &mut Apply<'_>, object: &OzoneObj, edit: AclEdit<'_>) -> R
     let old = known
         .map(|at| rules.prefixes.remove(at).acls)
         .unwrap_or_default();
+    Controls::of(&bucket).check_edit(edit, &old)?;
     let mut acls = old.clone();
     edit.apply(&mut acls);
     new_objects::check_count(acls.len())?;

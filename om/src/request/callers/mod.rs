@@ -4,8 +4,10 @@
 
 use ozone_common::caller::{Caller, NOBODY};
 use ozone_model::native_acl::UNMAPPED;
+use ozone_proto::namespace::RequestFacts;
 use ozone_proto::om::{CallContext, LeaderContext, OmRequest, Standing, Status};
 use ozone_security::identity::{Role, SUPERUSER};
+use prost::Message;
 
 use crate::access::admins::Admins;
 use crate::access::privileged_attributes;
@@ -26,7 +28,12 @@ pub(crate) async fn authenticate(
     request: &mut OmRequest,
 ) -> Result<()> {
     check_role(peer, request)?;
+    let is_relayed = request
+        .user_info
+        .as_ref()
+        .is_some_and(|it| it.remote_address.is_some());
     identify(peer, admins, users, request).await?;
+    settle_facts(peer, is_relayed, request);
     request.context.get_or_insert_default().subtree = peer.subtree().map(str::to_owned);
     if peer.subtree().is_some() {
         let decided = request.leader_context.get_or_insert_default();
@@ -34,6 +41,27 @@ pub(crate) async fn authenticate(
         decided.confined = Some(true);
     }
     Ok(())
+}
+
+/// Completes the facts for policies, or drops them if none applies. `is_relayed`: the peer has named a client of its own.
+fn settle_facts(peer: &Peer, is_relayed: bool, request: &mut OmRequest) {
+    let context = request.context.get_or_insert_default();
+    let claimed = context.facts.take();
+    if request
+        .leader_context
+        .is_none_or(|it| it.standing.is_none())
+    {
+        return;
+    }
+    let facts = match (peer.trust(), claimed) {
+        (Trust::AnyUser, Some(claimed)) => RequestFacts::decode(claimed).ok(),
+        (Trust::AnyUser, None) if is_relayed => None,
+        _ => Some(RequestFacts::of_transport(peer.has_tls())),
+    };
+    if let (Some(mut facts), Some(body)) = (facts, &request.body) {
+        body.add_facts(&mut facts);
+        context.facts = Some(facts.to_bytes());
+    }
 }
 
 /// Refuses a request that the role of a mount, a gateway or Recon excludes, in the name of any user.

@@ -3,13 +3,15 @@
 use std::sync::Arc;
 
 use ozone_model::native_acl::UNMAPPED;
-use ozone_proto::om::OmRequest;
+use ozone_proto::namespace::{AclEntry, AclType};
 use ozone_proto::om::om_request::Body;
+use ozone_proto::om::{OmRequest, OzoneAclInfo};
 
 use super::Runner;
 use crate::access::new_objects;
-use crate::error::Result;
+use crate::error::{Result, refuse};
 use crate::ops;
+use crate::ops::credentials::s3_keys;
 use crate::ops::operation::{Kind, Operation, WriteOperation, check_rights};
 use crate::request::checks;
 use crate::state::limits;
@@ -80,6 +82,33 @@ impl Runner {
         Box::pin(controls).await.unwrap_or(false)
     }
 
+    /// Refuses a grant of S3 to an unknown user. Under an older layout, grants become plain entries.
+    async fn admit_grants(&self, entries: &mut [OzoneAclInfo]) -> Result<()> {
+        for info in entries {
+            let entry = AclEntry::from(&*info);
+            if entry.is_default || !self.leader.common_layout().has(Feature::S3Access) {
+                info.s3_grants = None;
+            }
+            if entry.s3_grants == 0
+                || entry.is_nominal()
+                || entry.r#type() != AclType::User
+                || entry.id.is_some()
+            {
+                continue;
+            }
+            let has_key = self
+                .leader
+                .read(move |rows| s3_keys::has_key(rows, &entry.name));
+            if !Box::pin(has_key).await? {
+                let name = &info.name;
+                return Err(refuse::invalid(format!(
+                    "the grantee {name:?} is unknown: create its S3 key first"
+                )));
+            }
+        }
+        Ok(())
+    }
+
     /// Looks up the ids of the users and groups that a write names.
     pub(super) async fn resolve_names(&self, request: &mut OmRequest) -> Result<()> {
         let (users, Some(body)) = (&self.leader.users, &mut request.body) else {
@@ -87,6 +116,7 @@ impl Runner {
         };
         new_objects::validate(body.acls_mut())?;
         users.add_ids(body.acls_mut()).await?;
+        self.admit_grants(body.acls_mut()).await?;
         let caller = request.user_info.as_ref().map(|user| user.user_name());
         let Some(owner) = body.new_owner() else {
             return Ok(());

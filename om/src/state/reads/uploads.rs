@@ -8,6 +8,7 @@ use ozone_proto::om::{
 use ozone_tables::{BucketKey, PartKey, UploadKey};
 
 use crate::error::{OmError, Result};
+use crate::state::bucket_settings::owner_takes_key;
 use crate::state::namespace;
 use crate::store::rows::Rows;
 use crate::tables;
@@ -56,6 +57,10 @@ pub fn parts(
             e_tag: Some(part.etag),
         })
         .collect();
+    let is_taken = upload
+        .inode
+        .as_ref()
+        .is_some_and(|it| owner_takes_key(&bucket, &it.acls));
     Ok(MultipartUploadListPartsResponse {
         next_part_number_marker: parts.last().map(|part| part.part_number),
         is_truncated: Some(more),
@@ -64,6 +69,7 @@ pub fn parts(
             .as_ref()
             .and_then(|it| it.encryption.as_deref().cloned()),
         checksum: checksum(upload.inode.as_ref()),
+        key_owner: is_taken.then(|| bucket.owner.clone()),
         owner: upload.inode.map(|inode| inode.owner),
         parts_list: parts,
     })

@@ -1,11 +1,10 @@
-//! SetBucketSetting and GetBucketSetting. Each kind of setting has its [`Rules`] in a file of this folder.
+//! SetBucketSetting and GetBucketSetting. The files of this folder hold the [`Rules`] of each kind of setting.
 
 mod cors;
 mod encryption;
 mod lifecycle;
 mod object_lock;
 mod ownership;
-mod public_access_block;
 mod tags;
 mod versioning;
 
@@ -40,6 +39,8 @@ trait Rules: TypedSetting {
         Ok(())
     }
 }
+
+impl Rules for PublicAccessBlock {}
 
 fn unknown_kind() -> OmError {
     refuse::invalid("this kind of bucket setting is unknown: upgrade the OMs")

@@ -1,10 +1,11 @@
 //! Finds the parts of a well-formed statement that could never take effect.
 
 use ozone_model::native_acl::Identity;
-use ozone_proto::namespace::{ConditionKey, Statement};
+use ozone_proto::namespace::Statement;
 
-use super::actions::{self, Scope};
-use super::policy::{covers, matches};
+use super::pattern::matches;
+use super::{covers, keys};
+use crate::access::actions::{self, Scope};
 
 /// The services whose actions the session policies of Hadoop and other tools name.
 const OTHER_SERVICES: [&str; 5] = ["dynamodb:", "iam:", "kms:", "s3express:", "sts:"];
@@ -16,9 +17,20 @@ pub(super) fn check(statement: &Statement, of_bucket: bool) -> Result<(), String
     }
     let conditions = statement.conditions.iter();
     let prefixes = conditions
-        .filter(|it| it.key() == ConditionKey::Prefix)
+        .filter(|it| keys::name(it) == keys::PREFIX)
         .flat_map(|it| &it.values);
-    if prefixes.clone().next().is_some() && !is_about_listings(statement, of_bucket) {
+    let is_strict = !is_lenient(statement, of_bucket);
+    for condition in statement.conditions.iter().filter(|_| is_strict) {
+        let has_key = |action: &str| keys::scope(condition).is_some_and(|it| it.includes(action));
+        if !actions::all().any(|(it, _)| has_key(it) && covers(statement, it, &Identity::default()))
+        {
+            let key = keys::name(condition);
+            return Err(format!(
+                "no action of the statement has the condition key {key}: remove it"
+            ));
+        }
+    }
+    if is_strict && prefixes.clone().next().is_some() && !is_about_listings(statement, of_bucket) {
         return Err(
             "s3:prefix applies only to s3:ListBucket on the ARN of a bucket: name keys in Resource"
                 .to_owned(),
@@ -42,10 +54,13 @@ fn named(pattern: &str) -> impl Iterator<Item = (&'static str, Scope)> {
     actions::all().filter(move |(name, _)| matches(pattern, name, &Identity::default()))
 }
 
+/// Tools generate session policies that allow more than applies, which is harmless.
+fn is_lenient(statement: &Statement, of_bucket: bool) -> bool {
+    !(of_bucket || statement.deny || statement.except_actions || statement.except_resources)
+}
+
 fn check_action(statement: &Statement, action: &str, of_bucket: bool) -> Result<(), String> {
-    // Tools generate session policies that allow more than applies, which is harmless.
-    let is_lenient =
-        !(of_bucket || statement.deny || statement.except_actions || statement.except_resources);
+    let is_lenient = is_lenient(statement, of_bucket);
     let is_foreign = OTHER_SERVICES.iter().any(|it| action.starts_with(it));
     if (is_foreign && !of_bucket) || (is_lenient && action.contains(':')) {
         return Ok(());
@@ -86,7 +101,8 @@ fn reaches(statement: &Statement, scope: Scope, of_bucket: bool) -> bool {
 
 /// Returns whether the statement applies to listings, and names no action that never has a prefix.
 fn is_about_listings(statement: &Statement, of_bucket: bool) -> bool {
-    let lists = |pattern: &String| named(pattern).any(|(name, _)| actions::has_prefix(name));
+    let lists =
+        |pattern: &String| named(pattern).any(|(name, _)| keys::Scope::Listings.includes(name));
     let has_actions = if statement.except_actions {
         covers(statement, "listbucket", &Identity::default())
     } else {

@@ -1,23 +1,24 @@
 //! Parses the JSON form of S3 policies. Whatever the OM would not enforce is refused, never ignored.
 
-use ozone_model::native_acl::network;
-use ozone_proto::namespace::{Condition, ConditionKey, Policy, Statement};
+use ozone_proto::namespace::{Condition, Policy, Statement};
 use ozone_proto::om::Status;
 use serde_json::{Map, Value};
 
-use super::policy::{EVERYONE, USER_VARIABLE};
-use super::policy_checks;
+use super::{EVERYONE, checks, condition, pattern};
 use crate::error::{OmError, Result};
 
 /// Maximum bytes of a bucket policy and of a session policy, as in AWS.
 const MAX_BYTES: [usize; 2] = [20 << 10, 2 << 10];
 /// Maximum number of wildcard patterns for keys. Each may scan the key of a request.
 const MAX_PATTERNS: usize = 200;
+/// Maximum number of `?`. Each may scan a key once more.
+const MAX_QUESTION_MARKS: usize = 100;
 const ARN: &str = "arn:aws:s3:::";
-const FIELDS: [&str; 8] = [
+const FIELDS: [&str; 9] = [
     "Sid",
     "Effect",
     "Principal",
+    "NotPrincipal",
     "Action",
     "NotAction",
     "Resource",
@@ -67,6 +68,12 @@ fn policy(document: &str, bucket: Option<&str>) -> Parsed<Policy> {
         statement(value, at + 1, bucket).map_err(|why| format!("statement {}: {why}", at + 1))
     });
     let statements = statements.collect::<Parsed<Vec<_>>>()?;
+    let all = statements.iter().flat_map(super::texts);
+    if all.map(|it| it.matches('?').count()).sum::<usize>() > MAX_QUESTION_MARKS {
+        return Err(format!(
+            "a policy may have {MAX_QUESTION_MARKS} question marks: use *"
+        ));
+    }
     let patterns = |it: &Statement| {
         it.resources.len()
             + it.conditions
@@ -145,17 +152,12 @@ fn statement(value: &Value, number: usize, bucket: Option<&str>) -> Parsed<State
         Some("Deny") => true,
         _ => return Err("Effect must be Allow or Deny".to_owned()),
     };
-    let users = match (fields.get("Principal"), bucket) {
-        (None, None) => vec![EVERYONE.to_owned()],
-        (Some(_), None) => return Err("a session policy has no Principal".to_owned()),
-        (None, Some(_)) => return Err("Principal is missing".to_owned()),
-        (Some(Value::String(all)), _) if all == EVERYONE => vec![all.clone()],
-        (Some(principal), _) => texts(
-            object(principal, &["AWS"])?
-                .get("AWS")
-                .unwrap_or(&Value::Null),
-            user,
-        )?,
+    let (users, except_users) = match bucket {
+        Some(_) => principals(fields, deny)?,
+        None if fields.keys().any(|it| it.ends_with("Principal")) => {
+            return Err("a session policy has no Principal".to_owned());
+        }
+        None => (vec![EVERYONE.to_owned()], false),
     };
     let ((actions, except_actions), (resources, except_resources)) =
         (either(fields, "Action")?, either(fields, "Resource")?);
@@ -164,29 +166,62 @@ fn statement(value: &Value, number: usize, bucket: Option<&str>) -> Parsed<State
         .get("Sid")
         .and_then(Value::as_str)
         .filter(|sid| !sid.is_empty());
+    // The resources and condition keys of other services are unknown here.
+    let is_foreign = !except_actions && actions.iter().all(|it| it.contains(':'));
+    let (resources, conditions) = match is_foreign {
+        true => (Vec::new(), Vec::new()),
+        false => (
+            texts(resources, |text| resource(text, bucket))?,
+            fields.get("Condition").map_or(Ok(Vec::new()), conditions)?,
+        ),
+    };
     let statement = Statement {
         name: sid.map_or_else(|| number.to_string(), str::to_owned),
         deny,
         users,
         actions,
         except_actions,
-        resources: texts(resources, |text| resource(text, bucket))?,
+        resources,
         except_resources,
-        conditions: fields.get("Condition").map_or(Ok(Vec::new()), conditions)?,
+        except_users,
+        conditions,
     };
-    policy_checks::check(&statement, bucket.is_some())?;
+    checks::check(&statement, bucket.is_some())?;
     Ok(statement)
 }
 
-/// Takes a name, or the ARN of a user in any account. Patterns, accounts, roles and paths would match no user.
+/// Returns the users of a statement, and whether it applies to all others instead.
+fn principals(fields: &Map<String, Value>, deny: bool) -> Parsed<(Vec<String>, bool)> {
+    let (principal, except) = either(fields, "Principal")?;
+    let mut users = Vec::new();
+    if principal.as_str() == Some(EVERYONE) {
+        users.push(EVERYONE.to_owned());
+    } else {
+        for listed in object(principal, &["AWS", "CanonicalUser"])?.values() {
+            users.extend(texts(listed, user)?);
+        }
+    }
+    if users.is_empty() || (except && users.iter().any(|it| it == EVERYONE)) {
+        return Err("the statement applies to no user: name one".to_owned());
+    }
+    if except && !deny {
+        return Err("NotPrincipal needs the Effect Deny".to_owned());
+    }
+    Ok((users, except))
+}
+
+/// Takes a name, the ARN of a user in any account, or that of an account with a user's name. Patterns, account numbers,
+/// roles and paths would match no user.
 fn user(text: &str) -> Parsed<String> {
+    let is_number = |text: &str| text.bytes().all(|it| it.is_ascii_digit());
     let name = match text.strip_prefix("arn:aws:iam::") {
         Some(arn) => arn
             .split_once(":user/")
             .map(|(_, name)| name)
+            .or(arn.strip_suffix(":root").filter(|it| !is_number(it)))
             .filter(|name| !name.contains('/')),
         None if text == EVERYONE => return Ok(text.to_owned()),
-        None if text.len() == 12 && text.bytes().all(|it| it.is_ascii_digit()) => None,
+        None if text.len() == 12 && is_number(text) => None,
         None => Some(text),
     };
     let is_name =
@@ -199,7 +234,7 @@ fn user(text: &str) -> Parsed<String> {
 
 /// A session policy may name the actions of other services, which then match nothing.
 fn action(text: &str, only_s3: bool) -> Parsed<String> {
-    let text = pattern(&text.to_ascii_lowercase())?;
+    let text = pattern::parse(&text.to_ascii_lowercase())?;
     match text.strip_prefix("s3:") {
         Some(action) => Ok(action.to_owned()),
         None if text == "*" || (!only_s3 && text.contains(':')) => Ok(text),
@@ -212,67 +247,31 @@ fn resource(text: &str, bucket: Option<&str>) -> Parsed<String> {
     let inner = match (path, bucket) {
         (Some(path), Some(bucket)) if path != "*" => path
             .strip_prefix(bucket)
+            .or(path.strip_prefix('*').filter(|rest| rest.starts_with('/')))
             .filter(|rest| rest.is_empty() || rest.starts_with(['/', '*'])),
         (path, _) => path,
     };
     let name = bucket.unwrap_or("BUCKET");
-    pattern(inner.ok_or_else(|| {
+    pattern::parse(inner.ok_or_else(|| {
         format!("Policy has invalid resource {text:?}: use {ARN}{name} or {ARN}{name}/KEY")
     })?)
 }
 
-fn pattern(text: &str) -> Parsed<String> {
-    match text.contains('?') || text.replace(USER_VARIABLE, "").contains("${") {
-        true => Err(format!(
-            "{text:?}: only * and {USER_VARIABLE} are supported in patterns"
-        )),
-        false => Ok(text.to_owned()),
-    }
-}
-
 fn conditions(value: &Value) -> Parsed<Vec<Condition>> {
-    let operators = [
-        "IpAddress",
-        "NotIpAddress",
-        "StringEquals",
-        "StringNotEquals",
-        "StringLike",
-        "StringNotLike",
-    ];
+    let as_text = |item: &Value| match item {
+        Value::Bool(_) | Value::Number(_) => Value::String(item.to_string()),
+        _ => item.clone(),
+    };
     let mut found = Vec::new();
-    for (operator, tests) in object(value, &operators)? {
+    for (operator, tests) in value.as_object().ok_or("Condition must be an object")? {
         for (key, values) in tests
             .as_object()
             .filter(|tests| !tests.is_empty())
             .ok_or_else(|| format!("{operator} must be an object with a condition key"))?
         {
-            let key = match (&*key.to_ascii_lowercase(), operator.ends_with("IpAddress")) {
-                ("aws:sourceip", true) => ConditionKey::SourceIp,
-                ("s3:prefix", false) => ConditionKey::Prefix,
-                ("aws:username", false) => ConditionKey::User,
-                _ => {
-                    return Err(format!(
-                        "{operator} of {key} is not supported: use aws:SourceIp, s3:prefix or aws:username"
-                    ));
-                }
-            };
-            let value = |text: &str| match key {
-                ConditionKey::SourceIp if network(text).is_none() => {
-                    Err(format!("{text:?} is no address or network"))
-                }
-                ConditionKey::SourceIp
-                    if network(text).is_some_and(|it| it.addr().to_canonical() != it.addr()) =>
-                {
-                    Err(format!("{text:?} matches no caller: write it as IPv4"))
-                }
-                _ => pattern(text),
-            };
-            found.push(Condition {
-                key: key.into(),
-                values: texts(values, value)?,
-                negated: operator.contains("Not"),
-                like: operator.ends_with("Like"),
-            });
+            let values = Value::Array(one_or_many(values).iter().map(as_text).collect());
+            let values = texts(&values, |text| Ok(text.to_owned()))?;
+            found.push(condition::parse(operator, key, &values)?);
         }
     }
     Ok(found)
@@ -317,8 +316,8 @@ mod tests {
             r#""Condition": {"IpAddress": {}}"#,
             r#""Condition": {"IpAddress": {"aws:SourceIp": "::ffff:10.0.0.1"}}"#,
             r#""Resource": "arn:aws:s3:::bb/*""#,
-            r#""Resource": "arn:aws:s3:::b/${aws:userid}""#,
-            r#""Condition": {"Bool": {"aws:SecureTransport": "false"}}"#,
+            r#""Resource": "arn:aws:s3:::b/${aws:PrincipalTag/team}""#,
+            r#""Condition": {"Bool": {"aws:SecureTransport": "no"}}"#,
             r#""Condition": {"IpAddress": {"aws:SourceIp": "nowhere"}}"#,
         ] {
             assert!(parse(&document(more), Some("b")).is_err(), "{more}");

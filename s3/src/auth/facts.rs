@@ -1,0 +1,114 @@
+//! Collects the values of condition keys from a request. The OM evaluates the policies.
+
+use http::{Method, header};
+use ozone_client::proto::RequestFacts;
+use s3s::S3Request;
+use time::macros::format_description;
+use time::{OffsetDateTime, PrimitiveDateTime};
+
+use super::signature::{Presigned, presigned};
+use crate::http::uri::{decode, parameters};
+
+type Query = [(String, String)];
+
+fn parameter<'q>(query: &'q Query, name: &str) -> Option<&'q str> {
+    let found = query.iter().find(|(key, _)| key == name);
+    found.map(|(_, value)| value.as_str())
+}
+
+/// Returns the condition key of a header.
+fn key_of(header: &str) -> Option<String> {
+    match (header, header.strip_prefix("x-amz-")) {
+        ("referer", _) => Some("aws:referer".to_owned()),
+        ("user-agent", _) => Some("aws:useragent".to_owned()),
+        (_, Some(name)) if name.starts_with("object-lock-") => Some(format!("s3:{name}")),
+        (_, Some(name)) if name.starts_with("grant-") => Some(format!("s3:{header}")),
+        ("if-match" | "if-none-match", _)
+        | (
+            _,
+            Some(
+                "acl"
+                | "content-sha256"
+                | "copy-source"
+                | "metadata-directive"
+                | "object-ownership"
+                | "storage-class"
+                | "server-side-encryption"
+                | "server-side-encryption-aws-kms-key-id"
+                | "server-side-encryption-customer-algorithm",
+            ),
+        ) => Some(format!("s3:{header}")),
+        _ => None,
+    }
+}
+
+pub(super) fn of<T>(request: &S3Request<T>, query: &Query, is_secure: bool) -> RequestFacts {
+    let has = |name: &str| parameter(query, name).is_some();
+    let mut facts = RequestFacts {
+        continues_upload: has("uploadId"),
+        ..RequestFacts::of_transport(is_secure)
+    };
+    let headers = &request.headers;
+    // A header that the operation ignores must not satisfy a condition.
+    let has_body_instead = has("tagging") || has("retention") || has("legal-hold");
+    let copies_tags = headers.contains_key("x-amz-copy-source")
+        && headers
+            .get("x-amz-tagging-directive")
+            .is_none_or(|it| it != "REPLACE");
+    for (name, value) in headers.iter().filter(|(_, value)| !value.is_empty()) {
+        let (name, value) = (name.as_str(), String::from_utf8_lossy(value.as_bytes()));
+        if name == "x-amz-tagging" && !has_body_instead && !copies_tags {
+            for (name, value) in parameters(&value) {
+                facts.add_tag(&name, &value);
+            }
+        }
+        let Some(key) = key_of(name) else { continue };
+        // A policy must see one spelling of each value.
+        match name {
+            "x-amz-copy-source" => {
+                let path = decode(value.split("?versionId=").next().unwrap_or_default());
+                facts.add(key, path.trim_start_matches('/'));
+            }
+            "x-amz-acl" => facts.add(key, value.trim().to_ascii_lowercase()),
+            _ if has_body_instead && name.starts_with("x-amz-object-lock-") => {}
+            _ => facts.add(key, value),
+        }
+    }
+    for (name, value) in query {
+        if name == "delimiter" || name == "max-keys" {
+            facts.add(format!("s3:{name}"), value);
+        }
+    }
+    if request.method == Method::PUT || request.method == Method::POST {
+        let publishes = !(has("uploads")
+            || has("partNumber")
+            || has("acl")
+            || has("delete")
+            || has_body_instead);
+        facts.add("s3:objectcreationoperation", publishes.to_string());
+    }
+    if request.credentials.is_some() {
+        add_signature(&mut facts, request, query);
+    }
+    facts
+}
+
+fn add_signature<T>(facts: &mut RequestFacts, request: &S3Request<T>, query: &Query) {
+    let (place, is_v4) = match (presigned(query), request.headers.get(header::AUTHORIZATION)) {
+        (Some(version), _) => ("REST-QUERY-STRING", version == Presigned::V4),
+        (None, Some(value)) => ("REST-HEADER", value.as_bytes().starts_with(b"AWS4")),
+        // Only Version 4 names a region.
+        (None, None) => ("POST", request.region.is_some()),
+    };
+    facts.add("s3:authtype", place);
+    facts.add(
+        "s3:signatureversion",
+        if is_v4 { "AWS4-HMAC-SHA256" } else { "AWS" },
+    );
+    let format = format_description!("[year][month][day]T[hour][minute][second]Z");
+    let signed = parameter(query, "X-Amz-Date").filter(|_| is_v4);
+    if let Some(signed) = signed.and_then(|it| PrimitiveDateTime::parse(it, format).ok()) {
+        let age = OffsetDateTime::now_utc() - signed.assume_utc();
+        facts.add("s3:signatureage", age.whole_milliseconds().to_string());
+    }
+}
