@@ -17,6 +17,7 @@ mod shell;
 
 pub use admin::compact::{AdminCompactArgs, run_admin_compact};
 pub use admin::debug::{DebugArgs, run_debug};
+pub use admin::encryption::{AdminEncryptionCommand, run_admin_encryption};
 pub use admin::namespace::{AdminNamespaceCommand, run_admin_namespace};
 pub use admin::om::{AdminOmCommand, run_admin_om};
 pub use admin::repair::{RepairArgs, run_repair};

@@ -5,11 +5,9 @@ use std::fmt;
 pub use crate::generated::ozone::encryption::*;
 use crate::namespace::extent::Source;
 use crate::namespace::{Extent, InlineSource, Secret};
+use crate::om::KeyInfo;
 pub use crate::secret::WrappingKey;
 use crate::settings::Encryption;
-
-/// A part of the id of each encrypted multipart upload. Other uploads thus need no lookup.
-pub const UPLOAD_MARK: &str = "-sse";
 
 impl FileEncryption {
     /// Whether only a customer has the key.
@@ -83,5 +81,12 @@ impl InlineSource {
             *secret = secret.moved(self.offset.into(), 0);
         }
         std::mem::take(&mut self.offset)
+    }
+}
+
+impl KeyInfo {
+    /// Returns the encryption of the key, if the reply has its inode.
+    pub fn encryption(&self) -> Option<&FileEncryption> {
+        self.inode.as_ref()?.row.as_ref()?.encryption.as_deref()
     }
 }

@@ -132,7 +132,7 @@ def missing():
     assert "Status" not in s3.get_bucket_versioning(Bucket="missing")
     refused(501, "NotImplemented", s3.put_bucket_versioning, Bucket="missing", VersioningConfiguration=versioning)
     put = {"Bucket": "missing", "Key": "k", "Body": b"x"}
-    refused(501, "NotImplemented", s3.put_object, ServerSideEncryption="AES256", **put)
+    refused(501, "NotImplemented", s3.put_object, ServerSideEncryption="aws:kms:dsse", **put)
     refused(404, "NoSuchKey", s3.get_object, Bucket="missing", Key="k")
     s3.delete_bucket(Bucket="missing")
 

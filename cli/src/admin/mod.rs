@@ -3,6 +3,7 @@
 
 pub(crate) mod compact;
 pub(crate) mod debug;
+pub(crate) mod encryption;
 pub(crate) mod namespace;
 pub(crate) mod om;
 pub(crate) mod repair;

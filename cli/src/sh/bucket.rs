@@ -8,6 +8,7 @@ use ozone_client::wire::bucket::gdpr_flag;
 use ozone_client::wire::hdds::DefaultReplicationConfig;
 use ozone_client::wire::om::ozone_obj::ObjectType;
 use ozone_client::wire::om::{BucketArgs, BucketInfo, BucketLayoutProto, StorageTypeProto};
+use ozone_client::wire::settings::{Encryption, TypedSetting};
 use serde::Serialize;
 
 use crate::args::address::Address;
@@ -58,6 +59,14 @@ pub(crate) enum BucketCommand {
         #[arg(long)]
         wait: bool,
     },
+    /// Set the key that encrypts new files
+    SetEncryptionKey {
+        #[command(flatten)]
+        target: Target,
+        /// Name of the key
+        #[arg(short, long, alias = "bucketkey")]
+        key: String,
+    },
     #[command(flatten)]
     Quota(QuotaCommand),
     #[command(flatten)]
@@ -101,6 +110,9 @@ pub(crate) struct Create {
         value_parser = WithUsage(EnumValueParser::<Layout>::new())
     )]
     layout: Option<Layout>,
+    /// Encrypt the bucket at rest with this key (see `ozone admin encryption`)
+    #[arg(short = 'k', long, value_name = "KEY")]
+    bucketkey: Option<String>,
     /// Encrypt each key with a secret that is dropped when the key is deleted
     #[arg(short = 'g', long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     enforcegdpr: Option<bool>,
@@ -162,6 +174,7 @@ impl BucketCommand {
                 replication,
                 wait,
             } => target.set_replication(&replication, wait, shell).await,
+            Self::SetEncryptionKey { target, key } => target.set_key(key, shell).await,
             Self::Acl(acl) => acl.run(shell, ObjectType::Bucket).await,
             Self::Quota(quota) => quota.run(shell, |it| it.bucket().map(drop)).await,
         }
@@ -179,6 +192,7 @@ impl Create {
         let gdpr = self.enforcegdpr == Some(true);
         let info = BucketInfo {
             metadata: Vec::from_iter(gdpr.then(gdpr_flag)),
+            settings: Vec::from_iter(self.bucketkey.map(|key| Encryption::named(key).into())),
             volume_name: volume.to_owned(),
             bucket_name: bucket.to_owned(),
             storage_type: StorageTypeProto::Disk.into(),
@@ -247,6 +261,15 @@ impl Target {
             }
         }
         self.info(shell).await
+    }
+
+    async fn set_key(self, key: String, shell: &Shell<'_>) -> Result<()> {
+        let address = Address::parse(&self.uri)?;
+        let (volume, bucket) = address.bucket()?;
+        let objects = shell.client(&address).await?.objects();
+        Ok(objects
+            .set_bucket_setting(volume, bucket, Encryption::named(key))
+            .await?)
     }
 
     async fn set_replication(
@@ -368,6 +391,8 @@ struct FullView {
     used_namespace: u64,
     creation_time: Instant,
     modification_time: Instant,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    encryption_key_name: Option<String>,
     source_path_exist: bool,
     quota_in_bytes: i64,
     quota_in_namespace: i64,
@@ -408,6 +433,7 @@ impl From<BucketInfo> for FullView {
         Self {
             storage_type: info.storage_type().as_str_name(),
             versioning: info.is_version_enabled,
+            encryption_key_name: Encryption::find(&info.settings).map(|it| it.key_name.clone()),
             list_cache_size: LIST_CACHE_SIZE,
             used_bytes: info.used_bytes(),
             used_namespace: info.used_namespace(),

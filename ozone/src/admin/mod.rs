@@ -58,6 +58,9 @@ enum AdminCommand {
     ContainerBalancer(OnScm<balancer::Command>),
     /// Lists datanodes, and takes them out of service.
     Datanode(OnScm<DatanodeCommand>),
+    /// Creates, lists and rotates the keys of encryption at rest.
+    #[command(subcommand)]
+    Encryption(ozone_cli::AdminEncryptionCommand),
     /// Checks that the datanodes have all data of files and snapshots, and finds unreferenced blocks.
     Fsck(fsck::FsckArgs),
     /// Lists, creates and closes pipelines.
@@ -122,6 +125,9 @@ pub(crate) async fn run(args: AdminArgs, config: Config) -> ExitCode {
         AdminCommand::Backup(command) => backup::run(command, config).await,
         AdminCommand::Cert(cert) => cert::run(cert, config).await,
         AdminCommand::Compact(args) => return ozone_cli::run_admin_compact(args, &config).await,
+        AdminCommand::Encryption(command) => {
+            return ozone_cli::run_admin_encryption(command, &config).await;
+        }
         AdminCommand::Container(args) => args.run(config, container::run).await,
         AdminCommand::ContainerBalancer(args) => args.run(config, balancer::run).await,
         AdminCommand::Datanode(OnScm {

@@ -29,6 +29,24 @@ const WITH_ACL: &[&str] = &[
     "CopyObject",
     "CreateMultipartUpload",
 ];
+/// The ends of the headers of encryption.
+const ENCRYPTION: &[&str] = &[
+    "",
+    "-aws-kms-key-id",
+    "-bucket-key-enabled",
+    "-customer-algorithm",
+    "-customer-key",
+    "-customer-key-md5",
+];
+/// The writes that take the headers of encryption.
+const ENCRYPTING: &[&str] = &[
+    "PutObject",
+    "CopyObject",
+    "CreateMultipartUpload",
+    "UploadPart",
+    "UploadPartCopy",
+    "CompleteMultipartUpload",
+];
 const COPIES: &[&str] = &["CopyObject", "UploadPartCopy"];
 const PUBLISHING: &[&str] = &["PutObject", "CopyObject", "CompleteMultipartUpload"];
 
@@ -50,6 +68,14 @@ pub(crate) fn check(operation: &str, method: &Method, headers: &HeaderMap) -> S3
 }
 
 fn allows_extension(operation: &str, name: &str, is_read: bool) -> bool {
+    if let Some(rest) = name.strip_prefix("server-side-encryption") {
+        return ENCRYPTION.contains(&rest) && (is_read || ENCRYPTING.contains(&operation));
+    }
+    if let Some(rest) = name.strip_prefix("copy-source-server-side-encryption") {
+        return ENCRYPTION.contains(&rest)
+            && rest.starts_with("-customer")
+            && COPIES.contains(&operation);
+    }
     match name {
         "acl" | "grant-full-control" | "grant-read" | "grant-read-acp" | "grant-write"
         | "grant-write-acp" => is_read || WITH_ACL.contains(&operation),

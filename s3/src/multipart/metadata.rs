@@ -7,6 +7,7 @@ use ozone_client::Objects;
 use ozone_client::objects::KeyName;
 use ozone_client::proto::ObjectChecksum;
 use ozone_client::proto::object_checksum::Algorithm;
+use ozone_client::wire::encryption::FileEncryption;
 use ozone_client::wire::om::{MultipartUploadListPartsResponse, PartInfo, Status};
 use s3s::crypto::{Checksum as _, Md5};
 use s3s::dto::{ChecksumType, CompleteMultipartUploadInput, CompletedPart};
@@ -14,6 +15,7 @@ use s3s::{S3ErrorCode, S3Request, S3Result, s3_error};
 
 use crate::body::checksum;
 use crate::error::{error_with_message, to_s3_error};
+use crate::object::encryption::Sse;
 
 /// Parts per OM request.
 const PAGE_SIZE: u32 = 1000;
@@ -65,16 +67,32 @@ async fn page(
     }
 }
 
-/// Returns the algorithm with which an upload was created.
-pub(crate) async fn algorithm(
-    objects: &Objects,
-    name: KeyName<'_>,
-    id: &str,
-) -> S3Result<Option<Algorithm>> {
-    let page = page(objects, name, id, (0, 1)).await?;
-    Ok(page
-        .and_then(|page| page.checksum)
-        .map(|kind| kind.algorithm()))
+/// The options with which an upload was created.
+#[derive(Default)]
+pub(crate) struct Begun {
+    pub(crate) algorithm: Option<Algorithm>,
+    pub(crate) encryption: Option<FileEncryption>,
+}
+
+impl Begun {
+    /// Also checks the keys of a request, if it must have them.
+    pub(crate) async fn load(
+        objects: &Objects,
+        name: KeyName<'_>,
+        id: &str,
+        sse: Option<&Sse>,
+    ) -> S3Result<Self> {
+        let Some(page) = page(objects, name, id, (0, 1)).await? else {
+            return Ok(Self::default());
+        };
+        if let Some(sse) = sse {
+            sse.check_part(page.encryption.as_ref())?;
+        }
+        Ok(Self {
+            algorithm: page.checksum.map(|kind| kind.algorithm()),
+            encryption: page.encryption,
+        })
+    }
 }
 
 /// Returns the checksum for the response to a repeated completion, if the key still has `etag`.

@@ -18,9 +18,11 @@ use crate::error::to_s3_error;
 use crate::gateway::{Gateway, HandlerResult};
 use crate::http::address::Address;
 use crate::http::fields::{initiator, owner, part_number, timestamp};
+use crate::multipart::metadata::Begun;
 use crate::object::attributes::{headers, tags_from_header};
 use crate::object::conditions::{self, Conditions};
 use crate::object::copy::{Source, source, source_conditions};
+use crate::object::encryption::Sse;
 use crate::object::write::stored;
 use crate::object::{expiration, lock, names, storage_class};
 
@@ -96,18 +98,24 @@ impl Gateway {
         };
         let name = self.name(&objects, &input.bucket, &input.key).await?;
         let replication = storage_class::requested(input.storage_class.as_ref(), &key.metadata)?;
+        let sse = Sse::of_write(&request.headers)?;
+        let objects = sse.attach(objects).await?;
         let id = objects
             .begin_multipart(name, key, replication)
             .await
             .map_err(to_s3_error)?;
-        Ok(S3Response::new(CreateMultipartUploadOutput {
-            bucket: Some(input.bucket.clone()),
-            key: Some(input.key.clone()),
-            upload_id: Some(id),
-            checksum_algorithm: kind.as_ref().map(checksum::name_of),
-            checksum_type: kind.as_ref().map(checksum::type_of),
-            ..Default::default()
-        }))
+        let begun = Begun::load(&objects, name, &id, None).await?;
+        Ok(sse.response(
+            begun.encryption.as_ref(),
+            CreateMultipartUploadOutput {
+                bucket: Some(input.bucket.clone()),
+                key: Some(input.key.clone()),
+                upload_id: Some(id),
+                checksum_algorithm: kind.as_ref().map(checksum::name_of),
+                checksum_type: kind.as_ref().map(checksum::type_of),
+                ..Default::default()
+            },
+        ))
     }
 
     pub(crate) async fn multipart_part(
@@ -125,9 +133,13 @@ impl Gateway {
         let input = &mut request.input;
         let name = self.name(&objects, &input.bucket, &input.key).await?;
         let number = part_number(input.part_number)?;
-        declared.algorithm = metadata::algorithm(&objects, name, &input.upload_id)
+        let sse = Sse::of_write(&request.headers)?;
+        let begun = Begun::load(&objects, name, &input.upload_id, Some(&sse)).await?;
+        let objects = sse
+            .attach(objects)
             .await?
-            .or(declared.algorithm);
+            .encrypting_like(begun.encryption.as_ref());
+        declared.algorithm = begun.algorithm.or(declared.algorithm);
         let mut upload = objects.upload(name, Redundancy::of_upload_id(&input.upload_id));
         let earlier_parts = u64::from(number).saturating_sub(1);
         upload.set_stream_offset(earlier_parts.saturating_mul(declared.length.unwrap_or(0)));
@@ -141,7 +153,10 @@ impl Gateway {
         };
         let stored = upload.put_part(&input.upload_id, number, &digests).await;
         stored.map_err(to_s3_error)?;
-        Ok(S3Response::new(stored!(UploadPartOutput, received)))
+        Ok(sse.response(
+            begun.encryption.as_ref(),
+            stored!(UploadPartOutput, received),
+        ))
     }
 
     pub(crate) async fn multipart_copy(
@@ -157,11 +172,18 @@ impl Gateway {
         let (bucket, key) = source(&input.copy_source)?;
         let from = self.name(&objects, bucket, &key).await?;
         let to = self.name(&objects, &input.bucket, &input.key).await?;
+        let sse = Sse::of_write(&request.headers)?;
+        let begun = Begun::load(&objects, to, &input.upload_id, Some(&sse)).await?;
+        let objects = sse
+            .attach(objects)
+            .await?
+            .encrypting_like(begun.encryption.as_ref());
         let conditions = source_conditions!(input);
         let source = Source {
             name: from,
             header: &input.copy_source,
             conditions: &conditions,
+            sse: &sse,
             expected_bucket_owner: input.expected_source_bucket_owner.as_ref(),
         };
         let found = self.source_key(&objects, source).await?;
@@ -173,11 +195,10 @@ impl Gateway {
             replace_metadata: false,
             replace_tags: false,
         };
-        let algorithm = metadata::algorithm(&objects, to, &input.upload_id).await?;
         let digests = S3Key {
             etag: Some(etag.clone()),
             checksum: self
-                .source_checksum(&objects, (from, &found), range.clone(), algorithm)
+                .source_checksum(&objects, (from, &found), range.clone(), begun.algorithm)
                 .await?,
             ..Default::default()
         };
@@ -186,15 +207,18 @@ impl Gateway {
             .copy_part((copy, range), to, part)
             .await
             .map_err(to_s3_error)?;
-        Ok(S3Response::new(UploadPartCopyOutput {
-            copy_source_version_id: found.info.version_id,
-            copy_part_result: Some(CopyPartResult {
-                e_tag: Some(ETag::Strong(etag)),
-                last_modified: Some(timestamp(modified)),
-                ..with_checksum!(CopyPartResult, digests.checksum.as_ref())
-            }),
-            ..Default::default()
-        }))
+        Ok(sse.response(
+            begun.encryption.as_ref(),
+            UploadPartCopyOutput {
+                copy_source_version_id: found.info.version_id,
+                copy_part_result: Some(CopyPartResult {
+                    e_tag: Some(ETag::Strong(etag)),
+                    last_modified: Some(timestamp(modified)),
+                    ..with_checksum!(CopyPartResult, digests.checksum.as_ref())
+                }),
+                ..Default::default()
+            },
+        ))
     }
 
     pub(crate) async fn multipart_complete(
@@ -224,6 +248,10 @@ impl Gateway {
             return Err(s3_error!(MalformedXML, "The list of parts is empty"));
         }
         let verified = metadata::verify(&objects, name, &request, &parts).await?;
+        let sse = Sse::of_write(&request.headers)?;
+        // A completion touches no content, so a customer's key is optional.
+        let keys = Some(&sse).filter(|it| !it.is_empty());
+        let begun = Begun::load(&objects, name, &input.upload_id, keys).await?;
         let etag = metadata::etag(&parts);
         let key = S3Key {
             etag: Some(etag.clone()),
@@ -240,16 +268,19 @@ impl Gateway {
             true => verified.checksum,
             false => metadata::completed_checksum(&objects, name, &etag).await,
         };
-        Ok(S3Response::new(CompleteMultipartUploadOutput {
-            expiration: expiration::header(completed.expiry.as_ref()),
-            version_id: completed.version_id,
-            checksum_type: sum.as_ref().map(checksum::type_of),
-            location: Some(Address::of(&request.extensions).url(&input.bucket, &input.key)),
-            bucket: Some(input.bucket.clone()),
-            key: Some(input.key.clone()),
-            e_tag: Some(ETag::Strong(etag)),
-            ..with_checksum!(CompleteMultipartUploadOutput, sum.as_ref())
-        }))
+        Ok(sse.response(
+            begun.encryption.as_ref(),
+            CompleteMultipartUploadOutput {
+                expiration: expiration::header(completed.expiry.as_ref()),
+                version_id: completed.version_id,
+                checksum_type: sum.as_ref().map(checksum::type_of),
+                location: Some(Address::of(&request.extensions).url(&input.bucket, &input.key)),
+                bucket: Some(input.bucket.clone()),
+                key: Some(input.key.clone()),
+                e_tag: Some(ETag::Strong(etag)),
+                ..with_checksum!(CompleteMultipartUploadOutput, sum.as_ref())
+            },
+        ))
     }
 
     pub(crate) async fn multipart_abort(

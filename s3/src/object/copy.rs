@@ -16,6 +16,7 @@ use crate::gateway::{Gateway, HandlerResult};
 use crate::http::fields::timestamp;
 use crate::object::attributes::{ETAG, Pairs, headers, tags_from_header};
 use crate::object::conditions::{self, Conditions};
+use crate::object::encryption::Sse;
 use crate::object::read::{EMPTY_ETAG, Key};
 use crate::object::{expiration, lock, names, storage_class};
 
@@ -58,6 +59,7 @@ pub(crate) struct Source<'a> {
     pub(crate) name: KeyName<'a>,
     pub(crate) header: &'a CopySource,
     pub(crate) conditions: &'a Conditions,
+    pub(crate) sse: &'a Sse,
     pub(crate) expected_bucket_owner: Option<&'a String>,
 }
 
@@ -76,6 +78,9 @@ impl Gateway {
         ));
         let info = objects.head_object(name).await.map_err(to_s3_error)?;
         let key = Key::new(info, name.key)?;
+        if key.info.is_file() {
+            source.sse.check_source(key.info.encryption())?;
+        }
         source.conditions.check_source(&key.state())?;
         Ok(key)
     }
@@ -89,6 +94,8 @@ impl Gateway {
         let objects = self
             .objects_for_bucket(&request, &input.bucket, owner)
             .await?;
+        let sse = Sse::of_write(&request.headers)?;
+        let objects = sse.attach(objects).await?;
         // `s3s` does not parse preconditions on the destination.
         let (if_absent, if_match) = conditions::for_write(
             conditions::parse_header(&request.headers, &IF_MATCH)?.as_ref(),
@@ -118,6 +125,7 @@ impl Gateway {
             && !retagged
             && input.storage_class.is_none()
             && algorithm.is_none()
+            && sse.is_empty()
         {
             return Err(s3_error!(
                 InvalidRequest,
@@ -130,6 +138,7 @@ impl Gateway {
             name: from,
             header: &input.copy_source,
             conditions: &conditions,
+            sse: &sse,
             expected_bucket_owner: input.expected_source_bucket_owner.as_ref(),
         };
         let found = self.source_key(&objects, source).await?;
@@ -154,7 +163,7 @@ impl Gateway {
             if !retagged {
                 new.tags = pairs(&found.info.tags);
             }
-            return put_marker(&objects, &found, to, new).await;
+            return put_marker(&objects, &sse, &found, to, new).await;
         }
         let to = names::file(&objects, to.volume, to.bucket, to.key).await?;
         let copy = CopyFrom {
@@ -173,27 +182,36 @@ impl Gateway {
             };
         let copied = copied.map_err(to_s3_error)?;
         let kept = found.checksum().filter(|_| copied.etag() == found.etag);
-        Ok(copy_response(&found, copied, computed.as_ref().or(kept)))
+        Ok(copy_response(
+            &sse,
+            &found,
+            copied,
+            computed.as_ref().or(kept),
+        ))
     }
 }
 
 fn copy_response(
+    sse: &Sse,
     source: &Key,
     copied: CopyKeyResponse,
     sum: Option<&ObjectChecksum>,
 ) -> S3Response<CopyObjectOutput> {
-    S3Response::new(CopyObjectOutput {
-        copy_object_result: Some(CopyObjectResult {
-            e_tag: Some(ETag::Strong(copied.etag().to_owned())),
-            last_modified: Some(timestamp(copied.modification_time())),
-            checksum_type: sum.map(checksum::type_of),
-            ..with_checksum!(CopyObjectResult, sum)
-        }),
-        expiration: expiration::header(copied.expiry.as_ref()),
-        version_id: copied.version_id,
-        copy_source_version_id: source.info.version_id.clone(),
-        ..Default::default()
-    })
+    sse.response(
+        copied.encryption.as_ref(),
+        CopyObjectOutput {
+            copy_object_result: Some(CopyObjectResult {
+                e_tag: Some(ETag::Strong(copied.etag().to_owned())),
+                last_modified: Some(timestamp(copied.modification_time())),
+                checksum_type: sum.map(checksum::type_of),
+                ..with_checksum!(CopyObjectResult, sum)
+            }),
+            expiration: expiration::header(copied.expiry.as_ref()),
+            version_id: copied.version_id,
+            copy_source_version_id: source.info.version_id.clone(),
+            ..Default::default()
+        },
+    )
 }
 
 /// Converts stored metadata or tags, omitting the ETag.
@@ -207,6 +225,7 @@ fn pairs(stored: &[KeyValue]) -> Pairs {
 /// copies such markers when it renames a directory.
 async fn put_marker(
     objects: &Objects,
+    sse: &Sse,
     source: &Key,
     to: KeyName<'_>,
     mut new: S3Key,
@@ -219,6 +238,7 @@ async fn put_marker(
         .await
         .map_err(to_s3_error)?;
     Ok(copy_response(
+        sse,
         source,
         put.into_copy(EMPTY_ETAG.to_owned()),
         sum.as_ref(),

@@ -4,6 +4,7 @@ pub(crate) mod attributes;
 mod checksums;
 pub(crate) mod conditions;
 pub(crate) mod copy;
+pub(crate) mod encryption;
 pub(crate) mod expiration;
 mod get_attributes;
 pub(crate) mod get_request;

@@ -24,6 +24,7 @@ use crate::gateway::Gateway;
 use crate::http::fields::timestamp;
 use crate::object::attributes::{Headers, from_pairs, http_date};
 use crate::object::conditions::{Conditions, State};
+use crate::object::encryption::Sse;
 use crate::object::get_request::GetRequest;
 use crate::object::{expiration, get_attributes, lock, names, response_headers, storage_class};
 
@@ -198,9 +199,14 @@ impl Gateway {
             .objects_for_bucket(request, &requested.bucket, owner)
             .await?;
         let name = names::key(&objects, &self.volume, &requested.bucket, &requested.key).await?;
+        let sse = Sse::of_read(&request.headers)?;
+        let objects = sse.attach(objects).await?;
         let found = find(&objects, name, requested.head).await;
         let (info, reader) = found.map_err(to_s3_error)?;
         let key = Key::new(info, &requested.key)?;
+        if key.info.is_file() {
+            sse.check_source(key.info.encryption())?;
+        }
         check(&requested.conditions, &key)?;
         let modified = http_date(&timestamp(key.info.modification_time))?;
         let range = match requested.part {
@@ -215,6 +221,7 @@ impl Gateway {
         if requested.wants_checksum {
             headers.extend(key.checksum_headers(requested.part, range.as_ref())?);
         }
+        headers.extend(sse.headers(key.info.encryption()));
         headers.extend(requested.header_overrides);
         let is_erasure_coded = key.info.ec_replication_config.is_some();
         if requested.head || is_erasure_coded {

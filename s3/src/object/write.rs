@@ -13,6 +13,7 @@ use crate::error::{error_with_message, is_xml_char, to_s3_error};
 use crate::gateway::deletions::BATCH_KEYS;
 use crate::gateway::{Gateway, HandlerResult};
 use crate::object::attributes::{headers, tags_from_header};
+use crate::object::encryption::Sse;
 use crate::object::{conditions, expiration, lock, names, storage_class};
 
 /// Maximum number of keys per DeleteObjects request.
@@ -52,6 +53,8 @@ impl Gateway {
         let metadata = headers!(input).into_pairs()?;
         let tags = tags_from_header(input.tagging.as_deref())?;
         let replication = storage_class::requested(input.storage_class.as_ref(), &metadata)?;
+        let sse = Sse::of_put(&request.headers, &objects, name).await?;
+        let objects = sse.attach(objects).await?;
         let mut upload = objects.upload(name, replication);
         if request.credentials.is_none() && request.headers.contains_key(http::header::EXPECT) {
             // Otherwise only the commit checks the rights to a small object, which saves a request.
@@ -72,11 +75,14 @@ impl Gateway {
             if_match,
         };
         let put = upload.put(key).await.map_err(to_s3_error)?;
-        Ok(S3Response::new(PutObjectOutput {
-            expiration: expiration::header(put.expiry.as_ref()),
-            version_id: put.version_id,
-            ..stored!(PutObjectOutput, received)
-        }))
+        Ok(sse.response(
+            put.encryption.as_ref(),
+            PutObjectOutput {
+                expiration: expiration::header(put.expiry.as_ref()),
+                version_id: put.version_id,
+                ..stored!(PutObjectOutput, received)
+            },
+        ))
     }
 
     pub(crate) async fn object_delete(

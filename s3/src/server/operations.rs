@@ -50,6 +50,9 @@ operations! {
     put_bucket_versioning(PutBucketVersioningInput) -> PutBucketVersioningOutput => versioning_put ["versioning"];
     get_bucket_acl(GetBucketAclInput) -> GetBucketAclOutput => bucket_acl_get ["acl"];
     put_bucket_acl(PutBucketAclInput) -> PutBucketAclOutput => bucket_acl_put ["acl"];
+    get_bucket_encryption(GetBucketEncryptionInput) -> GetBucketEncryptionOutput => encryption_get ["encryption"];
+    put_bucket_encryption(PutBucketEncryptionInput) -> PutBucketEncryptionOutput => encryption_put ["encryption"];
+    delete_bucket_encryption(DeleteBucketEncryptionInput) -> DeleteBucketEncryptionOutput => encryption_delete ["encryption"];
     get_object_acl(GetObjectAclInput) -> GetObjectAclOutput => object_acl_get ["acl" "versionId"];
     put_object_acl(PutObjectAclInput) -> PutObjectAclOutput => object_acl_put ["acl" "versionId"];
     get_bucket_policy(GetBucketPolicyInput) -> GetBucketPolicyOutput => policy_get ["policy"];

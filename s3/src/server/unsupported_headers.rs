@@ -1,4 +1,4 @@
-//! Rejects requests for unsupported features (server-side encryption) instead of ignoring them
+//! Rejects requests for unsupported features instead of ignoring them
 //! silently.
 
 use http::request::Parts;
@@ -9,11 +9,10 @@ use crate::error::error_with_message;
 use crate::http::uri::parameters;
 
 /// Header name prefixes, each with the unsupported feature that it requests.
-const UNSUPPORTED: [(&str, &str); 6] = [
-    ("x-amz-server-side-encryption", "server-side encryption"),
+const UNSUPPORTED: [(&str, &str); 5] = [
     (
-        "x-amz-copy-source-server-side-encryption",
-        "server-side encryption",
+        "x-amz-server-side-encryption-context",
+        "an encryption context",
     ),
     ("x-amz-website-redirect-location", "website redirection"),
     ("x-amz-write-offset-bytes", "writing at an offset"),

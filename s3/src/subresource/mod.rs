@@ -2,6 +2,7 @@
 
 mod access;
 mod bucket_tagging;
+mod encryption;
 mod lifecycle;
 mod object_lock;
 mod tagging;

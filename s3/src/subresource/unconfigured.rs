@@ -38,17 +38,6 @@ const BUCKET_SUBRESOURCES: &[(&str, Actions, DefaultResponse)] = &[
         Document("ListBucketAnalyticsConfigurationResult", ONE_PAGE),
     ),
     (
-        "encryption",
-        (
-            "getencryptionconfiguration",
-            Some("putencryptionconfiguration"),
-        ),
-        Missing(
-            "ServerSideEncryptionConfigurationNotFoundError",
-            "The server side encryption configuration was not found",
-        ),
-    ),
-    (
         "intelligent-tiering",
         ("getintelligenttieringconfiguration", None),
         Document("ListBucketIntelligentTieringConfigurationsOutput", ONE_PAGE),

@@ -127,14 +127,14 @@ pub struct OmService {
 }
 
 impl OmService {
-    async fn report(&self, json: serde_json::Value, text: &str) -> Result<()> {
+    pub(super) async fn report(&self, json: serde_json::Value, text: &str) -> Result<()> {
         match self.json {
             true => print_json(&json).await,
             false => print_line(text).await,
         }
     }
 
-    async fn connect(&self, config: &Config) -> Result<Client> {
+    pub(super) async fn connect(&self, config: &Config) -> Result<Client> {
         let chosen = self
             .service_id
             .iter()

@@ -36,6 +36,16 @@ pub(super) struct KeyDetails {
     key: KeyView,
     ozone_key_locations: Vec<LocationView>,
     generation: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    file_encryption_info: Option<EncryptionView>,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct EncryptionView {
+    cipher_suite: &'static str,
+    /// `None` for a customer's key.
+    key_name: Option<String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -76,6 +86,10 @@ impl From<KeyInfo> for KeyDetails {
         Self {
             ozone_key_locations: latest.map_or_else(Vec::new, |l| locations(&l.key_locations)),
             generation: info.update_id(),
+            file_encryption_info: info.encryption().map(|it| EncryptionView {
+                cipher_suite: "AES_CTR_NOPADDING",
+                key_name: (!it.is_customer()).then(|| it.key_name.clone()),
+            }),
             key: info.into(),
         }
     }

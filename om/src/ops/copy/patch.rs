@@ -10,7 +10,7 @@ use crate::error::{Result, refuse};
 use crate::ops::key::commit::with_content;
 use crate::ops::key::put;
 use crate::ops::operation::{
-    LeaseEffects, Operation, Prepare, RowBound, Space, Visitor, WriteOperation,
+    Content, LeaseEffects, Operation, Prepare, RowBound, Space, Visitor, WriteOperation,
 };
 use crate::state::apply::Apply;
 use crate::state::namespace;
@@ -69,6 +69,10 @@ impl WriteOperation for PatchKeyRequest {
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
         ctx.leader.open_files.refresh_location(self.base.as_mut());
         self.put.prepare(ctx).await
+    }
+
+    fn content(&mut self) -> Vec<Content<'_>> {
+        self.put.content()
     }
 
     fn lease_effects(&self) -> LeaseEffects {

@@ -8,7 +8,6 @@ pub(crate) mod list;
 pub(crate) mod write;
 
 use ozone_model::Redundancy;
-use ozone_proto::encryption::UPLOAD_MARK;
 use ozone_proto::hdds::KeyValue;
 use ozone_proto::namespace::{
     DirRef, Extent, InodeKind, InodeRow, MultipartRow, PartRow, PartRun, UploadedParts,
@@ -66,12 +65,7 @@ pub fn initiate(
     let root = namespace::bucket_root(&bucket);
     check_path(apply, &root, &key_path::split(&root, &args.key_name)?)?;
     let inode = new_inode(args, &bucket, apply)?;
-    let mark = if inode.encryption.is_some() {
-        UPLOAD_MARK
-    } else {
-        ""
-    };
-    let id = format!("{}{mark}-{}", args.multipart_upload_id(), inode.object_id);
+    let id = format!("{}-{}", args.multipart_upload_id(), inode.object_id);
     let id = Redundancy::of_row(inode.replication).mark_upload_id(id);
     let row = MultipartRow {
         version: ROW_VERSION,

@@ -26,6 +26,7 @@ mod garbage;
 mod lease_wait;
 mod lock_wait;
 mod log_stalled;
+mod master_key;
 mod member_down;
 mod member_lagging;
 mod metadata_disk_full;
@@ -83,6 +84,7 @@ pub(super) const ALL: &[Rule] = rules![
     revocation_missed,
     root_rotation,
     simple_authentication,
+    master_key,
     datanode_silent,
     datanode_unreachable,
     datanode_dead,

@@ -5,18 +5,16 @@ use ozone_tests::s3::{Request, Response, S3};
 use super::{assert_no_key, get, header, put, refused, shared, vault};
 
 /// Headers that request unsupported object locks and encryption.
-const PROTECTION: [(&str, &str); 8] = [
+const PROTECTION: [(&str, &str); 6] = [
     ("x-amz-object-lock-mode", "COMPLIANCE"),
     (
         "x-amz-object-lock-retain-until-date",
         "2099-01-01T00:00:00Z",
     ),
     ("x-amz-object-lock-legal-hold", "ON"),
-    ("x-amz-server-side-encryption", "AES256"),
-    ("x-amz-server-side-encryption", "aws:kms"),
-    ("x-amz-server-side-encryption-aws-kms-key-id", "key"),
-    ("x-amz-server-side-encryption-bucket-key-enabled", "true"),
-    ("x-amz-server-side-encryption-customer-algorithm", "AES256"),
+    ("x-amz-server-side-encryption", "aws:kms:dsse"),
+    ("x-amz-server-side-encryption-context", "e30="),
+    ("x-amz-server-side-encryption-unknown", "true"),
 ];
 
 fn with(s3: &S3, mut request: Request, extra: &[(&str, &str)]) -> Response {

@@ -1,0 +1,90 @@
+//! `ozone admin encryption`: the named keys of encryption at rest.
+
+use std::process::ExitCode;
+
+use clap::Subcommand;
+use futures::future::LocalBoxFuture;
+use ozone_client::Objects;
+use ozone_client::wire::encryption::KeyStatus;
+use ozone_client::wire::encryption::manage_keys_request::Change;
+use ozone_common::config::Config;
+use ozone_common::request;
+use serde_json::json;
+
+use crate::admin::om::OmService;
+use crate::admin::table::format_table;
+use crate::error::Result;
+use crate::output::exit;
+use crate::output::json::Instant;
+
+/// The subcommands of `ozone admin encryption`.
+#[derive(Debug, Clone, Subcommand)]
+pub enum AdminEncryptionCommand {
+    /// Creates a key for --bucketkey and SSE-KMS, unless it exists
+    Create {
+        /// Name of the key
+        name: String,
+        #[command(flatten)]
+        service: OmService,
+    },
+    /// Lists the keys and their master keys
+    List(OmService),
+    /// Wraps all keys with the newest master key. No data is rewritten
+    Rotate(OmService),
+}
+
+/// Runs the command. The exit codes are those of `ozone sh`.
+pub fn run_admin_encryption(
+    command: AdminEncryptionCommand,
+    config: &Config,
+) -> LocalBoxFuture<'_, ExitCode> {
+    Box::pin(async move { exit(request::begin("admin", run(command, config)).await) })
+}
+
+async fn run(command: AdminEncryptionCommand, config: &Config) -> Result<()> {
+    use AdminEncryptionCommand::{Create, List, Rotate};
+    let (Create { service, .. } | List(service) | Rotate(service)) = &command;
+    let client = service.connect(config).await?;
+    let objects = client.objects();
+    let keys = match &command {
+        Create { name, .. } => {
+            objects
+                .manage_keys(Some(Change::Create(name.clone())))
+                .await?
+        }
+        List(_) => objects.manage_keys(None).await?,
+        Rotate(_) => rotate(objects).await?,
+    };
+    let row = |key: KeyStatus| {
+        [
+            key.name,
+            key.master_key,
+            Instant(key.wrapped_ms.unsigned_abs()).to_string(),
+            key.problem,
+        ]
+    };
+    let mut rows: Vec<_> = keys.into_iter().map(row).collect();
+    rows.sort();
+    let json = rows.iter().map(|[name, master, time, problem]| {
+        json!({"name": name, "masterKey": master, "wrapped": time, "problem": problem})
+    });
+    let table = format_table(
+        "Encryption keys",
+        ["Name", "Master key", "Wrapped", "Problem"],
+        &rows,
+    );
+    service.report(json.collect(), &table).await
+}
+
+/// A key that fails does not hold up the others.
+async fn rotate(objects: &Objects) -> Result<Vec<KeyStatus>> {
+    let mut outcome = Ok(Vec::new());
+    for key in objects
+        .manage_keys(Some(Change::RenewMasterKey(true)))
+        .await?
+    {
+        let rewrapped = objects.manage_keys(Some(Change::Rewrap(key.name))).await;
+        outcome = outcome.and(rewrapped);
+    }
+    Ok(outcome?)
+}
