@@ -4,6 +4,7 @@
 //! bucket.
 
 use ozone_client::objects::KeyName;
+use ozone_client::wire::version::{self, VersionId};
 use ozone_common::config::{Config, HostPort};
 
 use crate::error::{CliError, Result};
@@ -143,6 +144,14 @@ impl Address {
             .filter(|key| !key.is_empty())
             .ok_or_else(outside)?;
         Ok(Self { key, ..self })
+    }
+
+    /// Makes the key name one of its versions.
+    pub(crate) fn with_version(mut self, id: Option<VersionId>) -> Self {
+        if let Some(id) = id {
+            self.key = version::address(&self.key, id);
+        }
+        self
     }
 
     /// Qualifies `key` with the volume and bucket of this address.

@@ -8,7 +8,7 @@ use ozone_client::wire::bucket::gdpr_flag;
 use ozone_client::wire::hdds::DefaultReplicationConfig;
 use ozone_client::wire::om::ozone_obj::ObjectType;
 use ozone_client::wire::om::{BucketArgs, BucketInfo, BucketLayoutProto, StorageTypeProto};
-use ozone_client::wire::settings::{Encryption, TypedSetting};
+use ozone_client::wire::settings::{Encryption, TypedSetting, Versioning};
 use serde::Serialize;
 
 use crate::args::address::Address;
@@ -48,6 +48,14 @@ pub(crate) enum BucketCommand {
         /// The new owner
         #[arg(short, long)]
         user: Option<String>,
+    },
+    /// Keep replaced and deleted keys of an object-store bucket as versions, or stop that
+    SetVersioning {
+        #[command(flatten)]
+        target: Target,
+        /// A suspended bucket keeps its existing versions
+        #[arg(value_parser = ["enabled", "suspended"])]
+        state: String,
     },
     /// Set the replication of a bucket, and convert its files in the background
     SetReplicationConfig {
@@ -116,6 +124,9 @@ pub(crate) struct Create {
     /// Encrypt each key with a secret that is dropped when the key is deleted
     #[arg(short = 'g', long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     enforcegdpr: Option<bool>,
+    /// Keep replaced and deleted keys as versions; needs --layout obs
+    #[arg(long)]
+    versioning: bool,
     /// Owner of the bucket (default: the current user)
     #[arg(short, long)]
     user: Option<String>,
@@ -174,7 +185,13 @@ impl BucketCommand {
                 replication,
                 wait,
             } => target.set_replication(&replication, wait, shell).await,
-            Self::SetEncryptionKey { target, key } => target.set_key(key, shell).await,
+            Self::SetEncryptionKey { target, key } => {
+                target.set(Encryption::named(key), shell).await
+            }
+            Self::SetVersioning { target, state } => {
+                let enabled = state == "enabled";
+                target.set(Versioning { enabled }, shell).await
+            }
             Self::Acl(acl) => acl.run(shell, ObjectType::Bucket).await,
             Self::Quota(quota) => quota.run(shell, |it| it.bucket().map(drop)).await,
         }
@@ -193,6 +210,7 @@ impl Create {
         let info = BucketInfo {
             metadata: Vec::from_iter(gdpr.then(gdpr_flag)),
             settings: Vec::from_iter(self.bucketkey.map(|key| Encryption::named(key).into())),
+            is_version_enabled: self.versioning,
             volume_name: volume.to_owned(),
             bucket_name: bucket.to_owned(),
             storage_type: StorageTypeProto::Disk.into(),
@@ -263,13 +281,11 @@ impl Target {
         self.info(shell).await
     }
 
-    async fn set_key(self, key: String, shell: &Shell<'_>) -> Result<()> {
+    async fn set(self, setting: impl TypedSetting, shell: &Shell<'_>) -> Result<()> {
         let address = Address::parse(&self.uri)?;
         let (volume, bucket) = address.bucket()?;
         let objects = shell.client(&address).await?.objects();
-        Ok(objects
-            .set_bucket_setting(volume, bucket, Encryption::named(key))
-            .await?)
+        Ok(objects.set_bucket_setting(volume, bucket, setting).await?)
     }
 
     async fn set_replication(

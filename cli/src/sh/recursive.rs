@@ -3,8 +3,10 @@
 use std::io::BufRead;
 
 use ozone_client::Objects;
-use ozone_client::objects::{BucketName, KeyName, Page};
+use ozone_client::objects::{BucketName, KeyName, Page, VersionsRequest};
 use ozone_client::wire::om::BucketInfo;
+use ozone_client::wire::settings::Versioning;
+use ozone_client::wire::version;
 
 use crate::error::{CliError, Result};
 use crate::output::{print, print_line};
@@ -59,11 +61,18 @@ pub(crate) fn is_link(bucket: &BucketInfo) -> bool {
     bucket.source_bucket.is_some()
 }
 
-/// Deletes all keys of a bucket, each directory tree in one request. Fails if the bucket has snapshots.
+/// Deletes all keys and versions of a bucket, each directory tree in one request. Fails if the bucket has snapshots.
 pub(crate) async fn empty_bucket(objects: &Objects, volume: &str, bucket: &str) -> Result<()> {
     objects
         .check_no_snapshots(BucketName { volume, bucket })
         .await?;
+    if objects
+        .bucket_setting::<Versioning>(volume, bucket)
+        .await?
+        .is_some()
+    {
+        return delete_versions(objects, volume, bucket).await;
+    }
     let page = Page {
         limit: PAGE_SIZE as u32,
         ..Page::default()
@@ -86,6 +95,26 @@ pub(crate) async fn empty_bucket(objects: &Objects, volume: &str, bucket: &str) 
             };
             objects.delete_tree(name).await?;
             deleted_dir = (!info.is_file() && key.ends_with('/')).then_some(key);
+        }
+    }
+}
+
+async fn delete_versions(objects: &Objects, volume: &str, bucket: &str) -> Result<()> {
+    let mut request = VersionsRequest::default();
+    loop {
+        let page = objects.list_versions(volume, bucket, &request).await?;
+        // The oldest go first, so that none of a page becomes current.
+        let addresses: Vec<_> = page
+            .objects
+            .iter()
+            .rev()
+            .filter_map(|it| Some(version::address(it.key(), it.version_id().parse().ok()?)))
+            .collect();
+        if !addresses.is_empty() {
+            objects.delete_objects(volume, bucket, addresses).await?;
+        }
+        if !request.advance(&page) {
+            return Ok(());
         }
     }
 }

@@ -6,16 +6,18 @@ use ozone_client::objects::KeyName;
 use ozone_client::ofs::{Ofs, OfsError, OfsPath, Trash, TrashOutcome};
 use ozone_common::trash;
 
-use super::Target;
+use super::VersionTarget;
 use crate::error::{CliError, Result};
 use crate::output::print_line;
 use crate::shell::Shell;
 
-pub(super) async fn run(target: Target, shell: &Shell<'_>) -> Result<()> {
+pub(super) async fn run(target: VersionTarget, shell: &Shell<'_>) -> Result<()> {
     let address = target.address(shell).await?;
     let key = address.key()?;
     let client = shell.client(&address).await?;
-    if let Some(retention) = trash::retention(shell.config())? {
+    if target.version_id.is_none()
+        && let Some(retention) = trash::retention(shell.config())?
+    {
         let ofs = Ofs::new(client.clone(), false);
         if let Some(path) = trashable_path(&ofs, key).await? {
             let moved = move_to_trash(&ofs, &path, retention).await?;

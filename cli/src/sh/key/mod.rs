@@ -6,6 +6,7 @@ mod delete;
 mod list;
 mod local;
 mod transfer;
+mod versions;
 mod view;
 
 use std::path::PathBuf;
@@ -22,6 +23,7 @@ use crate::output::print_json;
 use crate::sh::acl::AclCommand;
 use crate::sh::quota::QuotaCommand;
 use crate::shell::Shell;
+use versions::VersionTarget;
 use view::KeyDetails;
 
 /// Key commands.
@@ -32,14 +34,18 @@ pub(crate) enum KeyCommand {
     /// Download a key to a local file
     Get(Get),
     /// Print a key's content
-    Cat(Target),
+    Cat(VersionTarget),
     /// Show a key as JSON
-    Info(Target),
+    Info(VersionTarget),
     /// List the keys of a bucket, or of each bucket of a volume, as a JSON array
     #[command(visible_alias = "ls")]
     List(list::List),
-    /// Delete a key, or move it to the trash if the trash is enabled
-    Delete(Target),
+    /// Delete a key, or move it to the trash if the trash is enabled; with --version-id, delete that version permanently
+    Delete(VersionTarget),
+    /// List the versions and delete markers of a key or a bucket as a JSON array, the newest first
+    Versions(versions::Versions),
+    /// Make a copy of an older version the current one
+    Restore(versions::Restore),
     /// Rename a key within its bucket
     Rename(Rename),
     /// Copy a key within its bucket, sharing its blocks if the replication is the same
@@ -80,7 +86,7 @@ pub(crate) struct Put {
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct Get {
     #[command(flatten)]
-    target: Target,
+    target: VersionTarget,
     /// Destination file or directory
     file: PathBuf,
     /// Overwrite an existing file
@@ -108,6 +114,8 @@ impl KeyCommand {
             Self::Info(target) => target.info(shell).await,
             Self::List(list) => list.run(shell).await,
             Self::Delete(target) => delete::run(target, shell).await,
+            Self::Versions(versions) => versions.run(shell).await,
+            Self::Restore(restore) => restore.run(shell).await,
             Self::Rename(rename) => rename.run(shell).await,
             Self::Cp(cp) => cp.run(shell).await,
             Self::Rewrite(rewrite) => rewrite.run(shell).await,
@@ -136,7 +144,9 @@ impl Target {
             false => address.without_dots(),
         }
     }
+}
 
+impl VersionTarget {
     async fn info(self, shell: &Shell<'_>) -> Result<()> {
         let address = self.address(shell).await?;
         let key = address.key()?;

@@ -4,11 +4,12 @@ use std::io;
 use std::path::Path;
 
 use ozone_client::objects::NewKey;
+use ozone_client::wire::version;
 use tokio::fs::File;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 
 use super::local::LocalTarget;
-use super::{Get, Put, Target};
+use super::{Get, Put, VersionTarget};
 use crate::content::Content;
 use crate::error::{CliError, Result};
 use crate::output::progress;
@@ -35,8 +36,8 @@ pub(super) async fn put(put: Put, shell: &Shell<'_>) -> Result<()> {
 pub(super) async fn get(get: Get, shell: &Shell<'_>) -> Result<()> {
     let address = get.target.address(shell).await?;
     let key = address.key()?;
-    let target = LocalTarget::find(get.file, key.key, get.force).await?;
-    let content = Content::open(shell.client(&address).await?, key, get.target.uri).await?;
+    let target = LocalTarget::find(get.file, version::split(key.key).0, get.force).await?;
+    let content = Content::open(shell.client(&address).await?, key, get.target.key.uri).await?;
     let failed = |error| CliError::local(target.path())(error);
     let bar = progress::bar(content.info.data_size);
     let write =
@@ -44,10 +45,10 @@ pub(super) async fn get(get: Get, shell: &Shell<'_>) -> Result<()> {
     target.fill(write).await
 }
 
-pub(super) async fn cat(target: &Target, shell: &Shell<'_>) -> Result<()> {
+pub(super) async fn cat(target: &VersionTarget, shell: &Shell<'_>) -> Result<()> {
     let address = target.address(shell).await?;
     let (key, client) = (address.key()?, shell.client(&address).await?);
-    let content = Content::open(client, key, target.uri.clone()).await?;
+    let content = Content::open(client, key, target.key.uri.clone()).await?;
     copy(content, &mut tokio::io::stdout(), CliError::Output).await
 }
 

@@ -37,6 +37,8 @@ pub(super) struct KeyDetails {
     ozone_key_locations: Vec<LocationView>,
     generation: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
+    version_id: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     file_encryption_info: Option<EncryptionView>,
 }
 
@@ -90,6 +92,7 @@ impl From<KeyInfo> for KeyDetails {
                 cipher_suite: "AES_CTR_NOPADDING",
                 key_name: (!it.is_customer()).then(|| it.key_name.clone()),
             }),
+            version_id: info.version_id.take(),
             key: info.into(),
         }
     }

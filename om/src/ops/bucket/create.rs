@@ -121,6 +121,14 @@ impl WriteOperation for CreateBucketRequest {
                 .push(Encryption::named(key.key_name).into());
             self.validate()?;
         }
+        let info = &mut self.bucket_info;
+        // Ozone's clients know only this flag.
+        if info.is_version_enabled
+            && info.source_bucket.is_none()
+            && Versioning::find(&info.settings).is_none()
+        {
+            info.settings.insert(0, Versioning { enabled: true }.into());
+        }
         for value in &mut self.bucket_info.settings {
             settings::prepare(value, ctx).await?;
         }
