@@ -28,4 +28,5 @@ mod snapshots;
 mod state;
 mod support;
 mod upload_reservations;
+mod versions;
 mod wire;

@@ -53,7 +53,7 @@ pub(crate) fn delete(om: &mut Om, key: &str) -> Status {
     om.call(Body::DeleteKeyRequest(request)).status()
 }
 
-fn page(om: &Om, request: ListObjectsRequest) -> ListObjectsResponse {
+pub(crate) fn page(om: &Om, request: ListObjectsRequest) -> ListObjectsResponse {
     let store = om.state.store().unwrap();
     let body = Body::ListObjects(ListObjectsRequest {
         volume_name: "vol".into(),

@@ -1,12 +1,14 @@
 //! Drives the state machine directly, without Raft.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::path::Path;
 
 use bytes::Bytes;
-use ozone_kv::{KeyCodec, Keys, Row, RowSource, Table};
+use ozone_kv::{KeyCodec, Keys, Row, RowSource, Table, TableSpec};
 use ozone_om::replica::state::OmState;
 use ozone_om::state::namespace;
+use ozone_om::store::rows::Rows;
 use ozone_om::tables;
 use ozone_proto::namespace::extent::Source;
 use ozone_proto::namespace::*;
@@ -342,3 +344,44 @@ pub(crate) fn rename(from: DirRef, from_name: &str, to: DirRef, to_name: &str) -
         ..Default::default()
     }
 }
+
+/// Counts the rows that are read.
+pub(crate) struct CountingRows<R> {
+    pub(crate) rows: R,
+    pub(crate) rows_read: Cell<usize>,
+}
+
+impl<R: Rows> RowSource for CountingRows<R> {
+    type Error = ozone_om::OmError;
+
+    fn get_raw(&self, table: TableSpec, key: &[u8]) -> ozone_om::error::Result<Option<Vec<u8>>> {
+        self.rows_read.set(self.rows_read.get() + 1);
+        self.rows.get_raw(table, key)
+    }
+
+    fn scan_raw(
+        &self,
+        table: TableSpec,
+        prefix: &[u8],
+        after: Option<&[u8]>,
+        limit: usize,
+    ) -> ozone_om::error::Result<Vec<Row>> {
+        let found = self.rows.scan_raw(table, prefix, after, limit)?;
+        self.rows_read.set(self.rows_read.get() + found.len() + 1);
+        Ok(found)
+    }
+
+    fn scan_back_raw(
+        &self,
+        table: TableSpec,
+        prefix: &[u8],
+        at: &[u8],
+        limit: usize,
+    ) -> ozone_om::error::Result<Vec<Row>> {
+        let found = self.rows.scan_back_raw(table, prefix, at, limit)?;
+        self.rows_read.set(self.rows_read.get() + found.len() + 1);
+        Ok(found)
+    }
+}
+
+impl<R: Rows> Rows for CountingRows<R> {}

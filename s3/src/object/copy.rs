@@ -5,7 +5,7 @@ use ozone_client::Objects;
 use ozone_client::objects::{CopyFrom, KeyName, S3Key};
 use ozone_client::proto::ObjectChecksum;
 use ozone_client::wire::hdds::KeyValue;
-use ozone_client::wire::om::CopyKeyResponse;
+use ozone_client::wire::om::{CopyKeyResponse, Status};
 use s3s::dto::*;
 use s3s::{S3Request, S3Response, S3Result, s3_error};
 
@@ -76,7 +76,16 @@ impl Gateway {
                 ..
             }
         ));
-        let info = objects.head_object(name).await.map_err(to_s3_error)?;
+        let info = objects
+            .head_object(name)
+            .await
+            .map_err(|error| match error.om_status() {
+                Some(Status::DeleteMarker) => s3_error!(
+                    InvalidRequest,
+                    "The source of a copy must not be a delete marker"
+                ),
+                _ => to_s3_error(error),
+            })?;
         let key = Key::new(info, name.key)?;
         if key.info.is_file() {
             source.sse.check_source(key.info.encryption())?;

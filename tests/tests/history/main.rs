@@ -150,7 +150,10 @@ fn histories_of_all_interfaces_are_linearizable_while_processes_stop_and_die() {
 fn a_local_directory_has_no_violations() {
     let (mut rng, dir) = (rng(), tempfile::tempdir().unwrap());
     let mut workers = [(); WORKERS].map(|()| Worker::start());
-    for workload in Workload::ALL.into_iter().cycle().take(number("ROUNDS", 16)) {
+    let workloads = Workload::ALL
+        .into_iter()
+        .filter(|it| *it != Workload::Versions);
+    for workload in workloads.cycle().take(number("ROUNDS", 16)) {
         let plan = Plan {
             workload,
             alone: None,

@@ -50,6 +50,7 @@ impl Remote {
         }
     }
 
+    /// `path` may have a query, which is not escaped.
     pub(crate) fn request(
         &self,
         method: &'static str,
@@ -57,10 +58,14 @@ impl Remote {
         header: Option<(&str, &str)>,
         body: &[u8],
     ) -> Result<Response, Outcome> {
+        let (path, query) = path.split_once('?').unwrap_or((path, ""));
+        let query = query.split('&').filter_map(|pair| pair.split_once('='));
         let mut request = Request {
             method,
             path: format!("/{}/{path}", self.bucket),
-            query: Vec::new(),
+            query: query
+                .map(|(name, value)| (name.to_owned(), value.to_owned()))
+                .collect(),
             headers: Vec::from_iter(
                 header.map(|(name, value)| (name.to_owned(), value.to_owned())),
             ),

@@ -17,7 +17,7 @@ use crate::client::{Client, Root, Shared};
 use crate::plan::Plan;
 use crate::remote::Remote;
 use crate::worker::Worker;
-use crate::workloads::{INITIAL, Program, Workload};
+use crate::workloads::{INITIAL, Program, Workload, versions};
 
 /// Ticks in each phase: before, during and after the faults.
 const TICKS: u32 = 6;
@@ -146,6 +146,16 @@ fn set_up(worker: &mut Worker, root: &Root, requests: &[String]) -> String {
     })
 }
 
+/// Moves the roots to the bucket of the other interfaces.
+fn in_bucket(mut roots: Vec<Root>, remote: Option<&Remote>) -> Vec<Root> {
+    if let Some(remote) = remote {
+        for root in &mut roots {
+            root.path.set_file_name(remote.bucket);
+        }
+    }
+    roots
+}
+
 /// Returns right after the last tick. A busy client misses ticks.
 fn tick(clients: &[SyncSender<()>], time: Duration) {
     for _ in 0..TICKS {
@@ -180,7 +190,7 @@ fn drive<C: UnderTest>(
     fixture.inject(&plan.faults);
     tick(clients, plan.outage);
     fixture.heal(&plan.faults);
-    *shared.roots.lock().unwrap() = fixture.roots();
+    *shared.roots.lock().unwrap() = in_bucket(fixture.roots(), shared.remote.as_ref());
     tick(clients, CALM);
     began
 }
@@ -194,12 +204,17 @@ pub(crate) fn run<C: UnderTest>(
     rng: &mut StdRng,
 ) -> History {
     let (requests, initial) = plan.workload.setup();
+    let mut remote = fixture.as_ref().map(|fixture| fixture.remote());
+    if plan.workload == Workload::Versions {
+        remote = remote.map(versions::create_bucket);
+    }
+    let roots = in_bucket(roots, remote.as_ref());
     let first = plan.alone.unwrap_or(0);
     let shared = Shared {
         dir: set_up(&mut workers[first], &roots[first], &requests),
         start: Instant::now(),
         roots: Mutex::new(roots),
-        remote: fixture.as_ref().map(|fixture| fixture.remote()),
+        remote,
         next_value: AtomicUsize::new(usize::from(INITIAL) + 1),
     };
     let mut interfaces: Vec<_> = workers

@@ -18,3 +18,4 @@ mod refusals;
 mod retries;
 mod signatures;
 mod snapshots;
+mod versions;

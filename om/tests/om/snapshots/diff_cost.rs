@@ -2,58 +2,15 @@
 
 use std::cell::Cell;
 
-use ozone_kv::{Row, RowSource, TableSpec};
 use ozone_om::state::snapshots::diff::store::ReportStore;
 use ozone_om::state::{namespace, snapshots};
-use ozone_om::store::rows::Rows;
 use ozone_om::tables;
 use ozone_proto::namespace::*;
 use ozone_proto::om::om_request::Body;
 
 use super::model::Model;
 use super::oracle::Entry;
-use crate::support::{id, rename, unlink};
-
-/// Counts the rows that are read.
-struct CountingRows<R> {
-    rows: R,
-    rows_read: Cell<usize>,
-}
-
-impl<R: Rows> RowSource for CountingRows<R> {
-    type Error = ozone_om::OmError;
-
-    fn get_raw(&self, table: TableSpec, key: &[u8]) -> ozone_om::error::Result<Option<Vec<u8>>> {
-        self.rows_read.set(self.rows_read.get() + 1);
-        self.rows.get_raw(table, key)
-    }
-
-    fn scan_raw(
-        &self,
-        table: TableSpec,
-        prefix: &[u8],
-        after: Option<&[u8]>,
-        limit: usize,
-    ) -> ozone_om::error::Result<Vec<Row>> {
-        let found = self.rows.scan_raw(table, prefix, after, limit)?;
-        self.rows_read.set(self.rows_read.get() + found.len() + 1);
-        Ok(found)
-    }
-
-    fn scan_back_raw(
-        &self,
-        table: TableSpec,
-        prefix: &[u8],
-        at: &[u8],
-        limit: usize,
-    ) -> ozone_om::error::Result<Vec<Row>> {
-        let found = self.rows.scan_back_raw(table, prefix, at, limit)?;
-        self.rows_read.set(self.rows_read.get() + found.len() + 1);
-        Ok(found)
-    }
-}
-
-impl<R: Rows> Rows for CountingRows<R> {}
+use crate::support::{CountingRows, id, rename, unlink};
 
 /// Returns the rows read and the entries of a diff. The bucket has `names` files, and gets `changes` writes, renames
 /// and deletions each.

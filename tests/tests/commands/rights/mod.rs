@@ -272,9 +272,9 @@ fn an_upload_has_the_rights_that_a_mount_has_just_given() {
 fn policies_grants_and_temporary_keys_work_with_boto3() {
     let secure = Secure::start();
     let other = secure.s3(OTHER);
-    secure
-        .s3(OWNER)
-        .script_with("access.py", &[OTHER, &other.secret]);
+    let owner = secure.s3(OWNER);
+    owner.script_with("access.py", &[OTHER, &other.secret]);
+    owner.script_with("versions.py", &[OTHER, &other.secret]);
     secure.await_audit(&[OTHER, "statement NoDrafts of the bucket policy denies it"]);
 }
 

@@ -67,6 +67,8 @@ pub(crate) enum Op {
     Delete(Key),
     Rename(Key, Key),
     RenameIfAbsent(Key, Key),
+    /// A change or a read of the one key that has versions.
+    Versioned(Versioned),
     /// Reads an open immutable file again. It may have lost its name.
     Reread(Value),
     /// Overwrites one byte.
@@ -88,6 +90,21 @@ pub(crate) enum Op {
     Other(&'static str),
 }
 
+/// An entry is a [`Run`]. A delete marker has no bytes, and the value 0 unless its client learns its id.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Versioned {
+    Add(Run),
+    /// Adds a marker, unless the key is missing.
+    Unlink,
+    /// Removes an entry permanently.
+    Remove(Value),
+    /// Reads the current version.
+    Get,
+    GetVersion(Value),
+    /// All entries, the newest first. It shows each marker with the value 0.
+    List,
+}
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Outcome {
     Done,
@@ -107,6 +124,7 @@ impl Op {
         !matches!(
             self,
             Self::Get(_)
+                | Self::Versioned(Versioned::Get | Versioned::GetVersion(_) | Versioned::List)
                 | Self::Listed(_)
                 | Self::Reread(_)
                 | Self::Read(_)
@@ -124,6 +142,8 @@ pub(crate) struct State {
     keys: [Option<Value>; 4],
     file: Vec<Run>,
     locks: Vec<Lock>,
+    /// The newest first.
+    versions: Vec<Run>,
 }
 
 impl State {
@@ -170,6 +190,7 @@ impl State {
             Op::LatePut(key, _, newer) if self.get(key).is_some_and(|now| newer.contains(now)) => {
                 return Outcome::Refused;
             }
+            Op::Versioned(op) => return self.apply_versioned(op),
             Op::Listed(_) => return Outcome::Exists,
             Op::Reread(value) => return Outcome::Value(value),
             Op::Read(_) => return Outcome::Content(self.file.clone()),
@@ -194,6 +215,30 @@ impl State {
             }
             Op::Unlock(owner) => self.locks.retain(|held| held.owner != owner),
             Op::Sync | Op::Other(_) => {}
+        }
+        Outcome::Done
+    }
+
+    fn apply_versioned(&mut self, op: Versioned) -> Outcome {
+        let read = |entry: Option<&Run>| match entry {
+            Some(&(value, count @ 1..)) => Outcome::Content(vec![(value, count)]),
+            _ => Outcome::Missing,
+        };
+        match op {
+            Versioned::Get => return read(self.versions.first()),
+            Versioned::GetVersion(value) => {
+                return read(self.versions.iter().find(|it| it.0 == value));
+            }
+            Versioned::List => {
+                let shown = |&(value, count): &Run| (if count == 0 { 0 } else { value }, count);
+                return Outcome::Content(self.versions.iter().map(shown).collect());
+            }
+            Versioned::Unlink if read(self.versions.first()) == Outcome::Missing => {
+                return Outcome::Missing;
+            }
+            Versioned::Unlink => self.versions.insert(0, (0, 0)),
+            Versioned::Add(entry) => self.versions.insert(0, entry),
+            Versioned::Remove(value) => self.versions.retain(|it| it.0 != value),
         }
         Outcome::Done
     }

@@ -5,6 +5,7 @@ mod holders;
 mod locks;
 mod names;
 mod overwrites;
+pub(crate) mod versions;
 
 use crate::check::model::{State, Value};
 use crate::client::Client;
@@ -44,10 +45,12 @@ pub(crate) enum Workload {
     Fcntl,
     /// Mostly readers under `flock`, on a file that is large enough for passthrough.
     Large,
+    /// Writes, deletions, reads and listings of the versions of one key, in an object-store bucket.
+    Versions,
 }
 
 impl Workload {
-    pub(crate) const ALL: [Self; 8] = [
+    pub(crate) const ALL: [Self; 9] = [
         Self::Names,
         Self::Links,
         Self::Holders,
@@ -56,6 +59,7 @@ impl Workload {
         Self::Flock,
         Self::Fcntl,
         Self::Large,
+        Self::Versions,
     ];
 
     /// The requests that fill the directory of a round, and the state after them.
@@ -66,6 +70,7 @@ impl Workload {
                 vec!["mkdir p".to_owned(), "mkdir q".to_owned()],
                 State::default(),
             ),
+            Self::Versions => (Vec::new(), State::default()),
             Self::Appends => {
                 // The truncation counts as a write. The first content of a file may be late, like a new name.
                 let requests = [
@@ -85,6 +90,7 @@ impl Workload {
         match self {
             Self::Names | Self::Links => Box::new(names::Names::new(self == Self::Links)),
             Self::Holders => Box::new(holders::Holders::new()),
+            Self::Versions => Box::<versions::Versions>::default(),
             Self::Appends => Box::new(appends::Appends),
             Self::Overwrites => Box::new(overwrites::Overwrites),
             Self::Flock | Self::Fcntl | Self::Large => Box::new(locks::Locks::new(self)),
