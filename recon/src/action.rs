@@ -29,6 +29,10 @@ pub enum Action {
         #[serde(default)]
         replace: bool,
     },
+    RestoreVersion {
+        path: String,
+        version: String,
+    },
     CreateSnapshot {
         path: String,
         name: String,

@@ -1,7 +1,7 @@
 // The life of a file in the console, checked in the mount.
 
 import assert from 'node:assert/strict';
-import { mkdir, readFile, readdir } from 'node:fs/promises';
+import { mkdir, readFile, readdir, rm, writeFile } from 'node:fs/promises';
 import { text } from 'node:stream/consumers';
 import { eventually, inMount, runSteps } from './browser.js';
 
@@ -99,5 +99,22 @@ await runSteps({
     await tab.button('Rename notes.txt').click();
     await tab.submit('Rename', { Name: 'minutes.txt' });
     await expectInMount('minutes.txt', FIRST);
+  },
+
+  async 'the first version of a deleted key is downloaded and restored'(tab) {
+    const file = inMount('archive/versioned/report.txt');
+    await writeFile(file, FIRST);
+    await writeFile(file, SECOND);
+    await rm(file);
+    await tab.open('browse?path=/archive/versioned');
+    await tab.button('Versions').click();
+    await tab.see('Deleted', tab.card('Content'));
+    await tab.inspect('versions');
+    const oldest = (role, name) => tab.page.getByRole(role, { name }).last().click();
+    const [download] = await Promise.all([tab.page.waitForEvent('download'), oldest('link', /^Download report/)]);
+    assert.equal(await text(await download.createReadStream()), FIRST);
+    await oldest('button', /^Restore report/);
+    await tab.submit('Restore');
+    await eventually(async () => assert.equal(await readFile(file, 'utf8'), FIRST));
   },
 });

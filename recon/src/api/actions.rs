@@ -18,7 +18,9 @@ use serde_json::json;
 
 use super::replies::Empty;
 use super::replies::actions::{CreatedKey, Outcome, Trashed};
-use super::{ApiError, Call, Json, Result, key_name, parse_body, restore, within_deadline};
+use super::{
+    ApiError, Call, Json, Result, key_name, parse_body, restore, versions, within_deadline,
+};
 use crate::Action;
 
 /// How long a reply waits until Recon shows the change.
@@ -126,6 +128,10 @@ async fn at_om(client: &Client, action: Action) -> Result<Outcome> {
             snapshot,
             replace,
         } => restore::file(client, key_name(&path), &snapshot, replace).await?,
+        Action::RestoreVersion { path, version } => {
+            let id = versions::parse_id(&version)?;
+            objects.restore_version(key_name(&path), id).await?;
+        }
         Action::CreateSnapshot { path, name } => drop(
             objects
                 .create_snapshot(

@@ -8,12 +8,13 @@ use ozone_client::ofs::SNAPSHOTS;
 use ozone_client::{ClientError, Objects};
 use ozone_proto::om::snapshot_diff_response::JobStatusProto;
 use ozone_proto::om::{BucketLayoutProto, Status};
+use ozone_proto::settings::Versioning;
 
 use super::replies::browse::{Change, Diff, Entry, Listing, Sizes, Snapshot, Tile};
 use super::{ApiError, Call, PAGE, Result, key_name};
 use crate::mirror::Child;
 
-const LISTED: u32 = 200;
+pub(super) const LISTED: u32 = 200;
 const TILES: usize = 60;
 const CONCURRENT_CHECKS: usize = 16;
 const DIFF_POLL: Duration = Duration::from_millis(50);
@@ -27,7 +28,7 @@ pub(super) fn in_snapshot(snapshot: &str, key: &str) -> String {
     }
 }
 
-fn directory_prefix(key: &str) -> String {
+pub(super) fn directory_prefix(key: &str) -> String {
     if key.is_empty() || key.ends_with('/') {
         key.to_owned()
     } else {
@@ -81,6 +82,7 @@ pub(super) async fn list(call: Call) -> Result<Listing> {
         next,
         snapshots: Vec::new(),
         is_object_store: None,
+        has_versions: false,
     })
 }
 
@@ -165,6 +167,11 @@ async fn in_bucket(
             })
             .collect(),
         is_object_store: Some(is_flat),
+        has_versions: is_flat
+            && matches!(
+                objects.bucket_setting::<Versioning>(volume, bucket).await,
+                Ok(Some(_))
+            ),
     })
 }
 

@@ -14,7 +14,7 @@ use tokio_util::io::StreamReader;
 
 use super::browse::in_snapshot;
 use super::replies::files::Uploaded;
-use super::{ApiError, Call, Json, Result, key_name};
+use super::{ApiError, Call, Json, Result, key_name, versions};
 
 const PIECE_BYTES: u64 = 1 << 20;
 /// The bytes of a text that a preview shows.
@@ -85,7 +85,13 @@ pub(super) fn content(
 pub(super) async fn download(call: Call) -> Result<Response> {
     let work = async {
         let (client, name) = (call.client().await?, key_name(call.text("path")));
-        let (reader, _) = open(client.objects(), name, call.text("snapshot")).await?;
+        let key = &versions::address(name.key, call.text("version"))?;
+        let (reader, _) = open(
+            client.objects(),
+            KeyName { key, ..name },
+            call.text("snapshot"),
+        )
+        .await?;
         let image = IMAGES
             .iter()
             .find(|(suffix, _)| name.key.to_ascii_lowercase().ends_with(suffix));

@@ -16,6 +16,7 @@ mod protection;
 pub(crate) mod replies;
 mod restore;
 mod routes;
+mod versions;
 
 use std::collections::HashMap;
 use std::str::FromStr;

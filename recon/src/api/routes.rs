@@ -11,7 +11,7 @@ use super::replies::actions::Outcome;
 use super::replies::files::Uploaded;
 use super::{
     Call, Json, Result, accounting, actions, browse, cluster, containers, files, keys, live,
-    namespace, people, protection,
+    namespace, people, protection, versions,
 };
 use crate::Action;
 use crate::web::App;
@@ -200,6 +200,11 @@ fn of_users() -> Vec<Route> {
             .with::<String>("path", PATH)
             .with::<String>("snapshot", SNAPSHOT)
             .with::<String>("after", "The `next` of the previous page"),
+        for_users("/browse/versions", versions::list)
+            .about("The versions and delete markers in a directory")
+            .with::<String>("path", PATH)
+            .with::<String>("prefix", "Only the names that begin with this")
+            .with::<String>("after", "The `next` of the previous page"),
         for_users("/browse/sizes", browse::sizes)
             .about("The largest entries of a path")
             .with::<String>("path", PATH),
@@ -220,6 +225,7 @@ fn of_users() -> Vec<Route> {
             .about("Downloads a file")
             .with::<String>("path", "`/VOLUME/BUCKET/KEY`")
             .with::<String>("snapshot", SNAPSHOT)
+            .with::<String>("version", "The id of a version")
             .with::<bool>("preview", "Gives an image, or the first 64 KiB as text")
             .replies_bytes(),
         Route::new(Verb::Put, "/file", files::upload)

@@ -326,7 +326,10 @@ impl View<'_> {
         } else {
             let inode = tables::INODE.decode_key(key)?;
             let object = inode.bucket.root();
-            (format!("/#{object_id}"), InodeKey { object, ..inode })
+            let name = row
+                .noncurrent_name()
+                .unwrap_or_else(|| format!("#{object_id}"));
+            (format!("/{name}"), InodeKey { object, ..inode })
         };
         for _ in 0..MAX_DEPTH {
             if parent == bucket.root() {

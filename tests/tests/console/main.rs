@@ -75,6 +75,10 @@ fn run_in_browser(script: &str, datanodes: u16, user: Option<&str>) {
         recon: true,
         ..ClusterOptions::default()
     });
+    if script == "files.js" {
+        cluster.sh("volume create archive");
+        cluster.sh("bucket create --layout obs --versioning archive/versioned");
+    }
     let [access_key, secret] = cluster.create_key(user.unwrap_or("root"));
     let printed = output(
         Command::new("node")

@@ -16,6 +16,32 @@ pub(crate) struct Listing {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub(crate) is_object_store: Option<bool>,
+    /// Whether versioning is enabled or suspended.
+    pub(crate) has_versions: bool,
+}
+
+/// One page of the history of a directory.
+#[derive(Serialize, ToSchema)]
+pub(crate) struct Versions {
+    /// Also those in which all keys are deleted.
+    pub(crate) directories: Vec<String>,
+    /// By name, and the newest first.
+    pub(crate) versions: Vec<Version>,
+    /// The parameter `after` for the next page.
+    pub(crate) next: Option<String>,
+}
+
+/// A version of a key, or a delete marker.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Version {
+    pub(crate) name: String,
+    pub(crate) id: String,
+    pub(crate) is_latest: bool,
+    pub(crate) is_delete_marker: bool,
+    pub(crate) size: u64,
+    pub(crate) owner: String,
+    pub(crate) modified: u64,
 }
 
 /// A volume, a bucket, a directory or a file.

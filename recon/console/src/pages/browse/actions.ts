@@ -1,7 +1,7 @@
 // The dialogs of the Browse page.
 
 import { type ApiError, act } from '../../api.ts';
-import { shell } from '../../format.ts';
+import { moment, shell } from '../../format.ts';
 import { amend } from '../../route.ts';
 import type { Schema } from '../../types.ts';
 import { ask } from '../../ui/dialogs.tsx';
@@ -44,6 +44,22 @@ export const deleteForGood = (place: Place, { name, isDirectory }: Schema<'Entry
   confirm: 'Delete for good',
   danger: true,
   run: () => act({ action: 'delete', path: place.child(name) }).then(() => `Deleted ${name}.`),
+});
+
+export const hide = (place: Place, { name }: Schema<'Entry'>) => ask({
+  title: `Delete ${name}`,
+  text: 'Its versions stay. While versioning is suspended, the one that was written without versioning is lost.',
+  confirm: 'Delete',
+  danger: true,
+  run: () => act({ action: 'delete', path: place.child(name) }).then(() => `Deleted ${name}.`),
+});
+
+export const restoreVersion = (place: Place, { name, id, modified }: Schema<'Version'>) => ask({
+  title: `Restore ${name}`,
+  text: `A copy of the version of ${moment(modified)} becomes the current one.`,
+  command: () => shell`ozone sh key restore --version-id ${id} ${place.child(name)}`,
+  confirm: 'Restore',
+  run: () => act({ action: 'restoreVersion', path: place.child(name), version: id }).then(() => `Restored ${name}.`),
 });
 
 export function restore(place: Place, name: string, replace = false) {

@@ -4,8 +4,8 @@ import type { TargetedEvent } from 'preact';
 import { useRef } from 'preact/hooks';
 import { usePoll } from '../../api.ts';
 import { counted, size } from '../../format.ts';
-import { link } from '../../route.ts';
-import { Button, Card, Loaded } from '../../ui/parts.tsx';
+import { amend, link } from '../../route.ts';
+import { Button, Card, Choice, Loaded } from '../../ui/parts.tsx';
 import { create } from './actions.ts';
 import { Listing } from './listing.tsx';
 import { Place } from './place.ts';
@@ -13,6 +13,7 @@ import { Preview } from './preview.tsx';
 import { Timeline } from './timeline.tsx';
 import { Treemap } from './treemap.tsx';
 import { DropTarget, enqueue } from './uploads.tsx';
+import { Versions } from './versions.tsx';
 
 const POLL_MS = 3000;
 
@@ -50,14 +51,18 @@ function Tools({ place, isObjectStore }: { place: Place; isObjectStore?: boolean
   );
 }
 
-export function Browse({ path = '/', snapshot = '', compare, file, after }: Partial<Record<string, string>>) {
+export function Browse({ path = '/', snapshot = '', compare, file, after, view, prefix }: Partial<Record<string, string>>) {
   const place = new Place(path, snapshot);
-  const page = usePoll('browse', { path: place.path, snapshot: place.snapshot, after }, POLL_MS);
+  const showsVersions = view === 'versions' && !place.snapshot;
+  const page = usePoll('browse', { path: place.path, snapshot: place.snapshot, after: !showsVersions && after }, POLL_MS);
   // A poll of its own keeps the slider in place while the listing of another moment loads, or fails.
   const snapshots = usePoll(place.bucket && 'browse', { path: place.bucket }, 10_000).data?.snapshots;
   const sizes = usePoll(!place.snapshot && 'browse/sizes', { path: place.path }, POLL_MS).data;
   const isAbsent = place.snapshot && page.error?.status === 404;
   const entry = page.data?.entries.find((it) => it.name === file && !it.isDirectory);
+  const views = page.data?.hasVersions && !place.snapshot && (
+    <Choice label="View" options={[['', 'Current'], ['versions', 'Versions']]} value={view ?? ''} onChange={(chosen) => amend({ view: chosen, prefix: '', after: '' })} />
+  );
   return (
     <>
       <div class="page-head">
@@ -71,8 +76,10 @@ export function Browse({ path = '/', snapshot = '', compare, file, after }: Part
           {!sizes.complete && <p class="muted">This directory is very large: the tiles are the largest of its first entries.</p>}
         </Card>
       )}
-      <Card title={place.snapshot ? `Content in ${place.snapshot}` : 'Content'} note={place.snapshot && 'Read-only'}>
-        <Loaded of={isAbsent ? { data: { entries: [], snapshots: [] } } : page}>{(data) => <Listing place={place} page={data} after={after} tiles={sizes?.tiles} />}</Loaded>
+      <Card title={place.snapshot ? `Content in ${place.snapshot}` : 'Content'} note={place.snapshot && 'Read-only'} tools={views}>
+        {showsVersions ? <Versions place={place} prefix={prefix} after={after} /> : (
+          <Loaded of={isAbsent ? { data: { entries: [], snapshots: [], hasVersions: false } } : page}>{(data) => <Listing place={place} page={data} after={after} tiles={sizes?.tiles} />}</Loaded>
+        )}
       </Card>
       {file && <Preview key={`${place.child(file)} ${place.snapshot}`} place={place} name={file} entry={entry} />}
     </>

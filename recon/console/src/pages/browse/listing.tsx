@@ -4,7 +4,7 @@ import { amend } from '../../route.ts';
 import type { Reply, Schema } from '../../types.ts';
 import { Icon } from '../../ui/icons.tsx';
 import { Badge, Button, type Column, IconButton, Table } from '../../ui/parts.tsx';
-import { deleteForGood, rename, restore, trash } from './actions.ts';
+import { deleteForGood, hide, rename, restore, trash } from './actions.ts';
 import type { Place } from './place.ts';
 
 type Entry = Schema<'Entry'>;
@@ -30,7 +30,7 @@ function Name({ place, entry, after, fate }: Row & { after?: string }) {
   );
 }
 
-function Actions({ place, entry, fate, isObjectStore }: Row & { isObjectStore?: boolean }) {
+function Actions({ place, entry, fate, isObjectStore, hasVersions }: Row & { isObjectStore?: boolean; hasVersions: boolean }) {
   const { name, isDirectory } = entry;
   // A directory of an object store is only a common prefix of keys.
   const isChangeable = !place.snapshot && !(isObjectStore && isDirectory);
@@ -39,9 +39,10 @@ function Actions({ place, entry, fate, isObjectStore }: Row & { isObjectStore?: 
   return (
     <div class="buttons">
       {place.snapshot && !isDirectory && <IconButton icon="restore" label={`Restore ${name}`} onClick={() => restore(place, name, fate === 'changed')} />}
+      {hasVersions && isChangeable && <IconButton icon="restore" label={`Versions of ${name}`} onClick={() => amend({ view: 'versions', prefix: name, after: '' })} />}
       {!isDirectory && <IconButton icon="download" label={`Download ${name}`} href={download} download={name} />}
       {isChangeable && place.isInBucket && <IconButton icon="rename" label={`Rename ${name}`} onClick={() => rename(place, name)} />}
-      {isChangeable && <IconButton icon="trash" label={`Delete ${name}`} onClick={() => (hasTrash ? trash(place, name) : deleteForGood(place, entry))} />}
+      {isChangeable && <IconButton icon="trash" label={`Delete ${name}`} onClick={() => (hasTrash ? trash(place, name) : (hasVersions ? hide : deleteForGood)(place, entry))} />}
     </div>
   );
 }
@@ -52,7 +53,7 @@ function emptyText(place: Place) {
 }
 
 /** `tiles` have the sizes of the largest directories. */
-export function Listing({ place, page: { entries, next, isObjectStore }, after, tiles = [] }: ListingProps) {
+export function Listing({ place, page: { entries, next, isObjectStore, hasVersions }, after, tiles = [] }: ListingProps) {
   const now = usePoll(place.snapshot && 'browse', { path: place.path, after }, 5000);
   const sizeOf = (entry: Entry) => entry.size ?? tiles.find((tile) => tile.isDirectory && tile.name === entry.name)?.size;
   const columns: Column<Entry>[] = [
@@ -60,15 +61,21 @@ export function Listing({ place, page: { entries, next, isObjectStore }, after, 
     ['Size', (entry) => size(sizeOf(entry)), 'number'],
     ['Owner', (entry) => entry.owner || '–', 'minor'],
     ['Modified', (entry) => moment(entry.modified), 'minor'],
-    ['Actions', (entry) => <Actions place={place} entry={entry} fate={fateOf(entry, now)} isObjectStore={isObjectStore} />, 'actions'],
+    ['Actions', (entry) => <Actions place={place} entry={entry} fate={fateOf(entry, now)} isObjectStore={isObjectStore} hasVersions={hasVersions} />, 'actions'],
   ];
   return (
     <>
       <Table compact columns={columns} rows={entries} rowKey={(entry) => `${entry.isDirectory} ${entry.name}`} empty={emptyText(place)} />
-      <div class="buttons pages">
-        {after && <Button kind="small" onClick={() => amend({ after: '' })}>First page</Button>}
-        {next && <Button kind="small" onClick={() => amend({ after: next })}>Next page</Button>}
-      </div>
+      <Pages after={after} next={next} />
     </>
+  );
+}
+
+export function Pages({ after, next }: { after?: string; next?: string | null }) {
+  return (
+    <div class="buttons pages">
+      {after && <Button kind="small" onClick={() => amend({ after: '' })}>First page</Button>}
+      {next && <Button kind="small" onClick={() => amend({ after: next })}>Next page</Button>}
+    </div>
   );
 }
