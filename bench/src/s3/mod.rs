@@ -6,6 +6,7 @@
 mod connection;
 pub(crate) mod minio;
 mod raw;
+mod settings;
 mod store;
 mod table;
 
@@ -85,6 +86,7 @@ pub(crate) fn run(dir: &Path, args: &RunArgs, sizes: &Sizes) -> Result<()> {
     let minio = minio.transpose()?;
     let (small, part) = (content::bytes(1, SMALL_SIZE), content::bytes(2, PART_SIZE));
     let gateway = Store::new("ozone", S3::of(&cluster, "bench"), &small, &part)?;
+    let costs = settings::compare(&gateway, &amounts, sizes.rounds, dir)?;
     let mut targets: Vec<Box<dyn Target>> = vec![
         Box::new(Raw::new(dir.join("raw"), &small, &part)?),
         Box::new(gateway),
@@ -110,7 +112,7 @@ pub(crate) fn run(dir: &Path, args: &RunArgs, sizes: &Sizes) -> Result<()> {
             )?;
         }
     }
-    println!("{table}");
+    println!("{table}\n{costs}");
     Ok(())
 }
 

@@ -13,14 +13,15 @@ use super::connection::{Connection, Content, FullResponse};
 use super::{Amounts, PART_SIZE, Target};
 use crate::error::{BenchError, Result, io_error};
 
-const BUCKET: &str = "/bench";
-const LARGE: &str = "/bench/large";
+const LARGE: &str = "large";
 /// Connections that send the parts of a large object.
 const SENDERS: usize = 4;
 
 /// An S3 endpoint under test.
 pub(crate) struct Store {
     name: &'static str,
+    /// The path of the bucket.
+    bucket: &'static str,
     s3: S3,
     runtime: Runtime,
     small: Content,
@@ -40,15 +41,45 @@ fn request(method: &'static str, path: &str, query: &[(&str, &str)]) -> Request 
 impl Store {
     /// Connects to the store and creates the benchmark's bucket.
     pub(crate) fn new(name: &'static str, s3: S3, small: &[u8], part: &[u8]) -> Result<Self> {
+        Self::in_bucket(name, "/bench", s3, small, part)
+    }
+
+    /// Returns the same store with a new bucket, and sets the `subresource` of that bucket to `document`.
+    pub(super) fn with_setting(
+        &self,
+        bucket: &'static str,
+        subresource: &str,
+        document: &str,
+    ) -> Result<Self> {
+        let store = Self::in_bucket(
+            self.name,
+            bucket,
+            self.s3.clone(),
+            &self.small.bytes,
+            &self.part.bytes,
+        )?;
+        let content = Content::new(document.as_bytes().to_vec());
+        store.call_once(request("PUT", bucket, &[(subresource, "")]), &content)?;
+        Ok(store)
+    }
+
+    fn in_bucket(
+        name: &'static str,
+        bucket: &'static str,
+        s3: S3,
+        small: &[u8],
+        part: &[u8],
+    ) -> Result<Self> {
         let runtime = Builder::new_current_thread().enable_all().build();
         let store = Self {
             name,
+            bucket,
             s3,
-            runtime: runtime.map_err(io_error("start threads for", BUCKET.as_ref()))?,
+            runtime: runtime.map_err(io_error("start threads for", bucket.as_ref()))?,
             small: Content::new(small.to_vec()),
             part: Content::new(part.to_vec()),
         };
-        let create_bucket = request("PUT", BUCKET, &[]);
+        let create_bucket = request("PUT", bucket, &[]);
         store.runtime.block_on(async {
             let mut connection = Connection::open(&store.s3).await?;
             connection.call(create_bucket, &Content::empty()).await
@@ -86,7 +117,7 @@ fn next(left: &Cell<usize>) -> Option<usize> {
 }
 
 fn key(prefix: &str, n: usize) -> String {
-    format!("{BUCKET}/{prefix}/{}/{n:06}", n % 10)
+    format!("{prefix}/{}/{n:06}", n % 10)
 }
 
 impl Target for Store {
@@ -96,7 +127,7 @@ impl Target for Store {
 
     fn put(&self, prefix: &str, count: usize, clients: usize) -> Result<()> {
         self.distribute(count, clients, |mut connection, left| {
-            let (prefix, content) = (prefix.to_owned(), self.small.clone());
+            let (prefix, content) = (self.path(prefix), self.small.clone());
             async move {
                 while let Some(n) = next(&left) {
                     let put = request("PUT", &key(&prefix, n), &[]);
@@ -109,7 +140,7 @@ impl Target for Store {
 
     fn get(&self, prefix: &str, count: usize, clients: usize) -> Result<()> {
         self.distribute(count, clients, |mut connection, left| {
-            let (prefix, content) = (prefix.to_owned(), self.small.clone());
+            let (prefix, content) = (self.path(prefix), self.small.clone());
             async move {
                 let nothing = Content::empty();
                 while let Some(n) = next(&left) {
@@ -134,7 +165,7 @@ impl Target for Store {
             loop {
                 let mut query = vec![("list-type", "2"), ("prefix", prefix.as_str())];
                 query.extend(token.as_deref().map(|token| ("continuation-token", token)));
-                let list = request("GET", BUCKET, &query);
+                let list = request("GET", self.bucket, &query);
                 let page = connection.call(list, &Content::empty()).await?;
                 found += page.count("Key");
                 token = page.element("NextContinuationToken");
@@ -147,7 +178,7 @@ impl Target for Store {
 
     fn delete(&self, prefix: &str, count: usize, clients: usize) -> Result<()> {
         self.distribute(count, clients, |mut connection, left| {
-            let prefix = prefix.to_owned();
+            let prefix = self.path(prefix);
             async move {
                 let nothing = Content::empty();
                 while let Some(n) = next(&left) {
@@ -160,7 +191,7 @@ impl Target for Store {
     }
 
     fn put_large(&self, amounts: &Amounts) -> Result<()> {
-        let begin = request("POST", LARGE, &[("uploads", "")]);
+        let begin = request("POST", &self.path(LARGE), &[("uploads", "")]);
         let begun = self.call_once(begin, &Content::empty())?;
         let id = begun.element("UploadId").unwrap_or_default();
         let etags = Rc::new(std::cell::RefCell::new(vec![
@@ -168,13 +199,14 @@ impl Target for Store {
             amounts.parts()
         ]));
         self.distribute(amounts.parts(), SENDERS, |mut connection, left| {
+            let path = self.path(LARGE);
             let (id, part, etags) = (id.clone(), self.part.clone(), etags.clone());
             async move {
                 while let Some(n) = next(&left) {
                     let number = (n + 1).to_string();
                     let query = [("partNumber", number.as_str()), ("uploadId", id.as_str())];
                     let sent = connection
-                        .call(request("PUT", LARGE, &query), &part)
+                        .call(request("PUT", &path, &query), &part)
                         .await?;
                     etags.borrow_mut()[n] = sent.etag;
                 }
@@ -187,7 +219,7 @@ impl Target for Store {
         };
         let parts: String = etags.borrow().iter().enumerate().map(part).collect();
         let whole = format!("<CompleteMultipartUpload>{parts}</CompleteMultipartUpload>");
-        let complete = request("POST", LARGE, &[("uploadId", id.as_str())]);
+        let complete = request("POST", &self.path(LARGE), &[("uploadId", id.as_str())]);
         let done = self.call_once(complete, &Content::new(whole.into_bytes()))?;
         match done.element("ETag") {
             Some(_) => Ok(()),
@@ -199,7 +231,7 @@ impl Target for Store {
         let wanted = amounts.parts() * PART_SIZE;
         self.runtime.block_on(async {
             let mut connection = Connection::open(&self.s3).await?;
-            let get = request("GET", LARGE, &[]);
+            let get = request("GET", &self.path(LARGE), &[]);
             let mut body = connection.begin(get, &Content::empty()).await?.into_body();
             let mut read = 0;
             while let Some(frame) = body.frame().await {
@@ -227,6 +259,10 @@ impl Target for Store {
 }
 
 impl Store {
+    fn path(&self, key: &str) -> String {
+        format!("{}/{key}", self.bucket)
+    }
+
     fn call_once(&self, request: Request, content: &Content) -> Result<FullResponse> {
         self.runtime.block_on(async {
             let mut connection = Connection::open(&self.s3).await?;

@@ -37,7 +37,7 @@ const HEADER: [&str; 5] = [
     "cold         ",
 ];
 
-const S3_ROWS: [&str; 8] = [
+const S3_ROWS: [&str; 10] = [
     "PUT 4 KiB, 1 client",
     "PUT 4 KiB, 16 clients",
     "GET 4 KiB, 1 client",
@@ -46,6 +46,8 @@ const S3_ROWS: [&str; 8] = [
     "DELETE, 16 clients",
     "multipart PUT",
     "large GET",
+    "versioned PUT, same keys",
+    "encrypted large GET",
 ];
 
 #[test]

@@ -110,7 +110,7 @@ fn unknown_query_parameters_are_refused_without_side_effects() {
         ("GET", bucket, &[("inventory-table", "")]),
         ("PUT", bucket, &[("abac", "")]),
         ("POST", key, &[("append", "")]),
-        ("PUT", bucket, &[("versioning", "")]),
+        ("PUT", bucket, &[("accelerate", "")]),
     ] {
         let response = store.call((method, path, query), &[], b"now");
         assert_eq!(
