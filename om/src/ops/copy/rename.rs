@@ -8,6 +8,7 @@ use super::page;
 use crate::error::{OmError, Result, refuse};
 use crate::ops::key::commit::{put, with_content};
 use crate::state::apply::{Apply, without_location};
+use crate::state::assignment;
 use crate::state::content::etag;
 use crate::state::namespace::{self, Slot, StoredInode, unlink};
 
@@ -65,6 +66,7 @@ fn copy(
         extents: Vec::new(),
         extents_in_table: false,
         allocated: 0,
+        replication: assignment::awaited_by(apply, root, source)?.or(source.replication),
         lock: None,
         acls: Vec::new(),
         metadata: etag::metadata(source),
@@ -82,6 +84,7 @@ fn copy(
                 _ => error,
             }
         })?;
+    apply.command.count_items_read(extents.len());
     let new = with_content(&args, new, (source.size, extents), root, apply)?;
     // Unlike a copy, a renamed key keeps its rights and its modification time.
     let row = InodeRow {
