@@ -5,12 +5,13 @@ import os
 import sys
 import urllib.error
 import urllib.request
+from datetime import datetime, timedelta, timezone
 
 import boto3
 from botocore import UNSIGNED
 from botocore.config import Config
 
-from common import client, refused
+from common import client, refused, send
 
 ENDPOINT = {"endpoint_url": os.environ["S3_ENDPOINT"], "region_name": "us-east-1"}
 OTHER = sys.argv[1]
@@ -182,8 +183,6 @@ def ineffective_restrictions_are_refused():
         statement("Deny", "s3:GetObject", "ineffective/*", Principal={"AWS": "root"}),
     ):
         refused(400, "MalformedPolicy", owner.put_bucket_policy, Policy=policy(wrong), **bucket)
-    refused(501, "NotImplemented", owner.create_bucket, Bucket="enforced", ObjectOwnership="BucketOwnerEnforced")
-    owner.create_bucket(Bucket="enforced", ObjectOwnership="ObjectWriter")
     for networks, public in (("0.0.0.0/0", True), (["10.0.0.0/8", "::/0"], True), ("128.0.0.0/1", True), ("10.0.0.0/8", False)):
         reads = statement("Allow", "s3:GetObject", "ineffective/*", Principal="*", Condition={"IpAddress": {"aws:SourceIp": networks}})
         owner.put_bucket_policy(Policy=policy(reads), **bucket)
@@ -233,6 +232,157 @@ def each_user_has_one_canonical_id():
     assert {user["ID"] for user in shown} == {me}, shown
 
 
+def conditions_test_the_request_and_the_key():
+    owner.create_bucket(Bucket="conditions", ObjectLockEnabledForBucket=True)
+    bucket = {"Bucket": "conditions"}
+    key = {"Key": "a1", **bucket}
+
+    def allow(action, operator, name, value, resource="conditions*"):
+        rule = statement("Allow", f"s3:{action}", resource, Condition={operator: {name: value}})
+        owner.put_bucket_policy(Policy=policy(rule), **bucket)
+
+    def tags(value):
+        return {"Tagging": {"TagSet": [{"Key": "Team", "Value": value}]}, **key}
+
+    def days(count):
+        return {"Retention": {"Mode": "GOVERNANCE", "RetainUntilDate": datetime.now(timezone.utc) + timedelta(count)}, **key}
+
+    owner.put_object(Tagging="Team=red", **key)
+    owner.put_object(Key="a2", **bucket)
+    for condition, call, good, bad in (
+        (("ListBucket", "StringEquals", "s3:delimiter", "/"), other.list_objects_v2, {"Delimiter": "/"}, {}),
+        (("ListBucket", "NumericLessThan", "s3:max-keys", 10), other.list_objects, {"MaxKeys": 9}, {"MaxKeys": 10}),
+        (("GetObject", "StringEquals", "s3:ExistingObjectTag/Team", "red"), other.get_object, key, {"Key": "a2"}),
+        (("GetObject", "DateGreaterThan", "aws:CurrentTime", "2020-01-01", "conditions/?1"), other.get_object, key, {"Key": "a2"}),
+        (("PutObjectTagging", "StringEquals", "s3:RequestObjectTag/Team", "blue"), other.put_object_tagging, tags("blue"), tags("red")),
+        (("PutObject*", "Null", "s3:RequestObjectTag/Team", False), other.put_object,
+         {"Key": "b", "Tagging": "Team=a", "Body": bytes(100_000)}, {"Key": "c"}),
+        (("PutObjectRetention", "NumericLessThan", "s3:object-lock-remaining-retention-days", 5), other.put_object_retention, days(2), days(9)),
+    ):
+        print(condition)
+        allow(*condition)
+        denied(call, **{**bucket, **bad})
+        call(**{**bucket, **good})
+    allow("GetObject", "NumericLessThan", "s3:signatureAge", 3_600_000)
+    assert status_of(other.generate_presigned_url("get_object", key)) == 200
+    allow("GetObject", "StringEquals", "s3:authType", "REST-HEADER")
+    assert status_of(other.generate_presigned_url("get_object", key)) == 403
+    allow("ListBucket", "StringLike", "s3:prefix", "open/*")
+    refused(404, "NoSuchKey", other.get_object, Key="open/missing", **bucket)
+    denied(other.get_object, Key="closed/missing", **bucket)
+    allow("PutObject", "StringEquals", "s3:x-amz-acl", "bucket-owner-full-control")
+    upload = {"Key": "parts", **bucket}
+    denied(other.create_multipart_upload, **upload)
+    upload["UploadId"] = other.create_multipart_upload(ACL="bucket-owner-full-control", **upload)["UploadId"]
+    part = {"PartNumber": 1, "ETag": other.upload_part(PartNumber=1, Body=bytes(100_000), **upload)["ETag"]}
+    other.complete_multipart_upload(MultipartUpload={"Parts": [part]}, **upload)
+    other.get_object(Key="parts", **bucket)
+    denied(other.get_object, **key)
+    strangers = statement("Deny", "s3:GetObject", "conditions/*")
+    strangers["NotPrincipal"] = strangers.pop("Principal")
+    owner.put_bucket_policy(Policy=policy(statement("Allow", "s3:GetObject", "conditions/*", Principal="*"), strangers), **bucket)
+    other.get_object(**key)
+    denied(anonymous.get_object, **key)
+    denied(owner.get_object, **key)
+
+
+def session_policies_have_conditions():
+    bucket = bucket_with("session")
+    lists = {"Effect": "Allow", "Action": "s3:ListBucket", "Resource": "*", "Condition": {"StringEquals": {"s3:delimiter": "/"}}}
+    kms = {"Effect": "Allow", "Action": "kms:Decrypt", "Resource": "arn:aws:kms:*:1:key/*", "Condition": {"StringLike": {"kms:ViaService": "*"}}}
+    role = {"RoleArn": "arn:aws:iam::123456789012:role/job", "RoleSessionName": "job"}
+    given = boto3.client("sts", **ENDPOINT).assume_role(Policy=policy(lists, kms), **role)["Credentials"]
+    job = connect(aws_access_key_id=given["AccessKeyId"], aws_secret_access_key=given["SecretAccessKey"], aws_session_token=given["SessionToken"])
+    job.list_objects(Delimiter="/", **bucket)
+    denied(job.list_objects, **bucket)
+    denied(job.delete_public_access_block, **bucket)
+
+
+def only_trusted_proxies_name_the_client():
+    bucket = bucket_with("proxied", "key")
+    office = {"IpAddress": {"aws:SourceIp": "192.0.2.0/24"}, "Bool": {"aws:SecureTransport": True}}
+    owner.put_bucket_policy(Policy=policy(statement("Allow", "s3:GetObject", "proxied/*", Principal="*", Condition=office)), **bucket)
+    for peer, chain, scheme, status in (
+        ("127.0.0.2", "192.0.2.7", "https", 200),
+        ("127.0.0.2", "forged, 192.0.2.7:4711, 127.0.0.2", "https", 200),
+        ("127.0.0.2", "192.0.2.7, 198.51.100.1", "https", 403),
+        ("127.0.0.2", "192.0.2.7", "https, http", 403),
+        ("127.0.0.2", "unknown", "https", 400),
+        ("127.0.0.1", "192.0.2.7", "https", 403),
+    ):
+        response = send("GET", "/proxied/key", {"X-Forwarded-For": chain, "X-Forwarded-Proto": scheme}, source=peer)
+        assert response.status == status, (peer, chain, scheme, response.text)
+
+
+def the_public_access_block_refuses_and_suspends_grants():
+    bucket = bucket_with("blocked", "by-policy")
+    public = {"Policy": policy(statement("Allow", "s3:GetObject", "blocked/by-policy", Principal="*"))}
+    owner.put_bucket_policy(**public, **bucket)
+    calls = (
+        ("BlockPublicAcls", owner.put_object, {"Key": "dir/by-acl", "ACL": "public-read"}),
+        ("BlockPublicAcls", owner.put_bucket_acl, {"ACL": "authenticated-read"}),
+        ("BlockPublicPolicy", owner.put_bucket_policy, public),
+        ("IgnorePublicAcls", anonymous.get_object, {"Key": "dir/by-acl"}),
+        ("IgnorePublicAcls", other.list_objects, {}),
+        ("RestrictPublicBuckets", anonymous.get_object, {"Key": "by-policy"}),
+    )
+    for setting, call, arguments in calls:
+        owner.put_public_access_block(PublicAccessBlockConfiguration={setting: True}, **bucket)
+        denied(call, **arguments, **bucket)
+        rest = {name: name != setting for name, *_ in calls}
+        owner.put_public_access_block(PublicAccessBlockConfiguration=rest, **bucket)
+        call(**arguments, **bucket)
+    denied(other.delete_public_access_block, **bucket)
+    assert owner.get_public_access_block(**bucket)["PublicAccessBlockConfiguration"] == rest
+    owner.delete_public_access_block(**bucket)
+    refused(404, "NoSuchPublicAccessBlockConfiguration", owner.get_public_access_block, **bucket)
+
+
+def the_ownership_takes_keys_and_disables_acls():
+    bucket = {"Bucket": "owned"}
+    refused(400, "InvalidBucketAclWithObjectOwnership", owner.create_bucket, ACL="public-read", ObjectOwnership="BucketOwnerEnforced", **bucket)
+    owner.create_bucket(ObjectOwnership="BucketOwnerPreferred", **bucket)
+    owner.put_bucket_policy(Policy=policy(statement("Allow", "s3:PutObject*", "owned/*")), **bucket)
+    other.put_object(Key="kept", ACL="public-read", **bucket)
+    other.put_object(Key="offered", ACL="bucket-owner-full-control", **bucket)
+    owner.put_bucket_ownership_controls(OwnershipControls={"Rules": [{"ObjectOwnership": "BucketOwnerEnforced"}]}, **bucket)
+    other.put_object(Key="taken", **bucket)
+    owner.put_object(Key="usual", ACL="private", **bucket)
+    for call in (owner.put_object, owner.put_object_acl, owner.create_multipart_upload):
+        refused(400, "AccessControlListNotSupported", call, Key="taken", ACL="public-read", **bucket)
+    for user in (other, anonymous):
+        denied(user.get_object, Key="kept", **bucket)
+    owner.delete_bucket_ownership_controls(**bucket)
+    anonymous.get_object(Key="kept", **bucket)
+    assert [it["Key"] for it in owner.list_objects(**bucket)["Contents"] if it["Owner"]["ID"] == OTHER] == ["kept"]
+
+
+def grants_have_amazons_meaning():
+    bucket = bucket_with("meaning")
+    key, you = {"Key": "key", **bucket}, f"id={OTHER}"
+
+    def shown():
+        return [grant["Permission"] for grant in owner.get_object_acl(**key)["Grants"]]
+
+    owner.put_bucket_acl(GrantWrite=you, **bucket)
+    denied(other.delete_bucket, **bucket)
+    refused(403, "403", other.head_bucket, **bucket)
+    assert "meaning" not in [it["Name"] for it in other.list_buckets()["Buckets"]]
+    owner.put_bucket_acl(ACL="private", **bucket)
+    refused(400, "InvalidArgument", owner.put_bucket_acl, GrantRead="id=misspelt", **bucket)
+    owner.put_object(GrantRead=you, GrantReadACP=you, GrantFullControl=you, Body=bytes(100_000), **key)
+    assert shown() == ["READ", "READ_ACP", "FULL_CONTROL"]
+    assert other.get_object(**key)["Body"].read() == bytes(100_000)
+    owner.put_object(**key)
+    denied(other.get_object, **key)
+    assert shown() == ["FULL_CONTROL"]
+    owner.put_object_acl(ACL="public-read-write", **key)
+    assert shown() == ["READ", "WRITE", "FULL_CONTROL"]
+    denied(anonymous.put_object, **key)
+    owner.put_object_acl(AccessControlPolicy={"Grants": []}, **key)
+    assert shown() == []
+
+
 for case in (
     bucket_policies,
     grants_and_links,
@@ -243,5 +393,11 @@ for case in (
     ineffective_restrictions_are_refused,
     an_explicit_acl_replaces_the_old_one,
     each_user_has_one_canonical_id,
+    conditions_test_the_request_and_the_key,
+    session_policies_have_conditions,
+    only_trusted_proxies_name_the_client,
+    the_public_access_block_refuses_and_suspends_grants,
+    the_ownership_takes_keys_and_disables_acls,
+    grants_have_amazons_meaning,
 ):
     case()

@@ -42,9 +42,9 @@ def signed(method, target, headers=None, body=b""):
     return dict(request.headers)
 
 
-def send(method, target, headers=None, body=b""):
+def send(method, target, headers=None, body=b"", source=""):
     """Sends a request as it is, and a list as chunks. The response also has `text`, and `outcome`: status and error code."""
-    connection = http.client.HTTPConnection(os.environ["S3_ENDPOINT"].removeprefix("http://"))
+    connection = http.client.HTTPConnection(os.environ["S3_ENDPOINT"].removeprefix("http://"), source_address=(source, 0))
     connection.request(method, target, body, headers or {})
     response = connection.getresponse()
     response.text = response.read().decode()

@@ -14,7 +14,7 @@ use serde::Serialize;
 use crate::error::{CliError, Result};
 use crate::output::json::Instant;
 use crate::output::{print_json, print_line};
-use crate::s3::{OutputFormat, User};
+use crate::s3::{OutputFormat, User, controls};
 
 #[derive(Debug, Clone, clap::Subcommand)]
 pub(crate) enum AccessCommand {
@@ -73,6 +73,13 @@ pub(crate) enum AccessCommand {
     /// Remove the policy of a bucket
     #[command(name = "deletepolicy", visible_alias = "delete-policy")]
     DeletePolicy(Bucket),
+    /// Show or change the public access block and the object ownership of a bucket
+    Access {
+        #[command(flatten)]
+        bucket: Bucket,
+        #[command(flatten)]
+        changes: controls::Changes,
+    },
 }
 
 #[derive(Debug, Clone, clap::Args)]
@@ -150,6 +157,7 @@ impl AccessCommand {
             | Self::DeleteKey { user, .. } => user.service.as_deref(),
             Self::SetAcl { bucket, .. }
             | Self::SetPolicy { bucket, .. }
+            | Self::Access { bucket, .. }
             | Self::GetPolicy(bucket)
             | Self::DeletePolicy(bucket) => bucket.service.as_deref(),
         }
@@ -204,6 +212,7 @@ impl AccessCommand {
                     .set_bucket_policy(volume, name, &read_policy(file).await?)
                     .await?)
             }
+            Self::Access { bucket, changes } => changes.run(objects, bucket.names(s3_volume)).await,
             Self::GetPolicy(bucket) => {
                 let (volume, name) = bucket.names(s3_volume);
                 let none = || {

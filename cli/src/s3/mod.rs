@@ -1,6 +1,7 @@
 //! `ozone s3`: manages the secrets that sign S3 requests. [`crate::s3::access`] has its other commands.
 
 mod access;
+mod controls;
 
 use std::io::{BufRead, Write};
 use std::process::ExitCode;

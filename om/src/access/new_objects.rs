@@ -7,7 +7,7 @@ use ozone_proto::namespace::{AclEntry, AclType, BucketRow, DirRef, InodeRow, Req
 use ozone_proto::om::{KeyArgs, OzoneAclInfo};
 
 use super::controls::Controls;
-use super::{actions, rules};
+use super::{actions, policy, rules};
 use crate::access::rights::{NeedVisitor, Right};
 use crate::error::{Result, refuse};
 use crate::state::apply::{Apply, CommandContext};
@@ -152,8 +152,9 @@ pub(crate) fn settle_owner(
     Ok(())
 }
 
-/// Adds the tags of a request to its facts.
+/// Adds the tags and the lock of a request to its facts.
 pub(crate) fn add_facts(args: &KeyArgs, facts: &mut RequestFacts) {
+    policy::add_lock_facts(args.lock, facts);
     for tag in &args.tags {
         facts.add_tag(&tag.key, tag.value());
     }

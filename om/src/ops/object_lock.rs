@@ -1,8 +1,9 @@
 //! SetObjectLock: changes the retention or the legal hold of a file or a version.
 
-use ozone_proto::namespace::{BucketRow, InodeLock};
+use ozone_proto::namespace::{BucketRow, InodeLock, RequestFacts};
 use ozone_proto::om::{KeyArgs, SetObjectLockRequest, SetObjectLockResponse};
 
+use crate::access::policy;
 use crate::access::rights::{Access, NeedVisitor, Right};
 use crate::error::Result;
 use crate::ops::operation::{
@@ -32,6 +33,10 @@ impl Operation for SetObjectLockRequest {
 
     fn needs(&self, visit: NeedVisitor<'_>) {
         needs(&self.key_args, visit);
+    }
+
+    fn add_facts(&self, facts: &mut RequestFacts) {
+        policy::add_lock_facts(self.key_args.lock, facts);
     }
 
     fn row_bound(&self) -> RowBound {

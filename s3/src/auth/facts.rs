@@ -9,6 +9,10 @@ use time::{OffsetDateTime, PrimitiveDateTime};
 use super::signature::{Presigned, presigned};
 use crate::http::uri::{decode, parameters};
 
+/// A request extension with the `x-amz-date` of a form that is signed with Version 4.
+#[derive(Clone)]
+pub(crate) struct FormDate(pub(crate) String);
+
 type Query = [(String, String)];
 
 fn parameter<'q>(query: &'q Query, name: &str) -> Option<&'q str> {
@@ -94,11 +98,11 @@ pub(super) fn of<T>(request: &S3Request<T>, query: &Query, is_secure: bool) -> R
 }
 
 fn add_signature<T>(facts: &mut RequestFacts, request: &S3Request<T>, query: &Query) {
+    let of_form = request.extensions.get::<FormDate>().map(|it| it.0.as_str());
     let (place, is_v4) = match (presigned(query), request.headers.get(header::AUTHORIZATION)) {
         (Some(version), _) => ("REST-QUERY-STRING", version == Presigned::V4),
         (None, Some(value)) => ("REST-HEADER", value.as_bytes().starts_with(b"AWS4")),
-        // Only Version 4 names a region.
-        (None, None) => ("POST", request.region.is_some()),
+        (None, None) => ("POST", of_form.is_some()),
     };
     facts.add("s3:authtype", place);
     facts.add(
@@ -106,7 +110,7 @@ fn add_signature<T>(facts: &mut RequestFacts, request: &S3Request<T>, query: &Qu
         if is_v4 { "AWS4-HMAC-SHA256" } else { "AWS" },
     );
     let format = format_description!("[year][month][day]T[hour][minute][second]Z");
-    let signed = parameter(query, "X-Amz-Date").filter(|_| is_v4);
+    let signed = parameter(query, "X-Amz-Date").or(of_form).filter(|_| is_v4);
     if let Some(signed) = signed.and_then(|it| PrimitiveDateTime::parse(it, format).ok()) {
         let age = OffsetDateTime::now_utc() - signed.assume_utc();
         facts.add("s3:signatureage", age.whole_milliseconds().to_string());

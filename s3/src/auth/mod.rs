@@ -1,6 +1,6 @@
 //! The signature of a request, its user, and the grants to users.
 
-mod facts;
+pub(crate) mod facts;
 pub(crate) mod grants;
 pub(crate) mod origin;
 pub(crate) mod region;

@@ -20,6 +20,7 @@ use s3s::xml::{Deserialize, Deserializer, Serialize};
 use s3s::{Body, S3Error, S3ErrorCode, S3Result, s3_error};
 
 use self::parser::{Fields, Parser};
+use crate::auth::facts::FormDate;
 use crate::error::error_with_message;
 use crate::http::address::Address;
 use crate::http::uri::{bucket_and_key, bucket_of, escape};
@@ -114,6 +115,10 @@ impl Form {
         fields.insert("bucket".to_owned(), bucket);
         if let Some(signer) = signature::verify(&fields, secrets).await? {
             request.extensions.insert(Signer(signer));
+        }
+        if fields.contains_key("x-amz-signature") {
+            let date = required(&fields, "x-amz-date")?;
+            request.extensions.insert(FormDate(date.to_owned()));
         }
         let sizes = policy::check(&fields)?;
         request.headers = headers(&request.headers, &fields)?;

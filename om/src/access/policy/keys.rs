@@ -5,7 +5,8 @@ use std::borrow::Cow;
 use ozone_model::native_acl::Identity;
 use ozone_proto::facts;
 use ozone_proto::hdds::KeyValue;
-use ozone_proto::namespace::{Condition, ConditionKey};
+use ozone_proto::namespace::{Condition, ConditionKey, RequestFacts};
+use ozone_proto::settings::{LockChange, RetentionMode};
 use time::format_description::well_known::Iso8601;
 use time::{Date, OffsetDateTime};
 
@@ -21,6 +22,8 @@ pub(super) const TLS_VERSION: &str = "s3:tlsversion";
 pub(super) const OLDEST_TLS: &str = "1.2";
 /// The start of a user's ARN. There are no accounts.
 pub(super) const USER_ARN_START: &str = "arn:aws:iam:::user/";
+const LOCK_MODE: &str = "s3:object-lock-mode";
+const LEGAL_HOLD: &str = "s3:object-lock-legal-hold";
 const RETAIN_UNTIL: &str = "s3:object-lock-retain-until-date";
 const REMAINING_DAYS: &str = "s3:object-lock-remaining-retention-days";
 const EXISTING_TAG: &str = "s3:existingobjecttag/";
@@ -78,7 +81,7 @@ const KEYS: &[(Kind, Scope, &[&str])] = &[
         "s3:x-amz-grant-read-acp", "s3:x-amz-grant-write", "s3:x-amz-grant-write-acp", "s3:x-amz-metadata-directive",
         "s3:x-amz-object-ownership", "s3:x-amz-storage-class", "s3:x-amz-server-side-encryption",
         "s3:x-amz-server-side-encryption-aws-kms-key-id", "s3:x-amz-server-side-encryption-customer-algorithm",
-        "s3:object-lock-mode", "s3:object-lock-legal-hold",
+        LOCK_MODE, LEGAL_HOLD,
     ]),
     (Kind::Date, Scope::Attributes, &[RETAIN_UNTIL]),
     (Kind::Number, Scope::Attributes, &[REMAINING_DAYS]),
@@ -166,4 +169,19 @@ pub(super) fn date(text: &str) -> Option<i64> {
     text.parse()
         .ok()
         .or(time.map(OffsetDateTime::unix_timestamp))
+}
+
+/// Adds the retention and the legal hold that a request sets.
+pub(crate) fn add_lock_facts(lock: Option<LockChange>, facts: &mut RequestFacts) {
+    let lock = lock.unwrap_or_default();
+    if let Some(is_on) = lock.legal_hold {
+        facts.add(LEGAL_HOLD, if is_on { "ON" } else { "OFF" });
+    }
+    let retention = lock.retention.unwrap_or_default();
+    match retention.mode() {
+        RetentionMode::None => return,
+        RetentionMode::Governance => facts.add(LOCK_MODE, "GOVERNANCE"),
+        RetentionMode::Compliance => facts.add(LOCK_MODE, "COMPLIANCE"),
+    }
+    facts.add(RETAIN_UNTIL, (retention.until_ms / 1000).to_string());
 }

@@ -15,6 +15,7 @@ use ozone_proto::version::VersionId;
 
 use self::condition::{holds, limits_callers};
 use self::keys::Scope;
+pub(crate) use self::keys::add_lock_facts;
 use self::pattern::matches;
 use super::actions;
 use crate::state::principal::Principal;

@@ -6,9 +6,9 @@ use ozone_proto::version;
 use ozone_tables::FileId;
 
 use super::page;
-use crate::access::new_objects;
 use crate::access::privileged_attributes::Owner;
 use crate::access::rights::{Access, NeedVisitor, Right};
+use crate::access::{new_objects, policy};
 use crate::error::Result;
 use crate::ops::key::commit::{put, with_content};
 use crate::ops::key::create::{check_path, checksum_of, new_inode};
@@ -47,6 +47,8 @@ impl Operation for CopyKeyRequest {
     fn add_facts(&self, facts: &mut RequestFacts) {
         if self.replace_tags() {
             new_objects::add_facts(&self.key_args, facts);
+        } else {
+            policy::add_lock_facts(self.key_args.lock, facts);
         }
     }
 

@@ -15,9 +15,9 @@ use ozone_tables::{FileId, InodeKey, SessionOrphanKey};
 
 use super::key::{self, is_from_snapshot};
 use super::{page, snapshot};
-use crate::access::new_objects;
 use crate::access::privileged_attributes::Owner;
 use crate::access::rights::{Access, NeedVisitor};
+use crate::access::{new_objects, policy};
 use crate::error::{OmError, Result, refuse};
 use crate::leader::Leader;
 use crate::ops::inode::commit::{check_session, store_copied_extents};
@@ -57,6 +57,8 @@ impl Operation for CopyKeyPageRequest {
     fn add_facts(&self, facts: &mut RequestFacts) {
         if self.copy.replace_tags() {
             new_objects::add_facts(&self.copy.key_args, facts);
+        } else {
+            policy::add_lock_facts(self.copy.key_args.lock, facts);
         }
     }
 

@@ -1,5 +1,6 @@
 //! PatchKey: a PutKey whose unwritten ranges come from an earlier object. That object does not change.
 
+use ozone_proto::namespace::RequestFacts;
 use ozone_proto::om::{OzoneAclInfo, PatchKeyRequest, PutKeyResponse};
 use ozone_tables::FileId;
 
@@ -33,6 +34,10 @@ impl Operation for PatchKeyRequest {
     fn needs(&self, visit: NeedVisitor<'_>) {
         visit(Right::Read, Target::Inode(self.base.as_ref()));
         self.put.needs(visit);
+    }
+
+    fn add_facts(&self, facts: &mut RequestFacts) {
+        self.put.add_facts(facts);
     }
 
     fn row_bound(&self) -> RowBound {

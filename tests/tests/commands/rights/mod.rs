@@ -270,12 +270,17 @@ fn an_upload_has_the_rights_that_a_mount_has_just_given() {
 
 #[test]
 fn policies_grants_and_temporary_keys_work_with_boto3() {
-    let secure = Secure::start();
+    let mut options = ClusterOptions::with_fso_buckets();
+    options
+        .sets
+        .push("ozone.s3g.trusted.proxies=127.0.0.2".into());
+    let secure = Secure::start_with(options, Login::Certificate);
     let other = secure.s3(OTHER);
     let owner = secure.s3(OWNER);
     owner.script_with("access.py", &[OTHER, &other.secret]);
     owner.script_with("versions.py", &[OTHER, &other.secret]);
     secure.await_audit(&[OTHER, "statement NoDrafts of the bucket policy denies it"]);
+    secure.await_audit(&["S3GAudit", "198.51.100.1"]);
 }
 
 #[test]

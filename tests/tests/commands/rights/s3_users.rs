@@ -78,3 +78,36 @@ fn private_acls_and_denied_tags_hold_in_the_shell() {
     assert_eq!(response.status, 204, "{}", response.text);
     assert_eq!(lines.map(shows_tags), [false; 2]);
 }
+
+#[test]
+fn grants_conditions_and_the_public_access_block_hold_in_the_shell() {
+    let secure = Secure::start();
+    let owner = secure.s3(OWNER);
+    for path in ["/team", "/team/key", "/team/dir/key"] {
+        assert_eq!(owner.call("PUT", path, b"").status, 200);
+    }
+    secure.ok(OWNER, "s3 setacl team authenticated-read --key key");
+    secure.ok(OWNER, "sh snapshot create s3v/team monday");
+    assert!(secure.may(OTHER, "sh key cat s3v/team/key"));
+    assert!(!secure.may(OTHER, "sh key cat s3v/team/.snapshot/monday/key"));
+
+    assert!(!secure.may(MEMBER, "s3 access team --block-public true"));
+    secure.ok(OWNER, "s3 access team --block-public true");
+    assert!(!secure.may(OTHER, "sh key cat s3v/team/key"));
+    assert!(!secure.may(OWNER, "sh prefix addacl -a world::r s3v/team/dir/"));
+    assert!(secure.may(MEMBER, "sh key cat s3v/team/dir/key"));
+    let shown = secure.ok(OWNER, "s3 access team --ownership BucketOwnerEnforced");
+    assert!(
+        shown.contains("BucketOwnerEnforced") && !shown.contains("false"),
+        "{shown}"
+    );
+    assert!(!secure.may(MEMBER, "sh key cat s3v/team/dir/key"));
+
+    let only_tls =
+        br#"{"Statement":{"Effect":"Deny","Principal":"*","Action":"s3:*","Resource":"*",
+        "Condition":{"Bool":{"aws:SecureTransport":false}}}}"#;
+    let response = owner.call_with_query("PUT", ("/team", &[("policy", "")]), only_tls);
+    assert_eq!(response.status, 204, "{}", response.text);
+    assert_eq!(owner.call("GET", "/team/key", b"").status, 403);
+    secure.ok(OWNER, "sh key rename s3v/team dir moved");
+}
