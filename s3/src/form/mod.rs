@@ -116,7 +116,7 @@ impl Form {
         if let Some(signer) = signature::verify(&fields, secrets).await? {
             request.extensions.insert(Signer(signer));
         }
-        if fields.contains_key("x-amz-signature") {
+        if fields.contains_key("x-amz-signature") && !fields.contains_key("awsaccesskeyid") {
             let date = required(&fields, "x-amz-date")?;
             request.extensions.insert(FormDate(date.to_owned()));
         }

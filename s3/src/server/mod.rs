@@ -26,7 +26,7 @@ use ozone_common::net::Net;
 use ozone_common::request;
 use s3s::{Body, S3Error};
 
-use crate::auth::origin::Proxies;
+use crate::auth::origin::{Origin, Proxies};
 use crate::auth::signature;
 use crate::auth::users::Users;
 use crate::error::{add_error_details, is_outcome_unknown};
@@ -86,7 +86,11 @@ async fn handle(
     let date = signature::date(&request);
     let work = async {
         let (mut parts, body) = request.into_parts();
-        let resolved = service.domains.resolve(&mut parts, false);
+        let is_secure = parts
+            .extensions
+            .get::<Origin>()
+            .is_some_and(|it| it.is_secure);
+        let resolved = service.domains.resolve(&mut parts, is_secure);
         let line = audit.map(|audit| audit.begin(&parts));
         let has_body = !body.is_end_stream();
         let expects = parts.headers.contains_key(http::header::EXPECT);
