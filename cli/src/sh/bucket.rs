@@ -8,7 +8,7 @@ use ozone_client::wire::bucket::gdpr_flag;
 use ozone_client::wire::hdds::DefaultReplicationConfig;
 use ozone_client::wire::om::ozone_obj::ObjectType;
 use ozone_client::wire::om::{BucketArgs, BucketInfo, BucketLayoutProto, StorageTypeProto};
-use ozone_client::wire::settings::{Encryption, TypedSetting, Versioning};
+use ozone_client::wire::settings::{Encryption, ObjectLock, TypedSetting, Versioning};
 use serde::Serialize;
 
 use crate::args::address::Address;
@@ -19,6 +19,8 @@ use crate::output::json::{Instant, Pairs, pairs};
 use crate::output::{Listing, print_json, print_line};
 use crate::sh::acl::AclCommand;
 use crate::sh::conversion::{self, ConversionView};
+use crate::sh::lifecycle::LifecycleCommand;
+use crate::sh::object_lock::{DefaultView, SetObjectLock};
 use crate::sh::page::ListOptions;
 use crate::sh::quota::{QuotaCommand, QuotaOptions};
 use crate::sh::recursive::{RecursiveOptions, empty_bucket, is_link};
@@ -75,6 +77,11 @@ pub(crate) enum BucketCommand {
         #[arg(short, long, alias = "bucketkey")]
         key: String,
     },
+    /// Enable object lock for good, and set or remove the default retention
+    SetObjectLock(SetObjectLock),
+    /// Expire or convert keys by their age
+    #[command(subcommand)]
+    Lifecycle(LifecycleCommand),
     #[command(flatten)]
     Quota(QuotaCommand),
     #[command(flatten)]
@@ -127,6 +134,9 @@ pub(crate) struct Create {
     /// Keep replaced and deleted keys as versions; needs --layout obs
     #[arg(long)]
     versioning: bool,
+    /// Allow retention and legal holds; an object-store bucket gets versioning too
+    #[arg(long)]
+    object_lock: bool,
     /// Owner of the bucket (default: the current user)
     #[arg(short, long)]
     user: Option<String>,
@@ -192,6 +202,8 @@ impl BucketCommand {
                 let enabled = state == "enabled";
                 target.set(Versioning { enabled }, shell).await
             }
+            Self::SetObjectLock(set) => set.run(shell).await,
+            Self::Lifecycle(command) => command.run(shell).await,
             Self::Acl(acl) => acl.run(shell, ObjectType::Bucket).await,
             Self::Quota(quota) => quota.run(shell, |it| it.bucket().map(drop)).await,
         }
@@ -207,7 +219,7 @@ impl Create {
         let client = shell.client(&address).await?;
         let user = &client.caller().user;
         let gdpr = self.enforcegdpr == Some(true);
-        let info = BucketInfo {
+        let mut info = BucketInfo {
             metadata: Vec::from_iter(gdpr.then(gdpr_flag)),
             settings: Vec::from_iter(self.bucketkey.map(|key| Encryption::named(key).into())),
             is_version_enabled: self.versioning,
@@ -221,6 +233,9 @@ impl Create {
             default_replication_config: replication.map(Into::into),
             ..Default::default()
         };
+        if self.object_lock {
+            info.settings.push(ObjectLock::default().into());
+        }
         client.objects().create_bucket_with(info).await?;
         match self.verbose {
             true => self.target.info(shell).await,
@@ -421,6 +436,8 @@ struct FullView {
     replication_config: Option<ReplicationView>,
     #[serde(skip_serializing_if = "Option::is_none")]
     conversion: Option<ConversionView>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    object_lock: Option<DefaultView>,
     link: bool,
 }
 
@@ -464,6 +481,7 @@ impl From<BucketInfo> for FullView {
             replication_config: replication
                 .map(|r| ReplicationView::new(Redundancy::of_default(r))),
             conversion: info.conversion.as_deref().map(Into::into),
+            object_lock: ObjectLock::find(&info.settings).map(Into::into),
             link: false,
             metadata: pairs(info.metadata),
             volume_name: info.volume_name,

@@ -4,6 +4,8 @@ mod acl;
 mod bucket;
 mod conversion;
 mod key;
+mod lifecycle;
+mod object_lock;
 mod page;
 mod quota;
 mod recursive;

@@ -21,6 +21,7 @@ use crate::args::replication::ReplicationOptions;
 use crate::error::Result;
 use crate::output::print_json;
 use crate::sh::acl::AclCommand;
+use crate::sh::object_lock::LockOptions;
 use crate::sh::quota::QuotaCommand;
 use crate::shell::Shell;
 use versions::VersionTarget;
@@ -46,6 +47,13 @@ pub(crate) enum KeyCommand {
     Versions(versions::Versions),
     /// Make a copy of an older version the current one
     Restore(versions::Restore),
+    /// Set the retention or the legal hold of a key
+    Lock {
+        #[command(flatten)]
+        target: VersionTarget,
+        #[command(flatten)]
+        options: LockOptions,
+    },
     /// Rename a key within its bucket
     Rename(Rename),
     /// Copy a key within its bucket, sharing its blocks if the replication is the same
@@ -116,6 +124,12 @@ impl KeyCommand {
             Self::Delete(target) => delete::run(target, shell).await,
             Self::Versions(versions) => versions.run(shell).await,
             Self::Restore(restore) => restore.run(shell).await,
+            Self::Lock { target, options } => {
+                let address = target.address(shell).await?;
+                options
+                    .apply(shell.client(&address).await?.objects(), address.key()?)
+                    .await
+            }
             Self::Rename(rename) => rename.run(shell).await,
             Self::Cp(cp) => cp.run(shell).await,
             Self::Rewrite(rewrite) => rewrite.run(shell).await,

@@ -6,6 +6,7 @@ use serde::Serialize;
 
 use crate::args::replication::ReplicationView;
 use crate::output::json::{Instant, Pairs, pairs};
+use crate::sh::object_lock::LockView;
 
 /// Metadata entries that must not be printed.
 const SECRET: [&str; 2] = ["secret", "algorithm"];
@@ -36,6 +37,8 @@ pub(super) struct KeyDetails {
     key: KeyView,
     ozone_key_locations: Vec<LocationView>,
     generation: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    object_lock: Option<LockView>,
     #[serde(skip_serializing_if = "Option::is_none")]
     version_id: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -88,6 +91,10 @@ impl From<KeyInfo> for KeyDetails {
         Self {
             ozone_key_locations: latest.map_or_else(Vec::new, |l| locations(&l.key_locations)),
             generation: info.update_id(),
+            object_lock: info
+                .inode
+                .as_ref()
+                .and_then(|it| LockView::of(it.row.as_ref()?.object_lock())),
             file_encryption_info: info.encryption().map(|it| EncryptionView {
                 cipher_suite: "AES_CTR_NOPADDING",
                 key_name: (!it.is_customer()).then(|| it.key_name.clone()),

@@ -1,0 +1,164 @@
+//! `ozone sh bucket lifecycle`.
+
+use clap::Subcommand;
+use ozone_client::wire::settings::{Due, Lifecycle, LifecycleFilter, LifecycleRule};
+use serde_json::{Value, json};
+
+use crate::args::address::Address;
+use crate::error::{CliError, Result};
+use crate::output::json::{Instant, pairs};
+use crate::output::print_json;
+use crate::shell::Shell;
+
+#[derive(Debug, Clone, Subcommand)]
+pub(crate) enum LifecycleCommand {
+    /// List the rules of a bucket as JSON
+    #[command(visible_alias = "ls")]
+    List {
+        /// [o3://HOST[:PORT]/]VOLUME/BUCKET
+        uri: String,
+    },
+    /// Add a rule, or replace the one with this id
+    Set {
+        /// [o3://HOST[:PORT]/]VOLUME/BUCKET
+        uri: String,
+        #[command(flatten)]
+        rule: RuleOptions,
+    },
+    /// Delete a rule
+    Delete {
+        /// [o3://HOST[:PORT]/]VOLUME/BUCKET
+        uri: String,
+        /// The name of the rule
+        #[arg(long)]
+        id: String,
+    },
+}
+
+#[derive(Debug, Clone, clap::Args)]
+pub(crate) struct RuleOptions {
+    /// The name of the rule
+    #[arg(long)]
+    id: String,
+    /// Only keys with this prefix (default: all keys)
+    #[arg(long)]
+    prefix: Option<String>,
+    /// Delete keys at this age
+    #[arg(long, value_name = "DAYS")]
+    expire: Option<u32>,
+    /// Convert keys to erasure coding at this age
+    #[arg(long, value_name = "DAYS")]
+    transition: Option<u32>,
+    /// Delete versions this long after they were replaced
+    #[arg(long, value_name = "DAYS")]
+    expire_noncurrent: Option<u32>,
+    /// Keep this many of those versions of each key
+    #[arg(long, value_name = "N", requires = "expire_noncurrent")]
+    keep_noncurrent: Option<u32>,
+    /// Convert versions to erasure coding this long after they were replaced
+    #[arg(long, value_name = "DAYS")]
+    transition_noncurrent: Option<u32>,
+    /// Remove the delete markers of keys without versions
+    #[arg(long, conflicts_with = "expire")]
+    expire_markers: bool,
+    /// Abort multipart uploads at this age
+    #[arg(long, value_name = "DAYS")]
+    abort_uploads: Option<u32>,
+}
+
+impl LifecycleCommand {
+    pub(crate) async fn run(self, shell: &Shell<'_>) -> Result<()> {
+        let (Self::List { uri } | Self::Set { uri, .. } | Self::Delete { uri, .. }) = &self;
+        let address = Address::parse(uri)?;
+        let (volume, bucket) = address.bucket()?;
+        let objects = shell.client(&address).await?.objects();
+        let mut lifecycle = objects
+            .bucket_setting::<Lifecycle>(volume, bucket)
+            .await?
+            .unwrap_or_default();
+        match self {
+            Self::List { .. } => {
+                return print_json(&Vec::from_iter(lifecycle.rules.into_iter().map(view))).await;
+            }
+            Self::Set { rule, .. } => {
+                lifecycle.rules.retain(|it| it.id != rule.id);
+                lifecycle.rules.push(rule.into());
+            }
+            Self::Delete { id, .. } => {
+                let missing = || {
+                    CliError::Argument(format!(
+                        "There is no rule {id}: see `ozone sh bucket lifecycle list`."
+                    ))
+                };
+                let at = lifecycle
+                    .rules
+                    .iter()
+                    .position(|it| it.id == id)
+                    .ok_or_else(missing)?;
+                lifecycle.rules.remove(at);
+            }
+        }
+        if lifecycle.rules.is_empty() {
+            return Ok(objects
+                .remove_bucket_setting::<Lifecycle>(volume, bucket)
+                .await?);
+        }
+        Ok(objects
+            .set_bucket_setting(volume, bucket, lifecycle)
+            .await?)
+    }
+}
+
+impl From<RuleOptions> for LifecycleRule {
+    fn from(options: RuleOptions) -> Self {
+        let after = |days| Due {
+            days,
+            ..Default::default()
+        };
+        let spared_versions = options.keep_noncurrent.unwrap_or(0);
+        Self {
+            id: options.id,
+            enabled: true,
+            filter: Some(LifecycleFilter {
+                prefix: options.prefix,
+                ..Default::default()
+            }),
+            expiration: options.expire.map(after),
+            transition: options.transition.map(after),
+            noncurrent_expiration: options.expire_noncurrent.map(|days| Due {
+                spared_versions,
+                ..after(days)
+            }),
+            noncurrent_transition: options.transition_noncurrent.map(after),
+            expires_lone_markers: options.expire_markers.then_some(true),
+            upload_days: options.abort_uploads,
+        }
+    }
+}
+
+fn view(rule: LifecycleRule) -> Value {
+    let due = |due: Due| match (due.date_ms, due.spared_versions) {
+        (Some(ms), _) => json!({ "date": Instant(ms) }),
+        (None, 0) => json!({ "days": due.days }),
+        (None, keep) => json!({ "days": due.days, "keep": keep }),
+    };
+    let filter = rule.filter.unwrap_or_default();
+    let mut view = json!({
+        "id": rule.id,
+        "enabled": rule.enabled,
+        "prefix": filter.prefix,
+        "tags": pairs(filter.tags),
+        "largerThan": filter.larger_than,
+        "smallerThan": filter.smaller_than,
+        "expire": rule.expiration.map(due),
+        "transition": rule.transition.map(due),
+        "expireNoncurrent": rule.noncurrent_expiration.map(due),
+        "transitionNoncurrent": rule.noncurrent_transition.map(due),
+        "expireMarkers": rule.expires_lone_markers,
+        "abortUploads": rule.upload_days.map(|days| json!({ "days": days })),
+    });
+    if let Some(fields) = view.as_object_mut() {
+        fields.retain(|_, value| !value.is_null());
+    }
+    view
+}

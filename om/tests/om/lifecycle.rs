@@ -1,0 +1,128 @@
+//! Apply checks the candidates of a lifecycle scan again.
+
+use ozone_om::state::assignment;
+use ozone_om::state::content::conversion;
+use ozone_om::tables;
+use ozone_proto::namespace::*;
+use ozone_proto::om::Status;
+use ozone_proto::om::om_request::Body;
+use ozone_proto::om::om_response::Body as Reply;
+use ozone_proto::settings::{Due, Lifecycle, LifecycleRule, Versioning};
+use ozone_proto::version;
+
+use crate::object_lock::{find, setting};
+use crate::object_store::object_store;
+use crate::objects::{delete, put};
+use crate::support::{Om, extent, id};
+
+fn set_rule(om: &mut Om, rule: LifecycleRule) {
+    let rules = vec![LifecycleRule {
+        enabled: true,
+        ..rule
+    }];
+    assert!(
+        om.call(setting(Lifecycle {
+            rules,
+            ..Default::default()
+        }))
+        .success()
+    );
+}
+
+fn carry_out(
+    om: &mut Om,
+    object_id: u64,
+    noncurrent_since_ms: Option<u64>,
+) -> ApplyLifecycleResponse {
+    let request = ApplyLifecycleRequest {
+        volume: "vol".into(),
+        bucket: "bucket".into(),
+        candidates: vec![LifecycleCandidate {
+            key: "key".into(),
+            object_id,
+            noncurrent_since_ms,
+            holders: None,
+        }],
+        may_transition: true,
+        ..Default::default()
+    };
+    match om.call(Body::ApplyLifecycle(request)).body {
+        Some(Reply::ApplyLifecycle(reply)) => reply,
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn a_version_that_has_moved_up_since_the_scan_does_not_expire() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut om = Om::open(dir.path());
+    let root = object_store(&mut om);
+    om.call(setting(Versioning { enabled: true }));
+    let [first, second, third, fourth] = [(); 4].map(|()| {
+        put(&mut om, "key");
+        find(&om, &root, "key").1
+    });
+    assert_eq!(carry_out(&mut om, first.object_id, Some(0)).expired, 0);
+    let due = Due {
+        spared_versions: 1,
+        ..Default::default()
+    };
+    set_rule(
+        &mut om,
+        LifecycleRule {
+            noncurrent_expiration: Some(due),
+            ..Default::default()
+        },
+    );
+    assert_eq!(carry_out(&mut om, first.object_id, Some(0)).expired, 1);
+    for newer in [fourth, third] {
+        assert_eq!(
+            delete(&mut om, &version::address("key", newer.version_id())),
+            Status::Ok
+        );
+        assert_eq!(carry_out(&mut om, second.object_id, Some(0)).expired, 0);
+    }
+}
+
+#[test]
+fn the_transition_of_a_long_map_continues_in_later_commands() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut om = Om::open(dir.path());
+    let (root, session) = om.bucket();
+    let file = om.create(root, "key", InodeKind::File);
+    for block in 1..=10 {
+        om.block(session, block);
+        let extents = (0..500).map(|n| extent((block * 500 + n) << 16, 1, block, 2 * n));
+        assert!(om.commit(&file, session, extents.collect()).success());
+    }
+    set_rule(
+        &mut om,
+        LifecycleRule {
+            transition: Some(Due::default()),
+            ..Default::default()
+        },
+    );
+    assert_eq!(carry_out(&mut om, id(&file), None).transitioned, 1);
+    let store = om.state.store().unwrap();
+    let pending = || {
+        conversion::progress(&*store, root.bucket())
+            .unwrap()
+            .unwrap()
+            .pending[0]
+            .bytes
+    };
+    assert!(pending() < 5000);
+    let completes = assignment::scan(&*store, &root, &mut |_| Ok(()))
+        .unwrap()
+        .unwrap();
+    let step = AssignmentStep {
+        bucket_id: root.bucket_id,
+        files: Vec::new(),
+        completes,
+    };
+    om.call(Body::SettleCompaction(SettleCompactionRequest {
+        assignment: Some(step),
+        ..Default::default()
+    }));
+    assert_eq!((pending(), om.keys(tables::ASSIGNMENT).len()), (5000, 0));
+}

@@ -1,0 +1,308 @@
+//! No verb of the registry alters a locked version, whatever the wall clock shows.
+
+mod attacks;
+
+use std::collections::BTreeSet;
+
+use ozone_kv::Keys;
+use ozone_model::Redundancy;
+use ozone_om::state::apply::CommandContext;
+use ozone_om::state::namespace::{self, key_path};
+use ozone_om::store::layout_version::LayoutVersion;
+use ozone_om::{ops, tables};
+use ozone_proto::namespace::*;
+use ozone_proto::om::om_request::Body;
+use ozone_proto::om::*;
+use ozone_proto::settings::*;
+use ozone_proto::version;
+
+use crate::object_store::object_store;
+use crate::objects::{args, delete, put};
+use crate::support::{Om, extent};
+
+const DAY_MS: u64 = 86_400_000;
+const KEY: &str = "top/dir/file";
+/// The wall clock has jumped far beyond the retention of 30 days.
+const JUMPED: Moment = Moment {
+    wall_ms: 366 * DAY_MS,
+    uptime_ms: DAY_MS,
+};
+const ENDED: Moment = Moment {
+    wall_ms: 30 * DAY_MS,
+    uptime_ms: 30 * DAY_MS,
+};
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+enum Place {
+    Filesystem,
+    Current,
+    Noncurrent,
+}
+
+/// A bucket in which [`KEY`] is under a compliance lock.
+struct Vault {
+    om: Om,
+    root: DirRef,
+    session: u64,
+    file: InodeRef,
+    /// The name of the locked version.
+    address: String,
+    _dir: tempfile::TempDir,
+}
+
+pub(crate) fn setting(value: impl Into<BucketSetting>) -> Body {
+    let value = value.into();
+    Body::SetBucketSetting(SetBucketSettingRequest {
+        volume: "vol".into(),
+        bucket: "bucket".into(),
+        kind: value.kind().into(),
+        value: Some(value),
+    })
+}
+
+fn retain(key: &str, mode: RetentionMode, until_ms: u64) -> Body {
+    let retention = Some(Retention {
+        mode: mode.into(),
+        until_ms,
+    });
+    Body::SetObjectLock(SetObjectLockRequest {
+        key_args: KeyArgs {
+            lock: Some(LockChange {
+                retention,
+                legal_hold: None,
+            }),
+            ..args(key)
+        },
+    })
+}
+
+fn verb_of(body: &Body) -> String {
+    format!("{body:?}").split('(').next().unwrap().to_owned()
+}
+
+impl Vault {
+    fn new(place: Place) -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let mut om = Om::open(dir.path());
+        om.default_replication = Some("THREE".parse::<Redundancy>().unwrap().into());
+        let (root, session) = if place == Place::Filesystem {
+            om.bucket()
+        } else {
+            let root = object_store(&mut om);
+            assert!(om.call(setting(Versioning { enabled: true })).success());
+            (root, om.open_session())
+        };
+        om.block(session, 1);
+        let key_args = KeyArgs {
+            extents: vec![extent(0, 100, 1, 0)],
+            session: Some(session),
+            ..args(KEY)
+        };
+        let due = Some(Due {
+            days: 1,
+            ..Default::default()
+        });
+        let rules = vec![LifecycleRule {
+            enabled: true,
+            expiration: due,
+            noncurrent_expiration: due,
+            ..Default::default()
+        }];
+        for body in [
+            setting(ObjectLock::default()),
+            setting(Lifecycle {
+                rules,
+                ..Default::default()
+            }),
+            Body::PutKey(PutKeyRequest { key_args }),
+            retain(KEY, RetentionMode::Compliance, ENDED.wall_ms),
+        ] {
+            assert_eq!(om.call(body).message, None);
+        }
+        assert_eq!(put(&mut om, "other"), Status::Ok);
+        let (file, row) = find(&om, &root, KEY);
+        if place == Place::Noncurrent {
+            assert_eq!(delete(&mut om, KEY), Status::Ok);
+        }
+        Self {
+            om,
+            root,
+            session,
+            file,
+            address: version::address(KEY, row.version_id()),
+            _dir: dir,
+        }
+    }
+
+    /// Root sends the request, and bypasses governance.
+    fn request(&self, body: Body, now: Moment) -> OmRequest {
+        OmRequest {
+            context: Some(CallContext {
+                session: Some(self.session),
+                uid: Some(0),
+                bypass_governance: Some(true),
+                ..Default::default()
+            }),
+            leader_context: Some(LeaderContext {
+                time_ns: Some(now.wall_ms * 1_000_000),
+                uptime_ms: Some(now.uptime_ms),
+                ..Default::default()
+            }),
+            body: Some(body),
+            ..Default::default()
+        }
+    }
+
+    /// Describes the locked version as it would be after `attack`. The vault does not change.
+    fn after(&self, attack: Option<&Body>, now: Moment) -> Option<String> {
+        let store = self.om.state.store().unwrap();
+        let mut rows = store.overlay();
+        let command = CommandContext {
+            index: self.om.log.len() as u64 + 1,
+            layout: LayoutVersion::CURRENT,
+            time_ns: now.wall_ms * 1_000_000,
+            uptime_ms: now.uptime_ms,
+            session: self.session,
+            ..Default::default()
+        };
+        let outcome = match attack {
+            None => Ok(()),
+            Some(Body::Batch(batch)) => {
+                ops::inode::batch::apply(batch, &command, &mut rows).map(drop)
+            }
+            Some(body) => command
+                .apply(&mut rows, |apply| {
+                    ops::apply(&self.request(body.clone(), now), apply)
+                })
+                .map(drop),
+        };
+        assert!(outcome.err().is_none_or(|it| it.is_refusal()), "{attack:?}");
+        let found = command.apply(&mut rows, |apply| {
+            let root = namespace::root_of(apply, "vol", "bucket")?;
+            let freed = tables::FREED_BLOCK.any(apply, &Keys::all())?;
+            Ok(key_path::resolve(apply, &root, &self.address)?.map(|(.., it)| (it.row, freed)))
+        });
+        let (it, freed) = found.ok()?.0?;
+        Some(format!(
+            "{:?}",
+            (
+                it.object_id,
+                it.size,
+                it.extents,
+                it.mtime_ns,
+                it.metadata,
+                it.nlink,
+                it.lock,
+                it.replication,
+                freed
+            )
+        ))
+    }
+}
+
+pub(crate) fn find(om: &Om, root: &DirRef, key: &str) -> (InodeRef, InodeRow) {
+    let (dir, name, found) = key_path::resolve(&*om.state.store().unwrap(), root, key)
+        .unwrap()
+        .unwrap();
+    (
+        InodeRef {
+            dir: Some(dir),
+            name: name.to_vec().into(),
+            object_id: found.row.object_id,
+        },
+        found.row,
+    )
+}
+
+#[test]
+fn no_verb_alters_a_version_under_a_compliance_lock() {
+    let (mut tried, mut harmful) = (BTreeSet::new(), BTreeSet::new());
+    for place in [Place::Filesystem, Place::Current, Place::Noncurrent] {
+        let mut vault = Vault::new(place);
+        let attacks = vault.attacks();
+        let intact = vault.after(None, JUMPED);
+        assert!(intact.is_some());
+        for attack in &attacks {
+            for now in [
+                JUMPED,
+                Moment {
+                    wall_ms: DAY_MS,
+                    ..ENDED
+                },
+            ] {
+                assert_eq!(
+                    vault.after(Some(attack), now),
+                    intact,
+                    "{place:?}: {attack:?}"
+                );
+            }
+            tried.insert(verb_of(attack));
+            harmful.extend((vault.after(Some(attack), ENDED) != intact).then(|| verb_of(attack)));
+        }
+        for attack in attacks {
+            vault.om.log(vault.request(attack.clone(), JUMPED)).unwrap();
+            vault.om.purge();
+            assert_eq!(
+                vault.after(None, JUMPED),
+                intact,
+                "{place:?}, in sequence: {attack:?}"
+            );
+        }
+    }
+    // After the retention, the same requests succeed.
+    assert_eq!(Vec::from_iter(harmful).join(" "), attacks::HARMFUL);
+    let registry = include_str!("../../../src/ops/mod.rs");
+    for section in ["    write {\n", "    leader {\n"] {
+        let lines = registry.split_once(section).unwrap().1.lines();
+        for (verb, _) in lines.map_while(|line| line.trim().split_once(" => ")) {
+            let is_exempt = attacks::EXEMPT
+                .iter()
+                .flat_map(|it| it.split(' '))
+                .any(|it| it == verb);
+            assert!(
+                tried.contains(verb) != is_exempt,
+                "add {verb} to either the attacks or the exempt verbs"
+            );
+        }
+    }
+}
+
+#[test]
+fn an_extension_under_a_wrong_clock_does_not_shorten_the_retention() {
+    let mut vault = Vault::new(Place::Current);
+    let extension = vault.request(
+        retain(KEY, RetentionMode::Compliance, JUMPED.wall_ms + 1),
+        JUMPED,
+    );
+    assert!(vault.om.log(extension).unwrap().success());
+    let lock = find(&vault.om, &vault.root, KEY).1.object_lock();
+    assert!(lock.is_active(Moment {
+        wall_ms: u64::MAX,
+        uptime_ms: 365 * DAY_MS
+    }));
+}
+
+#[test]
+fn a_deleted_directory_is_purged_although_the_clock_goes_back() {
+    let mut vault = Vault::new(Place::Filesystem);
+    let key_args = KeyArgs {
+        recursive: Some(true),
+        ..args("top")
+    };
+    let deletion = vault.request(
+        Body::DeleteKeyRequest(DeleteKeyRequest {
+            key_args,
+            ..Default::default()
+        }),
+        ENDED,
+    );
+    assert!(vault.om.log(deletion).unwrap().success());
+    (0..4).for_each(|_| vault.om.purge());
+    assert_eq!(
+        (
+            vault.om.rows(tables::DELETED_DIRECTORY),
+            vault.om.rows(tables::FILE)
+        ),
+        (0, 1)
+    );
+}
