@@ -8,6 +8,7 @@
 
 pub mod ageing;
 pub mod blocks;
+pub mod clock;
 pub mod cluster;
 pub mod content;
 pub mod corrupt;

@@ -12,6 +12,8 @@ mod filesystem_buckets;
 mod interfaces;
 mod interrupted_uploads;
 mod large;
+mod lifecycle;
+mod object_lock;
 mod object_store;
 mod om_calls;
 mod refusals;

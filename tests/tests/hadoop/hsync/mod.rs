@@ -115,6 +115,36 @@ fn all_interfaces_see_hsynced_bytes_and_a_recovery_fences_the_writer() {
     every_reader_sees_the_last_hsync(&fixture);
     an_open_descriptor_follows_the_file(&fixture);
     a_recovery_keeps_all_bytes_and_stops_the_writer(&fixture);
+    the_default_retention_begins_when_a_file_is_complete(&fixture);
+}
+
+fn the_default_retention_begins_when_a_file_is_complete(Fixture { ofs, cluster, .. }: &Fixture) {
+    cluster.sh("bucket set-object-lock /s3v/logs --mode compliance --days 1");
+    let (synced, copied) = ("/s3v/logs/kept/synced", "/s3v/logs/kept/copied");
+    let stream = ofs.create(synced, false).unwrap();
+    stream.write(b"re").unwrap();
+    stream.hsync().unwrap();
+    stream.write(b"cord").unwrap();
+    stream.close().unwrap();
+    let upload = format!("{copied}._COPYING_");
+    ofs.write(&upload, b"record").unwrap();
+    assert!(ofs.rename(&upload, copied).unwrap());
+    for path in [synced, copied, "/s3v/logs/kept"] {
+        assert!(!ofs.delete(path, true).unwrap_or(false), "{path}");
+        assert!(
+            !ofs.rename(path, "/s3v/logs/moved").unwrap_or(false),
+            "{path}"
+        );
+    }
+    for path in [synced, copied] {
+        assert!(
+            ofs.write(path, b"forged")
+                .unwrap_err()
+                .trace
+                .contains("object lock")
+        );
+        assert_eq!(ofs.read(path).unwrap(), b"record");
+    }
 }
 
 fn every_reader_sees_the_last_hsync(fixture: &Fixture) {

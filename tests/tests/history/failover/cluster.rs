@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{fmt, fs};
 
+use ozone_tests::clock::{self, Clock};
 use ozone_tests::cluster::cluster_dir;
 use ozone_tests::content::number;
 use ozone_tests::network::Network;
@@ -14,7 +15,6 @@ use ozone_tests::{http, metrics, site};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use super::clock::{self, Clock};
 use super::network::{SUBNET, address};
 use crate::TIMEOUT;
 use crate::process::{Mount, Process, save_logs};

@@ -15,7 +15,7 @@ pub(super) enum Failure {
     /// The packets between the server and the others of its role vanish. Clients still reach it.
     Split,
     /// The wall clock jumps by this many hours, and later back.
-    Clock(i8),
+    Clock(i16),
 }
 
 impl Failure {

@@ -4,7 +4,7 @@ use ozone_tests::s3::{Request, Response, S3};
 
 use super::{assert_no_key, get, header, put, refused, shared, vault};
 
-/// Headers that request unsupported object locks and encryption.
+/// Headers that request an object lock that the bucket lacks, or unsupported encryption.
 const PROTECTION: [(&str, &str); 6] = [
     ("x-amz-object-lock-mode", "COMPLIANCE"),
     (
@@ -35,16 +35,17 @@ fn object_lock_and_encryption_requests_are_refused() {
         ..put("/vault/promised", b"")
     };
     for unsupported in PROTECTION {
+        let (status, code) = match unsupported.0 {
+            "x-amz-object-lock-legal-hold" => (400, "InvalidRequest"),
+            name if name.contains("object-lock") => (400, "InvalidArgument"),
+            _ => (501, "NotImplemented"),
+        };
         let response = with(s3, put("/vault/promised", b"x"), &[unsupported]);
-        refused(&response, 501, "NotImplemented");
+        refused(&response, status, code);
         let copy = ("x-amz-copy-source", "/vault/secret");
         let response = with(s3, put("/vault/promised", b""), &[copy, unsupported]);
-        refused(&response, 501, "NotImplemented");
-        refused(
-            &with(s3, begin.clone(), &[unsupported]),
-            501,
-            "NotImplemented",
-        );
+        refused(&response, status, code);
+        refused(&with(s3, begin.clone(), &[unsupported]), status, code);
     }
     for what in [
         "retention",
@@ -72,7 +73,7 @@ fn object_lock_and_encryption_requests_are_refused() {
         .query
         .push(("X-Amz-Object-Lock-Mode".into(), "COMPLIANCE".into()));
     s3.presign_at(&mut presigned, 60, super::now());
-    refused(&s3.send(&presigned), 501, "NotImplemented");
+    refused(&s3.send(&presigned), 400, "InvalidArgument");
     assert_no_key(s3, "/vault/promised");
 }
 

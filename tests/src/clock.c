@@ -1,4 +1,4 @@
-/* A preloaded library that shifts the wall clock of a process by the hours in the first byte of $CLOCK_OFFSET_FILE.
+/* A preloaded library that shifts the wall clock of a process by the hours in the first two bytes of $CLOCK_OFFSET_FILE.
  * Monotonic clocks stay true, as they do when an operator sets the time.
  *
  * libfaketime deadlocks with jemalloc: each calls the other while it initialises. */
@@ -9,11 +9,11 @@
 #include <time.h>
 #include <unistd.h>
 
-static const volatile signed char *hours;
+static const volatile short *hours;
 
 __attribute__((constructor)) static void map_offset(void) {
   int file = open(getenv("CLOCK_OFFSET_FILE"), O_RDONLY);
-  hours = mmap(NULL, 1, PROT_READ, MAP_SHARED, file, 0);
+  hours = mmap(NULL, sizeof *hours, PROT_READ, MAP_SHARED, file, 0);
   if (hours == MAP_FAILED) abort();
   close(file);
 }

@@ -1,0 +1,48 @@
+//! The wall clock of one process, shifted by a preloaded library (`clock.c`).
+
+use std::fs::{self, File};
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+const LIBRARY: &str = "clock.so";
+
+/// Compiles the library into the directory of a cluster.
+pub fn build_library(dir: &Path) {
+    fs::write(dir.join("clock.c"), include_str!("clock.c")).unwrap();
+    let mut compiler = Command::new("cc");
+    compiler.args(["-shared", "-fPIC", "-o", LIBRARY, "clock.c"]);
+    assert!(compiler.current_dir(dir).status().unwrap().success());
+}
+
+/// The file with the offset of one process.
+#[derive(Debug)]
+pub struct Clock(File);
+
+impl Clock {
+    /// Gives `command` a clock of its own, which is true at first.
+    pub fn preload(command: &mut Command, dir: &Path, name: &str) -> Self {
+        let (clock, variables) = Self::new(dir, name);
+        command.envs(variables);
+        clock
+    }
+
+    /// Returns a clock, and the environment of the processes that follow it.
+    pub fn new(dir: &Path, name: &str) -> (Self, Vec<(&'static str, PathBuf)>) {
+        let path = dir.join(format!("{name}.clock"));
+        let clock = Self(File::create(&path).unwrap());
+        clock.shift(0);
+        (
+            clock,
+            vec![
+                ("LD_PRELOAD", dir.join(LIBRARY)),
+                ("CLOCK_OFFSET_FILE", path),
+            ],
+        )
+    }
+
+    /// Sets the offset from the true time.
+    pub fn shift(&self, hours: i16) {
+        self.0.write_all_at(&hours.to_ne_bytes(), 0).unwrap();
+    }
+}
