@@ -107,6 +107,7 @@ fn is_unaltered(old: &File, new: &File) -> bool {
     old.path == new.path
         && fixed(&old.row) == fixed(&new.row)
         && old.row.metadata == new.row.metadata
+        && old.row.encryption == new.row.encryption
         && !forbids_redundancy(&old.row, new.row.replication)
 }
 

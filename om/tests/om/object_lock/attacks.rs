@@ -264,6 +264,7 @@ impl Vault {
                 holders: None,
             })
             .to_vec();
+        let in_volume = namespace::inside_volume(self.root.volume_id);
         let one_copy = BucketArgs {
             volume_name: volume(),
             bucket_name: bucket(),
@@ -322,12 +323,10 @@ impl Vault {
                 ..Default::default()
             }),
             unlink(self.root, "other", false, None),
-            unlink(
-                namespace::inside_volume(self.root.volume_id),
-                "bucket",
-                true,
-                None,
-            ),
+            unlink(in_volume, "bucket", true, None),
+            Body::Rename(crate::support::rename(
+                in_volume, "bucket", in_volume, "moved",
+            )),
             Body::DeleteBucketRequest(DeleteBucketRequest {
                 volume_name: volume(),
                 bucket_name: bucket(),
