@@ -68,7 +68,7 @@ install g++ libclang-dev libkrb5-dev pkgconf mold fuse3
 [[ -n ${1:-} ]] || exit 0
 if [[ $1 == conformance ]]; then
   install_crates pjdfstest@0.2.2 fsx@0.3.2
-  install_java client contract spark
+  install_java client contract kms spark
   python3 -c 'import ensurepip' 2>/dev/null || install python3-venv
   scripts/python.sh --install
   exit 0

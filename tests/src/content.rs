@@ -66,3 +66,11 @@ pub fn rounds(default: usize) -> impl Iterator<Item = usize> {
     let start = Instant::now();
     (0..).take_while(move |round| *round < min || start.elapsed() < minutes)
 }
+
+/// Returns the files below `dir` that contain `text`, as `./path`. Mounts are left out.
+pub fn files_containing(dir: &Path, text: &str) -> Vec<String> {
+    let search = "-xdev -type f -exec grep -lsF".split(' ');
+    let mut find = std::process::Command::new("find");
+    let found = find.current_dir(dir).args(search).args([text, "{}", "+"]).output().expect("find starts");
+    String::from_utf8_lossy(&found.stdout).lines().map(str::to_owned).collect()
+}

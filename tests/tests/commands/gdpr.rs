@@ -5,19 +5,19 @@ use std::io::Write;
 use std::os::unix::fs::FileExt;
 use std::time::Duration;
 
-use ozone_tests::content::{rng, write_durably};
+use ozone_tests::content::{files_containing, rng, write_durably};
 use ozone_tests::s3::S3;
 use ozone_tests::wait::wait_for;
 use ozone_tests::{Cluster, ClusterOptions};
 use rand::Rng;
 use serde_json::Value;
 
-const MARKER: &str = "personal data";
-const MIB: usize = 1 << 20;
+pub(super) const MARKER: &str = "personal data";
+pub(super) const MIB: usize = 1 << 20;
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Returns text in which each line has the marker and differs from all others.
-fn text(name: &str, length: usize) -> Vec<u8> {
+pub(super) fn text(name: &str, length: usize) -> Vec<u8> {
     let mut text = Vec::new();
     while text.len() < length {
         writeln!(text, "{MARKER} of {name} at {}", text.len()).unwrap();
@@ -39,28 +39,24 @@ fn start(datanodes: u16, layout: &str) -> (Cluster, S3) {
     (cluster, s3)
 }
 
-fn json(cluster: &Cluster, line: &str) -> Value {
+pub(super) fn json(cluster: &Cluster, line: &str) -> Value {
     serde_json::from_str(&cluster.sh(line)).unwrap()
 }
 
 /// Whether a file of any datanode contains `wanted`.
 fn datanodes_hold(cluster: &Cluster, wanted: &str) -> bool {
-    let script = r#"ls -d datanode-* >/dev/null || exit 9; grep -rqsF "$0" datanode-*"#;
-    let mut grep = std::process::Command::new("sh");
-    let grep = grep.args(["-c", script, wanted]).current_dir(cluster.dir());
-    let status = grep.status().unwrap();
-    assert_ne!(status.code(), Some(9), "no datanode directory");
-    status.success()
+    let files = files_containing(cluster.dir(), wanted);
+ files.iter().any(|path| path.starts_with("./datanode-"))
 }
 
-fn put(cluster: &Cluster, key: &str, content: &[u8]) {
+pub(super) fn put(cluster: &Cluster, key: &str, content: &[u8]) {
     let file = cluster.scratch().join("file");
     fs::write(&file, content).unwrap();
     cluster.sh(&format!("key put s3v/{key} {}", file.display()));
 }
 
 /// Reads `bucket/key` through the shell, S3 and the mount.
-fn assert_content(cluster: &Cluster, s3: &S3, key: &str, content: &[u8]) {
+pub(super) fn assert_content(cluster: &Cluster, s3: &S3, key: &str, content: &[u8]) {
     let by_shell = cluster.ozone(&["sh", "key", "cat", &format!("s3v/{key}")]);
     assert!(by_shell.stdout == content, "{key} by the shell");
     assert!(
@@ -96,7 +92,7 @@ fn multipart(s3: &S3, path: &str, parts: &[Part<'_>]) {
 }
 
 /// Overwrites, extends and truncates the file at random, and returns its content.
-fn edit(file: &File) -> Vec<u8> {
+pub(super) fn edit(file: &File) -> Vec<u8> {
     let (mut rng, mut content) = (rng(), text("edited", 3 * MIB));
     file.write_all_at(&content, 0).unwrap();
     for round in 0..30 {
@@ -122,7 +118,7 @@ fn edit(file: &File) -> Vec<u8> {
 }
 
 /// Waits until the OM has moved the inline data of the key to blocks.
-fn wait_until_packed(cluster: &Cluster, key: &str) {
+pub(super) fn wait_until_packed(cluster: &Cluster, key: &str) {
     wait_for(TIMEOUT, || {
         let info = json(cluster, &format!("key info s3v/{key}"));
         let blocks = info["ozoneKeyLocations"].as_array().unwrap().iter();

@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+mod encryption;
 mod bad_input;
 mod bench;
 mod bucket_links;

@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+mod encryption;
 mod contract;
 mod defaults;
 mod distcp;

@@ -1,0 +1,99 @@
+"""SSE-S3, SSE-KMS with the key `team`, SSE-C and bucket defaults. With `read`, checks the objects of an earlier run."""
+
+import hashlib
+import itertools
+import sys
+
+from common import client, refused
+
+s3 = client()
+B = {"Bucket": "sse"}
+CUSTOMER = {"SSECustomerAlgorithm": "AES256", "SSECustomerKey": "a key that only the customer has"}
+WRONG = {**CUSTOMER, "SSECustomerKey": "x" * 32}
+MODES = {
+    "s3": {"ServerSideEncryption": "AES256"},
+    "kms": {"ServerSideEncryption": "aws:kms", "SSEKMSKeyId": "team"},
+    "customer": CUSTOMER,
+}
+SIZES = [0, 700, 70_000]
+
+
+def text(size):
+    return b"".join(b"personal data %d\n" % n for n in range(size // 16 + 1))[:size]
+
+
+def keys(mode, prefix=""):
+    return {prefix + name: value for name, value in CUSTOMER.items() if mode == "customer"}
+
+
+def shows(reply, mode):
+    for name in ["ServerSideEncryption", "SSEKMSKeyId", "SSECustomerAlgorithm"]:
+        assert reply.get(name) == MODES.get(mode, {}).get(name), (mode, reply)
+    return reply
+
+
+def holds(key, mode, content, **more):
+    assert shows(s3.get_object(**B, Key=key, **keys(mode), **more), mode)["Body"].read() == content, key
+
+
+def objects():
+    for mode, size in itertools.product(MODES, SIZES):
+        put = shows(s3.put_object(**B, Key=f"{mode}-{size}", Body=text(size), **MODES[mode]), mode)
+        assert put["ETag"].strip('"') == hashlib.md5(text(size)).hexdigest()
+        for target in MODES:
+            source = {"CopySource": f"sse/{mode}-{size}", **keys(mode, "CopySource")}
+            shows(s3.copy_object(**B, Key=f"{mode}-{size}-{target}", **source, **MODES[target]), target)
+
+
+def uploads():
+    for mode in MODES:
+        upload = {**B, "Key": f"{mode}-parts"}
+        upload["UploadId"] = shows(s3.create_multipart_upload(**upload, **MODES[mode]), mode)["UploadId"]
+        refused(400, "InvalidRequest", s3.upload_part, **upload, PartNumber=1, **WRONG)
+        first = shows(s3.upload_part(**upload, PartNumber=1, Body=text(1024) * 5120, **keys(mode)), mode)
+        source = {"CopySource": "sse/kms-700", "CopySourceRange": "bytes=7-99"}
+        second = shows(s3.upload_part_copy(**upload, PartNumber=2, **source, **keys(mode)), mode)["CopyPartResult"]
+        parts = [{"PartNumber": n, "ETag": part["ETag"]} for n, part in enumerate([first, second], 1)]
+        shows(s3.complete_multipart_upload(**upload, MultipartUpload={"Parts": parts}, **keys(mode)), mode)
+
+
+def refusals():
+    for key, sent in [("customer-700", {}), ("customer-70000", WRONG), ("customer-0", {}), ("s3-700", CUSTOMER)]:
+        refused(400, "InvalidRequest", s3.get_object, **B, Key=key, **sent)
+        refused(400, "400", s3.head_object, **B, Key=key, **sent)
+    refused(400, "InvalidRequest", s3.copy_object, **B, Key="no", CopySource="sse/customer-700", **CUSTOMER)
+    refused(400, "KMS.NotFoundException", s3.put_object, **B, Key="no", ServerSideEncryption="aws:kms", SSEKMSKeyId="typo")
+    for sent in [{**CUSTOMER, **MODES["s3"]}, {"SSEKMSKeyId": "team"}, {**CUSTOMER, "SSECustomerKey": "short"}]:
+        refused(400, "InvalidArgument", s3.put_object, **B, Key="no", **sent)
+    refused(404, "NoSuchKey", s3.get_object, **B, Key="no")
+
+
+def defaults():
+    s3.put_object(**B, Key="public", Body=b"public")
+    default = {"SSEAlgorithm": "aws:kms", "KMSMasterKeyID": "team"}
+    rules = {"Rules": [{"ApplyServerSideEncryptionByDefault": default, "BucketKeyEnabled": True}]}
+    s3.put_bucket_encryption(**B, ServerSideEncryptionConfiguration=rules)
+    assert s3.get_bucket_encryption(**B)["ServerSideEncryptionConfiguration"] == rules
+    holds("public", "none", b"public")
+    s3.copy_object(**B, Key="public", CopySource="sse/public", **MODES["s3"])
+    holds("public", "s3", b"public")
+    s3.put_bucket_versioning(**B, VersioningConfiguration={"Status": "Enabled"})
+    versions = [shows(s3.put_object(**B, Key="default", Body=text(size)), "kms")["VersionId"] for size in SIZES]
+    s3.delete_bucket_encryption(**B)
+    refused(404, "ServerSideEncryptionConfigurationNotFoundError", s3.get_bucket_encryption, **B)
+    s3.copy_object(**B, Key="default", CopySource="sse/public")
+    holds("default", "none", b"public")
+    for size, version in zip(SIZES, versions):
+        holds("default", "kms", text(size), VersionId=version)
+
+
+if sys.argv[1] == "write":
+    s3.create_bucket(**B)
+    objects()
+    uploads()
+    refusals()
+    defaults()
+for mode in MODES:
+    holds(f"{mode}-parts", mode, text(1024)[-7:] + text(100)[7:], Range="bytes=-100")
+    for source, size in itertools.product(MODES, SIZES):
+        holds(f"{source}-{size}-{mode}", mode, text(size))
