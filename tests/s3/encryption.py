@@ -4,7 +4,7 @@ import hashlib
 import itertools
 import sys
 
-from common import client, refused
+from common import client, refused, send, signed
 
 s3 = client()
 B = {"Bucket": "sse"}
@@ -65,6 +65,8 @@ def refusals():
     refused(400, "KMS.NotFoundException", s3.put_object, **B, Key="no", ServerSideEncryption="aws:kms", SSEKMSKeyId="typo")
     for sent in [{**CUSTOMER, **MODES["s3"]}, {"SSEKMSKeyId": "team"}, {**CUSTOMER, "SSECustomerKey": "short"}]:
         refused(400, "InvalidArgument", s3.put_object, **B, Key="no", **sent)
+    remote = {"x-forwarded-for": "192.0.2.1", "x-amz-server-side-encryption-customer-key": "a2V5"}
+    assert "needs HTTPS" in send("PUT", "/sse/no", signed("PUT", "/sse/no", remote)).text
     refused(404, "NoSuchKey", s3.get_object, **B, Key="no")
 
 

@@ -71,6 +71,14 @@ pub fn rounds(default: usize) -> impl Iterator<Item = usize> {
 pub fn files_containing(dir: &Path, text: &str) -> Vec<String> {
     let search = "-xdev -type f -exec grep -lsF".split(' ');
     let mut find = std::process::Command::new("find");
-    let found = find.current_dir(dir).args(search).args([text, "{}", "+"]).output().expect("find starts");
-    String::from_utf8_lossy(&found.stdout).lines().map(str::to_owned).collect()
+    let found = find
+        .current_dir(dir)
+        .args(search)
+        .args([text, "{}", "+"])
+        .output()
+        .expect("find starts");
+    String::from_utf8_lossy(&found.stdout)
+        .lines()
+        .map(str::to_owned)
+        .collect()
 }

@@ -55,7 +55,10 @@ impl Objects {
             replace_metadata: false,
             replace_tags: false,
         };
-        self.copy_object(from, name, S3Key::default(), None).await
+        let old = self.head_object(from.name).await?;
+        self.encrypting_like(old.encryption())
+            .copy_object(from, name, S3Key::default(), None)
+            .await
     }
 
     pub(super) async fn has_versions(&self, volume: &str, bucket: &str) -> Result<bool> {

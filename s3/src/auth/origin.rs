@@ -6,6 +6,7 @@ use http::HeaderMap;
 use ozone_client::authentication::Networks;
 use ozone_common::config::{Config, ConfigError};
 use ozone_common::http::TLS_KEY;
+use s3s::{S3Result, s3_error};
 
 /// A request extension that says where the request has come from.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -14,6 +15,27 @@ pub(crate) struct Origin {
     pub(crate) address: Option<IpAddr>,
     /// Whether the client speaks TLS.
     pub(crate) is_secure: bool,
+}
+
+impl Origin {
+    /// Refuses a key of SSE-C that has crossed a network in the clear.
+    pub(crate) fn check_customer_keys(&self, headers: &HeaderMap) -> S3Result<()> {
+        let is_private = self.is_secure
+            || self
+                .address
+                .is_some_and(|it| it.to_canonical().is_loopback());
+        if !is_private
+            && headers
+                .keys()
+                .any(|name| name.as_str().ends_with("-encryption-customer-key"))
+        {
+            return Err(s3_error!(
+                InvalidArgument,
+                "a customer's key needs HTTPS: consider this one disclosed"
+            ));
+        }
+        Ok(())
+    }
 }
 
 #[derive(Clone)]

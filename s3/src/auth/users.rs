@@ -63,6 +63,7 @@ impl Users {
             .filter(|it| it.address.is_some());
         let origin = *origin
             .ok_or_else(|| s3_error!(InvalidArgument, "X-Forwarded-For must list IP addresses"))?;
+        origin.check_customer_keys(&request.headers)?;
         let mut claims = Claims {
             bypass_governance: request
                 .headers

@@ -22,14 +22,20 @@ fn append(cluster: &Cluster, key: &str, content: &[u8]) {
 }
 
 fn write_by_all_interfaces(cluster: &Cluster, s3: &S3) -> Files {
-    let (root, web, mut files) = (cluster.mountpoint().join("s3v"), cluster.webhdfs(), Files::new());
+    let (root, web, mut files) = (
+        cluster.mountpoint().join("s3v"),
+        cluster.webhdfs(),
+        Files::new(),
+    );
     let mut write = |keys: [&'static str; 2], store: &dyn Fn(&str, &[u8])| {
         for (key, size) in keys.into_iter().zip([700, 70_000]) {
             store(key, &text(key, size));
             files.push((key, text(key, size)));
         }
     };
-    write(["safe/shell-1", "flat/shell-2"], &|key, data| put(cluster, key, data));
+    write(["safe/shell-1", "flat/shell-2"], &|key, data| {
+        put(cluster, key, data)
+    });
     write(["flat/mount-1", "flat/mount-2"], &|key, data| {
         write_durably(&root.join(key), &data[..100]).unwrap();
         append(cluster, key, &data[100..]);
@@ -38,12 +44,20 @@ fn write_by_all_interfaces(cluster: &Cluster, s3: &S3) -> Files {
         cluster.await_delegation(&root.join("safe"));
         fs::write(root.join(key), data).unwrap();
     });
-    write(["safe/web-1", "safe/web-2"], &|key, data| web.write(&format!("/s3v/{key}"), data));
+    write(["safe/web-1", "safe/web-2"], &|key, data| {
+        web.write(&format!("/s3v/{key}"), data)
+    });
     // These files are older than the key of their bucket.
-    write(["late/old-1", "late/old-2"], &|key, data| write_durably(&root.join(key), data).unwrap());
+    write(["late/old-1", "late/old-2"], &|key, data| {
+        write_durably(&root.join(key), data).unwrap()
+    });
     write(["plain/own-1", "plain/own-2"], &|key, data| {
         let (sse, half) = ([("x-amz-server-side-encryption", "AES256")], data.len() / 2);
-        assert_eq!(s3.call_with_headers(("PUT", &format!("/{key}"), &[]), &sse, &data[..100]).status, 200);
+        assert_eq!(
+            s3.call_with_headers(("PUT", &format!("/{key}"), &[]), &sse, &data[..100])
+                .status,
+            200
+        );
         append(cluster, key, &data[100..half]);
         web.append(&format!("/s3v/{key}"), &data[half..]);
     });
@@ -53,10 +67,14 @@ fn write_by_all_interfaces(cluster: &Cluster, s3: &S3) -> Files {
 /// Inline data that crosses a segment of the map, is split by a later write, and is then copied.
 fn write_split_inline_data(cluster: &Cluster) -> Files {
     let dir = cluster.mountpoint().join("s3v/safe");
-    let (file, mut content) = (File::create(dir.join("split")).unwrap(), vec![0; 4 * MIB + 500]);
+    let (file, mut content) = (
+        File::create(dir.join("split")).unwrap(),
+        vec![0; 4 * MIB + 500],
+    );
     for (offset, length) in [(4 * MIB - 500, 1000), (4 * MIB - 301, 77)] {
         content[offset..][..length].copy_from_slice(&text("split", length));
-        file.write_all_at(&text("split", length), offset as u64).unwrap();
+        file.write_all_at(&text("split", length), offset as u64)
+            .unwrap();
         file.sync_all().unwrap();
     }
     cluster.sh("key cp s3v/safe split copy");
@@ -65,12 +83,24 @@ fn write_split_inline_data(cluster: &Cluster) -> Files {
 
 #[test]
 fn no_server_stores_the_plain_text_of_any_interface() {
-    let mut cluster = Cluster::start(ClusterOptions { recon: true, ..ClusterOptions::default() });
+    let mut cluster = Cluster::start(ClusterOptions {
+        recon: true,
+        sets: vec!["ozone.s3g.trusted.proxies=127.0.0.1/32".to_owned()],
+        ..ClusterOptions::default()
+    });
     cluster.sh("volume create s3v");
     let refusal = cluster.sh_refused("bucket create -k team s3v/safe");
-    assert!(refusal.contains("ozone admin encryption create team"), "{refusal}");
+    assert!(
+        refusal.contains("ozone admin encryption create team"),
+        "{refusal}"
+    );
     cluster.succeed(&["admin", "encryption", "create", "team"]);
-    for bucket in ["--bucketkey team s3v/safe", "-k team -g -l obs s3v/flat", "s3v/late", "s3v/plain"] {
+    for bucket in [
+        "--bucketkey team s3v/safe",
+        "-k team -g -l obs s3v/flat",
+        "s3v/late",
+        "s3v/plain",
+    ] {
         cluster.sh(&format!("bucket create {bucket}"));
     }
     let root = cluster.mountpoint().join("s3v");
@@ -78,13 +108,26 @@ fn no_server_stores_the_plain_text_of_any_interface() {
         write_durably(&root.join(name), &b"public data".repeat(5000)).unwrap();
     }
     cluster.sh("bucket set-encryption-key -k team s3v/late");
-    assert_eq!(json(&cluster, "bucket info s3v/late")["encryptionKeyName"], "team");
+    assert_eq!(
+        json(&cluster, "bucket info s3v/late")["encryptionKeyName"],
+        "team"
+    );
     let mut s3 = S3::of(&cluster, "bilbo");
     s3.script_with("encryption.py", &["write"]);
-    assert_eq!(errno(fs::read(root.join("sse/customer-700"))), Errno::ENOKEY);
-    assert!(cluster.sh_refused("key cat s3v/sse/customer-70000").contains("SSE-C"));
+    assert_eq!(
+        errno(fs::read(root.join("sse/customer-700"))),
+        Errno::ENOKEY
+    );
+    assert!(
+        cluster
+            .sh_refused("key cat s3v/sse/customer-70000")
+            .contains("SSE-C")
+    );
     let mut files = write_by_all_interfaces(&cluster, &s3);
-    files.push(("safe/edited", edit(&File::create(root.join("safe/edited")).unwrap())));
+    files.push((
+        "safe/edited",
+        edit(&File::create(root.join("safe/edited")).unwrap()),
+    ));
     files.extend(write_split_inline_data(&cluster));
     cluster.sh("snapshot create s3v/safe before");
     files.push(("safe/.snapshot/before/web-1", text("safe/web-1", 700)));
@@ -108,9 +151,15 @@ fn no_server_stores_the_plain_text_of_any_interface() {
     s3.update_endpoint(&cluster);
     s3.script_with("encryption.py", &["read"]);
     let cache = tempfile::tempdir().unwrap();
-    let second = cluster.mount_again_with(&format!("cache_dir={},cache_size=64M", cache.path().display()));
+    let second = cluster.mount_again_with(&format!(
+        "cache_dir={},cache_size=64M",
+        cache.path().display()
+    ));
     for (key, content) in &files {
-        assert!(fs::read(second.path().join("s3v").join(key)).unwrap() == *content, "{key}");
+        assert!(
+            fs::read(second.path().join("s3v").join(key)).unwrap() == *content,
+            "{key}"
+        );
     }
     drop(second);
     assert_eq!(files_containing(cache.path(), MARKER), [""; 0]);

@@ -46,7 +46,7 @@ pub(super) fn json(cluster: &Cluster, line: &str) -> Value {
 /// Whether a file of any datanode contains `wanted`.
 fn datanodes_hold(cluster: &Cluster, wanted: &str) -> bool {
     let files = files_containing(cluster.dir(), wanted);
- files.iter().any(|path| path.starts_with("./datanode-"))
+    files.iter().any(|path| path.starts_with("./datanode-"))
 }
 
 pub(super) fn put(cluster: &Cluster, key: &str, content: &[u8]) {

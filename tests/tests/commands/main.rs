@@ -2,12 +2,12 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-mod encryption;
 mod bad_input;
 mod bench;
 mod bucket_links;
 mod conformance;
 mod diagnosis;
+mod encryption;
 mod examples;
 mod freon;
 mod gdpr;

@@ -13,10 +13,16 @@ fn restart_oms(cluster: &mut Daemons) {
 #[test]
 fn rotated_master_keys_reach_all_oms_and_a_missing_one_is_named() {
     let mut cluster = Daemons::with_oms(DaemonOptions::single_replica(), 3);
-    let (keys, source) = (cluster.dir().join("master.keys"), cluster.dir().join("source"));
+    let (keys, source) = (
+        cluster.dir().join("master.keys"),
+        cluster.dir().join("source"),
+    );
     fs::write(&source, "content").unwrap();
     let put = ["sh", "key", "put", "vol/safe/key", source.to_str().unwrap()];
-    let (cat, rotate) = (["sh", "key", "cat", "vol/safe/key"], ["admin", "encryption", "rotate"]);
+    let (cat, rotate) = (
+        ["sh", "key", "cat", "vol/safe/key"],
+        ["admin", "encryption", "rotate"],
+    );
     cluster.succeed(&["sh", "volume", "create", "vol"]);
     cluster.succeed(&["sh", "bucket", "create", "-k", "ozone-default", "vol/safe"]);
     cluster.succeed(&put);
@@ -39,8 +45,14 @@ fn rotated_master_keys_reach_all_oms_and_a_missing_one_is_named() {
     let reason = "its master key is not in ozone.om.encryption.key.file";
     for command in [&cat[..], &put, &rotate] {
         let output = cluster.ozone(command);
-        assert!(!output.status.success() && output.stdout.is_empty(), "{output:?}");
-        assert!(String::from_utf8_lossy(&output.stderr).contains(reason), "{output:?}");
+        assert!(
+            !output.status.success() && output.stdout.is_empty(),
+            "{output:?}"
+        );
+        assert!(
+            String::from_utf8_lossy(&output.stderr).contains(reason),
+            "{output:?}"
+        );
     }
     let doctor = cluster.doctor();
     let found = doctor.finds("master_key", &["ozone-default", reason]);

@@ -2,7 +2,6 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-mod encryption;
 mod backups;
 mod clients;
 #[path = "../history/failover/clock.rs"]
@@ -11,6 +10,7 @@ mod command;
 mod containers;
 mod datanodes;
 mod disks;
+mod encryption;
 mod evidence;
 mod fixture;
 mod racks;

@@ -15,12 +15,17 @@ use ozone_tests::{Cluster, ClusterOptions};
 const MARKER: &str = "personal data";
 
 fn text(lines: usize) -> Vec<u8> {
-    (0..lines).flat_map(|n| format!("{MARKER} {n}\n").into_bytes()).collect()
+    (0..lines)
+        .flat_map(|n| format!("{MARKER} {n}\n").into_bytes())
+        .collect()
 }
 
 #[test]
 fn datanodes_encrypt_and_decrypt_for_the_java_client() {
-    let cluster = Cluster::start(ClusterOptions { sets: vec!["ozone.scm.block.size=4MB".to_owned()], ..ClusterOptions::default() });
+    let cluster = Cluster::start(ClusterOptions {
+        sets: vec!["ozone.scm.block.size=4MB".to_owned()],
+        ..ClusterOptions::default()
+    });
     cluster.sh("volume create vol");
     cluster.sh("bucket create -k ozone-default vol/safe");
     let (dir, content) = (cluster.mountpoint().join("vol/safe"), text(250_000));
@@ -60,15 +65,37 @@ impl Kms {
                 ("hadoop.kms.authentication.type", "kerberos".to_owned()),
                 ("hadoop.kms.authentication.kerberos.keytab", keytab),
             ]);
-            command.arg(format!("-Djava.security.krb5.conf={}", kdc.settings_file().display()));
+            command.arg(format!(
+                "-Djava.security.krb5.conf={}",
+                kdc.settings_file().display()
+            ));
         }
         write_site(&dir.join("kms-site.xml"), &site);
-        let rights = ["default.key.acl.GENERATE_EEK", "default.key.acl.DECRYPT_EEK"];
-        write_site(&dir.join("kms-acls.xml"), &rights.map(|key| (key, "ozone".to_owned())));
+        let rights = [
+            "default.key.acl.GENERATE_EEK",
+            "default.key.acl.DECRYPT_EEK",
+        ];
+        write_site(
+            &dir.join("kms-acls.xml"),
+            &rights.map(|key| (key, "ozone".to_owned())),
+        );
         command.args(["config", "log"].map(|kind| format!("-Dkms.{kind}.dir={}", dir.display())));
-        command.args(["--add-opens=java.base/java.lang=ALL-UNNAMED", "Kms", &store, "team"]);
-        let kms = Self(command.env("HADOOP_CONF_DIR", dir).stdin(Stdio::piped()).spawn().unwrap());
-        wait_for(Duration::from_secs(180), || ozone_tests::http::get(port, "/kms/v1/keys/names"));
+        command.args([
+            "--add-opens=java.base/java.lang=ALL-UNNAMED",
+            "Kms",
+            &store,
+            "team",
+        ]);
+        let kms = Self(
+            command
+                .env("HADOOP_CONF_DIR", dir)
+                .stdin(Stdio::piped())
+                .spawn()
+                .unwrap(),
+        );
+        wait_for(Duration::from_secs(180), || {
+            ozone_tests::http::get(port, "/kms/v1/keys/names")
+        });
         kms
     }
 }
@@ -81,7 +108,9 @@ impl Drop for Kms {
 }
 
 fn write_site(path: &Path, pairs: &[(&str, String)]) {
-    let property = |(name, value): &(&str, String)| format!("<property><name>{name}</name><value>{value}</value></property>");
+    let property = |(name, value): &(&str, String)| {
+        format!("<property><name>{name}</name><value>{value}</value></property>")
+    };
     let properties: String = pairs.iter().map(property).collect();
     fs::write(path, format!("<configuration>{properties}</configuration>")).unwrap();
 }
@@ -93,18 +122,29 @@ fn a_hadoop_kms_holds_and_rolls_the_master_keys() {
     let kms = Kms::start(dir.path(), port, None);
     let mut options = ClusterOptions::single_replica();
     options.environment = kdc.environment("ozone");
-    options.environment.push(("KRB5_CLIENT_KTNAME", kdc.add("ozone")));
+    options
+        .environment
+        .push(("KRB5_CLIENT_KTNAME", kdc.add("ozone")));
     // No server listens on the first host.
-    options.sets.push(format!("hadoop.security.key.provider.path=kms://http@127.0.0.2;localhost:{port}/kms"));
+    options.sets.push(format!(
+        "hadoop.security.key.provider.path=kms://http@127.0.0.2;localhost:{port}/kms"
+    ));
     let mut cluster = Cluster::start(options);
-    let restart = |cluster: &mut Cluster| { cluster.kill9(); cluster.restart(); };
+    let restart = |cluster: &mut Cluster| {
+        cluster.kill9();
+        cluster.restart();
+    };
     let refuses = |cluster: &Cluster, line: &str, reason: &str| {
         let refusal = cluster.sh_refused(line);
         assert!(refusal.contains(reason), "{refusal}");
     };
     cluster.sh("volume create vol");
     cluster.sh("bucket create -k team vol/safe");
-    refuses(&cluster, "bucket create -k typo vol/other", "the KMS refuses");
+    refuses(
+        &cluster,
+        "bucket create -k typo vol/other",
+        "the KMS refuses",
+    );
     drop(kms);
     let (cat, content) = ("key cat vol/safe/file", text(5000));
     write_durably(&cluster.mountpoint().join("vol/safe/file"), &content).unwrap();
@@ -112,7 +152,11 @@ fn a_hadoop_kms_holds_and_rolls_the_master_keys() {
     refuses(&cluster, cat, "the KMS does not answer");
 
     let kms = Kms::start(dir.path(), port, Some(&kdc));
-    assert!(cluster.succeed(&["admin", "encryption", "rotate"]).contains("KMS team@1"));
+    assert!(
+        cluster
+            .succeed(&["admin", "encryption", "rotate"])
+            .contains("KMS team@1")
+    );
     restart(&mut cluster);
     assert!(cluster.sh(cat).as_bytes() == content);
     assert_eq!(files_containing(cluster.dir(), MARKER), [""; 0]);

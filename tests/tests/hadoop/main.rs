@@ -2,10 +2,10 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-mod encryption;
 mod contract;
 mod defaults;
 mod distcp;
+mod encryption;
 mod hsync;
 mod httpfs;
 mod names;

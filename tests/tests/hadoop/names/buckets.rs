@@ -47,10 +47,11 @@ pub(super) fn only_plain_trees_are_served(site: &Site) {
         volume.try_call("createBucket", json!(["encrypted", args.handle()])),
         "encryption key",
     );
-site.cluster.succeed(&["admin", "encryption", "create", "key"]);
-volume.call("createBucket", json!(["encrypted", args.handle()]));
-let bucket = volume.object("getBucket", json!(["encrypted"]));
-assert_eq!(bucket.call("getEncryptionKeyName", json!([])), "key");
+    site.cluster
+        .succeed(&["admin", "encryption", "create", "key"]);
+    volume.call("createBucket", json!(["encrypted", args.handle()]));
+    let bucket = volume.object("getBucket", json!(["encrypted"]));
+    assert_eq!(bucket.call("getEncryptionKeyName", json!([])), "key");
     site.cluster.sh("bucket create --layout LEGACY vol/old");
     site.create("/vol/old", &["dir/file"]);
     assert!(ofs.rename("/vol/old/dir", "/vol/old/moved").unwrap());

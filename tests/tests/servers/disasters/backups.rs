@@ -149,7 +149,13 @@ fn a_secure_cluster_returns_from_encrypted_backups_in_s3() {
     cluster.start_one(Daemon::Om);
     (1..=3).for_each(|n| cluster.start_one(Daemon::Datanode(n)));
     cluster.succeed(&["sh", "volume", "create", "vol"]);
-    cluster.succeed(&["sh", "bucket", "create", "--bucketkey=ozone-default", "vol/data"]);
+    cluster.succeed(&[
+        "sh",
+        "bucket",
+        "create",
+        "--bucketkey=ozone-default",
+        "vol/data",
+    ]);
     put(&cluster, "key", 1);
     cluster.succeed(&["sh", "snapshot", "create", "vol/data", "first"]);
     cluster.succeed(&["admin", "encryption", "rotate"]);
