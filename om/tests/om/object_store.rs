@@ -579,3 +579,36 @@ fn a_snapshot_preserves_keys_and_the_diff_lists_their_changes() {
     let response = model.om.call(Body::DeleteBucketRequest(delete));
     assert_eq!(response.status(), Status::ContainsSnapshot);
 }
+
+#[test]
+fn a_prefix_is_renamed_whole_or_not_at_all() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut om = Om::open(dir.path());
+    let root = object_store(&mut om);
+    let long = format!("a/{}", "x".repeat(1022));
+    let many = (0..=4096).map(|n| format!("many/{n}"));
+    for key in many.chain(["a/first", &long, "file"].map(str::to_owned)) {
+        assert_eq!(put(&mut om, &key), Status::Ok);
+    }
+    let before = used(&om);
+    for (from, to, no_replace, status) in [
+        ("a/", "longer/", false, Status::NameTooLong),
+        ("a/", "a/b/", false, Status::InvalidLoop),
+        ("a/", "file/", false, Status::NotADirectory),
+        ("a/", "many/", false, Status::DirectoryNotEmpty),
+        ("a", "b/", false, Status::InvalidRequest),
+        ("many/", "b/", false, Status::CrossDevice),
+        ("a/", "b/", true, Status::Ok),
+    ] {
+        let request = RenamePrefixRequest {
+            root: Some(root),
+            from: from.into(),
+            to: to.into(),
+            no_replace,
+        };
+        assert_eq!(om.call(Body::RenamePrefix(request)).status(), status);
+        assert_eq!(row(&om, &root, "a/first").is_none(), status == Status::Ok);
+    }
+    assert!(row(&om, &root, "b/first").is_some());
+    assert_eq!(used(&om), before);
+}

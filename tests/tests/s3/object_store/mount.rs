@@ -225,27 +225,9 @@ fn unsupported_operations_return_specific_errors() {
     fs::write(root.join("file"), "0123456789").unwrap();
     fs::create_dir(root.join("dir")).unwrap();
     fs::write(root.join("dir/inside"), "").unwrap();
-    let file = OpenOptions::new()
-        .read(true)
-        .write(true)
-        .open(root.join("file"))
-        .unwrap();
-    assert_eq!(errno(file.write_at(b"x", 3)), Errno::EOPNOTSUPP);
-    assert_eq!(errno(file.set_len(5)), Errno::EOPNOTSUPP);
-    let mut text = String::new();
-    (&file).read_to_string(&mut text).unwrap();
-    assert_eq!(text, "0123456789", "a rejected write changed the object");
-    drop(file);
-    let mut new = File::create(root.join("new")).unwrap();
-    new.write_all(b"abc").unwrap();
-    new.seek(SeekFrom::Start(10)).unwrap();
-    assert_eq!(errno(new.write(b"x")), Errno::EOPNOTSUPP);
-    drop(new);
-    assert_eq!(fixture.get("new").as_deref(), Some(&b"abc"[..]));
     let to = |name: &str| root.join(name);
     assert_eq!(errno(fs::hard_link(to("file"), to("other"))), Errno::EPERM);
     assert_eq!(errno(symlink("file", to("other"))), Errno::EPERM);
-    assert_eq!(errno(fs::rename(to("dir"), to("other"))), Errno::EXDEV);
     assert_eq!(errno(fs::remove_dir(to("dir"))), Errno::ENOTEMPTY);
     assert_eq!(errno(fs::create_dir(to("dir"))), Errno::EEXIST);
     assert_eq!(errno(fs::create_dir(to("file"))), Errno::EEXIST);

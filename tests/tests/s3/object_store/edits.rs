@@ -1,0 +1,191 @@
+//! Edits, directory renames and cached names in object-store buckets.
+
+use std::fs::{self, File, OpenOptions};
+use std::io::{Write, read_to_string};
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::time::Duration;
+
+use nix::errno::Errno;
+use nix::sys::signal::Signal;
+use ozone_tests::content::bytes;
+use ozone_tests::shell::{errno, run};
+use ozone_tests::wait::wait_for;
+
+use super::fixture::Fixture;
+
+const ENCRYPTION: &str = "x-amz-server-side-encryption";
+
+#[test]
+fn a_file_can_be_edited_and_read_before_it_is_published() {
+    let fixture = Fixture::start();
+    let (cluster, root) = (&fixture.cluster, fixture.root());
+    // This bucket shares no blocks, so each edit is a copy.
+    cluster.sh("bucket create -g --layout obs s3v/gdpr");
+    let second = cluster.mount_again();
+    for (path, steps) in [("s3v/bucket/file", "60"), ("s3v/gdpr/file", "30")] {
+        let elsewhere = second.path().join(path);
+        let args = [
+            "-c",
+            include_str!("edits.py"),
+            path,
+            elsewhere.to_str().unwrap(),
+            steps,
+        ];
+        run(&cluster.mountpoint(), "python3", &args);
+    }
+
+    let old = bytes(1, 100_000);
+    fixture.s3.call_with_headers(
+        ("PUT", "/bucket/log", &[]),
+        &[("content-type", "text/x-log"), (ENCRYPTION, "AES256")],
+        &old,
+    );
+    cluster.sh("snapshot create s3v/bucket before");
+    let reads = cluster.om_requests("GetExtents");
+    run(&root, "sh", &["-c", "printf more >> log"]);
+    assert_eq!(
+        cluster.om_requests("GetExtents"),
+        reads,
+        "the append has read the object"
+    );
+    let appended = fixture.call("GET", "log", b"");
+    assert!(appended.body == [&old[..], b"more"].concat());
+    assert_eq!(appended.header("content-type"), Some("text/x-log"));
+    assert_eq!(appended.header(ENCRYPTION), Some("AES256"));
+    assert!(fs::read(root.join(".snapshot/before/log")).unwrap() == old);
+
+    let mut file = OpenOptions::new()
+        .append(true)
+        .open(root.join("log"))
+        .unwrap();
+    fixture.put("log", b"replaced meanwhile");
+    file.write_all(b"!").unwrap();
+    file.sync_all().unwrap();
+    assert!(fixture.get("log").unwrap() == [&old[..], b"more!"].concat());
+    fs::remove_file(root.join("log")).unwrap();
+    file.write_all(b"?").unwrap();
+    file.sync_all().unwrap();
+    assert_eq!(fixture.get("log"), None);
+}
+
+#[test]
+fn open_files_follow_the_rename_of_their_directory() {
+    let fixture = Fixture::start();
+    let at = |name: &str| fixture.root().join(name);
+    for key in ["tmp/deep/old", "tmp-sibling", "full/key"] {
+        fixture.put(key, b"old");
+    }
+    fs::create_dir(at("done")).unwrap();
+    let reader = File::open(at("tmp/deep/old")).unwrap();
+    let mut writer = File::create(at("tmp/deep/new")).unwrap();
+    writer.write_all(b"new").unwrap();
+    assert_eq!(errno(fs::rename(at("tmp"), at("full"))), Errno::ENOTEMPTY);
+    let script = "import os; os.rename('../../tmp', '../../done'); os.mkdir('../../tmp'); print(open('new').read())";
+    assert_eq!(run(&at("tmp/deep"), "python3", &["-c", script]), "new\n");
+    assert_eq!(read_to_string(reader).unwrap(), "old");
+    assert_eq!(fixture.get("done/deep/new"), None);
+    fs::rename(at("done/deep/new"), at("done/last")).unwrap();
+    writer.write_all(b"er").unwrap();
+    drop(writer);
+    assert_eq!(fixture.get("done/last").unwrap(), b"newer");
+    assert_eq!(
+        fixture.list(&[]),
+        [
+            "done/",
+            "done/deep/old",
+            "done/last",
+            "full/key",
+            "tmp-sibling",
+            "tmp/"
+        ]
+    );
+}
+
+#[test]
+fn names_are_cached_until_another_client_changes_them() {
+    let fixture = Fixture::start();
+    let second = fixture.cluster.mount_again();
+    let stat = |name: &str| fs::metadata(second.path().join("s3v/bucket").join(name)).ok();
+    let sizes = || ["a", "a/b/file"].map(|name| stat(name).map(|it| it.len()));
+    let requests =
+        || ["ListObjects", "Lookup", "GetAttr"].map(|op| fixture.cluster.om_requests(op));
+    let expect = |expected| {
+        wait_for(Duration::from_secs(60), || {
+            let before = requests();
+            assert_eq!(sizes(), expected);
+            (requests() == before)
+                .then_some(())
+                .ok_or("the names are not cached".to_owned())
+        });
+    };
+    expect([None, None]);
+    fixture.put("a/b/file", b"1");
+    expect([Some(0), Some(1)]);
+    fs::set_permissions(
+        fixture.root().join("a/b/file"),
+        fs::Permissions::from_mode(0o777),
+    )
+    .unwrap();
+    assert_eq!(stat("a/b/file").unwrap().mode() & 0o777, 0o777);
+    second.signal(Signal::SIGSTOP);
+    fixture.put("a/b/file", b"22");
+    second.signal(Signal::SIGCONT);
+    expect([Some(0), Some(2)]);
+    fs::rename(fixture.root().join("a/b"), fixture.root().join("a/c")).unwrap();
+    expect([Some(0), None]);
+    assert_eq!(fixture.call("DELETE", "a/c/file", b"").status, 204);
+    expect([None, None]);
+}
+
+#[test]
+fn each_save_makes_one_version_and_leaves_locked_ones_intact() {
+    let fixture = Fixture::start();
+    let configure = |setting, body: &str| {
+        let response =
+            fixture
+                .s3
+                .call_with_query("PUT", ("/bucket", &[(setting, "")]), body.as_bytes());
+        assert_eq!(response.status, 200, "{}", response.text);
+    };
+    configure(
+        "versioning",
+        "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>",
+    );
+    configure(
+        "object-lock",
+        "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled><Rule><DefaultRetention>\
+         <Mode>COMPLIANCE</Mode><Days>1</Days></DefaultRetention></Rule></ObjectLockConfiguration>",
+    );
+    let script =
+        "mkdir d; echo a > d/f; /bin/echo bb > d/f; echo c >> d/f; cp -p d/f copy; touch empty
+                  exec 3> scratch; rm scratch; mv d e; rm e/f";
+    run(&fixture.root(), "bash", &["-ec", script]);
+    for (key, sizes, markers) in [
+        ("d/f", "5 3 2", 1),
+        ("e/f", "5", 1),
+        ("copy", "5", 0),
+        ("empty", "0", 0),
+        ("scratch", "", 0),
+    ] {
+        let query = [("prefix", key), ("versions", "")];
+        let text = fixture
+            .s3
+            .call_with_query("GET", ("/bucket", &query), b"")
+            .text;
+        let found: Vec<_> = text
+            .split("<Size>")
+            .skip(1)
+            .filter_map(|rest| rest.split('<').next())
+            .collect();
+        assert_eq!(
+            (&*found.join(" "), text.matches("<DeleteMarker>").count()),
+            (sizes, markers),
+            "{key}"
+        );
+    }
+    let locked = File::open(fixture.root().join("copy")).unwrap();
+    assert_eq!(
+        errno(locked.set_modified(std::time::UNIX_EPOCH)),
+        Errno::EPERM
+    );
+}
