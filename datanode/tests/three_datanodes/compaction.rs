@@ -7,8 +7,9 @@ use std::sync::Arc;
 use ozone_blockio::{BlockConfig, BlockError, Datanodes, copy_ranges};
 use ozone_common::disk::{FaultyDisk, RealDisk};
 use ozone_common::net::TcpNet;
+use ozone_model::{Redundancy, Scheme};
 use ozone_proto::hdds::datanode::Result as Code;
-use ozone_proto::hdds::{BlockRanges, ContainerBlockId, Pipeline, PipelineId};
+use ozone_proto::hdds::{BlockRanges, ContainerBlockId, Pipeline, PipelineId, ReplicationType};
 use ozone_proto::namespace::{BlockLocation, BlockSource, Extent, extent::Source};
 use ozone_proto::scm::command::Body;
 use ozone_proto::scm::{
@@ -279,4 +280,39 @@ async fn only_a_copy_with_all_its_tokens_may_use_half_of_the_reserve() {
         copy(&source, &at((2, 2), &COPY), &range).await,
         Err(Code::DiskOutOfSpace)
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failed_copy_to_stripes_excludes_the_member_that_is_down() {
+    let fixture = Fixture::new(&[]).await;
+    store(&fixture).await;
+    let members = fixture.members.clone();
+    let source = locate(&fixture, (1, 7), &members[..1], &[AccessMode::Read]);
+    let mut target = locate(&fixture, (2, 1), &members, &COPY);
+    let pipeline = target.pipeline.as_mut().unwrap();
+    pipeline.set_type(ReplicationType::Ec);
+    pipeline.ec_replication_config = Redundancy::ErasureCoded(Scheme::RS_3_2).ec_config();
+    pipeline.member_replica_indexes = vec![1, 2, 3];
+    for port in &mut pipeline.members[2].ports {
+        port.value = 1;
+    }
+
+    let channels = Channels::new(TcpNet::shared(), ClientIdentity::Plaintext);
+    let datanodes = Datanodes::new(BlockConfig::default(), Arc::new(channels));
+    let extent = Extent {
+        length: CHUNK,
+        source: Some(Source::Block(BlockSource {
+            container: 1,
+            local: 7,
+            ..Default::default()
+        })),
+        file_offset: 0,
+    };
+    copy_ranges(&datanodes, &target, &[source], &[extent])
+        .await
+        .unwrap_err();
+    until("the exclusion of that member alone", async || {
+        (datanodes.exclude_list().list()?.datanodes == [members[2].to_string()]).then_some(())
+    })
+    .await;
 }

@@ -19,13 +19,18 @@ impl Datanodes {
     pub(crate) async fn first_down(&self, members: &[Member]) -> (usize, BlockError) {
         loop {
             sleep(PROBE_AFTER).await;
-            let probes = Vec::from_iter(members.iter().map(|member| self.responds(member)));
-            if let Some(index) = join_all(probes).await.iter().position(|is_up| !is_up) {
+            if let Some(index) = self.find_down(members).await {
                 let what = format!("datanode {}", members[index].address);
                 let reason = "no response to liveness probes";
                 return (index, BlockError::unavailable(what, reason));
             }
         }
+    }
+
+    /// Probes the members once, and returns the index of one that is down.
+    pub(crate) async fn find_down(&self, members: &[Member]) -> Option<usize> {
+        let probes = Vec::from_iter(members.iter().map(|member| self.responds(member)));
+        join_all(probes).await.iter().position(|is_up| !is_up)
     }
 
     async fn responds(&self, member: &Member) -> bool {
