@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use ozone_common::ids::{ContainerId, DatanodeId};
+use ozone_model::Redundancy;
 use ozone_proto::scm::{self as wire, command::Body};
 
 use super::Coordinator;
@@ -199,6 +200,21 @@ impl Coordinator {
         }
     }
 
+    /// Whether all three members of a closing container's removed pipeline report all their disks, and have left it.
+    fn have_members_returned(&self, container: &Container) -> bool {
+        let scm = &self.scm;
+        // After a restore, the replicas may have moved to datanodes of which SCM knows nothing.
+        let predates_epoch = scm.store.model().predates_epoch(container.id);
+        container.state == LifeCycleState::Closing
+            && !predates_epoch
+            && container.members.len() == Redundancy::THREE.nodes()
+            && container.members.iter().all(|&id| {
+                scm.reports.is_settled(id)
+                    && scm.nodes.has_all_disks(id)
+                    && scm.reports.report(container.pipeline, id).is_none()
+            })
+    }
+
     fn pipeline_status(&self, container: &Container, now: Duration) -> PipelineStatus {
         if container.is_striped() {
             return self.striped_status(container);
@@ -207,7 +223,7 @@ impl Coordinator {
         // A pipeline that still has closing containers is removed only when a member is dead.
         let Some(pipeline) = pipeline else {
             return PipelineStatus::Closed {
-                cleared: false,
+                cleared: self.have_members_returned(container),
                 member_lost: true,
             };
         };

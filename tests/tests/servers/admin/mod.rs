@@ -1,6 +1,7 @@
 //! `ozone admin datanode`, `container`, `pipeline`, `replicationmanager` and `containerbalancer`.
 
 mod balancer;
+mod closing;
 mod disks;
 mod drain;
 mod listings;
