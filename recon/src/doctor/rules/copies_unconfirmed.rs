@@ -1,14 +1,26 @@
 //! There is no current evidence that all data has its copies.
 
+use ozone_proto::scm::Survey;
+
 use super::{containers, lost_copies};
 use crate::cluster::Observation;
 use crate::doctor::Finding;
-use crate::doctor::Severity::Warning;
+use crate::doctor::Severity::{Critical, Warning};
 
 pub(super) fn check(seen: &Observation) -> Vec<Finding> {
     let (subject, cause) = match &seen.survey {
         // Without a leading SCM, another rule has a finding.
         _ if seen.scm().is_none() => return Vec::new(),
+        Some(Ok(survey))
+            if is_out_of_reach(survey) && seen.status().is_some_and(|it| !it.safe_mode) =>
+        {
+            return vec![
+                Finding::new(Critical, "too few datanodes answer to read all data")
+                    .cause(lost_copies(seen))
+                    .effect("reading some files fails with EIO until these datanodes return. `ozone admin fsck` names the files")
+                    .command("ozone admin datanode list"),
+            ];
+        }
         Some(Ok(survey)) => match &survey.unconfirmed {
             Some(sample) => (containers(sample), lost_copies(seen)),
             None => return Vec::new(),
@@ -31,4 +43,12 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
         .effect("the data may survive fewer failures than it should. Stop no further datanode")
         .command("ozone admin datanode list"),
     ]
+}
+
+/// Whether a container is unreadable, although none is missing or damaged.
+fn is_out_of_reach(survey: &Survey) -> bool {
+    survey.fewest_copies == Some(0)
+        && !survey.unreachable.is_empty()
+        && survey.missing.is_none()
+        && survey.damaged.is_none()
 }
