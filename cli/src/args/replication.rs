@@ -73,6 +73,9 @@ pub(crate) struct ReplicationOptions {
     replication: Option<String>,
 }
 
+const SCHEME_REQUIRED: &str =
+    "EC requires --replication rs-3-2-1024k, rs-6-3-1024k or rs-10-4-1024k";
+
 impl ReplicationOptions {
     /// Sets only the factor, for commands where `-t` has another meaning.
     pub(crate) fn from_factor(replication: Option<String>) -> Self {
@@ -86,6 +89,9 @@ impl ReplicationOptions {
     pub(crate) fn explicit(&self) -> Result<Option<Redundancy>> {
         if self.kind.is_none() && self.replication.is_none() {
             return Ok(None);
+        }
+        if self.kind == Some(Kind::Ec) && self.replication.is_none() {
+            return Err(CliError::Argument(SCHEME_REQUIRED.to_owned()));
         }
         replication(self.kind, self.replication.as_deref().unwrap_or("THREE")).map(Some)
     }
@@ -122,7 +128,7 @@ fn replication(kind: Option<Kind>, name: &str) -> Result<Redundancy> {
         .filter(|it| it.scheme().is_some() == is_striped)
         .ok_or_else(|| {
             let remedy = match is_striped {
-                true => "EC requires --replication rs-3-2-1024k, rs-6-3-1024k or rs-10-4-1024k",
+                true => SCHEME_REQUIRED,
                 false => "RATIS requires ONE or THREE replicas",
             };
             CliError::Argument(format!(
@@ -225,6 +231,7 @@ mod tests {
                 .unwrap_err()
                 .to_string();
             assert!(error.contains("rs-3-2-1024k"), "{error}");
+            assert_eq!(error.contains("Invalid"), name.is_some(), "{error}");
         }
     }
 
