@@ -70,6 +70,7 @@ impl Kms {
                 kdc.settings_file().display()
             ));
         }
+        write_site(&dir.join("core-site.xml"), &[]);
         write_site(&dir.join("kms-site.xml"), &site);
         let rights = [
             "default.key.acl.GENERATE_EEK",

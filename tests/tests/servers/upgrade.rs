@@ -63,7 +63,7 @@ fn new_formats_wait_for_a_finalization_that_all_members_answer() {
     cluster.unset("ozone.om.init.default.layout.version");
     cluster.unset("hdds.scm.init.default.layout.version");
     cluster.succeed(&["freon", "ockg", "-n", "3", "-s", "100000", "-p", "dir"]);
-    let newer: [&[&str]; 3] = [
+    let newer: [&[&str]; 4] = [
         &[
             "sh",
             "bucket",
@@ -73,6 +73,7 @@ fn new_formats_wait_for_a_finalization_that_all_members_answer() {
             "4",
         ],
         &["sh", "bucket", "create", "-g", "vol1/gdpr"],
+        &["sh", "bucket", "create", "-k", "ozone-default", "vol1/safe"],
         &["admin", "replicationmanager", "stop"],
     ];
     for server in [Daemon::Scm, Daemon::OmNode(cluster.om_leader())] {

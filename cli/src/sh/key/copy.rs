@@ -44,6 +44,7 @@ async fn store(client: &Client, mut content: Content, to: KeyName<'_>, new: NewK
         tags: std::mem::take(&mut content.info.tags),
         ..new
     };
+    let objects = client.objects().encrypting_like(content.info.encryption());
     let bar = progress::bar(content.info.data_size);
     let pieces = stream::try_unfold(content, async |mut content: Content| {
         let pieces = content
@@ -55,8 +56,7 @@ async fn store(client: &Client, mut content: Content, to: KeyName<'_>, new: NewK
         )
     });
     let source = StreamReader::new(Box::pin(pieces.try_flatten()));
-    client
-        .objects()
+    objects
         .put_key(to, bar.wrap_async_read(source), new)
         .await?;
     Ok(())
