@@ -24,7 +24,7 @@ def listings_ignore_vendor_options_and_escape_keys():
 
 
 def errors_have_their_details():
-    s3.put_object(Key="empty", **BUCKET)
+    s3.put_object(Key="empty", ACL="public-read", **BUCKET)
     error = call("GET", "/details/empty", {"Range": "bytes=0-9"})
     assert error.status == 416 and "<ActualObjectSize>0<" in error.text, error.text
     assert f"<RequestId>{error.headers['x-amz-request-id']}<" in error.text
@@ -32,6 +32,7 @@ def errors_have_their_details():
     keys = b"<Delete><Object><Key>empty</Key></Object></Delete>"
     assert call("POST", "/details?delete", body=keys).outcome == (400, "InvalidRequest")
     assert send("GET", "/no-such-bucket/key").outcome == (404, "NoSuchBucket")
+    assert send("GET", "/details/empty?response-content-type=text/html").outcome == (400, "InvalidRequest")
     with socket.create_connection(("127.0.0.1", PORT)) as stream:
         stream.sendall(b"PUT /details/k HTTP/1.1\r\nHost: h\r\nContent-Length: 1\r\nExpect: 100-continue\r\n\r\n")
         assert stream.makefile().readline().split()[1] == "403"

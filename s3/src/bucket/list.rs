@@ -141,7 +141,11 @@ impl Gateway {
         let input = &request.input;
         let encoding = Encoding::new(input.encoding_type.as_ref())?;
         let limit = limit(input.max_keys)?;
-        let after = match input.continuation_token.as_deref() {
+        let after = match input
+            .continuation_token
+            .as_deref()
+            .filter(|token| !token.is_empty())
+        {
             Some(token) => from_token(token)?,
             None => input.start_after.clone().unwrap_or_default(),
         };

@@ -207,6 +207,12 @@ impl Gateway {
         if key.info.is_file() {
             sse.check_source(key.info.encryption())?;
         }
+        if request.credentials.is_none() && !requested.header_overrides.is_empty() {
+            return Err(s3_error!(
+                InvalidRequest,
+                "Only a signed request can have response-* parameters"
+            ));
+        }
         check(&requested.conditions, &key)?;
         let modified = http_date(&timestamp(key.info.modification_time))?;
         let range = match requested.part {
