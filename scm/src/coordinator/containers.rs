@@ -205,8 +205,10 @@ impl Coordinator {
         let scm = &self.scm;
         // After a restore, the replicas may have moved to datanodes of which SCM knows nothing.
         let predates_epoch = scm.store.model().predates_epoch(container.id);
-        container.state == LifeCycleState::Closing
-            && !predates_epoch
+        matches!(
+            container.state,
+            LifeCycleState::Closing | LifeCycleState::QuasiClosed
+        ) && !predates_epoch
             && container.members.len() == Redundancy::THREE.nodes()
             && container.members.iter().all(|&id| {
                 scm.reports.is_settled(id)

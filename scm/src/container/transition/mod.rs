@@ -148,6 +148,17 @@ impl ContainerView<'_> {
         )]
     }
 
+    /// Whether all members have left the pipeline, and none has ever reported a commit.
+    fn is_unwritten(&self) -> bool {
+        matches!(self.pipeline, PipelineStatus::Closed { cleared: true, .. })
+            && (self.container.sequence_id, self.container.blocks) == (0, 0)
+            && self.lost.iter().all(|it| it.blocks == 0)
+            && self
+                .replicas
+                .iter()
+                .all(|it| it.state == ReplicaState::ReplicaQuasiClosed && it.sequence_id == 0)
+    }
+
     fn decide_closing(&self) -> Vec<Action> {
         if self.has(ReplicaState::ReplicaClosed) {
             let closed = self.in_state(ReplicaState::ReplicaClosed);
@@ -161,11 +172,7 @@ impl ContainerView<'_> {
         if self.close_open().is_empty() && self.replicas.iter().any(|it| it.incomplete_blocks > 0) {
             return vec![Self::to(LifeCycleState::QuasiClosed, [].iter())];
         }
-        let cleared = matches!(self.pipeline, PipelineStatus::Closed { cleared: true, .. });
-        let was_written = self.container.sequence_id > 0
-            || self.container.blocks > 0
-            || self.lost.iter().any(|it| it.blocks > 0);
-        if self.replicas.is_empty() && cleared && !was_written {
+        if self.replicas.is_empty() && self.is_unwritten() {
             return vec![Self::to(LifeCycleState::Deleting, [].iter())];
         }
         self.close_open()
@@ -209,7 +216,10 @@ impl ContainerView<'_> {
         // Copies do not count toward the quorum: they only repeat their source.
         let wrote = |replica: &&Replica| !self.container.copies.contains(&replica.node);
         let quasi = self.in_state(ReplicaState::ReplicaQuasiClosed);
-        if quasi.filter(wrote).count() < needed && !self.lacks_only_retired_members() {
+        if quasi.filter(wrote).count() < needed
+            && !self.is_unwritten()
+            && !self.lacks_only_retired_members()
+        {
             return self.close_open();
         }
         let quasi = || self.in_state(ReplicaState::ReplicaQuasiClosed);

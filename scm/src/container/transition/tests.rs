@@ -420,3 +420,16 @@ fn a_single_survivor_closes_once_the_other_members_are_decommissioned() {
     assert_eq!(decide(5, &others[..1]), []);
     assert_eq!(decide(4, &others), [], "it lacks a known commit");
 }
+
+#[test]
+fn a_single_replica_without_a_commit_closes_once_all_members_have_left() {
+    let decide = |sequence_id, pipeline| {
+        decide_three(
+            LifeCycleState::QuasiClosed,
+            &[replica(1, Quasi, sequence_id)],
+            pipeline,
+        )
+    };
+    assert_eq!(decide(0, LEFT), [close(1, true)]);
+    assert_eq!((decide(0, LOST), decide(1, LEFT)), (vec![], vec![]));
+}
