@@ -115,7 +115,7 @@ table! {
         "Live data copied out of sparse blocks and fragmented files.";
     OM_COMPACTION_TRIMMED_BYTES = Counter("om_compaction_trimmed_bytes_total", "bytes", []):
         "Dead ranges of blocks handed to SCM for deletion.";
-    OM_LIFECYCLE_ACTIONS = Counter("om_lifecycle_actions_total", "actions", ["action"]):
+    OM_LIFECYCLE_ACTIONS = Counter("om_lifecycle_actions_total", "actions", [action]):
         "Keys and versions that lifecycle rules have expired or transitioned, and uploads that they have aborted.";
     OM_INLINE_PACKING_FAILURES = Counter("om_inline_packing_failures_total", "attempts", []):
         "Failed attempts to move inline data into a block. The OM retries them.";
