@@ -1,7 +1,7 @@
 //! The properties of a request that the conditions of policies test.
 
-use bytes::Bytes;
 use prost::Message;
+use prost::bytes::Bytes;
 
 use crate::hdds::KeyValue;
 use crate::namespace::RequestFacts;
