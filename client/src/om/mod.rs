@@ -490,7 +490,8 @@ impl Shared {
 
 /// Returns the reply in a final response, or its refusal.
 fn outcome(response: OmResponse) -> Result<Option<Response>> {
-    match response.status() {
+    // The generated accessor reads the status of a newer release as `Ok`.
+    match Status::try_from(response.status).unwrap_or(Status::InternalError) {
         Status::Ok => Ok(response.body),
         Status::SessionExpired => Err(ClientError::SessionExpired),
         status => Err(ClientError::om(
