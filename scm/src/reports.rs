@@ -27,6 +27,8 @@ const OPENING_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(50);
 const FAST_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(250);
 /// How long a datanode counts as new after it registers.
 const NEW_NODE_PERIOD: Duration = Duration::from_secs(15);
+/// So many containers stay in the CPU's cache while several steps read their rows.
+const REPORT_PAGE: usize = 512;
 
 impl Scm {
     /// Handles a registration. A refusal is part of the response, not an error.
@@ -116,7 +118,9 @@ impl Scm {
         self.reports.apply_report(id, &request.pipelines, true);
         let changed = self.replicas.apply_report(id, &request.containers, true);
         self.store.settled().unsettle(changed.iter().copied());
-        self.replicas_changed(self.assigned_containers(id, changed));
+        for page in changed.chunks(REPORT_PAGE) {
+            self.replicas_changed(self.assigned_containers(id, page.to_vec()));
+        }
         self.request_replication_sweep();
         self.deletions.schedule_resend(id);
         self.workers.wake(deleted_blocks::NAME);

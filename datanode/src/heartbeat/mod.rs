@@ -245,7 +245,6 @@ impl Endpoint {
         (self.registered, self.accepted) = (true, true);
         self.keys_version = 0;
         self.seen_changes = changes;
-        self.full_report_at = None;
         tracing::info!(
             scm = self.address,
             cluster = response.cluster_id,

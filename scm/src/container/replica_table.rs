@@ -58,7 +58,8 @@ impl ReplicaTable {
             previous = replica.pipeline;
         }
         self.rows.insert(id, row.finish());
-        debug_assert_eq!(self.get(id), replicas);
+        #[cfg(test)]
+        assert_eq!(self.get(id), replicas);
     }
 
     fn pack(&mut self, row: &mut Packer, replica: &Replica, previous: Option<PipelineId>) {

@@ -77,7 +77,8 @@ impl ContainerTable {
             }
         }
         self.rows.insert(container.id, row.finish());
-        debug_assert_eq!(self.get(container.id).as_ref(), Some(container));
+        #[cfg(test)]
+        assert_eq!(self.get(container.id).as_ref(), Some(container));
     }
 
     fn unpack(&self, id: ContainerId, row: &[u8]) -> Option<Container> {

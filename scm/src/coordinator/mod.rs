@@ -37,6 +37,8 @@ use crate::scm::Scm;
 pub(crate) const NAME: &str = "scm-coordinator";
 /// Maximum number of concurrent Raft proposals.
 const MAX_CONCURRENT_PROPOSALS: usize = 256;
+/// A check visits all pipelines, so a large cluster makes fewer of them than passes.
+const PASSES_PER_PIPELINE_CHECK: u32 = 5;
 
 pub(crate) struct Coordinator {
     scm: Arc<Scm>,
@@ -53,6 +55,8 @@ pub(crate) struct Coordinator {
     unfinished: BTreeSet<ContainerId>,
     /// Monotonic time before which requests for a pass are only collected.
     next_pass: Duration,
+    /// Monotonic time before which passes leave out the pipelines.
+    next_pipeline_check: Duration,
     /// The first container after the last rotation of pipelines.
     rotated_at: Option<ContainerId>,
 }
@@ -93,6 +97,7 @@ impl Coordinator {
             lag: lag::LagTracker::default(),
             unfinished: BTreeSet::new(),
             next_pass: Duration::ZERO,
+            next_pipeline_check: Duration::ZERO,
             rotated_at: None,
         }
     }
@@ -124,9 +129,15 @@ impl Coordinator {
                     .mark(std::mem::take(&mut self.unfinished));
             }
             self.rotate_key().await?;
-            self.record_datanodes().await?;
-            self.rotate_pipelines().await?;
-            let changed = self.reconcile_pipelines(now).await?;
+            let checks_pipelines = now >= self.next_pipeline_check;
+            let mut changed = false;
+            if checks_pipelines {
+                self.next_pipeline_check =
+                    now + self.scm.round_spacing() * PASSES_PER_PIPELINE_CHECK;
+                self.record_datanodes().await?;
+                self.rotate_pipelines().await?;
+                changed = self.reconcile_pipelines(now).await?;
+            }
             if sweep || changed {
                 let in_transition: Vec<ContainerId> =
                     self.scm.store.model().in_transition().collect();
@@ -134,7 +145,11 @@ impl Coordinator {
             }
             self.reconcile_containers(now).await?;
             // Containers go first, because they can close cleanly only while their pipeline exists.
-            self.queue_pipeline_commands(now);
+            if checks_pipelines {
+                self.queue_pipeline_commands(now);
+            } else {
+                self.scm.request_pass();
+            }
         }
         self.check_safe_mode(now);
         Ok(())

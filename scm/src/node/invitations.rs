@@ -9,8 +9,9 @@ use ozone_common::ids::DatanodeId;
 use crate::lock::Mutex;
 
 const CONCURRENT: usize = 8;
-/// After this time, a datanode that has not registered gives way to another.
-const VALIDITY: Duration = Duration::from_secs(10);
+/// After this time, a datanode that has not registered gives way to another. It exceeds the timeout of a
+/// registration, or a busy SCM would invite ever more.
+const VALIDITY: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Default)]
 pub(crate) struct Invitations {

@@ -91,6 +91,8 @@ struct Node {
     health: Health,
     layout_version: u32,
     storage: Vec<StorageReport>,
+    /// The sum of `storage`.
+    space: Space,
     /// The report in its last heartbeat, and its time minus SCM's then.
     report: Option<(Option<DatanodeReport>, i64)>,
     queue: CommandQueue,
@@ -98,8 +100,9 @@ struct Node {
 }
 
 impl Node {
-    fn space(&self) -> Space {
-        Space::of(self.storage.iter())
+    fn set_storage(&mut self, storage: Vec<StorageReport>) {
+        self.space = Space::of(storage.iter());
+        self.storage = storage;
     }
 }
 
@@ -201,6 +204,7 @@ impl Nodes {
             health: Health::Healthy,
             layout_version: 0,
             storage: Vec::new(),
+            space: Space::default(),
             report: None,
             queue: CommandQueue::default(),
             report_sequence: Arc::new(Mutex::ranked(Rank::Report, ReportSequence::default())),
@@ -272,7 +276,7 @@ impl Nodes {
             node.registered = Some(now);
             node.last_heartbeat = now;
             node.health = Health::Healthy;
-            node.storage = storage;
+            node.set_storage(storage);
             node.queue.reset();
         }
     }
@@ -294,7 +298,7 @@ impl Nodes {
         }
         node.last_heartbeat = now;
         if !storage.is_empty() {
-            node.storage = storage;
+            node.set_storage(storage);
         }
         let returned = node.health != Health::Healthy;
         node.health = Health::Healthy;
@@ -576,7 +580,7 @@ fn view(id: DatanodeId, node: &Node) -> NodeView {
         id,
         health: node.health,
         registered: node.registered.is_some(),
-        remaining: node.space().remaining,
+        remaining: node.space.remaining,
         rack: Rack::named(node.details.network_location()),
         state: if is_replaced(&node.details) {
             OperationalState::Decommissioned

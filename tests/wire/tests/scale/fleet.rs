@@ -183,7 +183,7 @@ impl Fleet {
             let response = client.register(request).await.ok()?.into_inner();
             assert!(response.accepted, "{}", response.error);
             session.cluster = (response.cluster_id, response.c_time);
-            (session.is_registered, session.full_report_at) = (true, None);
+            session.is_registered = true;
         }
         let full_report = session.full_report_at.is_none_or(|at| at <= Instant::now());
         let command_status = std::mem::take(&mut self.node(n).statuses);
