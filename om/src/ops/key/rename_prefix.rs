@@ -15,7 +15,6 @@ use crate::ops::operation::{
 };
 use crate::state::apply::Apply;
 use crate::state::namespace::{self, bucket_layout, flat};
-use crate::state::target::Target;
 use crate::store::Store;
 use crate::store::layout_version::{Feature, LayoutVersion};
 use crate::store::rows::Rows;
@@ -34,14 +33,7 @@ impl Operation for RenamePrefixRequest {
     }
 
     fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::EntryInBucket(
-            self.root.as_ref(),
-            self.from.as_bytes(),
-        ));
-        visit(Target::EntryInBucket(
-            self.root.as_ref(),
-            self.to.as_bytes(),
-        ));
+        rename_of(self, b"").targets(visit);
     }
 
     /// Those of the directory's marker. `apply` checks each key.
