@@ -81,7 +81,7 @@ impl Scm {
     }
 
     /// Returns the available datanodes that can join a new pipeline.
-    fn candidates(&self, request: &BlockRequest) -> Vec<DatanodeId> {
+    fn possible_members(&self, request: &BlockRequest) -> Vec<DatanodeId> {
         let mut nodes = self.available_nodes(request);
         if request.replication.scheme().is_some() {
             let (now, mut failures) = (self.clock.monotonic(), self.allocator.unit_failures.lock());
@@ -149,7 +149,7 @@ impl Scm {
         let Ok(guard) = self.allocator.pipeline_creation.clone().try_lock_owned() else {
             return;
         };
-        let nodes = self.candidates(request).len();
+        let nodes = self.possible_members(request).len();
         let disks = nodes * self.nodes.fewest_disks(&open.members).max(1);
         if self.alive_pipelines(open.replication).len()
             >= disks.div_ceil(open.members.len()).min(nodes)
@@ -181,7 +181,7 @@ impl Scm {
         for member in alive.iter().flat_map(|it| &it.members) {
             *load.entry(*member).or_default() += 1;
         }
-        let mut available = self.candidates(request);
+        let mut available = self.possible_members(request);
         available.sort_by_cached_key(|id| {
             (
                 self.nodes.room(*id) != Room::Ample,
@@ -242,7 +242,7 @@ impl Scm {
     ) -> Vec<DatanodeId> {
         self.wait_for_pass().await;
         let failed = self.request_heartbeats(&pipeline.members).await;
-        let mut others = self.candidates(request);
+        let mut others = self.possible_members(request);
         others.retain(|id| !failed.contains(id));
         if failed.is_empty() || others.len() < pipeline.members.len() {
             return std::future::pending().await;
