@@ -11,7 +11,7 @@ use ozone_proto::namespace::{ApplyLifecycleRequest, BucketRow};
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
 use ozone_proto::settings::SettingKind;
-use ozone_tables::{BucketKey, BucketSettingKey};
+use ozone_tables::{BucketKey, BucketSettingKey, UploadKey};
 use tokio_util::sync::CancellationToken;
 
 use super::SteadyClock;
@@ -67,15 +67,14 @@ impl LifecycleWorker {
         // The day after a jump begins now, even if no action is due.
         self.trusts_clock();
         let (leader, day_ms) = (self.runner.leader.clone(), self.day.as_millis() as u64);
-        let mut rest = BucketSettingKey::of_kind(SettingKind::Lifecycle);
+        let mut last: Option<BucketSettingKey> = None;
         loop {
-            let keys = rest.clone();
-            let next =
-                leader.read_cached(move |rows| tables::BUCKET_SETTING.scan_keys(rows, &keys, 1));
+            let keys = BucketSettingKey::of_kind(SettingKind::Lifecycle).after(&last);
+            let next = leader.read(move |rows| tables::BUCKET_SETTING.scan_keys(rows, &keys, 1));
             let Some(key) = next.await?.pop() else {
                 return Ok(());
             };
-            rest.advance(&key);
+            last = Some(key.clone());
             let found = leader.read(move |rows| {
                 let bucket = namespace::bucket_by_id(rows, key.volume, key.bucket)?;
                 bucket
@@ -128,14 +127,14 @@ impl LifecycleWorker {
                 }
             }
         }
-        let mut rest = BucketKey::of_row(&bucket).uploads("");
+        let mut last: Option<UploadKey> = None;
         loop {
-            let keys = rest.clone();
+            let keys = BucketKey::of_row(&bucket).uploads("").after(&last);
             let page = leader
                 .read(move |rows| tables::MULTIPART_INFO.scan(rows, &keys, PAGE))
                 .await?;
             for (key, upload) in &page {
-                rest.advance(key);
+                last = Some(key.clone());
                 if schedule.aborts(upload, leader.moment()) {
                     // An upload can have thousands of parts, so each gets its own command.
                     request.upload = key.encode().into();
