@@ -93,6 +93,9 @@ impl ObjectTree {
         });
         match opened.await {
             Ok(found) => {
+                self.objects
+                    .nodes
+                    .refresh(node, found.row.clone().unwrap_or_default());
                 content.reader.get_or_insert_with(|| data.reader(found));
                 Ok(())
             }
@@ -215,14 +218,16 @@ impl ObjectTree {
         content: &mut Content,
         keeps_content: bool,
     ) -> Result<Box<Edit>> {
-        let (row, objects) = (node.row(), self.callers.objects(caller).await);
+        let mut objects = self.callers.objects(caller).await;
         let (mut base, mut key) = (None, S3Key::default());
         if keeps_content {
             base = self.reader(caller, node, content).await?;
+            let row = node.row();
             key = S3Key::with_metadata_of(&row);
+            objects = objects.encrypting_like(row.encryption.as_deref());
         }
         let mut upload = objects.upload(node.location().key(), None);
-        upload.set_mode(row.mode);
+        upload.set_mode(node.attr().mode);
         Ok(Box::new(Edit {
             draft: Draft::new(upload, base),
             caller: *caller,
