@@ -7,7 +7,7 @@ use time::macros::format_description;
 use time::{OffsetDateTime, PrimitiveDateTime};
 
 use super::signature::{Presigned, presigned};
-use crate::http::uri::{decode, parameters};
+use crate::http::uri::{parameters, unescape};
 
 /// A request extension with the `x-amz-date` of a form that is signed with Version 4.
 #[derive(Clone)]
@@ -70,7 +70,7 @@ pub(super) fn of<T>(request: &S3Request<T>, query: &Query, is_secure: bool) -> R
         // A policy must see one spelling of each value.
         match name {
             "x-amz-copy-source" => {
-                let path = decode(value.split("?versionId=").next().unwrap_or_default());
+                let path = unescape(value.split("?versionId=").next().unwrap_or_default());
                 facts.add(key, path.trim_start_matches('/'));
             }
             "x-amz-acl" => facts.add(key, value.trim().to_ascii_lowercase()),

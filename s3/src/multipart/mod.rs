@@ -21,7 +21,7 @@ use crate::http::fields::{initiator, owner, part_number, timestamp};
 use crate::multipart::metadata::Begun;
 use crate::object::attributes::{headers, tags_from_header};
 use crate::object::conditions::{self, Conditions};
-use crate::object::copy::{Source, source, source_conditions};
+use crate::object::copy::{Source, source, source_conditions, source_header};
 use crate::object::encryption::Sse;
 use crate::object::write::stored;
 use crate::object::{expiration, lock, names, storage_class};
@@ -169,7 +169,8 @@ impl Gateway {
             .objects_for_bucket(&request, &input.bucket, owner)
             .await?;
         let number = part_number(input.part_number)?;
-        let (bucket, key) = source(&input.copy_source)?;
+        let header = source_header(&request.headers)?;
+        let (bucket, key) = source(&header)?;
         let from = self.name(&objects, bucket, &key).await?;
         let to = self.name(&objects, &input.bucket, &input.key).await?;
         let sse = Sse::of_write(&request.headers)?;
@@ -181,7 +182,7 @@ impl Gateway {
         let conditions = source_conditions!(input);
         let source = Source {
             name: from,
-            header: &input.copy_source,
+            header: &header,
             conditions: &conditions,
             sse: &sse,
             expected_bucket_owner: input.expected_source_bucket_owner.as_ref(),

@@ -1,5 +1,6 @@
 //! CopyObject. The OM makes both keys refer to the same blocks where it can.
 
+use http::HeaderMap;
 use http::header::{IF_MATCH, IF_NONE_MATCH};
 use ozone_client::Objects;
 use ozone_client::objects::{CopyFrom, KeyName, S3Key};
@@ -38,6 +39,15 @@ macro_rules! source_conditions {
     };
 }
 pub(crate) use source_conditions;
+
+/// Parses `x-amz-copy-source`. Amazon reads `+` in it as a space, but `s3s` does not.
+pub(crate) fn source_header(headers: &HeaderMap) -> S3Result<CopySource> {
+    headers
+        .get("x-amz-copy-source")
+        .and_then(|value| std::str::from_utf8(value.as_bytes()).ok())
+        .and_then(|text| CopySource::parse(&text.replace('+', "%20")).ok())
+        .ok_or_else(|| s3_error!(InvalidArgument, "x-amz-copy-source must be BUCKET/KEY"))
+}
 
 /// Returns the bucket and the address of a copy source. Rejects access points.
 pub(crate) fn source(source: &CopySource) -> S3Result<(&str, String)> {
@@ -126,7 +136,8 @@ impl Gateway {
         let new_metadata = headers!(input).into_pairs()?;
         let replication = storage_class::requested(input.storage_class.as_ref(), &new_metadata)?;
         let algorithm = checksum::requested(&request.headers);
-        let (bucket, key) = source(&input.copy_source)?;
+        let header = source_header(&request.headers)?;
+        let (bucket, key) = source(&header)?;
         let from = names::key(&objects, &self.volume, bucket, &key).await?;
         let to = names::key(&objects, &self.volume, &input.bucket, &input.key).await?;
         if from == to
@@ -145,7 +156,7 @@ impl Gateway {
         let conditions = source_conditions!(input);
         let source = Source {
             name: from,
-            header: &input.copy_source,
+            header: &header,
             conditions: &conditions,
             sse: &sse,
             expected_bucket_owner: input.expected_source_bucket_owner.as_ref(),

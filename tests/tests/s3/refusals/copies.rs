@@ -28,6 +28,19 @@ fn a_copy_honours_destination_preconditions() {
 }
 
 #[test]
+fn a_plus_in_a_copy_source_is_a_space() {
+    let store = store("plus");
+    store.put("/plus/a%20b", b"space");
+    store.put("/plus/a%2Bb", b"plus");
+    for (source, content) in [("/plus/a+b", "space"), ("/plus/a%2Bb", "plus")] {
+        let from = [("x-amz-copy-source", source)];
+        let copied = store.call(("PUT", "/plus/copy", &[]), &from, b"");
+        assert_eq!(copied.status, 200, "{}", copied.text);
+        store.assert_content("/plus/copy", content.as_bytes());
+    }
+}
+
+#[test]
 fn a_file_cannot_be_copied_to_a_directory_key() {
     let store = store("slashes");
     store.put("/slashes/source", b"new");
