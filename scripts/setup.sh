@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # Installs missing dependencies on Debian. `setup.sh` covers the build and `ozone up`, `setup.sh dist` adds packaging
 # tools, and `setup.sh test` also adds the tools for lints and tests. `setup.sh conformance` adds the outside suites,
-# `setup.sh soak` adds PostgreSQL and systemd, `setup.sh bench` the tools of the benchmarks, and `setup.sh peers` the systems that
-# they compare with.
+# `setup.sh s3-clients` the backup tools and other S3 clients, `setup.sh soak` PostgreSQL and systemd, `setup.sh bench` the
+# tools of the benchmarks, and `setup.sh peers` the systems that they compare with.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -71,6 +71,11 @@ if [[ $1 == conformance ]]; then
   install_java client contract kms spark
   python3 -c 'import ensurepip' 2>/dev/null || install python3-venv
   scripts/python.sh --install
+  exit 0
+fi
+if [[ $1 == s3-clients ]]; then
+  install openssl pgbackrest postgresql
+  scripts/s3-clients.sh --install
   exit 0
 fi
 if [[ $1 == soak ]]; then

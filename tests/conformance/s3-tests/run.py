@@ -9,52 +9,24 @@ The cluster has three datanodes, ACLs, and ordinary users. A failed run keeps it
 import configparser
 import fnmatch
 import os
-import re
 import secrets
 import shutil
 import subprocess
 import sys
 import tempfile
-import time
 from collections import Counter
 from pathlib import Path
 from xml.etree import ElementTree
 
 import boto3
 
+sys.path.append(str(Path(__file__).resolve().parents[1]))
+from cluster import Cluster
+
 PROPERTIES = {
     "ozone.acl.enabled": "true",
 }
 SECTIONS = ["s3 main", "s3 alt", "s3 tenant", "iam", "iam root", "iam alt root"]
-START_SECONDS = 120
-
-
-class Cluster:
-    def __init__(self, binary, work):
-        self.binary, self.data, self.output = binary, work / "data", work / "output"
-        command = [binary, "up", "--dir", self.data, "--auto-ports", "--datanodes=3", "--no-local-calls", "--no-recon"]
-        command += [f"--set={key}={value}" for key, value in PROPERTIES.items()]
-        with self.output.open("w") as output:
-            self.process = subprocess.Popen(command, stdout=output, stderr=output)
-
-    def s3_port(self):
-        deadline = time.monotonic() + START_SECONDS
-        while "Ctrl-C stops it" not in (text := self.output.read_text()):
-            if self.process.poll() is not None or time.monotonic() > deadline:
-                sys.exit(f"the cluster has not started:\n{text}")
-            time.sleep(0.1)
-        return re.search(r"^\s*S3\s+\S+:(\d+)", text, re.MULTILINE)[1]
-
-    def ozone(self, *arguments):
-        command = [self.binary, "--conf", self.data / "conf/ozone-site.xml", *arguments]
-        done = subprocess.run(command, capture_output=True, text=True)
-        if done.returncode:
-            sys.exit(f"ozone {' '.join(arguments[:2])} failed:\n{done.stdout}{done.stderr}")
-
-    def stop(self):
-        self.process.terminate()
-        self.process.wait()
-        shutil.rmtree(self.data, ignore_errors=True)
 
 
 def configure(cluster, path):
@@ -105,7 +77,7 @@ def compare(report):
 def main(binary, pytest):
     work = Path(tempfile.mkdtemp(prefix="s3-tests-"))
     config, report = work / "s3tests.conf", work / "report.xml"
-    cluster = Cluster(binary, work)
+    cluster = Cluster(binary, work, PROPERTIES)
     try:
         configure(cluster, config)
         ran = subprocess.run([*pytest, f"--junit-xml={report}"], env={**os.environ, "S3TEST_CONF": str(config)})
