@@ -65,7 +65,7 @@ fn versions_of_all_interfaces_count_for_quotas_and_survive_conversion_snapshots_
     });
     let fsck = cluster.ozone(&["admin", "fsck", "--deep", "/s3v/bucket/key"]);
     assert!(
-        fsck.status.success() && String::from_utf8_lossy(&fsck.stdout).contains("3 files"),
+        fsck.status.success() && String::from_utf8_lossy(&fsck.stdout).contains("files 3,"),
         "{fsck:?}"
     );
 
@@ -97,7 +97,15 @@ fn versions_of_all_interfaces_count_for_quotas_and_survive_conversion_snapshots_
     for (key, content) in ["key", "key2"].iter().zip(&contents[1..]) {
         assert!(fs::read(cluster.mountpoint().join("s3v/bucket").join(key)).unwrap() == *content);
     }
-    let diff = cluster.sh("snapshot diff s3v/bucket before after");
+    cluster.sh("snapshot diff s3v/bucket before after");
+    let diff = wait_for(Duration::from_secs(300), || {
+        let report = cluster.sh("snapshot diff --get-report s3v/bucket before after");
+        if report.contains("Difference between") {
+            Ok(report)
+        } else {
+            Err(report)
+        }
+    });
     assert_eq!(
         diff.lines().filter(|line| line.starts_with('+')).count(),
         2,
