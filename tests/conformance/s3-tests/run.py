@@ -23,7 +23,11 @@ import boto3
 sys.path.append(str(Path(__file__).resolve().parents[1]))
 from cluster import Cluster
 
+# The tests of lifecycle wait for multiples of this many seconds.
+DAY = 4
 PROPERTIES = {
+    "ozone.lifecycle.day": f"{DAY}s",
+    "ozone.lifecycle.service.interval": "500ms",
     "ozone.acl.enabled": "true",
 }
 SECTIONS = ["s3 main", "s3 alt", "s3 tenant", "iam", "iam root", "iam alt root"]
@@ -31,7 +35,7 @@ SECTIONS = ["s3 main", "s3 alt", "s3 tenant", "iam", "iam root", "iam alt root"]
 
 def configure(cluster, path):
     port = cluster.s3_port()
-    config = configparser.RawConfigParser({"host": "127.0.0.1", "port": port, "is_secure": "no"})
+    config = configparser.RawConfigParser({"host": "127.0.0.1", "port": port, "is_secure": "no", "lc_debug_interval": DAY})
     for section in SECTIONS:
         user, secret = section.replace(" ", "-"), secrets.token_hex()
         cluster.ozone("s3", "setsecret", "--user", user, "--secret", secret)
