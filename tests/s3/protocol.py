@@ -69,7 +69,8 @@ def both_signatures_work_with_both_addresses():
             other.put_object(Key=key, Body=b"here", **bucket)
             assert other.get_object(Key=key, **bucket)["Body"].read() == b"here"
         assert [it["Key"] for it in other.list_objects(**bucket)["Contents"]] == ["details/k", "k"]
-        assert other.get_bucket_acl(**bucket)["Grants"]
+        deleted = other.delete_objects(Delete={"Objects": [{"Key": "k"}]}, **bucket)
+        assert deleted["Deleted"] == [{"Key": "k"}]
 
 
 def version_2_allows_no_unsigned_subresource():

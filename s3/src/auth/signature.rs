@@ -285,6 +285,23 @@ fn parse_v2_header(request: &Parts, query: &[(String, String)]) -> S3Result<Sign
     }
 }
 
+/// Returns the other URI that a request to `/BUCKET` may have signed with Version 2: boto3 signs `/BUCKET/`.
+pub(crate) fn v2_bucket_with_slash(request: &Parts) -> Option<http::Uri> {
+    let is_v2 = request
+        .headers
+        .get(header::AUTHORIZATION)?
+        .as_bytes()
+        .starts_with(b"AWS ");
+    let bucket = request.uri.path().strip_prefix('/')?;
+    if !is_v2 || bucket.is_empty() || bucket.contains('/') {
+        return None;
+    }
+    let query = request.uri.query().map(|query| format!("?{query}"));
+    format!("/{bucket}/{}", query.unwrap_or_default())
+        .parse()
+        .ok()
+}
+
 /// Derives a missing `x-amz-date` of Version 4 from `Date`, because `s3s` reads only the former.
 pub(crate) fn copy_date(headers: &mut HeaderMap) {
     let is_v4 = headers

@@ -1,8 +1,14 @@
 //! Takes a request through the gateway's own stages, and then to `s3s`.
 
+use std::sync::Arc;
+
+use futures::StreamExt;
 use http::request::Parts;
-use http::{Method, Request, Response};
+use http::{Method, Request, Response, StatusCode, Uri};
+use http_body_util::StreamBody;
+use hyper::body::Frame;
 use ozone_common::gateway::RequestBody;
+use parking_lot::Mutex;
 use s3s::service::{S3Service, S3ServiceBuilder};
 use s3s::{Body, S3Error, S3ErrorCode, S3Result, s3_error};
 
@@ -76,7 +82,29 @@ impl Dispatcher {
         let body = chunks::bounded(&request.headers, body);
         let body = xml_digests::watch(&mut request, body);
         let body = unsized_body::detach(&mut request, body);
-        self.call(request, body).await
+        match signature::v2_bucket_with_slash(&request) {
+            Some(other) => Box::pin(self.call_or_retry(request, body, other)).await,
+            None => self.call(request, body).await,
+        }
+    }
+
+    /// Repeats a request with the URI `other` if its signature does not match. The body is still unread then.
+    async fn call_or_retry(
+        &self,
+        mut request: Parts,
+        body: Body,
+        other: Uri,
+    ) -> S3Result<Response<Body>> {
+        let shared = Arc::new(Mutex::new(body));
+        let response = self.call(request.clone(), lent(shared.clone())).await?;
+        let document = response.body().bytes().unwrap_or_default();
+        let is_mismatch = response.status() == StatusCode::FORBIDDEN
+            && String::from_utf8_lossy(&document).contains("<Code>SignatureDoesNotMatch<");
+        if !is_mismatch {
+            return Ok(response);
+        }
+        request.uri = other;
+        self.call(request, lent(shared)).await
     }
 
     /// Answers an unsigned request that matches no public operation with `AccessDenied`, whatever else is wrong with it.
@@ -117,4 +145,9 @@ impl Dispatcher {
             _ => Ok(()),
         }
     }
+}
+
+fn lent(body: Arc<Mutex<Body>>) -> Body {
+    let data = futures::stream::poll_fn(move |context| body.lock().poll_next_unpin(context));
+    Body::http_body_unsync(StreamBody::new(data.map(|data| data.map(Frame::data))))
 }
