@@ -146,6 +146,7 @@ soak: root tools test-binaries long-test upgrade-test erasure-test
 	MIB=$${MIB:-2048} cargo test -p ozone-tests --test mount -- large_files:: --test-threads=1 --nocapture
 	FILES=$${REAL_FILES:-10000} cargo test -p ozone-tests --test mount -- source_trees:: --test-threads=1 --nocapture
 	KEYS=$${KEYS:-10000} cargo test -p ozone-tests --test s3 -- clients:: --test-threads=1 --nocapture
+	VERSIONS=$${VERSIONS:-100000} cargo test -p ozone-om --test om -- versions::
 	MIB=$${S3_MIB:-5120} cargo test -p ozone-tests --test s3 -- large:: --test-threads=1 --nocapture
 	ROUNDS=$${ROUNDS:-50} cargo test -p ozone-tests --test s3 -- snapshots:: --test-threads=1 --nocapture
 	ROUNDS=$${ROUNDS:-50} cargo test -p ozone-tests --test commands -- snapshot_model:: --nocapture
