@@ -46,15 +46,19 @@ def objects():
 
 
 def uploads():
-    for mode in MODES:
+    for mode, is_copy in itertools.product(MODES, [False, True]):
         upload = {**B, "Key": f"{mode}-parts"}
         upload["UploadId"] = shows(s3.create_multipart_upload(**upload, **MODES[mode]), mode)["UploadId"]
         refused(400, "InvalidRequest", s3.upload_part, **upload, PartNumber=1, **WRONG)
-        first = shows(s3.upload_part(**upload, PartNumber=1, Body=text(1024) * 5120, **keys(mode)), mode)
-        source = {"CopySource": "sse/kms-700", "CopySourceRange": "bytes=7-99"}
-        second = shows(s3.upload_part_copy(**upload, PartNumber=2, **source, **keys(mode)), mode)["CopyPartResult"]
-        parts = [{"PartNumber": n, "ETag": part["ETag"]} for n, part in enumerate([first, second], 1)]
-        shows(s3.complete_multipart_upload(**upload, MultipartUpload={"Parts": parts}, **keys(mode)), mode)
+        if is_copy:
+            source = {"CopySource": "sse/kms-70000", "CopySourceRange": "bytes=7-69999"}
+            part = shows(s3.upload_part_copy(**upload, PartNumber=1, **source, **keys(mode)), mode)["CopyPartResult"]
+        else:
+            part = shows(s3.upload_part(**upload, PartNumber=1, Body=text(70_000), **keys(mode)), mode)
+        parts = [{"PartNumber": 1, "ETag": part["ETag"]}]
+        done = s3.complete_multipart_upload(**upload, MultipartUpload={"Parts": parts})
+        shows(done, "none" if mode == "customer" else mode)
+        holds(upload["Key"], mode, text(70_000)[-100:], Range="bytes=-100")
 
 
 def refusals():
@@ -96,6 +100,5 @@ if sys.argv[1] == "write":
     refusals()
     defaults()
 for mode in MODES:
-    holds(f"{mode}-parts", mode, text(1024)[-7:] + text(100)[7:], Range="bytes=-100")
     for source, size in itertools.product(MODES, SIZES):
         holds(f"{source}-{size}-{mode}", mode, text(size))

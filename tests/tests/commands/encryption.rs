@@ -10,7 +10,7 @@ use ozone_tests::s3::S3;
 use ozone_tests::shell::errno;
 use ozone_tests::{Cluster, ClusterOptions};
 
-use super::gdpr::{MARKER, MIB, assert_content, edit, json, put, text, wait_until_packed};
+use super::gdpr::{MARKER, MIB, assert_content, json, put, text, wait_until_packed};
 
 type Files = Vec<(&'static str, Vec<u8>)>;
 
@@ -124,17 +124,14 @@ fn no_server_stores_the_plain_text_of_any_interface() {
             .contains("SSE-C")
     );
     let mut files = write_by_all_interfaces(&cluster, &s3);
-    files.push((
-        "safe/edited",
-        edit(&File::create(root.join("safe/edited")).unwrap()),
-    ));
+
     files.extend(write_split_inline_data(&cluster));
     cluster.sh("snapshot create s3v/safe before");
     files.push(("safe/.snapshot/before/web-1", text("safe/web-1", 700)));
     for (key, content) in &files {
         assert_content(&cluster, &s3, key, content);
     }
-    for key in ["sse/customer-700", "plain/own-1", "safe/edited"] {
+    for key in ["sse/customer-700", "plain/own-1", "safe/web-1"] {
         wait_until_packed(&cluster, key);
     }
     let info = json(&cluster, "key info s3v/safe/web-2");

@@ -92,7 +92,7 @@ fn multipart(s3: &S3, path: &str, parts: &[Part<'_>]) {
 }
 
 /// Overwrites, extends and truncates the file at random, and returns its content.
-pub(super) fn edit(file: &File) -> Vec<u8> {
+fn edit(file: &File) -> Vec<u8> {
     let (mut rng, mut content) = (rng(), text("edited", 3 * MIB));
     file.write_all_at(&content, 0).unwrap();
     for round in 0..30 {
