@@ -88,8 +88,10 @@ impl ObjectTree {
         }
         if let Some(source) = source {
             nodes.rename(&source, from, to);
-            // In a versioned bucket, the target is a new object.
-            nodes.set_object(&source, moved.object_id);
+            // In a versioned bucket, the target is a new object. Elsewhere, another id means other content.
+            if source.row().object_version.is_some() {
+                nodes.set_object(&source, moved.object_id);
+            }
         }
         Ok(())
     }
