@@ -141,13 +141,22 @@ pub(crate) struct Edit {
 }
 
 /// The state of one write handle.
-#[derive(Default)]
 pub(crate) struct Writer {
+    /// The user that has opened it.
+    pub(crate) uid: u32,
     pub(crate) owners: Owners,
     lost: Mutex<Option<FsError>>,
 }
 
 impl Writer {
+    pub(crate) fn new(uid: u32) -> Self {
+        Self {
+            uid,
+            owners: Owners::default(),
+            lost: Mutex::default(),
+        }
+    }
+
     /// Records that a draft was lost while the handle was open.
     pub(crate) fn fail(&self, error: &FsError) {
         *self.lost.lock() = Some(error.clone());

@@ -32,12 +32,15 @@ impl ObjectTree {
         let mut writer = None;
         if access != libc::O_RDONLY {
             check_writable(&location)?;
-            let new = Arc::new(Writer::default());
+            let new = Arc::new(Writer::new(caller.uid));
             new.owners.add(caller.pid).await;
             writer = Some(new);
         }
         let mut content = node.content.lock().await;
-        self.check_editor(caller, &content)?;
+        // The rights on the old object decide about readers.
+        if writer.is_some() || node.object().is_none() {
+            self.check_editor(caller, &content)?;
+        }
         let is_editor = content
             .edit
             .as_ref()
@@ -278,6 +281,7 @@ impl ObjectTree {
             return Ok(());
         }
         for writer in &content.writers {
+            self.check_user(caller, writer.uid)?;
             writer.owners.add(caller.pid).await;
         }
         let outcome = self.set_size(caller, node, &mut content, size).await;

@@ -207,11 +207,14 @@ impl ObjectTree {
 
     /// With `rights=om`, fails with EACCES if another user has begun a draft. The OM cannot check the access to one.
     fn check_editor(&self, caller: &Caller, content: &Content) -> Result<()> {
-        let is_foreign = content
+        content
             .edit
-            .as_ref()
-            .is_some_and(|edit| edit.caller.uid != caller.uid);
-        match self.asks_om && is_foreign && caller.uid != 0 {
+            .iter()
+            .try_for_each(|edit| self.check_user(caller, edit.caller.uid))
+    }
+
+    fn check_user(&self, caller: &Caller, uid: u32) -> Result<()> {
+        match self.asks_om && caller.uid != uid && caller.uid != 0 {
             true => Err(Errno::EACCES.into()),
             false => Ok(()),
         }
