@@ -68,6 +68,7 @@ impl Drain {
                 return;
             }
             LifeCycleState::Closing if self.held.is_none() && view.is_unwritten() => return,
+            LifeCycleState::Closed if view.needs_no_units() => return,
             LifeCycleState::Closed if !is_changing && view.suffices(view.safe()) => return,
             LifeCycleState::Closed => &mut self.progress.under_replicated,
             LifeCycleState::QuasiClosed if view.is_stuck() && view.has_enough_quasi_closed() => {

@@ -26,8 +26,13 @@ impl ReplicationView<'_> {
             .filter(|_| container.has_ordered_members() && !container.copies.contains(&node))
     }
 
+    /// Whether a closed container is striped and was never written. It only awaits its deletion.
+    pub(super) fn needs_no_units(&self) -> bool {
+        self.container.is_striped() && !self.has_data() && self.replicas.iter().all(|it| it.empty)
+    }
+
     pub(super) fn decide_units(&self, load: Load<'_>) -> Option<ReplicationTask> {
-        if !self.has_data() && self.replicas.iter().all(|it| it.empty) {
+        if self.needs_no_units() {
             return None;
         }
         if !self.is_under_replicated() {
