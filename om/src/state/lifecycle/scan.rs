@@ -1,7 +1,9 @@
 //! Finds the keys and versions for which an action is due, page by page.
 
-use ozone_proto::namespace::{BucketRow, DirRef, InodeRef, LifecycleCandidate, Moment};
+use ozone_proto::ids::ObjectId;
+use ozone_proto::namespace::{BucketRow, DirRef, LifecycleCandidate, Moment};
 use ozone_proto::om::ListObjectsRequest;
+use ozone_tables::InodeKey;
 
 use super::{Rank, Schedule};
 use crate::error::Result;
@@ -9,6 +11,7 @@ use crate::state::namespace::versions::Entries;
 use crate::state::namespace::{self, Slot, StoredInode, key_path};
 use crate::state::reads::objects;
 use crate::store::rows::Rows;
+use crate::tables;
 
 /// Entries in one page, and thus the most candidates in one command.
 pub(crate) const PAGE: usize = 128;
@@ -143,15 +146,17 @@ pub(crate) fn confirm(
             .is_none()
             .then_some((current, Rank::Current)));
     }
-    let inode = InodeRef {
-        dir: Some(*root),
-        name: key.to_vec().into(),
-        object_id,
-    };
-    let Some(found) = unless_refused(namespace::find(rows, &inode))?
-        .filter(|it| matches!(it.slot, Slot::Version(_)))
+    // `namespace::find` hides delete markers.
+    let id = InodeKey::of(root, ObjectId(object_id));
+    let Some(row) = tables::INODE
+        .get(rows, &id)?
+        .filter(|row| row.noncurrent_key() == Some(key))
     else {
         return Ok(None);
+    };
+    let found = StoredInode {
+        slot: Slot::Version(id),
+        row,
     };
     let (mut entries, mut newest) = (Entries::new(rows, root, key)?, Vec::new());
     let enough = schedule.spared_versions() + 2;
