@@ -188,7 +188,7 @@ impl ObjectTree {
             || self.entry_at(caller, &location).await?.is_some()
         {
             let objects = self.callers.objects(caller).await;
-            objects.delete_object(location.key(), None).await?;
+            objects.delete_key(location.key()).await?;
         }
         for (node, content) in &mut locked {
             self.unlink_open(node, content).await;
@@ -219,7 +219,7 @@ impl ObjectTree {
             return Err(Errno::ENOTEMPTY.into());
         }
         if !found.is_empty() {
-            objects.delete_object(location.named(&marker), None).await?;
+            objects.delete_key(location.named(&marker)).await?;
         } else if self.objects.nodes.emptied(&location).is_none() {
             let exists = self.entry_at(caller, &location).await?.is_some();
             return Err(match exists {
