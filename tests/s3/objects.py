@@ -128,9 +128,8 @@ def deletes():
 def missing():
     s3.create_bucket(Bucket="missing")
     refused(404, "NoSuchBucketPolicy", s3.get_bucket_policy, Bucket="missing")
-    versioning = {"Status": "Enabled"}
     assert "Status" not in s3.get_bucket_versioning(Bucket="missing")
-    refused(501, "NotImplemented", s3.put_bucket_versioning, Bucket="missing", VersioningConfiguration=versioning)
+    refused(501, "NotImplemented", s3.put_bucket_logging, Bucket="missing", BucketLoggingStatus={})
     put = {"Bucket": "missing", "Key": "k", "Body": b"x"}
     refused(501, "NotImplemented", s3.put_object, ServerSideEncryption="aws:kms:dsse", **put)
     refused(404, "NoSuchKey", s3.get_object, Bucket="missing", Key="k")
