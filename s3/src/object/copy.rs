@@ -121,18 +121,10 @@ impl Gateway {
             conditions::parse_header(&request.headers, &IF_NONE_MATCH)?.as_ref(),
         )?;
         let input = &mut request.input;
-        let replaced = is_replace(
-            input
-                .metadata_directive
-                .as_ref()
-                .map(MetadataDirective::as_str),
-        )?;
-        let retagged = is_replace(
-            input
-                .tagging_directive
-                .as_ref()
-                .map(TaggingDirective::as_str),
-        )?;
+        let directive = input.metadata_directive.as_ref();
+        let replaced = is_replace(directive.map(MetadataDirective::as_str))?;
+        let directive = input.tagging_directive.as_ref();
+        let retagged = is_replace(directive.map(TaggingDirective::as_str))?;
         let new_metadata = headers!(input).into_pairs()?;
         let replication = storage_class::requested(input.storage_class.as_ref(), &new_metadata)?;
         let algorithm = checksum::requested(&request.headers);
