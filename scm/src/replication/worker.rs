@@ -46,6 +46,8 @@ pub(crate) struct Replicator {
     backlog: Backlog,
     /// The containers that the current sweep has yet to visit.
     sweep: IdSet,
+    /// Whether the first sweep of the term has ended.
+    has_swept: bool,
     /// Containers whose task must wait for time to pass or for space.
     postponed: IdSet,
     /// Postponed containers, of which each retry takes a page.
@@ -128,6 +130,7 @@ impl Replicator {
             inherited: HashMap::new(),
             backlog: Backlog::default(),
             sweep: IdSet::default(),
+            has_swept: false,
             postponed: IdSet::default(),
             retrying: IdSet::default(),
             next_round: Duration::ZERO,
@@ -176,11 +179,12 @@ impl Replicator {
         let sweep_pages = PAGES_PER_ROUND
             .saturating_sub(changed.len() / CONTAINER_PAGE)
             .max(1);
+        let nodes = self.node_views();
         while !changed.is_empty() {
-            self.triage(&changed.take(CONTAINER_PAGE));
+            self.triage(&changed.take(CONTAINER_PAGE), &nodes);
             tokio::task::yield_now().await;
         }
-        self.continue_sweep(sweep_pages, now).await?;
+        self.continue_sweep(sweep_pages, &nodes, now).await?;
         for _ in 0..PAGES_PER_ROUND {
             if self.backlog.has_work() {
                 self.schedule_page().await?;
@@ -190,7 +194,12 @@ impl Replicator {
         Ok(())
     }
 
-    async fn continue_sweep(&mut self, pages: usize, now: Duration) -> Result<(), ScmError> {
+    async fn continue_sweep(
+        &mut self,
+        pages: usize,
+        nodes: &[NodeView],
+        now: Duration,
+    ) -> Result<(), ScmError> {
         let interval = self.scm.settings.replication_interval;
         if self.sweep.is_empty() && self.last_sweep.is_none_or(|last| now >= last + interval) {
             self.last_sweep = Some(now);
@@ -199,18 +208,21 @@ impl Replicator {
         }
         for _ in 0..pages.min(self.sweep.len().div_ceil(CONTAINER_PAGE)) {
             let page = self.sweep.take(CONTAINER_PAGE);
-            let unsettled = self.triage(&page);
+            let unsettled = self.triage(&page, nodes);
             self.scm.remove_deleted(&unsettled).await?;
             tokio::task::yield_now().await;
+        }
+        if self.sweep.is_empty() && !self.has_swept {
+            self.has_swept = true;
+            tracing::info!("checked the replicas of all containers");
         }
         Ok(())
     }
 
     /// Ends the completed tasks of a page of containers, and queues those that may need another. Returns the rows that
     /// it has looked at, which include the unsettled ones.
-    fn triage(&mut self, ids: &[ContainerId]) -> Vec<Arc<Container>> {
-        let mut rows = self.scm.settle(ids);
-        let (nodes, now) = (&self.node_views(), self.scm.clock.monotonic());
+    fn triage(&mut self, ids: &[ContainerId], nodes: &[NodeView]) -> Vec<Arc<Container>> {
+        let (mut rows, now) = (self.scm.settle(ids), self.scm.clock.monotonic());
         for id in ids {
             let is_moving = self.scm.moves.lock().contains_key(id);
             if (is_moving || self.in_flight.contains_key(id)) && rows.iter().all(|it| it.id != *id)

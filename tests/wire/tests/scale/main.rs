@@ -260,6 +260,7 @@ fn measure(datanodes: usize, each: u64) -> String {
     site.wait_for_log(from, "left safe mode", 1);
     let restart = began.elapsed().as_secs_f64();
     site.wait_for_log(from, "datanode registered", datanodes);
+    site.wait_for_log(from, "checked the replicas of all containers", 1);
     site.wait_until_healthy();
     eprintln!(
         "{datanodes} datanodes: all healthy after {:.0?} and {} s of CPU",
@@ -283,6 +284,7 @@ fn measure(datanodes: usize, each: u64) -> String {
         site.fleet.orders().is_empty(),
         "the restart has caused copies"
     );
+    let from = site.cluster.log(Daemon::Scm).len();
     site.fleet.node(0).is_dead = true;
     let awaited = site.fleet.node(0).closed.len().min(1000 + 10 * datanodes);
     site.wait("copies", || {
