@@ -249,6 +249,15 @@ impl DataWriter {
         if !file.writable {
             return Err(Errno::EBADF.into());
         }
+        let lock = file.inode.with_row(|row| row.object_lock());
+        if lock.legal_hold()
+            || lock
+                .until
+                .is_some_and(|it| it.wall_ms > self.clock.wall_ms())
+        {
+            // The file was locked while it was open. The OM would refuse only the commit.
+            return Err(Errno::EPERM.into());
+        }
         self.locks.check(file.inode.id)?;
         if !write.append {
             file.check_no_loss()?;

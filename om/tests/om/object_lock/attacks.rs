@@ -35,6 +35,7 @@ pub(super) const EXEMPT: &[&str] = &[
 impl Vault {
     pub(super) fn attacks(&mut self) -> Vec<Body> {
         let mut all = self.on_inode();
+        all.extend(self.on_names());
         for key in [&self.address.clone(), KEY, "top/dir", "top"] {
             all.extend(self.on_key(key));
         }
@@ -48,10 +49,7 @@ impl Vault {
             Some(self.file.clone()),
             Some(find(&self.om, &self.root, "other").0),
         );
-        let (dir, name) = (
-            self.file.dir.unwrap(),
-            str::from_utf8(&self.file.name).unwrap(),
-        );
+        let dir = self.file.dir.unwrap();
         let commit = CommitRequest {
             r#ref: file.clone(),
             session: self.session,
@@ -131,6 +129,15 @@ impl Vault {
                 holders: Vec::new(),
             }));
         }
+        all
+    }
+
+    fn on_names(&self) -> Vec<Body> {
+        let (dir, name) = (
+            self.file.dir.unwrap(),
+            str::from_utf8(&self.file.name).unwrap(),
+        );
+        let mut all = Vec::new();
         for (dir, name) in [(dir, name), (self.root, "top")] {
             let rename = crate::support::rename;
             all.extend([

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use nix::errno::Errno;
 use ozone_common::clock::Clock;
 
 use crate::cache::handles::HandleTable;
@@ -133,15 +132,6 @@ impl FileIo {
     pub(super) async fn write(&self, caller: &Caller, write: Write, data: Bytes) -> Result<()> {
         let file = self.writer.writable(write)?;
         let inode = &file.inode;
-        let lock = inode.with_row(|row| row.object_lock());
-        if lock.legal_hold()
-            || lock
-                .until
-                .is_some_and(|it| it.wall_ms > self.clock.wall_ms())
-        {
-            // The file was locked while it was open. The OM would refuse only the commit.
-            return Err(Errno::EPERM.into());
-        }
         if write.kill_privileges {
             self.attributes.kill_privileges(caller, inode).await?;
         } else if file.direct {
