@@ -31,7 +31,7 @@ pub(crate) enum Right {
     Grant,
     /// To do what only the owner may.
     Own,
-    /// To do what no ACL grants: only the bucket's owner may, and those whom a policy allows this action.
+    /// To do what no ACL grants: only the bucket's owner may, unless a policy allows this action to others.
     Action(&'static str),
 }
 

@@ -1,4 +1,4 @@
-//! The rules by which rights from S3 mean what they do on Amazon, where that differs from native entries.
+//! Gives the grants of S3 Amazon's meaning, where that differs from native entries.
 
 use ozone_model::NativeAcl;
 use ozone_model::native_acl::{DELETE, LIST, READ, READ_ACL, WRITE_ACL};
