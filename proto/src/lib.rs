@@ -11,7 +11,6 @@
     clippy::pedantic,
     clippy::too_many_lines
 )]
-mod key_info;
 mod generated {
     pub mod hadoop {
         pub mod hdds {
@@ -70,6 +69,7 @@ pub mod encryption;
 pub mod facts;
 pub mod fsck;
 pub mod ids;
+mod key_info;
 pub mod latency;
 mod object_lock;
 mod quota;

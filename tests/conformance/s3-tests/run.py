@@ -59,7 +59,7 @@ def compare(report):
     patterns = [line.split()[0].replace("[", "[[]") for line in lines if line.startswith("test_")]
     counts = Counter()
     for case in ElementTree.parse(report).iter("testcase"):
-        name = case.get("name")
+        name = case.get("name", "")
         is_listed = any(fnmatch.fnmatchcase(name, pattern) for pattern in patterns)
         problems = case.findall("failure") + case.findall("error")
         if problems and is_listed:
