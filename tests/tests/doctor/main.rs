@@ -4,8 +4,6 @@
 
 mod backups;
 mod clients;
-#[path = "../history/failover/clock.rs"]
-mod clock;
 mod command;
 mod containers;
 mod datanodes;

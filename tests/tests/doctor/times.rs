@@ -1,9 +1,9 @@
 //! Clocks that differ, and certificates that expire or are not required.
 
+use ozone_tests::clock::{Clock, build_library};
 use ozone_tests::wait::wait_for;
 use ozone_tests::{Daemon, Daemons};
 
-use crate::clock::{Clock, build_library};
 use crate::fixture::{TIMEOUT, datanode, options, start};
 
 /// Starts a server with a clock of its own.

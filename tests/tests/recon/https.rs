@@ -5,6 +5,7 @@ use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use ozone_tests::clock::{Clock, build_library};
 use ozone_tests::content::bytes;
 use ozone_tests::s3::Gateway;
 use ozone_tests::wait::wait_for;
@@ -12,7 +13,6 @@ use ozone_tests::webhdfs::HttpFs;
 use ozone_tests::{Daemon, DaemonOptions, Daemons};
 use serde_json::json;
 
-use crate::clock::{Clock, build_library};
 use crate::fixture::{TIMEOUT, secure_daemons, with_recon};
 
 const ENABLED: &str = "ozone.web.tls.enabled";

@@ -4,8 +4,6 @@
 
 mod accounting;
 mod api;
-#[path = "../history/failover/clock.rs"]
-mod clock;
 mod fixture;
 mod https;
 mod mirror;
