@@ -100,6 +100,27 @@ fn await_state(cluster: &Daemons, node: &str, state: &str) {
     );
 }
 
+/// Ends the decommission of dead datanodes. SCM cannot know that an open container which has lost its quorum was never written.
+fn finish_decommission(cluster: &Daemons, dead: &[String]) {
+    wait_for(TIMEOUT, || {
+        let status = admin(cluster, "datanode status decommission");
+        let lists = status
+            .lines()
+            .filter_map(|it| it.split_once("UnClosed=[")?.1.strip_suffix("]}"));
+        for id in lists.flat_map(|it| it.split_terminator(", ")) {
+            // SCM refuses this for one that is not lost.
+            cluster.ozone(&["admin", "container", "abandon", "--force", id]);
+        }
+        dead.iter()
+            .all(|id| !status.contains(id))
+            .then_some(())
+            .ok_or(status)
+    });
+    for id in dead {
+        await_state(cluster, id, "DECOMMISSIONED");
+    }
+}
+
 fn number(ids: &[String], id: &str) -> usize {
     ids.iter().position(|it| it == id).unwrap() + 1
 }
@@ -192,6 +213,7 @@ fn a_rebuilt_scm_adopts_units_and_repairs_stripes_and_staged_data_after_two_deat
         &cluster,
         &format!("datanode decommission --force {}", dead.join(" ")),
     );
+    finish_decommission(&cluster, &dead);
     await_value(
         &cluster,
         &format!("container info {staged}"),
@@ -308,7 +330,13 @@ fn a_default_scheme_needs_its_datanodes_and_one_that_creates_no_unit_is_avoided(
 #[test]
 #[ignore = "long: make soak"]
 fn units_are_balanced_and_too_few_hold_safe_mode_until_they_are_abandoned() {
-    let (mut cluster, mut ids) = start(5, &[("ozone.block.deleting.service.interval", "1s")]);
+    let (mut cluster, mut ids) = start(
+        5,
+        &[
+            ("ozone.block.deleting.service.interval", "1s"),
+            ("ozone.om.freed.block.grace", "1s"),
+        ],
+    );
     let sizes = [STRIPE, 2 * STRIPE];
     let containers = sizes.map(|size| {
         let container = put(&cluster, size);
@@ -375,7 +403,5 @@ fn units_are_balanced_and_too_few_hold_safe_mode_until_they_are_abandoned() {
             "DELETED",
         );
     }
-    for id in &dead {
-        await_state(&cluster, id, "DECOMMISSIONED");
-    }
+    finish_decommission(&cluster, &dead);
 }
