@@ -142,14 +142,14 @@ mod tests {
 
     #[test]
     fn unsupported_features_are_rejected() {
-        let signed = HEADER.replace("x-amz-date", "x-amz-date;x-amz-object-lock-mode");
-        let lock = [
+        let signed = HEADER.replace("x-amz-date", "x-amz-date;x-amz-write-offset-bytes");
+        let append = [
             ("authorization", signed.as_str()),
-            ("x-amz-object-lock-mode", "COMPLIANCE"),
+            ("x-amz-write-offset-bytes", "1"),
         ];
         let missing = Some("NotImplemented".to_owned());
-        assert_eq!(refused("/b/k", &lock), missing);
-        let target = "/b/k?X-Amz-Server-Side-Encryption=AES256";
+        assert_eq!(refused("/b/k", &append), missing);
+        let target = "/b/k?X-Amz-Website-Redirect-Location=a";
         assert_eq!(refused(target, &[("authorization", HEADER)]), missing);
     }
 
