@@ -58,7 +58,8 @@ def compare(report):
     # Brackets enclose the parameters of a test.
     patterns = [line.split()[0].replace("[", "[[]") for line in lines if line.startswith("test_")]
     counts = Counter()
-    for case in ElementTree.parse(report).iter("testcase"):
+    # An interrupted test has no name.
+    for case in ElementTree.parse(report).iterfind(".//testcase[@name]"):
         name = case.get("name", "")
         is_listed = any(fnmatch.fnmatchcase(name, pattern) for pattern in patterns)
         problems = case.findall("failure") + case.findall("error")
