@@ -534,8 +534,8 @@ mod tests {
         assert_eq!(location("").directory_ino(), 3, "the bucket itself");
         for ino in [
             dir.directory_ino(),
-            dir.file_ino(9, false),
-            dir.file_ino(9, true),
+            dir.file_ino(9),
+            location(".snapshot/first/a").file_ino(9),
         ] {
             assert!(is_object(ino) && ino < 1 << 63, "{ino:x}");
         }
