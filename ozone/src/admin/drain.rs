@@ -127,14 +127,22 @@ pub(super) async fn recommission(hosts: Vec<String>, admin: &Admin) -> Result<()
     ))
 }
 
-/// Returns the reason why no drain can proceed, if it is one that all share.
-async fn obstacle(admin: &Admin) -> Result<Option<&'static str>> {
+/// Returns the reasons why drains may not end.
+async fn obstacles(admin: &Admin) -> Result<Vec<&'static str>> {
     let status = admin.status().await?;
     let (safe_mode, stopped) = (status.safe_mode, status.replication_stopped);
     let is_writable = |node: &Node| {
         node.usage.health == "HEALTHY" && node.details.persisted_op_state() == State::InService
     };
-    Ok(match Node::all(status).filter(is_writable).count() {
+    let is_given_up = |node: &Node| {
+        node.usage.health == "DEAD" && node.details.persisted_op_state() == State::Decommissioning
+    };
+    let nodes: Vec<Node> = Node::all(status).collect();
+    let lost = nodes.iter().any(is_given_up).then_some(
+        "A container that stays listed may have data only on dead datanodes. Start one of them, or run \
+         `ozone admin container abandon --force ID`. `ozone admin fsck` names the files that would be lost, if any.",
+    );
+    let shared = match nodes.into_iter().filter(is_writable).count() {
         _ if safe_mode => Some("SCM is in safe mode: see `ozone admin safemode status --verbose`."),
         _ if stopped => {
             Some("The replication manager is stopped: run `ozone admin replicationmanager start`.")
@@ -143,7 +151,8 @@ async fn obstacle(admin: &Admin) -> Result<Option<&'static str>> {
             "Fewer than three healthy datanodes are in service: add one if the numbers do not fall.",
         ),
         _ => None,
-    })
+    };
+    Ok(shared.into_iter().chain(lost).collect())
 }
 
 pub(super) async fn status(state: State, selection: &Selection, admin: &Admin) -> Result<()> {
@@ -165,7 +174,8 @@ pub(super) async fn status(state: State, selection: &Selection, admin: &Admin) -
     )];
     lines.extend(work.iter().map(to_text));
     if !work.is_empty() {
-        lines.extend(obstacle(admin).await?.map(|reason| format!("\n{reason}")));
+        let reasons = obstacles(admin).await?;
+        lines.extend(reasons.iter().map(|reason| format!("\n{reason}")));
     }
     admin.print(work.iter().map(to_json).collect(), lines)
 }

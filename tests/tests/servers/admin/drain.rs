@@ -123,6 +123,7 @@ fn the_only_replica_keeps_its_datanode_until_a_paused_target_has_the_copy() {
     await_value(&cluster, "container report", "/stats/MISSING", 1);
     let progress = json(&cluster, "datanode status decommission");
     assert_eq!(progress[0]["metrics"]["numOfUnderReplicatedContainers"], 1);
+    assert!(admin(&cluster, "datanode status decommission").contains("container abandon"));
     cluster.start_one(Daemon::Datanode(1));
     await_node(&cluster, &id, "opState", "DECOMMISSIONED");
     assert_admin_refused(
