@@ -43,6 +43,7 @@ fn carry_out(
             noncurrent_since_ms,
             holders: None,
         }],
+        day_ms: 1000,
         may_transition: true,
         ..Default::default()
     };
@@ -81,6 +82,25 @@ fn a_version_that_has_moved_up_since_the_scan_does_not_expire() {
             Status::Ok
         );
         assert_eq!(carry_out(&mut om, second.object_id, Some(0)).expired, 0);
+    }
+    // Its age counts from its next replacement. Each command takes a day.
+    let noncurrent_expiration = Some(Due {
+        days: 2,
+        ..Default::default()
+    });
+    set_rule(
+        &mut om,
+        LifecycleRule {
+            noncurrent_expiration,
+            ..Default::default()
+        },
+    );
+    put(&mut om, "key");
+    for expired in [0, 1] {
+        assert_eq!(
+            carry_out(&mut om, second.object_id, Some(0)).expired,
+            expired
+        );
     }
 }
 

@@ -163,17 +163,21 @@ pub(crate) fn confirm(
     while newest.len() < enough
         && let Some(entry) = entries.take()?.filter(|it| it.key == key)
     {
-        newest.push(entry.row.object_id);
+        newest.push((entry.row.object_id, entry.row.version_time_ms()));
     }
     let position = newest
         .iter()
-        .position(|id| *id == object_id)
+        .position(|(id, _)| *id == object_id)
         .unwrap_or(newest.len());
     let rank = match position.checked_sub(1) {
         None => (newest.len() == 1 && found.row.is_delete_marker()).then_some(Rank::LoneMarker),
-        Some(newer) => candidate
-            .noncurrent_since_ms
-            .map(|since_ms| Rank::Noncurrent { since_ms, newer }),
+        Some(newer) => candidate.noncurrent_since_ms.map(|mut since_ms| {
+            if position < newest.len() {
+                // It may have been current again since the scan.
+                since_ms = since_ms.max(newest[newer].1);
+            }
+            Rank::Noncurrent { since_ms, newer }
+        }),
     };
     Ok(rank.map(|rank| (found, rank)))
 }

@@ -36,7 +36,7 @@ impl Vault {
     pub(super) fn attacks(&mut self) -> Vec<Body> {
         let mut all = self.on_inode();
         all.extend(self.on_names());
-        for key in [&self.address.clone(), KEY, "top/dir", "top"] {
+        for key in [self.address.as_str(), KEY, "top/dir", "top"] {
             all.extend(self.on_key(key));
         }
         all.extend(self.uploads());
