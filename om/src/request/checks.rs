@@ -1,14 +1,15 @@
 //! Checks that the leader makes before it prepares a request.
 
-use ozone_proto::GDPR_CLIENT_VERSION;
 use ozone_proto::ids::BucketId;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::{OmRequest, Status};
+use ozone_proto::{ENCRYPTION_CLIENT_VERSION, GDPR_CLIENT_VERSION};
 
 use crate::error::{OmError, Result, refuse};
 use crate::leader::Leader;
 use crate::ops::operation::{Operation, RowBound, WriteOperation};
 use crate::request::targets::{self, ByName, RequestTargets};
+use crate::state::namespace;
 
 /// Maximum number of items in one command. Each touches a few rows, and a thousand take milliseconds.
 const MAX_CHANGES: usize = 20_000;
@@ -48,6 +49,34 @@ pub(crate) async fn check_old_client(body: &Body, leader: &Leader) -> Result<()>
         "a GDPR bucket needs a client with protocol {GDPR_CLIENT_VERSION}: upgrade the client"
     );
     Err(OmError::refused(Status::NotSupportedOperation, message))
+}
+
+/// Whether a gateway of release 0.3 serves `versionId=null`, for which it names the plain key.
+pub(crate) fn omits_version(request: &OmRequest) -> bool {
+    request
+        .version
+        .is_some_and(|it| it < ENCRYPTION_CLIENT_VERSION)
+        && request.context.as_ref().is_some_and(|it| it.s3_versioned())
+}
+
+/// Refuses such a request in a bucket with versioning, where it could reach another version.
+pub(crate) async fn check_unversioned(body: &Body, leader: &Leader) -> Result<()> {
+    let names = RequestTargets::of(body).by_name;
+    for name in names {
+        let ByName::Bucket(volume, bucket) = name else {
+            continue;
+        };
+        let found = leader.read_cached(move |rows| namespace::bucket(rows, &volume, &bucket));
+        match found.await {
+            Ok(row) if row.versioning.is_some() => {
+                let message = "a version id in a bucket with versioning needs release 0.4: upgrade the gateway";
+                return Err(OmError::refused(Status::NotSupportedOperation, message));
+            }
+            Err(fault) if !fault.is_refusal() => return Err(fault),
+            _ => {}
+        }
+    }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -103,6 +103,9 @@ impl Runner {
             );
         }
         authorize::authorize(request, access, &self.leader).await?;
+        if checks::omits_version(request) {
+            Box::pin(checks::check_unversioned(body, &self.leader)).await?;
+        }
         if checks::is_from_old_client(request) {
             Box::pin(checks::check_old_client(body, &self.leader)).await?;
         }

@@ -54,7 +54,6 @@ fn an_older_client_can_list_a_gdpr_bucket_but_cannot_read_in_it() {
 fn an_older_client_gets_no_ciphertext_and_no_block_in_an_encrypted_bucket() {
     let (cluster, runtime) = (start(1), Runtime::new().unwrap());
     let _inside = runtime.enter();
-    cluster.succeed(&["sh", "volume", "create", "vol"]);
     cluster.succeed(&["sh", "bucket", "create", "-k", "ozone-default", "vol/safe"]);
     let user = User::new(&cluster, "root");
     let send = |body| {
@@ -118,4 +117,36 @@ fn an_older_client_gets_no_ciphertext_and_no_block_in_an_encrypted_bucket() {
         refused.message().contains("only the OM wraps"),
         "{refused:?}"
     );
+}
+
+#[test]
+fn an_older_gateway_cannot_name_the_null_version_in_a_bucket_with_versioning() {
+    let (cluster, runtime) = (start(1), Runtime::new().unwrap());
+    let _inside = runtime.enter();
+    cluster.succeed(&[
+        "sh",
+        "bucket",
+        "create",
+        "--layout",
+        "obs",
+        "--versioning",
+        "vol/kept",
+    ]);
+    let user = User::new(&cluster, "root");
+    for (bucket, names_version, expected) in [
+        ("kept", true, Status::NotSupportedOperation),
+        ("kept", false, Status::KeyNotFound),
+        ("tree", true, Status::KeyNotFound),
+    ] {
+        let key_args = KeyArgs {
+            volume_name: "vol".to_owned(),
+            bucket_name: bucket.to_owned(),
+            key_name: "key".to_owned(),
+            ..Default::default()
+        };
+        let mut request = user.request(Some(Body::ReadKey(ReadKeyRequest { key_args })));
+        request.version = Some(ENCRYPTION_CLIENT_VERSION - 1);
+        request.context.as_mut().unwrap().s3_versioned = Some(names_version);
+        assert_eq!(runtime.block_on(user.send(request)).status(), expected);
+    }
 }
