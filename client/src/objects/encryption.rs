@@ -12,15 +12,23 @@ use crate::{ClientError, Result};
 impl Objects {
     /// Returns an interface that writes and reads with `keys`. Fails if an OM could ignore them.
     pub async fn with_keys(&self, keys: CallerKeys) -> Result<Self> {
+        self.check_upgraded("encryption at rest").await?;
+        Ok(self.claiming(|claims| claims.keys = Some(Box::new(keys))))
+    }
+
+    /// Fails if an OM could ignore `feature`, which has come with the same release as encryption.
+    pub async fn check_upgraded(&self, feature: &str) -> Result<()> {
         let known = self.namespace.om().encryption();
         if !known.is_supported() {
             self.as_process().service_list().await?;
         }
         if !known.is_supported() {
-            let message = "encryption at rest needs release 0.4: upgrade all servers, and run `ozone admin upgrade finalize`";
+            let message = format!(
+                "{feature} needs release 0.4: upgrade all servers, and run `ozone admin upgrade finalize`"
+            );
             return Err(ClientError::om(Status::NotSupportedOperation, message));
         }
-        Ok(self.claiming(|claims| claims.keys = Some(Box::new(keys))))
+        Ok(())
     }
 
     /// Returns an interface that encrypts new data like an existing file, if that is encrypted.

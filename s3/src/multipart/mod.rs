@@ -91,7 +91,7 @@ impl Gateway {
             checksum: kind.clone(),
             metadata: headers!(input).into_pairs()?,
             tags: tags_from_header(input.tagging.as_deref())?,
-            lock: lock::requested(&request.headers)?,
+            lock: lock::requested(&request.headers, &objects).await?,
             acls: Holder::Key.initial(&request.headers)?,
             bucket_owner_grants: grants::of_bucket_owner(&request.headers),
             ..Default::default()

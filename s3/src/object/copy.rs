@@ -161,7 +161,7 @@ impl Gateway {
             checksum: computed.clone(),
             metadata: new_metadata,
             tags: tags_from_header(input.tagging.as_deref())?,
-            lock: lock::requested(&request.headers)?,
+            lock: lock::requested(&request.headers, &objects).await?,
             acls: Holder::Key.initial(&request.headers)?,
             bucket_owner_grants: grants::of_bucket_owner(&request.headers),
             if_absent,

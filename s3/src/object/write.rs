@@ -45,7 +45,7 @@ impl Gateway {
             .await?;
         let declared = Declared::of_upload(&request.headers, request.trailing_headers.take())?;
         let acls = Holder::Key.initial(&request.headers)?;
-        let lock = lock::requested(&request.headers)?;
+        let lock = lock::requested(&request.headers, &objects).await?;
         let input = &mut request.input;
         let name = names::key(&objects, &self.volume, &input.bucket, &input.key).await?;
         let (if_absent, if_match) =
