@@ -126,6 +126,15 @@ impl BatchSender {
             self.sessions.probe().await;
             (issued, outcomes) = self.send_parts(caller, &mut parts, None).await;
         }
+        // A missing encryption key fails a whole batch. That must not lose the changes in other buckets.
+        if outcomes
+            .as_ref()
+            .is_err_and(|error| error.is(Errno::ENOKEY))
+            && let Some(end) = start_of_second_bucket(&parts)
+        {
+            self.queue.requeue_rest(parts.split_off(end));
+            (issued, outcomes) = self.send_parts(caller, &mut parts, None).await;
+        }
         let outcomes = match outcomes {
             Ok(outcomes) => outcomes,
             Err(FsError::Client(error)) if is_refusal(&error) => {
@@ -340,6 +349,13 @@ impl BatchSender {
         }
         Err(Errno::EAGAIN.into())
     }
+}
+
+fn start_of_second_bucket(parts: &[Part]) -> Option<usize> {
+    let first = parts.first()?.inode.parent().bucket_id;
+    parts
+        .iter()
+        .position(|part| part.inode.parent().bucket_id != first)
 }
 
 /// Whether a healthy OM has refused the whole batch.

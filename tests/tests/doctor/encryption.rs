@@ -37,7 +37,8 @@ fn rotated_master_keys_reach_all_oms_and_a_missing_one_is_named() {
     cluster.set("ozone.om.encryption.key.file", keys.to_str().unwrap());
     restart_oms(&mut cluster);
     cluster.succeed(&rotate);
-    fs::write(&keys, format!("{new}\n{old}\n")).unwrap();
+    let comment = "# The master keys, with the current one first";
+    fs::write(&keys, format!("{comment}\n{new}\n{old}\n")).unwrap();
     cluster.succeed(&rotate);
 
     fs::write(&keys, &old).unwrap();

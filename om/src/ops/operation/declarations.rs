@@ -140,6 +140,22 @@ pub(crate) enum SnapshotStep {
     Reclaim(ozone_tables::DeletedSnapshotKey),
 }
 
+/// A part of a request that begins a file or adds data to one. The leader encrypts it.
+pub(crate) enum Content<'a> {
+    /// A new key, with or without data.
+    NewKey(&'a mut KeyArgs),
+    /// The data of the open key with this client id.
+    OpenKey(&'a mut KeyArgs, u64),
+    /// A part of a multipart upload.
+    Part(&'a mut KeyArgs),
+    /// Data for an existing file.
+    File(&'a mut CommitRequest),
+    /// Data for a file that the same command creates.
+    NewFile(&'a mut CommitRequest),
+    /// Empty blocks for the bucket of this directory.
+    Blocks(DirRef),
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -157,20 +173,4 @@ mod tests {
         assert!(is_global(0, 0) && is_global(0, 5) && is_global(4, 0));
         assert!(!is_global(4, 5));
     }
-}
-
-/// A part of a request that begins a file or adds data to one. The leader encrypts it.
-pub(crate) enum Content<'a> {
-    /// A new key, with or without data.
-    NewKey(&'a mut KeyArgs),
-    /// The data of the open key with this client id.
-    OpenKey(&'a mut KeyArgs, u64),
-    /// A part of a multipart upload.
-    Part(&'a mut KeyArgs),
-    /// Data for an existing file.
-    File(&'a mut CommitRequest),
-    /// Data for a file that the same command creates.
-    NewFile(&'a mut CommitRequest),
-    /// Empty blocks for the bucket of this directory.
-    Blocks(DirRef),
 }

@@ -104,7 +104,10 @@ impl MasterKeys {
         let text = tokio::fs::read_to_string(path)
             .await
             .map_err(|error| unusable(error.to_string()))?;
-        let lines = text.lines().map(str::trim).filter(|line| !line.is_empty());
+        let lines = text
+            .lines()
+            .map(str::trim)
+            .filter(|line| !line.is_empty() && !line.starts_with('#'));
         if lines.clone().any(|line| line.len() < MIN_LINE) {
             return Err(unusable(format!(
                 "each line needs at least {MIN_LINE} random characters"
