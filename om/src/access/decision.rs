@@ -248,6 +248,8 @@ impl Principal {
             let resource = &format!("/{key}");
             let question = Question {
                 resource,
+                is_versioned: place.version.is_some(),
+                version: place.version,
                 tags: Some(place.tags()),
                 ..question
             };

@@ -199,8 +199,8 @@ fn put_part(
         let message = format!("an ETag of {} bytes: the limit is {MAX_ETAG}", etag.len());
         return Err(refuse::invalid(message));
     }
-    if args
-        .checksum
+    let checksum = checksum_of(args, apply);
+    if checksum
         .as_ref()
         .is_some_and(|it| it.digest.len() + it.part_digests.len() > MAX_ETAG)
     {
@@ -217,7 +217,7 @@ fn put_part(
     conversion::exempt_part(apply, FileId::of(&upload.root, &inode), blocks)?;
     let inode = InodeRow {
         nlink: 0,
-        checksum: checksum_of(args, apply),
+        checksum,
         ..inode
     };
     apply.account(&upload.root, usage::of_part(&inode));
