@@ -267,6 +267,9 @@ def conditions_test_the_request_and_the_key():
     assert status_of(other.generate_presigned_url("get_object", key)) == 200
     allow("GetObject", "StringEquals", "s3:authType", "REST-HEADER")
     assert status_of(other.generate_presigned_url("get_object", key)) == 403
+    allow("GetObject", "StringNotEquals", "s3:x-amz-content-sha256", "UNSIGNED-PAYLOAD")
+    other.get_object(**key)
+    assert status_of(other.generate_presigned_url("get_object", key)) == 403
     allow("ListBucket", "StringLike", "s3:prefix", "open/*")
     refused(404, "NoSuchKey", other.get_object, Key="open/missing", **bucket)
     denied(other.get_object, Key="closed/missing", **bucket)

@@ -6,12 +6,26 @@ use s3s::S3Request;
 use time::macros::format_description;
 use time::{OffsetDateTime, PrimitiveDateTime};
 
-use super::signature::{Presigned, presigned};
+use super::signature::{Presigned, UNSIGNED, presigned};
+use crate::error::MAX_SKEW;
 use crate::http::uri::{parameters, unescape};
 
 /// A request extension with the `x-amz-date` of a form that is signed with Version 4.
 #[derive(Clone)]
-pub(crate) struct FormDate(pub(crate) String);
+pub(crate) struct FormDate(OffsetDateTime);
+
+impl FormDate {
+    /// Returns `None` for a malformed or future time, which would evade a limit on the age of signatures.
+    pub(crate) fn parse(text: &str) -> Option<Self> {
+        let latest = OffsetDateTime::now_utc() + std::time::Duration::from_secs(MAX_SKEW);
+        signing_time(text).filter(|it| *it <= latest).map(Self)
+    }
+}
+
+fn signing_time(text: &str) -> Option<OffsetDateTime> {
+    let format = format_description!("[year][month][day]T[hour][minute][second]Z");
+    Some(PrimitiveDateTime::parse(text, format).ok()?.assume_utc())
+}
 
 type Query = [(String, String)];
 
@@ -32,7 +46,6 @@ fn key_of(header: &str) -> Option<String> {
             _,
             Some(
                 "acl"
-                | "content-sha256"
                 | "copy-source"
                 | "metadata-directive"
                 | "object-ownership"
@@ -98,7 +111,7 @@ pub(super) fn of<T>(request: &S3Request<T>, query: &Query, is_secure: bool) -> R
 }
 
 fn add_signature<T>(facts: &mut RequestFacts, request: &S3Request<T>, query: &Query) {
-    let of_form = request.extensions.get::<FormDate>().map(|it| it.0.as_str());
+    let of_form = request.extensions.get::<FormDate>().map(|it| it.0);
     let (place, is_v4) = match (presigned(query), request.headers.get(header::AUTHORIZATION)) {
         (Some(version), _) => ("REST-QUERY-STRING", version == Presigned::V4),
         (None, Some(value)) => ("REST-HEADER", value.as_bytes().starts_with(b"AWS4")),
@@ -109,10 +122,31 @@ fn add_signature<T>(facts: &mut RequestFacts, request: &S3Request<T>, query: &Qu
         "s3:signatureversion",
         if is_v4 { "AWS4-HMAC-SHA256" } else { "AWS" },
     );
-    let format = format_description!("[year][month][day]T[hour][minute][second]Z");
-    let signed = parameter(query, "X-Amz-Date").or(of_form).filter(|_| is_v4);
-    if let Some(signed) = signed.and_then(|it| PrimitiveDateTime::parse(it, format).ok()) {
-        let age = OffsetDateTime::now_utc() - signed.assume_utc();
+    // No other signature covers the content, whatever the header claims.
+    let hash = request
+        .headers
+        .get("x-amz-content-sha256")
+        .filter(|_| is_v4 && place == "REST-HEADER");
+    facts.add(
+        "s3:x-amz-content-sha256",
+        hash.and_then(|it| it.to_str().ok()).unwrap_or(UNSIGNED),
+    );
+    let of_link = parameter(query, "X-Amz-Date").and_then(signing_time);
+    if let Some(signed) = of_link.or(of_form).filter(|_| is_v4) {
+        let age = OffsetDateTime::now_utc() - signed;
         facts.add("s3:signatureage", age.whole_milliseconds().to_string());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_form_cannot_hide_the_age_of_its_signature() {
+        assert!(FormDate::parse("20200101T000000Z").is_some());
+        for bad in ["today", "29990101T000000Z"] {
+            assert!(FormDate::parse(bad).is_none(), "{bad}");
+        }
     }
 }

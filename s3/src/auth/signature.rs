@@ -44,7 +44,7 @@ const NOT_IN_V2: [&str; 8] = [
     "retention",
 ];
 /// The default payload hash of presigned URLs.
-const UNSIGNED: &str = "UNSIGNED-PAYLOAD";
+pub(super) const UNSIGNED: &str = "UNSIGNED-PAYLOAD";
 /// The end of a credential scope.
 pub(crate) const SCOPE_END: &str = "/s3/aws4_request";
 const STS_SCOPE_END: &str = "/sts/aws4_request";

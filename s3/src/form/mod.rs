@@ -117,8 +117,9 @@ impl Form {
             request.extensions.insert(Signer(signer));
         }
         if fields.contains_key("x-amz-signature") && !fields.contains_key("awsaccesskeyid") {
-            let date = required(&fields, "x-amz-date")?;
-            request.extensions.insert(FormDate(date.to_owned()));
+            let date = FormDate::parse(required(&fields, "x-amz-date")?)
+                .ok_or_else(|| invalid_field("x-amz-date"))?;
+            request.extensions.insert(date);
         }
         let sizes = policy::check(&fields)?;
         request.headers = headers(&request.headers, &fields)?;
