@@ -153,6 +153,10 @@ impl Revoker {
         let Some(dir) = self.inodes.peek(change.object_id) else {
             return;
         };
+        if self.ttl.is_zero() && dir.children().is_object_store() {
+            // The kernel caches no key, and this mount's own change may hold the lock of the directory.
+            return;
+        }
         let now = self.clock.monotonic();
         if change.own {
             // Otherwise each new directory would cost an epoch.

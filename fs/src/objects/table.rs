@@ -19,6 +19,8 @@ use crate::wire::{InodeRef, InodeRow};
 
 /// Marks an inode number whose lower bits are a counter of this mount.
 const LOCAL: u64 = 1 << 60;
+/// Paths share this many counters of publications.
+const COUNTERS: u64 = 4096;
 
 #[derive(Default)]
 pub(crate) struct NodeTable(Mutex<State>);
@@ -31,6 +33,8 @@ struct State {
     identities: HashMap<u64, Arc<Node>>,
     /// The files that have a draft and a name, by bucket id and path. On this mount they hide the stored object.
     drafts: HashMap<(u64, String), Arc<Node>>,
+    /// By the hash of the path.
+    publications: HashMap<u64, u64>,
     last_local: u64,
 }
 
@@ -157,7 +161,10 @@ impl NodeTable {
 
     /// Records that the object `id` now holds the content of the file.
     pub(crate) fn set_object(&self, node: &Arc<Node>, id: u64) {
-        self.0.lock().change(node, |entry| {
+        let counter = node.location().digest(0) % COUNTERS;
+        let mut state = self.0.lock();
+        *state.publications.entry(counter).or_default() += 1;
+        state.change(node, |entry| {
             entry.row.object_id = id;
             entry.object = Some(InodeRef {
                 dir: Some(entry.location.bucket.root),
@@ -165,6 +172,13 @@ impl NodeTable {
                 object_id: id,
             });
         });
+    }
+
+    /// Returns a number that changes whenever this mount gives the file at a path another object.
+    pub(crate) fn publications(&self, location: &ObjectPath) -> u64 {
+        let counter = location.digest(0) % COUNTERS;
+        let state = self.0.lock();
+        state.publications.get(&counter).copied().unwrap_or(0)
     }
 
     /// Returns the nodes at and below a path.

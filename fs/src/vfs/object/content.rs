@@ -275,6 +275,10 @@ impl ObjectTree {
             return Err(Errno::EISDIR.into());
         }
         let mut content = node.content.lock().await;
+        // A new draft would lack the lost writes, and the release would publish it.
+        if let Some(newest) = content.writers.last() {
+            newest.check()?;
+        }
         let size = resize(node.attr().size);
         // Truncating an empty file still updates its time.
         if size > 0 && size == node.attr().size {

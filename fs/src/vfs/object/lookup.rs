@@ -26,13 +26,21 @@ impl ObjectTree {
         location: &ObjectPath,
     ) -> Result<Option<Arc<Node>>> {
         let nodes = &self.objects.nodes;
-        if let Some(node) = nodes.look_up_draft(location) {
-            return Ok(Some(node));
+        loop {
+            let publications = nodes.publications(location);
+            if let Some(node) = nodes.look_up_draft(location) {
+                return Ok(Some(node));
+            }
+            let entry = self.entry_at(caller, location).await?;
+            let found = entry.map(|entry| nodes.insert(entry));
+            if nodes.publications(location) == publications {
+                return Ok(found);
+            }
+            // This may be a second node, of the replaced object. An append to it would undo the publication.
+            if let Some(node) = found {
+                nodes.forget(node.ino, 1);
+            }
         }
-        Ok(self
-            .entry_at(caller, location)
-            .await?
-            .map(|entry| nodes.insert(entry)))
     }
 
     /// Returns the directory or the published object at a path.

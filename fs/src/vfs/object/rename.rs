@@ -52,10 +52,10 @@ impl ObjectTree {
                 self.publish(node, content).await?;
             }
         }
-        let source = self
-            .entry_at(caller, from)
-            .await?
-            .and_then(|it| nodes.find(&it));
+        let stored = self.entry_at(caller, from).await?;
+        let source = stored.as_ref().and_then(|it| nodes.find(it));
+        // The row of a node that was just published does not tell.
+        let is_version = stored.is_some_and(|it| it.row.object_version.is_some());
         let mut other = None;
         if exchange {
             other = self
@@ -89,7 +89,7 @@ impl ObjectTree {
         if let Some(source) = source {
             nodes.rename(&source, from, to);
             // In a versioned bucket, the target is a new object. Elsewhere, another id means other content.
-            if source.row().object_version.is_some() {
+            if is_version {
                 nodes.set_object(&source, moved.object_id);
             }
         }

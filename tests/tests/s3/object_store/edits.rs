@@ -158,7 +158,8 @@ fn each_save_makes_one_version_and_leaves_locked_ones_intact() {
     );
     let script =
         "mkdir d; echo a > d/f; /bin/echo bb > d/f; echo c >> d/f; cp -p d/f copy; touch empty
-                  exec 3> scratch; rm scratch; mv d e; rm e/f";
+                  exec 3> scratch; rm scratch; mv d e; rm e/f
+                  exec 4>> draft; mv draft moved; echo a >> moved; echo b >&4";
     run(&fixture.root(), "bash", &["-ec", script]);
     for (key, sizes, markers) in [
         ("d/f", "5 3 2", 1),
@@ -166,6 +167,7 @@ fn each_save_makes_one_version_and_leaves_locked_ones_intact() {
         ("copy", "5", 0),
         ("empty", "0", 0),
         ("scratch", "", 0),
+        ("moved", "4 2 0", 0),
     ] {
         let query = [("prefix", key), ("versions", "")];
         let text = fixture
