@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # s3fs's `cat_file(path, version_id=…)` takes the size from the current version. If that is over 50 MiB, it reads only that
-# many bytes of the old version, without an error. If the key is deleted, it raises FileNotFoundError.
+# many bytes of the old version, without an error.
 #
 # Expected: the whole version, as with the path "PATH?versionId=…".
 # Needs python3 with venv, or PYTHON with s3fs.

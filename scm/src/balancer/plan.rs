@@ -42,7 +42,7 @@ pub(super) fn is_balanced(nodes: &[Node], threshold: f64) -> bool {
         .all(|node| (node.percent_with(0) - average).abs() <= threshold)
 }
 
-/// What a plan needs to know of containers. It asks only for those of the datanodes that it relieves.
+/// The containers, as a plan sees them. It asks only for those of the datanodes that it relieves.
 pub(super) trait Containers {
     /// Returns the movable containers of a datanode, with their sizes in bytes.
     fn movable(&self, node: DatanodeId) -> Vec<(ContainerId, u64)>;
