@@ -14,7 +14,7 @@ use crate::error::{OmError, Result, refuse};
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Controls {
     block: PublicAccessBlock,
-    ownership: Rule,
+    ownership: Option<Rule>,
 }
 
 fn is_public(entry: &AclEntry) -> bool {
@@ -42,12 +42,17 @@ impl Controls {
     pub(crate) fn of(bucket: &BucketRow) -> Self {
         Self {
             block: bucket.public_access_block.unwrap_or_default(),
-            ownership: bucket.ownership.unwrap_or_default().rule(),
+            ownership: bucket.ownership.map(|it| it.rule()),
         }
     }
 
     pub(crate) fn disables_acls(self) -> bool {
-        self.ownership == Rule::BucketOwnerEnforced
+        self.ownership == Some(Rule::BucketOwnerEnforced)
+    }
+
+    /// Whether the ownership is set to ObjectWriter, and not only by default.
+    pub(super) fn names_object_writer(self) -> bool {
+        self.ownership == Some(Rule::ObjectWriter)
     }
 
     pub(crate) fn check_policy(self, new: &Policy) -> Result<()> {

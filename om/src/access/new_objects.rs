@@ -84,6 +84,27 @@ pub(crate) fn check_tagging(apply: &Apply<'_>, args: &KeyArgs) -> Result<()> {
     check_action(apply, Right::Put, args, actions::WRITE_TAGS)
 }
 
+/// Checks the write of the key `args` as if its request named the tags of `source`.
+pub(crate) fn check_copied_tags(
+    apply: &Apply<'_>,
+    args: &KeyArgs,
+    source: &InodeRow,
+) -> Result<()> {
+    let has_conditions = apply.command.layout.has(Feature::S3Access);
+    let Some(mut principal) = apply.command.principal.clone().filter(|_| has_conditions) else {
+        return check_tagging(apply, args);
+    };
+    if let Some(facts) = &mut principal.facts {
+        for tag in &source.tags {
+            facts.add_tag(&tag.key, tag.value());
+        }
+    }
+    for action in ["putobject", actions::WRITE_TAGS] {
+        principal.check_need(Right::Put, Target::key(args), Some(action), apply)?;
+    }
+    Ok(())
+}
+
 /// Refuses to copy the tags of the key `args`, unless policies allow reading them.
 pub(crate) fn check_tag_source(apply: &Apply<'_>, args: &KeyArgs) -> Result<()> {
     check_action(apply, Right::Read, args, actions::READ_TAGS)

@@ -32,7 +32,11 @@ impl Principal {
             let resource = format!("/{}", place.key);
             let question = self.question("putobject", &resource);
             let stored = place.rules.policy.as_ref();
+            // Otherwise a write-only policy stays write-only, as in release 0.3.
+            let has_opted_in =
+                place.controls.names_object_writer() || key.acls.iter().any(|it| it.s3_grants != 0);
             right != Right::WriteAcl
+                && has_opted_in
                 && key.is_owned_by(&self.identity)
                 && stored.is_some_and(|it| policy::allows_some_request(it, &question))
         };

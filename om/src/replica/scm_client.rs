@@ -28,6 +28,8 @@ use ozone_proto::namespace::extent::Source;
 use ozone_proto::namespace::{BlockLocation, BlockSource, Extent, StatFsResponse};
 use ozone_proto::om::KeyLocation;
 use ozone_proto::ranges::to_bounds;
+use ozone_proto::scm::GetMembersRequest;
+use ozone_proto::scm::discovery_service_client::DiscoveryServiceClient;
 use ozone_rpc::channel::{ChannelError, Channels};
 use ozone_rpc::failover::{Classify, Failover, FailoverError, Verdict};
 use ozone_rpc::trust::describe;
@@ -597,6 +599,21 @@ impl Blocks {
             )));
         }
         Ok(())
+    }
+
+    /// Returns the wall time of SCM's leader.
+    pub(crate) async fn scm_time_ms(&self) -> Result<u64> {
+        let time = self
+            .failover
+            .call(|address: String| self.time_of(address))
+            .await;
+        time.map_err(|error| OmError::Scm(error.to_string()))
+    }
+
+    async fn time_of(&self, address: String) -> Result<u64, ScmError> {
+        let mut client = DiscoveryServiceClient::new(self.channels.get(&address)?);
+        let response = client.get_members(GetMembersRequest::default()).await?;
+        Ok(response.into_inner().now_ms)
     }
 
     /// Returns the raw disk space of the cluster, in bytes.

@@ -23,6 +23,9 @@ use crate::state::message::internal_request;
 use crate::state::namespace;
 use crate::tables;
 
+/// How far the leader's clock may be ahead of SCM's.
+const MAX_LEAD: Duration = Duration::from_secs(15 * 60);
+
 pub(crate) struct LifecycleWorker {
     runner: Arc<Runner>,
     interval: Duration,
@@ -149,6 +152,10 @@ impl LifecycleWorker {
 
     /// Returns the number of candidates that the command has taken.
     async fn run(&mut self, request: ApplyLifecycleRequest) -> Result<usize> {
+        // Read first, so that a slow reply cannot look like a lead.
+        let own_ms = self.runner.leader.moment().wall_ms;
+        let scm_ms = self.runner.leader.blocks.scm_time_ms().await?;
+        check_lead(own_ms, scm_ms)?;
         if !self.trusts_clock() {
             return Err(refuse::invalid(
                 "the clock of this OM has jumped within the last day: check it",
@@ -171,5 +178,29 @@ impl LifecycleWorker {
                 .increment(count.into());
         }
         Ok(done.taken as usize)
+    }
+}
+
+/// Refuses a clock that is far ahead. If it was so before the takeover, this worker has seen no jump.
+fn check_lead(own_ms: u64, scm_ms: u64) -> Result<()> {
+    let lead = Duration::from_millis(own_ms.saturating_sub(scm_ms));
+    if lead > MAX_LEAD {
+        return Err(refuse::invalid(format!(
+            "the clock of this OM is {} s ahead of SCM's: check both",
+            lead.as_secs()
+        )));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::check_lead;
+
+    #[test]
+    fn only_a_clock_far_ahead_of_scm_stops_the_rules() {
+        assert!(check_lead(3_600_000, 0).is_err());
+        assert!(check_lead(60_000, 0).is_ok());
+        assert!(check_lead(0, 3_600_000).is_ok());
     }
 }

@@ -102,6 +102,25 @@ fn a_version_that_has_moved_up_since_the_scan_does_not_expire() {
             expired
         );
     }
+    // That also holds behind more entries than the rule counts.
+    let noncurrent_expiration = Some(Due {
+        days: 4,
+        ..Default::default()
+    });
+    set_rule(
+        &mut om,
+        LifecycleRule {
+            noncurrent_expiration,
+            ..Default::default()
+        },
+    );
+    let buried = find(&om, &root, "key").1.object_id;
+    for _ in 0..3 {
+        put(&mut om, "key");
+    }
+    for expired in [0, 1] {
+        assert_eq!(carry_out(&mut om, buried, Some(0)).expired, expired);
+    }
 }
 
 #[test]

@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 
 use ozone_model::native_acl::{Identity, is_in_network, network};
 use ozone_proto::namespace::condition::{Quantifier, Test};
-use ozone_proto::namespace::{Condition, ConditionKey};
+use ozone_proto::namespace::{Condition, ConditionKey, RequestFacts};
 
 use super::keys::{self, Kind, Scope};
 use super::{Question, pattern};
@@ -88,6 +88,7 @@ fn value(text: &str, name: &str, kind: Kind, test: Test) -> Result<String, Strin
         kind
     } {
         Kind::Text if name == keys::USER_ARN => (user_arn(text), "arn:aws:iam:::user/NAME"),
+        Kind::Text if name == keys::KMS_KEY => return pattern::parse(kms_key_pattern(text)),
         Kind::Text => return pattern::parse(text),
         Kind::Bool => {
             let lower = text.to_ascii_lowercase();
@@ -120,6 +121,14 @@ fn value(text: &str, name: &str, kind: Kind, test: Test) -> Result<String, Strin
         }
     };
     parsed.ok_or_else(|| format!("{text:?} is invalid for {name}: use {expected}"))
+}
+
+/// Like [`keys::kms_key_name`], but the colon of a variable separates nothing.
+fn kms_key_pattern(text: &str) -> &str {
+    match text.split_once("${") {
+        Some((fixed, _)) => &text[fixed.rfind(['/', ':']).map_or(0, |at| at + 1)..],
+        None => keys::kms_key_name(text),
+    }
 }
 
 /// Removes the account.
@@ -177,6 +186,22 @@ pub(super) fn holds(condition: &Condition, of_deny: bool, question: &Question<'_
         Quantifier::Any => actual.iter().any(|it| passes(it)),
         Quantifier::Single | Quantifier::All => actual.iter().all(|it| passes(it)),
     }
+}
+
+/// Returns whether the request begins an upload whose completion will meet this condition on the creation of an object.
+pub(super) fn holds_at_completion(condition: &Condition, question: &Question<'_>) -> bool {
+    if keys::name(condition) != keys::CREATES_OBJECT
+        || keys::values(keys::BEGINS_UPLOAD, question).is_none_or(|it| it.is_empty())
+    {
+        return false;
+    }
+    let mut facts = RequestFacts::default();
+    facts.add(keys::CREATES_OBJECT, "true");
+    let completion = Question {
+        facts: Some(&facts),
+        ..*question
+    };
+    holds(condition, true, &completion)
 }
 
 /// As in AWS, only fixed names and networks of at most /8 (IPv4) or /32 (IPv6) keep a statement from being public.

@@ -22,6 +22,10 @@ pub(super) const TLS_VERSION: &str = "s3:tlsversion";
 pub(super) const OLDEST_TLS: &str = "1.2";
 /// The start of a user's ARN. There are no accounts.
 pub(super) const USER_ARN_START: &str = "arn:aws:iam:::user/";
+pub(super) const CREATES_OBJECT: &str = "s3:objectcreationoperation";
+pub(super) const KMS_KEY: &str = "s3:x-amz-server-side-encryption-aws-kms-key-id";
+/// Marks the first request of a multipart upload. No policy can name it.
+pub(crate) const BEGINS_UPLOAD: &str = "ozone:beginsupload";
 const LOCK_MODE: &str = "s3:object-lock-mode";
 const LEGAL_HOLD: &str = "s3:object-lock-legal-hold";
 const RETAIN_UNTIL: &str = "s3:object-lock-retain-until-date";
@@ -75,12 +79,12 @@ const KEYS: &[(Kind, Scope, &[&str])] = &[
     (Kind::Text, Scope::Listings, &[PREFIX, "s3:delimiter"]),
     (Kind::Number, Scope::Listings, &["s3:max-keys"]),
     (Kind::Text, Scope::Objects, &[EXISTING_TAG, "s3:versionid", "s3:x-amz-copy-source", "s3:if-match", "s3:if-none-match"]),
-    (Kind::Bool, Scope::Objects, &["s3:objectcreationoperation"]),
+    (Kind::Bool, Scope::Objects, &[CREATES_OBJECT]),
     (Kind::Text, Scope::Attributes, &[
         facts::TAG, facts::TAG_NAMES, "s3:x-amz-acl", "s3:x-amz-grant-full-control", "s3:x-amz-grant-read",
         "s3:x-amz-grant-read-acp", "s3:x-amz-grant-write", "s3:x-amz-grant-write-acp", "s3:x-amz-metadata-directive",
         "s3:x-amz-object-ownership", "s3:x-amz-storage-class", "s3:x-amz-server-side-encryption",
-        "s3:x-amz-server-side-encryption-aws-kms-key-id", "s3:x-amz-server-side-encryption-customer-algorithm",
+        KMS_KEY, "s3:x-amz-server-side-encryption-customer-algorithm",
         LOCK_MODE, LEGAL_HOLD,
     ]),
     (Kind::Date, Scope::Attributes, &[RETAIN_UNTIL]),
@@ -140,6 +144,14 @@ pub(super) fn values<'a>(name: &str, question: &Question<'a>) -> Option<Vec<Cow<
         "aws:currenttime" | "aws:epochtime" => Some(question.time_s.to_string().into()),
         "aws:securetransport" => Some(question.facts?.is_secure.to_string().into()),
         TLS_VERSION => question.facts?.is_secure.then(|| OLDEST_TLS.into()),
+        KMS_KEY => {
+            let ids = among(&question.facts?.values, name);
+            return Some(
+                ids.iter()
+                    .map(|id| Cow::from(kms_key_name(id).to_owned()))
+                    .collect(),
+            );
+        }
         RETAIN_UNTIL | REMAINING_DAYS => {
             let convert = |text: Cow<'a, str>| {
                 let until = u64::try_from(date(&text)?).ok()?;
@@ -155,6 +167,17 @@ pub(super) fn values<'a>(name: &str, question: &Question<'a>) -> Option<Vec<Cow<
         _ => return Some(among(&question.facts?.values, name)),
     };
     Some(Vec::from_iter(value))
+}
+
+/// Returns the name that an id, an alias or an ARN stands for. It must agree with the gateway's `server_key`.
+pub(super) fn kms_key_name(id: &str) -> &str {
+    match id {
+        "alias/aws/s3" => id,
+        _ => id
+            .rsplit(['/', ':'])
+            .find(|it| !it.is_empty())
+            .unwrap_or(id),
+    }
 }
 
 /// Returns the seconds since the epoch.

@@ -13,9 +13,9 @@ use ozone_proto::hdds::KeyValue;
 use ozone_proto::namespace::{Condition, ConditionKey, Policy, RequestFacts, Statement};
 use ozone_proto::version::VersionId;
 
-use self::condition::{holds, limits_callers};
+use self::condition::{holds, holds_at_completion, limits_callers};
 use self::keys::Scope;
-pub(crate) use self::keys::add_lock_facts;
+pub(crate) use self::keys::{BEGINS_UPLOAD, add_lock_facts};
 use self::pattern::matches;
 use super::actions;
 use crate::state::principal::Principal;
@@ -200,10 +200,15 @@ fn applies_somewhere(statement: &Statement, question: &Question<'_>) -> bool {
             || (matches!(question.action, actions::READ_TAGS | "getobjectattributes")
                 && is_covered("getobject"))
     };
+    // The completion of an upload shows no attributes, so a Deny of them must act at its start.
+    let denies_attributes = || {
+        let mut scopes = statement.conditions.iter().map(keys::scope);
+        statement.deny && scopes.any(|it| it == Some(Scope::Attributes))
+    };
     names_caller(statement, question.caller)
         && (is_covered(question.exact_action()) || (statement.deny && is_implied()))
-        && statement
-            .conditions
-            .iter()
-            .all(|condition| holds(condition, statement.deny, question))
+        && statement.conditions.iter().all(|condition| {
+            holds(condition, statement.deny, question)
+                || (holds_at_completion(condition, question) && denies_attributes())
+        })
 }

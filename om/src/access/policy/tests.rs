@@ -63,6 +63,7 @@ fn operators_treat_present_and_absent_keys_as_aws_does() {
     let mut facts = RequestFacts::of_transport(true);
     facts.add("s3:x-amz-acl", "private");
     facts.add("s3:object-lock-retain-until-date", "1970-01-12T00:00:00Z");
+    facts.add(keys::KMS_KEY, "any:alias/bilbo/");
     facts.add_tag("Team", "a");
     facts.add_tag("stage", "b");
     #[rustfmt::skip]
@@ -87,6 +88,10 @@ fn operators_treat_present_and_absent_keys_as_aws_does() {
         ("DateLessThanEquals", "aws:CurrentTime", json!("1970-01-02"), true),
         ("DateGreaterThan", "s3:object-lock-retain-until-date", json!("1970-01-11"), true),
         ("NumericEquals", "s3:object-lock-remaining-retention-days", json!(10), true),
+        ("StringEquals", keys::KMS_KEY, json!("bilbo"), true),
+        ("StringEquals", keys::KMS_KEY, json!("alias/frodo"), false),
+        ("StringEquals", keys::KMS_KEY, json!("alias/${aws:username}"), true),
+        ("ArnLike", keys::KMS_KEY, json!("arn:aws:kms:*:1:key/bil*"), true),
         ("ArnLike", "aws:PrincipalArn", json!("arn:aws:iam::1:user/bil*"), true),
         ("NotIpAddressIfExists", "aws:SourceIp", json!("10.0.0.0/8"), false),
     ];

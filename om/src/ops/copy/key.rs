@@ -243,7 +243,7 @@ pub(super) fn new_key(
         if !is_from_snapshot(request) {
             new_objects::check_tag_source(apply, &request.source)?;
         }
-        new_objects::check_tagging(apply, args)?;
+        new_objects::check_copied_tags(apply, args, source)?;
     }
     let mut new = new_inode(args, &bucket, apply)?;
     attributes(request, source, &mut new, apply);

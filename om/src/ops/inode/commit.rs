@@ -27,6 +27,7 @@ use crate::state::content::{
     block_refs, block_usage, extents, fencing, packing_queue, write_lease,
 };
 use crate::state::namespace::{self, bucket_layout, unlink};
+use crate::state::object_lock;
 use crate::state::target::Target;
 use crate::state::{gdpr, limits};
 use crate::tables;
@@ -152,6 +153,7 @@ pub(crate) fn write(
             "the file was modified concurrently",
         ));
     }
+    object_lock::check_commit(apply, &location.name, &row)?;
     let size = limits::file_size(request.size)?;
     let file = FileId::of(dir, &row);
     let extents = positioned(request, row.size);

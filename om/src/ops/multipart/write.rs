@@ -9,6 +9,7 @@ use ozone_proto::om::{
 };
 
 use crate::access::new_objects;
+use crate::access::policy::BEGINS_UPLOAD;
 use crate::access::privileged_attributes::Owner;
 use crate::access::rights::{Access, NeedVisitor, Right};
 use crate::error::Result;
@@ -39,6 +40,7 @@ impl Operation for MultipartInfoInitiateRequest {
 
     fn add_facts(&self, facts: &mut RequestFacts) {
         new_objects::add_facts(&self.key_args, facts);
+        facts.add(BEGINS_UPLOAD, "true");
     }
 
     fn row_bound(&self) -> RowBound {

@@ -7,7 +7,7 @@ use ozone_tables::InodeKey;
 
 use super::{Rank, Schedule};
 use crate::error::Result;
-use crate::state::namespace::versions::Entries;
+use crate::state::namespace::versions::{self, Entries};
 use crate::state::namespace::{self, Slot, StoredInode, key_path};
 use crate::state::reads::objects;
 use crate::store::rows::Rows;
@@ -171,13 +171,20 @@ pub(crate) fn confirm(
         .unwrap_or(newest.len());
     let rank = match position.checked_sub(1) {
         None => (newest.len() == 1 && found.row.is_delete_marker()).then_some(Rank::LoneMarker),
-        Some(newer) => candidate.noncurrent_since_ms.map(|mut since_ms| {
-            if position < newest.len() {
-                // It may have been current again since the scan.
-                since_ms = since_ms.max(newest[newer].1);
-            }
-            Rank::Noncurrent { since_ms, newer }
-        }),
+        Some(newer) => {
+            // It may have been current again since the scan.
+            let replaced_ms = if position < newest.len() {
+                Some(newest[newer].1)
+            } else {
+                versions::oldest_after(rows, root, key, found.row.version_time_ms())?
+                    .map(|it| it.version_time_ms())
+            };
+            let times = candidate.noncurrent_since_ms.zip(replaced_ms);
+            times.map(|(scanned, replaced)| Rank::Noncurrent {
+                since_ms: scanned.max(replaced),
+                newer,
+            })
+        }
     };
     Ok(rank.map(|rank| (found, rank)))
 }

@@ -92,7 +92,8 @@ fn check_file(apply: &Apply<'_>, old: &File, new: Option<&File>) -> Result<()> {
     Err(refusal(&old.path.1, &lock))
 }
 
-/// Tags, rights and the placement of the data may change. Every write raises `data_version`.
+/// Tags, rights and the placement of the data may change. The first write of a command raises `data_version`, and
+/// [`super::check_commit`] refuses later ones.
 fn is_unaltered(old: &File, new: &File) -> bool {
     let fixed = |it: &InodeRow| {
         (

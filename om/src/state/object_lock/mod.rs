@@ -191,6 +191,14 @@ pub(crate) fn check_writable(rows: &impl Rows, name: &[u8], row: &InodeRow) -> R
     }
 }
 
+/// Refuses to write a locked file. The guard misses a second write in one batch, whose parts share a `data_version`.
+pub(crate) fn check_commit(apply: &Apply<'_>, name: &[u8], row: &InodeRow) -> Result<()> {
+    match &row.lock {
+        Some(lock) if lock.is_active(apply.command.now()) => Err(refusal(name, lock)),
+        _ => Ok(()),
+    }
+}
+
 /// Whether the file has a retention, even an ended one, or a legal hold, and would survive fewer failures with `to`.
 pub(crate) fn forbids_redundancy(row: &InodeRow, to: Option<Replication>) -> bool {
     let spare_nodes = |replication| {

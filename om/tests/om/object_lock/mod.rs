@@ -18,7 +18,7 @@ use ozone_proto::version;
 
 use crate::object_store::object_store;
 use crate::objects::{args, delete, put};
-use crate::support::{Om, extent};
+use crate::support::{Om, extent, inline};
 
 const DAY_MS: u64 = 86_400_000;
 const KEY: &str = "top/dir/file";
@@ -265,6 +265,51 @@ fn no_verb_alters_a_version_under_a_compliance_lock() {
             );
         }
     }
+}
+
+#[test]
+fn a_lock_binds_the_rest_of_its_batch() {
+    let mut vault = Vault::new(Place::Filesystem);
+    let default_retention = Some(DefaultRetention {
+        mode: RetentionMode::Compliance.into(),
+        days: 1,
+        years: 0,
+    });
+    assert!(
+        vault
+            .om
+            .call(setting(ObjectLock { default_retention }))
+            .success()
+    );
+    let file = vault.om.create(vault.root, "new", InodeKind::File).r#ref;
+    let write = batch_part::Change::Commit(CommitRequest {
+        r#ref: file.clone(),
+        session: vault.session,
+        extents: vec![inline(0, b"x")],
+        mtime_ns: 1,
+        ..Default::default()
+    });
+    let chmod = batch_part::Change::SetAttr(SetAttrRequest {
+        r#ref: file,
+        mode: Some(0o444),
+        ..Default::default()
+    });
+    let parts = [write.clone(), chmod, write].map(|change| BatchPart {
+        change: Some(change),
+        ..Default::default()
+    });
+    let batch = Body::Batch(BatchRequest {
+        parts: parts.to_vec(),
+        ..Default::default()
+    });
+    let request = vault.request(batch, JUMPED);
+    let Some(om_response::Body::Batch(reply)) = vault.om.log(request).unwrap().body else {
+        panic!("the whole batch was refused");
+    };
+    assert_eq!(
+        Vec::from_iter(reply.outcomes.iter().map(|it| it.status)),
+        [Status::Ok, Status::Ok, Status::PermissionDenied].map(|it| it as u32)
+    );
 }
 
 #[test]

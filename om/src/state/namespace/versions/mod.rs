@@ -94,6 +94,21 @@ pub fn newest_before(
         .transpose()
 }
 
+/// Returns the oldest noncurrent entry of `name` that is newer than `time_ms`.
+pub fn oldest_after(
+    rows: &impl Rows,
+    root: &DirRef,
+    name: &[u8],
+    time_ms: u64,
+) -> Result<Option<InodeRow>> {
+    let all = VersionKey::older_than(root.bucket(), name, u64::MAX);
+    let at = VersionKey::of(root.bucket(), name, time_ms.saturating_add(1));
+    let Some((_, object)) = tables::VERSION.scan_back(rows, &all, &at, 1)?.pop() else {
+        return Ok(None);
+    };
+    indexed(rows, root, tables::VERSION.decode(&object)?).map(Some)
+}
+
 /// Frees `name` for the entry `new`, in any bucket. With versioning, it keeps the `current` version and gives `new` its
 /// version id. The caller must insert `new`.
 pub fn supersede(
