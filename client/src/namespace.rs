@@ -11,7 +11,7 @@ use ozone_common::caller::Caller;
 use ozone_proto::namespace::{
     AllocateBlocksRequest, BatchOutcome, BatchPart, BatchRequest, BlockLocation, BlockSource,
     CommitRequest, CopyRangeRequest, CopyRangeResponse, CreateRequest, CreateResponse, DirRef,
-    GetAttrRequest, GetExtentsRequest, GetExtentsResponse, Inode, InodeRef, LinkRequest,
+    GetAttrRequest, GetExtentsRequest, GetExtentsResponse, Inode, InodeKind, InodeRef, LinkRequest,
     LinkResponse, LookupRequest, OpenRequest, ReadDirRequest, ReleaseBlocksRequest, ReleaseRequest,
     RenamePrefixRequest, RenameRequest, RenameResponse, ReserveIdsRequest, ReturnDelegationRequest,
     SetAttrRequest, StatFsRequest, StatFsResponse, UnlinkRequest, UnlinkResponse,
@@ -248,12 +248,17 @@ impl Namespace {
             session,
             write,
         };
+        let asked = self.om.encryption().stamp();
         let reply = call!(self.om, Open, request)?;
-        self.om.encryption().record_bucket(bucket, reply.encrypts);
+        if write {
+            self.om
+                .encryption()
+                .record_bucket(bucket, reply.encrypts, asked);
+        }
         complete_inode(reply.inode)
     }
 
-    /// Whether an open for writing or a directory delegation has shown that the bucket of `dir` encrypts new data.
+    /// Whether a create, an open for writing or a directory delegation has shown that the bucket of `dir` encrypts new data.
     pub fn encrypts(&self, dir: DirRef) -> bool {
         self.om.encryption().encrypts(dir.bucket())
     }
@@ -305,14 +310,17 @@ impl Namespace {
             limit,
             ..Default::default()
         });
+        let asked = self.om.encryption().stamp();
         let reply = call!(
             self.om,
             DelegateDirectory,
             DelegateDirectoryRequest { page, changes }
         )?;
-        self.om
-            .encryption()
-            .record_bucket(dir.bucket(), reply.encrypts);
+        if reply.page.is_some() {
+            self.om
+                .encryption()
+                .record_bucket(dir.bucket(), reply.encrypts, asked);
+        }
         Ok(reply)
     }
 
@@ -366,7 +374,17 @@ impl Namespace {
 
     /// Creates a file, directory, symlink or special file.
     pub async fn create(&self, request: CreateRequest) -> Result<CreateResponse> {
-        call!(self.om, Create, request)
+        let (known, bucket) = (
+            self.om.encryption(),
+            request.dir.unwrap_or_default().bucket(),
+        );
+        let asked = known.stamp();
+        let reply = call!(self.om, Create, request)?;
+        let row = reply.inode.as_ref().and_then(|it| it.row.as_ref());
+        if let Some(new) = row.filter(|row| !reply.existed && row.kind() == InodeKind::File) {
+            known.record_bucket(bucket, new.encryption.is_some(), asked);
+        }
+        Ok(reply)
     }
 
     /// Creates a hard link.

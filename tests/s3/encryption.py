@@ -2,7 +2,9 @@
 
 import hashlib
 import itertools
+import socket
 import sys
+from urllib.parse import urlsplit
 
 from common import client, refused, send, signed
 
@@ -61,6 +63,20 @@ def uploads():
         holds(upload["Key"], mode, text(70_000)[-100:], Range="bytes=-100")
 
 
+def late_part():
+    """The caller searches the OM's log for this text."""
+    upload = {**B, "Key": "aborted"}
+    upload["UploadId"] = s3.create_multipart_upload(**upload, **MODES["s3"])["UploadId"]
+    url = urlsplit(s3.generate_presigned_url("upload_part", {**upload, "PartNumber": 1}))
+    head = f"PUT {url.path}?{url.query} HTTP/1.1\r\nHost: {url.netloc}\r\n"
+    with socket.create_connection((url.hostname, url.port)) as peer, peer.makefile("rb") as reply:
+        peer.sendall(f"{head}Content-Length: 700\r\nExpect: 100-continue\r\n\r\n".encode())
+        assert b" 100 " in reply.readline() + reply.readline()
+        s3.abort_multipart_upload(**upload)
+        peer.sendall(text(700))
+        assert b" 404 " in reply.readline()
+
+
 def refusals():
     for key, sent in [("customer-700", {}), ("customer-70000", WRONG), ("customer-0", {}), ("s3-700", CUSTOMER)]:
         refused(400, "InvalidRequest", s3.get_object, **B, Key=key, **sent)
@@ -97,6 +113,7 @@ if sys.argv[1] == "write":
     s3.create_bucket(**B)
     objects()
     uploads()
+    late_part()
     refusals()
     defaults()
 for mode in MODES:

@@ -144,14 +144,17 @@ pub(crate) struct Edit {
 pub(crate) struct Writer {
     /// The user that has opened it.
     pub(crate) uid: u32,
+    /// Whether it reads or appends, so that each published object must stay open.
+    pub(crate) needs_content: bool,
     pub(crate) owners: Owners,
     lost: Mutex<Option<FsError>>,
 }
 
 impl Writer {
-    pub(crate) fn new(uid: u32) -> Self {
+    pub(crate) fn new(uid: u32, needs_content: bool) -> Self {
         Self {
             uid,
+            needs_content,
             owners: Owners::default(),
             lost: Mutex::default(),
         }

@@ -89,13 +89,13 @@ impl Concealer<'_> {
         match content {
             Content::NewKey(args) => self.new_key(args).await,
             Content::OpenKey(args, client) => {
-                self.begun_key(args, move |rows, name, _| {
+                self.begun_key(args, false, move |rows, name, _| {
                     Ok(OpenedKey::find(rows, name, client)?.row.inode)
                 })
                 .await
             }
             Content::Part(args) => {
-                self.begun_key(args, |rows, name, bucket| {
+                self.begun_key(args, true, |rows, name, bucket| {
                     Ok(uploads::find(name, bucket, rows)?.inode)
                 })
                 .await
@@ -166,6 +166,7 @@ impl Concealer<'_> {
     async fn begun_key(
         &self,
         args: &mut KeyArgs,
+        is_part: bool,
         find: impl Fn(&View<'_>, &KeyArgs, &BucketRow) -> Result<Option<InodeRow>> + Send + 'static,
     ) -> Result<()> {
         args.encryption = None;
@@ -175,15 +176,23 @@ impl Concealer<'_> {
         let name = Box::new(args.clone());
         let found = self.leader.read_cached(move |rows| {
             let bucket = namespace::bucket(rows, &name.volume_name, &name.bucket_name)?;
-            let own = unless_refused(find(rows, &name, &bucket))?
-                .flatten()
-                .and_then(|row| row.encryption);
+            let inode = match find(rows, &name, &bucket) {
+                found if is_part => found?,
+                found => unless_refused(found)?.flatten(),
+            };
+            let own = inode.and_then(|row| row.encryption);
             Ok((
                 own.or_else(|| default_of(&bucket)),
                 namespace::bucket_root(&bucket),
             ))
         });
-        let (encryption, root) = unless_refused(found.await)?.unwrap_or_default();
+        let found = unless_refused(found.await)?;
+        if is_part && found.is_none() {
+            // The upload may have been encrypted, so the data must not enter the log. Apply refuses the empty id.
+            args.extents.clear();
+            args.multipart_upload_id = Some(String::new());
+        }
+        let (encryption, root) = found.unwrap_or_default();
         self.extents(&mut args.extents, encryption.as_deref(), root)
             .await
     }

@@ -81,6 +81,34 @@ fn write_split_inline_data(cluster: &Cluster) -> Files {
     vec![("safe/split", content.clone()), ("safe/copy", content)]
 }
 
+fn assert_mount_keeps_customer_object(cluster: &Cluster, s3: &S3) {
+    let headers = [
+        ("x-amz-server-side-encryption-customer-algorithm", "AES256"),
+        (
+            "x-amz-server-side-encryption-customer-key",
+            "eHh4eHh4eHh4eHh4eHh4eHh4eHh4eHh4eHh4eHh4eHg=",
+        ),
+        (
+            "x-amz-server-side-encryption-customer-key-md5",
+            "3I/h1kl+vSP1l12NKhxegQ==",
+        ),
+    ];
+    let stored = s3.call_with_headers(("PUT", "/flat/customer", &[]), &headers, b"old");
+    assert_eq!(stored.status, 200);
+    let path = cluster.mountpoint().join("s3v/flat/customer");
+    assert_eq!(errno(fs::write(path, MARKER)), Errno::ENOKEY);
+}
+
+fn assert_mount_follows_removed_default(cluster: &Cluster, s3: &S3) {
+    let dir = cluster.mountpoint().join("s3v/late");
+    cluster.await_delegation(&dir);
+    let removed = s3.call_with_query("DELETE", ("/late", &[("encryption", "")]), b"");
+    assert_eq!(removed.status, 204);
+    let line = "written without a default";
+    write_durably(&dir.join("new"), line.repeat(5000).as_bytes()).unwrap();
+    assert!(!files_containing(cluster.dir(), line).is_empty());
+}
+
 #[test]
 fn no_server_stores_the_plain_text_of_any_interface() {
     let mut cluster = Cluster::start(ClusterOptions {
@@ -124,6 +152,8 @@ fn no_server_stores_the_plain_text_of_any_interface() {
             .contains("SSE-C")
     );
     let mut files = write_by_all_interfaces(&cluster, &s3);
+    assert_mount_keeps_customer_object(&cluster, &s3);
+    assert_mount_follows_removed_default(&cluster, &s3);
 
     files.extend(write_split_inline_data(&cluster));
     cluster.sh("snapshot create s3v/safe before");

@@ -1,13 +1,48 @@
 //! Master keys that change or go missing.
 
 use std::fs;
+use std::path::Path;
+use std::time::Duration;
 
+use ozone_tests::metrics::await_delegation;
+use ozone_tests::wait::wait_for;
 use ozone_tests::{Daemon, DaemonOptions, Daemons};
 
 fn restart_oms(cluster: &mut Daemons) {
     (1..=3).for_each(|n| cluster.kill9(Daemon::OmNode(n)));
     (1..=3).for_each(|n| cluster.spawn(Daemon::OmNode(n)));
     cluster.wait_for_voters(3);
+}
+
+fn assert_queued_file_outlasts_missing_key(cluster: &mut Daemons, keys: &Path) {
+    cluster.start_one(Daemon::Mount);
+    let (dir, right) = (
+        cluster.mountpoint().join("vol/safe"),
+        fs::read(keys).unwrap(),
+    );
+    let leader = Daemon::OmNode(cluster.om_leader());
+    await_delegation(cluster.http_port(leader), &dir);
+    fs::write(dir.join("queued"), [b'q'; 777]).unwrap();
+    fs::write(keys, "c".repeat(32)).unwrap();
+    restart_oms(cluster);
+    let is_stored = || {
+        let info = cluster.ozone(&["sh", "key", "info", "vol/safe/queued"]);
+        serde_json::from_slice::<serde_json::Value>(&info.stdout)
+            .is_ok_and(|it| it["dataSize"] == 777)
+    };
+    // After a stall, the file was sent before the restart.
+    wait_for(Duration::from_secs(120), || {
+        let waits = cluster.log(Daemon::Mount).contains("wait for a master key");
+        (waits || is_stored())
+            .then_some(())
+            .ok_or("the file was not sent".to_owned())
+    });
+    fs::write(keys, right).unwrap();
+    fs::File::open(&dir).unwrap().sync_all().unwrap();
+    assert_eq!(
+        cluster.succeed(&["sh", "key", "cat", "vol/safe/queued"]),
+        "q".repeat(777)
+    );
 }
 
 #[test]
@@ -62,4 +97,5 @@ fn rotated_master_keys_reach_all_oms_and_a_missing_one_is_named() {
     assert_eq!(cluster.succeed(&cat), "content");
     doctor.clears("master_key");
     cluster.assert_equal_oms();
+    assert_queued_file_outlasts_missing_key(&mut cluster, &keys);
 }

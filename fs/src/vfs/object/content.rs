@@ -29,10 +29,12 @@ impl ObjectTree {
             return Err(Errno::EISDIR.into());
         }
         let (location, access) = (node.location(), flags & libc::O_ACCMODE);
+        // Replacing a file needs no right to read it.
+        let needs_content = access != libc::O_WRONLY || flags & libc::O_APPEND != 0;
         let mut writer = None;
         if access != libc::O_RDONLY {
             check_writable(&location)?;
-            let new = Arc::new(Writer::new(caller.uid));
+            let new = Arc::new(Writer::new(caller.uid, needs_content));
             new.owners.add(caller.pid).await;
             writer = Some(new);
         }
@@ -45,8 +47,7 @@ impl ObjectTree {
             .edit
             .as_ref()
             .is_some_and(|edit| edit.caller.uid == caller.uid);
-        // Replacing a file needs no right to read it.
-        if !is_editor && (access != libc::O_WRONLY || flags & libc::O_APPEND != 0) {
+        if !is_editor && needs_content {
             self.pin(caller, node, &mut content).await?;
         }
         content.handles += 1;
@@ -221,13 +222,16 @@ impl ObjectTree {
         content: &mut Content,
         keeps_content: bool,
     ) -> Result<Box<Edit>> {
-        let mut objects = self.callers.objects(caller).await;
+        let encryption = node.row().encryption;
+        if encryption.as_ref().is_some_and(|it| it.is_customer()) {
+            return Err(Errno::ENOKEY.into());
+        }
+        let objects = self.callers.objects(caller).await;
+        let objects = objects.encrypting_like(encryption.as_deref());
         let (mut base, mut key) = (None, S3Key::default());
         if keeps_content {
             base = self.reader(caller, node, content).await?;
-            let row = node.row();
-            key = S3Key::with_metadata_of(&row);
-            objects = objects.encrypting_like(row.encryption.as_deref());
+            key = S3Key::with_metadata_of(&node.row());
         }
         let mut upload = objects.upload(node.location().key(), None);
         upload.set_mode(node.attr().mode);
@@ -260,6 +264,7 @@ impl ObjectTree {
         written.map_err(|error| self.lose(node, &mut content, error.into()))?;
         if write.durable {
             Box::pin(self.publish(node, &mut content)).await?;
+            Box::pin(self.keep_content(&file.caller, node, &mut content)).await;
         }
         Ok(())
     }

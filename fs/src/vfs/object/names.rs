@@ -124,7 +124,11 @@ impl ObjectTree {
                 .if_absent = exclusive;
             drop(content);
             // Even a read-only handle has to publish the file.
-            return self.object_open(caller, node, libc::O_RDWR).await;
+            let flags = match flags & libc::O_ACCMODE {
+                libc::O_RDONLY => libc::O_RDWR,
+                _ => flags,
+            };
+            return self.object_open(caller, node, flags).await;
         }
         if exclusive {
             return Err(Errno::EEXIST.into());

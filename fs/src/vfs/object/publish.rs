@@ -97,7 +97,9 @@ impl ObjectTree {
         let outcome = Box::pin(self.set_deferred(&caller, node, attributes)).await;
         self.objects.nodes.end_draft(node);
         self.unpin(content).await;
-        if content.handles > content.writers.len() {
+        if content.handles > content.writers.len()
+            || content.writers.iter().any(|it| it.needs_content)
+        {
             self.keep_content(&caller, node, content).await;
         }
         outcome

@@ -8,7 +8,7 @@ use crate::host::caller::Caller;
 use crate::objects::ObjectPath;
 use crate::vfs::arguments::Target;
 use crate::vfs::object::ObjectTree;
-use crate::wire::{RenamePrefixRequest, RenameRequest};
+use crate::wire::{InodeRow, RenamePrefixRequest, RenameRequest};
 
 impl ObjectTree {
     pub(super) async fn object_rename(
@@ -50,12 +50,11 @@ impl ObjectTree {
         for (node, content) in &mut locked {
             if exchange || node.location() == *from {
                 self.publish(node, content).await?;
+                self.keep_content(caller, node, content).await;
             }
         }
         let stored = self.entry_at(caller, from).await?;
         let source = stored.as_ref().and_then(|it| nodes.find(it));
-        // The row of a node that was just published does not tell.
-        let is_version = stored.is_some_and(|it| it.row.object_version.is_some());
         let mut other = None;
         if exchange {
             other = self
@@ -77,6 +76,12 @@ impl ObjectTree {
             async move { ns.rename(request).await }
         });
         let moved = moved.await?;
+        // In a versioned bucket, the target is a new object. Elsewhere, another id means other content.
+        let copy = match stored.filter(|it| it.row.object_id != moved.object_id) {
+            Some(old) if old.row.object_version.is_some() => Some(moved.object_id),
+            Some(old) => self.copy_at(caller, to, &old.row).await,
+            None => None,
+        };
         for (node, content) in &mut locked {
             let is_source = source.as_ref().is_some_and(|it| it.ino == node.ino);
             if !exchange && !is_source && node.location() == *to {
@@ -88,12 +93,19 @@ impl ObjectTree {
         }
         if let Some(source) = source {
             nodes.rename(&source, from, to);
-            // In a versioned bucket, the target is a new object. Elsewhere, another id means other content.
-            if is_version {
-                nodes.set_object(&source, moved.object_id);
+            if let Some(id) = copy {
+                nodes.set_object(&source, id);
             }
         }
         Ok(())
+    }
+
+    /// Returns the id of the object at `to`, if a rename has made it as a copy of `old`. Only a rename keeps the time.
+    async fn copy_at(&self, caller: &Caller, to: &ObjectPath, old: &InodeRow) -> Option<u64> {
+        let new = Box::pin(self.entry_at(caller, to)).await.ok()??.row;
+        let is_copy =
+            new.object_id != old.object_id && (new.mtime_ns, new.size) == (old.mtime_ns, old.size);
+        is_copy.then_some(new.object_id)
     }
 
     /// Fails with EXDEV, so that `mv` copies, if the directory has too many keys or the cluster is not finalized.
@@ -112,7 +124,19 @@ impl ObjectTree {
             return Err(Errno::ENOTEMPTY.into());
         }
         let open = self.objects.open_files(|it| it.is_within(from));
-        let _locked = self.lock_files(caller, &open).await?;
+        let locked = self.lock_files(caller, &open).await?;
+        let mut published = Vec::new();
+        for (node, _) in &locked {
+            let location = node.location();
+            // The row of a node that was just published lacks the stored time.
+            if let Some(object) = node.object()
+                && let Some(rest) = location.path.strip_prefix(&from.prefix())
+                && let Ok(Some(stored)) = self.entry_at(caller, &location).await
+                && stored.row.object_id == object.object_id
+            {
+                published.push((*node, to.child(rest), stored.row));
+            }
+        }
         let request = RenamePrefixRequest {
             root: Some(from.bucket.root),
             from: from.prefix(),
@@ -125,6 +149,12 @@ impl ObjectTree {
         });
         if keys.await?.ok_or(Errno::EXDEV)? == 0 && nodes.emptied(from).is_none() {
             return Err(Errno::ENOENT.into());
+        }
+        // Before the directories move, so that no lookup in them makes a second node for a copy.
+        for (node, location, old) in published {
+            if let Some(id) = self.copy_at(caller, &location, &old).await {
+                nodes.set_object(node, id);
+            }
         }
         for node in nodes.within(from) {
             nodes.rename(&node, from, to);

@@ -85,7 +85,10 @@ impl ContentWriteBack {
         commit: &CommitRequest,
         is_last: bool,
     ) -> Option<oneshot::Receiver<Result<wire::Inode>>> {
-        let inode = self.inodes.peek(inode.id)?;
+        let inode = self
+            .inodes
+            .peek(inode.id)
+            .filter(|it| !self.has_own_key(it))?;
         self.queue.defer_content(&self.inodes, &inode, |queue| {
             if inode.is_unlinked() {
                 return None;
@@ -109,7 +112,11 @@ impl ContentWriteBack {
     /// Queues the content of a small write buffer. Returns false if the caller must commit it.
     pub(crate) fn queue_buffer(&self, inode: &Arc<Inode>) -> bool {
         let data = inode.data();
-        if self.sync || inode.backing_file().is_some() || self.locks.check(inode.id).is_err() {
+        if self.sync
+            || self.has_own_key(inode)
+            || inode.backing_file().is_some()
+            || self.locks.check(inode.id).is_err()
+        {
             return false;
         }
         // The OM refuses a commit whose lock has ended with its session.
@@ -156,6 +163,12 @@ impl ContentWriteBack {
             Some(())
         });
         queued.is_some()
+    }
+
+    /// A delegation vouches only for the key of its bucket, and a missing key would hold up the whole queue.
+    fn has_own_key(&self, inode: &Inode) -> bool {
+        inode.with_row(|row| row.encryption.is_some())
+            && !self.sessions.client().namespace().encrypts(inode.parent())
     }
 
     fn start_upload(&self, inode: &Inode, pieces: Vec<Piece>) -> Upload {

@@ -2,7 +2,7 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{Write, read_to_string};
-use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt};
 use std::time::Duration;
 
 use nix::errno::Errno;
@@ -53,6 +53,20 @@ fn a_file_can_be_edited_and_read_before_it_is_published() {
     assert_eq!(appended.header("content-type"), Some("text/x-log"));
     assert_eq!(appended.header(ENCRYPTION), Some("AES256"));
     assert!(fs::read(root.join(".snapshot/before/log")).unwrap() == old);
+    fs::write(root.join("log"), &appended.body).unwrap();
+    assert_eq!(
+        fixture.call("GET", "log", b"").header(ENCRYPTION),
+        Some("AES256")
+    );
+
+    let mut both = File::create_new(root.join("both")).unwrap();
+    both.write_all(b"mine").unwrap();
+    drop(both.try_clone().unwrap());
+    fixture.put("both", b"replaced meanwhile");
+    let mut read = [0; 4];
+    both.read_exact_at(&mut read, 0).unwrap();
+    assert_eq!(&read, b"mine");
+    drop(both);
 
     let mut file = OpenOptions::new()
         .append(true)
@@ -140,6 +154,8 @@ fn names_are_cached_until_another_client_changes_them() {
 #[test]
 fn each_save_makes_one_version_and_leaves_locked_ones_intact() {
     let fixture = Fixture::start();
+    fixture.put("early", b"1");
+    fixture.put("in/early", b"1");
     let configure = |setting, body: &str| {
         let response =
             fixture
@@ -159,7 +175,9 @@ fn each_save_makes_one_version_and_leaves_locked_ones_intact() {
     let script =
         "mkdir d; echo a > d/f; /bin/echo bb > d/f; echo c >> d/f; cp -p d/f copy; touch empty
                   exec 3> scratch; rm scratch; mv d e; rm e/f
-                  exec 4>> draft; mv draft moved; echo a >> moved; echo b >&4";
+                  exec 4>> draft; mv draft moved; echo a >> moved; echo b >&4
+                  exec 5>> early; mv early late; echo a >> late; echo b >&5
+                  exec 6>> in/early; mv in out; echo a >> out/early; echo b >&6";
     run(&fixture.root(), "bash", &["-ec", script]);
     for (key, sizes, markers) in [
         ("d/f", "5 3 2", 1),
@@ -168,6 +186,8 @@ fn each_save_makes_one_version_and_leaves_locked_ones_intact() {
         ("empty", "0", 0),
         ("scratch", "", 0),
         ("moved", "4 2 0", 0),
+        ("late", "5 3 1", 0),
+        ("out/early", "5 3 1", 0),
     ] {
         let query = [("prefix", key), ("versions", "")];
         let text = fixture
