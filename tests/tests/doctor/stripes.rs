@@ -119,7 +119,7 @@ fn staged_data_survives_two_failures_and_striped_data_as_many_as_it_has_spare_un
     await_survives(&cluster, 0);
     cluster.kill9(files[3].1);
     await_fsck(&cluster, "UNREADABLE", 5);
-    let unreadable = doctor.finds("copies_unconfirmed", &["EIO"]);
+    let unreadable = doctor.finds("copies_unconfirmed", &["Too few datanodes answer"]);
     assert_eq!(unreadable.severity, "critical");
 
     files[1..4].iter().for_each(|it| cluster.start_one(it.1));

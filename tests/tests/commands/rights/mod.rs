@@ -278,10 +278,16 @@ fn policies_grants_and_temporary_keys_work_with_boto3() {
     let other = secure.s3(OTHER);
     let owner = secure.s3(OWNER);
     owner.script_with("access.py", &[OTHER, &other.secret]);
-    owner.script_with("object_lock.py", &[OTHER, &other.secret]);
-    owner.script_with("versions.py", &[OTHER, &other.secret]);
     secure.await_audit(&[OTHER, "statement NoDrafts of the bucket policy denies it"]);
     secure.await_audit(&["S3GAudit", "198.51.100.1"]);
+}
+
+#[test]
+fn versions_and_object_lock_work_with_boto3_for_two_users() {
+    let secure = Secure::start_with(ClusterOptions::default(), Login::Certificate);
+    let (owner, other) = (secure.s3(OWNER), secure.s3(OTHER));
+    owner.script_with("object_lock.py", &[OTHER, &other.secret]);
+    owner.script_with("versions.py", &[OTHER, &other.secret]);
 }
 
 #[test]

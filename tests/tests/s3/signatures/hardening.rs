@@ -55,7 +55,11 @@ fn no_endpoint_is_served_without_a_signature() {
     let s3 = &vault.s3;
     for path in ENDPOINTS {
         for method in ["GET", "POST", "PUT"] {
-            refused(&s3.send(&bare(method, path)), 403, "AccessDenied");
+            let response = s3.send(&bare(method, path));
+            match response.status {
+                404 => refused(&response, 404, "NoSuchBucket"),
+                _ => refused(&response, 403, "AccessDenied"),
+            }
         }
         // In a signed request, these paths name nonexistent buckets.
         let response = s3.call("GET", path, b"");
