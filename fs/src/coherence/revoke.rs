@@ -153,7 +153,7 @@ impl Revoker {
         let Some(dir) = self.inodes.peek(change.object_id) else {
             return;
         };
-        if self.ttl.is_zero() && dir.children().is_object_store() {
+        if self.ttl.is_zero() && self.objects.paths.serves(change.object_id) {
             // The kernel caches no key, and this mount's own change may hold the lock of the directory.
             return;
         }

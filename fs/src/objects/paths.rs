@@ -3,7 +3,7 @@
 //! For the OM, all keys are names in the root of their bucket. The change of a key can also create or remove each
 //! directory above it, so it invalidates those paths too.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use parking_lot::Mutex;
 
@@ -41,6 +41,8 @@ struct State {
     paths: HashMap<(u64, String), Stored>,
     /// The paths by object id.
     objects: HashMap<u64, (u64, String)>,
+    /// The ids of the buckets in which paths were looked up.
+    buckets: HashSet<u64>,
     /// The generation of the leases on all paths.
     generation: u64,
     /// The epoch of the last invalidation. Replies to earlier requests are not cached.
@@ -63,12 +65,21 @@ impl State {
 
 impl PathCache {
     pub(crate) fn get(&self, location: &ObjectPath, leases: &Leases) -> Option<Stored> {
-        let state = self.0.lock();
+        let (id, mut state) = (location.id(), self.0.lock());
+        if state.buckets.len() >= MAX_PATHS {
+            state.buckets.clear();
+        }
+        state.buckets.insert(id.0);
         state
             .paths
-            .get(&location.id())
+            .get(&id)
             .filter(|_| leases.is_valid(state.generation))
             .cloned()
+    }
+
+    /// Whether the lookups in a bucket have come to this cache.
+    pub(crate) fn serves(&self, bucket: u64) -> bool {
+        self.0.lock().buckets.contains(&bucket)
     }
 
     /// Caches the leased reply to a request that was sent at `issued`.

@@ -63,7 +63,15 @@ fn versions_of_all_interfaces_count_for_quotas_and_survive_conversion_snapshots_
     wait_for(Duration::from_secs(300), || {
         block(0).ok_or("the inline version is not packed".to_owned())
     });
-    let fsck = cluster.ozone(&["admin", "fsck", "--deep", "/s3v/bucket/key"]);
+    let site = cluster.dir().join("conf/ozone-site.xml");
+    let fsck = cluster.ozone(&[
+        "--conf",
+        site.to_str().unwrap(),
+        "admin",
+        "fsck",
+        "--deep",
+        "/s3v/bucket/key",
+    ]);
     assert!(
         fsck.status.success() && String::from_utf8_lossy(&fsck.stdout).contains("files 3,"),
         "{fsck:?}"
