@@ -36,7 +36,7 @@ pub(crate) fn get(
     kind: SettingKind,
 ) -> Result<Option<BucketSetting>> {
     if SettingKind::SEPARATE.contains(&kind) {
-        return Ok(tables::BUCKET_SETTING.get(rows, &BucketSettingKey::of(bucket, kind))?);
+        return tables::BUCKET_SETTING.get(rows, &BucketSettingKey::of(bucket, kind));
     }
     Ok(bucket.settings().into_iter().find(|it| it.kind() == kind))
 }

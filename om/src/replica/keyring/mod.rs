@@ -110,15 +110,13 @@ impl Keyring {
 
 impl Replica {
     pub(crate) async fn named_keys(&self) -> Result<Vec<NamedKey>> {
-        let rows =
-            self.read(|store| Ok(tables::NAMED_KEY.scan(&store.view(), &Keys::all(), MAX_KEYS)?));
+        let rows = self.read(|store| tables::NAMED_KEY.scan(&store.view(), &Keys::all(), MAX_KEYS));
         Ok(rows.await?.into_iter().map(|(_, row)| row).collect())
     }
 
     /// Returns a named key, if it exists. Fails with `MASTER_KEY_UNAVAILABLE`.
     pub(crate) async fn find_key(&self, id: u64) -> Result<Option<WrappingKey>> {
-        let row =
-            self.read_cached(move |rows| Ok(tables::NAMED_KEY.get(rows, &NamedKeyId::new(id))?));
+        let row = self.read_cached(move |rows| tables::NAMED_KEY.get(rows, &NamedKeyId::new(id)));
         let Some(row) = row.await? else {
             return Ok(None);
         };
