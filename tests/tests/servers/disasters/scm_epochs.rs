@@ -372,8 +372,12 @@ fn a_replica_that_has_moved_is_found_and_a_deletion_from_before_the_epoch_is_can
     wait_closed(&scms.daemons, &moved);
     assert_readable(&scms.daemons, &[1, 2]);
 
+    // The start may have replayed earlier deletions.
+    let replayed = applied(&scms.daemons, "AddDeletedBlocks");
     delete(&scms.daemons, 2);
-    wait_applied(&scms, "AddDeletedBlocks");
+    wait_until("the new deletion", || {
+        applied(&scms.daemons, "AddDeletedBlocks") > replayed
+    });
     restart(&mut scms, &[1], |scms, n| {
         drop(scms.succeed(n, &["scm", "--recover"]))
     });

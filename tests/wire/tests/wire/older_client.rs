@@ -97,6 +97,7 @@ fn an_older_client_gets_no_ciphertext_and_no_block_in_an_encrypted_bucket() {
     wait_for(Duration::from_secs(120), || {
         let refused = send(Body::AllocateBlocks(AllocateBlocksRequest {
             bucket,
+            size: 1 << 20,
             ..Default::default()
         }));
         refused
