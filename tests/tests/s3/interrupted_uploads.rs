@@ -9,7 +9,7 @@ use ozone_tests::blocks;
 use ozone_tests::content::bytes;
 use ozone_tests::s3::{Request, S3};
 use ozone_tests::wait::wait_for;
-use ozone_tests::{Cluster, ClusterOptions};
+use ozone_tests::{Cluster, ClusterOptions, erasure};
 
 const MIB: u64 = 1 << 20;
 /// Bytes written by the readiness probe, which may stay allocated while the cluster runs.
@@ -41,8 +41,13 @@ fn setup() -> Fixture {
 }
 
 impl Fixture {
+    /// Returns the bytes of one copy. Stripes count for 5/9 of their content.
     fn used(&self) -> u64 {
-        blocks::used(&self.cluster.dir().join("datanode-1/data"))
+        let on = |n| blocks::used(&self.cluster.dir().join(format!("datanode-{n}/data")));
+        match erasure::is_default() {
+            true => (1..=erasure::DATANODES).map(on).sum::<u64>() / 3,
+            false => on(1),
+        }
     }
 
     /// Builds an rclone upload, as a single PUT or in 16 MiB parts. It is throttled so that it can be killed midway.
@@ -127,8 +132,9 @@ fn abandoned_parts_are_freed_on_abort() {
         let count = parts.text.matches("<Part>").count() as u64;
         assert!((1..=2).contains(&count), "{}", parts.text);
         let used = fixture.used();
-        assert!(used >= 16 * MIB, "a part that was acknowledged is gone");
-        match (count * 16 * MIB..=count * 16 * MIB + PROBE_BYTES).contains(&used) {
+        let part = 16 * MIB * if erasure::is_default() { 5 } else { 9 } / 9;
+        assert!(used >= part, "a part that was acknowledged is gone");
+        match (count * part..=count * 16 * MIB + PROBE_BYTES).contains(&used) {
             true => Ok(()),
             false => Err(format!("blocks of {count} parts take {used} bytes")),
         }

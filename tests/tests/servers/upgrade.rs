@@ -9,7 +9,7 @@ use std::thread::JoinHandle;
 use nix::sys::signal::Signal;
 use ozone_tests::content::{bytes, write_durably};
 use ozone_tests::erasure::SCHEME;
-use ozone_tests::refused::{Refused, assert_refused};
+use ozone_tests::refused::assert_refused;
 use ozone_tests::scms::{ALL, Scms, TIMEOUT};
 use ozone_tests::wait::wait_for;
 use ozone_tests::{Daemon, DaemonOptions, Daemons};
@@ -223,41 +223,21 @@ fn a_cluster_under_load_returns_to_the_previous_release_until_it_is_finalized() 
             .daemons
             .succeed(&["sh", "snapshot", "create", "vol/bucket", snapshot]);
     }
-    let status = wait_for_state(&cluster.daemons, "FINALIZATION_REQUIRED");
-    for layout in status["layouts"].as_array().unwrap() {
-        assert_ne!(layout["finalized"], layout["supported"]);
-    }
-    assert_stripes_fail(
-        &cluster.daemons,
-        "vol/striped",
-        "ozone admin upgrade finalize",
-    );
+    wait_for_state(&cluster.daemons, "FINALIZATION_REQUIRED");
+    let versioned =
+        Vec::from_iter("sh bucket create --layout obs --versioning vol/versioned".split(' '));
+    assert_fails(&cluster.daemons, &versioned, "ozone admin upgrade finalize");
     finalize(&cluster.daemons);
     restart_host(&mut cluster, 1, &load);
-    assert_stripes_fail(&cluster.daemons, "vol/striped", "needs 5 datanodes");
+    cluster.daemons.succeed(&versioned);
 
-    cluster.daemons.set_binary(Some(old.clone()));
-    cluster.kill9(2);
-    assert_refused(
-        &Refused::from(&cluster.ozone(2, &["scm"])),
-        &["start a newer version"],
-    );
-    // A datanode exits only when all SCMs refuse it.
-    cluster.daemons.set_binary(None);
-    cluster.start(2);
+    // Only the OM has a new layout in this release.
+    let om = Daemon::OmNode(2);
     cluster.daemons.set_binary(Some(old));
-    let servers = [
-        (Daemon::OmNode(2), "start a newer version"),
-        (Daemon::Datanode(2), "upgrade the datanode"),
-    ];
-    for (server, words) in servers {
-        cluster.daemons.kill9(server);
-        assert_refused(&cluster.daemons.refused(server), &[words]);
-    }
+    cluster.daemons.kill9(om);
+    assert_refused(&cluster.daemons.refused(om), &["start a newer version"]);
     cluster.daemons.set_binary(None);
-    for (server, _) in servers {
-        cluster.daemons.start_one(server);
-    }
+    cluster.daemons.start_one(om);
 
     let count = load.finish();
     cluster.daemons.stop(Daemon::Mount);
