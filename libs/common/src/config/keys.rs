@@ -346,7 +346,7 @@ pub const KEYS: &[KeySpec] = &[
     KeySpec::new("ozone.s3.administrators", "", Kind::List, "Users allowed to manage the S3 secrets of others, except those of administrators."),
     KeySpec::new("ozone.s3g.default.bucket.layout", "OBJECT_STORE", Kind::Choice(&["FILE_SYSTEM_OPTIMIZED", "OBJECT_STORE"]), "Layout of buckets created through S3."),
     KeySpec::new("ozone.s3g.memory", "512MB", Kind::Size, "Total memory for request and response bodies: uploads, downloads and XML documents."),
-    KeySpec::new("ozone.s3g.trusted.proxies", "", Kind::List, "Addresses or networks of proxies whose X-Forwarded-For and X-Forwarded-Proto the S3 gateway believes."),
+    KeySpec::new("ozone.s3g.trusted.proxies", "", Kind::List, "Addresses or networks of trusted proxies. The S3 gateway uses X-Forwarded-For and X-Forwarded-Proto only from them."),
     KeySpec::new("ozone.s3g.volume.name", "s3v", Kind::Text, "The volume that holds the S3 buckets."),
 
     // Racks and disks.
