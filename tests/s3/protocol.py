@@ -7,6 +7,7 @@ from common import client, refused, send, signed
 
 s3 = client()
 BUCKET = {"Bucket": "details"}
+NAMED = 'attachment; filename="grün"'
 PORT = int(os.environ["S3_ENDPOINT"].rpartition(":")[2])
 
 
@@ -58,6 +59,28 @@ def tags_are_sorted_and_encodings_kept():
     assert s3.head_object(Key="k", **BUCKET)["ContentEncoding"] == "deflate, gzip"
 
 
+def stored_headers_are_kept_as_sent():
+    def stored(key, name):
+        return call("HEAD", f"/details/{key}").headers[name].encode("latin-1").decode()
+
+    expired = {"Expires": "0"}
+    headers = signed("PUT", "/details/raw", expired, b"data")
+    assert send("PUT", "/details/raw", {**headers, "Expires": "1"}, b"data").outcome == (403, "SignatureDoesNotMatch")
+    assert send("PUT", "/details/raw", headers, b"else").outcome == (400, "XAmzContentSHA256Mismatch")
+    assert send("PUT", "/details/raw", expired).outcome == (403, "AccessDenied")
+    assert call("PUT", "/details/raw?append", expired).outcome == (501, "NotImplemented")
+    assert send("PUT", "/details/raw", headers, b"data").outcome == (200, "")
+    assert (call("GET", "/details/raw").text, stored("raw", "Expires")) == ("data", "0")
+    assert call("POST", "/details/raw?uploads", {"Content-Type": "multipart/related", **expired}).outcome == (200, "")
+    s3.copy_object(Key="named", CopySource="details/raw", MetadataDirective="REPLACE", ContentDisposition=NAMED, **BUCKET)
+    assert stored("named", "Content-Disposition") == NAMED
+    for version in "s3", "s3v4":
+        url = client(signature_version=version).generate_presigned_url("put_object", {"Key": version, **BUCKET})
+        two_lines = {"Content-Encoding": "deflate", "content-encoding": "gzip"}
+        assert send("PUT", url.removeprefix(os.environ["S3_ENDPOINT"]), two_lines).outcome == (200, "")
+        assert stored(version, "Content-Encoding") == "deflate, gzip"
+
+
 def both_signatures_work_with_both_addresses():
     resolve = socket.getaddrinfo
     socket.getaddrinfo = lambda _, *rest: resolve("127.0.0.1", *rest)
@@ -66,7 +89,7 @@ def both_signatures_work_with_both_addresses():
         bucket = {"Bucket": f"{version}-{style}"}
         other.create_bucket(**bucket)
         for key in "details/k", "k":
-            other.put_object(Key=key, Body=b"here", **bucket)
+            other.put_object(Key=key, Body=b"here", ContentDisposition=NAMED if key == "k" else "inline", **bucket)
             assert other.get_object(Key=key, **bucket)["Body"].read() == b"here"
         assert [it["Key"] for it in other.list_objects(**bucket)["Contents"]] == ["details/k", "k"]
         deleted = other.delete_objects(Delete={"Objects": [{"Key": "k"}]}, **bucket)
@@ -85,5 +108,6 @@ listings_ignore_vendor_options_and_escape_keys()
 errors_have_their_details()
 a_request_needs_neither_a_length_nor_amazons_date()
 tags_are_sorted_and_encodings_kept()
+stored_headers_are_kept_as_sent()
 both_signatures_work_with_both_addresses()
 version_2_allows_no_unsigned_subresource()

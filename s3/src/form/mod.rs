@@ -41,7 +41,7 @@ const HEADER_FIELDS: [&str; 9] = [
     "if-none-match",
 ];
 
-/// A request extension with the verified signer of a form.
+/// A request extension with the verified signer of a request that reaches `s3s` without its signature.
 #[derive(Clone)]
 pub(crate) struct Signer(pub(crate) Credentials);
 
@@ -58,7 +58,7 @@ pub(crate) fn is_form(request: &Parts) -> bool {
     request.method == Method::POST
         && types.iter().any(|kind| {
             let kind = kind.as_bytes().to_ascii_lowercase();
-            kind.trim_ascii_start().starts_with(b"multipart/")
+            kind.trim_ascii_start().starts_with(b"multipart/form-data")
         })
 }
 

@@ -19,7 +19,7 @@ use crate::gateway::{Gateway, HandlerResult};
 use crate::http::address::Address;
 use crate::http::fields::{initiator, owner, part_number, timestamp};
 use crate::multipart::metadata::Begun;
-use crate::object::attributes::{headers, tags_from_header};
+use crate::object::attributes::{Headers, tags_from_header};
 use crate::object::conditions::{self, Conditions};
 use crate::object::copy::{Source, source, source_conditions, source_header};
 use crate::object::encryption::Sse;
@@ -89,7 +89,7 @@ impl Gateway {
             .transpose()?;
         let key = S3Key {
             checksum: kind.clone(),
-            metadata: headers!(input).into_pairs()?,
+            metadata: Headers::new(&request.headers, input.metadata.take()).into_pairs()?,
             tags: tags_from_header(input.tagging.as_deref())?,
             lock: lock::requested(&request.headers, &objects).await?,
             acls: Holder::Key.initial(&request.headers)?,

@@ -3,11 +3,13 @@
 //! As in Ozone, user metadata and HTTP headers share one list of name-value pairs. They cannot collide: the header
 //! names contain capitals, and user metadata names are lower case.
 
+use http::HeaderMap;
 use ozone_client::wire::bucket::GDPR_FLAG;
 use s3s::dto::*;
 use s3s::{S3ErrorCode, S3Result, s3_error};
 
 use crate::error::{error_with_message, is_xml_char};
+use crate::object::get_request::text;
 
 /// Maximum total size of user metadata, in bytes.
 const MAX_METADATA: usize = 2048;
@@ -37,40 +39,37 @@ pub(crate) struct Headers {
     pub(crate) content_disposition: Option<String>,
     pub(crate) content_encoding: Option<String>,
     pub(crate) content_language: Option<String>,
-    pub(crate) expires: Option<Timestamp>,
+    pub(crate) expires: Option<String>,
     /// User metadata (`x-amz-meta-*`).
     pub(crate) metadata: Option<Metadata>,
 }
 
-/// Moves the [`Headers`] out of an operation's input.
-macro_rules! headers {
-    ($input:expr) => {
-        $crate::object::attributes::Headers {
-            content_type: $input.content_type.take(),
-            cache_control: $input.cache_control.take(),
-            content_disposition: $input.content_disposition.take(),
-            content_encoding: $input.content_encoding.take(),
-            content_language: $input.content_language.take(),
-            expires: $input.expires.take(),
-            metadata: $input.metadata.take(),
-        }
-    };
-}
-pub(crate) use headers;
-
 impl Headers {
+    /// Reads the headers of a request. `metadata` is its decoded user metadata.
+    pub(crate) fn new(sent: &HeaderMap, metadata: Option<Metadata>) -> Self {
+        let value = |name: &str| text(sent, name).filter(|it| !it.is_empty());
+        Self {
+            content_type: value(TYPE),
+            cache_control: value(CACHE),
+            content_disposition: value(DISPOSITION),
+            content_encoding: value(ENCODING),
+            content_language: value(LANGUAGE),
+            expires: value(EXPIRES),
+            metadata,
+        }
+    }
+
     /// Converts the headers to their stored form. Fails if the user metadata is too large.
     pub(crate) fn into_pairs(self) -> S3Result<Pairs> {
         let mut pairs = user_pairs(self.metadata.unwrap_or_default())?;
-        let expires = self.expires.as_ref().map(http_date).transpose()?;
         let encoding = self.content_encoding.as_deref().and_then(stored_encoding);
         let system = [
-            (TYPE, self.content_type.filter(|kind| !kind.is_empty())),
+            (TYPE, self.content_type),
             (CACHE, self.cache_control),
             (DISPOSITION, self.content_disposition),
             (ENCODING, encoding),
             (LANGUAGE, self.content_language),
-            (EXPIRES, expires),
+            (EXPIRES, self.expires),
         ];
         let set = |(name, value): (&str, Option<String>)| Some((name.to_owned(), value?));
         pairs.extend(system.into_iter().filter_map(set));
@@ -128,7 +127,7 @@ pub(crate) fn from_pairs(pairs: impl IntoIterator<Item = (String, String)>) -> H
             DISPOSITION => headers.content_disposition = Some(value),
             ENCODING => headers.content_encoding = Some(value),
             LANGUAGE => headers.content_language = Some(value),
-            EXPIRES => headers.expires = Timestamp::parse(TimestampFormat::HttpDate, &value).ok(),
+            EXPIRES => headers.expires = Some(value),
             _ => drop(metadata.insert(name, value)),
         }
     }
@@ -206,8 +205,7 @@ mod tests {
         let sent = Headers {
             content_type: Some("text/plain".to_owned()),
             content_encoding: Some("gzip,aws-chunked".to_owned()),
-            expires: Timestamp::parse(TimestampFormat::HttpDate, "Thu, 01 Jan 2026 00:00:00 GMT")
-                .ok(),
+            expires: Some("0".to_owned()),
             metadata: Some(metadata.into_iter().collect()),
             ..Headers::default()
         };

@@ -15,7 +15,7 @@ use crate::body::checksum::{self, with_checksum};
 use crate::error::to_s3_error;
 use crate::gateway::{Gateway, HandlerResult};
 use crate::http::fields::timestamp;
-use crate::object::attributes::{ETAG, Pairs, headers, tags_from_header};
+use crate::object::attributes::{ETAG, Headers, Pairs, tags_from_header};
 use crate::object::conditions::{self, Conditions};
 use crate::object::encryption::Sse;
 use crate::object::read::{EMPTY_ETAG, Key};
@@ -125,7 +125,7 @@ impl Gateway {
         let replaced = is_replace(directive.map(MetadataDirective::as_str))?;
         let directive = input.tagging_directive.as_ref();
         let retagged = is_replace(directive.map(TaggingDirective::as_str))?;
-        let new_metadata = headers!(input).into_pairs()?;
+        let new_metadata = Headers::new(&request.headers, input.metadata.take()).into_pairs()?;
         let replication = storage_class::requested(input.storage_class.as_ref(), &new_metadata)?;
         let algorithm = checksum::requested(&request.headers);
         let header = source_header(&request.headers)?;

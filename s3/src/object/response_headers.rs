@@ -8,7 +8,7 @@ use http::header::{
 use http::{HeaderMap, HeaderName, HeaderValue};
 use s3s::{S3Result, s3_error};
 
-use crate::object::attributes::{Headers, http_date};
+use crate::object::attributes::Headers;
 
 const DEFAULT_CONTENT_TYPE: &str = "binary/octet-stream";
 /// Input bytes per RFC 2047 encoded word, which is limited to 75 characters.
@@ -28,14 +28,13 @@ pub(crate) fn stored(attributes: Headers) -> S3Result<HeaderMap> {
     let kind = attributes
         .content_type
         .unwrap_or_else(|| DEFAULT_CONTENT_TYPE.to_owned());
-    let expires = attributes.expires.as_ref().map(http_date).transpose()?;
     for (name, value) in [
         (CONTENT_TYPE, Some(kind)),
         (CACHE_CONTROL, attributes.cache_control),
         (CONTENT_DISPOSITION, attributes.content_disposition),
         (CONTENT_ENCODING, attributes.content_encoding),
         (CONTENT_LANGUAGE, attributes.content_language),
-        (EXPIRES, expires),
+        (EXPIRES, attributes.expires),
     ] {
         if let Some(value) = value {
             add(&mut headers, name, value)?;

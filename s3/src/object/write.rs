@@ -12,7 +12,7 @@ use crate::body::xml_digests;
 use crate::error::{error_with_message, is_xml_char, to_s3_error};
 use crate::gateway::deletions::BATCH_KEYS;
 use crate::gateway::{Gateway, HandlerResult};
-use crate::object::attributes::{headers, tags_from_header};
+use crate::object::attributes::{Headers, tags_from_header};
 use crate::object::encryption::Sse;
 use crate::object::{conditions, expiration, lock, names, storage_class};
 
@@ -50,7 +50,7 @@ impl Gateway {
         let name = names::key(&objects, &self.volume, &input.bucket, &input.key).await?;
         let (if_absent, if_match) =
             conditions::for_write(input.if_match.as_ref(), input.if_none_match.as_ref())?;
-        let metadata = headers!(input).into_pairs()?;
+        let metadata = Headers::new(&request.headers, input.metadata.take()).into_pairs()?;
         let tags = tags_from_header(input.tagging.as_deref())?;
         let replication = storage_class::requested(input.storage_class.as_ref(), &metadata)?;
         let sse = Sse::of_put(&request.headers, &objects, name).await?;

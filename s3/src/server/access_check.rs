@@ -8,6 +8,7 @@ use s3s::{S3Request, S3Result};
 use crate::auth::unsigned::unsigned;
 use crate::body::{unsized_body, xml_digests};
 use crate::error::slow_down;
+use crate::form::Signer;
 use crate::http::{address, allowed_headers};
 use crate::server::operations;
 
@@ -38,9 +39,11 @@ impl S3Access for AccessCheck {
     async fn check(&self, request: &mut S3AccessContext<'_>) -> S3Result<()> {
         let signed = request.uri().clone();
         let uri = address::path_style(&signed, request.extensions_mut());
+        let has_signer = request.extensions_mut().get::<Signer>().is_some();
         let operation = request.s3_op().name();
         let bytes = xml_digests::size(request.method(), &uri, request.headers());
         if request.credentials().is_none()
+            && !has_signer
             && (!PUBLIC_OPERATIONS.contains(&operation) || bytes > MAX_UNSIGNED_DOCUMENT)
         {
             return Err(unsigned());

@@ -24,6 +24,7 @@ use crate::http::uri::bucket_of;
 use crate::object::names::AnyBucketName;
 use crate::server::access_check::AccessCheck;
 use crate::server::preflight;
+use crate::server::raw_headers::FirstPass;
 use crate::server::route::CustomRoute;
 
 pub(super) struct Dispatcher {
@@ -117,10 +118,12 @@ impl Dispatcher {
                 bucket_of(request.uri.path()),
             )
         });
+        let first = FirstPass::begin(&mut request);
         address::restore_signed(&mut request)?;
-        let response = self.service.call(Request::from_parts(request, body)).await;
-        let response = response
-            .map_err(|error| S3Error::with_source(S3ErrorCode::InternalError, error.into()))?;
+        let mut response = self.pass(Request::from_parts(request, body)).await?;
+        if let Some(second) = first.map_or(Ok(None), FirstPass::into_second)? {
+            response = Box::pin(self.pass(second)).await?;
+        }
         let Some((admission, bucket)) = watched else {
             return Ok(response);
         };
@@ -129,6 +132,11 @@ impl Dispatcher {
             (true, 403) => self.check_exists(&bucket).await.map(|()| response),
             _ => Ok(response),
         }
+    }
+
+    async fn pass(&self, request: Request<Body>) -> S3Result<Response<Body>> {
+        let response = self.service.call(request).await;
+        response.map_err(|error| S3Error::with_source(S3ErrorCode::InternalError, error.into()))
     }
 
     /// The OM hides missing names from anonymous callers, but the names of buckets are no secret in S3.

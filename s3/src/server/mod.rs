@@ -5,6 +5,7 @@ mod audit;
 mod dispatch;
 mod operations;
 mod preflight;
+mod raw_headers;
 mod route;
 mod unsupported_headers;
 

@@ -9,9 +9,11 @@ use crate::form::Signer;
 use crate::gateway::query_params::check_parameters;
 use crate::gateway::{Gateway, HandlerResult};
 use crate::http::address;
+use crate::server::raw_headers;
 
-/// Adds the path-style URI and the signer of a form, which `s3s` does not know.
+/// Adds the path-style URI and the [`Signer`], which `s3s` does not know.
 fn completed<T>(mut request: S3Request<T>) -> S3Request<T> {
+    raw_headers::restore(&mut request);
     request.uri = address::path_style(&request.uri, &request.extensions);
     if let Some(Signer(signer)) = request.extensions.remove() {
         request.credentials = Some(signer);

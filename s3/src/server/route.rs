@@ -10,6 +10,7 @@ use crate::gateway::Gateway;
 use crate::http::uri::{bucket_and_key, has_parameter, is_sts, parameters};
 use crate::http::{address, allowed_headers};
 use crate::server::operations;
+use crate::server::raw_headers::FirstPass;
 use crate::subresource::unconfigured;
 
 /// Query parameters that select a subresource instead of the object.
@@ -22,7 +23,8 @@ const SUBRESOURCES: [&str; 6] = [
     "uploadId",
 ];
 
-/// The custom route for GetObject, HeadObject, ListObjectVersions, AssumeRole and [`unconfigured`] subresources.
+/// The custom route for GetObject, HeadObject, ListObjectVersions, AssumeRole, [`unconfigured`] subresources
+/// and a [`FirstPass`].
 pub(crate) struct CustomRoute(pub(crate) Gateway);
 
 #[async_trait::async_trait]
@@ -35,7 +37,8 @@ impl S3Route for CustomRoute {
         extensions: &mut Extensions,
     ) -> bool {
         let uri = &address::path_style(uri, extensions);
-        if unconfigured::is_match(method, uri)
+        if FirstPass::is_in(extensions)
+            || unconfigured::is_match(method, uri)
             || is_sts(method, uri)
             || versions::is_listing(method, uri)
         {
@@ -53,6 +56,9 @@ impl S3Route for CustomRoute {
 
     /// The OM decides about unsigned reads.
     async fn check_access(&self, request: &mut S3Request<Body>) -> S3Result<()> {
+        if FirstPass::is_in(&request.extensions) {
+            return Ok(());
+        }
         request.uri = address::path_style(&request.uri, &request.extensions);
         match request.credentials.is_none() && unconfigured::is_match(&request.method, &request.uri)
         {
@@ -61,7 +67,10 @@ impl S3Route for CustomRoute {
         }
     }
 
-    async fn call(&self, request: S3Request<Body>) -> S3Result<S3Response<Body>> {
+    async fn call(&self, mut request: S3Request<Body>) -> S3Result<S3Response<Body>> {
+        if let Some(pass) = request.extensions.remove::<FirstPass>() {
+            return Ok(pass.end(request));
+        }
         if is_sts(&request.method, &request.uri) {
             return self.0.sts(request).await;
         }
