@@ -158,7 +158,7 @@ def every_denied_action_is_refused():
         ("DeleteObjectVersionTagging", other.delete_object_tagging, version),
         ("GetBucketLocation", other.get_bucket_location, bucket),
         ("GetBucketVersioning", other.get_bucket_versioning, bucket),
-        ("GetBucketLogging", other.get_bucket_logging, bucket),
+        ("GetBucketRequestPayment", other.get_bucket_request_payment, bucket),
         ("PutBucketCORS", other.delete_bucket_cors, bucket),
         ("DeleteObjectVersion", other.delete_object, {"VersionId": "null", **copy}),
     ):

@@ -1,4 +1,4 @@
-//! Unimplemented subresources, such as replication and websites. GET returns S3's "not configured"
+//! Unimplemented subresources, such as replication and inventories. GET returns S3's "not configured"
 //! response, which clients treat as normal. DELETE succeeds, and PUT yields `NotImplemented`.
 
 use http::{HeaderValue, Method, StatusCode, Uri, header};
@@ -48,19 +48,9 @@ const BUCKET_SUBRESOURCES: &[(&str, Actions, DefaultResponse)] = &[
         Document("ListInventoryConfigurationsResult", ONE_PAGE),
     ),
     (
-        "logging",
-        ("getbucketlogging", None),
-        Document("BucketLoggingStatus", ""),
-    ),
-    (
         "metrics",
         ("getmetricsconfiguration", None),
         Document("ListMetricsConfigurationsResult", ONE_PAGE),
-    ),
-    (
-        "notification",
-        ("getbucketnotification", None),
-        Document("NotificationConfiguration", ""),
     ),
     (
         "replication",
@@ -77,14 +67,6 @@ const BUCKET_SUBRESOURCES: &[(&str, Actions, DefaultResponse)] = &[
         "requestPayment",
         ("getbucketrequestpayment", None),
         Document("RequestPaymentConfiguration", "<Payer>BucketOwner</Payer>"),
-    ),
-    (
-        "website",
-        ("getbucketwebsite", Some("deletebucketwebsite")),
-        Missing(
-            "NoSuchWebsiteConfiguration",
-            "The specified bucket does not have a website configuration",
-        ),
     ),
 ];
 /// Subresources where an `id` parameter selects one of several configurations.
@@ -172,7 +154,7 @@ mod tests {
 
     #[test]
     fn only_get_and_delete_of_subresources_are_handled() {
-        for target in ["/b?replication", "/b/?website=", "/b?%72eplication"] {
+        for target in ["/b?replication", "/b/?metrics=", "/b?%72eplication"] {
             assert!(found(Method::GET, target).is_some(), "{target}");
         }
         for target in [
@@ -188,7 +170,12 @@ mod tests {
             assert_eq!(found(Method::DELETE, target), None, "{target}");
         }
         assert!(found(Method::DELETE, "/b?replication").is_some());
-        for target in ["/b?acl", "/b?logging", "/b?object-lock", "/b/k?retention"] {
+        for target in [
+            "/b?acl",
+            "/b?accelerate",
+            "/b?object-lock",
+            "/b/k?retention",
+        ] {
             assert_eq!(found(Method::DELETE, target), None, "{target}");
         }
         assert_eq!(found(Method::PUT, "/b?replication"), None);
