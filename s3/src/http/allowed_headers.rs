@@ -1,25 +1,20 @@
-//! The `x-amz-*` headers and the preconditions that each operation accepts. Any other one may be a restriction that no
-//! handler reads, and yields `NotImplemented`.
+//! The restrictions that each operation accepts. One that no handler reads yields `NotImplemented`. As at Amazon, other
+//! unknown headers are ignored.
 
 use http::{HeaderMap, Method};
 use s3s::{S3ErrorCode, S3Result};
 
 use crate::error::error_with_message;
 
-/// The headers that all operations accept, after `x-amz-`. Each is either enforced wherever it has a meaning, or
-/// restricts nothing. A name that ends with a dash is a prefix.
-#[rustfmt::skip]
-const GENERAL: &[&str] = &[
-    // Signature and transfer.
-    "content-sha256", "date", "decoded-content-length", "security-token", "te", "trailer", "checksum-",
-    // Attributes, which clients repeat in the later requests of an upload.
-    "meta-", "metadata-directive", "storage-class", "tagging", "tagging-directive",
-    // Remarks of clients and proxies.
-    "api-version", "cf-id", "optional-object-attributes", "sdk-", "user-agent",
-    // The OM decides where it applies.
-    "bypass-governance-retention",
-    // Consent to something that no bucket demands.
-    "bucket-object-lock-token", "mfa", "request-payer",
+/// The starts of the names that restrict a request, after `x-amz-`. Amazon adds new headers to these families.
+const RESTRICTIONS: &[&str] = &[
+    "bucket-",
+    "copy-source-",
+    "expected-",
+    "grant-",
+    "if-",
+    "object-",
+    "source-",
 ];
 const WITH_ACL: &[&str] = &[
     "CreateBucket",
@@ -98,9 +93,9 @@ fn allows_extension(operation: &str, name: &str, is_read: bool) -> bool {
         "confirm-remove-self-bucket-access" => operation == "PutBucketPolicy",
         "object-attributes" | "max-parts" | "part-number-marker" => is_read,
         "mp-object-size" => operation == "CompleteMultipartUpload",
-        _ => GENERAL
-            .iter()
-            .any(|known| name == *known || (known.ends_with('-') && name.starts_with(known))),
+        // No bucket demands a token, and no object has annotations.
+        "bucket-object-lock-token" | "object-annotation-directive" => true,
+        _ => !RESTRICTIONS.iter().any(|start| name.starts_with(start)),
     }
 }
 

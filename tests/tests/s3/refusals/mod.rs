@@ -143,7 +143,8 @@ fn unsupported_headers_are_refused_without_side_effects() {
     let copy = ("x-amz-copy-source", "/unsupported/key");
     for header in [
         ("x-amz-write-offset-bytes", "4"),
-        ("x-amz-future-restriction", "on"),
+        ("x-amz-object-lock-event-hold", "ON"),
+        ("x-amz-if-future", "on"),
         ("x-amz-copy-source-range", "bytes=0-1"),
         ("if-unmodified-since", "Thu, 01 Jan 2026 00:00:00 GMT"),
         ("if-match", ""),
@@ -175,7 +176,7 @@ fn unsupported_headers_are_refused_without_side_effects() {
     assert_eq!(store.s3.call("HEAD", "/opened", b"").status, 404);
     let private = store.call(
         ("PUT", "/unsupported/own", &[]),
-        &[("x-amz-acl", "private")],
+        &[("x-amz-acl", "private"), ("x-amz-remark", "ignored")],
         b"x",
     );
     assert_eq!(private.status, 200, "{}", private.text);
