@@ -84,13 +84,13 @@ pub(super) fn request(volume: &str, bucket: &str, list: &ListRequest) -> ListObj
 }
 
 impl S3Key {
-    /// Returns a key with the metadata of an object, but not its ETag.
+    /// Returns a key with the metadata and the tags of an object, but not its ETag.
     pub fn with_metadata_of(row: &crate::proto::InodeRow) -> Self {
-        let kept = row.metadata.iter().filter(|pair| pair.key != ETAG);
+        let pair = |pair: &KeyValue| (pair.key.clone(), pair.value().to_owned());
+        let kept = row.metadata.iter().filter(|it| it.key != ETAG);
         Self {
-            metadata: kept
-                .map(|pair| (pair.key.clone(), pair.value().to_owned()))
-                .collect(),
+            metadata: kept.map(pair).collect(),
+            tags: row.tags.iter().map(pair).collect(),
             ..Self::default()
         }
     }

@@ -37,7 +37,11 @@ fn a_file_can_be_edited_and_read_before_it_is_published() {
     let old = bytes(1, 100_000);
     fixture.s3.call_with_headers(
         ("PUT", "/bucket/log", &[]),
-        &[("content-type", "text/x-log"), (ENCRYPTION, "AES256")],
+        &[
+            ("content-type", "text/x-log"),
+            ("x-amz-tagging", "a=1&b=2"),
+            (ENCRYPTION, "AES256"),
+        ],
         &old,
     );
     cluster.sh("snapshot create s3v/bucket before");
@@ -51,6 +55,7 @@ fn a_file_can_be_edited_and_read_before_it_is_published() {
     let appended = fixture.call("GET", "log", b"");
     assert!(appended.body == [&old[..], b"more"].concat());
     assert_eq!(appended.header("content-type"), Some("text/x-log"));
+    assert_eq!(appended.header("x-amz-tagging-count"), Some("2"));
     assert_eq!(appended.header(ENCRYPTION), Some("AES256"));
     assert!(fs::read(root.join(".snapshot/before/log")).unwrap() == old);
     fs::write(root.join("log"), &appended.body).unwrap();
