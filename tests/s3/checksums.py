@@ -49,6 +49,21 @@ def a_checksum_follows_copies_and_ends_with_its_content():
     assert stored("one") is None
 
 
+def an_upload_without_a_checksum_gets_a_crc64():
+    def default(key):
+        return s3.head_object(ChecksumMode="ENABLED", **at(key))["ChecksumCRC64NVME"]
+
+    put = s3.put_object(Body=b"123456789", **at("plain"))
+    assert base64.b64decode(default("plain")).hex() == "ae8b14860a799888" and put["ChecksumType"] == "FULL_OBJECT"
+    upload, parts = begin("parts"), []
+    for n, data in enumerate(PARTS, 1):
+        part = s3.upload_part(PartNumber=n, Body=data, **upload)
+        assert "ChecksumCRC64NVME" not in part
+        parts.append({"PartNumber": n, "ETag": part["ETag"]})
+    s3.complete_multipart_upload(MultipartUpload={"Parts": parts}, **upload)
+    assert default("parts") == s3.put_object(Body=b"".join(PARTS), **at("plain"))["ChecksumCRC64NVME"]
+
+
 def completion_verifies_the_crc_of_the_content():
     upload = begin("full", ChecksumAlgorithm="CRC32", ChecksumType="FULL_OBJECT")
     parts = [
@@ -88,6 +103,7 @@ def attributes_list_the_parts_in_pages():
 
 s3.create_bucket(Bucket="sums")
 a_checksum_follows_copies_and_ends_with_its_content()
+an_upload_without_a_checksum_gets_a_crc64()
 completion_verifies_the_crc_of_the_content()
 a_copied_part_counts_in_a_composite_checksum()
 attributes_list_the_parts_in_pages()

@@ -14,6 +14,8 @@ use crate::error::error_with_message;
 
 /// The prefix of checksum header names.
 pub(crate) const PREFIX: &str = "x-amz-checksum-";
+/// The checksum of an upload that names none, as at Amazon.
+pub(crate) const DEFAULT: Algorithm = Algorithm::Crc64nvme;
 /// Maximum bytes of part digests in a key, which every lookup transfers. 10,000 parts with CRC32 fit.
 const MAX_PART_DIGESTS: usize = 40_000;
 

@@ -75,10 +75,16 @@ impl Declared {
         Ok(Self {
             length: text("content-length").and_then(|length| length.parse().ok()),
             announced,
-            algorithm: checksum::requested(headers).filter(|_| sends_none),
+            algorithm: sends_none
+                .then(|| checksum::requested(headers).unwrap_or(checksum::DEFAULT)),
             trailers,
             ..declared
         })
+    }
+
+    /// Whether the client sends a checksum, in a header or a trailer.
+    pub(crate) fn has_checksum(&self) -> bool {
+        self.announced.is_some() || self.checksum.is_some()
     }
 
     pub(crate) fn has_digest(&self) -> bool {

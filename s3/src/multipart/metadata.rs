@@ -214,7 +214,16 @@ impl Uploaded {
         let kind = match (&self.kind, &declared) {
             (Some(kind), _) => kind.clone(),
             (None, Some((algorithm, _))) => checksum_kind(*algorithm, requested)?,
-            (None, None) => return Ok(None),
+            (None, None) => {
+                let whole = self
+                    .combine(checksum_kind(checksum::DEFAULT, None)?)
+                    .await?;
+                // No client has asked for the digests of the parts, which every lookup would transfer.
+                return Ok(whole.map(|whole| ObjectChecksum {
+                    part_digests: bytes::Bytes::new(),
+                    ..whole
+                }));
+            }
         };
         if requested.is_some_and(|it| *it != checksum::type_of(&kind)) {
             return Err(s3_error!(

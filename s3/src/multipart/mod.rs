@@ -139,12 +139,17 @@ impl Gateway {
             .attach(objects)
             .await?
             .encrypting_like(begun.encryption.as_ref());
+        let is_named = declared.has_checksum()
+            || begun
+                .algorithm
+                .or(checksum::requested(&request.headers))
+                .is_some();
         declared.algorithm = begun.algorithm.or(declared.algorithm);
         let mut upload = objects.upload(name, Redundancy::of_upload_id(&input.upload_id));
         let earlier_parts = u64::from(number).saturating_sub(1);
         upload.set_stream_offset(earlier_parts.saturating_mul(declared.length.unwrap_or(0)));
         let mut reservation = self.memory.upload_reservation();
-        let received =
+        let mut received =
             upload::receive(input.body.take(), declared, &mut upload, &mut reservation).await?;
         let digests = S3Key {
             etag: Some(received.etag.clone()),
@@ -153,6 +158,8 @@ impl Gateway {
         };
         let stored = upload.put_part(&input.upload_id, number, &digests).await;
         stored.map_err(to_s3_error)?;
+        // The default checksum of a part only serves to derive that of the object.
+        received.checksum.take_if(|_| !is_named);
         Ok(sse.response(
             begun.encryption.as_ref(),
             stored!(UploadPartOutput, received),

@@ -8,7 +8,7 @@ use s3s::{S3Request, S3Response, S3Result, s3_error};
 
 use crate::auth::grants::{self, Holder};
 use crate::body::upload::{self, Declared};
-use crate::body::xml_digests;
+use crate::body::{checksum, xml_digests};
 use crate::error::{error_with_message, is_xml_char, to_s3_error};
 use crate::gateway::deletions::BATCH_KEYS;
 use crate::gateway::{Gateway, HandlerResult};
@@ -80,6 +80,7 @@ impl Gateway {
             PutObjectOutput {
                 expiration: expiration::header(put.expiry.as_ref()),
                 version_id: put.version_id,
+                checksum_type: received.checksum.as_ref().map(checksum::type_of),
                 ..stored!(PutObjectOutput, received)
             },
         ))
