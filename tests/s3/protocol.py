@@ -20,6 +20,7 @@ def listings_ignore_vendor_options_and_escape_keys():
     listed = call("GET", "/details?delimiter=&list-type=2&metadata=true").text
     assert "<Key>a b&#xd;&#x8;</Key>" in listed.replace("&#13;", "&#xd;") and "Delimiter" not in listed, listed
     assert "<Key>a%20b%0D%08</Key>" in call("GET", "/details?encoding-type=url").text
+    assert call("GET", "/details?lifecycle=&withUpdatedAt=true").outcome == (404, "NoSuchLifecycleConfiguration")
     s3.put_object(Key="xml", Body=b"<a>\r\n</a>", ContentType="application/xml", **BUCKET)
     assert call("GET", "/details/xml").text == "<a>\r\n</a>"
 
@@ -74,6 +75,11 @@ def stored_headers_are_kept_as_sent():
     assert call("POST", "/details/raw?uploads", {"Content-Type": "multipart/related", **expired}).outcome == (200, "")
     s3.copy_object(Key="named", CopySource="details/raw", MetadataDirective="REPLACE", ContentDisposition=NAMED, **BUCKET)
     assert stored("named", "Content-Disposition") == NAMED
+    trailer = {"x-amz-trailer": "x-amz-checksum-crc32", "x-amz-decoded-content-length": "5", **expired}
+    headers = signed("PUT", "/details/raw", trailer, checksum={"request_algorithm": {"in": "trailer"}})
+    for crc, outcome in (b"AAAAAA==", (400, "BadDigest")), (b"NhCmhg==", (200, "")):
+        body = b"5\r\nhello\r\n0\r\nx-amz-checksum-crc32:%s\r\n\r\n" % crc
+        assert send("PUT", "/details/raw", headers, body).outcome == outcome
     for version in "s3", "s3v4":
         url = client(signature_version=version).generate_presigned_url("put_object", {"Key": version, **BUCKET})
         two_lines = {"Content-Encoding": "deflate", "content-encoding": "gzip"}

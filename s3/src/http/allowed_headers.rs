@@ -93,8 +93,8 @@ fn allows_extension(operation: &str, name: &str, is_read: bool) -> bool {
         "confirm-remove-self-bucket-access" => operation == "PutBucketPolicy",
         "object-attributes" | "max-parts" | "part-number-marker" => is_read,
         "mp-object-size" => operation == "CompleteMultipartUpload",
-        // No bucket demands a token, and no object has annotations.
-        "bucket-object-lock-token" | "object-annotation-directive" => true,
+        // There is one region, no bucket demands a token, and no object has annotations.
+        "bucket-region" | "bucket-object-lock-token" | "object-annotation-directive" => true,
         _ => !RESTRICTIONS.iter().any(|start| name.starts_with(start)),
     }
 }
