@@ -96,6 +96,7 @@ impl Objects {
         let request = InfoBucketRequest {
             usage_may_lag: Some(usage == Usage::MayLag),
             key_to_write: None,
+            key_is_open: None,
             properties_only: None,
             volume_name: volume.to_owned(),
             bucket_name: bucket.to_owned(),

@@ -211,7 +211,7 @@ impl Objects {
         new: &NewKey,
     ) -> Result<Content> {
         let (dir, encrypts) = self
-            .dir_for_key(name.volume, name.bucket, Some(name.key))
+            .dir_for_key(name.volume, name.bucket, Some(name.key), true)
             .await?;
         let session = own_session(&self.session, &self.namespace).await?;
         let mut writer = self

@@ -183,20 +183,22 @@ impl Objects {
 
     /// Returns the root directory of a bucket.
     pub async fn bucket_dir(&self, volume: &str, bucket: &str) -> Result<DirRef> {
-        Ok(self.dir_for_key(volume, bucket, None).await?.0)
+        Ok(self.dir_for_key(volume, bucket, None, false).await?.0)
     }
 
     /// Like [`bucket_dir`](Self::bucket_dir). With `key`, it fails unless the caller may write that key. Also returns
-    /// whether a new key must be encrypted.
+    /// whether a new key must be encrypted. `is_open`: CreateKey has accepted the key with its attributes.
     async fn dir_for_key(
         &self,
         volume: &str,
         bucket: &str,
         key: Option<&str>,
+        is_open: bool,
     ) -> Result<(DirRef, bool)> {
         let request = InfoBucketRequest {
             usage_may_lag: Some(true),
             key_to_write: key.map(str::to_owned),
+            key_is_open: is_open.then_some(true),
             properties_only: None,
             volume_name: volume.to_owned(),
             bucket_name: bucket.to_owned(),

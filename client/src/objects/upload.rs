@@ -175,7 +175,7 @@ impl Upload {
         let (volume, bucket) = (&self.args.volume_name, &self.args.bucket_name);
         let (dir, encrypts) = self
             .objects
-            .dir_for_key(volume, bucket, Some(&self.args.key_name))
+            .dir_for_key(volume, bucket, Some(&self.args.key_name), false)
             .await?;
         let session = own_session(&self.objects.session, &self.objects.namespace).await?;
         let data = &self.objects.data;
@@ -247,7 +247,7 @@ impl Upload {
             ..
         } = &self.args;
         self.objects
-            .dir_for_key(volume_name, bucket_name, Some(key_name))
+            .dir_for_key(volume_name, bucket_name, Some(key_name), false)
             .await
             .map(drop)
     }

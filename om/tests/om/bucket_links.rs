@@ -48,6 +48,7 @@ fn info(om: &Om, name: &str) -> BucketInfo {
     let store = om.state.store().unwrap();
     let request = InfoBucketRequest {
         key_to_write: None,
+        key_is_open: None,
         properties_only: None,
         usage_may_lag: None,
         volume_name: "vol".into(),
@@ -98,6 +99,7 @@ fn a_cache_miss_does_not_make_a_link_appear_dangling() {
     assert!(matches!(cold, Err(OmError::NotInMemory)), "{cold:?}");
     let request = InfoBucketRequest {
         key_to_write: None,
+        key_is_open: None,
         properties_only: None,
         usage_may_lag: None,
         volume_name: "vol".into(),

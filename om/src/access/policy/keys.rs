@@ -48,7 +48,7 @@ pub(super) enum Scope {
     All,
     Listings,
     Objects,
-    /// Those that set attributes. In a multipart upload, that is only the first one.
+    /// Those that set attributes. In an upload of several requests, that is only the first one.
     Attributes,
 }
 

@@ -1,5 +1,6 @@
 //! InfoBucket and ListBuckets.
 
+use ozone_proto::namespace::RequestFacts;
 use ozone_proto::om::{
     InfoBucketRequest, InfoBucketResponse, ListBucketsRequest, ListBucketsResponse, Standing,
 };
@@ -50,6 +51,10 @@ impl Operation for InfoBucketRequest {
             ),
             None => self.targets(&mut |bucket| visit(Right::Read, bucket)),
         }
+    }
+
+    fn add_facts(&self, facts: &mut RequestFacts) {
+        facts.continues_upload |= self.key_is_open();
     }
 
     fn row_bound(&self) -> RowBound {

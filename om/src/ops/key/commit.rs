@@ -3,7 +3,9 @@
 
 use ozone_model::{PosixAcl, acl};
 use ozone_proto::namespace::extent::Source;
-use ozone_proto::namespace::{AclEntry, BlockSource, DirRef, Extent, InodeKind, InodeRow};
+use ozone_proto::namespace::{
+    AclEntry, BlockSource, DirRef, Extent, InodeKind, InodeRow, RequestFacts,
+};
 use ozone_proto::om::{CommitKeyRequest, CommitKeyResponse, KeyArgs, KeyLocation, Status};
 use ozone_tables::FileId;
 
@@ -41,6 +43,10 @@ impl Operation for CommitKeyRequest {
 
     fn targets(&self, visit: Visitor<'_>) {
         visit_key(&self.key_args, visit);
+    }
+
+    fn add_facts(&self, facts: &mut RequestFacts) {
+        facts.continues_upload = true;
     }
 
     fn row_bound(&self) -> RowBound {

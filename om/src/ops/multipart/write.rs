@@ -100,6 +100,10 @@ impl Operation for MultipartCommitUploadPartRequest {
         visit(Target::upload(&self.key_args));
     }
 
+    fn add_facts(&self, facts: &mut RequestFacts) {
+        facts.continues_upload = true;
+    }
+
     fn row_bound(&self) -> RowBound {
         RowBound::PerItem(limits::key_pieces(&self.key_args))
     }
@@ -137,6 +141,10 @@ impl Operation for MultipartUploadCompleteRequest {
 
     fn targets(&self, visit: Visitor<'_>) {
         visit_key(&self.key_args, visit);
+    }
+
+    fn add_facts(&self, facts: &mut RequestFacts) {
+        facts.continues_upload = true;
     }
 
     fn row_bound(&self) -> RowBound {

@@ -77,6 +77,20 @@ fn private_acls_and_denied_tags_hold_in_the_shell() {
     let response = owner.call_with_query("PUT", ("/team", &[("policy", "")]), policy);
     assert_eq!(response.status, 204, "{}", response.text);
     assert_eq!(lines.map(shows_tags), [false; 2]);
+
+    // An upload to blocks takes several requests, and only the first one has the tags.
+    let tagged = [("x-amz-tagging", "kind=open")];
+    let response = owner.call_with_headers(("PUT", "/team/large", &[]), &tagged, &vec![7; 100_000]);
+    assert_eq!(response.status, 200, "{}", response.text);
+    let policy =
+        br#"{"Statement":{"Effect":"Deny","Principal":"*","Action":"s3:PutObject","Resource":"*",
+        "Condition":{"StringNotEquals":{"s3:RequestObjectTag/kind":"open"}}}}"#;
+    let response = owner.call_with_query("PUT", ("/team", &[("policy", "")]), policy);
+    assert_eq!(response.status, 204, "{}", response.text);
+    secure.ok(OWNER, "sh key cp s3v/team large copy");
+    for source in ["key", "drop"] {
+        assert!(!secure.may(OWNER, &format!("sh key cp s3v/team {source} refused")));
+    }
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! AllocateBlock: gives an open file a further block.
 
 use ozone_proto::hdds::ExcludeListProto;
+use ozone_proto::namespace::RequestFacts;
 use ozone_proto::om::{AllocateBlockRequest, AllocateBlockResponse};
 
 use super::commit::unmoved_parent;
@@ -25,6 +26,10 @@ impl Operation for AllocateBlockRequest {
 
     fn targets(&self, visit: Visitor<'_>) {
         visit(Target::upload(&self.key_args));
+    }
+
+    fn add_facts(&self, facts: &mut RequestFacts) {
+        facts.continues_upload = true;
     }
 
     fn row_bound(&self) -> RowBound {
