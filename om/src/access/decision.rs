@@ -177,7 +177,8 @@ impl Principal {
             false => String::new(),
         };
         let question = |resource| Question {
-            is_versioned: self.is_versioned || place.version.is_some(),
+            is_versioned: place.version.is_some() || (self.is_versioned && !place.has_versions),
+            has_versions: place.has_versions,
             prefix: (right == Right::List).then_some(key),
             version: place.version,
             tags: Some(place.tags()),
@@ -249,6 +250,7 @@ impl Principal {
             let question = Question {
                 resource,
                 is_versioned: place.version.is_some(),
+                has_versions: place.has_versions,
                 version: place.version,
                 tags: Some(place.tags()),
                 ..question

@@ -110,12 +110,13 @@ impl Place {
             Target::Inode(inode) => {
                 let mut place = Self::of_inode(rows, namespace::ref_of(inode)?.0, session)?;
                 // A gateway or a mount continues a read that began at the current version. Other callers may guess ids.
-                let noncurrent = place
+                let is_named = principal.is_versioned && place.has_versions;
+                place.version = place
                     .target
                     .as_ref()
-                    .filter(|it| it.noncurrent_key().is_some());
-                place.version = noncurrent
-                    .filter(|_| principal.is_confined)
+                    .filter(|it| {
+                        is_named || (principal.is_confined && it.noncurrent_key().is_some())
+                    })
                     .map(InodeRow::version_id);
                 place
             }

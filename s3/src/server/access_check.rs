@@ -13,10 +13,12 @@ use crate::http::{address, allowed_headers};
 use crate::server::operations;
 
 /// The operations that an ACL or a policy can open to unsigned requests, besides GetObject and HeadObject.
-const PUBLIC_OPERATIONS: [&str; 12] = [
+const PUBLIC_OPERATIONS: [&str; 14] = [
     "HeadBucket",
     "ListObjects",
     "ListObjectsV2",
+    "ListObjectVersions",
+    "GetObjectAttributes",
     "GetObjectTagging",
     "PutObject",
     "DeleteObject",

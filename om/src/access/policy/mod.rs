@@ -31,6 +31,8 @@ pub(super) struct Question<'a> {
     pub(super) action: &'a str,
     /// Whether the request names a version of the key.
     pub(super) is_versioned: bool,
+    /// Whether the bucket has versioning. Otherwise the only version is the key itself.
+    pub(super) has_versions: bool,
     /// In the form of [`Statement::resources`].
     pub(super) resource: &'a str,
     /// The prefix of a listing.
@@ -50,6 +52,7 @@ impl Principal {
             caller: &self.identity,
             action,
             is_versioned: false,
+            has_versions: false,
             resource,
             prefix: None,
             version: None,
@@ -193,12 +196,16 @@ fn covers(statement: &Statement, action: &str, caller: &Identity) -> bool {
 
 /// Like [`applies`], whatever the resource.
 fn applies_somewhere(statement: &Statement, question: &Question<'_>) -> bool {
-    let is_covered = |action| covers(statement, action, question.caller);
-    // A version may be the key itself, and a key that must not be read shows no tags or attributes.
+    let is_covered = |action: &str| covers(statement, action, question.caller);
+    let is_denied = |action: &str| match question.is_versioned && question.has_versions {
+        true => is_covered(actions::of_version(action)),
+        false => is_covered(action),
+    };
+    // A key that must not be read shows no tags or attributes.
     let is_implied = || {
-        (question.is_versioned && is_covered(question.action))
+        is_denied(question.action)
             || (matches!(question.action, actions::READ_TAGS | "getobjectattributes")
-                && is_covered("getobject"))
+                && is_denied("getobject"))
     };
     // The completion of an upload shows no attributes, so a Deny of them must act at its start.
     let denies_attributes = || {

@@ -20,6 +20,7 @@ fn takes_effect(effect: &str, condition: &Value, facts: Option<&RequestFacts>) -
         caller: &caller("bilbo"),
         action: "putobject",
         is_versioned: false,
+        has_versions: false,
         resource: "/key",
         prefix: None,
         version: None,
