@@ -1,4 +1,7 @@
-"""Policies, grants, public buckets and temporary keys. The arguments are the id and the secret of a second user."""
+"""Policies, grants, public buckets and temporary keys. The arguments are the id and the secret of a second user.
+
+The first user owns an object-store bucket `history`.
+"""
 
 import json
 import os
@@ -279,13 +282,7 @@ def conditions_test_the_request_and_the_key():
     upload["UploadId"] = other.create_multipart_upload(ACL="bucket-owner-full-control", **upload)["UploadId"]
     part = {"PartNumber": 1, "ETag": other.upload_part(PartNumber=1, Body=bytes(100_000), **upload)["ETag"]}
     other.complete_multipart_upload(MultipartUpload={"Parts": [part]}, **upload)
-    other.get_object(Key="parts", **bucket)
-    denied(other.get_object, **key)
-    owner.put_bucket_policy(Policy=policy(statement("Allow", "s3:PutObject", "conditions/*")), **bucket)
-    other.put_object(Key="backup", **bucket)
-    denied(other.get_object, Key="backup", **bucket)
-    owner.put_bucket_ownership_controls(OwnershipControls={"Rules": [{"ObjectOwnership": "ObjectWriter"}]}, **bucket)
-    other.get_object(Key="backup", **bucket)
+    denied(other.get_object, Key="parts", **bucket)
     blue = {"StringEquals": {"s3:RequestObjectTag/Team": "blue"}, "Bool": {"s3:ObjectCreationOperation": True}}
     no_blue = statement("Deny", "s3:PutObject", "conditions/*", Condition=blue)
     owner.put_bucket_policy(Policy=policy(statement("Allow", "s3:*", "conditions/*"), no_blue), **bucket)
@@ -372,6 +369,73 @@ def the_ownership_takes_keys_and_disables_acls():
     assert [it["Key"] for it in owner.list_objects(**bucket)["Contents"] if it["Owner"]["ID"] == OTHER] == ["kept"]
 
 
+def writers_control_their_keys_only_by_choice_of_the_owner():
+    bucket = bucket_with("dropbox", "own")
+    me = f"id={owner.list_buckets()['Owner']['ID']}"
+    plain = {"Key": "plain", **bucket}
+
+    def choose(ownership):
+        owner.put_bucket_ownership_controls(OwnershipControls={"Rules": [{"ObjectOwnership": ownership}]}, **bucket)
+
+    owner.put_bucket_policy(Policy=policy(statement("Allow", "s3:PutObject", "dropbox/*")), **bucket)
+    for name, grant in (("plain", {}), ("readable", {"ACL": "bucket-owner-read"}), ("granted", {"GrantFullControl": me})):
+        other.put_object(Key=name, ACL="private", **bucket)
+        other.put_object(Key=name, **grant, **bucket)
+        denied(other.get_object, Key=name, **bucket)
+        owner.get_object(Key=name, **bucket)
+    for call in (other.put_object, other.create_multipart_upload):
+        denied(call, GrantFullControl=me, GrantRead=f"id={OTHER}", **plain)
+    for ownership in ("ObjectWriter", "BucketOwnerPreferred"):
+        choose(ownership)
+        other.get_object(**plain)
+        denied(other.get_object, Key="own", **bucket)
+        denied(owner.get_object, **plain)
+        denied(owner.put_object_acl, GrantRead=me, **plain)
+        denied(owner.copy_object, Key="copy", CopySource=plain, **bucket)
+        owner.get_object_tagging(**plain)
+        owner.get_object(Key="readable", **bucket)
+        denied(owner.get_object_acl, Key="readable", **bucket)
+        owner.get_object_acl(Key="granted", **bucket)
+    owner.delete_object(Key="readable", **bucket)
+    choose("BucketOwnerEnforced")
+    owner.get_object(**plain)
+    choose("BucketOwnerPreferred")
+    owner.put_bucket_policy(Policy=policy(statement("Allow", "s3:PutObject*", "dropbox/*")), **bucket)
+    other.put_object_acl(ACL="bucket-owner-full-control", **plain)
+    assert owner.get_object_acl(**plain)["Owner"]["ID"] == OTHER
+    other.copy_object(CopySource=plain, MetadataDirective="REPLACE", ACL="bucket-owner-full-control", **plain)
+    assert owner.get_object_acl(**plain)["Owner"]["ID"] != OTHER
+
+
+def keys_and_versions_have_separate_actions():
+    bucket = {"Bucket": "history"}
+    owner.put_bucket_versioning(VersioningConfiguration={"Status": "Enabled"}, **bucket)
+    key = {"Key": "key", **bucket}
+    everything = statement("Allow", "s3:*", "history*", Principal="*")
+
+    def deny(action):
+        owner.put_bucket_policy(Policy=policy(everything, statement("Deny", f"s3:{action}", "history/*")), **bucket)
+
+    for action, call in (
+        ("DeleteObject{}", other.delete_object),
+        ("GetObject{}", other.get_object),
+        ("GetObject{}", lambda **source: other.copy_object(Key="copy", CopySource=source, **bucket)),
+        ("GetObject{}Tagging", other.get_object_tagging),
+    ):
+        for infix in ("", "Version"):
+            version = {"VersionId": owner.put_object(Tagging="a=b", **key)["VersionId"], **key}
+            deny(action.format(infix))
+            denied(call, **(version if infix else key))
+            call(**(key if infix else version))
+    deny("PutObjectTagging")
+    denied(other.copy_object, Key="copy", CopySource=version, **bucket)
+    assert anonymous.list_object_versions(**bucket)["Versions"]
+    anonymous.get_object_attributes(ObjectAttributes=["ETag"], **key)
+    owner.delete_bucket_policy(**bucket)
+    denied(anonymous.list_object_versions, **bucket)
+    denied(anonymous.get_object_attributes, ObjectAttributes=["ETag"], **key)
+
+
 def grants_have_amazons_meaning():
     bucket = bucket_with("meaning")
     key, you = {"Key": "key", **bucket}, f"id={OTHER}"
@@ -413,6 +477,8 @@ for case in (
     only_trusted_proxies_name_the_client,
     the_public_access_block_refuses_and_suspends_grants,
     the_ownership_takes_keys_and_disables_acls,
+    writers_control_their_keys_only_by_choice_of_the_owner,
+    keys_and_versions_have_separate_actions,
     grants_have_amazons_meaning,
 ):
     case()

@@ -145,7 +145,10 @@ async fn set_acl(
             key: key.unwrap_or_default(),
         },
     };
-    Ok(client.objects().set_grants(target, entries, true).await?)
+    Ok(client
+        .objects()
+        .set_grants(target, entries, Some(acl))
+        .await?)
 }
 
 impl AccessCommand {

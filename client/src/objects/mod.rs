@@ -35,7 +35,7 @@ pub use keys::{KeyName, NewKey};
 pub use multipart::{CopyFrom, UploadsPage};
 pub use paged_copy::NewCopy;
 pub use quotas::QuotaChange;
-pub use rights::{AclTarget, canned_acl};
+pub use rights::{AclTarget, bucket_owner_grants, canned_acl};
 pub use s3::{ListRequest, ListedPage, S3Key};
 pub use snapshots::{BucketName, DiffPage, NewSnapshot, SnapshotPair};
 pub use upload::Upload;

@@ -60,7 +60,6 @@ pub fn canned_acl(name: &str, is_key: bool) -> Option<Vec<AclEntry>> {
         (READ | LIST, WRITE | CREATE | DELETE)
     };
     let (kind, rights, s3_grants) = match &*name.trim().to_ascii_lowercase() {
-        // The owner of a bucket has all rights on its keys.
         "private" | "bucket-owner-read" | "bucket-owner-full-control" => return Some(Vec::new()),
         "public-read" => (AclType::Anonymous, read, s3::READ),
         "public-read-write" => (AclType::Anonymous, read | write, s3::READ | s3::WRITE),
@@ -73,14 +72,30 @@ pub fn canned_acl(name: &str, is_key: bool) -> Option<Vec<AclEntry>> {
     }])
 }
 
+/// Returns the permissions of S3 that a canned ACL of a key gives to the owner of the bucket.
+pub fn bucket_owner_grants(canned: &str) -> Option<u32> {
+    match &*canned.trim().to_ascii_lowercase() {
+        "bucket-owner-read" => Some(s3::READ),
+        "bucket-owner-full-control" => Some(s3::FULL_CONTROL),
+        _ => None,
+    }
+}
+
 impl Objects {
     /// Replaces the entries that S3 shows as grants. A canned ACL also removes those of groups and addresses.
     pub async fn set_grants(
         &self,
         target: AclTarget<'_>,
         mut entries: Vec<AclEntry>,
-        is_canned: bool,
+        canned: Option<&str>,
     ) -> Result<()> {
+        let is_canned = canned.is_some();
+        if let Some(grants) = canned.and_then(bucket_owner_grants) {
+            let (process, name) = (self.as_process(), target.name);
+            let (volume, bucket) = process.resolve_bucket(name.volume, name.bucket).await?;
+            let info = process.bucket_properties(&volume, &bucket).await?;
+            entries.push(AclEntry::nominal(info.owner(), grants));
+        }
         let stays = |entry: &AclEntry| match entry.r#type() {
             _ if entry.is_default => true,
             AclType::User | AclType::World | AclType::Anonymous => false,

@@ -50,9 +50,9 @@ impl Controls {
         self.ownership == Some(Rule::BucketOwnerEnforced)
     }
 
-    /// Whether the ownership is set to ObjectWriter, and not only by default.
-    pub(super) fn names_object_writer(self) -> bool {
-        self.ownership == Some(Rule::ObjectWriter)
+    /// Whether the bucket's owner has chosen an ownership under which writers control their keys.
+    pub(super) fn writers_control_keys(self) -> bool {
+        self.ownership.is_some() && !self.disables_acls()
     }
 
     pub(crate) fn check_policy(self, new: &Policy) -> Result<()> {

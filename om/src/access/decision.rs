@@ -309,6 +309,10 @@ impl Principal {
             && place.target.as_ref().is_some_and(is_public);
         for (at, row) in place.above.iter().chain(&place.target).enumerate() {
             if at <= BUCKET && place.depth != Depth::Root && row.is_owned_by(caller) {
+                if at == BUCKET && self.is_excluded_by_writer(right, place) {
+                    let rule = "the key belongs to its writer: ask for a grant, or set the ownership BucketOwnerEnforced";
+                    return Err(Refusal::of(right, place, rule));
+                }
                 return Ok(Ground::Authority);
             }
             if at < place.above.len()

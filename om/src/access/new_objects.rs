@@ -142,6 +142,11 @@ pub(crate) fn entries(requested: &[OzoneAclInfo]) -> Vec<AclEntry> {
     requested.iter().map(AclEntry::from).collect()
 }
 
+/// [`key_entries`] checks the right to such an entry, because a grant to the bucket's owner needs none.
+fn is_grant_to_user(entry: &AclEntry) -> bool {
+    entry.s3_grants != 0 && entry.r#type() == AclType::User
+}
+
 /// Returns the entries that a request asks for on its key, unless the settings of the bucket forbid them.
 pub(crate) fn key_entries(
     apply: &Apply<'_>,
@@ -150,6 +155,16 @@ pub(crate) fn key_entries(
 ) -> Result<Vec<AclEntry>> {
     let mut requested = entries(&args.acls);
     let is_guest = apply.command.caller.user != bucket.owner;
+    let mut names_others = false;
+    for entry in requested.iter_mut().filter(|it| is_grant_to_user(it)) {
+        match is_guest && entry.name == bucket.owner {
+            true => *entry = AclEntry::nominal(&bucket.owner, entry.s3_grants),
+            false => names_others = true,
+        }
+    }
+    if names_others && let Some(principal) = &apply.command.principal {
+        principal.check_need(Right::Grant, Target::key(args), None, apply)?;
+    }
     if is_guest && args.bucket_owner_grants() != 0 && apply.command.layout.has(Feature::S3Access) {
         requested.push(AclEntry::nominal(&bucket.owner, args.bucket_owner_grants()));
     }
@@ -294,7 +309,7 @@ pub(crate) fn unpublish(
 /// Visits the rights that a new key needs.
 pub(crate) fn key_needs(args: &KeyArgs, visit: NeedVisitor<'_>) {
     visit(Right::Put, Target::key(args));
-    if !args.acls.is_empty() {
+    if !entries(&args.acls).iter().all(is_grant_to_user) {
         visit(Right::Grant, Target::key(args));
     }
 }

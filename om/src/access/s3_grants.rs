@@ -1,14 +1,24 @@
 //! Gives the grants of S3 Amazon's meaning, where that differs from native entries.
 
 use ozone_model::NativeAcl;
-use ozone_model::native_acl::{DELETE, LIST, READ, READ_ACL, WRITE_ACL};
+use ozone_model::native_acl::{DELETE, LIST, READ, READ_ACL, WRITE_ACL, s3};
 use ozone_proto::namespace::InodeRow;
 
 use super::place::{Depth, Place};
-use super::policy;
 use super::rights::Right;
+use super::{policy, rules};
 use crate::state::principal::Principal;
 use crate::store::layout_version::Feature;
+
+/// Returns the native right and the S3 permission for a right that the owner of a key controls.
+fn key_grant(right: Right) -> Option<(u32, u32)> {
+    match right {
+        Right::Read => Some((READ, s3::READ)),
+        Right::ReadAcl => Some((READ_ACL, s3::READ_ACP)),
+        Right::WriteAcl => Some((WRITE_ACL, s3::WRITE_ACP)),
+        _ => None,
+    }
+}
 
 impl Principal {
     /// Returns the caller's rights from the entries that S3 has made.
@@ -22,21 +32,15 @@ impl Principal {
     /// Returns whether the caller needs no right on the bucket of the key: it has a grant, or the policy has let it write
     /// the key. In a snapshot, a grant could not be revoked.
     pub(super) fn passes_bucket(&self, right: Right, place: &Place) -> bool {
-        let wanted = match right {
-            Right::Read => READ,
-            Right::ReadAcl => READ_ACL,
-            Right::WriteAcl => WRITE_ACL,
-            _ => return false,
+        let Some((wanted, _)) = key_grant(right) else {
+            return false;
         };
         let is_writer = |key: &InodeRow| {
             let resource = format!("/{}", place.key);
             let question = self.question("putobject", &resource);
             let stored = place.rules.policy.as_ref();
-            // Otherwise a write-only policy stays write-only, as in release 0.3.
-            let has_opted_in =
-                place.controls.names_object_writer() || key.acls.iter().any(|it| it.s3_grants != 0);
             right != Right::WriteAcl
-                && has_opted_in
+                && place.controls.writers_control_keys()
                 && key.is_owned_by(&self.identity)
                 && stored.is_some_and(|it| policy::allows_some_request(it, &question))
         };
@@ -47,6 +51,30 @@ impl Principal {
                 .target
                 .as_ref()
                 .is_some_and(|key| self.granted_by_s3(key) & wanted != 0 || is_writer(key))
+    }
+
+    /// Returns whether the caller, which owns the bucket, lacks the right because another user controls the key.
+    pub(super) fn is_excluded_by_writer(&self, right: Right, place: &Place) -> bool {
+        let (Some((wanted, permission)), Some(key)) = (key_grant(right), &place.target) else {
+            return false;
+        };
+        // Tags and locks remain visible to the bucket's owner.
+        let action = self.s3_action.as_deref();
+        if !place.controls.writers_control_keys()
+            || place.depth != Depth::Key
+            || place.is_directory()
+            || action.is_some_and(|it| it != "getobjectattributes")
+        {
+            return false;
+        }
+        let caller = &self.identity;
+        let by_prefix = caller.granted_by(rules::prefix_acl(&place.rules, &place.key)) & !WRITE_ACL;
+        let mut own = key
+            .acls
+            .iter()
+            .filter(|it| it.is_nominal() && it.name == caller.user);
+        (key.rights_of(caller) | by_prefix) & wanted == 0
+            && !own.any(|it| it.s3_grants & (permission | s3::FULL_CONTROL) != 0)
     }
 
     /// Returns the rights on the target that a grant gives only for its content: WRITE on a bucket allows neither

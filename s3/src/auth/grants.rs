@@ -4,7 +4,7 @@ use http::HeaderMap;
 use ozone_client::native_acl::{
     ALL, CREATE, DELETE, EVERY, LIST, READ, READ_ACL, WRITE, WRITE_ACL, s3,
 };
-use ozone_client::objects::canned_acl;
+use ozone_client::objects::{bucket_owner_grants, canned_acl};
 use ozone_client::proto::{AclEntry, AclType};
 use s3s::dto::{Grant, Grantee, Permission, Type};
 use s3s::{S3Error, S3ErrorCode, S3Result};
@@ -88,8 +88,7 @@ impl Holder {
         }
     }
 
-    /// Like [`requested`](Self::requested), for a new bucket or key. A grant to the bucket's owner, which has all rights
-    /// anyway, keeps the default ACL.
+    /// Like [`requested`](Self::requested), for a new bucket or key. A grant to the bucket's owner keeps the default ACL.
     pub(crate) fn initial(self, headers: &HeaderMap) -> S3Result<Option<Vec<AclEntry>>> {
         let only_widens = of_bucket_owner(headers).is_some();
         Ok(self.requested(headers)?.filter(|_| !only_widens))
@@ -172,16 +171,7 @@ impl Holder {
 
 /// Returns the grants that a canned ACL gives to the owner of the bucket.
 pub(crate) fn of_bucket_owner(headers: &HeaderMap) -> Option<u32> {
-    match &headers
-        .get("x-amz-acl")?
-        .as_bytes()
-        .trim_ascii()
-        .to_ascii_lowercase()[..]
-    {
-        b"bucket-owner-read" => Some(s3::READ),
-        b"bucket-owner-full-control" => Some(s3::FULL_CONTROL),
-        _ => None,
-    }
+    bucket_owner_grants(headers.get("x-amz-acl")?.to_str().ok()?)
 }
 
 /// A user's id is its name.

@@ -76,11 +76,8 @@ impl Target<'_> {
                 ));
             }
         }
-        let is_canned = headers.contains_key("x-amz-acl");
-        let changed = self
-            .objects
-            .set_grants(self.acl(), entries, is_canned)
-            .await;
+        let canned = headers.get("x-amz-acl").and_then(|it| it.to_str().ok());
+        let changed = self.objects.set_grants(self.acl(), entries, canned).await;
         changed.map_err(to_s3_error)
     }
 }

@@ -127,12 +127,18 @@ fn apply(request: &CopyKeyRequest, apply: &mut Apply<'_>) -> Result<CopyKeyRespo
     // An ACL for another user's key makes the copy a new key of the caller.
     let takes_over =
         to.exact_acl() && apply.command.private && source.row.owner != apply.command.caller.user;
-    let row =
-        if is_in_place(from, to, apply)? && !takes_over && source.row.encryption == to.encryption {
-            update_metadata(request, source, apply)?
-        } else {
-            copy(request, (file, &source.row), apply)?
-        };
+    let hands_over = to.bucket_owner_grants() != 0
+        && apply.command.layout.has(Feature::S3Access)
+        && namespace::bucket(apply, &to.volume_name, &to.bucket_name)?.owner != source.row.owner;
+    let row = if is_in_place(from, to, apply)?
+        && !takes_over
+        && !hands_over
+        && source.row.encryption == to.encryption
+    {
+        update_metadata(request, source, apply)?
+    } else {
+        copy(request, (file, &source.row), apply)?
+    };
     reply(to, Some(&row), apply)
 }
 

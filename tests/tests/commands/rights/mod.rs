@@ -277,6 +277,8 @@ fn policies_grants_and_temporary_keys_work_with_boto3() {
     let secure = Secure::start_with(options, Login::Certificate);
     let other = secure.s3(OTHER);
     let owner = secure.s3(OWNER);
+    assert_eq!(owner.call("PUT", "/first", b"").status, 200);
+    secure.ok(OWNER, "sh bucket create --layout OBJECT_STORE s3v/history");
     owner.script_with("access.py", &[OTHER, &other.secret]);
     secure.await_audit(&[OTHER, "statement NoDrafts of the bucket policy denies it"]);
     secure.await_audit(&["S3GAudit", "198.51.100.1"]);
