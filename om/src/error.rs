@@ -93,6 +93,14 @@ impl OmError {
     }
 }
 
+/// Turns a refusal into `None`, and passes on all other errors.
+pub(crate) fn unless_refused<T>(outcome: Result<T>) -> Result<Option<T>> {
+    match outcome {
+        Err(error) if error.is_refusal() => Ok(None),
+        outcome => outcome.map(Some),
+    }
+}
+
 /// Shorthands for the refusals that many operations share.
 pub mod refuse {
     use ozone_proto::namespace::BlockSource;

@@ -5,10 +5,11 @@ use ozone_proto::om::om_request::Body;
 use ozone_proto::om::{OmRequest, Status};
 use ozone_proto::{ENCRYPTION_CLIENT_VERSION, GDPR_CLIENT_VERSION};
 
-use crate::error::{OmError, Result, refuse};
+use crate::error::{OmError, Result, refuse, unless_refused};
 use crate::leader::Leader;
 use crate::ops::operation::{Operation, RowBound, WriteOperation};
 use crate::request::targets::{self, ByName, RequestTargets};
+use crate::state::message::client_predates;
 use crate::state::namespace;
 
 /// Maximum number of items in one command. Each touches a few rows, and a thousand take milliseconds.
@@ -28,11 +29,9 @@ pub fn check_size(body: &Body) -> Result<()> {
     }
 }
 
-/// Whether the request comes from a client that would take ciphertext for content. The OM's own have no version.
+/// Whether the request comes from a client that would take ciphertext for content.
 pub(crate) fn is_from_old_client(request: &OmRequest) -> bool {
-    request
-        .version
-        .is_some_and(|version| version < GDPR_CLIENT_VERSION)
+    client_predates(request, GDPR_CLIENT_VERSION)
 }
 
 /// Refuses an old client's request if it names a GDPR bucket. The client may still list the buckets of a volume.
@@ -53,9 +52,7 @@ pub(crate) async fn check_old_client(body: &Body, leader: &Leader) -> Result<()>
 
 /// Whether a gateway of release 0.3 serves `versionId=null`, for which it names the plain key.
 pub(crate) fn omits_version(request: &OmRequest) -> bool {
-    request
-        .version
-        .is_some_and(|it| it < ENCRYPTION_CLIENT_VERSION)
+    client_predates(request, ENCRYPTION_CLIENT_VERSION)
         && request.context.as_ref().is_some_and(|it| it.s3_versioned())
 }
 
@@ -67,13 +64,10 @@ pub(crate) async fn check_unversioned(body: &Body, leader: &Leader) -> Result<()
             continue;
         };
         let found = leader.read_cached(move |rows| namespace::bucket(rows, &volume, &bucket));
-        match found.await {
-            Ok(row) if row.versioning.is_some() => {
-                let message = "a version id in a bucket with versioning needs release 0.4: upgrade the gateway";
-                return Err(OmError::refused(Status::NotSupportedOperation, message));
-            }
-            Err(fault) if !fault.is_refusal() => return Err(fault),
-            _ => {}
+        if unless_refused(found.await)?.is_some_and(|row| row.versioning.is_some()) {
+            let message =
+                "a version id in a bucket with versioning needs release 0.4: upgrade the gateway";
+            return Err(OmError::refused(Status::NotSupportedOperation, message));
         }
     }
     Ok(())

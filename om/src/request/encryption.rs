@@ -6,7 +6,7 @@ use ozone_proto::encryption::{CallerKeys, FileEncryption, KeyKind, WrappingKey};
 use ozone_proto::namespace::{BucketRow, CommitRequest, DirRef, Extent, InodeRow};
 use ozone_proto::om::{KeyArgs, OmRequest, OmResponse, Status};
 
-use crate::error::{OmError, Result, refuse};
+use crate::error::{OmError, Result, refuse, unless_refused};
 use crate::leader::Leader;
 use crate::ops::encryption::provide;
 use crate::ops::operation::{Content, Proposer, ReadOperation, WriteOperation};
@@ -14,6 +14,7 @@ use crate::replica::Replica;
 use crate::replica::keyring::extents::conceal;
 use crate::replica::members::check_layout;
 use crate::state::encryption::{customer_key_needed, default_in, default_of};
+use crate::state::message::client_predates;
 use crate::state::namespace;
 use crate::state::open_keys::OpenedKey;
 use crate::state::reads::uploads;
@@ -33,9 +34,7 @@ pub(super) async fn conceal_request(
         leader,
         proposer,
         keys: keys.map(|it| *it).unwrap_or_default(),
-        is_old_client: request
-            .version
-            .is_some_and(|it| it < ENCRYPTION_CLIENT_VERSION),
+        is_old_client: client_predates(request, ENCRYPTION_CLIENT_VERSION),
         last_bucket: None,
     };
     let all = request.body.as_mut().map(|body| body.content());
@@ -67,6 +66,7 @@ pub(super) async fn reveal_response(
     Ok(())
 }
 
+/// Leaves the refusals of its lookups to apply, which checks the caller's rights first.
 struct Concealer<'a> {
     leader: &'a Leader,
     proposer: &'a dyn Proposer,
@@ -74,14 +74,6 @@ struct Concealer<'a> {
     is_old_client: bool,
     /// The id and the default of a bucket, for the further parts of a batch.
     last_bucket: Option<(u64, Encryption)>,
-}
-
-/// Leaves a refusal to apply, which checks the caller's rights first.
-fn unless_refused<T>(outcome: Result<T>) -> Result<Option<T>> {
-    match outcome {
-        Err(error) if error.is_refusal() => Ok(None),
-        outcome => outcome.map(Some),
-    }
 }
 
 impl Concealer<'_> {

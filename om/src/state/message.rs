@@ -22,6 +22,11 @@ pub(crate) fn client_of(request: &OmRequest) -> &Bytes {
     client.unwrap_or(&NO_CLIENT)
 }
 
+/// Whether the client has a protocol before `version`. The OM's own requests have none.
+pub(crate) fn client_predates(request: &OmRequest, version: u32) -> bool {
+    request.version.is_some_and(|it| it < version)
+}
+
 /// Returns the request's identity in the retry cache; `None` for the OM's own requests.
 pub(crate) fn call_of(request: &OmRequest) -> Option<Call> {
     let context = request.context.as_ref()?;
@@ -61,14 +66,11 @@ pub(crate) fn build_response(
 
 /// Replaces a status that the client does not know, and would take for a success.
 fn status_for(request: &OmRequest, status: Status) -> Status {
-    let is_old = request
-        .version
-        .is_some_and(|it| it < ENCRYPTION_CLIENT_VERSION);
     match status {
         Status::BucketEncryptionKeyNotFound
         | Status::MasterKeyUnavailable
         | Status::CustomerKeyNeeded
-            if is_old =>
+            if client_predates(request, ENCRYPTION_CLIENT_VERSION) =>
         {
             Status::AccessDenied
         }

@@ -29,6 +29,18 @@ fn set_rule(om: &mut Om, rule: LifecycleRule) {
     );
 }
 
+fn expire_old_versions(om: &mut Om, days: u32) {
+    let due = Due {
+        days,
+        ..Default::default()
+    };
+    let rule = LifecycleRule {
+        noncurrent_expiration: Some(due),
+        ..Default::default()
+    };
+    set_rule(om, rule);
+}
+
 fn carry_out(
     om: &mut Om,
     object_id: u64,
@@ -84,17 +96,7 @@ fn a_version_that_has_moved_up_since_the_scan_does_not_expire() {
         assert_eq!(carry_out(&mut om, second.object_id, Some(0)).expired, 0);
     }
     // Its age counts from its next replacement. Each command takes a day.
-    let noncurrent_expiration = Some(Due {
-        days: 2,
-        ..Default::default()
-    });
-    set_rule(
-        &mut om,
-        LifecycleRule {
-            noncurrent_expiration,
-            ..Default::default()
-        },
-    );
+    expire_old_versions(&mut om, 2);
     put(&mut om, "key");
     for expired in [0, 1] {
         assert_eq!(
@@ -103,17 +105,7 @@ fn a_version_that_has_moved_up_since_the_scan_does_not_expire() {
         );
     }
     // That also holds behind more entries than the rule counts.
-    let noncurrent_expiration = Some(Due {
-        days: 4,
-        ..Default::default()
-    });
-    set_rule(
-        &mut om,
-        LifecycleRule {
-            noncurrent_expiration,
-            ..Default::default()
-        },
-    );
+    expire_old_versions(&mut om, 4);
     let buried = find(&om, &root, "key").1.object_id;
     for _ in 0..3 {
         put(&mut om, "key");

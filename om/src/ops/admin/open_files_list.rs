@@ -6,7 +6,7 @@ use ozone_proto::om::{KeyInfo, ListOpenFilesRequest, ListOpenFilesResponse};
 use ozone_tables::OpenKey;
 
 use crate::access::rights::Access;
-use crate::error::{Result, refuse};
+use crate::error::{Result, refuse, unless_refused};
 use crate::ops::operation::{LeaderOperation, Operation, RowBound, Serve, Visitor};
 use crate::state::namespace::{self, locations};
 use crate::state::reads::key_info::{self, Names};
@@ -163,10 +163,7 @@ fn find(rows: &impl Rows, object_id: u64) -> Result<Option<(String, InodeRow)>> 
             )
         }))
     });
-    match found {
-        Err(error) if error.is_refusal() => Ok(None),
-        found => found,
-    }
+    Ok(unless_refused(found)?.flatten())
 }
 
 /// Leaves out the locations, tags and metadata, which may be large.

@@ -6,7 +6,7 @@ use ozone_proto::om::ListObjectsRequest;
 use ozone_tables::InodeKey;
 
 use super::{Rank, Schedule};
-use crate::error::Result;
+use crate::error::{Result, unless_refused};
 use crate::state::namespace::versions::{self, Entries};
 use crate::state::namespace::{self, Slot, StoredInode, key_path};
 use crate::state::reads::objects;
@@ -187,11 +187,4 @@ pub(crate) fn confirm(
         }
     };
     Ok(rank.map(|rank| (found, rank)))
-}
-
-fn unless_refused<T>(result: Result<T>) -> Result<Option<T>> {
-    match result {
-        Err(error) if error.is_refusal() => Ok(None),
-        result => result.map(Some),
-    }
 }
