@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use crate::cache::dirty_files::DirtyFiles;
 use crate::cache::handles::HandleTable;
 use crate::cache::inode::table::InodeTable;
-use crate::cache::inode::{ROOT, ROOT_DIR};
+use crate::cache::inode::{Inode, ROOT, ROOT_DIR};
 use crate::cache::leases::Leases;
 use crate::cache::listing::positions::Positions;
 use crate::cache::snapshot_inodes::SnapshotInodes;
@@ -388,6 +388,7 @@ pub(crate) fn spawn_tasks(
     data: &DataPath,
     files: &FileServices,
     due: DueReleases,
+    leads_to_objects: fn(&Inode) -> bool,
 ) {
     let evictor = Evictor::new(
         &base.settings,
@@ -416,6 +417,7 @@ pub(crate) fn spawn_tasks(
     );
     let revoker = Revoker::new(
         &base.settings,
+        leads_to_objects,
         &base.objects,
         &base.leases,
         &base.inodes,

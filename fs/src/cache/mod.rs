@@ -9,6 +9,7 @@ mod budget;
 pub(crate) mod dirty_files;
 pub(crate) mod handles;
 pub(crate) mod inode;
+pub(crate) mod invalidations;
 pub(crate) mod leases;
 pub(crate) mod listing;
 pub(crate) mod names;

@@ -48,6 +48,8 @@ struct Plan {
 /// Carries out revocations.
 pub(crate) struct Revoker {
     ttl: Duration,
+    /// The router's test for a directory whose names are keys.
+    leads_to_objects: fn(&Inode) -> bool,
     objects: Arc<Objects>,
     leases: Arc<Leases>,
     inodes: Arc<InodeTable>,
@@ -62,6 +64,7 @@ impl Revoker {
     #[expect(clippy::too_many_arguments, reason = "names each dependency")]
     pub(crate) fn new(
         settings: &Settings,
+        leads_to_objects: fn(&Inode) -> bool,
         objects: &Arc<Objects>,
         leases: &Arc<Leases>,
         inodes: &Arc<InodeTable>,
@@ -73,6 +76,7 @@ impl Revoker {
     ) -> Arc<Self> {
         Arc::new(Self {
             ttl: settings.ttl,
+            leads_to_objects,
             objects: objects.clone(),
             leases: leases.clone(),
             inodes: inodes.clone(),
@@ -153,7 +157,7 @@ impl Revoker {
         let Some(dir) = self.inodes.peek(change.object_id) else {
             return;
         };
-        if self.ttl.is_zero() && self.objects.paths.serves(change.object_id) {
+        if self.ttl.is_zero() && (self.leads_to_objects)(&dir) {
             // The kernel caches no key, and this mount's own change may hold the lock of the directory.
             return;
         }

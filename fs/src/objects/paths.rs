@@ -3,10 +3,11 @@
 //! For the OM, all keys are names in the root of their bucket. The change of a key can also create or remove each
 //! directory above it, so it invalidates those paths too.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 
 use parking_lot::Mutex;
 
+use crate::cache::invalidations::Invalidations;
 use crate::cache::leases::{Leases, RequestEpoch};
 use crate::objects::ObjectPath;
 use crate::wire::{self, Change};
@@ -33,7 +34,11 @@ impl Stored {
 }
 
 #[derive(Default)]
-pub(crate) struct PathCache(Mutex<State>);
+pub(crate) struct PathCache {
+    state: Mutex<State>,
+    /// The notice about a key has the id of its bucket.
+    invalidations: Invalidations,
+}
 
 #[derive(Default)]
 struct State {
@@ -41,12 +46,8 @@ struct State {
     paths: HashMap<(u64, String), Stored>,
     /// The paths by object id.
     objects: HashMap<u64, (u64, String)>,
-    /// The ids of the buckets in which paths were looked up.
-    buckets: HashSet<u64>,
     /// The generation of the leases on all paths.
     generation: u64,
-    /// The epoch of the last invalidation. Replies to earlier requests are not cached.
-    invalidated: u64,
 }
 
 impl State {
@@ -65,11 +66,7 @@ impl State {
 
 impl PathCache {
     pub(crate) fn get(&self, location: &ObjectPath, leases: &Leases) -> Option<Stored> {
-        let (id, mut state) = (location.id(), self.0.lock());
-        if state.buckets.len() >= MAX_PATHS {
-            state.buckets.clear();
-        }
-        state.buckets.insert(id.0);
+        let (id, state) = (location.id(), self.state.lock());
         state
             .paths
             .get(&id)
@@ -77,15 +74,23 @@ impl PathCache {
             .cloned()
     }
 
-    /// Whether the lookups in a bucket have come to this cache.
-    pub(crate) fn serves(&self, bucket: u64) -> bool {
-        self.0.lock().buckets.contains(&bucket)
+    /// Whether a key of the path's bucket, or the `object` at the path, may have changed since `issued`.
+    pub(crate) fn is_overtaken(
+        &self,
+        location: &ObjectPath,
+        object: Option<u64>,
+        issued: RequestEpoch,
+    ) -> bool {
+        let has_changed = |id| issued.epoch < self.invalidations.last(id);
+        has_changed(location.bucket.root.bucket_id) || object.is_some_and(has_changed)
     }
 
     /// Caches the leased reply to a request that was sent at `issued`.
     pub(crate) fn insert(&self, location: &ObjectPath, stored: &Stored, issued: RequestEpoch) {
-        let mut state = self.0.lock();
-        if issued.epoch < state.invalidated || issued.generation < state.generation {
+        let mut state = self.state.lock();
+        if self.is_overtaken(location, stored.object_id(), issued)
+            || issued.generation < state.generation
+        {
             return;
         }
         if issued.generation > state.generation || state.paths.len() >= MAX_PATHS {
@@ -101,8 +106,9 @@ impl PathCache {
 
     /// Drops the paths that a notice of the OM affects.
     pub(crate) fn invalidate(&self, change: &Change, leases: &Leases) {
-        let mut state = self.0.lock();
-        state.invalidated = leases.next_epoch();
+        let mut state = self.state.lock();
+        self.invalidations
+            .record(change.object_id, leases.next_epoch());
         if !change.name.is_empty() {
             state.remove_key(change.object_id, &String::from_utf8_lossy(&change.name));
         } else if let Some(id) = state.objects.remove(&change.object_id) {
@@ -121,13 +127,15 @@ mod tests {
     use super::*;
     use crate::objects::tests::location;
 
+    fn start() -> (PathCache, Leases) {
+        let leases = Leases::new(Arc::new(ManualClock::new(0)));
+        leases.renewed(Duration::from_secs(1));
+        (PathCache::default(), leases)
+    }
+
     #[test]
     fn a_notice_drops_the_paths_above_its_key_and_the_replies_that_it_overtakes() {
-        let (cache, leases) = (
-            PathCache::default(),
-            Leases::new(Arc::new(ManualClock::new(0))),
-        );
-        leases.renewed(Duration::from_secs(1));
+        let (cache, leases) = start();
         let (paths, issued) = (["a", "a/b", "a/c"].map(location), leases.request_epoch());
         let cached = || {
             paths
@@ -147,5 +155,33 @@ mod tests {
         assert_eq!(cached(), [false, false, true]);
         leases.invalidate_all();
         assert_eq!(cached(), [false; 3]);
+    }
+
+    #[test]
+    fn only_a_notice_about_its_bucket_or_its_object_overtakes_a_reply() {
+        let file = Stored::File(Box::new(wire::Inode {
+            row: Some(wire::InodeRow {
+                object_id: 10,
+                ..Default::default()
+            }),
+            ..Default::default()
+        }));
+        for (object_id, name, is_cached) in [
+            (3, "a", false),
+            (10, "", false),
+            (4, "a", true),
+            (11, "", true),
+        ] {
+            let (cache, leases) = start();
+            let (path, issued) = (location("a"), leases.request_epoch());
+            let change = Change {
+                object_id,
+                name: name.into(),
+                ..Default::default()
+            };
+            cache.invalidate(&change, &leases);
+            cache.insert(&path, &file, issued);
+            assert_eq!(cache.get(&path, &leases).is_some(), is_cached, "{change:?}");
+        }
     }
 }

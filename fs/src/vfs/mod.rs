@@ -60,7 +60,7 @@ use crate::session::sessions::Sessions;
 use crate::settings::Settings;
 use crate::vfs::live::assembly::live_tree;
 use crate::vfs::live::open::Opener;
-use crate::vfs::router::Trees;
+use crate::vfs::router::{Trees, leads_to_objects};
 use crate::vfs::stale_retries::StaleRetries;
 use crate::vfs::sync::Syncer;
 use crate::write_back::approvals::Approvals;
@@ -112,7 +112,7 @@ impl Vfs {
         let metadata = Metadata::new(&base);
         let data = DataPath::new(&base, &metadata);
         let files = FileServices::new(&base, &metadata, &data);
-        spawn_tasks(&base, &metadata, &data, &files, due);
+        spawn_tasks(&base, &metadata, &data, &files, due, leads_to_objects);
         let syncer = Syncer::new(
             &base.queue,
             &base.timeouts,

@@ -131,15 +131,19 @@ pub(crate) fn is_persistent(ino: u64) -> bool {
     TreeKind::of_inode(ino) == TreeKind::Live
 }
 
+/// Whether a live inode is the root of an object-store bucket, whose entries are objects.
+pub(crate) fn leads_to_objects(inode: &Inode) -> bool {
+    inode.is_directory() && inode.children().is_object_store()
+}
+
 impl Vfs {
-    /// Resolves a directory. The root of an object-store bucket is a live inode, but its entries are objects.
     fn directory(&self, ino: u64) -> Result<Directory> {
         Ok(match TreeKind::of_inode(ino) {
             TreeKind::Snapshots => Directory::Snapshots(ino),
             TreeKind::Objects => Directory::Objects(self.trees.objects.directory(ino)?),
             TreeKind::Live => {
                 let inode = self.inodes.get(ino)?;
-                match inode.is_directory() && inode.children().is_object_store() {
+                match leads_to_objects(&inode) {
                     true => Directory::Objects(self.trees.objects.enter(&inode)?),
                     false => Directory::Live(inode),
                 }

@@ -13,20 +13,17 @@ use nix::errno::Errno;
 
 use crate::cache::alias::KernelView;
 use crate::cache::inode::{Inode, ROOT, ROOT_DIR};
+use crate::cache::invalidations::Invalidations;
 use crate::cache::leases::{Leases, RequestEpoch};
 use crate::cache::names::CachedName;
 use crate::errno::{FsError, Result};
 use crate::wire;
 
-/// A prime, because object ids advance in powers of two.
-const STRIPES: u64 = 4093;
-
 pub(crate) struct InodeTable {
     inodes: DashMap<u64, Arc<Inode>>,
     leases: Arc<Leases>,
-    /// Epoch of the last invalidation of any inode in each stripe, cached or not. An inode that an earlier request adds
-    /// to the table gets no lease.
-    last_invalidations: Box<[AtomicU64]>,
+    /// An inode gets no lease from a request that is older than its last invalidation.
+    invalidations: Invalidations,
     /// Number of inodes that were ever added. Serves as the clock for eviction.
     inserts: AtomicU64,
 }
@@ -44,13 +41,9 @@ impl InodeTable {
         Self {
             inodes,
             leases,
-            last_invalidations: (0..STRIPES).map(|_| AtomicU64::new(0)).collect(),
+            invalidations: Invalidations::default(),
             inserts: AtomicU64::new(0),
         }
-    }
-
-    fn last_invalidation(&self, ino: u64) -> &AtomicU64 {
-        &self.last_invalidations[usize::try_from(ino % STRIPES).unwrap_or_default()]
     }
 
     /// Fails with ESTALE if the inode is not cached.
@@ -70,8 +63,7 @@ impl InodeTable {
     /// Invalidates an inode, which need not be cached yet.
     pub(crate) fn invalidate(&self, ino: u64) {
         // Updates the epoch first: a concurrent insert either sees it or is found below.
-        self.last_invalidation(ino)
-            .fetch_max(self.leases.next_epoch(), Ordering::AcqRel);
+        self.invalidations.record(ino, self.leases.next_epoch());
         if let Some(inode) = self.peek(ino) {
             inode.invalidate();
         }
@@ -103,7 +95,7 @@ impl InodeTable {
             let inode = Inode::new(location, row, self.leases.clone());
             let mut state = inode.state.lock();
             state.last_used = self.inserts.fetch_add(1, Ordering::Relaxed);
-            state.invalidated_at = self.last_invalidation(inode.id).load(Ordering::Acquire);
+            state.invalidated_at = self.invalidations.last(inode.id);
             drop(state);
             Arc::new(inode)
         });
@@ -123,7 +115,7 @@ impl InodeTable {
                 state.lookups = lookups;
                 state.last_used = self.inserts.fetch_add(1, Ordering::Relaxed);
                 state.accept_lease(
-                    leased && self.last_invalidation(id).load(Ordering::Acquire) <= issued.epoch,
+                    leased && self.invalidations.last(id) <= issued.epoch,
                     read_delegated,
                     issued,
                 );
@@ -201,8 +193,7 @@ impl InodeTable {
             if unused {
                 // A reply that is older than this mount's last change must not bring the inode back with a lease.
                 let changed = inode.state.lock().changed;
-                self.last_invalidation(ino)
-                    .fetch_max(changed, Ordering::AcqRel);
+                self.invalidations.record(ino, changed);
             }
             unused
         });
