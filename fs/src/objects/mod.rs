@@ -126,8 +126,24 @@ impl ObjectPath {
 
 /// An open file or directory.
 pub(crate) enum Handle {
-    Directory(ObjectPath, tokio::sync::Mutex<Cursor>),
+    Directory(DirectoryHandle),
     File(FileHandle),
+}
+
+pub(crate) struct DirectoryHandle {
+    opened_at: ObjectPath,
+    /// The root of a bucket has none.
+    node: Option<Arc<Node>>,
+    pub(crate) cursor: tokio::sync::Mutex<Cursor>,
+}
+
+impl DirectoryHandle {
+    /// Follows the renames by this mount.
+    pub(crate) fn location(&self) -> ObjectPath {
+        self.node
+            .as_ref()
+            .map_or_else(|| self.opened_at.clone(), |node| node.location())
+    }
 }
 
 #[derive(Clone)]
@@ -154,6 +170,15 @@ impl Objects {
         let number = OBJECT_HANDLES | next_handle();
         self.handles.insert(number, Arc::new(handle));
         number
+    }
+
+    /// Like [`open`](Self::open), for the directory at a path.
+    pub(crate) fn open_directory(&self, location: ObjectPath) -> u64 {
+        self.open(Handle::Directory(DirectoryHandle {
+            node: self.nodes.directory(&location),
+            opened_at: location,
+            cursor: tokio::sync::Mutex::default(),
+        }))
     }
 
     /// Whether any file or directory is open.

@@ -44,7 +44,7 @@ pub(crate) struct Node {
     pub(super) entry: Mutex<Entry>,
     /// Whether the row shows a draft, so that replies of the OM must not replace it.
     pub(super) is_edited: AtomicBool,
-    /// Whether this mount has removed an entry, possibly the last key that implied the directory. The directory then
+    /// Whether this mount has removed a key below, possibly the last that implied the directory. The directory then
     /// stays visible until rmdir, as `rm -r` needs.
     pub(super) emptied: AtomicBool,
     pub(crate) kernel_view: Mutex<KernelView>,

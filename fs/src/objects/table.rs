@@ -79,6 +79,20 @@ impl State {
         }
     }
 
+    fn add(&mut self, entry: Entry) -> Arc<Node> {
+        let identity = entry.identity();
+        let ino = identity
+            .filter(|ino| !self.nodes.contains_key(ino))
+            .unwrap_or_else(|| {
+                self.last_local += 1;
+                OBJECT_INODES | LOCAL | self.last_local
+            });
+        let node = Node::new(ino, entry);
+        self.identities
+            .extend(identity.map(|identity| (identity, node.clone())));
+        self.count_lookup(node)
+    }
+
     fn count_lookup(&mut self, node: Arc<Node>) -> Arc<Node> {
         self.nodes
             .entry(node.ino)
@@ -122,18 +136,16 @@ impl NodeTable {
             drop(known);
             return state.count_lookup(node);
         }
-        let identity = entry.identity();
-        let ino = identity
-            .filter(|ino| !state.nodes.contains_key(ino))
-            .unwrap_or_else(|| {
-                state.last_local += 1;
-                OBJECT_INODES | LOCAL | state.last_local
-            });
-        let node = Node::new(ino, entry);
-        state
-            .identities
-            .extend(identity.map(|identity| (identity, node.clone())));
-        state.count_lookup(node)
+        state.add(entry)
+    }
+
+    /// Like [`insert`](Self::insert), but leaves a known node as it is.
+    pub(crate) fn find_or_insert(&self, entry: Entry) -> Arc<Node> {
+        let mut state = self.0.lock();
+        match state.find(&entry).cloned() {
+            Some(node) => state.count_lookup(node),
+            None => state.add(entry),
+        }
     }
 
     /// Subtracts `count` lookups (FUSE FORGET).
@@ -207,16 +219,28 @@ impl NodeTable {
         *node.kernel_view.lock() = KernelView::default();
     }
 
-    /// Records whether the directory stays visible without keys.
-    pub(crate) fn set_emptied(&self, dir: &ObjectPath, is_emptied: bool) {
-        if let Some(node) = self.0.lock().identities.get(&dir.directory_ino()) {
-            node.emptied.store(is_emptied, Relaxed);
+    /// Returns the node of the directory at a path, if the kernel has one.
+    pub(crate) fn directory(&self, dir: &ObjectPath) -> Option<Arc<Node>> {
+        self.0.lock().identities.get(&dir.directory_ino()).cloned()
+    }
+
+    /// Records that this mount has removed a path. The directories above stay visible, up to the first with a marker.
+    pub(crate) fn record_removal(&self, removed: &ObjectPath) {
+        if let Some(node) = self.directory(removed) {
+            node.emptied.store(false, Relaxed);
+        }
+        let mut dir = removed.parent();
+        while !dir.path.is_empty()
+            && let Some(node) = self.directory(&dir).filter(|it| it.object().is_none())
+        {
+            node.emptied.store(true, Relaxed);
+            dir = dir.parent();
         }
     }
 
     /// Returns the row of a directory that stays visible after this mount has emptied it.
     pub(crate) fn emptied(&self, dir: &ObjectPath) -> Option<InodeRow> {
-        let node = self.0.lock().identities.get(&dir.directory_ino())?.clone();
+        let node = self.directory(dir)?;
         node.emptied.load(Relaxed).then(|| node.row())
     }
 
@@ -289,7 +313,7 @@ mod tests {
         let (nodes, dir) = (NodeTable::default(), location("a"));
         let ino = nodes.insert(directory("a")).ino;
         assert!(nodes.emptied(&dir).is_none());
-        nodes.set_emptied(&dir, true);
+        nodes.record_removal(&dir.child("file"));
         nodes.insert(directory("a"));
         assert!(nodes.emptied(&dir).is_some());
         nodes.forget(ino, 2);

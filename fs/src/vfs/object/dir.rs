@@ -7,6 +7,7 @@ use ozone_client::objects::{ListRequest, ListedPage, Page};
 use ozone_client::{ClientError, Objects};
 
 use crate::cache::attr::{Attr, AttrReply};
+use crate::cache::leases::RequestEpoch;
 use crate::cache::listing::PAGE;
 use crate::cache::numbers::SNAPSHOTS;
 use crate::errno::Result;
@@ -28,10 +29,11 @@ impl ObjectTree {
         sink: &mut Sink<'_>,
     ) -> Result<()> {
         let handle = self.objects.handle(handle)?;
-        let Handle::Directory(dir, cursor) = &*handle else {
+        let Handle::Directory(handle) = &*handle else {
             return Err(nix::errno::Errno::ENOTDIR.into());
         };
-        let mut cursor = cursor.lock().await;
+        let mut cursor = handle.cursor.lock().await;
+        let dir = &handle.location();
         if position == 0 {
             *cursor = Default::default();
         }
@@ -42,11 +44,20 @@ impl ObjectTree {
         let fetch = |after: Bytes| {
             let (objects, issued) = (objects.clone(), self.inodes.request_epoch());
             async move {
-                let (entries, more) = page(&objects, dir, &after).await?;
+                let prefix = dir.prefix();
+                let after = format!("{prefix}{}", String::from_utf8_lossy(&after));
+                let (mut entries, more) = page(&objects, dir, after).await?;
+                // Without the prefix, a position stays valid when the directory is renamed.
+                for entry in entries.iter_mut().filter_map(|it| it.r#ref.as_mut()) {
+                    let name = entry.name.strip_prefix(prefix.as_bytes());
+                    entry.name = entry.name.slice_ref(name.unwrap_or_default());
+                }
                 Ok((entries, more, issued))
             }
         };
-        let emit = |entry: &wire::Inode, next, _| self.emit_entry(dir, entry, next, plus, sink);
+        let emit = |entry: &wire::Inode, next, issued| {
+            self.emit_entry(dir, entry, next, issued, plus, sink)
+        };
         cursor.walk(&self.positions, position, fetch, emit).await
     }
 
@@ -55,11 +66,11 @@ impl ObjectTree {
         dir: &ObjectPath,
         entry: &wire::Inode,
         next: u64,
+        issued: RequestEpoch,
         plus: bool,
         sink: &mut Sink<'_>,
     ) -> Result<bool> {
-        let key = entry.r#ref.as_ref().map(|location| &location.name[..]);
-        let Some((name, _)) = key.and_then(|key| name_in(dir, key)) else {
+        let Some((name, _)) = parse_name(key_of(entry)) else {
             return Ok(false);
         };
         let location = dir.child(name);
@@ -67,14 +78,16 @@ impl ObjectTree {
             // An entry without a row is hidden.
             None => return Ok(false),
             Some(row) if row.kind() == InodeKind::Directory => self.directory_at(&location, None),
-            Some(_) => file_at(&location, without_snapshot_prefix(entry))?,
+            Some(_) => file_at(&location, object_at(&location, entry))?,
         };
+        // A listing lacks the markers of directories, and its page may be older than a node.
+        let (nodes, id) = (&self.objects.nodes, Some(found.row.object_id));
+        let is_exact =
+            !found.is_directory() && !self.objects.paths.is_overtaken(&location, id, issued);
         let attrs = match plus {
-            true => self.attr_reply(&self.objects.nodes.insert(found)),
-            false => AttrReply::new(
-                Attr::of(self.objects.nodes.number(&found), &found.row),
-                Duration::ZERO,
-            ),
+            true if is_exact => self.attr_reply(&nodes.insert(found)),
+            true => AttrReply::new(nodes.find_or_insert(found).attr(), Duration::ZERO),
+            false => AttrReply::new(Attr::of(nodes.number(&found), &found.row), Duration::ZERO),
         };
         let full = sink(DirEntry {
             name: name.as_bytes(),
@@ -83,15 +96,14 @@ impl ObjectTree {
             valid: attrs.valid,
         });
         if full && plus {
-            self.objects.nodes.forget(attrs.attr.ino, 1);
+            nodes.forget(attrs.attr.ino, 1);
         }
         Ok(full)
     }
 }
 
-/// Returns a key's name in `dir` and whether it is a directory; `None` if the name is invalid.
-fn name_in<'k>(dir: &ObjectPath, key: &'k [u8]) -> Option<(&'k str, bool)> {
-    let rest = key.strip_prefix(dir.prefix().as_bytes())?;
+/// Returns the name in the `rest` of a key after its directory, and whether it is a directory; `None` if it is invalid.
+fn parse_name(rest: &[u8]) -> Option<(&str, bool)> {
     let rest = std::str::from_utf8(rest).ok()?;
     let (name, directory) = match rest.strip_suffix('/') {
         Some(name) => (name, true),
@@ -105,9 +117,8 @@ fn name_in<'k>(dir: &ObjectPath, key: &'k [u8]) -> Option<(&'k str, bool)> {
 async fn page(
     objects: &Objects,
     dir: &ObjectPath,
-    after: &[u8],
+    after: String,
 ) -> Result<(Vec<wire::Inode>, bool), ClientError> {
-    let after = String::from_utf8_lossy(after).into_owned();
     if dir.path == SNAPSHOTS {
         return snapshots(objects, dir, after).await;
     }
@@ -151,17 +162,15 @@ fn entries(page: &ListedPage) -> Vec<wire::Inode> {
     entries
 }
 
-/// Strips `.snapshot/<name>/` from the entry's key.
-fn without_snapshot_prefix(entry: &wire::Inode) -> wire::Inode {
+/// Names a listed object by its key, which lacks `.snapshot/<name>/`.
+fn object_at(location: &ObjectPath, entry: &wire::Inode) -> wire::Inode {
+    let key = match location.is_in_snapshots() {
+        true => location.path.splitn(3, '/').last().unwrap_or_default(),
+        false => &location.path,
+    };
     let mut found = entry.clone();
-    if let Some(location) = &mut found.r#ref {
-        let text = std::str::from_utf8(&location.name).unwrap_or_default();
-        let in_snapshot = text
-            .strip_prefix(SNAPSHOTS)
-            .and_then(|rest| rest.strip_prefix('/'));
-        if let Some((_, name)) = in_snapshot.and_then(|rest| rest.split_once('/')) {
-            location.name = Bytes::copy_from_slice(name.as_bytes());
-        }
+    if let Some(object) = &mut found.r#ref {
+        object.name = Bytes::copy_from_slice(key.as_bytes());
     }
     found
 }
@@ -190,7 +199,8 @@ async fn is_hidden(
     page: &ListedPage,
     entry: &wire::Inode,
 ) -> Result<bool, ClientError> {
-    let Some((name, false)) = name_in(dir, key_of(entry)) else {
+    let rest = key_of(entry).strip_prefix(dir.prefix().as_bytes());
+    let Some((name, false)) = rest.and_then(parse_name) else {
         return Ok(false);
     };
     let prefix = dir.child(name).prefix();

@@ -197,7 +197,7 @@ impl ObjectTree {
         for (node, content) in &mut locked {
             self.unlink_open(node, content).await;
         }
-        self.objects.nodes.set_emptied(dir, true);
+        self.objects.nodes.record_removal(&location);
         Ok(())
     }
 
@@ -231,8 +231,7 @@ impl ObjectTree {
                 false => Errno::ENOENT.into(),
             });
         }
-        self.objects.nodes.set_emptied(&location, false);
-        self.objects.nodes.set_emptied(dir, true);
+        self.objects.nodes.record_removal(&location);
         Ok(())
     }
 }

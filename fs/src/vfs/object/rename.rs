@@ -32,7 +32,7 @@ impl ObjectTree {
         } else {
             self.rename_file(caller, from, to, target).await?;
         }
-        self.objects.nodes.set_emptied(&from.parent(), true);
+        self.objects.nodes.record_removal(from);
         Ok(())
     }
 

@@ -108,8 +108,7 @@ impl Tree for ObjectTree {
     }
 
     fn open_dir(&self, dir: ObjectPath) -> Result<u64> {
-        let cursor = tokio::sync::Mutex::default();
-        Ok(self.objects.open(Handle::Directory(dir, cursor)))
+        Ok(self.objects.open_directory(dir))
     }
 
     async fn read_dir(

@@ -121,6 +121,20 @@ fn open_files_follow_the_rename_of_their_directory() {
 }
 
 #[test]
+fn directories_stay_correct_across_listings_renames_and_removals() {
+    let fixture = Fixture::start();
+    fixture.put("implied/deep/key", b"");
+    let second = fixture.cluster.mount_again();
+    let elsewhere = second.path().join("s3v/bucket");
+    let args = [
+        "-Ic",
+        include_str!("directories.py"),
+        elsewhere.to_str().unwrap(),
+    ];
+    run(&fixture.root(), "python3", &args);
+}
+
+#[test]
 fn names_are_cached_until_another_client_changes_them() {
     let fixture = Fixture::start();
     let second = fixture.cluster.mount_again();
