@@ -63,6 +63,8 @@ pub(crate) struct FakeOm {
     pub(crate) lose_replies: AtomicU64,
     /// If set, this OM is a follower. The inner value is the leader's address, if known.
     pub(crate) follower_of: Mutex<Option<Option<String>>>,
+    /// If set, the status of replies, which keep their bodies.
+    pub(crate) status: Mutex<Option<i32>>,
     pub(crate) expired: Mutex<bool>,
     pub(crate) reannounce: Mutex<bool>,
     pub(crate) lease_ms: AtomicU64,
@@ -107,6 +109,7 @@ impl FakeOm {
             server: Mutex::new(Some(server)),
             lose_replies: AtomicU64::new(0),
             follower_of: Mutex::default(),
+            status: Mutex::default(),
             expired: Mutex::default(),
             reannounce: Mutex::default(),
             lease_ms: AtomicU64::new(60_000),
@@ -176,7 +179,7 @@ impl FakeOm {
         self.seen.send_modify(|all| all.push(seen));
         let mut response = OmResponse {
             cmd_type: request.cmd_type,
-            status: Status::Ok.into(),
+            status: self.status.lock().unwrap_or(Status::Ok.into()),
             ..Default::default()
         };
         if let Some(leader) = self.follower_of.lock().clone() {

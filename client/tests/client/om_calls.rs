@@ -66,6 +66,16 @@ async fn different_calls_have_different_ids() {
 }
 
 #[tokio::test]
+async fn the_status_of_a_newer_release_is_an_error() {
+    let om = FakeOm::start().await;
+    let config = ClientConfig::new(vec![om.address.clone()]);
+    let client = Client::connect(config).await.unwrap();
+    *om.status.lock() = Some(i32::MAX);
+    let error = client.objects().service_list().await.unwrap_err();
+    assert_eq!(error.om_status(), Some(Status::InternalError), "{error}");
+}
+
+#[tokio::test]
 async fn the_leader_is_found_through_a_follower() {
     let (follower, leader) = (FakeOm::start().await, FakeOm::start().await);
     *follower.follower_of.lock() = Some(Some(leader.address.clone()));

@@ -8,6 +8,9 @@ use bytes::Bytes;
 use ozone_client::wire::om::{FinalizeLayoutRequest, om_request::Body};
 use ozone_client::{Client, ClientConfig};
 use ozone_common::config::Config;
+use ozone_proto::hdds::DatanodeDetailsProto;
+use ozone_proto::scm::RegisterRequest;
+use ozone_proto::scm::scm_datanode_service_client::ScmDatanodeServiceClient;
 use ozone_raft::{
     ApplyBatch, Group, GroupConfig, HostConfig, LayoutConfig, MemberInfo, RaftHost, RaftOptions,
     ServiceConfig, StateMachine, StateMachineError,
@@ -99,6 +102,15 @@ fn with_older_member(initial: &'static str, check: impl FnOnce(&Daemons, &Runtim
     check(&cluster, &runtime);
 }
 
+fn wait_for_refusal(cluster: &Daemons, leader: Daemon) {
+    wait_for(Duration::from_secs(120), || {
+        let log = cluster.log(leader);
+        log.contains("supports layout 2, but")
+            .then_some(())
+            .ok_or(log)
+    });
+}
+
 #[test]
 fn the_leader_refuses_a_finalization_while_a_member_is_older() {
     with_older_member("2", |cluster, runtime| {
@@ -127,15 +139,64 @@ fn the_leader_refuses_a_finalization_while_a_member_is_older() {
 #[test]
 fn an_older_server_cannot_join_a_finalized_service() {
     with_older_member("0", |cluster, _| {
-        wait_for(Duration::from_secs(120), || {
-            let log = cluster.log(Daemon::Om);
-            log.contains("supports layout 2, but")
-                .then_some(())
-                .ok_or(log)
-        });
+        wait_for_refusal(cluster, Daemon::Om);
         assert_eq!(
             cluster.succeed(&["admin", "om", "roles"]).lines().count(),
             1
         );
     });
+}
+
+#[test]
+fn a_finalization_shuts_out_older_scms_and_datanodes() {
+    let mut cluster = Daemons::new(DaemonOptions {
+        properties: vec![("hdds.scm.init.default.layout.version", "2")],
+        ..DaemonOptions::single_replica()
+    });
+    cluster.start_servers();
+    // SCM refuses to start if this file has a newer layout than its own.
+    let version_file = cluster.dir().join("metadata/scm/current/VERSION");
+    let has_layout = |layout: u32| {
+        let text = std::fs::read_to_string(&version_file).unwrap();
+        text.contains(&format!("layoutVersion={layout}\n"))
+            .then_some(())
+            .ok_or(text)
+    };
+    has_layout(OLD_VERSION).unwrap();
+    wait_for(Duration::from_secs(120), || {
+        let output = cluster.ozone(&["admin", "upgrade", "finalize"]);
+        output
+            .status
+            .success()
+            .then_some(())
+            .ok_or_else(|| format!("{output:?}"))?;
+        has_layout(ozone_scm::LAYOUT_VERSION)
+    });
+
+    let (dir, runtime) = (tempfile::tempdir().unwrap(), Runtime::new().unwrap());
+    let address = format!("http://{}", cluster.property("ozone.scm.datanode.address"));
+    let mut scm = runtime
+        .block_on(ScmDatanodeServiceClient::connect(address))
+        .unwrap();
+    let request = RegisterRequest {
+        datanode: Some(DatanodeDetailsProto {
+            uuid: Some("00000000-0000-0000-0000-000000000008".to_owned()),
+            ..Default::default()
+        }),
+        max_layout_version: OLD_VERSION,
+        ..Default::default()
+    };
+    let reply = runtime
+        .block_on(scm.register(request))
+        .unwrap()
+        .into_inner();
+    assert!(
+        !reply.accepted && reply.error.contains("upgrade the datanode"),
+        "{reply:?}"
+    );
+
+    let logs = cluster.dir().join("metadata/scm-ha");
+    let port = cluster.property("ozone.scm.ratis.port");
+    let _member = runtime.block_on(join(&logs, port, dir.path()));
+    wait_for_refusal(&cluster, Daemon::Scm);
 }
