@@ -308,3 +308,29 @@ fn stores_survive_when_their_pages_move_during_a_change_by_another_mount() {
     assert_same(&read_all(&here), &original);
     mapping.end();
 }
+
+#[test]
+fn a_mapping_from_before_an_object_lock_does_not_change_the_stored_file() {
+    let (cluster, bucket) = single_replica();
+    cluster.sh("bucket set-object-lock /vol/bucket --mode compliance --days 1");
+    let path = bucket.join("f");
+    let mut bytes = create_verified(&path, 4);
+    let reader = open_passthrough(&cluster, &path);
+    let mut mapping = Mapping::of(&path);
+    bytes[5000..5004].copy_from_slice(b"MMAP");
+    open_to_write(&path).sync_all().unwrap();
+    cluster.sh("key lock /vol/bucket/f --legal-hold on");
+    mapping.store(9000);
+    mapping.end();
+    drop(reader);
+    wait_for(TIMEOUT, || {
+        match fs::read(&path).is_ok_and(|it| it == bytes) {
+            true => Ok(()),
+            false => Err("the mount still shows the refused store".to_owned()),
+        }
+    });
+    assert_same(
+        &cluster.ozone(&["sh", "key", "cat", "/vol/bucket/f"]).stdout,
+        &bytes,
+    );
+}
