@@ -1,7 +1,7 @@
 """Lifecycle rules, on five datanodes and with very short days."""
 
 import time
-from datetime import datetime, timezone
+from datetime import datetime, timedelta, timezone
 
 from common import client, refused
 
@@ -57,6 +57,7 @@ rules = [
     rule("tag", Expiration={"Days": 1}, Filter={"And": {"Prefix": "tag", "Tags": [TAG], "ObjectSizeLessThan": 2}}),
     rule("cold", Transitions=[{"Days": 0, **striped}], NoncurrentVersionTransitions=[{"NoncurrentDays": 1, **striped}]),
     rule("later", Expiration={"Date": datetime(2100, 1, 1, tzinfo=timezone.utc)}),
+    rule("slow", AbortIncompleteMultipartUpload={"DaysAfterInitiation": 50_000}),
 ]
 configure(rules)
 assert s3.get_bucket_lifecycle_configuration(**bucket)["Rules"] == rules
@@ -67,7 +68,15 @@ for reply in [
 ]:
     assert reply["Expiration"] == 'expiry-date="Fri, 01 Jan 2100 00:00:00 GMT", rule-id="later"', reply
 
+begun = s3.create_multipart_upload(**bucket, Key="slow")
+due = s3.list_multipart_uploads(**bucket, Prefix="slow")["Uploads"][0]["Initiated"] + timedelta(days=50_000)
+for reply in [begun, s3.list_parts(**bucket, Key="slow", UploadId=begun["UploadId"])]:
+    assert reply["AbortRuleId"] == "slow" and due <= reply["AbortDate"] <= due + timedelta(days=1), reply
+    assert reply["AbortDate"].timestamp() % 86_400 == 0, reply
+assert "AbortDate" not in s3.create_multipart_upload(**bucket, Key="later")
+
 kept = [f"many {size} STANDARD" for size in (132, 133, 134)] + [f"cold {len(LARGE)} STANDARD_IA"] * 2 + ["tag-set marker", "off upload"]
+kept += ["slow upload", "later upload"]
 kept += [f"{key} 1 STANDARD" for key in ("off", "tag-none", "tag-set", "cold-small", "later", "later")]
 wait_for(kept + ["gone-held 1 STANDARD", "gone-held marker"])
 s3.put_object_legal_hold(**bucket, Key="gone-held", VersionId=held, LegalHold={"Status": "OFF"})

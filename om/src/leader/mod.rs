@@ -2,6 +2,7 @@
 
 pub(crate) mod comparisons;
 pub mod leases;
+mod lifecycle_status;
 pub(crate) mod locks;
 pub mod open_files;
 pub mod pending_unlinks;
@@ -27,6 +28,7 @@ use tokio::sync::Notify;
 use crate::error::Result;
 use crate::leader::comparisons::Comparisons;
 use crate::leader::leases::Leases;
+use crate::leader::lifecycle_status::LifecycleStatus;
 use crate::leader::locks::Locks;
 use crate::leader::open_files::OpenFiles;
 use crate::leader::pending_unlinks::{PendingUnlink, PendingUnlinks};
@@ -66,6 +68,7 @@ pub struct Leader {
     pub(crate) silent_tails: SilentTails,
     pub(crate) comparisons: Comparisons,
     pub(crate) waits: Waits,
+    pub(crate) lifecycle: LifecycleStatus,
     pub(crate) reservation_pauses: ReservationPauses,
     pub(crate) space_pressure: SpacePressure,
     /// Wakes the worker that recounts buckets.
@@ -106,6 +109,7 @@ impl Leader {
             silent_tails: SilentTails::default(),
             comparisons: Comparisons::default(),
             waits: Waits::default(),
+            lifecycle: LifecycleStatus::default(),
             reservation_pauses: ReservationPauses::default(),
             space_pressure: SpacePressure::default(),
             recount_due: Notify::new(),

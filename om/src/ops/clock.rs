@@ -13,7 +13,10 @@ impl Operation for AdvanceClockRequest {
     type Reply = AdvanceClockResponse;
 
     fn access(&self) -> Access<'_> {
-        Access::Internal
+        match self.confirms {
+            true => Access::Admin,
+            false => Access::Internal,
+        }
     }
 
     fn targets(&self, _visit: Visitor<'_>) {}
@@ -33,7 +36,12 @@ impl WriteOperation for AdvanceClockRequest {
     }
 
     fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
-        clock::advance(apply, None)?;
-        Ok(AdvanceClockResponse {})
+        match self.confirms {
+            true => clock::confirm(apply)?,
+            false => clock::advance(apply, None)?,
+        }
+        Ok(AdvanceClockResponse {
+            wall_ms: apply.command.now().wall_ms,
+        })
     }
 }

@@ -10,17 +10,17 @@ use ozone_proto::om::Status;
 use ozone_tables::UploadKey;
 
 use crate::access::rights::{Access, Right};
-use crate::error::{OmError, Result};
+use crate::error::{OmError, Result, refuse};
 use crate::ops::key::delete::{Object, prune};
 use crate::ops::multipart;
 use crate::ops::operation::{
     LeaseEffects, Operation, Prepare, RowBound, Space, Visitor, WriteOperation,
 };
 use crate::state::apply::Apply;
-use crate::state::assignment;
 use crate::state::lifecycle::{self, Action, Rank, Schedule, scan};
 use crate::state::namespace::{self, versions};
 use crate::state::target::Target;
+use crate::state::{assignment, clock};
 use crate::store::layout_version::{Feature, LayoutVersion};
 use crate::tables;
 
@@ -72,6 +72,11 @@ impl WriteOperation for ApplyLifecycleRequest {
     fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
         let bucket = namespace::bucket(apply, &self.volume, &self.bucket)?;
         let (root, now) = (namespace::bucket_root(&bucket), apply.command.now());
+        if clock::doubt_ms(apply, now)? > 0 {
+            return Err(refuse::invalid(
+                "the clock of the leading OM has jumped: check it",
+            ));
+        }
         let mut schedule = Schedule::of(apply, &bucket, self.day_ms)?;
         if !self.may_transition || assignment::is_running(apply, root.bucket())? {
             schedule.drop_transitions();

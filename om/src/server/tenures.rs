@@ -177,11 +177,15 @@ impl Tenures {
         workers.spawn(Recount(runner.clone()));
         workers.spawn(Assigner(runner.clone()));
         workers.spawn(ClockTicker(runner.clone()));
-        workers.spawn(LifecycleWorker::new(
-            runner.clone(),
-            duration("ozone.lifecycle.service.interval")?,
-            duration("ozone.lifecycle.day")?,
-        ));
+        workers.spawn(LifecycleWorker {
+            runner: runner.clone(),
+            is_enabled: self
+                .config
+                .get_bool("ozone.lifecycle.service.enabled")
+                .map_err(start)?,
+            interval: duration("ozone.lifecycle.service.interval")?,
+            day: duration("ozone.lifecycle.day")?,
+        });
         if let Some(emptier) = EmptyTrash::from_config(&self.config, runner)? {
             workers.spawn(emptier);
         }

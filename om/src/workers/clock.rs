@@ -1,4 +1,4 @@
-//! Stores the replicated [`clock`] while a deadline is ahead.
+//! Stores the replicated [`clock`] while a deadline is ahead, or a bucket has lifecycle rules.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::ops::operation::Proposer;
 use crate::request::runner::Runner;
-use crate::state::clock;
+use crate::state::{clock, lifecycle};
 
 /// A change of the leader loses up to this much uptime.
 const INTERVAL: Duration = Duration::from_secs(10);
@@ -28,11 +28,11 @@ impl Worker for ClockTicker {
         if self
             .0
             .leader
-            .read_cached(|rows| clock::needs_ticks(rows))
+            .read_cached(|rows| Ok(clock::needs_ticks(rows)? || lifecycle::is_in_use(rows)?))
             .await?
         {
             self.0
-                .propose_checked(Body::AdvanceClock(AdvanceClockRequest {}))
+                .propose_checked(Body::AdvanceClock(AdvanceClockRequest::default()))
                 .await?;
         }
         Ok(Next::After(INTERVAL))

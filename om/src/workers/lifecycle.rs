@@ -7,6 +7,7 @@ use async_trait::async_trait;
 use ozone_common::metric;
 use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_kv::EncodeKey;
+use ozone_proto::monitor::lifecycle_stall::{Cause, Failure};
 use ozone_proto::namespace::{ApplyLifecycleRequest, BucketRow};
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
@@ -14,25 +15,24 @@ use ozone_proto::settings::SettingKind;
 use ozone_tables::{BucketKey, BucketSettingKey, UploadKey};
 use tokio_util::sync::CancellationToken;
 
-use super::SteadyClock;
 use crate::error::{OmError, Result, refuse};
 use crate::request::runner::Runner;
 use crate::state::lifecycle::scan::{PAGE, Scan};
-use crate::state::lifecycle::{SCHEME, Schedule};
+use crate::state::lifecycle::{self, SCHEME, Schedule};
 use crate::state::message::internal_request;
-use crate::state::namespace;
+use crate::state::{clock, namespace};
 use crate::tables;
 
 /// How far the leader's clock may be ahead of SCM's.
 const MAX_LEAD: Duration = Duration::from_secs(15 * 60);
+/// The shortest pause after a stalled pass.
+const RETRY: Duration = Duration::from_secs(10);
 
 pub(crate) struct LifecycleWorker {
-    runner: Arc<Runner>,
-    interval: Duration,
-    day: Duration,
-    steady_clock: SteadyClock,
-    /// Monotonic time, not before the start of `steady_clock`.
-    started: Duration,
+    pub(crate) runner: Arc<Runner>,
+    pub(crate) is_enabled: bool,
+    pub(crate) interval: Duration,
+    pub(crate) day: Duration,
 }
 
 #[async_trait]
@@ -42,40 +42,51 @@ impl Worker for LifecycleWorker {
     }
 
     async fn work(&mut self, gate: &CancellationToken) -> Result<Next, WorkError> {
-        gate.run_until_cancelled(self.pass()).await.transpose()?;
-        Ok(Next::After(self.interval))
+        let stall = gate
+            .run_until_cancelled(self.pass())
+            .await
+            .transpose()?
+            .flatten();
+        let has_scanned = matches!(stall, Some(Cause::Failure(_)));
+        let leader = &self.runner.leader;
+        let pause = match leader.lifecycle.record(stall, leader.now()) {
+            None => self.interval,
+            Some(age) if has_scanned => age.max(RETRY),
+            Some(_) => RETRY,
+        };
+        Ok(Next::After(pause.min(self.interval)))
     }
 }
 
 impl LifecycleWorker {
-    pub(crate) fn new(runner: Arc<Runner>, interval: Duration, day: Duration) -> Self {
-        let steady_clock = SteadyClock::new(&*runner.leader.clock);
-        Self {
-            started: runner.leader.now(),
-            steady_clock,
-            runner,
-            interval,
-            day,
-        }
-    }
-
-    /// Gives the operator a day to correct a clock that has jumped.
-    fn trusts_clock(&mut self) -> bool {
+    /// Returns why rules were left out, if any were.
+    async fn pass(&self) -> Result<Option<Cause>> {
         let leader = &self.runner.leader;
-        let observed = leader.now().saturating_sub(self.started);
-        self.steady_clock.steady_for(&*leader.clock) >= observed.min(self.day)
+        if !leader.read(lifecycle::is_in_use).await? {
+            return Ok(None);
+        }
+        if !self.is_enabled {
+            return Ok(Some(Cause::Disabled(true)));
+        }
+        let now = leader.moment();
+        Ok(
+            match leader.read(move |rows| clock::doubt_ms(rows, now)).await? {
+                0 => self.visit_all().await?.map(Cause::Failure),
+                doubt_ms => Some(Cause::ClockPauseMs(doubt_ms)),
+            },
+        )
     }
 
-    async fn pass(&mut self) -> Result<()> {
-        // The day after a jump begins now, even if no action is due.
-        self.trusts_clock();
+    /// Returns the first failure. It does not hold up the other buckets.
+    async fn visit_all(&self) -> Result<Option<Failure>> {
+        let mut failure = None;
         let (leader, day_ms) = (self.runner.leader.clone(), self.day.as_millis() as u64);
         let mut last: Option<BucketSettingKey> = None;
         loop {
             let keys = BucketSettingKey::of_kind(SettingKind::Lifecycle).after(&last);
             let next = leader.read(move |rows| tables::BUCKET_SETTING.scan_keys(rows, &keys, 1));
             let Some(key) = next.await?.pop() else {
-                return Ok(());
+                return Ok(failure);
             };
             last = Some(key.clone());
             let found = leader.read(move |rows| {
@@ -87,24 +98,29 @@ impl LifecycleWorker {
             let Some((schedule, bucket)) = found.await? else {
                 continue;
             };
-            let path = format!("{}/{}", bucket.volume, bucket.name);
-            match self.visit(bucket, schedule).await {
-                Err(error) if error.is_refusal() => {
-                    tracing::warn!(bucket = path, %error, "cannot carry out lifecycle rules: the next pass retries");
-                }
-                outcome => outcome?,
+            let path = format!("/{}/{}", bucket.volume, bucket.name);
+            if let Err(error) = self.visit(bucket, schedule).await {
+                tracing::warn!(bucket = path, %error, "cannot carry out lifecycle rules: the next pass retries");
+                failure.get_or_insert(Failure {
+                    bucket: path,
+                    error: error.message(),
+                });
             }
         }
     }
 
-    async fn visit(&mut self, bucket: BucketRow, mut schedule: Schedule) -> Result<()> {
-        let leader = self.runner.leader.clone();
+    async fn visit(&self, bucket: BucketRow, mut schedule: Schedule) -> Result<()> {
         if schedule.has_transitions()
-            && let Err(error) = leader.check_scheme(SCHEME).await
+            && let Err(error) = self.runner.leader.check_scheme(SCHEME).await
         {
-            tracing::warn!(bucket = bucket.name, %error, "lifecycle transitions are postponed");
             schedule.drop_transitions();
+            return self.carry_out(bucket, schedule).await.and(Err(error));
         }
+        self.carry_out(bucket, schedule).await
+    }
+
+    async fn carry_out(&self, bucket: BucketRow, schedule: Schedule) -> Result<()> {
+        let leader = &self.runner.leader;
         let mut request = ApplyLifecycleRequest {
             volume: bucket.volume.clone(),
             bucket: bucket.name.clone(),
@@ -130,6 +146,9 @@ impl LifecycleWorker {
                 }
             }
         }
+        if !schedule.has_aborts() {
+            return Ok(());
+        }
         let mut last: Option<UploadKey> = None;
         loop {
             let keys = BucketKey::of_row(&bucket).uploads("").after(&last);
@@ -151,16 +170,11 @@ impl LifecycleWorker {
     }
 
     /// Returns the number of candidates that the command has taken.
-    async fn run(&mut self, request: ApplyLifecycleRequest) -> Result<usize> {
+    async fn run(&self, request: ApplyLifecycleRequest) -> Result<usize> {
         // Read first, so that a slow reply cannot look like a lead.
         let own_ms = self.runner.leader.moment().wall_ms;
         let scm_ms = self.runner.leader.blocks.scm_time_ms().await?;
         check_lead(own_ms, scm_ms)?;
-        if !self.trusts_clock() {
-            return Err(refuse::invalid(
-                "the clock of this OM has jumped within the last day: check it",
-            ));
-        }
         let response = Box::pin(
             self.runner
                 .run(internal_request(Body::ApplyLifecycle(request)).into()),
@@ -181,7 +195,7 @@ impl LifecycleWorker {
     }
 }
 
-/// Refuses a clock that is far ahead. If it was so before the takeover, this worker has seen no jump.
+/// Refuses a clock that is far ahead. With a second host, this finds smaller errors than [`clock::doubt_ms`].
 fn check_lead(own_ms: u64, scm_ms: u64) -> Result<()> {
     let lead = Duration::from_millis(own_ms.saturating_sub(scm_ms));
     if lead > MAX_LEAD {

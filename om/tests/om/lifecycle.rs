@@ -4,9 +4,9 @@ use ozone_om::state::assignment;
 use ozone_om::state::content::conversion;
 use ozone_om::tables;
 use ozone_proto::namespace::*;
-use ozone_proto::om::Status;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
+use ozone_proto::om::{LeaderContext, OmRequest, Status};
 use ozone_proto::settings::{Due, Lifecycle, LifecycleRule, Versioning};
 use ozone_proto::version;
 
@@ -156,4 +156,40 @@ fn the_transition_of_a_long_map_continues_in_later_commands() {
         ..Default::default()
     }));
     assert_eq!((pending(), om.keys(tables::ASSIGNMENT).len()), (5000, 0));
+}
+
+#[test]
+fn rules_pause_after_a_jump_until_it_is_undone_or_the_oms_have_run_as_long() {
+    const DAY_MS: u64 = 86_400_000;
+    let dir = tempfile::tempdir().unwrap();
+    let mut om = Om::open(dir.path());
+    object_store(&mut om);
+    set_rule(&mut om, LifecycleRule::default());
+    let request = ApplyLifecycleRequest {
+        volume: "vol".into(),
+        bucket: "bucket".into(),
+        ..Default::default()
+    };
+    for (wall_days, uptime_days, runs) in [
+        (1, 0, true),
+        (366, 0, false),
+        (2, 1, true),
+        (12, 1, false),
+        (20, 9, false),
+        (21, 10, true),
+    ] {
+        let at = |body| OmRequest {
+            leader_context: Some(LeaderContext {
+                time_ns: Some(wall_days * DAY_MS * 1_000_000),
+                uptime_ms: Some(uptime_days * DAY_MS),
+                ..Default::default()
+            }),
+            body: Some(body),
+            ..Default::default()
+        };
+        let tick = Body::AdvanceClock(AdvanceClockRequest::default());
+        assert!(om.log(at(tick)).unwrap().success());
+        let reply = om.log(at(Body::ApplyLifecycle(request.clone()))).unwrap();
+        assert_eq!(reply.success(), runs, "day {wall_days}");
+    }
 }

@@ -9,6 +9,7 @@ use ozone_client::proto::ObjectChecksum;
 use ozone_client::proto::object_checksum::Algorithm;
 use ozone_client::wire::encryption::FileEncryption;
 use ozone_client::wire::om::{MultipartUploadListPartsResponse, PartInfo, Status};
+use ozone_client::wire::settings::Expiry;
 use s3s::crypto::{Checksum as _, Md5};
 use s3s::dto::{ChecksumType, CompleteMultipartUploadInput, CompletedPart};
 use s3s::{S3ErrorCode, S3Request, S3Result, s3_error};
@@ -72,6 +73,7 @@ async fn page(
 pub(crate) struct Begun {
     pub(crate) algorithm: Option<Algorithm>,
     pub(crate) encryption: Option<FileEncryption>,
+    pub(crate) expiry: Option<Expiry>,
 }
 
 impl Begun {
@@ -91,6 +93,7 @@ impl Begun {
         Ok(Self {
             algorithm: page.checksum.map(|kind| kind.algorithm()),
             encryption: page.encryption,
+            expiry: page.expiry,
         })
     }
 }

@@ -111,6 +111,8 @@ impl Gateway {
                 bucket: Some(input.bucket.clone()),
                 key: Some(input.key.clone()),
                 upload_id: Some(id),
+                abort_date: begun.expiry.as_ref().map(|it| timestamp(it.time_ms)),
+                abort_rule_id: begun.expiry.as_ref().map(expiration::rule_id),
                 checksum_algorithm: kind.as_ref().map(checksum::name_of),
                 checksum_type: kind.as_ref().map(checksum::type_of),
                 ..Default::default()
@@ -343,6 +345,8 @@ impl Gateway {
         let more = page.is_truncated();
         let last = page.next_part_number_marker.filter(|_| more);
         Ok(S3Response::new(ListPartsOutput {
+            abort_date: page.expiry.as_ref().map(|it| timestamp(it.time_ms)),
+            abort_rule_id: page.expiry.as_ref().map(expiration::rule_id),
             bucket: Some(input.bucket.clone()),
             key: Some(input.key.clone()),
             upload_id: Some(input.upload_id.clone()),

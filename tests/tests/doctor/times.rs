@@ -2,9 +2,9 @@
 
 use ozone_tests::clock::{Clock, build_library};
 use ozone_tests::wait::wait_for;
-use ozone_tests::{Daemon, Daemons};
+use ozone_tests::{Cluster, ClusterOptions, Daemon, Daemons};
 
-use crate::fixture::{TIMEOUT, datanode, options, start};
+use crate::fixture::{TIMEOUT, datanode, options, start, store_key};
 
 /// Starts a server with a clock of its own.
 fn start_with_clock(cluster: &mut Daemons, server: Daemon) -> Clock {
@@ -42,6 +42,57 @@ fn the_datanode_whose_clock_is_set_back_is_named() {
     );
     clock.shift(0);
     doctor.clears("clock_skew");
+}
+
+#[test]
+fn the_bucket_whose_lifecycle_rules_fail_is_named() {
+    let mut options = options(1);
+    options.properties.extend([
+        ("ozone.lifecycle.day", "100ms"),
+        ("ozone.lifecycle.service.interval", "100ms"),
+    ]);
+    let mut cluster = start(options);
+    store_key(&cluster);
+    cluster.kill9(Daemon::Om);
+    let (clock, doctor) = (start_with_clock(&mut cluster, Daemon::Om), cluster.doctor());
+    clock.shift(2);
+    cluster.succeed(&Vec::from_iter(
+        "sh bucket lifecycle set /vol/bucket --id all --expire 1".split(' '),
+    ));
+    doctor.follow(&doctor.finds("lifecycle_stalled", &["/vol/bucket", "ahead of SCM"]));
+    clock.shift(0);
+    doctor.clears("lifecycle_stalled");
+}
+
+#[test]
+fn lifecycle_rules_wait_while_they_are_off_and_after_a_start_with_a_wrong_clock() {
+    let dir = tempfile::tempdir().unwrap();
+    build_library(dir.path());
+    let (clock, environment) = Clock::new(dir.path(), "cluster");
+    let sets = [
+        "ozone.lifecycle.service.interval=100ms",
+        "ozone.lifecycle.service.enabled=false",
+    ];
+    let mut cluster = Cluster::start(ClusterOptions {
+        environment,
+        sets: sets.map(String::from).to_vec(),
+        ..ClusterOptions::single_replica()
+    });
+    let file = std::fs::File::create(cluster.bucket("vol", "bucket").join("report"));
+    file.unwrap().sync_all().unwrap();
+    cluster.sh("bucket lifecycle set /vol/bucket --id all --expire 30");
+    let doctor = cluster.doctor();
+    doctor.follow(&doctor.finds("lifecycle_stalled", &["turned off"]));
+
+    cluster.kill9();
+    clock.shift(366 * 24);
+    cluster.set("ozone.lifecycle.service.enabled=true");
+    cluster.restart();
+    let paused = doctor.finds("lifecycle_stalled", &["jumped"]);
+    let exists = || cluster.sh("key list /vol/bucket").contains("report");
+    assert!(exists());
+    doctor.cures(&paused);
+    assert!(!exists());
 }
 
 #[test]

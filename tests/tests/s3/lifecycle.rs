@@ -3,9 +3,9 @@
 use std::fs;
 use std::time::Duration;
 
-use ozone_tests::s3::S3;
+use ozone_tests::s3::{Gateway, S3};
 use ozone_tests::wait::wait_for;
-use ozone_tests::{Cluster, ClusterOptions};
+use ozone_tests::{Cluster, ClusterOptions, Daemon, DaemonOptions, Daemons, content};
 
 const TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -57,4 +57,95 @@ fn rules_expire_keys_versions_markers_and_uploads_and_convert_data() {
             .sh("bucket lifecycle list /vol/bucket")
             .contains("logs/")
     );
+}
+
+#[test]
+fn versions_locks_and_rules_survive_the_kill_of_the_leading_om() {
+    let properties = vec![
+        ("ozone.lifecycle.day", "100ms"),
+        ("ozone.lifecycle.service.interval", "200ms"),
+        ("ozone.om.open.mpu.expire.threshold", "1s"),
+        ("ozone.om.open.mpu.cleanup.service.interval", "200ms"),
+    ];
+    let mut cluster = Daemons::with_oms(
+        DaemonOptions {
+            properties,
+            ..Default::default()
+        },
+        3,
+    );
+    let gateway = Gateway::start(&cluster, "root");
+    let s3 = &gateway.s3;
+    let sh = |cluster: &Daemons, line: &str| {
+        cluster.succeed(&Vec::from_iter(["sh"].into_iter().chain(line.split(' '))))
+    };
+    let put = |body: &[u8]| {
+        s3.call("PUT", "/vault/key", body)
+            .header("x-amz-version-id")
+            .unwrap()
+            .to_owned()
+    };
+    let call =
+        |method, id: &str| s3.call_with_query(method, ("/vault/key", &[("versionId", id)]), b"");
+    let await_expiry = |id: &str| {
+        wait_for(TIMEOUT, || match call("HEAD", id).status {
+            404 => Ok(()),
+            status => Err(format!("version {id}: {status}")),
+        })
+    };
+    sh(
+        &cluster,
+        "bucket create /s3v/vault --layout obs --object-lock",
+    );
+    let record = content::bytes(1, 100_000);
+    let retained = put(&record);
+    sh(
+        &cluster,
+        "key lock /s3v/vault/key --mode compliance --until 2100-01-01T00:00:00Z",
+    );
+    let held = put(b"held");
+    sh(&cluster, "key lock /s3v/vault/key --legal-hold on");
+    let [first, second] = [put(b"first"), put(b"second")];
+    sh(
+        &cluster,
+        "bucket lifecycle set /s3v/vault --id tidy --prefix key --expire-noncurrent 1 --abort-uploads 50000",
+    );
+    for path in ["/vault/key", "/vault/unruled"] {
+        assert_eq!(
+            s3.call_with_query("POST", (path, &[("uploads", "")]), b"")
+                .status,
+            200
+        );
+    }
+    await_expiry(&first);
+
+    let leader = Daemon::OmNode(cluster.om_leader());
+    cluster.kill9(leader);
+    cluster.om_leader();
+    let current = put(b"current");
+    await_expiry(&second);
+    for locked in [&retained, &held] {
+        assert_eq!(call("DELETE", locked).code(), "AccessDenied");
+    }
+    cluster.spawn(leader);
+    sh(
+        &cluster,
+        &format!("key lock /s3v/vault/key --version-id {held} --legal-hold off"),
+    );
+    await_expiry(&held);
+    assert!(call("GET", &retained).body == record);
+    assert_eq!(call("GET", &current).body, b"current");
+    // The date of a rule outranks the general threshold.
+    let uploads = wait_for(TIMEOUT, || {
+        let listing = s3.call_with_query("GET", ("/vault", &[("uploads", "")]), b"");
+        let text = String::from_utf8(listing.body).unwrap();
+        if text.contains("unruled") {
+            Err(text)
+        } else {
+            Ok(text)
+        }
+    });
+    assert!(uploads.contains("<Key>key</Key>"), "{uploads}");
+    cluster.assert_equal_oms();
+    cluster.assert_fsck_passes("/");
 }

@@ -8,6 +8,7 @@ use std::process::ExitCode;
 use clap::{Args, Subcommand};
 use futures::future::LocalBoxFuture;
 use ozone_client::Client;
+use ozone_client::proto::AdvanceClockRequest;
 use ozone_client::wire::om::om_request::Body as Request;
 use ozone_client::wire::om::om_response::Body as Reply;
 use ozone_client::wire::om::{
@@ -24,6 +25,7 @@ use crate::admin::replicas::{ReplicaReport, ReplicaSummary, TableSummary};
 use crate::admin::table::format_table;
 use crate::args::address::config_for;
 use crate::error::{CliError, Result};
+use crate::output::json::Instant;
 use crate::output::{exit, print_json, print_line};
 use crate::shell::connect;
 
@@ -72,6 +74,11 @@ pub enum AdminOmCommand {
     },
     /// Compares the checksums of all OMs at one log index, and fails if they differ or one is corrupt or down (administrators only)
     Checksum {
+        #[command(flatten)]
+        service: OmService,
+    },
+    /// Declares the leader's clock right, so that lifecycle rules resume after a long downtime (administrators only)
+    ConfirmClock {
         #[command(flatten)]
         service: OmService,
     },
@@ -148,6 +155,22 @@ pub fn run_admin_om(command: AdminOmCommand, config: &Config) -> LocalBoxFuture<
     Box::pin(async move { exit(request::begin("admin", run(command, config)).await) })
 }
 
+async fn confirm_clock(service: &OmService, config: &Config) -> Result<()> {
+    let client = service.connect(config).await?;
+    let request = Request::AdvanceClock(AdvanceClockRequest { confirms: true });
+    let call = client.call_om(request, |reply| match reply {
+        Reply::AdvanceClock(done) => Some(done.wall_ms),
+        _ => None,
+    });
+    let time = Instant(call.await?).to_string();
+    service
+        .report(
+            json!({ "confirmed": time }),
+            &format!("Confirmed the time {time}."),
+        )
+        .await
+}
+
 async fn run(command: AdminOmCommand, config: &Config) -> Result<()> {
     match command {
         AdminOmCommand::Roles { service, table } => {
@@ -184,6 +207,7 @@ async fn run(command: AdminOmCommand, config: &Config) -> Result<()> {
                 .await
         }
         AdminOmCommand::Checksum { service } => compare(&service.connect(config).await?).await,
+        AdminOmCommand::ConfirmClock { service } => confirm_clock(&service, config).await,
         AdminOmCommand::ListOpenFiles(list) => list.run(config).await,
         AdminOmCommand::Lease(lease) => lease.run(config).await,
         AdminOmCommand::FetchKey(om) => {

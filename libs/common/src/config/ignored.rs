@@ -127,7 +127,6 @@ pub const IGNORED: &[&str] = &[
     "ozone.http.filter.initializers",
     "ozone.http.policy",
     "ozone.lifecycle.service.delete.batch-size",
-    "ozone.lifecycle.service.enabled",
     "ozone.lifecycle.service.move.to.trash.enabled",
     "ozone.lifecycle.service.timeout",
     "ozone.lifecycle.service.workers",

@@ -169,6 +169,7 @@ pub const KEYS: &[KeySpec] = &[
     KeySpec::new("ozone.om.open.key.cleanup.service.interval", "24h", Kind::Duration, "Interval between scans for abandoned open keys.").above_zero(),
     KeySpec::new("ozone.om.open.mpu.expire.threshold", "30d", Kind::Duration, "Age at which an abandoned multipart upload is removed.").above_zero(),
     KeySpec::new("ozone.om.open.mpu.cleanup.service.interval", "24h", Kind::Duration, "Interval between scans for abandoned multipart uploads.").above_zero(),
+    KeySpec::new("ozone.lifecycle.service.enabled", "true", Kind::Bool, "Whether this OM carries out lifecycle rules while it leads."),
     KeySpec::new("ozone.lifecycle.service.interval", "1h", Kind::Duration, "Pause between passes over the buckets that have lifecycle rules.").above_zero(),
     KeySpec::new("ozone.lifecycle.day", "24h", Kind::Duration, "The length of a day in lifecycle rules. Shorten it only to try rules on a test cluster.").above_zero(),
     KeySpec::new("ozone.om.save.metrics.interval", "5m", Kind::Duration, "How often the OM writes omMetrics, which records the number of keys.").above_zero(),

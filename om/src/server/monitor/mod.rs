@@ -266,6 +266,7 @@ impl MonitorService {
             Ok(LeaderReport {
                 mounts: mounts::report(&leader, rows)?,
                 waits: leader.waits.report(now, rows),
+                lifecycle_stall: leader.lifecycle.report(now),
                 garbage: Some(block_usage::totals(rows)?),
                 slowest: activity.slowest(now, rows),
                 ..LeaderReport::default()

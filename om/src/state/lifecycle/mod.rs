@@ -65,6 +65,21 @@ pub(crate) fn expiry(
     Ok(schedule.expiry(key, row))
 }
 
+/// Returns when a rule aborts `upload`, for `x-amz-abort-date`.
+pub(crate) fn upload_expiry(
+    rows: &impl Rows,
+    bucket: &BucketRow,
+    upload: &MultipartRow,
+) -> Result<Option<Expiry>> {
+    Ok(Schedule::of(rows, bucket, DAY_MS)?.upload_expiry(upload))
+}
+
+/// Whether any bucket has rules.
+pub(crate) fn is_in_use(rows: &impl Rows) -> Result<bool> {
+    let keys = BucketSettingKey::of_kind(SettingKind::Lifecycle);
+    Ok(!tables::BUCKET_SETTING.scan_keys(rows, &keys, 1)?.is_empty())
+}
+
 fn enabled_rules(rows: &impl Rows, root: &DirRef) -> Result<Vec<LifecycleRule>> {
     let key = BucketSettingKey::new(SettingKind::Lifecycle as u64, root.volume(), root.bucket());
     Ok(
@@ -170,24 +185,31 @@ impl Schedule {
         action
     }
 
+    pub(crate) fn has_aborts(&self) -> bool {
+        self.rules.iter().any(|rule| rule.upload_days.is_some())
+    }
+
     pub(crate) fn aborts(&self, upload: &MultipartRow, now: Moment) -> bool {
+        self.upload_expiry(upload)
+            .is_some_and(|it| it.time_ms <= now.wall_ms)
+    }
+
+    fn upload_expiry(&self, upload: &MultipartRow) -> Option<Expiry> {
         let rules = self
             .rules
             .iter()
             .filter(|rule| upload.key_name.starts_with(prefix_of(rule)));
-        rules
-            .filter_map(|rule| rule.upload_days)
-            .any(|days| self.after_days(days, upload.created_ms.cast_unsigned()) <= now.wall_ms)
+        let since_ms = upload.created_ms.cast_unsigned();
+        earliest(
+            rules.filter_map(|rule| Some((self.after_days(rule.upload_days?, since_ms), &rule.id))),
+        )
     }
 
     fn expiry(&self, key: &str, row: &InodeRow) -> Option<Expiry> {
         let times = self
             .matching(key, row)
             .filter_map(|rule| Some((self.time_ms(rule.expiration?, created_ms(row)), &rule.id)));
-        times.min().map(|(time_ms, id)| Expiry {
-            time_ms,
-            rule_id: id.clone(),
-        })
+        earliest(times)
     }
 
     fn matching<'a>(
@@ -236,6 +258,14 @@ pub(crate) fn actions_on_keys(rule: &LifecycleRule) -> impl Iterator<Item = Due>
     ]
     .into_iter()
     .flatten()
+}
+
+/// Takes times with the ids of their rules.
+fn earliest<'a>(times: impl Iterator<Item = (u64, &'a String)>) -> Option<Expiry> {
+    times.min().map(|(time_ms, id)| Expiry {
+        time_ms,
+        rule_id: id.clone(),
+    })
 }
 
 fn prefix_of(rule: &LifecycleRule) -> &str {

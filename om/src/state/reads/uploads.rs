@@ -9,7 +9,7 @@ use ozone_tables::{BucketKey, PartKey, UploadKey};
 
 use crate::error::{OmError, Result};
 use crate::state::bucket_settings::owner_takes_key;
-use crate::state::namespace;
+use crate::state::{lifecycle, namespace};
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -62,6 +62,7 @@ pub fn parts(
         .as_ref()
         .is_some_and(|it| owner_takes_key(&bucket, &it.acls));
     Ok(MultipartUploadListPartsResponse {
+        expiry: lifecycle::upload_expiry(rows, &bucket, &upload)?,
         next_part_number_marker: parts.last().map(|part| part.part_number),
         is_truncated: Some(more),
         encryption: upload

@@ -284,7 +284,7 @@ impl Vault {
             completes: 0,
         };
         vec![
-            Body::AdvanceClock(AdvanceClockRequest {}),
+            Body::AdvanceClock(AdvanceClockRequest { confirms: true }),
             Body::SetBucketSetting(SetBucketSettingRequest {
                 volume: volume(),
                 bucket: bucket(),

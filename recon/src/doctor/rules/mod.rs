@@ -24,6 +24,7 @@ mod drain_blocked;
 mod few_members;
 mod garbage;
 mod lease_wait;
+mod lifecycle_stalled;
 mod lock_wait;
 mod log_stalled;
 mod master_key;
@@ -120,6 +121,7 @@ pub(super) const ALL: &[Rule] = rules![
     lease_wait,
     lock_wait,
     old_mount,
+    lifecycle_stalled,
     quota,
     garbage,
     replaced_copies,

@@ -2,12 +2,15 @@
 
 use std::collections::HashSet;
 
+use ozone_proto::namespace::BucketRow;
 use ozone_proto::settings::{Due, Lifecycle, LifecycleRule};
 
 use super::Rules;
 use crate::error::{Result, refuse};
 use crate::ops::operation::Prepare;
-use crate::state::lifecycle::{DAY_MS, SCHEME, actions_on_keys};
+use crate::state::apply::Apply;
+use crate::state::clock;
+use crate::state::lifecycle::{self, DAY_MS, SCHEME, actions_on_keys};
 
 const MAX_RULES: usize = 1000;
 const MAX_ID_CHARACTERS: usize = 255;
@@ -47,6 +50,14 @@ impl Rules for Lifecycle {
             .any(|rule| rule.enabled && rule.transition.or(rule.noncurrent_transition).is_some())
         {
             Box::pin(ctx.leader.check_scheme(SCHEME)).await?;
+        }
+        Ok(())
+    }
+
+    fn admit(new: Option<&Self>, _bucket: &mut BucketRow, apply: &mut Apply<'_>) -> Result<()> {
+        // Without rules the clock need not tick, so its gap means nothing.
+        if new.is_some() && !lifecycle::is_in_use(apply)? {
+            clock::confirm(apply)?;
         }
         Ok(())
     }
