@@ -2,6 +2,7 @@
 
 use std::error::Error;
 use std::path::Path;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use base64::Engine;
@@ -38,6 +39,8 @@ pub enum KmsError {
 /// The servers of one KMS.
 pub struct Kms {
     urls: Vec<String>,
+    /// The index of the server that has last succeeded.
+    preferred: AtomicUsize,
     user: String,
     client: WebClient,
 }
@@ -57,6 +60,13 @@ fn text(reply: &Value, pointer: &str) -> Result<String, KmsError> {
         .ok_or_else(|| KmsError::Unreachable(format!("its reply lacks {pointer}")))
 }
 
+/// Whether an exception is about the key, and not about the health of the server.
+fn is_refusal(status: StatusCode, message: &str) -> bool {
+    // The KMS answers a request for an envelope under an unknown key with 500.
+    matches!(status, StatusCode::BAD_REQUEST | StatusCode::FORBIDDEN)
+        || message.contains("No KeyVersion exists")
+}
+
 impl Kms {
     /// `user` is the caller's name, unless the KMS asks for a Kerberos ticket. Blocking.
     pub fn new(provider: &str, user: &str, authorities: Option<&Path>) -> Result<Self, KmsError> {
@@ -67,6 +77,7 @@ impl Kms {
         };
         Ok(Self {
             urls: urls(provider).ok_or_else(malformed)?,
+            preferred: AtomicUsize::new(0),
             user: user.to_owned(),
             client: web_client::new(authorities)
                 .map_err(|error| KmsError::Config(error.to_string()))?,
@@ -95,14 +106,24 @@ impl Kms {
             .map_err(|_| KmsError::Unreachable("its reply has a malformed key".to_owned()))
     }
 
+    /// Also tries the other servers after a refusal, because one may not know of a new key yet.
     async fn call(&self, path: &str, body: Option<&Value>) -> Result<Value, KmsError> {
-        let mut failures = Vec::new();
-        for url in &self.urls {
+        let (mut failures, mut refusal) = (Vec::new(), None);
+        let first = self.preferred.load(Ordering::Relaxed);
+        for index in (first..self.urls.len()).chain(0..first) {
+            let url = &self.urls[index];
             let sent = self.send(format!("{url}/{path}&user.name={}", self.user), body);
             let reason = match tokio::time::timeout(TIMEOUT, sent).await {
-                Ok(Ok((StatusCode::OK, reply))) => return Ok(reply),
+                Ok(Ok((StatusCode::OK, reply))) => {
+                    self.preferred.store(index, Ordering::Relaxed);
+                    return Ok(reply);
+                }
                 Ok(Ok((status, reply))) => match text(&reply, "/RemoteException/message") {
-                    Ok(message) => return Err(KmsError::Refused(message)),
+                    Ok(message) if is_refusal(status, &message) => {
+                        refusal = Some(message);
+                        continue;
+                    }
+                    Ok(message) => format!("{status}: {message}"),
                     Err(_) => status.to_string(),
                 },
                 Ok(Err(error)) => error
@@ -112,7 +133,10 @@ impl Kms {
             };
             failures.push(format!("{url}: {reason}"));
         }
-        Err(KmsError::Unreachable(failures.join("; ")))
+        Err(refusal.map_or_else(
+            || KmsError::Unreachable(failures.join("; ")),
+            KmsError::Refused,
+        ))
     }
 
     async fn send(
@@ -156,7 +180,42 @@ impl Kms {
 
 #[cfg(test)]
 mod tests {
+    use std::io::{BufRead, BufReader, Write};
+    use std::net::TcpListener;
+
     use super::*;
+
+    /// Answers one request with each of `statuses`, and returns its URL.
+    fn server(statuses: &'static [u16]) -> String {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        std::thread::spawn(move || {
+            for status in statuses {
+                let mut stream = listener.accept().unwrap().0;
+                BufReader::new(&stream)
+                    .lines()
+                    .find(|it| it.as_ref().unwrap().is_empty());
+                let body = json!({"RemoteException": {"message": "reason"}});
+                write!(stream, "HTTP/1.0 {status} X\r\n\r\n{body}").unwrap();
+            }
+        });
+        url
+    }
+
+    #[tokio::test]
+    async fn a_server_error_is_no_refusal_and_each_server_is_tried() {
+        let mut kms = Kms::new("kms://http@unused/kms", "ozone", None).unwrap();
+        kms.urls = vec![
+            server(&[500, 500, 200, 403]),
+            server(&[200, 200, 500, 403, 500]),
+        ];
+        let call = || kms.call("key?", None);
+        call().await.unwrap();
+        call().await.unwrap();
+        assert!(matches!(call().await, Err(KmsError::Unreachable(_))));
+        call().await.unwrap();
+        assert!(matches!(call().await, Err(KmsError::Refused(_))));
+    }
 
     #[test]
     fn a_provider_can_name_several_hosts() {
