@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use ozone_common::caller::Caller;
+use ozone_proto::ids::BucketId;
 use ozone_proto::namespace::{
     AllocateBlocksRequest, BatchOutcome, BatchPart, BatchRequest, BlockLocation, BlockSource,
     CommitRequest, CopyRangeRequest, CopyRangeResponse, CreateRequest, CreateResponse, DirRef,
@@ -258,9 +259,20 @@ impl Namespace {
         complete_inode(reply.inode)
     }
 
-    /// Whether a create, an open for writing or a directory delegation has shown that the bucket of `dir` encrypts new data.
+    /// Whether a reply or a notice of the OM has shown that the bucket of `dir` encrypts new data.
     pub fn encrypts(&self, dir: DirRef) -> bool {
         self.om.encryption().encrypts(dir.bucket())
+    }
+
+    /// Records the OM's notice that a bucket has got a key.
+    pub fn record_encryption(&self, bucket_id: u64) {
+        let known = self.om.encryption();
+        known.record_bucket(BucketId(bucket_id), true, known.stamp());
+    }
+
+    /// Whether the last directory delegation in an encrypted bucket has stated that no master key can be withdrawn.
+    pub fn cluster_owns_master_keys(&self) -> bool {
+        self.om.encryption().owns_master_keys()
     }
 
     /// Reports that the session has closed these inodes.
@@ -316,6 +328,11 @@ impl Namespace {
             DelegateDirectory,
             DelegateDirectoryRequest { page, changes }
         )?;
+        if reply.encrypts {
+            self.om
+                .encryption()
+                .record_master_keys(reply.owns_master_keys);
+        }
         if reply.page.is_some() {
             self.om
                 .encryption()
@@ -360,7 +377,11 @@ impl Namespace {
             root: Some(root),
             ..Default::default()
         };
+        let asked = self.om.encryption().stamp();
         let reply = call!(self.om, GetUsage, request)?;
+        self.om
+            .encryption()
+            .record_bucket(root.bucket(), reply.encrypts, asked);
         Ok((reply.mode(), reply.scope))
     }
 

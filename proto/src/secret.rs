@@ -39,6 +39,11 @@ impl Secret {
         cipher.apply_keystream(data);
     }
 
+    /// Returns the id of the key that wraps it, unless that is a customer's.
+    pub fn named_key(&self) -> Option<u64> {
+        Some(self.wrapped_by).filter(|id| ![0, WrappingKey::CUSTOMER].contains(id))
+    }
+
     fn key(&self) -> [u8; 32] {
         let words = [self.key0, self.key1, self.key2, self.key3].map(u64::to_be_bytes);
         std::array::from_fn(|index| words[index / 8][index % 8])

@@ -112,8 +112,7 @@ impl Data {
         let key = PoolKey::new(bucket, replication);
         let pool = session.pool(key, &self.env);
         let striped = session.pool(key.striped(), &self.env);
-        let secret = (encrypts || bucket.bucket().is_gdpr())
-            .then(|| Secret::generate(|| self.env.config.rng.u64()));
+        let secret = (encrypts || bucket.bucket().is_gdpr()).then(|| self.new_secret());
         let session = session.clone();
         FileWriter::new(
             self.env.datanodes.clone(),
@@ -125,6 +124,11 @@ impl Data {
             secret,
             self.env.config.inline_limit,
         )
+    }
+
+    /// Draws the secret of one writer.
+    pub fn new_secret(&self) -> Secret {
+        Secret::generate(|| self.env.config.rng.u64())
     }
 
     /// Whether a writer of this client has just found the disks full.

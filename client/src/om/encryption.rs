@@ -10,6 +10,7 @@ use parking_lot::RwLock;
 #[derive(Debug, Default)]
 pub(crate) struct KnownEncryption {
     is_supported: AtomicBool,
+    owns_master_keys: AtomicBool,
     /// The buckets that encrypt, with the stamp of the last reply that said so.
     buckets: RwLock<HashMap<BucketId, u64>>,
     stamps: AtomicU64,
@@ -22,6 +23,14 @@ impl KnownEncryption {
 
     pub(crate) fn record_support(&self, is_supported: bool) {
         self.is_supported.fetch_or(is_supported, Ordering::Relaxed);
+    }
+
+    pub(crate) fn owns_master_keys(&self) -> bool {
+        self.owns_master_keys.load(Ordering::SeqCst)
+    }
+
+    pub(crate) fn record_master_keys(&self, are_owned: bool) {
+        self.owns_master_keys.store(are_owned, Ordering::SeqCst);
     }
 
     pub(crate) fn encrypts(&self, bucket: BucketId) -> bool {

@@ -5,7 +5,9 @@
 use ozone_blockio::{MAX_COPY_BYTES, MAX_COPY_RANGES, MAX_COPY_SOURCES, write_block_with_window};
 use ozone_common::metric;
 use ozone_proto::hdds::datanode::container_command_response_proto::Body as Response;
-use ozone_proto::hdds::datanode::{CopyRange, CopyRangesRequest, CopyRangesResponse, CopySource};
+use ozone_proto::hdds::datanode::{
+    CopyRange, CopyRangesRequest, CopyRangesResponse, CopySource, Reencryption, Result as Code,
+};
 
 use super::Call;
 use crate::chunk::MIN_WINDOW;
@@ -35,6 +37,12 @@ pub(super) async fn run(call: &Call, request: CopyRangesRequest) -> OpResult<Res
         at += range.length as usize;
     }
     gather(node, &request.sources, ranges, &mut data).await?;
+    let reencrypted = !request.reencryptions.is_empty();
+    if reencrypted {
+        let changes = request.reencryptions;
+        let done = ozone_kv::blocking(move || reencrypt(data, &changes)).await;
+        data = done.map_err(|error| OpError::new(Code::IoException, error.to_string()))??;
+    }
     let target = location(
         request.block_id,
         Some(request.pipeline),
@@ -49,7 +57,31 @@ pub(super) async fn run(call: &Call, request: CopyRangesRequest) -> OpResult<Res
     .await;
     let bcsid = written.map_err(failed)?.bcsid;
     metrics::counter!(metric::DATANODE_COPIED_BYTES).increment(length);
-    Ok(Response::CopyRanges(CopyRangesResponse { bcsid }))
+    Ok(Response::CopyRanges(CopyRangesResponse {
+        bcsid,
+        reencrypted: Some(reencrypted),
+    }))
+}
+
+fn reencrypt(mut data: Vec<u8>, changes: &[Reencryption]) -> OpResult<Vec<u8>> {
+    let mut end = 0;
+    for Reencryption {
+        offset,
+        length,
+        old,
+        new,
+    } in changes
+    {
+        let is_ascending = *offset >= end;
+        end = offset.saturating_add(*length);
+        let part = data
+            .get_mut(*offset as usize..end as usize)
+            .filter(|_| is_ascending)
+            .ok_or_else(|| OpError::malformed("a copy with an invalid range to encrypt"))?;
+        old.apply(*offset, part);
+        new.apply(*offset, part);
+    }
+    Ok(data)
 }
 
 /// Validates a request, and returns the length of the new block.

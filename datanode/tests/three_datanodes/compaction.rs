@@ -181,12 +181,18 @@ async fn copy(
         }
     };
     let extents: Vec<_> = ranges.iter().map(extent).collect();
-    copy_ranges(&datanodes, target, std::slice::from_ref(source), &extents)
-        .await
-        .map_err(|error| match error {
-            BlockError::Datanode { result, .. } => result,
-            other => panic!("{other}"),
-        })
+    copy_ranges(
+        &datanodes,
+        target,
+        std::slice::from_ref(source),
+        &extents,
+        Vec::new(),
+    )
+    .await
+    .map_err(|error| match error {
+        BlockError::Datanode { result, .. } => result,
+        other => panic!("{other}"),
+    })
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -308,7 +314,7 @@ async fn a_failed_copy_to_stripes_excludes_the_member_that_is_down() {
         })),
         file_offset: 0,
     };
-    copy_ranges(&datanodes, &target, &[source], &[extent])
+    copy_ranges(&datanodes, &target, &[source], &[extent], Vec::new())
         .await
         .unwrap_err();
     until("the exclusion of that member alone", async || {

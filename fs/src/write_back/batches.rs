@@ -35,8 +35,6 @@ use crate::write_back_queue::{WRITE_BACK_AGE, WriteBackQueue};
 
 /// Number of object ids per reservation.
 const IDS_PER_RESERVATION: u64 = 50_000;
-/// Pause before a batch that lacks a master key is sent again.
-const KEY_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// The OM's reply to one part of a batch.
 type Outcome = Result<Option<wire::Inode>, ClientError>;
@@ -137,9 +135,6 @@ impl BatchSender {
             self.queue.requeue_rest(parts.split_off(end));
             (issued, outcomes) = self.send_parts(caller, &mut parts, None).await;
         }
-        if outcomes.as_ref().is_err_and(lacks_master_key) {
-            (issued, outcomes) = Box::pin(self.await_master_key(caller, &mut parts)).await;
-        }
         let outcomes = match outcomes {
             Ok(outcomes) => outcomes,
             Err(FsError::Client(error)) if is_refusal(&error) => {
@@ -168,29 +163,6 @@ impl BatchSender {
         }
         self.queue.complete_batch();
         true
-    }
-
-    /// Repeats a batch until the OM has its master key again. It stays in flight, as during an outage.
-    async fn await_master_key(
-        &self,
-        caller: Option<Caller>,
-        parts: &mut [Part],
-    ) -> (RequestEpoch, Result<Vec<Outcome>>) {
-        tracing::warn!("buffered changes wait for a master key: run `ozone doctor`");
-        let mut expired = pin!(self.timeouts.expired());
-        loop {
-            tokio::select! {
-                () = self.clock.sleep(KEY_RETRY_DELAY) => {}
-                () = &mut expired => {
-                    self.queue.fail_waiters(Errno::ETIMEDOUT.into());
-                    expired.set(self.timeouts.expired());
-                }
-            }
-            let (issued, outcomes) = self.send_parts(caller, parts, None).await;
-            if !outcomes.as_ref().is_err_and(lacks_master_key) {
-                return (issued, outcomes);
-            }
-        }
     }
 
     async fn send_parts(
@@ -377,10 +349,6 @@ impl BatchSender {
         }
         Err(Errno::EAGAIN.into())
     }
-}
-
-fn lacks_master_key(error: &FsError) -> bool {
-    matches!(error, FsError::Client(error) if error.om_status() == Some(Status::MasterKeyUnavailable))
 }
 
 fn start_of_second_bucket(parts: &[Part]) -> Option<usize> {

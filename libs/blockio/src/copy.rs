@@ -7,7 +7,7 @@ use std::sync::Arc;
 use ozone_proto::hdds::datanode::container_command_request_proto::Body;
 use ozone_proto::hdds::datanode::container_command_response_proto::Body as Reply;
 use ozone_proto::hdds::datanode::{
-    CopyRange, CopyRangesRequest, CopySource, DatanodeBlockId, Type,
+    CopyRange, CopyRangesRequest, CopySource, DatanodeBlockId, Reencryption, Type,
 };
 use ozone_proto::namespace::{BlockLocation, BlockSource, Extent, extent::Source};
 
@@ -31,7 +31,9 @@ pub async fn copy_ranges(
     target: &BlockLocation,
     sources: &[BlockLocation],
     extents: &[Extent],
+    reencryptions: Vec<Reencryption>,
 ) -> Result<BlockSource> {
+    let reencrypts = !reencryptions.is_empty();
     let block = LocatedBlock::new(target)?;
     let (sources, ranges) = describe(sources, extents)?;
     let held = bytes_by_datanode(&sources, &ranges);
@@ -47,6 +49,7 @@ pub async fn copy_ranges(
         pipeline: target.pipeline.clone().unwrap_or_default(),
         sources,
         ranges,
+        reencryptions,
         bytes_per_checksum: datanodes.config.bytes_per_checksum,
     });
     let timeout = datanodes.config.write_timeout * TIMEOUT_FACTOR;
@@ -54,6 +57,13 @@ pub async fn copy_ranges(
         .call(&block, members[0], (Type::CopyRanges, body), timeout)
         .await
     {
+        Ok(Reply::CopyRanges(copied)) if reencrypts && !copied.reencrypted() => {
+            datanodes.exclude_datanode(members[0]);
+            Err(BlockError::protocol(
+                "datanode",
+                "it cannot encrypt a copy: upgrade it",
+            ))
+        }
         Ok(Reply::CopyRanges(copied)) => Ok(BlockSource {
             bcsid: copied.bcsid,
             ..block.source()

@@ -21,6 +21,7 @@ use ozone_proto::hdds::block::{
     GetScmInfoResponseProto, KeyBlocks, ScmBlockLocationRequest, ScmBlockLocationResponse, Status,
     TrimBlocksRequest, Type, UserInfo,
 };
+use ozone_proto::hdds::datanode::Reencryption;
 use ozone_proto::hdds::{
     BlockId, BlockRanges, ContainerBlockId, DatanodeDetailsProto, ExcludeListProto, Pipeline,
 };
@@ -641,6 +642,7 @@ impl Blocks {
         datanodes: &Arc<Datanodes>,
         target: &BlockLocation,
         extents: &[Extent],
+        reencryptions: Vec<Reencryption>,
     ) -> Result<BlockSource> {
         let sources = self.locate(extents, true, None).await?;
         let length = extents.iter().map(|extent| extent.length).sum();
@@ -649,7 +651,7 @@ impl Blocks {
             token,
             ..target.clone()
         };
-        Ok(copy_ranges(datanodes, &target, &sources, extents).await?)
+        Ok(copy_ranges(datanodes, &target, &sources, extents, reencryptions).await?)
     }
 
     /// Hands dead ranges of blocks to SCM. They must be ascending and disjoint. Datanodes free the checksum windows that

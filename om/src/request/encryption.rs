@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use ozone_proto::ENCRYPTION_CLIENT_VERSION;
 use ozone_proto::encryption::{CallerKeys, FileEncryption, KeyKind, WrappingKey};
-use ozone_proto::namespace::{BucketRow, CommitRequest, DirRef, Extent, InodeRow};
+use ozone_proto::namespace::{BucketRow, CommitRequest, DirRef, Extent, InodeRef, InodeRow};
 use ozone_proto::om::{KeyArgs, OmRequest, OmResponse, Status};
 
 use crate::error::{OmError, Result, refuse, unless_refused};
@@ -81,26 +81,30 @@ impl Concealer<'_> {
         match content {
             Content::NewKey(args) => self.new_key(args).await,
             Content::OpenKey(args, client) => {
-                self.begun_key(args, false, move |rows, name, _| {
+                self.begun_key(args, move |rows, name, _| {
                     Ok(OpenedKey::find(rows, name, client)?.row.inode)
                 })
                 .await
             }
             Content::Part(args) => {
-                self.begun_key(args, true, |rows, name, bucket| {
+                self.begun_key(args, |rows, name, bucket| {
                     Ok(uploads::find(name, bucket, rows)?.inode)
                 })
                 .await
             }
-            Content::NewFile(commit) => self.file(commit, None).await,
-            Content::File(commit) => {
-                let file = commit.r#ref.clone().unwrap_or_default();
-                let own = self
-                    .leader
-                    .read_cached(move |rows| Ok(namespace::find(rows, &file)?.row.encryption));
-                let own = unless_refused(own.await)?.flatten();
-                self.file(commit, own).await
+            Content::QueuedFile(commit, origin) => {
+                let own = self.encryption_of(origin).await?;
+                self.file(commit, own.flatten()).await
             }
+            Content::File(commit) => match self.encryption_of(commit.r#ref.clone()).await? {
+                Some(own) => self.file(commit, own).await,
+                None => {
+                    // The file may have been encrypted, so the data must not enter the log. No file has this version.
+                    commit.extents.clear();
+                    commit.expected_data_version = Some(u64::MAX);
+                    Ok(())
+                }
+            },
             Content::Blocks(dir) => {
                 if self.is_old_client && self.default_in(dir).await?.is_some() {
                     let message = "an encrypted bucket needs a client of release 0.4 or later: upgrade the client";
@@ -109,6 +113,15 @@ impl Concealer<'_> {
                 Ok(())
             }
         }
+    }
+
+    /// Returns `None` if the file does not exist.
+    async fn encryption_of(&self, file: Option<InodeRef>) -> Result<Option<Encryption>> {
+        let Some(file) = file else { return Ok(None) };
+        let own = self
+            .leader
+            .read_cached(move |rows| Ok(namespace::find(rows, &file)?.row.encryption));
+        unless_refused(own.await)
     }
 
     async fn default_in(&mut self, dir: DirRef) -> Result<Encryption> {
@@ -158,7 +171,6 @@ impl Concealer<'_> {
     async fn begun_key(
         &self,
         args: &mut KeyArgs,
-        is_part: bool,
         find: impl Fn(&View<'_>, &KeyArgs, &BucketRow) -> Result<Option<InodeRow>> + Send + 'static,
     ) -> Result<()> {
         args.encryption = None;
@@ -168,23 +180,17 @@ impl Concealer<'_> {
         let name = Box::new(args.clone());
         let found = self.leader.read_cached(move |rows| {
             let bucket = namespace::bucket(rows, &name.volume_name, &name.bucket_name)?;
-            let inode = match find(rows, &name, &bucket) {
-                found if is_part => found?,
-                found => unless_refused(found)?.flatten(),
-            };
-            let own = inode.and_then(|row| row.encryption);
+            let own = find(rows, &name, &bucket)?.and_then(|row| row.encryption);
             Ok((
                 own.or_else(|| default_of(&bucket)),
                 namespace::bucket_root(&bucket),
             ))
         });
-        let found = unless_refused(found.await)?;
-        if is_part && found.is_none() {
-            // The upload may have been encrypted, so the data must not enter the log. Apply refuses the empty id.
-            args.extents.clear();
-            args.multipart_upload_id = Some(String::new());
-        }
-        let (encryption, root) = found.unwrap_or_default();
+        let Some((encryption, root)) = unless_refused(found.await)? else {
+            // The upload may have been encrypted, so the data must not enter the log. No extent is valid without a source.
+            args.extents = vec![Extent::default()];
+            return Ok(());
+        };
         self.extents(&mut args.extents, encryption.as_deref(), root)
             .await
     }

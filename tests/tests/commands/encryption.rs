@@ -81,6 +81,66 @@ fn write_split_inline_data(cluster: &Cluster) -> Files {
     vec![("safe/split", content.clone()), ("safe/copy", content)]
 }
 
+/// Sets the key of the bucket `late` while one of its files is open, and has a block with room.
+fn write_across_new_key(cluster: &Cluster) -> Files {
+    let mut file = File::create(cluster.mountpoint().join("s3v/late/open")).unwrap();
+    let parts = [b"public data".repeat(5000), text("open", 70_000)];
+    file.write_all(&parts[0]).unwrap();
+    file.sync_all().unwrap();
+    cluster.sh("bucket set-encryption-key -k team s3v/late");
+    file.write_all(&parts[1]).unwrap();
+    file.sync_all().unwrap();
+    vec![("late/open", parts.concat())]
+}
+
+/// A file keeps a key that is not the bucket's, also if its rename and its data share a batch.
+fn append_after_rename(cluster: &Cluster, s3: &S3) -> Files {
+    let (dir, sse) = (
+        cluster.mountpoint().join("s3v/safe"),
+        [("x-amz-server-side-encryption", "AES256")],
+    );
+    assert_eq!(
+        s3.call_with_headers(("PUT", "/safe/own", &[]), &sse, b"")
+            .status,
+        200
+    );
+    let mut file = OpenOptions::new()
+        .append(true)
+        .open(dir.join("own"))
+        .unwrap();
+    cluster.await_delegation(&dir);
+    fs::rename(dir.join("own"), dir.join("renamed")).unwrap();
+    file.write_all(&text("renamed", 700)).unwrap();
+    file.sync_all().unwrap();
+    vec![("safe/renamed", text("renamed", 700))]
+}
+
+/// Overwrites scattered pages under several secrets, and waits until compaction has merged them.
+fn fragment_and_compact(cluster: &Cluster) -> Files {
+    let (path, mut content) = (
+        cluster.mountpoint().join("s3v/safe/pages"),
+        text("pages", 200_000),
+    );
+    write_durably(&path, &content).unwrap();
+    for first in [1001, 6003] {
+        let file = OpenOptions::new().write(true).open(&path).unwrap();
+        for offset in (first..190_000).step_by(10_000) {
+            let page = text(&offset.to_string(), 3000);
+            content[offset..][..page.len()].copy_from_slice(&page);
+            file.write_all_at(&page, offset as u64).unwrap();
+        }
+        file.sync_all().unwrap();
+    }
+    wait_until_packed(cluster, "safe/pages");
+    cluster.succeed(&["admin", "compact", "/s3v/safe/pages"]);
+    let info = json(cluster, "key info s3v/safe/pages");
+    assert!(
+        info["ozoneKeyLocations"].as_array().unwrap().len() <= 5,
+        "{info}"
+    );
+    vec![("safe/pages", content)]
+}
+
 fn assert_mount_keeps_customer_object(cluster: &Cluster, s3: &S3) {
     let headers = [
         ("x-amz-server-side-encryption-customer-algorithm", "AES256"),
@@ -135,7 +195,7 @@ fn no_server_stores_the_plain_text_of_any_interface() {
     for name in ["late/old-1", "late/old-2"] {
         write_durably(&root.join(name), &b"public data".repeat(5000)).unwrap();
     }
-    cluster.sh("bucket set-encryption-key -k team s3v/late");
+    let mut files = write_across_new_key(&cluster);
     assert_eq!(
         json(&cluster, "bucket info s3v/late")["encryptionKeyName"],
         "team"
@@ -151,7 +211,9 @@ fn no_server_stores_the_plain_text_of_any_interface() {
             .sh_refused("key cat s3v/sse/customer-70000")
             .contains("SSE-C")
     );
-    let mut files = write_by_all_interfaces(&cluster, &s3);
+    files.extend(write_by_all_interfaces(&cluster, &s3));
+    files.extend(append_after_rename(&cluster, &s3));
+    files.extend(fragment_and_compact(&cluster));
     assert_mount_keeps_customer_object(&cluster, &s3);
     assert_mount_follows_removed_default(&cluster, &s3);
 

@@ -1,11 +1,12 @@
 //! Master keys that change or go missing.
 
 use std::fs;
-use std::path::Path;
-use std::time::Duration;
+use std::io::Write;
 
+use nix::errno::Errno;
+use ozone_tests::content::write_durably;
 use ozone_tests::metrics::await_delegation;
-use ozone_tests::wait::wait_for;
+use ozone_tests::shell::errno;
 use ozone_tests::{Daemon, DaemonOptions, Daemons};
 
 fn restart_oms(cluster: &mut Daemons) {
@@ -14,35 +15,24 @@ fn restart_oms(cluster: &mut Daemons) {
     cluster.wait_for_voters(3);
 }
 
-fn assert_queued_file_outlasts_missing_key(cluster: &mut Daemons, keys: &Path) {
+fn assert_missing_key_fails_close_and_spares_other_buckets(cluster: &mut Daemons) {
+    cluster.succeed(&["sh", "bucket", "create", "vol/plain"]);
     cluster.start_one(Daemon::Mount);
-    let (dir, right) = (
-        cluster.mountpoint().join("vol/safe"),
-        fs::read(keys).unwrap(),
-    );
+    let volume = cluster.mountpoint().join("vol");
     let leader = Daemon::OmNode(cluster.om_leader());
-    await_delegation(cluster.http_port(leader), &dir);
-    fs::write(dir.join("queued"), [b'q'; 777]).unwrap();
-    fs::write(keys, "c".repeat(32)).unwrap();
-    restart_oms(cluster);
-    let is_stored = || {
-        let info = cluster.ozone(&["sh", "key", "info", "vol/safe/queued"]);
-        serde_json::from_slice::<serde_json::Value>(&info.stdout)
-            .is_ok_and(|it| it["dataSize"] == 777)
+    let write_and_close = |name: &str| {
+        let mut file = fs::File::create(volume.join("safe").join(name)).unwrap();
+        // Without leases, the write itself reaches the OM.
+        let refusal = match file.write_all(b"content") {
+            Ok(()) => nix::unistd::close(file).unwrap_err(),
+            failed => errno(failed),
+        };
+        assert_eq!(refusal, Errno::ENOKEY, "{name}");
+        write_durably(&volume.join("plain").join(name), b"content").unwrap();
     };
-    // After a stall, the file was sent before the restart.
-    wait_for(Duration::from_secs(120), || {
-        let waits = cluster.log(Daemon::Mount).contains("wait for a master key");
-        (waits || is_stored())
-            .then_some(())
-            .ok_or("the file was not sent".to_owned())
-    });
-    fs::write(keys, right).unwrap();
-    fs::File::open(&dir).unwrap().sync_all().unwrap();
-    assert_eq!(
-        cluster.succeed(&["sh", "key", "cat", "vol/safe/queued"]),
-        "q".repeat(777)
-    );
+    write_and_close("first");
+    await_delegation(cluster.http_port(leader), &volume.join("safe"));
+    write_and_close("delegated");
 }
 
 #[test]
@@ -71,6 +61,9 @@ fn rotated_master_keys_reach_all_oms_and_a_missing_one_is_named() {
     fs::write(&keys, &old).unwrap();
     cluster.set("ozone.om.encryption.key.file", keys.to_str().unwrap());
     restart_oms(&mut cluster);
+    cluster
+        .doctor()
+        .finds("master_key_local", &["1 encryption key"]);
     cluster.succeed(&rotate);
     let comment = "# The master keys, with the current one first";
     fs::write(&keys, format!("{comment}\n{new}\n{old}\n")).unwrap();
@@ -90,12 +83,13 @@ fn rotated_master_keys_reach_all_oms_and_a_missing_one_is_named() {
             "{output:?}"
         );
     }
+    assert_missing_key_fails_close_and_spares_other_buckets(&mut cluster);
     let doctor = cluster.doctor();
     let found = doctor.finds("master_key", &["ozone-default", reason]);
     assert!(doctor.follow(&found).contains("ozone-default"));
     fs::write(&keys, &new).unwrap();
     assert_eq!(cluster.succeed(&cat), "content");
     doctor.clears("master_key");
+    doctor.clears("master_key_local");
     cluster.assert_equal_oms();
-    assert_queued_file_outlasts_missing_key(&mut cluster, &keys);
 }

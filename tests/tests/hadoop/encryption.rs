@@ -153,6 +153,14 @@ fn a_hadoop_kms_holds_and_rolls_the_master_keys() {
     refuses(&cluster, cat, "the KMS does not answer");
 
     let kms = Kms::start(dir.path(), port, Some(&kdc));
+    wait_for(Duration::from_secs(120), || {
+        let output = cluster.ozone(&["sh", "key", "cat", "vol/safe/file"]);
+        output
+            .status
+            .success()
+            .then_some(())
+            .ok_or(format!("{output:?}"))
+    });
     assert!(
         cluster
             .succeed(&["admin", "encryption", "rotate"])

@@ -105,6 +105,11 @@ impl LeaseRenewer {
                     } else {
                         self.recalls.finish_burst(&renewal.invalidations).await;
                     }
+                    for notice in renewal.invalidations.iter().filter(|it| it.encrypts) {
+                        self.sessions
+                            .namespace()
+                            .record_encryption(notice.object_id);
+                    }
                     self.lock_manager.recall(&renewal.invalidations);
                     self.recalls
                         .handle_recalls(&renewal.invalidations, session_id);

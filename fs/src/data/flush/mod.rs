@@ -355,15 +355,19 @@ impl Flusher {
         inode: &Inode,
         writer: &'a mut Option<FileWriter>,
     ) -> Result<&'a mut FileWriter> {
+        let client = self.sessions.client();
         if let Some(writer) = writer {
+            if inode.encrypts(client.namespace()) {
+                writer.ensure_encrypted(|| client.data().new_secret());
+            }
             return Ok(writer);
         }
         let session = self.sessions.ensure_open().await?;
-        Ok(writer.insert(self.sessions.client().data().writer_with(
+        Ok(writer.insert(client.data().writer_with(
             inode.parent(),
             &session,
             inode.erasure_coding(),
-            inode.encrypts(self.sessions.client().namespace()),
+            inode.encrypts(client.namespace()),
         )))
     }
 

@@ -88,7 +88,7 @@ impl ContentWriteBack {
         let inode = self
             .inodes
             .peek(inode.id)
-            .filter(|it| !self.has_own_key(it))?;
+            .filter(|it| !self.may_lack_key(it))?;
         self.queue.defer_content(&self.inodes, &inode, |queue| {
             if inode.is_unlinked() {
                 return None;
@@ -113,7 +113,7 @@ impl ContentWriteBack {
     pub(crate) fn queue_buffer(&self, inode: &Arc<Inode>) -> bool {
         let data = inode.data();
         if self.sync
-            || self.has_own_key(inode)
+            || self.may_lack_key(inode)
             || inode.backing_file().is_some()
             || self.locks.check(inode.id).is_err()
         {
@@ -165,10 +165,15 @@ impl ContentWriteBack {
         queued.is_some()
     }
 
-    /// A delegation vouches only for the key of its bucket, and a missing key would hold up the whole queue.
-    fn has_own_key(&self, inode: &Inode) -> bool {
-        inode.with_row(|row| row.encryption.is_some())
-            && !self.sessions.client().namespace().encrypts(inode.parent())
+    /// Whether the OM may lack the file's key by the time of a batch. Queued data would then be lost, or hold up all
+    /// other buckets, so such a file commits by itself and reports the error.
+    fn may_lack_key(&self, inode: &Inode) -> bool {
+        let (namespace, dir) = (self.sessions.client().namespace(), inode.parent());
+        inode.encrypts(namespace)
+            && !(namespace.encrypts(dir)
+                && (self.queue.is_delegated(dir.parent_id)
+                    || self.queue.is_returning(dir.parent_id))
+                && namespace.cluster_owns_master_keys())
     }
 
     fn start_upload(&self, inode: &Inode, pieces: Vec<Piece>) -> Upload {

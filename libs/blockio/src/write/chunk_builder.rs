@@ -49,6 +49,10 @@ impl ChunkBuilder {
         }
     }
 
+    pub(super) fn ensure_encrypted(&mut self, draw: impl FnOnce() -> Secret) {
+        self.secret.get_or_insert_with(draw);
+    }
+
     pub(super) fn len(&self) -> usize {
         self.length
     }

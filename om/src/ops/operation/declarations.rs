@@ -150,8 +150,8 @@ pub(crate) enum Content<'a> {
     Part(&'a mut KeyArgs),
     /// Data for an existing file.
     File(&'a mut CommitRequest),
-    /// Data for a file that the same command creates.
-    NewFile(&'a mut CommitRequest),
+    /// Data in a batch, with the location of its file before the batch. A new file has none.
+    QueuedFile(&'a mut CommitRequest, Option<InodeRef>),
     /// Empty blocks for the bucket of this directory.
     Blocks(DirRef),
 }

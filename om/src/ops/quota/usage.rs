@@ -86,6 +86,7 @@ impl ReadOperation for GetUsageRequest {
             usage: Some(usage.without_link_balance()),
             quota: Some(quota),
             mode: bucket.quota_mode().into(),
+            encrypts: bucket.encryption.is_some(),
             recount_due: bucket.is_recount_due(),
             corrected: bucket.accounting.map_or(0, |state| state.corrected),
         })

@@ -89,7 +89,9 @@ impl LeaderOperation for DelegateDirectoryRequest {
                 ..Default::default()
             })
         });
-        reply.await
+        let mut reply = reply.await?;
+        reply.owns_master_keys = reply.encrypts && ctx.leader.owns_master_keys().await?;
+        Ok(reply)
     }
 }
 
@@ -134,17 +136,10 @@ async fn delegate(dir: DirRef, changes: u32, ctx: &Serve<'_>) -> Result<Option<D
 /// Whether the OM will accept the changes that the caller buffers in the directory.
 async fn may_buffer(dir: DirRef, ctx: &Serve<'_>) -> Result<bool> {
     let principal = ctx.principal.clone();
-    let unavailable = ctx.leader.keyring.unavailable();
     let allowed = ctx.leader.read_cached(move |rows| {
         namespace::directory(rows, &dir)?;
         namespace::check_reachable(rows, &dir, &mut HashSet::new())?;
         if object_lock::of_bucket(rows, &dir)?.is_some() {
-            return Ok(false);
-        }
-        if !unavailable.is_empty()
-            && let Some(default) = encryption::default_in(rows, &dir)?
-            && unavailable.iter().any(|key| key.name == default.key_name)
-        {
             return Ok(false);
         }
         match &principal {

@@ -1,5 +1,6 @@
 //! The three sources of master keys. A key is wrapped by the configured one, and unwrapped by the one in its row.
 
+use std::fmt::Display;
 use std::path::{Path, PathBuf};
 
 use ozone_common::config::Config;
@@ -38,13 +39,13 @@ impl MasterError {
     pub(super) fn is_transient(&self) -> bool {
         matches!(self, Self::Kms(KmsError::Unreachable(_)) | Self::Cluster(_))
     }
+}
 
-    pub(super) fn refusal(&self, status: Status, name: &str) -> OmError {
-        OmError::refused(
-            status,
-            format!("the encryption key {name} is unavailable: {self}"),
-        )
-    }
+pub(super) fn refusal(status: Status, name: &str, cause: &impl Display) -> OmError {
+    OmError::refused(
+        status,
+        format!("the encryption key {name} is unavailable: {cause}"),
+    )
 }
 
 impl From<OmError> for MasterError {
@@ -130,9 +131,9 @@ impl Replica {
     pub(crate) async fn wrap_key(&self, name: &str, key: WrappingKey) -> Result<NamedKey> {
         self.try_wrap(name, key).await.map_err(|error| match error {
             MasterError::Kms(KmsError::Refused(_)) => {
-                error.refusal(Status::BucketEncryptionKeyNotFound, name)
+                refusal(Status::BucketEncryptionKeyNotFound, name, &error)
             }
-            _ => error.refusal(Status::MasterKeyUnavailable, name),
+            _ => refusal(Status::MasterKeyUnavailable, name, &error),
         })
     }
 

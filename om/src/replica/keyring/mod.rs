@@ -3,7 +3,7 @@
 pub(crate) mod extents;
 mod master;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ use ozone_tables::NamedKeyId;
 use parking_lot::RwLock;
 use tokio_util::sync::CancellationToken;
 
-use self::master::MasterKeys;
+use self::master::{MasterKeys, refusal};
 use crate::error::{OmError, Result};
 use crate::replica::Replica;
 use crate::tables;
@@ -26,6 +26,8 @@ use crate::tables;
 pub(crate) const MAX_KEYS: usize = 1000;
 /// After this time a key is unwrapped again, so that the withdrawal of a master key takes effect.
 const MAX_AGE: Duration = Duration::from_secs(60);
+/// For this time after a failure of the KMS, only [`KeyCheck`] calls it again, and requests fail at once.
+const FAILURE_AGE: Duration = Duration::from_secs(30);
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 pub(crate) struct Keyring {
@@ -41,6 +43,7 @@ struct Attempt {
     at: Duration,
     /// Outlasts a transient failure.
     key: Option<WrappingKey>,
+    is_local: bool,
     status: KeyStatus,
 }
 
@@ -100,6 +103,34 @@ impl Keyring {
             .collect()
     }
 
+    /// Counts the keys whose master key the cluster stores itself.
+    pub(crate) fn locally_wrapped(&self) -> u64 {
+        self.attempts
+            .read()
+            .values()
+            .filter(|it| it.is_local)
+            .count() as u64
+    }
+
+    fn cached(&self, row: &NamedKey, now: Duration) -> Option<Result<WrappingKey>> {
+        let attempts = self.attempts.read();
+        let Attempt {
+            at, key, status, ..
+        } = attempts.get(&row.check)?;
+        let is_failing = row.source() == MasterKeySource::Kms
+            && status.wrapped_ms == row.wrapped_ms
+            && now < *at + FAILURE_AGE;
+        match key {
+            Some(key) => Some(Ok(*key)),
+            None if is_failing => Some(Err(refusal(
+                Status::MasterKeyUnavailable,
+                &row.name,
+                &status.problem,
+            ))),
+            None => None,
+        }
+    }
+
     fn is_fresh(&self, row: &NamedKey, now: Duration) -> bool {
         let attempts = self.attempts.read();
         attempts
@@ -120,14 +151,8 @@ impl Replica {
         let Some(row) = row.await? else {
             return Ok(None);
         };
-        let cached = self
-            .keyring
-            .attempts
-            .read()
-            .get(&row.check)
-            .and_then(|it| it.key);
-        match cached {
-            Some(key) => Ok(Some(key)),
+        match self.keyring.cached(&row, self.now()) {
+            Some(outcome) => outcome.map(Some),
             None => Box::pin(self.load_key(&row)).await.map(Some),
         }
     }
@@ -143,17 +168,37 @@ impl Replica {
         self.find_key(id).await?.ok_or_else(unknown)
     }
 
+    /// Returns those of the keys that this OM can unwrap.
+    pub(crate) async fn available_keys(&self, ids: &BTreeSet<u64>) -> BTreeMap<u64, WrappingKey> {
+        let mut keys = BTreeMap::new();
+        for &id in ids {
+            if let Ok(Some(key)) = self.find_key(id).await {
+                keys.insert(id, key);
+            }
+        }
+        keys
+    }
+
+    /// Whether the cluster stores all master keys itself, so that none can be withdrawn.
+    pub(crate) async fn owns_master_keys(&self) -> Result<bool> {
+        let is_local = |row: &NamedKey| row.source() == MasterKeySource::Cluster;
+        Ok(self.keyring.master.source() == MasterKeySource::Cluster
+            && self.keyring.unavailable().is_empty()
+            && self.named_keys().await?.iter().all(is_local))
+    }
+
     async fn load_key(&self, row: &NamedKey) -> Result<WrappingKey> {
         let outcome = self.unwrap_key(row).await;
         let mut attempts = self.keyring.attempts.write();
         let attempt = attempts.entry(row.check).or_default();
         (attempt.at, attempt.status) = (self.now(), describe(row));
+        attempt.is_local = row.source() == MasterKeySource::Cluster;
         match outcome {
             Ok(key) => Ok(*attempt.key.insert(key)),
             Err(error) => {
                 attempt.key.take_if(|_| !error.is_transient());
                 attempt.status.problem = error.to_string();
-                Err(error.refusal(Status::MasterKeyUnavailable, &row.name))
+                Err(refusal(Status::MasterKeyUnavailable, &row.name, &error))
             }
         }
     }

@@ -247,6 +247,7 @@ impl MonitorService {
             simple_networks: self.simple_networks.to_string(),
             backups: Some(self.backups.report()),
             unavailable_keys: self.replica.keyring.unavailable(),
+            locally_wrapped_keys: self.replica.keyring.locally_wrapped(),
             ..member
         };
         OmReport {

@@ -24,11 +24,16 @@ pub fn in_block(extent: &Extent) -> Option<(BlockId, Range<u64>)> {
     ))
 }
 
-/// Counts the pairs of neighbours that a copy into one block would merge. Encrypted extents keep their own secrets.
+/// Counts the pairs of neighbours that a copy into one block would merge: plain ones, and those under one named key.
 pub(crate) fn seams(map: &[Extent]) -> usize {
-    let is_plain = |extent: &Extent| matches!(&extent.source, Some(Source::Block(block)) if block.secret.is_none());
+    let can_merge = |a: &Extent, b: &Extent| match (a.secret(), b.secret()) {
+        (None, None) => true,
+        (Some(a), Some(b)) => a.named_key().is_some() && a.named_key() == b.named_key(),
+        _ => false,
+    };
     map.windows(2)
-        .filter(|pair| end(&pair[0]) == pair[1].file_offset && pair.iter().all(is_plain))
+        .filter(|pair| pair.iter().all(|it| in_block(it).is_some()))
+        .filter(|pair| end(&pair[0]) == pair[1].file_offset && can_merge(&pair[0], &pair[1]))
         .count()
 }
 

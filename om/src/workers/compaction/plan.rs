@@ -1,12 +1,18 @@
 //! Lays out extents in new blocks, in file order. Bytes that several extents share are copied once.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use ozone_blockio::{MAX_COPY_RANGES, MAX_COPY_SOURCES};
 use ozone_common::ids::BlockId;
+use ozone_common::rng::Rng;
 use ozone_model::{Redundancy, Scheme};
+use ozone_proto::encryption::WrappingKey;
+use ozone_proto::hdds::datanode::Reencryption;
 use ozone_proto::namespace::extent::Source;
-use ozone_proto::namespace::{BlockRefRow, BlockSource, Extent, MovedRange, RewriteExtentsRequest};
+use ozone_proto::namespace::{
+    BlockRefRow, BlockSource, Extent, MovedRange, RewriteExtentsRequest, Secret,
+};
 use ozone_tables::FileId;
 
 use crate::state::redundancy;
@@ -30,6 +36,7 @@ pub struct Piece {
     offset: u64,
     length: u64,
     bcsid: u64,
+    secret: Option<Secret>,
 }
 
 impl Piece {
@@ -46,7 +53,13 @@ impl Piece {
             offset: source.offset,
             length: extent.length,
             bcsid: source.bcsid,
+            secret: source.secret,
         })
+    }
+
+    /// Returns the id of the named key that wraps its secret.
+    pub(super) fn named_key(&self) -> Option<u64> {
+        self.secret?.named_key()
     }
 
     fn end(&self) -> u64 {
@@ -86,6 +99,17 @@ impl Run {
     }
 }
 
+/// A run with a secret, at its place in a new block.
+#[derive(Debug)]
+struct EncryptedRun {
+    file: FileId,
+    offset: u64,
+    length: u64,
+    secret: Secret,
+    /// The indexes of its pieces among the moves of the block.
+    moves: Range<usize>,
+}
+
 /// The content of one new block.
 #[derive(Debug, Default)]
 pub struct NewBlock {
@@ -94,6 +118,7 @@ pub struct NewBlock {
     /// Their total length.
     pub length: u64,
     moves: Vec<MovedRange>,
+    encrypted: Vec<EncryptedRun>,
     is_shared: bool,
 }
 
@@ -112,6 +137,17 @@ impl NewBlock {
             length: whole.length,
             source: Some(Source::Block(source)),
         });
+        if let Some(secret) = whole.secret
+            && pieces.iter().all(|it| it.secret == whole.secret)
+        {
+            self.encrypted.push(EncryptedRun {
+                file: whole.file,
+                offset: self.length,
+                length: whole.length,
+                secret: secret.moved(whole.offset, self.length),
+                moves: self.moves.len()..self.moves.len() + pieces.len(),
+            });
+        }
         self.is_shared |= pieces.len() > 1;
         self.moves.extend(pieces.iter().map(|piece| MovedRange {
             bucket_id: piece.file.bucket.0,
@@ -122,8 +158,45 @@ impl NewBlock {
             local,
             old_offset: piece.offset,
             new_offset: self.length + (piece.offset - whole.offset),
+            secret: None,
         }));
         self.length += whole.length;
+    }
+
+    /// Gives each file one new secret, so that its extents merge, and returns the work of the datanode. Runs whose key
+    /// is not in `keys` keep their ciphertext.
+    pub(super) fn reencrypt(
+        &mut self,
+        keys: &BTreeMap<u64, WrappingKey>,
+        rng: &dyn Rng,
+    ) -> Vec<Reencryption> {
+        let (mut secrets, mut changes) = (BTreeMap::new(), Vec::new());
+        for run in &self.encrypted {
+            let Some(key) = keys.get(&run.secret.wrapped_by) else {
+                continue;
+            };
+            let new = *secrets
+                .entry((run.file, key.id()))
+                .or_insert_with(|| Secret::generate(|| rng.u64()));
+            for range in &mut self.moves[run.moves.clone()] {
+                range.secret = Some(key.wrap(new));
+            }
+            changes.push(Reencryption {
+                offset: run.offset,
+                length: run.length,
+                old: key.reveal(run.secret),
+                new,
+            });
+        }
+        changes
+    }
+
+    /// Returns the ids of the named keys of its data.
+    pub(super) fn key_ids(&self) -> BTreeSet<u64> {
+        self.encrypted
+            .iter()
+            .filter_map(|run| run.secret.named_key())
+            .collect()
     }
 
     /// Returns the commands that redirect the files to the filled `block`. The pieces were read at the log index `read_at`.

@@ -291,7 +291,10 @@ impl Compactor {
             return Ok(false);
         }
         let moving: BTreeSet<_> = pieces.iter().map(|piece| piece.file.object.0).collect();
-        if self.rewrite(pieces, read_at, urgency).await.is_err() {
+        let needed: BTreeSet<_> = pieces.iter().filter_map(Piece::named_key).collect();
+        // A copy without its key would be as fragmented.
+        let lacks_key = leader.available_keys(&needed).await.len() < needed.len();
+        if lacks_key || self.rewrite(pieces, read_at, urgency).await.is_err() {
             for step in &mut steps {
                 step.failed = moving.contains(&step.object_id);
             }
@@ -517,16 +520,18 @@ impl Compactor {
         &self,
         session: u64,
         redundancy: Redundancy,
-        block: NewBlock,
+        mut block: NewBlock,
         read_at: u64,
     ) -> Result<()> {
         let (runner, length) = (&*self.runner, block.length);
+        let keys = runner.leader.available_keys(&block.key_ids()).await;
+        let reencryptions = block.reencrypt(&keys, &*runner.leader.rng);
         let target =
             own_block::allocate(runner, &self.datanodes, session, redundancy, true, length).await?;
         let copy = runner
             .leader
             .blocks
-            .copy(&self.datanodes, &target, &block.sources)
+            .copy(&self.datanodes, &target, &block.sources, reencryptions)
             .await?;
         for command in block.commands(session, copy, read_at) {
             runner

@@ -184,12 +184,7 @@ impl InlinePacker {
         replication: Redundancy,
         mut group: BlockContent,
     ) -> Result<()> {
-        let mut keys = BTreeMap::new();
-        for id in group.key_ids() {
-            if let Ok(Some(key)) = self.runner.leader.find_key(id).await {
-                keys.insert(id, key);
-            }
-        }
+        let keys = self.runner.leader.available_keys(&group.key_ids()).await;
         group.encrypt(&keys, &*self.runner.leader.rng);
         let data: Bytes = group.data.freeze();
         let (bytes, files) = (data.len(), group.files.len());

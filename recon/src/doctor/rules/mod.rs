@@ -28,6 +28,7 @@ mod lifecycle_stalled;
 mod lock_wait;
 mod log_stalled;
 mod master_key;
+mod master_key_local;
 mod member_down;
 mod member_lagging;
 mod metadata_disk_full;
@@ -86,6 +87,7 @@ pub(super) const ALL: &[Rule] = rules![
     root_rotation,
     simple_authentication,
     master_key,
+    master_key_local,
     datanode_silent,
     datanode_unreachable,
     datanode_dead,

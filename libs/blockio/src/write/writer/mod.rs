@@ -184,6 +184,11 @@ impl<A: BlockAllocator> BlockWriter<A> {
         })
     }
 
+    /// Encrypts all further chunks. Calls `draw` if the writer has no secret yet.
+    pub fn ensure_encrypted(&mut self, draw: impl FnOnce() -> Secret) {
+        self.builder.ensure_encrypted(draw);
+    }
+
     /// Stores the `(file offset, data)` pairs of several files next to each other, and returns the durable extents of
     /// each file. The writer must have no other data. All files get the same secret.
     pub async fn store_files(

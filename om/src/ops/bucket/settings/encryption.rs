@@ -1,11 +1,31 @@
 //! Changes of the default encryption of a bucket.
 
+use ozone_proto::namespace::Change;
 use ozone_proto::settings::Encryption;
 
 use super::Rules;
 use crate::error::Result;
+use crate::leader::Leader;
 use crate::ops::encryption::provide;
 use crate::ops::operation::Prepare;
+use crate::state::namespace;
+
+/// If the bucket has a key, waits until the mounts encrypt the further writes to their open files. A mount without
+/// leases learns of the key with the bucket's quota mode.
+pub(super) async fn notify_mounts(volume: String, name: String, leader: &Leader) -> Result<()> {
+    let bucket = leader
+        .read_cached(move |rows| namespace::bucket(rows, &volume, &name))
+        .await?;
+    if bucket.encryption.is_some() {
+        let notice = Change {
+            object_id: namespace::bucket_root(&bucket).bucket_id,
+            encrypts: true,
+            ..Default::default()
+        };
+        leader.leases.broadcast(notice).await;
+    }
+    Ok(())
+}
 
 impl Rules for Encryption {
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {

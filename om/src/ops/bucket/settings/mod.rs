@@ -18,6 +18,7 @@ use ozone_proto::settings::{
 use crate::access::actions;
 use crate::access::rights::{Access, Right};
 use crate::error::{OmError, Result, refuse};
+use crate::leader::Leader;
 use crate::ops::operation::{
     LeaseEffects, Operation, Prepare, ReadOperation, RowBound, Space, Visitor, WriteOperation,
 };
@@ -135,6 +136,23 @@ impl WriteOperation for SetBucketSettingRequest {
         let bucket = namespace::bucket(apply, &self.volume, &self.bucket)?;
         change(apply, bucket, self.kind(), self.value.as_ref())?;
         Ok(SetBucketSettingResponse {})
+    }
+
+    async fn after_apply(
+        &self,
+        reply: Option<&Self::Reply>,
+        _client: &[u8],
+        leader: &Leader,
+    ) -> Result<()> {
+        if reply.is_some() && self.kind() == SettingKind::Encryption {
+            Box::pin(encryption::notify_mounts(
+                self.volume.clone(),
+                self.bucket.clone(),
+                leader,
+            ))
+            .await?;
+        }
+        Ok(())
     }
 }
 

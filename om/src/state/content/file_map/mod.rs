@@ -218,7 +218,9 @@ fn moved(extent: &Extent, range: &MovedRange, block: &BlockSource) -> Option<Ext
         return None;
     }
     let offset = range.new_offset + skipped;
-    let secret = old.secret.map(|secret| secret.moved(old.offset, offset));
+    let secret = old
+        .secret
+        .map(|secret| range.secret.unwrap_or(secret.moved(old.offset, offset)));
     let source = Some(Source::Block(BlockSource {
         offset,
         secret,
