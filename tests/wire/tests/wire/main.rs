@@ -8,6 +8,7 @@ mod certificates;
 mod copies;
 mod diverged_om;
 mod doctor;
+mod encryption;
 mod expensive_requests;
 mod fuzz;
 mod hadoop;
