@@ -48,6 +48,9 @@ def configure(cluster, path):
             "email": f"{user}@example.com",
             "tenant": "tenant",
         }
+    for option, key in [("kms_keyid", "testkey-1"), ("kms_keyid2", "testkey-2")]:
+        cluster.ozone("admin", "encryption", "create", key)
+        config["s3 main"][option] = key
     with path.open("w") as file:
         config.write(file)
 
