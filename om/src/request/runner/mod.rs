@@ -192,7 +192,7 @@ impl Runner {
         }
         if let Some(principal) = &principal
             && !repeated
-            && self.needs_early_check(principal, body)
+            && self.needs_early_check(principal, request, body)
         {
             repeated = Box::pin(self.check_early(principal, request, body)).await?;
         }

@@ -24,13 +24,20 @@ const FEW_TARGETS: usize = 4;
 
 impl Runner {
     /// An anonymous caller or a lent key must not be able to fill the log, and apply checks less under an older
-    /// layout.
-    pub(super) fn needs_early_check(&self, principal: &Principal, body: &Body) -> bool {
+    /// layout. A caller without rights must neither probe the names of encryption keys nor reach the KMS.
+    pub(super) fn needs_early_check(
+        &self,
+        principal: &Principal,
+        request: &OmRequest,
+        body: &Body,
+    ) -> bool {
         match ops::kind(body) {
             Kind::Read => body.content_access().is_some_and(|it| it.writes()),
             Kind::Leader => true,
             Kind::Write => {
+                let keys = request.context.as_ref().and_then(|it| it.keys.as_ref());
                 body.needs_early_check()
+                    || keys.is_some_and(|it| !it.key_name.is_empty())
                     || principal.is_anonymous()
                     || principal.has_session_policy()
                     || !self.leader.common_layout().has(Feature::PolicyActions)
