@@ -50,6 +50,8 @@ marker = s3.delete_object(**key)["VersionId"]
 headers = refused(404, "NoSuchKey", s3.get_object, **key).response["ResponseMetadata"]["HTTPHeaders"]
 assert (headers["x-amz-delete-marker"], headers["x-amz-version-id"]) == ("true", marker)
 assert "CommonPrefixes" not in s3.list_objects_v2(Delimiter="/", **bucket)
+refused(412, "PreconditionFailed", s3.delete_object, IfMatch="*", **key)
+refused(404, "NoSuchKey", s3.put_object, IfMatch="*", **key)
 refused(405, "MethodNotAllowed", read, VersionId=marker)
 refused(400, "InvalidRequest", s3.copy_object, CopySource={"VersionId": marker, **key}, **key)
 refused(404, "NoSuchVersion", s3.get_object, Key="another", VersionId=first, **bucket)

@@ -75,6 +75,14 @@ pub fn apply(request: &DeleteKeyRequest, apply: &mut Apply<'_>) -> Result<Delete
         if found.is_none() && !request.as_object() {
             return Err(key_path::not_found(&args.key_name));
         }
+        // Unlike a write, a conditional deletion tells a marker from a missing key.
+        if let (None, Some(_), (key, None)) =
+            (&found, &args.expected_e_tag, version::split(&args.key_name))
+            && versions::newest_before(apply, &root, key.as_bytes(), u64::MAX)?.is_some()
+        {
+            let message = format!("Key {key} has a delete marker");
+            return Err(OmError::refused(Status::EtagMismatch, message));
+        }
         etag::check_conditions(args, found.as_ref().map(|(.., it)| &it.row))?;
         return Ok(DeleteKeyResponse {
             delete_marker: delete_versioned(
