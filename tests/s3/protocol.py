@@ -60,6 +60,16 @@ def tags_are_sorted_and_encodings_kept():
     assert s3.head_object(Key="k", **BUCKET)["ContentEncoding"] == "deflate, gzip"
 
 
+def newer_elements_of_documents_are_not_skipped():
+    tags = "<Tags><Tag><Key>a</Key><Value>b</Value></Tag></Tags>"
+    document = f"<CreateBucketConfiguration><LocationConstraint/>{tags}</CreateBucketConfiguration>"
+    assert call("PUT", "/tagged", body=document.replace(">a<", ">aws:a<").encode()).outcome == (400, "InvalidTag")
+    assert call("PUT", "/tagged", body=document.encode()).outcome == (200, "")
+    assert s3.get_bucket_tagging(Bucket="tagged")["TagSet"] == [{"Key": "a", "Value": "b"}]
+    hold = b"<Retention><EventHold>ON</EventHold></Retention>"
+    assert call("PUT", "/details/k?retention", body=hold).outcome == (501, "NotImplemented")
+
+
 def stored_headers_are_kept_as_sent():
     def stored(key, name):
         return call("HEAD", f"/details/{key}").headers[name].encode("latin-1").decode()
@@ -114,6 +124,7 @@ listings_ignore_vendor_options_and_escape_keys()
 errors_have_their_details()
 a_request_needs_neither_a_length_nor_amazons_date()
 tags_are_sorted_and_encodings_kept()
+newer_elements_of_documents_are_not_skipped()
 stored_headers_are_kept_as_sent()
 both_signatures_work_with_both_addresses()
 version_2_allows_no_unsigned_subresource()

@@ -4,4 +4,5 @@ pub(crate) mod checksum;
 pub(crate) mod download;
 pub(crate) mod unsized_body;
 pub(crate) mod upload;
+pub(crate) mod xml_copy;
 pub(crate) mod xml_digests;

@@ -2,6 +2,7 @@
 
 mod controls;
 pub(crate) mod list;
+mod tagging;
 pub(crate) mod versions;
 
 use ozone_client::native_acl::{CREATE, LIST, READ};
@@ -89,10 +90,11 @@ impl Gateway {
         }
         let lock = has_lock.then(|| BucketSetting::from(ObjectLock::default()));
         let ownership = controls::initial_ownership(&request.input)?;
+        let tags = tagging::initial(&request)?;
         let new = NewBucket {
             layout: Some(self.layout),
             acls: Holder::Bucket.initial(&request.headers)?,
-            settings: lock.into_iter().chain(ownership).collect(),
+            settings: lock.into_iter().chain(ownership).chain(tags).collect(),
             ..Default::default()
         };
         let is_plain = new.acls.is_none()

@@ -14,7 +14,7 @@ use s3s::{Body, S3Error, S3ErrorCode, S3Result, s3_error};
 
 use crate::auth::unsigned::{Admission, unsigned};
 use crate::auth::{region, signature};
-use crate::body::{unsized_body, xml_digests};
+use crate::body::{unsized_body, xml_copy, xml_digests};
 use crate::cors;
 use crate::form::{self, Form, Signer};
 use crate::gateway::Gateway;
@@ -81,6 +81,7 @@ impl Dispatcher {
         signature::copy_query_headers(&mut request)?;
         signature::copy_date(&mut request.headers);
         let body = chunks::bounded(&request.headers, body);
+        let body = xml_copy::watch(&mut request, body);
         let body = xml_digests::watch(&mut request, body);
         let body = unsized_body::detach(&mut request, body);
         match signature::v2_bucket_with_slash(&request) {

@@ -1,7 +1,6 @@
 //! The subresources of buckets and objects, such as `?acl`, `?policy` and `?tagging`.
 
 mod access;
-mod bucket_tagging;
 mod encryption;
 mod lifecycle;
 mod object_lock;

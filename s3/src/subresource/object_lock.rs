@@ -4,9 +4,10 @@ use http::StatusCode;
 use ozone_client::proto::InodeLock;
 use ozone_client::wire::settings::{self, LockChange, ObjectLock, Retention};
 use s3s::dto::*;
+use s3s::xml::DeError;
 use s3s::{S3Error, S3Request, S3Response, S3Result, s3_error};
 
-use crate::body::xml_digests;
+use crate::body::{xml_copy, xml_digests};
 use crate::error::{custom, to_s3_error};
 use crate::gateway::{Gateway, HandlerResult};
 use crate::http::fields::timestamp;
@@ -75,6 +76,16 @@ impl Gateway {
         &self,
         request: S3Request<PutObjectRetentionInput>,
     ) -> HandlerResult<PutObjectRetentionOutput> {
+        let known = xml_copy::for_each_element(&request, |element, name| match name {
+            b"Mode" | b"RetainUntilDate" => element.content::<String>().map(drop),
+            _ => Err(DeError::UnexpectedTagName),
+        });
+        known.map_err(|_| {
+            s3_error!(
+                NotImplemented,
+                "a retention has only Mode and RetainUntilDate: event holds are not implemented"
+            )
+        })?;
         let input = &request.input;
         let retention =
             input
