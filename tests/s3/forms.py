@@ -1,5 +1,7 @@
 """A form can store only the objects that its policy and its signer's rights allow."""
 
+import base64
+import hmac
 import json
 import os
 
@@ -31,6 +33,10 @@ def refusals_store_nothing():
     assert post(good | {"bucket": "forms"}, bucket="other").outcome == DENIED
     assert post(form(seconds=-1)).outcome == DENIED
     assert post({"key": "unsigned"}).outcome == DENIED
+    spaced = base64.b64encode(b'{"expiration": "2100-01-01 00:00:00Z", "conditions": []}')
+    signature = base64.b64encode(hmac.digest(os.environ["AWS_SECRET_ACCESS_KEY"].encode(), spaced, "sha1"))
+    fields = form(client(signature_version="s3")) | {"policy": spaced.decode(), "signature": signature.decode()}
+    assert post(fields).outcome == (400, "InvalidPolicyDocument")
     for signer in s3, client(signature_version="s3"):
         assert post(form(signer) | {"policy": form(seconds=9999)["policy"]}).outcome == (403, "SignatureDoesNotMatch")
     assert post(good, "x").outcome == (400, "EntityTooSmall")

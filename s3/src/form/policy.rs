@@ -2,8 +2,10 @@
 
 use std::ops::RangeInclusive;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use s3s::post_policy::{PostPolicy, PostPolicyCondition as Condition};
-use s3s::{S3Error, S3ErrorCode, S3Result};
+use s3s::{S3Error, S3ErrorCode, S3Result, StdError};
 use time::OffsetDateTime;
 
 use super::parser::Fields;
@@ -24,13 +26,27 @@ fn is_exempt(name: &str) -> bool {
         || checksum::of_header(name).is_some()
 }
 
+fn parse(encoded: &str) -> Result<PostPolicy, StdError> {
+    let text = String::from_utf8(STANDARD.decode(encoded)?)?;
+    let policy = PostPolicy::from_json(&text)?;
+    // `s3s` accepts any character between the date and the time.
+    let document: serde_json::Value = serde_json::from_str(&text)?;
+    match document["expiration"]
+        .as_str()
+        .is_some_and(|it| it.contains('T'))
+    {
+        true => Ok(policy),
+        false => Err("the expiration must have the form 2030-01-01T12:00:00Z".into()),
+    }
+}
+
 /// Checks the fields against their policy, if they have one, and returns the allowed sizes of the file in bytes.
 pub(super) fn check(fields: &Fields) -> S3Result<RangeInclusive<u64>> {
     let (mut least, mut most) = (0, u64::MAX);
     let Some(encoded) = fields.get("policy") else {
         return Ok(least..=most);
     };
-    let policy = PostPolicy::from_base64(&encoded.replace(['\r', '\n'], "")).map_err(|error| {
+    let policy = parse(&encoded.replace(['\r', '\n'], "")).map_err(|error| {
         error_with_message(
             S3ErrorCode::InvalidPolicyDocument,
             format!("Invalid Policy: {error}"),
