@@ -88,7 +88,9 @@ def main(binary, pytest):
     cluster = Cluster(binary, work, PROPERTIES)
     try:
         configure(cluster, config)
-        ran = subprocess.run([*pytest, f"--junit-xml={report}"], env={**os.environ, "S3TEST_CONF": str(config)})
+        # The suite does not require awscrt, whose signer fails on some of its requests.
+        env = {**os.environ, "S3TEST_CONF": str(config), "BOTO_DISABLE_CRT": "true"}
+        ran = subprocess.run([*pytest, f"--junit-xml={report}"], env=env)
         # pytest exits with 1 if a test has failed, and with more if it has not run them all.
         is_expected = compare(report) and ran.returncode in (0, 1)
         cluster.ozone("admin", "fsck", "--deep", "--settle", "60s")
