@@ -47,6 +47,7 @@ def configure(cluster, path):
             "display_name": user,
             "email": f"{user}@example.com",
             "tenant": "tenant",
+            "api_name": "us-east-1",
         }
     for option, key in [("kms_keyid", "testkey-1"), ("kms_keyid2", "testkey-2")]:
         cluster.ozone("admin", "encryption", "create", key)
