@@ -1,6 +1,6 @@
 //! Accessors of [`KeyInfo`].
 
-use crate::namespace::InodeRow;
+use crate::namespace::{InodeRow, ObjectChecksum, PartRun};
 use crate::om::KeyInfo;
 
 impl KeyInfo {
@@ -8,5 +8,16 @@ impl KeyInfo {
     pub fn unchanged_row(&self) -> Option<&InodeRow> {
         let row = self.inode.as_ref()?.row.as_ref()?;
         ((row.etag_data_version, row.etag_size) == (row.data_version, row.size)).then_some(row)
+    }
+
+    /// Returns the S3 checksum of the content.
+    pub fn checksum(&self) -> Option<&ObjectChecksum> {
+        self.unchanged_row()?.checksum.as_deref()
+    }
+
+    /// Returns the part sizes, if a multipart upload has made the content.
+    pub fn parts(&self) -> &[PartRun] {
+        let uploaded = self.unchanged_row().and_then(|row| row.uploaded.as_ref());
+        uploaded.map_or(&[], |uploaded| &uploaded.runs)
     }
 }

@@ -101,9 +101,18 @@ def attributes_list_the_parts_in_pages():
     assert found["ObjectParts"]["Parts"] == [{"PartNumber": 2, "Size": 4, "ChecksumCRC32": crc(b"tail")}]
 
 
+def encrypting_an_object_keeps_its_parts():
+    names = ["ETag", "Checksum", "ObjectParts"]
+    before = s3.get_object_attributes(ObjectAttributes=names, **at("composite"))
+    s3.copy_object(CopySource="sums/composite", ServerSideEncryption="AES256", **at("composite"))
+    after = s3.get_object_attributes(ObjectAttributes=names, **at("composite"))
+    assert all(after.get(name) == before[name] for name in names), after
+
+
 s3.create_bucket(Bucket="sums")
 a_checksum_follows_copies_and_ends_with_its_content()
 an_upload_without_a_checksum_gets_a_crc64()
 completion_verifies_the_crc_of_the_content()
 a_copied_part_counts_in_a_composite_checksum()
 attributes_list_the_parts_in_pages()
+encrypting_an_object_keeps_its_parts()

@@ -28,9 +28,8 @@ impl Objects {
         let (source, upload) = self.transfer(from, None, to, replication).await?;
         let etag = source.etag().to_owned();
         key.etag = Some(etag.clone());
-        key.checksum = key
-            .checksum
-            .or_else(|| source.unchanged_row()?.checksum.as_deref().cloned());
+        key.checksum = key.checksum.or_else(|| source.checksum().cloned());
+        key.parts = source.parts().to_vec();
         if !from.replace_metadata {
             key.metadata = source.metadata.into_iter().map(pair).collect();
             key.metadata

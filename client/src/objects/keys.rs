@@ -87,10 +87,40 @@ impl Objects {
     pub async fn put_key(
         &self,
         name: KeyName<'_>,
-        mut source: impl AsyncRead + Unpin,
+        source: impl AsyncRead + Unpin,
         new: NewKey,
     ) -> Result<u64> {
+        self.store_key(name, source, new, None).await
+    }
+
+    /// Like [`put_key`](Self::put_key), for the content of `original`. The key gets its metadata, tags, encryption,
+    /// checksum and part sizes.
+    pub async fn put_copy(
+        &self,
+        name: KeyName<'_>,
+        source: impl AsyncRead + Unpin,
+        new: NewKey,
+        original: &KeyInfo,
+    ) -> Result<u64> {
+        let new = NewKey {
+            metadata: original.metadata.clone(),
+            tags: original.tags.clone(),
+            ..new
+        };
+        let objects = self.encrypting_like(original.encryption());
+        objects.store_key(name, source, new, Some(original)).await
+    }
+
+    async fn store_key(
+        &self,
+        name: KeyName<'_>,
+        mut source: impl AsyncRead + Unpin,
+        new: NewKey,
+        original: Option<&KeyInfo>,
+    ) -> Result<u64> {
         let args = KeyArgs {
+            checksum: original.and_then(KeyInfo::checksum).cloned().map(Box::new),
+            parts: original.map(KeyInfo::parts).unwrap_or_default().to_vec(),
             metadata: new.metadata.clone(),
             mode: new.mode,
             expected_data_generation: new

@@ -2,7 +2,7 @@
 //! order. A small key is written or read with one call.
 
 use ozone_proto::hdds::KeyValue;
-use ozone_proto::namespace::{AclEntry, ObjectChecksum};
+use ozone_proto::namespace::{AclEntry, ObjectChecksum, PartRun};
 use ozone_proto::om::om_request::Body as Request;
 use ozone_proto::om::om_response::Body as Response;
 use ozone_proto::om::{
@@ -31,6 +31,8 @@ pub struct S3Key {
     pub etag: Option<String>,
     /// The checksum of the content. With `None`, a copy keeps that of its source.
     pub checksum: Option<ObjectChecksum>,
+    /// The part sizes that the ETag and the checksum of a copy refer to.
+    pub parts: Vec<PartRun>,
     /// Metadata as name-value pairs.
     pub metadata: Vec<(String, String)>,
     /// Tags as name-value pairs.
@@ -107,6 +109,7 @@ impl S3Key {
             tags: pairs(&self.tags),
             lock: self.lock,
             checksum: self.checksum.clone().map(Box::new),
+            parts: self.parts.clone(),
             acls: self
                 .acls
                 .iter()

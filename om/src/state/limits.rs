@@ -4,6 +4,7 @@
 //! would recur too, so the leader bounds the work before the request is proposed.
 
 use ozone_proto::hdds::KeyValue;
+use ozone_proto::namespace::PartRun;
 use ozone_proto::om::KeyArgs;
 
 use crate::error::{Result, refuse};
@@ -19,6 +20,8 @@ pub const MAX_XATTRS: usize = 1024;
 /// Maximum number of extent rows that one command scans for the ranges that it replaces: 256 GiB of fragmented files.
 /// Truncations and plain holes stay below it ([`crate::ops::inode::incremental_truncate`]).
 pub const MAX_SCANNED_ROWS: usize = 1 << 16;
+/// Highest number of a part.
+pub(crate) const MAX_PARTS: u32 = 10_000;
 /// Maximum bytes of a key's metadata, and separately of its tags.
 pub(crate) const MAX_METADATA: usize = 64 << 10;
 /// Maximum bytes of an owner name or a description.
@@ -27,6 +30,20 @@ const MAX_LABEL: usize = 1024;
 /// Returns the number of pieces in a key's content.
 pub(crate) fn key_pieces(args: &KeyArgs) -> usize {
     args.extents.len() + args.key_locations.len()
+}
+
+/// Refuses part sizes that no upload of `size` bytes could have had.
+pub(crate) fn check_parts(runs: &[PartRun], size: u64) -> Result<()> {
+    let count: u64 = runs.iter().map(|run| u64::from(run.count.max(1))).sum();
+    let bytes = runs
+        .iter()
+        .map(|run| u128::from(run.size) * u128::from(run.count));
+    if count > u64::from(MAX_PARTS) || bytes.sum::<u128>() != u128::from(size) {
+        return Err(refuse::invalid(format!(
+            "a key has up to {MAX_PARTS} parts, whose sizes must add up to its own"
+        )));
+    }
+    Ok(())
 }
 
 /// Refuses oversized attributes of a key: every listing returns them.

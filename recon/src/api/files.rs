@@ -9,7 +9,7 @@ use futures::{Stream, StreamExt, TryStreamExt};
 use ozone_client::objects::{KeyName, NewKey};
 use ozone_client::{FileReader, Objects};
 use ozone_common::request::{begin_traced, carry};
-use ozone_proto::namespace::InodeRow;
+use ozone_proto::om::KeyInfo;
 use tokio_util::io::StreamReader;
 
 use super::browse::in_snapshot;
@@ -33,7 +33,7 @@ pub(super) async fn open(
     objects: &Objects,
     name: KeyName<'_>,
     snapshot: &str,
-) -> Result<(FileReader, InodeRow)> {
+) -> Result<(FileReader, KeyInfo)> {
     let key = in_snapshot(snapshot, name.key);
     let (info, reader) = objects.read_object(KeyName { key: &key, ..name }).await?;
     let special = || {
@@ -42,10 +42,7 @@ pub(super) async fn open(
             name.key
         ))
     };
-    Ok((
-        reader.ok_or_else(special)?,
-        info.inode.and_then(|inode| inode.row).unwrap_or_default(),
-    ))
+    Ok((reader.ok_or_else(special)?, info))
 }
 
 /// Fails with 409 if the name is taken. The commit checks that too, but only after all content is stored.

@@ -40,14 +40,13 @@ pub(super) async fn file(
     let new = NewKey {
         mode: Some(0o600),
         if_absent: !replace,
-        metadata: old.metadata.clone(),
-        tags: old.tags.clone(),
         ..NewKey::default()
     };
     let size = reader.size();
     objects
-        .put_key(name, StreamReader::new(content(reader, 0, size)), new)
+        .put_copy(name, StreamReader::new(content(reader, 0, size)), new, &old)
         .await?;
+    let old = old.inode.and_then(|inode| inode.row).unwrap_or_default();
     attributes(client, name, (snapshot, &old)).await
 }
 

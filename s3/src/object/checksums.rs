@@ -19,7 +19,7 @@ use crate::object::response_headers::add;
 
 impl Key {
     pub(crate) fn checksum(&self) -> Option<&ObjectChecksum> {
-        self.info.unchanged_row()?.checksum.as_deref()
+        self.info.checksum()
     }
 
     /// Returns the checksum headers for a read. Clients compare them with the body, so other ranges than a part or the

@@ -98,11 +98,7 @@ impl Key {
 
     /// Returns the run-length encoded part sizes of a multipart object; empty for other objects.
     pub(super) fn parts(&self) -> &[PartRun] {
-        let uploaded = self
-            .info
-            .unchanged_row()
-            .and_then(|row| row.uploaded.as_ref());
-        uploaded.map_or(&[], |uploaded| &uploaded.runs)
+        self.info.parts()
     }
 
     /// Returns the byte range of a part, numbered from 1. A non-multipart object has one part.

@@ -66,6 +66,7 @@ impl Gateway {
         let key = S3Key {
             etag: Some(received.etag.clone()),
             checksum: received.checksum.clone(),
+            parts: Vec::new(),
             metadata,
             tags,
             lock,

@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use ozone_tests::s3::S3;
 use ozone_tests::shell::run;
 use serde_json::json;
 
@@ -61,6 +62,34 @@ fn a_restored_file_has_its_old_owner_rights_and_time() {
         assert_eq!(cluster.sh(&format!("key cat vol/{name}/file")), "old\n");
     }
     assert_eq!(describe(), before);
+}
+
+#[test]
+fn a_restored_object_keeps_its_encryption_and_only_valid_digests() {
+    let cluster = with_recon(1, &[]);
+    let root = sign_in(&Api::of(&cluster), &cluster.create_key("root"));
+    let (bucket, s3) = (cluster.bucket("s3v", "docs"), S3::of(&cluster, "bilbo"));
+    let (sse, sum) = (
+        ("x-amz-server-side-encryption", "AES256"),
+        ("x-amz-checksum-crc32", "NhCmhg=="),
+    );
+    for path in ["/docs/same", "/docs/edited"] {
+        let put = s3.call_with_headers(("PUT", path, &[]), &[sse, sum], b"hello");
+        assert_eq!(put.status, 200, "{}", put.text);
+    }
+    run(&bucket, "sh", &["-c", "echo more >> edited && sync edited"]);
+    cluster.sh("snapshot create s3v/docs before");
+    let [same, edited] = ["/docs/same", "/docs/edited"].map(|path| {
+        let restore = json!({ "action": "restore", "path": format!("/s3v{path}"), "snapshot": "before", "replace": true });
+        assert_eq!(act(&root, &restore), 200);
+        s3.call_with_headers(("HEAD", path, &[]), &[("x-amz-checksum-mode", "ENABLED")], b"")
+    });
+    assert_eq!(same.header(sse.0), Some(sse.1));
+    assert_eq!(
+        [same.header(sum.0), edited.header(sum.0)],
+        [Some(sum.1), None]
+    );
+    assert_ne!(edited.header("etag"), same.header("etag"));
 }
 
 #[test]

@@ -38,13 +38,8 @@ pub(crate) struct Rewrite {
 }
 
 /// Stores `content` as `to`, with its metadata and tags.
-async fn store(client: &Client, mut content: Content, to: KeyName<'_>, new: NewKey) -> Result<()> {
-    let new = NewKey {
-        metadata: std::mem::take(&mut content.info.metadata),
-        tags: std::mem::take(&mut content.info.tags),
-        ..new
-    };
-    let objects = client.objects().encrypting_like(content.info.encryption());
+async fn store(client: &Client, content: Content, to: KeyName<'_>, new: NewKey) -> Result<()> {
+    let original = content.info.clone();
     let bar = progress::bar(content.info.data_size);
     let pieces = stream::try_unfold(content, async |mut content: Content| {
         let pieces = content
@@ -56,8 +51,9 @@ async fn store(client: &Client, mut content: Content, to: KeyName<'_>, new: NewK
         )
     });
     let source = StreamReader::new(Box::pin(pieces.try_flatten()));
-    objects
-        .put_key(to, bar.wrap_async_read(source), new)
+    client
+        .objects()
+        .put_copy(to, bar.wrap_async_read(source), new, &original)
         .await?;
     Ok(())
 }
@@ -80,7 +76,8 @@ impl Cp {
             if_absent: false,
             with_metadata: true,
         };
-        if client.objects().share_key(from, to, copy).await? {
+        let objects = client.objects().encrypting_like(content.info.encryption());
+        if objects.share_key(from, to, copy).await? {
             return Ok(());
         }
         store(client, content, to, new).await

@@ -262,7 +262,7 @@ fn keep_rights(row: &mut InodeRow, old: &InodeRow, keeps_owner: bool) {
 /// The inode of the committed key.
 fn committed_inode(
     args: &KeyArgs,
-    opened: InodeRow,
+    mut opened: InodeRow,
     root: &DirRef,
     apply: &mut Apply<'_>,
 ) -> Result<InodeRow> {
@@ -275,6 +275,14 @@ fn committed_inode(
         inode::commit::store_extents(apply, FileId::of(root, &opened), &requested, args.session())?;
     let reach = extents.iter().map(extents::end).max().unwrap_or(0);
     let size = args.data_size.unwrap_or(reach);
+    if !args.parts.is_empty() && apply.command.layout.has(Feature::Checksums) {
+        limits::check_parts(&args.parts, size)?;
+        opened
+            .uploaded
+            .get_or_insert_default()
+            .runs
+            .clone_from(&args.parts);
+    }
     with_content(args, opened, (size, extents), root, apply)
 }
 

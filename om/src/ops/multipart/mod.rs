@@ -30,6 +30,7 @@ use crate::state::assignment;
 use crate::state::content::extents::in_block;
 use crate::state::content::{conversion, etag};
 use crate::state::lifecycle;
+use crate::state::limits::MAX_PARTS;
 use crate::state::namespace::{self, ROW_VERSION, key_path, unlink, versions};
 use crate::state::reads::uploads::find;
 use crate::state::{limits, usage};
@@ -37,8 +38,6 @@ use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
 use crate::tables;
 
-/// Highest number of a part.
-pub const MAX_PARTS: u32 = 10_000;
 /// Minimum size in bytes of every part except the last.
 pub const MIN_PART: u64 = 5 << 20;
 /// Maximum bytes of a part's ETag, and of its checksum. The end of an upload reads the rows of all its parts.
