@@ -5,10 +5,7 @@
 
 use std::fmt;
 
-use aes::Aes256;
-use aes::cipher::{BlockCipherDecrypt, BlockCipherEncrypt, KeyInit};
-use ctr::Ctr128BE;
-use ctr::cipher::{KeyIvInit, StreamCipher, StreamCipherSeek};
+use ozone_cipher::{apply_keystream, decrypt_key, encrypt_key};
 
 use crate::namespace::Secret;
 
@@ -33,10 +30,7 @@ impl Secret {
 
     /// Encrypts or decrypts `data`, which starts at `offset` of its block.
     pub fn apply(&self, offset: u64, data: &mut [u8]) {
-        let mut cipher = Ctr128BE::<Aes256>::new(&self.key().into(), &[0; 16].into());
-        // A 128-bit counter cannot run out, so neither call panics.
-        cipher.seek(offset.wrapping_add(self.shift));
-        cipher.apply_keystream(data);
+        apply_keystream(&self.key(), offset.wrapping_add(self.shift), data);
     }
 
     /// Returns the id of the key that wraps it, unless that is a customer's.
@@ -82,11 +76,8 @@ impl WrappingKey {
 
     /// Derives the key of one file from a customer's. Both arguments must have 32 bytes.
     pub fn of_customer(key: &[u8], salt: &[u8]) -> Option<Self> {
-        let customer = Self::new(Self::CUSTOMER, key.try_into().ok()?);
-        Some(Self::new(
-            Self::CUSTOMER,
-            customer.encrypt(salt.try_into().ok()?),
-        ))
+        let bytes = encrypt_key(key.try_into().ok()?, salt.try_into().ok()?);
+        Some(Self::new(Self::CUSTOMER, bytes))
     }
 
     /// Returns the value of `wrapped_by` in its secrets.
@@ -106,24 +97,12 @@ impl WrappingKey {
 
     /// Returns the stored form of a secret.
     pub fn wrap(&self, secret: Secret) -> Secret {
-        secret.with_key(self.encrypt(secret.key()), self.id)
+        secret.with_key(encrypt_key(&self.bytes, secret.key()), self.id)
     }
 
     /// Reverses [`wrap`](Self::wrap).
     pub fn reveal(&self, secret: Secret) -> Secret {
-        let (cipher, mut key) = (Aes256::new(&self.bytes.into()), secret.key());
-        for block in key.as_chunks_mut::<16>().0 {
-            cipher.decrypt_block(block.into());
-        }
-        secret.with_key(key, 0)
-    }
-
-    fn encrypt(&self, mut data: [u8; 32]) -> [u8; 32] {
-        let cipher = Aes256::new(&self.bytes.into());
-        for block in data.as_chunks_mut::<16>().0 {
-            cipher.encrypt_block(block.into());
-        }
-        data
+        secret.with_key(decrypt_key(&self.bytes, secret.key()), 0)
     }
 }
 

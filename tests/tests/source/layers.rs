@@ -14,7 +14,8 @@ const ANYTHING: &[&str] = &["ozone", "tests-wire", "simulation"];
 /// Crates of this workspace that `name` may depend on; `None` when any.
 fn allowed(name: &str) -> Option<&'static [&'static str]> {
     match name {
-        "workspace-hack" | "proto" | "common" | "lease-model" => Some(&[]),
+        "workspace-hack" | "cipher" | "common" | "lease-model" => Some(&[]),
+        "proto" => Some(&["cipher"]),
         "tables" => Some(&["proto", "common", "kv"]),
         "model" => Some(&["proto"]),
         "blockio" => Some(&["proto", "common", "rpc", "model"]),
