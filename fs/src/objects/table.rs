@@ -114,12 +114,12 @@ impl NodeTable {
         self.0.lock().find(entry).cloned()
     }
 
-    /// Returns the inode number of a stored entry.
+    /// Returns the inode number of a listed entry. It is never 0, which readdir(3) skips.
     pub(crate) fn number(&self, entry: &Entry) -> u64 {
         self.find(entry)
             .map(|node| node.ino)
             .or(entry.identity())
-            .unwrap_or(0)
+            .unwrap_or(OBJECT_INODES | LOCAL)
     }
 
     /// Adds or updates the node of an entry, and counts one lookup.
@@ -222,6 +222,14 @@ impl NodeTable {
     /// Returns the node of the directory at a path, if the kernel has one.
     pub(crate) fn directory(&self, dir: &ObjectPath) -> Option<Arc<Node>> {
         self.0.lock().identities.get(&dir.directory_ino()).cloned()
+    }
+
+    /// Records that a directory has the marker of `found`.
+    pub(crate) fn set_marker(&self, node: &Arc<Node>, found: Entry) {
+        node.emptied.store(false, Relaxed);
+        self.0.lock().change(node, |entry| {
+            (entry.row, entry.object) = (found.row, found.object);
+        });
     }
 
     /// Records that this mount has removed a path. The directories above stay visible, up to the first with a marker.

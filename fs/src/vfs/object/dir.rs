@@ -46,7 +46,16 @@ impl ObjectTree {
             async move {
                 let prefix = dir.prefix();
                 let after = format!("{prefix}{}", String::from_utf8_lossy(&after));
+                // First, so that a file that is published meanwhile is in one of the two.
+                let drafts = self.drafts_in(dir, &after);
                 let (mut entries, more) = page(&objects, dir, after).await?;
+                for draft in drafts {
+                    if let Err(at) = entries.binary_search_by(|it| key_of(it).cmp(key_of(&draft)))
+                        && (at < entries.len() || !more)
+                    {
+                        entries.insert(at, draft);
+                    }
+                }
                 // Without the prefix, a position stays valid when the directory is renamed.
                 for entry in entries.iter_mut().filter_map(|it| it.r#ref.as_mut()) {
                     let name = entry.name.strip_prefix(prefix.as_bytes());
@@ -59,6 +68,20 @@ impl ObjectTree {
             self.emit_entry(dir, entry, next, issued, plus, sink)
         };
         cursor.walk(&self.positions, position, fetch, emit).await
+    }
+
+    /// Returns the files of `dir` that have a draft and follow the key `after`. Their entries name no object.
+    fn drafts_in(&self, dir: &ObjectPath, after: &str) -> Vec<wire::Inode> {
+        let drafts = self
+            .objects
+            .nodes
+            .drafts(dir.bucket.root.bucket_id, &dir.prefix());
+        drafts
+            .iter()
+            .map(|node| (node.location(), node))
+            .filter(|(at, _)| at.parent() == *dir && at.path.as_str() > after)
+            .map(|(at, node)| named(&at.path, Some(node.row())))
+            .collect()
     }
 
     fn emit_entry(
@@ -80,10 +103,10 @@ impl ObjectTree {
             Some(row) if row.kind() == InodeKind::Directory => self.directory_at(&location, None),
             Some(_) => file_at(&location, object_at(&location, entry))?,
         };
-        // A listing lacks the markers of directories, and its page may be older than a node.
+        // A listing lacks the markers of directories and the objects of drafts, and its page may be older than a node.
         let (nodes, id) = (&self.objects.nodes, Some(found.row.object_id));
         let is_exact =
-            !found.is_directory() && !self.objects.paths.is_overtaken(&location, id, issued);
+            found.object.is_some() && !self.objects.paths.is_overtaken(&location, id, issued);
         let attrs = match plus {
             true if is_exact => self.attr_reply(&nodes.insert(found)),
             true => AttrReply::new(nodes.find_or_insert(found).attr(), Duration::ZERO),
@@ -169,6 +192,7 @@ fn object_at(location: &ObjectPath, entry: &wire::Inode) -> wire::Inode {
         false => &location.path,
     };
     let mut found = entry.clone();
+    found.r#ref.take_if(|it| it.object_id == 0);
     if let Some(object) = &mut found.r#ref {
         object.name = Bytes::copy_from_slice(key.as_bytes());
     }

@@ -162,6 +162,9 @@ impl ObjectTree {
         if request == SetAttrRequest::default() {
             return Ok(self.attr_reply(&node));
         }
+        if node.is_directory() {
+            Box::pin(self.ensure_marker(caller, &node, &mut request)).await?;
+        }
         if let Some(uid) = request.uid {
             request.owner_name = self.callers.name(uid).await;
         }
@@ -174,7 +177,6 @@ impl ObjectTree {
         Ok(self.attr_reply(&node))
     }
 
-    /// Fails with EPERM for an implied directory, which has no object that could store attributes.
     async fn send_set_attr(
         &self,
         caller: &Caller,

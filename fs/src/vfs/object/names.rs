@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use nix::errno::Errno;
 use nix::libc;
-use ozone_client::objects::{Draft, ListRequest, S3Key};
+use ozone_client::objects::{Draft, KeyName, ListRequest, S3Key};
 use tokio::sync::MutexGuard;
 
 use crate::cache::attr::AttrReply;
@@ -15,7 +15,7 @@ use crate::objects::ObjectPath;
 use crate::objects::node::{Content, Entry, Node};
 use crate::vfs::arguments::NewNode;
 use crate::vfs::object::{ObjectTree, check_writable, is_valid_name};
-use crate::wire::{InodeKind, InodeRow};
+use crate::wire::{InodeKind, InodeRow, SetAttrRequest};
 
 /// Validates a new name and returns its path.
 pub(super) fn new_path(dir: &ObjectPath, name: &[u8]) -> Result<ObjectPath> {
@@ -54,19 +54,64 @@ impl ObjectTree {
         if self.entry_at(caller, &location).await?.is_some() {
             return Err(Errno::EEXIST.into());
         }
-        let objects = self.callers.objects(caller).await;
-        let mut upload = objects.upload(location.named(&key), None);
-        upload.set_mode(node.mode);
-        let empty = S3Key {
-            if_absent: true,
-            ..Default::default()
-        };
-        Draft::new(upload, None).put(&empty).await?;
+        self.put_empty(caller, location.named(&key), node.mode)
+            .await?;
         let created = self
             .node_at(caller, &location)
             .await?
             .ok_or(Errno::ENOENT)?;
         Ok(self.attr_reply(&created))
+    }
+
+    /// Fails with EEXIST if the key exists.
+    async fn put_empty(&self, caller: &Caller, key: KeyName<'_>, mode: u32) -> Result<()> {
+        let objects = self.callers.objects(caller).await;
+        let mut upload = objects.upload(key, None);
+        upload.set_mode(mode);
+        let empty = S3Key {
+            if_absent: true,
+            ..Default::default()
+        };
+        Draft::new(upload, None).put(&empty).await?;
+        Ok(())
+    }
+
+    /// Finds or creates the marker that stores the attributes of a directory. Extends `request`, so that a new marker
+    /// gets the owner, group and mode that the directory has shown. Only that owner and root may create one.
+    pub(super) async fn ensure_marker(
+        &self,
+        caller: &Caller,
+        node: &Arc<Node>,
+        request: &mut SetAttrRequest,
+    ) -> Result<()> {
+        let location = node.location();
+        let mut found = self
+            .entry_at(caller, &location)
+            .await?
+            .ok_or(Errno::ENOENT)?;
+        if found.object.is_none() {
+            let (uid, gid, mode) = (found.row.uid, found.row.gid, found.row.mode);
+            if caller.uid != 0 && caller.uid != uid {
+                return Err(Errno::EPERM.into());
+            }
+            let key = location.prefix();
+            match self.put_empty(caller, location.named(&key), mode).await {
+                Err(error) if error.is(Errno::EEXIST) => {}
+                outcome => outcome?,
+            }
+            found = self
+                .entry_at(caller, &location)
+                .await?
+                .ok_or(Errno::ENOENT)?;
+            request.uid = request.uid.or((uid != found.row.uid).then_some(uid));
+            request.gid = request.gid.or((gid != found.row.gid).then_some(gid));
+            request.mode = request.mode.or((mode != found.row.mode).then_some(mode));
+        }
+        if !found.is_directory() {
+            return Err(Errno::ESTALE.into());
+        }
+        self.objects.nodes.set_marker(node, found);
+        Ok(())
     }
 
     /// Implements `Vfs::create`. A new file appears in the bucket when it is closed.

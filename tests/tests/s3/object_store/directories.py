@@ -1,5 +1,6 @@
-"""Uses the directories of an object store. Argument: the bucket on another mount. The key `implied/deep/key` exists."""
+"""Uses the directories of an object store. Argument: the bucket on another mount. The keys `implied/deep/key` and `bare/key` exist."""
 import os
+import shutil
 import sys
 import unittest
 
@@ -34,6 +35,21 @@ class Directories(unittest.TestCase):
         os.rmdir("implied/deep")
         os.rmdir("implied")
         self.assertFalse(os.path.exists("implied"))
+
+    def test_a_listing_shows_each_unpublished_file_once(self):
+        os.makedirs("job/sub")
+        os.mknod("job/edited")
+        with open("job/a", "w"), open("job/edited", "w"), open("job/sub/b", "w"), open("job/z", "w"):
+            self.assertEqual(os.listdir("job"), ["a", "edited", "sub", "z"])
+            self.assertEqual(os.listdir(f"{elsewhere}/job"), ["edited", "sub"])
+            shutil.rmtree("job")
+        self.assertFalse(os.path.exists(f"{elsewhere}/job"))
+
+    def test_an_implied_directory_takes_a_time_and_keeps_its_rights(self):
+        old = os.stat("bare")
+        os.utime("bare", (5, 5))
+        new = os.stat(f"{elsewhere}/bare")
+        self.assertEqual((new.st_mtime, new.st_mode, new.st_uid, new.st_gid), (5, old.st_mode, old.st_uid, old.st_gid))
 
     def test_another_client_can_remove_an_emptied_directory(self):
         os.makedirs("emptied/inside")

@@ -124,6 +124,7 @@ fn open_files_follow_the_rename_of_their_directory() {
 fn directories_stay_correct_across_listings_renames_and_removals() {
     let fixture = Fixture::start();
     fixture.put("implied/deep/key", b"");
+    fixture.put("bare/key", b"");
     let second = fixture.cluster.mount_again();
     let elsewhere = second.path().join("s3v/bucket");
     let args = [

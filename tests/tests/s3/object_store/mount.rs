@@ -235,12 +235,7 @@ fn unsupported_operations_return_specific_errors() {
     assert_eq!(errno(fs::create_dir(to(".snapshot/x"))), Errno::EROFS);
     fixture.put("implied/key", b"");
     let mode = fs::Permissions::from_mode(0o700);
-    assert_eq!(
-        errno(fs::set_permissions(to("implied"), mode.clone())),
-        Errno::EPERM
-    );
-    // Explicitly created directories and files keep their mode.
-    for name in ["dir", "file"] {
+    for name in ["dir", "file", "implied"] {
         fs::set_permissions(to(name), mode.clone()).unwrap();
         let found = fs::metadata(to(name)).unwrap();
         assert_eq!(found.mode() & 0o7777, 0o700, "{name}");
