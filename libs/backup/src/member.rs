@@ -33,13 +33,15 @@ const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 const BARRIER_WAIT: Duration = Duration::from_secs(20);
 
 /// The facts of a member's database that concern its backups.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct State {
     pub epoch: u64,
     /// The index of the last command, if the state has its own count.
     pub index: Option<u64>,
     /// A backup with a lower index refers to moved blocks that have been freed.
     pub freed_move: u64,
+    /// The stored keys of encryption at rest. A backup with others may need a master key that has been retired.
+    pub wrapped_keys: Vec<String>,
 }
 
 /// The server that is backed up.
@@ -157,7 +159,7 @@ impl Backups {
             let info = BackupInfo {
                 epoch: state.epoch,
                 index: state.index.unwrap_or(index),
-                keys_digest: keys.digest(),
+                keys_digest: keys.digest(&state.wrapped_keys),
                 ..info
             };
             this.store(info, keys, &files)
@@ -195,7 +197,8 @@ impl Backups {
         let newest = backups.into_iter().rfind(|it| it.damage.is_empty())?;
         let compared = self.inspect(move |member| {
             let (state, keys) = ((member.state)(), member.dirs.stable_keys());
-            if newest.epoch < state.epoch || keys.is_ok_and(|it| it.digest() != newest.keys_digest)
+            if newest.epoch < state.epoch
+                || keys.is_ok_and(|it| it.digest(&state.wrapped_keys) != newest.keys_digest)
             {
                 return Some(Reason::Change);
             }

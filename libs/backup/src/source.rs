@@ -50,8 +50,12 @@ pub(crate) enum Content {
 pub(crate) struct Keys(BTreeMap<String, Vec<u8>>);
 
 impl Keys {
-    pub(crate) fn digest(&self) -> String {
+    /// Also covers the keys that the database holds.
+    pub(crate) fn digest(&self, wrapped: &[String]) -> String {
         let mut digest = Context::new(&SHA256);
+        for key in wrapped {
+            digest.update(key.as_bytes());
+        }
         for (name, content) in &self.0 {
             digest.update(name.as_bytes());
             digest.update(content);

@@ -8,7 +8,7 @@ use ozone_common::version_file::VersionFile;
 use ozone_common::worker::Workers;
 
 use crate::error::Result;
-use crate::replica::Replica;
+use crate::replica::{Replica, keyring};
 use crate::server::start;
 use crate::state::content::block_usage;
 use crate::store::storage_dirs::StorageDirs;
@@ -32,11 +32,15 @@ pub(super) fn schedule(
             let totals = state
                 .store()
                 .and_then(|store| block_usage::totals(&store.view()));
+            let keys = state
+                .store()
+                .and_then(|store| keyring::stored_keys(&store.view()));
             let position = state.position();
             State {
                 epoch: position.epoch,
                 index: Some(position.index),
                 freed_move: totals.map_or(0, |it| it.freed_move),
+                wrapped_keys: keys.into_iter().flatten().map(|it| it.wrapped).collect(),
             }
         }),
     };

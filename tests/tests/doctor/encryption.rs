@@ -7,7 +7,10 @@ use nix::errno::Errno;
 use ozone_tests::content::write_durably;
 use ozone_tests::metrics::await_delegation;
 use ozone_tests::shell::errno;
+use ozone_tests::wait::wait_for;
 use ozone_tests::{Daemon, DaemonOptions, Daemons};
+
+use crate::fixture::TIMEOUT;
 
 fn restart_oms(cluster: &mut Daemons) {
     (1..=3).for_each(|n| cluster.kill9(Daemon::OmNode(n)));
@@ -33,6 +36,26 @@ fn assert_missing_key_fails_close_and_spares_other_buckets(cluster: &mut Daemons
     write_and_close("first");
     await_delegation(cluster.http_port(leader), &volume.join("safe"));
     write_and_close("delegated");
+}
+
+fn assert_rotation_renews_backups(cluster: &Daemons) {
+    wait_for(TIMEOUT, || {
+        let created = cluster.ozone(&["admin", "backup", "create"]);
+        created
+            .status
+            .success()
+            .then_some(())
+            .ok_or(format!("{created:?}"))
+    });
+    cluster.succeed(&["admin", "encryption", "rotate"]);
+    wait_for(TIMEOUT, || {
+        let list = cluster.succeed(&["admin", "backup", "list"]);
+        let renewed = list
+            .lines()
+            .filter(|it| it.starts_with("om-") && it.contains(" change "))
+            .count();
+        (renewed >= 3).then_some(()).ok_or(list)
+    });
 }
 
 #[test]
@@ -66,8 +89,11 @@ fn rotated_master_keys_reach_all_oms_and_a_missing_one_is_named() {
         .finds("master_key_local", &["1 encryption key"]);
     cluster.succeed(&rotate);
     let comment = "# The master keys, with the current one first";
+    fs::write(&keys, comment).unwrap();
+    let refusal = String::from_utf8(cluster.ozone(&rotate).stderr).unwrap();
+    assert!(refusal.contains("the file has no key"), "{refusal}");
     fs::write(&keys, format!("{comment}\n{new}\n{old}\n")).unwrap();
-    cluster.succeed(&rotate);
+    assert_rotation_renews_backups(&cluster);
 
     fs::write(&keys, &old).unwrap();
     restart_oms(&mut cluster);

@@ -109,6 +109,9 @@ impl MasterKeys {
             .lines()
             .map(str::trim)
             .filter(|line| !line.is_empty() && !line.starts_with('#'));
+        if lines.clone().next().is_none() {
+            return Err(unusable("the file has no key".to_owned()));
+        }
         if lines.clone().any(|line| line.len() < MIN_LINE) {
             return Err(unusable(format!(
                 "each line needs at least {MIN_LINE} random characters"

@@ -20,6 +20,7 @@ use tokio_util::sync::CancellationToken;
 use self::master::{MasterKeys, refusal};
 use crate::error::{OmError, Result};
 use crate::replica::Replica;
+use crate::store::rows::Rows;
 use crate::tables;
 
 /// Named keys in a cluster.
@@ -139,10 +140,14 @@ impl Keyring {
     }
 }
 
+pub(crate) fn stored_keys(rows: &impl Rows) -> Result<Vec<NamedKey>> {
+    let found = tables::NAMED_KEY.scan(rows, &Keys::all(), MAX_KEYS)?;
+    Ok(found.into_iter().map(|(_, row)| row).collect())
+}
+
 impl Replica {
     pub(crate) async fn named_keys(&self) -> Result<Vec<NamedKey>> {
-        let rows = self.read(|store| tables::NAMED_KEY.scan(&store.view(), &Keys::all(), MAX_KEYS));
-        Ok(rows.await?.into_iter().map(|(_, row)| row).collect())
+        self.read(|store| stored_keys(&store.view())).await
     }
 
     /// Returns a named key, if it exists. Fails with `MASTER_KEY_UNAVAILABLE`.
