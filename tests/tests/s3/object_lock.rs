@@ -74,6 +74,9 @@ fn a_hold_and_a_governance_retention_can_end(cluster: &Cluster) {
     lock("--mode governance --until 2999-01-01T00:00:00Z");
     assert_eq!(errno(fs::remove_dir_all(&dir)), Errno::EPERM);
     lock("--no-retention --bypass-governance");
+    fs::write(dir.join("file"), "free").unwrap();
+    lock("--mode governance --until 2999-01-01T00:00:00Z");
+    cluster.sh("key delete /vol/tree/case/file --bypass-governance --set fs.trash.interval=1");
     fs::remove_dir_all(&dir).unwrap();
 }
 
@@ -101,6 +104,7 @@ fn assert_locked(cluster: &Cluster, version: &str) {
     }
     for line in [
         &format!("key delete {version}"),
+        &format!("key delete {version} --bypass-governance"),
         &format!("key lock {version} --no-retention --bypass-governance"),
         "bucket delete -r -y /vol/flat",
     ] {

@@ -11,11 +11,17 @@ use crate::error::{CliError, Result};
 use crate::output::print_line;
 use crate::shell::Shell;
 
-pub(super) async fn run(target: VersionTarget, shell: &Shell<'_>) -> Result<()> {
+pub(super) async fn run(
+    target: VersionTarget,
+    bypass_governance: bool,
+    shell: &Shell<'_>,
+) -> Result<()> {
     let address = target.address(shell).await?;
     let key = address.key()?;
     let client = shell.client(&address).await?;
+    // No bypass lets a locked file move.
     if target.version_id.is_none()
+        && !bypass_governance
         && let Some(retention) = trash::retention(shell.config())?
     {
         let ofs = Ofs::new(client.clone(), false);
@@ -24,7 +30,8 @@ pub(super) async fn run(target: VersionTarget, shell: &Shell<'_>) -> Result<()> 
             return print_line(&format!("Key moved inside Trash: /{}", moved.key())).await;
         }
     }
-    Ok(client.objects().delete_key(key).await?)
+    let objects = client.objects().bypassing_governance(bypass_governance);
+    Ok(objects.delete_key(key).await?)
 }
 
 /// Returns the key's path if the trash applies to it, that is, if it is a file in a filesystem bucket.

@@ -42,7 +42,13 @@ pub(crate) enum KeyCommand {
     #[command(visible_alias = "ls")]
     List(list::List),
     /// Delete a key, or move it to the trash if the trash is enabled; with --version-id, delete that version permanently
-    Delete(VersionTarget),
+    Delete {
+        #[command(flatten)]
+        target: VersionTarget,
+        /// Delete in spite of a governance retention, and without the trash
+        #[arg(long)]
+        bypass_governance: bool,
+    },
     /// List the versions and delete markers of a key or a bucket as a JSON array, the newest first
     Versions(versions::Versions),
     /// Make a copy of an older version the current one
@@ -121,7 +127,10 @@ impl KeyCommand {
             Self::Cat(target) => transfer::cat(&target, shell).await,
             Self::Info(target) => target.info(shell).await,
             Self::List(list) => list.run(shell).await,
-            Self::Delete(target) => delete::run(target, shell).await,
+            Self::Delete {
+                target,
+                bypass_governance,
+            } => delete::run(target, bypass_governance, shell).await,
             Self::Versions(versions) => versions.run(shell).await,
             Self::Restore(restore) => restore.run(shell).await,
             Self::Lock { target, options } => {
