@@ -172,6 +172,10 @@ impl ObjectTree {
         self.check_editor(caller, &content)?;
         match &mut content.edit {
             Some(edit) => node.defer_set_attr(edit, request, self.clock.wall_ns()),
+            // `tar` and `cp -a` set the time of each directory that they have made.
+            None if node.is_directory() && node.row().lock.is_some() => {
+                self.set_unlocked_attributes(caller, &node, request).await?
+            }
             None => self.send_set_attr(caller, &node, request).await?,
         }
         Ok(self.attr_reply(&node))

@@ -94,7 +94,7 @@ impl ObjectTree {
         let id = put.map_err(|error| self.lose(node, content, error))?;
         self.objects.nodes.set_object(node, id);
         let (caller, attributes) = (edit.caller, std::mem::take(&mut edit.attributes));
-        let outcome = Box::pin(self.set_deferred(&caller, node, attributes)).await;
+        let outcome = Box::pin(self.set_unlocked_attributes(&caller, node, attributes)).await;
         self.objects.nodes.end_draft(node);
         self.unpin(content).await;
         if content.handles > content.writers.len()
@@ -125,7 +125,8 @@ impl ObjectTree {
         Ok(row.map_or(0, |row| row.object_id))
     }
 
-    async fn set_deferred(
+    /// Sets the attributes of an object that a default retention may have locked before the program could set them.
+    pub(super) async fn set_unlocked_attributes(
         &self,
         caller: &Caller,
         node: &Node,
@@ -133,7 +134,7 @@ impl ObjectTree {
     ) -> Result<()> {
         while request != SetAttrRequest::default() {
             match self.send_set_attr(caller, node, request.clone()).await {
-                // A default retention has locked the new version, and its time with it.
+                // A lock covers the modification time.
                 Err(error) if error.is(Errno::EPERM) && request.mtime_ns.is_some() => {
                     request.mtime_ns = None
                 }

@@ -193,7 +193,7 @@ fn each_save_makes_one_version_and_leaves_locked_ones_intact() {
          <Mode>COMPLIANCE</Mode><Days>1</Days></DefaultRetention></Rule></ObjectLockConfiguration>",
     );
     let script =
-        "mkdir d; echo a > d/f; /bin/echo bb > d/f; echo c >> d/f; cp -p d/f copy; touch empty
+        "mkdir d; echo a > d/f; /bin/echo bb > d/f; echo c >> d/f; cp -p d/f copy; cp -a d tree; touch empty
                   exec 3> scratch; rm scratch; mv d e; rm e/f
                   exec 4>> draft; mv draft moved; echo a >> moved; echo b >&4
                   exec 5>> early; mv early late; echo a >> late; echo b >&5
