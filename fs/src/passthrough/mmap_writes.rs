@@ -137,6 +137,9 @@ impl Passthrough {
         let written = written.unwrap_or_else(|_| inode.is_in_kernel());
         // Blocks new opens until the last writes are collected.
         let _opening = (!written).then_some(opening);
+        if !written {
+            backing_file.mmap_tracker.writers_closed();
+        }
         let taken = self.collect_mmap_writes(inode).await;
         // msync(2) syncs only the backing file, so the mount commits without delay.
         if backing_file.mmap_tracker.was_written() {

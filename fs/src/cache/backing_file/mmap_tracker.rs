@@ -3,10 +3,13 @@
 //! Such writes cause no FUSE request, but the first write to a clean page updates the file's modification time. The
 //! mount sets that time to a sentinel, and restores it after each of its own changes. Any other value indicates an mmap
 //! write.
+//!
+//! The kernel updates the time before it makes the page writable, so a whole collection can pass before the write
+//! happens. The page is then dirty while the time is the sentinel.
 
 use std::fs::File;
 use std::io;
-use std::os::fd::{AsRawFd, BorrowedFd};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime};
 
@@ -16,6 +19,8 @@ use nix::sys::statfs::{FsType, TMPFS_MAGIC, fstatfs};
 
 /// From the kernel's fcntl.h. The libc crate does not define it for every C library.
 const SET_SIGNAL: libc::c_int = 10;
+/// The number of cachestat(2), which the libc crate does not define for every architecture.
+const CACHESTAT: libc::c_long = 451;
 /// From the kernel's magic.h.
 const RAMFS_MAGIC: FsType = FsType(0x8584_58f6_u32 as _);
 
@@ -72,6 +77,9 @@ impl MmapTracker {
             return Ok(false);
         }
         self.check_mtime(file)?;
+        if self.was_written() && has_dirty_pages(file.as_fd())? {
+            self.mark_dirty();
+        }
         if !self.dirty.load(Ordering::Acquire) {
             return Ok(false);
         }
@@ -80,6 +88,13 @@ impl MmapTracker {
         file.sync_data()?;
         self.dirty.store(false, Ordering::Release);
         Ok(true)
+    }
+
+    /// Makes the last collection unconditional, because another process may have written a dirty page back.
+    pub(crate) fn writers_closed(&self) {
+        if self.was_written() {
+            self.mark_dirty();
+        }
     }
 
     /// Makes the next [`take`](Self::take) return true.
@@ -103,6 +118,21 @@ pub(super) fn check_filesystem(file: BorrowedFd<'_>) -> io::Result<()> {
             Err(io::Error::other("the datanode stores its blocks in memory"))
         }
         _ => Ok(()),
+    }
+}
+
+/// Whether the page cache holds modified pages of the file. True if a sandbox forbids the question.
+#[allow(unsafe_code)]
+fn has_dirty_pages(file: BorrowedFd<'_>) -> io::Result<bool> {
+    let (whole_file, mut counts) = ([0_u64; 2], [0_u64; 5]);
+    let (range, result) = (whole_file.as_ptr(), counts.as_mut_ptr());
+    // SAFETY: the arrays have the layouts of `struct cachestat_range` and `struct cachestat`.
+    let status = unsafe { libc::syscall(CACHESTAT, file.as_raw_fd(), range, result, 0) };
+    let [_cached, dirty, in_write_back, ..] = counts;
+    match Errno::result(status) {
+        Ok(_) => Ok(dirty + in_write_back > 0),
+        Err(Errno::ENOSYS | Errno::EPERM) => Ok(true),
+        Err(errno) => Err(errno.into()),
     }
 }
 
@@ -136,7 +166,6 @@ pub(crate) fn has_writers(file: BorrowedFd<'_>) -> io::Result<bool> {
 #[cfg(test)]
 mod tests {
     use std::fs::OpenOptions;
-    use std::os::fd::AsFd;
     use std::os::unix::fs::FileExt;
     use std::path::PathBuf;
 
@@ -184,6 +213,32 @@ mod tests {
             mmap_tracker.take(&detached).unwrap(),
             "hidden by a later change"
         );
+    }
+
+    #[test]
+    fn a_write_is_detected_if_a_collection_has_consumed_its_time() {
+        let scratch = TempFile::new("late-stores");
+        let (file, mmap_tracker) = (scratch.open(), MmapTracker::default());
+        mmap_tracker.enable(&file).unwrap();
+        file.set_modified(SystemTime::now()).unwrap();
+        assert!(mmap_tracker.take(&file).unwrap());
+        let write_late = || {
+            file.write_all_at(b"C", 0).unwrap();
+            file.set_modified(sentinel()).unwrap();
+        };
+        // These count no dirty pages, and hold no backing files.
+        let unsupported = [TMPFS_MAGIC, nix::sys::statfs::OVERLAYFS_SUPER_MAGIC];
+        if !unsupported.contains(&fstatfs(&file).unwrap().filesystem_type()) {
+            // Another process may sync the filesystem in between.
+            assert!((0..10).any(|_| {
+                write_late();
+                mmap_tracker.take(&file).unwrap()
+            }));
+        }
+        write_late();
+        file.sync_data().unwrap();
+        mmap_tracker.writers_closed();
+        assert!(mmap_tracker.take(&file).unwrap());
     }
 
     #[test]
