@@ -65,6 +65,7 @@ def bucket_policies():
         denied(user.get_object, Key="secret", **bucket)
         denied(user.list_objects_v2, **bucket)
         denied(user.put_object, Key="www/index", Body=b"defaced", **bucket)
+        denied(user.put_object, Key="www/index", ServerSideEncryption="aws:kms", SSEKMSKeyId="guess", **bucket)
     unknown = {**public, "Condition": {"Bool": {"aws:MultiFactorAuthPresent": "true"}}}
     refused(400, "MalformedPolicy", owner.put_bucket_policy, Policy=policy(unknown), **bucket)
     elsewhere = {**public, "Condition": {"IpAddress": {"aws:SourceIp": "192.0.2.0/24"}}}
