@@ -225,6 +225,12 @@ fn each_save_makes_one_version_and_leaves_locked_ones_intact() {
             "{key}"
         );
     }
+    let (old, new) = (fixture.root().join("e"), fixture.root().join("g"));
+    let dir = File::open(&old).unwrap();
+    fs::rename(old, &new).unwrap();
+    dir.set_permissions(fs::Permissions::from_mode(0o700))
+        .unwrap();
+    assert_eq!(fs::metadata(new).unwrap().mode() & 0o777, 0o700);
     let locked = File::open(fixture.root().join("copy")).unwrap();
     assert_eq!(
         errno(locked.set_modified(std::time::UNIX_EPOCH)),
