@@ -93,10 +93,9 @@ fn versions_locks_and_rules_survive_the_kill_of_the_leading_om() {
             status => Err(format!("version {id}: {status}")),
         })
     };
-    sh(
-        &cluster,
-        "bucket create /s3v/vault --layout obs --object-lock",
-    );
+    let lock = [("x-amz-bucket-object-lock-enabled", "true")];
+    let created = s3.call_with_headers(("PUT", "/vault", &[]), &lock, b"");
+    assert_eq!(created.status, 200);
     let record = content::bytes(1, 100_000);
     let retained = put(&record);
     sh(
