@@ -1,5 +1,6 @@
 //! Inodes and handles in object-store buckets, whose keys appear as files in directories implied by slashes.
 
+pub(crate) mod directory;
 pub(crate) mod node;
 pub(crate) mod owners;
 pub(crate) mod paths;
@@ -17,6 +18,7 @@ use crate::cache::listing::cursor::Cursor;
 use crate::cache::numbers::{OBJECT_HANDLES, OBJECT_INODES, SNAPSHOTS, next_handle};
 use crate::errno::Result;
 use crate::host::caller::Caller;
+use crate::objects::directory::{ObjectDirectory, RenameLocks};
 use crate::objects::node::{Node, Writer};
 use crate::objects::paths::PathCache;
 use crate::objects::table::NodeTable;
@@ -126,24 +128,8 @@ impl ObjectPath {
 
 /// An open file or directory.
 pub(crate) enum Handle {
-    Directory(DirectoryHandle),
+    Directory(ObjectDirectory, tokio::sync::Mutex<Cursor>),
     File(FileHandle),
-}
-
-pub(crate) struct DirectoryHandle {
-    opened_at: ObjectPath,
-    /// The root of a bucket has none.
-    node: Option<Arc<Node>>,
-    pub(crate) cursor: tokio::sync::Mutex<Cursor>,
-}
-
-impl DirectoryHandle {
-    /// Follows the renames by this mount.
-    pub(crate) fn location(&self) -> ObjectPath {
-        self.node
-            .as_ref()
-            .map_or_else(|| self.opened_at.clone(), |node| node.location())
-    }
 }
 
 #[derive(Clone)]
@@ -159,6 +145,7 @@ pub(crate) struct FileHandle {
 pub(crate) struct Objects {
     pub(crate) nodes: NodeTable,
     pub(crate) paths: PathCache,
+    pub(crate) renames: RenameLocks,
     handles: DashMap<u64, Arc<Handle>>,
     /// By object id, the number of nodes that have the object open at the OM.
     opens: DashMap<u64, u64>,
@@ -170,15 +157,6 @@ impl Objects {
         let number = OBJECT_HANDLES | next_handle();
         self.handles.insert(number, Arc::new(handle));
         number
-    }
-
-    /// Like [`open`](Self::open), for the directory at a path.
-    pub(crate) fn open_directory(&self, location: ObjectPath) -> u64 {
-        self.open(Handle::Directory(DirectoryHandle {
-            node: self.nodes.directory(&location),
-            opened_at: location,
-            cursor: tokio::sync::Mutex::default(),
-        }))
     }
 
     /// Whether any file or directory is open.

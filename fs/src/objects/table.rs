@@ -220,7 +220,7 @@ impl NodeTable {
     }
 
     /// Returns the node of the directory at a path, if the kernel has one.
-    pub(crate) fn directory(&self, dir: &ObjectPath) -> Option<Arc<Node>> {
+    fn directory(&self, dir: &ObjectPath) -> Option<Arc<Node>> {
         self.0.lock().identities.get(&dir.directory_ino()).cloned()
     }
 

@@ -22,7 +22,7 @@ use crate::errno::Result;
 use crate::host::caller::Caller;
 use crate::kernel::NodeMask;
 use crate::kernel::entries::LookupReply;
-use crate::objects::ObjectPath;
+use crate::objects::directory::ObjectDirectory;
 use crate::vfs::Vfs;
 use crate::vfs::arguments::{
     Changes, FileRange, Name, NewNode, Target, check_name, leads_to_snapshots,
@@ -69,7 +69,7 @@ impl TreeKind {
 enum Directory {
     Live(Arc<Inode>),
     Snapshots(u64),
-    Objects(ObjectPath),
+    Objects(ObjectDirectory),
 }
 
 /// One tree of each kind.
@@ -373,7 +373,9 @@ impl Vfs {
             route!(self, kind, |tree| tree.resource(ino))?,
             self.directory(ino),
         ) {
-            (Resource::Directory(_), Ok(Directory::Objects(root))) => Ok(Resource::Prefix(root)),
+            (Resource::Directory(_), Ok(Directory::Objects(root))) => {
+                Ok(Resource::Prefix(root.location()))
+            }
             (resource, _) => Ok(resource),
         }
     }

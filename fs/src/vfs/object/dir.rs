@@ -29,11 +29,11 @@ impl ObjectTree {
         sink: &mut Sink<'_>,
     ) -> Result<()> {
         let handle = self.objects.handle(handle)?;
-        let Handle::Directory(handle) = &*handle else {
+        let Handle::Directory(dir, cursor) = &*handle else {
             return Err(nix::errno::Errno::ENOTDIR.into());
         };
-        let mut cursor = handle.cursor.lock().await;
-        let dir = &handle.location();
+        let mut cursor = cursor.lock().await;
+        let (dir, _held) = &self.hold(dir).await;
         if position == 0 {
             *cursor = Default::default();
         }

@@ -22,6 +22,7 @@ use ozone_client::namespace::Namespace;
 use ozone_client::objects::BucketName;
 use ozone_common::clock::Clock;
 use ozone_common::names::validate_key_component;
+use tokio::sync::RwLockReadGuard;
 
 use crate::cache::attr::AttrReply;
 use crate::cache::inode::Inode;
@@ -31,6 +32,7 @@ use crate::cache::listing::positions::Positions;
 use crate::errno::{FsError, Result};
 use crate::host::caller::Caller;
 use crate::kernel::NodeMask;
+use crate::objects::directory::ObjectDirectory;
 use crate::objects::node::{Content, Node};
 use crate::objects::paths::Stored;
 use crate::objects::quota::UploadQuotas;
@@ -93,17 +95,17 @@ impl ObjectTree {
         }
     }
 
-    /// Returns the path of a directory below the root of a bucket. Fails with ENOTDIR for a file.
-    pub(super) fn directory(&self, ino: u64) -> Result<ObjectPath> {
+    /// Returns a directory below the root of a bucket. Fails with ENOTDIR for a file.
+    pub(super) fn directory(&self, ino: u64) -> Result<ObjectDirectory> {
         let node = self.objects.nodes.get(ino)?;
         match node.is_directory() {
-            true => Ok(node.location()),
+            true => Ok(ObjectDirectory::Inner(node)),
             false => Err(Errno::ENOTDIR.into()),
         }
     }
 
-    /// Returns the root path of the bucket that has this live inode.
-    pub(super) fn enter(&self, inode: &Inode) -> Result<ObjectPath> {
+    /// Returns the root of the bucket that has this live inode.
+    pub(super) fn enter(&self, inode: &Inode) -> Result<ObjectDirectory> {
         let root = inode.children();
         let volume = self.inodes.get(root.volume_id)?;
         let name = |inode: &Inode| String::from_utf8_lossy(&inode.reference().name).into_owned();
@@ -112,10 +114,16 @@ impl ObjectTree {
             name: name(inode),
             root,
         };
-        Ok(ObjectPath {
+        Ok(ObjectDirectory::Root(ObjectPath {
             bucket: Arc::new(bucket),
             path: String::new(),
-        })
+        }))
+    }
+
+    /// Returns the path of a directory, and a guard that keeps this mount from changing it.
+    async fn hold(&self, dir: &ObjectDirectory) -> (ObjectPath, RwLockReadGuard<'_, ()>) {
+        let held = self.objects.renames.of(&dir.location()).read().await;
+        (dir.location(), held)
     }
 
     /// Returns the attributes for a reply to the kernel. Only the mount caches them under leases.
@@ -153,6 +161,7 @@ impl ObjectTree {
         changes: Changes,
     ) -> Result<AttrReply> {
         let node = self.objects.nodes.get(ino)?;
+        let _held = self.objects.renames.of(&node.location()).read().await;
         check_writable(&node.location())?;
         let mut request = request(&changes);
         if let Some(size) = changes.size {

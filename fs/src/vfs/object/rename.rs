@@ -6,33 +6,51 @@ use nix::errno::Errno;
 use crate::errno::Result;
 use crate::host::caller::Caller;
 use crate::objects::ObjectPath;
+use crate::objects::directory::ObjectDirectory;
 use crate::vfs::arguments::Target;
 use crate::vfs::object::ObjectTree;
+use crate::vfs::object::names::{existing_path, new_path};
 use crate::wire::{InodeRow, RenamePrefixRequest, RenameRequest};
 
 impl ObjectTree {
     pub(super) async fn object_rename(
         &self,
         caller: &Caller,
-        from: &ObjectPath,
-        to: &ObjectPath,
+        from: (ObjectDirectory, &[u8]),
+        to: (ObjectDirectory, &[u8]),
         target: Target,
     ) -> Result<()> {
+        let (nodes, lock) = (
+            &self.objects.nodes,
+            self.objects.renames.of(&from.0.location()),
+        );
+        let paths = || -> Result<_> {
+            Ok((
+                existing_path(&from.0.location(), from.1)?,
+                new_path(&to.0.location(), to.1)?,
+            ))
+        };
+        let shared = lock.read().await;
+        let (from, to) = paths()?;
         if from.bucket != to.bucket {
             return Err(Errno::EXDEV.into());
         }
-        let is_directory = self.objects.nodes.draft_at(from).is_none()
+        let is_directory = nodes.draft_at(&from).is_none()
             && self
-                .entry_at(caller, from)
+                .entry_at(caller, &from)
                 .await?
                 .ok_or(Errno::ENOENT)?
                 .is_directory();
         if is_directory {
-            self.rename_directory(caller, from, to, target).await?;
+            drop(shared);
+            let _exclusive = lock.write().await;
+            let (from, to) = paths()?;
+            self.rename_directory(caller, &from, &to, target).await?;
+            nodes.record_removal(&from);
         } else {
-            self.rename_file(caller, from, to, target).await?;
+            self.rename_file(caller, &from, &to, target).await?;
+            nodes.record_removal(&from);
         }
-        self.objects.nodes.record_removal(from);
         Ok(())
     }
 

@@ -12,23 +12,29 @@ use crate::cache::write_buffer::request::Write;
 use crate::errno::Result;
 use crate::host::caller::Caller;
 use crate::kernel::entries::LookupReply;
-use crate::objects::{Handle, ObjectPath};
+use crate::objects::Handle;
+use crate::objects::directory::ObjectDirectory;
 use crate::vfs::arguments::{Changes, FileRange, NewNode, Target};
 use crate::vfs::listing::Sink;
 use crate::vfs::object::ObjectTree;
-use crate::vfs::object::names::{existing_path, new_path};
 use crate::vfs::resource::Resource;
 use crate::vfs::tree::Tree;
 use crate::wire::{DirRef, InodeRef, XAttr};
 
 impl Tree for ObjectTree {
-    type Dir = ObjectPath;
+    type Dir = ObjectDirectory;
 
-    async fn lookup(&self, caller: &Caller, dir: ObjectPath, name: &[u8]) -> Result<LookupReply> {
+    async fn lookup(
+        &self,
+        caller: &Caller,
+        dir: ObjectDirectory,
+        name: &[u8],
+    ) -> Result<LookupReply> {
         // Keys are always UTF-8.
         let Ok(name) = std::str::from_utf8(name) else {
             return Ok(LookupReply::Absent(self.ttl));
         };
+        let (dir, _held) = self.hold(&dir).await;
         Ok(match self.node_at(caller, &dir.child(name)).await? {
             Some(node) => LookupReply::Inode(self.attr_reply(&node)),
             None => LookupReply::Absent(self.ttl),
@@ -78,7 +84,9 @@ impl Tree for ObjectTree {
         flags: i32,
         _: &dyn BackingRegistry,
     ) -> Result<Opened> {
-        Box::pin(self.object_open(caller, &self.objects.nodes.get(ino)?, flags)).await
+        let node = self.objects.nodes.get(ino)?;
+        let _held = self.objects.renames.of(&node.location()).read().await;
+        Box::pin(self.object_open(caller, &node, flags)).await
     }
 
     async fn read(&self, handle: u64, offset: u64, len: usize) -> Result<Bytes> {
@@ -107,8 +115,9 @@ impl Tree for ObjectTree {
         Box::pin(self.object_release(handle)).await
     }
 
-    fn open_dir(&self, dir: ObjectPath) -> Result<u64> {
-        Ok(self.objects.open_directory(dir))
+    fn open_dir(&self, dir: ObjectDirectory) -> Result<u64> {
+        let cursor = tokio::sync::Mutex::default();
+        Ok(self.objects.open(Handle::Directory(dir, cursor)))
     }
 
     async fn read_dir(
@@ -148,62 +157,65 @@ impl Tree for ObjectTree {
     async fn create_node(
         &self,
         caller: &Caller,
-        dir: ObjectPath,
+        dir: ObjectDirectory,
         name: &[u8],
         node: NewNode,
     ) -> Result<AttrReply> {
         let mode = node.mode & !node.umask;
         let node = NewNode { mode, ..node };
+        let (dir, _held) = self.hold(&dir).await;
         Box::pin(self.object_create_node(caller, &dir, name, node)).await
     }
 
     async fn create(
         &self,
         caller: &Caller,
-        dir: ObjectPath,
+        dir: ObjectDirectory,
         name: &[u8],
         node: NewNode,
         flags: i32,
     ) -> Result<(AttrReply, Opened)> {
         let mode = node.mode & !node.umask;
+        let (dir, _held) = self.hold(&dir).await;
         Box::pin(self.object_create(caller, &dir, name, (mode, flags))).await
     }
 
     async fn create_tmpfile(
         &self,
         _: &Caller,
-        _: ObjectPath,
+        _: ObjectDirectory,
         _: NewNode,
         _: i32,
     ) -> Result<(AttrReply, Opened)> {
         Err(Errno::EOPNOTSUPP.into())
     }
 
-    async fn link(&self, _: &Caller, _: u64, _: ObjectPath, _: &[u8]) -> Result<AttrReply> {
+    async fn link(&self, _: &Caller, _: u64, _: ObjectDirectory, _: &[u8]) -> Result<AttrReply> {
         Err(Errno::EPERM.into())
     }
 
-    async fn unlink(&self, caller: &Caller, dir: ObjectPath, name: &[u8]) -> Result<()> {
+    async fn unlink(&self, caller: &Caller, dir: ObjectDirectory, name: &[u8]) -> Result<()> {
+        let (dir, _held) = self.hold(&dir).await;
         Box::pin(self.object_unlink(caller, &dir, name)).await
     }
 
-    async fn rmdir(&self, caller: &Caller, dir: ObjectPath, name: &[u8]) -> Result<()> {
+    async fn rmdir(&self, caller: &Caller, dir: ObjectDirectory, name: &[u8]) -> Result<()> {
+        let (dir, _held) = self.hold(&dir).await;
         self.object_rmdir(caller, &dir, name).await
     }
 
     async fn rename(
         &self,
         caller: &Caller,
-        from: (ObjectPath, &[u8]),
-        to: (ObjectPath, &[u8]),
+        from: (ObjectDirectory, &[u8]),
+        to: (ObjectDirectory, &[u8]),
         target: Target,
         whiteout: bool,
     ) -> Result<()> {
         if whiteout {
             return Err(Errno::EINVAL.into());
         }
-        let (from, to) = (existing_path(&from.0, from.1)?, new_path(&to.0, to.1)?);
-        Box::pin(self.object_rename(caller, &from, &to, target)).await
+        Box::pin(self.object_rename(caller, from, to, target)).await
     }
 
     async fn write(&self, caller: &Caller, write: Write, data: Bytes) -> Result<()> {

@@ -3,6 +3,7 @@ import os
 import shutil
 import sys
 import unittest
+from concurrent.futures import ThreadPoolExecutor
 
 elsewhere = sys.argv.pop()
 
@@ -50,6 +51,23 @@ class Directories(unittest.TestCase):
         os.utime("bare", (5, 5))
         new = os.stat(f"{elsewhere}/bare")
         self.assertEqual((new.st_mtime, new.st_mode, new.st_uid, new.st_gid), (5, old.st_mode, old.st_uid, old.st_gid))
+
+    def test_new_entries_follow_concurrent_renames_of_their_directory(self):
+        os.makedirs("race/0")
+        inside = os.open("race/0", os.O_RDONLY)
+
+        def create():
+            for n in range(10):
+                os.close(os.open(f"file{n}", os.O_WRONLY | os.O_CREAT, dir_fd=inside))
+                os.mkdir(f"dir{n}", dir_fd=inside)
+
+        created, last = ThreadPoolExecutor().submit(create), 0
+        while last < 30 and not created.done():
+            os.rename(f"race/{last}", f"race/{last + 1}")
+            last += 1
+        created.result()
+        self.assertEqual(os.listdir(f"{elsewhere}/race"), [str(last)])
+        self.assertEqual(len(os.listdir(f"{elsewhere}/race/{last}")), 20)
 
     def test_another_client_can_remove_an_emptied_directory(self):
         os.makedirs("emptied/inside")
