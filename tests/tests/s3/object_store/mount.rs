@@ -2,7 +2,8 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{Read, Seek, SeekFrom, Write};
-use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt, symlink};
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt, PermissionsExt, symlink};
 use std::path::Path;
 use std::process::Command;
 use std::thread;
@@ -257,6 +258,18 @@ fn an_open_file_keeps_its_content_after_overwrite_and_delete() {
     let mut again = vec![0; 100];
     file.read_exact_at(&mut again, 1 << 20).unwrap();
     assert_eq!(again, old[1 << 20..][..100]);
+
+    // `O_PATH` separates the lookup from the open, so the kernel's second attempt is overtaken too.
+    fixture.put("hot", b"old");
+    let looked_up = OpenOptions::new()
+        .read(true)
+        .custom_flags(nix::libc::O_PATH)
+        .open(fixture.root().join("hot"))
+        .unwrap();
+    fixture.put("hot", b"a longer one");
+    let read = fs::read_to_string(format!("/proc/self/fd/{}", looked_up.as_raw_fd())).unwrap();
+    // The OM keeps the old object while it does not know the mount's open files.
+    assert!(["old", "a longer one"].contains(&&*read), "{read}");
 }
 
 #[test]
