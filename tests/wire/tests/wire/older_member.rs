@@ -156,13 +156,13 @@ fn a_finalization_shuts_out_older_scms_and_datanodes() {
     cluster.start_servers();
     // SCM refuses to start if this file has a newer layout than its own.
     let version_file = cluster.dir().join("metadata/scm/current/VERSION");
-    let has_layout = |layout: u32| {
-        let text = std::fs::read_to_string(&version_file).unwrap();
-        text.contains(&format!("layoutVersion={layout}\n"))
-            .then_some(())
-            .ok_or(text)
-    };
-    has_layout(OLD_VERSION).unwrap();
+    let read = || std::fs::read_to_string(&version_file).unwrap();
+    let [old, new] =
+        [OLD_VERSION, ozone_scm::LAYOUT_VERSION].map(|it| format!("layoutVersion={it}\n"));
+    cluster.kill9(Daemon::Scm);
+    std::fs::write(&version_file, read().replace(&new, &old)).unwrap();
+    cluster.start_one(Daemon::Scm);
+    assert!(read().contains(&old));
     wait_for(Duration::from_secs(120), || {
         let output = cluster.ozone(&["admin", "upgrade", "finalize"]);
         output
@@ -170,7 +170,7 @@ fn a_finalization_shuts_out_older_scms_and_datanodes() {
             .success()
             .then_some(())
             .ok_or_else(|| format!("{output:?}"))?;
-        has_layout(ozone_scm::LAYOUT_VERSION)
+        read().contains(&new).then_some(()).ok_or_else(read)
     });
 
     let (dir, runtime) = (tempfile::tempdir().unwrap(), Runtime::new().unwrap());
