@@ -100,6 +100,7 @@ impl Trees {
                 &base.sessions,
                 &base.callers,
                 &base.losses,
+                &base.releases,
                 &base.objects,
                 &metadata.requests,
                 &metadata.upload_quotas,

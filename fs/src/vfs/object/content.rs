@@ -119,6 +119,7 @@ impl ObjectTree {
             content.pinned.push(id);
             self.objects.add_open(id);
         }
+        self.releases.wait_direct(id).await;
         session.track_open(id);
         let number = session.id();
         let opened = self.callers.call_as(caller, |ns| {

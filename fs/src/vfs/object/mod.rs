@@ -39,6 +39,7 @@ use crate::objects::quota::UploadQuotas;
 use crate::objects::{Bucket, ObjectPath, Objects};
 use crate::session::callers::Callers;
 use crate::session::losses::Losses;
+use crate::session::release_queue::ReleaseQueue;
 use crate::session::requests::Requests;
 use crate::session::sessions::Sessions;
 use crate::settings::Settings;
@@ -56,6 +57,7 @@ pub(crate) struct ObjectTree {
     sessions: Arc<Sessions>,
     callers: Arc<Callers>,
     losses: Arc<Losses>,
+    releases: Arc<ReleaseQueue>,
     objects: Arc<Objects>,
     requests: Arc<Requests>,
     upload_quotas: Arc<UploadQuotas>,
@@ -73,6 +75,7 @@ impl ObjectTree {
         sessions: &Arc<Sessions>,
         callers: &Arc<Callers>,
         losses: &Arc<Losses>,
+        releases: &Arc<ReleaseQueue>,
         objects: &Arc<Objects>,
         requests: &Arc<Requests>,
         upload_quotas: &Arc<UploadQuotas>,
@@ -88,6 +91,7 @@ impl ObjectTree {
             sessions: sessions.clone(),
             callers: callers.clone(),
             losses: losses.clone(),
+            releases: releases.clone(),
             objects: objects.clone(),
             requests: requests.clone(),
             upload_quotas: upload_quotas.clone(),

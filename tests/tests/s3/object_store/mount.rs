@@ -270,6 +270,20 @@ fn an_open_file_keeps_its_content_after_overwrite_and_delete() {
     let read = fs::read_to_string(format!("/proc/self/fd/{}", looked_up.as_raw_fd())).unwrap();
     // The OM keeps the old object while it does not know the mount's open files.
     assert!(["old", "a longer one"].contains(&&*read), "{read}");
+
+    // The mount releases each replaced object, which must not undo a concurrent open.
+    thread::scope(|scope| {
+        let path = fixture.root().join("hot");
+        let reader = scope.spawn(move || {
+            for _ in 0..60 {
+                assert_eq!(fs::read_to_string(&path).unwrap(), "a longer one");
+            }
+        });
+        // Fewer than an open follows.
+        for _ in (0..15).take_while(|_| !reader.is_finished()) {
+            fixture.put("hot", b"a longer one");
+        }
+    });
 }
 
 #[test]
