@@ -92,7 +92,10 @@ fn lifecycle_rules_wait_while_they_are_off_and_after_a_start_with_a_wrong_clock(
     let exists = || cluster.sh("key list /vol/bucket").contains("report");
     assert!(exists());
     doctor.cures(&paused);
-    assert!(!exists());
+    wait_for(TIMEOUT, || match exists() {
+        true => Err("the file has not expired".to_owned()),
+        false => Ok(()),
+    });
 }
 
 #[test]
