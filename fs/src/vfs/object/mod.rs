@@ -181,12 +181,6 @@ impl ObjectTree {
         if let Some(uid) = request.uid {
             request.owner_name = self.callers.name(uid).await;
         }
-        // The lookup updates the marker, which a rename in a versioned bucket replaces.
-        if node.is_directory()
-            && let Some(found) = self.node_at(caller, &node.location()).await?
-        {
-            self.objects.nodes.forget(found.ino, 1);
-        }
         let mut content = node.content.lock().await;
         self.check_editor(caller, &content)?;
         match &mut content.edit {
