@@ -81,7 +81,8 @@ impl ObjectTree {
         let rights = |row: &InodeRow| (row.kind, row.mode, row.uid, row.gid, row.xattrs.clone());
         for _ in 0..MAX_REPLACEMENTS {
             match self.pin(caller, node, content).await {
-                Err(error) if error.is(Errno::ESTALE) => {}
+                // With a TTL, the kernel would cut the new object at the size of the old one.
+                Err(error) if error.is(Errno::ESTALE) && self.ttl.is_zero() => {}
                 outcome => return outcome,
             }
             let current = self.entry_at(caller, &node.location()).await?;

@@ -271,6 +271,18 @@ fn an_open_file_keeps_its_content_after_overwrite_and_delete() {
     // The OM keeps the old object while it does not know the mount's open files.
     assert!(["old", "a longer one"].contains(&&*read), "{read}");
 
+    let caching = fixture.cluster.mount_again_with("ttl_ms=60000");
+    let cached = caching.path().join("s3v/bucket/dir/cached");
+    fixture.put("dir/cached", b"old");
+    assert_eq!(fs::metadata(&cached).unwrap().len(), 3);
+    fixture.put("dir/cached", b"a longer one");
+    // Not `fs::read`, whose statx(2) can refresh the size.
+    let mut buffer = [0; 100];
+    let length = File::open(cached).unwrap().read(&mut buffer).unwrap();
+    let read = String::from_utf8_lossy(&buffer[..length]);
+    assert!(["old", "a longer one"].contains(&&*read), "{read}");
+    drop(caching);
+
     // The mount releases each replaced object, which must not undo a concurrent open.
     thread::scope(|scope| {
         let path = fixture.root().join("hot");
