@@ -70,6 +70,9 @@ pub(crate) enum CliError {
         "{failures} compaction tasks have failed: run `ozone doctor`, and see the log of the leading OM"
     )]
     Compaction { failures: u64 },
+    /// The names of the keys that have failed. Their errors are already on stderr.
+    #[error("these keys were not rotated, and still need their old master keys: {}", .0.join(", "))]
+    Rotation(Vec<String>),
     #[error("a worker panicked")]
     Panicked,
     #[error("standard output: {0}")]

@@ -13,9 +13,9 @@ use serde_json::json;
 
 use crate::admin::om::OmService;
 use crate::admin::table::format_table;
-use crate::error::Result;
-use crate::output::exit;
+use crate::error::{CliError, Result};
 use crate::output::json::Instant;
+use crate::output::{exit, print_stderr};
 
 /// The subcommands of `ozone admin encryption`.
 #[derive(Debug, Clone, Subcommand)]
@@ -76,15 +76,25 @@ async fn run(command: AdminEncryptionCommand, config: &Config) -> Result<()> {
     service.report(json.collect(), &table).await
 }
 
-/// A key that fails does not hold up the others.
+/// A key that fails neither holds up the others nor hides their errors.
 async fn rotate(objects: &Objects) -> Result<Vec<KeyStatus>> {
-    let mut outcome = Ok(Vec::new());
+    let (mut keys, mut failed) = (Vec::new(), Vec::new());
     for key in objects
         .manage_keys(Some(Change::RenewMasterKey(true)))
         .await?
     {
-        let rewrapped = objects.manage_keys(Some(Change::Rewrap(key.name))).await;
-        outcome = outcome.and(rewrapped);
+        let change = Change::Rewrap(key.name.clone());
+        match objects.manage_keys(Some(change)).await {
+            Ok(all) => keys = all,
+            Err(error) => {
+                print_stderr(&CliError::from(error).report());
+                failed.push(key.name);
+            }
+        }
     }
-    Ok(outcome?)
+    if failed.is_empty() {
+        return Ok(keys);
+    }
+    failed.sort();
+    Err(CliError::Rotation(failed))
 }

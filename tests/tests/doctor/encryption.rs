@@ -118,4 +118,10 @@ fn rotated_master_keys_reach_all_oms_and_a_missing_one_is_named() {
     doctor.clears("master_key");
     doctor.clears("master_key_local");
     cluster.assert_equal_oms();
+
+    cluster.succeed(&["admin", "encryption", "create", "team"]);
+    fs::write(&keys, comment).unwrap();
+    let refusal = String::from_utf8(cluster.ozone(&rotate).stderr).unwrap();
+    assert!(refusal.contains("keys: ozone-default, team"), "{refusal}");
+    fs::write(&keys, &new).unwrap();
 }
