@@ -92,8 +92,8 @@ impl Concealer<'_> {
                 })
                 .await
             }
-            Content::QueuedFile(commit, origin) => {
-                let own = self.encryption_of(origin).await?;
+            Content::QueuedFile(commit, stored) => {
+                let own = self.encryption_of(stored).await?;
                 self.file(commit, own.flatten()).await
             }
             Content::File(commit) => match self.encryption_of(commit.r#ref.clone()).await? {

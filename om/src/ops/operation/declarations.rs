@@ -150,7 +150,7 @@ pub(crate) enum Content<'a> {
     Part(&'a mut KeyArgs),
     /// Data for an existing file.
     File(&'a mut CommitRequest),
-    /// Data in a batch, with the location of its file before the batch. A new file has none.
+    /// Data in a batch, with its file unless the batch creates it.
     QueuedFile(&'a mut CommitRequest, Option<InodeRef>),
     /// Empty blocks for the bucket of this directory.
     Blocks(DirRef),

@@ -12,7 +12,6 @@ use std::collections::{HashMap, HashSet};
 use ozone_proto::namespace::batch_part::Change as Part;
 use ozone_proto::namespace::{
     BatchOutcome, BatchPart, BatchRequest, BatchResponse, Change, CreateRequest, Inode, InodeKind,
-    InodeRef,
 };
 use ozone_proto::om::Status;
 use prost::Message;
@@ -222,33 +221,18 @@ impl WriteOperation for BatchRequest {
     }
 
     fn content(&mut self) -> Vec<Content<'_>> {
-        let (mut origins, mut content) = (HashMap::new(), Vec::new());
+        let (mut created, mut content) = (HashSet::new(), Vec::new());
         for part in &mut self.parts {
             match &mut part.change {
                 Some(Part::Create(r)) => {
-                    origins.insert(r.object_id, None);
-                }
-                Some(Part::Rename(r)) => {
-                    let object_id = part.precondition.unwrap_or_default().moved_id;
-                    origins.entry(object_id).or_insert_with(|| {
-                        Some(InodeRef {
-                            dir: r.from_dir,
-                            name: r.from_name.clone(),
-                            object_id,
-                        })
-                    });
-                }
-                Some(Part::Link(r)) => {
-                    if let Some(file) = &r.source {
-                        origins
-                            .entry(file.object_id)
-                            .or_insert_with(|| Some(file.clone()));
-                    }
+                    created.insert(r.object_id);
                 }
                 Some(Part::Commit(r)) => {
-                    let known = r.r#ref.as_ref().and_then(|it| origins.get(&it.object_id));
-                    let origin = known.unwrap_or(&r.r#ref).clone();
-                    content.push(Content::QueuedFile(r, origin));
+                    let stored = r
+                        .r#ref
+                        .clone()
+                        .filter(|it| !created.contains(&it.object_id));
+                    content.push(Content::QueuedFile(r, stored));
                 }
                 _ => {}
             }
