@@ -39,6 +39,14 @@ impl MasterError {
     pub(super) fn is_transient(&self) -> bool {
         matches!(self, Self::Kms(KmsError::Unreachable(_)) | Self::Cluster(_))
     }
+
+    /// A mount drops its queued changes if their key is unavailable, which an outage of SCM must not cause.
+    pub(super) fn status(&self) -> Status {
+        match self {
+            Self::Cluster(_) => Status::InternalError,
+            _ => Status::MasterKeyUnavailable,
+        }
+    }
 }
 
 pub(super) fn refusal(status: Status, name: &str, cause: &impl Display) -> OmError {
@@ -136,7 +144,7 @@ impl Replica {
             MasterError::Kms(KmsError::Refused(_)) => {
                 refusal(Status::BucketEncryptionKeyNotFound, name, &error)
             }
-            _ => refusal(Status::MasterKeyUnavailable, name, &error),
+            _ => refusal(error.status(), name, &error),
         })
     }
 

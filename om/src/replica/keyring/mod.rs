@@ -203,7 +203,7 @@ impl Replica {
             Err(error) => {
                 attempt.key.take_if(|_| !error.is_transient());
                 attempt.status.problem = error.to_string();
-                Err(refusal(Status::MasterKeyUnavailable, &row.name, &error))
+                Err(refusal(error.status(), &row.name, &error))
             }
         }
     }
