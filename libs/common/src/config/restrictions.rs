@@ -40,6 +40,7 @@ const RESTRICTIONS: &[(&str, &[&str], &str)] = &[
     ("ozone.om.http.enabled", &["true"], USE_PROXY),
     ("ozone.recon.http.enabled", &["true"], USE_PROXY),
     ("ozone.s3g.webadmin.http.enabled", &["true"], "keep ozone.s3g.webadmin.http-address on loopback"),
+    ("ozone.lifecycle.service.move.to.trash.enabled", &["false"], "keep expired keys with versioning or snapshots (docs/guide/lifecycle.md)"),
     (".bind.host", &["0.0.0.0", "::"], USE_ADDRESS),
     (".http-bind-host", &["0.0.0.0", "::"], USE_ADDRESS),
     (".https-bind-host", &["0.0.0.0", "::"], USE_ADDRESS),
@@ -105,6 +106,11 @@ mod tests {
             ("ozone.recon.http.auth.type", "simple", "kerberos"),
             ("ozone.om.https-bind-host", "0.0.0.0", "10.0.0.1"),
             ("fs.permissions.umask-mode", "022", "077"),
+            (
+                "ozone.lifecycle.service.move.to.trash.enabled",
+                "false",
+                "true",
+            ),
         ] {
             let serve =
                 |value| Config::from_pairs([(key, value)]).and_then(|it| it.check_for_server());
