@@ -18,6 +18,15 @@ impl KeyInfo {
     /// Returns the part sizes, if a multipart upload has made the content.
     pub fn parts(&self) -> &[PartRun] {
         let uploaded = self.unchanged_row().and_then(|row| row.uploaded.as_ref());
-        uploaded.map_or(&[], |uploaded| &uploaded.runs)
+        let runs: &[PartRun] = uploaded.map_or(&[], |uploaded| &uploaded.runs);
+        // Under layout 13, an append and a copy onto itself leave the sizes of the old content.
+        let bytes = runs
+            .iter()
+            .map(|run| u128::from(run.size) * u128::from(run.count));
+        if bytes.sum::<u128>() == u128::from(self.data_size) {
+            runs
+        } else {
+            &[]
+        }
     }
 }
