@@ -67,13 +67,17 @@ def compare(report):
         name = case.get("name", "")
         is_listed = any(fnmatch.fnmatchcase(name, pattern) for pattern in patterns)
         problems = case.findall("failure") + case.findall("error")
+        is_skipped = case.find("skipped") is not None
         if problems and is_listed:
             counts["failed as listed"] += 1
         elif problems:
             counts["unexpected"] += 1
             print(f"FAILED {name}: {' '.join(problems[0].get('message', '').split())[:240]}")
-        elif case.find("skipped") is not None:
-            counts["skipped"] += 1
+        elif is_skipped and is_listed:
+            counts["skipped as listed"] += 1
+        elif is_skipped:
+            counts["unexpected"] += 1
+            print(f"SKIPPED {name}")
         elif is_listed:
             counts["unexpected"] += 1
             print(f"PASSED {name}, which is listed as a failure")
