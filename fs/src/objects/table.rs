@@ -186,19 +186,6 @@ impl NodeTable {
         });
     }
 
-    /// Gives a closed file the object that has replaced its own. Lookups keep finding an earlier node of that object.
-    pub(crate) fn adopt(&self, node: &Arc<Node>, current: Entry) {
-        let mut state = self.0.lock();
-        state.remove_identity(node);
-        if let Some(identity) = current.identity() {
-            state
-                .identities
-                .entry(identity)
-                .or_insert_with(|| node.clone());
-        }
-        *node.entry.lock() = current;
-    }
-
     /// Returns a number that changes whenever this mount gives the file at a path another object.
     pub(crate) fn publications(&self, location: &ObjectPath) -> u64 {
         let counter = location.digest(0) % COUNTERS;

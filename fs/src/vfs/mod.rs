@@ -90,7 +90,6 @@ pub(crate) struct Vfs {
     passthrough: Arc<Passthrough>,
     lock_manager: Arc<LockManager>,
     syncer: Arc<Syncer>,
-    opener: Arc<Opener>,
     disk_cache: Option<Arc<DiskCache>>,
     stop: watch::Sender<bool>,
 }
@@ -153,7 +152,6 @@ impl Vfs {
             passthrough: files.passthrough,
             lock_manager: files.lock_manager,
             syncer,
-            opener,
             disk_cache,
             stop: base.stop,
             ttl: base.settings.ttl,

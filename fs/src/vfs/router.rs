@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use nix::errno::Errno;
 
 use crate::assembly::{Base, Metadata};
@@ -404,6 +405,16 @@ impl Vfs {
         route!(self, kind, |tree| tree
             .open(caller, ino, flags, kernel)
             .await)
+    }
+
+    /// Lets a file outlive its name until the result is awaited. Returns `None` if the tree needs no pins.
+    pub(super) async fn pin_file(
+        &self,
+        caller: &Caller,
+        ino: u64,
+    ) -> Result<Option<BoxFuture<'static, ()>>> {
+        let kind = TreeKind::of_inode(ino);
+        route!(self, kind, |tree| tree.pin_file(caller, ino).await)
     }
 
     /// Reads up to `len` bytes; fewer only at the end of the file.

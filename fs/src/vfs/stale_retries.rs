@@ -98,24 +98,19 @@ impl Vfs {
         let began = Instant::now();
         loop {
             let reply = self.lookup(caller, parent, name).await?;
-            let file = match &reply {
-                LookupReply::Inode(found) if found.attr.kind == InodeKind::File => {
-                    self.inodes.peek(found.attr.ino)
-                }
-                _ => None,
+            let ino = match &reply {
+                LookupReply::Inode(found) if found.attr.kind == InodeKind::File => found.attr.ino,
+                _ => return Ok(reply),
             };
-            let Some(inode) = file else {
-                return Ok(reply);
-            };
-            match self.opener.pin(caller, &inode).await {
-                Ok(()) => {}
+            let unpin = match self.pin_file(caller, ino).await {
+                Ok(Some(unpin)) => unpin,
                 Err(error) if error.is(Errno::ESTALE) && began.elapsed() < PATIENCE => {
-                    self.forget(inode.id, 1);
+                    self.forget(ino, 1);
                     continue;
                 }
                 // The call that follows meets the error itself, if it concerns that call.
-                Err(_) => return Ok(reply),
-            }
+                Ok(None) | Err(_) => return Ok(reply),
+            };
             let (pin, dropped) = oneshot::channel();
             let mut pins = self
                 .stale_retries
@@ -124,10 +119,9 @@ impl Vfs {
                 .unwrap_or_default();
             pins.push(pin);
             self.stale_retries.insert(caller.pid, pins);
-            let opener = self.opener.clone();
             tokio::spawn(async move {
                 let _ = tokio::time::timeout(PATIENCE, dropped).await;
-                opener.drop_reference(&inode, None).await;
+                unpin.await;
             });
             return Ok(reply);
         }

@@ -1,6 +1,7 @@
 //! The interface between the [router](super::router) and one kind of tree.
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use nix::errno::Errno;
 
 use crate::cache::alias::KernelView;
@@ -83,6 +84,14 @@ pub(super) trait Tree {
     /// Finds the parent of a directory by the directory's number alone. Counts one lookup.
     async fn lookup_parent(&self, _ino: u64) -> Result<AttrReply> {
         Err(Errno::ESTALE.into())
+    }
+
+    async fn pin_file(
+        &self,
+        _caller: &Caller,
+        _ino: u64,
+    ) -> Result<Option<BoxFuture<'static, ()>>> {
+        Ok(None)
     }
 
     fn kernel_view<T>(&self, _ino: u64, _change: impl FnOnce(&mut KernelView) -> T) -> Option<T> {

@@ -14,6 +14,7 @@ mod remove;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 
 use crate::cache::alias::KernelView;
 use crate::cache::attr::AttrReply;
@@ -141,6 +142,17 @@ impl Tree for LiveTree {
     ) -> Result<Opened> {
         self.attributes.record_access(caller, ino, flags).await;
         self.opener.open(caller, ino, flags, Some(kernel)).await
+    }
+
+    async fn pin_file(&self, caller: &Caller, ino: u64) -> Result<Option<BoxFuture<'static, ()>>> {
+        let Some(inode) = self.inodes.peek(ino) else {
+            return Ok(None);
+        };
+        let opener = self.opener.clone();
+        opener.pin(caller, &inode).await?;
+        Ok(Some(Box::pin(async move {
+            opener.drop_reference(&inode, None).await;
+        })))
     }
 
     async fn read(&self, handle: u64, offset: u64, len: usize) -> Result<Bytes> {

@@ -16,10 +16,7 @@ use crate::host::caller::Caller;
 use crate::objects::node::{Content, Edit, Node, Writer};
 use crate::objects::{FileHandle, Handle};
 use crate::vfs::object::{ObjectTree, check_writable};
-use crate::wire::{self, InodeRow, SetAttrRequest};
-
-/// How often one open follows its key to a newer object.
-const MAX_REPLACEMENTS: usize = 16;
+use crate::wire::{self, SetAttrRequest};
 
 impl ObjectTree {
     pub(super) async fn object_open(
@@ -50,9 +47,7 @@ impl ObjectTree {
             .edit
             .as_ref()
             .is_some_and(|edit| edit.caller.uid == caller.uid);
-        if writer.is_none() && content.handles == 0 && content.edit.is_none() {
-            self.pin_current(caller, node, &mut content).await?;
-        } else if !is_editor && needs_content {
+        if !is_editor && needs_content {
             self.pin(caller, node, &mut content).await?;
         }
         content.handles += 1;
@@ -67,32 +62,6 @@ impl ObjectTree {
             keep_cache: location.is_in_snapshots(),
             backing_file: None,
         })
-    }
-
-    /// Like [`pin`](Self::pin), but takes the object that has replaced the file's since the lookup. After ESTALE, the
-    /// kernel repeats an open only once.
-    async fn pin_current(
-        &self,
-        caller: &Caller,
-        node: &Arc<Node>,
-        content: &mut Content,
-    ) -> Result<()> {
-        // The kernel has checked those of the old object.
-        let rights = |row: &InodeRow| (row.kind, row.mode, row.uid, row.gid, row.xattrs.clone());
-        for _ in 0..MAX_REPLACEMENTS {
-            match self.pin(caller, node, content).await {
-                // With a TTL, the kernel would cut the new object at the size of the old one.
-                Err(error) if error.is(Errno::ESTALE) && self.ttl.is_zero() => {}
-                outcome => return outcome,
-            }
-            let current = self.entry_at(caller, &node.location()).await?;
-            let current = current.filter(|it| rights(&it.row) == rights(&node.row()));
-            self.objects
-                .nodes
-                .adopt(node, current.ok_or(Errno::ESTALE)?);
-            content.is_unlinked = false;
-        }
-        Err(Errno::ESTALE.into())
     }
 
     /// Opens the file's object at the OM, which then keeps its content even if the key is replaced or deleted.

@@ -47,6 +47,7 @@ use crate::vfs::arguments::{Changes, Time};
 use crate::wire::SetAttrRequest;
 
 /// The content of all object-store buckets.
+#[derive(Clone)]
 pub(crate) struct ObjectTree {
     ttl: Duration,
     asks_om: bool,

@@ -1,6 +1,7 @@
 //! The [`Tree`] of object-store buckets. File locks are local to the mount, because each write replaces the object.
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use nix::errno::Errno;
 use nix::libc;
 
@@ -87,6 +88,19 @@ impl Tree for ObjectTree {
         let node = self.objects.nodes.get(ino)?;
         let _held = self.objects.renames.of(&node.location()).read().await;
         Box::pin(self.object_open(caller, &node, flags)).await
+    }
+
+    async fn pin_file(&self, caller: &Caller, ino: u64) -> Result<Option<BoxFuture<'static, ()>>> {
+        let (tree, node) = (self.clone(), self.objects.nodes.get(ino)?);
+        let _held = self.objects.renames.of(&node.location()).read().await;
+        let handle = self
+            .object_open(caller, &node, libc::O_RDONLY)
+            .await?
+            .handle;
+        Ok(Some(Box::pin(async move {
+            // Fails only for an unknown handle.
+            let _ = tree.object_release(handle).await;
+        })))
     }
 
     async fn read(&self, handle: u64, offset: u64, len: usize) -> Result<Bytes> {

@@ -259,7 +259,7 @@ fn an_open_file_keeps_its_content_after_overwrite_and_delete() {
     file.read_exact_at(&mut again, 1 << 20).unwrap();
     assert_eq!(again, old[1 << 20..][..100]);
 
-    // `O_PATH` separates the lookup from the open, so the kernel's second attempt is overtaken too.
+    // `O_PATH` separates the lookup from the open, and sendfile(2) trusts the size from the lookup.
     fixture.put("hot", b"old");
     let looked_up = OpenOptions::new()
         .read(true)
@@ -267,35 +267,46 @@ fn an_open_file_keeps_its_content_after_overwrite_and_delete() {
         .open(fixture.root().join("hot"))
         .unwrap();
     fixture.put("hot", b"a longer one");
-    let read = fs::read_to_string(format!("/proc/self/fd/{}", looked_up.as_raw_fd())).unwrap();
-    // The OM keeps the old object while it does not know the mount's open files.
-    assert!(["old", "a longer one"].contains(&&*read), "{read}");
+    match File::open(format!("/proc/self/fd/{}", looked_up.as_raw_fd())) {
+        // The OM keeps the old object while it does not know the mount's open files.
+        Ok(file) => assert_eq!(sent(&file), "old"),
+        failed => assert_eq!(errno(failed), Errno::ESTALE),
+    }
 
     let caching = fixture.cluster.mount_again_with("ttl_ms=60000");
     let cached = caching.path().join("s3v/bucket/dir/cached");
     fixture.put("dir/cached", b"old");
     assert_eq!(fs::metadata(&cached).unwrap().len(), 3);
     fixture.put("dir/cached", b"a longer one");
-    // Not `fs::read`, whose statx(2) can refresh the size.
-    let mut buffer = [0; 100];
-    let length = File::open(cached).unwrap().read(&mut buffer).unwrap();
-    let read = String::from_utf8_lossy(&buffer[..length]);
+    let read = sent(&File::open(cached).unwrap());
     assert!(["old", "a longer one"].contains(&&*read), "{read}");
     drop(caching);
 
-    // The mount releases each replaced object, which must not undo a concurrent open.
+    // The kernel repeats an overtaken open only once. The release of a replaced object must not undo an open.
+    let versions = ["short", "a longer one"];
     thread::scope(|scope| {
         let path = fixture.root().join("hot");
         let reader = scope.spawn(move || {
-            for _ in 0..60 {
-                assert_eq!(fs::read_to_string(&path).unwrap(), "a longer one");
+            for _ in 0..100 {
+                let read = sent(&File::open(&path).unwrap());
+                assert!(versions.contains(&&*read), "{read}");
             }
         });
-        // Fewer than an open follows.
-        for _ in (0..15).take_while(|_| !reader.is_finished()) {
-            fixture.put("hot", b"a longer one");
+        for version in versions
+            .iter()
+            .cycle()
+            .take_while(|_| !reader.is_finished())
+        {
+            fixture.put("hot", version.as_bytes());
         }
     });
+}
+
+/// Reads a short file with sendfile(2), which does not refresh the size as read(2) and statx(2) can.
+fn sent(file: &File) -> String {
+    let (reader, writer) = std::io::pipe().unwrap();
+    rustix::fs::sendfile(writer, file, None, 100).unwrap();
+    std::io::read_to_string(reader).unwrap()
 }
 
 #[test]
