@@ -56,7 +56,10 @@ pub(super) fn only_plain_trees_are_served(site: &Site) {
     site.create("/vol/old", &["dir/file"]);
     assert!(ofs.rename("/vol/old/dir", "/vol/old/moved").unwrap());
     assert_eq!(site.content("/vol/old/moved/file"), "dir/file");
-    assert_eq!(ofs.list("/vol").unwrap(), ["flat", "old", "secret"]);
+    assert_eq!(
+        ofs.list("/vol").unwrap(),
+        ["encrypted", "flat", "old", "secret"]
+    );
 }
 
 pub(super) fn links_lead_to_their_source(site: &Site) {
