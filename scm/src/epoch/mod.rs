@@ -250,6 +250,23 @@ impl Scm {
             .then_some("ozone admin safemode exit")
     }
 
+    /// Proposes `command`, unless another epoch has followed `epoch`. Callers of older releases name none.
+    pub(crate) async fn propose_in_epoch(
+        &self,
+        epoch: Option<u64>,
+        command: Command,
+    ) -> Result<(), ScmError> {
+        let _no_new_epoch = self.epochs.skipped_in.lock().await;
+        let current = self.store.model().epoch().number;
+        if epoch.is_some_and(|epoch| epoch != current) {
+            return Err(ScmError::Refused(format!(
+                "SCM has begun epoch {current} meanwhile: read its state again"
+            )));
+        }
+        self.log.propose(command).await?;
+        Ok(())
+    }
+
     /// Begins an epoch if one is needed and possible, and returns whether it did. `key` creates its signing key.
     pub(crate) async fn begin_epoch_if_behind(
         &self,

@@ -211,17 +211,16 @@ impl BlockService {
     }
 
     async fn witness_om(&self, request: WitnessOmRequest) -> Result<WitnessOmResponse, ScmError> {
-        let (scm, WitnessOmRequest { record, expected }) = (&self.0, request);
+        let scm = &self.0;
         scm.log.require_leader()?;
-        if let Some(record) = record {
-            let at_ms = scm.clock.wall_ms();
-            scm.log
-                .propose(Command::WitnessOm(WitnessOm {
-                    record,
-                    expected,
-                    at_ms,
-                }))
-                .await?;
+        if let Some(record) = request.record {
+            let command = Command::WitnessOm(WitnessOm {
+                record,
+                expected: request.expected,
+                at_ms: scm.clock.wall_ms(),
+            });
+            // The command clears `outdated`, which the OM must have seen first.
+            scm.propose_in_epoch(request.scm_epoch, command).await?;
         }
         let unsupported = scm.log.require_version(EPOCH_VERSION).is_err();
         let model = scm.store.model();
@@ -230,6 +229,7 @@ impl BlockService {
             outdated: model.om_witness().scm_epoch != model.epoch().number,
             started_ns: scm.started_ns,
             unsupported,
+            scm_epoch: Some(model.epoch().number),
         })
     }
 

@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, missing_docs)]
 
 mod blocks;
+mod om_witness;
 mod pipelines;
 mod reclaim;
 mod replication;

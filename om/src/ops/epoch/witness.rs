@@ -95,9 +95,12 @@ impl<'a> Witness<'a> {
             None => position == Some(Position::default()),
         };
         if found.outdated || !is_stored {
-            let expected = found.record.and_then(|record| record.position);
-            let record = Some(own);
-            self.ask(WitnessOmRequest { record, expected }).await?;
+            let update = WitnessOmRequest {
+                record: Some(own),
+                expected: found.record.and_then(|record| record.position),
+                scm_epoch: found.scm_epoch,
+            };
+            self.ask(update).await?;
         }
         known.position = position;
         known.first_scm.get_or_insert(found.started_ns);
