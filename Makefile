@@ -149,7 +149,7 @@ soak: root tools test-binaries long-test upgrade-test erasure-test
 	VERSIONS=$${VERSIONS:-100000} cargo test -p ozone-om --test om -- versions::
 	MIB=$${S3_MIB:-5120} cargo test -p ozone-tests --test s3 -- large:: --test-threads=1 --nocapture
 	ROUNDS=$${ROUNDS:-50} cargo test -p ozone-tests --test s3 -- snapshots:: --test-threads=1 --nocapture
-	ROUNDS=$${ROUNDS:-50} cargo test -p ozone-tests --test commands -- snapshot_model:: --nocapture
+	ROUNDS=$${ROUNDS:-50} cargo test -p ozone-tests --test commands -- snapshot_model:: --test-threads=1 --nocapture
 	ROUNDS=$${ROUNDS:-50} MODEL_STEPS=$${MODEL_STEPS:-30} AGED_MIB=$${AGED_MIB:-128} AGED_FILES=$${AGED_FILES:-20000} \
 	  cargo test -p ozone-tests --test servers -- garbage:: --include-ignored --test-threads=1 --nocapture
 	COLD_FILES=$${COLD_FILES:-50000} cargo test -p ozone-tests --test servers -- erasure::conversion::cold --nocapture

@@ -13,6 +13,7 @@ const FILES: &[&str] = &[
     "epoch.proto",
     "fsck.proto",
     "namespace.proto",
+    "restore.proto",
     "OmClientProtocol.proto",
     "DatanodeClientProtocol.proto",
     "ScmServerProtocol.proto",
@@ -63,6 +64,9 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .boxed(".hadoop.ozone.KeyArgs.checksum")
         .boxed(".ozone.namespace.InodeRow.checksum")
         .boxed(".ozone.namespace.InodeRow.lock")
+        .boxed(".ozone.namespace.InodeRow.receipt")
+        .boxed(".ozone.namespace.BucketRow.mirror")
+        .boxed(".hadoop.ozone.BucketInfo.mirror")
         .boxed(".ozone.namespace.CopyRangeRequest.page")
         .boxed(".ozone.namespace.InodeRow.object_version")
         .boxed(".hadoop.ozone.BucketInfo.conversion")

@@ -49,6 +49,12 @@ install_from_conda() (
     command install -D "$work/env/bin/${3:-$1}" "${CARGO_HOME:-$HOME/.cargo}/bin/${3:-$1}"
 )
 
+# Installs a program that Debian lacks, unless it is on PATH. Arguments: the package in conda-forge, and the program.
+require_from_conda() {
+  command -v "$2" >/dev/null || install_from_conda "$1" '*' "$2" ||
+    fail "cannot install $2 from conda-forge: install micromamba, or put the program on PATH"
+}
+
 # Installs a JDK, Maven, and the jars of the given directories of tests/java.
 install_java() {
   local set
@@ -83,15 +89,14 @@ if [[ $1 == soak ]]; then
   exit 0
 fi
 if [[ $1 == bench ]]; then
-  install iproute2 sqlite3
+  install iproute2 rsync sqlite3
   install_java client
   exit 0
 fi
 if [[ $1 == peers ]]; then
   install moosefs-master moosefs-chunkserver moosefs-client
-  remedy="from conda-forge: install micromamba, or put the program on PATH"
-  command -v weed >/dev/null || install_from_conda seaweedfs '*' weed || fail "cannot install weed $remedy"
-  command -v minio >/dev/null || install_from_conda minio-server '*' minio || fail "cannot install minio $remedy"
+  require_from_conda seaweedfs weed
+  require_from_conda minio-server minio
   exit 0
 fi
 install dpkg-dev
@@ -104,6 +109,9 @@ python3 -c 'import boto3' 2>/dev/null || install python3-boto3
 for client in aws:awscli s3cmd:s3cmd rclone:rclone; do
   command -v "${client%:*}" >/dev/null || install "${client#*:}"
 done
+# Backups of snapshots, and the store of mirrors.
+install restic rsync
+require_from_conda minio-server minio
 # The console's tests. Chromium draws no text without a font.
 install chromium fonts-dejavu-core
 command -v npm >/dev/null || install nodejs npm

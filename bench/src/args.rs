@@ -74,6 +74,8 @@ pub(crate) enum Part {
     S3,
     /// RS 3-2 on seven datanodes, beside three copies and MinIO. Runs only if it is named.
     Erasure,
+    /// A mirror, a restore and a clone beside rsync and cp, with three copies. Runs only if it is named.
+    Protection,
     /// Apache Ozone's Hadoop client, with three copies. Runs only if it is named.
     Hadoop,
     /// One OM with up to 50 million keys. Runs only if it is named.
@@ -118,6 +120,9 @@ pub(crate) struct RunArgs {
     /// Number of files in the large bucket of the snapshot benchmark
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     names: Option<u32>,
+    /// Number of files that are mirrored, restored and cloned
+    #[arg(long, value_parser = clap::value_parser!(u32).range(100..))]
+    protected_files: Option<u32>,
     /// Number of small objects for 16 S3 clients; the single-client run uses an eighth as many, and the OMs four times as many
     #[arg(long, value_parser = clap::value_parser!(u32).range(16..))]
     objects: Option<u32>,
@@ -152,6 +157,7 @@ pub(crate) struct Sizes {
     pub(crate) tree_files: usize,
     pub(crate) raft_seconds: u64,
     pub(crate) names: usize,
+    pub(crate) protected_files: usize,
     pub(crate) objects: usize,
 }
 
@@ -164,6 +170,7 @@ const FULL: Sizes = Sizes {
     tree_files: 2000,
     raft_seconds: 3,
     names: 100_000,
+    protected_files: 200_000,
     objects: 10_000,
 };
 
@@ -176,6 +183,7 @@ const QUICK: Sizes = Sizes {
     tree_files: 500,
     raft_seconds: 1,
     names: 10_000,
+    protected_files: 2000,
     objects: 1000,
 };
 
@@ -192,6 +200,7 @@ impl RunArgs {
             tree_files: count(self.tree_files, base.tree_files),
             raft_seconds: self.seconds.unwrap_or(base.raft_seconds),
             names: count(self.names, base.names),
+            protected_files: count(self.protected_files, base.protected_files),
             objects: count(self.objects, base.objects),
         }
     }

@@ -5,13 +5,13 @@ use std::fs;
 use std::path::Path;
 
 use ozone_tests::erasure::{DATANODES, SCHEME};
+use ozone_tests::minio::Minio;
 use ozone_tests::s3::{Gateway, S3};
 use ozone_tests::{Daemon, DaemonOptions, Daemons, content, metrics};
 
 use crate::args::{RunArgs, Sizes};
 use crate::error::{Result, io_error};
 use crate::measure::{median, timed};
-use crate::s3::minio::Minio;
 use crate::s3::{Amounts, PART_SIZE, Store, Target};
 use crate::table::align;
 use crate::targets::{drop_caches, sync_disk, touch_memory};
@@ -139,7 +139,7 @@ impl Bench<'_> {
     }
 
     fn minio(&self, binary: &Path) -> Result<[f64; 3]> {
-        let mut minio = Minio::start(binary, self.dir, 5)?;
+        let mut minio = Minio::start_in(binary, self.dir, 5);
         self.object(minio.s3.clone(), || minio.keep_servers(3))
     }
 

@@ -15,6 +15,7 @@ mod machine;
 mod measure;
 mod memfs;
 mod oms;
+mod protection;
 mod s3;
 mod scale;
 mod snapshots;
@@ -81,8 +82,10 @@ fn bench(args: &RunArgs) -> Result<()> {
     } else if args.wants(Part::Deployed) {
         deployed::sandbox::run(&base)?;
     }
-    if args.only != [Part::Deployed] && args.only != [Part::Hadoop] && args.only != [Part::Erasure]
-    {
+    if !matches!(
+        args.only[..],
+        [Part::Deployed | Part::Hadoop | Part::Erasure | Part::Protection]
+    ) {
         println!("{}\n", machine::conditions(args, &sizes));
     }
     if [
@@ -124,6 +127,9 @@ fn bench(args: &RunArgs) -> Result<()> {
     }
     if args.only.contains(&Part::Erasure) {
         erasure::run(&dir.path().join("erasure"), args, &sizes)?;
+    }
+    if args.only.contains(&Part::Protection) {
+        protection::run(&dir.path().join("protection"), &sizes)?;
     }
     if args.only.contains(&Part::Hadoop) {
         hadoop::run(&dir.path().join("hadoop"), &args.hadoop, &sizes)?;

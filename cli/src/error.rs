@@ -73,6 +73,10 @@ pub(crate) enum CliError {
     /// The names of the keys that have failed. Their errors are already on stderr.
     #[error("these keys were not rotated, and still need their old master keys: {}", .0.join(", "))]
     Rotation(Vec<String>),
+    #[error("the restore is incomplete: {0}")]
+    IncompleteRestore(String),
+    #[error("the clone was not created: {0}")]
+    FailedClone(String),
     #[error("a worker panicked")]
     Panicked,
     #[error("standard output: {0}")]

@@ -33,3 +33,4 @@ pub use output::progress::bar as progress_bar;
 pub use s3::{S3Args, run_s3};
 pub use sh::tenant::TenantArgs;
 pub use sh::{ShArgs, run_sh};
+pub use shell::connect_to_bucket;

@@ -44,6 +44,17 @@ pub(crate) async fn connect(config: &Config) -> Result<Client> {
     Ok(Client::connect(config).await?)
 }
 
+/// Connects to the cluster in the address of a bucket. Also returns the names of the volume and the bucket.
+pub async fn connect_to_bucket(
+    address: &str,
+    config: &Config,
+) -> Result<(Client, String, String), Box<dyn std::error::Error + Send + Sync>> {
+    let address = Address::parse(address)?;
+    let (volume, bucket) = address.bucket()?;
+    let client = connect(&address.apply_to(config)?).await?;
+    Ok((client, volume.to_owned(), bucket.to_owned()))
+}
+
 /// The context of one command. A command uses a single cluster.
 #[derive(Debug)]
 pub(crate) struct Shell<'a> {

@@ -8,6 +8,7 @@ pub mod data;
 pub mod errno;
 pub mod error;
 mod health;
+pub mod history;
 pub mod namespace;
 pub mod objects;
 pub mod ofs;
@@ -53,7 +54,7 @@ pub mod authentication {
 
 /// The protocol types for volumes, buckets and keys.
 pub mod wire {
-    pub use ozone_proto::{UNFENCED, bucket, encryption, hdds, om, settings, version};
+    pub use ozone_proto::{UNFENCED, bucket, encryption, hdds, om, restore, settings, version};
 }
 
 /// A connection to a cluster, on behalf of one caller. Cheap to clone.

@@ -7,6 +7,7 @@ mod doctor;
 mod error;
 mod generate_docs;
 mod host;
+mod mirror;
 mod monitoring;
 mod mount;
 mod mount_helper;
@@ -132,6 +133,9 @@ enum Command {
     Fs(FsArgs),
     /// Manages the keys of S3 users, and bucket policies.
     S3(S3Args),
+    /// Keeps a copy of a bucket in another cluster or in an S3 store.
+    #[command(subcommand)]
+    Mirror(ozone_mirror::MirrorCommand),
     /// Repairs the state of running servers.
     Repair(RepairArgs),
     /// Shows how data is stored.
@@ -365,6 +369,7 @@ async fn dispatch(command: Command, config: Config, format: LogFormat) -> Result
         Command::Debug(debug) => return Ok(ozone_cli::run_debug(debug, &config).await),
         Command::Admin(admin) => return Ok(admin::run(admin, config).await),
         Command::Doctor(doctor) => return Ok(doctor::run(&doctor, config).await),
+        Command::Mirror(command) => return mirror::run(command, &config).await,
         Command::Top(top) => top::run(&top, config).await,
         Command::Warmup(warmup) => warmup::run(warmup).await,
         Command::Profile(profile) => profile::run(&profile).await,

@@ -48,6 +48,9 @@ mod generated {
         pub mod namespace {
             tonic::include_proto!("ozone.namespace");
         }
+        pub mod restore {
+            tonic::include_proto!("ozone.restore");
+        }
         pub mod scm {
             tonic::include_proto!("ozone.scm");
         }
@@ -74,6 +77,7 @@ pub mod latency;
 mod object_lock;
 mod quota;
 pub mod ranges;
+pub mod restore;
 mod secret;
 pub mod settings;
 pub mod space;
@@ -106,3 +110,6 @@ pub const GDPR_CLIENT_VERSION: u32 = 5;
 
 /// A fencing token that no stamp voids: that of stores to a shared mapping, which have no quota reserved either.
 pub const UNFENCED: u64 = u64::MAX;
+
+/// The name of the live tree in a snapshot diff. No snapshot can have it.
+pub const LIVE_TREE: &str = ".";

@@ -1,6 +1,6 @@
-//! Accessors of object locks and their times.
+//! Accessors of object locks, the holds of snapshots, and their times.
 
-use crate::namespace::{InodeLock, InodeRow, Moment};
+use crate::namespace::{InodeLock, InodeRow, Moment, SnapshotHold};
 use crate::settings::{Retention, RetentionMode};
 
 impl RetentionMode {
@@ -50,6 +50,13 @@ impl InodeLock {
     /// Whether a retention or a legal hold is in force.
     pub fn is_active(&self, now: Moment) -> bool {
         self.legal_hold() || self.retained_until(now).is_some()
+    }
+}
+
+impl SnapshotHold {
+    /// Whether the hold is undated, or its date is ahead.
+    pub fn is_active(&self, now: Moment) -> bool {
+        self.until.is_none_or(|until| !now.has_reached(until))
     }
 }
 

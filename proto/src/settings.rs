@@ -76,9 +76,15 @@ settings! {
     Lifecycle,
     Cors,
     Tags,
+    SnapshotSchedule,
 }
 
 impl SettingKind {
     /// The settings that have rows of their own, because they are large and most requests do not need them.
-    pub const SEPARATE: [Self; 3] = [Self::Lifecycle, Self::Cors, Self::Tags];
+    pub const SEPARATE: [Self; 4] = [
+        Self::Lifecycle,
+        Self::Cors,
+        Self::Tags,
+        Self::SnapshotSchedule,
+    ];
 }

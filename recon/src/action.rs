@@ -23,6 +23,17 @@ pub enum Action {
     Delete {
         path: String,
     },
+    /// Begins the OM's restore of a file, a directory or a bucket. Only the bucket's owner and administrators may.
+    StartRestore {
+        path: String,
+        snapshot: String,
+    },
+    /// Moves an entry of the trash to the key `to`.
+    RestoreFromTrash {
+        path: String,
+        to: String,
+    },
+    /// Copies one file out of a snapshot.
     Restore {
         path: String,
         snapshot: String,

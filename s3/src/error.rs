@@ -233,7 +233,7 @@ pub(crate) fn to_s3_error(error: ClientError) -> S3Error {
         S::QuotaExceeded | S::QuotaError => {
             return custom("QuotaExceeded", StatusCode::FORBIDDEN, message);
         }
-        S::AccessDenied | S::PermissionDenied => C::AccessDenied,
+        S::AccessDenied | S::PermissionDenied | S::ReadOnly => C::AccessDenied,
         S::MalformedPolicy => C::MalformedPolicy,
         S::NoSuchMultipartUploadError => C::NoSuchUpload,
         S::BucketEncryptionKeyNotFound => {

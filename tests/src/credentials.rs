@@ -2,7 +2,8 @@
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use x509_parser::pem::{Pem, parse_x509_pem};
 
@@ -56,4 +57,22 @@ pub fn assert_certified(dir: &Path, authority: &Path, (role, id, cluster): (&str
 fn pem(file: &Path) -> Pem {
     let text = fs::read(file).unwrap_or_else(|e| panic!("{}: {e}", file.display()));
     parse_x509_pem(&text).expect("PEM").1
+}
+
+/// Returns the files of a new RSA certificate and of its key.
+pub fn self_signed(dir: &Path, name: &str) -> [PathBuf; 2] {
+    let files = ["crt", "key"].map(|kind| dir.join(format!("{name}.{kind}")));
+    let args = "req -x509 -newkey rsa:2048 -nodes -days 5 -subj /CN=test -addext subjectAltName=IP:127.0.0.1";
+    let mut command = Command::new("openssl");
+    command
+        .args(args.split(' '))
+        .args(["-addext", "basicConstraints=CA:FALSE", "-out"])
+        .arg(&files[0])
+        .arg("-keyout")
+        .arg(&files[1]);
+    let done = command
+        .output()
+        .expect("openssl: run scripts/setup.sh test");
+    assert!(done.status.success(), "{done:?}");
+    files
 }

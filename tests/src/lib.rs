@@ -24,6 +24,7 @@ pub mod java;
 pub mod kdc;
 pub mod memory;
 pub mod metrics;
+pub mod minio;
 pub mod network;
 pub mod oms;
 pub mod ozone_fs;

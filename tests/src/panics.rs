@@ -10,7 +10,7 @@ const LINES: usize = 30;
 
 /// Panics if `output`, the standard error of a server, shows a panic in this workspace's code. Only prints the report
 /// if the test is failing already.
-pub(crate) fn assert_no_panic(output: &str) {
+pub fn assert_no_panic(output: &str) {
     let Some(report) = first_panic(output) else {
         return;
     };

@@ -1,7 +1,7 @@
 //! Applies random changes to file trees and compares the trees.
 
-use std::collections::BTreeMap;
-use std::fs::{self, OpenOptions, Permissions};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, Metadata, OpenOptions, Permissions};
 use std::io::{self, Write};
 use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
@@ -9,8 +9,8 @@ use std::time::{Duration, SystemTime};
 
 use rand::Rng;
 use rand::rngs::StdRng;
-use rustix::fs::{XattrFlags, lgetxattr, lremovexattr, lsetxattr};
-use rustix::io::Errno;
+use rustix::fs::{XattrFlags, lgetxattr, llistxattr, lremovexattr, lsetxattr};
+use sha2::{Digest, Sha256};
 
 use crate::content::bytes;
 
@@ -25,81 +25,128 @@ const LONG_FACTOR: usize = 8;
 /// The extended attribute that changes set and remove.
 const XATTR: &str = "user.mark";
 
+/// All explicitly set mtimes are earlier than this Unix time.
+const SET_BEFORE: i64 = 1_000_000_000;
+/// The kernel's limit for a value, and for the list of names.
+const XATTR_BYTES: usize = 64 << 10;
+
+/// Entries by relative path.
+pub type Tree = BTreeMap<PathBuf, Entry>;
+
 /// The compared attributes and content of one path.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Entry {
-    mode: u32,
-    nlink: u64,
-    size: u64,
-    /// Compared only if set explicitly.
-    mtime: Option<i64>,
-    xattr: Option<[u8; 8]>,
-    content: Vec<u8>,
+    /// The type and the permissions.
+    pub mode: u32,
+    /// The user and the group.
+    pub owner: Option<(u32, u32)>,
+    /// The link count.
+    pub nlink: u64,
+    /// The first path in the tree that has the same inode, if that is another path.
+    pub link_to: Option<PathBuf>,
+    /// Zero for a directory, because filesystems differ there.
+    pub size: u64,
+    /// The number of a device node.
+    pub device: u64,
+    /// Seconds and nanoseconds.
+    pub mtime: Option<(i64, i64)>,
+    /// All listed extended attributes, which include the POSIX ACLs.
+    pub xattrs: BTreeMap<String, Vec<u8>>,
+    /// The bytes of a file, or the target of a symbolic link.
+    pub content: Vec<u8>,
 }
 
-/// All explicitly set mtimes are earlier than this Unix time.
-const SET_BEFORE: i64 = 1_000_000_000;
-
-/// Reads all entries under `root`, keyed by relative path.
-pub fn scan(root: &Path) -> BTreeMap<PathBuf, Entry> {
-    let mut entries = BTreeMap::new();
-    let mut left = vec![root.to_owned()];
-    while let Some(dir) = left.pop() {
-        for entry in fs::read_dir(&dir).unwrap() {
-            let path = entry.unwrap().path();
-            let meta = fs::symlink_metadata(&path).unwrap();
-            let content = if meta.is_dir() {
-                left.push(path.clone());
-                Vec::new()
-            } else if meta.is_symlink() {
-                fs::read_link(&path)
-                    .unwrap()
-                    .into_os_string()
-                    .into_encoded_bytes()
-            } else {
-                fs::read(&path).unwrap()
-            };
-            let mut value = [0; 8];
-            let xattr = match lgetxattr(&path, XATTR, &mut value) {
-                Err(Errno::NODATA) => None,
-                found => Some(found.map(|_| value).unwrap()),
-            };
-            let one = Entry {
-                xattr,
-                mode: meta.mode(),
-                nlink: meta.nlink(),
-                // Directory sizes differ between filesystems.
-                size: if meta.is_dir() { 0 } else { meta.size() },
-                mtime: Some(meta.mtime()).filter(|time| *time < SET_BEFORE),
-                content,
-            };
-            entries.insert(path.strip_prefix(root).unwrap().to_owned(), one);
-        }
+impl Entry {
+    fn read(path: &Path, meta: &Metadata) -> io::Result<Self> {
+        let content = if meta.is_symlink() {
+            fs::read_link(path)?.into_os_string().into_encoded_bytes()
+        } else if meta.is_file() {
+            fs::read(path)?
+        } else {
+            Vec::new()
+        };
+        Ok(Self {
+            mode: meta.mode(),
+            owner: Some((meta.uid(), meta.gid())),
+            nlink: meta.nlink(),
+            link_to: None,
+            size: if meta.is_dir() { 0 } else { meta.size() },
+            device: meta.rdev(),
+            mtime: Some((meta.mtime(), meta.mtime_nsec())),
+            xattrs: xattrs(path)?,
+            content,
+        })
     }
-    entries
 }
 
-/// Asserts that two directory trees are equal.
+fn xattrs(path: &Path) -> io::Result<BTreeMap<String, Vec<u8>>> {
+    let mut buffer = vec![0_u8; XATTR_BYTES];
+    let length = llistxattr(path, &mut buffer[..])?;
+    let names = String::from_utf8_lossy(&buffer[..length]).into_owned();
+    let mut values = BTreeMap::new();
+    for name in names.split_terminator('\0') {
+        let length = lgetxattr(path, name, &mut buffer[..])?;
+        values.insert(name.to_owned(), buffer[..length].to_vec());
+    }
+    Ok(values)
+}
+
+/// Reads all that a faithful copy of `root` preserves. The root itself has the empty path.
+pub fn capture(root: &Path) -> Tree {
+    let (mut tree, mut first_names) = (Tree::new(), BTreeMap::new());
+    let mut left = BTreeSet::from([root.to_owned()]);
+    while let Some(path) = left.pop_first() {
+        let name = path.strip_prefix(root).unwrap().to_owned();
+        let meta = fs::symlink_metadata(&path).unwrap_or_else(|e| panic!("{path:?}: {e}"));
+        let mut entry = Entry::read(&path, &meta).unwrap_or_else(|e| panic!("{path:?}: {e}"));
+        if meta.is_dir() {
+            left.extend(fs::read_dir(&path).unwrap().map(|it| it.unwrap().path()));
+        } else {
+            entry.link_to = first_names.get(&meta.ino()).cloned();
+            first_names.entry(meta.ino()).or_insert(name.clone());
+        }
+        tree.insert(name, entry);
+    }
+    tree
+}
+
+/// Reads the part of [`capture`] that the same [`Change`]s reproduce at another time, on any filesystem.
+pub fn scan(root: &Path) -> Tree {
+    let mut tree = capture(root);
+    tree.remove(Path::new(""));
+    for entry in tree.values_mut() {
+        entry.owner = None;
+        entry.mtime = entry.mtime.filter(|(seconds, _)| *seconds < SET_BEFORE);
+        entry.xattrs.retain(|name, _| name == XATTR);
+    }
+    tree
+}
+
+/// Asserts that the [`scan`]s of two directories are equal.
 pub fn compare(local: &Path, other: &Path, when: &str) {
     assert_same(&scan(local), &scan(other), when);
 }
 
-/// Asserts that two scans of trees are equal.
-pub fn assert_same(
-    expected: &BTreeMap<PathBuf, Entry>,
-    found: &BTreeMap<PathBuf, Entry>,
-    when: &str,
-) {
-    let names = |entries: &BTreeMap<PathBuf, Entry>| entries.keys().cloned().collect::<Vec<_>>();
-    assert_eq!(names(expected), names(found), "{when}");
-    for (path, entries) in expected {
-        assert!(
-            found[path] == *entries,
-            "{when}: {}: {entries:?} and {:?}",
-            path.display(),
-            found[path]
-        );
-    }
+/// Asserts that two trees are equal.
+#[track_caller]
+pub fn assert_same(expected: &Tree, found: &Tree, when: &str) {
+    let describe = |entry: Option<&Entry>| {
+        let Some(mut entry) = entry.cloned() else {
+            return "no entry".to_owned();
+        };
+        let digest = Sha256::digest(std::mem::take(&mut entry.content));
+        format!("{entry:?} with the digest {}", hex::encode(&digest[..4]))
+    };
+    let differences: Vec<_> = BTreeSet::from_iter(expected.keys().chain(found.keys()))
+        .into_iter()
+        .filter(|path| expected.get(*path) != found.get(*path))
+        .map(|path| {
+            let [expected, found] = [expected, found].map(|tree| describe(tree.get(path)));
+            format!("{path:?}\n  expected {expected}\n  found    {found}")
+        })
+        .take(10)
+        .collect();
+    assert!(differences.is_empty(), "{when}: {}", differences.join("\n"));
 }
 
 /// A random change that can be applied to several trees.

@@ -16,6 +16,7 @@ pub(crate) use self::args::DeployedArgs;
 use self::report::Report;
 use self::rows::{Subject, Turn};
 use self::site::Site;
+pub(crate) use self::site::output;
 use self::systems::Kind;
 use crate::args::RunArgs;
 use crate::error::{BenchError, Result};

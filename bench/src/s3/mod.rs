@@ -4,7 +4,6 @@
 //! each round, so background load affects all of them. All stores use the same client.
 
 mod connection;
-pub(crate) mod minio;
 mod raw;
 mod settings;
 mod store;
@@ -13,10 +12,10 @@ mod table;
 use std::path::Path;
 
 use ozone_tests::content;
+use ozone_tests::minio::Minio;
 use ozone_tests::s3::S3;
 use ozone_tests::{Cluster, ClusterOptions};
 
-use self::minio::Minio;
 use self::raw::Raw;
 pub(crate) use self::store::Store;
 use self::table::Table;
@@ -82,8 +81,7 @@ pub(crate) fn run(dir: &Path, args: &RunArgs, sizes: &Sizes) -> Result<()> {
         ..ClusterOptions::single_replica()
     });
     let minio = args.minio.as_deref();
-    let minio = minio.map(|binary| Minio::start(binary, &dir.join("minio"), 1));
-    let minio = minio.transpose()?;
+    let minio = minio.map(|binary| Minio::start_in(binary, &dir.join("minio"), 1));
     let (small, part) = (content::bytes(1, SMALL_SIZE), content::bytes(2, PART_SIZE));
     let gateway = Store::new("ozone", S3::of(&cluster, "bench"), &small, &part)?;
     let costs = settings::compare(&gateway, &amounts, sizes.rounds, dir)?;

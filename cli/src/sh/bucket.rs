@@ -18,6 +18,7 @@ use crate::error::{CliError, Result};
 use crate::output::json::{Instant, Pairs, pairs};
 use crate::output::{Listing, print_json, print_line};
 use crate::sh::acl::AclCommand;
+use crate::sh::clone::CloneBucket;
 use crate::sh::conversion::{self, ConversionView};
 use crate::sh::lifecycle::LifecycleCommand;
 use crate::sh::object_lock::{DefaultView, SetObjectLock};
@@ -41,6 +42,8 @@ pub(crate) enum BucketCommand {
     List(List),
     /// Delete a bucket
     Delete(Delete),
+    /// Create a writable bucket from a snapshot, without copying data
+    Clone(CloneBucket),
     /// Create a symlink to another bucket
     Link(Link),
     /// Change the owner of a bucket
@@ -188,6 +191,7 @@ impl BucketCommand {
             Self::Info(target) => target.info(shell).await,
             Self::List(list) => list.run(shell).await,
             Self::Delete(delete) => delete.run(shell).await,
+            Self::Clone(clone) => clone.run(shell).await,
             Self::Link(link) => link.run(shell).await,
             Self::Update { target, user } => target.set_owner(user, shell).await,
             Self::SetReplicationConfig {

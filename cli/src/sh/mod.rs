@@ -2,6 +2,7 @@
 
 mod acl;
 mod bucket;
+mod clone;
 mod conversion;
 mod key;
 mod lifecycle;

@@ -1,18 +1,22 @@
 //! The object interface: volumes, buckets and keys, as the shell and the gateways use them.
 
 mod buckets;
+mod changes;
 mod data_copy;
 mod draft;
 mod encryption;
 mod keys;
+mod mirror;
 mod multipart;
 mod object_lock;
 mod paged_copy;
 mod quotas;
 mod reservation;
+mod restore;
 mod rights;
 mod s3;
 mod settings;
+mod snapshot_holds;
 mod snapshots;
 mod upload;
 mod versions;
@@ -30,6 +34,7 @@ use crate::namespace::{Namespace, ROOT, dir_of};
 use crate::{ClientError, OwnSession, Result};
 
 pub use buckets::NewBucket;
+pub use changes::ChangedRange;
 pub use draft::Draft;
 pub use keys::{KeyName, NewKey};
 pub use multipart::{CopyFrom, UploadsPage};

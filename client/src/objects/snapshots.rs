@@ -65,11 +65,21 @@ impl Objects {
         of: BucketName<'_>,
         new: NewSnapshot<'_>,
     ) -> Result<SnapshotInfo> {
+        self.take_snapshot(of, new, None).await
+    }
+
+    pub(super) async fn take_snapshot(
+        &self,
+        of: BucketName<'_>,
+        new: NewSnapshot<'_>,
+        hold: Option<&str>,
+    ) -> Result<SnapshotInfo> {
         let request = CreateSnapshotRequest {
             volume_name: some(of.volume),
             bucket_name: some(of.bucket),
             snapshot_name: some(new.name).filter(|name| !name.is_empty()),
             no_flush: new.no_flush.then_some(true),
+            hold: hold.map(str::to_owned),
             ..Default::default()
         };
         let response = call!(self, CreateSnapshotRequest, CreateSnapshotResponse, request)?;

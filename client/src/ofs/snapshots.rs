@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use ozone_proto::LIVE_TREE;
 use ozone_proto::om::SnapshotDiffReportProto;
 use ozone_proto::om::snapshot_diff_response::JobStatusProto;
 
@@ -41,7 +42,7 @@ impl Ofs {
     }
 
     /// Returns the page of a diff at `token`, which is empty for the first one. Starts the job and waits for it, also at a
-    /// new leader.
+    /// new leader. An empty name is the live tree.
     pub async fn snapshot_diff(
         &self,
         path: &OfsPath,
@@ -50,6 +51,7 @@ impl Ofs {
         token: String,
     ) -> Result<SnapshotDiffReportProto> {
         let (objects, of) = (self.client.objects(), snapshots_in(path)?);
+        let [from, to] = [from, to].map(|name| if name.is_empty() { LIVE_TREE } else { name });
         let (pair, page) = (SnapshotPair { of, from, to }, DiffPage { token, size: 0 });
         let (mut must_submit, mut pause) = (page.token.is_empty(), POLL_INTERVAL.0);
         loop {
@@ -60,6 +62,7 @@ impl Ofs {
             must_submit = match reply.job_status() {
                 JobStatusProto::Done => return Ok(reply.snapshot_diff_report.unwrap_or_default()),
                 JobStatusProto::Queued | JobStatusProto::InProgress => false,
+                JobStatusProto::NotFound if from == to => return Ok(Default::default()),
                 JobStatusProto::NotFound => true,
                 ended => {
                     let reason = format!("its job is {}: {}", ended.as_str_name(), reply.reason());

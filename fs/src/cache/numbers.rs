@@ -8,8 +8,13 @@ pub(crate) const SNAPSHOT_INODES: u64 = 1 << 48;
 pub(crate) const OBJECT_INODES: u64 = 1 << 62;
 pub(crate) const OBJECT_HANDLES: u64 = 1 << 62;
 pub(crate) const SNAPSHOT_HANDLES: u64 = 1 << 63;
-/// Name of the directory in a bucket's root that shows its snapshots.
+/// Name of the unlisted directory that shows the snapshots of its parent.
 pub(crate) const SNAPSHOTS: &str = ".snapshot";
+
+/// Returns the mode of [`SNAPSHOTS`] in a directory with `mode`. The owner of a bucket creates and deletes snapshots there.
+pub(crate) fn snapshots_mode(mode: u32, is_bucket_root: bool) -> u32 {
+    mode & 0o555 | if is_bucket_root { 0o200 } else { 0 }
+}
 
 /// Returns a handle number without the bits of a tree. It is unique in the process, because the kernel keeps the handles
 /// of earlier epochs.

@@ -61,6 +61,11 @@ impl NodeMask {
         Self(u64::from(epoch != 0) << Self::TOP_BIT | spread)
     }
 
+    /// Returns a mask that also toggles `bits`.
+    pub(crate) fn with(self, bits: u64) -> Self {
+        Self(self.0 ^ bits)
+    }
+
     /// Masks or unmasks a number.
     pub(crate) fn toggle(self, number: u64) -> u64 {
         if number == ROOT {

@@ -181,7 +181,7 @@ pub fn check<'a>(
 pub fn mount(
     client: Client,
     mountpoint: &Path,
-    options: MountOptions,
+    mut options: MountOptions,
 ) -> BoxFuture<'_, Result<MountedFs, MountError>> {
     Box::pin(async move {
         let path = check(mountpoint, &options).await?;
@@ -193,6 +193,7 @@ pub fn mount(
             options.subdir.clone(),
         );
         let vfs = CurrentVfs::new(epochs.start_vfs().await?);
+        options.read_only |= vfs.get().shows_one_snapshot();
         let guard = options.guard.clone();
         let (session, notify_threads) = match start(path.clone(), options, vfs.clone()).await {
             Ok(started) => started,

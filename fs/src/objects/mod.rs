@@ -12,8 +12,10 @@ use std::sync::Arc;
 use dashmap::DashMap;
 use md5::{Digest, Md5};
 use nix::errno::Errno;
-use ozone_client::objects::KeyName;
+use ozone_client::objects::{BucketName, KeyName};
 
+use crate::cache::inode::Inode;
+use crate::cache::inode::table::InodeTable;
 use crate::cache::listing::cursor::Cursor;
 use crate::cache::numbers::{OBJECT_HANDLES, OBJECT_INODES, SNAPSHOTS, next_handle};
 use crate::errno::Result;
@@ -27,12 +29,38 @@ use crate::wire::DirRef;
 /// Marks an inode number whose lower bits are the hash of a path instead of an object id.
 const BY_PATH: u64 = 1 << 61;
 
-/// An object-store bucket.
-#[derive(Debug, PartialEq, Eq)]
+/// A bucket, and how its snapshots are shown.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Bucket {
     pub(crate) volume: String,
     pub(crate) name: String,
     pub(crate) root: DirRef,
+    /// The directory through whose `.snapshot` a path was reached. Empty for the root and for live paths.
+    pub(crate) origin: String,
+    /// Whether paths in snapshots have the inode numbers of the live ones.
+    pub(crate) has_live_numbers: bool,
+}
+
+impl Bucket {
+    /// Returns the bucket whose root is this live inode.
+    pub(crate) fn of(inode: &Inode, inodes: &InodeTable) -> Result<Self> {
+        let root = inode.children();
+        let volume = inodes.get(root.volume_id)?;
+        let name = |inode: &Inode| String::from_utf8_lossy(&inode.reference().name).into_owned();
+        Ok(Self {
+            volume: name(&volume),
+            name: name(inode),
+            root,
+            ..Self::default()
+        })
+    }
+
+    pub(crate) fn full_name(&self) -> BucketName<'_> {
+        BucketName {
+            volume: &self.volume,
+            bucket: &self.name,
+        }
+    }
 }
 
 /// A path in an object-store bucket: a key, or a directory's key prefix without the trailing slash. Empty for the root.
@@ -46,7 +74,43 @@ impl ObjectPath {
     pub(crate) fn child(&self, name: &str) -> Self {
         Self {
             bucket: self.bucket.clone(),
-            path: format!("{}{name}", self.prefix()),
+            path: match self.is_inner_snapshot_dir() {
+                true => format!("{SNAPSHOTS}/{name}/{}", self.bucket.origin),
+                false => format!("{}{name}", self.prefix()),
+            },
+        }
+    }
+
+    /// Returns `.snapshot` of this live directory.
+    pub(crate) fn snapshots(&self) -> Self {
+        let mut bucket = self.bucket.clone();
+        Arc::make_mut(&mut bucket).origin.clone_from(&self.path);
+        Self {
+            bucket,
+            path: SNAPSHOTS.to_owned(),
+        }
+    }
+
+    /// Whether this is `.snapshot` of any directory.
+    pub(crate) fn is_snapshot_dir(&self) -> bool {
+        self.path == SNAPSHOTS
+    }
+
+    /// Whether this is `.snapshot` of a directory below the root.
+    pub(crate) fn is_inner_snapshot_dir(&self) -> bool {
+        !self.bucket.origin.is_empty() && self.is_snapshot_dir()
+    }
+
+    /// Whether this is `.snapshot` of the root, in which mkdir and rmdir work.
+    pub(crate) fn manages_snapshots(&self) -> bool {
+        self.bucket.origin.is_empty() && self.is_snapshot_dir()
+    }
+
+    /// Returns the path without `.snapshot/<name>/`.
+    pub(crate) fn live_path(&self) -> &str {
+        match self.is_in_snapshots() {
+            true => self.path.splitn(3, '/').nth(2).unwrap_or_default(),
+            false => &self.path,
         }
     }
 
@@ -82,7 +146,7 @@ impl ObjectPath {
 
     /// Returns the inode number of the object `id` at this path.
     pub(crate) fn file_ino(&self, id: u64) -> u64 {
-        match self.is_in_snapshots() {
+        match self.is_in_snapshots() && !self.bucket.has_live_numbers {
             // The same object can appear in several snapshots and in the live bucket.
             true => OBJECT_INODES | BY_PATH | self.digest(id) >> 3,
             false => OBJECT_INODES | id,
@@ -93,7 +157,17 @@ impl ObjectPath {
         let mut digest = Md5::new();
         digest.update(self.bucket.root.bucket_id.to_be_bytes());
         digest.update(id.to_be_bytes());
-        digest.update(&self.path);
+        let origin = self.bucket.origin.as_str();
+        // Keys never have the byte 0xff, because they are UTF-8.
+        let parts: [&[u8]; 3] = match self.bucket.has_live_numbers {
+            true if self.is_snapshot_dir() => [b"\xff", b"\xff", b""],
+            // The mount has cached the live directory on the way to its root.
+            true if self.live_path() == origin => [b"\xff", b"", b""],
+            true => [self.live_path().as_bytes(), b"", b""],
+            false if origin.is_empty() => [self.path.as_bytes(), b"", b""],
+            false => [self.path.as_bytes(), b"\xff", origin.as_bytes()],
+        };
+        parts.iter().for_each(|part| digest.update(part));
         let digest = digest.finalize();
         digest[..8]
             .iter()
@@ -102,7 +176,16 @@ impl ObjectPath {
 
     /// Returns the parent directory. The root is its own parent.
     pub(crate) fn parent(&self) -> Self {
-        let above = self.path.rsplit_once('/').map_or("", |(above, _)| above);
+        if self.is_inner_snapshot_dir() {
+            let mut bucket = self.bucket.clone();
+            let path = std::mem::take(&mut Arc::make_mut(&mut bucket).origin);
+            return Self { bucket, path };
+        }
+        let above = match self.path.rsplit_once('/') {
+            Some(_) if self.live_path() == self.bucket.origin => SNAPSHOTS,
+            Some((above, _)) => above,
+            None => "",
+        };
         Self {
             bucket: self.bucket.clone(),
             path: above.to_owned(),
@@ -232,6 +315,7 @@ pub(crate) mod tests {
             volume: "vol".into(),
             name: "bucket".into(),
             root,
+            ..Bucket::default()
         };
         ObjectPath {
             bucket: Arc::new(bucket),

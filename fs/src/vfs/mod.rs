@@ -15,9 +15,11 @@
 mod access;
 pub(crate) mod arguments;
 pub(crate) mod epoch;
+mod holes;
 pub(crate) mod listing;
 mod live;
 mod locks;
+mod manage_snapshots;
 mod nodes;
 mod object;
 mod resource;

@@ -28,7 +28,7 @@ impl Vfs {
 
     /// Prepares attributes for the kernel.
     pub(crate) fn masked(&self, mut attrs: AttrReply) -> AttrReply {
-        attrs.attr.ino = self.mask.toggle(attrs.attr.ino);
+        attrs.attr.ino = self.nodes().mask.toggle(attrs.attr.ino);
         attrs
     }
 

@@ -1,5 +1,5 @@
 //! The root of the mount: the whole namespace, or any directory in it. The mount holds the directory by its inode number,
-//! so it follows a rename.
+//! so it follows a rename. If the root is in a snapshot, inodes have their live numbers, which backup programs compare.
 
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
@@ -13,6 +13,7 @@ use crate::host::caller::Caller;
 use crate::kernel::NodeIds;
 use crate::kernel::entries::LookupReply;
 use crate::vfs::Vfs;
+use crate::vfs::router::snapshot_bits;
 use crate::wire::InodeKind;
 
 /// Maximum number of bucket links on the way to the root.
@@ -28,9 +29,10 @@ fn names_of(path: &str) -> impl DoubleEndedIterator<Item = String> {
 
 impl Vfs {
     pub(crate) fn nodes(&self) -> NodeIds {
+        let root = self.root.load(Ordering::Relaxed);
         NodeIds {
-            root: self.root.load(Ordering::Relaxed),
-            mask: self.mask,
+            root,
+            mask: self.mask.with(snapshot_bits(root).unwrap_or(0)),
         }
     }
 
@@ -48,6 +50,9 @@ impl Vfs {
             if name == ".." {
                 dir = above.pop().unwrap_or(ROOT);
                 continue;
+            }
+            if !names.iter().any(|name| name == "..") {
+                dir = self.above_root(dir)?;
             }
             let LookupReply::Inode(found) =
                 Box::pin(self.lookup(&caller, dir, name.as_bytes())).await?

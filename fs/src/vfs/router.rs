@@ -15,7 +15,10 @@ use crate::cache::attr::AttrReply;
 use crate::cache::backing_file::BackingRegistry;
 use crate::cache::handles::open::Opened;
 use crate::cache::inode::Inode;
-use crate::cache::numbers::{OBJECT_HANDLES, OBJECT_INODES, SNAPSHOT_HANDLES, SNAPSHOT_INODES};
+use crate::cache::numbers::{
+    OBJECT_HANDLES, OBJECT_INODES, SNAPSHOT_HANDLES, SNAPSHOT_INODES, SNAPSHOTS,
+};
+use crate::cache::snapshot_inodes::slot_bits;
 use crate::cache::write_buffer::request::Write;
 use crate::data::write::AdmittedWrite;
 use crate::disk_cache::STATUS_XATTR;
@@ -91,6 +94,7 @@ impl Trees {
                 &base.positions,
                 &base.sessions,
                 &base.callers,
+                &base.queue,
             ),
             objects: ObjectTree::new(
                 &base.settings,
@@ -138,7 +142,26 @@ pub(crate) fn leads_to_objects(inode: &Inode) -> bool {
     inode.is_directory() && inode.children().is_object_store()
 }
 
+/// If the `root` of a mount is in a snapshot, returns the bits that turn the mount's numbers into the live ones.
+pub(super) fn snapshot_bits(root: u64) -> Option<u64> {
+    slot_bits(root).filter(|_| TreeKind::of_inode(root) == TreeKind::Snapshots)
+}
+
 impl Vfs {
+    /// Returns the directory to use in place of `ino` if the mount's root lies below it.
+    pub(super) fn above_root(&self, ino: u64) -> Result<u64> {
+        match TreeKind::of_inode(ino) {
+            TreeKind::Objects => self.trees.objects.with_live_numbers(ino),
+            TreeKind::Live | TreeKind::Snapshots => Ok(ino),
+        }
+    }
+
+    /// Whether the mount's root is in a snapshot.
+    pub(crate) fn shows_one_snapshot(&self) -> bool {
+        let root = self.nodes().root;
+        snapshot_bits(root).is_some() || self.trees.objects.is_in_mounted_snapshot(root)
+    }
+
     fn directory(&self, ino: u64) -> Result<Directory> {
         Ok(match TreeKind::of_inode(ino) {
             TreeKind::Snapshots => Directory::Snapshots(ino),
@@ -168,6 +191,16 @@ impl Vfs {
             _ => match self.directory(parent)? {
                 Directory::Live(dir) if leads_to_snapshots(&dir, name) => {
                     self.trees.snapshots.enter(&dir)
+                }
+                Directory::Live(dir)
+                    if name == SNAPSHOTS.as_bytes() && dir.children().bucket_id != 0 =>
+                {
+                    match Box::pin(self.trees.live.lookup(caller, dir.clone(), name)).await? {
+                        LookupReply::Inode(stored) => stored,
+                        LookupReply::Absent(_) => {
+                            return Box::pin(self.trees.snapshots.enter_inner(&dir)).await;
+                        }
+                    }
                 }
                 dir => return route!(self, dir, |tree, dir| tree.lookup(caller, dir, name).await),
             },

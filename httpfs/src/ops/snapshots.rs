@@ -28,15 +28,9 @@ pub(super) async fn create(call: Call) -> Result<Reply> {
     ))
 }
 
-fn old_and_new(call: &Call) -> Result<(&str, &str)> {
-    Ok((
-        call.query.required("oldsnapshotname")?,
-        call.query.required("snapshotname")?,
-    ))
-}
-
 pub(super) async fn rename(call: Call) -> Result<Reply> {
-    let (from, to) = old_and_new(&call)?;
+    let from = call.query.required("oldsnapshotname")?;
+    let to = call.query.required("snapshotname")?;
     call.ofs.rename_snapshot(&call.path, from, to).await?;
     Ok(reply::empty())
 }
@@ -73,8 +67,13 @@ fn snapshot_status(dir: &OfsPath, root: &FileStatus) -> Value {
     })
 }
 
+/// Returns the names of a diff. That of the live tree is empty.
+fn compared(call: &Call) -> [&str; 2] {
+    ["oldsnapshotname", "snapshotname"].map(|name| call.query.get(name).unwrap_or_default())
+}
+
 pub(super) async fn diff(call: Call) -> Result<Reply> {
-    let ((from, to), memory) = (old_and_new(&call)?, call.gateway.memory.clone());
+    let ([from, to], memory) = (compared(&call), call.gateway.memory.clone());
     let frame = json!({ "SnapshotDiffReport": {
         "snapshotRoot": call.path.to_string(),
         "fromSnapshot": from,
@@ -94,7 +93,7 @@ type DiffCursor = (Call, Option<String>);
 
 async fn diff_page((call, token): DiffCursor) -> Result<Option<(Vec<Value>, DiffCursor)>> {
     let Some(token) = token else { return Ok(None) };
-    let (from, to) = old_and_new(&call)?;
+    let [from, to] = compared(&call);
     let report = call.ofs.snapshot_diff(&call.path, from, to, token).await?;
     let next = report.token.filter(|token| !token.is_empty());
     Ok(Some((

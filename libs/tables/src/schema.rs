@@ -12,6 +12,7 @@ use ozone_proto::namespace::{
     RetryCacheRow, S3SecretRow, SessionRow, SnapshotRow, TrimRow, UnconvertedRow, VolumeRow,
     WriteLeaseRow,
 };
+use ozone_proto::restore::RestoreJob;
 use ozone_proto::settings::BucketSetting;
 
 use crate::keys::binary::*;
@@ -28,7 +29,7 @@ pub const TRANSACTION_INFO: TableSpec = TableSpec::lookup("transactionInfoTable"
 pub const ROOT: Table<RootKey, InodeRow> = Table::new(META.name);
 /// The object id that is allocated next.
 pub const NEXT_ID: Table<NextIdKey, Counter> = Table::new(META.name);
-/// The replicated clock, once a bucket has had object lock.
+/// The replicated clock, once a bucket has had object lock, lifecycle rules or a dated hold.
 pub const CLOCK: Table<ClockKey, ClockRow> = Table::new(META.name);
 /// The most recently created snapshot.
 pub const LAST_SNAPSHOT: Table<LastSnapshotKey, SnapshotRow> = Table::new(META.name);
@@ -144,6 +145,10 @@ pub const SNAPSHOT_DELETED: Table<DeletedSnapshotKey, SnapshotRow> =
 pub const SNAPSHOT_BLOCK: Table<SnapshotBlockKey, BlockRefRow> = Table::queue("snapshotBlockTable");
 /// The changed names and inodes of buckets with snapshots. The row is true if the first change was the creation.
 pub const CHANGE_LOG: Table<ChangeLogKey, bool> = Table::queue("changeLogTable");
+/// The current or last job that copies a snapshot to each bucket.
+pub const RESTORE: Table<RestoreKey, RestoreJob> = Table::new(META.name);
+/// The live object ids of the hard-linked inodes that running jobs have met.
+pub const RESTORED_LINK: Table<RestoredLinkKey, Counter> = Table::new(META.name);
 
 /// Keys that are not committed yet.
 pub const OPEN_KEY: Table<OpenKey, OpenKeyRow> = Table::new("openKeyTable");

@@ -1,7 +1,7 @@
 //! The values that are not whole messages of `namespace.proto`.
 
 use ozone_kv::{CodecError, EncodeKey, KeyCodec, Projection, ValueCodec};
-use ozone_proto::namespace::{BucketRow, InodeRow, InodeShare};
+use ozone_proto::namespace::{BucketRow, InodeRow, InodeShare, MirrorState};
 use ozone_proto::settings::Versioning;
 
 use crate::keys::decimal::InodeKey;
@@ -72,6 +72,8 @@ pub struct BucketIds {
     pub volume_id: u64,
     #[prost(string, tag = "14")]
     pub source_bucket: String,
+    #[prost(bool, tag = "2340")]
+    pub hidden: bool,
 }
 
 impl Projection<BucketRow> for BucketIds {}
@@ -84,6 +86,17 @@ pub struct BucketVersioning {
 }
 
 impl Projection<BucketRow> for BucketVersioning {}
+
+/// The state of a [`BucketRow`] as the target of a mirror.
+#[derive(prost::Message)]
+pub struct BucketMirror {
+    #[prost(bool, tag = "2340")]
+    pub hidden: bool,
+    #[prost(message, optional, tag = "2350")]
+    pub mirror: Option<MirrorState>,
+}
+
+impl Projection<BucketRow> for BucketMirror {}
 
 /// The object id of an [`InodeRow`].
 #[derive(prost::Message)]

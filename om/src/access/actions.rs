@@ -25,7 +25,7 @@ const ON_BUCKETS: &str = "\
     putlifecycleconfiguration putmetricsconfiguration putreplicationconfiguration";
 
 pub(crate) const READ_TAGS: &str = "getobjecttagging";
-pub(super) const WRITE_TAGS: &str = "putobjecttagging";
+pub(crate) const WRITE_TAGS: &str = "putobjecttagging";
 
 /// The kind of resource to which an action applies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -64,7 +64,7 @@ pub(super) fn of_version(action: &str) -> &str {
 /// Returns the action that reads a setting, and the one that changes or removes it.
 pub(crate) fn of_setting(kind: SettingKind) -> Option<(&'static str, &'static str)> {
     Some(match kind {
-        SettingKind::Unknown => return None,
+        SettingKind::Unknown | SettingKind::SnapshotSchedule => return None,
         SettingKind::Versioning => ("getbucketversioning", "putbucketversioning"),
         SettingKind::ObjectLock => (
             "getbucketobjectlockconfiguration",

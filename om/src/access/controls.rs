@@ -97,6 +97,15 @@ impl Controls {
         }
     }
 
+    /// Removes the entries that a request could not add.
+    pub(crate) fn drop_blocked(self, row: &mut InodeRow) {
+        let is_blocked = |it: &&AclEntry| self.block.block_public_acls && is_public(it);
+        let blocked: Vec<_> = row.acls.iter().filter(is_blocked).cloned().collect();
+        for entry in &blocked {
+            row.edit_native_acl(AclEdit::Remove(entry));
+        }
+    }
+
     /// Removes the entries that do not count from a copy of a row.
     pub(super) fn hide_ignored(self, row: &mut InodeRow, is_bucket: bool) {
         if !self.block.ignore_public_acls {

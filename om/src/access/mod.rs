@@ -23,7 +23,7 @@ mod views;
 use ozone_proto::namespace::BucketRow;
 use ozone_proto::om::Status;
 
-pub(crate) use self::actions::READ_TAGS;
+pub(crate) use self::actions::{READ_TAGS, WRITE_TAGS};
 use self::controls::Controls;
 use self::decision::Ground;
 use self::place::Place;
@@ -134,6 +134,31 @@ impl Principal {
             Err(fault) if !fault.is_refusal() => Err(fault),
             _ => Ok(false),
         }
+    }
+
+    /// Refuses a request that may take `actions` on any key of the bucket, if a policy or a subtree excludes some keys.
+    pub(crate) fn check_all_keys(
+        &self,
+        rows: &impl Rows,
+        bucket: &BucketRow,
+        actions: &[&str],
+    ) -> Result<()> {
+        let stored = rules::of(rows, bucket)?
+            .policy
+            .filter(|_| self.is_bound_by_acls());
+        let is_denied = stored.is_some_and(|stored| {
+            actions
+                .iter()
+                .any(|action| policy::denies_anywhere(&stored, &self.question(action, "")))
+        });
+        if !is_denied && self.subtree.is_none() && !self.has_session_policy() {
+            return Ok(());
+        }
+        let message = format!(
+            "a policy or a subtree restricts user {} in bucket {}: lift the restriction, or ask an administrator",
+            self.identity.user, bucket.name
+        );
+        Err(OmError::refused(Status::PermissionDenied, message))
     }
 
     /// Refuses to list, continue or end another user's upload. `owner` has begun it.

@@ -7,6 +7,7 @@ pub(crate) mod locks;
 pub mod open_files;
 pub mod pending_unlinks;
 pub(crate) mod reservation_pauses;
+mod schedule_status;
 mod silent_tails;
 mod space_pressure;
 pub(crate) mod waits;
@@ -16,6 +17,7 @@ mod write_lease_buckets;
 
 use std::ops::Deref;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicI64};
 use std::time::Duration;
 
 use ozone_kv::Keys;
@@ -23,6 +25,7 @@ use ozone_proto::epoch::Position;
 use ozone_proto::namespace::{DirRef, InodeRef, Moment, OpenHolders, Replication, SessionRow};
 use ozone_proto::om::KeyArgs;
 use ozone_raft::Tenure;
+use ozone_tables::LastSnapshotKey;
 use tokio::sync::Notify;
 
 use crate::error::Result;
@@ -33,6 +36,7 @@ use crate::leader::locks::Locks;
 use crate::leader::open_files::OpenFiles;
 use crate::leader::pending_unlinks::{PendingUnlink, PendingUnlinks};
 use crate::leader::reservation_pauses::ReservationPauses;
+use crate::leader::schedule_status::ScheduleStatus;
 use crate::leader::silent_tails::SilentTails;
 use crate::leader::space_pressure::SpacePressure;
 use crate::leader::waits::Waits;
@@ -50,6 +54,8 @@ pub struct Leader {
     pub tenure: Tenure,
     /// Identifies the tenure in positions.
     pub(crate) tenure_id: u64,
+    /// The index of the last snapshot that an earlier leader has created, or 0.
+    pub(crate) inherited_snapshot: u64,
     /// The stored uptime in ms at the start of the tenure, and the monotonic time of that start.
     uptime_base: (u64, Duration),
     /// Locked during an exchange with SCM.
@@ -69,10 +75,17 @@ pub struct Leader {
     pub(crate) comparisons: Comparisons,
     pub(crate) waits: Waits,
     pub(crate) lifecycle: LifecycleStatus,
+    pub(crate) schedules: ScheduleStatus,
     pub(crate) reservation_pauses: ReservationPauses,
     pub(crate) space_pressure: SpacePressure,
     /// Wakes the worker that recounts buckets.
     pub(crate) recount_due: Notify,
+    /// Wakes the worker that advances restores and clones.
+    pub(crate) restore_due: Notify,
+    /// Inline data that is due by this time, in ms since the epoch, is packed at once. A clone waits for it.
+    pub(crate) pack_until_ms: AtomicI64,
+    /// Asks for the purge of deleted files before its regular round.
+    pub(crate) purge_due: AtomicBool,
 }
 
 /// A leader is also a replica.
@@ -95,9 +108,13 @@ impl Leader {
         let sessions: Vec<SessionRow> = sessions.await?;
         let write_lease_buckets = replica.read(WriteLeaseBuckets::load).await?;
         let last_tick = replica.read(clock::last_tick).await?;
+        let last_snapshot = replica.read(|rows| tables::LAST_SNAPSHOT.get(rows, &LastSnapshotKey));
+        let inherited_snapshot = last_snapshot.await?.map_or(0, |row| row.index);
         let leader = Self {
             tenure,
             tenure_id: replica.clock.wall_ns(),
+            inherited_snapshot,
+            purge_due: AtomicBool::new(false),
             uptime_base: (last_tick.uptime_ms, replica.now()),
             witnessed: tokio::sync::Mutex::default(),
             delegations: Delegations::default(),
@@ -110,9 +127,12 @@ impl Leader {
             comparisons: Comparisons::default(),
             waits: Waits::default(),
             lifecycle: LifecycleStatus::default(),
+            schedules: ScheduleStatus::new(replica.now()),
             reservation_pauses: ReservationPauses::default(),
             space_pressure: SpacePressure::default(),
             recount_due: Notify::new(),
+            restore_due: Notify::new(),
+            pack_until_ms: AtomicI64::new(0),
             replica,
         };
         let caching = sessions.iter().filter(|session| !session.without_leases);

@@ -14,6 +14,7 @@ pub(crate) mod epoch;
 pub mod inode;
 pub mod key;
 mod lifecycle;
+mod mirror;
 pub mod multipart;
 pub(crate) mod object_lock;
 pub(crate) mod operation;
@@ -40,12 +41,15 @@ registry! {
         AbortMultiPartUploadRequest => AbortMultiPartUploadResponse,
         AddAclRequest => AddAclResponse,
         AdvanceClock => AdvanceClock,
+        AdvanceRestore => AdvanceRestore,
         AllocateBlockRequest => AllocateBlockResponse,
         AllocateBlocks => AllocateBlocks,
         ApplyLifecycle => ApplyLifecycle,
         Batch => Batch,
         BeginEpoch => BeginEpoch,
         CancelDelegationToken => CancelDelegationToken,
+        CancelRestore => CancelRestore,
+        CloneBucket => CloneBucket,
         CloseSession => CloseSession,
         Commit => Commit,
         CommitKeyRequest => CommitKeyResponse,
@@ -76,6 +80,7 @@ registry! {
         PackInline => PackInline,
         GetDelegationToken => GetDelegationToken,
         GetS3SecretRequest => GetS3SecretResponse,
+        HoldSnapshot => HoldSnapshot,
         InitiateMultiPartUploadRequest => InitiateMultiPartUploadResponse,
         LimitBucket => LimitBucket,
         Link => Link,
@@ -84,8 +89,10 @@ registry! {
         Purge => Purge,
         PutKey => PutKey,
         PutObjectTaggingRequest => PutObjectTaggingResponse,
+        Receive => Receive,
         ReclaimSnapshot => ReclaimSnapshot,
         ReleaseBlocks => ReleaseBlocks,
+        ReleaseSnapshot => ReleaseSnapshot,
         RemoveAclRequest => RemoveAclResponse,
         Rename => Rename,
         RenameKeyRequest => RenameKeyResponse,
@@ -96,6 +103,7 @@ registry! {
         ReserveIds => ReserveIds,
         ReserveQuota => ReserveQuota,
         ReserveUpload => ReserveUpload,
+        RestoreSnapshot => RestoreSnapshot,
         RevokeS3SecretRequest => RevokeS3SecretResponse,
         RewriteExtents => RewriteExtents,
         SetAclRequest => SetAclResponse,
@@ -110,7 +118,9 @@ registry! {
         SetVolumePropertyRequest => SetVolumePropertyResponse,
         SettleCompaction => SettleCompaction,
         StoreNamedKey => StoreNamedKey,
+        TakeScheduledSnapshots => TakeScheduledSnapshots,
         Unlink => Unlink,
+        UpdateMirror => UpdateMirror,
         UpdateWriteLease => UpdateWriteLease,
     }
     read {
@@ -119,9 +129,11 @@ registry! {
         GetAttr => GetAttr,
         GetBucketPolicy => GetBucketPolicy,
         GetBucketSetting => GetBucketSetting,
+        GetClone => GetClone,
         GetExtents => GetExtents,
         GetGarbage => GetGarbage,
         GetKeyInfoRequest => GetKeyInfoResponse,
+        GetRestore => GetRestore,
         GetUsage => GetUsage,
         InfoBucketRequest => InfoBucketResponse,
         InfoVolumeRequest => InfoVolumeResponse,
@@ -150,9 +162,12 @@ registry! {
         DeleteLeakedBlocks => DeleteLeakedBlocks,
         Fsck => Fsck,
         KeepAlive => KeepAlive,
+        ListChanges => ListChanges,
         ListOpenFiles => ListOpenFiles,
         ListSnapshotDiffJobRequest => ListSnapshotDiffJobResponse,
         ManageKeys => ManageKeys,
+        MeasureSnapshot => MeasureSnapshot,
+        PreviewRestore => PreviewRestore,
         QueryLock => QueryLock,
         RecoverWriteLease => RecoverWriteLease,
         RefetchSecretKey => RefetchSecretKey,

@@ -1,5 +1,5 @@
-//! The table of snapshot diff jobs. The leader computes each diff once. Jobs are soft state, so clients must resubmit
-//! them to a new leader.
+//! The table of snapshot diff jobs. The leader computes each diff once. Jobs are soft state, so a new leader
+//! computes a diff again when a client asks for its report.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -15,8 +15,23 @@ use crate::state::snapshots::diff::store::{Report, ReportStore};
 /// Capacity of the table. The oldest job is evicted first.
 const MAX_JOBS: usize = 64;
 
-/// Bucket id, and the indexes of the snapshots `from` and `to`.
-pub type JobKey = (u64, u64, u64);
+/// The trees that a job compares.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+pub struct JobKey {
+    pub bucket: u64,
+    /// The index of a snapshot, or `None` for the live tree.
+    pub from: Option<u64>,
+    pub to: Option<u64>,
+    /// Set if a tree is the live one. The report of an earlier tenure may be older than the last submission.
+    pub tenure: Option<u64>,
+}
+
+impl JobKey {
+    /// Whether the report depends on the time of the job.
+    pub fn is_live(&self) -> bool {
+        self.tenure.is_some()
+    }
+}
 
 /// A snapshot diff job.
 #[derive(Clone)]
@@ -92,7 +107,7 @@ impl Jobs {
         jobs.get(&job_key).is_some_and(|job| job.is_running(id))
     }
 
-    /// Registers a running job, unless the same diff is already running or done.
+    /// Registers a running job, unless the same diff of two snapshots is already running or done.
     pub fn begin(
         &self,
         job_key: JobKey,
@@ -101,6 +116,7 @@ impl Jobs {
     ) -> Submission {
         let mut jobs = self.jobs.lock();
         if let Some(known) = jobs.get(&job_key)
+            && !job_key.is_live()
             && matches!(known.outcome, JobState::Running | JobState::Done(_))
         {
             return Submission::Existing(known.outcome.clone());
@@ -138,7 +154,7 @@ impl Jobs {
     /// Returns all jobs of a bucket.
     pub fn of_bucket(&self, bucket: u64) -> Vec<Job> {
         let jobs = self.jobs.lock();
-        let of_bucket = jobs.iter().filter(|((of, _, _), _)| *of == bucket);
+        let of_bucket = jobs.iter().filter(|(key, _)| key.bucket == bucket);
         of_bucket.map(|(_, job)| job.clone()).collect()
     }
 }

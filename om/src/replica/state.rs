@@ -172,11 +172,11 @@ impl OmState {
     }
 }
 
-/// Creates the checkpoint of the last snapshot, if it is missing and no command was applied since.
+/// Creates the missing checkpoints of the last snapshots, if no command was applied since.
 pub(crate) fn complete_last_snapshot(store: &Store, checkpoints: &Checkpoints) -> Result<()> {
     let last = tables::LAST_SNAPSHOT.get(store, &LastSnapshotKey)?;
     let Some(row) = last else { return Ok(()) };
-    if store::last_command(&store.db)? != Some(row.index) || checkpoints.exists(&row)? {
+    if store::last_command(&store.db)? != Some(row.index) {
         return Ok(());
     }
     checkpoints.create(&store.db, &row)

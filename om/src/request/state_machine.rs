@@ -221,6 +221,7 @@ fn command_context(request: &OmRequest, index: u64) -> CommandContext {
             ordinary: decided.unprivileged_caller(),
         },
         client: ClientId::try_from(&client_of(request)[..]).ok(),
+        is_internal: context.is_none(),
         session: session_of(request),
         skip_holes: false,
     }

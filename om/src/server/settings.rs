@@ -52,6 +52,9 @@ pub(crate) fn snapshot_settings(config: &Config) -> Result<snapshots::Settings> 
     Ok(snapshots::Settings {
         enabled: switch("ozone.filesystem.snapshot.enabled")?,
         limit: number(config, "ozone.om.fs.snapshot.max.limit")?,
+        max_hold: config
+            .get_duration("ozone.om.snapshot.hold.max")
+            .map_err(start)?,
         rename_allowed: switch("ozone.om.snapshot.rename.allowed")?,
         diff_page: number(config, "ozone.om.snapshot.diff.max.page.size")?,
         diff_wait_ms: i64::try_from(diff_wait.map_err(start)?.as_millis()).unwrap_or(i64::MAX),

@@ -27,7 +27,9 @@ use crate::workers::compaction::worker::{Compactor, Settings};
 use crate::workers::inline_packing::worker::InlinePacker;
 use crate::workers::lifecycle::LifecycleWorker;
 use crate::workers::recount::Recount;
+use crate::workers::restore::Restorer;
 use crate::workers::s3_secrets::EncryptSecrets;
+use crate::workers::schedules::Scheduler;
 use crate::workers::write_leases::WriteLeaseWatch;
 use crate::workers::{
     EmptyTrash, MovedBlocks, OpenKeyCleanup, Reclaim, ReclaimSnapshots, RetainedSessions,
@@ -175,7 +177,9 @@ impl Tenures {
         ));
         workers.spawn(EncryptSecrets(runner.clone()));
         workers.spawn(Recount(runner.clone()));
+        workers.spawn(Restorer(runner.clone()));
         workers.spawn(Assigner(runner.clone()));
+        workers.spawn(Scheduler::new(runner.clone()));
         workers.spawn(ClockTicker(runner.clone()));
         workers.spawn(LifecycleWorker {
             runner: runner.clone(),

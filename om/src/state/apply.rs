@@ -17,11 +17,11 @@ use ozone_tables::{BucketKey, Counter, InodeKey, NextIdKey, RootKey, VolumeKey};
 use crate::error::{OmError, Result, refuse};
 use crate::state::limits::MAX_DEPTH;
 use crate::state::namespace::{self, Level, ROW_VERSION, Slot, StoredInode, bucket_layout};
-use crate::state::object_lock;
 use crate::state::principal::Principal;
 use crate::state::retry_cache::ClientId;
 use crate::state::snapshots::change_log::{self, Changed};
 use crate::state::usage::{self, PendingUsage};
+use crate::state::{mirror, object_lock};
 use crate::store::BatchOverlay;
 use crate::store::layout_version::LayoutVersion;
 use crate::store::rows::Rows;
@@ -70,6 +70,8 @@ pub struct CommandContext {
     pub owner_uid: Option<u32>,
     /// The calling client; `None` for the OM's own commands.
     pub client: Option<ClientId>,
+    /// Whether the OM itself has made the request. A client can omit its id.
+    pub is_internal: bool,
     /// The caller's session, or 0.
     pub session: u64,
     /// Skips hole punching, so that the cost of a trial apply does not depend on the size of the holes.
@@ -103,6 +105,7 @@ impl CommandContext {
     ) -> Result<(T, Vec<Change>)> {
         let mut apply = self.begin(rows);
         let response = operation(&mut apply)?;
+        mirror::guard(&apply)?;
         object_lock::guard::settle(&mut apply)?;
         usage::settle(&mut apply)?;
         usage::owners::settle(&mut apply)?;
@@ -120,6 +123,7 @@ impl CommandContext {
             command: self,
             inline_values: 0,
             bypasses_governance: false,
+            is_mirror: false,
             reachable_dirs: HashSet::new(),
             removal_index: self.index,
             changes: Vec::new(),
@@ -143,6 +147,8 @@ pub struct Apply<'a> {
     pub inline_values: u64,
     /// Whether the caller has asked to override governance retention, and may do so.
     pub bypasses_governance: bool,
+    /// Whether the operation has shown the token of a mirror's target.
+    pub is_mirror: bool,
     /// Directories that the command has verified to be reachable from the bucket's root.
     pub reachable_dirs: HashSet<ObjectId>,
     /// Log index at which removed inodes left the tree; later snapshots do not contain them. This is the command's own
@@ -348,7 +354,9 @@ impl Apply<'_> {
                 self.put_volume(&volume);
             }
             Slot::Bucket { volume, bucket } => {
-                let mut bucket = namespace::bucket_entry(self, volume, bucket)?;
+                let mut bucket = tables::BUCKET
+                    .get(self, &BucketKey::new(volume, bucket))?
+                    .ok_or_else(|| refuse::no_directory(row.object_id))?;
                 bucket.inode = Some(row);
                 self.put_bucket(&bucket);
             }

@@ -10,7 +10,7 @@ impl LayoutVersion {
     /// The oldest layout that this software can open. It added bucket ids to keys (docs/adr/0009).
     pub const FIRST: Self = Self(2);
     /// The layout that this software writes: that of the newest [`Feature`].
-    pub const CURRENT: Self = Self(14);
+    pub const CURRENT: Self = Self(15);
 
     /// Returns whether commands of this layout follow the rules of `feature`.
     pub const fn has(self, feature: Feature) -> bool {
@@ -105,6 +105,8 @@ pub enum Feature {
     S3Access,
     /// Buckets keep versions, and a request can name one.
     Versions,
+    /// Snapshots have schedules and holds, and can be restored, cloned and mirrored.
+    SnapshotProtection,
 }
 
 impl Feature {
@@ -136,6 +138,7 @@ impl Feature {
             | Self::Encryption
             | Self::ObjectLock
             | Self::Lifecycle => 14,
+            Self::SnapshotProtection => 15,
         })
     }
 }

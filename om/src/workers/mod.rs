@@ -13,9 +13,11 @@ mod moved_blocks;
 mod open_keys;
 mod own_block;
 pub(crate) mod recount;
+pub(crate) mod restore;
 mod retained_sessions;
 pub(crate) mod s3_secrets;
 pub mod saved_metrics;
+pub(crate) mod schedules;
 mod snapshots;
 mod steady_clock;
 mod trash;
@@ -23,6 +25,7 @@ mod uploads;
 pub(crate) mod write_leases;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -126,6 +129,7 @@ impl Worker for Reclaim {
         let has_backup = self.moved.poll();
         if self.is_space_short().await?
             || has_backup
+            || self.runner.leader.purge_due.swap(false, Ordering::Relaxed)
             || self.runner.leader.now() >= self.due
             || self.has_backlog().await?
         {

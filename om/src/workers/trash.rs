@@ -19,6 +19,7 @@ use tokio_util::sync::CancellationToken;
 use crate::error::{OmError, Result};
 use crate::request::runner::Runner;
 use crate::state::message::internal_request;
+use crate::state::mirror;
 use crate::state::namespace;
 use crate::state::reads::listing::children;
 use crate::store::rows::Rows;
@@ -75,7 +76,10 @@ impl EmptyTrash {
                 .get(BUCKET_PAGE - 1)
                 .map(|(last, _)| buckets.after(last));
             let mut steps = Vec::new();
-            for (_, bucket) in page {
+            for (_, bucket) in page
+                .into_iter()
+                .filter(|(_, it)| !it.hidden && !mirror::is_fenced(it))
+            {
                 let found = in_bucket(&bucket, &view, oldest, &checkpoint_name(now))?;
                 steps.extend(found.into_iter().map(|step| (args_of(&bucket), step)));
             }

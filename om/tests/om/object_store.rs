@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ozone_om::replica::state::OmState;
-use ozone_om::state::snapshots::change_log::Changes;
-use ozone_om::state::snapshots::diff::compute::Comparison;
+use ozone_om::state::snapshots::changes::Comparison;
+use ozone_om::state::snapshots::diff::compute::compute;
 use ozone_om::state::snapshots::diff::entry::DiffEntry;
 use ozone_om::state::snapshots::diff::store::ReportStore;
 use ozone_om::state::{namespace, reads, snapshots};
@@ -431,7 +431,7 @@ impl Model {
             .collect()
     }
 
-    fn snapshot(&mut self, name: &str) -> u64 {
+    fn snapshot(&mut self, name: &str) {
         let request = CreateSnapshotRequest {
             volume_name: Some("vol".into()),
             bucket_name: Some("bucket".into()),
@@ -448,7 +448,6 @@ impl Model {
             ..Default::default()
         });
         assert_eq!(response.status(), Status::Ok, "{:?}", response.message);
-        self.om.log.len() as u64
     }
 
     fn check(&self) {
@@ -533,12 +532,12 @@ fn a_snapshot_preserves_keys_and_the_diff_lists_their_changes() {
         model.put(key);
     }
     let then = model.keys.clone();
-    let first = model.snapshot("one");
+    model.snapshot("one");
     model.remove("gone");
     model.rename("old", "new/er");
     model.put("made/");
     model.put("a//b");
-    let second = model.snapshot("two");
+    model.snapshot("two");
     model.put("later");
     crate::snapshots::ageing::defragment_all(&model.om);
     let store = model.om.state.store().unwrap();
@@ -550,13 +549,13 @@ fn a_snapshot_preserves_keys_and_the_diff_lists_their_changes() {
     let scratch = tempfile::tempdir().unwrap();
     let mut report = ReportStore::new(scratch.path()).unwrap().begin().unwrap();
     let comparison = Comparison {
-        backwards: false,
-        changes: Changes::between(&*store, model.root.bucket(), first, second),
-        from: &from,
+        lists_removed_trees: false,
+        log: &*store,
+        from: Some(&from),
         to: &to,
         root: model.root,
     };
-    assert!(comparison.compute(&mut report, || true).unwrap());
+    assert!(compute(&comparison, &mut report, || true).unwrap());
     let found = report.page(0, usize::MAX).unwrap();
     let path = |text: &str| text.as_bytes().to_vec();
     assert_eq!(

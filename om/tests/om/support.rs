@@ -384,4 +384,8 @@ impl<R: Rows> RowSource for CountingRows<R> {
     }
 }
 
-impl<R: Rows> Rows for CountingRows<R> {}
+impl<R: Rows> Rows for CountingRows<R> {
+    fn snapshot(&self) -> u64 {
+        self.rows.snapshot()
+    }
+}

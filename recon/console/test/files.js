@@ -12,6 +12,7 @@ const SECOND = 'The second plan.\n';
 const bucket = inMount('team/documents');
 
 const expectInMount = (path, content) => eventually(async () => assert.equal(await readFile(`${bucket}/${path}`, 'utf8'), content));
+const expectPlan = (tab, cells) => eventually(async () => assert.deepEqual(await tab.card('Changes').getByRole('cell').allTextContents(), cells));
 const choose = (tab, name, content) => tab.page.locator('[type=file]').setInputFiles({ name, mimeType: 'text/plain', buffer: Buffer.from(content) });
 
 async function takeSnapshot(tab, name) {
@@ -90,7 +91,8 @@ await runSteps({
     await tab.submit('Restore');
     await expectInMount(NAME, FIRST);
     await tab.button('Restore notes.txt').click();
-    await tab.submit('Replace');
+    await tab.see('Replace', tab.card('Changes'));
+    await tab.submit('Restore');
     await expectInMount('notes.txt', FIRST);
   },
 
@@ -99,6 +101,40 @@ await runSteps({
     await tab.button('Rename notes.txt').click();
     await tab.submit('Rename', { Name: 'minutes.txt' });
     await expectInMount('minutes.txt', FIRST);
+  },
+
+  async 'a file leaves the trash, but replaces no other'(tab) {
+    await tab.button('Delete minutes.txt').click();
+    await tab.submit('Move to trash');
+    await writeFile(`${bucket}/minutes.txt`, SECOND);
+    await tab.open('browse?path=/team/documents/.Trash/root/Current');
+    await tab.button('Restore minutes.txt').click();
+    await tab.button('Restore', tab.dialog).click();
+    await tab.see('/team/documents/minutes.txt exists', tab.dialog.getByRole('alert'));
+    await tab.submit('Restore', { 'Path in /team/documents': 'old/minutes.txt' });
+    await expectInMount('old/minutes.txt', FIRST);
+    await expectInMount('minutes.txt', SECOND);
+  },
+
+  async 'a directory is restored after a preview, and nothing beside it'(tab) {
+    await takeSnapshot(tab, 'wednesday');
+    await rm(`${bucket}/old/minutes.txt`);
+    for (const path of ['old/ransom.txt', 'minutes.txt']) await writeFile(`${bucket}/${path}`, 'Pay.');
+    await tab.open('browse?path=/team/documents&snapshot=wednesday');
+    await tab.button('Restore old').click();
+    await expectPlan(tab, ['Bring back', 'old/minutes.txt', 'Remove', 'old/ransom.txt']);
+    await tab.inspect('restore');
+    assert.deepEqual(await readdir(`${bucket}/old`), ['ransom.txt']);
+    await tab.submit('Restore');
+    assert.deepEqual(await readdir(`${bucket}/old`), ['minutes.txt']);
+    await expectInMount('minutes.txt', 'Pay.');
+  },
+
+  async 'the whole bucket is restored'(tab) {
+    await tab.button('Restore this bucket').click();
+    await expectPlan(tab, ['Replace', 'minutes.txt']);
+    await tab.submit('Restore');
+    await expectInMount('minutes.txt', SECOND);
   },
 
   async 'the first version of a deleted key is downloaded and restored'(tab) {

@@ -1,7 +1,8 @@
 // A cluster with security on, and the key of a user that is no administrator.
 
 import assert from 'node:assert/strict';
-import { runSteps } from './browser.js';
+import { readFile } from 'node:fs/promises';
+import { inMount, runSteps } from './browser.js';
 
 async function expectOnlySignIn(tab) {
   await tab.page.getByRole('heading', { name: 'Sign in' }).waitFor();
@@ -27,6 +28,18 @@ await runSteps({
     await tab.page.keyboard.press('Enter');
     await tab.see(/permission|denied|administrator/i, tab.dialog.getByRole('alert'));
     await tab.submit('Cancel');
+  },
+
+  async 'a user restores its own file in the bucket of another, but not the bucket'(tab) {
+    for (const bucket of ['gdpr', 'encrypted']) {
+      await tab.open(`browse?path=/shared/${bucket}&snapshot=monday`);
+      await tab.button(`Restore ${bucket}.txt`).click();
+      await tab.submit('Restore');
+      assert.equal(await readFile(inMount('shared', bucket, `${bucket}.txt`), 'utf8'), 'mine');
+    }
+    await tab.button('Restore this bucket').click();
+    await tab.see('Only bucket owners', tab.dialog.getByRole('alert'));
+    await tab.submit('Done');
   },
 
   async 'nothing is shown after the sign-out'(tab) {

@@ -128,6 +128,14 @@ async fn at_om(client: &Client, action: Action) -> Result<Outcome> {
             snapshot,
             replace,
         } => restore::file(client, key_name(&path), &snapshot, replace).await?,
+        Action::StartRestore { path, snapshot } => {
+            return restore::start(client, key_name(&path), snapshot)
+                .await
+                .map(Outcome::Restore);
+        }
+        Action::RestoreFromTrash { path, to } => {
+            restore::from_trash(client, key_name(&path), &to).await?
+        }
         Action::RestoreVersion { path, version } => {
             let id = versions::parse_id(&version)?;
             objects.restore_version(key_name(&path), id).await?;

@@ -11,7 +11,7 @@ use super::replies::actions::Outcome;
 use super::replies::files::Uploaded;
 use super::{
     Call, Json, Result, accounting, actions, browse, cluster, containers, files, keys, live,
-    namespace, people, protection, versions,
+    namespace, people, protection, restore, versions,
 };
 use crate::Action;
 use crate::web::App;
@@ -213,6 +213,13 @@ fn of_users() -> Vec<Route> {
             .with::<String>("path", "`/VOLUME/BUCKET`")
             .with::<String>("from", "The first snapshot")
             .with::<String>("to", "The second snapshot"),
+        for_users("/restore", restore::status)
+            .about("The current or last restore of a bucket")
+            .with::<String>("path", "`/VOLUME/BUCKET`"),
+        for_users("/restore/preview", restore::preview)
+            .about("The first changes that a restore would make")
+            .with::<String>("path", PATH)
+            .with::<String>("snapshot", "The snapshot to restore"),
         for_users("/people", people::usage).about("The owners of files"),
         for_users("/people/keys", people::keys)
             .about("The permanent S3 keys of a user")

@@ -74,7 +74,10 @@ impl View<'_> {
                     .map(Node::Volume)),
             };
         }
-        match tables::BUCKET.get(self, &BucketKey::new(volume, bucket))? {
+        match tables::BUCKET
+            .get(self, &BucketKey::new(volume, bucket))?
+            .filter(|it| !it.hidden)
+        {
             None => Ok(None),
             Some(bucket) if key.is_empty() => Ok(Some(Node::Bucket(bucket))),
             Some(bucket) if is_flat(&bucket) => self.resolve_flat(bucket, key),
@@ -140,7 +143,11 @@ impl View<'_> {
             _ => return Ok(Vec::new()),
         };
         let rows = tables::BUCKET.scan(self, &keys, usize::MAX)?;
-        Ok(rows.into_iter().map(|(_, bucket)| bucket).collect())
+        Ok(rows
+            .into_iter()
+            .map(|(_, bucket)| bucket)
+            .filter(|it| !it.hidden)
+            .collect())
     }
 
     pub(crate) fn volumes(&self) -> Result<Vec<VolumeRow>> {

@@ -1,8 +1,9 @@
-//! Snapshot diffs of overwritten keys, and from a newer to an older snapshot.
+//! Snapshot diffs of overwritten keys, of the live tree, and from a newer to an older snapshot.
 
 use std::fs;
 
 use ozone_tests::ozone_fs::ok;
+use ozone_tests::s3::S3;
 use ozone_tests::{Cluster, ClusterOptions};
 
 /// Returns the entries of the report.
@@ -61,4 +62,36 @@ fn a_diff_to_an_older_snapshot_lists_the_whole_of_a_deleted_tree() {
         "+ ./gone/deep/file",
     ];
     assert_eq!(diff(&cluster, "new old"), expected);
+}
+
+#[test]
+fn a_diff_with_the_live_tree_has_tags_and_buffered_changes_of_one_moment() {
+    let cluster = Cluster::start(ClusterOptions::default());
+    let bucket = cluster.bucket("vol", "bucket");
+    let s3 = S3::of(&cluster, "root");
+    cluster.sh("volume create s3v");
+    cluster.sh("bucket link vol/bucket s3v/link");
+    for name in ["tagged", "gone"] {
+        fs::write(bucket.join(name), name).unwrap();
+    }
+    cluster.sh("snapshot create vol/bucket old");
+    assert_eq!(diff(&cluster, "old ."), [""; 0]);
+    let tags = b"<Tagging><TagSet><Tag><Key>a</Key><Value>b</Value></Tag></TagSet></Tagging>";
+    let tagged = s3.call_with_query("PUT", ("/link/tagged", &[("tagging", "")]), tags);
+    assert_eq!(tagged.status, 200);
+    fs::create_dir_all(bucket.join("new/deep")).unwrap();
+    assert_eq!(
+        diff(&cluster, "old ."),
+        ["+ ./new", "+ ./new/deep", "M ./tagged"]
+    );
+    assert_eq!(diff(&cluster, ". old"), ["- ./new", "M ./tagged"]);
+
+    let first = cluster.sh("snapshot diff vol/bucket old . -r -p 2");
+    let token = first.split_once("Next token: ").unwrap().1.trim();
+    let rest = format!("snapshot diff vol/bucket old . -r -t {token}");
+    fs::remove_file(bucket.join("gone")).unwrap();
+    assert!(cluster.sh(&rest).contains("M\t./tagged"));
+    assert_eq!(diff(&cluster, "old .")[0], "- ./gone");
+    let refusal = cluster.sh_refused(&rest);
+    assert!(refusal.contains("the live tree has changed"), "{refusal}");
 }

@@ -163,9 +163,9 @@ fn nothing_in_a_snapshot_can_be_changed() {
             snapshot_dir.join("small"),
             fs::Permissions::from_mode(0o600),
         )),
-        errno(fs::create_dir(bucket.join(".snapshot/new"))),
+        errno(fs::create_dir(bucket.join("dir/.snapshot/new"))),
         errno(fs::remove_dir(bucket.join(".snapshot"))),
-        errno(fs::remove_dir(bucket.join(".snapshot/s1x"))),
+        errno(fs::remove_dir(bucket.join("dir/.snapshot/s1x"))),
         errno(fs::rename(bucket.join("dir"), bucket.join(".snapshot"))),
         errno(symlink("x", snapshot_dir.join("new"))),
     ];
@@ -185,8 +185,8 @@ fn nothing_in_a_snapshot_can_be_changed() {
     );
     let put = cluster.sh_refused("key put vol/bucket/.snapshot/s1x/k /etc/hostname");
     assert!(put.contains("INVALID_KEY_NAME"), "{put}");
-    // The name is reserved only in the bucket root.
-    fs::create_dir(bucket.join("dir/.snapshot")).unwrap();
+    // The name is free in a directory that no snapshot has.
+    fs::create_dir_all(bucket.join("new/.snapshot/own")).unwrap();
 }
 
 #[test]

@@ -65,6 +65,29 @@ fn install() -> TempDir {
     copy
 }
 
+/// Makes two buckets of root, each with a file of `user` that only a snapshot has.
+fn lose_files_of(cluster: &Cluster, user: &str) {
+    let sh = |line: &str| cluster.succeed(&Vec::from_iter(format!("sh {line}").split(' ')));
+    sh("volume create shared");
+    sh(&format!("volume addacl -a user:{user}:rl shared"));
+    cluster.succeed(&["admin", "encryption", "create", "secret"]);
+    for (name, option) in [
+        ("gdpr", "--enforcegdpr"),
+        ("encrypted", "--bucketkey secret"),
+    ] {
+        let (bucket, file) = (
+            format!("shared/{name}"),
+            format!("shared/{name}/{name}.txt"),
+        );
+        sh(&format!("bucket create {option} {bucket}"));
+        sh(&format!("bucket addacl -a user:{user}:rlwc {bucket}"));
+        fs::write(cluster.mountpoint().join(&file), "mine").unwrap();
+        cluster.succeed(&["fs", "-chown", user, &format!("/{file}")]);
+        sh(&format!("snapshot create {bucket} monday"));
+        fs::remove_file(cluster.mountpoint().join(&file)).unwrap();
+    }
+}
+
 /// Runs a script of `recon/console/test` against a new cluster. With a `user`, security is on and the key is that user's.
 fn run_in_browser(script: &str, datanodes: u16, user: Option<&str>) {
     let copy = install();
@@ -78,6 +101,9 @@ fn run_in_browser(script: &str, datanodes: u16, user: Option<&str>) {
     if script == "files.js" {
         cluster.sh("volume create archive");
         cluster.sh("bucket create --layout obs --versioning archive/versioned");
+    }
+    if let Some(user) = user {
+        lose_files_of(&cluster, user);
     }
     let [access_key, secret] = cluster.create_key(user.unwrap_or("root"));
     let printed = output(

@@ -11,6 +11,7 @@ mod disks;
 mod encryption;
 mod evidence;
 mod fixture;
+mod mirrors;
 mod racks;
 mod services;
 mod space;

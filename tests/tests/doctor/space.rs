@@ -74,3 +74,21 @@ fn an_abandoned_multipart_upload_is_named_until_it_is_aborted() {
     );
     doctor.clears("stale_uploads");
 }
+
+#[test]
+fn a_schedule_is_overdue_while_the_limit_of_snapshots_is_reached() {
+    let mut cluster = Cluster::new(ClusterOptions::single_replica());
+    cluster.set("ozone.om.fs.snapshot.max.limit=1");
+    cluster.restart();
+    cluster.sh("volume create vol");
+    cluster.sh("bucket create vol/bucket");
+    cluster.sh("snapshot create vol/bucket only");
+    cluster.sh("snapshot schedule set vol/bucket --every 1s --keep 1");
+    let doctor = cluster.doctor();
+    doctor.finds(
+        "schedule_overdue",
+        &["/vol/bucket", "ozone.om.fs.snapshot.max.limit"],
+    );
+    cluster.sh("snapshot delete vol/bucket only");
+    doctor.clears("schedule_overdue");
+}

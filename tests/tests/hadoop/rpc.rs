@@ -183,3 +183,44 @@ fn threads_of_one_client_continue_after_a_killed_a_stopped_and_a_paused_leader()
     }
     cluster.assert_equal_oms();
 }
+
+#[test]
+fn the_pages_of_a_snapshot_diff_continue_after_a_killed_leader() {
+    let jvm = Jvm::start();
+    let options = DaemonOptions {
+        properties: vec![("ozone.om.snapshot.diff.max.page.size", "1")],
+        ..DaemonOptions::single_replica()
+    };
+    let mut cluster = Daemons::with_oms(options, 3);
+    let ofs = jvm.connect(
+        &cluster
+            .ofs()
+            .with("ozone.client.wait.between.retries.millis", "200"),
+    );
+    for name in ["old", "new"] {
+        ofs.mkdirs(&format!("/vol/bucket/{}", [name; 20].join("/")))
+            .unwrap();
+        ofs.call("createSnapshot", json!(["/vol/bucket", name]));
+    }
+    let diff = || {
+        let report = ofs.object(
+            "getSnapshotDiffReport",
+            json!(["/vol/bucket", "old", "new"]),
+        );
+        report
+            .object("getDiffList", json!([]))
+            .call("toString", json!([]))
+    };
+    let (expected, stop) = (diff(), AtomicBool::new(false));
+    assert_eq!(expected.as_str().unwrap().matches('+').count(), 20);
+    thread::scope(|scope| {
+        let _stop = SetOnDrop(&stop);
+        scope.spawn(|| {
+            while !stop.load(Ordering::Relaxed) {
+                assert_eq!(diff(), expected);
+            }
+        });
+        cluster.kill9(Daemon::OmNode(cluster.om_leader()));
+    });
+    assert_eq!(diff(), expected);
+}

@@ -21,6 +21,7 @@ mod outage;
 mod page_cache_bypass;
 mod passthrough;
 mod passthrough_inode;
+mod past;
 mod permissions;
 mod posix;
 mod queued_names;

@@ -2,11 +2,12 @@
 
 use std::fs;
 use std::net::TcpStream;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
 use ozone_tests::clock::{Clock, build_library};
 use ozone_tests::content::bytes;
+use ozone_tests::credentials::self_signed;
 use ozone_tests::s3::Gateway;
 use ozone_tests::wait::wait_for;
 use ozone_tests::webhdfs::HttpFs;
@@ -37,24 +38,6 @@ fn await_text(ca: &Path, args: &[&str], wanted: &str) {
         let text = String::from_utf8_lossy(&curl(ca, args)?).into_owned();
         text.contains(wanted).then_some(()).ok_or(text)
     });
-}
-
-/// Returns the files of a new RSA certificate and of its key.
-fn self_signed(dir: &Path, name: &str) -> [PathBuf; 2] {
-    let files = ["crt", "key"].map(|kind| dir.join(format!("{name}.{kind}")));
-    let args = "req -x509 -newkey rsa:2048 -nodes -days 5 -subj /CN=test -addext subjectAltName=IP:127.0.0.1";
-    let mut command = Command::new("openssl");
-    command
-        .args(args.split(' '))
-        .arg("-out")
-        .arg(&files[0])
-        .arg("-keyout")
-        .arg(&files[1]);
-    let done = command
-        .output()
-        .expect("openssl: run scripts/setup.sh test");
-    assert!(done.status.success(), "{done:?}");
-    files
 }
 
 fn await_log(daemons: &Daemons, words: &str) {

@@ -143,3 +143,23 @@ fn a_file_that_is_restored_into_a_deleted_private_directory_stays_private() {
     root.catch_up();
     assert_eq!(root.get("keys/open/summary")["totalOpenKeys"], 0);
 }
+
+#[test]
+fn a_clone_has_the_sizes_of_its_source() {
+    let cluster = with_recon(1, &[]);
+    let (api, bucket) = (Api::of(&cluster), cluster.bucket("vol", "bucket"));
+    run(
+        &bucket,
+        "sh",
+        &[
+            "-c",
+            "mkdir a b && seq 99999 > a/large && ln a/large b/link && echo small > b/small",
+        ],
+    );
+    cluster.sh("snapshot create vol/bucket base");
+    cluster.sh("bucket clone vol/bucket base vol/clone");
+    api.catch_up();
+    let [source, clone] =
+        ["bucket", "clone"].map(|name| api.get(&format!("browse/sizes?path=/vol/{name}")));
+    assert_eq!((&clone, &clone["files"]), (&source, &json!(3)));
+}

@@ -13,7 +13,8 @@ use std::time::{Duration, Instant};
 
 use ozone_tests::network::{Network, Subnet};
 
-pub(super) use self::process::{Mount, Server, output};
+pub(crate) use self::process::output;
+pub(super) use self::process::{Mount, Server};
 use crate::error::{Result, io_error, system_error};
 use crate::measure::median;
 

@@ -152,7 +152,7 @@ impl<'a> Minio<'a> {
         let dir = hosts.dir().display();
         let drives = STORAGE
             .map(|host| format!("http://{}{dir}/disk{host}", hosts.address(host, Self::PORT)));
-        let mut command = crate::s3::minio::server(program, USER, SECRET);
+        let mut command = ozone_tests::minio::server(program, USER, SECRET);
         // Accepts drives on the root filesystem.
         command.env("MINIO_CI_CD", "1").args(drives);
         let servers = STORAGE.map(|host| (host, hosts.start(host, "minio", &command)));

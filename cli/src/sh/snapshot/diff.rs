@@ -28,7 +28,7 @@ pub(crate) struct Diff {
     /// The snapshot before the changes
     #[arg(value_name = "FROM")]
     from: String,
-    /// The snapshot after the changes. If it is the older one, the report lists the changes that lead back to it
+    /// The snapshot after the changes, or . for the live tree. If it is the older one, the report lists the changes that lead back to it
     #[arg(value_name = "TO")]
     to: String,
     /// Continuation token from the previous page

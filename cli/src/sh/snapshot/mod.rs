@@ -1,12 +1,21 @@
 //! `ozone sh snapshot`.
 
+mod delete;
 mod diff;
+mod hold;
+pub(super) mod restore;
+mod schedule;
+mod versions;
 mod view;
 
 use clap::Subcommand;
 use ozone_client::objects::{BucketName, NewSnapshot};
 
+use self::delete::Delete;
 use self::diff::{Diff, ListDiff};
+use self::hold::{Hold, HoldName};
+use self::restore::Restore;
+use self::schedule::ScheduleCommand;
 use self::view::SnapshotView;
 use crate::args::address::Address;
 use crate::error::Result;
@@ -25,10 +34,21 @@ pub(crate) enum SnapshotCommand {
     /// Show a snapshot as JSON
     Info(Named),
     /// Delete a snapshot
-    Delete(Named),
+    Delete(Delete),
     /// Rename a snapshot
     Rename(Rename),
-    /// Show the changes between two snapshots
+    /// Bring a file, a directory or a bucket back to its state in a snapshot
+    Restore(Restore),
+    /// Keep a snapshot from deletion, until its release or until a date
+    Hold(Hold),
+    /// Remove a hold from a snapshot
+    Release(HoldName),
+    /// Take and delete the snapshots of a bucket automatically
+    #[command(subcommand)]
+    Schedule(ScheduleCommand),
+    /// List the distinct versions of a file in the snapshots as JSON
+    Versions(versions::Versions),
+    /// Show the changes between two snapshots, or since a snapshot
     #[command(visible_alias = "snapshotDiff")]
     Diff(Diff),
     /// List snapshot diff jobs as JSON
@@ -94,8 +114,13 @@ impl SnapshotCommand {
             Self::Create(create) => create.run(shell).await,
             Self::List(list) => list.run(shell).await,
             Self::Info(named) => named.info(shell).await,
-            Self::Delete(named) => named.delete(shell).await,
+            Self::Delete(delete) => delete.run(shell).await,
+            Self::Versions(versions) => versions.run(shell).await,
             Self::Rename(rename) => rename.run(shell).await,
+            Self::Hold(hold) => hold.run(shell).await,
+            Self::Release(hold) => hold.release(shell).await,
+            Self::Schedule(command) => command.run(shell).await,
+            Self::Restore(restore) => restore.run(shell).await,
             Self::Diff(diff) => diff.run(shell).await,
             Self::ListDiff(list) => list.run(shell).await,
         }
@@ -156,13 +181,6 @@ impl Named {
         let objects = shell.client(&address).await?.objects();
         let info = objects.info_snapshot(bucket, &self.name).await?;
         print_json(&SnapshotView::from(info)).await
-    }
-
-    async fn delete(self, shell: &Shell<'_>) -> Result<()> {
-        let address = self.target.address()?;
-        let bucket = bucket_of(&address)?;
-        let objects = shell.client(&address).await?.objects();
-        Ok(objects.delete_snapshot(bucket, &self.name).await?)
     }
 }
 

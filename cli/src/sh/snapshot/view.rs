@@ -1,5 +1,6 @@
 //! Output formats of snapshots and snapshot diffs.
 
+use ozone_client::proto::SnapshotHold;
 use ozone_client::wire::hdds::Uuid;
 use ozone_client::wire::om::diff_report_entry_proto::DiffTypeProto;
 use ozone_client::wire::om::{
@@ -7,6 +8,8 @@ use ozone_client::wire::om::{
     SnapshotInfo,
 };
 use serde::Serialize;
+
+use crate::output::json::Instant;
 
 /// A snapshot. Times are in milliseconds since the epoch, and sizes are in bytes.
 #[derive(Debug, Serialize)]
@@ -24,6 +27,26 @@ pub(super) struct SnapshotView {
     referenced_replicated_size: u64,
     exclusive_size: u64,
     exclusive_replicated_size: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    scheduled: Option<bool>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    holds: Vec<HoldView>,
+}
+
+#[derive(Debug, Serialize)]
+struct HoldView {
+    name: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    until: Option<Instant>,
+}
+
+impl From<SnapshotHold> for HoldView {
+    fn from(hold: SnapshotHold) -> Self {
+        Self {
+            name: hold.name,
+            until: hold.until.map(|until| Instant(until.wall_ms)),
+        }
+    }
 }
 
 impl From<SnapshotInfo> for SnapshotView {
@@ -41,6 +64,8 @@ impl From<SnapshotInfo> for SnapshotView {
             name: info.name.unwrap_or_default(),
             snapshot_path: info.snapshot_path.unwrap_or_default(),
             checkpoint_dir: info.checkpoint_dir.unwrap_or_default(),
+            scheduled: info.scheduled,
+            holds: info.holds.into_iter().map(HoldView::from).collect(),
         }
     }
 }

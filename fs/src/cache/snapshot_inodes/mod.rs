@@ -1,11 +1,12 @@
-//! Inodes and handles below a bucket's `.snapshot` directory.
+//! Inodes and handles below `.snapshot` directories.
 //!
 //! Snapshots are immutable, so this table needs no leases or write buffers and is separate from the live one. An inode
 //! number is a slot number above the object id. All `.snapshot` directories share one slot, and each snapshot that the
-//! mount accesses gets its own.
+//! mount accesses gets one for each [`View`].
 
 mod slots;
 
+use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
@@ -20,7 +21,9 @@ use prost::Message;
 use self::slots::{Slot, Slots};
 use crate::cache::attr::Attr;
 use crate::cache::listing::cursor::Cursor;
-use crate::cache::numbers::{OBJECT_INODES, SNAPSHOT_HANDLES, SNAPSHOT_INODES, next_handle};
+use crate::cache::numbers::{
+    OBJECT_INODES, SNAPSHOT_HANDLES, SNAPSHOT_INODES, next_handle, snapshots_mode,
+};
 use crate::errno::{FsError, Result};
 use crate::wire::{self, DirRef, InodeKind, InodeRef, InodeRow};
 
@@ -30,6 +33,24 @@ const SLOT_SHIFT: u32 = SNAPSHOT_INODES.ilog2();
 const SNAPSHOT_DIR_SLOT: u64 = 1;
 /// The first bit above the slot. Higher bits belong to other trees.
 const SLOT_END: u32 = OBJECT_INODES.ilog2();
+
+/// Separates the paths that lead to one directory of a snapshot, because the kernel allows a directory only one parent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
+pub(crate) enum View {
+    /// Through `.snapshot` in the root of the bucket.
+    #[default]
+    Bucket,
+    /// Through `.snapshot` in a directory that had this depth in the snapshot. All such trees are disjoint.
+    Depth(usize),
+    /// Through `.snapshot` in the directory with this id, whose name belonged to another one in the snapshot.
+    PredecessorOf(u64),
+}
+
+/// Returns the bits by which a number of this table differs from the live one, or `None` for a `.snapshot` directory.
+pub(crate) fn slot_bits(ino: u64) -> Option<u64> {
+    let slot = ino >> SLOT_SHIFT;
+    (slot != SNAPSHOT_DIR_SLOT).then_some(slot << SLOT_SHIFT)
+}
 
 /// An inode in a snapshot, a snapshot's root, or a `.snapshot` directory.
 pub(crate) struct Node {
@@ -95,7 +116,12 @@ impl Node {
         self.ino >> SLOT_SHIFT == SNAPSHOT_DIR_SLOT
     }
 
-    /// Whether the node is the root directory of a snapshot.
+    /// Whether this is `.snapshot` of a directory below the root of its bucket.
+    pub(crate) fn is_inner_snapshot_dir(&self) -> bool {
+        self.is_snapshot_dir() && self.children.parent_id != self.children.bucket_id
+    }
+
+    /// Whether the node is an entry of a `.snapshot` directory.
     pub(crate) fn is_root(&self) -> bool {
         !self.is_snapshot_dir() && self.ino >> SLOT_SHIFT != self.parent >> SLOT_SHIFT
     }
@@ -106,6 +132,8 @@ pub(crate) struct Handle {
     pub(crate) node: Arc<Node>,
     /// The listing state, for a directory.
     pub(crate) cursor: tokio::sync::Mutex<Cursor>,
+    /// The views of the listed entries of an inner `.snapshot` directory, by snapshot index.
+    pub(crate) views: Mutex<HashMap<u64, View>>,
     reader: OnceLock<Arc<FileReader>>,
 }
 
@@ -127,7 +155,7 @@ pub(crate) struct SnapshotInodes {
     nodes: DashMap<u64, Arc<Node>>,
     handles: DashMap<u64, Arc<Handle>>,
     inserts: AtomicU64,
-    slots: Mutex<Slots>,
+    slots: Mutex<Slots<(u64, View)>>,
 }
 
 impl Default for SnapshotInodes {
@@ -150,30 +178,36 @@ impl SnapshotInodes {
         found.ok_or_else(|| Errno::ESTALE.into())
     }
 
-    /// Returns the `.snapshot` directory of the bucket root that has `row`, and counts one kernel lookup.
-    pub(crate) fn snapshot_dir(&self, bucket: &DirRef, row: InodeRow) -> Arc<Node> {
-        let children = ozone_client::namespace::snapshots_of(*bucket);
+    /// Whether the kernel knows `.snapshot` of `dir`.
+    pub(crate) fn has_snapshot_dir(&self, dir: &DirRef) -> bool {
+        self.nodes
+            .contains_key(&(SNAPSHOT_DIR_SLOT << SLOT_SHIFT | dir.parent_id))
+    }
+
+    /// Returns `.snapshot` of the live directory that has `row`, and counts one kernel lookup.
+    pub(crate) fn snapshot_dir(&self, dir: &DirRef, row: InodeRow) -> Arc<Node> {
+        let children = ozone_client::namespace::snapshots_of(*dir);
         let location = InodeRef {
             dir: Some(children),
             name: Bytes::new(),
-            object_id: bucket.bucket_id,
+            object_id: dir.parent_id,
         };
         let mut row = InodeRow {
-            object_id: bucket.bucket_id,
+            object_id: dir.parent_id,
             nlink: 2,
             size: 0,
             ..row
         };
         row.xattrs
             .retain(|xattr| xattr.name == ozone_client::acl::ACCESS);
-        row.chmod(row.mode & 0o555);
+        row.chmod(snapshots_mode(row.mode, dir.parent_id == dir.bucket_id));
         let found = wire::Inode {
             r#ref: Some(location),
             row: Some(row),
             ..Default::default()
         };
-        let node = Arc::new(Node::new(None, bucket.bucket_id, &found, children));
-        // Replaces a cached node, because the bucket's attributes may have changed.
+        let node = Arc::new(Node::new(None, dir.parent_id, &found, children));
+        // Replaces a cached node, because the directory's attributes may have changed.
         self.nodes
             .entry(node.ino)
             .and_modify(|cached| {
@@ -187,26 +221,36 @@ impl SnapshotInodes {
     }
 
     /// Returns the inode number of an entry of `parent`. Fails with EOVERFLOW if no slot is left.
-    pub(crate) fn number(&self, parent: &Node, found: &wire::Inode) -> Result<u64> {
+    pub(crate) fn number(&self, parent: &Node, found: &wire::Inode, view: View) -> Result<u64> {
         let row = found.row.as_ref().ok_or(Errno::EPROTO)?;
-        Ok(self.slot(parent, found)?.number << SLOT_SHIFT | row.object_id)
+        Ok(self.slot(parent, found, view)?.number << SLOT_SHIFT | row.object_id)
     }
 
-    fn slot(&self, parent: &Node, found: &wire::Inode) -> Result<Arc<Slot>> {
+    fn slot(&self, parent: &Node, found: &wire::Inode, view: View) -> Result<Arc<Slot>> {
         if found.snapshot == 0 {
             return parent.slot.clone().ok_or_else(|| Errno::EPROTO.into());
         }
-        self.slots.lock().of(found.snapshot).ok_or_else(|| {
+        self.slots.lock().of((found.snapshot, view)).ok_or_else(|| {
   tracing::warn!("the kernel holds inodes of too many snapshots: close their files, or write 2 to /proc/sys/vm/drop_caches");
   Errno::EOVERFLOW.into()
  })
     }
 
-    /// Caches an entry of `parent`, and counts one kernel lookup.
-    pub(crate) fn insert(&self, parent: &Node, found: &wire::Inode) -> Result<Arc<Node>> {
+    /// Caches an entry of `parent`, and counts one kernel lookup. `view` applies only to entries of `.snapshot`.
+    pub(crate) fn insert(
+        &self,
+        parent: &Node,
+        found: &wire::Inode,
+        view: View,
+    ) -> Result<Arc<Node>> {
         found.row.as_ref().ok_or(Errno::EPROTO)?;
         let children = ozone_client::namespace::dir_of(found).map_err(FsError::from)?;
-        let node = Node::new(Some(self.slot(parent, found)?), parent.ino, found, children);
+        let node = Node::new(
+            Some(self.slot(parent, found, view)?),
+            parent.ino,
+            found,
+            children,
+        );
         let entry = self
             .nodes
             .entry(node.ino)
@@ -268,6 +312,7 @@ impl SnapshotInodes {
             Arc::new(Handle {
                 node,
                 cursor,
+                views: Mutex::default(),
                 reader: OnceLock::new(),
             }),
         );

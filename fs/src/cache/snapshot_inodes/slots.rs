@@ -4,6 +4,7 @@
 //! takes over the next slot that has no cached inode.
 
 use std::collections::{HashMap, HashSet};
+use std::hash::Hash;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -14,16 +15,16 @@ pub(super) struct Slot {
     pub(super) generation: u32,
 }
 
-pub(super) struct Slots {
+pub(super) struct Slots<K> {
     numbers: Range<u64>,
-    /// In the order of their numbers, each with the index of its snapshot.
-    slots: Vec<(u64, Arc<Slot>)>,
-    by_snapshot: HashMap<u64, usize>,
+    /// In the order of their numbers, each with the key of its snapshot.
+    slots: Vec<(K, Arc<Slot>)>,
+    by_snapshot: HashMap<K, usize>,
     /// The position at which the search for a free slot begins.
     next: usize,
 }
 
-impl Slots {
+impl<K: Copy + Eq + Hash> Slots<K> {
     pub(super) fn new(numbers: Range<u64>) -> Self {
         Self {
             numbers,
@@ -34,7 +35,7 @@ impl Slots {
     }
 
     /// Returns the slot of a snapshot, or `None` if other snapshots use all slots.
-    pub(super) fn of(&mut self, snapshot: u64) -> Option<Arc<Slot>> {
+    pub(super) fn of(&mut self, snapshot: K) -> Option<Arc<Slot>> {
         if let Some(at) = self.by_snapshot.get(&snapshot) {
             return Some(self.slots[*at].1.clone());
         }
@@ -72,7 +73,7 @@ impl Slots {
         (self.numbers.end - self.numbers.start) as usize
     }
 
-    fn upcoming(&self) -> impl Iterator<Item = usize> + use<> {
+    fn upcoming(&self) -> impl Iterator<Item = usize> + use<K> {
         (self.next..self.capacity()).chain(0..self.next)
     }
 

@@ -4,7 +4,7 @@
 
 pub(crate) mod assembly;
 pub(crate) mod attributes;
-mod create;
+pub(super) mod create;
 mod dir;
 mod io;
 mod lookup;

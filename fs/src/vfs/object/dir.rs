@@ -9,13 +9,13 @@ use ozone_client::{ClientError, Objects};
 use crate::cache::attr::{Attr, AttrReply};
 use crate::cache::leases::RequestEpoch;
 use crate::cache::listing::PAGE;
-use crate::cache::numbers::SNAPSHOTS;
 use crate::errno::Result;
 use crate::host::caller::Caller;
 use crate::objects::{Handle, ObjectPath};
 use crate::vfs::listing::{DirEntry, Sink};
 use crate::vfs::object::lookup::file_at;
-use crate::vfs::object::{ObjectTree, bucket_name, is_valid_name};
+use crate::vfs::object::snapshots::has_keys;
+use crate::vfs::object::{ObjectTree, is_valid_name};
 use crate::wire::{self, InodeKind, InodeRef, InodeRow};
 
 impl ObjectTree {
@@ -142,7 +142,7 @@ async fn page(
     dir: &ObjectPath,
     after: String,
 ) -> Result<(Vec<wire::Inode>, bool), ClientError> {
-    if dir.path == SNAPSHOTS {
+    if dir.is_snapshot_dir() {
         return snapshots(objects, dir, after).await;
     }
     let list = ListRequest {
@@ -187,10 +187,7 @@ fn entries(page: &ListedPage) -> Vec<wire::Inode> {
 
 /// Names a listed object by its key, which lacks `.snapshot/<name>/`.
 fn object_at(location: &ObjectPath, entry: &wire::Inode) -> wire::Inode {
-    let key = match location.is_in_snapshots() {
-        true => location.path.splitn(3, '/').last().unwrap_or_default(),
-        false => &location.path,
-    };
+    let key = location.live_path();
     let mut found = entry.clone();
     found.r#ref.take_if(|it| it.object_id == 0);
     if let Some(object) = &mut found.r#ref {
@@ -256,17 +253,22 @@ async fn snapshots(
         start: start.trim_end_matches('/').to_owned(),
         limit: PAGE,
     };
-    let found = objects.list_snapshots(bucket_name(dir), &page).await?;
+    let found = objects
+        .list_snapshots(dir.bucket.full_name(), &page)
+        .await?;
     let more = found.len() >= PAGE as usize;
     let directory = InodeRow {
         kind: InodeKind::Directory.into(),
         ..Default::default()
     };
-    let entry = |name: &str| {
-        let key = dir.child(name).prefix();
-        named(&key, Some(directory.clone()))
-    };
-    Ok((found.iter().map(|row| entry(row.name())).collect(), more))
+    let mut entries = Vec::new();
+    for snapshot in &found {
+        let is_shown =
+            dir.manages_snapshots() || has_keys(objects, &dir.child(snapshot.name())).await?;
+        let key = format!("{}{}/", dir.prefix(), snapshot.name());
+        entries.push(named(&key, is_shown.then(|| directory.clone())));
+    }
+    Ok((entries, more))
 }
 
 /// Emits `.` and `..`. Returns true if the sink is full.

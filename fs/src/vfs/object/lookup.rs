@@ -6,13 +6,13 @@ use nix::errno::Errno;
 use ozone_client::namespace::LookupResult;
 use ozone_client::objects::ListRequest;
 
-use crate::cache::numbers::SNAPSHOTS;
+use crate::cache::numbers::{SNAPSHOTS, snapshots_mode};
 use crate::errno::Result;
 use crate::host::caller::Caller;
 use crate::objects::ObjectPath;
 use crate::objects::node::{Entry, Node};
 use crate::objects::paths::Stored;
-use crate::vfs::object::{ObjectTree, bucket_name};
+use crate::vfs::object::ObjectTree;
 use crate::wire::{self, InodeKind, InodeRow};
 
 /// Maximum length of a key in bytes.
@@ -138,7 +138,7 @@ impl ObjectTree {
 
     /// For `.snapshot` or a snapshot's root, returns whether it exists. Returns `None` for other paths.
     async fn snapshots_at(&self, caller: &Caller, location: &ObjectPath) -> Result<Option<bool>> {
-        if location.path == SNAPSHOTS {
+        if location.is_snapshot_dir() {
             return Ok(Some(true));
         }
         let name = location.path.strip_prefix(SNAPSHOTS);
@@ -149,7 +149,10 @@ impl ObjectTree {
             return Ok(None);
         }
         let objects = self.callers.objects(caller).await;
-        match objects.info_snapshot(bucket_name(location), name).await {
+        match objects
+            .info_snapshot(location.bucket.full_name(), name)
+            .await
+        {
             Ok(_) => Ok(Some(true)),
             Err(error) if error.is_not_found() => Ok(Some(false)),
             Err(error) => Err(error.into()),
@@ -182,8 +185,8 @@ impl ObjectTree {
         };
         InodeRow {
             kind: InodeKind::Directory.into(),
-            mode: if location.is_in_snapshots() {
-                mode & 0o555
+            mode: if location.is_snapshot_dir() {
+                snapshots_mode(mode, location.manages_snapshots())
             } else {
                 mode
             },

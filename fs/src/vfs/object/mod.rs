@@ -11,6 +11,7 @@ mod lookup;
 mod names;
 mod publish;
 mod rename;
+mod snapshots;
 mod tree;
 
 use std::sync::Arc;
@@ -19,7 +20,6 @@ use std::time::Duration;
 use nix::errno::Errno;
 use ozone_client::ClientError;
 use ozone_client::namespace::Namespace;
-use ozone_client::objects::BucketName;
 use ozone_common::clock::Clock;
 use ozone_common::names::validate_key_component;
 use tokio::sync::RwLockReadGuard;
@@ -111,16 +111,8 @@ impl ObjectTree {
 
     /// Returns the root of the bucket that has this live inode.
     pub(super) fn enter(&self, inode: &Inode) -> Result<ObjectDirectory> {
-        let root = inode.children();
-        let volume = self.inodes.get(root.volume_id)?;
-        let name = |inode: &Inode| String::from_utf8_lossy(&inode.reference().name).into_owned();
-        let bucket = Bucket {
-            volume: name(&volume),
-            name: name(inode),
-            root,
-        };
         Ok(ObjectDirectory::Root(ObjectPath {
-            bucket: Arc::new(bucket),
+            bucket: Arc::new(Bucket::of(inode, &self.inodes)?),
             path: String::new(),
         }))
     }
@@ -251,13 +243,6 @@ pub(crate) fn check_writable(location: &ObjectPath) -> Result<()> {
     match location.is_in_snapshots() {
         true => Err(Errno::EROFS.into()),
         false => Ok(()),
-    }
-}
-
-fn bucket_name(location: &ObjectPath) -> BucketName<'_> {
-    BucketName {
-        volume: &location.bucket.volume,
-        bucket: &location.bucket.name,
     }
 }
 

@@ -14,6 +14,7 @@ use crate::host::caller::Caller;
 use crate::objects::ObjectPath;
 use crate::objects::node::{Content, Entry, Node};
 use crate::vfs::arguments::NewNode;
+use crate::vfs::manage_snapshots;
 use crate::vfs::object::{ObjectTree, check_writable, is_valid_name};
 use crate::wire::{InodeKind, InodeRow, SetAttrRequest};
 
@@ -45,6 +46,11 @@ impl ObjectTree {
         name: &[u8],
         node: NewNode,
     ) -> Result<AttrReply> {
+        if dir.manages_snapshots() {
+            manage_snapshots::create(&self.callers, caller, &dir.bucket, name, node.kind).await?;
+            let root = self.directory_at(&dir.child(&String::from_utf8_lossy(name)), None);
+            return Ok(self.attr_reply(&self.objects.nodes.insert(root)));
+        }
         let location = new_path(dir, name)?;
         let key = match node.kind {
             InodeKind::Directory => location.prefix(),
@@ -253,6 +259,9 @@ impl ObjectTree {
         dir: &ObjectPath,
         name: &[u8],
     ) -> Result<()> {
+        if dir.manages_snapshots() {
+            return manage_snapshots::delete(&self.callers, caller, &dir.bucket, name).await;
+        }
         let location = existing_path(dir, name)?;
         let objects = self.callers.objects(caller).await;
         let inside = ListRequest {

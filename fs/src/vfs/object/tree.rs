@@ -1,5 +1,7 @@
 //! The [`Tree`] of object-store buckets. File locks are local to the mount, because each write replaces the object.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use nix::errno::Errno;
@@ -9,6 +11,7 @@ use crate::cache::alias::KernelView;
 use crate::cache::attr::AttrReply;
 use crate::cache::backing_file::BackingRegistry;
 use crate::cache::handles::open::Opened;
+use crate::cache::numbers::SNAPSHOTS;
 use crate::cache::write_buffer::request::Write;
 use crate::errno::Result;
 use crate::host::caller::Caller;
@@ -36,7 +39,21 @@ impl Tree for ObjectTree {
             return Ok(LookupReply::Absent(self.ttl));
         };
         let (dir, _held) = self.hold(&dir).await;
-        Ok(match self.node_at(caller, &dir.child(name)).await? {
+        let found = match dir.is_inner_snapshot_dir() {
+            true => Box::pin(self.inner_snapshot(caller, &dir, name)).await?,
+            false => self.node_at(caller, &dir.child(name)).await?,
+        };
+        let found = match found {
+            None if name == SNAPSHOTS && !dir.is_in_snapshots() => {
+                Box::pin(self.inner_snapshots(&dir)).await?
+            }
+            found => found,
+        };
+        Ok(match found {
+            // The rights of each caller need a check.
+            Some(node) if dir.is_inner_snapshot_dir() => {
+                LookupReply::Inode(AttrReply::new(node.attr(), Duration::ZERO))
+            }
             Some(node) => LookupReply::Inode(self.attr_reply(&node)),
             None => LookupReply::Absent(self.ttl),
         })

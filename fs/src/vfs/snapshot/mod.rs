@@ -1,4 +1,6 @@
-//! The snapshot tree: `.snapshot` in a filesystem bucket and everything below it. It is read-only.
+//! The snapshot tree: `.snapshot` in a filesystem bucket and everything below it. The content of snapshots is read-only.
+
+mod inner;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,17 +18,24 @@ use crate::cache::inode::Inode;
 use crate::cache::inode::table::InodeTable;
 use crate::cache::listing::PAGE;
 use crate::cache::listing::positions::Positions;
-use crate::cache::snapshot_inodes::{Node, SnapshotInodes};
+use crate::cache::snapshot_inodes::{Node, SnapshotInodes, View};
 use crate::errno::{FsError, Result};
 use crate::host::caller::Caller;
 use crate::kernel::entries::LookupReply;
+use crate::objects::Bucket;
 use crate::session::callers::Callers;
 use crate::session::sessions::Sessions;
 use crate::settings::Settings;
+use crate::vfs::arguments::NewNode;
+use crate::vfs::holes::{self, EXTENTS_PER_REQUEST};
 use crate::vfs::listing::{DirEntry, Sink, emit_dots};
+use crate::vfs::live::attributes::xattr;
+use crate::vfs::manage_snapshots;
 use crate::vfs::resource::Resource;
+use crate::vfs::snapshot::inner::Search;
 use crate::vfs::tree::Tree;
 use crate::wire::{self, DirRef, XAttr};
+use crate::write_back_queue::WriteBackQueue;
 
 /// How long the kernel may cache immutable names and attributes.
 const IMMUTABLE_TTL: Duration = Duration::from_secs(3600);
@@ -35,6 +44,8 @@ const IMMUTABLE_TTL: Duration = Duration::from_secs(3600);
 pub(crate) struct SnapshotTree {
     snapshots: Arc<SnapshotInodes>,
     ttl: Duration,
+    asks_om: bool,
+    queue: Arc<WriteBackQueue>,
     inodes: Arc<InodeTable>,
     positions: Arc<Positions>,
     sessions: Arc<Sessions>,
@@ -49,10 +60,13 @@ impl SnapshotTree {
         positions: &Arc<Positions>,
         sessions: &Arc<Sessions>,
         callers: &Arc<Callers>,
+        queue: &Arc<WriteBackQueue>,
     ) -> Self {
         Self {
             snapshots: snapshots.clone(),
             ttl: settings.ttl,
+            asks_om: settings.asks_om,
+            queue: queue.clone(),
             inodes: inodes.clone(),
             positions: positions.clone(),
             sessions: sessions.clone(),
@@ -60,7 +74,7 @@ impl SnapshotTree {
         }
     }
 
-    /// Returns `.snapshot` of the bucket root `parent`. Counts one lookup.
+    /// Returns `.snapshot` of the directory `parent`. Counts one lookup.
     pub(super) fn enter(&self, parent: &Inode) -> AttrReply {
         let row = parent.with_row(Clone::clone);
         let node = self.snapshots.snapshot_dir(&parent.children(), row);
@@ -78,10 +92,31 @@ impl SnapshotTree {
         )
     }
 
+    /// Caches an entry of `parent`, and counts one lookup.
+    fn entry(&self, parent: &Node, found: &wire::Inode, view: View) -> Result<AttrReply> {
+        let node = self.snapshots.insert(parent, found, view)?;
+        Ok(match parent.is_inner_snapshot_dir() {
+            // The rights of each caller need a check.
+            true => AttrReply::new(node.attr(), Duration::ZERO),
+            false => self.attr_reply(&node),
+        })
+    }
+
+    /// Fails with EROFS unless `ino` is `.snapshot` in the root of a bucket.
+    fn managed_bucket(&self, ino: u64) -> Result<Bucket> {
+        let node = self.snapshots.get(ino)?;
+        if !node.is_snapshot_dir() || node.is_inner_snapshot_dir() {
+            return Err(Errno::EROFS.into());
+        }
+        let root = self.inodes.get(node.parent)?;
+        Bucket::of(&root, &self.inodes)
+    }
+
     fn emit(
         &self,
         parent: &Arc<Node>,
         entry: &wire::Inode,
+        view: View,
         next: u64,
         plus: bool,
         sink: &mut Sink<'_>,
@@ -90,12 +125,9 @@ impl SnapshotTree {
             return Err(FsError::from(Errno::EPROTO));
         };
         let attrs = match plus {
-            true => {
-                let node = self.snapshots.insert(parent, entry)?;
-                self.attr_reply(&node)
-            }
+            true => self.entry(parent, entry, view)?,
             false => AttrReply::new(
-                Attr::of(self.snapshots.number(parent, entry)?, row),
+                Attr::of(self.snapshots.number(parent, entry, view)?, row),
                 Duration::ZERO,
             ),
         };
@@ -123,15 +155,45 @@ impl Tree for SnapshotTree {
             .call_as(caller, |ns| async move { ns.find(dir, name).await })
             .await?;
         match found {
-            LookupResult::Inode(found) => {
-                let node = self.snapshots.insert(&parent, &found)?;
-                Ok(LookupReply::Inode(self.attr_reply(&node)))
+            LookupResult::Inode(root) if parent.is_inner_snapshot_dir() => {
+                let search = Search::new(dir);
+                Ok(
+                    match Box::pin(self.inner_entry(caller, &search, &root)).await? {
+                        Some((found, view)) => {
+                            LookupReply::Inode(self.entry(&parent, &found, view)?)
+                        }
+                        None => LookupReply::Absent(Duration::ZERO),
+                    },
+                )
             }
+            LookupResult::Inode(found) => self
+                .entry(&parent, &found, View::Bucket)
+                .map(LookupReply::Inode),
             LookupResult::Absent { .. } if parent.is_snapshot_dir() => {
                 Ok(LookupReply::Absent(Duration::ZERO))
             }
             LookupResult::Absent { .. } => Ok(LookupReply::Absent(IMMUTABLE_TTL)),
         }
+    }
+
+    async fn create_node(
+        &self,
+        caller: &Caller,
+        dir: u64,
+        name: &[u8],
+        node: NewNode,
+    ) -> Result<AttrReply> {
+        let bucket = self.managed_bucket(dir)?;
+        manage_snapshots::create(&self.callers, caller, &bucket, name, node.kind).await?;
+        match Box::pin(self.lookup(caller, dir, name)).await? {
+            LookupReply::Inode(attrs) => Ok(attrs),
+            LookupReply::Absent(_) => Err(Errno::ENOENT.into()),
+        }
+    }
+
+    async fn rmdir(&self, caller: &Caller, dir: u64, name: &[u8]) -> Result<()> {
+        let bucket = self.managed_bucket(dir)?;
+        manage_snapshots::delete(&self.callers, caller, &bucket, name).await
     }
 
     fn forget(&self, ino: u64, count: u64) {
@@ -153,6 +215,7 @@ impl Tree for SnapshotTree {
 
     async fn get_xattr(&self, ino: u64, name: &[u8]) -> Result<Bytes> {
         let node = self.snapshots.get(ino)?;
+        xattr::check(name)?;
         let found = node
             .row()
             .xattrs
@@ -176,7 +239,9 @@ impl Tree for SnapshotTree {
     }
 
     fn statfs_dir(&self, ino: u64) -> Result<DirRef> {
-        Ok(self.snapshots.get(ino)?.children)
+        let node = self.snapshots.get(ino)?;
+        let file = node.found().r#ref.filter(|_| !node.is_directory());
+        Ok(file.and_then(|it| it.dir).unwrap_or(node.children))
     }
 
     async fn open(
@@ -215,14 +280,14 @@ impl Tree for SnapshotTree {
     }
 
     async fn seek(&self, handle: u64, offset: u64, whence: i32) -> Result<u64> {
-        // Holes are not reported: the whole file counts as data.
         let size = self.snapshots.handle(handle)?.node.size;
-        match whence {
-            _ if offset >= size => Err(Errno::ENXIO.into()),
-            libc::SEEK_DATA => Ok(offset),
-            libc::SEEK_HOLE => Ok(size),
-            _ => Err(Errno::EINVAL.into()),
-        }
+        let (file, namespace) = (&self.copy_source(handle).await?, self.sessions.namespace());
+        let extents = |at| async move {
+            Ok(namespace
+                .get_extents(file.clone(), at, size - at, EXTENTS_PER_REQUEST)
+                .await?)
+        };
+        holes::seek(size, offset, whence, extents).await
     }
 
     async fn copy_source(&self, handle: u64) -> Result<wire::InodeRef> {
@@ -262,9 +327,21 @@ impl Tree for SnapshotTree {
         if emit_dots(node.attr(), node.parent, position, sink) {
             return Ok(());
         }
-        let dir = node.children;
+        let (dir, views) = (node.children, &handle.views);
         let fetch = |after: Bytes| async move {
             let issued = self.inodes.request_epoch();
+            if node.is_inner_snapshot_dir() {
+                let found = Box::pin(self.inner_entries(caller, dir, &after)).await?;
+                *views.lock() = found
+                    .iter()
+                    .map(|(entry, view)| (entry.snapshot, *view))
+                    .collect();
+                return Ok((
+                    found.into_iter().map(|(entry, _)| entry).collect(),
+                    false,
+                    issued,
+                ));
+            }
             let call = |ns: Namespace| {
                 let after = after.clone();
                 async move { ns.read_dir(dir, &after, PAGE).await }
@@ -272,7 +349,10 @@ impl Tree for SnapshotTree {
             let (entries, more) = self.callers.call_as(caller, call).await?;
             Ok((entries, more, issued))
         };
-        let emit = |entry: &wire::Inode, next, _| self.emit(node, entry, next, plus, sink);
+        let emit = |entry: &wire::Inode, next, _| {
+            let view = views.lock().get(&entry.snapshot).copied();
+            self.emit(node, entry, view.unwrap_or_default(), next, plus, sink)
+        };
         cursor.walk(&self.positions, position, fetch, emit).await
     }
 

@@ -180,6 +180,8 @@ pub const KEYS: &[KeySpec] = &[
     KeySpec::new("ozone.om.namespace.s3.strict", "true", Kind::Bool, "Whether volume and bucket names must be valid host names (no underscore).").unused(),
     KeySpec::new("ozone.om.fs.snapshot.max.limit", "10000", Kind::Int, "Maximum number of snapshots in a cluster."),
     KeySpec::new("ozone.om.snapshot.cache.max.size", "10", Kind::Int, "Maximum number of snapshot databases kept open at a time.").above_zero(),
+    KeySpec::new("ozone.om.snapshot.hold.max", "31d", Kind::Duration, "The longest dated hold on a snapshot, unless an administrator places it."),
+    KeySpec::new("ozone.om.mirror.max.lag", "1h", Kind::Duration, "The lag of a mirror above which `ozone doctor` warns.").above_zero(),
     KeySpec::new("ozone.om.snapshot.rename.allowed", "false", Kind::Bool, "Whether a snapshot may be renamed."),
     KeySpec::new("ozone.om.snapshot.diff.job.default.wait.time", "500ms", Kind::Duration, "The time after which the OM advises clients to ask for the report of a snapshot diff."),
     KeySpec::new("ozone.om.snapshot.diff.max.page.size", "5000", Kind::Int, "Maximum number of entries in one page of a snapshot diff.").above_zero(),

@@ -59,6 +59,12 @@ binary_keys! {
     /// A bucket whose files are being assigned a new redundancy.
     struct AssignmentKey tag(&9u64.to_be_bytes()) { bucket: BucketId }
 
+    /// The target of a restore or a clone.
+    struct RestoreKey tag(b"#RESTORE/") { bucket: BucketId }
+
+    /// A hard-linked inode of the snapshot that is being copied to `bucket`.
+    struct RestoredLinkKey tag(b"#RESTOREDLINK/") { bucket: BucketId, source: ObjectId }
+
     /// A bucket in which data is or was converted.
     struct ConversionKey tag(b"#CONVERSION/") { bucket: BucketId }
 
@@ -305,6 +311,20 @@ impl UnconvertedDueKey {
 
 impl WriteLeaseKey {
     /// Selects the files of a bucket.
+    pub fn in_bucket(bucket: BucketId) -> Keys<Self> {
+        select(bucket)
+    }
+}
+
+impl PackingKey {
+    /// Selects the files of a bucket.
+    pub fn in_bucket(bucket: BucketId) -> Keys<Self> {
+        select(bucket)
+    }
+}
+
+impl RestoredLinkKey {
+    /// Selects the inodes of one job.
     pub fn in_bucket(bucket: BucketId) -> Keys<Self> {
         select(bucket)
     }

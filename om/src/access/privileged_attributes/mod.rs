@@ -157,7 +157,7 @@ impl Caller {
 }
 
 /// Follows Linux: set-gid without group execute permission grants no privilege, and is kept.
-fn drop_privileges(row: &mut InodeRow) {
+pub(crate) fn drop_privileges(row: &mut InodeRow) {
     let executable = row.mode & GROUP_EXECUTE != 0;
     row.mode &= !(PRIVILEGED & !SETGID);
     if executable {

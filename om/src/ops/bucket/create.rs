@@ -288,6 +288,10 @@ fn check_name(apply: &Apply<'_>, volume: &VolumeRow, name: &str) -> Result<()> {
     let key = BucketKey::new(&volume.name, name);
     match tables::BUCKET.get(apply, &key)? {
         None => Ok(()),
+        Some(bucket) if bucket.hidden => Err(OmError::refused(
+            Status::BucketAlreadyExists,
+            format!("Bucket {name} is an unfinished clone: wait for it, or delete it"),
+        )),
         Some(_) => Err(OmError::refused(
             Status::BucketAlreadyExists,
             "Bucket already exist",

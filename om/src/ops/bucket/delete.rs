@@ -3,13 +3,14 @@
 use ozone_proto::ids::ObjectId;
 use ozone_proto::namespace::{BucketRow, DirRef};
 use ozone_proto::om::{DeleteBucketRequest, DeleteBucketResponse, Status};
-use ozone_tables::{BucketIdKey, BucketKey, RulesKey};
+use ozone_tables::{BucketIdKey, BucketKey, RestoreKey, RulesKey};
 
 use super::create::adjust_bucket_count;
 use crate::access::rights::{Access, Right};
 use crate::error::{OmError, Result};
 use crate::ops::inode::unlink::detach_directory;
 use crate::ops::operation::{LeaseEffects, Operation, RowBound, Space, Visitor, WriteOperation};
+use crate::ops::snapshot::restore::clone;
 use crate::state::apply::Apply;
 use crate::state::namespace::{self, bucket_layout, implied};
 use crate::state::snapshots;
@@ -52,6 +53,9 @@ impl WriteOperation for DeleteBucketRequest {
 }
 
 pub fn apply(request: &DeleteBucketRequest, apply: &mut Apply<'_>) -> Result<DeleteBucketResponse> {
+    if clone::outcome::cancel(apply, &request.volume_name, &request.bucket_name)? {
+        return Ok(DeleteBucketResponse {});
+    }
     let bucket = namespace::bucket_entry(apply, &request.volume_name, &request.bucket_name)?;
     if apply.command.layout.has(Feature::DirectorySettings) && !namespace::is_link(&bucket) {
         remove_emptied(apply, &bucket)?;
@@ -100,22 +104,30 @@ pub fn delete(apply: &mut Apply<'_>, volume_name: &str, name: &str) -> Result<()
     if !namespace::is_link(&bucket) {
         check_empty(apply, &bucket)?;
     }
-    let id = bucket.id();
+    remove(apply, &bucket)
+}
+
+/// Removes the rows of the bucket itself.
+pub(crate) fn remove(apply: &mut Apply<'_>, bucket: &BucketRow) -> Result<()> {
+    let (id, volume_name, name) = (bucket.id(), &bucket.volume, &bucket.name);
     assignment::forget(apply, id);
     if apply.command.layout.has(Feature::BucketSettings) {
-        bucket_settings::forget(apply, &bucket);
+        bucket_settings::forget(apply, bucket);
+    }
+    if tables::RESTORE.contains(apply, &RestoreKey::new(id))? {
+        apply.delete(tables::RESTORE, &RestoreKey::new(id));
     }
     if bucket.has_rules {
         apply.delete(tables::RULES, &RulesKey(id));
     }
     apply.delete(tables::BUCKET, &BucketKey::new(volume_name, name));
-    apply.delete(tables::BUCKET_ID, &BucketIdKey::of_row(&bucket));
+    apply.delete(tables::BUCKET_ID, &BucketIdKey::of_row(bucket));
     let dir = namespace::inside_volume(bucket.volume_id);
     namespace::locations::remove(apply, id.root(), &dir);
     apply.name_changed(&dir, name.as_bytes());
     apply.inode_changed(id.0);
     let volume = namespace::volume(apply, volume_name)?;
-    adjust_bucket_count(apply, volume, &bucket, -1)
+    adjust_bucket_count(apply, volume, bucket, -1)
 }
 
 /// Refuses a bucket that has entries, unfinished uploads or snapshots.

@@ -25,7 +25,7 @@ pub(super) const PAGE_EXTENTS: usize = 4096;
 const PAGE_INLINE: u64 = 1 << 20;
 
 /// Returns the first page of the range `[from, to)`, which ends with the file at the latest.
-pub(super) fn read(
+pub(crate) fn read(
     rows: &impl Rows,
     (file, source): (FileId, &InodeRow),
     (from, to): (u64, u64),
@@ -74,7 +74,7 @@ pub(super) fn extents_for(
 }
 
 /// Refuses a GDPR bucket. Its secrets must reach neither another file nor, with a page, the log.
-pub(super) fn check_shareable(bucket: BucketId) -> Result<()> {
+pub(crate) fn check_shareable(bucket: BucketId) -> Result<()> {
     if bucket.is_gdpr() {
         return Err(cannot_share("a file in a GDPR bucket has its own secrets"));
     }

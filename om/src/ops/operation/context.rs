@@ -121,6 +121,22 @@ impl<'a> Prepare<'a> {
         self.request.context.is_none()
     }
 
+    /// Whether the caller is an administrator of the cluster.
+    pub(crate) fn is_admin(&self) -> bool {
+        let caller = self
+            .request
+            .user_info
+            .as_ref()
+            .zip(self.request.context.as_ref());
+        caller.is_some_and(|(user, context)| {
+            !context.anonymous()
+                && self
+                    .leader
+                    .admins
+                    .is_admin_with(user.user_name(), &context.groups)
+        })
+    }
+
     /// Records that the caller's session has the inode open, unless the session has ended.
     pub(crate) fn record_open(&self, inode: u64) {
         let opens = &self.leader.open_files;

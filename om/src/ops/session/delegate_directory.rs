@@ -11,11 +11,12 @@ use ozone_proto::namespace::{
 use ozone_tables::ChildKey;
 
 use crate::access::rights::{Access, Right};
-use crate::error::{Result, refuse};
+use crate::error::{Result, refuse, unless_refused};
 use crate::leader::leases::{DirectoryId, LEASE_DURATION, Leasable, RETRY_DELAY};
 use crate::ops::operation::{LeaderOperation, Operation, RowBound, Serve, Visitor};
 use crate::state::apply::without_location;
 use crate::state::encryption;
+use crate::state::mirror;
 use crate::state::namespace;
 use crate::state::object_lock;
 use crate::state::reads::listing;
@@ -139,7 +140,9 @@ async fn may_buffer(dir: DirRef, ctx: &Serve<'_>) -> Result<bool> {
     let allowed = ctx.leader.read_cached(move |rows| {
         namespace::directory(rows, &dir)?;
         namespace::check_reachable(rows, &dir, &mut HashSet::new())?;
-        if object_lock::of_bucket(rows, &dir)?.is_some() {
+        if object_lock::of_bucket(rows, &dir)?.is_some()
+            || unless_refused(mirror::check_writable(rows, &dir))?.is_none()
+        {
             return Ok(false);
         }
         match &principal {

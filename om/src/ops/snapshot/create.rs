@@ -1,10 +1,11 @@
 //! CreateSnapshot: writes the snapshot's row. The state machine creates the checkpoint directly after this command.
 
 use ozone_proto::ids::BucketId;
-use ozone_proto::namespace::SnapshotRow;
+use ozone_proto::namespace::{BucketRow, SnapshotRow};
 use ozone_proto::om::{CreateSnapshotRequest, CreateSnapshotResponse, Status};
 use ozone_tables::{LastSnapshotKey, NewestFirst, SnapshotIndexKey, SnapshotKey};
 use time::OffsetDateTime;
+use time::format_description::BorrowedFormatItem;
 use time::macros::format_description;
 use uuid::Uuid;
 
@@ -15,9 +16,11 @@ use crate::ops::operation::{
     Operation, Prepare, RowBound, SnapshotStep, Space, Visitor, WriteOperation,
 };
 use crate::state::apply::Apply;
+use crate::state::mirror;
 use crate::state::namespace::{self, ROW_VERSION};
 use crate::state::snapshots;
 use crate::state::target::Target;
+use crate::store::layout_version::{Feature, LayoutVersion};
 use crate::tables;
 
 impl Operation for CreateSnapshotRequest {
@@ -49,6 +52,13 @@ impl WriteOperation for CreateSnapshotRequest {
         Space::Takes
     }
 
+    fn since_layout(&self) -> LayoutVersion {
+        match self.hold {
+            Some(_) => Feature::SnapshotProtection.layout(),
+            None => LayoutVersion::FIRST,
+        }
+    }
+
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
         prepare(self, ctx.leader).await
     }
@@ -66,10 +76,7 @@ impl WriteOperation for CreateSnapshotRequest {
 /// blocks apply only briefly.
 pub async fn prepare(request: &mut CreateSnapshotRequest, leader: &Leader) -> Result<()> {
     let settings = &leader.snapshots;
-    if !settings.enabled {
-        let message = "snapshots are switched off: set ozone.filesystem.snapshot.enabled to true";
-        return Err(OmError::refused(Status::FeatureNotEnabled, message));
-    }
+    settings.check_enabled()?;
     let (high, low) = leader.rng.uuid().as_u64_pair();
     request.snapshot_id = Some(ozone_proto::hdds::Uuid {
         most_sig_bits: high.cast_signed(),
@@ -100,9 +107,13 @@ fn names(request: &CreateSnapshotRequest) -> (String, String, String) {
 }
 
 /// `sYYYYMMDD-HHMMSS.mmm`, as Ozone names snapshots.
-fn automatic_name(now_ns: u64) -> Result<String> {
+pub(super) fn automatic_name(now_ns: u64) -> Result<String> {
     let format =
         format_description!("s[year][month][day]-[hour][minute][second].[subsecond digits:3]");
+    format_time(now_ns, format)
+}
+
+pub(super) fn format_time(now_ns: u64, format: &[BorrowedFormatItem<'_>]) -> Result<String> {
     OffsetDateTime::from_unix_timestamp_nanos(now_ns.into())
         .map_err(|error| refuse::invalid(format!("the OM's clock is wrong: {error}")))?
         .format(format)
@@ -115,16 +126,34 @@ pub fn apply(
 ) -> Result<CreateSnapshotResponse> {
     let (volume, bucket_name, name) = names(request);
     let bucket = namespace::bucket(apply, &volume, &bucket_name)?;
-    snapshots::check_name(&name)?;
-    let key = SnapshotKey::new(&bucket.volume, &bucket.name, &name);
-    snapshots::check_free(apply, &key, &name)?;
-    let count = snapshots::count(apply)?;
-    check_limit(request, count)?;
     let id = request.snapshot_id.unwrap_or_default();
     let id = Uuid::from_u64_pair(
         id.most_sig_bits.cast_unsigned(),
         id.least_sig_bits.cast_unsigned(),
     );
+    mirror::check_between_rounds(&bucket)?;
+    let mut row = insert(apply, &bucket, name, id, request.limit.unwrap_or(u64::MAX))?;
+    if let Some(hold) = &request.hold {
+        snapshots::holds::place(apply, &mut row, hold, None)?;
+    }
+    Ok(CreateSnapshotResponse {
+        snapshot_info: Some(snapshots::info(&row)),
+    })
+}
+
+/// Writes the rows of a new snapshot. A refusal precedes all writes. The command must declare [`SnapshotStep::Create`].
+pub(crate) fn insert(
+    apply: &mut Apply<'_>,
+    bucket: &BucketRow,
+    name: String,
+    id: Uuid,
+    limit: u64,
+) -> Result<SnapshotRow> {
+    snapshots::check_name(&name)?;
+    let key = SnapshotKey::new(&bucket.volume, &bucket.name, &name);
+    snapshots::check_free(apply, &key, &name)?;
+    let count = snapshots::count(apply)?;
+    check_limit(limit, count)?;
     let row = SnapshotRow {
         version: ROW_VERSION,
         id: id.as_bytes().to_vec().into(),
@@ -137,20 +166,19 @@ pub fn apply(
         created_ms: apply.time_ms(),
         deleted_ms: 0,
         referenced_bytes: bucket.used_bytes,
-        inode: bucket.inode,
+        inode: bucket.inode.clone(),
+        ..Default::default()
     };
     apply.put(tables::SNAPSHOT_INFO, &key, &row);
     let index = SnapshotIndexKey::new(BucketId(row.bucket_id), NewestFirst(row.index));
     apply.put(tables::SNAPSHOT, &index, &key);
     apply.put(tables::LAST_SNAPSHOT, &LastSnapshotKey, &row);
     snapshots::set_count(apply, count + 1);
-    Ok(CreateSnapshotResponse {
-        snapshot_info: Some(snapshots::info(&row)),
-    })
+    Ok(row)
 }
 
-fn check_limit(request: &CreateSnapshotRequest, count: u64) -> Result<()> {
-    if count < request.limit.unwrap_or(u64::MAX) {
+fn check_limit(limit: u64, count: u64) -> Result<()> {
+    if count < limit {
         return Ok(());
     }
     let message = format!(

@@ -56,12 +56,19 @@ pub fn apply(
         request.snapshot_name(),
     );
     let row = snapshots::find(apply, volume, bucket, name)?;
+    remove(apply, row)?;
+    Ok(DeleteSnapshotResponse {})
+}
+
+/// Deletes a snapshot, unless it is held. No other function removes one.
+pub(crate) fn remove(apply: &mut Apply<'_>, row: SnapshotRow) -> Result<()> {
+    snapshots::holds::check_unheld(&row, apply.command.now())?;
     let count = snapshots::count(apply)?;
     let left = apply.adjust("snapshot count", count, -1);
     snapshots::set_count(apply, left);
     apply.delete(
         tables::SNAPSHOT_INFO,
-        &SnapshotKey::new(&row.volume, &row.bucket, name),
+        &SnapshotKey::new(&row.volume, &row.bucket, &row.name),
     );
     apply.delete(
         tables::SNAPSHOT,
@@ -73,5 +80,5 @@ pub fn apply(
     };
     let key = DeletedSnapshotKey::new(BucketId(deleted.bucket_id), deleted.index);
     apply.put(tables::SNAPSHOT_DELETED, &key, &deleted);
-    Ok(DeleteSnapshotResponse {})
+    Ok(())
 }

@@ -3,6 +3,11 @@
 pub mod create;
 pub mod delete;
 pub(crate) mod diff;
+pub(crate) mod hold;
+mod list_changes;
+mod measure;
 pub(crate) mod read;
 pub mod reclaim;
 pub mod rename;
+pub(crate) mod restore;
+mod scheduled;

@@ -1,4 +1,4 @@
-//! RenameSnapshot: changes only the name of a snapshot.
+//! RenameSnapshot: changes the name of a snapshot, which then no longer belongs to a schedule.
 
 use ozone_proto::ids::BucketId;
 use ozone_proto::namespace::SnapshotRow;
@@ -67,6 +67,7 @@ pub fn apply(
     let (volume, bucket) = (request.volume_name(), request.bucket_name());
     let (old, new) = (request.snapshot_old_name(), request.snapshot_new_name());
     let row = snapshots::find(apply, volume, bucket, old)?;
+    snapshots::holds::check_unheld(&row, apply.command.now())?;
     snapshots::check_name(new)?;
     let key = SnapshotKey::new(&row.volume, &row.bucket, new);
     snapshots::check_free(apply, &key, new)?;
@@ -76,6 +77,7 @@ pub fn apply(
     );
     let row = SnapshotRow {
         name: new.to_owned(),
+        scheduled: false,
         ..row
     };
     apply.put(tables::SNAPSHOT_INFO, &key, &row);

@@ -2,6 +2,7 @@
 //! waits for a mount.
 
 mod keys;
+mod mirrors;
 mod mounts;
 mod space;
 
@@ -61,6 +62,7 @@ pub(crate) struct MonitorService {
     space: Sampler<LeaderReport>,
     /// The age from which a multipart upload is reported.
     stale_upload_age: Duration,
+    max_mirror_lag: Duration,
 }
 
 fn unavailable(error: OmError) -> Status {
@@ -194,6 +196,10 @@ impl MonitorService {
             clients: Sampler::default(),
             space: Sampler::default(),
             stale_upload_age: expiry.map_err(crate::server::start)? / 4,
+            max_mirror_lag: options
+                .config
+                .get_duration("ozone.om.mirror.max.lag")
+                .map_err(crate::server::start)?,
         })
     }
 
@@ -268,11 +274,13 @@ impl MonitorService {
                 mounts: mounts::report(&leader, rows)?,
                 waits: leader.waits.report(now, rows),
                 lifecycle_stall: leader.lifecycle.report(now),
+                overdue_schedules: leader.schedules.report(now),
                 garbage: Some(block_usage::totals(rows)?),
                 slowest: activity.slowest(now, rows),
                 ..LeaderReport::default()
             })
         });
+        let max_mirror_lag = self.max_mirror_lag;
         let space = self.read(move |store| {
             let rows = &store.view();
             Ok(LeaderReport {
@@ -280,6 +288,7 @@ impl MonitorService {
                 conversions: space::conversions(rows)?,
                 snapshots: space::snapshots(rows, default_replication)?,
                 uploads: space::stale_uploads(rows, now_ms, stale_age)?,
+                mirrors: mirrors::lagging(rows, now_ms, max_mirror_lag)?,
                 ..LeaderReport::default()
             })
         });
@@ -289,6 +298,7 @@ impl MonitorService {
             conversions,
             snapshots,
             uploads,
+            mirrors,
             ..
         } = space.unwrap_or_default();
         LeaderReport {
@@ -296,6 +306,7 @@ impl MonitorService {
             conversions,
             snapshots,
             uploads,
+            mirrors,
             default_replication: default_replication.nodes() as u32,
             default_redundancy: Some(default_replication.into()),
             ..clients.unwrap_or_default()

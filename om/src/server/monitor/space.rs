@@ -11,14 +11,16 @@ use ozone_proto::namespace::SnapshotRow;
 
 use super::millis;
 use crate::error::Result;
+use crate::state::clock;
 use crate::state::namespace;
+use crate::state::snapshots::holds;
 use crate::store::rows::Rows;
 use crate::tables;
 
 /// Rows that one scan reads at most.
-const MAX_ROWS: usize = 100_000;
+pub(super) const MAX_ROWS: usize = 100_000;
 /// Entries of one kind in a report.
-const MAX_REPORTED: usize = 100;
+pub(super) const MAX_REPORTED: usize = 100;
 const REPORTED_QUOTA_PERCENT: u128 = 90;
 
 pub(super) fn quotas(rows: &impl Rows) -> Result<Vec<QuotaReport>> {
@@ -114,6 +116,7 @@ pub(super) fn snapshots(rows: &impl Rows, default: Redundancy) -> Result<Vec<Sna
             bucket: format!("/{}/{}", largest.volume, largest.bucket),
             bytes: redundancy.stored_bytes(bytes),
             largest: largest.name.clone(),
+            largest_is_held: holds::is_held(largest, clock::last_tick(rows)?),
             largest_bytes: redundancy.stored_bytes(exclusive),
         });
     }

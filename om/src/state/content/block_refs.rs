@@ -10,10 +10,12 @@ use std::ops::Range;
 use ozone_common::ids::{BlockId, SessionId};
 use ozone_model::Redundancy;
 use ozone_proto::namespace::extent::Source;
-use ozone_proto::namespace::{BlockRefRow, Extent, FreedBlockRow, InodeRow, OpenBlockRow};
+use ozone_proto::namespace::{
+    BlockRefRow, BlockSource, Extent, FreedBlockRow, InodeRow, OpenBlockRow, Replication,
+};
 use ozone_tables::{BlockRefKey, FileId, FreedBlockKey, InlineKey, OpenBlockKey, SnapshotBlockKey};
 
-use crate::error::Result;
+use crate::error::{Result, refuse};
 use crate::state::apply::Apply;
 use crate::state::content::{block_usage, conversion, extents};
 use crate::state::namespace::ROW_VERSION;
@@ -158,6 +160,69 @@ impl RefChange {
                     leave_to_snapshots(apply, &key, &old, referrer.until)?;
                 }
                 _ => free_if_unused(apply, block)?,
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The references of many new files in one bucket to existing blocks. Each block is checked and counted once.
+#[derive(Default)]
+pub(crate) struct NewReferences(BTreeMap<BlockId, Vec<(FileId, Option<Replication>, Gain)>>);
+
+impl NewReferences {
+    /// Adds a file whose whole map is in its row.
+    pub(crate) fn add(&mut self, file: FileId, row: &InodeRow) {
+        let mut change = RefChange::default();
+        row.extents.iter().for_each(|extent| change.gain(extent));
+        for (block, gain) in change.gains {
+            self.0
+                .entry(block)
+                .or_default()
+                .push((file, row.replication, gain));
+        }
+    }
+
+    /// Refuses blocks and ranges that have been freed.
+    pub(crate) fn write(self, apply: &mut Apply<'_>) -> Result<()> {
+        let length = |ranges: &[Range<u64>]| ranges.iter().map(|it| it.end - it.start).sum::<u64>();
+        for (block, files) in self.0 {
+            if !may_refer(apply, block)? {
+                let (container, local) = (block.container.0, block.local.0);
+                return Err(refuse::block(&BlockSource {
+                    container,
+                    local,
+                    ..Default::default()
+                }));
+            }
+            let ranges: Vec<_> = files
+                .iter()
+                .flat_map(|(.., gain)| &gain.ranges)
+                .cloned()
+                .collect();
+            block_usage::share(apply, block)?;
+            block_usage::count(apply, block, length(&ranges).cast_signed(), &ranges)?;
+            for alike in files.chunk_by(|a, b| a.1 == b.1) {
+                let (first, replication, _) = alike[0];
+                let wanted = conversion::wanted(apply, first.bucket, block, replication)?;
+                for (file, _, gain) in alike {
+                    let row = BlockRefRow {
+                        version: ROW_VERSION,
+                        bytes: length(&gain.ranges),
+                        birth: apply.index,
+                        grown: apply.index,
+                        from: gain.span.start,
+                        to: gain.span.end,
+                        death: 0,
+                        wanted,
+                    };
+                    conversion::count(apply, file.bucket, block, &BlockRefRow::default(), &row)?;
+                    apply.put(
+                        tables::BLOCK_REF,
+                        &BlockRefKey::new(block, *file, None),
+                        &row,
+                    );
+                }
             }
         }
         Ok(())

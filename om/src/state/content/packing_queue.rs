@@ -5,7 +5,10 @@
 //! keeps its map short.
 
 use ozone_kv::Keys;
-use ozone_proto::namespace::{DirRef, Extent, InodeRef, InodeRow, PackQueueRow, extent::Source};
+use ozone_proto::ids::BucketId;
+use ozone_proto::namespace::{
+    DirRef, Extent, InodeRef, InodeRow, PackQueueRow, SnapshotRow, extent::Source,
+};
 use ozone_tables::{FileId, PackingDueKey, PackingKey};
 
 use crate::error::Result;
@@ -19,6 +22,8 @@ use crate::tables;
 const PACK_DELAY_MS: i64 = 20_000;
 /// Number of inline extents at which a file is due immediately.
 const URGENT_EXTENTS: u32 = 64;
+/// The number of entries that tell whether a snapshot awaits packing. They are those of the oldest files.
+const SAMPLE: usize = 256;
 
 fn due_key(row: &PackQueueRow, file: FileId) -> PackingDueKey {
     PackingDueKey::new(row.due_ms.max(0).cast_unsigned(), file)
@@ -38,6 +43,20 @@ pub fn due(
     let mut found = tables::PACKING_DUE.scan_keys(rows, &Keys::all().after(after), limit)?;
     found.retain(|key| i64::try_from(key.due_ms).is_ok_and(|due| due <= now_ms));
     Ok(found)
+}
+
+/// If files that were written before the snapshot are still queued, returns the time by which all of them are due.
+pub(crate) fn pending_in(rows: &impl Rows, snapshot: &SnapshotRow) -> Result<Option<i64>> {
+    let due_ms = snapshot.created_ms.saturating_add(PACK_DELAY_MS);
+    let queued = tables::PACKING_QUEUE.scan(
+        rows,
+        &PackingKey::in_bucket(BucketId(snapshot.bucket_id)),
+        SAMPLE,
+    )?;
+    Ok(queued
+        .iter()
+        .any(|(_, row)| row.due_ms <= due_ms)
+        .then_some(due_ms))
 }
 
 /// Queues the file, or updates its entry, if `extents` contain inline data.

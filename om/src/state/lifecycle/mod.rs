@@ -10,6 +10,7 @@ use ozone_proto::settings::{Due, Expiry, LifecycleFilter, LifecycleRule, Setting
 use ozone_tables::BucketSettingKey;
 
 use crate::error::Result;
+use crate::state::mirror;
 use crate::state::namespace;
 use crate::store::rows::Rows;
 use crate::tables;
@@ -97,7 +98,10 @@ fn enabled_rules(rows: &impl Rows, root: &DirRef) -> Result<Vec<LifecycleRule>> 
 
 impl Schedule {
     pub(crate) fn of(rows: &impl Rows, bucket: &BucketRow, day_ms: u64) -> Result<Self> {
-        let rules = enabled_rules(rows, &namespace::bucket_root(bucket))?;
+        let rules = match mirror::is_fenced(bucket) {
+            true => Vec::new(),
+            false => enabled_rules(rows, &namespace::bucket_root(bucket))?,
+        };
         Ok(Self {
             rules,
             day_ms,

@@ -191,6 +191,7 @@ pub fn root_of(rows: &impl Rows, volume: &str, name: &str) -> Result<DirRef> {
             inode: Some(InodeId { id }),
             volume_id,
             source_bucket,
+            hidden: false,
         }) if source_bucket.is_empty() => Ok(DirRef {
             volume_id,
             bucket_id: id,
@@ -209,7 +210,7 @@ pub fn is_link(row: &BucketRow) -> bool {
 /// Returns the row of a bucket without following links.
 pub fn bucket_entry(rows: &impl Rows, volume_name: &str, name: &str) -> Result<BucketRow> {
     let found = tables::BUCKET.get(rows, &BucketKey::new(volume_name, name))?;
-    if let Some(row) = found {
+    if let Some(row) = found.filter(|row| !row.hidden) {
         return Ok(row);
     }
     volume(rows, volume_name)?;
@@ -383,6 +384,7 @@ pub fn child(rows: &impl Rows, dir: &DirRef, name: &[u8]) -> Result<Option<Store
             };
             Ok(tables::BUCKET
                 .get(rows, &BucketKey::new(&volume.name, name))?
+                .filter(|row| !row.hidden)
                 .map(bucket_inode))
         }
         Level::Bucket { .. } => bucket_layout::of(dir).child(rows, dir, name),

@@ -13,7 +13,8 @@ use crate::error::{Result, refuse};
 use crate::state::content::file_map;
 use crate::state::content::write_lease;
 use crate::state::encryption;
-use crate::state::namespace::{self, Slot, unlink};
+use crate::state::mirror;
+use crate::state::namespace::{self, Slot, links, unlink};
 use crate::state::object_lock;
 use crate::store::rows::Rows;
 
@@ -94,11 +95,19 @@ pub fn without_map(mut row: InodeRow) -> InodeRow {
     row
 }
 
-/// GetAttr: the attributes of an inode.
+/// GetAttr: the attributes of an inode. In a snapshot, a request without a name also returns the inode's location.
 pub fn get_attr(request: &GetAttrRequest, rows: &impl Rows) -> Result<GetAttrResponse> {
     let (location, dir) = namespace::ref_of(request.r#ref.as_ref())?;
-    let row = without_map(namespace::find(rows, location)?.row);
-    let inode = Some(namespace::inode(dir, &location.name, row));
+    let found = namespace::find(rows, location)?;
+    let named = match dir.snapshot != 0 && location.name.is_empty() {
+        true => links::current_name(rows, location, &found)?,
+        false => None,
+    };
+    let row = without_map(found.row);
+    let inode = Some(match named {
+        Some((parent, name)) => namespace::inode(&dir.with_parent(parent), &name, row),
+        None => namespace::inode(dir, &location.name, row),
+    });
     Ok(GetAttrResponse { inode })
 }
 
@@ -109,6 +118,7 @@ pub fn open(request: &OpenRequest, rows: &impl Rows) -> Result<OpenResponse> {
     let (location, dir) = namespace::ref_of(request.r#ref.as_ref())?;
     let found = namespace::find(rows, location)?;
     if request.write {
+        mirror::check_writable(rows, dir)?;
         write_lease::check_absent(&found.row)?;
         if !dir.is_object_store()
             && found

@@ -133,6 +133,7 @@ pub fn bucket(row: BucketRow) -> BucketInfo {
     let inode = row.inode.unwrap_or_default();
     BucketInfo {
         settings,
+        mirror: row.mirror,
         volume_name: row.volume,
         bucket_name: row.name,
         is_version_enabled: row.versioning.is_some_and(|it| it.enabled),

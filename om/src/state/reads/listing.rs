@@ -2,7 +2,7 @@
 
 use ozone_kv::Keys;
 use ozone_proto::ids::VolumeId;
-use ozone_proto::namespace::{DirRef, Inode, ReadDirRequest, ReadDirResponse};
+use ozone_proto::namespace::{BucketRow, DirRef, Inode, ReadDirRequest, ReadDirResponse};
 use ozone_proto::om::{
     InfoBucketRequest, InfoBucketResponse, InfoVolumeRequest, InfoVolumeResponse,
     ListBucketsRequest, ListBucketsResponse, ListVolumeRequest, ListVolumeResponse,
@@ -96,15 +96,31 @@ fn buckets(
 ) -> Result<Vec<Inode>> {
     let volume =
         namespace::volume_by_id(rows, volume)?.ok_or_else(|| refuse::no_directory(volume.0))?;
-    let page = tables::BUCKET.scan(
+    let page = visible_buckets(
         rows,
-        &BucketKey::in_volume(&volume.name).after_name(after),
+        BucketKey::in_volume(&volume.name).after_name(after),
         limit,
     )?;
     let entries = page
         .into_iter()
         .map(|(key, row)| namespace::inode(dir, key.name(), row.inode.unwrap_or_default()));
     Ok(entries.collect())
+}
+
+/// Returns the first `limit` buckets of `keys` that are not hidden.
+fn visible_buckets(
+    rows: &impl Rows,
+    mut keys: Keys<BucketKey>,
+    limit: usize,
+) -> Result<Vec<(BucketKey, BucketRow)>> {
+    let mut found = Vec::new();
+    while found.len() < limit {
+        let page = tables::BUCKET.scan(rows, &keys, limit - found.len())?;
+        let Some((last, _)) = page.last() else { break };
+        keys.advance(last);
+        found.extend(page.into_iter().filter(|(_, row)| !row.hidden));
+    }
+    Ok(found)
 }
 
 /// Returns up to `limit` entries of a directory inside a bucket, without their extent maps.
@@ -207,14 +223,13 @@ pub fn list_buckets(request: &ListBucketsRequest, rows: &impl Rows) -> Result<Li
             "the number of buckets to list is negative",
         )
     })?;
-    let bucket_info = tables::BUCKET
-        .scan(
-            rows,
-            &Keys::starting_with(&prefix).after(&after),
-            page_size(limit),
-        )?
-        .into_iter()
-        .map(|(_, row)| key_info::bucket(row))
-        .collect();
+    let bucket_info = visible_buckets(
+        rows,
+        Keys::starting_with(&prefix).after(&after),
+        page_size(limit),
+    )?
+    .into_iter()
+    .map(|(_, row)| key_info::bucket(row))
+    .collect();
     Ok(ListBucketsResponse { bucket_info })
 }

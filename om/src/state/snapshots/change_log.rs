@@ -2,10 +2,10 @@
 //! of a diff proportional to the number of changes.
 //!
 //! An entry only identifies the name or inode. The checkpoints hold the old and new values. All changes after a
-//! snapshot have the index that follows it, so each name has one entry. A name that has come and gone has none.
+//! snapshot have the index that follows it, so each name has one entry. A name that has come and gone has none,
+//! but its directory has one, because it has new times.
 
-use ozone_kv::Keys;
-use ozone_proto::ids::BucketId;
+use ozone_proto::ids::{BucketId, ObjectId};
 use ozone_proto::namespace::DirRef;
 use ozone_tables::{ChangeLogEntry, ChangeLogKey, InodeKey};
 
@@ -15,9 +15,6 @@ use crate::state::{namespace, snapshots};
 use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
 use crate::tables;
-
-/// Entries read at a time.
-const PAGE: usize = 1000;
 
 /// A name or a hard-linked inode that an operation has changed.
 pub struct Changed {
@@ -46,6 +43,22 @@ impl Changed {
             None => ChangeLogEntry::Inode(self.inode.object),
         };
         ChangeLogKey::new(self.inode.bucket, index, entry)
+    }
+
+    /// Returns the change of the name's directory, unless that is the root or is deleted.
+    fn directory(&self, rows: &impl Rows) -> Result<Option<Self>> {
+        if self.is_implied || self.name.is_none() {
+            return Ok(None);
+        }
+        let location = tables::DIRECTORY_ID.get(rows, &self.inode)?;
+        Ok(location.map(|location| Self {
+            inode: InodeKey {
+                object: ObjectId(location.parent_id),
+                ..self.inode
+            },
+            name: Some(location.name.to_vec()),
+            is_implied: false,
+        }))
     }
 
     fn exists(&self, rows: &impl Rows) -> Result<bool> {
@@ -96,54 +109,20 @@ fn merge(
     key: &ChangeLogKey,
 ) -> Result<()> {
     match tables::CHANGE_LOG.get(apply, key)? {
-        Some(is_new) if is_new && !changed.exists(apply)? => apply.delete(tables::CHANGE_LOG, key),
+        Some(is_new) if is_new && !changed.exists(apply)? => {
+            apply.delete(tables::CHANGE_LOG, key);
+            if apply.command.layout.has(Feature::SnapshotProtection)
+                && let Some(directory) = changed.directory(apply)?
+            {
+                merge(apply, before, &directory, &directory.key(key.index))?;
+            }
+        }
         None if !changed.is_implied => {
             apply.put(tables::CHANGE_LOG, key, &!changed.exists(before)?);
         }
         _ => {}
     }
     Ok(())
-}
-
-/// A paged scan of a bucket's changes between two log indexes. May yield duplicates.
-pub struct Changes<'a, R> {
-    rows: &'a R,
-    rest: Keys<ChangeLogKey>,
-    to: u64,
-    done: bool,
-}
-
-impl<'a, R: Rows> Changes<'a, R> {
-    /// Selects the commands after `from` and before `to`.
-    pub fn between(rows: &'a R, bucket: BucketId, from: u64, to: u64) -> Self {
-        Self {
-            rows,
-            rest: ChangeLogKey::since(bucket, from.saturating_add(1)),
-            to,
-            done: false,
-        }
-    }
-
-    /// Returns the next page, or `None` at the end.
-    pub fn next_page(&mut self) -> Result<Option<Vec<ChangeLogEntry>>> {
-        if self.done {
-            return Ok(None);
-        }
-        let page = tables::CHANGE_LOG.scan_keys(self.rows, &self.rest, PAGE)?;
-        if let Some(last) = page.last() {
-            self.rest.advance(last);
-        }
-        self.done = page.len() < PAGE;
-        let mut found = Vec::new();
-        for key in page {
-            if key.index >= self.to {
-                self.done = true;
-                break;
-            }
-            found.push(key.entry);
-        }
-        Ok((!found.is_empty()).then_some(found))
-    }
 }
 
 /// Removes up to `limit` entries of commands before `index`, and returns their number.

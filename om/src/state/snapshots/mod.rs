@@ -1,13 +1,19 @@
 //! Snapshots of buckets. One command creates a snapshot, as a hard-linked checkpoint of the whole database.
 //!
-//! The log index of that command identifies the snapshot, which contains the effects of all earlier commands. The live
+//! The log index of that command identifies the snapshot in its bucket. It contains the effects of all earlier commands. The live
 //! database tracks the blocks that only snapshots still reference ([`crate::state::content::block_refs`]), and the
 //! changes since each snapshot ([`change_log`]).
 
 pub mod change_log;
+pub mod changes;
 pub mod diff;
+pub mod freed_space;
+pub(crate) mod holds;
 pub(crate) mod reads;
+pub(crate) mod schedule;
 pub mod span;
+
+use std::time::Duration;
 
 use ozone_common::names;
 use ozone_kv::Keys;
@@ -30,11 +36,24 @@ pub struct Settings {
     pub enabled: bool,
     /// Maximum number of snapshots in the cluster.
     pub limit: u64,
+    /// The longest dated hold of a caller that is no administrator.
+    pub max_hold: Duration,
     pub rename_allowed: bool,
     /// Maximum number of diff entries in one reply.
     pub diff_page: usize,
     /// The time after which clients should ask for the report of a running diff.
     pub diff_wait_ms: i64,
+}
+
+impl Settings {
+    /// Refuses with `FEATURE_NOT_ENABLED` unless snapshots may be created.
+    pub(crate) fn check_enabled(&self) -> Result<()> {
+        if self.enabled {
+            return Ok(());
+        }
+        let message = "snapshots are switched off: set ozone.filesystem.snapshot.enabled to true";
+        Err(OmError::refused(Status::FeatureNotEnabled, message))
+    }
 }
 
 /// Name of the directory in a bucket's root that shows its snapshots.
@@ -93,6 +112,12 @@ pub fn count(rows: &impl Rows) -> Result<u64> {
     }
 }
 
+/// Stores the row of a snapshot under its name.
+pub(crate) fn store(apply: &mut Apply<'_>, row: &SnapshotRow) {
+    let key = SnapshotKey::new(&row.volume, &row.bucket, &row.name);
+    apply.put(tables::SNAPSHOT_INFO, &key, row);
+}
+
 /// Stores the number of snapshots.
 pub fn set_count(apply: &mut Apply<'_>, count: u64) {
     apply.put(tables::SNAPSHOT_COUNT, &SnapshotCountKey, &Counter(count));
@@ -147,5 +172,7 @@ pub fn info(row: &SnapshotRow) -> SnapshotInfo {
         referenced_replicated_size: Some(row.referenced_bytes),
         exclusive_size: Some(0),
         exclusive_replicated_size: Some(0),
+        holds: row.holds.clone(),
+        scheduled: row.scheduled.then_some(true),
     }
 }

@@ -111,7 +111,8 @@ fn bucket_with_boundaries(apply: &Apply<'_>, dir: &DirRef) -> Result<Option<Buck
 
 fn check_same_quota(apply: &Apply<'_>, from: &DirRef, to: &DirRef) -> Result<()> {
     let (old, new) = (nearest_boundary(apply, from)?, nearest_boundary(apply, to)?);
-    if old.0 == new.0 {
+    // A mirror moves links through its stage.
+    if old.0 == new.0 || apply.is_mirror {
         return Ok(());
     }
     let message = format!(

@@ -89,10 +89,19 @@ impl Checkpoints {
         RealDisk.exists(&self.path(id(row))).map_err(fault)
     }
 
-    /// Creates the snapshot's checkpoint from the current database.
+    /// Creates the missing checkpoints of a snapshot and its siblings. All link one checkpoint of the current database.
     pub fn create(&self, db: &Db, row: &SnapshotRow) -> Result<()> {
         create_dir_durably(&RealDisk, &self.dir).map_err(fault)?;
-        let (path, _unchanged) = (self.path(id(row)), self.copies.lock());
+        let (mut missing, _unchanged) = (Vec::new(), self.copies.lock());
+        for id in row.sibling_ids.iter().chain([&row.id]) {
+            let path = self.path(Uuid::from_slice(id).unwrap_or_default());
+            if !RealDisk.exists(&path).map_err(fault)? {
+                missing.push(path);
+            }
+        }
+        let Some(path) = missing.pop() else {
+            return Ok(());
+        };
         db.checkpoint(&path).map_err(fault)?;
         // No reader needs this large file, and a new OM would receive it once for each snapshot.
         for entry in std::fs::read_dir(&path).map_err(fault)?.flatten() {
@@ -100,7 +109,30 @@ impl Checkpoints {
                 RealDisk.remove_file(&entry.path()).map_err(fault)?;
             }
         }
-        Ok(())
+        self.share(&path, &missing).map_err(fault)
+    }
+
+    /// Links the checkpoint `source` to each of `targets`, atomically and durably.
+    fn share(&self, source: &Path, targets: &[PathBuf]) -> io::Result<()> {
+        if targets.is_empty() {
+            return Ok(());
+        }
+        let partial = |target: &Path| {
+            let mut name = target.as_os_str().to_owned();
+            name.push(".tmp");
+            PathBuf::from(name)
+        };
+        // Step by step, so that one commit of the filesystem's journal covers all directories.
+        targets
+            .iter()
+            .try_for_each(|it| link_dir(source, &partial(it)))?;
+        targets
+            .iter()
+            .try_for_each(|it| RealDisk.sync_dir(&partial(it)))?;
+        targets
+            .iter()
+            .try_for_each(|it| RealDisk.rename(&partial(it), it))?;
+        RealDisk.sync_dir(&self.dir)
     }
 
     /// Opens the snapshot's checkpoint for reading, and evicts the least recently used one if necessary.

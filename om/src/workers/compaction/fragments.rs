@@ -11,8 +11,8 @@ use ozone_proto::namespace::{
 };
 use ozone_tables::{BlockRefKey, FileId};
 
-use super::plan::Piece;
 use crate::error::Result;
+use crate::state::compaction::plan::Piece;
 use crate::state::content::file_map::{self, SEGMENT};
 use crate::state::content::{block_usage, extents, fragmented_files};
 use crate::state::namespace::locations;

@@ -9,9 +9,9 @@ use ozone_proto::ids::BucketId;
 use ozone_proto::namespace::{BlockRefRow, BlockSource, ConversionAttempt, Urgency};
 use ozone_tables::{BlockRefKey, UnconvertedDueKey, UnconvertedKey};
 
-use super::plan::Piece;
-use super::survey::{Referrers, visit_extents};
 use crate::error::Result;
+use crate::state::compaction::plan::Piece;
+use crate::state::compaction::survey::{Referrers, visit_extents};
 use crate::state::content::{block_usage, conversion};
 use crate::state::namespace::locations;
 use crate::store::rows::Rows;

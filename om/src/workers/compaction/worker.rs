@@ -24,11 +24,12 @@ use ozone_rpc::channel::Channels;
 use ozone_tables::{FragmentedDueKey, LastCommandKey, SparseBlockKey};
 use tokio_util::sync::CancellationToken;
 
-use super::plan::{self, NewBlock, Piece};
-use super::{fragments, survey, unconverted};
+use super::{fragments, unconverted};
 use crate::error::{OmError, Result};
 use crate::ops::operation::Proposer;
 use crate::request::runner::Runner;
+use crate::state::compaction::plan::{self, NewBlock, Piece};
+use crate::state::compaction::survey;
 use crate::state::content::block_usage;
 use crate::state::content::conversion::DESPITE_SNAPSHOTS;
 use crate::store::layout_version::Feature;

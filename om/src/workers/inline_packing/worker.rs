@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -152,6 +153,7 @@ impl InlinePacker {
         let blocked = self.pass.blocked(began);
         let after = self.pass.after.clone();
         let now_ms = i64::try_from(leader.clock.wall_ms()).unwrap_or(i64::MAX);
+        let now_ms = now_ms.max(leader.pack_until_ms.load(Ordering::Relaxed));
         let default = leader.default_redundancy();
         let batch = leader.read(move |store| {
             let scan = QueueScan {

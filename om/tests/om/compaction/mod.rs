@@ -1,6 +1,7 @@
 //! Compaction frees garbage, and never a byte that a file or a snapshot needs.
 
 mod conversion;
+mod freed_space;
 mod rig;
 
 use std::collections::BTreeSet;

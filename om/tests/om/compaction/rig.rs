@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 
 use ozone_kv::Keys;
 use ozone_model::Redundancy;
+use ozone_om::state::compaction::plan::{self, Piece};
+use ozone_om::state::compaction::survey;
 use ozone_om::state::content::conversion::{DESPITE_SNAPSHOTS, progress};
 use ozone_om::state::content::{block_usage, extents, file_map};
 use ozone_om::state::{assignment, namespace};
 use ozone_om::tables;
-use ozone_om::workers::compaction::plan::{self, Piece};
-use ozone_om::workers::compaction::{fragments, survey, unconverted};
+use ozone_om::workers::compaction::{fragments, unconverted};
 use ozone_proto::namespace::*;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::{

@@ -3,12 +3,13 @@
 use ozone_proto::hdds::KeyValue;
 use ozone_proto::namespace::batch_part::Change;
 use ozone_proto::om::om_response::Body as Reply;
+use ozone_proto::settings::SnapshotSchedule;
 
 use super::*;
 use crate::support::{inline, unlink};
 
 /// The verbs whose attacks alter a version without a lock.
-pub(super) const HARMFUL: &str = "ApplyLifecycle Batch Commit CommitKeyRequest CompleteMultiPartUploadRequest Concat CopyKey \
+pub(super) const HARMFUL: &str = "AdvanceRestore ApplyLifecycle Batch Commit CommitKeyRequest CompleteMultiPartUploadRequest Concat CopyKey \
     CopyKeyPage CopyRange DeleteKeyRequest DeleteObjects Link PutKey Rename RenameKeyRequest SetAttr SetObjectLock Unlink";
 
 /// The verbs without an attack.
@@ -18,7 +19,7 @@ pub(super) const EXEMPT: &[&str] = &[
     "CancelDelegationToken GetDelegationToken RenewDelegationToken VerifyDelegationToken RefetchSecretKey ManageKeys StoreNamedKey",
     "CreateS3Key DeleteS3Key EncryptS3Secrets GetS3SecretRequest RevokeS3SecretRequest SetS3SecretRequest",
     "BeginEpoch FinalizeLayout RemoveOm TransferLeadership OpenSession ReserveIds",
-    "CreateSnapshotRequest DeleteSnapshotRequest ReclaimSnapshot RenameSnapshotRequest",
+    "DeleteSnapshotRequest ReclaimSnapshot RenameSnapshotRequest",
     // They change only rights, quotas or advisory locks.
     "AddAclRequest RemoveAclRequest SetAclRequest SetBucketPolicy DelegateLocks SetLocks",
     "CorrectUsage LimitBucket RepairQuota ReserveQuota ReserveUpload SetDirectoryQuota SetVolumePropertyRequest",
@@ -26,11 +27,53 @@ pub(super) const EXEMPT: &[&str] = &[
     "PackInline RewriteExtents",
     // They read, change soft state, or propose other verbs.
     "CancelSnapshotDiffRequest ListSnapshotDiffJobRequest SnapshotDiffRequest SubmitSnapshotDiffRequest",
-    "Checksum Fsck ListOpenFiles ServiceListRequest StatFs",
+    "Checksum Fsck ListChanges ListOpenFiles MeasureSnapshot PreviewRestore ServiceListRequest StatFs",
     "DelegateDirectory KeepAlive QueryLock RecoverWriteLease Release RenewLeases ReturnDelegation",
     // It refuses every block that a file refers to.
     "DeleteLeakedBlocks",
 ];
+
+/// They come last, because a snapshot would keep the block from the other attacks.
+fn on_snapshots() -> Vec<Body> {
+    let (volume, bucket) = (|| "vol".to_owned(), || "bucket".to_owned());
+    vec![
+        crate::fixture::snapshot("first"),
+        Body::CloneBucket(ozone_proto::restore::CloneBucketRequest {
+            volume: volume(),
+            bucket: bucket(),
+            snapshot: "first".into(),
+            target_volume: volume(),
+            target_bucket: bucket(),
+            ..Default::default()
+        }),
+        Body::HoldSnapshot(HoldSnapshotRequest {
+            volume: volume(),
+            bucket: bucket(),
+            snapshot: "first".into(),
+            hold: "keep".into(),
+            until_ms: None,
+        }),
+        Body::ReleaseSnapshot(ReleaseSnapshotRequest {
+            volume: volume(),
+            bucket: bucket(),
+            snapshot: "first".into(),
+            hold: "keep".into(),
+            discards: true,
+        }),
+        setting(SnapshotSchedule {
+            hourly: 1,
+            ..Default::default()
+        }),
+        Body::TakeScheduledSnapshots(TakeScheduledSnapshotsRequest {
+            buckets: vec![DueBucket {
+                volume: volume(),
+                bucket: bucket(),
+                ..Default::default()
+            }],
+            limit: 10,
+        }),
+    ]
+}
 
 impl Vault {
     pub(super) fn attacks(&mut self) -> Vec<Body> {
@@ -41,7 +84,33 @@ impl Vault {
         }
         all.extend(self.uploads());
         all.extend(self.on_bucket());
+        all.extend(self.as_mirror());
+        all.extend(on_snapshots());
         all
+    }
+
+    fn as_mirror(&self) -> [Body; 2] {
+        let state = MirrorState {
+            phase: MirrorPhase::Receiving.into(),
+            ..Default::default()
+        };
+        [
+            Body::UpdateMirror(UpdateMirrorRequest {
+                volume_name: "vol".into(),
+                bucket_name: "bucket".into(),
+                state: Some(state),
+                ..Default::default()
+            }),
+            Body::Receive(ReceiveRequest {
+                root: Some(self.root),
+                staged: vec![StagedEntry {
+                    path: KEY.into(),
+                    ..Default::default()
+                }],
+                sweeps: true,
+                ..Default::default()
+            }),
+        ]
     }
 
     fn on_inode(&self) -> Vec<Body> {

@@ -1,6 +1,7 @@
 //! No verb of the registry alters a locked version, whatever the wall clock shows.
 
 mod attacks;
+mod restore;
 
 use std::collections::BTreeSet;
 
@@ -47,6 +48,8 @@ struct Vault {
     file: InodeRef,
     /// The name of the locked version.
     address: String,
+    /// The state in which [`Vault::after`] finds the bucket.
+    mirror: Option<Box<MirrorState>>,
     _dir: tempfile::TempDir,
 }
 
@@ -130,6 +133,7 @@ impl Vault {
             session,
             file,
             address: version::address(KEY, row.version_id()),
+            mirror: None,
             _dir: dir,
         }
     }
@@ -165,6 +169,15 @@ impl Vault {
             session: self.session,
             ..Default::default()
         };
+        let fenced = command.apply(&mut rows, |apply| {
+            let bucket = namespace::bucket(apply, "vol", "bucket")?;
+            apply.put_bucket(&BucketRow {
+                mirror: self.mirror.clone(),
+                ..bucket
+            });
+            Ok(())
+        });
+        fenced.unwrap();
         let outcome = match attack {
             None => Ok(()),
             Some(Body::Batch(batch)) => {
@@ -217,9 +230,14 @@ pub(crate) fn find(om: &Om, root: &DirRef, key: &str) -> (InodeRef, InodeRow) {
 #[test]
 fn no_verb_alters_a_version_under_a_compliance_lock() {
     let (mut tried, mut harmful) = (BTreeSet::new(), BTreeSet::new());
-    for place in [Place::Filesystem, Place::Current, Place::Noncurrent] {
+    let places = [Place::Filesystem, Place::Current, Place::Noncurrent];
+    let groups = [Vault::attacks, Vault::restore_attacks];
+    for (place, group) in places
+        .into_iter()
+        .flat_map(|place| groups.map(|group| (place, group)))
+    {
         let mut vault = Vault::new(place);
-        let attacks = vault.attacks();
+        let attacks = group(&mut vault);
         let intact = vault.after(None, JUMPED);
         assert!(intact.is_some());
         for attack in &attacks {
@@ -262,6 +280,28 @@ fn no_verb_alters_a_version_under_a_compliance_lock() {
             assert!(
                 tried.contains(verb) != is_exempt,
                 "add {verb} to either the attacks or the exempt verbs"
+            );
+        }
+    }
+}
+
+/// The test above shows that the attacks cover the registry, and that they succeed at this time without the fence.
+#[test]
+fn no_verb_alters_a_file_in_the_target_of_a_mirror() {
+    for place in [Place::Filesystem, Place::Current, Place::Noncurrent] {
+        let mut vault = Vault::new(place);
+        let (attacks, intact) = (vault.attacks(), vault.after(None, ENDED));
+        let phase = MirrorPhase::Receiving.into();
+        vault.mirror = Some(Box::new(MirrorState {
+            phase,
+            token: 1,
+            ..Default::default()
+        }));
+        for attack in &attacks {
+            assert_eq!(
+                vault.after(Some(attack), ENDED),
+                intact,
+                "{place:?}: {attack:?}"
             );
         }
     }

@@ -5,8 +5,8 @@ use std::path::Path;
 
 use ozone_kv::Keys;
 use ozone_om::state::snapshots;
-use ozone_om::state::snapshots::change_log::Changes;
-use ozone_om::state::snapshots::diff::compute::Comparison;
+use ozone_om::state::snapshots::changes::Comparison;
+use ozone_om::state::snapshots::diff::compute::compute;
 use ozone_om::state::snapshots::diff::store::{Report, ReportStore};
 use ozone_om::store::rows::Rows;
 use ozone_om::tables;
@@ -18,22 +18,17 @@ use crate::support::Om;
 
 impl Model {
     /// Computes the diff of two snapshots with the OM's implementation.
-    pub(super) fn diff<R: Rows>(
-        &self,
-        reports: &ReportStore,
-        (first, from): (u64, &R),
-        (last, to): (u64, &R),
-    ) -> Report {
+    pub(super) fn diff<R: Rows>(&self, reports: &ReportStore, from: &R, to: &R) -> Report {
         let store = self.om.state.store().unwrap();
         let mut report = reports.begin().unwrap();
         let comparison = Comparison {
-            backwards: false,
-            changes: Changes::between(&*store, self.root.bucket(), first, last),
-            from,
+            lists_removed_trees: false,
+            log: &*store,
+            from: Some(from),
             to,
             root: self.root,
         };
-        assert!(comparison.compute(&mut report, || true).unwrap());
+        assert!(compute(&comparison, &mut report, || true).unwrap());
         report
     }
 
@@ -52,17 +47,14 @@ impl Model {
                     "snapshot {}",
                     row.name
                 );
-                (*index, checkpoint, recorded)
+                (checkpoint, recorded)
             })
             .collect();
         let scratch = tempfile::tempdir().unwrap();
         let reports = ReportStore::new(scratch.path()).unwrap();
-        for (first, from, old) in &opened {
-            for (last, to, new) in &opened {
-                if first > last {
-                    continue;
-                }
-                let report = self.diff(&reports, (*first, from), (*last, to));
+        for (from, old) in &opened {
+            for (to, new) in &opened {
+                let report = self.diff(&reports, from, to);
                 let found = report.page(0, usize::MAX).unwrap();
                 assert_eq!(found.len() as u64, report.len());
                 assert_eq!(found, oracle(old, new, self.root.parent_id));

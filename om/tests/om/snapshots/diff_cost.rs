@@ -60,12 +60,12 @@ fn diff_cost(names: usize, changes: usize) -> (usize, u64) {
     });
     let mut opened: Vec<_> = opened.collect();
     opened.sort_by_key(|(index, _)| *index);
-    let [(first, from), (last, to)] = &opened[..] else {
+    let [(_, from), (_, to)] = &opened[..] else {
         panic!("two snapshots were made");
     };
     let scratch = tempfile::tempdir().unwrap();
     let reports = ReportStore::new(scratch.path()).unwrap();
-    let report = model.diff(&reports, (*first, from), (*last, to));
+    let report = model.diff(&reports, from, to);
     (from.rows_read.get() + to.rows_read.get(), report.len())
 }
 

@@ -4,6 +4,7 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::Empty;
+use super::restore::Restore;
 
 /// The result of an action.
 #[derive(Serialize, ToSchema)]
@@ -11,6 +12,7 @@ use super::Empty;
 pub(crate) enum Outcome {
     Key(CreatedKey),
     Trashed(Trashed),
+    Restore(Restore),
     Done(Empty),
 }
 

@@ -13,6 +13,7 @@ pub(super) mod live;
 pub(super) mod namespace;
 pub(super) mod people;
 pub(super) mod protection;
+pub(crate) mod restore;
 
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};

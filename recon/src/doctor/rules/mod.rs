@@ -32,6 +32,7 @@ mod master_key_local;
 mod member_down;
 mod member_lagging;
 mod metadata_disk_full;
+mod mirror_lag;
 mod misplaced;
 mod mount_silent;
 mod no_leader;
@@ -47,6 +48,7 @@ mod replication_stopped;
 mod revocation_missed;
 mod root_rotation;
 mod safe_mode;
+mod schedule_overdue;
 mod shared_host;
 mod simple_authentication;
 mod single_copy;
@@ -117,6 +119,7 @@ pub(super) const ALL: &[Rule] = rules![
     few_members,
     backup_missing,
     backup_incomplete,
+    mirror_lag,
     old_server,
     upgrade_pending,
     mount_silent,
@@ -124,6 +127,7 @@ pub(super) const ALL: &[Rule] = rules![
     lock_wait,
     old_mount,
     lifecycle_stalled,
+    schedule_overdue,
     quota,
     garbage,
     replaced_copies,

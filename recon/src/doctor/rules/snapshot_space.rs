@@ -23,7 +23,7 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
                 0 => format!("several snapshots share them, of which {name} is the oldest"),
                 bytes => format!("deleting {name} frees {}", size(bytes)),
             };
-            Finding::new(
+            let finding = Finding::new(
                 Notice,
                 format!(
                     "snapshots of {bucket} hold {} of the {} that are stored",
@@ -34,15 +34,23 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
             .cause(format!(
                 "they keep files that have been deleted or overwritten since; {freed}"
             ))
-            .effect("deleting these files has freed no space")
-            .command(format!("ozone sh snapshot delete {bucket} {name}"))
-            .action(
-                "Delete the snapshot",
-                Action::DeleteSnapshot {
-                    path: bucket.clone(),
-                    name: name.clone(),
-                },
-            )
+            .effect("deleting these files has freed no space");
+            if held.largest_is_held {
+                return finding
+                    .effect(format!(
+                        "deleting these files has freed no space, and {name} has a hold"
+                    ))
+                    .command(format!("ozone sh snapshot info {bucket} {name}"));
+            }
+            finding
+                .command(format!("ozone sh snapshot delete {bucket} {name}"))
+                .action(
+                    "Delete the snapshot",
+                    Action::DeleteSnapshot {
+                        path: bucket.clone(),
+                        name: name.clone(),
+                    },
+                )
         })
         .collect()
 }

@@ -124,6 +124,30 @@ fn aged_data_is_measured_beside_another_binary() {
 }
 
 #[test]
+fn a_mirror_a_restore_and_a_clone_are_measured_beside_rsync_and_cp() {
+    let dir = tempfile::tempdir().unwrap();
+    let output = Command::new(binary().with_file_name("ozone-bench"))
+        .arg("--dir")
+        .arg(dir.path())
+        .args("--only protection --protected-files 200 --file-mib 16".split(' '))
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{output:?}");
+    let text = String::from_utf8_lossy(&output.stdout);
+    let figure = |row: &str| {
+        let rest = text.lines().find_map(|line| line.strip_prefix(row));
+        let figure = rest.and_then(|it| it.split_whitespace().next()?.parse::<f64>().ok());
+        figure.unwrap_or_else(|| panic!("no row {row:?} in\n{text}"))
+    };
+    for command in ["mirror round", "restore", "clone"] {
+        assert!(figure(&format!("{command}: times as fast")).is_finite());
+    }
+    let sent = figure("1 MiB changed: MiB sent");
+    assert!((1.0..=5.0).contains(&sent), "{text}");
+    assert!(figure("clone: bytes stored") < 1.0, "{text}");
+}
+
+#[test]
 fn raft_oms_and_snapshots_are_measured() {
     let dir = tempfile::tempdir().unwrap();
     let output = Command::new(binary().with_file_name("ozone-bench"))

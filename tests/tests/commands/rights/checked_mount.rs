@@ -102,7 +102,15 @@ fn each_refusal_on_a_shared_mount_is_audited_although_the_owner_has_filled_its_c
         MEMBER,
         "cat tree/dir/key flat/dir/key tree/.snapshot/old/dir/key && ls tree/dir flat/dir && ! test -w tree/dir/key"
     ));
+    assert!(checked.may(OWNER, "mkdir flat/.snapshot/old && chmod 700 */dir && mkdir tree/.snapshot/shut && chmod 750 */dir"));
+    assert!(checked.may(
+        MEMBER,
+        "cat tree/dir/.snapshot/*/key flat/dir/.snapshot/*/key"
+    ));
+    checked.refused(MEMBER, "cat tree/dir/.snapshot/shut/key");
     let changes = [
+        "mkdir B/.snapshot/new",
+        "rmdir B/.snapshot/old",
         "echo x >>B/dir/key",
         "echo x >B/dir/new",
         "truncate -s 0 B/dir/key",

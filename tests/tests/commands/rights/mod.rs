@@ -6,6 +6,7 @@ mod intruders;
 mod kerberos;
 mod matrix;
 mod pauses;
+mod restores;
 mod s3_users;
 mod tokens;
 mod trash;

@@ -233,7 +233,7 @@ fn unsupported_operations_return_specific_errors() {
     assert_eq!(errno(fs::create_dir(to("dir"))), Errno::EEXIST);
     assert_eq!(errno(fs::create_dir(to("file"))), Errno::EEXIST);
     assert_eq!(errno(File::create(to(".snapshot"))), Errno::EISDIR);
-    assert_eq!(errno(fs::create_dir(to(".snapshot/x"))), Errno::EROFS);
+    assert_eq!(errno(File::create(to(".snapshot/x"))), Errno::EROFS);
     fixture.put("implied/key", b"");
     let mode = fs::Permissions::from_mode(0o700);
     for name in ["dir", "file", "implied"] {

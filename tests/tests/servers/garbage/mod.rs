@@ -2,6 +2,7 @@
 
 mod command;
 mod databases;
+mod dry_run;
 mod model;
 mod space;
 

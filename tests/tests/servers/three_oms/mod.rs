@@ -1,9 +1,12 @@
 //! A service of three OMs in separate processes. The tests of `failover` add network faults and concurrent clients.
 
 mod catch_up;
+mod diffs;
 mod follower_reads;
 mod impaired;
 mod replicas;
+mod restores;
+mod schedules;
 
 use std::fs;
 use std::time::Duration;
@@ -106,30 +109,6 @@ fn the_checksum_command_fails_while_an_om_is_down() {
         table.contains("| 127.0.0.1 |   om2   | FOLLOWER |"),
         "{table}"
     );
-}
-
-#[test]
-fn a_snapshot_diff_continues_at_the_next_leader() {
-    let mut cluster = start(&[], 3);
-    for name in ["old", "new"] {
-        cluster.succeed(&["freon", "ockg", "-n", "5", "-s", "1", "-p", name]);
-        cluster.succeed(&["sh", "snapshot", "create", "vol1/bucket1", name]);
-    }
-    let diff = |cluster: &Daemons, options: &[&str]| {
-        cluster.succeed(
-            &[
-                &["sh", "snapshot", "diff", "vol1/bucket1", "old", "new"],
-                options,
-            ]
-            .concat(),
-        )
-    };
-    diff(&cluster, &[]);
-    let second_page = ["--get-report", "--token", "00000000000000000002"];
-    let expected = diff(&cluster, &second_page);
-    assert!(expected.contains("./new/4"), "{expected}");
-    cluster.kill9(Daemon::OmNode(cluster.om_leader()));
-    assert_eq!(diff(&cluster, &second_page), expected);
 }
 
 #[test]

@@ -21,5 +21,6 @@ mod replication;
 mod roles;
 mod scm_replicas;
 mod secure;
+mod snapshot_changes;
 mod snapshot_owners;
 mod tokens;

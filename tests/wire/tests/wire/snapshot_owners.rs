@@ -1,10 +1,12 @@
-//! Only the bucket owner and administrators may change a bucket's snapshots. The test uses the client library, because
-//! its users have no system accounts to run commands under.
+//! Only the bucket owner and administrators may change a bucket's snapshots and object ownership. The tests use the client
+//! library, because their users have no system accounts to run commands under.
 
 use ozone_client::objects::{BucketName, NewSnapshot};
 use ozone_client::wire::om::Status;
+use ozone_client::wire::settings::{Ownership, SnapshotSchedule};
 use ozone_client::{Client, ClientConfig, ClientError};
 use ozone_common::caller::Caller;
+use ozone_common::clock::{Clock, SystemClock};
 use ozone_tests::{Cluster, ClusterOptions};
 
 /// Tries to create, rename and delete a snapshot as `user`.
@@ -75,4 +77,71 @@ async fn only_the_owner_and_administrators_change_the_snapshots_of_a_bucket() {
         bucket: "owned",
     };
     frodo.objects().info_snapshot(of, "old").await.unwrap();
+}
+
+#[tokio::test]
+async fn only_the_owner_changes_the_object_ownership_while_acls_are_off() {
+    let cluster = Cluster::start(ClusterOptions::single_replica());
+    cluster.sh("volume create shared");
+    cluster.sh("bucket create shared/owned -u bilbo");
+    let config = ClientConfig::new(vec![cluster.om_address().to_owned()]);
+    let client = Client::connect(config).await.unwrap();
+    for (user, expected) in [
+        ("frodo", Err(Some(Status::PermissionDenied))),
+        ("bilbo", Ok(())),
+    ] {
+        let client = client.as_caller(Caller::named(user));
+        let objects = client.objects();
+        let set = objects.set_bucket_setting("shared", "owned", Ownership::default());
+        assert_eq!(set.await.map_err(|it| it.om_status()), expected, "{user}");
+    }
+}
+
+#[tokio::test]
+async fn only_administrators_exceed_the_limits_of_holds_and_schedules() {
+    const DAY_MS: u64 = 86_400_000;
+    let cluster = Cluster::start(ClusterOptions::single_replica());
+    cluster.sh("volume create shared");
+    cluster.sh("bucket create shared/owned -u bilbo");
+    cluster.sh("snapshot create shared/owned old");
+    let config = ClientConfig::new(vec![cluster.om_address().to_owned()]);
+    let client = Client::connect(config).await.unwrap();
+    let (volume, bucket) = ("shared", "owned");
+    let of = BucketName { volume, bucket };
+    let in_days = |days: u64| Some(SystemClock::new().wall_ms() + days * DAY_MS);
+    let plan = |daily, days: u64| SnapshotSchedule {
+        daily,
+        hold_ms: days * DAY_MS,
+        ..Default::default()
+    };
+    for (user, allowed) in [("frodo", 0), ("bilbo", 5), ("root", 8)] {
+        let client = client.as_caller(Caller::named(user));
+        let objects = client.objects();
+        let outcomes = [
+            objects.hold_snapshot(of, "old", user, None).await,
+            objects.release_snapshot(of, "old", user).await.map(drop),
+            objects.hold_snapshot(of, "old", user, in_days(30)).await,
+            objects
+                .set_bucket_setting(volume, bucket, plan(7, 31))
+                .await,
+            objects
+                .remove_bucket_setting::<SnapshotSchedule>(volume, bucket)
+                .await,
+            objects.hold_snapshot(of, "old", user, in_days(32)).await,
+            objects
+                .set_bucket_setting(volume, bucket, plan(7, 32))
+                .await,
+            objects
+                .set_bucket_setting(volume, bucket, plan(1001, 0))
+                .await,
+        ];
+        for (n, outcome) in outcomes.into_iter().enumerate() {
+            let expected = (n >= allowed).then_some(Some(Status::PermissionDenied));
+            assert_eq!(
+                outcome.err().map(|it| it.om_status()),
+                expected,
+                "{user}: {n}"
+            );
+        }
+    }
 }

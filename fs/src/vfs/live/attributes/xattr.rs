@@ -143,7 +143,8 @@ pub(crate) fn visible_names(caller: &Caller, xattrs: &[XAttr]) -> Bytes {
         .collect()
 }
 
-fn check(name: &[u8]) -> Result<()> {
+/// Fails for a name outside of the supported namespaces.
+pub(crate) fn check(name: &[u8]) -> Result<()> {
     let rest = NAMESPACES
         .iter()
         .find_map(|prefix| name.strip_prefix(*prefix));

@@ -389,7 +389,7 @@ fn inherit(dir: &InodeRow, caller: &Caller, node: &NewNode) -> (u32, u32) {
 }
 
 /// Whether mode, ACL and owner grant the wanted access to a caller that is also in `groups`.
-fn may_access(row: &InodeRow, caller: &Caller, groups: &[u32], wanted: u32) -> bool {
+pub(crate) fn may_access(row: &InodeRow, caller: &Caller, groups: &[u32], wanted: u32) -> bool {
     if let Some(acl) = row
         .acl(acl::ACCESS)
         .filter(|_| caller.uid != 0 && caller.uid != row.uid)

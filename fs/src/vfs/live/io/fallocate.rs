@@ -3,15 +3,12 @@
 use nix::errno::Errno;
 use nix::libc;
 
-use crate::cache::inode::Inode;
 use crate::errno::Result;
 use crate::host::caller::Caller;
 use crate::vfs::arguments::FileRange;
+use crate::vfs::holes::{self, EXTENTS_PER_REQUEST};
 use crate::vfs::live::io::FileIo;
-use crate::wire::{ByteRange, CommitRequest, Extent};
-
-/// Number of extents per request to the OM.
-const EXTENTS_PER_REQUEST: u32 = 1000;
+use crate::wire::{ByteRange, CommitRequest};
 
 impl FileIo {
     /// fallocate(2) with KEEP_SIZE, PUNCH_HOLE and ZERO_RANGE. An allocated range counts in `st_blocks`, and must
@@ -85,28 +82,9 @@ impl FileIo {
         file.report_failure()?;
         self.requests.revalidate(&file.inode).await?;
         let size = file.inode.attr().size;
-        if offset >= size {
-            return Err(Errno::ENXIO.into());
-        }
-        let data = match whence {
-            libc::SEEK_DATA => true,
-            libc::SEEK_HOLE => false,
-            _ => return Err(Errno::EINVAL.into()),
-        };
-        match self.find(&file.inode, offset, size, data).await? {
-            Some(found) => Ok(found),
-            None if data => Err(Errno::ENXIO.into()),
-            None => Ok(size),
-        }
-    }
-
-    /// Returns the first offset from `offset` on that holds data, or that is in a hole if `data` is false.
-    async fn find(&self, inode: &Inode, offset: u64, size: u64, data: bool) -> Result<Option<u64>> {
-        let mut at = offset;
-        while at < size {
-            let page = self
-                .requests
-                .call_with_location(inode, |location| {
+        let extents = |at| {
+            self.requests
+                .call_with_location(&file.inode, move |location| {
                     self.sessions.namespace().get_extents(
                         location,
                         at,
@@ -114,67 +92,7 @@ impl FileIo {
                         EXTENTS_PER_REQUEST,
                     )
                 })
-                .await?;
-            let (found, end) = scan(&page.extents, at, data);
-            if found.is_some_and(|found| found < size) {
-                return Ok(found);
-            }
-            if !page.more || end == at {
-                // The rest of the file is a hole.
-                return Ok((!data && end < size).then_some(end));
-            }
-            at = end;
-        }
-        Ok(None)
-    }
-}
-
-/// Searches from `at` for data, or for a hole between extents. Also returns the end of the scanned extents.
-fn scan(extents: &[Extent], mut at: u64, data: bool) -> (Option<u64>, u64) {
-    for extent in extents {
-        let end = extent.file_offset.saturating_add(extent.length);
-        if end <= at {
-            continue;
-        }
-        if data {
-            return (Some(at.max(extent.file_offset)), end);
-        }
-        if extent.file_offset > at {
-            return (Some(at), end);
-        }
-        at = end;
-    }
-    (None, at)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn extents(ranges: &[(u64, u64)]) -> Vec<Extent> {
-        let extent = |(from, to): &(u64, u64)| Extent {
-            file_offset: *from,
-            length: to - from,
-            source: None,
         };
-        ranges.iter().map(extent).collect()
-    }
-
-    #[test]
-    fn holes_lie_between_extents_that_do_not_touch() {
-        let map = extents(&[(0, 10), (10, 20), (30, 40)]);
-        assert_eq!(scan(&map, 5, false), (Some(20), 40));
-        assert_eq!(scan(&map, 25, false), (Some(25), 40));
-        assert_eq!(scan(&map[..2], 5, false), (None, 20));
-        assert_eq!(scan(&map[2..], 35, false), (None, 40));
-    }
-
-    #[test]
-    fn data_begins_where_an_extent_does() {
-        let map = extents(&[(10, 20), (30, 40)]);
-        assert_eq!(scan(&map, 0, true).0, Some(10));
-        assert_eq!(scan(&map, 15, true).0, Some(15));
-        assert_eq!(scan(&map, 20, true).0, Some(30));
-        assert_eq!(scan(&map, 40, true).0, None);
+        holes::seek(size, offset, whence, extents).await
     }
 }

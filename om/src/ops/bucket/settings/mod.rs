@@ -5,6 +5,7 @@ mod encryption;
 mod lifecycle;
 mod object_lock;
 mod ownership;
+mod snapshot_schedule;
 mod tags;
 mod versioning;
 
@@ -12,11 +13,11 @@ use ozone_proto::namespace::BucketRow;
 use ozone_proto::settings::{
     BucketSetting, Cors, Encryption, GetBucketSettingRequest, GetBucketSettingResponse, Lifecycle,
     ObjectLock, Ownership, PublicAccessBlock, SetBucketSettingRequest, SetBucketSettingResponse,
-    Setting, SettingKind, Tags, TypedSetting, Versioning,
+    Setting, SettingKind, SnapshotSchedule, Tags, TypedSetting, Versioning,
 };
 
 use crate::access::actions;
-use crate::access::rights::{Access, Right};
+use crate::access::rights::{Access, NeedVisitor, Right};
 use crate::error::{OmError, Result, refuse};
 use crate::leader::Leader;
 use crate::ops::operation::{
@@ -58,6 +59,7 @@ pub(super) async fn prepare(value: &mut BucketSetting, ctx: &mut Prepare<'_>) ->
         Setting::Tags(it) => it.prepare(ctx).await,
         Setting::PublicAccessBlock(it) => it.prepare(ctx).await,
         Setting::Ownership(it) => it.prepare(ctx).await,
+        Setting::SnapshotSchedule(it) => it.prepare(ctx).await,
     }
 }
 
@@ -78,6 +80,7 @@ pub(crate) fn change(
         SettingKind::Tags => change_as::<Tags>(apply, bucket, value),
         SettingKind::PublicAccessBlock => change_as::<PublicAccessBlock>(apply, bucket, value),
         SettingKind::Ownership => change_as::<Ownership>(apply, bucket, value),
+        SettingKind::SnapshotSchedule => change_as::<SnapshotSchedule>(apply, bucket, value),
     }
 }
 
@@ -94,12 +97,29 @@ fn change_as<T: Rules>(
     Ok(())
 }
 
+fn right_to_set(kind: SettingKind) -> Right {
+    actions::of_setting(kind).map_or(Right::Own, |(_, write)| Right::Action(write))
+}
+
 impl Operation for SetBucketSettingRequest {
     type Reply = SetBucketSettingResponse;
 
     fn access(&self) -> Access<'_> {
-        let actions = actions::of_setting(self.kind());
-        Access::Right(actions.map_or(Right::Own, |(_, write)| Right::Action(write)))
+        let action = match self.kind() {
+            SettingKind::SnapshotSchedule => "schedule snapshots",
+            // It gives the files of other users to the owner, also while ACLs are off.
+            SettingKind::Ownership => "change the object ownership",
+            kind => return Access::Right(right_to_set(kind)),
+        };
+        Access::BucketOwner {
+            volume: &self.volume,
+            bucket: &self.bucket,
+            action,
+        }
+    }
+
+    fn needs(&self, visit: NeedVisitor<'_>) {
+        self.targets(&mut |target| visit(right_to_set(self.kind()), target));
     }
 
     fn targets(&self, visit: Visitor<'_>) {
@@ -118,7 +138,10 @@ impl WriteOperation for SetBucketSettingRequest {
     }
 
     fn since_layout(&self) -> LayoutVersion {
-        Feature::BucketSettings.layout()
+        match self.kind() {
+            SettingKind::SnapshotSchedule => Feature::SnapshotProtection.layout(),
+            _ => Feature::BucketSettings.layout(),
+        }
     }
 
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {

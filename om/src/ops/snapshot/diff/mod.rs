@@ -1,7 +1,9 @@
 //! Submit, fetch, cancel and list snapshot diff jobs. [`crate::state::snapshots::diff`] runs the jobs.
 
+mod page;
 mod service;
 
+use ozone_proto::LIVE_TREE;
 use ozone_proto::om::{
     CancelSnapshotDiffRequest, CancelSnapshotDiffResponse, ListSnapshotDiffJobRequest,
     ListSnapshotDiffJobResponse, SnapshotDiffRequest, SnapshotDiffResponse,
@@ -21,10 +23,13 @@ impl Operation for SubmitSnapshotDiffRequest {
     }
 
     fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::BucketMetadata(
-            self.volume_name(),
-            self.bucket_name(),
-        ));
+        let (volume, bucket) = (self.volume_name(), self.bucket_name());
+        visit(
+            match [self.from_snapshot(), self.to_snapshot()].contains(&LIVE_TREE) {
+                true => Target::Bucket(volume, bucket),
+                false => Target::BucketMetadata(volume, bucket),
+            },
+        );
     }
 
     fn row_bound(&self) -> RowBound {

@@ -2,54 +2,51 @@
 
 use std::sync::Arc;
 
-use ozone_proto::ids::BucketId;
-use ozone_proto::namespace::SnapshotRow;
+use ozone_proto::LIVE_TREE;
+use ozone_proto::namespace::DirRef;
 use ozone_proto::om::snapshot_diff_response::JobStatusProto;
 use ozone_proto::om::{
     CancelSnapshotDiffRequest, CancelSnapshotDiffResponse, ListSnapshotDiffJobRequest,
-    ListSnapshotDiffJobResponse, SnapshotDiffJobProto, SnapshotDiffReportProto,
-    SnapshotDiffRequest, SnapshotDiffResponse, SubmitSnapshotDiffRequest,
-    SubmitSnapshotDiffResponse,
+    ListSnapshotDiffJobResponse, SnapshotDiffJobProto, SnapshotDiffRequest, SnapshotDiffResponse,
+    SubmitSnapshotDiffRequest, SubmitSnapshotDiffResponse,
 };
 
-use crate::error::{OmError, Result, refuse};
+use super::page;
+use crate::error::{OmError, Result};
 use crate::leader::Leader;
 use crate::ops::operation::{Operation, Serve};
 use crate::replica::diff_jobs::{Job, JobKey, JobState, Submission};
-use crate::state::snapshots::change_log::Changes;
-use crate::state::snapshots::diff::compute::Comparison;
-use crate::state::snapshots::diff::entry::DiffEntry;
+use crate::state::snapshots::changes::Comparison;
+use crate::state::snapshots::diff::compute::compute;
 use crate::state::snapshots::diff::store::Report;
 use crate::state::{namespace, snapshots};
+use crate::store::rows::Rows;
 use crate::store::{Store, View};
 
-/// Length of a continuation token. An offset or a page number in its place is refused.
-const TOKEN_DIGITS: usize = 20;
-
-/// The two snapshots that a request names.
-struct SnapshotPair {
-    from: SnapshotRow,
-    to: SnapshotRow,
-}
-
-impl SnapshotPair {
-    async fn find(
-        ctx: &Serve<'_>,
-        request: impl Operation + Send + 'static,
-        names: [&str; 4],
-    ) -> Result<Self> {
-        let [volume, bucket, from, to] = names.map(str::to_owned);
-        let find = move |rows: &View<'_>| {
-            let from = snapshots::find(rows, &volume, &bucket, &from)?;
-            let to = snapshots::find(rows, &volume, &bucket, &to)?;
-            Ok(Self { from, to })
+/// Resolves the volume, the bucket and the two trees that a request names.
+async fn find_trees(
+    ctx: &Serve<'_>,
+    request: impl Operation + Send + 'static,
+    names: [&str; 4],
+) -> Result<(JobKey, DirRef)> {
+    let [volume, bucket, from, to] = names.map(str::to_owned);
+    let tenure = ctx.leader.tenure_id;
+    let find = move |rows: &View<'_>| {
+        let index = |name: &str| match name {
+            LIVE_TREE => Ok(None),
+            _ => snapshots::find(rows, &volume, &bucket, name).map(|row| Some(row.index)),
         };
-        ctx.read_checked(request, find).await
-    }
-
-    fn job_key(&self) -> JobKey {
-        (self.from.bucket_id, self.from.index, self.to.index)
-    }
+        let (from, to) = (index(&from)?, index(&to)?);
+        let root = namespace::root_of(rows, &volume, &bucket)?;
+        let key = JobKey {
+            bucket: root.bucket_id,
+            from,
+            to,
+            tenure: from.and(to).is_none().then_some(tenure),
+        };
+        Ok((key, root))
+    };
+    ctx.read_checked(request, find).await
 }
 
 pub(crate) async fn submit(
@@ -63,78 +60,90 @@ pub(crate) async fn submit(
         request.from_snapshot(),
         request.to_snapshot(),
     ];
-    let pair = SnapshotPair::find(ctx, request.clone(), names).await?;
-    if pair.from.index == pair.to.index {
+    let (key, root) = find_trees(ctx, request.clone(), names).await?;
+    if key.from == key.to {
         let response = Some("Cannot submit diff between same snapshots.".to_owned());
         return Ok(SubmitSnapshotDiffResponse { response });
     }
-    let description = SnapshotDiffJobProto {
-        creation_time: Some(leader.clock.wall_ms()),
-        volume: request.volume_name.clone(),
-        bucket: request.bucket_name.clone(),
-        from_snapshot: request.from_snapshot.clone(),
-        to_snapshot: request.to_snapshot.clone(),
-        force_full_diff: Some(request.force_full_diff()),
-        ..Default::default()
-    };
-    let job_key = pair.job_key();
-    let response = match leader.diffs.begin(job_key, description, &*leader.rng) {
-        Submission::Existing(outcome) => format!(
+    let response = match start(leader, (key, root), names, request.force_full_diff()) {
+        Some(outcome) => format!(
             "Previous snapshot diff attempt found. Status: {}.\nPlease get the report using \
              --get-report option.\n",
             outcome.status().as_str_name()
         ),
-        Submission::New(id) => {
-            tokio::spawn(run(leader.clone(), pair, id));
-            format!(
-                "Submitting a new job. Please retry after {} ms using --get-report option to get \
-                 the report.\n",
-                leader.snapshots.diff_wait_ms
-            )
-        }
+        None => format!(
+            "Submitting a new job. Please retry after {} ms using --get-report option to get \
+             the report.\n",
+            leader.snapshots.diff_wait_ms
+        ),
     };
     Ok(SubmitSnapshotDiffResponse {
         response: Some(response),
     })
 }
 
-async fn run(leader: Arc<Leader>, pair: SnapshotPair, id: String) {
-    let job_key = pair.job_key();
-    let outcome = match compute(leader.clone(), pair, id.clone()).await {
+/// Starts a job, or returns the state of one with the same report.
+fn start(
+    leader: &Arc<Leader>,
+    (key, root): (JobKey, DirRef),
+    names: [&str; 4],
+    force_full_diff: bool,
+) -> Option<JobState> {
+    let [volume, bucket, from_snapshot, to_snapshot] = names.map(|name| Some(name.to_owned()));
+    let description = SnapshotDiffJobProto {
+        creation_time: Some(leader.clock.wall_ms()),
+        volume,
+        bucket,
+        from_snapshot,
+        to_snapshot,
+        force_full_diff: Some(force_full_diff),
+        ..Default::default()
+    };
+    match leader.diffs.begin(key, description, &*leader.rng) {
+        Submission::Existing(outcome) => Some(outcome),
+        Submission::New(id) => {
+            tokio::spawn(run(leader.clone(), key, root, id));
+            None
+        }
+    }
+}
+
+async fn run(leader: Arc<Leader>, key: JobKey, root: DirRef, id: String) {
+    let (job_leader, job_id) = (leader.clone(), id.clone());
+    let read = move |store: &Store| compare(&job_leader, &store.view(), (key, root), &job_id);
+    let outcome = match leader.read(read).await {
         Ok(Some(report)) => JobState::Done(Arc::new(report)),
         Ok(None) => return,
         Err(error) => JobState::Failed(error.message()),
     };
-    leader.diffs.end(job_key, &id, outcome);
+    leader.diffs.end(key, &id, outcome);
 }
 
-/// Computes the diff. Returns `None` if the job was cancelled or evicted.
-async fn compute(leader: Arc<Leader>, pair: SnapshotPair, id: String) -> Result<Option<Report>> {
-    let (state, job_leader) = (leader.state.clone(), leader.clone());
-    let read = move |live: &Store| {
-        let (bucket, first, last) = pair.job_key();
-        // Use one consistent view in which both snapshots exist: reclaiming a snapshot trims the change log.
-        let live = live.view();
-        let from = state
-            .checkpoints
-            .open(&snapshots::at(&live, BucketId(bucket), first)?)?;
-        let to = state
-            .checkpoints
-            .open(&snapshots::at(&live, BucketId(bucket), last)?)?;
-        let (volume, name) = (&pair.from.volume, &pair.from.bucket);
-        let comparison = Comparison {
-            changes: Changes::between(&live, BucketId(bucket), first.min(last), first.max(last)),
-            backwards: first > last,
-            root: namespace::bucket_root(&namespace::bucket(&from, volume, name)?),
-            from: &from,
-            to: &to,
-        };
-        let mut report = job_leader.diffs.report()?;
-        let wanted = || job_leader.diffs.is_running(pair.job_key(), &id);
-        let complete = comparison.compute(&mut report, wanted)?;
-        Ok(complete.then_some(report))
+/// Computes the diff. Returns `None` if the job was cancelled, replaced or evicted.
+fn compare(
+    leader: &Leader,
+    live: &dyn Rows,
+    (key, root): (JobKey, DirRef),
+    id: &str,
+) -> Result<Option<Report>> {
+    let checkpoints = &leader.state.checkpoints;
+    let open = |index| checkpoints.open(&snapshots::at(&live, root.bucket(), index)?);
+    let (from, to) = (
+        key.from.map(open).transpose()?,
+        key.to.map(open).transpose()?,
+    );
+    let comparison = Comparison {
+        log: live,
+        from: Some(from.as_ref().map_or(live, |it| it as &dyn Rows)),
+        to: to.as_ref().map_or(live, |it| it as &dyn Rows),
+        root,
+        lists_removed_trees: false,
     };
-    leader.read(read).await
+    let mut report = leader.diffs.report()?;
+    let complete = compute(&comparison, &mut report, || {
+        leader.diffs.is_running(key, id)
+    })?;
+    Ok(complete.then_some(report))
 }
 
 pub(crate) async fn report(
@@ -148,8 +157,14 @@ pub(crate) async fn report(
         request.from_snapshot(),
         request.to_snapshot(),
     ];
-    let pair = SnapshotPair::find(ctx, request.clone(), names).await?;
-    let Some(job) = leader.diffs.find(pair.job_key()) else {
+    let (key, root) = find_trees(ctx, request.clone(), names).await?;
+    // An earlier leader may have accepted the job, and a token proves that it has existed.
+    let may_be_lost =
+        key.from.max(key.to) <= Some(leader.inherited_snapshot) || !request.token().is_empty();
+    if may_be_lost && key.from != key.to && leader.diffs.find(key).is_none() {
+        start(leader, (key, root), names, request.force_full_diff());
+    }
+    let Some(job) = leader.diffs.find(key) else {
         return Ok(SnapshotDiffResponse {
             job_status: Some(JobStatusProto::NotFound.into()),
             ..Default::default()
@@ -164,65 +179,12 @@ pub(crate) async fn report(
         JobState::Cancelled => {}
         JobState::Failed(reason) => response.reason = Some(reason),
         JobState::Done(found) => {
-            let page = Page::of(request, found.len(), leader.snapshots.diff_page)?;
-            let read = move |_: &Store| found.page(page.from, page.size);
-            let entries = leader.read(read).await?;
-            response.snapshot_diff_report = Some(page.report(request, &entries));
+            let (request, max_size) = (request.clone(), leader.snapshots.diff_page);
+            let read = move |_: &Store| page::read(&found, &request, max_size, key.is_live());
+            response.snapshot_diff_report = Some(leader.read(read).await?);
         }
     }
     Ok(response)
-}
-
-/// One page of a report. Its continuation token is the number of its first entry.
-struct Page {
-    from: u64,
-    size: usize,
-    /// Token of the next page.
-    next: Option<String>,
-}
-
-impl Page {
-    /// Returns the requested page of a report with `entries` entries. `max_size` limits the page size.
-    fn of(request: &SnapshotDiffRequest, entries: u64, max_size: usize) -> Result<Self> {
-        let token = request.token();
-        let from = match token.is_empty() {
-            true => 0,
-            false => token
-                .parse()
-                .ok()
-                .filter(|at| token.len() == TOKEN_DIGITS && *at <= entries)
-                .ok_or_else(|| {
-                    refuse::invalid(format!(
-                        "invalid snapshot diff token {token:?}: use the token of the previous page"
-                    ))
-                })?,
-        };
-        let size = match request.page_size() as usize {
-            0 => max_size,
-            requested => requested.min(max_size),
-        };
-        let next = from.saturating_add(size as u64);
-        Ok(Self {
-            from,
-            size,
-            next: (next < entries).then(|| format!("{next:0TOKEN_DIGITS$}")),
-        })
-    }
-
-    fn report(
-        self,
-        request: &SnapshotDiffRequest,
-        entries: &[DiffEntry],
-    ) -> SnapshotDiffReportProto {
-        SnapshotDiffReportProto {
-            volume_name: request.volume_name.clone(),
-            bucket_name: request.bucket_name.clone(),
-            from_snapshot: request.from_snapshot.clone(),
-            to_snapshot: request.to_snapshot.clone(),
-            diff_list: entries.iter().map(DiffEntry::entry).collect(),
-            token: self.next,
-        }
-    }
 }
 
 pub(crate) async fn cancel(
@@ -236,8 +198,8 @@ pub(crate) async fn cancel(
         request.from_snapshot(),
         request.to_snapshot(),
     ];
-    let pair = SnapshotPair::find(ctx, request.clone(), names).await?;
-    let known = leader.diffs.find(pair.job_key());
+    let (key, _) = find_trees(ctx, request.clone(), names).await?;
+    let known = leader.diffs.find(key);
     let reason = match known.as_ref().map(|job| &job.outcome) {
         None => {
             "No snapshot diff job found. Job may not have been submitted or was removed during \
@@ -246,7 +208,7 @@ pub(crate) async fn cancel(
         }
         Some(JobState::Running) => {
             let id = known.as_ref().map_or("", |job| job.description.job_id());
-            leader.diffs.end(pair.job_key(), id, JobState::Cancelled);
+            leader.diffs.end(key, id, JobState::Cancelled);
             "Snapshot diff job has been cancelled.".to_owned()
         }
         Some(JobState::Done(_)) => "Snapshot diff job has already completed.".to_owned(),

@@ -28,7 +28,7 @@ use crate::store::rows::Rows;
 use crate::tables;
 
 /// Maximum number of extents in the inode's row.
-const MAX_ROW_EXTENTS: usize = 16;
+pub(crate) const MAX_ROW_EXTENTS: usize = 16;
 /// Bytes of the file whose extents share a row of the table.
 pub(crate) const SEGMENT: u64 = 4 << 20;
 /// Segments read at a time.

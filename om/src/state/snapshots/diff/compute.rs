@@ -1,150 +1,60 @@
-//! Computes the created, deleted, renamed and modified paths between two snapshots of a bucket.
+//! Turns the changed entries of two trees into created, deleted, renamed and modified paths.
 //!
-//! Only the locations in the change log are compared. The children of a deleted or renamed directory are not listed
-//! separately. Intermediate results go to a [`Report`] on disk, so memory use does not grow with the number of changes.
-
-use std::collections::HashMap;
+//! The children of a deleted or renamed directory are not listed separately. Intermediate results go to a [`Report`] on
+//! disk, so memory use does not grow with the number of changes.
 
 use ozone_kv::Row;
-use ozone_proto::ids::ObjectId;
-use ozone_proto::namespace::{DirRef, InodeRow};
-use ozone_tables::{ChangeLogEntry, FileId};
+use ozone_proto::namespace::{EntryChange, InodeRow, TreeEntry};
 use prost::Message;
 
 use super::entry::DiffEntry;
-use super::store::{ENTRY, LOCATION, MOVED, Report, Writer};
+use super::store::{ENTRY, MOVED, Report, Writer};
 use crate::error::{OmError, Result};
 use crate::state::namespace;
-use crate::state::reads::listing;
-use crate::state::snapshots::change_log::Changes;
-use crate::store::rows::Rows;
-use crate::tables;
+use crate::state::reads::inode::without_map;
+use crate::state::snapshots::changes::Comparison;
+use crate::state::snapshots::changes::tree::Tree;
 
-/// No path within the kernel's length limit is deeper.
-const MAX_DEPTH: usize = 4096;
-/// Directory entries per scan.
-const PAGE: usize = 1000;
-/// Capacity of the cache of directory paths.
-const MAX_CACHED_PATHS: usize = 10_000;
+/// Changes read at a time.
+const PAGE: usize = 2000;
 
-/// The inputs of a diff.
-pub struct Comparison<'a, L, R> {
-    /// The change log between the snapshots. A recursive deletion logs only its top directory.
-    pub changes: Changes<'a, L>,
-    pub from: &'a R,
-    pub to: &'a R,
-    /// Whether `to` is the older snapshot.
-    pub backwards: bool,
-    /// The bucket's root.
-    pub root: DirRef,
-}
-
-impl<L: Rows, R: Rows> Comparison<'_, L, R> {
-    /// Fills the report. Stops and returns false as soon as `wanted` returns false.
-    pub fn compute(mut self, report: &mut Report, wanted: impl Fn() -> bool) -> Result<bool> {
-        let mut sides = (
-            Side::new(self.from, self.root),
-            Side::new(self.to, self.root),
-        );
-        let mut writer = report.writer();
-        while let Some(changes) = self.changes.next_page()? {
-            if !wanted() {
-                return Ok(false);
-            }
-            for change in changes {
-                if self.backwards {
-                    add_deleted_tree(&change, &mut sides, &mut writer)?;
-                }
-                self.add_locations(change, &mut writer)?;
-            }
+/// Fills the report. Stops and returns false as soon as `wanted` returns false.
+pub fn compute(
+    of: &Comparison<'_>,
+    report: &mut Report,
+    wanted: impl Fn() -> bool,
+) -> Result<bool> {
+    let (mut writer, mut next) = (report.writer(), Some(Vec::new()));
+    while let Some(cursor) = next {
+        if !wanted() {
+            return Ok(false);
         }
-        writer.finish()?;
-        let mut locations = report.rows(LOCATION);
-        while let Some(page) = locations.next()? {
-            if !wanted() {
-                return Ok(false);
-            }
-            let mut writer = report.writer();
-            for (key, _) in page {
-                compare_location(&key, &mut sides, &mut writer)?;
-            }
-            writer.finish()?;
+        let page = of.page(&cursor, PAGE)?;
+        // As in Apache Ozone, a report omits the root.
+        for change in page.changes.into_iter().filter(|it| it.parent_id != 0) {
+            add_change(change, &mut writer)?;
         }
-        pair_moved(report, &mut sides.1)?;
-        report.complete()?;
-        Ok(true)
+        next = page.next;
     }
-
-    /// Records the locations that the change affects in either snapshot.
-    fn add_locations(&self, change: ChangeLogEntry, writer: &mut Writer<'_>) -> Result<()> {
-        match change {
-            ChangeLogEntry::Name { directory, name } => put_location(writer, directory, &name),
-            ChangeLogEntry::Inode(object) => {
-                let file = FileId::new(self.root.bucket(), object);
-                add_links(self.from, file, writer)?;
-                add_links(self.to, file, writer)
-            }
-        }
-    }
-}
-
-/// Records the locations below a directory that only the older snapshot has, which the change log may omit.
-fn add_deleted_tree<R: Rows>(
-    change: &ChangeLogEntry,
-    (newer, older): &mut (Side<'_, R>, Side<'_, R>),
-    writer: &mut Writer<'_>,
-) -> Result<()> {
-    let ChangeLogEntry::Name { directory, name } = change else {
-        return Ok(());
-    };
-    let directory_id = |row: &InodeRow| namespace::is_dir(row).then_some(row.object_id);
-    let top = older.lookup(directory.0, name)?;
-    let mut pending = Vec::from_iter(top.and_then(|top| directory_id(&top.row)));
-    while let Some(parent_id) = pending.pop() {
-        if newer.path(parent_id)?.is_some() {
-            continue;
-        }
-        let dir = DirRef {
-            parent_id,
-            ..older.root
-        };
-        let mut after = Vec::new();
-        while let page @ [_, ..] = &listing::children(older.rows, &dir, &after, PAGE)?[..] {
-            for child in page {
-                after = namespace::ref_of(child.r#ref.as_ref())?.0.name.to_vec();
-                put_location(writer, ObjectId(parent_id), &after)?;
-                pending.extend(child.row.as_ref().and_then(directory_id));
-            }
-        }
-    }
-    Ok(())
-}
-
-fn add_links(rows: &impl Rows, file: FileId, writer: &mut Writer<'_>) -> Result<()> {
-    for link in tables::LINK.scan_keys(rows, &file.links(), usize::MAX)? {
-        put_location(writer, link.directory, &link.name)?;
-    }
-    Ok(())
-}
-
-fn put_location(writer: &mut Writer<'_>, directory: ObjectId, name: &[u8]) -> Result<()> {
-    let key = [&directory.0.to_be_bytes(), name].concat();
-    writer.put(LOCATION, &key, Vec::new())
+    writer.finish()?;
+    pair_moved(report, &mut Tree::new(Some(of.to), of.root))?;
+    report.complete()?;
+    Ok(true)
 }
 
 fn put_entry(writer: &mut Writer<'_>, entry: &DiffEntry) -> Result<()> {
     writer.put(ENTRY, &entry.encode(), Vec::new())
 }
 
-/// Compares one location in both snapshots. Inodes that occur on only one side are saved for rename detection.
-fn compare_location<R: Rows>(
-    location: &[u8],
-    (from, to): &mut (Side<'_, R>, Side<'_, R>),
-    writer: &mut Writer<'_>,
-) -> Result<()> {
-    let (directory, name) = location.split_first_chunk().ok_or_else(bad_row)?;
-    let directory = u64::from_be_bytes(*directory);
-    match (from.lookup(directory, name)?, to.lookup(directory, name)?) {
+/// Inodes that occur on only one side are saved for rename detection.
+fn add_change(change: EntryChange, writer: &mut Writer<'_>) -> Result<()> {
+    let directory = change.parent_id;
+    let resolve = |entry: TreeEntry| ResolvedEntry {
+        directory,
+        path: entry.path.to_vec(),
+        row: without_map(entry.row.unwrap_or_default()),
+    };
+    match (change.old.map(resolve), change.new.map(resolve)) {
         (Some(old), Some(new))
             if namespace::first_id(&old.row) == namespace::first_id(&new.row) =>
         {
@@ -156,7 +66,13 @@ fn compare_location<R: Rows>(
             for (side, resolved) in [(LOST, old), (GAINED, new)] {
                 let Some(resolved) = resolved else { continue };
                 let object = namespace::first_id(&resolved.row).to_be_bytes();
-                let key = [&object, [side].as_slice(), location].concat();
+                let key = [
+                    &object[..],
+                    &[side],
+                    &directory.to_be_bytes(),
+                    &change.name[..],
+                ]
+                .concat();
                 writer.put(MOVED, &key, resolved.encode())?;
             }
         }
@@ -188,11 +104,11 @@ impl NameChanges {
     }
 
     /// Pairs lost with gained names as renames. The unpaired names are deletions and creations.
-    fn write_entries(self, to: &mut Side<'_, impl Rows>, writer: &mut Writer<'_>) -> Result<()> {
+    fn write_entries(self, to: &mut Tree<'_>, writer: &mut Writer<'_>) -> Result<()> {
         let both = self.lost.len().min(self.gained.len());
         for old in &self.lost[both..] {
             // The deletion of the parent directory already implies this one.
-            if to.path(old.directory)?.is_some() {
+            if to.has_directory(old.directory)? {
                 put_entry(writer, &DiffEntry::Deleted(old.path.clone()))?;
             }
         }
@@ -210,7 +126,7 @@ impl NameChanges {
 }
 
 /// Writes the entries for each inode that has lost or gained names.
-fn pair_moved(report: &Report, to: &mut Side<'_, impl Rows>) -> Result<()> {
+fn pair_moved(report: &Report, to: &mut Tree<'_>) -> Result<()> {
     let mut writer = report.writer();
     let mut moved = NameChanges::default();
     let mut rows = report.rows(MOVED);
@@ -237,7 +153,12 @@ fn bad_row() -> OmError {
 fn differs(old: &InodeRow, new: &InodeRow) -> bool {
     let attributes = |row: &InodeRow| {
         let owner = (row.mode, row.uid, row.gid, row.rdev);
-        (owner, row.xattrs.clone(), row.metadata.clone())
+        (
+            owner,
+            row.xattrs.clone(),
+            row.metadata.clone(),
+            row.tags.clone(),
+        )
     };
     let content = |row: &InodeRow| {
         let target = row.symlink_target.clone();
@@ -275,73 +196,5 @@ impl ResolvedEntry {
             path: path.to_vec(),
             row: InodeRow::decode(row).ok()?,
         })
-    }
-}
-
-/// One of the two snapshots.
-struct Side<'a, R: Rows> {
-    rows: &'a R,
-    root: DirRef,
-    /// Cached paths by directory id; `None` for a directory that is not in the tree.
-    paths: HashMap<u64, Option<Vec<u8>>>,
-}
-
-impl<'a, R: Rows> Side<'a, R> {
-    fn new(rows: &'a R, root: DirRef) -> Self {
-        let paths = HashMap::new();
-        Self { rows, root, paths }
-    }
-
-    fn lookup(&mut self, directory: u64, name: &[u8]) -> Result<Option<ResolvedEntry>> {
-        let Some(mut path) = self.path(directory)? else {
-            return Ok(None);
-        };
-        let dir = DirRef {
-            parent_id: directory,
-            ..self.root
-        };
-        let found = namespace::child(self.rows, &dir, name)?;
-        path.extend_from_slice(name);
-        Ok(found.map(|found| ResolvedEntry {
-            directory,
-            path,
-            row: found.row,
-        }))
-    }
-
-    /// The path of a directory, with a slash at its end.
-    fn path(&mut self, directory: u64) -> Result<Option<Vec<u8>>> {
-        if self.paths.len() > MAX_CACHED_PATHS {
-            self.paths.clear();
-        }
-        let (mut id, mut below) = (directory, Vec::new());
-        let found = loop {
-            if id == self.root.parent_id {
-                break Some(Vec::new());
-            }
-            if let Some(known) = self.paths.get(&id) {
-                break known.clone();
-            }
-            let (volume, bucket) = (self.root.volume(), self.root.bucket());
-            match namespace::directory_location(self.rows, volume, bucket, ObjectId(id))? {
-                Some(location) if below.len() < MAX_DEPTH => {
-                    below.push((id, location.name));
-                    id = location.parent_id;
-                }
-                _ => break None,
-            }
-        };
-        if found.is_none() {
-            self.paths.insert(id, None);
-        }
-        let mut path = found;
-        for (id, name) in below.into_iter().rev() {
-            if let Some(path) = &mut path {
-                path.extend_from_slice(&name);
-                path.push(b'/');
-            }
-            self.paths.insert(id, path.clone());
-        }
-        Ok(path)
     }
 }

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use ozone_common::checksum::crc32c_parts;
 use ozone_common::disk::{Disk, RealDisk};
 use ozone_kv::{
     Batch, BlockCache, Db, DbOptions, KeyRange, ReadView, Row, TableSpec, WriteTarget, key_after,
@@ -23,16 +24,14 @@ const MEMORY_BYTES: usize = 8 << 20;
 /// Rows read or written at a time.
 const PAGE: usize = 1000;
 
-/// Locations to compare: directory, name -> empty.
-pub(crate) const LOCATION: &str = "places";
 /// Lost and gained names: object, side, directory, name -> path and inode.
 pub(crate) const MOVED: &str = "moved";
 /// Entries in report order: entry -> empty.
 pub(crate) const ENTRY: &str = "entries";
-/// Entries by number: number -> entry.
+/// Entries by number: number -> checksum of all entries up to this one, entry.
 const NUMBERED: &str = "numbered";
 
-const TABLES: [&str; 4] = [LOCATION, MOVED, ENTRY, NUMBERED];
+const TABLES: [&str; 3] = [MOVED, ENTRY, NUMBERED];
 
 fn fault(error: impl Display) -> OmError {
     OmError::Storage(format!("snapshot diff: {error}"))
@@ -111,8 +110,16 @@ impl Report {
         let rows = self.db.scan_range(NUMBERED, &range, false, limit);
         let entries = rows.map_err(fault)?.into_iter();
         entries
-            .map(|(_, entry)| DiffEntry::decode(&entry).ok_or_else(|| fault("bad entry")))
+            .map(|(_, row)| row.get(size_of::<u32>()..).and_then(DiffEntry::decode))
+            .map(|entry| entry.ok_or_else(|| fault("bad entry")))
             .collect()
+    }
+
+    /// Returns the checksum of the entries before number `end`, if there are any and the report has them all.
+    pub fn checksum(&self, end: u64) -> Result<Option<u32>> {
+        let key = self.key(&end.wrapping_sub(1).to_be_bytes());
+        let row = self.db.get(NUMBERED, &key).map_err(fault)?;
+        Ok(row.and_then(|row| row.first_chunk().copied().map(u32::from_be_bytes)))
     }
 
     /// The rows of a table, in pages.
@@ -133,17 +140,22 @@ impl Report {
 
     /// Numbers the entries and deletes the intermediate rows.
     pub(crate) fn complete(&mut self) -> Result<()> {
-        let mut number = 0_u64;
+        let (mut number, mut checksum) = (0_u64, [0_u8; 4]);
         let mut writer = self.writer();
         let mut entries = self.rows(ENTRY);
         while let Some(page) = entries.next()? {
             for (entry, _) in page {
-                writer.put(NUMBERED, &number.to_be_bytes(), entry)?;
+                checksum = crc32c_parts(&[&checksum, &entry]).to_be_bytes();
+                writer.put(
+                    NUMBERED,
+                    &number.to_be_bytes(),
+                    [&checksum[..], &entry[..]].concat(),
+                )?;
                 number += 1;
             }
         }
         writer.finish()?;
-        self.clear(&[LOCATION, MOVED, ENTRY])?;
+        self.clear(&[MOVED, ENTRY])?;
         self.entries = number;
         Ok(())
     }

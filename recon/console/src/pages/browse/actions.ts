@@ -62,14 +62,14 @@ export const restoreVersion = (place: Place, { name, id, modified }: Schema<'Ver
   run: () => act({ action: 'restoreVersion', path: place.child(name), version: id }).then(() => `Restored ${name}.`),
 });
 
-export function restore(place: Place, name: string, replace = false) {
+export function copyFromSnapshot(place: Place, name: string, replace = false) {
   const run = async () => {
     try {
       await act({ action: 'restore', path: place.child(name), snapshot: place.snapshot, replace });
       return `Restored ${name}.`;
     } catch (error) {
       if (replace || (error as ApiError).status !== CONFLICT) throw error;
-      return restore(place, name, true);
+      return copyFromSnapshot(place, name, true);
     }
   };
   ask({

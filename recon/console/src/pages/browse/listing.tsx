@@ -4,8 +4,9 @@ import { amend } from '../../route.ts';
 import type { Reply, Schema } from '../../types.ts';
 import { Icon } from '../../ui/icons.tsx';
 import { Badge, Button, type Column, IconButton, Table } from '../../ui/parts.tsx';
-import { deleteForGood, hide, rename, restore, trash } from './actions.ts';
+import { deleteForGood, hide, rename, trash } from './actions.ts';
 import type { Place } from './place.ts';
+import { restore, restoreFromTrash } from './restore.tsx';
 
 type Entry = Schema<'Entry'>;
 type Row = { place: Place; entry: Entry; fate: ReturnType<typeof fateOf> };
@@ -38,7 +39,8 @@ function Actions({ place, entry, fate, isObjectStore, hasVersions }: Row & { isO
   const download = address('file', { path: place.child(name), snapshot: place.snapshot });
   return (
     <div class="buttons">
-      {place.snapshot && !isDirectory && <IconButton icon="restore" label={`Restore ${name}`} onClick={() => restore(place, name, fate === 'changed')} />}
+      {place.snapshot && <IconButton icon="restore" label={`Restore ${name}`} onClick={() => restore(place, entry, fate === 'changed')} />}
+      {isChangeable && !isObjectStore && place.formerKey(name) && <IconButton icon="restore" label={`Restore ${name}`} onClick={() => restoreFromTrash(place, name)} />}
       {hasVersions && isChangeable && <IconButton icon="restore" label={`Versions of ${name}`} onClick={() => amend({ view: 'versions', prefix: name, after: '' })} />}
       {!isDirectory && <IconButton icon="download" label={`Download ${name}`} href={download} download={name} />}
       {isChangeable && place.isInBucket && <IconButton icon="rename" label={`Rename ${name}`} onClick={() => rename(place, name)} />}

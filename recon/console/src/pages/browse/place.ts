@@ -1,6 +1,8 @@
 import { link } from '../../route.ts';
 
 const TRASH = '.Trash';
+/** The names before the former path of an entry in the trash: `.Trash`, the user and the checkpoint. */
+const TRASH_DEPTH = 3;
 
 /** A position in the namespace: the root, a volume, a bucket or a directory, now or in a snapshot. */
 export class Place {
@@ -33,6 +35,11 @@ export class Place {
 
   isTrash(name: string) {
     return this.key(name).split('/')[0] === TRASH;
+  }
+
+  /** The path from which an entry has moved to the trash, or empty. */
+  formerKey(name: string) {
+    return this.isTrash(name) ? this.key(name).split('/').slice(TRASH_DEPTH).join('/') : '';
   }
 
   /** The address that opens a directory, or the preview of a file. */

@@ -6,8 +6,8 @@ import type { Query, Schema } from '../../types.ts';
 import { Modal } from '../../ui/dialogs.tsx';
 import { Icon } from '../../ui/icons.tsx';
 import { Button, Empty, Loaded } from '../../ui/parts.tsx';
-import { restore } from './actions.ts';
 import type { Place } from './place.ts';
+import { restore } from './restore.tsx';
 
 /** Both as in recon/src/api/files.rs. */
 const IMAGE = /\.(png|jpe?g|gif|webp)$/i;
@@ -44,7 +44,7 @@ export function Preview({ place, name, entry }: { place: Place; name: string; en
       <p class="muted">{facts.filter(Boolean).join(' · ')}</p>
       <View file={{ ...file, preview: true }} name={name} />
       <div class="buttons">
-        {place.snapshot && <Button icon="restore" onClick={() => restore(place, name)}>Restore</Button>}
+        {place.snapshot && <Button icon="restore" onClick={() => restore(place, { name })}>Restore</Button>}
         <a class="button primary" href={address('file', file)} download={name}><Icon name="download" />Download</a>
       </div>
     </Modal>

@@ -8,6 +8,7 @@ import type { Schema } from '../../types.ts';
 import { Badge, Button, Card, type Column, Loaded, Table } from '../../ui/parts.tsx';
 import { deleteSnapshot, takeSnapshot } from './actions.ts';
 import type { Place } from './place.ts';
+import { restore } from './restore.tsx';
 
 /** With more stops, only the first and the last have a label. */
 const LABELLED_STOPS = 6;
@@ -71,6 +72,7 @@ export function Timeline({ place, snapshots, compare }: { place: Place; snapshot
           {others.map(({ name }) => <option value={name}>{name}</option>)}
         </select>
       </label>
+      <Button kind="small" icon="restore" onClick={() => restore(place)}>Restore this {place.path === place.bucket ? 'bucket' : 'directory'}</Button>
       <Button kind="small" onClick={() => deleteSnapshot(place)}>Delete snapshot</Button>
     </>
   ) : <Button kind="small" icon="camera" onClick={() => takeSnapshot(place)}>Take a snapshot</Button>;

@@ -76,6 +76,7 @@ pub(super) const ACTIONS: &[(&str, &[(&str, &str)])] = &[
     ("change snapshots", &[
         ("snapshot create", "s3v/@ friday"), ("snapshot rename", "s3v/@ monday sunday"), ("snapshot delete", "s3v/@ tuesday"),
     ]),
+    ("restore a snapshot", &[("snapshot restore", "s3v/@ wednesday dir --no-undo")]),
     ("change a directory's quota or a bucket's replication", &[
         ("key setquota", "s3v/@/dir --namespace-quota 100"), ("bucket set-replication-config", "s3v/@ -t RATIS -r ONE"),
     ]),

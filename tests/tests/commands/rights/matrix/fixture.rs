@@ -51,12 +51,14 @@ impl Fixture {
         }
         let policy = secure.cluster.scratch().join(fixture.fill_in("@.json"));
         fs::write(policy, fixture.fill_in("POLICY")).unwrap();
-        if entries
-            .iter()
-            .any(|it| it.name == "snapshot diff" || it.name == "snapshot rename")
-        {
+        if entries.iter().any(|it| {
+            matches!(
+                it.name,
+                "snapshot diff" | "snapshot rename" | "snapshot restore"
+            )
+        }) {
             let snapshot = |day| format!("snapshot create s3v/{} {day}", fixture.0);
-            secure.execute(ADMIN, ["monday", "tuesday"].map(snapshot));
+            secure.execute(ADMIN, ["monday", "tuesday", "wednesday"].map(snapshot));
         }
         fixture
     }

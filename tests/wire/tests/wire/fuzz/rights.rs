@@ -155,6 +155,7 @@ impl Rights {
             | Body::StoreNamedKey(_)
             | Body::ManageKeys(_)
             | Body::ReclaimSnapshot(_)
+            | Body::TakeScheduledSnapshots(_)
             | Body::Checksum(_)
             | Body::Fsck(_)
             | Body::Compact(_)
@@ -163,6 +164,8 @@ impl Rights {
             | Body::ListOpenFiles(_)
             | Body::RefetchSecretKey(_)
             | Body::RemoveOm(_)
+            | Body::UpdateMirror(_)
+            | Body::Receive(_)
             | Body::FinalizeLayout(_)
             | Body::TransferLeadership(_)
             | Body::LookupS3Secret(_) => false,

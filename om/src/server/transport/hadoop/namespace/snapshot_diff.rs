@@ -1,5 +1,6 @@
 //! SnapshotDiff. The client submits no job, and repeats the request until the status is DONE or it gets an error.
 
+use ozone_proto::LIVE_TREE;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::snapshot_diff_response::JobStatusProto;
 use ozone_proto::om::{
@@ -7,7 +8,7 @@ use ozone_proto::om::{
     SubmitSnapshotDiffRequest,
 };
 
-use crate::error::{OmError, Result};
+use crate::error::{OmError, Result, refuse};
 use crate::server::transport::hadoop::call::{Call, reply_of};
 
 /// The client's pause between its requests. Most diffs take less.
@@ -17,6 +18,12 @@ pub(super) async fn report(
     call: &Call<'_>,
     request: SnapshotDiffRequest,
 ) -> Result<SnapshotDiffResponse> {
+    // A new request looks like a repeated one, and would get an outdated report.
+    if [request.from_snapshot(), request.to_snapshot()].contains(&LIVE_TREE) {
+        return Err(refuse::invalid(
+            "to compare with the live tree, pass an empty snapshot name instead of '.'",
+        ));
+    }
     let mut reply = reply_of!(
         call.read(Body::SnapshotDiffRequest(request.clone()))
             .await?,
@@ -27,7 +34,6 @@ pub(super) async fn report(
             reply.set_job_status(JobStatusProto::Done)
         }
         JobStatusProto::Done | JobStatusProto::InProgress | JobStatusProto::Queued => {}
-        // Also for a later page: a new leader computes the same report.
         JobStatusProto::NotFound | JobStatusProto::Cancelled => {
             submit(call, &request).await?;
             reply.set_job_status(JobStatusProto::InProgress);

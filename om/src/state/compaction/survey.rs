@@ -15,7 +15,7 @@ use ozone_proto::namespace::{
 use ozone_tables::{BlockRefKey, FileId, NewestFirst, SnapshotIndexKey};
 
 use super::plan::Piece;
-use crate::error::Result;
+use crate::error::{OmError, Result};
 use crate::state::content::block_usage::{self, SPARSE, STEP, WINDOW};
 use crate::state::content::range_set::RangeSet;
 use crate::state::content::{block_refs, extents, file_map};
@@ -26,7 +26,7 @@ use crate::store::rows::Rows;
 use crate::tables;
 
 /// A survey takes no further block after this many references, and does not examine a block that has more.
-const MAX_REFERENCES: usize = 32_768;
+pub(crate) const MAX_REFERENCES: usize = 32_768;
 /// A block with more live extents is not rewritten.
 const MAX_PIECES: usize = 65_536;
 /// Maximum number of checkpoints that are read for one reference.
@@ -41,7 +41,7 @@ const MIN_GAIN: u64 = 4 << 10;
 const PAGE: usize = 16_384;
 
 /// The references to read in one view of the database, by file.
-pub(super) type Referrers = BTreeMap<FileId, BTreeMap<BlockId, BlockRefRow>>;
+pub(crate) type Referrers = BTreeMap<FileId, BTreeMap<BlockId, BlockRefRow>>;
 type Findings = BTreeMap<BlockId, Finding>;
 
 /// The decision about one block.
@@ -51,6 +51,8 @@ pub struct Verdict {
     pub survey: SurveyedBlock,
     /// The live extents, if the block is worth rewriting.
     pub pieces: Vec<Piece>,
+    /// The bytes that stay stored after the trim or the rewrite.
+    kept: u64,
 }
 
 #[derive(Default)]
@@ -78,6 +80,33 @@ pub fn survey(
     blocks: &[(BlockId, Option<u64>)],
     is_thorough: bool,
 ) -> Result<Vec<Verdict>> {
+    Ok(find(rows, checkpoints, blocks, None)?
+        .into_iter()
+        .map(|(block, finding)| finding.decide(block, is_thorough))
+        .collect())
+}
+
+/// Returns the bytes of a block that compaction keeps, or would keep `without` a snapshot.
+pub(crate) fn kept_bytes(
+    rows: &impl Rows,
+    checkpoints: &Checkpoints,
+    block: BlockId,
+    without: Option<(BucketId, u64)>,
+) -> Result<u64> {
+    match find(rows, checkpoints, &[(block, None)], without)?.remove(&block) {
+        Some(finding) if finding.has_failed => Err(OmError::Storage(
+            "the checkpoint of a snapshot cannot be read: see the OM's log".into(),
+        )),
+        found => Ok(found.map_or(0, |finding| finding.decide(block, false).kept)),
+    }
+}
+
+fn find(
+    rows: &impl Rows,
+    checkpoints: &Checkpoints,
+    blocks: &[(BlockId, Option<u64>)],
+    without: Option<(BucketId, u64)>,
+) -> Result<Findings> {
     let since = block_usage::totals(rows)?.since;
     let (mut findings, mut live, mut references) = (Findings::new(), Referrers::new(), 0);
     let mut past: BTreeMap<(BucketId, u64), Referrers> = BTreeMap::new();
@@ -104,7 +133,7 @@ pub fn survey(
             if key.birth.is_none() {
                 live.entry(key.file).or_default().insert(block, reference);
             }
-            let indexes = deciding_snapshots(rows, &key, &reference, since)?;
+            let indexes = deciding_snapshots(rows, &key, &reference, since, without)?;
             finding.is_in_doubt |= indexes.len() > MAX_CHECKPOINTS;
             for snapshot in indexes.into_iter().map(|index| (key.file.bucket, index)) {
                 finding.snapshots.insert(snapshot);
@@ -134,10 +163,7 @@ pub fn survey(
             }
         }
     }
-    Ok(findings
-        .into_iter()
-        .map(|(block, finding)| finding.decide(block, is_thorough))
-        .collect())
+    Ok(findings)
 }
 
 /// Returns the snapshots that have a reference, up to the first after its last gain. Later ones need no other ranges.
@@ -147,6 +173,7 @@ fn deciding_snapshots(
     key: &BlockRefKey,
     reference: &BlockRefRow,
     since: u64,
+    without: Option<(BucketId, u64)>,
 ) -> Result<Vec<u64>> {
     let grown = if reference.grown == 0 {
         since
@@ -166,6 +193,9 @@ fn deciding_snapshots(
         after = next.index.0;
         if reference.death != 0 && after > reference.death {
             break;
+        }
+        if without == Some((bucket, after)) {
+            continue;
         }
         found.push(after);
         if after > grown {
@@ -253,7 +283,7 @@ fn read_snapshot(
 }
 
 /// Calls `visit` for each extent of the file in one of the referenced blocks.
-pub(super) fn visit_extents(
+pub(crate) fn visit_extents(
     rows: &impl Rows,
     (file, row): (FileId, &InodeRow),
     references: &BTreeMap<BlockId, BlockRefRow>,
@@ -361,6 +391,7 @@ impl Finding {
         };
         Verdict {
             survey,
+            kept: if is_rewritten { needed } else { stored },
             pieces: if is_rewritten {
                 self.pieces
             } else {

@@ -1,6 +1,9 @@
 //! A model test of snapshots under random changes, kills and power cuts. Every snapshot must match the tree at its
 //! creation, and deleting everything must free all blocks.
 
+mod kills;
+mod protection;
+
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::os::unix::fs::MetadataExt;
@@ -10,7 +13,7 @@ use std::time::Duration;
 use ozone_tests::content::{number, rng};
 use ozone_tests::corrupt::find;
 use ozone_tests::power::PowerDisk;
-use ozone_tests::tree::{Change, Entry, assert_same, scan};
+use ozone_tests::tree::{Change, Tree, assert_same, scan};
 use ozone_tests::wait::wait_for;
 use ozone_tests::{Cluster, ClusterOptions};
 use rand::Rng;
@@ -26,7 +29,7 @@ struct Model {
     disk: PowerDisk,
     bucket: PathBuf,
     rng: StdRng,
-    recorded: BTreeMap<String, BTreeMap<PathBuf, Entry>>,
+    recorded: BTreeMap<String, Tree>,
     taken: u32,
 }
 

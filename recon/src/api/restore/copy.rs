@@ -9,12 +9,12 @@ use ozone_proto::namespace::{InodeKind, InodeRow, SetAttrRequest};
 use ozone_proto::om::ozone_obj::ObjectType;
 use tokio_util::io::StreamReader;
 
-use super::Result;
-use super::browse::{in_snapshot, is_denial};
-use super::files::{check_absent, content, open};
+use crate::api::Result;
+use crate::api::browse::{in_snapshot, is_denial};
+use crate::api::files::{check_absent, content, open};
 
 /// The content appears as a whole.
-pub(super) async fn file(
+pub(crate) async fn file(
     client: &Client,
     name: KeyName<'_>,
     snapshot: &str,

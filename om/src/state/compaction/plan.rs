@@ -27,7 +27,7 @@ const MAX_RANGES: usize = 1024;
 /// An extent of a file in a block.
 #[derive(Debug, Clone, Copy)]
 pub struct Piece {
-    pub(super) file: FileId,
+    pub(crate) file: FileId,
     /// The block that has the bytes now.
     pub block: BlockId,
     /// The redundancy of the copy, if it is not that of the block.
@@ -41,7 +41,7 @@ pub struct Piece {
 
 impl Piece {
     /// Returns `None` for inline data.
-    pub(super) fn new(file: FileId, extent: &Extent, reference: &BlockRefRow) -> Option<Self> {
+    pub(crate) fn new(file: FileId, extent: &Extent, reference: &BlockRefRow) -> Option<Self> {
         let Some(Source::Block(source)) = &extent.source else {
             return None;
         };
@@ -58,7 +58,7 @@ impl Piece {
     }
 
     /// Returns the id of the named key that wraps its secret.
-    pub(super) fn named_key(&self) -> Option<u64> {
+    pub(crate) fn named_key(&self) -> Option<u64> {
         self.secret?.named_key()
     }
 
@@ -165,7 +165,7 @@ impl NewBlock {
 
     /// Gives each file one new secret, so that its extents merge, and returns the work of the datanode. Runs whose key
     /// is not in `keys` keep their ciphertext.
-    pub(super) fn reencrypt(
+    pub(crate) fn reencrypt(
         &mut self,
         keys: &BTreeMap<u64, WrappingKey>,
         rng: &dyn Rng,
@@ -192,7 +192,7 @@ impl NewBlock {
     }
 
     /// Returns the ids of the named keys of its data.
-    pub(super) fn key_ids(&self) -> BTreeSet<u64> {
+    pub(crate) fn key_ids(&self) -> BTreeSet<u64> {
         self.encrypted
             .iter()
             .filter_map(|run| run.secret.named_key())

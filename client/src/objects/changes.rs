@@ -1,0 +1,187 @@
+//! The entries and byte ranges in which snapshots differ, and the space that only one of them needs.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::time::Duration;
+
+use bytes::Bytes;
+use ozone_proto::namespace::extent::Source;
+use ozone_proto::namespace::{
+    BlockSource, Extent, FreedSpace, InodeRef, ListChangesRequest, ListChangesResponse,
+    MeasureSnapshotRequest,
+};
+use ozone_proto::om::om_request::Body as Request;
+use ozone_proto::om::om_response::Body as Response;
+
+use super::{BucketName, Objects, SnapshotPair, call};
+use crate::namespace::Namespace;
+use crate::{ClientError, Result};
+
+/// The pause between two requests while the OM purges deleted files.
+const PURGE_POLL: Duration = Duration::from_millis(200);
+
+/// Bytes in which a file may differ from another version.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ChangedRange {
+    /// Offsets in the file.
+    pub range: Range<u64>,
+    /// Whether the new version has no data there.
+    pub is_hole: bool,
+}
+
+impl Objects {
+    /// Returns a page of the entries that differ between two snapshots, or of all entries if `pair.from` is empty.
+    /// `cursor` is the `next` of the previous page, and `limit` may be 0 for the OM's page size.
+    pub async fn list_changes(
+        &self,
+        pair: SnapshotPair<'_>,
+        cursor: Bytes,
+        limit: u32,
+    ) -> Result<ListChangesResponse> {
+        let request = ListChangesRequest {
+            volume: pair.of.volume.to_owned(),
+            bucket: pair.of.bucket.to_owned(),
+            from: pair.from.to_owned(),
+            to: pair.to.to_owned(),
+            cursor,
+            limit,
+        };
+        call!(self, ListChanges, ListChanges, request)
+    }
+
+    /// Returns the sorted ranges that turn `old`, once it has the size of `new`, into `new`. Both files must be in
+    /// snapshots. It compares their extents, so data that has moved to another block counts as changed.
+    pub async fn changed_ranges(
+        &self,
+        old: Option<&InodeRef>,
+        new: &InodeRef,
+    ) -> Result<Vec<ChangedRange>> {
+        let (mut old, mut new) = (Map::of(old), Map::of(Some(new)));
+        let (mut ranges, mut at) = (Vec::<ChangedRange>::new(), 0);
+        loop {
+            new.seek(&self.namespace, at).await?;
+            if at >= new.size {
+                return Ok(ranges);
+            }
+            old.seek(&self.namespace, at).await?;
+            let end = new.size.min(old.boundary(at)).min(new.boundary(at));
+            let content = new.content(at..end)?;
+            if content != old.content(at..end)? {
+                let (range, is_hole) = (at..end, content == Content::Hole);
+                match ranges.last_mut() {
+                    Some(last) if last.range.end == at && last.is_hole == is_hole => {
+                        last.range.end = end;
+                    }
+                    _ => ranges.push(ChangedRange { range, is_hole }),
+                }
+            }
+            at = end;
+        }
+    }
+
+    /// Returns the space that the deletion of a snapshot would free. Waits for the purge of files that are deleted already.
+    pub async fn measure_snapshot(&self, of: BucketName<'_>, name: &str) -> Result<FreedSpace> {
+        let mut request = MeasureSnapshotRequest {
+            volume: of.volume.to_owned(),
+            bucket: of.bucket.to_owned(),
+            name: name.to_owned(),
+            cursor: Bytes::new(),
+        };
+        let mut sum = FreedSpace::default();
+        loop {
+            let page = call!(self, MeasureSnapshot, MeasureSnapshot, request.clone())?;
+            let freed = page.freed.unwrap_or_default();
+            sum.bytes += freed.bytes;
+            sum.blocks += freed.blocks;
+            sum.trimmed_bytes += freed.trimmed_bytes;
+            sum.replicated_bytes += freed.replicated_bytes;
+            if page.next.is_empty() {
+                return Ok(sum);
+            }
+            if page.next == request.cursor {
+                tokio::time::sleep(PURGE_POLL).await;
+            }
+            request.cursor = page.next;
+        }
+    }
+}
+
+/// The origin of a range of a file. Equal origins have equal bytes, because blocks are never overwritten.
+#[derive(PartialEq)]
+enum Content<'a> {
+    Hole,
+    Block(BlockSource),
+    Inline(&'a [u8]),
+}
+
+/// One page of a file's extent map.
+struct Map<'a> {
+    /// The file, while it has further pages.
+    unread: Option<&'a InodeRef>,
+    extents: VecDeque<Extent>,
+    size: u64,
+}
+
+fn end_of(extent: &Extent) -> u64 {
+    extent.file_offset.saturating_add(extent.length)
+}
+
+impl<'a> Map<'a> {
+    fn of(file: Option<&'a InodeRef>) -> Self {
+        Self {
+            unread: file,
+            extents: VecDeque::new(),
+            size: 0,
+        }
+    }
+
+    /// Moves to the first extent that ends after `at`.
+    async fn seek(&mut self, namespace: &Namespace, at: u64) -> Result<()> {
+        while self.extents.front().is_some_and(|it| end_of(it) <= at) {
+            self.extents.pop_front();
+        }
+        if let Some(file) = self.unread.filter(|_| self.extents.is_empty()) {
+            let page = namespace.get_extents(file.clone(), at, 0, 0).await?;
+            let row = page.inode.and_then(|inode| inode.row);
+            self.size = row
+                .ok_or_else(|| ClientError::protocol("OM", "missing inode"))?
+                .size;
+            self.unread = page.more.then_some(file);
+            self.extents = page.extents.into();
+        }
+        Ok(())
+    }
+
+    /// Returns the end of the extent or hole at `at`.
+    fn boundary(&self, at: u64) -> u64 {
+        match self.extents.front() {
+            Some(next) if next.file_offset > at => next.file_offset,
+            Some(current) => end_of(current),
+            None => u64::MAX,
+        }
+    }
+
+    fn content(&self, range: Range<u64>) -> Result<Content<'_>> {
+        let Some(extent) = self
+            .extents
+            .front()
+            .filter(|it| it.file_offset <= range.start)
+        else {
+            return Ok(Content::Hole);
+        };
+        let [from, to] = [range.start, range.end].map(|at| at - extent.file_offset);
+        let content = match &extent.source {
+            Some(Source::Block(block)) => Some(Content::Block(BlockSource {
+                offset: block.offset + from,
+                bcsid: 0,
+                ..*block
+            })),
+            Some(Source::Inline(inline)) => inline
+                .data
+                .get(from as usize..to as usize)
+                .map(Content::Inline),
+            None => None,
+        };
+        content.ok_or_else(|| ClientError::protocol("OM", "an extent lacks its data"))
+    }
+}

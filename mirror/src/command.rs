@@ -1,0 +1,292 @@
+//! The command line of `ozone mirror`.
+
+use std::num::NonZeroU64;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use ozone_client::proto::{MirrorRound, MirrorState};
+use ozone_client::wire::settings::{Lifecycle, ObjectLock, TypedSetting, Versioning};
+use ozone_common::units::{parse_duration, parse_size};
+use serde_json::json;
+
+use crate::bucket::Bucket;
+use crate::error::{MirrorError, Result};
+use crate::meter::{Meter, print};
+use crate::receiver::{Fence, Origin, Receiver};
+use crate::store::StoreOptions;
+use crate::target::catch_up;
+use crate::{recovery, store};
+
+/// The exit code after a copy that lacks files.
+const INCOMPLETE: u8 = 3;
+/// The longest pause of a continuous mirror after a failure.
+const RETRY_PAUSE: Duration = Duration::from_secs(30);
+
+/// The verbs of `ozone mirror`.
+#[derive(Debug, Subcommand)]
+pub enum MirrorCommand {
+    /// Sends the changes of a bucket to another cluster or to an S3 store.
+    Run {
+        #[command(flatten)]
+        ends: Ends,
+        /// Keeps running, with this pause between rounds, such as 30s.
+        #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+        every: Option<Duration>,
+        #[command(flatten)]
+        options: StoreOptions,
+    },
+    /// Copies the last complete round of a mirror into a new bucket.
+    Restore {
+        #[command(flatten)]
+        ends: Ends,
+        /// Takes an earlier round from an S3 store, as `status` lists it.
+        #[arg(long, value_name = "SNAPSHOT")]
+        round: Option<String>,
+    },
+    /// Copies the objects of an S3 store into a new bucket.
+    Import(Ends),
+    /// Makes a target writable, in the state of its last complete round.
+    Failover {
+        /// The bucket that has received the mirror.
+        target: String,
+        /// Keeps a partial round, instead of rolling it back.
+        #[arg(long)]
+        force: bool,
+    },
+    /// Sends the changes since a failover back to the source, and makes the target read-only again.
+    Failback {
+        #[command(flatten)]
+        ends: Ends,
+        /// Rolls back the changes of the source that were never mirrored. A snapshot keeps them.
+        #[arg(long)]
+        discard_changes: bool,
+    },
+    /// Shows the phase and the last complete round of a target.
+    Status {
+        /// The bucket or the s3://bucket/prefix that receives the mirror.
+        target: String,
+    },
+}
+
+/// The two ends of a transfer.
+#[derive(Debug, Args)]
+pub struct Ends {
+    /// Where the data is: /volume/bucket, o3://host:port/volume/bucket or s3://bucket/prefix.
+    from: String,
+    /// Where the data goes, in the same forms.
+    to: String,
+    /// The ozone-site.xml of the cluster of FROM, instead of the usual configuration.
+    #[arg(long, value_name = "FILE")]
+    from_conf: Option<PathBuf>,
+    /// The same for TO.
+    #[arg(long, value_name = "FILE")]
+    to_conf: Option<PathBuf>,
+    /// The most content to send in a second, such as 10MiB.
+    #[arg(long, value_name = "SIZE", value_parser = parse_bandwidth)]
+    bandwidth: Option<NonZeroU64>,
+}
+
+fn parse_bandwidth(text: &str) -> Result<NonZeroU64, String> {
+    let bytes = parse_size(text).map_err(|error| error.to_string())?;
+    NonZeroU64::new(bytes).ok_or_else(|| "the bandwidth must be above 0".to_owned())
+}
+
+fn is_store(address: &str) -> bool {
+    address.starts_with("s3://")
+}
+
+/// Runs the command. `connect` opens the address of a bucket, with the configuration file of its cluster if it has one.
+pub async fn run<E: From<MirrorError>>(
+    command: MirrorCommand,
+    connect: impl AsyncFn(&str, Option<&Path>) -> Result<Bucket, E>,
+) -> Result<ExitCode, E> {
+    let mut clients = Vec::new();
+    let outcome = dispatch(command, async |address: &str, conf: Option<&Path>| {
+        let bucket = connect(address, conf).await?;
+        clients.push(bucket.client.clone());
+        Ok::<_, E>(bucket.resolved().await?)
+    })
+    .await;
+    for client in clients {
+        client.close().await;
+    }
+    Ok(if outcome? > 0 {
+        ExitCode::from(INCOMPLETE)
+    } else {
+        ExitCode::SUCCESS
+    })
+}
+
+/// Returns the number of omitted files.
+async fn dispatch<E: From<MirrorError>>(
+    command: MirrorCommand,
+    mut open: impl AsyncFnMut(&str, Option<&Path>) -> Result<Bucket, E>,
+) -> Result<u64, E> {
+    let earlier_round = match &command {
+        MirrorCommand::Restore { round, .. } => round.as_deref(),
+        _ => None,
+    };
+    Ok(match &command {
+        MirrorCommand::Run { ends, options, .. }
+            if options.keep_ms.is_some() && !is_store(&ends.to) =>
+        {
+            let reason = "--keep-for needs an S3 store: give the target a snapshot schedule";
+            return Err(MirrorError::Refused(reason.to_owned()).into());
+        }
+        MirrorCommand::Run { ends, .. } if is_store(&ends.from) => {
+            let reason = "an S3 store cannot be the source: use `ozone mirror restore` or `import`";
+            return Err(MirrorError::Refused(reason.to_owned()).into());
+        }
+        MirrorCommand::Restore { ends, round } if round.is_some() && !is_store(&ends.from) => {
+            let reason = "--round needs an S3 store: clone a snapshot of the target";
+            return Err(MirrorError::Refused(reason.to_owned()).into());
+        }
+        MirrorCommand::Run {
+            ends,
+            every,
+            options,
+        } => {
+            let source = open(&ends.from, ends.from_conf.as_deref()).await?;
+            let target = match is_store(&ends.to) {
+                true => None,
+                false => Some(open(&ends.to, ends.to_conf.as_deref()).await?),
+            };
+            Box::pin(mirror(&source, target.as_ref(), ends, *every, *options)).await?
+        }
+        MirrorCommand::Restore { ends, .. } | MirrorCommand::Import(ends) => {
+            let (to, meter) = (
+                open(&ends.to, ends.to_conf.as_deref()).await?,
+                Meter::new(ends.bandwidth),
+            );
+            let round = if matches!(command, MirrorCommand::Import(_)) {
+                Box::pin(store::import(&ends.from, &to, &meter)).await?
+            } else if is_store(&ends.from) {
+                Box::pin(store::restore(&ends.from, earlier_round, &to, &meter)).await?
+            } else {
+                let target = open(&ends.from, ends.from_conf.as_deref()).await?;
+                Box::pin(recovery::restore(&target, &to, &meter)).await?
+            };
+            meter.report(&round)?;
+            round.omitted
+        }
+        MirrorCommand::Failback {
+            ends,
+            discard_changes,
+        } => {
+            let target = open(&ends.from, ends.from_conf.as_deref()).await?;
+            let source = open(&ends.to, ends.to_conf.as_deref()).await?;
+            Box::pin(recovery::fail_back(
+                &target,
+                &source,
+                *discard_changes,
+                ends.bandwidth,
+            ))
+            .await?
+        }
+        MirrorCommand::Failover { target, force } => {
+            let target = open(target, None).await?;
+            Box::pin(recovery::fail_over(&target, *force)).await?;
+            status(&target).await.map(|()| 0)?
+        }
+        MirrorCommand::Status { target } if is_store(target) => {
+            let (state, earlier) = Box::pin(store::state(target)).await?;
+            print_state(
+                &state,
+                &earlier,
+                jiff::Timestamp::now().as_millisecond().unsigned_abs(),
+            )
+            .map(|()| 0)?
+        }
+        MirrorCommand::Status { target } => status(&open(target, None).await?).await.map(|()| 0)?,
+    })
+}
+
+/// Without `target`, the rounds go to a store.
+async fn mirror(
+    source: &Bucket,
+    target: Option<&Bucket>,
+    ends: &Ends,
+    every: Option<Duration>,
+    options: StoreOptions,
+) -> Result<u64> {
+    warn_of_settings(source).await?;
+    loop {
+        let round = async {
+            match target {
+                Some(target) => {
+                    let mut receiver = Receiver::inspect(target, Origin::of(source).await?).await?;
+                    catch_up(source, &mut receiver, ends.bandwidth).await
+                }
+                None => {
+                    catch_up(
+                        source,
+                        &mut store::open(&ends.to, source, options).await?,
+                        ends.bandwidth,
+                    )
+                    .await
+                }
+            }
+        };
+        let pause = match (round.await, every) {
+            (Ok(_), Some(pause)) => pause,
+            (Err(error), Some(pause)) if !error.is_final() => {
+                eprintln!("ozone: the round has failed, and will be resumed: {error}");
+                pause.clamp(Duration::from_secs(1), RETRY_PAUSE)
+            }
+            (outcome, _) => return Ok(outcome?.omitted),
+        };
+        tokio::time::sleep(pause).await;
+    }
+}
+
+/// Names the protections of the source that the target will lack.
+async fn warn_of_settings(source: &Bucket) -> Result<()> {
+    let info = source.info().await?;
+    let has_quota = info.quota_in_bytes() > 0 || info.quota_in_namespace() > 0;
+    let settings = info.settings;
+    let lifecycle = source
+        .client
+        .objects()
+        .bucket_setting::<Lifecycle>(&source.volume, &source.name)
+        .await;
+    let policy = source
+        .client
+        .objects()
+        .bucket_policy(&source.volume, &source.name)
+        .await;
+    for (what, exists) in [
+        ("noncurrent versions", Versioning::find(&settings).is_some()),
+        ("object locks", ObjectLock::find(&settings).is_some()),
+        ("quota", has_quota),
+        ("lifecycle rules", lifecycle.is_ok_and(|it| it.is_some())),
+        ("policy", policy.is_ok_and(|it| !it.document().is_empty())),
+    ] {
+        if exists {
+            eprintln!("ozone: warning: a mirror does not copy the {what} of {source}");
+        }
+    }
+    Ok(())
+}
+
+async fn status(target: &Bucket) -> Result<()> {
+    let state = Fence::read(target).await?.existing()?;
+    print_state(&state, &[], target.client.config().clock.wall_ms())
+}
+
+fn print_state(state: &MirrorState, earlier: &[MirrorRound], now_ms: u64) -> Result<()> {
+    let round = state.complete.as_ref();
+    let earlier = earlier.iter().map(|it| {
+        let time = jiff::Timestamp::from_millisecond(it.created_ms.cast_signed());
+        json!({"snapshot": it.snapshot, "time": time.unwrap_or_default().to_string()})
+    });
+    print(&json!({
+        "phase": state.phase().as_str_name().trim_start_matches("MIRROR_PHASE_"),
+        "source": state.source_name,
+        "snapshot": round.map(|it| &it.snapshot),
+        "lagSeconds": round.map(|it| now_ms.saturating_sub(it.created_ms) / 1000),
+        "omitted": round.map_or(0, |it| it.omitted),
+        "earlier": Vec::from_iter(earlier),
+    }))
+}

@@ -1,0 +1,60 @@
+//! The failures of a mirror.
+
+use ozone_client::ClientError;
+use ozone_client::wire::om::Status;
+
+/// The reason a command has failed.
+#[derive(Debug, thiserror::Error)]
+pub enum MirrorError {
+    /// The state of the source or the target forbids the command. A retry cannot help.
+    #[error("{0}")]
+    Refused(String),
+    /// A cluster has rejected a request, or is unreachable.
+    #[error(transparent)]
+    Client(#[from] ClientError),
+    /// The restore of the last complete round has not succeeded.
+    #[error("cannot roll {bucket} back: {reason}")]
+    Rollback {
+        /// The bucket's address.
+        bucket: String,
+        /// The error of the restore.
+        reason: String,
+    },
+    /// An S3 store has rejected a request, or is unreachable.
+    #[error("{url}: {reason} (AWS_ENDPOINT_URL and the other AWS_* variables describe the store)")]
+    Store {
+        /// The address in the store.
+        url: String,
+        /// The error of the request.
+        reason: String,
+    },
+    /// A message in a store matches its checksum, but not its format.
+    #[error("the mirror is unreadable: {0}")]
+    Format(#[from] prost::DecodeError),
+    /// A transfer has panicked.
+    #[error(transparent)]
+    Task(#[from] tokio::task::JoinError),
+    /// The figures could not be printed.
+    #[error("standard output: {0}")]
+    Output(std::io::Error),
+}
+
+pub(crate) type Result<T, E = MirrorError> = std::result::Result<T, E>;
+
+impl MirrorError {
+    pub(crate) fn om_status(&self) -> Option<Status> {
+        match self {
+            Self::Client(error) => error.om_status(),
+            _ => None,
+        }
+    }
+
+    /// Whether a continuous mirror gives up.
+    pub(crate) fn is_final(&self) -> bool {
+        matches!(self, Self::Refused(_) | Self::Output(_))
+            || matches!(
+                self.om_status(),
+                Some(Status::Fenced | Status::PermissionDenied | Status::InvalidBucketState)
+            )
+    }
+}

@@ -1,0 +1,130 @@
+//! The figures, the progress and the bandwidth limit of one round.
+
+use std::io::Write;
+use std::num::NonZeroU64;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytesize::ByteSize;
+use indicatif::{ProgressBar, ProgressFinish};
+use ozone_client::proto::MirrorRound;
+use parking_lot::Mutex;
+use serde_json::{Value, json};
+use tokio::time::Instant;
+
+use crate::error::{MirrorError, Result};
+
+/// The time between two lines of progress, if stderr is no terminal.
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
+/// Bandwidth that has been unused for longer is lost.
+const BURST: Duration = Duration::from_millis(100);
+
+pub(crate) struct Meter {
+    /// Bytes in a second.
+    bandwidth: Option<NonZeroU64>,
+    began: Instant,
+    bar: ProgressBar,
+    counts: Mutex<Counts>,
+}
+
+/// Times count from the start of the round.
+#[derive(Default)]
+struct Counts {
+    entries: u64,
+    removed: u64,
+    bytes: u64,
+    expected_bytes: u64,
+    busy_until: Duration,
+    logged: Duration,
+}
+
+impl Meter {
+    pub(crate) fn new(bandwidth: Option<NonZeroU64>) -> Arc<Self> {
+        Arc::new(Self {
+            bandwidth,
+            began: Instant::now(),
+            bar: ProgressBar::new_spinner().with_finish(ProgressFinish::AndClear),
+            counts: Mutex::default(),
+        })
+    }
+
+    /// Waits until the limit admits so many bytes of content, and counts them.
+    pub(crate) async fn pass(&self, bytes: usize) {
+        if let Some(bandwidth) = self.bandwidth {
+            let needed = Duration::from_secs_f64(bytes as f64 / bandwidth.get() as f64);
+            let due = {
+                let mut counts = self.counts.lock();
+                counts.busy_until = counts
+                    .busy_until
+                    .max(self.began.elapsed().saturating_sub(BURST))
+                    + needed;
+                counts.busy_until
+            };
+            tokio::time::sleep_until(self.began + due).await;
+        }
+        self.update(|counts| counts.bytes += bytes as u64);
+    }
+
+    pub(crate) fn count_entries(&self, count: u64) {
+        self.update(|counts| counts.entries += count);
+    }
+
+    pub(crate) fn count_removed(&self, count: u64) {
+        self.update(|counts| counts.removed += count);
+    }
+
+    /// Announces content that is yet to pass.
+    pub(crate) fn announce(&self, bytes: u64) {
+        self.update(|counts| counts.expected_bytes = counts.expected_bytes.saturating_add(bytes));
+    }
+
+    fn update(&self, change: impl FnOnce(&mut Counts)) {
+        let (mut counts, now) = (self.counts.lock(), self.began.elapsed());
+        change(&mut counts);
+        if !self.bar.is_hidden() {
+            self.bar.set_message(counts.describe(now));
+            self.bar.tick();
+        } else if now >= counts.logged + LOG_INTERVAL {
+            counts.logged = now;
+            eprintln!("ozone: {}", counts.describe(now));
+        }
+    }
+
+    /// Prints the figures of the complete round.
+    pub(crate) fn report(&self, round: &MirrorRound) -> Result<()> {
+        self.bar.finish_and_clear();
+        if round.omitted > 0 {
+            eprintln!(
+                "ozone: warning: the copy lacks {} files that are encrypted with customers' keys (SSE-C): copy them through S3",
+                round.omitted
+            );
+        }
+        let counts = self.counts.lock();
+        print(&json!({
+            "snapshot": round.snapshot,
+            "entries": counts.entries,
+            "removed": counts.removed,
+            "bytes": counts.bytes,
+            "omitted": round.omitted,
+            "seconds": self.began.elapsed().as_millis() as f64 / 1000.0,
+        }))
+    }
+}
+
+impl Counts {
+    fn describe(&self, elapsed: Duration) -> String {
+        let rate = ByteSize((self.bytes as f64 / elapsed.as_secs_f64().max(1.0)) as u64);
+        let (sent, known) = (
+            ByteSize(self.bytes),
+            ByteSize(self.expected_bytes.max(self.bytes)),
+        );
+        format!(
+            "{} entries, {} removed, {sent} of {known} found so far, {rate}/s",
+            self.entries, self.removed
+        )
+    }
+}
+
+pub(crate) fn print(line: &Value) -> Result<()> {
+    writeln!(std::io::stdout(), "{line}").map_err(MirrorError::Output)
+}

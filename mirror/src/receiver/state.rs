@@ -1,0 +1,168 @@
+//! The state of a target in its OM. Each update fails if another process has made one since this one has read it.
+
+use ozone_client::proto::{MirrorPhase, MirrorRound, MirrorState};
+use ozone_client::wire::om::{CreateSnapshotRequest, UpdateMirrorRequest};
+use ozone_client::wire::restore::{RestoreSnapshotRequest, RestoreState};
+
+use crate::bucket::{Bucket, if_found};
+use crate::error::{MirrorError, Result};
+use crate::meter::Meter;
+
+pub(crate) struct Fence<'a> {
+    pub(crate) bucket: &'a Bucket,
+    /// `None` for an ordinary or missing bucket.
+    pub(crate) state: Option<MirrorState>,
+}
+
+impl<'a> Fence<'a> {
+    pub(crate) async fn read(bucket: &'a Bucket) -> Result<Self> {
+        let info = if_found(
+            bucket
+                .client
+                .objects()
+                .bucket_properties(&bucket.volume, &bucket.name)
+                .await,
+        )?;
+        Ok(Self {
+            bucket,
+            state: info.and_then(|it| it.mirror).map(|it| *it),
+        })
+    }
+
+    /// Refuses a bucket that is no target.
+    pub(crate) fn existing(&self) -> Result<MirrorState> {
+        self.state.clone().ok_or_else(|| {
+            MirrorError::Refused(format!(
+                "{} is not the target of a mirror: name the second bucket of `ozone mirror run`",
+                self.bucket
+            ))
+        })
+    }
+
+    pub(crate) fn phase(&self) -> Option<MirrorPhase> {
+        self.state.as_ref().map(MirrorState::phase)
+    }
+
+    pub(crate) fn token(&self) -> u64 {
+        self.state.as_ref().map_or(0, |it| it.token)
+    }
+
+    pub(crate) fn complete(&self) -> Option<&MirrorRound> {
+        self.state.as_ref()?.complete.as_ref()
+    }
+
+    /// Returns the last complete round, and refuses a target without its snapshot.
+    pub(crate) async fn intact_round(&self) -> Result<MirrorRound> {
+        match self.existing()?.complete {
+            Some(it) if self.bucket.has_snapshot(&it.snapshot, &it.own_id).await? => Ok(it),
+            _ => Err(MirrorError::Refused(format!(
+                "{} has no snapshot of a complete round: run its mirror, or accept its partial content with `ozone mirror failover --force`",
+                self.bucket
+            ))),
+        }
+    }
+
+    pub(crate) async fn set(&mut self, state: Option<MirrorState>) -> Result<()> {
+        self.update(state, None).await
+    }
+
+    /// Ends the pending round, if any.
+    pub(crate) async fn enter(&mut self, phase: MirrorPhase) -> Result<()> {
+        self.set(Some(MirrorState {
+            phase: phase.into(),
+            pending: None,
+            ..self.existing()?
+        }))
+        .await
+    }
+
+    /// Records the round, and takes its snapshot in the same command.
+    pub(super) async fn finish(&mut self, round: MirrorRound, hold: String) -> Result<()> {
+        let snapshot = CreateSnapshotRequest {
+            snapshot_name: Some(round.snapshot.clone()),
+            hold: Some(hold),
+            ..Default::default()
+        };
+        let phase = MirrorPhase::Complete.into();
+        let state = MirrorState {
+            phase,
+            complete: Some(round),
+            pending: None,
+            ..self.existing()?
+        };
+        self.update(Some(state), Some(snapshot)).await
+    }
+
+    async fn update(
+        &mut self,
+        state: Option<MirrorState>,
+        snapshot: Option<CreateSnapshotRequest>,
+    ) -> Result<()> {
+        let request = UpdateMirrorRequest {
+            volume_name: self.bucket.volume.clone(),
+            bucket_name: self.bucket.name.clone(),
+            token: self.token(),
+            state,
+            snapshot,
+        };
+        self.state = self.bucket.client.objects().update_mirror(request).await?;
+        Ok(())
+    }
+
+    /// Returns to the last complete round. Unless only a partial round is lost, a snapshot keeps the current state.
+    pub(crate) async fn roll_back(&mut self) -> Result<()> {
+        let (
+            Bucket {
+                client,
+                volume,
+                name,
+            },
+            state,
+        ) = (self.bucket, self.existing()?);
+        if state.complete.is_some() {
+            // First, because a running mirror would replace the snapshot.
+            self.set(Some(MirrorState {
+                phase: MirrorPhase::RollingBack.into(),
+                ..state.clone()
+            }))
+            .await?;
+        }
+        let round = self.intact_round().await;
+        if state.complete.is_some() && matches!(round, Err(MirrorError::Refused(_))) {
+            // The mirror can still complete its round.
+            self.set(Some(state.clone())).await?;
+        }
+        let request = RestoreSnapshotRequest {
+            volume: volume.clone(),
+            bucket: name.clone(),
+            snapshot: round?.snapshot,
+            no_undo: state.pending.is_some(),
+            ..Default::default()
+        };
+        let (job, meter, mut shown) = (
+            client.objects().start_restore(request).await?,
+            Meter::new(None),
+            0,
+        );
+        if !job.undo_snapshot.is_empty() {
+            eprintln!(
+                "ozone: the snapshot {} keeps the state of {} before its rollback",
+                job.undo_snapshot, self.bucket
+            );
+        }
+        let ended = client.objects().await_restore(job, |job| {
+            let done = job
+                .counts
+                .map_or(0, |it| it.restored + it.removed + it.moved);
+            meter.count_entries(done.saturating_sub(std::mem::replace(&mut shown, done)));
+        });
+        let job = ended.await?;
+        if job.state() != RestoreState::Done || !job.error.is_empty() {
+            return Err(MirrorError::Rollback {
+                bucket: self.bucket.to_string(),
+                reason: job.error,
+            });
+        }
+        self.enter(MirrorPhase::Complete).await
+    }
+}

@@ -1,0 +1,237 @@
+//! The uses of a target after a disaster. The same command continues each of them after an interruption.
+
+use std::num::NonZeroU64;
+use std::sync::Arc;
+
+use futures::TryStreamExt;
+use ozone_client::proto::{MirrorPhase, MirrorRound};
+use ozone_client::wire::om::Status;
+
+use crate::bucket::{Bucket, hold_of};
+use crate::error::{MirrorError, Result};
+use crate::meter::Meter;
+use crate::receiver::{Fence, Origin, Receiver};
+use crate::source::Round;
+use crate::target::{Target, catch_up, id_of};
+
+/// Copies the last complete round of `target` into a new bucket.
+pub(crate) async fn restore(
+    target: &Bucket,
+    to: &Bucket,
+    meter: &Arc<Meter>,
+) -> Result<MirrorRound> {
+    let last = reversed(Fence::read(target).await?.intact_round().await?);
+    let mut origin = Origin::of(target).await?;
+    // A mirror of the same bucket has other data.
+    origin.identity.push_str("/copy");
+    let receiver = Receiver::inspect(to, origin).await?;
+    let copied = receiver.pending().cloned().unwrap_or(last);
+    let hold = format!("mirror-restore:{}", receiver.id());
+    target
+        .client
+        .objects()
+        .hold_snapshot(target.name(), &copied.snapshot, &hold, None)
+        .await?;
+    let round = Round::new(target, None, copied.clone(), meter.clone());
+    receiver
+        .copy(
+            copied.clone(),
+            round.selected(|change| Some((change.new?, None))),
+            meter,
+        )
+        .await?;
+    if Fence::read(target)
+        .await?
+        .complete()
+        .is_some_and(|it| it.snapshot == copied.snapshot)
+    {
+        target
+            .client
+            .objects()
+            .release_snapshot(target.name(), &copied.snapshot, &hold)
+            .await?;
+    } else {
+        target.discard(&copied, &hold).await?;
+    }
+    Ok(copied)
+}
+
+/// Makes the target writable, in the state of its last complete round. `force` keeps a partial round instead.
+pub(crate) async fn fail_over(target: &Bucket, force: bool) -> Result<()> {
+    loop {
+        match open(target, force).await {
+            // A running mirror has been faster. It ends once it loses such a race.
+            Err(error) if error.om_status() == Some(Status::Fenced) => {}
+            outcome => return outcome,
+        }
+    }
+}
+
+async fn open(target: &Bucket, force: bool) -> Result<()> {
+    let mut fence = Fence::read(target).await?;
+    match fence.existing()?.phase() {
+        MirrorPhase::FailedOver => return Ok(()),
+        MirrorPhase::Receiving | MirrorPhase::RollingBack if !force => fence.roll_back().await?,
+        _ => {}
+    }
+    fence.enter(MirrorPhase::FailedOver).await
+}
+
+/// Sends the changes since the failover to `source`, and gives both buckets their old roles. Returns the number of omitted
+/// files. At most one of the two is writable from the first change on.
+pub(crate) async fn fail_back(
+    target: &Bucket,
+    source: &Bucket,
+    discards_changes: bool,
+    bandwidth: Option<NonZeroU64>,
+) -> Result<u64> {
+    let (mut standby, mut primary) = (Fence::read(target).await?, Fence::read(source).await?);
+    let (before, origin) = (standby.existing()?, Origin::of(target).await?);
+    let has_begun = primary
+        .state
+        .as_ref()
+        .is_some_and(|it| it.source == origin.identity && it.phase() != MirrorPhase::FailedOver);
+    if !matches!(
+        before.phase(),
+        MirrorPhase::FailedOver | MirrorPhase::Frozen
+    ) {
+        if before.source != source.identity().await? || (primary.state.is_some() && !has_begun) {
+            return Err(MirrorError::Refused(format!(
+                "{target} is still a mirror: run `ozone mirror failover` first"
+            )));
+        }
+        eprintln!("ozone: {target} is a mirror of {source} already");
+        return primary.set(None).await.map(|()| 0);
+    }
+    if !has_begun && let Some(common) = common_round(&standby, &primary, &origin).await? {
+        rewind(&mut primary, &origin, common, discards_changes).await?;
+    }
+    let mut receiver = Receiver::inspect(source, origin).await?;
+    eprintln!(
+        "ozone: {source} is read-only until the failback ends; `ozone mirror failover` on it gives up"
+    );
+    catch_up(target, &mut receiver, bandwidth).await?;
+    standby.enter(MirrorPhase::Frozen).await?;
+    let sent = catch_up(target, &mut receiver, bandwidth).await?;
+
+    let mut common = reversed(receiver.fence.intact_round().await?);
+    common.omitted = 0;
+    if let Some(old) = &before.complete {
+        if old.omitted > 0 {
+            let all = Round::new(source, None, common.clone(), Meter::new(None));
+            all.changes().try_for_each(async |_| Ok(())).await?;
+            common = all.record();
+        }
+        // The hold has another name if a new bucket replaces the source.
+        target
+            .discard(
+                old,
+                &hold_of(&id_of([&before.source, &target.identity().await?])),
+            )
+            .await?;
+    }
+    standby
+        .set(Some(
+            Origin::of(source)
+                .await?
+                .state(MirrorPhase::Complete, Some(common)),
+        ))
+        .await?;
+    receiver.fence.set(None).await?;
+    Ok(sent.omitted)
+}
+
+/// Returns a round as the other end records it.
+fn reversed(round: MirrorRound) -> MirrorRound {
+    MirrorRound {
+        source_id: round.own_id,
+        own_id: round.source_id,
+        ..round
+    }
+}
+
+/// Returns the newest round whose snapshot both buckets have, as `primary` records it.
+async fn common_round(
+    standby: &Fence<'_>,
+    primary: &Fence<'_>,
+    origin: &Origin,
+) -> Result<Option<MirrorRound>> {
+    if primary
+        .state
+        .as_ref()
+        .is_some_and(|it| it.source != origin.identity && it.phase() != MirrorPhase::FailedOver)
+    {
+        return Ok(None);
+    }
+    let forward = standby.complete().map(|it| MirrorRound {
+        omitted: 0,
+        ..reversed(it.clone())
+    });
+    for round in primary.complete().cloned().into_iter().chain(forward) {
+        if primary
+            .bucket
+            .has_snapshot(&round.snapshot, &round.own_id)
+            .await?
+            && standby
+                .bucket
+                .has_snapshot(&round.snapshot, &round.source_id)
+                .await?
+        {
+            return Ok(Some(round));
+        }
+    }
+    Ok(None)
+}
+
+/// Fences the old source, and returns it to the common round.
+async fn rewind(
+    primary: &mut Fence<'_>,
+    origin: &Origin,
+    common: MirrorRound,
+    discards_changes: bool,
+) -> Result<()> {
+    let source = primary.bucket;
+    let id = id_of([&source.identity().await?, &origin.identity]);
+    let diverged = MirrorError::Refused(format!(
+        "{source} has diverged: it has changes that were never mirrored. List them with `ozone sh snapshot diff \
+         {source} {} .`; --discard-changes leaves them in a snapshot",
+        common.snapshot
+    ));
+    // Also before the fence, which would make the source's writers fail.
+    if !discards_changes && has_changed(source, &id, &common).await? {
+        return Err(diverged);
+    }
+    let before = primary.state.clone();
+    primary
+        .set(Some(
+            origin.state(MirrorPhase::RollingBack, Some(common.clone())),
+        ))
+        .await?;
+    if !has_changed(source, &id, &common).await? {
+        return primary.enter(MirrorPhase::Complete).await;
+    }
+    if !discards_changes {
+        primary.set(before).await?;
+        return Err(diverged);
+    }
+    let outcome = primary.roll_back().await;
+    if outcome
+        .as_ref()
+        .is_err_and(|it| matches!(it, MirrorError::Rollback { .. }) || it.om_status().is_some())
+    {
+        primary.set(before).await?;
+    }
+    outcome
+}
+
+/// Whether any entry below the root differs from the snapshot of `round`.
+async fn has_changed(bucket: &Bucket, mirror: &str, round: &MirrorRound) -> Result<bool> {
+    let now = bucket.take_snapshot(mirror, Some(round)).await?;
+    let difference = Round::new(bucket, Some(round.clone()), now.clone(), Meter::new(None));
+    let found = difference
+        .changes()
+        .try_any(async |page| page.iter().any(|it| it.parent_id != 0))
+        .await;
+    bucket.discard(&now, &hold_of(mirror)).await?;
+    found
+}

@@ -1,0 +1,317 @@
+//! Reads one round from the source: its changed entries, and their content.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use bytes::Bytes;
+use futures::future::{BoxFuture, Shared, join_all};
+use futures::stream::{self, BoxStream};
+use futures::{FutureExt, StreamExt, TryFutureExt, TryStreamExt};
+use ozone_client::objects::{ChangedRange, SnapshotPair};
+use ozone_client::proto::{
+    EntryChange, Inode, InodeKind, InodeRef, InodeRow, ListChangesResponse, MirrorRound, TreeEntry,
+};
+use ozone_client::{Client, ClientError, FileReader};
+
+use crate::bucket::Bucket;
+use crate::error::Result;
+use crate::meter::Meter;
+
+/// Files of up to this many bytes are read whole, and [`GROUP`] at a time.
+const SMALL_FILE: u64 = 64 << 10;
+const GROUP: usize = 100;
+/// Bytes of one read of a larger file.
+const STEP: u64 = 1 << 20;
+
+/// A name with its inode.
+pub(crate) struct Entry {
+    /// Starts below the root, whose own path is empty.
+    pub(crate) path: Bytes,
+    pub(crate) row: InodeRow,
+    /// The target has this content already, if it has the inode.
+    pub(crate) keeps_content: bool,
+    pub(crate) content: Content,
+}
+
+/// Opens the content of a file. Its pieces ascend, and those of a new file need not cover holes.
+pub(crate) type Content = Box<dyn FnOnce(Wanted) -> BoxStream<'static, Result<Piece>> + Send>;
+
+/// The part of a file that the target lacks.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Wanted {
+    /// Earlier bytes are needless, but harmless.
+    pub(crate) offset: u64,
+    /// The target has older content.
+    pub(crate) has_base: bool,
+}
+
+pub(crate) enum Piece {
+    Data(u64, Bytes),
+    Hole(Range<u64>),
+}
+
+/// A file as the previous round has sent it.
+#[derive(Clone)]
+pub(crate) struct Base {
+    file: InodeRef,
+    data_version: u64,
+    size: u64,
+}
+
+impl Base {
+    pub(crate) fn of(entry: &TreeEntry) -> Option<Self> {
+        let (mut file, row) = (entry.r#ref.clone()?, entry.row.as_ref()?);
+        // A slice would keep the whole page in memory.
+        file.name = Bytes::copy_from_slice(&file.name);
+        Some(Self {
+            file,
+            data_version: row.data_version,
+            size: row.size,
+        })
+    }
+
+    fn has_content_of(&self, row: &InodeRow) -> bool {
+        (self.file.object_id, self.data_version, self.size)
+            == (row.object_id, row.data_version, row.size)
+    }
+}
+
+/// The difference between two snapshots of the source, or without `base` all of one.
+pub(crate) struct Round<'a> {
+    pub(crate) source: &'a Bucket,
+    pub(crate) base: Option<MirrorRound>,
+    pub(crate) meter: Arc<Meter>,
+    next: MirrorRound,
+    omitted: AtomicU64,
+}
+
+impl<'a> Round<'a> {
+    pub(crate) fn new(
+        source: &'a Bucket,
+        base: Option<MirrorRound>,
+        next: MirrorRound,
+        meter: Arc<Meter>,
+    ) -> Self {
+        Self {
+            source,
+            base,
+            meter,
+            next,
+            omitted: AtomicU64::new(0),
+        }
+    }
+
+    /// Its count of omitted files is valid after a whole pass of [`changes`](Self::changes).
+    pub(crate) fn record(&self) -> MirrorRound {
+        MirrorRound {
+            omitted: self.omitted.load(Ordering::Relaxed),
+            ..self.next.clone()
+        }
+    }
+
+    /// Returns the pages of changes, as if both snapshots lacked the files that only a customer's key can read.
+    pub(crate) fn changes(&self) -> BoxStream<'_, Result<Vec<EntryChange>>> {
+        let omitted = self.base.as_ref().map_or(0, |it| it.omitted.cast_signed());
+        self.changes_from(Bytes::new(), omitted)
+            .map_ok(|(page, _)| page.changes)
+            .boxed()
+    }
+
+    /// Continues after a page, with the count of omitted files that came with it.
+    pub(crate) fn changes_from(
+        &self,
+        cursor: Bytes,
+        omitted: i64,
+    ) -> BoxStream<'_, Result<(ListChangesResponse, i64)>> {
+        let pair = SnapshotPair {
+            of: self.source.name(),
+            from: self.base.as_ref().map_or("", |it| &it.snapshot),
+            to: &self.next.snapshot,
+        };
+        let pages = stream::try_unfold(
+            (Some(cursor), omitted),
+            move |(cursor, mut omitted)| async move {
+                let Some(cursor) = cursor else {
+                    self.omitted
+                        .store(omitted.max(0).cast_unsigned(), Ordering::Relaxed);
+                    return Result::Ok(None);
+                };
+                let mut page = self
+                    .source
+                    .client
+                    .objects()
+                    .list_changes(pair, cursor, 0)
+                    .await?;
+                for change in &mut page.changes {
+                    omitted += i64::from(omit(&mut change.new)) - i64::from(omit(&mut change.old));
+                }
+                page.changes
+                    .retain(|it| it.old.is_some() || it.new.is_some());
+                let next = Some(page.next.clone()).filter(|it| !it.is_empty());
+                Ok(Some(((page, omitted), (next, omitted))))
+            },
+        );
+        pages.boxed()
+    }
+
+    /// Returns the entries that `select` takes from the changes.
+    pub(crate) fn selected<'s>(
+        &'s self,
+        select: impl Fn(EntryChange) -> Option<(TreeEntry, Option<Base>)> + Send + 's,
+    ) -> BoxStream<'s, Result<Entry>> {
+        let pages = self.changes().map_ok(move |page| {
+            let entries = self.entries(page.into_iter().filter_map(&select).collect());
+            stream::iter(entries).map(Result::Ok)
+        });
+        pages.try_flatten().boxed()
+    }
+
+    /// Adds the means to read each entry. Nothing is read yet.
+    pub(crate) fn entries(&self, found: Vec<(TreeEntry, Option<Base>)>) -> Vec<Entry> {
+        let mut entries = Vec::with_capacity(found.len());
+        for group in found.chunks(GROUP) {
+            let small = group
+                .iter()
+                .filter(|it| is_read_whole(it))
+                .map(|(entry, _)| inode_of(entry));
+            let whole = read_whole(self.source.client.clone(), small.collect())
+                .boxed()
+                .shared();
+            let mut positions = 0..;
+            for item @ (entry, base) in group {
+                let row = entry.row.clone().unwrap_or_default();
+                let position = if is_read_whole(item) {
+                    positions.next()
+                } else {
+                    None
+                };
+                let file = File {
+                    client: self.source.client.clone(),
+                    meter: self.meter.clone(),
+                    inode: inode_of(entry),
+                    base: base.as_ref().map(|it| it.file.clone()),
+                    whole: position.map(|at| (whole.clone(), at)),
+                };
+                entries.push(Entry {
+                    path: entry.path.clone(),
+                    keeps_content: base.as_ref().is_some_and(|it| it.has_content_of(&row)),
+                    row,
+                    content: Box::new(move |wanted| file.open(wanted).try_flatten_stream().boxed()),
+                });
+            }
+        }
+        entries
+    }
+}
+
+fn omit(side: &mut Option<TreeEntry>) -> bool {
+    let is_unreadable = |row: &InodeRow| row.encryption.as_ref().is_some_and(|it| it.is_customer());
+    side.take_if(|it| it.row.as_ref().is_some_and(is_unreadable))
+        .is_some()
+}
+
+pub(crate) fn inode_of(entry: &TreeEntry) -> Inode {
+    Inode {
+        r#ref: entry.r#ref.clone(),
+        row: entry.row.clone(),
+        ..Default::default()
+    }
+}
+
+fn is_read_whole((entry, base): &(TreeEntry, Option<Base>)) -> bool {
+    entry.row.as_ref().is_some_and(|row| {
+        row.kind() == InodeKind::File
+            && (1..=SMALL_FILE).contains(&row.size)
+            && row.allocated == row.size
+            && !base.as_ref().is_some_and(|it| it.has_content_of(row))
+    })
+}
+
+type Contents = Arc<[Option<Bytes>]>;
+
+/// A file without a result is read alone, which also reports its error.
+async fn read_whole(client: Client, files: Vec<Inode>) -> Contents {
+    let readers = client.data().readers(files).await.unwrap_or_default();
+    let are_found: Vec<_> = readers.iter().map(Option::is_some).collect();
+    let readers: Vec<_> = readers.into_iter().flatten().collect();
+    let mut contents = join_all(client.data().read_files(&readers))
+        .await
+        .into_iter();
+    are_found
+        .into_iter()
+        .map(|is_found| if is_found { contents.next()? } else { None })
+        .collect()
+}
+
+struct File {
+    client: Client,
+    meter: Arc<Meter>,
+    inode: Inode,
+    base: Option<InodeRef>,
+    /// The read of the file's group, and its position there.
+    whole: Option<(Shared<BoxFuture<'static, Contents>>, usize)>,
+}
+
+impl File {
+    async fn open(self, wanted: Wanted) -> Result<BoxStream<'static, Result<Piece>>> {
+        if let Some((group, at)) = self.whole
+            && let Some(Some(data)) = group.await.get(at).cloned()
+        {
+            self.meter.announce(data.len() as u64);
+            return Ok(stream::iter([Ok(Piece::Data(0, data))]).boxed());
+        }
+        let (base, file) = (
+            self.base.filter(|_| wanted.has_base),
+            self.inode.r#ref.clone().unwrap_or_default(),
+        );
+        let mut ranges = self
+            .client
+            .objects()
+            .changed_ranges(base.as_ref(), &file)
+            .await?;
+        if wanted.has_base && base.is_none() {
+            ranges.insert(
+                0,
+                ChangedRange {
+                    range: 0..u64::MAX,
+                    is_hole: true,
+                },
+            );
+        }
+        ranges.retain_mut(|it| {
+            it.range.start = it.range.start.max(wanted.offset);
+            !it.range.is_empty()
+        });
+        let data = ranges.iter().filter(|it| !it.is_hole);
+        self.meter
+            .announce(data.map(|it| it.range.end - it.range.start).sum());
+        let reader = Arc::new(self.client.data().reader(self.inode));
+        let steps = stream::iter(ranges.into_iter().flat_map(steps));
+        Ok(steps.then(move |step| read(reader.clone(), step)).boxed())
+    }
+}
+
+fn steps(ChangedRange { range, is_hole }: ChangedRange) -> impl Iterator<Item = ChangedRange> {
+    let (step, end) = (if is_hole { u64::MAX } else { STEP }, range.end);
+    range.step_by(step as usize).map(move |at| ChangedRange {
+        range: at..end.min(at.saturating_add(step)),
+        is_hole,
+    })
+}
+
+pub(crate) async fn read(
+    reader: Arc<FileReader>,
+    ChangedRange { range, is_hole }: ChangedRange,
+) -> Result<Piece> {
+    if is_hole {
+        return Ok(Piece::Hole(range));
+    }
+    let length = (range.end - range.start) as usize;
+    let data = reader.read(range.start, length).await?;
+    if data.len() != length {
+        let reason = format!("a file of the snapshot ends before byte {}", range.end);
+        return Err(ClientError::Input { reason }.into());
+    }
+    Ok(Piece::Data(range.start, data))
+}

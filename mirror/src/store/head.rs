@@ -1,0 +1,138 @@
+//! The object that holds the manifest. Each update fails if another process has made one since this one has read it.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use object_store::{Error, ObjectStore, ObjectStoreExt, PutMode, UpdateVersion};
+use prost::Message;
+use sha2::{Digest, Sha256};
+use uuid::Uuid;
+
+use super::connection::Store;
+use super::format::Manifest;
+use super::packs::{self, Packer};
+use crate::error::Result;
+
+const NAME: &str = "ozone-mirror";
+/// The SHA-256 of the manifest follows, and then the manifest.
+const MAGIC: &[u8] = b"ozone mirror, format 1\n";
+
+pub(super) struct Head {
+    pub(super) store: Arc<Store>,
+    pub(super) manifest: Manifest,
+    condition: PutMode,
+}
+
+fn if_match(e_tag: Option<String>) -> PutMode {
+    PutMode::Update(UpdateVersion {
+        e_tag,
+        version: None,
+    })
+}
+
+impl Head {
+    /// The manifest is empty if the object is missing.
+    pub(super) async fn read(store: Arc<Store>) -> Result<Self> {
+        let found = match store.s3.get(&store.path(NAME)).await {
+            Err(Error::NotFound { .. }) => {
+                return Ok(Self {
+                    store,
+                    manifest: Manifest::default(),
+                    condition: PutMode::Create,
+                });
+            }
+            found => found.map_err(|it| store.failure(it))?,
+        };
+        let condition = if_match(found.meta.e_tag.clone());
+        let bytes = found.bytes().await.map_err(|it| store.failure(it))?;
+        let Some(rest) = bytes.strip_prefix(MAGIC) else {
+            return Err(store.refusal(
+                "has other data, or the mirror of a later release: name a new prefix, or upgrade",
+            ));
+        };
+        match rest.split_at_checked(32) {
+            Some((digest, body)) if *digest == Sha256::digest(body)[..] => Ok(Self {
+                manifest: Manifest::decode(body)?,
+                store,
+                condition,
+            }),
+            _ => Err(store.damage(format!("{NAME} has a wrong checksum"))),
+        }
+    }
+
+    pub(super) fn exists(&self) -> bool {
+        self.condition != PutMode::Create
+    }
+
+    /// Fences other writers off, and deletes the packs that they have not recorded.
+    pub(super) async fn claim(&mut self) -> Result<Packer> {
+        self.manifest.epoch += 1;
+        self.manifest.writer = Uuid::new_v4().to_string();
+        let first = self.manifest.epoch << 32;
+        let unrecorded = *self.manifest.unrecorded_from.get_or_insert(first)..first;
+        self.write().await?;
+        if self.manifest.complete.is_none()
+            && self
+                .put(if_match(Some(format!("\"{:032}\"", 0))))
+                .await?
+                .is_some()
+        {
+            return Err(self.store.refusal(
+                "ignores conditional writes, so two mirrors could destroy it: use another store",
+            ));
+        }
+        if !unrecorded.is_empty() {
+            let found = packs::list(&self.store, unrecorded).await?;
+            packs::delete(&self.store, found.into_keys().collect()).await?;
+        }
+        Ok(Packer::new(self.store.clone(), first))
+    }
+
+    /// Waits until the packs are stored, and adds them to the manifest in memory.
+    pub(super) async fn record(&mut self, packer: &mut Packer) -> Result<()> {
+        self.manifest.stored_bytes += packer.flush().await?;
+        self.manifest.unrecorded_from = Some(packer.next_pack());
+        Ok(())
+    }
+
+    pub(super) async fn write(&mut self) -> Result<()> {
+        if let Some(next) = self.put(self.condition.clone()).await? {
+            self.condition = next;
+            return Ok(());
+        }
+        // A request that is repeated after a lost reply conflicts with itself.
+        let current = Self::read(self.store.clone()).await?;
+        if current.encode() != self.encode() {
+            return Err(self
+                .store
+                .refusal("has been taken over by another mirror: run only one at a time"));
+        }
+        self.condition = current.condition;
+        Ok(())
+    }
+
+    /// Returns the condition for the next update, or `None` if this one does not hold.
+    async fn put(&self, condition: PutMode) -> Result<Option<PutMode>> {
+        match self
+            .store
+            .s3
+            .put_opts(
+                &self.store.path(NAME),
+                self.encode().into(),
+                condition.into(),
+            )
+            .await
+        {
+            Ok(put) => Ok(Some(if_match(put.e_tag))),
+            Err(Error::Precondition { .. } | Error::AlreadyExists { .. }) => Ok(None),
+            Err(error) => Err(self.store.failure(error)),
+        }
+    }
+
+    fn encode(&self) -> Bytes {
+        let body = self.manifest.encode_to_vec();
+        [MAGIC, &Sha256::digest(&body)[..], &body[..]]
+            .concat()
+            .into()
+    }
+}

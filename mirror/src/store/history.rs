@@ -1,0 +1,67 @@
+//! Decides which earlier rounds stay restorable, and when the garbage of a collection can be deleted.
+
+use super::format::{Collection, Manifest, Tree};
+use crate::bucket::number_of;
+
+const MAX_EARLIER_ROUNDS: usize = 100;
+
+impl Manifest {
+    /// Makes `tree` the last complete round. An earlier one ages from the time of its successor, so that the first round
+    /// after a long pause does not end it.
+    pub(super) fn advance(&mut self, tree: Tree) {
+        let now_ms = tree.round.created_ms;
+        let time = |it: &Tree| it.round.created_ms;
+        let rounds = &mut self.earlier;
+        rounds.extend(self.complete.take());
+        rounds.push(tree);
+        let is_old = |it: &&Tree| now_ms.saturating_sub(time(it)) >= self.keep_ms;
+        let expired = rounds[1..].iter().take_while(is_old).count();
+        rounds.drain(..expired);
+        let gap_without = |at: &usize| time(&rounds[at + 1]).abs_diff(time(&rounds[at - 1]));
+        if rounds.len() > MAX_EARLIER_ROUNDS + 1
+            && let Some(at) = (1..rounds.len() - 1).min_by_key(gap_without)
+        {
+            rounds.remove(at);
+        }
+        (self.complete, self.pending) = (rounds.pop(), None);
+        // The garbage of a collection includes that of all earlier ones.
+        self.collections
+            .dedup_by_key(|it| rounds_before(&self.earlier, it));
+    }
+
+    /// Returns the position of the newest collection whose garbage no round needs.
+    pub(super) fn sweepable(&self) -> Option<usize> {
+        let mut collections = self.collections.iter();
+        collections.position(|it| rounds_before(&self.earlier, it) == 0)
+    }
+}
+
+fn rounds_before(earlier: &[Tree], collection: &Collection) -> usize {
+    earlier.partition_point(|it| number_of(&it.round) < collection.round)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_bounded_number_of_rounds_covers_the_period_and_the_last_outlasts_a_pause() {
+        let mut manifest = Manifest {
+            keep_ms: 1000,
+            ..Default::default()
+        };
+        let mut advance = |now_ms: u64| {
+            let mut tree = Tree::default();
+            tree.round.created_ms = now_ms;
+            manifest.advance(tree);
+            Vec::from_iter(manifest.earlier.iter().map(|it| it.round.created_ms))
+        };
+        for now_ms in 1..3000 {
+            assert!(advance(now_ms).len() <= MAX_EARLIER_ROUNDS);
+        }
+        let times = [advance(3000), vec![3000]].concat();
+        assert!(times[0] <= 2000 && times[1] > 2000, "{times:?}");
+        assert!(times.windows(2).all(|it| it[1] - it[0] <= 25), "{times:?}");
+        assert_eq!(advance(9000), [3000]);
+    }
+}

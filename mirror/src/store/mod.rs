@@ -1,0 +1,22 @@
+//! Mirrors in S3 stores, their restore, and the import of ordinary objects (docs/adr/0058).
+
+mod collect;
+mod connection;
+mod format;
+mod head;
+mod history;
+mod import;
+mod index;
+mod objects;
+mod packs;
+mod restore;
+mod sender;
+mod target;
+
+pub(crate) use self::import::import;
+pub(crate) use self::restore::restore;
+pub use self::target::StoreOptions;
+pub(crate) use self::target::{open, state};
+
+/// Small requests that run at a time.
+const REQUESTS: usize = 16;

@@ -1,0 +1,150 @@
+//! Copies a complete round from a store into a bucket.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::stream::{self, BoxStream};
+use futures::{StreamExt, TryStreamExt};
+use ozone_client::proto::{InodeKind, InodeRow, MirrorRound};
+
+use super::connection::Store;
+use super::format::{CHUNK_BYTES, Chunk, Key, Record, Run};
+use super::head::Head;
+use super::index::{Index, Records};
+use super::packs;
+use crate::bucket::Bucket;
+use crate::error::Result;
+use crate::meter::Meter;
+use crate::receiver::{Origin, Receiver};
+use crate::source::{Content, Entry, Piece};
+use crate::target::Target;
+
+const READ_AHEAD_CHUNKS: usize = 8;
+
+/// Without the name of a round, continues an interrupted restore, or else takes the last round.
+pub(crate) async fn restore(
+    url: &str,
+    name: Option<&str>,
+    to: &Bucket,
+    meter: &Arc<Meter>,
+) -> Result<MirrorRound> {
+    let Head {
+        store, manifest, ..
+    } = Head::read(Store::connect(url).await?).await?;
+    let Some(last) = manifest.complete else {
+        return Err(store.refusal("has no complete round of a mirror: check the address, or copy ordinary objects with `ozone mirror import`"));
+    };
+    let mut trees = manifest.earlier;
+    trees.push(last);
+    trees.retain(|it| name.is_none_or(|name| it.round.snapshot == name));
+    if trees.is_empty() {
+        return Err(store.refusal("has no such round: `ozone mirror status` lists them"));
+    }
+    let origin = Origin {
+        identity: format!("store/{}", manifest.mirror),
+        name: store.url.clone(),
+        template: manifest.bucket,
+    };
+    let receiver = Receiver::inspect(to, origin).await?;
+    if let Some(begun) = receiver.pending() {
+        trees.retain(|it| it.round.source_id == begun.source_id);
+    }
+    let Some(tree) = trees.pop() else {
+        return Err(store.refusal(format!(
+            "cannot complete {to}, which has a part of another round: name a new bucket, and delete this one after \
+             `ozone mirror failover --force`"
+        )));
+    };
+    meter.announce(tree.live_bytes);
+    let mut walk = Walk {
+        index: Index::new(store),
+        runs: tree.runs.into(),
+        open: Vec::new(),
+    };
+    walk.enter(Bytes::new(), 0);
+    receiver
+        .copy(
+            tree.round.clone(),
+            stream::try_unfold(walk, Walk::step).boxed(),
+            meter,
+        )
+        .await?;
+    Ok(tree.round)
+}
+
+/// Visits the entries depth first.
+struct Walk {
+    index: Index,
+    runs: Arc<[Run]>,
+    /// The path and the remaining entries of each directory above the next entry.
+    open: Vec<(Bytes, Records)>,
+}
+
+impl Walk {
+    fn enter(&mut self, path: Bytes, dir: u64) {
+        let keys = Key::Entry(dir, b"").up_to(Key::Entry(dir.saturating_add(1), b""));
+        self.open.push((path, self.index.scan(&self.runs, keys)));
+    }
+
+    async fn step(mut self) -> Result<Option<(Entry, Self)>> {
+        while let Some((parent, entries)) = self.open.last_mut() {
+            let Some(record) = entries.try_next().await? else {
+                self.open.pop();
+                continue;
+            };
+            let Some(Key::Entry(_, name)) = Key::decode(&record.key) else {
+                return Err(self.index.store.damage("its index has an invalid key"));
+            };
+            let path = Bytes::from(if parent.is_empty() {
+                name.to_vec()
+            } else {
+                [&parent[..], name].join(&b'/')
+            });
+            let row: InodeRow = record.parse()?;
+            if row.kind() == InodeKind::Directory {
+                self.enter(path.clone(), row.object_id);
+            }
+            return Ok(Some((
+                Entry {
+                    path,
+                    content: self.content(&row),
+                    row,
+                    keeps_content: false,
+                },
+                self,
+            )));
+        }
+        Ok(None)
+    }
+
+    fn content(&self, row: &InodeRow) -> Content {
+        let (index, runs, file) = (self.index.clone(), self.runs.clone(), row.object_id);
+        // The chunks of an emptied file stay until they are collected.
+        let end = Key::Chunk(file, row.size.div_ceil(CHUNK_BYTES));
+        Box::new(move |wanted| {
+            let chunks = index.scan(
+                &runs,
+                Key::Chunk(file, wanted.offset / CHUNK_BYTES).up_to(end),
+            );
+            let reads = chunks.map_ok(move |chunk| pieces(index.store.clone(), chunk));
+            reads.try_buffered(READ_AHEAD_CHUNKS).try_flatten().boxed()
+        })
+    }
+}
+
+async fn pieces(store: Arc<Store>, record: Record) -> Result<BoxStream<'static, Result<Piece>>> {
+    let chunk: Chunk = record.parse()?;
+    let mut data = packs::read(&store, &chunk.data).await?;
+    let pieces =
+        chunk
+            .ranges
+            .into_iter()
+            .map(move |range| match range.length <= data.len() as u64 {
+                true => Ok(Piece::Data(
+                    range.offset,
+                    data.split_to(range.length as usize),
+                )),
+                false => Err(store.damage("a chunk is shorter than its ranges")),
+            });
+    Ok(stream::iter(pieces).boxed())
+}

@@ -1,0 +1,23 @@
+//! The verbs by which `ozone mirror` fills its target (docs/adr/0057).
+
+mod content;
+mod receive;
+mod tree;
+mod update;
+
+use ozone_proto::namespace::BucketRow;
+use ozone_proto::om::Status;
+
+use crate::error::{OmError, Result};
+
+/// Refuses a mirror that has missed an update of the bucket's state.
+fn check_token(bucket: &BucketRow, token: u64) -> Result<()> {
+    if bucket.mirror.as_ref().map_or(0, |it| it.token) == token {
+        return Ok(());
+    }
+    let message = format!(
+        "another `ozone mirror` has taken over {}/{}: see `ozone mirror status`",
+        bucket.volume, bucket.name
+    );
+    Err(OmError::refused(Status::Fenced, message))
+}

@@ -1,0 +1,117 @@
+//! Receive: one batch of a round. It assigns any owner and mode, so it is for administrators.
+
+use bytes::Bytes;
+use ozone_proto::namespace::{IncompleteFile, MirrorPhase, ReceiveRequest, ReceiveResponse};
+use prost::Message;
+
+use super::content;
+use super::tree::Tree;
+use crate::access::rights::Access;
+use crate::error::{Result, refuse};
+use crate::ops::operation::{
+    Content, LeaseEffects, Operation, RowBound, Space, Visitor, WriteOperation,
+};
+use crate::state::apply::Apply;
+use crate::state::namespace;
+use crate::state::target::Target;
+use crate::store::layout_version::{Feature, LayoutVersion};
+
+/// The weight of an entry in the row bound, besides its path and its extents.
+const ENTRY_COST: usize = 20;
+/// More than the sum of all attributes that other verbs admit.
+const MAX_ROW_BYTES: usize = 512 << 10;
+
+impl Operation for ReceiveRequest {
+    type Reply = ReceiveResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Admin
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        // No directory of a fenced bucket is delegated, so the root stands for all.
+        visit(Target::EntryInBucket(self.root.as_ref(), &Bytes::new()));
+        for commit in self.data.iter().flat_map(|it| &it.commit) {
+            visit(Target::Session(commit.session));
+        }
+    }
+
+    fn row_bound(&self) -> RowBound {
+        let paths = self
+            .staged
+            .iter()
+            .map(|it| &it.path)
+            .chain(self.placed.iter().map(|it| &it.path));
+        let names = paths.map(|path| path.split(|byte| *byte == b'/').count());
+        let commits = self.data.iter().flat_map(|it| &it.commit);
+        let ranges = commits.map(|it| it.extents.len() + it.holes.len());
+        RowBound::PerItem(names.chain(ranges).map(|items| ENTRY_COST + items).sum())
+    }
+}
+
+impl WriteOperation for ReceiveRequest {
+    fn space(&self) -> Space {
+        Space::takes_if(!self.placed.is_empty() || !self.data.is_empty())
+    }
+
+    fn since_layout(&self) -> LayoutVersion {
+        Feature::SnapshotProtection.layout()
+    }
+
+    fn validate(&self) -> Result<()> {
+        let mut rows = self
+            .placed
+            .iter()
+            .flat_map(|it| &it.row)
+            .chain(self.data.iter().flat_map(|it| &it.row));
+        if rows.any(|row| row.encoded_len() > MAX_ROW_BYTES) {
+            return Err(refuse::invalid(format!(
+                "the limit of an entry's attributes is {MAX_ROW_BYTES} bytes"
+            )));
+        }
+        Ok(())
+    }
+
+    fn content(&mut self) -> Vec<Content<'_>> {
+        let commits = self.data.iter_mut().flat_map(|it| &mut it.commit);
+        commits.map(Content::File).collect()
+    }
+
+    fn lease_effects(&self) -> LeaseEffects {
+        LeaseEffects {
+            acl: true,
+            ..LeaseEffects::DEFAULT
+        }
+    }
+
+    fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
+        let root = namespace::dir_of(self.root.as_ref())?;
+        let bucket = namespace::bucket_by_id(apply, root.volume(), root.bucket())?
+            .ok_or_else(|| refuse::no_directory(root.bucket_id))?;
+        super::check_token(&bucket, self.token)?;
+        let state = bucket
+            .mirror
+            .as_ref()
+            .filter(|it| it.phase() == MirrorPhase::Receiving);
+        let began = state
+            .ok_or_else(|| refuse::invalid("no round of a mirror has begun"))?
+            .began;
+        apply.is_mirror = true;
+        let (mut tree, mut reply) = (Tree::new(&bucket, began), ReceiveResponse::default());
+        for entry in &self.staged {
+            tree.stage(apply, entry)?;
+        }
+        for (index, entry) in (0..).zip(&self.placed) {
+            let file = tree.place(apply, entry)?;
+            reply
+                .incomplete
+                .extend(file.map(|file| IncompleteFile { index, ..file }));
+        }
+        for data in &self.data {
+            content::write(apply, root, began, data)?;
+        }
+        reply.is_swept = self.sweeps && tree.sweep(apply)?;
+        tree.finish(apply)?;
+        Ok(reply)
+    }
+}

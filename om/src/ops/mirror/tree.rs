@@ -1,0 +1,365 @@
+//! The names of a target during a round.
+//!
+//! An entry that loses its name is staged under its object id at the source, where a new name finds it. So is a link to
+//! each file with several names. The stage is a closed directory in the root, or a prefix in an object store.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+
+use bytes::Bytes;
+use ozone_model::ContentUsage;
+use ozone_proto::namespace::{
+    BucketRow, DirRef, IncompleteFile, InodeKind, InodeRef, InodeRow, LinkRequest, OpenHolders,
+    PlacedEntry, Receipt, RenameRequest, StagedEntry,
+};
+
+use super::content::with_attributes;
+use crate::error::{Result, refuse, unless_refused};
+use crate::ops::inode::create::{Attributes, initial_row, insert_entry};
+use crate::ops::inode::unlink::detach_directory;
+use crate::ops::inode::{link, rename};
+use crate::state::apply::Apply;
+use crate::state::encryption;
+use crate::state::namespace::{self, StoredInode, bucket_layout, unlink, versions};
+
+/// Staged entries that one command removes.
+const SWEEP: usize = 500;
+
+struct Name {
+    dir: DirRef,
+    name: Bytes,
+}
+
+impl Name {
+    fn find(&self, apply: &Apply<'_>) -> Result<Option<StoredInode>> {
+        namespace::child(apply, &self.dir, &self.name)
+    }
+
+    fn reference(&self, row: &InodeRow) -> Option<InodeRef> {
+        Some(InodeRef {
+            dir: Some(self.dir),
+            name: self.name.clone(),
+            object_id: row.object_id,
+        })
+    }
+}
+
+/// The changes of one command.
+pub(super) struct Tree<'a> {
+    bucket: &'a BucketRow,
+    root: DirRef,
+    began: u64,
+    stage: Name,
+    /// The directories whose entries change, as they were before.
+    touched: BTreeMap<u64, InodeRow>,
+}
+
+impl<'a> Tree<'a> {
+    pub(super) fn new(bucket: &'a BucketRow, began: u64) -> Self {
+        let root = namespace::bucket_root(bucket);
+        // No entry of a snapshot can know the snapshot's random id.
+        let round = bucket.mirror.as_ref().and_then(|it| it.pending.as_ref());
+        let id = round
+            .iter()
+            .flat_map(|it| it.source_id.chars())
+            .filter(char::is_ascii_alphanumeric);
+        let name = format!(".ozone-mirror-{}", id.take(32).collect::<String>()).into();
+        Self {
+            bucket,
+            root,
+            began,
+            stage: Name { dir: root, name },
+            touched: BTreeMap::new(),
+        }
+    }
+
+    /// Does nothing if an earlier attempt has staged the entry or one of its ancestors.
+    pub(super) fn stage(&mut self, apply: &mut Apply<'_>, entry: &StagedEntry) -> Result<()> {
+        let Some(at) = self.resolve(apply, &entry.path)? else {
+            return Ok(());
+        };
+        let Some(found) = at.find(apply)? else {
+            return Ok(());
+        };
+        let staged = self.open_stage(apply, entry.source_id)?;
+        // A version stays with its key.
+        let is_needless = self.bucket.versioning.is_some() || staged.find(apply)?.is_some();
+        match (is_needless, entry.keeps_name) {
+            (true, true) => Ok(()),
+            (true, false) => self.remove(apply, &at, found),
+            (false, true) => self.link(apply, at.reference(&found.row), &staged),
+            (false, false) => self.rename(apply, &at, &staged),
+        }
+    }
+
+    /// Returns the file if it needs data. It then gets its attributes with the last of that.
+    pub(super) fn place(
+        &mut self,
+        apply: &mut Apply<'_>,
+        entry: &PlacedEntry,
+    ) -> Result<Option<IncompleteFile>> {
+        let source = entry
+            .row
+            .as_ref()
+            .ok_or_else(|| refuse::invalid("an entry has no attributes"))?;
+        if entry.path.is_empty() {
+            let root = namespace::directory(apply, &self.root)?;
+            return self.complete(apply, root, source).map(|()| None);
+        }
+        let missing = || refuse::not_found(&entry.path);
+        let at = self.resolve(apply, &entry.path)?.ok_or_else(missing)?;
+        let mut found = at.find(apply)?;
+        if let Some(other) = found.take_if(|it| !self.can_become(&it.row, source)) {
+            self.remove(apply, &at, other)?;
+        }
+        if found.is_none() {
+            self.provide(apply, &at, source)?;
+            found = at.find(apply)?;
+        }
+        let mut found = found.ok_or_else(missing)?;
+        if found.row.kind() == InodeKind::File
+            && !entry.keeps_content
+            && self.receipt(&found.row).is_none()
+        {
+            found.row.receipt = Some(self.new_receipt(source, false).into());
+            apply.store(&found.slot, &found.row)?;
+        }
+        match self.receipt(&found.row).filter(|it| !it.is_complete) {
+            None => self.complete(apply, found, source).map(|()| None),
+            receipt => Ok(Some(IncompleteFile {
+                index: 0,
+                r#ref: at.reference(&found.row),
+                receipt,
+                encrypts: found.row.encryption.is_some() || self.bucket.encryption.is_some(),
+            })),
+        }
+    }
+
+    /// Removes a page of staged entries. Returns whether the stage is gone.
+    pub(super) fn sweep(&mut self, apply: &mut Apply<'_>) -> Result<bool> {
+        let Some(Name { dir, name: prefix }) = self.in_stage(apply, "")? else {
+            return Ok(true);
+        };
+        let mut page = bucket_layout::of(&dir).children(&*apply, &dir, &prefix, SWEEP)?;
+        page.retain(|(name, _)| name.starts_with(&prefix));
+        let is_last = page.len() < SWEEP;
+        let names = page.into_iter().map(|(name, _)| Name {
+            dir,
+            name: name.into(),
+        });
+        let stage = Name {
+            dir: self.root,
+            name: self.stage.name.clone(),
+        };
+        for at in names.chain(is_last.then_some(stage)) {
+            if let Some(found) = at.find(apply)? {
+                self.remove(apply, &at, found)?;
+            }
+        }
+        Ok(is_last)
+    }
+
+    /// Reverses the effects of new and removed entries on their directories, whose attributes come from the source.
+    pub(super) fn finish(self, apply: &mut Apply<'_>) -> Result<()> {
+        for (parent_id, before) in self.touched {
+            let dir = DirRef {
+                parent_id,
+                ..self.root
+            };
+            if let Some(found) = unless_refused(namespace::directory(apply, &dir))? {
+                apply.store_unchanged(&found.slot, with_attributes(found.row, &before))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns `None` if the parent is missing.
+    fn resolve(&self, apply: &Apply<'_>, path: &Bytes) -> Result<Option<Name>> {
+        let mut at = Name {
+            dir: self.root,
+            name: path.clone(),
+        };
+        while !self.root.is_object_store()
+            && let Some(slash) = at.name.iter().position(|byte| *byte == b'/')
+        {
+            let Some(id) = namespace::subdirectory_id(apply, &at.dir, &at.name[..slash])? else {
+                return Ok(None);
+            };
+            (at.dir.parent_id, at.name) = (id, at.name.slice(slash + 1..));
+        }
+        Ok(Some(at))
+    }
+
+    fn in_stage(&self, apply: &Apply<'_>, name: &str) -> Result<Option<Name>> {
+        self.resolve(
+            apply,
+            &[&self.stage.name[..], b"/", name.as_bytes()]
+                .concat()
+                .into(),
+        )
+    }
+
+    /// Creates the stage if it is missing, and returns the place of an entry there.
+    fn open_stage(&mut self, apply: &mut Apply<'_>, source_id: u64) -> Result<Name> {
+        let name = source_id.to_string();
+        if let Some(found) = self.in_stage(apply, &name)? {
+            return Ok(found);
+        }
+        let row = self.closed_row(apply, InodeKind::Directory)?;
+        self.touch(apply, self.root)?;
+        insert_entry(apply, &self.root, &self.stage.name, &row)?;
+        Ok(Name {
+            dir: self.root.with_parent(row.id()),
+            name: name.into(),
+        })
+    }
+
+    fn receipt(&self, row: &InodeRow) -> Option<Receipt> {
+        row.receipt
+            .as_deref()
+            .copied()
+            .filter(|it| it.began == self.began)
+    }
+
+    fn new_receipt(&self, source: &InodeRow, is_new: bool) -> Receipt {
+        Receipt {
+            began: self.began,
+            data_version: source.data_version,
+            offset: 0,
+            is_new,
+            is_complete: is_new && source.size == 0,
+        }
+    }
+
+    /// False for a file that a mirror in the other direction has omitted, and for an object that has changed during an
+    /// import.
+    fn can_become(&self, row: &InodeRow, source: &InodeRow) -> bool {
+        row.kind == source.kind
+            && !row.encryption.as_ref().is_some_and(|it| it.is_customer())
+            && self
+                .receipt(row)
+                .is_none_or(|it| it.data_version == source.data_version)
+    }
+
+    /// Gives the free name to the staged inode, or else to a new one.
+    fn provide(&mut self, apply: &mut Apply<'_>, at: &Name, source: &InodeRow) -> Result<()> {
+        let has_links = source.nlink > 1 && !namespace::is_dir(source);
+        if let Some(staged) = self.in_stage(apply, &source.object_id.to_string())?
+            && let Some(found) = staged.find(apply)?
+        {
+            return match has_links {
+                true => self.link(apply, staged.reference(&found.row), at),
+                false => self.rename(apply, &staged, at),
+            };
+        }
+        let layout = bucket_layout::of(&at.dir);
+        layout.check_new_name(&at.dir, &at.name)?;
+        let mut row = self.closed_row(apply, source.kind())?;
+        if source.kind() == InodeKind::File {
+            row.encryption = source
+                .encryption
+                .clone()
+                .or_else(|| encryption::default_of(self.bucket));
+            row.receipt = Some(self.new_receipt(source, true).into());
+        } else {
+            layout.check_filesystem()?;
+            row.rdev = source.rdev;
+        }
+        if source.kind() == InodeKind::Symlink {
+            row.symlink_target = source.symlink_target.clone();
+            row.size = row.symlink_target.len() as u64;
+        }
+        self.touch(apply, at.dir)?;
+        versions::supersede(apply, (&at.dir, &at.name), None, &mut row, None)?;
+        insert_entry(apply, &at.dir, &at.name, &row)?;
+        if has_links {
+            let staged = self.open_stage(apply, source.object_id)?;
+            self.link(apply, at.reference(&row), &staged)?;
+        }
+        Ok(())
+    }
+
+    /// Returns a new inode that grants no rights.
+    fn closed_row(&self, apply: &mut Apply<'_>, kind: InodeKind) -> Result<InodeRow> {
+        let attributes = Attributes {
+            object_id: apply.next_id()?,
+            kind,
+            mode: 0,
+            uid: 0,
+            gid: 0,
+            replication: self
+                .bucket
+                .replication
+                .or(apply.command.default_replication),
+            owner: apply.command.caller.user.clone(),
+        };
+        initial_row(apply, attributes, &InodeRow::default())
+    }
+
+    fn complete(
+        &mut self,
+        apply: &mut Apply<'_>,
+        found: StoredInode,
+        source: &InodeRow,
+    ) -> Result<()> {
+        self.touched.remove(&found.row.object_id);
+        let before = found.row.content_usage();
+        let row = with_attributes(found.row, source);
+        apply.account_content(&self.root, &found.slot, before, &row)?;
+        apply.store(&found.slot, &row)
+    }
+
+    fn touch(&mut self, apply: &Apply<'_>, dir: DirRef) -> Result<()> {
+        if let Entry::Vacant(entry) = self.touched.entry(dir.parent_id) {
+            entry.insert(namespace::directory(apply, &dir)?.row);
+        }
+        Ok(())
+    }
+
+    fn link(&mut self, apply: &mut Apply<'_>, source: Option<InodeRef>, to: &Name) -> Result<()> {
+        self.touch(apply, to.dir)?;
+        link::apply(
+            &LinkRequest {
+                source,
+                dir: Some(to.dir),
+                name: to.name.clone(),
+            },
+            apply,
+        )
+        .map(drop)
+    }
+
+    fn rename(&mut self, apply: &mut Apply<'_>, from: &Name, to: &Name) -> Result<()> {
+        self.touch(apply, from.dir)?;
+        self.touch(apply, to.dir)?;
+        let request = RenameRequest {
+            from_dir: Some(from.dir),
+            from_name: from.name.clone(),
+            to_dir: Some(to.dir),
+            to_name: to.name.clone(),
+            no_replace: true,
+            ..Default::default()
+        };
+        rename::apply(&request, apply).map(drop)
+    }
+
+    fn remove(&mut self, apply: &mut Apply<'_>, at: &Name, found: StoredInode) -> Result<()> {
+        self.touch(apply, at.dir)?;
+        if namespace::is_dir(&found.row) {
+            detach_directory(apply, &at.dir, &at.name, found.row.id())?;
+            let death = apply.index;
+            unlink::reclaim(apply, at.dir.volume(), at.dir.bucket(), found.row, death);
+            return Ok(());
+        }
+        let holders = OpenHolders {
+            object_id: found.row.object_id,
+            sessions: Vec::new(),
+        };
+        let (slot, ctime_ns) = (found.slot.clone(), found.row.ctime_ns);
+        let row = unlink::drop_name(apply, &at.dir, &at.name, found, Some(&holders))?;
+        if row.nlink > 0 {
+            apply.store(&slot, &InodeRow { ctime_ns, ..row })?;
+        }
+        Ok(())
+    }
+}

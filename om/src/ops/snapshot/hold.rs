@@ -1,0 +1,118 @@
+//! HoldSnapshot and ReleaseSnapshot.
+
+use std::time::Duration;
+
+use ozone_common::units::format_duration;
+use ozone_proto::namespace::{
+    HoldSnapshotRequest, HoldSnapshotResponse, ReleaseSnapshotRequest, ReleaseSnapshotResponse,
+};
+use ozone_proto::om::Status;
+
+use super::delete;
+use crate::access::rights::Access;
+use crate::error::{OmError, Result, refuse};
+use crate::ops::operation::{Operation, Prepare, RowBound, Space, Visitor, WriteOperation};
+use crate::state::apply::Apply;
+use crate::state::snapshots::{self, holds};
+use crate::state::target::Target;
+use crate::store::layout_version::{Feature, LayoutVersion};
+
+/// The longest dated hold of an administrator: 100 years.
+const LONGEST: Duration = Duration::from_secs(36_525 * 86_400);
+
+/// Refuses a dated hold that is longer than the caller may place.
+pub(crate) fn check_length(length: Duration, ctx: &Prepare<'_>) -> Result<()> {
+    let limit = ctx.leader.snapshots.max_hold;
+    if length > limit && !ctx.is_admin() {
+        let message = format!(
+            "ozone.om.snapshot.hold.max limits a dated hold to {}: shorten it, or ask an administrator",
+            format_duration(limit)
+        );
+        return Err(OmError::refused(Status::PermissionDenied, message));
+    }
+    if length > LONGEST {
+        return Err(refuse::invalid("a dated hold lasts at most 100 years"));
+    }
+    Ok(())
+}
+
+impl Operation for HoldSnapshotRequest {
+    type Reply = HoldSnapshotResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::BucketOwner {
+            volume: &self.volume,
+            bucket: &self.bucket,
+            action: "hold snapshots",
+        }
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::BucketMetadata(&self.volume, &self.bucket));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Few
+    }
+}
+
+impl WriteOperation for HoldSnapshotRequest {
+    fn space(&self) -> Space {
+        // Filling the disk must not prevent the protection of a snapshot.
+        Space::Frees
+    }
+
+    fn since_layout(&self) -> LayoutVersion {
+        Feature::SnapshotProtection.layout()
+    }
+
+    async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
+        let length_ms = self.until_ms().saturating_sub(ctx.leader.clock.wall_ms());
+        check_length(Duration::from_millis(length_ms), ctx)
+    }
+
+    fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
+        let mut row = snapshots::find(apply, &self.volume, &self.bucket, &self.snapshot)?;
+        holds::place(apply, &mut row, &self.hold, self.until_ms)?;
+        Ok(HoldSnapshotResponse {})
+    }
+}
+
+impl Operation for ReleaseSnapshotRequest {
+    type Reply = ReleaseSnapshotResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::BucketOwner {
+            volume: &self.volume,
+            bucket: &self.bucket,
+            action: "release snapshots",
+        }
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::BucketMetadata(&self.volume, &self.bucket));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Few
+    }
+}
+
+impl WriteOperation for ReleaseSnapshotRequest {
+    fn space(&self) -> Space {
+        Space::Frees
+    }
+
+    fn since_layout(&self) -> LayoutVersion {
+        Feature::SnapshotProtection.layout()
+    }
+
+    fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
+        let mut row = snapshots::find(apply, &self.volume, &self.bucket, &self.snapshot)?;
+        let existed = holds::release(apply, &mut row, &self.hold)?;
+        if self.discards && !holds::is_held(&row, apply.command.now()) {
+            delete::remove(apply, row)?;
+        }
+        Ok(ReleaseSnapshotResponse { existed })
+    }
+}

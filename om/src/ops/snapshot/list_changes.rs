@@ -1,0 +1,73 @@
+//! ListChanges: one page of the [entries that differ](crate::state::snapshots::changes) between two snapshots.
+
+use ozone_proto::namespace::{ListChangesRequest, ListChangesResponse};
+
+use crate::access::rights::{Access, Right};
+use crate::error::Result;
+use crate::ops::operation::{LeaderOperation, Operation, RowBound, Serve, Visitor};
+use crate::state::reads::inode::without_map;
+use crate::state::snapshots::changes::Comparison;
+use crate::state::target::Target;
+use crate::state::{namespace, snapshots};
+use crate::store::View;
+use crate::store::checkpoints::Checkpoints;
+use crate::store::rows::Rows;
+
+/// Maximum number of changes in one reply.
+const MAX_PAGE: usize = 2000;
+
+impl Operation for ListChangesRequest {
+    type Reply = ListChangesResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Right(Right::Own)
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::BucketMetadata(&self.volume, &self.bucket));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Limited
+    }
+}
+
+impl LeaderOperation for ListChangesRequest {
+    async fn serve(&self, ctx: &Serve<'_>) -> Result<Self::Reply> {
+        let (request, state) = (self.clone(), ctx.leader.state.clone());
+        let read = move |live: &View<'_>| list(&request, live, &state.checkpoints);
+        Box::pin(ctx.read_checked(self.clone(), read)).await
+    }
+}
+
+fn list(
+    request: &ListChangesRequest,
+    live: &impl Rows,
+    checkpoints: &Checkpoints,
+) -> Result<ListChangesResponse> {
+    let (volume, bucket) = (&request.volume, &request.bucket);
+    let open = |name: &str| checkpoints.open(&snapshots::find(live, volume, bucket, name)?);
+    let from = Some(request.from.as_str()).filter(|name| !name.is_empty());
+    let (from, to) = (from.map(open).transpose()?, open(&request.to)?);
+    let comparison = Comparison {
+        log: live,
+        from: from.as_ref().map(|from| from as &dyn Rows),
+        to: &to,
+        root: namespace::root_of(live, volume, bucket)?,
+        lists_removed_trees: true,
+    };
+    let limit = match request.limit as usize {
+        0 => MAX_PAGE,
+        requested => requested.min(MAX_PAGE),
+    };
+    let mut page = comparison.page(&request.cursor, limit)?;
+    for change in &mut page.changes {
+        for entry in change.old.iter_mut().chain(&mut change.new) {
+            entry.row = entry.row.take().map(without_map);
+        }
+    }
+    Ok(ListChangesResponse {
+        changes: page.changes,
+        next: page.next.unwrap_or_default().into(),
+    })
+}

@@ -1,0 +1,47 @@
+//! MeasureSnapshot: one page of the space that the deletion of a snapshot would free.
+
+use std::sync::atomic::Ordering;
+
+use ozone_proto::namespace::{MeasureSnapshotRequest, MeasureSnapshotResponse};
+
+use crate::access::rights::{Access, Right};
+use crate::error::Result;
+use crate::ops::operation::{LeaderOperation, Operation, RowBound, Serve, Visitor};
+use crate::state::snapshots::{self, freed_space};
+use crate::state::target::Target;
+use crate::store::View;
+
+impl Operation for MeasureSnapshotRequest {
+    type Reply = MeasureSnapshotResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Right(Right::Own)
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        // The first page recalls the deletions that mounts have buffered.
+        visit(match self.cursor.is_empty() {
+            true => Target::Bucket(&self.volume, &self.bucket),
+            false => Target::BucketMetadata(&self.volume, &self.bucket),
+        });
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Limited
+    }
+}
+
+impl LeaderOperation for MeasureSnapshotRequest {
+    async fn serve(&self, ctx: &Serve<'_>) -> Result<Self::Reply> {
+        let (request, state) = (self.clone(), ctx.leader.state.clone());
+        let read = move |live: &View<'_>| {
+            let row = snapshots::find(live, &request.volume, &request.bucket, &request.name)?;
+            freed_space::page(live, &state.checkpoints, &row, &request.cursor)
+        };
+        let page = Box::pin(ctx.read_checked(self.clone(), read)).await?;
+        if !page.next.is_empty() && page.next == self.cursor {
+            ctx.leader.purge_due.store(true, Ordering::Relaxed);
+        }
+        Ok(page)
+    }
+}

@@ -1,0 +1,111 @@
+//! AdvanceRestore: applies all steps of one plan, or none.
+
+use ozone_proto::ids::{BucketId, ObjectId};
+use ozone_proto::om::Status;
+use ozone_proto::restore::restore_step::Action;
+use ozone_proto::restore::{
+    AdvanceRestoreRequest, AdvanceRestoreResponse, RestorePhase, RestoreStep,
+};
+use ozone_tables::{Counter, RestoredLinkKey};
+
+use super::{clone, job, steps};
+use crate::access::rights::{Access, Right};
+use crate::error::{OmError, Result, refuse};
+use crate::ops::operation::{
+    LeaseEffects, Operation, Prepare, RowBound, Space, Visitor, WriteOperation,
+};
+use crate::state::apply::Apply;
+use crate::state::target::Target;
+use crate::store::layout_version::{Feature, LayoutVersion};
+use crate::tables;
+
+/// The rows of [`tables::RESTORED_LINK`] that one command removes.
+const PAGE: usize = 2000;
+
+impl Operation for AdvanceRestoreRequest {
+    type Reply = AdvanceRestoreResponse;
+
+    /// It takes the path of a client's request, which recalls delegations. `prepare` refuses clients.
+    fn access(&self) -> Access<'_> {
+        Access::Right(Right::Own)
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::Bucket(&self.volume, &self.bucket));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Limited
+    }
+}
+
+impl WriteOperation for AdvanceRestoreRequest {
+    fn space(&self) -> Space {
+        let adds =
+            |step: &RestoreStep| matches!(step.action, Some(Action::Copy(_) | Action::Link(_)));
+        Space::takes_if(self.steps.iter().any(adds))
+    }
+
+    fn since_layout(&self) -> LayoutVersion {
+        Feature::SnapshotProtection.layout()
+    }
+
+    async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
+        if !ctx.is_internal() {
+            let message = "only the OM itself carries out a restore";
+            return Err(OmError::refused(Status::PermissionDenied, message));
+        }
+        for replaced in self.steps.iter_mut().flat_map(|step| &mut step.replaced) {
+            replaced.holders = ctx.begin_unlink(Some(replaced.object_id));
+        }
+        Ok(())
+    }
+
+    fn lease_effects(&self) -> LeaseEffects {
+        let sets_acl = |step: &RestoreStep| matches!(step.action, Some(Action::Attributes(_)));
+        LeaseEffects {
+            // A clone ends with a change of its volume.
+            beyond_buckets: self.is_clone
+                && self
+                    .cursor
+                    .as_ref()
+                    .is_some_and(|it| it.phase() == RestorePhase::Finish),
+            acl: self.steps.iter().any(sets_acl),
+            ..LeaseEffects::METADATA
+        }
+    }
+
+    fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
+        let bucket = BucketId(self.bucket_id);
+        let mut job = job::find(apply, bucket)?
+            .filter(|job| job.is_running() && (job.id, job.sequence) == (self.id, self.sequence))
+            .ok_or_else(|| refuse::invalid("the restore has advanced since this plan"))?;
+        steps::apply_all(apply, &job, &self.steps)?;
+        for copy in &self.copies {
+            let key = RestoredLinkKey::new(bucket, ObjectId(copy.source));
+            apply.put(tables::RESTORED_LINK, &key, &Counter(copy.target));
+        }
+        job::set_cursor(apply, &mut job, self.cursor.clone().unwrap_or_default())?;
+        job.counts = self.counts;
+        job.error.clone_from(&self.error);
+        job.first_id = apply.next_ids(job::RESERVED_IDS)?;
+        if job.phase() == RestorePhase::Finish && forget_links(apply, bucket)? {
+            match job.is_in_place() {
+                true => job::end(apply, &mut job)?,
+                false => clone::outcome::conclude(apply, &mut job)?,
+            }
+        } else {
+            job::store(apply, &job);
+        }
+        Ok(AdvanceRestoreResponse {})
+    }
+}
+
+/// Returns whether none is left.
+fn forget_links(apply: &mut Apply<'_>, bucket: BucketId) -> Result<bool> {
+    let keys = tables::RESTORED_LINK.scan_keys(apply, &RestoredLinkKey::in_bucket(bucket), PAGE)?;
+    for key in &keys {
+        apply.delete(tables::RESTORED_LINK, key);
+    }
+    Ok(keys.len() < PAGE)
+}

@@ -1,0 +1,14 @@
+//! Jobs that make a live tree equal to a snapshot (docs/adr/0056).
+//!
+//! Apply reads no checkpoint. The leader therefore [plans](plan) a bounded number of steps, and one command applies them
+//! together with the job's new cursor.
+
+mod advance;
+mod attributes;
+pub(crate) mod clone;
+mod control;
+pub(crate) mod job;
+pub(crate) mod plan;
+mod preview;
+mod start;
+mod steps;

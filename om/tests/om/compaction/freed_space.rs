@@ -1,0 +1,95 @@
+//! A dry run predicts the bytes that leave the datanodes with a snapshot.
+
+use ozone_om::state::snapshots::{self, freed_space};
+use ozone_proto::namespace::MeasureSnapshotResponse;
+
+use super::OLD_LAYOUT;
+use super::rig::{CELL, Rig};
+use crate::support::unlink;
+
+fn measure(rig: &Rig, index: u64) -> MeasureSnapshotResponse {
+    let store = rig.om.state.store().unwrap();
+    let row = snapshots::at(&*store, rig.root.bucket(), index).unwrap();
+    freed_space::page(&*store, &rig.om.state.checkpoints, &row, &[]).unwrap()
+}
+
+/// Deletes a snapshot, and returns the number of freed cells.
+#[track_caller]
+fn delete_as_predicted(rig: &mut Rig, index: u64) -> u64 {
+    rig.compact();
+    let (predicted, before) = (measure(rig, index), rig.stored());
+    rig.delete_snapshot(index);
+    rig.compact();
+    let freed = before - rig.stored();
+    assert!(predicted.next.is_empty());
+    assert_eq!(predicted.freed.unwrap().bytes, freed * CELL);
+    freed
+}
+
+#[test]
+fn a_shared_block_counts_once_and_only_for_its_last_holder() {
+    for layout in [None, OLD_LAYOUT] {
+        let mut rig = Rig::new();
+        rig.om.layout = layout;
+        let [file, copy, other, kept] = ["file", "copy", "other", "kept"].map(|it| rig.create(it));
+        rig.write(&file, 0..8);
+        rig.write(&other, 0..5);
+        rig.copy(&file, &copy);
+        let snapshots = [(); 3].map(|()| rig.snapshot());
+        rig.copy(&other, &kept);
+        for name in ["file", "copy", "other"] {
+            rig.ok(unlink(rig.root, name, false, None));
+        }
+        assert!(
+            !measure(&rig, snapshots[0]).next.is_empty(),
+            "awaits the purge"
+        );
+        rig.om.purge();
+        rig.om.layout = None;
+        let freed = [2, 0, 1].map(|n| delete_as_predicted(&mut rig, snapshots[n]));
+        assert_eq!(freed, [0, 0, 8]);
+    }
+}
+
+#[test]
+fn overwritten_ranges_count_before_and_after_their_survey() {
+    let mut rig = Rig::new();
+    let file = rig.create("file");
+    rig.write(&file, 0..32);
+    let snapshot = rig.snapshot();
+    rig.write(&file, 4..10);
+    assert_eq!(
+        measure(&rig, snapshot).freed.unwrap().trimmed_bytes,
+        6 * CELL
+    );
+    assert_eq!(delete_as_predicted(&mut rig, snapshot), 6);
+}
+
+#[test]
+fn random_histories_free_the_predicted_bytes() {
+    let (mut random, mut freed) = (1_u64, 0);
+    let mut below = |limit: u64| {
+        random = random
+            .wrapping_mul(6_364_136_223_846_793_005)
+            .wrapping_add(1);
+        (random >> 33) % limit
+    };
+    for _ in 0..3 {
+        let (mut rig, mut snapshots) = (Rig::new(), Vec::new());
+        let files = ["a", "b", "c"].map(|name| rig.create(name));
+        for _ in 0..50 {
+            let (n, from) = (below(3) as usize, below(16));
+            match below(8) {
+                0..4 => _ = rig.write(&files[n], from..=from + below(12)),
+                4 => rig.punch(&files[n], from..=from + below(12)),
+                5 => rig.copy(&files[n], &files[(n + 1) % 3]),
+                _ => snapshots.push(rig.snapshot()),
+            }
+        }
+        while !snapshots.is_empty() {
+            let index = snapshots.swap_remove(below(snapshots.len() as u64) as usize);
+            freed += delete_as_predicted(&mut rig, index);
+        }
+    }
+    assert!(freed > 0);
+}

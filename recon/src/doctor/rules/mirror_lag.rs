@@ -1,0 +1,52 @@
+//! A mirror has completed no round for too long, or its snapshot has lost its hold.
+
+use ozone_proto::monitor::{LeaderReport, MirrorLag};
+
+use super::{size, time};
+use crate::cluster::Observation;
+use crate::doctor::Finding;
+use crate::doctor::Severity::Warning;
+
+pub(super) fn check(seen: &Observation) -> Vec<Finding> {
+    seen.om()
+        .into_iter()
+        .flat_map(|om| om.mirrors.iter().map(move |mirror| finding(om, mirror)))
+        .collect()
+}
+
+fn finding(om: &LeaderReport, mirror: &MirrorLag) -> Finding {
+    let MirrorLag {
+        bucket,
+        snapshot,
+        hold,
+        ..
+    } = mirror;
+    let side = if mirror.is_target { "into" } else { "of" };
+    let problem = format!("a mirror {side} {bucket} lags by {}", time(mirror.lag_ms));
+    let finding = Finding::new(Warning, problem);
+    if mirror.is_released {
+        return finding
+            .cause(format!(
+                "the hold on its snapshot {snapshot} has been released"
+            ))
+            .effect("the next round needs that snapshot. Delete it only to end the mirror")
+            .command(format!(
+                "ozone sh snapshot hold {bucket} {snapshot} --name {hold}"
+            ));
+    }
+    let finding = finding
+        .cause("`ozone mirror run` has stopped, fails, or is too slow for ozone.om.mirror.max.lag");
+    if mirror.is_target {
+        return finding
+            .effect("a failover would lose the later changes")
+            .command(format!("ozone mirror status {bucket}"));
+    }
+    let held = om.snapshots.iter().find(|it| it.bucket == *bucket);
+    finding
+        .effect(format!(
+            "the target lacks the later changes, and the bucket's snapshots hold {}. \
+             Run the mirror again, or end it: release and delete its snapshot",
+            size(held.map_or(0, |it| it.bytes))
+        ))
+        .command(format!("ozone sh snapshot info {bucket} {snapshot}"))
+}

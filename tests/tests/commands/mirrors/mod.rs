@@ -1,0 +1,145 @@
+//! `ozone mirror` between buckets, and with S3 stores.
+
+mod objects;
+mod recovery;
+mod rounds;
+mod store_objects;
+mod stores;
+
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+use ozone_tests::cluster::binary;
+use ozone_tests::shell::run;
+use ozone_tests::tree::{assert_same, capture};
+use ozone_tests::wait::wait_for;
+use ozone_tests::{Cluster, ClusterOptions};
+use serde_json::Value;
+
+const MIB: usize = 1 << 20;
+const PATIENCE: Duration = Duration::from_secs(120);
+
+/// A process that is killed on drop.
+struct Running(Child);
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        let _ = self.0.kill().and_then(|()| self.0.wait());
+    }
+}
+
+fn site_of(cluster: &Cluster) -> String {
+    cluster
+        .dir()
+        .join("conf/ozone-site.xml")
+        .display()
+        .to_string()
+}
+
+/// Gives the program its configuration and environment.
+trait Host {
+    fn program(&self) -> Command;
+}
+
+impl Host for Cluster {
+    fn program(&self) -> Command {
+        let mut command = Command::new(binary());
+        command.args(["--conf", &site_of(self)]);
+        command
+    }
+}
+
+fn command(cluster: &impl Host, line: &str) -> Command {
+    let mut command = cluster.program();
+    command.arg("mirror").args(line.split(' '));
+    command
+}
+
+/// Returns the lines of output.
+fn exiting_with(code: i32, cluster: &impl Host, line: &str) -> Vec<Value> {
+    let output = command(cluster, line).output().unwrap();
+    assert_eq!(output.status.code(), Some(code), "{line}: {output:?}");
+    let lines = serde_json::Deserializer::from_slice(&output.stdout).into_iter();
+    lines.map(Result::unwrap).collect()
+}
+
+/// Returns the first line of output.
+fn mirror(cluster: &impl Host, line: &str) -> Value {
+    exiting_with(0, cluster, line).remove(0)
+}
+
+fn assert_refused(cluster: &impl Host, line: &str, reason: &str) {
+    let output = command(cluster, line).output().unwrap();
+    let names_reason = String::from_utf8_lossy(&output.stderr).contains(reason);
+    assert!(
+        !output.status.success() && names_reason,
+        "{line}: {output:?}"
+    );
+}
+
+/// Starts a command, and returns once `file` has at least `size` bytes.
+fn start_until(cluster: &impl Host, line: &str, file: &Path, size: u64) -> Running {
+    let running = Running(
+        command(cluster, line)
+            .stdout(Stdio::null())
+            .spawn()
+            .unwrap(),
+    );
+    await_size(file, size);
+    running
+}
+
+fn await_size(file: &Path, size: u64) {
+    wait_for(PATIENCE, || match file.metadata() {
+        Ok(found) if found.len() >= size => Ok(()),
+        other => Err(format!("{}: {other:?}", file.display())),
+    });
+}
+
+/// Kills a command while it sends the new file `file`.
+fn interrupt(cluster: &impl Host, line: &str, file: &Path) {
+    drop(start_until(
+        cluster,
+        &format!("{line} --bandwidth 1"),
+        file,
+        0,
+    ));
+}
+
+fn script(dir: &Path, lines: &str) {
+    run(dir, "sh", &["-ec", lines]);
+}
+
+fn snapshots(bucket: &Path) -> Vec<String> {
+    run(bucket, "ls", &[".snapshot"])
+        .lines()
+        .map(str::to_owned)
+        .collect()
+}
+
+fn assert_equal(source: &Path, target: &Path, when: &str) {
+    assert_same(&capture(source), &capture(target), when);
+}
+
+const TREE: &str = "mkdir -p a/b/c gone/deep; seq 9000 >a/b/c/long; echo 1 >one; echo 2 >two; : >empty
+    echo saved >gone/deep/saved; echo lost >gone/lost; echo linked >a/linked; ln a/linked gone/link; ln a/linked link
+    ln -s a/b symlink; mkfifo fifo; chmod 4750 one; chmod 2700 a/b; truncate -s 3M sparse; echo end >>sparse
+    python3 -c \"import os; [os.setxattr(it, 'user.note', b'kept') for it in ('.', 'a', 'two')]\"";
+
+/// Swaps, an inverted nesting, a rescue from a deleted tree, new links and a change of kind. They write no data.
+const MOVES: &str =
+    "mv one x; mv two one; mv x two; mv a/b b; mv a b/c/a; mv gone/deep/saved b/saved; rm -r gone
+    ln link b/third; ln one b/second; rm empty; mkdir empty; mv sparse empty";
+
+/// Returns a cluster in which `vol/source` has [`TREE`] and is mirrored to `vol/target`.
+fn mirrored() -> (Cluster, PathBuf, PathBuf) {
+    let cluster = Cluster::start(ClusterOptions::default());
+    let source = cluster.bucket("vol", "source");
+    script(&source, TREE);
+    mirror(&cluster, RUN);
+    let target = source.with_file_name("target");
+    (cluster, source, target)
+}
+
+const RUN: &str = "run vol/source vol/target";

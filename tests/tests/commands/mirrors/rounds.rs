@@ -1,0 +1,254 @@
+//! The transfers and refusals of rounds.
+
+use std::fs;
+
+use nix::errno::Errno;
+use nix::sys::signal::Signal;
+use nix::unistd::Pid;
+use ozone_tests::content::{bytes, write_durably};
+use ozone_tests::shell::errno;
+use ozone_tests::signal::kill;
+
+use super::*;
+
+#[test]
+fn rounds_between_secure_clusters_send_only_changes() {
+    let [near, far] = [(); 2].map(|()| {
+        Cluster::start(ClusterOptions {
+            sets: vec!["ozone.security.enabled=true".into()],
+            ..Default::default()
+        })
+    });
+    let (source, target) = (
+        near.bucket("vol", "source"),
+        far.mountpoint().join("vol/target"),
+    );
+    let round = |when| {
+        let figures = mirror(&near, &format!("{RUN} --to-conf {}", site_of(&far)));
+        let name = figures["snapshot"].as_str().unwrap();
+        assert_equal(&source, &target, when);
+        assert_equal(&source, &target.join(".snapshot").join(name), when);
+        assert_eq!([snapshots(&source), snapshots(&target)], [[name]; 2]);
+        figures["bytes"].as_u64().unwrap()
+    };
+    script(&source, TREE);
+    write_durably(&source.join("large"), &bytes(1, 6 * MIB)).unwrap();
+    assert!(
+        round("after the first round") < 7 * MIB as u64,
+        "holes are sent"
+    );
+
+    script(&source, MOVES);
+    assert_eq!(round("after moves"), 0);
+
+    script(
+        &source,
+        "mv large moved; dd if=/dev/urandom of=moved bs=1M seek=1 count=1 conv=notrunc,fsync
+        fallocate -p -o 3M -l 1M moved; truncate -s 5M moved; echo more >>link; : >two",
+    );
+    assert!(round("after writes") < 2 * MIB as u64);
+    assert_eq!(round("without changes"), 0);
+
+    // The owner of a bucket must not plant set-uid files.
+    far.succeed(&["sh", "volume", "create", "--user", "games", "own"]);
+    let certificate = far.scratch().join("games.pem").display().to_string();
+    far.succeed(&["admin", "cert", "client", "games", &certificate]);
+    far.succeed(&["sh", "bucket", "create", "--user", "games", "own/target"]);
+    let login = format!("--set ozone.security.client.certificate.file={certificate}");
+    assert_refused(
+        &far,
+        &format!(
+            "run vol/source own/target {login} --from-conf {}",
+            site_of(&near)
+        ),
+        "administrator",
+    );
+    assert_eq!(snapshots(&source).len(), 1);
+}
+
+#[test]
+fn only_its_own_mirror_changes_a_target() {
+    let (cluster, source, target) = mirrored();
+    assert_eq!(errno(fs::write(target.join("new"), "x")), Errno::EROFS);
+    assert_eq!(
+        errno(fs::OpenOptions::new().append(true).open(target.join("two"))),
+        Errno::EROFS
+    );
+    script(
+        &target,
+        "for c in 'rm one' 'mv one x' 'chmod 700 .' 'chmod 700 a' 'mkdir x'; do $c 2>&1 | grep Read-only; done",
+    );
+    let base = snapshots(&target).remove(0);
+    for line in [
+        "key rename vol/target one x",
+        &format!("snapshot restore vol/target {base}"),
+    ] {
+        assert!(
+            cluster.sh_refused(line).contains("read-only mirror"),
+            "{line}"
+        );
+    }
+
+    let other = cluster.bucket("vol", "other");
+    script(&other, "echo own >file");
+    let before = capture(&other);
+    assert_refused(&cluster, "run vol/source vol/other", "other data");
+    assert_refused(&cluster, "restore vol/target vol/other", "other data");
+    assert_refused(&cluster, "run vol/other vol/target", "other data");
+    assert_same(&before, &capture(&other), "after the refusals");
+    assert_eq!((snapshots(&other).len(), snapshots(&source).len()), (0, 1));
+
+    // Another snapshot of the same name is no base.
+    delete_held(&cluster, "source", &base);
+    cluster.sh(&format!("snapshot create vol/source {base}"));
+    assert_refused(&cluster, RUN, "diverged");
+    assert_equal(&source, &target, "after the refusals");
+}
+
+fn delete_held(cluster: &Cluster, bucket: &str, name: &str) {
+    let id = name.split('-').nth(1).unwrap();
+    cluster.sh(&format!(
+        "snapshot release vol/{bucket} {name} --name mirror:{id}"
+    ));
+    cluster.sh(&format!("snapshot delete vol/{bucket} {name}"));
+}
+
+#[test]
+fn a_killed_round_continues_inside_its_file() {
+    let (cluster, source, target) = mirrored();
+    let (base, before) = (snapshots(&target).remove(0), capture(&source));
+    script(&source, MOVES);
+    write_durably(&source.join("large"), &bytes(2, 24 * MIB)).unwrap();
+    drop(start_until(
+        &cluster,
+        &format!("{RUN} --bandwidth 400KiB"),
+        &target.join("large"),
+        1,
+    ));
+    assert_eq!(mirror(&cluster, "status vol/target")["snapshot"], *base);
+    assert_same(
+        &before,
+        &capture(&target.join(".snapshot").join(&base)),
+        "during a round",
+    );
+    assert!(
+        cluster
+            .sh_refused("snapshot create vol/target half")
+            .contains("part of a round")
+    );
+    cluster.sh("snapshot schedule set vol/target --every 1s --keep 100");
+
+    assert!(mirror(&cluster, RUN)["bytes"].as_u64().unwrap() < 24 * MIB as u64);
+    assert_equal(&source, &target, "after the second attempt");
+    let scheduled = wait_for(PATIENCE, || {
+        snapshots(&target)
+            .into_iter()
+            .find(|it| it.starts_with("auto-"))
+            .ok_or("no scheduled snapshot".into())
+    });
+    assert_equal(
+        &source,
+        &target.join(".snapshot").join(scheduled),
+        "in the first scheduled snapshot",
+    );
+}
+
+#[test]
+fn a_round_whose_snapshot_is_deleted_is_undone() {
+    let (cluster, source, target) = mirrored();
+    script(&source, &format!("{MOVES}; seq 999 >new"));
+    interrupt(&cluster, RUN, &target.join("new"));
+    delete_held(&cluster, "source", &snapshots(&source)[1]);
+    script(&source, "mv new newer");
+    mirror(&cluster, RUN);
+    assert_equal(&source, &target, "after the next round");
+}
+
+#[test]
+fn a_round_continues_after_a_refused_failover() {
+    let (cluster, source, target) = mirrored();
+    script(&source, "seq 999 >new");
+    interrupt(&cluster, RUN, &target.join("new"));
+    delete_held(&cluster, "target", &snapshots(&target)[0]);
+    assert_refused(&cluster, "failover vol/target", "run its mirror");
+    mirror(&cluster, RUN);
+    assert_equal(&source, &target, "after the round");
+}
+
+#[test]
+fn a_paused_mirror_changes_nothing_after_another_has_taken_over() {
+    let (cluster, source, target) = mirrored();
+    write_durably(&source.join("large"), &bytes(3, 24 * MIB)).unwrap();
+    let mut paused = start_until(
+        &cluster,
+        &format!("{RUN} --bandwidth 400KiB"),
+        &target.join("large"),
+        0,
+    );
+    let process = Pid::from_raw(paused.0.id().cast_signed());
+    kill(process, Signal::SIGSTOP).unwrap();
+    script(&source, "echo short >large");
+    assert_eq!(exiting_with(0, &cluster, RUN).len(), 2);
+    kill(process, Signal::SIGCONT).unwrap();
+    assert!(!paused.0.wait().unwrap().success());
+    assert_equal(&source, &target, "after the pause");
+    assert_eq!(mirror(&cluster, RUN)["bytes"], 0);
+}
+
+#[test]
+fn a_continuous_mirror_outlives_a_restart_and_ends_with_a_failover() {
+    let (mut cluster, source, target) = mirrored();
+    script(&source, "echo >first");
+    let mut running = start_until(
+        &cluster,
+        &format!("{RUN} --every 200ms"),
+        &target.join("first"),
+        1,
+    );
+    cluster.kill9();
+    cluster.restart();
+    script(&source, "echo >second");
+    await_size(&target.join("second"), 1);
+    mirror(&cluster, "failover vol/target");
+    let ended = wait_for(PATIENCE, || {
+        running
+            .0
+            .try_wait()
+            .unwrap()
+            .ok_or("the mirror runs".into())
+    });
+    assert!(!ended.success());
+    assert_eq!(
+        mirror(&cluster, "status vol/target")["phase"],
+        "FAILED_OVER"
+    );
+}
+
+#[test]
+fn the_requests_of_a_round_do_not_grow_with_the_bucket() {
+    let (cluster, source, target) = mirrored();
+    let requests = || {
+        ["Receive", "ListChanges", "GetExtents", "Lookup", "ReadDir"]
+            .map(|it| cluster.om_requests(it))
+    };
+    let round = || {
+        // The snapshot ends the mount's own requests.
+        cluster.sh("snapshot create vol/source");
+        let (before, figures) = (requests(), mirror(&cluster, RUN));
+        println!("{figures}: from {before:?} to {:?}", requests());
+        requests().iter().sum::<u64>() - before.iter().sum::<u64>()
+    };
+    script(
+        &source,
+        "for d in $(seq 50); do mkdir d$d; for n in $(seq 100); do echo $n >d$d/$n; done; done",
+    );
+    assert!(round() < 500);
+    script(
+        &source,
+        "for d in $(seq 50); do echo more >>d$d/1; echo more >>d$d/2; done",
+    );
+    assert!(round() < 30);
+    script(&source, "rm -r d?");
+    assert!(round() < 30);
+    assert_eq!(run(&source, "ls", &["-A"]), run(&target, "ls", &["-A"]));
+}

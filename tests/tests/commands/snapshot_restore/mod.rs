@@ -1,0 +1,244 @@
+//! `ozone sh snapshot restore`.
+
+mod limits;
+
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+use ozone_tests::content::{rng, rounds};
+use ozone_tests::s3::S3;
+use ozone_tests::shell::run;
+use ozone_tests::tree::{Change, Tree, assert_same, capture};
+use ozone_tests::{Cluster, ClusterOptions};
+use rand::seq::IndexedRandom;
+use serde_json::Value;
+
+fn script(dir: &Path, lines: &str) -> String {
+    run(dir, "sh", &["-ec", lines])
+}
+
+fn restore(cluster: &Cluster, arguments: &str) -> Value {
+    serde_json::from_str(&cluster.sh(&format!("snapshot restore {arguments}"))).unwrap()
+}
+
+fn undo_of(job: &Value) -> &str {
+    job["undoSnapshot"].as_str().unwrap()
+}
+
+fn dry_run(cluster: &Cluster, arguments: &str) -> Vec<String> {
+    let printed = cluster.sh(&format!("snapshot restore --dry-run {arguments}"));
+    let mut lines: Vec<_> = printed
+        .lines()
+        .map(|line| line.replace('\t', " "))
+        .collect();
+    lines.sort();
+    lines
+}
+
+/// Takes a snapshot of `vol/data`, and returns its tree.
+fn snapshot(cluster: &Cluster, name: &str) -> Tree {
+    cluster.sh(&format!("snapshot create vol/data {name}"));
+    capture(&cluster.mountpoint().join("vol/data/.snapshot").join(name))
+}
+
+#[test]
+fn renamed_directories_move_back_and_both_mounts_see_it() {
+    let cluster = Cluster::start(ClusterOptions::default());
+    let (bucket, second) = (cluster.bucket("vol", "data"), cluster.mount_again());
+    let other = second.path().join("vol/data");
+    let dirs = "a b x y z outer outer/inner gone gone/saved wrapped peel peel/core";
+    script(
+        &bucket,
+        &format!(
+            "for d in {dirs}; do mkdir $d; echo $d > $d/f; done; echo 1 > one; ln one gone/two; ln one a/three"
+        ),
+    );
+    let before = snapshot(&cluster, "good");
+    let inodes = || {
+        script(
+            &other,
+            "stat -c %i a/f b/f x/f y/f z/f outer/f outer/inner/f gone/saved/f",
+        )
+    };
+    let numbers = inodes();
+    script(
+        &bucket,
+        "mv a t; mv b a; mv t b; mv x t; mv y x; mv z y; mv t z; mv outer/inner .; mv outer inner; mkdir new; mv gone/saved new
+         mv wrapped t; mkdir wrapped; mv t wrapped; echo 2 >> one; chmod 700 x; mv y/f y/g
+         mv peel/core t; rm -r peel; mv t peel",
+    );
+    cluster.succeed(&["fs", "-rm", "-r", "-skipTrash", "/vol/data/gone"]);
+    capture(&other);
+    let open = fs::File::open(other.join("one")).unwrap();
+
+    let job = restore(&cluster, "vol/data good");
+    assert_same(&before, &capture(&bucket), "first mount");
+    assert_same(&before, &capture(&other), "second mount");
+    assert_eq!(inodes(), numbers);
+    assert_eq!(std::io::read_to_string(open).unwrap(), "1\n2\n");
+    assert_eq!(dry_run(&cluster, "vol/data good"), [""; 0]);
+    assert_eq!(restore(&cluster, "vol/data good")["restored"], 0);
+
+    restore(&cluster, &format!("vol/data {}", undo_of(&job)));
+    script(
+        &other,
+        &format!(
+            "diff -r . .snapshot/{}; test one -ef b/three",
+            undo_of(&job)
+        ),
+    );
+}
+
+#[test]
+fn random_trees_return_to_any_snapshot() {
+    let cluster = Cluster::start(ClusterOptions::default());
+    let (bucket, mut rng) = (cluster.bucket("vol", "data"), rng());
+    // A name that has come and gone changes the time of its directory without a trace in the change log.
+    let comparable = |mut tree: Tree| {
+        tree.values_mut()
+            .filter(|it| it.mode & 0o170_000 == 0o040_000)
+            .for_each(|it| it.mtime = None);
+        tree
+    };
+    script(&bucket, "for a in 0 1 2; do mkdir -p n$a/n0 n$a/n1; done");
+    let mut states = Vec::new();
+    for round in rounds(8) {
+        if round == 4 {
+            cluster.sh("bucket setquota vol/data --namespace-quota 100000");
+        }
+        for _ in 0..6 {
+            let paths = Vec::from_iter(capture(&bucket).into_keys().skip(1));
+            for _ in 0..15 {
+                let mut change = Change::random(&mut rng);
+                if let Some(existing) = paths
+                    .choose(&mut rng)
+                    .filter(|_| change.kind > 3 && change.kind != 7)
+                {
+                    change.path.clone_from(existing);
+                }
+                let _ = change.apply(&bucket);
+            }
+        }
+        let name = format!("round{round}");
+        states.push((comparable(snapshot(&cluster, &name)), name));
+        let (expected, name) = states.choose(&mut rng).unwrap();
+        restore(&cluster, &format!("vol/data {name} --no-undo"));
+        assert_same(expected, &comparable(capture(&bucket)), name);
+    }
+    assert!(
+        !cluster
+            .sh("snapshot list vol/data")
+            .contains("before-restore")
+    );
+}
+
+#[test]
+fn a_path_is_restored_alone_and_a_dry_run_lists_its_changes() {
+    let cluster = Cluster::start(ClusterOptions::default());
+    let bucket = cluster.bucket("vol", "data");
+    script(
+        &bucket,
+        "mkdir -p in/left in/old inn deep/er; for f in in/f in/left/f in/old/f inn/f deep/er/f deep/er/g; do echo good > $f; done",
+    );
+    snapshot(&cluster, "good");
+    script(
+        &bucket,
+        "echo bad | tee in/f in/added inn/f; mv in/left .; mv in/old in/new; rm -r deep",
+    );
+    let listed = [
+        "+ ./in/left",
+        "+ ./in/left/f",
+        "- ./in/added",
+        "M ./in/f",
+        "R ./in/new -> ./in/old",
+    ];
+    assert_eq!(dry_run(&cluster, "vol/data good in"), listed);
+    assert!(bucket.join("in/added").exists());
+
+    restore(&cluster, "vol/data good /in/");
+    assert_same(
+        &capture(&bucket.join(".snapshot/good/in")),
+        &capture(&bucket.join("in")),
+        "in",
+    );
+    assert_eq!(script(&bucket, "cat inn/f left/f"), "bad\ngood\n");
+    let job = restore(&cluster, "vol/data good deep/er/f");
+    assert_eq!(script(&bucket, "ls deep/er"), "f\n");
+    restore(&cluster, &format!("vol/data {} deep/er/f", undo_of(&job)));
+    assert_eq!(script(&bucket, "ls deep/er"), "");
+    assert!(
+        cluster
+            .sh_refused("snapshot restore vol/data good left")
+            .contains("has no left")
+    );
+}
+
+#[test]
+fn keys_come_back_as_new_versions_with_their_tags_and_etags() {
+    let cluster = Cluster::start(ClusterOptions::default());
+    let s3 = S3::of(&cluster, "root");
+    assert_eq!(s3.call("PUT", "/keys", b"").status, 200);
+    cluster.sh("bucket set-versioning s3v/keys enabled");
+    let put = s3.call_with_headers(
+        ("PUT", "/keys/dir/a", &[]),
+        &[("x-amz-tagging", "k=v")],
+        b"good",
+    );
+    s3.call("PUT", "/keys/dirt", b"good");
+    cluster.sh("snapshot create s3v/keys good");
+    let bad = s3.call("PUT", "/keys/dir/a", b"bad");
+    s3.call("PUT", "/keys/dir/b", b"bad");
+    s3.call("DELETE", "/keys/dirt", b"");
+
+    restore(&cluster, "s3v/keys good dir");
+    let got = s3.call("GET", "/keys/dir/a", b"");
+    assert_eq!(
+        (got.header("etag"), got.header("x-amz-tagging-count")),
+        (put.header("etag"), Some("1"))
+    );
+    let version = [("versionId", bad.header("x-amz-version-id").unwrap())];
+    assert_eq!(
+        s3.call_with_query("GET", ("/keys/dir/a", &version), b"")
+            .status,
+        200
+    );
+    assert_eq!(dry_run(&cluster, "s3v/keys good"), ["+ ./dirt"]);
+    restore(&cluster, "s3v/keys good");
+    assert_eq!(
+        script(&cluster.mountpoint(), "cd s3v/keys; ls dir; cat dir/a dirt"),
+        "a\ngoodgood"
+    );
+
+    // A key is not the prefix of the same name.
+    s3.call("DELETE", "/keys/dirt", b"");
+    s3.call("PUT", "/keys/dirt/older", b"");
+    let job = restore(&cluster, "s3v/keys good dirt");
+    s3.call("PUT", "/keys/dirt/newer", b"");
+    let statuses = || {
+        ["/keys/dirt", "/keys/dirt/older", "/keys/dirt/newer"]
+            .map(|key| s3.call("GET", key, b"").status)
+    };
+    assert_eq!(statuses(), [200; 3]);
+    restore(&cluster, &format!("s3v/keys {} dirt", undo_of(&job)));
+    assert_eq!(statuses(), [404, 200, 200]);
+}
+
+#[test]
+fn files_of_a_gdpr_bucket_come_back_and_outlive_the_snapshots() {
+    let cluster = Cluster::start(ClusterOptions::default());
+    cluster.sh("volume create vol");
+    cluster.sh("bucket create --enforcegdpr vol/data");
+    let bucket = cluster.mountpoint().join("vol/data");
+    script(
+        &bucket,
+        "head -c 2000000 /dev/urandom > large; echo small > small; sync large small",
+    );
+    let before = snapshot(&cluster, "good");
+    let inode = fs::metadata(bucket.join("large")).unwrap().ino();
+    script(&bucket, "echo bad > large; rm small");
+    restore(&cluster, "vol/data good --no-undo");
+    cluster.sh("snapshot delete vol/data good");
+    assert_same(&before, &capture(&bucket), "restored");
+    assert_ne!(fs::metadata(bucket.join("large")).unwrap().ino(), inode);
+}
