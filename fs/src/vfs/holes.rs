@@ -8,6 +8,8 @@ use crate::wire::{Extent, GetExtentsResponse};
 
 /// Number of extents per request to the OM.
 pub(super) const EXTENTS_PER_REQUEST: u32 = 1000;
+/// A shorter gap before an extent counts as data, so that `cp` does not copy a fragmented file in tiny pieces.
+const MIN_HOLE: u64 = 4096;
 
 /// Serves SEEK_DATA and SEEK_HOLE in a file of `size` bytes. `extents` requests its map from an offset on.
 pub(super) async fn seek<F>(
@@ -54,10 +56,11 @@ fn scan(extents: &[Extent], mut at: u64, data: bool) -> (Option<u64>, u64) {
         if end <= at {
             continue;
         }
+        let is_hole = extent.file_offset.saturating_sub(at) >= MIN_HOLE;
         if data {
-            return (Some(at.max(extent.file_offset)), end);
+            return (Some(if is_hole { extent.file_offset } else { at }), end);
         }
-        if extent.file_offset > at {
+        if is_hole {
             return (Some(at), end);
         }
         at = end;
@@ -80,19 +83,26 @@ mod tests {
 
     #[test]
     fn holes_lie_between_extents_that_do_not_touch() {
-        let map = extents(&[(0, 10), (10, 20), (30, 40)]);
-        assert_eq!(scan(&map, 5, false), (Some(20), 40));
-        assert_eq!(scan(&map, 25, false), (Some(25), 40));
-        assert_eq!(scan(&map[..2], 5, false), (None, 20));
-        assert_eq!(scan(&map[2..], 35, false), (None, 40));
+        let map = extents(&[(0, 10_000), (10_000, 20_000), (30_000, 40_000)]);
+        assert_eq!(scan(&map, 5_000, false), (Some(20_000), 40_000));
+        assert_eq!(scan(&map, 25_000, false), (Some(25_000), 40_000));
+        assert_eq!(scan(&map[..2], 5_000, false), (None, 20_000));
+        assert_eq!(scan(&map[2..], 35_000, false), (None, 40_000));
     }
 
     #[test]
     fn data_begins_where_an_extent_does() {
+        let map = extents(&[(10_000, 20_000), (30_000, 40_000)]);
+        assert_eq!(scan(&map, 0, true).0, Some(10_000));
+        assert_eq!(scan(&map, 15_000, true).0, Some(15_000));
+        assert_eq!(scan(&map, 20_000, true).0, Some(30_000));
+        assert_eq!(scan(&map, 40_000, true).0, None);
+    }
+
+    #[test]
+    fn a_gap_of_less_than_a_page_is_data() {
         let map = extents(&[(10, 20), (30, 40)]);
-        assert_eq!(scan(&map, 0, true).0, Some(10));
-        assert_eq!(scan(&map, 15, true).0, Some(15));
-        assert_eq!(scan(&map, 20, true).0, Some(30));
-        assert_eq!(scan(&map, 40, true).0, None);
+        assert_eq!(scan(&map, 0, true).0, Some(0));
+        assert_eq!(scan(&map, 0, false), (None, 40));
     }
 }
