@@ -108,6 +108,20 @@ impl DirRef {
 }
 
 impl InodeRow {
+    /// Whether both inodes have the same owner, group, mode, ACLs and extended attributes.
+    pub fn has_rights_of(&self, other: &Self) -> bool {
+        (self.mode, self.uid, self.gid) == (other.mode, other.uid, other.gid)
+            && (&self.acls, &self.xattrs) == (&other.acls, &other.xattrs)
+    }
+
+    /// Returns the id that stays the same when a key is overwritten or a file is restored.
+    pub fn first_id(&self) -> u64 {
+        match self.first_object_id {
+            0 => self.object_id,
+            first => first,
+        }
+    }
+
     /// The id of the inode.
     pub const fn id(&self) -> ObjectId {
         ObjectId(self.object_id)

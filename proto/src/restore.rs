@@ -41,3 +41,10 @@ impl RestoreCursor {
         }
     }
 }
+
+impl RestoreStep {
+    /// Whether the step creates a directory with a quota.
+    pub fn sets_quota(&self) -> bool {
+        matches!(&self.action, Some(restore_step::Action::Copy(copy)) if copy.quota.is_some())
+    }
+}

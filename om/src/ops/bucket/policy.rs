@@ -135,6 +135,7 @@ impl ReadOperation for GetBucketPolicyRequest {
         )?;
         Ok(GetBucketPolicyResponse {
             is_public: rules.policy.as_ref().map(policy::is_public),
+            has_prefix_acls: Some(!rules.prefixes.is_empty()),
             document: rules.policy.map(|_| rules.policy_text),
         })
     }
