@@ -66,11 +66,7 @@ pub fn parse_size(text: &str) -> Result<u64, UnitError> {
 
 /// Parses `30s`, `500ms`, `7d`; a bare number counts milliseconds.
 pub fn parse_duration(text: &str) -> Result<Duration, UnitError> {
-    let bad = || UnitError {
-        what: "duration",
-        text: text.to_owned(),
-        expected: "a whole number with ns, us, ms, s, m, h or d, such as 30s",
-    };
+    let bad = || bad_duration(text);
     let (number, unit) = split(text);
     let number: u64 = number.parse().map_err(|_| bad())?;
     let unit = if unit.is_empty() { "ms" } else { unit };
@@ -81,6 +77,22 @@ pub fn parse_duration(text: &str) -> Result<Duration, UnitError> {
         .ok_or_else(bad)?;
     let total = number.checked_mul(nanos).ok_or_else(bad)?;
     Ok(Duration::from_nanos(total))
+}
+
+/// Like [`parse_duration`], but refuses a bare number, by which a user rarely means milliseconds.
+pub fn parse_duration_with_unit(text: &str) -> Result<Duration, UnitError> {
+    match split(text) {
+        (_, "") => Err(bad_duration(text)),
+        _ => parse_duration(text),
+    }
+}
+
+fn bad_duration(text: &str) -> UnitError {
+    UnitError {
+        what: "duration",
+        text: text.to_owned(),
+        expected: "a whole number with ns, us, ms, s, m, h or d, such as 30s",
+    }
 }
 
 /// Formats a size in the largest unit that divides it: `256MB`, `1000B`.
