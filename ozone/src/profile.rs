@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use clap::Args;
-use ozone_common::units::{format_duration, parse_duration};
+use ozone_common::units::{format_duration, parse_duration_with_unit};
 use ozone_fs::profile::{ProfileLine, profile};
 use serde_json::json;
 
@@ -21,7 +21,7 @@ pub(crate) struct ProfileArgs {
     /// The mount point, or a path below it.
     mount: PathBuf,
     /// How long to record. Ctrl-C ends it earlier.
-    #[arg(short = 'd', long, value_name = "TIME", default_value = "10s", value_parser = parse_duration)]
+    #[arg(short = 'd', long, value_name = "TIME", default_value = "10s", value_parser = parse_duration_with_unit)]
     duration: Duration,
     /// Prints JSON.
     #[arg(long)]

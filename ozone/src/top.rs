@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::Result;
 use clap::Args;
 use ozone_common::config::Config;
-use ozone_common::units::{parse_duration, rounded_duration, rounded_size};
+use ozone_common::units::{parse_duration_with_unit, rounded_duration, rounded_size};
 use ozone_recon::cluster::{Freshness, Meter, Observation, Rates, Task};
 use ozone_recon::doctor::Diagnosis;
 
@@ -25,7 +25,7 @@ pub(crate) struct TopArgs {
     #[arg(short = 'n', long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..))]
     iterations: Option<u64>,
     /// Time between frames, at least 1s.
-    #[arg(short = 'd', long, value_name = "TIME", default_value = "2s", value_parser = parse_duration)]
+    #[arg(short = 'd', long, value_name = "TIME", default_value = "2s", value_parser = parse_duration_with_unit)]
     delay: Duration,
 }
 

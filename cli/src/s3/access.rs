@@ -8,7 +8,7 @@ use ozone_client::model::KeyKind;
 use ozone_client::objects::{AclTarget, KeyName, canned_acl};
 use ozone_client::wire::om::ozone_obj::ObjectType;
 use ozone_client::wire::om::{CreateS3KeyRequest, S3Key};
-use ozone_common::units::parse_duration;
+use ozone_common::units::parse_duration_with_unit;
 use serde::Serialize;
 
 use crate::error::{CliError, Result};
@@ -24,7 +24,7 @@ pub(crate) enum AccessCommand {
         #[command(flatten)]
         user: User,
         /// Make the key temporary, as AssumeRole does, for at most 12h
-        #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+        #[arg(long, value_name = "DURATION", value_parser = parse_duration_with_unit)]
         valid: Option<Duration>,
         /// Narrow the key's rights by the session policy in this JSON file
         #[arg(long, value_name = "FILE")]

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use clap::{Args, ValueEnum};
-use ozone_common::units::parse_duration;
+use ozone_common::units::parse_duration_with_unit;
 use ozone_scm::ScmOptions;
 use ozone_security::join::{JoinRole, JoinTerms, JoinToken};
 
@@ -46,7 +46,7 @@ pub(crate) struct TokenArgs {
     #[arg(required = true, value_delimiter = ',')]
     kinds: Vec<Kind>,
     /// Time until the token expires, such as 30m. Default: one day.
-    #[arg(long, value_parser = parse_duration)]
+    #[arg(long, value_parser = parse_duration_with_unit)]
     valid: Option<Duration>,
     /// Number of hosts that may use the token.
     #[arg(long, default_value_t = 1)]

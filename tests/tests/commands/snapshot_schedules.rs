@@ -158,13 +158,23 @@ fn a_schedule_that_cannot_work_is_refused() {
     let bucket = Bucket::new("schedules");
     for (options, reason) in [
         ("--hourly 0", "count above 0"),
-        ("--every 15 --keep 3", "whole seconds"),
+        ("--every 15ms --keep 3", "whole seconds"),
         ("--every 1m --keep 0", "to keep"),
         ("--daily 7 --hold 1h", "would end before the next snapshot"),
     ] {
         let command = format!("snapshot schedule set {} {options}", bucket.address());
         assert_refused(bucket.cluster(), &command, reason);
     }
+    // A bare number would count milliseconds.
+    let command = format!(
+        "sh snapshot schedule set {} --every 1m --keep 5 --hold 604800",
+        bucket.address()
+    );
+    let output = bucket.cluster().ozone(&Vec::from_iter(command.split(' ')));
+    assert!(
+        String::from_utf8_lossy(&output.stderr).contains("not a duration"),
+        "{output:?}"
+    );
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ozone_common::units::parse_duration;
+use ozone_common::units::parse_duration_with_unit;
 
 use super::{Target, bucket_of};
 use crate::error::{CliError, Result};
@@ -28,7 +28,7 @@ pub(crate) struct Hold {
     #[arg(long, value_name = "TIME")]
     until: Option<jiff::Timestamp>,
     /// Like --until, with a time from now, such as 30d
-    #[arg(long = "for", value_name = "DURATION", value_parser = parse_duration, conflicts_with = "until")]
+    #[arg(long = "for", value_name = "DURATION", value_parser = parse_duration_with_unit, conflicts_with = "until")]
     length: Option<Duration>,
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::{ArgGroup, Subcommand};
 use ozone_client::objects::BucketName;
 use ozone_client::wire::settings::SnapshotSchedule;
-use ozone_common::units::{format_duration, parse_duration};
+use ozone_common::units::{format_duration, parse_duration_with_unit};
 use serde::Serialize;
 
 use super::{Target, bucket_of};
@@ -29,7 +29,7 @@ pub(crate) struct Set {
     #[command(flatten)]
     target: Target,
     /// Take a snapshot at this interval, such as 15m
-    #[arg(long, value_name = "DURATION", value_parser = parse_duration, requires = "keep")]
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration_with_unit, requires = "keep")]
     every: Option<Duration>,
     /// Keep a snapshot for each of N intervals
     #[arg(long, value_name = "N", requires = "every")]
@@ -44,7 +44,7 @@ pub(crate) struct Set {
     #[arg(long, value_name = "N")]
     weekly: Option<u32>,
     /// Hold each snapshot for this long, such as 7d; not even root can delete it earlier
-    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration_with_unit)]
     hold: Option<Duration>,
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::Result;
 use clap::{Subcommand, ValueEnum};
 use ozone_common::config::Config;
-use ozone_common::units::parse_duration;
+use ozone_common::units::parse_duration_with_unit;
 use ozone_scm::{CertificateFor, ScmOptions};
 use ozone_security::subtree::Subtree;
 
@@ -22,7 +22,7 @@ pub(in crate::admin) enum Command {
         /// Output file. It contains the private key, so only the user should be able to read it.
         file: PathBuf,
         /// Validity period, such as 30d. Default: hdds.x509.default.duration.
-        #[arg(long, value_parser = parse_duration)]
+        #[arg(long, value_parser = parse_duration_with_unit)]
         valid: Option<Duration>,
     },
     /// Issues the certificate of a mount for all users of a host. It cannot administer the cluster.
@@ -33,7 +33,7 @@ pub(in crate::admin) enum Command {
         #[arg(long, default_value = "/")]
         subtree: Subtree,
         /// Validity period, such as 30d. Default: hdds.x509.default.duration.
-        #[arg(long, value_parser = parse_duration)]
+        #[arg(long, value_parser = parse_duration_with_unit)]
         valid: Option<Duration>,
     },
     /// Issues the certificate of an S3 or HttpFS gateway.
@@ -48,7 +48,7 @@ pub(in crate::admin) enum Command {
         #[arg(long = "as", value_delimiter = ',', default_values_t = [ServerRole::Datanode])]
         kinds: Vec<ServerRole>,
         /// Validity period, such as 12h.
-        #[arg(long, value_parser = parse_duration, default_value = "1d")]
+        #[arg(long, value_parser = parse_duration_with_unit, default_value = "1d")]
         valid: Duration,
     },
 }
@@ -61,7 +61,7 @@ pub(in crate::admin) struct WebService {
     #[arg(long = "host", value_delimiter = ',')]
     hosts: Vec<String>,
     /// Validity period, such as 30d. Default: hdds.x509.default.duration.
-    #[arg(long, value_parser = parse_duration)]
+    #[arg(long, value_parser = parse_duration_with_unit)]
     valid: Option<Duration>,
 }
 

@@ -16,7 +16,7 @@ use std::time::Duration;
 use anyhow::{Error, Result, bail};
 use clap::Args;
 use ozone_common::config::Config;
-use ozone_common::units::{parse_duration, parse_size};
+use ozone_common::units::{parse_duration_with_unit, parse_size};
 
 use self::check::Check;
 use self::cluster::Cluster;
@@ -58,7 +58,7 @@ pub(super) struct FsckArgs {
     #[arg(long, value_name = "SIZE", default_value = "256MB", value_parser = parse_bandwidth)]
     bandwidth: u64,
     /// How long a replica may take to catch up, before it counts as missing.
-    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = parse_duration)]
+    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = parse_duration_with_unit)]
     settle: Duration,
     /// Maximum number of paths, and of unreferenced blocks, to list. The counts cover all.
     #[arg(long, value_name = "N", default_value_t = 1000)]
