@@ -105,10 +105,6 @@ pub(super) fn guard(apply: &Apply<'_>) -> Result<()> {
 }
 
 fn check_roots(apply: &Apply<'_>) -> Result<()> {
-    let mirrored = |bucket: &BucketRow| {
-        let root = bucket.inode.clone()?;
-        Some((root.mode, root.uid, root.gid, root.xattrs, root.acls))
-    };
     for (key, new) in apply.rows.changed_rows(tables::BUCKET.name()) {
         let new = new
             .map(|row| tables::BUCKET.decode_value(row))
@@ -116,7 +112,12 @@ fn check_roots(apply: &Apply<'_>) -> Result<()> {
         if let Some(new) = new.filter(is_fenced)
             && let Some(old) =
                 tables::BUCKET.get(apply.rows.base(), &tables::BUCKET.decode_key(key)?)?
-            && (mirrored(&old) != mirrored(&new) || old.object_lock != new.object_lock)
+            && (old
+                .inode
+                .as_ref()
+                .zip(new.inode.as_ref())
+                .is_some_and(|(old, new)| !old.has_rights_of(new))
+                || old.object_lock != new.object_lock)
         {
             check(new.mirror.as_deref())?;
         }

@@ -10,7 +10,7 @@ impl LayoutVersion {
     /// The oldest layout that this software can open. It added bucket ids to keys (docs/adr/0009).
     pub const FIRST: Self = Self(2);
     /// The layout that this software writes: that of the newest [`Feature`].
-    pub const CURRENT: Self = Self(15);
+    pub const CURRENT: Self = Self(16);
 
     /// Returns whether commands of this layout follow the rules of `feature`.
     pub const fn has(self, feature: Feature) -> bool {
@@ -107,6 +107,14 @@ pub enum Feature {
     Versions,
     /// Snapshots have schedules and holds, and can be restored, cloned and mirrored.
     SnapshotProtection,
+    /// A restore gives a deleted directory its quota back.
+    RestoredQuotas,
+    /// The link in a mirror's stage does not count for the limit of hard links.
+    StagedLinks,
+    /// The change log of a deleted snapshot joins that of the next older one.
+    FoldedChanges,
+    /// The restore of a directory compares only the changes below it.
+    PathComparisons,
 }
 
 impl Feature {
@@ -139,6 +147,10 @@ impl Feature {
             | Self::ObjectLock
             | Self::Lifecycle => 14,
             Self::SnapshotProtection => 15,
+            Self::RestoredQuotas
+            | Self::StagedLinks
+            | Self::FoldedChanges
+            | Self::PathComparisons => 16,
         })
     }
 }

@@ -113,7 +113,7 @@ impl Restorer {
 
     async fn advance(&self, job: &RestoreJob, pace: &mut Pace) -> Result<()> {
         if self.awaits_packing(job, pace).await? {
-            tokio::time::sleep(PACKING_POLL).await;
+            self.0.leader.clock.sleep(PACKING_POLL).await;
             return Ok(());
         }
         let Err(error) = self.try_advance(job, pace).await else {
@@ -128,7 +128,7 @@ impl Restorer {
         if pace.failures < MAX_FAILURES {
             return Ok(());
         }
-        let error = error.message();
+        let error = with_remedy(&error, job);
         self.propose(AdvanceRestoreRequest {
             error,
             ..plan::last(job)
@@ -174,4 +174,18 @@ impl Restorer {
             false => Err(OmError::refused(response.status(), response.message())),
         }
     }
+}
+
+/// The messages about quotas are those of a single write, and lack a remedy for the job.
+fn with_remedy(error: &OmError, job: &RestoreJob) -> String {
+    let remedy = match (error.status(), job.is_in_place()) {
+        (Status::QuotaExceeded, true) => "Raise that quota, and restore again",
+        (Status::QuotaExceeded, false) => {
+            "Give the clone a larger --space-quota or --namespace-quota"
+        }
+        (Status::CrossDevice, true) => "Or clear those quotas, and restore again",
+        (Status::QuotaError, true) => "A further restore does that",
+        _ => return error.message(),
+    };
+    format!("{}. {remedy}", error.message().trim_end_matches('.'))
 }

@@ -42,14 +42,29 @@ type Turn = (SnapshotSchedule, u64);
 struct Progress {
     turn: Option<Turn>,
     failure: Option<Failure>,
+    /// The monotonic time since which every pass has ended with a failure, of a snapshot or of its thinning.
+    failing_since: Option<Duration>,
     may_have_surplus: bool,
 }
 
-/// Its times are monotonic.
+impl Progress {
+    /// Returns the report of a pass that has failed for this bucket.
+    fn end_pass(&mut self, now: Duration) -> Option<OverdueSchedule> {
+        let since = self.failing_since.take();
+        let failure = self.failure.as_ref()?;
+        let since = *self.failing_since.insert(since.unwrap_or(failure.last));
+        Some(OverdueSchedule {
+            bucket: failure.bucket.clone(),
+            error: failure.error.clone(),
+            age_ms: now.saturating_sub(since).as_millis() as u64,
+        })
+    }
+}
+
 struct Failure {
     bucket: String,
     error: String,
-    first: Duration,
+    /// Monotonic.
     last: Duration,
 }
 
@@ -109,17 +124,13 @@ impl Scheduler {
                 let thinned = self.thin(key.clone()).await;
                 self.progress(&key).may_have_surplus = matches!(thinned, Ok(true));
                 if let Err(error) = thinned {
-                    self.fail(&key, error.message()).await;
+                    let error = format!("old snapshots cannot be deleted: {}", error.message());
+                    self.fail(&key, error).await;
                 }
             }
         }
         let now = leader.now();
-        let failures = self.buckets.values().flat_map(|it| &it.failure);
-        let overdue = failures.map(|failure| OverdueSchedule {
-            bucket: failure.bucket.clone(),
-            error: failure.error.clone(),
-            age_ms: now.saturating_sub(failure.first).as_millis() as u64,
-        });
+        let overdue = self.buckets.values_mut().filter_map(|it| it.end_pass(now));
         leader.schedules.record(overdue.collect(), now);
         Ok(())
     }
@@ -237,18 +248,17 @@ impl Scheduler {
             Err(_) => format!("#{}", key.bucket),
         };
         let last = leader.now();
-        let failure = &mut self.progress(key).failure;
-        if failure.is_none() {
+        let progress = self.progress(key);
+        if progress.failure.is_none() && progress.failing_since.is_none() {
             tracing::warn!(
                 bucket,
                 error,
                 "cannot carry out a snapshot schedule: will retry"
             );
         }
-        *failure = Some(Failure {
+        progress.failure = Some(Failure {
             bucket,
             error,
-            first: failure.as_ref().map_or(last, |old| old.first),
             last,
         });
     }
@@ -257,4 +267,30 @@ impl Scheduler {
 fn bucket_of(rows: &impl Rows, key: &BucketSettingKey) -> Result<BucketRow> {
     namespace::bucket_by_id(rows, key.volume, key.bucket)?
         .ok_or_else(|| refuse::no_directory(key.bucket.0))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failure_ages_until_a_whole_pass_succeeds() {
+        let mut progress = Progress::default();
+        let mut pass = |seconds, fails: bool| {
+            let last = Duration::from_secs(seconds);
+            progress.failure = fails.then(|| Failure {
+                bucket: String::new(),
+                error: String::new(),
+                last,
+            });
+            progress.end_pass(last).map(|it| it.age_ms / 1000)
+        };
+        let ages = [
+            pass(10, true),
+            pass(20, true),
+            pass(30, false),
+            pass(40, true),
+        ];
+        assert_eq!(ages, [Some(0), Some(10), None, Some(0)]);
+    }
 }

@@ -172,7 +172,10 @@ fn a_clone_that_exceeds_its_quota_leaves_nothing() {
         let refusal = cluster.sh_refused(&format!(
             "bucket clone vol/{layout} base vol/clone --namespace-quota 4"
         ));
-        assert!(refusal.contains("namespace quota"), "{refusal}");
+        assert!(
+            refusal.contains("namespace quota") && refusal.contains("--namespace-quota"),
+            "{refusal}"
+        );
         cluster.sh(&format!("bucket create --layout {layout} vol/clone"));
         assert_eq!(script(&source, "ls -A ../clone; rmdir ../clone"), "");
         cluster.sh(&format!("snapshot delete vol/{layout} base"));

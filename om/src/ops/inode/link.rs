@@ -12,6 +12,7 @@ use crate::state::apply::{Apply, without_location};
 use crate::state::namespace::{self, ROW_VERSION, Slot, bucket_layout, implied, links};
 use crate::state::target::Target;
 use crate::state::usage;
+use crate::store::layout_version::Feature;
 use crate::tables;
 
 /// As on ext4.
@@ -85,7 +86,8 @@ pub fn apply(request: &LinkRequest, apply: &mut Apply<'_>) -> Result<LinkRespons
             "cannot create a hard link to a directory",
         ));
     }
-    if found.row.nlink >= MAX_LINKS {
+    let staged = apply.is_mirror && apply.command.layout.has(Feature::StagedLinks);
+    if found.row.nlink >= MAX_LINKS + u32::from(staged) {
         return Err(OmError::refused(
             Status::TooManyLinks,
             format!("too many hard links: the limit is {MAX_LINKS}"),

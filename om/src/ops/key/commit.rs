@@ -239,7 +239,7 @@ pub(crate) fn publish(
     let overwritten = old
         .as_ref()
         .filter(|_| apply.command.layout.has(Feature::FirstObjectIds));
-    row.first_object_id = overwritten.map_or(0, |old| namespace::first_id(&old.row));
+    row.first_object_id = overwritten.map_or(0, |old| old.row.first_id());
     object_lock::on_upload(apply, &dir, name, &mut row)?;
     versions::supersede(apply, (&dir, name), old, &mut row, args.holders.as_ref())?;
     insert_entry(apply, &dir, name, &row)?;

@@ -16,7 +16,7 @@ fn check_token(bucket: &BucketRow, token: u64) -> Result<()> {
         return Ok(());
     }
     let message = format!(
-        "another `ozone mirror` has taken over {}/{}: see `ozone mirror status`",
+        "a failover or another `ozone mirror` has taken over {}/{}: see `ozone mirror status`",
         bucket.volume, bucket.name
     );
     Err(OmError::refused(Status::Fenced, message))

@@ -52,6 +52,8 @@ pub(crate) struct Serve<'a> {
     pub(crate) proposer: &'a dyn Proposer,
     /// The caller, or `None` if its rights are not checked.
     pub(crate) principal: Option<Arc<Principal>>,
+    /// Whether the caller may not create privileged files.
+    pub(crate) is_ordinary: bool,
 }
 
 impl Serve<'_> {

@@ -8,8 +8,8 @@ use std::sync::LazyLock;
 use ozone_model::BucketQuota;
 use ozone_proto::ids::ObjectId;
 use ozone_proto::namespace::{
-    BucketRow, Change, DirRef, LimitBucketRequest, LimitBucketResponse, Quota, QuotaMode,
-    SetDirectoryQuotaRequest, SetDirectoryQuotaResponse, Usage,
+    BucketRow, Change, DirRef, LimitBucketRequest, LimitBucketResponse, LocationRow, Quota,
+    QuotaMode, SetDirectoryQuotaRequest, SetDirectoryQuotaResponse, Usage,
 };
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::{
@@ -184,7 +184,7 @@ impl WriteOperation for SetBucketPropertyRequest {
         };
         ctx.leader.read(check).await?;
         let names = (&*args.volume_name, &*args.bucket_name);
-        limit_bucket(ctx, names, wanted, QuotaMode::Bucket).await
+        limit_bucket(ctx, names, sets_limit(wanted), QuotaMode::Bucket).await
     }
 
     fn lease_effects(&self) -> LeaseEffects {
@@ -205,7 +205,7 @@ impl WriteOperation for SetBucketPropertyRequest {
             bucket.usage_with_uploads(),
             wanted,
         )?;
-        check_mode(&bucket, wanted, QuotaMode::Bucket)?;
+        check_mode(&bucket, sets_limit(wanted), QuotaMode::Bucket)?;
         (bucket.quota_bytes, bucket.quota_namespace) = quota.to_signed();
         quotas::update_mode(&mut bucket, 0);
         let is_new_owner = args
@@ -303,7 +303,7 @@ impl WriteOperation for SetDirectoryQuotaRequest {
         };
         ctx.leader.read(check).await?;
         let names = (&*self.volume, &*self.bucket);
-        limit_bucket(ctx, names, wanted, QuotaMode::Directories).await
+        limit_bucket(ctx, names, sets_limit(wanted), QuotaMode::Directories).await
     }
 
     fn lease_effects(&self) -> LeaseEffects {
@@ -311,35 +311,15 @@ impl WriteOperation for SetDirectoryQuotaRequest {
     }
 
     fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
-        let mut bucket = namespace::bucket(apply, &self.volume, &self.bucket)?;
+        let bucket = namespace::bucket(apply, &self.volume, &self.bucket)?;
         let root = namespace::bucket_root(&bucket);
-        let (id, mut row) = key_path::directory(apply, &root, &self.key)?;
+        let (id, row) = key_path::directory(apply, &root, &self.key)?;
         boundaries::check_new_quota(apply.command.layout, &bucket, &row, self.max_space)?;
-        let (old, used) = (row.quota, row.usage.unwrap_or_default());
-        let quota = quotas::changed(
-            "directory",
-            old.unwrap_or_default(),
-            used,
-            [self.max_space, self.max_names],
-        )?;
-        check_mode(
-            &bucket,
-            [self.max_space, self.max_names],
-            QuotaMode::Directories,
-        )?;
-        row.quota = Some(quota).filter(|quota| *quota != Quota::default());
-        apply.put(
-            tables::DIRECTORY_ID,
-            &InodeKey::of(&root, ObjectId(id)),
-            &row,
-        );
-        quotas::update_mode(
-            &mut bucket,
-            i64::from(row.quota.is_some()) - i64::from(old.is_some()),
-        );
-        scopes::begin_epoch(apply, &mut bucket);
-        apply.put_bucket(&bucket);
-        if row.quota.is_some() {
+        let wanted = [self.max_space, self.max_names];
+        let (old, used) = (row.quota.unwrap_or_default(), row.usage.unwrap_or_default());
+        let quota = quotas::changed("directory", old, used, wanted)?;
+        store_directory_quota(apply, bucket, (ObjectId(id), row), quota)?;
+        if quota != Quota::default() {
             let mut found = namespace::directory(
                 apply,
                 &DirRef {
@@ -354,6 +334,27 @@ impl WriteOperation for SetDirectoryQuotaRequest {
     }
 }
 
+/// Replaces the quota of a directory. A limit needs an earlier [`limit_bucket`].
+pub(crate) fn store_directory_quota(
+    apply: &mut Apply<'_>,
+    mut bucket: BucketRow,
+    (id, mut row): (ObjectId, LocationRow),
+    quota: Quota,
+) -> Result<()> {
+    let new = Some(quota).filter(|quota| *quota != Quota::default());
+    check_mode(&bucket, new.is_some(), QuotaMode::Directories)?;
+    let old = std::mem::replace(&mut row.quota, new);
+    let key = InodeKey::of(&namespace::bucket_root(&bucket), id);
+    apply.put(tables::DIRECTORY_ID, &key, &row);
+    quotas::update_mode(
+        &mut bucket,
+        i64::from(new.is_some()) - i64::from(old.is_some()),
+    );
+    scopes::begin_epoch(apply, &mut bucket);
+    apply.put_bucket(&bucket);
+    Ok(())
+}
+
 fn sets_limit(wanted: [Option<i64>; 2]) -> bool {
     wanted
         .iter()
@@ -361,8 +362,8 @@ fn sets_limit(wanted: [Option<i64>; 2]) -> bool {
 }
 
 /// Refuses a limit if another change has undone [`limit_bucket`], so that mounts may buffer freely again.
-fn check_mode(bucket: &BucketRow, wanted: [Option<i64>; 2], needed: QuotaMode) -> Result<()> {
-    match sets_limit(wanted) && bucket.quota_mode() < needed {
+fn check_mode(bucket: &BucketRow, is_limited: bool, needed: QuotaMode) -> Result<()> {
+    match is_limited && bucket.quota_mode() < needed {
         true => Err(OmError::refused(
             Status::QuotaError,
             "The bucket was changed at the same time: set the quota again.",
@@ -371,15 +372,15 @@ fn check_mode(bucket: &BucketRow, wanted: [Option<i64>; 2], needed: QuotaMode) -
     }
 }
 
-/// If `wanted` sets a limit, raises the bucket's mode, and waits until all mounts follow it and have sent their buffers.
-async fn limit_bucket(
+/// If a request `adds_limit`, raises the bucket's mode, and waits until all mounts follow it and have sent their buffers.
+pub(crate) async fn limit_bucket(
     ctx: &mut Prepare<'_>,
     (volume, bucket): (&str, &str),
-    wanted: [Option<i64>; 2],
+    adds_limit: bool,
     mode: QuotaMode,
 ) -> Result<()> {
     // The end of a directory's quota changes scopes too.
-    if !sets_limit(wanted) && mode != QuotaMode::Directories {
+    if !adds_limit && mode != QuotaMode::Directories {
         return Ok(());
     }
     let names = (volume.to_owned(), bucket.to_owned());
@@ -387,7 +388,7 @@ async fn limit_bucket(
     let row = leader.read(move |rows| namespace::bucket(rows, &names.0, &names.1));
     let root = namespace::bucket_root(&row.await?);
     ctx.pause_reservations(root.bucket_id);
-    if sets_limit(wanted) {
+    if adds_limit {
         let request = LimitBucketRequest {
             root: Some(root),
             mode: mode.into(),

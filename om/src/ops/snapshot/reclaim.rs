@@ -1,5 +1,5 @@
 //! ReclaimSnapshot: one bounded unit of cleanup for a deleted snapshot. It frees the snapshot's exclusive blocks, then
-//! trims the change log, then removes the row. The state machine removes the checkpoint.
+//! folds its change log, then removes the row. The state machine removes the checkpoint.
 //!
 //! A reference that only snapshots hold is keyed by the newest of them. If that snapshot is deleted and an older one
 //! still holds the reference, the key does not change. The references to free therefore lie between the index of this
@@ -61,15 +61,11 @@ pub fn apply(
     let limit = request.limit.max(1) as usize;
     let span = SnapshotSpan::around(apply, bucket, index)?;
     let freed = block_refs::free_exclusive_references(apply, &span, limit)?;
-    if freed == limit || block_usage::unpin(apply, bucket, index, limit)? == limit {
+    if freed == limit
+        || block_usage::unpin(apply, bucket, index, limit)? == limit
+        || change_log::fold(apply, &span, limit)? == limit
+    {
         return Ok(ReclaimSnapshotResponse { done: false });
-    }
-    // Diffs compare existing snapshots, so they need no entries from before the oldest one.
-    if span.older == 0 {
-        let before = span.newer.unwrap_or(u64::MAX);
-        if change_log::trim_before(apply, bucket, before, limit)? == limit {
-            return Ok(ReclaimSnapshotResponse { done: false });
-        }
     }
     apply.delete(tables::SNAPSHOT_DELETED, &row);
     Ok(ReclaimSnapshotResponse { done: true })

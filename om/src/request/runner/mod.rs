@@ -227,13 +227,14 @@ impl Runner {
             return Ok(Some(response));
         }
         // Each branch is boxed, so that a request pays for moving only the state of its own.
-        let reply = Box::pin(self.answer(body, principal, guard, &grantor)).await?;
+        let reply = Box::pin(self.answer(request, body, principal, guard, &grantor)).await?;
         Ok(reply.map(|reply| build_response(request, Ok(reply))))
     }
 
     /// Answers a request that changes nothing.
     async fn answer(
         &self,
+        request: &OmRequest,
         body: &Body,
         principal: Option<Arc<Principal>>,
         guard: &AccessGuard<'_>,
@@ -243,9 +244,9 @@ impl Runner {
         loop {
             let read_stamp = self.leader.leases.read_stamp();
             let reply = match ops::kind(body) {
-                Kind::Leader => {
-                    Some(Box::pin(self.serve(body, principal.clone(), guard.session())).await?)
-                }
+                Kind::Leader => Some(
+                    Box::pin(self.serve(request, body, principal.clone(), guard.session())).await?,
+                ),
                 _ => self.read(body, principal.clone(), guard).await?,
             };
             let Some(mut reply) = reply else {
@@ -398,6 +399,7 @@ impl Runner {
 
     async fn serve(
         &self,
+        request: &OmRequest,
         body: &Body,
         principal: Option<Arc<Principal>>,
         session: u64,
@@ -411,6 +413,10 @@ impl Runner {
             session,
             proposer: self,
             principal,
+            is_ordinary: request
+                .leader_context
+                .as_ref()
+                .is_some_and(|it| it.unprivileged_caller()),
         })
         .await
     }

@@ -131,14 +131,6 @@ pub fn is_dir(row: &InodeRow) -> bool {
     kind(row) == InodeKind::Directory
 }
 
-/// Returns the id that stays the same when a key is overwritten.
-pub fn first_id(row: &InodeRow) -> u64 {
-    match row.first_object_id {
-        0 => row.object_id,
-        first => first,
-    }
-}
-
 /// Returns the initial row of `/`.
 fn fresh_root() -> InodeRow {
     InodeRow {

@@ -11,6 +11,7 @@ use ozone_tables::{ChangeLogEntry, ChangeLogKey, InodeKey};
 
 use crate::error::Result;
 use crate::state::apply::Apply;
+use crate::state::snapshots::span::SnapshotSpan;
 use crate::state::{namespace, snapshots};
 use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
@@ -125,20 +126,24 @@ fn merge(
     Ok(())
 }
 
-/// Removes up to `limit` entries of commands before `index`, and returns their number.
-pub fn trim_before(
-    apply: &mut Apply<'_>,
-    bucket: BucketId,
-    index: u64,
-    limit: usize,
-) -> Result<usize> {
-    let mut removed = 0;
-    for key in tables::CHANGE_LOG.scan_keys(apply, &ChangeLogKey::since(bucket, 0), limit)? {
-        if key.index >= index {
-            break;
-        }
-        apply.delete(tables::CHANGE_LOG, &key);
-        removed += 1;
+/// Moves up to `limit` entries that follow a deleted snapshot to the next older one, and returns their number. Without an
+/// older snapshot, no comparison needs them.
+pub fn fold(apply: &mut Apply<'_>, span: &SnapshotSpan, limit: usize) -> Result<usize> {
+    let heir = (span.older != 0).then_some(span.older + 1);
+    if heir.is_some() && !apply.command.layout.has(Feature::FoldedChanges) {
+        return Ok(0);
     }
-    Ok(removed)
+    let keys = ChangeLogKey::since(span.bucket, heir.map_or(0, |index| index + 1));
+    let mut keys = tables::CHANGE_LOG.scan_keys(apply, &keys, limit)?;
+    keys.retain(|key| span.newer.is_none_or(|newer| key.index < newer));
+    let folded = keys.len();
+    for mut key in keys {
+        apply.delete(tables::CHANGE_LOG, &key);
+        if let Some(index) = heir {
+            key.index = index;
+            // The name may have existed in the older snapshot, even if a later entry has it as new.
+            apply.put(tables::CHANGE_LOG, &key, &false);
+        }
+    }
+    Ok(folded)
 }

@@ -96,7 +96,7 @@ fn has_balances(bucket: &BucketRow) -> bool {
         .is_some_and(|it| it.links_counted)
 }
 
-fn is_boundary(directory: &LocationRow) -> bool {
+pub(super) fn is_boundary(directory: &LocationRow) -> bool {
     directory.quota.is_some_and(|quota| quota.space.is_some())
 }
 

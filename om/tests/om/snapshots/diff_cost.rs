@@ -118,3 +118,26 @@ fn the_change_log_does_not_grow_with_repeated_changes_or_temporary_names() {
     model.snapshot();
     model.check_snapshots();
 }
+
+#[test]
+fn the_change_log_does_not_grow_with_snapshots_that_come_and_go_after_an_older_one() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut model = Model::new(dir.path(), 1);
+    let root = model.root;
+    for round in 0..9 {
+        model.snapshot();
+        if round > 1 {
+            model.delete_nth_snapshot(1);
+            model.reclaim_all();
+        }
+        for name in ["a", "b", "c"] {
+            model.om.create(root, "draft", InodeKind::File);
+            model
+                .om
+                .call(Body::Rename(rename(root, "draft", root, name)));
+        }
+        assert!(model.om.rows(tables::CHANGE_LOG) <= 6, "round {round}");
+    }
+    model.snapshot();
+    model.check_snapshots();
+}

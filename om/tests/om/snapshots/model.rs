@@ -134,6 +134,11 @@ impl Model {
             return;
         }
         let at = self.below(count) as usize;
+        self.delete_nth_snapshot(at);
+    }
+
+    /// Counts in the order of names.
+    pub(super) fn delete_nth_snapshot(&mut self, at: usize) {
         let name = self.recorded.keys().nth(at).unwrap().clone();
         let (index, _) = self.recorded.remove(&name).unwrap();
         let request = DeleteSnapshotRequest {

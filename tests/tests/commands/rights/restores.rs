@@ -46,6 +46,11 @@ fn a_restore_revives_neither_blocked_acls_nor_grants_of_the_bucket_nor_privilege
     assert!(acl.contains(MEMBER) && !acl.contains("ANONYMOUS"), "{acl}");
     assert!(!it.ok(ADMIN, "sh bucket getacl s3v/data").contains(OTHER));
     assert_eq!(run(&bucket, "stat", &["-c%a %U", "tool"]), "755 root\n");
+    let lists_tool = |user| {
+        it.ok(user, "sh snapshot restore s3v/data good --dry-run")
+            .contains("tool")
+    };
+    assert_eq!([OWNER, ADMIN].map(lists_tool), [false, true]);
 
     let policy = br#"{"Statement":[{"Effect":"Deny","Principal":"*","Action":"s3:DeleteObject","Resource":"arn:aws:s3:::data/x*"}]}"#;
     assert!(

@@ -1,6 +1,7 @@
 //! AdvanceRestore: applies all steps of one plan, or none.
 
 use ozone_proto::ids::{BucketId, ObjectId};
+use ozone_proto::namespace::QuotaMode;
 use ozone_proto::om::Status;
 use ozone_proto::restore::restore_step::Action;
 use ozone_proto::restore::{
@@ -14,6 +15,7 @@ use crate::error::{OmError, Result, refuse};
 use crate::ops::operation::{
     LeaseEffects, Operation, Prepare, RowBound, Space, Visitor, WriteOperation,
 };
+use crate::ops::quota::set_property::limit_bucket;
 use crate::state::apply::Apply;
 use crate::state::target::Target;
 use crate::store::layout_version::{Feature, LayoutVersion};
@@ -54,6 +56,12 @@ impl WriteOperation for AdvanceRestoreRequest {
         if !ctx.is_internal() {
             let message = "only the OM itself carries out a restore";
             return Err(OmError::refused(Status::PermissionDenied, message));
+        }
+        if self.steps.iter().any(RestoreStep::sets_quota)
+            && ctx.leader.common_layout().has(Feature::RestoredQuotas)
+        {
+            let names = (&*self.volume, &*self.bucket);
+            limit_bucket(ctx, names, true, QuotaMode::Directories).await?;
         }
         for replaced in self.steps.iter_mut().flat_map(|step| &mut step.replaced) {
             replaced.holders = ctx.begin_unlink(Some(replaced.object_id));

@@ -9,14 +9,7 @@ use crate::state::{mirror, namespace};
 
 /// Whether two inodes other than directories have the same content. A copy keeps all of these fields.
 pub(super) fn is_same_content(a: &InodeRow, b: &InodeRow) -> bool {
-    let content = |row: &InodeRow| {
-        (
-            row.kind,
-            namespace::first_id(row),
-            row.data_version,
-            row.size,
-        )
-    };
+    let content = |row: &InodeRow| (row.kind, row.first_id(), row.data_version, row.size);
     // One command can write two copies.
     content(a) == content(b) && (a.object_id == b.object_id || a.mtime_ns == b.mtime_ns)
 }
@@ -69,11 +62,7 @@ pub(super) fn of_copy(source: &InodeRow, object_id: u64) -> InodeRow {
     let is_dir = namespace::is_dir(source);
     InodeRow {
         object_id,
-        first_object_id: if is_dir {
-            0
-        } else {
-            namespace::first_id(source)
-        },
+        first_object_id: if is_dir { 0 } else { source.first_id() },
         nlink: if is_dir { 2 } else { 1 },
         extents: Vec::new(),
         extents_in_table: false,

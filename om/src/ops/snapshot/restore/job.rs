@@ -11,6 +11,8 @@ use crate::ops::snapshot::delete;
 use crate::state::apply::Apply;
 use crate::state::namespace;
 use crate::state::snapshots::{self, holds};
+use crate::state::usage::limits;
+use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -59,6 +61,7 @@ pub(crate) fn begin(
         id: apply.index,
         first_id: apply.next_ids(RESERVED_IDS)?,
         is_ordinary: apply.command.caller.ordinary,
+        compares_path_alone: apply.command.layout.has(Feature::PathComparisons),
         ..describe(source, target, options)
     };
     if !job.is_in_place() {
@@ -122,6 +125,15 @@ pub(super) fn end(apply: &mut Apply<'_>, job: &mut RestoreJob) -> Result<()> {
         if snapshot.index == job.id && job.undo_snapshot.is_empty() && snapshot.holds.is_empty() {
             delete::remove(apply, snapshot)?;
         }
+    }
+    if job.is_in_place()
+        && job.state() != RestoreState::Done
+        && apply.command.layout.has(Feature::RestoredQuotas)
+    {
+        // The job may have raised the mode for a quota that it has not restored.
+        let mut bucket = namespace::bucket(apply, &job.volume, &job.bucket)?;
+        limits::update_mode(&mut bucket, 0);
+        apply.put_bucket(&bucket);
     }
     store(apply, job);
     Ok(())

@@ -31,6 +31,7 @@ impl LeaderOperation for PreviewRestoreRequest {
     async fn serve(&self, ctx: &Serve<'_>) -> Result<Self::Reply> {
         let (request, principal) = (self.clone(), ctx.principal.clone());
         let (state, now) = (ctx.leader.state.clone(), ctx.leader.moment());
+        let is_ordinary = ctx.is_ordinary;
         let page = ctx.leader.read(move |store| {
             let live = store.view();
             let bucket = owned_bucket(
@@ -48,6 +49,8 @@ impl LeaderOperation for PreviewRestoreRequest {
             let options = RestoreJob {
                 path: scope::resolve(&checkpoint, &live, &source, &request.path)?,
                 cursor: request.cursor,
+                is_ordinary,
+                compares_path_alone: true,
                 ..Default::default()
             };
             plan::preview(

@@ -2,7 +2,7 @@
 
 use ozone_proto::ids::ObjectId;
 use ozone_proto::namespace::{
-    BucketRow, DirRef, InodeKind, InodeRef, InodeRow, LinkRequest, OrphanRow, RenameRequest,
+    BucketRow, DirRef, InodeKind, InodeRef, InodeRow, LinkRequest, OrphanRow, Quota, RenameRequest,
     UnlinkRequest,
 };
 use ozone_proto::restore::restore_step::Action;
@@ -13,6 +13,7 @@ use super::attributes;
 use super::clone::files::NewFiles;
 use crate::error::{Result, refuse};
 use crate::ops::inode::{self, commit, create};
+use crate::ops::quota::set_property::store_directory_quota;
 use crate::state::apply::Apply;
 use crate::state::content::block_refs::Referrer;
 use crate::state::content::file_map::{self, Change};
@@ -20,6 +21,7 @@ use crate::state::content::{fencing, packing_queue};
 use crate::state::namespace::unlink::{self, NEVER_LINKED};
 use crate::state::namespace::{self, ROW_VERSION, Slot, StoredInode, versions};
 use crate::state::{object_lock, usage};
+use crate::store::layout_version::Feature;
 use crate::tables;
 
 pub(super) fn apply_all(
@@ -178,16 +180,7 @@ impl Entry<'_> {
         }
         let mut row = attributes::merged(&live.row, wanted, self.bucket);
         // Rights that are in force already stay.
-        if (row.mode, row.uid, row.gid, &row.acls, &row.xattrs)
-            != (
-                live.row.mode,
-                live.row.uid,
-                live.row.gid,
-                &live.row.acls,
-                &live.row.xattrs,
-            )
-            && row.object_id != self.dir.bucket_id
-        {
+        if !row.has_rights_of(&live.row) && row.object_id != self.dir.bucket_id {
             attributes::restrict(&mut row, self.job, self.bucket);
         }
         row.ctime_ns = apply.time_ns;
@@ -217,7 +210,22 @@ impl Entry<'_> {
             .and_then(|it| it.holders.as_ref());
         let replaced = self.replaced(apply)?;
         versions::supersede(apply, (dir, name), replaced, &mut row, holders)?;
-        create::insert_entry(apply, dir, name, &row).map(drop)
+        create::insert_entry(apply, dir, name, &row)?;
+        match copy.quota {
+            Some(quota) if apply.command.layout.has(Feature::RestoredQuotas) => {
+                self.limit(apply, row.id(), quota)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Gives the new directory `id` its quota.
+    fn limit(&self, apply: &mut Apply<'_>, id: ObjectId, quota: Quota) -> Result<()> {
+        // Earlier steps have changed the bucket's row.
+        let bucket = namespace::bucket(apply, &self.job.volume, &self.job.bucket)?;
+        let row = namespace::directory_location(apply, self.dir.volume(), self.dir.bucket(), id)?
+            .ok_or_else(|| refuse::no_directory(id.0))?;
+        store_directory_quota(apply, bucket, (id, row), quota)
     }
 
     /// Returns the row of the copy, with the staged extents and those of this step.

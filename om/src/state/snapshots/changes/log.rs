@@ -90,7 +90,7 @@ impl<'a> MergedLog<'a> {
         let limit = READ_AHEAD.div_ceil(self.runs.len());
         let page = tables::CHANGE_LOG.scan_keys(self.rows, &keys, limit)?;
         for (count, key) in (1..).zip(page).take_while(|(_, key)| key.index == run) {
-            // Later runs still change, and must not move the end of a page.
+            // Later runs still change, and must not move the end of a page. A fold can move it, which only repeats entries.
             self.rows_read += 1;
             let continued = self.ahead.entry(key.entry).or_default();
             continued.extend((count == limit).then_some(run));

@@ -16,7 +16,7 @@ use crate::store::rows::Rows;
 
 /// Two trees of one bucket, in any order of age. If one is the live tree, all pages must read the same view.
 pub struct Comparison<'a> {
-    /// A view of the live database in which both snapshots exist. Reclaiming a snapshot trims the change log.
+    /// A view of the live database in which both snapshots exist. Reclaiming a snapshot folds its change log.
     pub log: &'a dyn Rows,
     /// `None` is the empty tree.
     pub from: Option<&'a dyn Rows>,

@@ -55,9 +55,7 @@ fn add_change(change: EntryChange, writer: &mut Writer<'_>) -> Result<()> {
         row: without_map(entry.row.unwrap_or_default()),
     };
     match (change.old.map(resolve), change.new.map(resolve)) {
-        (Some(old), Some(new))
-            if namespace::first_id(&old.row) == namespace::first_id(&new.row) =>
-        {
+        (Some(old), Some(new)) if old.row.first_id() == new.row.first_id() => {
             if differs(&old.row, &new.row) {
                 put_entry(writer, &DiffEntry::Modified(old.path))?;
             }
@@ -65,7 +63,7 @@ fn add_change(change: EntryChange, writer: &mut Writer<'_>) -> Result<()> {
         (old, new) => {
             for (side, resolved) in [(LOST, old), (GAINED, new)] {
                 let Some(resolved) = resolved else { continue };
-                let object = namespace::first_id(&resolved.row).to_be_bytes();
+                let object = resolved.row.first_id().to_be_bytes();
                 let key = [
                     &object[..],
                     &[side],
@@ -162,13 +160,7 @@ fn differs(old: &InodeRow, new: &InodeRow) -> bool {
     };
     let content = |row: &InodeRow| {
         let target = row.symlink_target.clone();
-        (
-            row.object_id,
-            row.size,
-            row.data_version,
-            row.mtime_ns,
-            target,
-        )
+        (row.size, row.data_version, row.mtime_ns, target)
     };
     attributes(old) != attributes(new) || !namespace::is_dir(old) && content(old) != content(new)
 }

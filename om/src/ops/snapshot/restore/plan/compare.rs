@@ -32,7 +32,7 @@ impl Planner<'_> {
         }
         if let Some(current) = &current {
             if let Some(wanted) = &wanted
-                && self.stands_for(&current.row, wanted)?
+                && self.stands_for(entry, &current.row, wanted)?
             {
                 return self.keep(entry, &wanted.row, &current.row);
             }
@@ -51,14 +51,19 @@ impl Planner<'_> {
         }
     }
 
-    fn stands_for(&mut self, current: &InodeRow, wanted: &StoredInode) -> Result<bool> {
+    fn stands_for(
+        &mut self,
+        entry: &RestoreEntry,
+        current: &InodeRow,
+        wanted: &StoredInode,
+    ) -> Result<bool> {
         if namespace::is_dir(&wanted.row) {
             return Ok(namespace::is_dir(current));
         }
         if !attributes::is_same_content(current, &wanted.row) {
             return Ok(false);
         }
-        if let Some(linked) = self.linked_inode(&wanted.row)? {
+        if let Some(linked) = self.linked_inode(entry, &wanted.row)? {
             return Ok(linked == current.object_id);
         }
         let is_match =

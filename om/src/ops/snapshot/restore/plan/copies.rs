@@ -1,18 +1,21 @@
 //! New entries: copies that share the extents of the snapshot, and further names of hard-linked inodes.
 
 use ozone_proto::ids::ObjectId;
-use ozone_proto::namespace::{DirRef, InodeKind, InodeRef, InodeRow, SourcePage};
+use ozone_proto::namespace::{DirRef, InodeKind, InodeRef, InodeRow, Quota, SourcePage};
 use ozone_proto::restore::restore_change::Kind;
 use ozone_proto::restore::restore_step::Action;
 use ozone_proto::restore::{InodeCopy, RestoreEntry, StagedCopy};
 use ozone_tables::{Counter, FileId, RestoredLinkKey};
 
 use super::super::attributes;
-use super::Planner;
+use super::{Planner, scope};
 use crate::error::{Result, unless_refused};
 use crate::ops::copy::page;
 use crate::state::namespace::{self, Slot, StoredInode, locations};
+use crate::state::snapshots::changes::tree::Tree;
+use crate::state::usage::scopes::QuotaPath;
 use crate::state::{assignment, object_lock};
+use crate::store::rows::Rows;
 use crate::tables;
 
 impl Planner<'_> {
@@ -23,14 +26,35 @@ impl Planner<'_> {
         wanted: &InodeRow,
         current: Option<&StoredInode>,
     ) -> Result<u64> {
-        let id = self.new_id()?;
+        let (id, quota) = (self.new_id()?, self.quota_of(wanted)?);
+        let boundary = match quota.is_some_and(|it| it.space.is_some()) {
+            true => Some(id),
+            false => self.boundary_of(entry.target)?,
+        };
+        self.effects.boundaries.insert(id, boundary);
         let copy = InodeCopy {
             row: Some(attributes::of_copy(wanted, id)),
+            quota,
             ..Default::default()
         };
         self.push(entry, current, Some(Action::Copy(copy)));
         self.report(current.map_or(Kind::Create, |_| Kind::Modify), entry)?;
         Ok(id)
+    }
+
+    /// Returns the quota of a directory of the snapshot: today's if it is still in the live tree, under another path.
+    fn quota_of(&mut self, wanted: &InodeRow) -> Result<Option<Quota>> {
+        if !self.job.is_in_place() {
+            return Ok(None);
+        }
+        let rows = match self.live_tree.has_directory(wanted.object_id)? {
+            true => self.live,
+            false => self.source,
+        };
+        let root = self.job.target_root();
+        let found =
+            namespace::directory_location(&rows, root.volume(), root.bucket(), wanted.id())?;
+        Ok(found.and_then(|it| it.quota))
     }
 
     /// Plans a link, or the next page of a copy. `current` stays until the last one.
@@ -44,7 +68,7 @@ impl Planner<'_> {
         if self.preview.is_some() {
             return self.report(kind, entry);
         }
-        if let Some(linked) = self.linked_inode(wanted)? {
+        if let Some(linked) = self.linked_inode(entry, wanted)? {
             self.push(entry, current, Some(Action::Link(linked)));
             self.set_attributes(entry, wanted, linked);
             self.record_copy(wanted, linked);
@@ -128,7 +152,11 @@ impl Planner<'_> {
     }
 
     /// Returns the live inode that all names of `wanted` share: its copy, or itself if its content is intact.
-    pub(super) fn linked_inode(&mut self, wanted: &InodeRow) -> Result<Option<u64>> {
+    pub(super) fn linked_inode(
+        &mut self,
+        entry: &RestoreEntry,
+        wanted: &InodeRow,
+    ) -> Result<Option<u64>> {
         if wanted.nlink < 2 {
             return Ok(None);
         }
@@ -146,28 +174,63 @@ impl Planner<'_> {
             .map(|it| it.slot)
         {
             Some(Slot::File(_)) => true,
-            Some(Slot::Inode(_)) => self.keeps_a_name(file)?,
+            Some(Slot::Inode(_)) => match self.kept_name(file)? {
+                Some(directory) => copy.is_some() || self.may_link(file, directory, entry)?,
+                None => false,
+            },
             _ => false,
         };
         Ok(is_usable.then_some(id))
     }
 
-    /// Names in deleted trees do not count: they await the purge.
-    fn keeps_a_name(&mut self, file: FileId) -> Result<bool> {
-        let lost = self
-            .effects
-            .lost_names
-            .get(&file.object.0)
-            .copied()
-            .unwrap_or(0);
-        let (mut links, mut names) = (file.links(), 0);
-        while names <= lost {
-            let Some(link) = tables::LINK.scan_keys(self.live, &links, 1)?.pop() else {
-                return Ok(false);
-            };
-            names += u32::from(self.live_tree.path(link.directory.0)?.is_some());
-            links.advance(&link);
+    /// Whether `entry` may become a name of the original `file`, which has one in `directory`. A file that has left the job's
+    /// path, for example to the trash, is copied instead, unless the snapshot has such a link too. No link crosses a space quota.
+    fn may_link(&mut self, file: FileId, directory: u64, entry: &RestoreEntry) -> Result<bool> {
+        let is_inside = |path: &[u8]| scope::contains(&self.job.path, path);
+        if find_name(self.live, &mut self.live_tree, file, is_inside)?.is_some() {
+            return Ok(true);
         }
-        Ok(true)
+        let outside = find_name(self.source, &mut self.source_tree, file, |path| {
+            !is_inside(path)
+        })?;
+        Ok(outside.is_some() && self.boundary_of(directory)? == self.boundary_of(entry.target)?)
     }
+
+    /// Returns the nearest directory with a space quota, from a live or a new one upwards.
+    fn boundary_of(&self, directory: u64) -> Result<Option<u64>> {
+        match self.effects.boundaries.get(&directory) {
+            Some(planned) => Ok(*planned),
+            None => Ok(QuotaPath::of(&self.live, &self.bucket, directory)?.boundary()),
+        }
+    }
+
+    /// Returns the directory of a name, if the file keeps any after this plan.
+    fn kept_name(&mut self, file: FileId) -> Result<Option<u64>> {
+        let lost = self.effects.lost_names.get(&file.object.0).copied();
+        let mut names = 0;
+        find_name(self.live, &mut self.live_tree, file, |_| {
+            names += 1;
+            names > lost.unwrap_or(0)
+        })
+    }
+}
+
+/// Returns the directory of the first name of a hard-linked file whose path is accepted. Names in deleted trees do not count:
+/// they await the purge.
+fn find_name(
+    rows: &dyn Rows,
+    tree: &mut Tree<'_>,
+    file: FileId,
+    mut accepts: impl FnMut(&[u8]) -> bool,
+) -> Result<Option<u64>> {
+    let mut links = file.links();
+    while let Some(link) = tables::LINK.scan_keys(rows, &links, 1)?.pop() {
+        if let Some(path) = tree.path(link.directory.0)?
+            && accepts(&[&path[..], &link.name[..]].concat())
+        {
+            return Ok(Some(link.directory.0));
+        }
+        links.advance(&link);
+    }
+    Ok(None)
 }

@@ -56,10 +56,21 @@ pub(crate) fn resolve(
         )));
     }
     let root = namespace::root_of(checkpoint, &snapshot.volume, &snapshot.bucket)?;
+    let keys = |prefix: &[u8]| BucketKey::new(&snapshot.volume, &snapshot.bucket).objects(prefix);
+    // A dry run prints paths with `./`, but the keys of an object store can begin so too.
+    let path = match path.strip_prefix(b"./") {
+        Some(rest)
+            if !tables::KEY.any(checkpoint, &keys(b"./"))?
+                && !tables::KEY.any(live, &keys(b"./"))? =>
+        {
+            rest
+        }
+        _ => path,
+    };
     let undoes = snapshot.name.starts_with(UNDO_PREFIX);
     let (normal, exists) = if root.is_object_store() && !path.is_empty() {
         let prefix = [path.strip_suffix(b"/").unwrap_or(path), b"/"].concat();
-        let below = BucketKey::new(&snapshot.volume, &snapshot.bucket).objects(&prefix);
+        let below = keys(&prefix);
         if namespace::child(checkpoint, &root, path)?.is_some()
             || (undoes && namespace::child(live, &root, path)?.is_some())
         {

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 
 use bytes::Bytes;
 use ozone_proto::namespace::{EntryChange, QuotaMode};
-use ozone_proto::restore::{RestoreCursor, RestoreEntry, RestoreFrame, RestorePhase};
+use ozone_proto::restore::{RestoreCursor, RestoreEntry, RestoreFrame, RestorePhase, RestoreStep};
 
 use super::{Planner, scope};
 use crate::error::{Result, unless_refused};
@@ -177,14 +177,20 @@ impl Planner<'_> {
     }
 
     fn read_changes(&mut self) -> Result<(VecDeque<EntryChange>, Option<Vec<u8>>)> {
-        let root = self.job.target_root();
+        let mut root = self.job.target_root();
         let Some(start) = self.start.filter(|_| !scope::is_key(&root, &self.job.path)) else {
             return Ok(Default::default());
         };
         if !root.is_object_store() {
-            let top = scope::lookup(&self.source, root, &self.job.path)?;
-            if self.source_tree.path(top.unwrap_or(0))?.is_none() {
+            let top = scope::lookup(&self.source, root, &self.job.path)?.unwrap_or(0);
+            if self.source_tree.path(top)?.is_none() {
                 return Ok(Default::default());
+            }
+            // That saves the walks of new trees elsewhere.
+            if self.job.compares_path_alone
+                && scope::lookup(&start, root, &self.job.path)? == Some(top)
+            {
+                root.parent_id = top;
             }
         }
         let comparison = Comparison {
@@ -237,7 +243,8 @@ impl Planner<'_> {
 
     fn next_phase(&self) -> RestorePhase {
         let accounting = self.bucket.accounting.as_ref();
-        let has_quota = accounting.is_some_and(|it| it.mode() != QuotaMode::Unlimited);
+        let has_quota = accounting.is_some_and(|it| it.mode() != QuotaMode::Unlimited)
+            || self.steps.iter().any(RestoreStep::sets_quota);
         match self.cursor.phase() {
             RestorePhase::Move if has_quota => RestorePhase::Shrink,
             RestorePhase::Move | RestorePhase::Shrink => RestorePhase::Compare,
