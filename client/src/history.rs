@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 
 use bytes::Bytes;
+use futures::{Stream, StreamExt, stream};
 use ozone_proto::namespace::{DirRef, Inode, InodeKind, InodeRef, InodeRow};
 
 use crate::namespace::{ROOT, dir_of, location_of, snapshots_of};
@@ -11,6 +12,8 @@ use crate::{ClientError, Namespace, Result};
 
 /// Snapshots per request.
 const PAGE: u32 = 1000;
+/// The snapshots that are searched at a time. Each takes a request for every directory of the path.
+const PARALLEL_SEARCHES: usize = 16;
 
 /// One name of a path in the live tree.
 #[derive(Debug, Clone)]
@@ -49,6 +52,11 @@ pub fn unless_denied<T>(result: Result<Option<T>>) -> Result<Option<T>> {
         Err(error) if matches!(error.errno(), libc::EACCES | libc::EPERM) => Ok(None),
         result => result,
     }
+}
+
+/// Runs the searches of several snapshots side by side, and yields their results in order.
+pub fn in_parallel<F: Future>(searches: Vec<F>) -> impl Stream<Item = F::Output> {
+    stream::iter(searches).buffered(PARALLEL_SEARCHES)
 }
 
 fn name_of(inode: &Inode) -> Result<String> {
@@ -140,9 +148,11 @@ impl Namespace {
         let (steps, dir, live) = self.walk_key(key).await?;
         let mut roots = self.snapshot_roots(dir).await?;
         roots.sort_by_key(|root| root.snapshot);
+        let searches = roots.iter().map(|root| self.path_by_steps(root, &steps));
+        let paths: Vec<_> = in_parallel(searches.collect()).collect().await;
         let mut found = Vec::new();
-        for root in &roots {
-            if let Some(mut path) = unless_denied(self.path_by_steps(root, &steps).await)? {
+        for (root, path) in roots.iter().zip(paths) {
+            if let Some(mut path) = unless_denied(path)? {
                 let names = path.iter().map(name_of).collect::<Result<Vec<_>>>()?;
                 found.push((
                     format!(".snapshot/{}", names.join("/")),
@@ -161,7 +171,7 @@ impl Namespace {
                 continue;
             };
             let at = *positions
-                .entry((row.object_id, row.data_version, row.size))
+                .entry((row.first_id(), row.data_version, row.size))
                 .or_insert(versions.len());
             if at == versions.len() {
                 versions.push(FileVersion {

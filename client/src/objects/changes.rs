@@ -19,6 +19,8 @@ use crate::{ClientError, Result};
 
 /// The pause between two requests while the OM purges deleted files.
 const PURGE_POLL: Duration = Duration::from_millis(200);
+/// The pauses after which a purge counts as stalled: ten minutes.
+const PURGE_POLLS: u32 = 3000;
 
 /// Bytes in which a file may differ from another version.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -87,7 +89,7 @@ impl Objects {
             name: name.to_owned(),
             cursor: Bytes::new(),
         };
-        let mut sum = FreedSpace::default();
+        let (mut sum, mut polls) = (FreedSpace::default(), 0);
         loop {
             let page = call!(self, MeasureSnapshot, MeasureSnapshot, request.clone())?;
             let freed = page.freed.unwrap_or_default();
@@ -99,6 +101,14 @@ impl Objects {
                 return Ok(sum);
             }
             if page.next == request.cursor {
+                if polls == PURGE_POLLS {
+                    return Err(ClientError::Timeout {
+                        what: "the purge of the bucket's deleted files".to_owned(),
+                        after_ms: (PURGE_POLL * polls).as_millis() as u64,
+                        reason: "try again later, or run `ozone doctor`".to_owned(),
+                    });
+                }
+                polls += 1;
                 tokio::time::sleep(PURGE_POLL).await;
             }
             request.cursor = page.next;

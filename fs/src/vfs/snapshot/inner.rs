@@ -2,9 +2,10 @@
 
 use std::cmp::Reverse;
 
+use futures::{Stream, StreamExt};
 use nix::errno::Errno;
 use nix::libc;
-use ozone_client::history::{Step, unless_denied};
+use ozone_client::history::{Step, in_parallel, unless_denied};
 use ozone_client::namespace::{LookupResult, dir_of};
 use ozone_client::{ClientError, Namespace};
 use tokio::sync::OnceCell;
@@ -50,6 +51,16 @@ impl Search {
         let path = namespace.path_by_steps(root, steps).await?;
         Ok(path.filter(|path| rows(path).all(|row| row.kind() == InodeKind::Directory)))
     }
+
+    fn paths(
+        &self,
+        namespace: &Namespace,
+        roots: &[wire::Inode],
+    ) -> impl Stream<Item = Result<Option<Vec<wire::Inode>>, ClientError>> {
+        in_parallel(Vec::from_iter(
+            roots.iter().map(|root| self.path(namespace.clone(), root)),
+        ))
+    }
 }
 
 fn rows(path: &[wire::Inode]) -> impl Iterator<Item = &wire::InodeRow> {
@@ -76,9 +87,12 @@ impl SnapshotTree {
         let mut roots =
             unless_denied(namespace.snapshot_roots(dir).await.map(Some))?.unwrap_or_default();
         roots.sort_by_key(|root| Reverse(root.snapshot));
-        for root in &roots {
-            let path = unless_denied(search.path(namespace.clone(), root).await)?;
-            if let Some(past) = path.and_then(|mut path| path.pop()) {
+        // The newest snapshot has most directories.
+        let (newest, older) = roots.split_at(roots.len().min(1));
+        let newest = search.paths(namespace, newest);
+        let mut paths = std::pin::pin!(newest.chain(search.paths(namespace, older)));
+        while let Some(path) = paths.next().await {
+            if let Some(past) = unless_denied(path)?.and_then(|mut path| path.pop()) {
                 let stored = namespace.find(dir_of(&past)?, SNAPSHOTS.as_bytes()).await;
                 let stored = unless_denied(stored.map(Some))?;
                 return Ok(!matches!(stored, Some(LookupResult::Inode(_))));
@@ -135,8 +149,13 @@ impl SnapshotTree {
         let mut roots = self.callers.call_as(caller, list).await?;
         roots.retain(|root| root.r#ref.as_ref().is_some_and(|it| *it.name > *after));
         let (search, mut entries) = (Search::new(dir), Vec::new());
-        for root in &roots {
-            match self.inner_entry(caller, &search, root).await {
+        let searches = Vec::from_iter(
+            roots
+                .iter()
+                .map(|root| self.inner_entry(caller, &search, root)),
+        );
+        for found in in_parallel(searches).collect::<Vec<_>>().await {
+            match found {
                 Err(error) if error.is(Errno::EACCES) || error.is(Errno::EPERM) => {}
                 found => entries.extend(found?),
             }

@@ -2,9 +2,6 @@
 
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
-use std::time::Duration;
-
-use ozone_tests::wait::wait_for;
 
 use super::*;
 
@@ -34,7 +31,7 @@ fn a_file_of_several_pages_replaces_the_live_one_only_when_it_is_complete() {
     let refusal = cluster.sh_refused("snapshot restore vol/data good");
     let job = restore(&cluster, "vol/data --status");
     assert!(
-        refusal.contains("quota") && refusal.contains(undo_of(&job)),
+        refusal.contains("Raise that quota") && refusal.contains(undo_of(&job)),
         "{refusal}"
     );
     assert_eq!(script(&bucket, "ls -A; cat sparse"), "sparse\nlive\n");
@@ -160,4 +157,57 @@ fn a_file_that_gets_its_first_name_during_a_restore_stays_and_a_moved_directory_
         job["skipped"].as_u64().unwrap() >= u64::from(is_linked) + u64::from(is_missed),
         "{job}"
     );
+}
+
+#[test]
+fn a_deleted_directory_comes_back_with_its_quota() {
+    let cluster = Cluster::start(ClusterOptions::default());
+    let bucket = cluster.bucket("vol", "data");
+    script(
+        &bucket,
+        "mkdir -p team/own kept; echo 1 >team/own/f; ln team/own/f team/own/g",
+    );
+    cluster.sh("key setquota vol/data/team --space-quota 1MB");
+    cluster.sh("key setquota vol/data/team/own --namespace-quota 3");
+    cluster.sh("key setquota vol/data/kept --namespace-quota 1");
+    let before = snapshot(&cluster, "good");
+    cluster.sh("key clrquota vol/data/kept --namespace-quota");
+    // Without a quota left, the mount buffers its changes freely.
+    script(&bucket, "rm -r team");
+
+    restore(&cluster, "vol/data good");
+    assert_same(&before, &capture(&bucket), "after the restore");
+    script(
+        &bucket,
+        "touch kept/1 kept/2 team/own/3; touch team/own/4 2>&1 | grep quota
+         dd if=/dev/zero of=team/large bs=1M count=2 conv=fsync 2>&1 | grep quota",
+    );
+}
+
+#[test]
+fn a_recreated_quota_refuses_no_tree_that_has_fit_into_it() {
+    let cluster = Cluster::start(ClusterOptions::default());
+    let bucket = cluster.bucket("vol", "data");
+    script(
+        &bucket,
+        "mkdir -p team/z; seq 9 | tee team/a team/b; ln team/a team/z/link",
+    );
+    cluster.sh("key setquota vol/data/team --space-quota 1MB");
+    cluster.sh("snapshot create vol/data linked");
+    let before = capture(&bucket.join("team"));
+    script(&bucket, "mv team gone");
+    restore(&cluster, "vol/data linked team");
+    assert_same(
+        &before,
+        &capture(&bucket.join("team")),
+        "beside the moved tree",
+    );
+
+    // The directory `z` moves back with more entries than the snapshot has.
+    script(&bucket, "rm -r gone team/z/link");
+    cluster.sh("key setquota vol/data/team --namespace-quota 3");
+    let before = snapshot(&cluster, "full");
+    script(&bucket, "mv team/z .; rm -r team; touch z/new");
+    restore(&cluster, "vol/data full");
+    assert_same(&before, &capture(&bucket), "in a full directory");
 }

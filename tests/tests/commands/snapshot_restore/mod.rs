@@ -5,12 +5,15 @@ mod limits;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
+use std::time::Duration;
 
 use ozone_tests::content::{rng, rounds};
 use ozone_tests::s3::S3;
 use ozone_tests::shell::run;
 use ozone_tests::tree::{Change, Tree, assert_same, capture};
+use ozone_tests::wait::wait_for;
 use ozone_tests::{Cluster, ClusterOptions};
+use rand::Rng;
 use rand::seq::IndexedRandom;
 use serde_json::Value;
 
@@ -90,17 +93,37 @@ fn renamed_directories_move_back_and_both_mounts_see_it() {
     );
 }
 
+/// Restores an entry of the root, and checks that it equals the snapshot while the content of all others stays.
+fn restore_alone(cluster: &Cluster, snapshot: &str, top: &Path) {
+    let bucket = cluster.mountpoint().join("vol/data");
+    // Hard links can lead out of either part.
+    let part = |root: &Path, is_inside: bool| {
+        let mut tree = capture(root);
+        tree.retain(|path, _| path.starts_with(top) == is_inside && path != Path::new(""));
+        for entry in tree.values_mut() {
+            (entry.nlink, entry.link_to) = (0, None);
+        }
+        tree
+    };
+    let contents =
+        |tree: Tree| Vec::from_iter(tree.into_iter().map(|(path, it)| (path, it.content)));
+    let (outside, line) = (
+        contents(part(&bucket, false)),
+        format!("{snapshot} {}", top.display()),
+    );
+    restore(cluster, &format!("vol/data {line} --no-undo"));
+    let past = bucket.join(".snapshot").join(snapshot);
+    assert_same(&part(&past, true), &part(&bucket, true), &line);
+    assert!(
+        outside == contents(part(&bucket, false)),
+        "{line} has changed other entries"
+    );
+}
+
 #[test]
 fn random_trees_return_to_any_snapshot() {
     let cluster = Cluster::start(ClusterOptions::default());
     let (bucket, mut rng) = (cluster.bucket("vol", "data"), rng());
-    // A name that has come and gone changes the time of its directory without a trace in the change log.
-    let comparable = |mut tree: Tree| {
-        tree.values_mut()
-            .filter(|it| it.mode & 0o170_000 == 0o040_000)
-            .for_each(|it| it.mtime = None);
-        tree
-    };
     script(&bucket, "for a in 0 1 2; do mkdir -p n$a/n0 n$a/n1; done");
     let mut states = Vec::new();
     for round in rounds(8) {
@@ -121,10 +144,18 @@ fn random_trees_return_to_any_snapshot() {
             }
         }
         let name = format!("round{round}");
-        states.push((comparable(snapshot(&cluster, &name)), name));
+        states.push((snapshot(&cluster, &name), name));
+        if round % 3 == 2 {
+            let (_, name) = states.remove(rng.random_range(0..states.len()));
+            cluster.sh(&format!("snapshot delete vol/data {name}"));
+        }
         let (expected, name) = states.choose(&mut rng).unwrap();
+        let tops = expected.keys().filter(|it| it.iter().count() == 1);
+        for top in Vec::from_iter(tops).choose_multiple(&mut rng, 2) {
+            restore_alone(&cluster, name, top);
+        }
         restore(&cluster, &format!("vol/data {name} --no-undo"));
-        assert_same(expected, &comparable(capture(&bucket)), name);
+        assert_same(expected, &capture(&bucket), name);
     }
     assert!(
         !cluster
@@ -191,7 +222,7 @@ fn keys_come_back_as_new_versions_with_their_tags_and_etags() {
     s3.call("PUT", "/keys/dir/b", b"bad");
     s3.call("DELETE", "/keys/dirt", b"");
 
-    restore(&cluster, "s3v/keys good dir");
+    restore(&cluster, "s3v/keys good ./dir");
     let got = s3.call("GET", "/keys/dir/a", b"");
     assert_eq!(
         (got.header("etag"), got.header("x-amz-tagging-count")),
@@ -241,4 +272,58 @@ fn files_of_a_gdpr_bucket_come_back_and_outlive_the_snapshots() {
     cluster.sh("snapshot delete vol/data good");
     assert_same(&before, &capture(&bucket), "restored");
     assert_ne!(fs::metadata(bucket.join("large")).unwrap().ino(), inode);
+}
+
+#[test]
+fn a_restored_file_is_neither_a_difference_nor_a_further_version() {
+    let cluster = Cluster::start(ClusterOptions::default());
+    let bucket = cluster.bucket("vol", "data");
+    script(&bucket, "echo good | tee f g");
+    cluster.sh("snapshot create vol/data good");
+    script(&bucket, "echo bad | tee f g");
+    restore(&cluster, "vol/data good f");
+    let versions: Value =
+        serde_json::from_str(&cluster.sh("snapshot versions vol/data/f")).unwrap();
+    let current = Vec::from_iter(versions.as_array().unwrap().iter().map(|it| &it["current"]));
+    assert_eq!(current, [true, false]);
+
+    cluster.sh("snapshot diff vol/data good .");
+    let report = wait_for(Duration::from_secs(120), || {
+        let report = cluster.sh("snapshot diff vol/data good . -r");
+        report.contains("./g").then(|| report.clone()).ok_or(report)
+    });
+    assert!(!report.contains("./f"), "{report}");
+}
+
+#[test]
+fn the_restore_of_a_directory_does_not_visit_new_trees_beside_it() {
+    let cluster = Cluster::start(ClusterOptions::default());
+    let bucket = cluster.bucket("vol", "data");
+    script(&bucket, "mkdir dir; echo good >dir/f");
+    cluster.sh("snapshot create vol/data good");
+    script(
+        &bucket,
+        "echo bad >dir/f; mkdir new; cd new; seq 3000 | xargs touch",
+    );
+    restore(&cluster, "vol/data good dir");
+    assert_eq!(script(&bucket, "cat dir/f"), "good\n");
+    assert!(cluster.om_requests("AdvanceRestore") <= 2);
+}
+
+#[test]
+fn a_path_regains_its_links_to_other_paths_but_none_to_its_moved_self() {
+    let cluster = Cluster::start(ClusterOptions::default());
+    let bucket = cluster.bucket("vol", "data");
+    script(
+        &bucket,
+        "mkdir dir; echo good | tee dir/a other; ln dir/a dir/b; ln other dir/c",
+    );
+    cluster.sh("snapshot create vol/data good");
+    script(&bucket, "mv dir aside");
+    restore(&cluster, "vol/data good dir");
+    let found = script(
+        &bucket,
+        "echo bad >aside/a; test dir/a -ef dir/b; test dir/c -ef other; stat -c%h dir/a; cat dir/a",
+    );
+    assert_eq!(found, "2\ngood\n");
 }
