@@ -102,11 +102,21 @@ impl Bucket {
 
     /// Returns the rounds whose snapshots the mirror holds.
     pub(crate) async fn held_rounds(&self, mirror: &str) -> Result<Vec<MirrorRound>> {
+        self.rounds_with_hold(format!("mirror-{mirror}-"), &hold_of(mirror))
+            .await
+    }
+
+    /// Returns the rounds whose snapshots begin with `prefix` and have the hold.
+    pub(crate) async fn rounds_with_hold(
+        &self,
+        prefix: String,
+        hold: &str,
+    ) -> Result<Vec<MirrorRound>> {
         let mut page = Page {
-            prefix: format!("mirror-{mirror}-"),
+            prefix,
             ..Page::default()
         };
-        let (hold, mut rounds) = (hold_of(mirror), Vec::new());
+        let mut rounds = Vec::new();
         loop {
             let found = self
                 .client

@@ -6,9 +6,9 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use ozone_client::proto::{MirrorRound, MirrorState};
+use ozone_client::proto::{MirrorRound, MirrorState, QuotaMode};
 use ozone_client::wire::settings::{Lifecycle, ObjectLock, TypedSetting, Versioning};
-use ozone_common::units::{parse_duration, parse_size};
+use ozone_common::units::{parse_duration_with_unit, parse_size};
 use serde_json::json;
 
 use crate::bucket::Bucket;
@@ -32,7 +32,7 @@ pub enum MirrorCommand {
         #[command(flatten)]
         ends: Ends,
         /// Keeps running, with this pause between rounds, such as 30s.
-        #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+        #[arg(long, value_name = "DURATION", value_parser = parse_duration_with_unit)]
         every: Option<Duration>,
         #[command(flatten)]
         options: StoreOptions,
@@ -130,7 +130,7 @@ async fn dispatch<E: From<MirrorError>>(
     };
     Ok(match &command {
         MirrorCommand::Run { ends, options, .. }
-            if options.keep_ms.is_some() && !is_store(&ends.to) =>
+            if options.keep_for.is_some() && !is_store(&ends.to) =>
         {
             let reason = "--keep-for needs an S3 store: give the target a snapshot schedule";
             return Err(MirrorError::Refused(reason.to_owned()).into());
@@ -255,13 +255,25 @@ async fn warn_of_settings(source: &Bucket) -> Result<()> {
         .client
         .objects()
         .bucket_policy(&source.volume, &source.name)
-        .await;
+        .await
+        .unwrap_or_default();
+    let root = source
+        .client
+        .objects()
+        .bucket_dir(&source.volume, &source.name)
+        .await?;
+    let quota_mode = source.client.namespace().quota_mode(root, None).await;
     for (what, exists) in [
         ("noncurrent versions", Versioning::find(&settings).is_some()),
         ("object locks", ObjectLock::find(&settings).is_some()),
         ("quota", has_quota),
         ("lifecycle rules", lifecycle.is_ok_and(|it| it.is_some())),
-        ("policy", policy.is_ok_and(|it| !it.document().is_empty())),
+        (
+            "directory quotas",
+            quota_mode.is_ok_and(|(mode, _)| mode == QuotaMode::Directories),
+        ),
+        ("policy", !policy.document().is_empty()),
+        ("prefix ACLs", policy.has_prefix_acls()),
     ] {
         if exists {
             eprintln!("ozone: warning: a mirror does not copy the {what} of {source}");

@@ -10,8 +10,13 @@ pub enum MirrorError {
     #[error("{0}")]
     Refused(String),
     /// A cluster has rejected a request, or is unreachable.
-    #[error(transparent)]
-    Client(#[from] ClientError),
+    #[error("{0}{remedy}", remedy = remedy_of(.0))]
+    Client(ClientError),
+    /// The source has lost the named snapshot during its round.
+    #[error(
+        "the snapshot {0} of this round is gone, probably because another `ozone mirror` has taken over: see `ozone mirror status`"
+    )]
+    Overtaken(String),
     /// The restore of the last complete round has not succeeded.
     #[error("cannot roll {bucket} back: {reason}")]
     Rollback {
@@ -40,6 +45,22 @@ pub enum MirrorError {
 }
 
 pub(crate) type Result<T, E = MirrorError> = std::result::Result<T, E>;
+
+impl From<ClientError> for MirrorError {
+    fn from(error: ClientError) -> Self {
+        Self::Client(error)
+    }
+}
+
+/// The OM's message about a quota is that of a single write.
+fn remedy_of(error: &ClientError) -> &'static str {
+    match error.om_status() {
+        Some(Status::QuotaExceeded) => {
+            " Raise that quota at the receiving end, and repeat the command."
+        }
+        _ => "",
+    }
+}
 
 impl MirrorError {
     pub(crate) fn om_status(&self) -> Option<Status> {

@@ -4,7 +4,7 @@ use std::num::NonZeroU64;
 use std::sync::Arc;
 
 use futures::TryStreamExt;
-use ozone_client::proto::{MirrorPhase, MirrorRound};
+use ozone_client::proto::{EntryChange, MirrorPhase, MirrorRound, MirrorState};
 use ozone_client::wire::om::Status;
 
 use crate::bucket::{Bucket, hold_of};
@@ -24,36 +24,43 @@ pub(crate) async fn restore(
     let mut origin = Origin::of(target).await?;
     // A mirror of the same bucket has other data.
     origin.identity.push_str("/copy");
-    let receiver = Receiver::inspect(to, origin).await?;
-    let copied = receiver.pending().cloned().unwrap_or(last);
+    let mut receiver = Receiver::inspect(to, origin).await?;
+    let begun = receiver.complete().or(receiver.pending());
+    let copied = begun.cloned().unwrap_or(last);
     let hold = format!("mirror-restore:{}", receiver.id());
-    target
-        .client
-        .objects()
-        .hold_snapshot(target.name(), &copied.snapshot, &hold, None)
-        .await?;
-    let round = Round::new(target, None, copied.clone(), meter.clone());
-    receiver
-        .copy(
-            copied.clone(),
-            round.selected(|change| Some((change.new?, None))),
-            meter,
-        )
-        .await?;
-    if Fence::read(target)
-        .await?
-        .complete()
-        .is_some_and(|it| it.snapshot == copied.snapshot)
-    {
-        target
-            .client
-            .objects()
-            .release_snapshot(target.name(), &copied.snapshot, &hold)
+    if receiver.complete().is_none() {
+        let objects = target.client.objects();
+        objects
+            .hold_snapshot(target.name(), &copied.snapshot, &hold, None)
             .await?;
-    } else {
-        target.discard(&copied, &hold).await?;
+        let round = Round::new(target, None, copied.clone(), meter.clone());
+        let entries = round.selected(|change| Some((change.new?, None)));
+        receiver.fill(copied.clone(), entries, meter).await?;
+        receiver.record_copy(copied.clone()).await?;
     }
+    // Before the bucket opens, because the command cannot be repeated afterwards.
+    release(target, &hold).await?;
+    receiver.fence.set(None).await?;
     Ok(copied)
+}
+
+/// Ends a hold on all rounds: an interrupted attempt may have held an earlier one.
+async fn release(target: &Bucket, hold: &str) -> Result<()> {
+    for round in target.rounds_with_hold("mirror-".to_owned(), hold).await? {
+        let fence = Fence::read(target).await?;
+        if fence
+            .complete()
+            .is_some_and(|it| it.snapshot == round.snapshot)
+        {
+            let objects = target.client.objects();
+            objects
+                .release_snapshot(target.name(), &round.snapshot, hold)
+                .await?;
+        } else {
+            target.discard(&round, hold).await?;
+        }
+    }
+    Ok(())
 }
 
 /// Makes the target writable, in the state of its last complete round. `force` keeps a partial round instead.
@@ -71,7 +78,9 @@ async fn open(target: &Bucket, force: bool) -> Result<()> {
     let mut fence = Fence::read(target).await?;
     match fence.existing()?.phase() {
         MirrorPhase::FailedOver => return Ok(()),
-        MirrorPhase::Receiving | MirrorPhase::RollingBack if !force => fence.roll_back().await?,
+        MirrorPhase::Receiving | MirrorPhase::RollingBack if !force && !fence.is_undecided() => {
+            fence.roll_back().await?
+        }
         _ => {}
     }
     fence.enter(MirrorPhase::FailedOver).await
@@ -103,7 +112,9 @@ pub(crate) async fn fail_back(
         eprintln!("ozone: {target} is a mirror of {source} already");
         return primary.set(None).await.map(|()| 0);
     }
-    if !has_begun && let Some(common) = common_round(&standby, &primary, &origin).await? {
+    if (!has_begun || primary.is_undecided())
+        && let Some(common) = common_round(&standby, &primary, &origin).await?
+    {
         rewind(&mut primary, &origin, common, discards_changes).await?;
     }
     let mut receiver = Receiver::inspect(source, origin).await?;
@@ -193,15 +204,19 @@ async fn rewind(
     let source = primary.bucket;
     let id = id_of([&source.identity().await?, &origin.identity]);
     let diverged = MirrorError::Refused(format!(
-        "{source} has diverged: it has changes that were never mirrored. List them with `ozone sh snapshot diff \
+        "{source} has diverged: its entries or the attributes of its root have changes that were never mirrored. List the entries with `ozone sh snapshot diff \
          {source} {} .`; --discard-changes leaves them in a snapshot",
         common.snapshot
     ));
     // Also before the fence, which would make the source's writers fail.
-    if !discards_changes && has_changed(source, &id, &common).await? {
+    if !discards_changes && !primary.is_undecided() && has_changed(source, &id, &common).await? {
         return Err(diverged);
     }
-    let before = primary.state.clone();
+    // An interrupted attempt has left its fence.
+    let before = primary.state.clone().map(|state| MirrorState {
+        phase: MirrorPhase::FailedOver.into(),
+        ..state
+    });
     primary
         .set(Some(
             origin.state(MirrorPhase::RollingBack, Some(common.clone())),
@@ -224,14 +239,23 @@ async fn rewind(
     outcome
 }
 
-/// Whether any entry below the root differs from the snapshot of `round`.
+/// Whether any entry differs from the snapshot of `round`.
 async fn has_changed(bucket: &Bucket, mirror: &str, round: &MirrorRound) -> Result<bool> {
     let now = bucket.take_snapshot(mirror, Some(round)).await?;
     let difference = Round::new(bucket, Some(round.clone()), now.clone(), Meter::new(None));
     let found = difference
         .changes()
-        .try_any(async |page| page.iter().any(|it| it.parent_id != 0))
+        .try_any(async |page| page.iter().any(is_difference))
         .await;
     bucket.discard(&now, &hold_of(mirror)).await?;
     found
+}
+
+/// The root is listed even if it is unchanged, and its times change with names that come and go.
+fn is_difference(change: &EntryChange) -> bool {
+    let [old, new] = [&change.old, &change.new].map(|it| it.as_ref()?.row.as_ref());
+    change.parent_id != 0
+        || old
+            .zip(new)
+            .is_none_or(|(old, new)| !old.has_rights_of(new))
 }

@@ -211,6 +211,11 @@ fn omit(side: &mut Option<TreeEntry>) -> bool {
         .is_some()
 }
 
+/// Whether `new` has replaced `old` by an overwrite or a restore, so that equal extents mean equal content.
+pub(crate) fn is_successor(old: &InodeRow, new: &InodeRow) -> bool {
+    new.first_object_id == old.first_id() && old.encryption == new.encryption
+}
+
 pub(crate) fn inode_of(entry: &TreeEntry) -> Inode {
     Inode {
         r#ref: entry.r#ref.clone(),

@@ -70,6 +70,11 @@ pub(crate) async fn catch_up(
         if is_current && !is_recorded && sent.as_ref().is_err_and(precedes_round) {
             source.discard(&next, &hold_of(&id)).await?;
         }
+        if matches!(&sent, Err(MirrorError::Client(error)) if error.is_not_found())
+            && !source.has_snapshot(&next.snapshot, &next.source_id).await?
+        {
+            return Err(MirrorError::Overtaken(next.snapshot));
+        }
         let complete = sent?;
         source.prune(&id, &complete).await?;
         meter.report(&complete)?;

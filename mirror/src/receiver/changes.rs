@@ -12,7 +12,7 @@ use ozone_client::proto::{EntryChange, InodeKind, InodeRow, StagedEntry, TreeEnt
 
 use super::writer::Writer;
 use crate::error::Result;
-use crate::source::{Base, Entry, Round};
+use crate::source::{Base, Entry, Round, is_successor};
 
 /// A replacement of a larger file may share most of its blocks, so the target patches its copy.
 const PATCHED_SIZE: u64 = 4 << 20;
@@ -107,14 +107,8 @@ impl Plan {
         let is_patchable = |row: &InodeRow| {
             row.kind() == InodeKind::File && row.nlink == 1 && row.size > PATCHED_SIZE
         };
-        let is_successor = new.first_object_id != 0
-            && [old.object_id, old.first_object_id].contains(&new.first_object_id);
         old.object_id == new.object_id
-            || (self.patches
-                && is_successor
-                && is_patchable(old)
-                && is_patchable(new)
-                && old.encryption == new.encryption)
+            || (self.patches && is_successor(old, new) && is_patchable(old) && is_patchable(new))
     }
 }
 

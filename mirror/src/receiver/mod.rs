@@ -127,13 +127,35 @@ impl<'a> Receiver<'a> {
         entries: BoxStream<'_, Result<Entry>>,
         meter: &Arc<Meter>,
     ) -> Result<()> {
-        self.begin(round).await?;
-        self.writer(meter).write(entries).await?;
+        self.fill(round, entries, meter).await?;
         self.fence.set(None).await
+    }
+
+    /// Like [`copy`](Self::copy), but the bucket stays fenced.
+    pub(crate) async fn fill(
+        &mut self,
+        round: MirrorRound,
+        entries: BoxStream<'_, Result<Entry>>,
+        meter: &Arc<Meter>,
+    ) -> Result<()> {
+        self.begin(round).await?;
+        self.writer(meter).write(entries).await
+    }
+
+    /// Records that a copy has all of `round`, so that a further attempt does not need its snapshot.
+    pub(crate) async fn record_copy(&mut self, round: MirrorRound) -> Result<()> {
+        let state = self.origin.state(MirrorPhase::Complete, Some(round));
+        self.fence.set(Some(state)).await
     }
 
     /// Begins or continues the round, and fences other processes off. Undoes the part of any other round.
     async fn begin(&mut self, round: MirrorRound) -> Result<()> {
+        if self.fence.is_undecided() {
+            return Err(MirrorError::Refused(format!(
+                "{} may have changes that were never mirrored: repeat the interrupted `ozone mirror failback`",
+                self.fence.bucket
+            )));
+        }
         let is_other = self
             .pending()
             .is_some_and(|it| it.source_id != round.source_id);
@@ -210,6 +232,7 @@ impl Target for Receiver<'_> {
 }
 
 async fn create(bucket: &Bucket, template: &BucketInfo) -> Result<BucketInfo> {
+    Fence::probe(bucket).await?;
     let objects = bucket.client.objects();
     if if_found(objects.info_volume(&bucket.volume).await)?.is_none() {
         match objects

@@ -29,6 +29,18 @@ impl<'a> Fence<'a> {
         })
     }
 
+    /// Fails if the cluster of a missing bucket would refuse the mirror, because of its user or of its layout version.
+    pub(super) async fn probe(bucket: &'a Bucket) -> Result<()> {
+        let mut fence = Self {
+            bucket,
+            state: None,
+        };
+        match fence.set(None).await {
+            Err(MirrorError::Client(error)) if error.is_not_found() => Ok(()),
+            outcome => outcome,
+        }
+    }
+
     /// Refuses a bucket that is no target.
     pub(crate) fn existing(&self) -> Result<MirrorState> {
         self.state.clone().ok_or_else(|| {
@@ -41,6 +53,13 @@ impl<'a> Fence<'a> {
 
     pub(crate) fn phase(&self) -> Option<MirrorPhase> {
         self.state.as_ref().map(MirrorState::phase)
+    }
+
+    /// Whether a failback has fenced the bucket, and has yet to decide on its changes. A rollback updates the state first.
+    pub(crate) fn is_undecided(&self) -> bool {
+        self.state
+            .as_ref()
+            .is_some_and(|it| it.phase() == MirrorPhase::RollingBack && it.token == it.began)
     }
 
     pub(crate) fn token(&self) -> u64 {

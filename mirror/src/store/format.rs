@@ -81,6 +81,9 @@ pub(super) struct Tree {
     /// Identifies the snapshot in references to its files.
     #[prost(uint64, tag = "7")]
     pub(super) snapshot_index: u64,
+    /// The end of the round by the clock of the mirror's host. An intruder in the source's cluster sets `created_ms`.
+    #[prost(uint64, optional, tag = "8")]
+    pub(super) stored_ms: Option<u64>,
 }
 
 /// Sorted records, in a tree with `height` levels of pages.

@@ -9,8 +9,8 @@ impl Manifest {
     /// Makes `tree` the last complete round. An earlier one ages from the time of its successor, so that the first round
     /// after a long pause does not end it.
     pub(super) fn advance(&mut self, tree: Tree) {
-        let now_ms = tree.round.created_ms;
-        let time = |it: &Tree| it.round.created_ms;
+        let time = |it: &Tree| it.stored_ms.unwrap_or(it.round.created_ms);
+        let now_ms = time(&tree);
         let rounds = &mut self.earlier;
         rounds.extend(self.complete.take());
         rounds.push(tree);
@@ -63,5 +63,19 @@ mod tests {
         assert!(times[0] <= 2000 && times[1] > 2000, "{times:?}");
         assert!(times.windows(2).all(|it| it[1] - it[0] <= 25), "{times:?}");
         assert_eq!(advance(9000), [3000]);
+    }
+
+    #[test]
+    fn the_clock_of_the_source_expires_no_round() {
+        let mut manifest = Manifest {
+            keep_ms: 1000,
+            ..Default::default()
+        };
+        for now_ms in 1..=5 {
+            let mut tree = Tree::default();
+            (tree.round.created_ms, tree.stored_ms) = (now_ms * 5000, Some(now_ms));
+            manifest.advance(tree);
+        }
+        assert_eq!(manifest.earlier.len(), 4);
     }
 }

@@ -23,7 +23,7 @@ use super::index::{Index, Updates};
 use super::packs::{Kind, Packer};
 use crate::bucket::hold_of;
 use crate::error::{MirrorError, Result};
-use crate::source::{Entry, Piece, Round, Wanted, inode_of, read};
+use crate::source::{Entry, Piece, Round, Wanted, inode_of, is_successor, read};
 
 /// Between these limits, an interruption loses a tenth of the time that the round has taken.
 const CHECKPOINT_INTERVAL: Range<Duration> = Duration::from_secs(1)..Duration::from_secs(30);
@@ -62,14 +62,19 @@ struct File {
     version: Version,
     is_linked: bool,
     stored: Option<Version>,
+    /// The file that it has replaced, and whose blocks it may share: a restore and an edit of an object make such files.
+    predecessor: Option<InodeRef>,
 }
 
 impl File {
-    fn of(entry: TreeEntry) -> Option<Self> {
-        let row = entry
-            .row
+    fn of(change: &EntryChange) -> Option<Self> {
+        let entry = change.new.as_ref()?;
+        let row = entry.row.as_ref().filter(|it| has_content(it))?;
+        let is_replaced = |old: &InodeRow| has_content(old) && is_successor(old, row);
+        let replaced = change
+            .old
             .as_ref()
-            .filter(|it| it.kind() == InodeKind::File && it.size > 0)?;
+            .filter(|it| it.row.as_ref().is_some_and(is_replaced));
         let version = Version {
             data_version: row.data_version,
             size: row.size,
@@ -80,7 +85,8 @@ impl File {
             is_linked: row.nlink > 1,
             version,
             stored: None,
-            entry,
+            predecessor: replaced.and_then(|it| it.r#ref.clone()),
+            entry: entry.clone(),
         })
     }
 
@@ -171,10 +177,7 @@ impl<'a> Sender<'a> {
         let live_bytes = self.tree.live_bytes + new.as_ref().map_or(0, weight);
         self.tree.live_bytes = live_bytes.saturating_sub(old.as_ref().map_or(0, weight));
         for (row, value) in [(&old, None), (&new, Some(Bytes::new()))] {
-            if let Some(file) = row
-                .as_ref()
-                .filter(|it| it.kind() == InodeKind::File && it.size > 0)
-            {
+            if let Some(file) = row.as_ref().filter(|it| has_content(it)) {
                 self.update(Record {
                     key: Key::Link(file.object_id, parent_id, &name).encode(),
                     value,
@@ -220,7 +223,7 @@ impl<'a> Sender<'a> {
 
     async fn unsent_files(&self, changes: &[EntryChange]) -> Result<Vec<File>> {
         let (mut seen, mut lookups) = (HashSet::new(), Vec::new());
-        for entry in changes.iter().filter_map(|it| it.new.as_ref()) {
+        for (change, entry) in changes.iter().filter_map(|it| Some((it, it.new.as_ref()?))) {
             if !self.decrypts && entry.row.as_ref().is_some_and(|it| it.encryption.is_some()) {
                 // Otherwise the next attempt would resume this snapshot, even after the file is deleted.
                 self.round
@@ -233,7 +236,7 @@ impl<'a> Sender<'a> {
                     String::from_utf8_lossy(&entry.path)
                 )));
             }
-            let file = File::of(entry.clone()).filter(|it| seen.insert(it.id));
+            let file = File::of(change).filter(|it| seen.insert(it.id));
             lookups.extend(file.map(|it| self.look_up(it).boxed()));
         }
         let lookups = stream::iter(lookups).buffered(REQUESTS).boxed();
@@ -265,21 +268,26 @@ impl<'a> Sender<'a> {
             &self.round.source.client,
             file.entry.r#ref.clone().unwrap_or_default(),
         );
-        let changed = self.changed_chunks(file, &new).await?;
+        let base = self.base_of(file, &new).await?;
+        let changed = match &base {
+            Some(base) => self.changed_chunks(file, base, &new).await?,
+            None => vec![ALL_CHUNKS],
+        };
         let resumed = file.begun().and_then(|it| it.next_chunk);
+        let predecessor = base.map(|it| it.object_id).filter(|id| *id != file.id);
         if resumed.is_none() {
-            for numbers in &changed {
+            for numbers in predecessor.map_or(&changed[..], |_| &[ALL_CHUNKS]) {
                 self.remove_chunks(file, numbers.clone()).await?;
             }
+        }
+        // Also in a resumed file, which an older build may have begun to send whole.
+        if let Some(predecessor) = predecessor {
+            self.inherit_chunks(file, predecessor, &changed).await?;
         }
         let mut chunks = BTreeMap::<u64, Vec<_>>::new();
         for ChangedRange { range, is_hole } in client.objects().changed_ranges(None, &new).await? {
             for number in chunks_of(&range) {
-                let nearest = changed.get(changed.partition_point(|it| it.end <= number));
-                if !is_hole
-                    && Some(number) >= resumed
-                    && nearest.is_some_and(|it| it.contains(&number))
-                {
+                if !is_hole && Some(number) >= resumed && contains(&changed, number) {
                     let range = range.start.max(number * CHUNK_BYTES)
                         ..range.end.min((number + 1) * CHUNK_BYTES);
                     self.round.meter.announce(range.end - range.start);
@@ -302,31 +310,40 @@ impl<'a> Sender<'a> {
         self.record_version(file, None).await
     }
 
-    /// Returns the ascending numbers of the chunks that differ from the last round, whatever name the file had then.
-    async fn changed_chunks(&self, file: &File, new: &InodeRef) -> Result<Vec<Range<u64>>> {
+    /// Returns the file as the last round has it, under any name, or else its predecessor.
+    async fn base_of(&self, file: &File, new: &InodeRef) -> Result<Option<InodeRef>> {
         let links = Key::Link(file.id, 0, b"").up_to(Key::Version(file.id));
         let link = self.index.scan(&self.base.runs, links).try_next().await?;
         let Some(Key::Link(object_id, parent_id, name)) =
             link.as_ref().and_then(|it| Key::decode(&it.key))
         else {
-            return Ok(vec![ALL_CHUNKS]);
+            return Ok(file.predecessor.clone());
         };
         let dir = new.dir.map(|it| DirRef {
             parent_id,
             snapshot: self.base.snapshot_index,
             ..it
         });
-        let old = InodeRef {
+        Ok(Some(InodeRef {
             dir,
             name: Bytes::copy_from_slice(name),
             object_id,
-        };
+        }))
+    }
+
+    /// Returns the ascending numbers of the chunks that differ.
+    async fn changed_chunks(
+        &self,
+        file: &File,
+        old: &InodeRef,
+        new: &InodeRef,
+    ) -> Result<Vec<Range<u64>>> {
         let ranges = self
             .round
             .source
             .client
             .objects()
-            .changed_ranges(Some(&old), new)
+            .changed_ranges(Some(old), new)
             .await?;
         // The last chunk shows a truncation.
         let tail = file.version.size / CHUNK_BYTES..ALL_CHUNKS.end;
@@ -335,6 +352,27 @@ impl<'a> Sender<'a> {
             .map(|it| chunks_of(&it.range))
             .chain([tail])
             .collect())
+    }
+
+    /// Gives the file the stored chunks of its predecessor that have not `changed`.
+    async fn inherit_chunks(
+        &mut self,
+        file: &File,
+        predecessor: u64,
+        changed: &[Range<u64>],
+    ) -> Result<()> {
+        let keys = Key::Chunk(predecessor, ALL_CHUNKS.start)
+            .up_to(Key::Chunk(predecessor, ALL_CHUNKS.end));
+        let mut chunks = self.index.scan(&self.base.runs, keys);
+        while let Some(Record { key, value }) = chunks.try_next().await? {
+            if let Some(Key::Chunk(_, number)) = Key::decode(&key)
+                && !contains(changed, number)
+            {
+                let key = Key::Chunk(file.id, number).encode();
+                self.update(Record { key, value });
+            }
+        }
+        Ok(())
     }
 
     async fn remove_chunks(&mut self, file: &File, numbers: Range<u64>) -> Result<()> {
@@ -412,4 +450,14 @@ impl<'a> Sender<'a> {
 
 fn chunks_of(bytes: &Range<u64>) -> Range<u64> {
     bytes.start / CHUNK_BYTES..bytes.end.div_ceil(CHUNK_BYTES)
+}
+
+/// `ranges` ascend.
+fn contains(ranges: &[Range<u64>], number: u64) -> bool {
+    let nearest = ranges.get(ranges.partition_point(|it| it.end <= number));
+    nearest.is_some_and(|it| it.contains(&number))
+}
+
+fn has_content(row: &InodeRow) -> bool {
+    row.kind() == InodeKind::File && row.size > 0
 }

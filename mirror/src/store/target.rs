@@ -1,5 +1,7 @@
 //! A prefix of a store as the target of a mirror.
 
+use std::time::Duration;
+
 use async_trait::async_trait;
 use clap::Args;
 use futures::StreamExt;
@@ -7,7 +9,7 @@ use object_store::{Error, ObjectStore};
 use ozone_client::proto::{MirrorPhase, MirrorRound, MirrorState};
 use ozone_client::wire::bucket::gdpr_flag;
 use ozone_client::wire::settings::{Encryption, TypedSetting};
-use ozone_common::units::parse_duration;
+use ozone_common::units::parse_duration_with_unit;
 
 use super::collect;
 use super::connection::Store;
@@ -26,16 +28,8 @@ pub struct StoreOptions {
     #[arg(long)]
     decrypt: bool,
     /// Keeps earlier rounds in an S3 store for this time, such as 7d. The store remembers it.
-    #[arg(long = "keep-for", value_name = "DURATION", value_parser = parse_keep_ms)]
-    pub(crate) keep_ms: Option<u64>,
-}
-
-/// A bare number would count milliseconds, and so delete all earlier rounds.
-fn parse_keep_ms(text: &str) -> Result<u64, String> {
-    match parse_duration(text) {
-        Ok(time) if text.ends_with(char::is_alphabetic) => Ok(time.as_millis() as u64),
-        _ => Err("expected a whole number with s, m, h or d, such as 7d".to_owned()),
-    }
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration_with_unit)]
+    pub(crate) keep_for: Option<Duration>,
 }
 
 pub(crate) struct StoreTarget {
@@ -70,7 +64,9 @@ pub(crate) async fn open(url: &str, source: &Bucket, options: StoreOptions) -> R
         )));
     }
     head.manifest.bucket = bucket;
-    head.manifest.keep_ms = options.keep_ms.unwrap_or(head.manifest.keep_ms);
+    if let Some(time) = options.keep_for {
+        head.manifest.keep_ms = time.as_millis() as u64;
+    }
     Ok(StoreTarget { head, decrypts })
 }
 
@@ -133,9 +129,10 @@ impl Target for StoreTarget {
     async fn send(&mut self, round: &Round<'_>) -> Result<MirrorRound> {
         let head = &mut self.head;
         let mut packer = head.claim().await?;
-        let tree = Sender::new(head, &mut packer, round, self.decrypts)
+        let mut tree = Sender::new(head, &mut packer, round, self.decrypts)
             .send()
             .await?;
+        tree.stored_ms = Some(round.source.client.config().clock.wall_ms());
         head.manifest.advance(tree.clone());
         let collects = collect::is_due(&head.manifest, &tree);
         if collects || head.manifest.sweepable().is_some() {

@@ -71,3 +71,47 @@ fn a_lost_source_is_restored_or_replaced() {
     assert_equal(&heir, &target, "after the next round");
     assert_eq!(snapshots(&target).len(), 1);
 }
+
+#[test]
+fn a_failback_refuses_to_lose_the_new_rights_of_the_root() {
+    let (cluster, source, target) = mirrored();
+    mirror(&cluster, "failover vol/target");
+    script(&source, "chmod 700 .");
+    assert_refused(&cluster, FAILBACK, "--discard-changes");
+    assert_eq!(run(&source, "stat", &["-c%a", "."]), "700\n");
+    mirror(&cluster, &format!("{FAILBACK} --discard-changes"));
+    assert_equal(&target, &source, "after the failback");
+    script(&source, "stat -c%a .snapshot/before-* | grep 700");
+}
+
+#[test]
+fn a_restore_can_be_repeated_until_it_has_released_all_its_holds() {
+    let (cluster, source, target) = mirrored();
+    let copy = source.with_file_name("copy");
+    let (restore, first) = ("restore vol/target vol/copy", capture(&source));
+    interrupt(&cluster, restore, &copy.join("one"));
+    let listed = cluster.sh("snapshot list vol/target");
+    let hold = listed
+        .split('"')
+        .find(|it| it.starts_with("mirror-restore:"));
+    script(&source, MOVES);
+    let round = mirror(&cluster, RUN);
+    // The date makes the command fail after its copy, when the snapshot of that copy is gone.
+    let (newer, hold) = (round["snapshot"].as_str().unwrap(), hold.unwrap());
+    cluster.sh(&format!(
+        "snapshot hold vol/target {newer} --name {hold} --for 4s"
+    ));
+    wait_for(PATIENCE, || {
+        let output = command(&cluster, restore).output().unwrap();
+        let errors = String::from_utf8(output.stderr).unwrap();
+        assert!(
+            output.status.success() || errors.contains("dated hold"),
+            "{errors}"
+        );
+        output.status.success().then_some(()).ok_or(errors)
+    });
+    assert_same(&first, &capture(&copy), "after the restore");
+    script(&copy, "echo >writable");
+    assert_eq!(snapshots(&target), [newer]);
+    assert!(!cluster.sh("snapshot list vol/target").contains(hold));
+}

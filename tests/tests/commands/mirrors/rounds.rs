@@ -55,13 +55,16 @@ fn rounds_between_secure_clusters_send_only_changes() {
     far.succeed(&["admin", "cert", "client", "games", &certificate]);
     far.succeed(&["sh", "bucket", "create", "--user", "games", "own/target"]);
     let login = format!("--set ozone.security.client.certificate.file={certificate}");
-    assert_refused(
-        &far,
-        &format!(
-            "run vol/source own/target {login} --from-conf {}",
+    for bucket in ["target", "missing"] {
+        let line = format!(
+            "run vol/source own/{bucket} {login} --from-conf {}",
             site_of(&near)
-        ),
-        "administrator",
+        );
+        assert_refused(&far, &line, "administrator");
+    }
+    assert!(
+        !far.succeed(&["sh", "bucket", "list", "own"])
+            .contains("missing")
     );
     assert_eq!(snapshots(&source).len(), 1);
 }
@@ -251,4 +254,28 @@ fn the_requests_of_a_round_do_not_grow_with_the_bucket() {
     script(&source, "rm -r d?");
     assert!(round() < 30);
     assert_eq!(run(&source, "ls", &["-A"]), run(&target, "ls", &["-A"]));
+}
+
+#[test]
+fn a_mirror_names_the_limits_that_it_does_not_copy_or_that_stop_it() {
+    let (cluster, source, target) = mirrored();
+    cluster.sh("key setquota vol/source/a --namespace-quota 100");
+    cluster.sh("prefix addacl -a user:games:r vol/source/a/");
+    cluster.sh("bucket setquota vol/target --namespace-quota 30");
+    script(&source, "seq 30 | xargs touch");
+    for text in ["directory quotas", "prefix ACLs", "Raise that quota"] {
+        assert_refused(&cluster, RUN, text);
+    }
+    cluster.sh("bucket clrquota vol/target --namespace-quota");
+    mirror(&cluster, RUN);
+    assert_equal(&source, &target, "without the quota");
+}
+
+#[test]
+fn a_file_with_the_most_hard_links_is_mirrored() {
+    let (cluster, source, target) = mirrored();
+    let links = "import os; [os.link('one', f'a/{n}') for n in range(64999)]";
+    run(&source, "python3", &["-c", links]);
+    mirror(&cluster, RUN);
+    assert_eq!(run(&target, "stat", &["-c%h", "one"]), "65000\n");
 }

@@ -213,7 +213,7 @@ fn kept_rounds_outlast_an_attack_and_collections_until_they_expire() {
     script(&site.source, TREE);
     write(&site.source, "large", 1, 6 * MIB);
     let good = capture(&site.source);
-    assert_refused(&site, &format!("{RUN} --keep-for 7"), "such as 7d");
+    assert_refused(&site, &format!("{RUN} --keep-for 7"), "not a duration");
     assert_refused(&site, "run vol/source vol/near --keep-for 7d", "schedule");
     let first = mirror(&site, &format!("{RUN} --keep-for 7d"));
     let part = site.source.with_file_name("resumed").join("large");
@@ -283,4 +283,26 @@ fn a_foreign_diverged_or_damaged_prefix_is_refused_unchanged() {
         site.put(key, &intact);
     }
     site.assert_restores("copy");
+}
+
+#[test]
+fn a_restored_file_sends_only_the_chunks_that_the_restore_has_changed() {
+    let site = Site::with(Minio::start());
+    write(&site.source, "image", 1, 12 * MIB);
+    site.cluster.sh("snapshot create vol/source good");
+    script(
+        &site.source,
+        "printf x | dd of=image bs=1 seek=2000000 conv=notrunc; fallocate -p -o 5M -l 1M image; seq 400000 >>image",
+    );
+    site.send();
+    site.cluster.sh("snapshot restore vol/source good");
+    assert_eq!(site.send(), 2 * MIB);
+    site.assert_restores("first");
+
+    // The collection of this garbage must keep the inherited chunks.
+    write(&site.source, "garbage", 2, 30 * MIB);
+    site.send();
+    script(&site.source, "rm garbage");
+    site.send();
+    site.assert_restores("second");
 }

@@ -197,6 +197,16 @@ impl Model {
         self.mirrored = Some(new);
     }
 
+    fn restore_from_cluster(&mut self) {
+        let line = format!("mirror restore {} vol/back", self.sites.target_url("data"));
+        self.sites
+            .run_with_kills(&[Source, Target], &line, |sites| is_restored(sites, Source));
+        self.expect(Source, "back", self.mirrored.as_ref().unwrap());
+        let listed = self.sites.run(Target, "sh snapshot list vol/data");
+        assert!(!listed.contains("mirror-restore"), "{listed}");
+        self.delete_bucket(Source, "back");
+    }
+
     fn fail_over_and_back(&mut self) {
         let target = self.sites.target_url("data");
         let line = format!("mirror failover {target}");
@@ -217,10 +227,8 @@ impl Model {
         let line = format!("mirror run vol/data {STORE}");
         self.sites.run_with_kills(&[Source], &line, |_| false);
         let line = format!("mirror restore {STORE} {}", self.sites.target_url("back"));
-        self.sites.run_with_kills(&[Target], &line, |sites| {
-            sites.query(Target, "sh key info vol/back/image").is_some()
-                && sites.query(Target, "mirror status vol/back").is_none()
-        });
+        self.sites
+            .run_with_kills(&[Target], &line, |sites| is_restored(sites, Target));
         self.expect(Target, "back", &tree);
         self.delete_bucket(Target, "back");
     }
@@ -293,6 +301,12 @@ fn names(dir: &Path) -> BTreeSet<String> {
         .collect()
 }
 
+/// Whether `ozone mirror restore` has filled and opened the bucket `back`.
+fn is_restored(sites: &Sites, side: Side) -> bool {
+    sites.query(side, "sh key info vol/back/image").is_some()
+        && sites.query(side, "mirror status vol/back").is_none()
+}
+
 fn last_complete_round(sites: &Sites) -> Option<Tree> {
     let status = sites.query(Target, "mirror status vol/data")?;
     let path = format!("data/.snapshot/{}", status["snapshot"].as_str()?);
@@ -312,6 +326,7 @@ fn restores_clones_and_mirrors_equal_a_model_through_compaction_stripes_and_kill
         model.toggle_wide_directory();
         model.restore();
         model.mirror_to_cluster();
+        model.restore_from_cluster();
         model.fail_over_and_back();
         model.mirror_to_store_and_restore();
         while model.snapshots.len() > KEPT_SNAPSHOTS {

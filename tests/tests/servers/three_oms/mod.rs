@@ -4,6 +4,7 @@ mod catch_up;
 mod diffs;
 mod follower_reads;
 mod impaired;
+mod mirrors;
 mod replicas;
 mod restores;
 mod schedules;

@@ -1,9 +1,9 @@
-//! Only the bucket owner and administrators may change a bucket's snapshots and object ownership. The tests use the client
+//! Only the bucket owner and administrators may change a bucket's snapshots. The tests use the client
 //! library, because their users have no system accounts to run commands under.
 
 use ozone_client::objects::{BucketName, NewSnapshot};
 use ozone_client::wire::om::Status;
-use ozone_client::wire::settings::{Ownership, SnapshotSchedule};
+use ozone_client::wire::settings::SnapshotSchedule;
 use ozone_client::{Client, ClientConfig, ClientError};
 use ozone_common::caller::Caller;
 use ozone_common::clock::{Clock, SystemClock};
@@ -77,24 +77,6 @@ async fn only_the_owner_and_administrators_change_the_snapshots_of_a_bucket() {
         bucket: "owned",
     };
     frodo.objects().info_snapshot(of, "old").await.unwrap();
-}
-
-#[tokio::test]
-async fn only_the_owner_changes_the_object_ownership_while_acls_are_off() {
-    let cluster = Cluster::start(ClusterOptions::single_replica());
-    cluster.sh("volume create shared");
-    cluster.sh("bucket create shared/owned -u bilbo");
-    let config = ClientConfig::new(vec![cluster.om_address().to_owned()]);
-    let client = Client::connect(config).await.unwrap();
-    for (user, expected) in [
-        ("frodo", Err(Some(Status::PermissionDenied))),
-        ("bilbo", Ok(())),
-    ] {
-        let client = client.as_caller(Caller::named(user));
-        let objects = client.objects();
-        let set = objects.set_bucket_setting("shared", "owned", Ownership::default());
-        assert_eq!(set.await.map_err(|it| it.om_status()), expected, "{user}");
-    }
 }
 
 #[tokio::test]

@@ -1,0 +1,25 @@
+//! The right to set a bucket's object ownership, which decides the owner of new files.
+
+use ozone_client::wire::om::Status;
+use ozone_client::wire::settings::Ownership;
+use ozone_client::{Client, ClientConfig};
+use ozone_common::caller::Caller;
+use ozone_tests::{Cluster, ClusterOptions};
+
+#[tokio::test]
+async fn only_the_owner_changes_the_object_ownership_while_acls_are_off() {
+    let cluster = Cluster::start(ClusterOptions::single_replica());
+    cluster.sh("volume create shared");
+    cluster.sh("bucket create shared/owned -u bilbo");
+    let config = ClientConfig::new(vec![cluster.om_address().to_owned()]);
+    let client = Client::connect(config).await.unwrap();
+    for (user, expected) in [
+        ("frodo", Err(Some(Status::PermissionDenied))),
+        ("bilbo", Ok(())),
+    ] {
+        let client = client.as_caller(Caller::named(user));
+        let objects = client.objects();
+        let set = objects.set_bucket_setting("shared", "owned", Ownership::default());
+        assert_eq!(set.await.map_err(|it| it.om_status()), expected, "{user}");
+    }
+}
