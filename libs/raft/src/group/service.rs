@@ -193,9 +193,13 @@ impl Group {
             id: id.0,
             address: info.address,
         });
-        if let Some(history) = &self.history
-            && let Err(status) = history.agree(id, &mut client).await
-        {
+        let compared = match &self.history {
+            // A peer that was recovered since the last agreement lacks this member too, which must then be fenced.
+            Some(history) if reply.removed => history.compare(id, &mut client).await,
+            Some(history) => history.agree(id, &mut client).await,
+            None => Ok(()),
+        };
+        if let Err(status) = compared {
             if status.code() == tonic::Code::Aborted {
                 tracing::warn!(
                     address,

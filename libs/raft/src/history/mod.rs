@@ -245,6 +245,11 @@ impl History {
         if agreed.is_some_and(|at| at.elapsed() < AGREEMENT) {
             return Ok(());
         }
+        self.compare(peer, client).await
+    }
+
+    /// Like [`agree`](Self::agree), but does not rely on a recent agreement.
+    pub(crate) async fn compare(&self, peer: MemberId, client: &mut Client) -> Result<(), Status> {
         let mut reply = self.ask(peer, client).await?;
         if reply.difference.is_some() && reply.prevails {
             sleep(CONFIRM_AFTER).await;

@@ -86,6 +86,11 @@ async fn a_member_that_lost_its_disk_replaces_its_old_id() {
         cluster.members[at].replace_disk();
         serve(&mut cluster, at, 3).await;
         wait_for_voters(&cluster, &[0, 1, 2]).await;
+        // Until then, only the leader may have left the joint consensus, and it may be killed next.
+        eventually("the end of the join", async || {
+            cluster.members[at].group(id()).has_joined().then_some(())
+        })
+        .await;
         cluster.wait_for(at, id(), "k0", "1").await;
         assert!(
             cluster.members[at]
