@@ -484,25 +484,21 @@ fn a_copy_from_before_the_finalization_begins_an_epoch_and_spares_the_newer_back
     with_om_down(&mut cluster, save);
     finalize(&cluster);
     put(&cluster, "newer");
-    let back_up = |cluster: &Daemons| {
-        let text = cluster.succeed(&["admin", "backup", "create", "--json"]);
-        let taken: Vec<Value> = serde_json::from_str(&text).unwrap();
-        let mut ids = taken.iter().filter_map(|it| it["id"].as_str());
-        ids.find(|id| id.starts_with("om-")).unwrap().to_owned()
-    };
-    let newer = back_up(&cluster);
+    let back_up = |cluster: &Daemons| cluster.succeed(&["admin", "backup", "create"]);
+    back_up(&cluster);
     report_position(&cluster);
 
     with_om_down(&mut cluster, restore);
     assert_suspended(&cluster);
     back_up(&cluster);
     cluster.kill9(Daemon::Om);
+    // The OM may have replaced the first backup, because the finalization gives it new keys.
     let plan = cluster.ozone(&["admin", "backup", "restore", "om", "--dry-run"]);
-    assert!(
-        String::from_utf8_lossy(&plan.stderr).contains(&newer),
-        "{plan:?}"
-    );
-    cluster.succeed(&["admin", "backup", "restore", "om", &newer]);
+    let note = String::from_utf8_lossy(&plan.stderr);
+    let (_, newer) = note
+        .split_once("to undo that step, restore ")
+        .unwrap_or_else(|| panic!("{plan:?}"));
+    cluster.succeed(&["admin", "backup", "restore", "om", newer.trim_end()]);
     cluster.start_one(Daemon::Om);
     assert_intact(&cluster, &["newer"]);
 }
