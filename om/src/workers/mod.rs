@@ -32,9 +32,7 @@ use async_trait::async_trait;
 use ozone_common::metric;
 use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_kv::{EncodeKey, Keys, Table};
-use ozone_proto::namespace::{
-    CloseSessionRequest, DeletedRow, FreedBlockRow, OpenHolders, PurgeRequest,
-};
+use ozone_proto::namespace::{CloseSessionRequest, DeletedRow, FreedBlockRow, PurgeRequest};
 use ozone_proto::om::om_request::Body;
 use ozone_tables::{FreedBlockKey, InodeKey};
 use tokio_util::sync::CancellationToken;
@@ -193,12 +191,17 @@ impl Reclaim {
         if deleted_dirs.is_empty() && deleted_rows.is_empty() {
             return Ok(false);
         }
-        let all_holders = self.open_files(deleted_dirs.clone()).await?;
+        let leader = &self.runner.leader;
+        let files = self.files_in(deleted_dirs.clone()).await?.into_iter();
+        let (_pending, mut holders): (Vec<_>, Vec<_>) = files
+            .filter_map(|file| leader.begin_unlink(Some(file), 0))
+            .unzip();
+        holders.retain(|keep| !keep.sessions.is_empty());
         let request = PurgeRequest {
             deleted_rows: deleted_rows.iter().map(|key| key.encode().into()).collect(),
             deleted_dirs: deleted_dirs.iter().map(|key| key.encode().into()).collect(),
             limit: MAX_ROWS,
-            holders: all_holders,
+            holders,
             ..Default::default()
         };
         self.runner
@@ -207,29 +210,20 @@ impl Reclaim {
         Ok(true)
     }
 
-    /// Returns the open files in deleted directories, with their sessions.
-    async fn open_files(&self, deleted_dirs: Vec<InodeKey>) -> Result<Vec<OpenHolders>> {
-        let files = self.runner.leader.read(move |rows| {
+    /// Returns the ids of the first files in deleted directories: at least those that one purge removes.
+    async fn files_in(&self, deleted_dirs: Vec<InodeKey>) -> Result<Vec<u64>> {
+        let scan = move |rows: &crate::store::Store| {
             let mut files = Vec::new();
             for key in deleted_dirs {
-                if !tables::DELETED_DIRECTORY.contains(rows, &key)? {
-                    continue;
-                }
-                for (_, row) in tables::FILE.scan(rows, &key.children(), MAX_ROWS as usize)? {
-                    files.push(row.object_id);
+                let left = MAX_ROWS as usize - files.len();
+                if left > 0 && tables::DELETED_DIRECTORY.contains(rows, &key)? {
+                    let page = tables::FILE.scan(rows, &key.children(), left)?;
+                    files.extend(page.iter().map(|(_, row)| row.object_id));
                 }
             }
             Ok(files)
-        });
-        let opens = &self.runner.leader.open_files;
-        let keep = |object_id| OpenHolders {
-            object_id,
-            sessions: opens.holders(object_id),
         };
-        let all_holders = files.await?.into_iter().map(keep);
-        Ok(all_holders
-            .filter(|keep| !keep.sessions.is_empty())
-            .collect())
+        self.runner.leader.read(scan).await
     }
 
     async fn keys(&self, table: Table<InodeKey, DeletedRow>) -> Result<Vec<InodeKey>> {

@@ -2,12 +2,15 @@
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
-use std::io::{Read, Write};
+use std::io::{ErrorKind, Read, Write};
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use nix::fcntl::{OFlag, OpenHow, ResolveFlag, openat2};
-use ozone_tests::content::{bytes, number};
+use nix::fcntl::{OFlag, OpenHow, ResolveFlag, open, openat, openat2};
+use nix::sys::stat::Mode;
+use ozone_tests::content::{bytes, number, write_durably};
 use ozone_tests::memory::{anonymous_kib, peak_kib};
 use ozone_tests::wait::wait_for;
 use ozone_tests::{Cluster, ClusterOptions, shell};
@@ -144,6 +147,64 @@ fn a_file_that_was_opened_locally_outlives_its_deletion_by_another_client() {
     let mut found = String::new();
     file.read_to_string(&mut found).unwrap();
     assert_eq!(found, "content");
+}
+
+#[test]
+fn a_removed_file_can_be_reopened_only_while_it_can_be_read() {
+    let cluster = Cluster::start(ClusterOptions::default());
+    let here = cluster.bucket("vol", "bucket");
+    write_durably(&here.join("file"), b"content").unwrap();
+    let second = cluster.mount_again();
+    let there = second.path().join("vol/bucket/file");
+    // Like a process between its lookup and its open.
+    let found = open(&there, OFlag::O_PATH, Mode::empty()).unwrap();
+    let holder = File::open(&there).unwrap();
+    fs::remove_file(here.join("file")).unwrap();
+    // The reply leases the orphan.
+    assert_eq!(holder.metadata().unwrap().nlink(), 0);
+    drop(holder);
+    let link = format!("/proc/self/fd/{}", found.as_raw_fd());
+    let refusal = wait_for(TIMEOUT, || match File::open(&link) {
+        Ok(_) => Err("the mount opens the file, although nothing keeps it".to_owned()),
+        Err(error) => Ok(error),
+    });
+    assert_eq!(refusal.kind(), ErrorKind::StaleNetworkFileHandle);
+}
+
+#[test]
+fn a_file_that_was_opened_locally_outlives_the_purge_of_its_deleted_tree() {
+    let cluster = Cluster::start(ClusterOptions {
+        sets: vec!["ozone.block.deleting.service.interval=500ms".to_owned()],
+        ..ClusterOptions::default()
+    });
+    let here = cluster.bucket("vol", "bucket");
+    let second = cluster.mount_again();
+    for round in 0..8 {
+        // The deletion of a tree ends only the leases on its top.
+        fs::create_dir_all(here.join("tree/dir")).unwrap();
+        let names = ["a", "b", "c"];
+        for name in names {
+            write_durably(&here.join("tree/dir").join(name), b"content").unwrap();
+        }
+        let dir = File::open(second.path().join("vol/bucket/tree/dir")).unwrap();
+        let reopen = |name: &str| openat(&dir, name, OFlag::O_RDONLY, Mode::empty()).ok();
+        std::thread::scope(|scope| {
+            scope.spawn(|| {
+                let deadline = Instant::now() + TIMEOUT;
+                // Each open is too short for the mount to report it unasked.
+                for file in names.into_iter().cycle().map_while(reopen).map(File::from) {
+                    assert!(Instant::now() < deadline, "the tree was not purged");
+                    for _ in 0..1000 {
+                        let mut found = [0; 7];
+                        let read = file.read_exact_at(&mut found, 0);
+                        assert!(read.is_ok() && found == *b"content", "{round}: {read:?}");
+                    }
+                }
+            });
+            let output = cluster.ozone(&["fs", "-rm", "-r", "-skipTrash", "/vol/bucket/tree"]);
+            assert!(output.status.success(), "{output:?}");
+        });
+    }
 }
 
 #[test]

@@ -120,7 +120,9 @@ impl Leases {
             let id = id_of(inode);
             inode.leased =
                 is_whole || (reply.are_separate && self.grant(session, read_stamp, &[id]));
-            inode.read_delegated = inode.leased && is_readable(id);
+            // The release of an orphan revokes no lease, so only the OM can tell whether it still exists.
+            let has_name = inode.row.as_ref().is_some_and(|row| row.nlink > 0);
+            inode.read_delegated = inode.leased && has_name && is_readable(id);
         }
         if let Some(leased) = reply.absence {
             *leased = is_whole;
