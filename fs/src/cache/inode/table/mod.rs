@@ -91,15 +91,19 @@ impl InodeTable {
             kind: wire::InodeKind::Directory.into(),
             ..Default::default()
         };
-        let entry = self.inodes.entry(location.object_id).or_insert_with(|| {
-            let inode = Inode::new(location, row, self.leases.clone());
-            let mut state = inode.state.lock();
-            state.last_used = self.inserts.fetch_add(1, Ordering::Relaxed);
-            state.invalidated_at = self.invalidations.last(inode.id);
-            drop(state);
-            Arc::new(inode)
-        });
+        let entry = self.inodes.entry(location.object_id);
+        let entry = entry.or_insert_with(|| self.new_inode(location, row));
         entry.value().clone()
+    }
+
+    /// Returns an inode that takes no lease from any reply that an invalidation has overtaken. The caller locks its entry.
+    fn new_inode(&self, location: wire::InodeRef, row: wire::InodeRow) -> Arc<Inode> {
+        let inode = Inode::new(location, row, self.leases.clone());
+        let mut state = inode.state.lock();
+        state.last_used = self.inserts.fetch_add(1, Ordering::Relaxed);
+        state.invalidated_at = self.invalidations.last(inode.id);
+        drop(state);
+        Arc::new(inode)
     }
 
     fn add(&self, found: wire::Inode, issued: RequestEpoch, lookups: u64) -> Result<Arc<Inode>> {
@@ -110,15 +114,10 @@ impl InodeTable {
         let id = location.object_id;
         match self.inodes.entry(id) {
             Entry::Vacant(vacant) => {
-                let inode = Arc::new(Inode::new(location, row, self.leases.clone()));
+                let inode = self.new_inode(location, row);
                 let mut state = inode.state.lock();
                 state.lookups = lookups;
-                state.last_used = self.inserts.fetch_add(1, Ordering::Relaxed);
-                state.accept_lease(
-                    leased && self.invalidations.last(id) <= issued.epoch,
-                    read_delegated,
-                    issued,
-                );
+                state.accept_lease(leased, read_delegated, issued);
                 drop(state);
                 vacant.insert(inode.clone());
                 Ok(inode)

@@ -278,6 +278,15 @@ fn a_reply_older_than_an_invalidation_grants_no_lease() {
 }
 
 #[test]
+fn the_second_of_two_overtaken_replies_grants_no_lease() {
+    let table = table();
+    let issued = table.request_epoch();
+    table.invalidate(7);
+    insert(&table, inode("a", 7, 1), issued);
+    assert!(!insert(&table, inode("a", 7, 1), issued).is_leased());
+}
+
+#[test]
 fn a_rename_invalidates_the_cached_row() {
     let table = table();
     let cached = insert(&table, inode("a", 7, 1), table.request_epoch());
