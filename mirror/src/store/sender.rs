@@ -370,6 +370,7 @@ impl<'a> Sender<'a> {
             {
                 let key = Key::Chunk(file.id, number).encode();
                 self.update(Record { key, value });
+                self.checkpoint_if_due().await?;
             }
         }
         Ok(())
@@ -384,6 +385,7 @@ impl<'a> Sender<'a> {
                     key: Bytes::copy_from_slice(&chunk.key),
                     value: None,
                 });
+                self.checkpoint_if_due().await?;
             }
         }
         Ok(())
