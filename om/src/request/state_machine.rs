@@ -24,7 +24,7 @@ use crate::ops::operation::{SnapshotStep, WriteOperation};
 use crate::replica::state::{OmState, complete_last_snapshot};
 use crate::state::apply::{Apply, Caller, CommandContext, TRIAL_INDEX, first_unused_id};
 use crate::state::history::Cursor;
-use crate::state::message::{build_response, call_of, client_of, session_of};
+use crate::state::message::{build_response, call_of, client_of, is_ordinary, session_of};
 use crate::state::principal::Principal;
 use crate::state::retry_cache::ClientId;
 use crate::store::layout_version::{Feature, LayoutVersion};
@@ -218,7 +218,7 @@ fn command_context(request: &OmRequest, index: u64) -> CommandContext {
             uid: context.and_then(|c| c.uid).unwrap_or(NOBODY),
             gid: context.and_then(|c| c.gid).unwrap_or(NOBODY),
             gids: context.map(|c| c.gids.clone()).unwrap_or_default(),
-            ordinary: decided.unprivileged_caller(),
+            ordinary: is_ordinary(request),
         },
         client: ClientId::try_from(&client_of(request)[..]).ok(),
         is_internal: context.is_none(),

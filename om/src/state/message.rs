@@ -14,6 +14,12 @@ pub(crate) fn session_of(request: &OmRequest) -> u64 {
     request.context.as_ref().map_or(0, |c| c.session())
 }
 
+/// Whether the caller may not create privileged files.
+pub(crate) fn is_ordinary(request: &OmRequest) -> bool {
+    let decided = request.leader_context.as_ref();
+    decided.is_some_and(|it| it.unprivileged_caller())
+}
+
 /// Returns the client id; empty for the OM's own requests.
 pub(crate) fn client_of(request: &OmRequest) -> &Bytes {
     static NO_CLIENT: Bytes = Bytes::new();

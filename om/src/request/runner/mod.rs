@@ -38,7 +38,7 @@ use crate::request::activity::Activity;
 use crate::request::runner::revoke::Applied;
 use crate::request::targets::RequestTargets;
 use crate::request::{authorize, checks, disk_space, encryption, read};
-use crate::state::message::{build_response, client_of, decode, session_of};
+use crate::state::message::{build_response, client_of, decode, is_ordinary, session_of};
 use crate::state::principal::Principal;
 use crate::state::snapshots;
 use crate::store::layout_version::Feature;
@@ -413,10 +413,7 @@ impl Runner {
             session,
             proposer: self,
             principal,
-            is_ordinary: request
-                .leader_context
-                .as_ref()
-                .is_some_and(|it| it.unprivileged_caller()),
+            is_ordinary: is_ordinary(request),
         })
         .await
     }

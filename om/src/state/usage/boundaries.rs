@@ -1,5 +1,8 @@
 //! Keeps all names of a file below the same space quotas, because its content counts for only one (docs/adr/0022).
 
+use std::fmt;
+
+use bytes::Bytes;
 use ozone_model::BucketQuota;
 use ozone_proto::ids::ObjectId;
 use ozone_proto::namespace::{BucketRow, DirRef, InodeRef, InodeRow, LocationRow, QuotaMode};
@@ -12,6 +15,7 @@ use crate::state::apply::Apply;
 use crate::state::limits::MAX_DEPTH;
 use crate::state::namespace::{self, StoredInode, links};
 use crate::store::layout_version::{Feature, LayoutVersion};
+use crate::store::rows::Rows;
 
 /// Refuses with `CROSS_DEVICE` a new name in `to` that would lie below other quotas than the name `source` of `file`.
 /// Otherwise acts like [`scopes::cross`].
@@ -96,7 +100,7 @@ fn has_balances(bucket: &BucketRow) -> bool {
         .is_some_and(|it| it.links_counted)
 }
 
-pub(super) fn is_boundary(directory: &LocationRow) -> bool {
+fn is_boundary(directory: &LocationRow) -> bool {
     directory.quota.is_some_and(|quota| quota.space.is_some())
 }
 
@@ -110,34 +114,53 @@ fn bucket_with_boundaries(apply: &Apply<'_>, dir: &DirRef) -> Result<Option<Buck
 }
 
 fn check_same_quota(apply: &Apply<'_>, from: &DirRef, to: &DirRef) -> Result<()> {
-    let (old, new) = (nearest_boundary(apply, from)?, nearest_boundary(apply, to)?);
+    let (old, new) = (Boundary::of(apply, from)?, Boundary::of(apply, to)?);
+    let rows_read = old.rows_read + new.rows_read;
+    apply.command.count_items_read(rows_read);
     // A mirror moves links through its stage.
-    if old.0 == new.0 || apply.is_mirror {
+    if old.id == new.id || apply.is_mirror {
         return Ok(());
     }
     let message = format!(
-        "hard links cannot lie under both the space quota of {} and that of {}: copy the files",
-        old.1, new.1
+        "hard links cannot lie under both the space quota of {old} and that of {new}: copy the files"
     );
     Err(OmError::refused(Status::CrossDevice, message))
 }
 
-/// Returns the id and a description of the nearest directory from `dir` upwards that has a space quota, or of the top.
-fn nearest_boundary(apply: &Apply<'_>, dir: &DirRef) -> Result<(u64, String)> {
-    let mut id = dir.parent_id;
-    for _ in 0..=MAX_DEPTH {
-        apply.command.count_items_read(1);
-        match namespace::directory_location(apply, dir.volume(), dir.bucket(), ObjectId(id))? {
-            // The top of a deleted tree differs from every live directory, so no link leads out of that tree.
-            None => return Ok((id, "the bucket".to_owned())),
-            Some(row) if is_boundary(&row) => {
-                return Ok((
-                    id,
-                    format!("directory {}", String::from_utf8_lossy(&row.name)),
-                ));
+/// The nearest directory with a space quota, or else the top of the tree. No hard link leaves it.
+pub(crate) struct Boundary {
+    /// The top of a deleted tree differs from every live directory, so no link leads out of that tree.
+    pub(crate) id: u64,
+    /// `None` for the top.
+    name: Option<Bytes>,
+    rows_read: usize,
+}
+
+impl Boundary {
+    /// Searches from `dir` upwards.
+    pub(crate) fn of(rows: &impl Rows, dir: &DirRef) -> Result<Self> {
+        let mut id = dir.parent_id;
+        for rows_read in 1..=MAX_DEPTH + 1 {
+            match namespace::directory_location(rows, dir.volume(), dir.bucket(), ObjectId(id))? {
+                Some(row) if !is_boundary(&row) => id = row.parent_id,
+                found => {
+                    return Ok(Self {
+                        id,
+                        name: found.map(|row| row.name),
+                        rows_read,
+                    });
+                }
             }
-            Some(row) => id = row.parent_id,
+        }
+        Err(namespace::too_deep())
+    }
+}
+
+impl fmt::Display for Boundary {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.name {
+            Some(name) => write!(f, "directory {}", String::from_utf8_lossy(name)),
+            None => f.write_str("the bucket"),
         }
     }
-    Err(namespace::too_deep())
 }

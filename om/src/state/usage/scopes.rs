@@ -10,7 +10,7 @@ use ozone_proto::namespace::{
     BucketRow, DirRef, InodeRef, LocationRow, QuotaMode, QuotaScope, Reservation, ReservationRecall,
 };
 
-use super::{boundaries, limits};
+use super::limits;
 use crate::error::{OmError, Result};
 use crate::state::apply::Apply;
 use crate::state::limits::MAX_DEPTH;
@@ -41,15 +41,6 @@ impl QuotaPath {
             }
         }
         Ok(path)
-    }
-
-    /// Returns the nearest directory with a space quota, which no hard link leaves.
-    pub(crate) fn boundary(&self) -> Option<u64> {
-        let found = self
-            .directories
-            .iter()
-            .find(|(_, row)| boundaries::is_boundary(row));
-        found.map(|(id, _)| *id)
     }
 
     /// Returns the scope, or `None` for that of the bucket.

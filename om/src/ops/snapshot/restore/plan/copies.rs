@@ -1,7 +1,8 @@
 //! New entries: copies that share the extents of the snapshot, and further names of hard-linked inodes.
 
+use ozone_model::BucketQuota;
 use ozone_proto::ids::ObjectId;
-use ozone_proto::namespace::{DirRef, InodeKind, InodeRef, InodeRow, Quota, SourcePage};
+use ozone_proto::namespace::{DirRef, InodeKind, InodeRef, InodeRow, Quota, QuotaMode, SourcePage};
 use ozone_proto::restore::restore_change::Kind;
 use ozone_proto::restore::restore_step::Action;
 use ozone_proto::restore::{InodeCopy, RestoreEntry, StagedCopy};
@@ -13,7 +14,7 @@ use crate::error::{Result, unless_refused};
 use crate::ops::copy::page;
 use crate::state::namespace::{self, Slot, StoredInode, locations};
 use crate::state::snapshots::changes::tree::Tree;
-use crate::state::usage::scopes::QuotaPath;
+use crate::state::usage::boundaries::Boundary;
 use crate::state::{assignment, object_lock};
 use crate::store::rows::Rows;
 use crate::tables;
@@ -28,7 +29,7 @@ impl Planner<'_> {
     ) -> Result<u64> {
         let (id, quota) = (self.new_id()?, self.quota_of(wanted)?);
         let boundary = match quota.is_some_and(|it| it.space.is_some()) {
-            true => Some(id),
+            true => id,
             false => self.boundary_of(entry.target)?,
         };
         self.effects.boundaries.insert(id, boundary);
@@ -196,11 +197,13 @@ impl Planner<'_> {
         Ok(outside.is_some() && self.boundary_of(directory)? == self.boundary_of(entry.target)?)
     }
 
-    /// Returns the nearest directory with a space quota, from a live or a new one upwards.
-    fn boundary_of(&self, directory: u64) -> Result<Option<u64>> {
+    /// Returns the id of the [`Boundary`] of a live or a new directory.
+    fn boundary_of(&self, directory: u64) -> Result<u64> {
+        let root = namespace::bucket_root(&self.bucket);
         match self.effects.boundaries.get(&directory) {
             Some(planned) => Ok(*planned),
-            None => Ok(QuotaPath::of(&self.live, &self.bucket, directory)?.boundary()),
+            None if self.bucket.quota_mode() != QuotaMode::Directories => Ok(root.parent_id),
+            None => Ok(Boundary::of(&self.live, &root.with_parent(ObjectId(directory)))?.id),
         }
     }
 

@@ -115,8 +115,8 @@ struct Effects {
     copies: BTreeMap<u64, u64>,
     /// The live directory for each one of the snapshot that a move has needed.
     placed: HashMap<u64, Option<u64>>,
-    /// The nearest directory with a space quota, if any, from each new directory upwards.
-    boundaries: HashMap<u64, Option<u64>>,
+    /// The nearest directory with a space quota, or else the root, from each new directory upwards.
+    boundaries: HashMap<u64, u64>,
     ids: u64,
     bytes: usize,
     extents: usize,

@@ -60,7 +60,8 @@ pub(crate) fn resolve(
     // A dry run prints paths with `./`, but the keys of an object store can begin so too.
     let path = match path.strip_prefix(b"./") {
         Some(rest)
-            if !tables::KEY.any(checkpoint, &keys(b"./"))?
+            if root.is_object_store()
+                && !tables::KEY.any(checkpoint, &keys(b"./"))?
                 && !tables::KEY.any(live, &keys(b"./"))? =>
         {
             rest
