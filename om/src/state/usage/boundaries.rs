@@ -114,9 +114,8 @@ fn bucket_with_boundaries(apply: &Apply<'_>, dir: &DirRef) -> Result<Option<Buck
 }
 
 fn check_same_quota(apply: &Apply<'_>, from: &DirRef, to: &DirRef) -> Result<()> {
-    let (old, new) = (Boundary::of(apply, from)?, Boundary::of(apply, to)?);
-    let rows_read = old.rows_read + new.rows_read;
-    apply.command.count_items_read(rows_read);
+    let find = |dir| Boundary::of(apply, dir, || apply.command.count_items_read(1));
+    let (old, new) = (find(from)?, find(to)?);
     // A mirror moves links through its stage.
     if old.id == new.id || apply.is_mirror {
         return Ok(());
@@ -133,21 +132,20 @@ pub(crate) struct Boundary {
     pub(crate) id: u64,
     /// `None` for the top.
     name: Option<Bytes>,
-    rows_read: usize,
 }
 
 impl Boundary {
-    /// Searches from `dir` upwards.
-    pub(crate) fn of(rows: &impl Rows, dir: &DirRef) -> Result<Self> {
+    /// Searches from `dir` upwards, and calls `on_read` for each row.
+    pub(crate) fn of(rows: &impl Rows, dir: &DirRef, on_read: impl Fn()) -> Result<Self> {
         let mut id = dir.parent_id;
-        for rows_read in 1..=MAX_DEPTH + 1 {
+        for _ in 0..=MAX_DEPTH {
+            on_read();
             match namespace::directory_location(rows, dir.volume(), dir.bucket(), ObjectId(id))? {
                 Some(row) if !is_boundary(&row) => id = row.parent_id,
                 found => {
                     return Ok(Self {
                         id,
                         name: found.map(|row| row.name),
-                        rows_read,
                     });
                 }
             }

@@ -203,7 +203,7 @@ impl Planner<'_> {
         match self.effects.boundaries.get(&directory) {
             Some(planned) => Ok(*planned),
             None if self.bucket.quota_mode() != QuotaMode::Directories => Ok(root.parent_id),
-            None => Ok(Boundary::of(&self.live, &root.with_parent(ObjectId(directory)))?.id),
+            None => Ok(Boundary::of(&self.live, &root.with_parent(ObjectId(directory)), || ())?.id),
         }
     }
 
