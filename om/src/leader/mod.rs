@@ -5,7 +5,7 @@ pub mod leases;
 mod lifecycle_status;
 pub(crate) mod locks;
 pub mod open_files;
-pub mod pending_unlinks;
+pub mod pending;
 pub(crate) mod reservation_pauses;
 mod schedule_status;
 mod silent_tails;
@@ -34,7 +34,7 @@ use crate::leader::leases::Leases;
 use crate::leader::lifecycle_status::LifecycleStatus;
 use crate::leader::locks::Locks;
 use crate::leader::open_files::OpenFiles;
-use crate::leader::pending_unlinks::{PendingUnlink, PendingUnlinks};
+use crate::leader::pending::{EntryName, Pending, PendingGuard};
 use crate::leader::reservation_pauses::ReservationPauses;
 use crate::leader::schedule_status::ScheduleStatus;
 use crate::leader::silent_tails::SilentTails;
@@ -64,8 +64,10 @@ pub struct Leader {
     pub delegations: Delegations,
     /// The open files of each session.
     pub open_files: OpenFiles,
-    /// Unlinks that are prepared but not applied yet.
-    pub pending_unlinks: PendingUnlinks,
+    /// Unlinks that are prepared but not applied yet, by object id.
+    pub pending_unlinks: Pending<u64>,
+    /// Creates whose open is not registered yet.
+    pub pending_creates: Pending<EntryName>,
     /// Read leases and directory delegations.
     pub leases: Leases,
     /// Requests that wait for file locks.
@@ -119,7 +121,8 @@ impl Leader {
             witnessed: tokio::sync::Mutex::default(),
             delegations: Delegations::default(),
             open_files: OpenFiles::default(),
-            pending_unlinks: PendingUnlinks::default(),
+            pending_unlinks: Pending::default(),
+            pending_creates: Pending::default(),
             leases: Leases::new(replica.clock.clone()),
             locks: Locks::default(),
             write_lease_buckets,
@@ -178,21 +181,29 @@ impl Leader {
         self.locks.wake_all();
     }
 
-    /// Returns the object id of an entry, if it exists.
+    /// Returns the object id of an entry that is about to be removed, if it exists.
     pub async fn child(&self, dir: Option<DirRef>, name: Vec<u8>) -> Result<Option<u64>> {
         let dir = *namespace::dir_of(dir.as_ref())?;
-        let found = self
-            .read_cached(move |rows| namespace::child(rows, &dir, &name))
-            .await?;
-        Ok(found.map(|found| found.row.object_id))
+        let found = self.read_cached(move |rows| {
+            let found = namespace::child(rows, &dir, &name)?;
+            Ok(found.map(|found| (dir, name.clone(), found.row.object_id)))
+        });
+        Ok(self.await_create(found.await?).await)
     }
 
-    /// Returns the object id of a key, if it exists.
+    /// Returns the object id in `found`, once the open of the inode's creator is registered.
+    pub(crate) async fn await_create(&self, found: Option<(DirRef, Vec<u8>, u64)>) -> Option<u64> {
+        let (dir, name, object) = found?;
+        let entry = (dir.parent_id, name);
+        self.pending_creates.wait_applied(&entry).await;
+        Some(object)
+    }
+
+    /// Like [`Self::child`], for a key.
     pub async fn key(&self, args: &KeyArgs) -> Result<Option<u64>> {
-        Ok(self
-            .key_location(args)
-            .await?
-            .map(|location| location.object_id))
+        let found = self.key_location(args).await?;
+        let found = found.and_then(|it| Some((it.dir?, it.name.into(), it.object_id)));
+        Ok(self.await_create(found).await)
     }
 
     /// Returns the location and object id of a key, if it exists.
@@ -232,7 +243,7 @@ impl Leader {
         &self,
         inode: Option<u64>,
         by: u64,
-    ) -> Option<(PendingUnlink<'_>, OpenHolders)> {
+    ) -> Option<(PendingGuard<'_, u64>, OpenHolders)> {
         let object_id = inode?;
         let pending_unlink = self.pending_unlinks.begin(object_id);
         let keep = OpenHolders {

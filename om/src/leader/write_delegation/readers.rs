@@ -15,7 +15,7 @@ impl Leader {
         // The lock first: a writer releases it after its grant.
         !self.delegations.is_locked_by_writer(object)
             && !self.delegations.is_held_by_another(object, session)
-            && !self.pending_unlinks.is_pending(object)
+            && !self.pending_unlinks.is_pending(&object)
     }
 
     /// Ends the read delegations of other sessions. The caller holds the file's lock as a writer.

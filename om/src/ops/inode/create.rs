@@ -78,6 +78,7 @@ impl WriteOperation for CreateRequest {
         ) {
             ctx.leader.check_default_scheme().await?;
         }
+        ctx.begin_create(self);
         Ok(())
     }
 

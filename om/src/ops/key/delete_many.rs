@@ -62,9 +62,9 @@ impl WriteOperation for DeleteObjectsRequest {
             let key = key.clone();
             let removed = ctx.leader.read_cached(move |rows| {
                 let found = key_path::resolve_with_markers(rows, &root, &key)?;
-                Ok(found.map(|(_, _, found)| found.row.object_id))
+                Ok(found.map(|(dir, name, found)| (dir, name.to_vec(), found.row.object_id)))
             });
-            let removed = removed.await?;
+            let removed = ctx.leader.await_create(removed.await?).await;
             self.holders
                 .push(ctx.begin_unlink(removed).unwrap_or_default());
             tokio::task::coop::consume_budget().await;

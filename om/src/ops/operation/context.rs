@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use ozone_proto::namespace::OpenHolders;
+use ozone_proto::namespace::{CreateRequest, OpenHolders};
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
 use ozone_proto::om::{OmRequest, OmResponse};
@@ -12,7 +12,7 @@ use ozone_proto::version::{self, VersionId};
 use super::{Operation, check_rights};
 use crate::error::{OmError, Result};
 use crate::leader::Leader;
-use crate::leader::pending_unlinks::PendingUnlink;
+use crate::leader::pending::{EntryName, PendingGuard};
 use crate::leader::reservation_pauses::ReservationPause;
 use crate::state::message::internal_request;
 use crate::state::principal::Principal;
@@ -82,7 +82,8 @@ pub(crate) struct Prepare<'a> {
     pub(crate) proposer: &'a dyn Proposer,
     request: &'a OmRequest,
     session: u64,
-    pending_unlinks: Vec<PendingUnlink<'a>>,
+    pending_unlinks: Vec<PendingGuard<'a, u64>>,
+    pending_create: Option<PendingGuard<'a, EntryName>>,
     reservation_pauses: Vec<ReservationPause<'a>>,
 }
 
@@ -100,6 +101,7 @@ impl<'a> Prepare<'a> {
             request,
             session,
             pending_unlinks: Vec::new(),
+            pending_create: None,
             reservation_pauses: Vec::new(),
         }
     }
@@ -156,6 +158,13 @@ impl<'a> Prepare<'a> {
     pub(crate) fn pause_reservations(&mut self, bucket: u64) {
         self.reservation_pauses
             .push(self.leader.reservation_pauses.begin(bucket));
+    }
+
+    /// Delays unlinks of a new name until the session of `create`, if any, is known to have the file open.
+    pub(crate) fn begin_create(&mut self, create: &CreateRequest) {
+        let dir = create.dir.filter(|_| create.session != 0);
+        let entry = dir.map(|dir| (dir.parent_id, create.name.to_vec()));
+        self.pending_create = entry.map(|entry| self.leader.pending_creates.begin(entry));
     }
 
     /// Delays opens of an inode that is about to lose a name. Returns the sessions for which it must be kept.

@@ -79,7 +79,7 @@ impl ReadOperation for OpenRequest {
         }
         // Before the read, so that a concurrent unlink keeps the inode for this session.
         leader.open_files.hold(self.session, inode.object_id);
-        leader.pending_unlinks.wait_applied(inode.object_id).await;
+        leader.pending_unlinks.wait_applied(&inode.object_id).await;
         Ok(())
     }
 

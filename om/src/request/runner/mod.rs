@@ -256,14 +256,14 @@ impl Runner {
                 .await;
             let resolved = body.resolved_inode(&reply);
             if attempts == MAX_LOOKUP_ATTEMPTS
-                || resolved.is_none_or(|id| !self.leader.pending_unlinks.is_pending(id))
+                || resolved.is_none_or(|id| !self.leader.pending_unlinks.is_pending(&id))
             {
                 body.grant_delegations(&mut reply, grantor);
                 return Ok(Some(reply));
             }
             // The file is being unlinked, and may not be kept for this caller.
             if let Some(id) = resolved {
-                self.leader.pending_unlinks.wait_applied(id).await;
+                self.leader.pending_unlinks.wait_applied(&id).await;
             }
             attempts += 1;
         }
@@ -375,8 +375,8 @@ impl Runner {
         else {
             return Ok(None);
         };
-        drop(preparation);
         self.register_opens(&request, &response);
+        drop(preparation);
         if let Some(body) = &request.body {
             let reply = response.body.as_ref();
             body.after_apply(reply, client_of(&request), &self.leader)

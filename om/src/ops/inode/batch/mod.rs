@@ -165,6 +165,9 @@ impl WriteOperation for BatchRequest {
                 _ => {}
             }
         }
+        if let Some(create) = self.trailing_create() {
+            ctx.begin_create(create);
+        }
         Ok(())
     }
 
