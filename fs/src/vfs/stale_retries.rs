@@ -20,8 +20,9 @@ use crate::wire::InodeKind;
 
 /// Maximum number of threads that are tracked.
 const MAX_THREADS: usize = 1024;
-/// A retry looks a name up twice if its cached entry turns out to be stale, and a rename has two names.
-const MAX_PINS: usize = 4;
+/// A retry looks a name up twice if its cached entry turns out to be stale, and a rename has two names. It starts
+/// over each time that the entry from another thread's lookup is stale too.
+const MAX_PINS: usize = 16;
 /// How long a retry is awaited, and its file stays pinned if no open follows. Longer than a failover.
 const PATIENCE: Duration = Duration::from_secs(5);
 
