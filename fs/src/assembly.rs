@@ -16,6 +16,7 @@ use crate::cache::inode::{Inode, ROOT, ROOT_DIR};
 use crate::cache::leases::Leases;
 use crate::cache::listing::positions::Positions;
 use crate::cache::snapshot_inodes::SnapshotInodes;
+use crate::coherence::orphans::OrphanReleaser;
 use crate::coherence::recalls::Recalls;
 use crate::coherence::renewal::LeaseRenewer;
 use crate::coherence::revoke::Revoker;
@@ -442,19 +443,20 @@ pub(crate) fn spawn_tasks(
         &reservations,
         &base.clock,
     );
+    let orphan_releaser =
+        OrphanReleaser::new(&base.inodes, &base.objects, &base.sessions, &base.releases);
+    let (orphans, due_orphans) = tokio::sync::mpsc::unbounded_channel();
     let renewer = LeaseRenewer::new(
         &base.leases,
-        &base.inodes,
         &base.sessions,
-        &base.releases,
         &base.quotas,
-        &base.objects,
         &metadata.invalidator,
         &metadata.entries,
         &files.passthrough,
         &files.lock_manager,
         &revoker,
         &recalls,
+        orphans,
         &base.clock,
     );
     let stop = || base.stop.subscribe();
@@ -462,6 +464,7 @@ pub(crate) fn spawn_tasks(
     tokio::spawn(renewer.run(stop()));
     tokio::spawn(metadata.batches.clone().run(stop()));
     tokio::spawn(releaser.run(due, stop()));
+    tokio::spawn(orphan_releaser.run(due_orphans, stop()));
     tokio::spawn(evictor.run(stop()));
     tokio::spawn(reservations.run(stop()));
 }

@@ -1,5 +1,6 @@
 //! Reacts to other clients: renews the leases, and carries out the OM's revocations and recalls.
 
+pub(crate) mod orphans;
 pub(crate) mod recalls;
 pub(crate) mod renewal;
 pub(crate) mod revoke;

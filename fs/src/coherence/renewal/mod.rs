@@ -8,18 +8,15 @@ use std::time::Duration;
 
 use ozone_client::{ClientError, Session};
 use ozone_common::clock::Clock;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 
-use crate::cache::inode::table::InodeTable;
 use crate::cache::leases::Leases;
 use crate::coherence::recalls::Recalls;
 use crate::coherence::revoke::Revoker;
 use crate::kernel::entries::Entries;
 use crate::kernel::invalidator::Invalidator;
 use crate::locks::LockManager;
-use crate::objects::Objects;
 use crate::passthrough::Passthrough;
-use crate::session::release_queue::ReleaseQueue;
 use crate::session::sessions::Sessions;
 use crate::wire::{self, RenewLeasesResponse};
 use crate::write_back::quotas::Quotas;
@@ -33,17 +30,16 @@ const MAX_RENEWAL_TIME: Duration = Duration::from_secs(10);
 /// Renews the leases, and dispatches the notices in the OM's replies.
 pub(crate) struct LeaseRenewer {
     leases: Arc<Leases>,
-    inodes: Arc<InodeTable>,
     sessions: Arc<Sessions>,
-    releases: Arc<ReleaseQueue>,
     quotas: Arc<Quotas>,
-    objects: Arc<Objects>,
     invalidator: Arc<Invalidator>,
     entries: Arc<Entries>,
     passthrough: Arc<Passthrough>,
     lock_manager: Arc<LockManager>,
     revoker: Arc<Revoker>,
     recalls: Arc<Recalls>,
+    /// The input of the [`OrphanReleaser`](crate::coherence::orphans::OrphanReleaser).
+    orphans: mpsc::UnboundedSender<u64>,
     clock: Arc<dyn Clock>,
 }
 
@@ -51,32 +47,28 @@ impl LeaseRenewer {
     #[expect(clippy::too_many_arguments, reason = "names each dependency")]
     pub(crate) fn new(
         leases: &Arc<Leases>,
-        inodes: &Arc<InodeTable>,
         sessions: &Arc<Sessions>,
-        releases: &Arc<ReleaseQueue>,
         quotas: &Arc<Quotas>,
-        objects: &Arc<Objects>,
         invalidator: &Arc<Invalidator>,
         entries: &Arc<Entries>,
         passthrough: &Arc<Passthrough>,
         lock_manager: &Arc<LockManager>,
         revoker: &Arc<Revoker>,
         recalls: &Arc<Recalls>,
+        orphans: mpsc::UnboundedSender<u64>,
         clock: &Arc<dyn Clock>,
     ) -> Arc<Self> {
         Arc::new(Self {
             leases: leases.clone(),
-            inodes: inodes.clone(),
             sessions: sessions.clone(),
-            releases: releases.clone(),
             quotas: quotas.clone(),
-            objects: objects.clone(),
             invalidator: invalidator.clone(),
             entries: entries.clone(),
             passthrough: passthrough.clone(),
             lock_manager: lock_manager.clone(),
             revoker: revoker.clone(),
             recalls: recalls.clone(),
+            orphans,
             clock: clock.clone(),
         })
     }
@@ -203,12 +195,10 @@ impl LeaseRenewer {
             renew,
         )
         .await;
-        let gone = renewal
-            .invalidations
-            .iter()
-            .filter(|change| change.unlinked);
-        let releasing = self.release_unlinked(gone.map(|change| change.object_id).collect());
-        with_renewals(&*self.clock, releasing, renew).await;
+        for change in renewal.invalidations.iter().filter(|it| it.unlinked) {
+            // The send fails only at shutdown, when closing the session releases everything.
+            let _ = self.orphans.send(change.object_id);
+        }
     }
 
     /// Tells a new leader when the old leases have expired, and never returns. The buffered changes of other mounts
@@ -263,37 +253,6 @@ impl LeaseRenewer {
         let renewal = renewal.filter(|renewal| !renewal.invalidate_all)?;
         self.leases.renewed(sent + lifetime(&renewal));
         Some(renewal)
-    }
-
-    /// Releases unlinked inodes that the OM keeps in case this mount was about to open them. Those that are open by
-    /// then stay until they are closed.
-    async fn release_unlinked(&self, gone: Vec<u64>) {
-        // Before the table is read: the reply to an earlier lookup can still add an inode, and an open follows.
-        let _direct = self.releases.begin_direct(&gone).await;
-        let mut unknown = Vec::new();
-        for id in gone {
-            match self.inodes.peek(id) {
-                Some(inode) => {
-                    inode.mark_open_at_om();
-                    self.releases.push(inode);
-                }
-                // Released when it is closed.
-                None if self.objects.is_open(id) => {}
-                None => unknown.push(id),
-            }
-        }
-        if unknown.is_empty() {
-            return;
-        }
-        let session = self.sessions.current();
-        if let Err(error) = self
-            .sessions
-            .namespace()
-            .release(session.id(), unknown)
-            .await
-        {
-            tracing::debug!(%error, "removed files are held until the session ends");
-        }
     }
 }
 

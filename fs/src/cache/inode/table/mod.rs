@@ -168,6 +168,14 @@ impl InodeTable {
         Some(inode)
     }
 
+    /// Returns the inode if it is cached, and marks it as open at the OM, so that it stays cached until its release.
+    pub(crate) fn mark_open_at_om(&self, ino: u64) -> Option<Arc<Inode>> {
+        // `entry` locks the map, so the inode cannot be evicted meanwhile.
+        let entry = self.inodes.get(&ino)?;
+        entry.mark_open_at_om();
+        Some(entry.value().clone())
+    }
+
     /// Subtracts `count` lookups (FUSE FORGET).
     pub(crate) fn forget(&self, ino: u64, count: u64) {
         if let Some(inode) = self.peek(ino) {

@@ -25,6 +25,7 @@ use crate::host::caller::Caller;
 use crate::kernel::entries::Entries;
 use crate::session::callers::Callers;
 use crate::session::own_changes::{OwnChange, OwnChanges};
+use crate::session::release_queue::{CreateGuard, ReleaseQueue};
 use crate::session::requests::Requests;
 use crate::session::sessions::Sessions;
 use crate::settings::Settings;
@@ -51,6 +52,7 @@ pub(crate) struct Creator {
     queue: Arc<WriteBackQueue>,
     sessions: Arc<Sessions>,
     callers: Arc<Callers>,
+    releases: Arc<ReleaseQueue>,
     entries: Arc<Entries>,
     requests: Arc<Requests>,
     own_changes: Arc<OwnChanges>,
@@ -71,6 +73,7 @@ impl Creator {
         queue: &Arc<WriteBackQueue>,
         sessions: &Arc<Sessions>,
         callers: &Arc<Callers>,
+        releases: &Arc<ReleaseQueue>,
         entries: &Arc<Entries>,
         requests: &Arc<Requests>,
         own_changes: &Arc<OwnChanges>,
@@ -89,6 +92,7 @@ impl Creator {
             queue: queue.clone(),
             sessions: sessions.clone(),
             callers: callers.clone(),
+            releases: releases.clone(),
             entries: entries.clone(),
             requests: requests.clone(),
             own_changes: own_changes.clone(),
@@ -182,6 +186,7 @@ impl Creator {
         }
         let change = self.own_changes.changing_name(&parent, name);
         let issued = parent.request_epoch();
+        let creating = self.releases.begin_create();
         let created = self
             .send_create(caller, &parent, &request, (&change, issued))
             .await?;
@@ -203,8 +208,7 @@ impl Creator {
         let opened = if created.existed {
             // Opening can wait for a revocation, which must not wait for this reply.
             inode.kernel_view.lock().offered = false;
-            self.open_existing(caller, &inode, attrs.attr.ino, flags)
-                .await
+            self.open_existing(caller, &inode, flags, creating).await
         } else {
             Ok(self.handles.opened_new(&session, &inode, flags))
         };
@@ -261,8 +265,8 @@ impl Creator {
         &self,
         caller: &Caller,
         inode: &Arc<Inode>,
-        ino: u64,
         flags: i32,
+        creating: CreateGuard<'_>,
     ) -> Result<Opened> {
         let (wanted, row) = (wanted_access(flags), inode.with_row(Clone::clone));
         if self.asks_om {
@@ -280,7 +284,9 @@ impl Creator {
                 return Err(Errno::EACCES.into());
             }
         }
-        let opened = self.opener.open(caller, ino, flags, None).await?;
+        // The open can wait long for another writer, and its own lock delays a release.
+        drop(creating);
+        let opened = self.opener.open(caller, inode.id, flags, None).await?;
         if flags & libc::O_TRUNC != 0 {
             let truncate = Changes {
                 size: Some(0),
