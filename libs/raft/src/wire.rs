@@ -40,6 +40,15 @@ pub(crate) fn read_log_id(id: LogId) -> types::LogId {
     types::log_id(id.term, id.index)
 }
 
+/// Whether `candidate` campaigns for the term right after that of the elected `leader`.
+///
+/// A transfer of leadership overrides only the lease of the leader that asked for it. Suppose that A hands term 5 to B,
+/// and B's request for term 6 is delayed while C wins term 6 or later. C's followers must keep C's lease. A term has one
+/// leader, so the candidate's term identifies A, and a flag in the request is enough.
+pub(crate) fn is_successor(candidate: &types::Vote, leader: &types::Vote) -> bool {
+    leader.committed && leader.leader_id.term.checked_add(1) == Some(candidate.leader_id.term)
+}
+
 pub(crate) fn write_vote(vote: &types::Vote) -> Vote {
     Vote {
         term: vote.leader_id.term,

@@ -192,6 +192,10 @@ fn tls() -> (ListenerIdentity, ClientIdentity) {
     let key = PrivateKeyDer::from(PrivatePkcs8KeyDer::from(
         generated.signing_key.serialize_der(),
     ));
+    #[expect(
+        deprecated,
+        reason = "docs/dependencies.md explains the choice of ring"
+    )]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let mut server = rustls::ServerConfig::builder_with_provider(provider.clone())
         .with_safe_default_protocol_versions()
@@ -260,6 +264,10 @@ async fn a_rejected_client_certificate_is_reported() {
     let key = PrivateKeyDer::from(PrivatePkcs8KeyDer::from(
         generated.signing_key.serialize_der(),
     ));
+    #[expect(
+        deprecated,
+        reason = "docs/dependencies.md explains the choice of ring"
+    )]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let mut roots = rustls::RootCertStore::empty();
     roots.add(generated.cert.der().clone()).unwrap();

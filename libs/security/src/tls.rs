@@ -146,6 +146,10 @@ pub fn client_config(live: &Arc<LiveCredentials>) -> Result<Tls<ClientConfig>, C
     })
 }
 
+#[expect(
+    deprecated,
+    reason = "docs/dependencies.md explains the choice of ring"
+)]
 pub(crate) fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }

@@ -4,12 +4,10 @@ use std::future::Future;
 use std::time::Duration;
 
 use openraft::LinearizerOption;
-use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{LinearizableReadError, RaftError as CoreError};
 use ozone_common::backoff::Backoff;
 use parking_lot::Mutex;
 use tokio::sync::Mutex as AsyncMutex;
-use tokio::time::Instant;
 use tonic::{Code, Status};
 
 use super::{Group, fatal};
@@ -73,27 +71,15 @@ impl Group {
         if !self.is_leader() {
             return Ok(None);
         }
-        let asked = Instant::now();
         let option = LinearizerOption::new(Some(self.options.read_lease()), true);
         match self.raft.get_read_linearizer(option).await {
-            Ok(linearizer) => Ok(self
-                .has_lease(asked)
-                .then(|| *linearizer.read_log_id().log_id())),
+            Ok(linearizer) => Ok(Some(*linearizer.read_log_id().log_id())),
             Err(CoreError::Fatal(cause)) => Err(fatal(cause)),
             Err(CoreError::APIError(
                 LinearizableReadError::ForwardToLeader(_)
                 | LinearizableReadError::QuorumNotEnough(_),
             )) => Ok(None),
         }
-    }
-
-    fn has_lease(&self, time: Instant) -> bool {
-        let metrics = self.raft.server_metrics();
-        let metrics = metrics.borrow_watched();
-        let configs = metrics.membership_config.get_joint_config();
-        configs
-            .iter()
-            .all(|voters| self.contacts.has_lease(voters, time))
     }
 
     /// Like [`read_log_id`](Self::read_log_id), for a follower that waits until it has applied the entry.

@@ -16,7 +16,6 @@ mod scrub;
 mod service;
 mod status;
 mod tenure;
-mod ticks;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -25,6 +24,7 @@ use bytes::Bytes;
 use futures::TryStreamExt;
 use futures::future::BoxFuture;
 use openraft::RaftLogReader;
+use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, ForwardReason, ForwardToLeader, RaftError as CoreError};
 use openraft::raft::{ClientWriteResponse, VoteRequest};
 use openraft::storage::RaftStateMachine;
@@ -47,7 +47,7 @@ pub use self::tenure::Tenure;
 use crate::apply::Adapter;
 use crate::history::History;
 use crate::log::LogStore;
-use crate::net::{CommitDelay, Connections, Contacts};
+use crate::net::{CommitDelay, Connections};
 use crate::types::{MemberId, Proposal, Types, Vote};
 use crate::{Peer, RaftError, RaftOptions, Result, wire};
 
@@ -72,7 +72,6 @@ pub struct Group {
     vote_holdoff: Option<VoteHoldoff>,
     barriers: Barriers,
     commit_delay: CommitDelay,
-    contacts: Contacts,
     service: service::ServiceState,
     damage: damage::Damage,
     /// Only the members of a service have one.
@@ -256,6 +255,11 @@ impl Group {
             .map_or(Ok(()), |own| own.check_sender(vote))
     }
 
+    /// The last vote that this member has stored.
+    pub(crate) fn vote(&self) -> Vote {
+        self.raft.server_metrics().borrow_watched().vote
+    }
+
     /// Rejects a vote request while the leader from before the restart may hold a read lease, unless that leader is the
     /// candidate or has transferred leadership. Also rejects a candidate that would begin a second history.
     pub(crate) fn check_may_vote(&self, request: &VoteRequest<Types>) -> Result<(), Status> {
@@ -263,7 +267,7 @@ impl Group {
         if let Some(history) = self
             .history
             .as_ref()
-            .filter(|_| !request.leadership_transfer)
+            .filter(|_| request.leadership_transfer_from.is_none())
         {
             let stored = self.membership();
             history.check_candidate(request.last_log_id, |id| stored.get_node(id).is_some())?;
@@ -272,7 +276,7 @@ impl Group {
             return Ok(());
         };
         let candidate = request.vote.leader_id.voted_for;
-        if request.leadership_transfer
+        if request.leadership_transfer_from.is_some()
             || candidate == vote_holdoff.leader
             || Instant::now() >= vote_holdoff.until
         {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use openraft::async_runtime::WatchReceiver;
+use openraft::errors::RaftError as CoreError;
 use openraft::{Config, SnapshotPolicy, StorageHelper};
 use ozone_common::disk::create_dir_durably;
 use tokio::sync::watch;
@@ -13,13 +14,13 @@ use tokio::sync::watch;
 use super::consistency::LogAndState;
 use super::damage::Damage;
 use super::disk_space::DiskSpace;
-use super::{Barriers, Group, Leadership, Raft, VoteHoldoff, fatal, retention, status, ticks};
+use super::{Barriers, Group, Leadership, Raft, VoteHoldoff, fatal, retention, status};
 use crate::apply::{Adapter, PositionFiles};
 use crate::checkpoint::CheckpointDir;
 use crate::error::io_error;
 use crate::history::{History, Recovery};
 use crate::log::{Flushers, LogOptions, LogStore};
-use crate::net::{CommitDelay, Connections, Contacts, Network, StreamResets};
+use crate::net::{CommitDelay, Connections, Network, StreamResets};
 use crate::types::{MemberId, Membership, Types};
 use crate::{
     GroupConfig, MemberInfo, RaftError, RaftOptions, Result, StateMachine, StateMachineError,
@@ -61,7 +62,7 @@ fn core_config(group: &GroupConfig) -> Result<Config> {
         max_in_snapshot_log_to_keep: u64::MAX,
         replication_lag_threshold: u64::MAX >> 1,
         max_payload_entries: 4096,
-        backoff: "20ms 50ms 100ms ...500ms".to_owned(),
+        backoff: Some("20ms 50ms 100ms ...500ms".to_owned()),
         ..Config::default()
     };
     config
@@ -160,9 +161,7 @@ impl Group {
         let led_by = before.map(|vote| vote.leader_id.voted_for);
         let resets = StreamResets::default();
         let commit_delay = CommitDelay::new(config.options.commit_delay);
-        let contacts = Contacts::new(me, config.options.read_lease());
         let network = Network {
-            contacts: contacts.clone(),
             history: history.clone(),
             commit_delay: commit_delay.clone(),
             resets: resets.clone(),
@@ -172,7 +171,10 @@ impl Group {
         };
         let raft = Raft::build(me, core, network, log.clone(), adapter.clone())
             .await
-            .map_err(fatal)?;
+            .map_err(|error| match error {
+                CoreError::Fatal(cause) => fatal(cause),
+                CoreError::APIError(cause) => RaftError::Options(cause.to_string()),
+            })?;
         let vote_holdoff = led_by
             .filter(|leader| *leader != me && !sole_voter)
             .map(|leader| VoteHoldoff {
@@ -212,7 +214,6 @@ impl Group {
             leadership,
             vote_holdoff,
             commit_delay,
-            contacts,
             barriers: Barriers::default(),
             history,
             service: Default::default(),
@@ -221,7 +222,6 @@ impl Group {
             tasks: tasks.into(),
         });
         retention::start(&group, resets);
-        ticks::start(&group);
         if sole_voter {
             group.wait_until_leading().await?;
         }

@@ -181,7 +181,7 @@ impl Group {
                 .collect::<Vec<_>>()
         };
         let members = peers(&mut membership.membership().voter_ids());
-        let learners = peers(&mut membership.membership().learner_ids());
+        let learners = peers(&mut membership.membership().non_write_voter_ids());
         GroupStatus {
             leadership: self.leadership.borrow().clone(),
             last_log: metrics.last_log_index,

@@ -12,16 +12,15 @@ use futures::{Stream, StreamExt, TryStreamExt};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
 use openraft::network::RPCOption;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError,
-    StreamAppendResult, TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse,
-    VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderError,
+    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{OptionalSend, RPCTypes, RaftNetworkFactory, RaftNetworkV2};
 use parking_lot::Mutex;
 use tonic::transport::Channel;
 use uuid::Uuid;
 
-use super::{CommitDelay, Contacts, StreamResets};
+use super::{CommitDelay, StreamResets};
 use crate::apply::Snapshot;
 use crate::config::{MemberInfo, Peer};
 use crate::connect::Connect;
@@ -95,7 +94,6 @@ pub(crate) struct Network {
     pub(crate) connections: Arc<Connections>,
     pub(crate) resets: StreamResets,
     pub(crate) commit_delay: CommitDelay,
-    pub(crate) contacts: Contacts,
     pub(crate) history: Option<Arc<History>>,
 }
 
@@ -115,7 +113,6 @@ impl RaftNetworkFactory<Types> for Network {
             connections: self.connections.clone(),
             resets: self.resets.clone(),
             commit_delay: self.commit_delay.clone(),
-            contacts: self.contacts.clone(),
             history: self.history.clone(),
         }
     }
@@ -131,7 +128,6 @@ pub(crate) struct PeerClient {
     connections: Arc<Connections>,
     resets: StreamResets,
     commit_delay: CommitDelay,
-    contacts: Contacts,
     history: Option<Arc<History>>,
 }
 
@@ -194,7 +190,9 @@ impl PeerClient {
             to: self.to.clone(),
             vote: Some(wire::write_vote(&rpc.vote)),
             last: rpc.last_log_id.as_ref().map(wire::write_log_id),
-            leadership_transfer: rpc.leadership_transfer,
+            leadership_transfer: rpc
+                .leadership_transfer_from
+                .is_some_and(|leader| wire::is_successor(&rpc.vote, &leader)),
         }
     }
 
@@ -202,7 +200,7 @@ impl PeerClient {
         &mut self,
         mut input: S,
         option: RPCOption,
-    ) -> Result<BoxStream<'static, Result<StreamAppendResult<Types>, RpcError>>, RpcError>
+    ) -> Result<BoxStream<'static, Result<AppendResult<Types>, RpcError>>, RpcError>
     where
         S: Stream<Item = AppendEntriesRequest<Types>> + OptionalSend + Unpin + 'static,
     {
@@ -217,11 +215,7 @@ impl PeerClient {
             .chain(self.commit_delay.clone().coalesce(input))
             .take_until(call_ended);
         let (group, to) = (self.group.clone(), self.to.clone());
-        let times = self.contacts.stream(self.target);
-        let sending = times.clone();
-        let requests = input
-            .inspect(move |_| sending.sent())
-            .map(move |rpc| append_request(group.clone(), to.clone(), &rpc));
+        let requests = input.map(move |rpc| append_request(group.clone(), to.clone(), &rpc));
         let mut client = self.client().await?;
         let replies = self
             .call(RPCTypes::AppendEntries, &option, client.append(requests))
@@ -233,11 +227,10 @@ impl PeerClient {
         });
         let (history, target) = (self.history.clone(), self.target);
         let results = results.inspect(move |result| {
-            if matches!(result, Ok(Ok(_) | Err(StreamAppendError::Conflict(_)))) {
-                times.acknowledged();
-                if let Some(history) = &history {
-                    history.extend_agreement(target);
-                }
+            if matches!(result, Ok(Ok(_) | Err(AppendError::Conflict { .. })))
+                && let Some(history) = &history
+            {
+                history.extend_agreement(target);
             }
         });
         let reset = Box::pin(self.resets.clone().wait(self.target));
@@ -273,16 +266,15 @@ fn append_request(
     }
 }
 
-fn read_reply(reply: wire::AppendReply) -> Result<StreamAppendResult<Types>, WireError> {
+fn read_reply(reply: wire::AppendReply) -> Result<AppendResult<Types>, WireError> {
     let at = reply.log_id.map(wire::read_log_id);
     match Outcome::try_from(reply.outcome) {
         Ok(Outcome::Matched) => Ok(Ok(at)),
-        Ok(Outcome::Conflict) => Ok(Err(StreamAppendError::Conflict(
-            at.ok_or(WireError("conflict"))?,
-        ))),
-        Ok(Outcome::HigherVote) => Ok(Err(StreamAppendError::HigherVote(wire::read_vote(
-            reply.vote,
-        )?))),
+        Ok(Outcome::Conflict) => Ok(Err(AppendError::Conflict {
+            log_id: at.ok_or(WireError("conflict"))?,
+            hint: None,
+        })),
+        Ok(Outcome::HigherVote) => Ok(Err(AppendError::HigherVote(wire::read_vote(reply.vote)?))),
         _ => Err(WireError("outcome")),
     }
 }
@@ -303,19 +295,19 @@ impl RaftNetworkV2<Types> for PeerClient {
         &mut self,
         rpc: AppendEntriesRequest<Types>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RpcError> {
+    ) -> Result<AppendResult<Types>, RpcError> {
         let input = futures::stream::iter([rpc]);
         let mut replies = self.open_append(input, option).await?;
         let reply = replies.try_next().await?;
         let closed = || unreachable(&std::io::Error::from(std::io::ErrorKind::UnexpectedEof));
-        Ok(reply.ok_or_else(closed)?.into())
+        reply.ok_or_else(closed)
     }
 
     fn stream_append<'s, S>(
         &'s mut self,
         input: S,
         option: RPCOption,
-    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<StreamAppendResult<Types>, RpcError>>, RpcError>>
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<AppendResult<Types>, RpcError>>, RpcError>>
     where
         S: Stream<Item = AppendEntriesRequest<Types>> + OptionalSend + Unpin + 'static,
     {

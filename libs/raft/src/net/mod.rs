@@ -2,12 +2,10 @@
 
 mod client;
 mod commit_delay;
-mod contacts;
 mod resets;
 mod server;
 
 pub(crate) use client::{Client, Connections, Network};
 pub(crate) use commit_delay::CommitDelay;
-pub(crate) use contacts::Contacts;
 pub(crate) use resets::StreamResets;
 pub use server::{RaftService, RaftServiceServer};

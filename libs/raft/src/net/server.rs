@@ -5,15 +5,15 @@ use std::sync::Arc;
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
 use openraft::raft::{
-    AppendEntriesRequest, StreamAppendError, StreamAppendResult, TransferLeaderError,
-    TransferLeaderRequest, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, TransferLeaderError, TransferLeaderRequest,
+    VoteRequest, VoteResponse,
 };
 use tonic::{Request, Response, Status, Streaming};
 
 use super::client::MAX_MESSAGE;
 use crate::Group;
 use crate::host::Registry;
-use crate::types::{MemberId, Types};
+use crate::types::{MemberId, Types, Vote};
 use crate::wire::{self, WireError, append_reply::Outcome, transfer_reply::Refusal};
 
 /// The service of a host, to be added to a tonic router.
@@ -39,7 +39,7 @@ impl RaftService {
         message: &wire::VoteRequest,
     ) -> Result<(Arc<Group>, VoteRequest<Types>), Status> {
         let group = self.group(&message.group, &message.to)?;
-        let rpc = read_vote_request(message)?;
+        let rpc = read_vote_request(message, group.vote())?;
         group.check_may_vote(&rpc)?;
         Ok((group, rpc))
     }
@@ -65,11 +65,11 @@ fn read_append(message: wire::AppendRequest) -> Result<AppendEntriesRequest<Type
     })
 }
 
-fn write_result(result: StreamAppendResult<Types>) -> wire::AppendReply {
+fn write_result(result: AppendResult<Types>) -> wire::AppendReply {
     let (outcome, log_id, vote) = match result {
         Ok(matched) => (Outcome::Matched, matched, None),
-        Err(StreamAppendError::Conflict(at)) => (Outcome::Conflict, Some(at), None),
-        Err(StreamAppendError::HigherVote(vote)) => (Outcome::HigherVote, None, Some(vote)),
+        Err(AppendError::Conflict { log_id, hint: _ }) => (Outcome::Conflict, Some(log_id), None),
+        Err(AppendError::HigherVote(vote)) => (Outcome::HigherVote, None, Some(vote)),
     };
     wire::AppendReply {
         outcome: outcome.into(),
@@ -78,10 +78,15 @@ fn write_result(result: StreamAppendResult<Types>) -> wire::AppendReply {
     }
 }
 
-fn read_vote_request(message: &wire::VoteRequest) -> Result<VoteRequest<Types>, WireError> {
+/// `own` is the current vote of the receiver.
+fn read_vote_request(
+    message: &wire::VoteRequest,
+    own: Vote,
+) -> Result<VoteRequest<Types>, WireError> {
     let vote = wire::read_vote(message.vote.clone())?;
     let mut request = VoteRequest::new(vote, message.last.map(wire::read_log_id));
-    request.leadership_transfer = message.leadership_transfer;
+    request.leadership_transfer_from =
+        (message.leadership_transfer && wire::is_successor(&vote, &own)).then_some(own);
     Ok(request)
 }
 

@@ -33,6 +33,10 @@ pub(crate) fn without_certificate(cluster: &Daemons) -> ClientIdentity {
     let bundle = Credentials::load_bundle(&cluster.dir().join("shell.pem")).unwrap();
     let mut roots = rustls::RootCertStore::empty();
     roots.add(bundle.root().clone()).unwrap();
+    #[expect(
+        deprecated,
+        reason = "docs/dependencies.md explains the choice of ring"
+    )]
     let mut config = rustls::ClientConfig::builder_with_provider(Arc::new(
         rustls::crypto::ring::default_provider(),
     ))
