@@ -25,6 +25,7 @@ pub mod rng;
 pub mod rotating_file;
 pub mod sampler;
 pub mod size_bins;
+pub mod supervisor;
 pub mod telemetry;
 pub mod topology;
 pub mod trace;

@@ -1,7 +1,7 @@
 //! Named background loops with an observable status and a common shutdown.
 //!
 //! A [`Worker`] runs one round at a time and returns when the next is due. A failed round is counted, logged and
-//! retried with exponential backoff. Shutdown waits for the current round.
+//! retried with exponential backoff. Shutdown waits for the current round. A panic goes to the [`supervisor`].
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -16,6 +16,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::backoff::Backoff;
 use crate::clock::Clock;
+use crate::supervisor;
 
 /// Backoff after a failed round. Doubles with each consecutive failure.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(200);
@@ -128,7 +129,7 @@ impl Workers {
             status: Mutex::new(status),
             wake: Notify::new(),
         });
-        self.slots.lock().insert(name, slot.clone());
+        self.slots.lock().insert(name.clone(), slot.clone());
         let loop_ = Loop {
             clock: self.clock.clone(),
             gate: self.gate.clone(),
@@ -137,7 +138,7 @@ impl Workers {
         };
         let mut tasks = self.tasks.lock();
         tasks.retain(|task| !task.is_finished());
-        tasks.push(tokio::spawn(loop_.run(worker)));
+        tasks.push(supervisor::spawn(&name, loop_.run(worker)));
     }
 
     /// Starts a waiting worker's next round at once. Returns false if no worker has that name.
@@ -312,6 +313,26 @@ mod tests {
         workers.wake("scripted");
         assert_eq!(seen.recv().await, Some(2));
         workers.shutdown().await;
+    }
+
+    struct Faulty;
+
+    #[async_trait]
+    impl Worker for Faulty {
+        fn name(&self) -> String {
+            "faulty".to_owned()
+        }
+
+        async fn work(&mut self, _: &CancellationToken) -> Result<Next, WorkError> {
+            panic!("a fault")
+        }
+    }
+
+    #[tokio::test]
+    async fn the_panic_of_a_worker_fails_the_process() {
+        Workers::new(Arc::new(ManualClock::new(0))).spawn(Faulty);
+        let panic = supervisor::Supervisor::of_process().failed().await;
+        assert_eq!(panic.task, "faulty");
     }
 
     #[tokio::test]

@@ -1,0 +1,195 @@
+//! Starts lasting tasks and threads, and reports the first one that panics (docs/adr/0060).
+//!
+//! A task is lasting if later requests rely on it: a loop, a listener, the consumer of a queue. Its panic would leave
+//! a process that looks healthy and no longer does that work. The task of one request needs no supervisor, because its
+//! caller sees the failure.
+
+use std::any::Any;
+use std::future::poll_fn;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::pin::Pin;
+use std::sync::{Arc, LazyLock, OnceLock};
+use std::{io, thread};
+
+use tokio::task::JoinHandle;
+use tokio_util::sync::CancellationToken;
+
+/// The panic of a lasting task.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "the task {task} has panicked ({message}): restart the process, and report this bug with its log"
+)]
+pub struct TaskPanic {
+    /// The name under which the task was started.
+    pub task: String,
+    /// The message of the panic.
+    pub message: String,
+}
+
+/// Watches tasks that fail together. Clones share their state.
+#[derive(Debug, Clone, Default)]
+pub struct Supervisor(Arc<State>);
+
+#[derive(Debug, Default)]
+struct State {
+    parent: Option<Supervisor>,
+    first_panic: OnceLock<TaskPanic>,
+    /// Cancelled after `first_panic` is set, here or in the parent.
+    failed: CancellationToken,
+}
+
+/// Starts a lasting task under [`Supervisor::of_process`].
+pub fn spawn<T: Send + 'static>(
+    name: &str,
+    task: impl Future<Output = T> + Send + 'static,
+) -> JoinHandle<T> {
+    Supervisor::of_process().spawn(name, task)
+}
+
+/// Starts a lasting thread under [`Supervisor::of_process`].
+pub fn spawn_thread(
+    name: &str,
+    work: impl FnOnce() + Send + 'static,
+) -> io::Result<thread::JoinHandle<()>> {
+    let (builder, name) = (thread::Builder::new(), name.to_owned());
+    builder
+        .name(name.clone())
+        .spawn(move || Supervisor::of_process().watch(&name, work))
+}
+
+/// Returns the text of a caught panic.
+pub fn panic_message(panic: &(dyn Any + Send)) -> &str {
+    let literal = panic.downcast_ref::<&str>().copied();
+    let formatted = || panic.downcast_ref::<String>().map(String::as_str);
+    literal.or_else(formatted).unwrap_or("no message")
+}
+
+impl Supervisor {
+    /// Returns the supervisor of all servers and libraries in this process. The program exits when it fails.
+    pub fn of_process() -> &'static Self {
+        static PROCESS: LazyLock<Supervisor> = LazyLock::new(Supervisor::default);
+        &PROCESS
+    }
+
+    /// Returns a supervisor that fails with this one, and whose own failure does not spread.
+    pub fn child(&self) -> Self {
+        Self(Arc::new(State {
+            parent: Some(self.clone()),
+            first_panic: OnceLock::new(),
+            failed: self.0.failed.child_token(),
+        }))
+    }
+
+    /// Like [`tokio::spawn`]. A task that returns or is aborted has not failed.
+    pub fn spawn<T: Send + 'static>(
+        &self,
+        name: &str,
+        task: impl Future<Output = T> + Send + 'static,
+    ) -> JoinHandle<T> {
+        let (this, name) = (self.clone(), name.to_owned());
+        // As a trait object, so that the runtime's code is compiled once for each type of result.
+        let task: Pin<Box<dyn Future<Output = T> + Send>> = Box::pin(task);
+        tokio::spawn(this.watch_polls(name, task))
+    }
+
+    async fn watch_polls<F: Future + Unpin>(self, name: String, mut task: F) -> F::Output {
+        poll_fn(|context| self.watch(&name, || Pin::new(&mut task).poll(context))).await
+    }
+
+    /// Runs `work` on this thread. Its panic fails this supervisor, and then continues to unwind.
+    pub fn watch<T>(&self, name: &str, work: impl FnOnce() -> T) -> T {
+        catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| {
+            self.record(name, panic_message(&*panic));
+            resume_unwind(panic)
+        })
+    }
+
+    fn record(&self, task: &str, message: &str) {
+        tracing::error!(task, panic = message, "a lasting task has panicked");
+        self.0.first_panic.get_or_init(|| TaskPanic {
+            task: task.to_owned(),
+            message: message.to_owned(),
+        });
+        self.0.failed.cancel();
+    }
+
+    /// Returns the first panic. Takes no lock.
+    pub fn failure(&self) -> Option<&TaskPanic> {
+        let inherited = || self.0.parent.as_ref()?.failure();
+        self.0.first_panic.get().or_else(inherited)
+    }
+
+    /// Waits for the first panic.
+    pub async fn failed(&self) -> TaskPanic {
+        loop {
+            if let Some(panic) = self.failure() {
+                return panic.clone();
+            }
+            self.0.failed.cancelled().await;
+        }
+    }
+
+    /// Runs `work`, which may wait for a supervised task. Drops it after a failure.
+    pub async fn unless_failed<T>(&self, work: impl Future<Output = T>) -> Result<T, TaskPanic> {
+        tokio::select! {
+            biased;
+            panic = self.failed() => Err(panic),
+            done = work => Ok(done),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::pending;
+
+    use super::*;
+
+    async fn panic_in(supervisor: &Supervisor, name: &str) {
+        let text = format!("fault of {name}");
+        let task: JoinHandle<()> = supervisor.spawn(name, async move {
+            tokio::task::yield_now().await;
+            panic!("{text}");
+        });
+        assert!(task.await.unwrap_err().is_panic());
+    }
+
+    #[tokio::test]
+    async fn the_first_panic_is_reported_and_ends_waiting_work() {
+        let supervisor = Supervisor::default();
+        let waiting = supervisor.unless_failed(pending::<()>());
+        let (waited, ()) = tokio::join!(waiting, panic_in(&supervisor, "first"));
+        let panic = waited.unwrap_err();
+        assert_eq!((&*panic.task, &*panic.message), ("first", "fault of first"));
+        panic_in(&supervisor, "second").await;
+        assert_eq!(supervisor.unless_failed(async {}).await, Err(panic));
+    }
+
+    #[tokio::test]
+    async fn a_task_that_returns_or_is_aborted_has_not_failed() {
+        let supervisor = Supervisor::default();
+        let endless = supervisor.spawn("endless", pending::<()>());
+        assert_eq!(supervisor.spawn("short", async { 7 }).await.unwrap(), 7);
+        endless.abort();
+        assert!(endless.await.unwrap_err().is_cancelled());
+        assert_eq!(supervisor.failure(), None);
+    }
+
+    #[tokio::test]
+    async fn a_failure_spreads_only_to_children() {
+        let parent = Supervisor::default();
+        let (child, sibling) = (parent.child(), parent.child());
+        panic_in(&child, "child").await;
+        assert_eq!((parent.failure(), sibling.failure()), (None, None));
+        let (panic, ()) = tokio::join!(sibling.failed(), panic_in(&parent, "parent"));
+        assert_eq!(panic.task, "parent");
+    }
+
+    #[test]
+    fn the_panic_of_a_thread_fails_the_process() {
+        let thread = spawn_thread("faulty", || panic!("a fault")).unwrap();
+        assert!(thread.join().is_err());
+        let panic = Supervisor::of_process().failure().unwrap();
+        assert_eq!(panic.message, "a fault");
+    }
+}
