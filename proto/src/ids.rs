@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::namespace::{BucketRow, DirRef, InodeRow};
+use crate::namespace::{BucketRow, DirRef, InodeRef, InodeRow};
 
 macro_rules! id {
     ($(#[$doc:meta])* $name:ident) => {
@@ -104,6 +104,17 @@ impl DirRef {
     /// Whether the directory is in an object-store bucket, where names are whole keys.
     pub const fn is_object_store(&self) -> bool {
         self.bucket().is_object_store()
+    }
+}
+
+impl InodeRef {
+    /// Refers to the inode `row` as the entry `name` of `dir`.
+    pub fn of(dir: DirRef, name: &[u8], row: &InodeRow) -> Self {
+        Self {
+            dir: Some(dir),
+            name: name.to_vec().into(),
+            object_id: row.object_id,
+        }
     }
 }
 

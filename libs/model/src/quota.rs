@@ -46,6 +46,11 @@ pub trait BucketQuota {
     /// Returns the mode that mounts must follow. A quota from an older layout has none stored.
     fn quota_mode(&self) -> QuotaMode;
 
+    /// Whether a directory of the bucket may have a quota.
+    fn has_directory_quotas(&self) -> bool {
+        self.quota_mode() == QuotaMode::Directories
+    }
+
     /// Whether a counter is incomplete, or a recount was requested.
     fn is_recount_due(&self) -> bool;
 

@@ -6,7 +6,6 @@ mod lifecycle_status;
 pub(crate) mod locks;
 pub mod open_files;
 pub mod pending;
-pub(crate) mod reservation_pauses;
 mod schedule_status;
 mod silent_tails;
 mod space_pressure;
@@ -35,7 +34,6 @@ use crate::leader::lifecycle_status::LifecycleStatus;
 use crate::leader::locks::Locks;
 use crate::leader::open_files::OpenFiles;
 use crate::leader::pending::{EntryName, Pending, PendingGuard};
-use crate::leader::reservation_pauses::ReservationPauses;
 use crate::leader::schedule_status::ScheduleStatus;
 use crate::leader::silent_tails::SilentTails;
 use crate::leader::space_pressure::SpacePressure;
@@ -78,7 +76,8 @@ pub struct Leader {
     pub(crate) waits: Waits,
     pub(crate) lifecycle: LifecycleStatus,
     pub(crate) schedules: ScheduleStatus,
-    pub(crate) reservation_pauses: ReservationPauses,
+    /// The ids of buckets in which mounts get no quota reserved, because a command is about to change their limits or scopes.
+    pub(crate) reservation_pauses: Pending<u64>,
     pub(crate) space_pressure: SpacePressure,
     /// Wakes the worker that recounts buckets.
     pub(crate) recount_due: Notify,
@@ -131,7 +130,7 @@ impl Leader {
             waits: Waits::default(),
             lifecycle: LifecycleStatus::default(),
             schedules: ScheduleStatus::new(replica.now()),
-            reservation_pauses: ReservationPauses::default(),
+            reservation_pauses: Pending::default(),
             space_pressure: SpacePressure::default(),
             recount_due: Notify::new(),
             restore_due: Notify::new(),
@@ -186,23 +185,22 @@ impl Leader {
         let dir = *namespace::dir_of(dir.as_ref())?;
         let found = self.read_cached(move |rows| {
             let found = namespace::child(rows, &dir, &name)?;
-            Ok(found.map(|found| (dir, name.clone(), found.row.object_id)))
+            Ok(found.map(|found| InodeRef::of(dir, &name, &found.row)))
         });
         Ok(self.await_create(found.await?).await)
     }
 
     /// Returns the object id in `found`, once the open of the inode's creator is registered.
-    pub(crate) async fn await_create(&self, found: Option<(DirRef, Vec<u8>, u64)>) -> Option<u64> {
-        let (dir, name, object) = found?;
-        let entry = (dir.parent_id, name);
+    pub(crate) async fn await_create(&self, found: Option<InodeRef>) -> Option<u64> {
+        let found = found?;
+        let entry = (found.dir?.parent_id, found.name.into());
         self.pending_creates.wait_applied(&entry).await;
-        Some(object)
+        Some(found.object_id)
     }
 
     /// Like [`Self::child`], for a key.
     pub async fn key(&self, args: &KeyArgs) -> Result<Option<u64>> {
         let found = self.key_location(args).await?;
-        let found = found.and_then(|it| Some((it.dir?, it.name.into(), it.object_id)));
         Ok(self.await_create(found).await)
     }
 
@@ -216,11 +214,7 @@ impl Leader {
         self.read_cached(move |rows| {
             let root = namespace::root_of(rows, &volume, &bucket)?;
             let found = key_path::resolve_with_markers(rows, &root, &key)?;
-            Ok(found.map(|(dir, name, found)| InodeRef {
-                dir: Some(dir),
-                name: name.to_vec().into(),
-                object_id: found.row.object_id,
-            }))
+            Ok(found.map(|(dir, name, found)| InodeRef::of(dir, name, &found.row)))
         })
         .await
     }

@@ -5,6 +5,8 @@
 //! - An open that arrives before apply would read rows that are about to be removed. It therefore waits until the
 //!   unlink is applied. So does a lookup that finds the file, because an open usually follows.
 //! - A create opens its file, but the leader learns the id only after apply. An unlink that finds the file waits for that.
+//!
+//! Likewise, a mount gets no quota reserved while a command that changes the limits of its bucket is pending.
 
 use std::collections::HashMap;
 use std::hash::Hash;

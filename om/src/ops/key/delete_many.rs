@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use ozone_proto::namespace::InodeRef;
 use ozone_proto::om::{DeleteObjectsRequest, DeleteObjectsResponse};
 
 use super::delete::{Object, delete_versioned, prune};
@@ -62,7 +63,7 @@ impl WriteOperation for DeleteObjectsRequest {
             let key = key.clone();
             let removed = ctx.leader.read_cached(move |rows| {
                 let found = key_path::resolve_with_markers(rows, &root, &key)?;
-                Ok(found.map(|(dir, name, found)| (dir, name.to_vec(), found.row.object_id)))
+                Ok(found.map(|(dir, name, found)| InodeRef::of(dir, name, &found.row)))
             });
             let removed = ctx.leader.await_create(removed.await?).await;
             self.holders

@@ -13,7 +13,6 @@ use super::{Operation, check_rights};
 use crate::error::{OmError, Result};
 use crate::leader::Leader;
 use crate::leader::pending::{EntryName, PendingGuard};
-use crate::leader::reservation_pauses::ReservationPause;
 use crate::state::message::internal_request;
 use crate::state::principal::Principal;
 use crate::store::View;
@@ -84,7 +83,7 @@ pub(crate) struct Prepare<'a> {
     session: u64,
     pending_unlinks: Vec<PendingGuard<'a, u64>>,
     pending_create: Option<PendingGuard<'a, EntryName>>,
-    reservation_pauses: Vec<ReservationPause<'a>>,
+    reservation_pauses: Vec<PendingGuard<'a, u64>>,
 }
 
 impl<'a> Prepare<'a> {

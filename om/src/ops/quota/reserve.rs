@@ -82,7 +82,7 @@ impl WriteOperation for ReserveQuotaRequest {
 
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
         let bucket = self.root.unwrap_or_default().bucket_id;
-        self.wants_more &= !ctx.leader.reservation_pauses.is_paused(bucket);
+        self.wants_more &= !ctx.leader.reservation_pauses.is_pending(&bucket);
         Ok(())
     }
 

@@ -3,7 +3,7 @@
 use ozone_model::BucketQuota;
 use ozone_proto::namespace::{
     BucketRow, CorrectUsageRequest, CorrectUsageResponse, DirRef, GetUsageRequest,
-    GetUsageResponse, QuotaMode, RepairQuotaRequest, RepairQuotaResponse,
+    GetUsageResponse, RepairQuotaRequest, RepairQuotaResponse,
 };
 
 use crate::access::rights::{Access, NeedVisitor, Right};
@@ -78,7 +78,7 @@ impl ReadOperation for GetUsageRequest {
         let inode = self
             .scope_of
             .as_ref()
-            .filter(|_| bucket.quota_mode() == QuotaMode::Directories);
+            .filter(|_| bucket.has_directory_quotas());
         Ok(GetUsageResponse {
             scope: inode
                 .map(|inode| scopes::of_inode(rows, &bucket, inode))

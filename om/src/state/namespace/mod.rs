@@ -483,13 +483,8 @@ pub fn is_empty(rows: &impl Rows, dir: &DirRef) -> Result<bool> {
 /// Builds the `Inode` message of a reply. It has no secrets: its receiver may lack READ, and the retry cache stores it.
 pub fn inode(dir: &DirRef, name: &[u8], mut row: InodeRow) -> Inode {
     secrets::drop_secrets(&mut row);
-    let location = InodeRef {
-        dir: Some(*dir),
-        name: name.to_vec().into(),
-        object_id: row.object_id,
-    };
     Inode {
-        r#ref: Some(location),
+        r#ref: Some(InodeRef::of(*dir, name, &row)),
         row: Some(row),
         ..Default::default()
     }

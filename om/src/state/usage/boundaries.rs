@@ -5,7 +5,7 @@ use std::fmt;
 use bytes::Bytes;
 use ozone_model::BucketQuota;
 use ozone_proto::ids::ObjectId;
-use ozone_proto::namespace::{BucketRow, DirRef, InodeRef, InodeRow, LocationRow, QuotaMode};
+use ozone_proto::namespace::{BucketRow, DirRef, InodeRef, InodeRow, LocationRow};
 use ozone_proto::om::Status;
 
 use super::limits::invalid;
@@ -110,7 +110,7 @@ fn bucket_with_boundaries(apply: &Apply<'_>, dir: &DirRef) -> Result<Option<Buck
         return Ok(None);
     }
     let bucket = namespace::bucket_by_id(apply, dir.volume(), dir.bucket())?;
-    Ok(bucket.filter(|bucket| bucket.quota_mode() == QuotaMode::Directories))
+    Ok(bucket.filter(BucketRow::has_directory_quotas))
 }
 
 fn check_same_quota(apply: &Apply<'_>, from: &DirRef, to: &DirRef) -> Result<()> {

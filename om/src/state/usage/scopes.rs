@@ -7,7 +7,7 @@
 use ozone_model::BucketQuota;
 use ozone_proto::ids::ObjectId;
 use ozone_proto::namespace::{
-    BucketRow, DirRef, InodeRef, LocationRow, QuotaMode, QuotaScope, Reservation, ReservationRecall,
+    BucketRow, DirRef, InodeRef, LocationRow, QuotaScope, Reservation, ReservationRecall,
 };
 
 use super::limits;
@@ -29,7 +29,7 @@ pub(crate) struct QuotaPath {
 impl QuotaPath {
     pub(crate) fn of(rows: &impl Rows, bucket: &BucketRow, mut id: u64) -> Result<Self> {
         let (root, mut path) = (namespace::bucket_root(bucket), Self::default());
-        while bucket.quota_mode() == QuotaMode::Directories
+        while bucket.has_directory_quotas()
             && path.rows_read <= MAX_DEPTH
             && let Some(row) =
                 namespace::directory_location(rows, root.volume(), root.bucket(), ObjectId(id))?
@@ -51,8 +51,7 @@ impl QuotaPath {
 
 /// Whether reservations in the bucket have scopes.
 pub(crate) fn are_used(apply: &Apply<'_>, bucket: &BucketRow) -> bool {
-    apply.command.layout.has(Feature::DirectoryReservations)
-        && bucket.quota_mode() == QuotaMode::Directories
+    apply.command.layout.has(Feature::DirectoryReservations) && bucket.has_directory_quotas()
 }
 
 /// Returns the scope of a file's content, or of a directory's entries.

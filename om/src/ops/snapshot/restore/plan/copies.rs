@@ -2,7 +2,7 @@
 
 use ozone_model::BucketQuota;
 use ozone_proto::ids::ObjectId;
-use ozone_proto::namespace::{DirRef, InodeKind, InodeRef, InodeRow, Quota, QuotaMode, SourcePage};
+use ozone_proto::namespace::{DirRef, InodeKind, InodeRef, InodeRow, Quota, SourcePage};
 use ozone_proto::restore::restore_change::Kind;
 use ozone_proto::restore::restore_step::Action;
 use ozone_proto::restore::{InodeCopy, RestoreEntry, StagedCopy};
@@ -202,7 +202,7 @@ impl Planner<'_> {
         let root = namespace::bucket_root(&self.bucket);
         match self.effects.boundaries.get(&directory) {
             Some(planned) => Ok(*planned),
-            None if self.bucket.quota_mode() != QuotaMode::Directories => Ok(root.parent_id),
+            None if !self.bucket.has_directory_quotas() => Ok(root.parent_id),
             None => Ok(Boundary::of(&self.live, &root.with_parent(ObjectId(directory)), || ())?.id),
         }
     }
