@@ -370,7 +370,7 @@ impl<'a> Sender<'a> {
             {
                 let key = Key::Chunk(file.id, number).encode();
                 self.update(Record { key, value });
-                self.checkpoint_if_due().await?;
+                self.checkpoint_if_full().await?;
             }
         }
         Ok(())
@@ -385,7 +385,7 @@ impl<'a> Sender<'a> {
                     key: Bytes::copy_from_slice(&chunk.key),
                     value: None,
                 });
-                self.checkpoint_if_due().await?;
+                self.checkpoint_if_full().await?;
             }
         }
         Ok(())
@@ -430,14 +430,27 @@ impl<'a> Sender<'a> {
     }
 
     async fn checkpoint_if_due(&mut self) -> Result<()> {
-        if self.update_bytes >= MAX_UPDATE_BYTES || Instant::now() >= self.checkpoint_due {
-            self.flush().await?;
-            self.head.manifest.pending = Some(self.tree.clone());
-            self.head.write().await?;
-            let interval = (self.began.elapsed() / 10)
-                .clamp(CHECKPOINT_INTERVAL.start, CHECKPOINT_INTERVAL.end);
-            self.checkpoint_due = Instant::now() + interval;
+        match Instant::now() >= self.checkpoint_due {
+            true => self.checkpoint().await,
+            false => self.checkpoint_if_full().await,
         }
+    }
+
+    /// Only bounds the memory. That suffices for loops over the index, which send no content that an interruption could lose.
+    async fn checkpoint_if_full(&mut self) -> Result<()> {
+        if self.update_bytes >= MAX_UPDATE_BYTES {
+            self.checkpoint().await?;
+        }
+        Ok(())
+    }
+
+    async fn checkpoint(&mut self) -> Result<()> {
+        self.flush().await?;
+        self.head.manifest.pending = Some(self.tree.clone());
+        self.head.write().await?;
+        let interval =
+            (self.began.elapsed() / 10).clamp(CHECKPOINT_INTERVAL.start, CHECKPOINT_INTERVAL.end);
+        self.checkpoint_due = Instant::now() + interval;
         Ok(())
     }
 
