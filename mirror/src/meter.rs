@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytesize::ByteSize;
 use indicatif::{ProgressBar, ProgressFinish};
 use ozone_client::proto::MirrorRound;
+use ozone_common::rate::RateLimit;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::time::Instant;
@@ -16,12 +17,10 @@ use crate::error::{MirrorError, Result};
 
 /// The time between two lines of progress, if stderr is no terminal.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
-/// Bandwidth that has been unused for longer is lost.
-const BURST: Duration = Duration::from_millis(100);
 
 pub(crate) struct Meter {
     /// Bytes in a second.
-    bandwidth: Option<NonZeroU64>,
+    bandwidth: Option<RateLimit>,
     began: Instant,
     bar: ProgressBar,
     counts: Mutex<Counts>,
@@ -34,14 +33,13 @@ struct Counts {
     removed: u64,
     bytes: u64,
     expected_bytes: u64,
-    busy_until: Duration,
     logged: Duration,
 }
 
 impl Meter {
     pub(crate) fn new(bandwidth: Option<NonZeroU64>) -> Arc<Self> {
         Arc::new(Self {
-            bandwidth,
+            bandwidth: bandwidth.map(|it| RateLimit::new(it.get())),
             began: Instant::now(),
             bar: ProgressBar::new_spinner().with_finish(ProgressFinish::AndClear),
             counts: Mutex::default(),
@@ -50,17 +48,8 @@ impl Meter {
 
     /// Waits until the limit admits so many bytes of content, and counts them.
     pub(crate) async fn pass(&self, bytes: usize) {
-        if let Some(bandwidth) = self.bandwidth {
-            let needed = Duration::from_secs_f64(bytes as f64 / bandwidth.get() as f64);
-            let due = {
-                let mut counts = self.counts.lock();
-                counts.busy_until = counts
-                    .busy_until
-                    .max(self.began.elapsed().saturating_sub(BURST))
-                    + needed;
-                counts.busy_until
-            };
-            tokio::time::sleep_until(self.began + due).await;
+        if let Some(bandwidth) = &self.bandwidth {
+            bandwidth.acquire(bytes as u64).await;
         }
         self.update(|counts| counts.bytes += bytes as u64);
     }

@@ -10,6 +10,7 @@ use futures::future::join_all;
 use ozone_blockio::{BlockConfig, Datanodes, block_replicas};
 use ozone_common::ids::BlockId;
 use ozone_common::metric;
+use ozone_common::rate::RateLimit;
 use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_kv::Keys;
 use ozone_model::Redundancy;
@@ -68,6 +69,7 @@ pub(crate) struct Settings {
 pub(crate) struct Compactor {
     runner: Arc<Runner>,
     datanodes: Arc<Datanodes>,
+    bandwidth: RateLimit,
     settings: Settings,
 }
 
@@ -99,6 +101,7 @@ impl Compactor {
         Self {
             runner,
             datanodes: Datanodes::new(BlockConfig::default(), channels),
+            bandwidth: RateLimit::new(settings.rate),
             settings,
         }
     }
@@ -251,15 +254,22 @@ impl Compactor {
         }
     }
 
-    /// Leaves time to foreground work, unless a writer waits for space.
     async fn pause(&self, duration: Duration) {
-        let leader = &self.runner.leader;
-        let end = leader.now() + duration;
-        while !self.is_space_short() && leader.now() < end {
-            leader
-                .clock
-                .sleep(end.saturating_sub(leader.now()).min(INTERVAL))
-                .await;
+        self.give_way(self.runner.leader.clock.sleep(duration))
+            .await;
+    }
+
+    /// Leaves time to foreground work until `pause` ends, unless a writer waits for space.
+    async fn give_way(&self, pause: impl Future<Output = ()>) {
+        let shortage = async {
+            while !self.is_space_short() {
+                self.runner.leader.clock.sleep(INTERVAL).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = shortage => {}
+            () = pause => {}
         }
     }
 
@@ -481,11 +491,9 @@ impl Compactor {
                 own_block::close_session(&self.runner, session).await?;
                 filled?;
                 metrics::counter!(metric::OM_COMPACTION_REWRITTEN_BYTES).increment(length);
-                self.throttle(
-                    urgency,
-                    Duration::from_micros(length * 1_000_000 / self.settings.rate),
-                )
-                .await;
+                if urgency != Urgency::Requested {
+                    self.give_way(self.bandwidth.acquire(length)).await;
+                }
             }
         }
         Ok(())
