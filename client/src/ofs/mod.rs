@@ -23,6 +23,8 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use md5::{Digest, Md5};
+use ozone_model::hadoop::trash::TRASH;
+use ozone_model::hadoop::{UMASK, forced_mode, rename_target};
 use ozone_model::native_acl::UNMAPPED;
 use ozone_proto::namespace::{
     CreateRequest, DirRef, Inode, InodeKind, InodeRef, InodeRow, RenameRequest, UnlinkRequest,
@@ -49,8 +51,6 @@ pub use xattr::{XAttrEncoding, XAttrFlags};
 
 use status::StatusBuilder;
 
-/// The bits that a new directory lacks, unless its parent has a default ACL.
-const UMASK: u32 = 0o022;
 /// Permission bits of `/`, which all users may list.
 const ROOT_MODE: u32 = 0o755;
 
@@ -191,12 +191,13 @@ impl Ofs {
     /// Renames a file or directory without replacing anything. If `to` is a directory, moves `from` into it.
     pub async fn rename(&self, from: &OfsPath, to: &OfsPath) -> Result<()> {
         check_rename(from, &to.child(from.name()))?;
-        let to = match self.status(to).await {
-            Ok(found) if found.is_directory() => to.child(from.name()),
+        let is_directory = match self.status(to).await {
+            Ok(found) if found.is_directory() => true,
             Ok(_) => return Err(OfsError::Exists),
-            Err(OfsError::NotFound) => to.clone(),
+            Err(OfsError::NotFound) => false,
             Err(error) => return Err(error),
         };
+        let to = to.with_key(&rename_target(&from.key(), &to.key(), is_directory));
         self.rename_exactly(from, &to, false).await
     }
 
@@ -393,16 +394,10 @@ impl Ofs {
         mode: Option<NewMode>,
     ) -> Result<Inode> {
         let (caller, name) = (self.client.caller(), path.name());
-        let trash = path.bucket_path().child(ozone_common::trash::TRASH);
-        let mode = if path.level() == Level::Key && path.parent() == trash {
-            // A file in the trash is no longer protected by the directories that it came from.
-            Some(NewMode {
-                bits: 0o700,
-                umask: UMASK,
-            })
-        } else {
+        let mode = match forced_mode(&path.parent().key()) {
+            Some(bits) => Some(NewMode { bits, umask: UMASK }),
             // All users share `.Trash` itself.
-            mode.filter(|_| *path != trash)
+            None => mode.filter(|_| path.key() != TRASH),
         };
         let request = CreateRequest {
             dir: Some(dir),

@@ -102,6 +102,13 @@ impl OfsPath {
         self.with(self.names.iter().take(2).cloned().collect())
     }
 
+    /// Returns the path of another key in this bucket.
+    pub(super) fn with_key(&self, key: &str) -> Self {
+        let names = [self.volume(), self.bucket()].into_iter();
+        let below = key.split_terminator('/');
+        self.with(names.chain(below).map(str::to_owned).collect())
+    }
+
     /// Returns all prefixes of the path, from the volume down to the path itself.
     pub fn prefixes(&self) -> impl Iterator<Item = Self> {
         (1..=self.names.len()).map(|depth| self.with(self.names[..depth].to_vec()))
@@ -189,6 +196,7 @@ mod tests {
         assert_eq!((inside.volume(), inside.bucket()), ("tmp", "mine"));
         assert_eq!(inside.key(), "a/b");
         assert_eq!(inside.parent().to_string(), "/tmp/a");
+        assert_eq!(inside.with_key("c/d"), path("/tmp/c/d"));
         let named = OfsPath::in_bucket("tmp", "other", "/a").unwrap();
         assert_eq!(named.to_string(), "/tmp/other/a");
         assert_eq!(path("/tmpx").level(), Level::Volume);

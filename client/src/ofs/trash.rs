@@ -3,7 +3,9 @@
 
 use std::time::Duration;
 
-use ozone_common::trash::{CURRENT, TRASH, checkpoint_name, checkpoint_time};
+use ozone_model::hadoop::trash::{
+    CURRENT, PRIVATE_MODE, Privacy, TRASH, checkpoint_name, is_expired, with_suffix,
+};
 use time::OffsetDateTime;
 
 use super::Ofs;
@@ -68,7 +70,7 @@ impl Trash {
         for attempt in 0..MAX_ATTEMPTS {
             let name = match attempt {
                 0 => path.name().to_owned(),
-                _ => format!("{}{}", path.name(), ofs.client.config().clock.wall_ms()),
+                _ => with_suffix(path.name(), ofs.client.config().clock.wall_ms()),
             };
             let target = dir.child(&name);
             if ofs.try_status(&target).await?.is_some() {
@@ -92,16 +94,13 @@ impl Trash {
     /// Closes a trash that was created by other means, because a mount's kernel checks only its mode.
     async fn make_private(&self, ofs: &Ofs, root: &OfsPath) -> Result<()> {
         let found = ofs.status(root).await?;
-        let is_private = found.mode & 0o077 == 0;
-        if found.owner != self.user && !(found.owner == "root" && is_private) {
-            return Err(OfsError::Refused(
+        match Privacy::of(&self.user, &found.owner, found.mode) {
+            Privacy::Private => Ok(()),
+            Privacy::Open => ofs.set_permission(root, PRIVATE_MODE).await,
+            Privacy::Foreign => Err(OfsError::Refused(
                 "Your trash belongs to another user: have it removed, or use -skipTrash",
-            ));
+            )),
         }
-        if !is_private {
-            ofs.set_permission(root, 0o700).await?;
-        }
-        Ok(())
     }
 
     /// Recreates the ancestors of `path` under `current`, and returns the innermost. A name that a file occupies gets a
@@ -113,10 +112,9 @@ impl Trash {
         for above in names {
             let next = dir.child(above.name());
             dir = match ofs.try_status(&next).await? {
-                Some(found) if !found.is_directory() => dir.child(&format!(
-                    "{}{}",
+                Some(found) if !found.is_directory() => dir.child(&with_suffix(
                     above.name(),
-                    ofs.client.config().clock.wall_ms()
+                    ofs.client.config().clock.wall_ms(),
                 )),
                 _ => next,
             };
@@ -168,8 +166,7 @@ impl Trash {
                 return Ok(removed);
             }
             for entry in page {
-                let due = checkpoint_time(&entry.name).is_some_and(|created| created <= oldest);
-                if !all && !due {
+                if !all && !is_expired(&entry.name, oldest) {
                     continue;
                 }
                 let path = root.child(&entry.name);

@@ -1,16 +1,8 @@
-//! The layout of the trash. In a bucket, `.Trash/<user>/Current` holds the files that a user deleted since the last
-//! checkpoint. Checkpoints are sibling directories named by their timestamp.
+//! The settings of the trash.
 
 use std::time::Duration;
 
-use time::{Date, Month, OffsetDateTime, PrimitiveDateTime, Time};
-
 use crate::config::{Config, ConfigError};
-
-/// The directory in a bucket that holds the trash of all users.
-pub const TRASH: &str = ".Trash";
-/// The directory for files deleted since the last checkpoint.
-pub const CURRENT: &str = "Current";
 
 const MINUTE: u64 = 60;
 
@@ -43,46 +35,9 @@ fn minutes(config: &Config, [first, second]: [&str; 2]) -> Result<Duration, Conf
     Ok(Duration::from_secs(minutes.saturating_mul(MINUTE)))
 }
 
-/// Returns the checkpoint name for a time: `yyMMddHHmmss`.
-pub fn checkpoint_name(at: OffsetDateTime) -> String {
-    format!(
-        "{:02}{:02}{:02}{:02}{:02}{:02}",
-        at.year() % 100,
-        u8::from(at.month()),
-        at.day(),
-        at.hour(),
-        at.minute(),
-        at.second()
-    )
-}
-
-/// Parses the creation time from a checkpoint name. Returns `None` for other names.
-pub fn checkpoint_time(name: &str) -> Option<OffsetDateTime> {
-    let digits = name.split('-').next().unwrap_or(name);
-    if digits.len() != 12 || !digits.bytes().all(|b| b.is_ascii_digit()) {
-        return None;
-    }
-    let pair = |at: usize| digits[2 * at..2 * at + 2].parse::<u8>().ok();
-    let month = Month::try_from(pair(1)?).ok()?;
-    let date = Date::from_calendar_date(2000 + i32::from(pair(0)?), month, pair(2)?).ok()?;
-    let time = Time::from_hms(pair(3)?, pair(4)?, pair(5)?).ok()?;
-    Some(PrimitiveDateTime::new(date, time).assume_utc())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn checkpoint_names_round_trip() {
-        let at = OffsetDateTime::from_unix_timestamp(1_700_000_000).unwrap();
-        assert_eq!(checkpoint_name(at), "231114221320");
-        assert_eq!(checkpoint_time(&checkpoint_name(at)), Some(at));
-        assert_eq!(checkpoint_time("231114221320-1"), Some(at));
-        for name in ["Current", "231314221320", "2311142213", "23111422132x"] {
-            assert_eq!(checkpoint_time(name), None, "{name}");
-        }
-    }
 
     #[test]
     fn the_checkpoint_interval_is_capped_by_the_retention() {

@@ -3,8 +3,8 @@
 //! A key in `.Trash/<user>/<checkpoint>/` has left the directories and prefixes that protected it. So no policy and no
 //! ACL opens a trash to other users, and a `Deny` for the former name of the key still holds.
 
-use ozone_common::trash::TRASH;
 use ozone_model::NativeAcl;
+use ozone_model::hadoop::trash::{TRASH, spellings};
 use ozone_proto::namespace::{DirRef, InodeRow};
 use ozone_proto::om::Status;
 
@@ -20,10 +20,6 @@ use crate::store::rows::Rows;
 
 /// The position of a user's trash in a [`Place`]: after the volume, the bucket and `.Trash`.
 const USER_LEVEL: usize = 3;
-/// A name that is taken in the trash gets the time in milliseconds as a suffix.
-const SUFFIX_DIGITS: usize = 13;
-/// The most components of one key that are tried without a suffix. Each costs an evaluation of the policies.
-const MAX_SUFFIXES: usize = 16;
 
 impl Principal {
     /// Returns the root of the bucket of `place`, if the rules of the trash apply in it.
@@ -138,36 +134,5 @@ impl Principal {
             .and_then(|path| path.splitn(3, '/').nth(2));
         key.filter(|key| !key.is_empty())
             .map_or_else(Vec::new, spellings)
-    }
-}
-
-/// Returns `key`, and `key` without each possible suffix. The trash adds at most one, because no name is taken below it.
-fn spellings(key: &str) -> Vec<String> {
-    let ends = key.match_indices('/').map(|(at, _)| at).chain([key.len()]);
-    let shortened = ends.filter_map(|end| {
-        let (stem, suffix) = key[..end].split_at_checked(end.checked_sub(SUFFIX_DIGITS)?)?;
-        let is_suffix = suffix.bytes().all(|byte| byte.is_ascii_digit())
-            && !stem.is_empty()
-            && !stem.ends_with('/');
-        is_suffix.then(|| [stem, &key[end..]].concat())
-    });
-    std::iter::once(key.to_owned())
-        .chain(shortened.take(MAX_SUFFIXES))
-        .collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_suffix_may_follow_any_component_but_is_never_a_whole_name() {
-        assert_eq!(
-            spellings("a1800000000000/b71800000000000")[1..],
-            ["a/b71800000000000", "a1800000000000/b7"]
-        );
-        for key in ["a/b", "1800000000000/1800000000000", "üüüüüüü/"] {
-            assert_eq!(spellings(key), [key]);
-        }
     }
 }

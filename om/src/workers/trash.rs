@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use ozone_common::config::{Config, ConfigError};
-use ozone_common::trash::{self, CURRENT, TRASH, checkpoint_name, checkpoint_time};
+use ozone_common::trash;
 use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_kv::Keys;
+use ozone_model::hadoop::trash::{CURRENT, TRASH, checkpoint_name, is_expired};
 use ozone_proto::namespace::{BucketRow, DirRef};
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::{DeleteKeyRequest, KeyArgs, RenameKeyRequest, Status};
@@ -148,7 +149,7 @@ fn in_bucket(
     for (user, dir) in directories(rows, directory(rows, &root, TRASH)?)? {
         let path = |name: &str| format!("{TRASH}/{user}/{name}");
         for (name, _) in directories(rows, Some(dir))? {
-            if checkpoint_time(&name).is_some_and(|created| created <= oldest) {
+            if is_expired(&name, oldest) {
                 steps.push(Step::Remove(path(&name)));
             }
         }

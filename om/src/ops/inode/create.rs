@@ -1,6 +1,7 @@
 //! Create: adds a file, directory, symbolic link or special file to a directory. A new directory in `/` is a volume,
 //! and a new directory in a volume is a bucket.
 
+use ozone_model::hadoop::trash::TRASH;
 use ozone_model::{ContentUsage, PosixAcl};
 use ozone_proto::namespace::{
     CreateRequest, CreateResponse, DirRef, Inode, InodeKind, InodeRow, LocationRow, Replication,
@@ -278,7 +279,7 @@ pub(super) fn new_row(
         row.size = row.symlink_target.len() as u64;
     }
     if inherit(request, &mut row, parent, apply) {
-        let is_trash = dir.parent_id == dir.bucket_id && request.name == ozone_common::trash::TRASH;
+        let is_trash = dir.parent_id == dir.bucket_id && request.name == TRASH;
         if is_trash || !new_objects::follows_default_acl(apply, parent) {
             new_objects::follow_parent(apply, &mut row);
         }

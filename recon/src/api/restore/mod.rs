@@ -6,7 +6,7 @@ use axum::http::StatusCode;
 use ozone_client::objects::KeyName;
 use ozone_client::ofs::{NewMode, OfsError, OfsPath};
 use ozone_client::{Client, Ofs};
-use ozone_common::trash::TRASH;
+use ozone_model::hadoop::trash::TRASH;
 use ozone_proto::restore::{
     PreviewRestoreRequest, RestoreChange, RestoreJob, RestoreSnapshotRequest,
 };

@@ -6,11 +6,12 @@
 use bytes::Bytes;
 use futures::future::join_all;
 use ozone_hadoop::om::{DeleteKeysRequest, DeleteKeysResponse};
+use ozone_model::hadoop::join;
 use ozone_proto::namespace::UnlinkRequest;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::{DeleteKeyRequest, DeleteKeyResponse, KeyArgs, Status};
 
-use super::entry::{Entry, join, key_in};
+use super::entry::{Entry, key_in};
 use crate::error::{OmError, Result, refuse};
 use crate::server::transport::hadoop::call::Call;
 

@@ -38,20 +38,6 @@ pub(super) fn key_in(bucket: &KeyArgs, key: &str) -> KeyArgs {
     }
 }
 
-/// Splits a key into the key of its directory and its name.
-pub(super) fn split(key: &str) -> (&str, &str) {
-    key.rsplit_once('/').unwrap_or(("", key))
-}
-
-/// Reverses [`split`].
-pub(super) fn join(directory: &str, name: &str) -> String {
-    if directory.is_empty() {
-        name.to_owned()
-    } else {
-        [directory, "/", name].concat()
-    }
-}
-
 impl Entry {
     /// Looks up `key` in the bucket of `bucket`, with one read. Refuses the entries of an object store.
     pub(super) async fn find(call: &Call<'_>, bucket: &KeyArgs, key: &str) -> Result<Option<Self>> {

@@ -6,9 +6,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use ozone_hadoop::om::{ListStatusLightResponse, ListStatusRequest, ListStatusResponse};
+use ozone_model::hadoop::{join, split};
 use ozone_proto::om::{KeyArgs, Status};
 
-use super::entry::{Entry, join, split};
+use super::entry::Entry;
 use super::status;
 use crate::error::{OmError, Result, refuse};
 use crate::server::transport::hadoop::call::Call;

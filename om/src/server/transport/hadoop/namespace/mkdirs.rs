@@ -1,20 +1,18 @@
 //! CreateDirectory: one Create for each missing directory of the path.
 
 use ozone_common::caller::NOBODY;
-use ozone_common::trash::TRASH;
 use ozone_hadoop::om::{CreateDirectoryRequest, CreateDirectoryResponse};
+use ozone_model::hadoop::{UMASK, forced_mode, split};
 use ozone_proto::namespace::{CreateRequest, InodeKind};
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::{KeyArgs, Status};
 
-use super::entry::{Entry, split};
+use super::entry::Entry;
 use crate::error::{Result, refuse};
 use crate::server::transport::hadoop::call::{Call, reply_of};
 use crate::state::limits::MAX_DEPTH;
 use crate::state::namespace;
 
-/// Hadoop's default. The client sends no mode.
-const UMASK: u32 = 0o022;
 /// The most attempts while other clients delete the parents.
 const MAX_ROUNDS: usize = 8;
 
@@ -43,7 +41,7 @@ async fn create_missing(call: &Call<'_>, args: &KeyArgs, first_step: usize) -> R
             None => {
                 let (above, name) = split(key);
                 key = above.trim_end_matches('/');
-                missing.push((name, key == TRASH));
+                missing.push((name, forced_mode(key)));
                 tokio::task::coop::consume_budget().await;
             }
         }
@@ -51,14 +49,15 @@ async fn create_missing(call: &Call<'_>, args: &KeyArgs, first_step: usize) -> R
     let user = call.replica().users.find(call.user()).await?;
     let (uid, gid) = user.map_or((NOBODY, NOBODY), |user| (user.uid, user.gid));
     // Steps count from the end of the path, because a retry finds fewer directories missing.
-    for (height, (name, is_trash)) in missing.into_iter().enumerate().rev() {
+    for (height, (name, mode)) in missing.into_iter().enumerate().rev() {
         let request = CreateRequest {
             dir: Some(parent.inside()),
             name: name.to_owned().into(),
             kind: InodeKind::Directory.into(),
-            mode: if is_trash { 0o700 } else { 0o777 },
+            // The client sends no mode.
+            mode: mode.unwrap_or(0o777),
             umask: UMASK,
-            as_key: !is_trash,
+            as_key: mode.is_none(),
             uid,
             gid,
             ..Default::default()

@@ -1,11 +1,12 @@
 //! RenameKey: one command, which replaces nothing. A target that is a directory receives the source.
 
-use ozone_common::trash::TRASH;
+use ozone_model::hadoop::trash::{PRIVATE_MODE, Privacy, TRASH};
+use ozone_model::hadoop::{join, rename_target};
 use ozone_proto::namespace::SetAttrRequest;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::{KeyArgs, RenameKeyRequest, RenameKeyResponse, Status};
 
-use super::entry::{Entry, join, key_in, split};
+use super::entry::{Entry, key_in};
 use crate::error::{OmError, Result};
 use crate::server::transport::hadoop::call::Call;
 
@@ -30,9 +31,8 @@ pub(super) async fn rename(
         found => found?,
     };
     let to_key_name = match target {
-        Some(found) if found.is_directory() => join(to, split(from).1),
-        Some(_) if from == to => return Ok(RenameKeyResponse {}),
-        _ => to.to_owned(),
+        Some(found) if from == to && !found.is_directory() => return Ok(RenameKeyResponse {}),
+        found => rename_target(from, to, found.is_some_and(|it| it.is_directory())),
     };
     if to_key_name.split('/').take(2).eq([TRASH, call.user()]) {
         Box::pin(close_trash(call, &key_args)).await?;
@@ -53,14 +53,15 @@ async fn close_trash(call: &Call<'_>, bucket: &KeyArgs) -> Result<()> {
     let Some(trash) = Entry::find(call, bucket, &key).await? else {
         return Ok(());
     };
-    let (owner, is_private) = (trash.row.owner.as_str(), trash.row.mode & 0o077 == 0);
-    if owner != call.user() && !(owner == "root" && is_private) {
+    let owner = &trash.row.owner;
+    let privacy = Privacy::of(call.user(), owner, trash.row.mode);
+    if privacy == Privacy::Foreign {
         let message = format!("{key} belongs to user {owner}: have it removed, or use -skipTrash");
         return Err(OmError::refused(Status::PermissionDenied, message));
     }
-    if !is_private {
+    if privacy == Privacy::Open {
         let request = SetAttrRequest {
-            mode: Some(0o700),
+            mode: Some(PRIVATE_MODE),
             ..trash.set_attr()
         };
         call.write_step(CLOSE_TRASH, Body::SetAttr(request)).await?;
