@@ -4,6 +4,8 @@ pub mod checkpoints;
 pub(crate) mod checksums;
 pub(crate) mod feed;
 pub mod layout_version;
+#[cfg(test)]
+pub(crate) mod memory_rows;
 pub mod rows;
 pub(crate) mod secrets;
 pub mod storage_dirs;

@@ -5,6 +5,7 @@
 //! ([`locations`]), unless it is a key of an object store.
 
 pub mod bucket_layout;
+pub(crate) mod cursor;
 pub mod flat;
 pub(crate) mod implied;
 pub mod key_path;

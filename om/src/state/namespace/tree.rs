@@ -6,6 +6,7 @@ use ozone_proto::version;
 use ozone_tables::{ChildKey, EntryKey};
 
 use super::bucket_layout::Layout;
+use super::cursor::DirectoryCursor;
 use super::{Slot, StoredInode, check_name, follow, reserved, too_deep};
 use crate::error::{OmError, Result};
 use crate::state::reads::{keys, objects};
@@ -86,29 +87,9 @@ impl Layout for Tree {
         after: &[u8],
         limit: usize,
     ) -> Result<Vec<(Vec<u8>, StoredInode)>> {
-        let entries = ChildKey::in_directory(dir).after_name(after);
-        let mut found = Vec::new();
-        for (table, is_file) in [(tables::DIRECTORY, false), (tables::FILE, true)] {
-            let page = table.scan_encoded(rows, &entries, limit)?;
-            found.extend(page.into_iter().map(|(key, value)| (key, value, is_file)));
-        }
-        found.sort_by(|a, b| a.0.name().cmp(b.0.name()));
-        found.truncate(limit);
-        found
-            .into_iter()
-            .map(|(key, value, is_file)| {
-                let name = key.name().to_vec();
-                let found = if is_file {
-                    follow(&rows, key, tables::FILE.decode(&value)?)?
-                } else {
-                    StoredInode {
-                        slot: Slot::Directory(key),
-                        row: tables::DIRECTORY.decode(&value)?,
-                    }
-                };
-                Ok((name, found))
-            })
-            .collect()
+        let mut cursor = DirectoryCursor::after(rows, dir, after, limit);
+        let entries = std::iter::from_fn(|| cursor.next_entry().transpose());
+        entries.take(limit).collect()
     }
 
     fn list_keys(&self, root: &DirRef, listing: &mut keys::PageBuilder<'_>) -> Result<()> {

@@ -11,10 +11,11 @@ use ozone_proto::om::{
 use ozone_proto::version;
 use ozone_tables::FileId;
 
-use super::{PAGE_BYTES, listing, reply_size};
+use super::{PAGE_BYTES, reply_size};
 use crate::error::Result;
 use crate::state::content::file_map;
 use crate::state::lifecycle;
+use crate::state::namespace::cursor::{Order, TreeCursor};
 use crate::state::namespace::{self, bucket_layout, flat, key_path, versions};
 use crate::state::reads::key_info::{self, Names};
 use crate::store::rows::Rows;
@@ -24,10 +25,6 @@ use crate::tables;
 const MAX_PAGE: usize = 1000;
 /// Maximum number of extents in the reply to ReadKey.
 const READ_EXTENTS: u32 = 2048;
-/// Directory entries per scan.
-const SCAN: usize = 256;
-/// Number of directory levels that keep their prefetched entries during a descent. Deeper levels read them again.
-const PREFETCH_LEVELS: usize = 32;
 
 /// GetKeyInfo and LookupKey. As in Apache Ozone, a trailing slash is optional for a directory and never matches a file.
 pub fn info(args: &KeyArgs, rows: &impl Rows) -> Result<KeyInfo> {
@@ -176,38 +173,6 @@ pub struct PageBuilder<'a> {
     truncated: bool,
 }
 
-/// A directory that is being walked.
-struct Level {
-    dir: DirRef,
-    /// Length of the directory's key, including the trailing `/`; 0 for the root.
-    length: usize,
-    /// The last name that was returned.
-    after: Vec<u8>,
-    page: std::vec::IntoIter<Inode>,
-}
-
-impl Level {
-    fn new(dir: DirRef, length: usize, after: Vec<u8>) -> Self {
-        Self {
-            dir,
-            length,
-            after,
-            page: Vec::new().into_iter(),
-        }
-    }
-
-    fn next(&mut self, rows: &impl Rows) -> Result<Option<Inode>> {
-        if self.page.len() == 0 {
-            self.page = listing::children(rows, &self.dir, &self.after, SCAN)?.into_iter();
-        }
-        let next = self.page.next();
-        if let Some(inode) = &next {
-            self.after = name_of(inode).to_vec();
-        }
-        Ok(next)
-    }
-}
-
 impl PageBuilder<'_> {
     /// Lists an object-store bucket.
     pub fn keys(&mut self, root: &DirRef) -> Result<()> {
@@ -227,66 +192,30 @@ impl PageBuilder<'_> {
         Ok(())
     }
 
-    /// Lists a filesystem bucket. Uses an explicit stack, so a deep tree cannot overflow the call stack.
+    /// Lists a filesystem bucket.
     pub fn tree(&mut self, root: &DirRef) -> Result<()> {
-        let mut path = Vec::new();
-        let mut levels = vec![Level::new(*root, 0, self.skip_to(&path))];
-        while let Some(level) = levels.last_mut() {
-            path.truncate(level.length);
-            let Some(inode) = level.next(&self.rows)? else {
-                levels.pop();
-                continue;
+        // The walk may pass many entries outside the prefix, so a short page gets no shorter scans.
+        let mut cursor = TreeCursor::new(self.rows, *root, Order::Name, self.start, MAX_PAGE);
+        while !self.truncated {
+            let (name, row) = match cursor.next_entry()? {
+                Some(entry) => entry,
+                None if cursor.ascend() => continue,
+                None => break,
             };
-            let below = self.entry(&mut path, inode);
-            if self.truncated {
-                return Ok(());
+            let (path, id) = (cursor.key(), row.id());
+            let leads_to_prefix = self.prefix.starts_with(path);
+            let inside = path.starts_with(self.prefix);
+            let ahead = self.is_after_start(path);
+            if inside && ahead {
+                let row = super::inode::without_map(row);
+                self.offer(path, namespace::inode(&cursor.dir(), &name, row));
             }
-            if let Some(parent_id) = below {
-                let dir = DirRef {
-                    parent_id,
-                    ..level.dir
-                };
-                if levels.len() > PREFETCH_LEVELS
-                    && let Some(level) = levels.last_mut()
-                {
-                    level.page = Vec::new().into_iter();
-                }
-                levels.push(Level::new(dir, path.len(), self.skip_to(&path)));
+            let wanted = (inside || leads_to_prefix) && (ahead || self.start.starts_with(path));
+            if wanted && path.ends_with(b"/") {
+                cursor.descend(id, self.start);
             }
         }
         Ok(())
-    }
-
-    /// Returns a name after which the scan of the directory `path` can start. The bound is conservative.
-    fn skip_to(&self, path: &[u8]) -> Vec<u8> {
-        let Some(rest) = self.start.strip_prefix(path) else {
-            return Vec::new();
-        };
-        let name = rest.split(|b| *b == b'/').next().unwrap_or_default();
-        // That entry may be a directory with unlisted children, so start just before it.
-        match name.split_last() {
-            Some((last, head)) if *last > 0 => [head, &[last - 1], &[0xff; 8]].concat(),
-            _ => Vec::new(),
-        }
-    }
-
-    /// Adds the entry's name to the path, and lists it. Returns the directory that is to be walked next.
-    fn entry(&mut self, path: &mut Vec<u8>, inode: Inode) -> Option<u64> {
-        path.extend_from_slice(name_of(&inode));
-        let row = inode.row.as_ref();
-        let directory = row.filter(|row| namespace::is_dir(row));
-        let directory = directory.map(|row| row.object_id);
-        if directory.is_some() {
-            path.push(b'/');
-        }
-        let leads_to_prefix = self.prefix.starts_with(path);
-        let inside = path.starts_with(self.prefix);
-        let ahead = self.is_after_start(path);
-        if inside && ahead {
-            self.offer(path, inode);
-        }
-        let wanted = (inside || leads_to_prefix) && (ahead || self.start.starts_with(path));
-        directory.filter(|_| wanted)
     }
 
     /// Compares component by component, which is the order of the walk. `a/` sorts directly after `a`.
@@ -317,14 +246,6 @@ impl PageBuilder<'_> {
         let row = inode.row.clone().unwrap_or_default();
         self.found.push(key_info::of(names, row, Some(inode)));
     }
-}
-
-fn name_of(inode: &Inode) -> &[u8] {
-    inode
-        .r#ref
-        .as_ref()
-        .map(|r| r.name.as_ref())
-        .unwrap_or_default()
 }
 
 fn components(key: &[u8]) -> impl Iterator<Item = &[u8]> {

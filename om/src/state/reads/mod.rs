@@ -5,7 +5,6 @@ pub mod key_info;
 pub mod keys;
 pub mod listing;
 pub mod objects;
-pub mod order;
 pub(crate) mod paths;
 pub mod snapshots;
 pub mod uploads;

@@ -1,7 +1,7 @@
 //! ListObjects: the keys of a bucket in S3's byte order.
 //!
 //! A filesystem-optimized bucket sorts each directory by name, but S3 sorts whole keys. There the directory `a` is
-//! `a/`, which follows `a-b/` and `a.b`. [`Entries`] reorders the directories and merges them with the files, starting
+//! `a/`, which follows `a-b/` and `a.b`. The cursor reorders the directories and merges them with the files, starting
 //! where the page begins. The cost of a page therefore does not depend on the size of the bucket.
 //!
 //! A directory is listed as a key with a trailing slash only if it is empty, or would stay without its keys.
@@ -14,10 +14,10 @@ use ozone_proto::om::{ListObjectsRequest, ListObjectsResponse, ListedObject};
 use ozone_proto::version::VersionId;
 
 use super::inode::without_map;
-use super::order::{Entries, before};
 use super::{PAGE_BYTES, reply_size};
 use crate::error::{Result, refuse};
 use crate::state::content::etag;
+use crate::state::namespace::cursor::{Order, TreeCursor, before};
 use crate::state::namespace::{self, bucket_layout, flat, implied, versions};
 use crate::store::rows::Rows;
 use crate::tables;
@@ -28,8 +28,6 @@ const MAX_PAGE: usize = 1000;
 const DELIMITER_SCAN: usize = 128;
 /// Approximate size of an entry in bytes, excluding its key.
 const ENTRY_OVERHEAD: usize = 256;
-/// Number of directory levels that keep their prefetched entries during a descent. Deeper levels read them again.
-const PREFETCH_LEVELS: usize = 32;
 
 /// Returns one page.
 pub fn list(request: &ListObjectsRequest, rows: &impl Rows) -> Result<ListObjectsResponse> {
@@ -109,54 +107,6 @@ enum Flow {
     Continue,
     /// The page is full, or no later key can match.
     Stop,
-}
-
-/// The result of visiting a directory entry.
-enum Entry {
-    /// The entry was listed or skipped.
-    Done,
-    /// See [`Flow::Stop`].
-    Stop,
-    /// Descend into this directory. `if_empty` holds its row if it must be listed should it prove empty.
-    Open { if_empty: Option<Box<InodeRow>> },
-}
-
-impl From<Flow> for Entry {
-    fn from(walked: Flow) -> Self {
-        match walked {
-            Flow::Continue => Self::Done,
-            Flow::Stop => Self::Stop,
-        }
-    }
-}
-
-/// A directory that is being walked.
-struct Level<'r, R: Rows> {
-    dir: DirRef,
-    /// Length of the directory's key, including the trailing `/`; 0 for the root.
-    length: usize,
-    if_empty: Option<Box<InodeRow>>,
-    /// The relative key at which `entries` starts.
-    from: Vec<u8>,
-    entries: Option<Entries<'r, R>>,
-}
-
-impl<'r, R: Rows> Level<'r, R> {
-    fn next(&mut self, rows: &'r R, size: usize) -> Result<Option<(Vec<u8>, InodeRow)>> {
-        if self.entries.is_none() {
-            self.entries = Some(Entries::from(rows, &self.dir, &self.from, size)?);
-        }
-        match &mut self.entries {
-            Some(entries) => entries.take(),
-            None => Ok(None),
-        }
-    }
-
-    /// Drops the prefetched entries. The walk reads them again when it returns to this level.
-    fn resume_after(&mut self, name: &[u8]) {
-        self.from = prefix_end(name);
-        self.entries = None;
-    }
 }
 
 impl PageBuilder<'_> {
@@ -245,89 +195,59 @@ impl PageBuilder<'_> {
         }
     }
 
-    /// Lists a filesystem bucket. Uses an explicit stack, so a deep tree cannot overflow the call stack.
+    /// Lists a filesystem bucket.
     pub fn tree(&mut self, root: &DirRef) -> Result<()> {
-        let rows = self.rows;
-        let mut path = Vec::new();
-        let mut levels = vec![self.level(*root, &path, None)];
-        while let Some(level) = levels.last_mut() {
-            path.truncate(level.length);
-            let Some((name, row)) = level.next(&rows, self.limit + 1)? else {
-                let if_empty = levels.pop().and_then(|ended| ended.if_empty);
-                if let Some(row) = if_empty
-                    && self.offer(&path, &row)? == Flow::Stop
-                {
-                    return Ok(());
-                }
-                continue;
+        let mut cursor = TreeCursor::new(self.rows, *root, Order::Key, &self.from, self.limit + 1);
+        let mut if_empty = None;
+        loop {
+            let flow = match (cursor.next_entry()?, if_empty.take()) {
+                (Some((_, row)), _) => self.entry(&mut cursor, row, &mut if_empty)?,
+                // A scan that starts inside the directory cannot prove that it is empty, but `offer` skips keys before the start.
+                (None, Some(row)) => self.offer(cursor.key(), &row)?,
+                (None, None) if cursor.ascend() => Flow::Continue,
+                (None, None) => Flow::Stop,
             };
-            level.if_empty = None;
-            path.extend_from_slice(&name);
-            let below = DirRef {
-                parent_id: row.object_id,
-                ..level.dir
-            };
-            match self.entry(&path, row)? {
-                Entry::Stop => return Ok(()),
-                Entry::Done => {}
-                Entry::Open { if_empty } => {
-                    if levels.len() > PREFETCH_LEVELS
-                        && let Some(level) = levels.last_mut()
-                    {
-                        level.resume_after(&name);
-                    }
-                    levels.push(self.level(below, &path, if_empty));
-                }
+            if flow == Flow::Stop {
+                return Ok(());
             }
         }
-        Ok(())
     }
 
-    fn level<'r>(
-        &self,
-        dir: DirRef,
-        path: &[u8],
-        if_empty: Option<Box<InodeRow>>,
-    ) -> Level<'r, &'r dyn Rows> {
-        let from = self.from.strip_prefix(path).unwrap_or(&[]).to_vec();
-        Level {
-            dir,
-            length: path.len(),
-            // A scan that starts inside the directory cannot prove that it is empty.
-            if_empty: if_empty.filter(|_| from.is_empty()),
-            from,
-            entries: None,
-        }
-    }
-
-    /// Visits an entry. `path` is its whole key, with a trailing slash for a directory.
-    fn entry(&mut self, path: &[u8], row: InodeRow) -> Result<Entry> {
+    /// Lists, skips or enters the cursor's entry. `if_empty` receives a directory that must be listed should it prove empty.
+    fn entry(
+        &mut self,
+        cursor: &mut TreeCursor<'_>,
+        row: InodeRow,
+        if_empty: &mut Option<InodeRow>,
+    ) -> Result<Flow> {
+        let path = cursor.key();
         let directory = path.ends_with(b"/");
         let end = prefix_end(path);
         if directory && !end.is_empty() && end <= self.from {
-            return Ok(Entry::Done);
+            return Ok(Flow::Continue);
         }
         let inside = path.starts_with(self.prefix);
         let leads_inside = directory && self.prefix.starts_with(path);
         if !inside && !leads_inside {
             // Keys are sorted, so once the walk has passed the prefix, no further key matches.
             return Ok(match path > self.prefix {
-                true => Entry::Stop,
-                false => Entry::Done,
+                true => Flow::Stop,
+                false => Flow::Continue,
             });
         }
         if !directory {
-            return self.offer(path, &row).map(Entry::from);
+            return self.offer(path, &row);
         }
         if inside && let Some(group) = self.common_prefix(path) {
-            return self.offer_prefix(group).map(Entry::from);
+            return self.offer_prefix(group);
         }
         let explicit = !implied::is_transient(&row) && inside;
         if explicit && self.offer(path, &row)? == Flow::Stop {
-            return Ok(Entry::Stop);
+            return Ok(Flow::Stop);
         }
-        let if_empty = Some(Box::new(row)).filter(|_| inside && !explicit);
-        Ok(Entry::Open { if_empty })
+        cursor.descend(row.id(), &self.from);
+        *if_empty = (inside && !explicit).then_some(row);
+        Ok(Flow::Continue)
     }
 
     /// Returns the common prefix under which the delimiter groups the key.

@@ -1,63 +1,13 @@
 #![allow(clippy::unwrap_used)]
 
-use std::collections::BTreeMap;
-
 use ozone_common::ids::SessionId;
-use ozone_kv::{Batch, EncodeKey, Op, Row, RowSource, TableSpec};
+use ozone_kv::EncodeKey;
 
 use ozone_proto::namespace::SessionRow;
 use prost::Message;
 
 use super::*;
-
-/// `replyTable` and `sessionTable`.
-#[derive(Default)]
-struct Db(BTreeMap<(&'static str, Vec<u8>), Vec<u8>>);
-
-impl Db {
-    fn write(&mut self, changes: Batch) {
-        for change in changes {
-            match change {
-                Op::Put { table, key, value } => self.0.insert((table, key), value),
-                Op::Delete { table, key } => self.0.remove(&(table, key)),
-                Op::DeleteRange { .. } => panic!("the cache deletes single rows"),
-            };
-        }
-    }
-
-    fn rows(&self) -> usize {
-        self.0.len()
-    }
-}
-
-impl RowSource for Db {
-    type Error = OmError;
-
-    fn get_raw(&self, table: TableSpec, key: &[u8]) -> Result<Option<Vec<u8>>> {
-        Ok(self.0.get(&(table.name, key.to_vec())).cloned())
-    }
-
-    fn scan_raw(
-        &self,
-        table: TableSpec,
-        prefix: &[u8],
-        after: Option<&[u8]>,
-        limit: usize,
-    ) -> Result<Vec<Row>> {
-        let in_table = self.0.iter().filter(|((of, _), _)| *of == table.name);
-        let rows = in_table.map(|((_, key), value)| (key.clone(), value.clone()));
-        let wanted = rows.filter(|(key, _)| {
-            key.starts_with(prefix) && after.is_none_or(|after| key.as_slice() > after)
-        });
-        Ok(wanted.take(limit).collect())
-    }
-
-    fn scan_back_raw(&self, _: TableSpec, _: &[u8], _: &[u8], _: usize) -> Result<Vec<Row>> {
-        Err(OmError::Storage("the cache reads its rows forwards".into()))
-    }
-}
-
-impl Rows for Db {}
+use crate::store::memory_rows::MemoryRows;
 
 fn client(number: u8) -> ClientId {
     [number; 16]
@@ -74,7 +24,7 @@ fn call(of: u8, id: u64, lowest_pending: u64) -> Call {
 /// A cache and its rows, updated as the state machine would.
 struct Fixture {
     cache: RetryCache,
-    db: Db,
+    db: MemoryRows,
     index: u64,
 }
 
@@ -82,7 +32,7 @@ impl Fixture {
     fn new(max_clients: usize, max_bytes: usize) -> Self {
         Self {
             cache: RetryCache::with_limits(max_clients, max_bytes),
-            db: Db::default(),
+            db: MemoryRows::default(),
             index: 0,
         }
     }

@@ -7,8 +7,8 @@ use ozone_proto::namespace::{DirRef, InodeRow};
 use ozone_tables::{BucketKey, Counter, ObjectKey, VersionKey};
 
 use crate::error::Result;
+use crate::state::namespace::cursor::before;
 use crate::state::namespace::flat;
-use crate::state::reads::order::before;
 use crate::store::rows::Rows;
 use crate::tables;
 
