@@ -12,7 +12,7 @@
 //! - [`kerberos`]: the GSS-API exchange; [`login`]: a client certificate for a Kerberos ticket.
 //! - For Hadoop clients: [`sasl`] mechanisms, [`delegation`] tokens, [`proxy_users`] and listed [`networks`].
 //! - [`https`]: TLS for the gateways and the console.
-//! - [`web_client`]: HTTPS to outside services; [`kms`]: the client of a Hadoop KMS.
+//! - [`kms`]: the client of a Hadoop KMS.
 //! - [`settings`]: the security configuration.
 
 pub mod ca;
@@ -43,7 +43,7 @@ pub mod summary;
 pub mod tls;
 pub mod token;
 pub mod trust;
-pub mod web_client;
+mod web_client;
 
 /// Returns the SHA-256 digest of `bytes`.
 pub fn digest(bytes: &[u8]) -> Vec<u8> {

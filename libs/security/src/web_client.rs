@@ -21,10 +21,10 @@ const SYSTEM_ROOTS: [&str; 3] = [
 ];
 
 /// A pool of connections.
-pub type WebClient = Client<HttpsConnector<HttpConnector>, Full<Bytes>>;
+pub(crate) type WebClient = Client<HttpsConnector<HttpConnector>, Full<Bytes>>;
 
 /// Creates a client that trusts the PEM file `authorities`, or else the system's. Blocking.
-pub fn new(authorities: Option<&Path>) -> io::Result<WebClient> {
+pub(crate) fn new(authorities: Option<&Path>) -> io::Result<WebClient> {
     let system = SYSTEM_ROOTS
         .into_iter()
         .map(Path::new)

@@ -11,6 +11,7 @@ use object_store::aws::AwsAuthorizer;
 use object_store::client::{
     HttpClient, HttpConnector, HttpRequest, HttpRequestBody, ReqwestConnector,
 };
+use ozone_s3_client::error_code;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -203,11 +204,7 @@ impl Objects {
             status => {
                 // The rest of the body may repeat the signed request.
                 let body = String::from_utf8_lossy(response.body());
-                let code = body
-                    .split(['<', '>'])
-                    .skip_while(|it| *it != "Code")
-                    .nth(1)
-                    .unwrap_or_default();
+                let code = error_code(&body).unwrap_or_default();
                 Err(self
                     .store
                     .failure(format!("{method} {target} has failed with {status} {code}")))

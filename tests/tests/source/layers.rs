@@ -14,7 +14,7 @@ const ANYTHING: &[&str] = &["ozone", "tests-wire", "simulation"];
 /// Crates of this workspace that `name` may depend on; `None` when any.
 fn allowed(name: &str) -> Option<&'static [&'static str]> {
     match name {
-        "workspace-hack" | "cipher" | "common" | "lease-model" => Some(&[]),
+        "workspace-hack" | "cipher" | "common" | "s3-client" | "lease-model" => Some(&[]),
         "proto" => Some(&["cipher"]),
         "tables" => Some(&["proto", "common", "kv"]),
         "model" => Some(&["proto"]),
@@ -23,11 +23,12 @@ fn allowed(name: &str) -> Option<&'static [&'static str]> {
         "kv" => Some(&["common"]),
         "rpc" => Some(&["proto", "common"]),
         "raft" => Some(&["proto", "common", "rpc"]),
-        "backup" => Some(&["proto", "common", "raft", "security"]),
+        "backup" => Some(&["proto", "common", "raft", "s3-client"]),
         "security" => Some(&["proto", "common", "rpc"]),
         "om" | "scm" | "datanode" => Some(FOUNDATIONS),
         "client" => Some(&["proto", "common", "rpc", "security", "model", "blockio"]),
-        "fs" | "cli" | "s3" | "httpfs" | "mirror" => Some(&["client", "common"]),
+        "fs" | "cli" | "s3" | "httpfs" => Some(&["client", "common"]),
+        "mirror" => Some(&["client", "common", "s3-client"]),
         // Reads the rows of the OM, but none of its code.
         "recon" => Some(&[
             "client", "proto", "common", "kv", "rpc", "security", "tables", "model",

@@ -202,7 +202,7 @@ pub const KEYS: &[KeySpec] = &[
     KeySpec::unset("ozone.backup.dir", Kind::Dirs, "The directory on this host for backups, which are not encrypted. Default: backups, beside the database."),
     KeySpec::unset("ozone.backup.remote", Kind::Text, "Takes encrypted backups instead of ozone.backup.dir: an existing directory, or https://HOST/BUCKET/PREFIX of an S3 store."),
     KeySpec::unset("ozone.backup.key.file", Kind::Text, "A file of at least 32 random characters, which encrypt remote backups. Keep a copy outside the cluster."),
-    KeySpec::unset("ozone.backup.s3.credentials.file", Kind::Text, "A file with ACCESS_KEY:SECRET for the S3 store of backups."),
+    KeySpec::unset("ozone.backup.s3.credentials.file", Kind::Text, "A file with ACCESS_KEY:SECRET for the S3 store of backups. Default: the credentials of the environment."),
     KeySpec::new("ozone.backup.s3.region", "us-east-1", Kind::Text, "The region of the S3 store of backups."),
     KeySpec::unset("ozone.backup.s3.ca.file", Kind::Text, "A PEM file with the authorities of the S3 store of backups. Default: those of the system."),
     KeySpec::new("ozone.directory.deleting.service.interval", "1m", Kind::Duration, "How often deleted directories are purged.").unused(),
