@@ -18,7 +18,7 @@ PHRASES = {
     "is told, tells of": r"(is|are|was|were|be|been) told|tells? of",
 }
 TERMS = ["idempotent", "retry cache", "invalidate", "quorum", "prefetch", "evict", "deadlock", "fencing",
-         "backpressure", "passthrough", "write-back", "invariant", "concurrency"]
+         "backpressure", "write-back", "invariant", "concurrency"]
 SCOPES = ["comments", "docs", "code"]
 # A string or character literal, or a comment (group 1).
 TOKEN = re.compile(r'''r\#".*?"\#|"(?:\\.|[^"\\])*"|'\\?.'|//[/!]?([^\n]*)''', re.S)

@@ -148,8 +148,6 @@ fn files(dir: &Path, args: &RunArgs, sizes: &Sizes) -> Result<Results> {
     for scenario in &scenarios {
         run_rounds(scenario.as_ref(), sizes.rounds, &mut targets, &mut results)?;
     }
-    // The cached re-read result depends on whether passthrough was used.
-    println!("passthrough opens: {}", targets.passthrough_opens());
     Ok(results)
 }
 

@@ -85,11 +85,6 @@ impl Targets {
         Ok(dir)
     }
 
-    /// Returns the number of passthrough opens since the cluster last started.
-    pub(crate) fn passthrough_opens(&self) -> u64 {
-        self.cluster.metric("fs_passthrough_files_total", &[])
-    }
-
     /// Returns the mount's requests since the cluster last started.
     pub(crate) fn requests(&self) -> Requests {
         let counters = [

@@ -25,10 +25,7 @@ use ozone_security::identity::Role;
 use tokio::sync::Mutex;
 
 pub use config::{ClientConfig, LocalOm};
-pub use data::{
-    Data, FileReader, FileWriter, MIN_PASSTHROUGH_SIZE, ShareOutcome, SharedBlockFile,
-    inline_extents,
-};
+pub use data::{Data, FileReader, FileWriter, inline_extents};
 pub use error::{ClientError, Result};
 pub use namespace::Namespace;
 pub use objects::Objects;

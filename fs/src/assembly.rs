@@ -23,7 +23,6 @@ use crate::coherence::revoke::Revoker;
 use crate::data::background::BackgroundFlusher;
 use crate::data::commit::Committer;
 use crate::data::flush::Flusher;
-use crate::data::mirrors::Mirrors;
 use crate::data::neighbours::Neighbours;
 use crate::data::read::DataReader;
 use crate::data::reservations::Reservations;
@@ -37,7 +36,6 @@ use crate::kernel::overlay::Overlays;
 use crate::locks::LockManager;
 use crate::objects::Objects;
 use crate::objects::quota::UploadQuotas;
-use crate::passthrough::Passthrough;
 use crate::session::callers::Callers;
 use crate::session::lock_table::Locks;
 use crate::session::losses::Losses;
@@ -275,7 +273,6 @@ pub(crate) struct DataPath {
     pub(crate) flusher: Arc<Flusher>,
     pub(crate) background: Arc<BackgroundFlusher>,
     pub(crate) reader: Arc<DataReader>,
-    pub(crate) mirrors: Arc<Mirrors>,
     pub(crate) writer: Arc<DataWriter>,
 }
 
@@ -305,7 +302,6 @@ impl DataPath {
         let background = BackgroundFlusher::new(&base.dirty, &base.queue, &flusher, &base.clock);
         let neighbours = Neighbours::new(&base.inodes, &base.sessions, &base.runtime);
         let reader = DataReader::new(&base.queue, &base.sessions, &metadata.requests, &neighbours);
-        let mirrors = Mirrors::new(&base.sessions, &metadata.requests, &reader, &base.clock);
         let write_through = WriteThrough::new(
             &base.locks,
             &base.sessions,
@@ -315,14 +311,12 @@ impl DataPath {
             &metadata.delegations,
             &committer,
             &flusher,
-            &mirrors,
             &base.clock,
         );
         let writer = DataWriter::new(
             &base.handles,
             &base.dirty,
             &base.locks,
-            &base.quotas,
             &metadata.invalidator,
             &metadata.delegations,
             &flusher,
@@ -335,51 +329,25 @@ impl DataPath {
             flusher,
             background,
             reader,
-            mirrors,
             writer,
         }
     }
 }
 
-/// Passthrough and file locks.
-pub(crate) struct FileServices {
-    pub(crate) passthrough: Arc<Passthrough>,
-    pub(crate) lock_manager: Arc<LockManager>,
-}
-
-impl FileServices {
-    pub(crate) fn new(base: &Base, metadata: &Metadata, data: &DataPath) -> Self {
-        let passthrough = Passthrough::new(
-            &base.settings,
-            &base.leases,
-            &base.dirty,
-            &metadata.invalidator,
-            &metadata.requests,
-            &data.flusher,
-            &data.reader,
-            &data.mirrors,
-            &data.writer,
-            &base.clock,
-        );
-        let lock_manager = LockManager::new(
-            &base.leases,
-            &base.inodes,
-            &base.locks,
-            &base.sessions,
-            &metadata.invalidator,
-            &metadata.requests,
-            &data.flusher,
-            &data.mirrors,
-            &passthrough,
-            &base.clock,
-            &base.runtime,
-            &base.stop,
-        );
-        Self {
-            passthrough,
-            lock_manager,
-        }
-    }
+/// Builds the component for file locks.
+pub(crate) fn lock_manager(base: &Base, metadata: &Metadata, data: &DataPath) -> Arc<LockManager> {
+    LockManager::new(
+        &base.leases,
+        &base.inodes,
+        &base.locks,
+        &base.sessions,
+        &metadata.invalidator,
+        &metadata.requests,
+        &data.flusher,
+        &base.clock,
+        &base.runtime,
+        &base.stop,
+    )
 }
 
 /// Starts the background tasks. They run until [`Base::stop`].
@@ -387,7 +355,7 @@ pub(crate) fn spawn_tasks(
     base: &Base,
     metadata: &Metadata,
     data: &DataPath,
-    files: &FileServices,
+    lock_manager: &Arc<LockManager>,
     due: DueReleases,
     leads_to_objects: fn(&Inode) -> bool,
 ) {
@@ -452,8 +420,7 @@ pub(crate) fn spawn_tasks(
         &base.quotas,
         &metadata.invalidator,
         &metadata.entries,
-        &files.passthrough,
-        &files.lock_manager,
+        lock_manager,
         &revoker,
         &recalls,
         orphans,

@@ -19,7 +19,6 @@ mod kernel;
 mod locks;
 mod mount;
 mod objects;
-mod passthrough;
 pub mod profile;
 mod session;
 mod settings;

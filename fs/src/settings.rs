@@ -24,6 +24,4 @@ pub(crate) struct Settings {
     pub(crate) asks_om: bool,
     /// Whether reading updates access times.
     pub(crate) relatime: bool,
-    /// Whether verified files may be read by passthrough.
-    pub(crate) passthrough: bool,
 }

@@ -108,7 +108,8 @@ pub const ENCRYPTION_CLIENT_VERSION: u32 = 6;
 /// The first version whose clients encrypt and decrypt the blocks of GDPR buckets.
 pub const GDPR_CLIENT_VERSION: u32 = 5;
 
-/// A fencing token that no stamp voids: that of stores to a shared mapping, which have no quota reserved either.
+/// A fencing token that no stamp voids. Mounts of release 0.4.0 send it with stores to a shared mapping, which have
+/// no quota reserved either.
 pub const UNFENCED: u64 = u64::MAX;
 
 /// The name of the live tree in a snapshot diff. No snapshot can have it.

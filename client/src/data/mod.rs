@@ -29,10 +29,7 @@ use crate::{OwnSession, Result};
 
 pub use cache::{PAGE_BYTES, PageKey, PageStore};
 pub use ozone_blockio::erasure::Codec;
-pub use ozone_blockio::{
-    BlockError, BlockReplica, ContainerReplica, MIN_PASSTHROUGH_SIZE, ShareOutcome,
-    SharedBlockFile, inline_extents,
-};
+pub use ozone_blockio::{BlockError, BlockReplica, ContainerReplica, inline_extents};
 pub use reader::FileReader;
 pub use writer::{FileWriter, SessionAllocator};
 

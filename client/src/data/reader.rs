@@ -12,7 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt};
-use ozone_blockio::{BlockReader, ShareOutcome, join};
+use ozone_blockio::{BlockReader, join};
 use ozone_proto::namespace::{GetExtentsRequest, GetExtentsResponse, Inode, InodeRef};
 use ozone_proto::om::Status;
 use parking_lot::Mutex;
@@ -237,18 +237,6 @@ impl FileReader {
         if !same {
             self.shared.invalidate(&mut state);
         }
-    }
-
-    /// Requests a backing file. The file must consist of one unencrypted block with a replica on this host.
-    pub fn backing_file(&self) -> BoxFuture<'_, Result<ShareOutcome>> {
-        Box::pin(async move {
-            let size = self.shared.file_size().await?;
-            let (pieces, _) = self.shared.pieces(0..size).await?;
-            match pieces.as_slice() {
-                [Piece::Block(range)] => Ok(self.shared.blocks.backing_file(range.clone()).await?),
-                _ => Ok(ShareOutcome::Unavailable),
-            }
-        })
     }
 
     async fn part(&self, part: Part) -> Result<Vec<Bytes>> {

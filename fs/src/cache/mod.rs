@@ -4,7 +4,6 @@
 
 pub(crate) mod alias;
 pub(crate) mod attr;
-pub(crate) mod backing_file;
 mod budget;
 pub(crate) mod dirty_files;
 pub(crate) mod handles;

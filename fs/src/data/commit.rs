@@ -66,11 +66,7 @@ impl Committer {
                 fencing_token: Some(data.buffer.lock().fencing_token),
                 ..Default::default()
             };
-            let before = inode.cached();
             self.commit(inode, change, is_last).await?;
-            // If the cached pages still have a known version, no other client has written in between.
-            let base_version = before.filter(|_| inode.cached().is_some());
-            inode.mirror_committed(base_version).await;
         }
         Ok(())
     }

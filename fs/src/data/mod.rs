@@ -3,7 +3,6 @@
 pub(crate) mod background;
 pub(crate) mod commit;
 pub(crate) mod flush;
-pub(crate) mod mirrors;
 pub(crate) mod neighbours;
 pub(crate) mod read;
 pub(crate) mod reservations;

@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use nix::errno::Errno;
-use ozone_client::wire::UNFENCED;
 use ozone_common::clock::Clock;
 use ozone_common::request::carry;
 use tokio::runtime::Handle;
@@ -26,7 +25,6 @@ use crate::kernel::Stale;
 use crate::kernel::invalidator::Invalidator;
 use crate::session::lock_table::Locks;
 use crate::wire::WriteMode;
-use crate::write_back::quotas::Quotas;
 use crate::write_back::write_delegation::{Admission, WriteDelegations};
 
 /// A write of at least this many bytes may be acknowledged before its data is copied.
@@ -53,7 +51,6 @@ pub(crate) struct DataWriter {
     handles: Arc<HandleTable>,
     dirty: Arc<DirtyFiles>,
     locks: Arc<Locks>,
-    quotas: Arc<Quotas>,
     invalidator: Arc<Invalidator>,
     delegations: Arc<WriteDelegations>,
     flusher: Arc<Flusher>,
@@ -68,7 +65,6 @@ impl DataWriter {
         handles: &Arc<HandleTable>,
         dirty: &Arc<DirtyFiles>,
         locks: &Arc<Locks>,
-        quotas: &Arc<Quotas>,
         invalidator: &Arc<Invalidator>,
         delegations: &Arc<WriteDelegations>,
         flusher: &Arc<Flusher>,
@@ -80,7 +76,6 @@ impl DataWriter {
             handles: handles.clone(),
             dirty: dirty.clone(),
             locks: locks.clone(),
-            quotas: quotas.clone(),
             invalidator: invalidator.clone(),
             delegations: delegations.clone(),
             flusher: flusher.clone(),
@@ -94,7 +89,6 @@ impl DataWriter {
     pub(crate) fn admit_write(&self, write: Write) -> Result<Option<AdmittedWrite<'_>>> {
         let file = self.writable(write)?;
         if (write.kill_privileges && has_privileges(&file.inode))
-            || file.inode.backing_file().is_some()
             || (file.direct && (write.durable || has_capabilities(&file.inode)))
         {
             return Ok(None);
@@ -163,7 +157,7 @@ impl DataWriter {
     ) -> Result<()> {
         let inode = &file.inode;
         let (offset, memory) = loop {
-            if let Some(buffered) = self.try_buffer(inode, write, data).await {
+            if let Some(buffered) = self.try_buffer(inode, write, data) {
                 if write.mode() == WriteMode::Append && !self.delegations.may_buffer(inode) {
                     // The last part of a split append to a shared file.
                     self.flusher.write_out(inode).await;
@@ -187,31 +181,20 @@ impl DataWriter {
     }
 
     /// Buffers a write if that is allowed. Returns its offset, and whether the buffers are over their limit.
-    async fn try_buffer(
+    fn try_buffer(
         self: &Arc<Self>,
         inode: &Arc<Inode>,
         write: Write,
-        data: &Bytes,
+        data: &[u8],
     ) -> Option<(u64, bool)> {
-        let backing_file = inode.backing_file();
-        // The lock gives the buffer and the backing file the same order of writes.
-        let mirror = match &backing_file {
-            Some(backing_file) => Some(backing_file.mirror.lock().await),
-            None => None,
-        };
-        let (offset, memory) = {
-            let _admission = self.delegations.admit(inode, write, true)?;
-            let memory = !self.dirty.budget().charge(write.length);
-            (
-                self.put(inode, data, |buffer| position(inode, buffer, write)),
-                memory,
-            )
-        };
-        if let Some(mut mirror) = mirror
-            && let Err(error) = mirror.write(offset, data.clone()).await
-        {
-            tracing::debug!(inode = inode.id, %error, "passthrough readers do not see a write yet");
-        }
+        let _admission = self.delegations.admit(inode, write, true)?;
+        let memory = !self.dirty.budget().charge(write.length);
+        let (wall_ns, now) = (self.clock.wall_ns(), self.clock.monotonic());
+        let mut buffer = inode.data().buffer.lock();
+        let offset = position(inode, &mut buffer, write);
+        let written = buffer.write((offset, data), wall_ns, now);
+        drop(buffer);
+        self.account_write(inode, written);
         Some((offset, memory))
     }
 
@@ -269,42 +252,6 @@ impl DataWriter {
         Ok(file)
     }
 
-    /// Buffers an mmap write to the backing file. Such writes cannot wait for a lease, so they are exempt from fencing.
-    pub(crate) fn buffer_mmap_write(
-        self: &Arc<Self>,
-        inode: &Arc<Inode>,
-        offset: u64,
-        data: &[u8],
-    ) {
-        // A later write may commit these bytes too, and pay for them from the reservation.
-        self.quotas.spend(
-            inode.quota_account(),
-            crate::write_back::quotas::write_cost(inode, data.len()),
-        );
-        self.put(inode, data, |buffer| {
-            if buffer.is_clean() {
-                buffer.fencing_token = UNFENCED;
-            }
-            offset
-        });
-    }
-
-    /// Buffers a copy of `data` at the offset that `position` chooses, and returns that offset.
-    fn put(
-        self: &Arc<Self>,
-        inode: &Arc<Inode>,
-        data: &[u8],
-        position: impl FnOnce(&mut WriteBuffer) -> u64,
-    ) -> u64 {
-        let (wall_ns, now) = (self.clock.wall_ns(), self.clock.monotonic());
-        let mut buffer = inode.data().buffer.lock();
-        let offset = position(&mut buffer);
-        let written = buffer.write((offset, data), wall_ns, now);
-        drop(buffer);
-        self.account_write(inode, written);
-        offset
-    }
-
     fn account_write(self: &Arc<Self>, inode: &Arc<Inode>, written: Written) {
         if written.first {
             self.dirty.track(inode);
@@ -321,7 +268,7 @@ impl DataWriter {
 /// The offset of a write that is about to be buffered. The first write into an empty buffer sets the fencing token.
 fn position(inode: &Inode, buffer: &mut WriteBuffer, write: Write) -> u64 {
     let (size, stamp) = inode.with_row(|row| (row.size, row.content_stamp));
-    if buffer.is_clean() || buffer.fencing_token == UNFENCED {
+    if buffer.is_clean() {
         buffer.fencing_token = stamp.unwrap_or_default().index;
     }
     match write.append {

@@ -20,7 +20,6 @@ use crate::cache::write_buffer::Commit;
 use crate::cache::write_buffer::request::Write;
 use crate::data::commit::Committer;
 use crate::data::flush::{BACKOFF, Flusher};
-use crate::data::mirrors::Mirrors;
 use crate::errno::{FsError, Result};
 use crate::host::caller::Caller;
 use crate::kernel::invalidator::Invalidator;
@@ -41,7 +40,6 @@ pub(crate) struct WriteThrough {
     delegations: Arc<WriteDelegations>,
     committer: Arc<Committer>,
     flusher: Arc<Flusher>,
-    mirrors: Arc<Mirrors>,
     clock: Arc<dyn Clock>,
 }
 
@@ -56,7 +54,6 @@ impl WriteThrough {
         delegations: &Arc<WriteDelegations>,
         committer: &Arc<Committer>,
         flusher: &Arc<Flusher>,
-        mirrors: &Arc<Mirrors>,
         clock: &Arc<dyn Clock>,
     ) -> Arc<Self> {
         Arc::new(Self {
@@ -68,7 +65,6 @@ impl WriteThrough {
             delegations: delegations.clone(),
             committer: committer.clone(),
             flusher: flusher.clone(),
-            mirrors: mirrors.clone(),
             clock: clock.clone(),
         })
     }
@@ -105,18 +101,11 @@ impl WriteThrough {
             .await;
         if !write.append {
             file.check_no_loss()?;
-            if let Some(backing_file) = inode.backing_file() {
-                let mirror = backing_file.mirror.lock().await;
-                mirror
-                    .expect_write(write.offset..write.offset + write.length as u64)
-                    .await?;
-            }
         }
         let offset = self.persist_write(inode, &mut writer, write, bytes).await?;
         self.flusher.release_blocks(inode, &mut writer);
         drop(writer);
         metrics::counter!(metric::FS_WRITE_THROUGH).increment(1);
-        self.mirrors.sync_backing_file(inode).await;
         if !file.direct {
             let end = offset + write.length as u64;
             self.invalidator

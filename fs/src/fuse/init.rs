@@ -41,14 +41,6 @@ pub(super) fn negotiate(vfs: &Vfs, config: &mut KernelConfig) -> io::Result<()> 
     locks::enable(config)?;
     let direct_mmap = config.add_capabilities(InitFlags::FUSE_DIRECT_IO_ALLOW_MMAP);
     vfs.set_direct_mmap(direct_mmap.is_ok());
-    if !vfs.passthrough().is_enabled()
-        || config
-            .add_capabilities(InitFlags::FUSE_PASSTHROUGH)
-            .is_err()
-        || config.set_max_stack_depth(1).is_err()
-    {
-        vfs.passthrough().disable();
-    }
     let sizes = [
         config.set_max_write(MAX_WRITE).is_ok(),
         config.set_max_background(MAX_BACKGROUND).is_ok(),

@@ -9,7 +9,6 @@ pub(crate) mod kernel;
 mod locks;
 mod narrow_positions;
 pub(crate) mod notify_threads;
-mod passthrough;
 mod reply;
 mod start;
 mod write;
@@ -32,7 +31,6 @@ use tokio::runtime::Handle;
 use crate::fuse::busy_poll::BusyPoll;
 use crate::fuse::convert::{caller_of, node_of, owned, rename_target, time};
 use crate::fuse::narrow_positions::NarrowPositions;
-use crate::fuse::passthrough::ReplyRegistry;
 use crate::fuse::reply::{done, xattr};
 use crate::host::processes::is_32_bit;
 use crate::vfs::arguments::{Changes, FileRange, Name, NewNode};
@@ -268,9 +266,7 @@ impl Filesystem for Fuse {
         let (vfs, caller) = (self.vfs.get(), caller_of(req));
         let current = self.vfs.clone();
         let work = async move {
-            let opened = vfs
-                .open_node(&caller, ino.0, flags.0, &ReplyRegistry(&reply))
-                .await;
+            let opened = vfs.open_node(&caller, ino.0, flags.0).await;
             match opened {
                 Ok(opened) => reply::opened(reply, &opened),
                 Err(error) => {

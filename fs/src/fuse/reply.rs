@@ -7,9 +7,9 @@ use std::sync::LazyLock;
 
 use bytes::Bytes;
 use fuser::{
-    BackingId, Errno, FileHandle, FopenFlags, Generation, INodeNo, ReplyAttr, ReplyCreate,
-    ReplyData, ReplyDirectory, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyLock, ReplyLseek,
-    ReplyOpen, ReplyStatfs, ReplyStatx, ReplyWrite, ReplyXattr, StatxAttr,
+    Errno, FileHandle, FopenFlags, Generation, INodeNo, ReplyAttr, ReplyCreate, ReplyData,
+    ReplyDirectory, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyLock, ReplyLseek, ReplyOpen,
+    ReplyStatfs, ReplyStatx, ReplyWrite, ReplyXattr, StatxAttr,
 };
 use nix::libc;
 
@@ -121,20 +121,8 @@ pub(super) fn statx(reply: ReplyStatx, attrs: AttrReply) {
     );
 }
 
-/// Replies to an open. In passthrough mode, the kernel accepts only the direct I/O flag.
 pub(super) fn opened(reply: ReplyOpen, opened: &Opened) {
-    let handle = FileHandle(opened.handle);
-    let passthrough = opened.backing_file.as_ref();
-    match passthrough
-        .and_then(|backing_file| backing_file.registration().downcast_ref::<BackingId>())
-    {
-        Some(id) => {
-            let mut flags = FopenFlags::empty();
-            flags.set(FopenFlags::FOPEN_DIRECT_IO, opened.direct);
-            reply.opened_passthrough(handle, flags, id);
-        }
-        None => reply.opened(handle, fopen(opened)),
-    }
+    reply.opened(FileHandle(opened.handle), fopen(opened));
 }
 
 pub(super) fn created(reply: ReplyCreate, (attrs, opened): (AttrReply, Opened)) {

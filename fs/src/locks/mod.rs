@@ -17,11 +17,9 @@ use tokio::sync::watch;
 use crate::cache::inode::table::InodeTable;
 use crate::cache::leases::Leases;
 use crate::data::flush::Flusher;
-use crate::data::mirrors::Mirrors;
 use crate::errno::Result;
 use crate::kernel::Stale;
 use crate::kernel::invalidator::Invalidator;
-use crate::passthrough::Passthrough;
 use crate::session::lock_table::{LockedFile, Locks, Table, ranges};
 use crate::session::requests::Requests;
 use crate::session::sessions::Sessions;
@@ -45,8 +43,6 @@ pub(crate) struct LockManager {
     invalidator: Arc<Invalidator>,
     requests: Arc<Requests>,
     flusher: Arc<Flusher>,
-    mirrors: Arc<Mirrors>,
-    passthrough: Arc<Passthrough>,
     clock: Arc<dyn Clock>,
     runtime: Handle,
     stop: watch::Receiver<bool>,
@@ -62,8 +58,6 @@ impl LockManager {
         invalidator: &Arc<Invalidator>,
         requests: &Arc<Requests>,
         flusher: &Arc<Flusher>,
-        mirrors: &Arc<Mirrors>,
-        passthrough: &Arc<Passthrough>,
         clock: &Arc<dyn Clock>,
         runtime: &Handle,
         stop: &watch::Sender<bool>,
@@ -76,8 +70,6 @@ impl LockManager {
             invalidator: invalidator.clone(),
             requests: requests.clone(),
             flusher: flusher.clone(),
-            mirrors: mirrors.clone(),
-            passthrough: passthrough.clone(),
             clock: clock.clone(),
             runtime: runtime.clone(),
             stop: stop.subscribe(),
@@ -246,9 +238,6 @@ impl LockManager {
         let Some(inode) = self.inodes.peek(file.id) else {
             return;
         };
-        if let Err(error) = self.passthrough.collect_mmap_writes(&inode).await {
-            inode.record_failure(error);
-        }
         self.flusher.write_out(&inode).await;
     }
 
@@ -262,7 +251,6 @@ impl LockManager {
         // Once per version: an invalidation disturbs the reads of processes that share the lock.
         let checked = inode.data().version_at_last_lock.lock().replace(version);
         if !refreshed || ![inode.cached(), checked].contains(&Some(version)) {
-            self.mirrors.sync_backing_file(&inode).await;
             let began = self.clock.monotonic();
             self.invalidate_locked_data(file).await;
             inode.data().end.lock().pages_dropped(began);

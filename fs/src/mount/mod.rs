@@ -295,7 +295,6 @@ fn settings(path: &Path, options: &MountOptions) -> Settings {
         sync: options.sync,
         asks_om: options.asks_om,
         relatime: options.relatime && !options.read_only,
-        passthrough: !options.verify_always && options.cache_dir.is_none(),
     }
 }
 

@@ -51,13 +51,10 @@ pub struct MountOptions {
     pub cached_inodes: usize,
     /// `read_ahead_mb=N`: the kernel's read-ahead window, here in bytes.
     pub read_ahead: usize,
-    /// `cache_dir=DIR`: keeps data that was read in a cache below this directory. Turns passthrough off.
+    /// `cache_dir=DIR`: keeps data that was read in a cache below this directory.
     pub cache_dir: Option<PathBuf>,
     /// `cache_size=SIZE`: the disk space of that cache, in bytes. The default is 10 GiB.
     pub cache_size: Option<u64>,
-    /// `verify=always`: verifies checksums on every read. With `verify=once` (default), a fully verified file on a
-    /// local datanode is read by passthrough.
-    pub verify_always: bool,
     /// `read=follower`: lookups and listings go to all OMs in turn, and only the leader's replies are cached. With
     /// `read=leader`, they go to the leader. `None` leaves the choice to `ozone.client.follower.read.enabled`.
     pub follower_reads: Option<bool>,
@@ -96,7 +93,6 @@ impl Default for MountOptions {
             read_ahead: 4 << 20,
             cache_dir: None,
             cache_size: None,
-            verify_always: false,
             follower_reads: None,
             asks_om: false,
             default_permissions: false,
@@ -122,7 +118,7 @@ impl MountOptions {
 
     /// Returns whether the option limits access here or on other filesystems, and so must never be skipped.
     pub fn is_restriction(option: &str) -> bool {
-        const NAMES: &str = "ro noexec nosuid nodev nosymfollow noallow_other allow_root rights verify sec uid gid \
+        const NAMES: &str = "ro noexec nosuid nodev nosymfollow noallow_other allow_root rights sec uid gid \
                              umask fmask dmask mode subdir idmap context fscontext defcontext rootcontext";
         let name = option.split('=').next().unwrap_or_default();
         let name = name.strip_prefix("X-mount.").unwrap_or(name);
@@ -165,8 +161,8 @@ impl MountOptions {
             ("cache_dir", Some(value)) => self.cache_dir = Some(absolute_path(option, value)?),
             ("cache_size", Some(value)) => self.cache_size = Some(cache_size(option, value)?),
             ("metrics", Some(value)) => self.metrics = Some(address(option, value)?),
-            ("verify", Some("always")) => self.verify_always = true,
-            ("verify", Some("once")) => self.verify_always = false,
+            // Entries of fstab from release 0.4.0 may have it. Every read is verified.
+            ("verify", Some("always" | "once")) => {}
             ("read", Some("follower")) => self.follower_reads = Some(true),
             ("read", Some("leader")) => self.follower_reads = Some(false),
             ("rights", Some("om")) => self.asks_om = true,
@@ -199,7 +195,7 @@ const FOREVER: Duration = Duration::from_secs(100 * 365 * 86_400);
 /// The mount options, as listed in errors and help texts.
 pub const SUPPORTED_OPTIONS: &str = "subdir=PATH, ro, rw, sync, dirsync, async, relatime, noatime, exec, noexec, suid, nosuid, dev, nodev, allow_other, noallow_other, nonempty, \
                      hard, soft=SECONDS, fsname=NAME, ttl_ms=N, threads=N, busy_poll_us=N, dirty_mb=N, read_ahead_mb=N, \
-                     cache_dir=DIR, cache_size=SIZE, cached_inodes=N, metrics=HOST:PORT, read=leader, read=follower, rights=kernel, rights=om, verify=always or verify=once";
+                     cache_dir=DIR, cache_size=SIZE, cached_inodes=N, metrics=HOST:PORT, read=leader, read=follower, rights=kernel or rights=om";
 
 /// Whether the option is meant for another tool, or is always in effect.
 fn is_ignored(name: &str) -> bool {
@@ -324,8 +320,7 @@ mod tests {
         assert_eq!(parsed("fsname=om1:9862").source, "om1:9862");
         assert_eq!(parsed("soft=90").om_deadline(), Duration::from_secs(90));
         assert_eq!(parsed("soft=90,hard"), MountOptions::default());
-        assert!(parsed("verify=always").verify_always);
-        assert!(!parsed("verify=always,verify=once").verify_always);
+        assert_eq!(parsed("verify=always,verify=once"), MountOptions::default());
     }
 
     #[test]

@@ -60,7 +60,6 @@ impl Fixture {
             sync: false,
             asks_om: false,
             relatime: false,
-            passthrough: false,
         };
         let clock = Arc::new(ManualClock::new(1));
         let (base, _) = Base::connect(client, settings, clock.clone(), clock.clone())

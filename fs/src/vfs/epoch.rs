@@ -43,9 +43,6 @@ impl CurrentVfs {
     pub(crate) fn replace(&self, next: Arc<Vfs>, kernel: Arc<dyn KernelCache>) {
         let (old, root) = (self.get(), next.nodes().root);
         next.set_direct_mmap(old.handles.has_direct_mmap());
-        if !old.passthrough.is_enabled() {
-            next.passthrough.disable();
-        }
         next.set_kernel(kernel.clone());
         self.0.send_replace(next);
         kernel.invalidate_attributes(root);

@@ -39,7 +39,7 @@ use ozone_client::Client;
 use ozone_common::clock::SystemClock;
 use tokio::sync::watch;
 
-use crate::assembly::{Base, DataPath, FileServices, Metadata, spawn_tasks};
+use crate::assembly::{Base, DataPath, Metadata, lock_manager, spawn_tasks};
 use crate::cache::handles::HandleTable;
 use crate::cache::inode::ROOT;
 use crate::cache::inode::table::InodeTable;
@@ -55,7 +55,6 @@ use crate::kernel::overlay::Overlays;
 use crate::kernel::{KernelCache, NodeMask};
 use crate::locks::LockManager;
 use crate::objects::Objects;
-use crate::passthrough::Passthrough;
 use crate::profile::Profiler;
 use crate::session::callers::Callers;
 use crate::session::sessions::Sessions;
@@ -89,7 +88,6 @@ pub(crate) struct Vfs {
     overlays: Arc<Overlays>,
     entries: Arc<Entries>,
     writer: Arc<DataWriter>,
-    passthrough: Arc<Passthrough>,
     lock_manager: Arc<LockManager>,
     syncer: Arc<Syncer>,
     disk_cache: Option<Arc<DiskCache>>,
@@ -112,15 +110,16 @@ impl Vfs {
         let (base, due) = Base::connect(client, settings, clock, lease_clock).await?;
         let metadata = Metadata::new(&base);
         let data = DataPath::new(&base, &metadata);
-        let files = FileServices::new(&base, &metadata, &data);
-        spawn_tasks(&base, &metadata, &data, &files, due, leads_to_objects);
-        let syncer = Syncer::new(
-            &base.queue,
-            &base.timeouts,
-            &base.losses,
-            &data.flusher,
-            &files.passthrough,
+        let lock_manager = lock_manager(&base, &metadata, &data);
+        spawn_tasks(
+            &base,
+            &metadata,
+            &data,
+            &lock_manager,
+            due,
+            leads_to_objects,
         );
+        let syncer = Syncer::new(&base.queue, &base.timeouts, &base.losses, &data.flusher);
         let opener = Opener::new(
             &base.inodes,
             &base.handles,
@@ -131,9 +130,8 @@ impl Vfs {
             &metadata.delegations,
             &metadata.local_opens,
             &data.flusher,
-            &files.passthrough,
         );
-        let live = live_tree(&base, &metadata, &data, &files, &opener);
+        let live = live_tree(&base, &metadata, &data, &lock_manager, &opener);
         Ok(Arc::new(Self {
             trees: Trees::new(&base, &metadata, live, mask),
             root: AtomicU64::new(ROOT),
@@ -151,8 +149,7 @@ impl Vfs {
             overlays: metadata.overlays,
             entries: metadata.entries,
             writer: data.writer,
-            passthrough: files.passthrough,
-            lock_manager: files.lock_manager,
+            lock_manager,
             syncer,
             disk_cache,
             stop: base.stop,
@@ -187,10 +184,6 @@ impl Vfs {
     /// Sets whether the kernel allows mmap on direct I/O handles.
     pub(crate) fn set_direct_mmap(&self, direct_mmap: bool) {
         self.handles.set_direct_mmap(direct_mmap);
-    }
-
-    pub(crate) fn passthrough(&self) -> &Passthrough {
-        &self.passthrough
     }
 
     pub(crate) fn profiler(&self) -> &Arc<Profiler> {

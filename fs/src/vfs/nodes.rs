@@ -7,7 +7,6 @@ use nix::errno::Errno;
 
 use crate::cache::alias::{self, Entry, KernelView};
 use crate::cache::attr::AttrReply;
-use crate::cache::backing_file::BackingRegistry;
 use crate::cache::handles::open::Opened;
 use crate::cache::inode::ROOT;
 use crate::errno::Result;
@@ -137,26 +136,20 @@ impl Vfs {
 
     /// [`Vfs::open`] for the kernel. An alias is opened only if the kernel finds no other node, and bypasses the page
     /// cache then.
-    pub(crate) async fn open_node(
-        &self,
-        caller: &Caller,
-        node: u64,
-        flags: i32,
-        kernel: &dyn BackingRegistry,
-    ) -> Result<Opened> {
+    pub(crate) async fn open_node(&self, caller: &Caller, node: u64, flags: i32) -> Result<Opened> {
         let ino = self.ino(node);
         // The retry keeps its file pinned until it is open.
         let retry = self.stale_retries.take(caller.pid);
         let opened = match alias::is_alias(node) && retry.is_none() {
             true => Err(Errno::ESTALE.into()),
-            false => self.open(caller, ino, flags, kernel).await,
+            false => self.open(caller, ino, flags).await,
         };
         if opened.as_ref().is_err_and(|error| error.is(Errno::ESTALE)) {
             self.stale_retries.expect(caller.pid);
         }
         let mut opened = opened?;
         if alias::is_alias(node) {
-            opened.direct |= opened.backing_file.is_none();
+            opened.direct = true;
             opened.keep_cache = false;
             if let Some(inode) = self.inodes.peek(ino) {
                 inode.set_cached(None);

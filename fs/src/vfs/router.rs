@@ -12,7 +12,6 @@ use nix::errno::Errno;
 use crate::assembly::{Base, Metadata};
 use crate::cache::alias::KernelView;
 use crate::cache::attr::AttrReply;
-use crate::cache::backing_file::BackingRegistry;
 use crate::cache::handles::open::Opened;
 use crate::cache::inode::Inode;
 use crate::cache::numbers::{
@@ -425,19 +424,11 @@ impl Vfs {
         route!(self, kind, |tree| tree.kernel_view(ino, change))
     }
 
-    /// Opens a file with the `flags` of open(2). `kernel` registers backing files for passthrough.
-    pub(super) async fn open(
-        &self,
-        caller: &Caller,
-        ino: u64,
-        flags: i32,
-        kernel: &dyn BackingRegistry,
-    ) -> Result<Opened> {
+    /// Opens a file with the `flags` of open(2).
+    pub(super) async fn open(&self, caller: &Caller, ino: u64, flags: i32) -> Result<Opened> {
         self.authorize_open(caller, ino, flags).await?;
         let kind = TreeKind::of_inode(ino);
-        route!(self, kind, |tree| tree
-            .open(caller, ino, flags, kernel)
-            .await)
+        route!(self, kind, |tree| tree.open(caller, ino, flags).await)
     }
 
     /// Lets a file outlive its name until the result is awaited. Returns `None` if the tree needs no pins.

@@ -7,7 +7,6 @@ use nix::errno::Errno;
 
 use crate::data::flush::Flusher;
 use crate::errno::Result;
-use crate::passthrough::Passthrough;
 use crate::session::losses::Losses;
 use crate::session::timeouts::Timeouts;
 use crate::write_back_queue::WriteBackQueue;
@@ -22,7 +21,6 @@ pub(crate) struct Syncer {
     timeouts: Arc<Timeouts>,
     losses: Arc<Losses>,
     flusher: Arc<Flusher>,
-    passthrough: Arc<Passthrough>,
 }
 
 impl Syncer {
@@ -31,7 +29,6 @@ impl Syncer {
         timeouts: &Arc<Timeouts>,
         losses: &Arc<Losses>,
         flusher: &Arc<Flusher>,
-        passthrough: &Arc<Passthrough>,
     ) -> Arc<Self> {
         Arc::new(Self {
             losses_before: OnceLock::default(),
@@ -40,7 +37,6 @@ impl Syncer {
             timeouts: timeouts.clone(),
             losses: losses.clone(),
             flusher: flusher.clone(),
-            passthrough: passthrough.clone(),
         })
     }
 
@@ -73,10 +69,6 @@ impl Syncer {
     }
 
     async fn commit_all(&self) -> Result<()> {
-        let inodes: Vec<_> = self.passthrough.active_inodes();
-        for inode in &inodes {
-            self.passthrough.collect_mmap_writes(inode).await?;
-        }
         self.flusher.flush_all().await;
         self.queue.drain().await
     }

@@ -6,7 +6,6 @@ use nix::errno::Errno;
 
 use crate::cache::alias::KernelView;
 use crate::cache::attr::AttrReply;
-use crate::cache::backing_file::BackingRegistry;
 use crate::cache::handles::open::Opened;
 use crate::cache::write_buffer::request::Write;
 use crate::errno::Result;
@@ -42,13 +41,7 @@ pub(super) trait Tree {
 
     fn resource(&self, ino: u64) -> Result<Resource>;
 
-    async fn open(
-        &self,
-        caller: &Caller,
-        ino: u64,
-        flags: i32,
-        kernel: &dyn BackingRegistry,
-    ) -> Result<Opened>;
+    async fn open(&self, caller: &Caller, ino: u64, flags: i32) -> Result<Opened>;
 
     async fn read(&self, handle: u64, offset: u64, len: usize) -> Result<Bytes>;
 

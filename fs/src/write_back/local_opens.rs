@@ -43,8 +43,7 @@ impl LocalOpens {
         })
     }
 
-    /// Begins an open without the OM. Returns false if that is not allowed. [`Inode::add_handle`] or
-    /// [`Inode::cancel_local_open`] must follow.
+    /// Begins an open without the OM. Returns false if that is not allowed. [`Inode::add_handle`] must follow.
     pub(crate) fn begin(&self, inode: &Arc<Inode>, writable: bool) -> bool {
         // Locked first, so that a report after the end of the delegation finds the file.
         let mut unreported = self.unreported.lock();

@@ -29,7 +29,7 @@ const TIMEOUT: Duration = WRITE_BACK_AGE;
 const LINGER: Duration = Duration::from_millis(50);
 /// Capacity of a group.
 const GROUP_BYTES: usize = 2 << 20;
-/// A file that is large enough for passthrough has its own block.
+/// A file of this size has its own block, whose space its deletion frees without a compaction.
 const OWN_BLOCK_BYTES: usize = 1 << 20;
 
 /// The durable extents of each file, and the writer that keeps their blocks allocated until they are committed.

@@ -25,10 +25,7 @@ pub use error::BlockError;
 pub use inspect::{BlockReplica, ContainerReplica, block_replicas};
 pub use location::{BlockRange, LocatedBlock};
 pub use measure::measure_block;
-pub use read::{
-    BlockReader, MIN_PASSTHROUGH_SIZE, ShareOutcome, SharedBlockFile, fetch_from_peer, read_chunks,
-    read_ranges,
-};
+pub use read::{BlockReader, fetch_from_peer, read_chunks, read_ranges};
 pub use write::{
     BlockAllocator, BlockWriter, inline_extents, write_block, write_block_with_window,
 };

@@ -101,8 +101,6 @@ table! {
         "Invalidations of all names in the kernel because a directory was locked during a lease revocation.";
     FS_DENTRY_EXPIRY_WAITS = Counter("fs_dentry_expiry_waits_total", "waits", []):
         "Lease revocations that had to wait for names in the kernel to expire.";
-    FS_PASSTHROUGH_FILES = Counter("fs_passthrough_files_total", "files", []):
-        "Files opened with FUSE passthrough.";
     FS_PREFETCHED_FILES = Counter("fs_prefetched_files_total", "files", []):
         "Reads of small files that the mount had fetched ahead.";
     FS_REQUEST_SECONDS = Summary("fs_request_seconds", "seconds", [op]):

@@ -177,25 +177,16 @@ fn data_of_every_interface_survives_a_kill_and_reaches_no_datanode_in_plain_text
 }
 
 #[test]
-fn short_circuits_carry_ciphertext_and_the_kernel_gets_no_block_file() {
+fn long_streams_are_stored_as_ciphertext() {
     let (cluster, _) = start(1, "fso");
     let path = cluster.mountpoint().join("s3v/gdpr/stream");
     let content = text("stream", 48 * MIB);
-    // The client falls back to RPCs if the datanode is slow to share the block file.
-    wait_for(TIMEOUT, || {
-        write_durably(&path, &content).unwrap();
-        let written = cluster.metric("datanode_short_circuit_write_bytes_total", &[]);
-        (written > 0)
-            .then_some(())
-            .ok_or("no short-circuit write".to_owned())
-    });
+    write_durably(&path, &content).unwrap();
     put(&cluster, "gdpr/one-block", &content[..2 * MIB]);
-    // An ordinary file would use passthrough after it has been read once.
-    for _ in 0..3 {
-        assert!(fs::read(&path).unwrap() == content);
-        assert!(fs::read(path.with_file_name("one-block")).unwrap() == content[..2 * MIB]);
-    }
-    assert_eq!(cluster.metric("fs_passthrough_files_total", &[]), 0);
+
+    assert!(fs::read(&path).unwrap() == content);
+    assert!(fs::read(path.with_file_name("one-block")).unwrap() == content[..2 * MIB]);
+
     assert!(!datanodes_hold(&cluster, MARKER));
 }
 

@@ -18,7 +18,7 @@ use ozone_tests::wait::wait_for;
 use ozone_tests::{Daemon, DaemonOptions, Daemons, metrics};
 use serde_json::Value;
 
-use crate::passthrough::assert_same;
+use crate::open_readers::assert_same;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 

@@ -68,7 +68,7 @@ fn writes_during_a_long_om_outage_are_committed_afterwards() {
 
 #[test]
 fn an_open_file_stays_readable_while_the_om_is_down() {
-    // Too large to be stored inline, and too small for passthrough.
+    // Too large to be stored inline.
     const SIZE: usize = 100 << 10;
     let mut daemons = Daemons::start(DaemonOptions::default());
     let path = daemons.bucket("vol", "bucket").join("f");

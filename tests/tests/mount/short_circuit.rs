@@ -1,5 +1,4 @@
-//! Short-circuit I/O: a client on the host of the only datanode writes and reads long streams directly in the block
-//! files, with the same guarantees as through the datanode.
+//! Long streams on the host of the only datanode. Short-circuit reads have the same guarantees as those through it.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{Read, Write};
@@ -12,31 +11,13 @@ use ozone_tests::wait::wait_for;
 use ozone_tests::{Cluster, ClusterOptions, content, corrupt};
 
 const MIB: usize = 1 << 20;
-/// The first bytes of each block, which always go through the datanode.
-const RPC_PREFIX: usize = 32 * MIB;
 /// Not page-aligned.
 const LENGTH: usize = 100 * MIB + 1234;
 /// For retries: the client falls back to RPCs if the datanode is slow to share a block file.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
-fn short_circuit_written(cluster: &Cluster) -> u64 {
-    cluster.metric("datanode_short_circuit_write_bytes_total", &[])
-}
-
 fn short_circuit_read(cluster: &Cluster) -> u64 {
     cluster.metric("datanode_short_circuit_read_bytes_total", &[])
-}
-
-/// Repeats `work` until one run increases `counted` by `min` or more.
-fn until_grown<T>(counted: impl Fn() -> u64, min: usize, mut work: impl FnMut() -> T) -> T {
-    wait_for(TIMEOUT, || {
-        let before = counted();
-        let done = work();
-        match (counted() - before) as usize {
-            grown if grown >= min => Ok(done),
-            grown => Err(format!("{grown} bytes of at least {min}")),
-        }
-    })
 }
 
 /// Writes 1 MiB at a time.
@@ -67,16 +48,10 @@ fn is_block(path: &Path) -> bool {
 }
 
 #[test]
-fn a_long_stream_is_written_and_read_by_short_circuit() {
+fn a_long_stream_is_read_by_short_circuit() {
     let mut cluster = Cluster::start(ClusterOptions::single_replica());
     let path = cluster.bucket("vol", "bucket").join("f");
-    let expected = LENGTH - RPC_PREFIX;
-    let write_it = || create_synced(&path, 1);
-    let bytes = until_grown(
-        || short_circuit_written(&cluster),
-        expected * 3 / 4,
-        write_it,
-    );
+    let bytes = create_synced(&path, 1);
     wait_for(TIMEOUT, || {
         cluster.kill9();
         cluster.restart();
@@ -99,35 +74,28 @@ fn a_long_stream_is_written_and_read_by_short_circuit() {
 }
 
 #[test]
-fn short_circuit_writes_work_with_any_write_size() {
+fn long_streams_work_with_any_write_size() {
     let cluster = Cluster::start(ClusterOptions::single_replica());
     let bucket = cluster.bucket("vol", "bucket");
     for piece in [10 << 10, 100_000, MIB - 48, 3 * MIB + 1] {
         let path = bucket.join(format!("f{piece}"));
         // Exceeds the mount's dirty-data limit, which forces commits mid-stream.
         let bytes = content::bytes(piece as u64, 2 * LENGTH);
-        let expected = bytes.len() - RPC_PREFIX;
-        until_grown(
-            || short_circuit_written(&cluster),
-            expected / 2,
-            || {
-                let mut file = File::create(&path).unwrap();
-                for (n, part) in bytes.chunks(piece).enumerate() {
-                    file.write_all(part).unwrap();
-                    // Close a duplicate descriptor mid-stream, as happens when another thread spawns a process.
-                    if n == bytes.len() / piece / 2 {
-                        drop(file.try_clone().unwrap());
-                    }
-                }
-                file.sync_all().unwrap();
-            },
-        );
+        let mut file = File::create(&path).unwrap();
+        for (n, part) in bytes.chunks(piece).enumerate() {
+            file.write_all(part).unwrap();
+            // Close a duplicate descriptor mid-stream, as happens when another thread spawns a process.
+            if n == bytes.len() / piece / 2 {
+                drop(file.try_clone().unwrap());
+            }
+        }
+        file.sync_all().unwrap();
         assert_same(&fs::read(&path).unwrap(), &bytes);
     }
 }
 
 #[test]
-fn fsynced_short_circuit_writes_survive_power_cuts() {
+fn fsynced_streams_survive_power_cuts() {
     let disk = PowerDisk::new();
     let mut cluster = Cluster::start(ClusterOptions {
         dir: Some(disk.path().join("data")),
@@ -137,16 +105,10 @@ fn fsynced_short_circuit_writes_survive_power_cuts() {
     let bytes = content::bytes(2, 2 * LENGTH);
     for round in 0..3 {
         let path = bucket.join(format!("f-{round}"));
-        let mut file = until_grown(
-            || short_circuit_written(&cluster),
-            1,
-            || {
-                let mut file = File::create(&path).unwrap();
-                write(&mut file, &bytes[..LENGTH]);
-                file.sync_all().unwrap();
-                file
-            },
-        );
+        let mut file = File::create(&path).unwrap();
+        write(&mut file, &bytes[..LENGTH]);
+        file.sync_all().unwrap();
+
         write(&mut file, &bytes[LENGTH..][..(round + 1) * 30 * MIB]);
         disk.power_cut(&mut cluster);
         drop(file);

@@ -54,7 +54,6 @@ const FS: &[&str] = &[
     "assembly",
     "coherence",
     "locks",
-    "passthrough",
     "data",
     "objects",
     "write_back",

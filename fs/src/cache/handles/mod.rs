@@ -1,6 +1,5 @@
 //! The table of open files and directories.
 
-mod drop_behind;
 pub(crate) mod open;
 
 use std::sync::Arc;
@@ -9,7 +8,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use dashmap::DashMap;
 use nix::errno::Errno;
 
-use crate::cache::handles::drop_behind::DropBehind;
 use crate::cache::inode::Inode;
 use crate::cache::listing::DirHandle;
 use crate::cache::numbers::next_handle;
@@ -21,10 +19,6 @@ pub(crate) struct FileHandle {
     pub(crate) writable: bool,
     /// Whether writes bypass the page cache.
     pub(crate) direct: bool,
-    /// Whether it keeps the inode in passthrough mode.
-    pub(crate) passthrough: bool,
-    /// Set if the file becomes eligible for passthrough once it has been read.
-    pub(crate) drop_behind: Option<DropBehind>,
     /// Whether a descriptor was closed, so that the handle's release probably follows.
     pub(crate) closing: AtomicBool,
     /// The file's count of write-back errors when this handle last reported one.

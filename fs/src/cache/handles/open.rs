@@ -6,33 +6,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use nix::libc;
 use ozone_client::Session;
 
-use crate::cache::backing_file::BackingFile;
-use crate::cache::handles::drop_behind::DropBehind;
 use crate::cache::handles::{FileHandle, HandleTable};
 use crate::cache::inode::Inode;
-
-/// Where reads and writes of a handle go.
-pub(crate) enum IoPath {
-    /// The kernel reads the backing file.
-    Passthrough(Arc<BackingFile>),
-    /// The mount serves the handle, although the inode is in passthrough mode.
-    DirectWithBacking(Arc<BackingFile>),
-    /// The mount serves the handle. Reading the whole file verifies it and makes it eligible for passthrough.
-    MountUntilVerified,
-    /// The mount serves the handle.
-    Mount,
-}
-
-impl IoPath {
-    pub(crate) fn backing_file(&self) -> Option<&Arc<BackingFile>> {
-        match self {
-            Self::Passthrough(backing_file) | Self::DirectWithBacking(backing_file) => {
-                Some(backing_file)
-            }
-            Self::MountUntilVerified | Self::Mount => None,
-        }
-    }
-}
 
 /// An open file.
 #[derive(Clone)]
@@ -43,8 +18,6 @@ pub(crate) struct Opened {
     pub(crate) keep_cache: bool,
     /// Whether the handle bypasses the page cache.
     pub(crate) direct: bool,
-    /// The backing file, if the inode is in passthrough mode. Reads go there, unless the handle is `direct`.
-    pub(crate) backing_file: Option<Arc<BackingFile>>,
 }
 
 pub(crate) fn is_writable(flags: i32) -> bool {
@@ -70,19 +43,17 @@ impl HandleTable {
     /// Opens a file that `session` has just created.
     pub(crate) fn opened_new(&self, session: &Session, inode: &Arc<Inode>, flags: i32) -> Opened {
         session.track_open(inode.id);
-        self.open(inode, flags, IoPath::Mount)
+        self.open(inode, flags)
     }
 
-    pub(crate) fn open(&self, inode: &Arc<Inode>, flags: i32, io_path: IoPath) -> Opened {
-        // In passthrough mode the kernel has no pages of its own.
-        let passthrough = io_path.backing_file().is_some();
+    pub(crate) fn open(&self, inode: &Arc<Inode>, flags: i32) -> Opened {
         let direct_mmap = self.has_direct_mmap();
         let write_only = flags & libc::O_ACCMODE == libc::O_WRONLY;
         // The page cache would split an append at page boundaries, and keep it at an offset that may be out of date.
         let appends =
             flags & libc::O_APPEND != 0 && is_writable(flags) && (write_only || direct_mmap);
-        let direct = passthrough || appends || (is_direct(flags) && !inode.uses_page_cache());
-        inode.add_handle(passthrough || (direct && write_only));
+        let direct = appends || (is_direct(flags) && !inode.uses_page_cache());
+        inode.add_handle(direct && write_only);
         let (version, grows) = inode.with_row(|row| (row.data_version, row.hsync_client != 0));
         let empty = inode.attr().size == 0;
         let size_stale = inode.has_unreported_size();
@@ -93,7 +64,6 @@ impl HandleTable {
         let size_uncertain = !is_writable(flags)
             && direct_mmap
             && (size_stale || empty || grows || inode.recently_resized());
-        let by_kernel = matches!(io_path, IoPath::Passthrough(_));
         // Earlier losses are reported by the handles that were open then, if any is left.
         let failures = match inode.is_open_once() {
             true => inode.failures_reported(),
@@ -103,8 +73,6 @@ impl HandleTable {
             inode: inode.clone(),
             writable: is_writable(flags),
             direct,
-            passthrough,
-            drop_behind: matches!(io_path, IoPath::MountUntilVerified).then(DropBehind::default),
             closing: AtomicBool::new(false),
             failures_seen: AtomicU64::new(failures),
             failures_closed: AtomicU64::new(failures),
@@ -112,8 +80,7 @@ impl HandleTable {
         Opened {
             handle: self.add_file(handle),
             keep_cache,
-            direct: (direct || size_uncertain) && !by_kernel,
-            backing_file: io_path.backing_file().cloned(),
+            direct: direct || size_uncertain,
         }
     }
 }

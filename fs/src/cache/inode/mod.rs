@@ -6,7 +6,6 @@ mod failures;
 pub(crate) mod file_data;
 mod open_state;
 mod pages;
-mod passthrough;
 pub(crate) mod privileges;
 pub(crate) mod row_cache;
 pub(crate) mod table;
@@ -26,7 +25,6 @@ use crate::cache::attr::Attr;
 use crate::cache::inode::failures::Failures;
 use crate::cache::inode::file_data::FileData;
 use crate::cache::inode::pages::CachedPages;
-use crate::cache::inode::passthrough::PassthroughState;
 use crate::cache::leases::Leases;
 use crate::cache::names::NameCache;
 use crate::errno::{FsError, Result};
@@ -72,7 +70,6 @@ pub(crate) struct Inode {
     state: Mutex<InodeState>,
     /// Locked last.
     pub(crate) kernel_view: Mutex<KernelView>,
-    pub(crate) passthrough: Mutex<PassthroughState>,
     data: OnceLock<Box<FileData>>,
     names: OnceLock<Box<Mutex<NameCache>>>,
     failures: OnceLock<Box<Mutex<Failures>>>,
@@ -207,7 +204,6 @@ impl Inode {
             id,
             state: Mutex::new(state),
             kernel_view: Mutex::default(),
-            passthrough: Mutex::default(),
             data: OnceLock::new(),
             names: OnceLock::new(),
             failures: OnceLock::new(),

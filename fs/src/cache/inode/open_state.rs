@@ -50,10 +50,6 @@ impl Inode {
         state.opening_locally
     }
 
-    pub(crate) fn cancel_local_open(&self) {
-        self.state.lock().opening_locally = false;
-    }
-
     /// Counts a handle, which the OM knows about unless the open was local. Unless it is `direct`, it can fill the page
     /// cache.
     pub(crate) fn add_handle(&self, direct: bool) {
@@ -156,11 +152,6 @@ impl Inode {
     pub(crate) fn end_closing(&self) {
         let mut state = self.state.lock();
         state.closing = state.closing.saturating_sub(1);
-    }
-
-    /// Stops expecting releases: other descriptors keep the handles open.
-    pub(crate) fn reset_closing(&self) {
-        self.state.lock().closing = 0;
     }
 
     /// Whether the file is open only by handles that are being closed.

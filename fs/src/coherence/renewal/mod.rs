@@ -16,7 +16,6 @@ use crate::coherence::revoke::Revoker;
 use crate::kernel::entries::Entries;
 use crate::kernel::invalidator::Invalidator;
 use crate::locks::LockManager;
-use crate::passthrough::Passthrough;
 use crate::session::sessions::Sessions;
 use crate::wire::{self, RenewLeasesResponse};
 use crate::write_back::quotas::Quotas;
@@ -34,7 +33,6 @@ pub(crate) struct LeaseRenewer {
     quotas: Arc<Quotas>,
     invalidator: Arc<Invalidator>,
     entries: Arc<Entries>,
-    passthrough: Arc<Passthrough>,
     lock_manager: Arc<LockManager>,
     revoker: Arc<Revoker>,
     recalls: Arc<Recalls>,
@@ -51,7 +49,6 @@ impl LeaseRenewer {
         quotas: &Arc<Quotas>,
         invalidator: &Arc<Invalidator>,
         entries: &Arc<Entries>,
-        passthrough: &Arc<Passthrough>,
         lock_manager: &Arc<LockManager>,
         revoker: &Arc<Revoker>,
         recalls: &Arc<Recalls>,
@@ -64,7 +61,6 @@ impl LeaseRenewer {
             quotas: quotas.clone(),
             invalidator: invalidator.clone(),
             entries: entries.clone(),
-            passthrough: passthrough.clone(),
             lock_manager: lock_manager.clone(),
             revoker: revoker.clone(),
             recalls: recalls.clone(),
@@ -126,7 +122,6 @@ impl LeaseRenewer {
                     }
                     was_reset = renewal.invalidate_all;
                     self.leases.set_resetting(was_reset);
-                    with_renewals(&*self.clock, self.passthrough.sync_backing_files(), renew).await;
                     seen = renewal.seq;
                 }
                 Err(ClientError::SessionExpired) => {

@@ -189,7 +189,6 @@ impl Flusher {
             inode.set_cached(None);
             inode.invalidate();
             inode.record_failure(error);
-            inode.mark_mirror_stale().await;
         }
         let mut freed = data
             .buffer

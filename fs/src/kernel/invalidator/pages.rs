@@ -15,7 +15,7 @@ use crate::cache::inode::Inode;
 use crate::kernel::Stale;
 use crate::kernel::invalidator::Invalidator;
 
-/// Largest file that is stored in the page cache on close, in bytes. Larger files can use passthrough (docs/adr/0004).
+/// Largest file that is stored in the page cache on close, in bytes.
 const MAX_POPULATE_SIZE: u64 = 1 << 20;
 
 /// Longest wait for the invalidation of a page that the waiting write itself may have locked.
@@ -83,23 +83,10 @@ impl Invalidator {
     /// Returns the file's content if it is small, fully buffered, and only one handle can change it.
     fn cacheable_content(&self, inode: &Inode) -> Option<Bytes> {
         let mut buffer = inode.data().buffer.lock();
-        let sole = inode.is_open_once() && inode.backing_file().is_none();
         let size = inode.with_row(|row| row.size).max(buffer.end());
-        if !sole || size > MAX_POPULATE_SIZE {
+        if !inode.is_open_once() || size > MAX_POPULATE_SIZE {
             return None;
         }
         buffer.content_for_cache(size)
-    }
-
-    /// Records a read, and evicts the pages that a sequential reader has passed.
-    pub(crate) fn evict_behind(&self, file: &FileHandle, read: Range<u64>) {
-        let Some(done) = file
-            .drop_behind
-            .as_ref()
-            .and_then(|drop_behind| drop_behind.read(read))
-        else {
-            return;
-        };
-        drop(self.spawn_invalidation(vec![vec![Stale::Bytes(file.inode.id, done)]]));
     }
 }

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use crate::assembly::{Base, DataPath, FileServices, Metadata};
+use crate::assembly::{Base, DataPath, Metadata};
+use crate::locks::LockManager;
 use crate::vfs::live::LiveTree;
 use crate::vfs::live::attributes::Attributes;
 use crate::vfs::live::create::Creator;
@@ -17,7 +18,7 @@ pub(crate) fn live_tree(
     base: &Base,
     metadata: &Metadata,
     data: &DataPath,
-    files: &FileServices,
+    lock_manager: &Arc<LockManager>,
     opener: &Arc<Opener>,
 ) -> LiveTree {
     let lookups = Lookups::new(
@@ -42,8 +43,7 @@ pub(crate) fn live_tree(
         &metadata.own_changes,
         &metadata.write_back,
         &data.flusher,
-        &data.mirrors,
-        &files.lock_manager,
+        lock_manager,
         &base.clock,
     );
     let directories = Directories::new(
@@ -68,9 +68,7 @@ pub(crate) fn live_tree(
         &data.committer,
         &data.flusher,
         &data.reader,
-        &data.mirrors,
         &data.writer,
-        &files.passthrough,
         &attributes,
         &base.clock,
     );

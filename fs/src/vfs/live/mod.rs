@@ -18,7 +18,6 @@ use futures::future::BoxFuture;
 
 use crate::cache::alias::KernelView;
 use crate::cache::attr::AttrReply;
-use crate::cache::backing_file::BackingRegistry;
 use crate::cache::handles::HandleTable;
 use crate::cache::handles::open::Opened;
 use crate::cache::inode::Inode;
@@ -133,15 +132,9 @@ impl Tree for LiveTree {
         })
     }
 
-    async fn open(
-        &self,
-        caller: &Caller,
-        ino: u64,
-        flags: i32,
-        kernel: &dyn BackingRegistry,
-    ) -> Result<Opened> {
+    async fn open(&self, caller: &Caller, ino: u64, flags: i32) -> Result<Opened> {
         self.attributes.record_access(caller, ino, flags).await;
-        self.opener.open(caller, ino, flags, Some(kernel)).await
+        self.opener.open(caller, ino, flags).await
     }
 
     async fn pin_file(&self, caller: &Caller, ino: u64) -> Result<Option<BoxFuture<'static, ()>>> {

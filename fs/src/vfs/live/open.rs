@@ -7,7 +7,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use nix::libc;
 use ozone_client::ClientError;
 
-use crate::cache::backing_file::BackingRegistry;
 use crate::cache::handles::HandleTable;
 use crate::cache::handles::open::{Opened, is_writable};
 use crate::cache::inode::Inode;
@@ -15,7 +14,6 @@ use crate::cache::inode::table::InodeTable;
 use crate::data::flush::Flusher;
 use crate::errno::{FsError, Result};
 use crate::host::caller::Caller;
-use crate::passthrough::Passthrough;
 use crate::session::callers::Callers;
 use crate::session::release_queue::ReleaseQueue;
 use crate::session::requests::Requests;
@@ -35,7 +33,6 @@ pub(crate) struct Opener {
     delegations: Arc<WriteDelegations>,
     local_opens: Arc<LocalOpens>,
     flusher: Arc<Flusher>,
-    passthrough: Arc<Passthrough>,
 }
 
 impl Opener {
@@ -50,7 +47,6 @@ impl Opener {
         delegations: &Arc<WriteDelegations>,
         local_opens: &Arc<LocalOpens>,
         flusher: &Arc<Flusher>,
-        passthrough: &Arc<Passthrough>,
     ) -> Arc<Self> {
         Arc::new(Self {
             inodes: inodes.clone(),
@@ -62,29 +58,15 @@ impl Opener {
             delegations: delegations.clone(),
             local_opens: local_opens.clone(),
             flusher: flusher.clone(),
-            passthrough: passthrough.clone(),
         })
     }
 
-    /// Opens an existing file with the `flags` of open(2). Passthrough requires `kernel`.
-    pub(super) async fn open(
-        &self,
-        caller: &Caller,
-        ino: u64,
-        flags: i32,
-        kernel: Option<&dyn BackingRegistry>,
-    ) -> Result<Opened> {
+    /// Opens an existing file with the `flags` of open(2).
+    pub(super) async fn open(&self, caller: &Caller, ino: u64, flags: i32) -> Result<Opened> {
         let inode = self.inodes.get(ino)?;
         let _opening = inode.opening.lock().await;
         self.register_open(caller, &inode, flags).await?;
-        let io_path = self.passthrough.choose_io_path(&inode, flags, kernel).await;
-        let io_path = io_path.inspect_err(|_| {
-            // The OM may have registered the open, so it needs a release.
-            inode.cancel_local_open();
-            inode.mark_open_at_om();
-            self.releases.push(inode.clone());
-        })?;
-        let opened = self.handles.open(&inode, flags, io_path);
+        let opened = self.handles.open(&inode, flags);
         inode.await_pages().await;
         Ok(opened)
     }
@@ -138,14 +120,6 @@ impl Opener {
     /// Releases a handle after its last descriptor and mapping are gone.
     pub(super) async fn release(&self, handle: u64) -> Result<()> {
         let file = self.handles.remove_file(handle)?;
-        if file.passthrough {
-            if file.writable
-                && let Some(backing_file) = file.inode.backing_file()
-            {
-                backing_file.drop_writer();
-            }
-            self.passthrough.release(&file.inode).await;
-        }
         if file.closing.load(Ordering::Relaxed) {
             file.inode.end_closing();
         }

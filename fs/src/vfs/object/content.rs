@@ -60,7 +60,6 @@ impl ObjectTree {
                 writer,
             })),
             keep_cache: location.is_in_snapshots(),
-            backing_file: None,
         })
     }
 

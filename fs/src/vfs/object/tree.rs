@@ -9,7 +9,6 @@ use nix::libc;
 
 use crate::cache::alias::KernelView;
 use crate::cache::attr::AttrReply;
-use crate::cache::backing_file::BackingRegistry;
 use crate::cache::handles::open::Opened;
 use crate::cache::numbers::SNAPSHOTS;
 use crate::cache::write_buffer::request::Write;
@@ -95,13 +94,7 @@ impl Tree for ObjectTree {
         Ok(self.objects.nodes.get(ino)?.location().bucket.root)
     }
 
-    async fn open(
-        &self,
-        caller: &Caller,
-        ino: u64,
-        flags: i32,
-        _: &dyn BackingRegistry,
-    ) -> Result<Opened> {
+    async fn open(&self, caller: &Caller, ino: u64, flags: i32) -> Result<Opened> {
         let node = self.objects.nodes.get(ino)?;
         let _held = self.objects.renames.of(&node.location()).read().await;
         Box::pin(self.object_open(caller, &node, flags)).await

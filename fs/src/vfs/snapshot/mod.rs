@@ -12,7 +12,6 @@ use ozone_client::Namespace;
 use ozone_client::namespace::LookupResult;
 
 use crate::cache::attr::{Attr, AttrReply};
-use crate::cache::backing_file::BackingRegistry;
 use crate::cache::handles::open::Opened;
 use crate::cache::inode::Inode;
 use crate::cache::inode::table::InodeTable;
@@ -244,13 +243,7 @@ impl Tree for SnapshotTree {
         Ok(file.and_then(|it| it.dir).unwrap_or(node.children))
     }
 
-    async fn open(
-        &self,
-        _: &Caller,
-        ino: u64,
-        flags: i32,
-        _: &dyn BackingRegistry,
-    ) -> Result<Opened> {
+    async fn open(&self, _: &Caller, ino: u64, flags: i32) -> Result<Opened> {
         if flags & libc::O_ACCMODE != libc::O_RDONLY || flags & libc::O_TRUNC != 0 {
             return Err(Errno::EROFS.into());
         }
@@ -258,7 +251,6 @@ impl Tree for SnapshotTree {
             handle: self.snapshots.open(self.snapshots.get(ino)?),
             keep_cache: true,
             direct: false,
-            backing_file: None,
         })
     }
 

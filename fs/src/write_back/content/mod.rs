@@ -97,9 +97,7 @@ impl ContentWriteBack {
             let mut part = self.commit_part(&inode, commit);
             let (data, ticket) = (inode.data(), part.queued_at.epoch);
             part.reply = Some(sender);
-            part.completes_flush = is_last
-                && inode.backing_file().is_none()
-                && data.buffer.lock().queue_in_flight(ticket);
+            part.completes_flush = is_last && data.buffer.lock().queue_in_flight(ticket);
             if part.completes_flush {
                 data.commit_queued.notify_waiters();
             }
@@ -112,11 +110,7 @@ impl ContentWriteBack {
     /// Queues the content of a small write buffer. Returns false if the caller must commit it.
     pub(crate) fn queue_buffer(&self, inode: &Arc<Inode>) -> bool {
         let data = inode.data();
-        if self.sync
-            || self.may_lack_key(inode)
-            || inode.backing_file().is_some()
-            || self.locks.check(inode.id).is_err()
-        {
+        if self.sync || self.may_lack_key(inode) || self.locks.check(inode.id).is_err() {
             return false;
         }
         // The OM refuses a commit whose lock has ended with its session.
@@ -220,7 +214,7 @@ impl ContentWriteBack {
             row.kind() == InodeKind::File && (row.size <= MAX_TRUNCATED_BYTES || size >= row.size)
         };
         let may_buffer = inode.is_create_unanswered() || self.delegations.is_delegated(inode);
-        if !inode.with_row(is_cheap) || !may_buffer || inode.backing_file().is_some() {
+        if !inode.with_row(is_cheap) || !may_buffer {
             return false;
         }
         let freed = inode.data().buffer.lock().truncate(size);

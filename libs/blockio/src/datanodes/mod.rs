@@ -7,7 +7,6 @@ pub(crate) mod local;
 mod progress;
 mod recent_cells;
 pub(crate) mod streams;
-mod verified;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -21,7 +20,6 @@ use crate::location::Member;
 use local::LocalDatanodes;
 use recent_cells::RecentCells;
 use streams::Streams;
-use verified::VerifiedRanges;
 
 pub use exclude_list::ExcludeList;
 
@@ -34,7 +32,6 @@ pub struct Datanodes {
     pub(crate) config: BlockConfig,
     pub(crate) streams: Streams,
     pub(crate) local: LocalDatanodes,
-    pub(crate) verified: VerifiedRanges,
     pub(crate) recent_cells: RecentCells,
     pub(crate) exclude_list: ExcludeList,
     /// The addresses that a task probes after a failed write, and whether another write has failed since its probe began.
@@ -49,7 +46,6 @@ impl Datanodes {
         Arc::new(Self {
             streams: Streams::new(channels),
             local: LocalDatanodes::default(),
-            verified: VerifiedRanges::default(),
             recent_cells: RecentCells::default(),
             exclude_list: ExcludeList::new(config.exclude_ttl),
             probed: Mutex::default(),

@@ -1,7 +1,6 @@
 //! Reads of blocks.
 
 mod merge;
-mod passthrough;
 mod peer;
 mod ranges;
 mod replicas;
@@ -23,7 +22,6 @@ use crate::location::{BlockRange, LocatedBlock};
 use short_circuit::LocalFileCache;
 use striped::StripedBlock;
 
-pub use passthrough::{MIN_PASSTHROUGH_SIZE, ShareOutcome, SharedBlockFile};
 pub use peer::fetch_from_peer;
 
 /// Reads the blocks of one file, and keeps a few local block files open. Reads may run concurrently.
@@ -81,11 +79,6 @@ impl BlockReader {
             reads[index].clone().map(move |read| read.map(cut)).boxed()
         };
         ranges.into_iter().zip(indexes).map(part).collect()
-    }
-
-    /// Requests a backing file. `range` must be the start of an unencrypted block with a replica on this host.
-    pub async fn backing_file(&self, range: BlockRange) -> Result<ShareOutcome> {
-        passthrough::share(self.datanodes.clone(), range).await
     }
 
     /// Closes the local block files. Later reads request them again.

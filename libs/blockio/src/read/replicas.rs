@@ -88,7 +88,6 @@ pub(super) async fn fetch(
             Some((member, response)) = running.next() => match response {
                 Ok(data) => {
                     datanodes.exclude_list.remove_datanode(&member.uuid);
-                    datanodes.verified.record(&member.uuid, range);
                     return Ok(data);
                 }
                 Err(failure) => {
@@ -306,7 +305,6 @@ pub(super) fn record_failure(
     match failure {
         Failure::Corrupt(reason) => {
             tracing::error!(block, node = %member.address, reason, "corrupt replica");
-            datanodes.verified.invalidate(&member.uuid, range);
         }
         Failure::Error(error) => {
             tracing::debug!(block, node = %member.address, %error, "replica read failed");

@@ -17,7 +17,6 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
 use crate::datanodes::Datanodes;
-use crate::datanodes::local::LocalReply;
 use crate::location::BlockRange;
 use crate::location::{LocatedBlock, Member};
 
@@ -187,7 +186,7 @@ fn open(datanodes: &Datanodes, range: &BlockRange, unit: Option<UnitIndex>) -> L
             .get(&member.uuid)
             .request_file(&request, OPEN_TIMEOUT)
         {
-            Ok(LocalReply::Done(Some(file))) => {
+            Ok(file) => {
                 return LocalReplica::File(Arc::new(ReplicaFile {
                     uuid: member.uuid.clone(),
                     file: RealDisk::opened(file),
@@ -197,10 +196,10 @@ fn open(datanodes: &Datanodes, range: &BlockRange, unit: Option<UnitIndex>) -> L
             Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {
                 tracing::trace!(node = member.uuid, "datanode is not on this host");
             }
-            other => {
+            Err(error) => {
                 tracing::debug!(
                     block = location.name(),
-                    ?other,
+                    %error,
                     "short-circuit read unavailable: using the network"
                 );
                 replica = LocalReplica::RetryAt(Instant::now() + RETRY_DELAY);

@@ -18,7 +18,7 @@ use crate::error::BlockError;
 use crate::location::{LocatedBlock, Member};
 use crate::write::chunk_builder::Chunk;
 
-/// A sequential block is sealed at this multiple of the seal age: a file in one block can be read by passthrough.
+/// A sequential block is sealed at this multiple of the seal age: a slow stream then needs fewer blocks and extents.
 const SEQUENTIAL_AGE_FACTOR: u32 = 20;
 /// Stored but uncommitted bytes that trigger a `PutBlock` without a flush.
 const PUT_THRESHOLD: usize = 16 << 20;

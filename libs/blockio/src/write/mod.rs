@@ -5,7 +5,6 @@ mod block;
 mod chunk_builder;
 mod pipeline;
 mod route;
-mod short_circuit;
 mod stripe;
 mod target;
 mod writer;
@@ -70,7 +69,6 @@ pub async fn write_block_with_window(
         return commit(block).await;
     }
     let mut block = PipelineWriter::new(datanodes.clone(), location);
-    block.prepare().await;
     for chunk in chunks {
         block.send(chunk);
         tokio::task::yield_now().await;

@@ -40,7 +40,7 @@ pub fn aligned_copy(data: &[u8], whole: usize) -> Bytes {
 }
 
 /// Returns whether a write is aligned for O_DIRECT.
-pub fn is_direct_io_aligned(offset: u64, length: usize) -> bool {
+fn is_direct_io_aligned(offset: u64, length: usize) -> bool {
     offset.is_multiple_of(ALIGNMENT as u64) && length.is_multiple_of(ALIGNMENT)
 }
 

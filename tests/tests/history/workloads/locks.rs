@@ -77,7 +77,7 @@ fn release(client: &mut Client<'_>, kind: Kind) {
 
 impl Program for Locks {
     fn open(&mut self, client: &mut Client<'_>) -> bool {
-        // Passthrough begins only after the whole file was read from one replica, and verified.
+        // Fills the page cache.
         self.workload != Workload::Large || client.run(Op::Other("read"), "scan file")
     }
 
@@ -93,7 +93,7 @@ impl Program for Locks {
         };
         let key = client.pick(&[lock.first, lock.last]);
         read(client, "read file", key);
-        // An overwritten file no longer qualifies for passthrough, so the writes come late.
+        // The writes come late, when all readers have cached the file.
         if lock.exclusive && (self.workload != Workload::Large || client.events.len() > 60) {
             write(client, key);
         }

@@ -43,7 +43,7 @@ pub(crate) enum Workload {
     Flock,
     /// The same under `fcntl` and OFD locks of ranges.
     Fcntl,
-    /// Mostly readers under `flock`, on a file that is large enough for passthrough.
+    /// Mostly readers under `flock`, on a large file that they have cached.
     Large,
     /// Writes, deletions, reads and listings of the versions of one key, in an object-store bucket.
     Versions,

@@ -1,6 +1,6 @@
 //! Access times under `-o relatime`.
 //!
-//! The kernel leaves them to a FUSE filesystem, but sends no request for a read from its cache or a backing file. So
+//! The kernel leaves them to a FUSE filesystem, but sends no request for a read from its cache. So
 //! opening for reading counts as the access.
 
 use nix::libc;

@@ -16,7 +16,6 @@ use crate::cache::inode::privileges::{
 };
 use crate::cache::inode::table::InodeTable;
 use crate::data::flush::Flusher;
-use crate::data::mirrors::Mirrors;
 use crate::errno::Result;
 use crate::host::caller::Caller;
 use crate::kernel::entries::Entries;
@@ -43,7 +42,6 @@ pub(crate) struct Attributes {
     own_changes: Arc<OwnChanges>,
     write_back: Arc<MetadataWriteBack>,
     flusher: Arc<Flusher>,
-    mirrors: Arc<Mirrors>,
     lock_manager: Arc<LockManager>,
     clock: Arc<dyn Clock>,
 }
@@ -61,7 +59,6 @@ impl Attributes {
         own_changes: &Arc<OwnChanges>,
         write_back: &Arc<MetadataWriteBack>,
         flusher: &Arc<Flusher>,
-        mirrors: &Arc<Mirrors>,
         lock_manager: &Arc<LockManager>,
         clock: &Arc<dyn Clock>,
     ) -> Arc<Self> {
@@ -76,7 +73,6 @@ impl Attributes {
             own_changes: own_changes.clone(),
             write_back: write_back.clone(),
             flusher: flusher.clone(),
-            mirrors: mirrors.clone(),
             lock_manager: lock_manager.clone(),
             clock: clock.clone(),
         })
@@ -132,11 +128,8 @@ impl Attributes {
         }
         if changes.size.is_some() {
             request.locking_session = self.lock_manager.locking_session(inode.id).await?;
-            self.mirrors.detach_backing_file(&inode).await;
-            self.mirrors.follow_moves(&inode).await;
             let _resize = self.invalidator.begin_resize(caller, &inode).await;
             self.apply(caller, &inode, request).await?;
-            self.mirrors.sync_backing_file(&inode).await;
             inode.await_pages().await;
         } else {
             self.apply(caller, &inode, request).await?;

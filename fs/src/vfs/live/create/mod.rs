@@ -286,7 +286,7 @@ impl Creator {
         }
         // The open can wait long for another writer, and its own lock delays a release.
         drop(creating);
-        let opened = self.opener.open(caller, inode.id, flags, None).await?;
+        let opened = self.opener.open(caller, inode.id, flags).await?;
         if flags & libc::O_TRUNC != 0 {
             let truncate = Changes {
                 size: Some(0),

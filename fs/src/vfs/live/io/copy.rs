@@ -14,7 +14,6 @@ impl FileIo {
     /// Commits all earlier writes to the file, and returns its location.
     pub(crate) async fn copy_source(&self, handle: u64) -> Result<InodeRef> {
         let file = self.handles.file(handle)?;
-        self.passthrough.collect_mmap_writes(&file.inode).await?;
         self.flusher.write_out(&file.inode).await;
         // As before a read, this recalls a delegation that has bypassed this mount.
         self.requests.revalidate(&file.inode).await?;
@@ -33,7 +32,6 @@ impl FileIo {
         if !file.writable {
             return Err(Errno::EBADF.into());
         }
-        self.passthrough.collect_mmap_writes(inode).await?;
         self.flusher.write_out(inode).await;
         file.check_no_loss()?;
         if caller.uid != 0 {
@@ -46,7 +44,6 @@ impl FileIo {
             length: to.length,
             ..Default::default()
         };
-        self.mirrors.follow_moves(inode).await;
         let _resize = self.invalidator.begin_resize(caller, inode).await;
         let outcome = self.copy_pages(inode, &mut rest).await;
         let is_refused = outcome.as_ref().is_err_and(needs_data_copy);
@@ -56,7 +53,6 @@ impl FileIo {
             let bytes = to.offset..to.offset + to.length;
             self.invalidator.drop_pages(inode, bytes).await;
         }
-        self.mirrors.sync_backing_file(inode).await;
         inode.await_pages().await;
         match (outcome, to.length - rest.length) {
             (Err(_), 0) if is_refused => Err(Errno::EOPNOTSUPP.into()),

@@ -38,9 +38,6 @@ impl FileIo {
             m if m == libc::FALLOC_FL_ZERO_RANGE | libc::FALLOC_FL_KEEP_SIZE => (true, false),
             _ => return Err(Errno::EOPNOTSUPP.into()),
         };
-        if zeros {
-            self.passthrough.collect_mmap_writes(&file.inode).await?;
-        }
         self.flusher.write_out(&file.inode).await;
         file.report_failure()?;
         let allocates = mode & libc::FALLOC_FL_PUNCH_HOLE == 0;
@@ -66,10 +63,8 @@ impl FileIo {
             size: if grows { end } else { 0 },
             ..Default::default()
         };
-        self.mirrors.follow_moves(&file.inode).await;
         let _resize = self.invalidator.begin_resize(caller, &file.inode).await;
         self.committer.commit(&file.inode, change, false).await?;
-        self.mirrors.sync_backing_file(&file.inode).await;
         file.inode.await_pages().await;
         Ok(())
     }
@@ -77,7 +72,6 @@ impl FileIo {
     /// lseek(2) with SEEK_DATA or SEEK_HOLE.
     pub(crate) async fn seek(&self, handle: u64, offset: u64, whence: i32) -> Result<u64> {
         let file = self.handles.file(handle)?;
-        self.passthrough.collect_mmap_writes(&file.inode).await?;
         self.flusher.write_out(&file.inode).await;
         file.report_failure()?;
         self.requests.revalidate(&file.inode).await?;

@@ -13,13 +13,11 @@ use crate::cache::handles::HandleTable;
 use crate::cache::write_buffer::request::Write;
 use crate::data::commit::Committer;
 use crate::data::flush::Flusher;
-use crate::data::mirrors::Mirrors;
 use crate::data::read::DataReader;
 use crate::data::write::DataWriter;
 use crate::errno::Result;
 use crate::host::caller::Caller;
 use crate::kernel::invalidator::Invalidator;
-use crate::passthrough::Passthrough;
 use crate::session::requests::Requests;
 use crate::session::sessions::Sessions;
 use crate::vfs::live::attributes::Attributes;
@@ -37,9 +35,7 @@ pub(crate) struct FileIo {
     committer: Arc<Committer>,
     flusher: Arc<Flusher>,
     reader: Arc<DataReader>,
-    mirrors: Arc<Mirrors>,
     writer: Arc<DataWriter>,
-    passthrough: Arc<Passthrough>,
     attributes: Arc<Attributes>,
     clock: Arc<dyn Clock>,
 }
@@ -56,9 +52,7 @@ impl FileIo {
         committer: &Arc<Committer>,
         flusher: &Arc<Flusher>,
         reader: &Arc<DataReader>,
-        mirrors: &Arc<Mirrors>,
         writer: &Arc<DataWriter>,
-        passthrough: &Arc<Passthrough>,
         attributes: &Arc<Attributes>,
         clock: &Arc<dyn Clock>,
     ) -> Arc<Self> {
@@ -72,9 +66,7 @@ impl FileIo {
             committer: committer.clone(),
             flusher: flusher.clone(),
             reader: reader.clone(),
-            mirrors: mirrors.clone(),
             writer: writer.clone(),
-            passthrough: passthrough.clone(),
             attributes: attributes.clone(),
             clock: clock.clone(),
         })
@@ -83,15 +75,7 @@ impl FileIo {
     /// Reads up to `len` bytes; fewer only at the end of the file.
     pub(super) async fn read(&self, handle: u64, offset: u64, len: usize) -> Result<Bytes> {
         let file = self.handles.file(handle)?;
-        if file.passthrough
-            && let Some(data) = self.passthrough.read_mapped(&file.inode, offset, len).await
-        {
-            return Ok(data);
-        }
-        let data = self.reader.read_inode(&file.inode, offset, len).await?;
-        self.invalidator
-            .evict_behind(&file, offset..offset + data.len() as u64);
-        Ok(data)
+        self.reader.read_inode(&file.inode, offset, len).await
     }
 
     /// `Vfs::read` for the kernel's page cache. Fails with EINTR to have the read repeated.
@@ -110,7 +94,7 @@ impl FileIo {
             self.invalidator
                 .await_truncation(inode, end, len - data.len(), arrived)
                 .await;
-            if !file.passthrough && inode.attr().size > end {
+            if inode.attr().size > end {
                 continue;
             }
             if inode.size_before_shrink() > end {
@@ -149,7 +133,6 @@ impl FileIo {
     /// Makes all earlier writes to the file durable and commits them.
     pub(super) async fn fsync(&self, handle: u64) -> Result<()> {
         let file = self.handles.file(handle)?;
-        self.passthrough.collect_mmap_writes(&file.inode).await?;
         file.inode.data().was_synced.store(true, Ordering::Relaxed);
         self.flusher.write_out(&file.inode).await;
         self.queue.drain_inode(&file.inode).await?;
@@ -166,7 +149,6 @@ impl FileIo {
         if !file.writable {
             return Ok(());
         }
-        self.passthrough.collect_mmap_writes(&file.inode).await?;
         self.invalidator.populate_page_cache(&file).await;
         self.flusher.queue_or_write_out(&file.inode).await;
         // A child process may close its copy of the descriptor and ignore the error, so it stays for fsync.

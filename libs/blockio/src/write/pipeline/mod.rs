@@ -10,7 +10,6 @@ mod requests;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::future::BoxFuture;
 use ozone_proto::hdds::datanode::container_command_response_proto::Body as ResponseBody;
@@ -24,7 +23,6 @@ use crate::error::{BlockError, Result};
 use crate::location::{LocatedBlock, Member};
 use crate::write::block::{Abandoned, OpenBlock, Progress, is_seal_due};
 use crate::write::chunk_builder::Chunk;
-use crate::write::short_circuit::{LocalWrite, ShortCircuit};
 use put::{Put, PutState};
 
 #[derive(Debug)]
@@ -48,7 +46,6 @@ pub(super) struct PipelineWriter {
     degraded: bool,
     /// The datanodes keep even the start of the block out of their page caches.
     uncached: bool,
-    short_circuit: ShortCircuit,
 }
 
 #[derive(Debug)]
@@ -56,20 +53,16 @@ struct SentChunk {
     chunk: Chunk,
     offset: u64,
     state: ChunkState,
-    /// The client writes this chunk directly to the block file (short circuit).
-    in_place: bool,
 }
 
 #[derive(Debug)]
 enum ChunkState {
-    LocalWrite(LocalWrite),
     Sending(PendingCall),
     Stored,
 }
 
 enum Reply {
     Chunk(usize, Result<Response>),
-    LocalWrite(usize, Result<()>),
     Put(Result<Response>),
     Retry,
 }
@@ -104,7 +97,6 @@ impl PipelineWriter {
             full: false,
             degraded,
             uncached: false,
-            short_circuit: ShortCircuit::new(&location),
             datanodes,
             location,
         }
@@ -139,21 +131,6 @@ impl PipelineWriter {
             || self.datanodes.exclude_list.is_outdated(&self.location)
     }
 
-    /// Whether the next chunk must wait for a `PutBlock` with `eof`. The datanode closes the block file with that
-    /// commit, so a short-circuit writer can request the file again only afterwards.
-    pub(super) fn is_closing_file(&self) -> bool {
-        let closing = self.put.as_ref().is_some_and(|put| put.eof);
-        let any_in_place = || self.uncommitted.iter().any(|sent| sent.in_place);
-        closing && (self.short_circuit.is_due(self.length) || any_in_place())
-    }
-
-    /// Must be called before each [`send`](Self::send). Cancel safe.
-    pub(super) async fn prepare(&mut self) {
-        self.short_circuit
-            .prepare(&self.datanodes, &self.location, self.length)
-            .await;
-    }
-
     pub(super) fn send(&mut self, chunk: Chunk) {
         let offset = self.length;
         debug_assert!(!self.full, "chunk sent to a sealed block");
@@ -164,17 +141,11 @@ impl PipelineWriter {
             "chunks of a block are not contiguous"
         );
         self.length += chunk.data.len() as u64;
-        let file = self.short_circuit.file();
-        let in_place = file.is_some();
-        let state = match file {
-            Some(file) => ChunkState::LocalWrite(file.start_write(chunk.data.clone(), offset)),
-            None => ChunkState::Sending(self.start_chunk(&chunk, offset)),
-        };
+        let state = ChunkState::Sending(self.start_chunk(&chunk, offset));
         self.uncommitted.push_back(SentChunk {
             chunk,
             offset,
             state,
-            in_place,
         });
     }
 
@@ -200,15 +171,6 @@ impl PipelineWriter {
         match self.reply().await {
             Reply::Chunk(index, Ok(response)) => self.chunk_stored(index, &response),
             Reply::Chunk(_, Err(error)) => self.chunk_failed(error),
-            Reply::LocalWrite(index, Ok(())) => {
-                self.uncommitted[index].state = ChunkState::Stored;
-                Progress::Stored
-            }
-            Reply::LocalWrite(_, Err(error)) => {
-                tracing::warn!(block = self.location.name(), %error, "short-circuit write failed: falling back to the network");
-                self.fall_back_to_network();
-                Progress::Stored
-            }
             Reply::Put(Ok(response)) => self.handle_put_response(&response),
             Reply::Put(Err(error)) => self.put_failed(error),
             Reply::Retry => self.retry_put(),
@@ -247,17 +209,10 @@ impl PipelineWriter {
             };
         }
         for (index, sent) in self.uncommitted.iter_mut().enumerate() {
-            match &mut sent.state {
-                ChunkState::LocalWrite(write) => {
-                    let timeout = self.datanodes.config.write_timeout;
-                    return Reply::LocalWrite(index, await_local_write(write, timeout).await);
-                }
-                ChunkState::Sending(pending) => {
-                    let response = pending.next_unless_stalled(&self.liveness).await;
-                    let response = response.and_then(|response| pending.check_result(response));
-                    return Reply::Chunk(index, response);
-                }
-                ChunkState::Stored => {}
+            if let ChunkState::Sending(pending) = &mut sent.state {
+                let response = pending.next_unless_stalled(&self.liveness).await;
+                let response = response.and_then(|response| pending.check_result(response));
+                return Reply::Chunk(index, response);
             }
         }
         std::future::pending().await
@@ -324,23 +279,6 @@ impl PipelineWriter {
             }
         }
         Progress::Stored
-    }
-
-    /// Disables the short circuit and sends all chunks from the first locally written one over the network. Returns
-    /// false if no uncommitted chunk was written locally.
-    fn fall_back_to_network(&mut self) -> bool {
-        self.short_circuit = ShortCircuit::Never;
-        let Some(first) = self.uncommitted.iter().position(|sent| sent.in_place) else {
-            return false;
-        };
-        self.put = None;
-        for index in first..self.uncommitted.len() {
-            let sent = &self.uncommitted[index];
-            let pending = self.start_chunk(&sent.chunk, sent.offset);
-            let sent = &mut self.uncommitted[index];
-            (sent.state, sent.in_place) = (ChunkState::Sending(pending), false);
-        }
-        true
     }
 
     /// Handles the failure of a member. Returns whether the write can continue through the others.
@@ -465,15 +403,5 @@ impl OpenBlock for PipelineWriter {
             is_stalled: self.is_stalled(),
             has_failed_member: self.dead.contains(&true),
         }
-    }
-}
-
-/// Waits for a short-circuit write. Cancel safe.
-async fn await_local_write(write: &mut LocalWrite, timeout: Duration) -> Result<()> {
-    let failed = |reason: String| BlockError::unavailable("local disk", reason);
-    match tokio::time::timeout(timeout, write).await {
-        Ok(Ok(done)) => done.map_err(|error| failed(error.to_string())),
-        Ok(Err(error)) => Err(failed(error.to_string())),
-        Err(_) => Err(failed(format!("write timed out after {timeout:?}"))),
     }
 }

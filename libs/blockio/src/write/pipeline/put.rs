@@ -49,9 +49,6 @@ impl PipelineWriter {
         if chunks == 0 || !(complete || bytes >= put_threshold(&self.datanodes.config)) {
             return;
         }
-        if complete {
-            self.short_circuit.end();
-        }
         self.put = Some(Put {
             state: PutState::InFlight(self.start_put(chunks, complete)),
             chunks,
@@ -93,14 +90,6 @@ impl PipelineWriter {
     }
 
     pub(super) fn put_failed(&mut self, error: BlockError) -> Progress {
-        // The datanode may have reopened the block file.
-        if let BlockError::Datanode { result, .. } = &error
-            && *result == Code::ChunkFileInconsistency
-            && self.fall_back_to_network()
-        {
-            tracing::debug!(block = self.location.name(), %error, "datanode rejected short-circuit chunks: resending them over the network");
-            return Progress::Stored;
-        }
         if !self.fail_over(self.leader, &error) {
             return Progress::Failed(error);
         }

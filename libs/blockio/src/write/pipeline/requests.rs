@@ -39,7 +39,6 @@ impl PipelineWriter {
         let data = BlockData {
             block_id: self.location.id(0),
             chunks: put
-                .clone()
                 .map(|sent| self.chunk_info(&sent.chunk, sent.offset))
                 .collect(),
             size: Some(end as i64),
@@ -51,7 +50,7 @@ impl PipelineWriter {
             container_auto_create: Some(true),
             sync: Some(true),
             incremental: Some(true),
-            short_circuit: put.clone().any(|sent| sent.in_place).then_some(true),
+            short_circuit: None,
             stripes: None,
         };
         self.start(self.leader, Body::PutBlock(body))

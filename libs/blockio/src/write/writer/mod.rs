@@ -413,10 +413,6 @@ impl<A: BlockAllocator> BlockWriter<A> {
     async fn advance(&mut self, all: bool) -> Result<(), A::Error> {
         self.poll_blocks()?;
         while let Some(length) = self.queue.front().map(|chunk| chunk.data.len()) {
-            if self.replicated().is_some_and(|it| it.is_closing_file()) {
-                self.wait().await?;
-                continue;
-            }
             if self.is_probing() {
                 self.put(true);
                 self.wait().await?;
@@ -429,9 +425,6 @@ impl<A: BlockAllocator> BlockWriter<A> {
             }
             self.allocator.throttle(length).await;
             self.ensure_block(length).await?;
-            if let Some(block) = self.replicated() {
-                block.prepare().await;
-            }
             if let (Some(chunk), Some(block)) = (self.queue.pop_front(), self.replicated()) {
                 block.send(chunk);
             }

@@ -1,4 +1,4 @@
-//! FUSE passthrough reads of large files keep the mount's consistency and integrity guarantees.
+//! A reader that has a large file open and cached sees every change, and never sees corrupt data.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::Write;
@@ -16,19 +16,15 @@ use ozone_tests::{Cluster, ClusterOptions, content, corrupt};
 const SIZE: usize = 3 << 20;
 const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Starts a cluster with one replica, so that the verified replica is also the backing file. Returns it with a bucket.
+/// Starts a cluster with one replica. Returns it with a bucket.
 pub(crate) fn single_replica() -> (Cluster, PathBuf) {
     let cluster = Cluster::start(ClusterOptions::single_replica());
     let bucket = cluster.bucket("vol", "bucket");
     (cluster, bucket)
 }
 
-fn passthrough_opens(cluster: &Cluster) -> u64 {
-    cluster.metric("fs_passthrough_files_total", &[])
-}
-
-/// Creates a file and reads all of it, so that its checksums are verified.
-pub(crate) fn create_verified(path: &Path, seed: u64) -> Vec<u8> {
+/// Creates a file and reads all of it, so that its pages are cached.
+pub(crate) fn create_cached(path: &Path, seed: u64) -> Vec<u8> {
     let bytes = content::bytes(seed, SIZE);
     content::write_unsplit(path, &bytes).unwrap();
     evict(path);
@@ -36,20 +32,11 @@ pub(crate) fn create_verified(path: &Path, seed: u64) -> Vec<u8> {
     bytes
 }
 
-/// Opens a file in passthrough mode. Retries, because the kernel may not have released the previous handle yet.
-pub(crate) fn open_passthrough(cluster: &Cluster, path: &Path) -> File {
-    wait_for(TIMEOUT, || {
-        let before = passthrough_opens(cluster);
-        let file = File::open(path).unwrap();
-        match passthrough_opens(cluster) - before {
-            1 => Ok(file),
-            _ => Err(format!(
-                "{} was not opened for passthrough, which needs Linux 6.9, CAP_SYS_ADMIN, and a temporary directory that \
-                 is not on overlayfs: set TMPDIR to one",
-                path.display()
-            )),
-        }
-    })
+/// Opens a file for reading, and fills the page cache through that handle.
+pub(crate) fn open_cached(path: &Path) -> File {
+    let file = File::open(path).unwrap();
+    read_all(&file);
+    file
 }
 
 pub(crate) fn read_all(file: &File) -> Vec<u8> {
@@ -79,65 +66,11 @@ pub(crate) fn assert_same(left: &[u8], right: &[u8]) {
 }
 
 #[test]
-fn a_fully_verified_file_uses_passthrough() {
-    let (cluster, bucket) = single_replica();
-    let path = bucket.join("f");
-    let bytes = create_verified(&path, 1);
-    assert_eq!(
-        passthrough_opens(&cluster),
-        0,
-        "passthrough before verification"
-    );
-    let file = open_passthrough(&cluster, &path);
-    assert_same(&read_all(&file), &bytes);
-    let other = File::open(&path).unwrap();
-    assert_eq!(
-        other.metadata().unwrap().ino(),
-        file.metadata().unwrap().ino()
-    );
-    assert_same(&read_all(&other), &bytes);
-    assert_same(&fs::read(&path).unwrap(), &bytes);
-}
-
-#[test]
-fn immediate_rereads_use_passthrough() {
-    let (cluster, bucket) = single_replica();
-    let path = bucket.join("f");
-    let bytes = create_verified(&path, 14);
-    // An open before the kernel releases the previous handle shares that handle's mode, and is not counted.
-    wait_for(TIMEOUT, || {
-        assert_same(&fs::read(&path).unwrap(), &bytes);
-        match passthrough_opens(&cluster) {
-            10.. => Ok(()),
-            few => Err(format!("only {few} passthrough opens")),
-        }
-    });
-}
-
-#[test]
-fn small_and_overwritten_files_do_not_use_passthrough() {
-    let (cluster, bucket) = single_replica();
-    fs::write(bucket.join("small"), vec![1; 100_000]).unwrap();
-    let path = bucket.join("two");
-    let mut bytes = create_verified(&path, 2);
-    let file = OpenOptions::new().write(true).open(&path).unwrap();
-    file.write_all_at(&[7; 5000], 1 << 20).unwrap();
-    drop(file);
-    bytes[1 << 20..][..5000].fill(7);
-    for _ in 0..3 {
-        evict(&path);
-        assert_same(&fs::read(&path).unwrap(), &bytes);
-        assert_eq!(fs::read(bucket.join("small")).unwrap(), vec![1; 100_000]);
-    }
-    assert_eq!(passthrough_opens(&cluster), 0);
-}
-
-#[test]
 fn a_reader_sees_later_writes_on_the_same_mount() {
-    let (cluster, bucket) = single_replica();
+    let (_cluster, bucket) = single_replica();
     let path = bucket.join("f");
-    let mut bytes = create_verified(&path, 3);
-    let reader = open_passthrough(&cluster, &path);
+    let mut bytes = create_cached(&path, 3);
+    let reader = open_cached(&path);
     let number = reader.metadata().unwrap().ino();
     let mut writer = OpenOptions::new()
         .read(true)
@@ -179,11 +112,11 @@ fn a_reader_sees_later_writes_on_the_same_mount() {
 }
 
 #[test]
-fn writes_during_passthrough_are_durable_and_corrupt_no_block() {
+fn writes_beside_a_reader_are_durable_and_corrupt_no_block() {
     let (mut cluster, bucket) = single_replica();
     let path = bucket.join("f");
-    let mut bytes = create_verified(&path, 4);
-    let reader = open_passthrough(&cluster, &path);
+    let mut bytes = create_cached(&path, 4);
+    let reader = open_cached(&path);
     let writer = OpenOptions::new().write(true).open(&path).unwrap();
     for round in 0..20u8 {
         let at = usize::from(round) * 140_000;
@@ -208,8 +141,8 @@ fn a_reader_sees_writes_from_another_mount() {
     let second = cluster.mount_again();
     let there = second.path().join("vol/bucket/f");
     let path = bucket.join("f");
-    let mut bytes = create_verified(&path, 5);
-    let reader = open_passthrough(&cluster, &path);
+    let mut bytes = create_cached(&path, 5);
+    let reader = open_cached(&path);
     let mut writer = OpenOptions::new().append(true).open(&there).unwrap();
     for round in 0..10 {
         let line = format!("line {round}\n");
@@ -230,10 +163,10 @@ fn a_reader_sees_writes_from_another_mount() {
 
 #[test]
 fn a_reader_keeps_a_replaced_or_removed_file() {
-    let (cluster, bucket) = single_replica();
+    let (_cluster, bucket) = single_replica();
     let path = bucket.join("f");
-    let old = create_verified(&path, 6);
-    let reader = open_passthrough(&cluster, &path);
+    let old = create_cached(&path, 6);
+    let reader = open_cached(&path);
     let new = content::bytes(7, SIZE);
     fs::write(bucket.join("new"), &new).unwrap();
     fs::rename(bucket.join("new"), &path).unwrap();
@@ -245,10 +178,10 @@ fn a_reader_keeps_a_replaced_or_removed_file() {
 
 #[test]
 fn a_reader_sees_stores_through_a_writable_mapping() {
-    let (cluster, bucket) = single_replica();
+    let (_cluster, bucket) = single_replica();
     let path = bucket.join("f");
-    let mut bytes = create_verified(&path, 8);
-    let reader = open_passthrough(&cluster, &path);
+    let mut bytes = create_cached(&path, 8);
+    let reader = open_cached(&path);
     let script = "import mmap, sys\n\
         f = open(sys.argv[1], 'r+b')\n\
         m = mmap.mmap(f.fileno(), 0)\n\
@@ -261,17 +194,16 @@ fn a_reader_sees_stores_through_a_writable_mapping() {
 }
 
 #[test]
-fn a_corrupt_block_never_uses_passthrough() {
+fn every_read_of_a_corrupt_block_fails() {
     let (mut cluster, bucket) = single_replica();
     let path = bucket.join("f");
-    create_verified(&path, 9);
+    create_cached(&path, 9);
     cluster.stop();
     corrupt_block(&cluster);
     cluster.restart();
     for _ in 0..3 {
         assert_damaged(&path);
     }
-    assert_eq!(passthrough_opens(&cluster), 0);
     cluster.end_with_lost_data();
 }
 
@@ -293,17 +225,16 @@ fn assert_damaged(path: &Path) {
 }
 
 #[test]
-fn verify_always_disables_passthrough_and_detects_later_corruption() {
+fn corruption_after_a_complete_read_is_detected() {
     let (mut cluster, bucket) = single_replica();
     let bytes = content::bytes(15, SIZE);
     content::write_unsplit(&bucket.join("f"), &bytes).unwrap();
-    let mount = cluster.mount_again_with("verify=always");
+    let mount = cluster.mount_again();
     let path = mount.path().join("vol/bucket/f");
     for _ in 0..4 {
         assert_same(&fs::read(&path).unwrap(), &bytes);
         evict(&path);
     }
-    assert_eq!(cluster.metric("datanode_shared_block_files_total", &[]), 0);
     corrupt_block(&cluster);
     // Verified bytes may be left in the page cache, and in the read-ahead until the file's delayed release.
     let error = wait_for(TIMEOUT, || match fs::read(&path) {
@@ -320,10 +251,10 @@ fn verify_always_disables_passthrough_and_detects_later_corruption() {
 
 #[test]
 fn a_reader_sees_punched_holes_and_extensions() {
-    let (cluster, bucket) = single_replica();
+    let (_cluster, bucket) = single_replica();
     let path = bucket.join("f");
-    let mut bytes = create_verified(&path, 10);
-    let reader = open_passthrough(&cluster, &path);
+    let mut bytes = create_cached(&path, 10);
+    let reader = open_cached(&path);
     run(
         &bucket,
         "fallocate",
@@ -341,10 +272,10 @@ fn a_reader_sees_punched_holes_and_extensions() {
 fn a_reader_sees_a_copied_range() {
     let (cluster, bucket) = single_replica();
     let (from, to) = (bucket.join("from"), bucket.join("to"));
-    let bytes = create_verified(&from, 21);
-    create_verified(&to, 22);
-    let reader = open_passthrough(&cluster, &to);
-    let mut source = open_passthrough(&cluster, &from);
+    let bytes = create_cached(&from, 21);
+    create_cached(&to, 22);
+    let reader = open_cached(&to);
+    let mut source = open_cached(&from);
     let mut target = OpenOptions::new().write(true).open(&to).unwrap();
     std::io::copy(&mut source, &mut target).unwrap();
     assert!(cluster.om_requests("CopyRange") > 0);
@@ -358,7 +289,7 @@ fn writing_a_key_does_not_change_a_copy_that_shares_its_block() {
     let cluster = Cluster::start(ClusterOptions::single_replica());
     let s3 = S3::of(&cluster, "bilbo");
     let bucket = cluster.bucket("s3v", "bucket");
-    let bytes = create_verified(&bucket.join("one"), 11);
+    let bytes = create_cached(&bucket.join("one"), 11);
     s3.aws(&[
         "s3api",
         "copy-object",
@@ -369,7 +300,7 @@ fn writing_a_key_does_not_change_a_copy_that_shares_its_block() {
         "--copy-source",
         "bucket/one",
     ]);
-    let one = open_passthrough(&cluster, &bucket.join("one"));
+    let one = open_cached(&bucket.join("one"));
     let two = File::open(bucket.join("two")).unwrap();
     assert_same(&read_all(&two), &bytes);
     let writer = OpenOptions::new()
@@ -389,8 +320,8 @@ fn concurrent_stats_do_not_hide_writes_from_another_mount() {
     let (cluster, bucket) = single_replica();
     let second = cluster.mount_again();
     let path = bucket.join("f");
-    let mut bytes = create_verified(&path, 12);
-    let reader = open_passthrough(&cluster, &path);
+    let mut bytes = create_cached(&path, 12);
+    let reader = open_cached(&path);
     let writer = OpenOptions::new()
         .write(true)
         .open(second.path().join("vol/bucket/f"))
@@ -426,7 +357,7 @@ fn writes_to_a_shared_block_are_visible_and_corrupt_no_replica() {
     let writer = content::write_unsplit(&there, &bytes).unwrap();
     let path = bucket.join("f");
     assert_same(&fs::read(&path).unwrap(), &bytes);
-    let reader = open_passthrough(&cluster, &path);
+    let reader = open_cached(&path);
     for round in 1..6u8 {
         writer.write_all_at(&[round; 300_000], 777).unwrap();
         writer.sync_all().unwrap();

@@ -1,5 +1,4 @@
-//! A passthrough file remains a single inode: locks, descriptors, watches and mappings work across its readers and
-//! writers.
+//! Mappings, locks, descriptors and watches work across the readers and writers of a file.
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{Read, Write};
@@ -11,11 +10,8 @@ use std::time::Duration;
 
 use ozone_tests::shell::run;
 use ozone_tests::wait::wait_for;
-use ozone_tests::{Cluster, ClusterOptions};
 
-use crate::passthrough::{
-    assert_same, create_verified, open_passthrough, read_all, single_replica,
-};
+use crate::open_readers::{assert_same, create_cached, open_cached, read_all, single_replica};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -26,10 +22,10 @@ fn open_to_write(path: &Path) -> File {
 
 #[test]
 fn a_readers_lock_excludes_a_writer() {
-    let (cluster, bucket) = single_replica();
+    let (_cluster, bucket) = single_replica();
     let path = bucket.join("f");
-    create_verified(&path, 1);
-    let reader = open_passthrough(&cluster, &path);
+    create_cached(&path, 1);
+    let reader = open_cached(&path);
     let writer = open_to_write(&path);
     reader.lock_shared().unwrap();
     assert!(matches!(writer.try_lock(), Err(TryLockError::WouldBlock)));
@@ -54,11 +50,11 @@ fn a_readers_lock_excludes_a_writer() {
 }
 
 #[test]
-fn a_passthrough_file_can_be_reopened_through_proc() {
-    let (cluster, bucket) = single_replica();
+fn an_open_file_can_be_reopened_through_proc() {
+    let (_cluster, bucket) = single_replica();
     let path = bucket.join("f");
-    let mut bytes = create_verified(&path, 2);
-    let reader = open_passthrough(&cluster, &path);
+    let mut bytes = create_cached(&path, 2);
+    let reader = open_cached(&path);
     let by_descriptor = format!("/proc/self/fd/{}", reader.as_raw_fd());
     let writer = open_to_write(Path::new(&by_descriptor));
     writer.write_all_at(b"OVER", 4094).unwrap();
@@ -71,11 +67,11 @@ fn a_passthrough_file_can_be_reopened_through_proc() {
 }
 
 #[test]
-fn inotify_reports_writes_to_a_passthrough_file() {
-    let (cluster, bucket) = single_replica();
+fn inotify_reports_writes_to_an_open_file() {
+    let (_cluster, bucket) = single_replica();
     let path = bucket.join("f");
-    create_verified(&path, 3);
-    let _reader = open_passthrough(&cluster, &path);
+    create_cached(&path, 3);
+    let _reader = open_cached(&path);
     // IN_MODIFY is 2. The watch is added before the write, so its event is queued when write(2) returns.
     let script = "import ctypes, os, struct, sys\n\
         libc = ctypes.CDLL(None); watch = libc.inotify_init1(os.O_NONBLOCK)\n\
@@ -132,8 +128,8 @@ fn stores_through_a_mapping_that_outlives_its_descriptor_are_seen_and_committed(
     let second = cluster.mount_again();
     let there = second.path().join("vol/bucket/f");
     let path = bucket.join("f");
-    let mut bytes = create_verified(&path, 4);
-    let reader = open_passthrough(&cluster, &path);
+    let mut bytes = create_cached(&path, 4);
+    let reader = open_cached(&path);
     let mut mapping = Mapping::of(&path);
     drop(reader);
     let mut expect = |at: usize| {
@@ -165,17 +161,10 @@ fn stores_through_a_mapping_that_outlives_its_descriptor_are_seen_and_committed(
 }
 
 #[test]
-fn repeated_stores_to_a_page_are_committed_if_the_blocks_are_on_a_tmpfs() {
-    let memory = tempfile::tempdir_in("/dev/shm").unwrap();
-    let cluster = Cluster::start(ClusterOptions {
-        dir: Some(memory.path().join("data")),
-        ..ClusterOptions::single_replica()
-    });
-    let (path, second) = (
-        cluster.bucket("vol", "bucket").join("f"),
-        cluster.mount_again(),
-    );
-    let mut bytes = create_verified(&path, 6);
+fn repeated_stores_to_a_page_are_committed() {
+    let (cluster, bucket) = single_replica();
+    let (path, second) = (bucket.join("f"), cluster.mount_again());
+    let mut bytes = create_cached(&path, 6);
     let _reader = File::open(&path).unwrap();
     let mut mapping = Mapping::of(&path);
     for at in [5000, 5100, 5200] {
@@ -194,8 +183,8 @@ fn repeated_stores_to_a_page_are_committed_if_the_blocks_are_on_a_tmpfs() {
 fn stores_are_durable_after_fsync() {
     let (mut cluster, bucket) = single_replica();
     let path = bucket.join("f");
-    let mut bytes = create_verified(&path, 5);
-    let reader = open_passthrough(&cluster, &path);
+    let mut bytes = create_cached(&path, 5);
+    let reader = open_cached(&path);
     // The script kills the cluster before it closes or unmaps the file.
     let script = "import mmap, os, sys\n\
         f = open(sys.argv[1], 'r+b'); m = mmap.mmap(f.fileno(), 0)\n\
@@ -216,10 +205,10 @@ fn stores_are_durable_after_fsync() {
 
 #[test]
 fn a_store_survives_the_growth_of_a_file_whose_data_has_a_new_address() {
-    let (cluster, bucket) = single_replica();
+    let (_cluster, bucket) = single_replica();
     let path = bucket.join("f");
-    let mut bytes = create_verified(&path, 9);
-    let _reader = open_passthrough(&cluster, &path);
+    let mut bytes = create_cached(&path, 9);
+    let _reader = open_cached(&path);
     let writer = open_to_write(&path);
     let mut mapping = Mapping::of(&path);
     // Like compaction, this moves the content without changing it.
@@ -236,12 +225,12 @@ fn a_store_survives_the_growth_of_a_file_whose_data_has_a_new_address() {
 }
 
 #[test]
-fn fsync_commits_a_store_that_a_concurrent_close_is_collecting() {
+fn fsync_commits_a_store_that_a_concurrent_close_is_writing_back() {
     let (cluster, bucket) = single_replica();
     let second = cluster.mount_again();
     let path = bucket.join("f");
-    create_verified(&path, 11);
-    let _reader = open_passthrough(&cluster, &path);
+    create_cached(&path, 11);
+    let _reader = open_cached(&path);
     let there = open_to_write(&second.path().join("vol/bucket/f"));
     let here = open_to_write(&path);
     let mut mapping = Mapping::of(&path);
@@ -268,8 +257,8 @@ fn stores_survive_when_their_pages_move_during_a_change_by_another_mount() {
     let (cluster, bucket) = single_replica();
     let second = cluster.mount_again();
     let path = bucket.join("f");
-    let mut bytes = create_verified(&path, 10);
-    let _reader = open_passthrough(&cluster, &path);
+    let mut bytes = create_cached(&path, 10);
+    let _reader = open_cached(&path);
     let here = open_to_write(&path);
     let there = open_to_write(&second.path().join("vol/bucket/f"));
     let mut mapping = Mapping::of(&path);
@@ -314,8 +303,8 @@ fn a_mapping_from_before_an_object_lock_does_not_change_the_stored_file() {
     let (cluster, bucket) = single_replica();
     cluster.sh("bucket set-object-lock /vol/bucket --mode compliance --days 1");
     let path = bucket.join("f");
-    let mut bytes = create_verified(&path, 4);
-    let reader = open_passthrough(&cluster, &path);
+    let mut bytes = create_cached(&path, 4);
+    let reader = open_cached(&path);
     let mut mapping = Mapping::of(&path);
     bytes[5000..5004].copy_from_slice(b"MMAP");
     open_to_write(&path).sync_all().unwrap();
