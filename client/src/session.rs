@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use ozone_common::supervisor;
 use ozone_proto::namespace::{
     CloseSessionRequest, KeepAliveRequest, KeepAliveResponse, OpenSessionRequest,
     RenewLeasesRequest, RenewLeasesResponse, ReturnDelegationRequest,
@@ -101,8 +102,10 @@ impl Session {
             keepalive_task: Mutex::default(),
             pools: Mutex::default(),
         });
-        let keepalive_task =
-            tokio::spawn(keepalive_loop(Arc::downgrade(&session), session.lease / 3));
+        let keepalive_task = supervisor::spawn(
+            "keepalive",
+            keepalive_loop(Arc::downgrade(&session), session.lease / 3),
+        );
         *session.keepalive_task.lock() = Some(keepalive_task.abort_handle());
         Ok(session)
     }

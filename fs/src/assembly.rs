@@ -43,6 +43,7 @@ use crate::session::own_changes::OwnChanges;
 use crate::session::release_queue::{DueReleases, ReleaseQueue};
 use crate::session::requests::Requests;
 use crate::session::sessions::Sessions;
+use crate::session::tasks::Tasks;
 use crate::session::timeouts::Timeouts;
 use crate::settings::Settings;
 use crate::wire;
@@ -64,6 +65,7 @@ pub(crate) struct Base {
     pub(crate) clock: Arc<dyn Clock>,
     /// Lets the FUSE threads spawn tasks.
     pub(crate) runtime: Handle,
+    pub(crate) tasks: Tasks,
     /// Ends the background tasks.
     pub(crate) stop: watch::Sender<bool>,
     pub(crate) leases: Arc<Leases>,
@@ -126,6 +128,7 @@ impl Base {
         let (releases, due) = ReleaseQueue::new();
         let base = Self {
             runtime: Handle::current(),
+            tasks: Tasks::new(),
             stop: watch::Sender::new(false),
             inodes: Arc::new(InodeTable::new(
                 root.row.unwrap_or_default(),
@@ -188,7 +191,7 @@ impl Metadata {
             &base.leases,
             &base.sessions,
             &base.clock,
-            &base.runtime,
+            &base.tasks,
             &base.stop,
         );
         let quota_modes = QuotaModes::new(
@@ -298,8 +301,10 @@ impl DataPath {
             &metadata.content,
             &committer,
             &base.clock,
+            &base.tasks,
         );
-        let background = BackgroundFlusher::new(&base.dirty, &base.queue, &flusher, &base.clock);
+        let background =
+            BackgroundFlusher::new(&base.dirty, &base.queue, &flusher, &base.clock, &base.tasks);
         let neighbours = Neighbours::new(&base.inodes, &base.sessions, &base.runtime);
         let reader = DataReader::new(&base.queue, &base.sessions, &metadata.requests, &neighbours);
         let write_through = WriteThrough::new(
@@ -322,7 +327,7 @@ impl DataPath {
             &flusher,
             &write_through,
             &base.clock,
-            &base.runtime,
+            &base.tasks,
         );
         Self {
             committer,
@@ -345,7 +350,7 @@ pub(crate) fn lock_manager(base: &Base, metadata: &Metadata, data: &DataPath) ->
         &metadata.requests,
         &data.flusher,
         &base.clock,
-        &base.runtime,
+        &base.tasks,
         &base.stop,
     )
 }
@@ -410,6 +415,7 @@ pub(crate) fn spawn_tasks(
         &data.flusher,
         &reservations,
         &base.clock,
+        &base.tasks,
     );
     let orphan_releaser =
         OrphanReleaser::new(&base.inodes, &base.objects, &base.sessions, &base.releases);
@@ -426,12 +432,25 @@ pub(crate) fn spawn_tasks(
         orphans,
         &base.clock,
     );
-    let stop = || base.stop.subscribe();
-    tokio::spawn(data.background.clone().run(stop()));
-    tokio::spawn(renewer.run(stop()));
-    tokio::spawn(metadata.batches.clone().run(stop()));
-    tokio::spawn(releaser.run(due, stop()));
-    tokio::spawn(orphan_releaser.run(due_orphans, stop()));
-    tokio::spawn(evictor.run(stop()));
-    tokio::spawn(reservations.run(stop()));
+    let (tasks, stop) = (&base.tasks, || base.stop.subscribe());
+    tasks.spawn("flusher", data.background.clone().run(stop()));
+    tasks.spawn("lease-renewer", renewer.run(stop()));
+    tasks.spawn("batch-sender", metadata.batches.clone().run(stop()));
+    tasks.spawn("releaser", releaser.run(due, stop()));
+    tasks.spawn("orphan-releaser", orphan_releaser.run(due_orphans, stop()));
+    tasks.spawn("evictor", evictor.run(stop()));
+    tasks.spawn("reservations", reservations.run(stop()));
+    close_session_after_panic(base);
+}
+
+/// A failed mount answers no recall. The end of its session frees its locks and delegations for other clients.
+pub(crate) fn close_session_after_panic(base: &Base) {
+    let (supervisor, sessions) = (base.tasks.supervisor().clone(), base.sessions.clone());
+    let mut stop = base.stop.subscribe();
+    tokio::spawn(async move {
+        if let Err(panic) = supervisor.unless_failed(stop.changed()).await {
+            tracing::error!(%panic, "the mount has lost its buffered changes, and all calls fail with EIO: mount again");
+            sessions.close().await;
+        }
+    });
 }

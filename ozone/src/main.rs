@@ -33,6 +33,7 @@ use clap::error::ErrorKind;
 use clap::{CommandFactory, Parser, Subcommand};
 use ozone_cli::{DebugArgs, FreonArgs, FsArgs, RepairArgs, S3Args, ShArgs, TenantArgs};
 use ozone_common::config::{Config, ConfigSources};
+use ozone_common::supervisor::Supervisor;
 use ozone_common::telemetry::{LogFormat, LogOptions, init_logging};
 
 use crate::error::{FAILED, fail};
@@ -249,6 +250,14 @@ fn exit_now(code: ExitCode) -> ! {
     unsafe { nix::libc::_exit(status) }
 }
 
+/// Ends the process like a crash, so that its peers take over. An orderly shutdown could wait for the dead task.
+async fn exit_after_panic() {
+    let panic = Supervisor::of_process().failed().await;
+    // The error is the last line.
+    let _stderr = std::io::stderr().lock();
+    exit_now(fail(Error::new(panic)))
+}
+
 async fn run(mut args: Args) -> Result<ExitCode> {
     let Some(mut command) = args.command else {
         eprint!("{}", Args::command().render_help());
@@ -305,6 +314,10 @@ async fn run(mut args: Args) -> Result<ExitCode> {
         LogFormat::Text
     };
     let config = adapt_to_host(&command, config)?;
+    // A mount stays, and fails its calls.
+    if !matches!(command, Command::Mount(_)) {
+        tokio::spawn(exit_after_panic());
+    }
     let outcome = dispatch(command, config, format).await;
     if let Some(exporter) = exporter {
         exporter.flush().await;

@@ -1,10 +1,13 @@
 //! The health and metrics listeners of the S3 gateway and of mounts.
 
+use std::sync::{Arc, OnceLock};
+
 use anyhow::{Context, Result, anyhow};
 use ozone_client::Client;
 use ozone_common::config::{Config, HostPort};
-use ozone_common::http::{HttpServer, Monitoring};
+use ozone_common::http::{Health, HttpServer, Monitoring, health_check};
 use ozone_common::net::TcpNet;
+use ozone_fs::MountedFs;
 
 const S3_KEY: &str = "ozone.s3g.webadmin.http-address";
 
@@ -20,13 +23,27 @@ pub(crate) async fn of_s3(config: &Config, client: &Client) -> Result<Option<Htt
     }
 }
 
-/// Must precede the mount, whose metrics register at their first use.
+/// Must precede the mount, whose metrics register at their first use. The caller then sets `mounted`.
 pub(crate) async fn of_mount(
     address: HostPort,
     config: &Config,
     client: &Client,
+    mounted: Arc<OnceLock<MountedFs>>,
 ) -> Result<HttpServer> {
-    let daemon = describe(("Mount", "MountMetrics"), "fs_", config, client)?;
+    let mut daemon = describe(("Mount", "MountMetrics"), "fs_", config, client)?;
+    let of_client = daemon.health;
+    daemon.health = health_check(move || {
+        let (health, failure) = (of_client(), mounted.get().and_then(MountedFs::failure));
+        async move {
+            match failure {
+                Some(panic) => Health {
+                    healthy: false,
+                    details: [("mount", panic.to_string())].into_iter().collect(),
+                },
+                None => health.await,
+            }
+        }
+    });
     listen(address, "the mount option metrics", daemon).await
 }
 

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 use std::pin::pin;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anyhow::{Error, Result, bail};
@@ -58,8 +59,11 @@ pub(crate) async fn run(args: MountArgs, config: Config) -> Result<()> {
     client.om_deadline = options.om_deadline();
     client.follower_reads = options.follower_reads.unwrap_or(client.follower_reads);
     let client = connect(client).await?;
+    let monitored = Arc::new(OnceLock::new());
     let _monitoring = match options.metrics.clone() {
-        Some(address) => Some(monitoring::of_mount(address, &config, &client).await?),
+        Some(address) => {
+            Some(monitoring::of_mount(address, &config, &client, monitored.clone()).await?)
+        }
         None => None,
     };
     // Install the handlers first: a signal may arrive as soon as the mount is visible.
@@ -73,6 +77,7 @@ pub(crate) async fn run(args: MountArgs, config: Config) -> Result<()> {
         },
     };
     let mounted = mounted?;
+    let mounted = monitored.get_or_init(|| mounted);
     let stop_requested = stop_requested || !mount_helper::report_mounted();
     let stop = async {
         if !stop_requested {
@@ -81,7 +86,7 @@ pub(crate) async fn run(args: MountArgs, config: Config) -> Result<()> {
     };
     let ended = tokio::select! {
         ended = mounted.wait() => ended.map_err(Error::from),
-        () = stop => signals::unmount(&mounted, &mut signals).await,
+        () = stop => signals::unmount(mounted, &mut signals).await,
     };
     client.close().await;
     ended

@@ -15,6 +15,7 @@ use opentelemetry_otlp::{
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::trace::{SpanData, SpanEvents, SpanExporter, SpanLinks};
 use ozone_common::config::{Config, ConfigError};
+use ozone_common::supervisor;
 use ozone_common::trace::{self, Cursor, Span};
 use tokio::sync::Mutex;
 use uuid::Uuid;
@@ -39,7 +40,7 @@ pub(crate) fn start(config: &Config) -> Result<Option<Arc<Exporter>>, ConfigErro
         progress: Mutex::default(),
     });
     let periodic = exporter.clone();
-    tokio::spawn(async move {
+    supervisor::spawn("span-export", async move {
         loop {
             tokio::time::sleep(EXPORT_INTERVAL).await;
             periodic.flush().await;

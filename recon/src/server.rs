@@ -9,6 +9,7 @@ use ozone_client::ClientConfig;
 use ozone_common::audit::AuditLog;
 use ozone_common::config::Config;
 use ozone_common::http::{Health, HttpServer, Monitoring, TLS_KEY, health_check};
+use ozone_common::supervisor;
 use ozone_security::https::web_net;
 use ozone_security::settings::tls_enabled;
 use tokio_util::task::AbortOnDropHandle;
@@ -128,7 +129,7 @@ impl ReconServer {
                 .await
                 .map_err(|error| ReconError::Listen(error.hint(ADDRESS_KEY)))?;
             let running = recon.clone();
-            let loops = AbortOnDropHandle::new(tokio::spawn(async move {
+            let loops = AbortOnDropHandle::new(supervisor::spawn("recon", async move {
                 // With security off, the diagnosis needs no sign-in.
                 let keys = OptionFuture::from(secure.then(|| keys.follow(&running)));
                 tokio::join!(running.clone().run(), keys);

@@ -20,6 +20,7 @@ use crate::data::reservations::Reservations;
 use crate::kernel::entries::Entries;
 use crate::objects::quota::UploadQuotas;
 use crate::session::sessions::Sessions;
+use crate::session::tasks::Tasks;
 use crate::wire::{Change, RenewLeasesResponse};
 use crate::write_back::local_opens::LocalOpens;
 use crate::write_back::quotas::Quotas;
@@ -50,6 +51,7 @@ pub(crate) struct Recalls {
     flusher: Arc<Flusher>,
     reservations: Arc<Reservations>,
     clock: Arc<dyn Clock>,
+    tasks: Tasks,
 }
 
 impl Recalls {
@@ -68,6 +70,7 @@ impl Recalls {
         flusher: &Arc<Flusher>,
         reservations: &Arc<Reservations>,
         clock: &Arc<dyn Clock>,
+        tasks: &Tasks,
     ) -> Arc<Self> {
         Arc::new(Self {
             running: DashSet::default(),
@@ -85,6 +88,7 @@ impl Recalls {
             flusher: flusher.clone(),
             reservations: reservations.clone(),
             clock: clock.clone(),
+            tasks: tasks.clone(),
         })
     }
 
@@ -98,7 +102,7 @@ impl Recalls {
             }
             self.delegations.note_recall();
             let this = self.clone();
-            tokio::spawn(async move {
+            self.tasks.spawn("file-recall", async move {
                 if let Some(inode) = this.inodes.peek(object) {
                     this.empty_buffer(&inode).await;
                 }
@@ -182,7 +186,7 @@ impl Recalls {
             return;
         }
         let session = session.clone();
-        *self.returning.lock() = Some(tokio::spawn(async move {
+        *self.returning.lock() = Some(self.tasks.spawn("directory-recall", async move {
             work.await;
             if is_awaited {
                 // If this fails, the next renewal reports the return.

@@ -12,6 +12,7 @@ use crate::cache::dirty_files::DirtyFiles;
 use crate::cache::inode::Inode;
 use crate::cache::write_buffer::Commit;
 use crate::data::flush::{FLUSH_CONCURRENCY, Flusher};
+use crate::session::tasks::Tasks;
 use crate::settings::TICK;
 use crate::write_back_queue::WriteBackQueue;
 
@@ -72,6 +73,7 @@ pub(crate) struct BackgroundFlusher {
     queue: Arc<WriteBackQueue>,
     flusher: Arc<Flusher>,
     clock: Arc<dyn Clock>,
+    tasks: Tasks,
 }
 
 impl BackgroundFlusher {
@@ -80,6 +82,7 @@ impl BackgroundFlusher {
         queue: &Arc<WriteBackQueue>,
         flusher: &Arc<Flusher>,
         clock: &Arc<dyn Clock>,
+        tasks: &Tasks,
     ) -> Arc<Self> {
         Arc::new(Self {
             flushing: DashSet::default(),
@@ -88,6 +91,7 @@ impl BackgroundFlusher {
             queue: queue.clone(),
             flusher: flusher.clone(),
             clock: clock.clone(),
+            tasks: tasks.clone(),
         })
     }
 
@@ -126,7 +130,7 @@ impl BackgroundFlusher {
             .into_iter()
             .filter_map(|file| FlushGuard::take(self, file))
         {
-            tokio::spawn(guard.flush(scope));
+            self.tasks.spawn("flush", guard.flush(scope));
         }
     }
 }

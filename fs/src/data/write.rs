@@ -9,7 +9,6 @@ use bytes::Bytes;
 use nix::errno::Errno;
 use ozone_common::clock::Clock;
 use ozone_common::request::carry;
-use tokio::runtime::Handle;
 
 use crate::cache::dirty_files::DirtyFiles;
 use crate::cache::handles::{FileHandle, HandleTable};
@@ -24,6 +23,7 @@ use crate::host::caller::Caller;
 use crate::kernel::Stale;
 use crate::kernel::invalidator::Invalidator;
 use crate::session::lock_table::Locks;
+use crate::session::tasks::Tasks;
 use crate::wire::WriteMode;
 use crate::write_back::write_delegation::{Admission, WriteDelegations};
 
@@ -56,7 +56,7 @@ pub(crate) struct DataWriter {
     flusher: Arc<Flusher>,
     write_through: Arc<WriteThrough>,
     clock: Arc<dyn Clock>,
-    runtime: Handle,
+    tasks: Tasks,
 }
 
 impl DataWriter {
@@ -70,7 +70,7 @@ impl DataWriter {
         flusher: &Arc<Flusher>,
         write_through: &Arc<WriteThrough>,
         clock: &Arc<dyn Clock>,
-        runtime: &Handle,
+        tasks: &Tasks,
     ) -> Arc<Self> {
         Arc::new(Self {
             handles: handles.clone(),
@@ -81,7 +81,7 @@ impl DataWriter {
             flusher: flusher.clone(),
             write_through: write_through.clone(),
             clock: clock.clone(),
-            runtime: runtime.clone(),
+            tasks: tasks.clone(),
         })
     }
 
@@ -139,10 +139,13 @@ impl DataWriter {
             Some(acknowledge) if !delay.any() => acknowledge(),
             Some(acknowledge) => {
                 let (this, length) = (self.clone(), data.len() as u64);
-                self.runtime.spawn(carry(async move {
-                    this.before_reply(&file, offset, length, delay).await;
-                    acknowledge();
-                }));
+                self.tasks.spawn(
+                    "write-reply",
+                    carry(async move {
+                        this.before_reply(&file, offset, length, delay).await;
+                        acknowledge();
+                    }),
+                );
             }
         }
     }
@@ -259,8 +262,10 @@ impl DataWriter {
         self.dirty.budget().release(written.replaced);
         if written.pump {
             let (this, inode) = (self.clone(), inode.clone());
-            self.runtime
-                .spawn(carry(async move { this.flusher.pump(&inode).await }));
+            self.tasks.spawn(
+                "pump",
+                carry(async move { this.flusher.pump(&inode).await }),
+            );
         }
     }
 }

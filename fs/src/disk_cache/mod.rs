@@ -18,6 +18,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use ozone_client::data::{PageKey, PageStore};
 use ozone_common::metric;
+use ozone_common::supervisor;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
@@ -90,10 +91,9 @@ impl DiskCache {
                 worker.report(error);
             }
         };
-        let thread = std::thread::Builder::new().name("disk-cache".to_owned());
         if cluster_id.is_none() {
             shared.report("the OM does not name its cluster: upgrade it");
-        } else if let Err(error) = thread.spawn(work) {
+        } else if let Err(error) = supervisor::spawn_thread("disk-cache", work) {
             shared.report(error);
         } else if timeout(WAIT_TIMEOUT, opening).await.is_err() {
             tracing::warn!(dir = %dir.display(), "the disk cache opens slowly: reads go to the datanodes meanwhile");

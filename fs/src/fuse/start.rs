@@ -11,6 +11,7 @@ use std::time::Instant;
 
 use fuser::Request;
 use metrics::Histogram;
+use ozone_common::supervisor::{Supervisor, panic_message};
 use ozone_common::{metric, request};
 use tokio::runtime::Handle;
 
@@ -62,7 +63,8 @@ impl Fuse {
         work: impl Future<Output = ()> + Send + 'static,
     ) {
         let (started, profiler) = (Instant::now(), self.profiler());
-        let is_done = start(&self.runtime, call.0, async move {
+        let vfs = self.vfs.get();
+        let is_done = start(&self.runtime, vfs.supervisor(), call.0, async move {
             work.await;
             record_latency(call, started, profiler);
         });
@@ -105,23 +107,30 @@ pub(super) fn record_latency(
 }
 
 /// Polls `work` once on this thread, and spawns it if it has to wait. A panic fails only this request: its dropped
-/// reply sends EIO. Returns whether `work` has finished.
+/// reply sends EIO. A failure of `supervisor` drops every request. Returns whether `work` has finished.
 fn start(
     runtime: &Handle,
+    supervisor: &Supervisor,
     op: &'static str,
     work: impl Future<Output = ()> + Send + 'static,
 ) -> bool {
     let mut work = Box::pin(request::begin_fast("mount", op, Box::pin(work)));
     let _runtime = runtime.enter();
+    if supervisor.failure().is_some() {
+        drop(work);
+        return true;
+    }
     let mut context = Context::from_waker(Waker::noop());
     // A future that has panicked is dropped and never polled again.
     let first = catch_unwind(AssertUnwindSafe(|| work.as_mut().poll(&mut context)));
     match first {
         Ok(Poll::Ready(())) => return true,
-        Ok(Poll::Pending) => drop(runtime.spawn(work)),
+        Ok(Poll::Pending) => {
+            let supervisor = supervisor.clone();
+            runtime.spawn(async move { drop(supervisor.unless_failed(work).await) });
+        }
         Err(panic) => {
-            let message = panic.downcast_ref::<&str>().copied();
-            let message = message.or_else(|| panic.downcast_ref::<String>().map(String::as_str));
+            let message = panic_message(&*panic);
             tracing::error!(op, panic = message, "a request panicked and fails with EIO");
         }
     }
@@ -131,6 +140,8 @@ fn start(
 #[cfg(test)]
 mod tests {
     use std::sync::mpsc;
+
+    use tokio::sync::oneshot;
 
     use super::*;
 
@@ -146,10 +157,29 @@ mod tests {
     async fn a_panic_drops_the_reply_and_the_thread_survives() {
         let (respond, replies) = mpsc::channel();
         let reply = Reply(respond);
-        start(&Handle::current(), "test", async move {
+        let supervisor = Supervisor::default();
+        start(&Handle::current(), &supervisor, "test", async move {
             let _reply = reply;
             panic!("a fault");
         });
         assert!(replies.try_recv().is_ok());
+        assert_eq!(supervisor.failure(), None);
+    }
+
+    #[tokio::test]
+    async fn the_panic_of_a_lasting_task_drops_waiting_and_later_replies() {
+        let (runtime, supervisor) = (Handle::current(), Supervisor::default());
+        let (reply, waiting) = oneshot::channel::<()>();
+        start(&runtime, &supervisor, "waiting", async move {
+            let _reply = reply;
+            std::future::pending().await
+        });
+        supervisor.spawn::<()>("faulty", async { panic!("a fault") });
+        assert!(waiting.await.is_err());
+        let (reply, later) = oneshot::channel();
+        start(&runtime, &supervisor, "later", async move {
+            reply.send(()).unwrap()
+        });
+        assert!(later.await.is_err());
     }
 }

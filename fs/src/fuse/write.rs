@@ -67,6 +67,9 @@ impl Fuse {
         let started = Instant::now();
         self.announce_transfer(data.len());
         let vfs = self.vfs.get();
+        if vfs.supervisor().failure().is_some() {
+            return reply.error(fuser::Errno::EIO);
+        }
         match vfs.admit_write(write) {
             Ok(Some(file)) => {
                 let profiler = self.profiler();

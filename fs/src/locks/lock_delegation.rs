@@ -41,7 +41,7 @@ impl LockManager {
             Entry::Occupied(_) => return,
         };
         let this = self.clone();
-        self.runtime.spawn(async move {
+        self.tasks.spawn("lock-delegation", async move {
             let session = this.sessions.current();
             if this.set_delegation(&session, bucket, true).await {
                 this.hold_delegation(&session, bucket, &recalled).await;
@@ -111,8 +111,9 @@ impl LockManager {
     /// Corrects the OM's table in the background, after a request failed with an unknown outcome.
     pub(super) fn sync_locks_later(self: &Arc<Self>, file: &LockedFile<'_>) {
         let (this, id, bucket) = (self.clone(), file.id, file.bucket);
-        self.runtime
-            .spawn(async move { this.sync_locks(&this.locks.file(id, bucket)).await });
+        self.tasks.spawn("lock-sync", async move {
+            this.sync_locks(&this.locks.file(id, bucket)).await
+        });
     }
 
     /// Returns when the OM has the file's locks, or the session has expired.

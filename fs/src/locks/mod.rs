@@ -11,7 +11,6 @@ use std::sync::Arc;
 use nix::errno::Errno;
 use ozone_client::{ClientError, Session};
 use ozone_common::clock::Clock;
-use tokio::runtime::Handle;
 use tokio::sync::watch;
 
 use crate::cache::inode::table::InodeTable;
@@ -23,6 +22,7 @@ use crate::kernel::invalidator::Invalidator;
 use crate::session::lock_table::{LockedFile, Locks, Table, ranges};
 use crate::session::requests::Requests;
 use crate::session::sessions::Sessions;
+use crate::session::tasks::Tasks;
 use crate::wire::{FileLock, LockOutcome, SetLocksRequest};
 
 /// The open file that a lock request came through.
@@ -44,7 +44,7 @@ pub(crate) struct LockManager {
     requests: Arc<Requests>,
     flusher: Arc<Flusher>,
     clock: Arc<dyn Clock>,
-    runtime: Handle,
+    tasks: Tasks,
     stop: watch::Receiver<bool>,
 }
 
@@ -59,7 +59,7 @@ impl LockManager {
         requests: &Arc<Requests>,
         flusher: &Arc<Flusher>,
         clock: &Arc<dyn Clock>,
-        runtime: &Handle,
+        tasks: &Tasks,
         stop: &watch::Sender<bool>,
     ) -> Arc<Self> {
         Arc::new(Self {
@@ -71,7 +71,7 @@ impl LockManager {
             requests: requests.clone(),
             flusher: flusher.clone(),
             clock: clock.clone(),
-            runtime: runtime.clone(),
+            tasks: tasks.clone(),
             stop: stop.subscribe(),
         })
     }

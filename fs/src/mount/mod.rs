@@ -21,6 +21,7 @@ use nix::libc;
 use nix::mount::MntFlags;
 use nix::unistd::Uid;
 use ozone_client::Client;
+use ozone_common::supervisor::{self, TaskPanic};
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -214,18 +215,24 @@ pub fn mount(
         })
         .await?;
         vfs.get().set_kernel(Arc::new(kernel.clone()));
-        let following = AbortOnDropHandle::new(tokio::spawn(epochs.follow(vfs.clone(), kernel)));
+        let following = AbortOnDropHandle::new(supervisor::spawn(
+            "epochs",
+            epochs.follow(vfs.clone(), kernel),
+        ));
         let guard = match guard {
             Some(program) => start_guard(program, device).await,
             None => None,
         };
         let (sender, ended) = watch::channel(None);
-        tokio::spawn(supervise(
-            (session, guard),
-            (vfs.clone(), path.clone()),
-            following,
-            sender,
-        ));
+        supervisor::spawn(
+            "fuse-session",
+            finish_session(
+                (session, guard),
+                (vfs.clone(), path.clone()),
+                following,
+                sender,
+            ),
+        );
         tracing::info!(mountpoint = %path.display(), "mounted");
         Ok(MountedFs {
             device: mounted.unwrap_or_default(),
@@ -386,7 +393,7 @@ fn refused(path: &Path, error: io::Error) -> MountError {
 }
 
 /// Waits for the FUSE session to end, then commits the remaining changes.
-async fn supervise(
+async fn finish_session(
     (session, guard): (BackgroundSession, Option<Guard>),
     (vfs, path): (Arc<CurrentVfs>, PathBuf),
     following: AbortOnDropHandle<()>,
@@ -403,10 +410,10 @@ async fn supervise(
         .map_err(io::Error::other)
         .flatten()
     {
-        Ok(listener) => Some(AbortOnDropHandle::new(tokio::spawn(profile::serve(
-            listener,
-            move || profiled.get().profiler().clone(),
-        )))),
+        Ok(listener) => Some(AbortOnDropHandle::new(supervisor::spawn(
+            "profile-listener",
+            profile::serve(listener, move || profiled.get().profiler().clone()),
+        ))),
         Err(error) => {
             tracing::info!(%error, "`ozone profile` is not available for this mount");
             None
@@ -427,6 +434,11 @@ impl MountedFs {
     /// The absolute path of the mount point.
     pub fn path(&self) -> &Path {
         &self.path
+    }
+
+    /// Returns the panic after which all calls fail with EIO, if there was one.
+    pub fn failure(&self) -> Option<TaskPanic> {
+        self.vfs.get().supervisor().failure().cloned()
     }
 
     /// Commits all changes and unmounts. Fails with [`MountError::InUse`], and stays mounted, while processes use the

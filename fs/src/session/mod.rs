@@ -7,4 +7,5 @@ pub(crate) mod own_changes;
 pub(crate) mod release_queue;
 pub(crate) mod requests;
 pub(crate) mod sessions;
+pub(crate) mod tasks;
 pub(crate) mod timeouts;

@@ -11,7 +11,6 @@ use std::time::Duration;
 use nix::errno::Errno;
 use ozone_common::clock::Clock;
 use parking_lot::Mutex;
-use tokio::runtime::Handle;
 use tokio::sync::watch;
 
 use crate::cache::inode::Inode;
@@ -20,6 +19,7 @@ use crate::cache::leases::Leases;
 use crate::cache::names::CachedName;
 use crate::errno::Result;
 use crate::session::sessions::Sessions;
+use crate::session::tasks::Tasks;
 
 /// Number of inodes that stay listed after their change: the kernel processes a reply a moment after it is sent.
 const MAX_RECENT: usize = 32;
@@ -47,7 +47,7 @@ pub(crate) struct OwnChanges {
     leases: Arc<Leases>,
     sessions: Arc<Sessions>,
     clock: Arc<dyn Clock>,
-    runtime: Handle,
+    tasks: Tasks,
     stop: watch::Receiver<bool>,
 }
 
@@ -56,7 +56,7 @@ impl OwnChanges {
         leases: &Arc<Leases>,
         sessions: &Arc<Sessions>,
         clock: &Arc<dyn Clock>,
-        runtime: &Handle,
+        tasks: &Tasks,
         stop: &watch::Sender<bool>,
     ) -> Arc<Self> {
         Arc::new(Self {
@@ -64,7 +64,7 @@ impl OwnChanges {
             leases: leases.clone(),
             sessions: sessions.clone(),
             clock: clock.clone(),
-            runtime: runtime.clone(),
+            tasks: tasks.clone(),
             stop: stop.subscribe(),
         })
     }
@@ -104,7 +104,7 @@ impl OwnChanges {
         let (leases, namespace) = (self.leases.clone(), self.sessions.namespace().clone());
         let (clock, stop) = (self.clock.clone(), self.stop.clone());
         leases.suspend();
-        self.runtime.spawn(async move {
+        self.tasks.spawn("cache-barrier", async move {
             while !*stop.borrow() {
                 clock.sleep(BARRIER_INTERVAL).await;
                 let barrier = namespace.batch(Vec::new()).await;

@@ -5,7 +5,7 @@ use ozone_client::wire::om::Status;
 use tokio::sync::oneshot;
 
 use super::{DIRTY_LIMIT, FILE_ID, Fixture, until};
-use crate::assembly::DataPath;
+use crate::assembly::{DataPath, close_session_after_panic};
 use crate::cache::write_buffer::request::Write;
 use crate::kernel::Stale;
 use crate::write_back_queue::WRITE_BACK_AGE;
@@ -159,4 +159,15 @@ async fn a_write_without_the_delegation_is_committed_before_it_returns() {
         .await
         .unwrap();
     open.assert_committed_once(&it, b"shared").await;
+}
+
+#[tokio::test]
+async fn the_panic_of_a_task_fails_a_waiting_write_and_ends_only_its_own_session() {
+    let (it, other) = (Fixture::new().await, Fixture::new().await);
+    close_session_after_panic(&it.base);
+    let reply = OpenFile::new(&it).write(&[1; DIRTY_LIMIT + 1]);
+    it.base.tasks.spawn("faulty", async { panic!("a fault") });
+    assert!(reply.await.is_err());
+    until(|| it.base.sessions.current().check().is_err()).await;
+    assert_eq!(other.base.tasks.supervisor().failure(), None);
 }

@@ -37,6 +37,7 @@ use std::time::Duration;
 
 use ozone_client::Client;
 use ozone_common::clock::SystemClock;
+use ozone_common::supervisor::Supervisor;
 use tokio::sync::watch;
 
 use crate::assembly::{Base, DataPath, Metadata, lock_manager, spawn_tasks};
@@ -91,6 +92,7 @@ pub(crate) struct Vfs {
     lock_manager: Arc<LockManager>,
     syncer: Arc<Syncer>,
     disk_cache: Option<Arc<DiskCache>>,
+    supervisor: Supervisor,
     stop: watch::Sender<bool>,
 }
 
@@ -152,6 +154,7 @@ impl Vfs {
             lock_manager,
             syncer,
             disk_cache,
+            supervisor: base.tasks.supervisor().clone(),
             stop: base.stop,
             ttl: base.settings.ttl,
             approvals: base.approvals,
@@ -186,6 +189,10 @@ impl Vfs {
         self.handles.set_direct_mmap(direct_mmap);
     }
 
+    pub(crate) fn supervisor(&self) -> &Supervisor {
+        &self.supervisor
+    }
+
     pub(crate) fn profiler(&self) -> &Arc<Profiler> {
         &self.profiler
     }
@@ -201,11 +208,14 @@ impl Vfs {
         data: &[u8],
         acknowledge: impl FnOnce() + Send + 'static,
     ) {
-        self.writer.buffer_write(to, data, acknowledge);
+        // The write may be acknowledged before a panic.
+        let write = || self.writer.buffer_write(to, data, acknowledge);
+        self.supervisor.watch("write", write);
     }
 
     /// See [`Syncer::sync_before_unmount`].
     pub(crate) async fn sync(&self) -> bool {
-        self.syncer.sync_before_unmount().await
+        let synced = Box::pin(self.syncer.sync_before_unmount());
+        self.supervisor.unless_failed(synced).await.unwrap_or(false)
     }
 }

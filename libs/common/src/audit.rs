@@ -17,6 +17,7 @@ use time::OffsetDateTime;
 use crate::config::{Config, ConfigError};
 use crate::metric;
 use crate::rotating_file::RotatingFile;
+use crate::supervisor;
 
 const DIR_KEY: &str = "ozone.audit.dir";
 /// Lines that wait for the disk.
@@ -157,10 +158,10 @@ impl AuditLog {
         let counter = lost.clone();
         let start = move || {
             files.append("")?;
-            let thread = std::thread::Builder::new().name("audit".to_owned());
-            thread
-                .spawn(move || write_lines(files, &queue, format, &counter))
-                .map(drop)
+            supervisor::spawn_thread("audit", move || {
+                write_lines(files, &queue, format, &counter)
+            })
+            .map(drop)
         };
         let started = tokio::task::spawn_blocking(start)
             .await

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::supervisor;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
@@ -60,7 +61,7 @@ impl<T: Clone + Send + Sync + 'static> Sampler<T> {
             is_due
         });
         if begins {
-            tokio::spawn(Self::run(self.0.clone(), query, now));
+            supervisor::spawn("sampler", Self::run(self.0.clone(), query, now));
         }
         let mut changes = self.0.subscribe();
         let (since, wait) = {

@@ -86,14 +86,24 @@ impl Supervisor {
         name: &str,
         task: impl Future<Output = T> + Send + 'static,
     ) -> JoinHandle<T> {
-        let (this, name) = (self.clone(), name.to_owned());
-        // As a trait object, so that the runtime's code is compiled once for each type of result.
-        let task: Pin<Box<dyn Future<Output = T> + Send>> = Box::pin(task);
-        tokio::spawn(this.watch_polls(name, task))
+        self.spawn_boxed(name.to_owned(), Box::pin(task))
     }
 
-    async fn watch_polls<F: Future + Unpin>(self, name: String, mut task: F) -> F::Output {
-        poll_fn(|context| self.watch(&name, || Pin::new(&mut task).poll(context))).await
+    /// Takes a trait object, so that the runtime's code is compiled once for each type of result.
+    fn spawn_boxed<T: Send + 'static>(
+        &self,
+        name: String,
+        mut task: Pin<Box<dyn Future<Output = T> + Send>>,
+    ) -> JoinHandle<T> {
+        let this = self.clone();
+        tokio::spawn(poll_fn(move |context| {
+            this.watch(&name, || task.as_mut().poll(context))
+        }))
+    }
+
+    /// Like [`watch`](Self::watch), for a future that runs in the caller's task.
+    pub async fn watch_future<F: Future>(&self, name: &str, mut work: Pin<&mut F>) -> F::Output {
+        poll_fn(|context| self.watch(name, || work.as_mut().poll(context))).await
     }
 
     /// Runs `work` on this thread. Its panic fails this supervisor, and then continues to unwind.

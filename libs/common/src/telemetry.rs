@@ -13,6 +13,7 @@ use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::writer::BoxMakeWriter;
 
 use crate::rotating_file::RotatingFile;
+use crate::supervisor;
 
 /// The size at which a log file is rotated, and the number of files that are kept.
 const LOG_FILE_BYTES: u64 = 16 << 20;
@@ -116,8 +117,7 @@ fn start_upkeep(handle: PrometheusHandle) {
             handle.run_upkeep();
         }
     };
-    let thread = std::thread::Builder::new().name("metrics-upkeep".to_owned());
-    if let Err(error) = thread.spawn(upkeep) {
+    if let Err(error) = supervisor::spawn_thread("metrics-upkeep", upkeep) {
         tracing::warn!(%error, "cannot start the metrics thread: scrape /prom to bound memory use");
     }
 }

@@ -8,6 +8,7 @@ use std::pin::pin;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use ozone_common::supervisor;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
 use tonic::body::Body;
@@ -105,7 +106,10 @@ impl Liveness {
             begins
         });
         if begins {
-            tokio::spawn(run_probe(self.channel.clone(), Arc::downgrade(self)));
+            supervisor::spawn(
+                "liveness-probe",
+                run_probe(self.channel.clone(), Arc::downgrade(self)),
+            );
         }
     }
 }

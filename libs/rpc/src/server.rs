@@ -10,6 +10,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use ozone_common::config::{UnsafeListener, check_listener, listener_hint};
 use ozone_common::net::{BoxStream, Net, NetListener};
+use ozone_common::supervisor;
 use tokio::io::AsyncReadExt;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinHandle;
@@ -190,7 +191,7 @@ impl Listener {
             .http2_keepalive_timeout(Some(KEEPALIVE))
             .add_routes(routes);
         let stopped = stop.clone().cancelled_owned();
-        let task = tokio::spawn(async move {
+        let task = supervisor::spawn("rpc-listener", async move {
             let incoming = ReceiverStream::new(incoming);
             let serving = server.serve_with_incoming_shutdown(incoming, stopped);
             let (served, ()) = tokio::join!(serving, accepting);

@@ -6,6 +6,7 @@ use std::sync::{Arc, mpsc};
 use std::time::{Duration, SystemTime};
 
 use nix::unistd::{AccessFlags, access};
+use ozone_common::supervisor;
 use ozone_rpc::channel::ClientIdentity;
 use rustls::pki_types::CertificateDer;
 
@@ -78,10 +79,7 @@ pub fn open(
         .enable_all()
         .build()
         .map_err(failed)?;
-    let thread = std::thread::Builder::new().name("certificate".into());
-    thread
-        .spawn(move || runtime.block_on(work))
-        .map_err(failed)?;
+    supervisor::spawn_thread("certificate", move || runtime.block_on(work)).map_err(failed)?;
     if checks_first {
         let _ = checked.recv_timeout(MAX_START_DELAY);
     }

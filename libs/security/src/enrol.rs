@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use ozone_common::supervisor;
 use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_rpc::channel::ClientIdentity;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -110,7 +111,10 @@ impl Enrolment {
         let follower = Follower::new(&live, &enrolment.signer)?;
         let dir = enrolment.dir.clone();
         load_copy(&live, &dir, enrolment.signer.clock.wall_ms()).await?;
-        tokio::spawn(stop.run_until_cancelled_owned(follower.run(dir)));
+        supervisor::spawn(
+            "trust-follower",
+            stop.run_until_cancelled_owned(follower.run(dir)),
+        );
         let live = Some(live);
         Ok((
             transport,

@@ -7,6 +7,7 @@ use ozone_common::clock::{Clock, SystemClock};
 use ozone_common::config::{Config, ConfigError, HostPort, scm_addresses};
 use ozone_common::net::TcpNet;
 use ozone_common::rng::OsRng;
+use ozone_common::supervisor;
 use ozone_proto::scm::LoginRequest;
 use ozone_proto::scm::scm_login_service_client::ScmLoginServiceClient;
 use ozone_rpc::channel::{Channels, ClientIdentity};
@@ -92,9 +93,7 @@ impl Login {
                 self.renew(&watched, follower).await;
             }
         };
-        std::thread::Builder::new()
-            .name("kerberos".into())
-            .spawn(move || runtime.block_on(work))?;
+        supervisor::spawn_thread("kerberos", move || runtime.block_on(work))?;
         first.recv().map_err(std::io::Error::other)?
     }
 

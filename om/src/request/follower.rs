@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ozone_common::metric;
+use ozone_common::supervisor;
 use ozone_proto::om::ozone_manager_peer_service_client::OzoneManagerPeerServiceClient;
 use ozone_proto::om::{OmRequest, OmResponse, ReadIndexRequest, ReadIndexResponse};
 use ozone_raft::RaftError;
@@ -43,7 +44,10 @@ impl Follower {
     /// Starts a task that ends when the follower is dropped.
     pub(crate) fn start(replica: Arc<Replica>, channels: Arc<Channels>) -> Self {
         let (waiting, queue) = mpsc::channel(MAX_BATCH);
-        tokio::spawn(request_indexes(Arc::downgrade(&replica), channels, queue));
+        supervisor::spawn(
+            "read-indexes",
+            request_indexes(Arc::downgrade(&replica), channels, queue),
+        );
         Self { replica, waiting }
     }
 

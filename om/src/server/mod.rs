@@ -25,6 +25,7 @@ use ozone_common::disk::Disk;
 use ozone_common::http::HttpServer;
 use ozone_common::net::Net;
 use ozone_common::rng::Rng;
+use ozone_common::supervisor;
 use ozone_common::version_file::VersionFile;
 use ozone_common::worker::Workers;
 use ozone_kv::BlockCache;
@@ -343,7 +344,7 @@ impl OmServer {
             alone_since: is_alone.then_some(started),
             stop: stop_tenures.clone(),
         };
-        let mut tenures = tokio::spawn(tenures.run());
+        let mut tenures = supervisor::spawn("tenures", tenures.run());
         if is_alone {
             tokio::select! {
                 () = serving.wait() => {}

@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use ozone_backup::Backups;
+use ozone_common::supervisor;
 use ozone_kv::{KeyCodec, Keys, Table, ValueCodec};
 use ozone_proto::backup::backup_service_client::BackupServiceClient;
 use ozone_proto::backup::{CreateRequest, Reason};
@@ -142,7 +143,7 @@ impl MovedBlocks {
             let (applied, failed) = (leader.state.position().index, CancellationToken::new());
             let (backups, channels, failure) =
                 (self.backups.clone(), self.channels.clone(), failed.clone());
-            let task = tokio::spawn(async move {
+            let task = supervisor::spawn("requested-backups", async move {
                 let mut done = HashSet::new();
                 loop {
                     if let Ok(Some(took)) =

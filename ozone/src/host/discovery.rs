@@ -9,6 +9,7 @@ use anyhow::{Context, Result};
 use nix::unistd::{AccessFlags, access};
 use ozone_common::clock::{Clock, SystemClock};
 use ozone_common::config::{Config, HostPort, scm_addresses};
+use ozone_common::supervisor;
 use ozone_om::store::storage_dirs::StorageDirs;
 use ozone_rpc::channel::ClientIdentity;
 use ozone_rpc::discovery::{Scms, publish};
@@ -46,7 +47,7 @@ pub(crate) enum Process {
 
 /// Follows the members in the background.
 pub(crate) fn spawn(config: &Config, process: Process) {
-    tokio::spawn(follow(config.clone(), process, Vec::new));
+    supervisor::spawn("discovery", follow(config.clone(), process, Vec::new));
 }
 
 /// Follows the members, and never completes. `led` returns the addresses of the OMs if this process leads them. Has no
@@ -57,7 +58,7 @@ pub(crate) async fn follow(config: Config, process: Process, led: impl Fn() -> V
     };
     if process == Process::Om {
         for holder in [Holder::Administrator, Holder::Mount] {
-            tokio::spawn(renew_idle(host.clone(), holder));
+            supervisor::spawn("idle-certificates", renew_idle(host.clone(), holder));
         }
     }
     let (mut client, mut failures, mut managers) = (None, 0_u64, 0);

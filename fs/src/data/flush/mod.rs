@@ -30,6 +30,7 @@ use crate::kernel::invalidator::Invalidator;
 use crate::session::lock_table::Locks;
 use crate::session::losses::Losses;
 use crate::session::sessions::Sessions;
+use crate::session::tasks::Tasks;
 use crate::session::timeouts::Timeouts;
 use crate::settings::Settings;
 use crate::wire;
@@ -61,6 +62,7 @@ pub(crate) struct Flusher {
     content: Arc<ContentWriteBack>,
     committer: Arc<Committer>,
     clock: Arc<dyn Clock>,
+    tasks: Tasks,
 }
 
 impl Flusher {
@@ -78,6 +80,7 @@ impl Flusher {
         content: &Arc<ContentWriteBack>,
         committer: &Arc<Committer>,
         clock: &Arc<dyn Clock>,
+        tasks: &Tasks,
     ) -> Arc<Self> {
         Arc::new(Self {
             sync: settings.sync,
@@ -93,6 +96,7 @@ impl Flusher {
             content: content.clone(),
             committer: committer.clone(),
             clock: clock.clone(),
+            tasks: tasks.clone(),
         })
     }
 
@@ -118,7 +122,9 @@ impl Flusher {
             return Box::pin(self.write_out(inode)).await;
         }
         let (this, file) = (self.clone(), inode.clone());
-        let mut flush = tokio::spawn(carry(async move { this.write_out(&file).await }));
+        let mut flush = self
+            .tasks
+            .spawn("flush", carry(async move { this.write_out(&file).await }));
         loop {
             let queued = inode.data().commit_queued.notified();
             if inode.data().buffer.lock().is_queued() {
@@ -170,8 +176,12 @@ impl Flusher {
             self.inodes.drop_unused(inode.id);
             return freed;
         }
-        let outcome = self.persist(inode, data, writer, scope).await;
-        self.end_flush(inode, writer, scope, outcome).await
+        let flush = pin!(async {
+            let outcome = self.persist(inode, data, writer, scope).await;
+            self.end_flush(inode, writer, scope, outcome).await
+        });
+        // A panic may drop data that has left the buffer. If it failed only this call, the next fsync would succeed.
+        self.tasks.supervisor().watch_future("flush", flush).await
     }
 
     /// Drops the in-flight data, and after an error all buffered data. Returns the number of bytes freed.

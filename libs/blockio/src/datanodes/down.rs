@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use ozone_common::supervisor;
 use ozone_rpc::liveness::PROBE_AFTER;
 use tokio::time::{sleep, timeout};
 
@@ -54,7 +55,7 @@ impl Datanodes {
                 continue;
             }
             let (datanodes, member) = (self.clone(), member.clone());
-            tokio::spawn(async move {
+            supervisor::spawn("datanode-probe", async move {
                 while datanodes.take_probe(&member) {
                     let _ = timeout(datanodes.config.exclude_ttl, datanodes.probe(&member)).await;
                 }

@@ -22,6 +22,7 @@ use super::request_body::ResponsePending;
 use super::stalled::StallGuard;
 use crate::config::{Config, ConfigError, check_listener, listener_hint};
 use crate::net::{BoxStream, Net, NetListener};
+use crate::supervisor;
 
 const MAX_CONNECTIONS: usize = 4096;
 /// Time allowed for a request's headers, including idle time between requests.
@@ -123,7 +124,7 @@ impl Listener {
     {
         let (address, connections) = (self.address, Connections::default());
         let shared = connections.clone();
-        let accepting = tokio::spawn(async move {
+        let accepting = supervisor::spawn("gateway-listener", async move {
             while let Some(Some((stream, ip, slot))) =
                 shared.stop.run_until_cancelled(self.accept()).await
             {

@@ -19,6 +19,7 @@ pub use self::client::{FetchError, fetch};
 pub use self::monitoring::{Monitoring, json_response, query};
 use crate::config::{UnsafeListener, check_listener, listener_hint};
 use crate::net::{BoxStream, Net, NetListener};
+use crate::supervisor;
 use crate::telemetry::TelemetryError;
 
 /// The configuration key that turns on HTTPS for the gateways and the console.
@@ -109,7 +110,7 @@ impl HttpServer {
         let address = listener.local_addr().map_err(bind)?;
         let gate = CancellationToken::new();
         let stop = gate.clone().cancelled_owned();
-        let task = tokio::spawn(async move {
+        let task = supervisor::spawn("http-listener", async move {
             let served = axum::serve(AxumListener(listener), router).with_graceful_shutdown(stop);
             if let Err(error) = served.await {
                 tracing::error!(%error, "HTTP server stopped");

@@ -10,6 +10,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use ozone_common::disk::{Disk, RealDisk};
+use ozone_common::supervisor;
 use rocksdb::perf::{PerfContext, PerfMetric, PerfStatsLevel, set_perf_stats};
 use rocksdb::{ColumnFamily, FlushOptions, WriteBufferManager, properties};
 
@@ -60,11 +61,10 @@ impl Housekeeper {
                 rounds.tick();
             }
         };
-        let thread = std::thread::Builder::new().name("kv-housekeeper".into());
         Ok(Self {
             skipped,
             stop,
-            thread: Some(thread.spawn(run)?),
+            thread: Some(supervisor::spawn_thread("kv-housekeeper", run)?),
         })
     }
 

@@ -9,6 +9,7 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::errors::RaftError as CoreError;
 use openraft::{Config, SnapshotPolicy, StorageHelper};
 use ozone_common::disk::create_dir_durably;
+use ozone_common::supervisor;
 use tokio::sync::watch;
 
 use super::consistency::LogAndState;
@@ -182,12 +183,21 @@ impl Group {
                 leader,
             });
         let (sender, leadership) = watch::channel(Leadership::default());
-        let mut tasks =
-            vec![tokio::spawn(status::publish_leadership(raft.clone(), sender)).abort_handle()];
+        let mut tasks = vec![
+            supervisor::spawn(
+                "raft-leadership",
+                status::publish_leadership(raft.clone(), sender),
+            )
+            .abort_handle(),
+        ];
         if let Some(vote_holdoff) = vote_holdoff {
             raft.runtime_config().elect(false);
             tasks.push(
-                tokio::spawn(enable_elections_at(raft.clone(), vote_holdoff.until)).abort_handle(),
+                supervisor::spawn(
+                    "raft-elections",
+                    enable_elections_at(raft.clone(), vote_holdoff.until),
+                )
+                .abort_handle(),
             );
         }
         raft.run();
@@ -201,7 +211,7 @@ impl Group {
         } else if sole_voter {
             raft.trigger().elect(false).await.map_err(fatal)?;
         } else if led_by == Some(me) {
-            tasks.push(tokio::spawn(start.campaign()).abort_handle());
+            tasks.push(supervisor::spawn("raft-campaign", start.campaign()).abort_handle());
         }
         let group = Arc::new(Self {
             id: config.group_id,
@@ -359,7 +369,9 @@ impl Bootstrap {
         }
         if members.keys().next() == Some(&self.me) {
             self.initialize(members).await;
-            return Ok(Some(tokio::spawn(self.campaign()).abort_handle()));
+            return Ok(Some(
+                supervisor::spawn("raft-campaign", self.campaign()).abort_handle(),
+            ));
         }
         let wait = self.options.election_max;
         let later = async move {
@@ -368,7 +380,9 @@ impl Bootstrap {
                 self.initialize(members).await;
             }
         };
-        Ok(Some(tokio::spawn(later).abort_handle()))
+        Ok(Some(
+            supervisor::spawn("raft-campaign", later).abort_handle(),
+        ))
     }
 
     async fn initialize(&self, members: BTreeMap<MemberId, MemberInfo>) {

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::Fatal;
+use ozone_common::supervisor;
 use tokio::time::{Instant, timeout};
 
 use super::{DISK_RESERVE, Group};
@@ -138,7 +139,7 @@ pub(super) fn start(group: &Arc<Group>, resets: StreamResets) {
     };
     let (weak, adapter) = (Arc::downgrade(group), group.adapter.clone());
     let mut metrics = group.raft.metrics();
-    let task = tokio::spawn(async move {
+    let task = supervisor::spawn("raft-retention", async move {
         loop {
             let flush_registered = async {
                 let flushed = adapter.next_flush().await;

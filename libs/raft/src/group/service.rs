@@ -9,6 +9,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures::future::{OptionFuture, join, join_all};
+use ozone_common::supervisor;
 use tokio::sync::{Mutex, Notify, RwLock, watch};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Status;
@@ -73,7 +74,7 @@ impl Group {
             address: config.own.address.clone(),
         });
         let group = self.clone();
-        let task = tokio::spawn(async move {
+        let task = supervisor::spawn("raft-maintenance", async move {
             let comparing = group.compare_periodically(config.checksum_interval);
             let scrubbing = config.scrub.map(|pace| group.scrub_periodically(pace));
             let version_dir = config.layout.version_dir.as_deref();

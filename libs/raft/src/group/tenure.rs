@@ -10,6 +10,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use openraft::Instant;
 use openraft::async_runtime::WatchReceiver;
+use ozone_common::supervisor;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
@@ -95,7 +96,7 @@ impl Group {
     fn begin_tenure(self: &Arc<Self>, term: u64) -> Tenure {
         let (end, ended) = watch::channel(false);
         let group = self.clone();
-        tokio::spawn(async move {
+        supervisor::spawn("raft-tenure", async move {
             let mut seen = group.watch_leadership();
             while !end.is_closed()
                 && group.can_serve(term)

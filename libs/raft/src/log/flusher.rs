@@ -7,9 +7,9 @@
 use std::collections::{HashMap, VecDeque};
 use std::io;
 use std::sync::Arc;
-use std::thread;
 
 use openraft::storage::IOFlushed;
+use ozone_common::supervisor;
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::oneshot;
 
@@ -108,10 +108,7 @@ impl Drop for Flusher {
 
 impl Queue {
     fn start_thread(self: Arc<Self>) -> io::Result<()> {
-        thread::Builder::new()
-            .name("raft-fsync".into())
-            .spawn(move || self.run())
-            .map(drop)
+        supervisor::spawn_thread("raft-fsync", move || self.run()).map(drop)
     }
 
     /// Queues a log, and starts another thread if all are busy.

@@ -1,8 +1,8 @@
 //! Background file operations: preallocating segments and removing purged ones.
 
 use std::sync::mpsc::{Receiver, Sender, channel};
-use std::thread;
 
+use ozone_common::supervisor;
 use parking_lot::Mutex;
 
 type Task = Box<dyn FnOnce() + Send>;
@@ -16,13 +16,11 @@ pub(super) struct Housekeeper {
 impl Housekeeper {
     pub(super) fn start() -> std::io::Result<Self> {
         let (tasks, queue): (Sender<Task>, Receiver<Task>) = channel();
-        thread::Builder::new()
-            .name("raft-files".into())
-            .spawn(move || {
-                for task in queue {
-                    task();
-                }
-            })?;
+        supervisor::spawn_thread("raft-files", move || {
+            for task in queue {
+                task();
+            }
+        })?;
         Ok(Self {
             tasks: Mutex::new(tasks),
         })

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
+use ozone_common::supervisor;
 use parking_lot::RwLock;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -120,7 +121,10 @@ impl WatchedCertificate {
     pub(super) async fn start(files: Files) -> Result<Arc<Self>, CredentialError> {
         let first = files.load().await?;
         let this = Arc::new(Self(RwLock::new(Arc::new(first))));
-        tokio::spawn(Self::watch(Arc::downgrade(&this), files));
+        supervisor::spawn(
+            "https-certificate",
+            Self::watch(Arc::downgrade(&this), files),
+        );
         Ok(this)
     }
 
