@@ -77,13 +77,13 @@ impl State {
             .parts
             .front()
             .map_or(self.added + 1, |next| next.number);
-        debug_assert_eq!(
+        assert_eq!(
             first + self.parts.len() as u64,
             self.added + 1,
             "gap in the write-back queue"
         );
-        debug_assert!(self.settled < first, "a settled change is still queued");
-        debug_assert!(
+        assert!(self.settled < first, "a settled change is still queued");
+        assert!(
             (self.settled..=self.added).contains(&self.due),
             "expected settled <= due <= added"
         );

@@ -63,12 +63,12 @@ impl Inode {
     /// Returns the number of remaining handles.
     pub(crate) fn drop_handle(&self) -> u32 {
         let mut state = self.state.lock();
-        debug_assert!(
+        assert!(
             state.handles > 0,
             "inode {} has no open handle to close",
             self.id
         );
-        state.handles = state.handles.saturating_sub(1);
+        state.handles -= 1;
         state.uses_page_cache &= state.handles > 0;
         state.shared &= state.handles > 0;
         state.handles

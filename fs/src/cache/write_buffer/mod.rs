@@ -352,12 +352,12 @@ impl WriteBuffer {
 
     /// Invariant: each of `total` bytes is either dirty, in flight, or among those `freed` for the dirty budget.
     fn assert_accounted(&self, total: usize, freed: usize) {
-        debug_assert_eq!(
+        assert_eq!(
             self.bytes() + freed,
             total,
             "a buffered byte was dropped or counted twice"
         );
-        debug_assert!(
+        assert!(
             self.is_clean() || self.since.is_some(),
             "uncommitted data has no age and would never be flushed"
         );

@@ -67,7 +67,7 @@ impl InFlight {
 
     /// Removes committed ranges of the file. Returns the number of bytes freed.
     pub(super) fn commit_ranges(&mut self, ranges: impl Iterator<Item = Range<u64>>) -> usize {
-        debug_assert!(
+        assert!(
             self.allows_partial_commit(),
             "partial commit of overwritten or unsent data"
         );

@@ -200,7 +200,7 @@ impl DirtyMap {
         }
         self.split(&mut run, block_offset, &part, &mut taken);
         self.bytes = self.pieces.values().map(Bytes::len).sum();
-        debug_assert!(
+        assert!(
             taken.is_sorted_by(|(start, data), (next, _)| end_of(*start, data) <= *next),
             "taken pieces overlap or are out of order"
         );

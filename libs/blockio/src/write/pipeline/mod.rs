@@ -134,7 +134,7 @@ impl PipelineWriter {
     pub(super) fn send(&mut self, chunk: Chunk) {
         let offset = self.length;
         debug_assert!(!self.full, "chunk sent to a sealed block");
-        debug_assert!(
+        assert!(
             self.uncommitted
                 .back()
                 .is_none_or(|last| last.offset + last.chunk.data.len() as u64 == offset),

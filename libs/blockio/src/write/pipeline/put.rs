@@ -68,7 +68,7 @@ impl PipelineWriter {
         let Some(put) = self.put.take() else {
             return Progress::Stored;
         };
-        debug_assert!(
+        assert!(
             self.uncommitted
                 .range(..put.chunks)
                 .all(|sent| matches!(sent.state, ChunkState::Stored)),
