@@ -215,6 +215,12 @@ impl Session {
         Ok(())
     }
 
+    /// Lists the open files to the OM, which then releases the session's orphans that are not open.
+    pub async fn announce_open_files(&self) -> Result<()> {
+        self.check()?;
+        self.keep_alive(true).await.map(drop)
+    }
+
     /// Renews the leases, and acknowledges invalidations up to `seen`.
     /// This is a long poll: the OM replies when it has invalidations, or after a short time.
     pub async fn renew_leases(&self, seen: u64) -> Result<RenewLeasesResponse> {

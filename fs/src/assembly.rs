@@ -16,7 +16,7 @@ use crate::cache::inode::{Inode, ROOT, ROOT_DIR};
 use crate::cache::leases::Leases;
 use crate::cache::listing::positions::Positions;
 use crate::cache::snapshot_inodes::SnapshotInodes;
-use crate::coherence::orphans::OrphanReleaser;
+use crate::coherence::orphans::{OrphanQueue, OrphanReleaser};
 use crate::coherence::recalls::Recalls;
 use crate::coherence::renewal::LeaseRenewer;
 use crate::coherence::revoke::Revoker;
@@ -419,7 +419,7 @@ pub(crate) fn spawn_tasks(
     );
     let orphan_releaser =
         OrphanReleaser::new(&base.inodes, &base.objects, &base.sessions, &base.releases);
-    let (orphans, due_orphans) = tokio::sync::mpsc::unbounded_channel();
+    let (orphans, due_orphans) = OrphanQueue::new();
     let renewer = LeaseRenewer::new(
         &base.leases,
         &base.sessions,

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Notify, mpsc, watch};
 
 use crate::cache::inode::table::InodeTable;
 use crate::objects::Objects;
@@ -11,6 +11,41 @@ use crate::session::sessions::Sessions;
 
 /// Maximum number of files in one request.
 const BATCH: usize = 10_000;
+/// Maximum number of files that wait for their release.
+pub(crate) const CAPACITY: usize = 10 * BATCH;
+
+/// The input of the [`OrphanReleaser`].
+///
+/// Suppose that a create of mount A is blocked while mount B removes a million files that A has cached. A must keep
+/// acknowledging B's changes, so it cannot wait for room. It drops the ids that do not fit, and later announces its open
+/// files, as it does to a new leader. The OM then releases all other orphans of A.
+pub(crate) struct OrphanQueue {
+    ids: mpsc::Sender<u64>,
+    overflow: Arc<Notify>,
+}
+
+/// The receiving end of an [`OrphanQueue`].
+pub(crate) struct DueOrphans {
+    ids: mpsc::Receiver<u64>,
+    overflow: Arc<Notify>,
+}
+
+impl OrphanQueue {
+    pub(crate) fn new() -> (Self, DueOrphans) {
+        let ((ids, receiver), overflow) = (mpsc::channel(CAPACITY), Arc::<Notify>::default());
+        let due = DueOrphans {
+            ids: receiver,
+            overflow: overflow.clone(),
+        };
+        (Self { ids, overflow }, due)
+    }
+
+    pub(crate) fn push(&self, id: u64) {
+        if self.ids.try_send(id).is_err() {
+            self.overflow.notify_one();
+        }
+    }
+}
 
 /// Works apart from the renewal of leases: it waits for creates, which may be waiting for this mount's acknowledgement.
 pub(crate) struct OrphanReleaser {
@@ -36,20 +71,26 @@ impl OrphanReleaser {
     }
 
     /// Releases the files whose ids arrive in `orphans`, until `stop`.
-    pub(crate) async fn run(
-        self,
-        mut orphans: mpsc::UnboundedReceiver<u64>,
-        mut stop: watch::Receiver<bool>,
-    ) {
+    pub(crate) async fn run(self, mut orphans: DueOrphans, mut stop: watch::Receiver<bool>) {
         let releasing = async {
             let mut batch = Vec::new();
-            while orphans.recv_many(&mut batch, BATCH).await > 0 {
+            while orphans.ids.recv_many(&mut batch, BATCH).await > 0 {
                 self.releases.wait_earlier_creates().await;
                 self.release(std::mem::take(&mut batch)).await;
             }
         };
+        let announcing = async {
+            loop {
+                orphans.overflow.notified().await;
+                self.releases.wait_earlier_creates().await;
+                if let Err(error) = self.sessions.current().announce_open_files().await {
+                    tracing::warn!(%error, "removed files are held until the session ends or the leader changes");
+                }
+            }
+        };
         tokio::select! {
             () = releasing => {}
+            () = announcing => {}
             _ = stop.changed() => {}
         }
     }

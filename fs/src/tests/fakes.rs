@@ -22,6 +22,10 @@ pub(super) struct FakeOm {
     pub(super) changes: Mutex<Vec<Change>>,
     /// Fails the next change.
     pub(super) refusal: Mutex<Option<Status>>,
+    /// The ids of the released files.
+    pub(super) released: Mutex<Vec<u64>>,
+    /// Counts the announcements of open files.
+    pub(super) announcements: AtomicU64,
     sessions: AtomicU64,
     /// The file after its last commit.
     content: Mutex<wire::GetExtentsResponse>,
@@ -35,7 +39,15 @@ impl FakeOm {
                 session: self.sessions.fetch_add(1, Ordering::Relaxed) + 1,
                 lease_ms: 3_600_000,
             }),
-            Request::KeepAlive(_) => Response::KeepAlive(Default::default()),
+            Request::KeepAlive(it) => {
+                self.announcements
+                    .fetch_add(it.announcing.into(), Ordering::Relaxed);
+                Response::KeepAlive(Default::default())
+            }
+            Request::Release(it) => {
+                self.released.lock().extend(it.object_ids);
+                Response::Release(Default::default())
+            }
             Request::GetAttr(_) => Response::GetAttr(GetAttrResponse {
                 inode: Some(file()),
             }),

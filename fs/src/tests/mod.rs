@@ -3,6 +3,7 @@
 mod caches;
 mod fakes;
 mod flush;
+mod orphans;
 mod write_back;
 
 use std::sync::Arc;

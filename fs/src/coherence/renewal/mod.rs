@@ -8,9 +8,10 @@ use std::time::Duration;
 
 use ozone_client::{ClientError, Session};
 use ozone_common::clock::Clock;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::watch;
 
 use crate::cache::leases::Leases;
+use crate::coherence::orphans::OrphanQueue;
 use crate::coherence::recalls::Recalls;
 use crate::coherence::revoke::Revoker;
 use crate::kernel::entries::Entries;
@@ -36,8 +37,7 @@ pub(crate) struct LeaseRenewer {
     lock_manager: Arc<LockManager>,
     revoker: Arc<Revoker>,
     recalls: Arc<Recalls>,
-    /// The input of the [`OrphanReleaser`](crate::coherence::orphans::OrphanReleaser).
-    orphans: mpsc::UnboundedSender<u64>,
+    orphans: OrphanQueue,
     clock: Arc<dyn Clock>,
 }
 
@@ -52,7 +52,7 @@ impl LeaseRenewer {
         lock_manager: &Arc<LockManager>,
         revoker: &Arc<Revoker>,
         recalls: &Arc<Recalls>,
-        orphans: mpsc::UnboundedSender<u64>,
+        orphans: OrphanQueue,
         clock: &Arc<dyn Clock>,
     ) -> Arc<Self> {
         Arc::new(Self {
@@ -191,8 +191,7 @@ impl LeaseRenewer {
         )
         .await;
         for change in renewal.invalidations.iter().filter(|it| it.unlinked) {
-            // The send fails only at shutdown, when closing the session releases everything.
-            let _ = self.orphans.send(change.object_id);
+            self.orphans.push(change.object_id);
         }
     }
 
