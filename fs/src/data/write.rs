@@ -242,6 +242,8 @@ impl DataWriter {
                 .is_some_and(|it| it.wall_ms > self.clock.wall_ms())
         {
             // The file was locked while it was open. The OM would refuse only the commit.
+            // A refused store through a mapping stays in its page, which the next open must drop.
+            file.inode.set_cached(None);
             return Err(Errno::EPERM.into());
         }
         self.locks.check(file.inode.id)?;

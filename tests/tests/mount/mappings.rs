@@ -264,29 +264,26 @@ fn stores_survive_when_their_pages_move_during_a_change_by_another_mount() {
     let mut mapping = Mapping::of(&path);
     let original = bytes.clone();
     bytes[5000..5004].copy_from_slice(b"MMAP");
-    // A page that is collected before the other mount's write is rightly overwritten, so one survivor is the proof.
+    // A page that is written back before the other mount's write is rightly overwritten, so one survivor is the proof.
     let mut pages = (1 << 20..2 << 20).step_by(32 << 10);
-    let mut at = 0;
-    // The changed byte is in the next page, and then in the page of the store.
-    for distance in [4096, 100] {
-        let survivor = pages.find(|&at: &usize| {
-            here.sync_all().unwrap();
-            mapping.store(at);
-            // Like compaction, this moves the bytes under the store without changing them.
-            bytes[at + distance] ^= 1;
-            there
-                .write_all_at(&bytes[at..=at + 4096], at as u64)
-                .unwrap();
-            there.sync_all().unwrap();
-            here.sync_all().unwrap();
-            read_all(&there)[at..at + 4] == *b"MMAP"
-        });
-        at = survivor.expect("every store was lost");
-        bytes[at..at + 4].copy_from_slice(b"MMAP");
-        assert_same(&read_all(&here), &bytes);
-    }
+    // The changed byte is in the next page, because the kernel writes the whole page of the store back.
+    let survivor = pages.find(|&at: &usize| {
+        here.sync_all().unwrap();
+        mapping.store(at);
+        // Like compaction, this moves the bytes under the store without changing them.
+        bytes[at + 4096] ^= 1;
+        there
+            .write_all_at(&bytes[at..=at + 4096], at as u64)
+            .unwrap();
+        there.sync_all().unwrap();
+        here.sync_all().unwrap();
+        read_all(&there)[at..at + 4] == *b"MMAP"
+    });
+    let at = survivor.expect("every store was lost");
+    bytes[at..at + 4].copy_from_slice(b"MMAP");
+    assert_same(&read_all(&here), &bytes);
 
-    // The return to the bytes from before a collected store is a change.
+    // The return to the bytes from before a committed store is a change.
     there.write_all_at(&original, 0).unwrap();
     there.sync_all().unwrap();
     assert_same(&read_all(&here), &original);
