@@ -28,7 +28,7 @@ pub(crate) fn table<const N: usize>(
 ) -> String {
     let rows = rows
         .into_iter()
-        .map(|row| row.map(|cell| ozone_recon::doctor::printable(&cell)));
+        .map(|row| row.map(|cell| ozone_common::names::printable(&cell)));
     let mut table = Table::new();
     table
         .load_style(presets::NOTHING)

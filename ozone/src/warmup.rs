@@ -12,9 +12,9 @@ use std::sync::{Mutex, mpsc};
 use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
 use nix::libc;
+use ozone_common::names::printable;
 use ozone_common::units::rounded_size;
 use ozone_fs::DiskCacheStatus;
-use ozone_recon::doctor::printable;
 use serde_json::json;
 
 use crate::output;

@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::path::Path;
 
+use ozone_common::names::printable;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::cluster::{Observation, Service};
-use crate::doctor::{Diagnosis, Finding, Severity, printable};
+use crate::doctor::{Diagnosis, Finding, Severity};
 use crate::state_file::StateFile;
 
 const MAX_EVENTS: usize = 5000;

@@ -5,6 +5,7 @@
 mod rules;
 mod tolerance;
 
+use ozone_common::names::printable;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use utoipa::ToSchema;
@@ -101,11 +102,6 @@ impl Finding {
             ..self
         }
     }
-}
-
-/// Replaces control characters. Users choose the names of files and mounts, and a terminal would obey these.
-pub fn printable(text: &str) -> String {
-    text.replace(char::is_control, "\u{fffd}")
 }
 
 fn sentence(text: impl Into<String>) -> String {

@@ -33,6 +33,8 @@ fn allowed(name: &str) -> Option<&'static [&'static str]> {
         "recon" => Some(&[
             "client", "proto", "common", "kv", "rpc", "security", "tables", "model",
         ]),
+        // Needs only the administrator's client of SCM.
+        "fsck" => Some(&["client", "proto", "common", "model", "scm"]),
         // The end-to-end tests are slow to compile, so changes to other crates must not rebuild them.
         "tests" => Some(&[]),
         // Measures the binary from outside, as the tests do, and the Raft log by itself.

@@ -10,26 +10,25 @@ mod unreferenced;
 mod verdict;
 mod verifier;
 
-use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Error, Result, bail};
 use clap::Args;
-use ozone_common::config::Config;
+use futures::future::LocalBoxFuture;
+use ozone_client::Client;
 use ozone_common::units::{parse_duration_with_unit, parse_size};
+use ozone_scm::AdminClient;
 
 use self::check::Check;
 use self::cluster::Cluster;
-use self::report::Report;
-use crate::error::describe;
-use crate::{doctor, output};
+pub use self::report::Report;
 
 /// Arguments of `ozone admin fsck`.
 #[derive(Args)]
 #[command(
     after_help = "Exit code: 0 all data has its replicas, 1 replicas are missing or damaged or blocks are leaked or miscounted, 2 data is unreadable, 3 the check is incomplete."
 )]
-pub(super) struct FsckArgs {
+pub struct FsckArgs {
     /// A volume, bucket, snapshot, directory or file, such as /vol/bucket/dir. Only / finds unreferenced blocks.
     #[arg(default_value = "/")]
     path: String,
@@ -50,7 +49,7 @@ pub(super) struct FsckArgs {
     dry_run: bool,
     /// Prints JSON.
     #[arg(long)]
-    json: bool,
+    pub json: bool,
     /// Maximum number of names, extents and blocks per second.
     #[arg(long, value_name = "N", default_value_t = 50_000, value_parser = clap::value_parser!(u32).range(1..))]
     rate: u32,
@@ -72,10 +71,17 @@ fn parse_bandwidth(text: &str) -> Result<u64> {
     }
 }
 
-pub(super) async fn run(args: FsckArgs, config: Config) -> ExitCode {
-    let mut report = Report::new(&args);
-    let checked = async {
-        let cluster = Cluster::connect(config).await?;
+/// Runs the check that `args` describe. The caller of `client` must be an administrator. After an error, `report`
+/// has the findings up to it.
+pub fn check<'a>(
+    args: &'a FsckArgs,
+    client: &'a Client,
+    scm: AdminClient,
+    report: &'a mut Report,
+) -> LocalBoxFuture<'a, Result<()>> {
+    // A boxed future is compiled here, and not again in each caller.
+    Box::pin(async move {
+        let cluster = Cluster::connect(client, scm).await?;
         if args.accept_losses {
             cluster.confirm_epoch().await?;
         }
@@ -83,23 +89,14 @@ pub(super) async fn run(args: FsckArgs, config: Config) -> ExitCode {
         if let Some(suspension) = &suspension {
             report.set_suspension(suspension.id, suspension.reason.clone());
         }
-        Check::new(&args, &cluster, &mut report).run().await?;
+        Check::new(args, &cluster, report).run().await?;
         match suspension {
             _ if !args.accept_losses => {}
             // SCM has not stored this suspension, so an agreement cannot end it.
-            Some(suspension) if suspension.id == 0 => anyhow::bail!(suspension.reason),
-            Some(suspension) => losses::accept(&args, &cluster, suspension.id, &mut report).await?,
+            Some(suspension) if suspension.id == 0 => bail!(suspension.reason),
+            Some(suspension) => losses::accept(args, &cluster, suspension.id, report).await?,
             None => eprintln!("Deletion is not suspended: --accept-losses has changed nothing."),
         }
-        anyhow::Ok(())
-    };
-    if let Err(error) = checked.await {
-        let error = describe(&error);
-        eprintln!("ozone: {error}");
-        report.set_incomplete(error);
-    }
-    match output::either(args.json, report.to_json(), &report) {
-        Ok(()) => report.exit_code(),
-        Err(error) => doctor::unknown(error),
-    }
+        Ok(())
+    })
 }

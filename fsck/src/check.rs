@@ -12,12 +12,12 @@ use ozone_proto::fsck::fsck_request::Query;
 use ozone_proto::fsck::{Block, BlockUse, ListExtents, ListReferenced, MAX_ITEMS};
 use tokio::time::{Instant, sleep};
 
-use super::FsckArgs;
-use super::cluster::Cluster;
-use super::report::Report;
-use super::unreferenced::Candidates;
-use super::verdict::{Need, Verdict};
-use super::verifier::{Damage, Verifier};
+use crate::FsckArgs;
+use crate::cluster::Cluster;
+use crate::report::Report;
+use crate::unreferenced::Candidates;
+use crate::verdict::{Need, Verdict};
+use crate::verifier::{Damage, Verifier};
 
 /// Containers that are checked together.
 const CONTAINERS: u32 = 16;
@@ -35,7 +35,7 @@ struct Item {
 /// The extents that a replica has trimmed, by block and by the offset of a trimmed byte.
 type Trimmed = HashMap<Block, BTreeMap<u64, Verdict>>;
 
-pub(super) struct Check<'a> {
+pub(crate) struct Check<'a> {
     args: &'a FsckArgs,
     cluster: &'a Cluster,
     report: &'a mut Report,
@@ -51,7 +51,7 @@ pub(super) struct Check<'a> {
 }
 
 impl<'a> Check<'a> {
-    pub(super) fn new(args: &'a FsckArgs, cluster: &'a Cluster, report: &'a mut Report) -> Self {
+    pub(crate) fn new(args: &'a FsckArgs, cluster: &'a Cluster, report: &'a mut Report) -> Self {
         Self {
             args,
             cluster,
@@ -65,7 +65,7 @@ impl<'a> Check<'a> {
         }
     }
 
-    pub(super) async fn run(mut self) -> Result<()> {
+    pub(crate) async fn run(mut self) -> Result<()> {
         if self.args.path.trim_matches('/').is_empty() {
             self.check_containers().await?;
             // All damage must be known before the files are listed.

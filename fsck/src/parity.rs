@@ -6,10 +6,10 @@ use ozone_client::data::Codec;
 use ozone_model::Scheme;
 use ozone_proto::fsck::BlockState;
 
-use super::verdict::Answer;
+use crate::verdict::Answer;
 
 /// Returns the local id and the offset in the units of each stripe whose cells were all verified, and contradict each other.
-pub(super) fn inconsistent_stripes(scheme: Scheme, answers: &[&Answer]) -> BTreeSet<(u64, u64)> {
+pub(crate) fn inconsistent_stripes(scheme: Scheme, answers: &[&Answer]) -> BTreeSet<(u64, u64)> {
     let states = answers.iter().flat_map(|it| &it.states);
     let mut stripes: BTreeSet<_> = states
         .flat_map(|(&local, state)| state.folds.keys().map(move |&offset| (local, offset)))

@@ -5,16 +5,16 @@ use std::fmt;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use ozone_common::names::printable;
 use ozone_common::units::{rounded_duration, rounded_size};
 use ozone_proto::fsck::{Block, FileExtents};
-use ozone_recon::doctor::printable;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep_until};
 
-use super::FsckArgs;
-use super::plan::Plan;
-use super::unreferenced::Unreferenced;
-use super::verdict::Verdict;
+use crate::FsckArgs;
+use crate::plan::Plan;
+use crate::unreferenced::Unreferenced;
+use crate::verdict::Verdict;
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -65,7 +65,8 @@ struct Counts {
     unlisted_replicas: u64,
 }
 
-pub(super) struct Report {
+/// The findings of a check. Its text form is the output of the command.
+pub struct Report {
     path: String,
     deep: bool,
     max_listed: usize,
@@ -86,7 +87,8 @@ pub(super) struct Report {
 }
 
 impl Report {
-    pub(super) fn new(args: &FsckArgs) -> Self {
+    /// Returns the empty report of a check that starts now.
+    pub fn new(args: &FsckArgs) -> Self {
         let started = Instant::now();
         Self {
             path: args.path.clone(),
@@ -107,7 +109,7 @@ impl Report {
     }
 
     /// Runs `work`, and prints the counts to stderr whenever that is due.
-    pub(super) async fn with_progress<T>(&mut self, work: impl Future<Output = T>) -> T {
+    pub(crate) async fn with_progress<T>(&mut self, work: impl Future<Output = T>) -> T {
         let mut work = std::pin::pin!(work);
         loop {
             tokio::select! {
@@ -121,12 +123,12 @@ impl Report {
         }
     }
 
-    pub(super) fn add_containers(&mut self, containers: usize, blocks: usize) {
+    pub(crate) fn add_containers(&mut self, containers: usize, blocks: usize) {
         self.counts.containers += containers;
         self.counts.blocks += blocks;
     }
 
-    pub(super) fn add_file(&mut self, file: &FileExtents) {
+    pub(crate) fn add_file(&mut self, file: &FileExtents) {
         self.counts.files += u64::from(!file.repeated);
         self.counts.extents += file.extents.len() as u64 + file.inline_extents;
         self.counts.bytes = self.counts.bytes.saturating_add(file.bytes);
@@ -146,7 +148,7 @@ impl Report {
     }
 
     /// Records an extent that lacks replicas, or that has been repaired.
-    pub(super) fn add_extent(&mut self, path: &str, block: Block, verdict: Verdict) {
+    pub(crate) fn add_extent(&mut self, path: &str, block: Block, verdict: Verdict) {
         let block = Some(block);
         self.add_finding(path, Finding { block, verdict });
     }
@@ -179,27 +181,27 @@ impl Report {
         }
     }
 
-    pub(super) fn add_damaged_replica(&mut self) {
+    pub(crate) fn add_damaged_replica(&mut self) {
         self.counts.damaged_replicas += 1;
     }
 
     /// Records a block with a replica whose checksums `--deep` could not verify.
-    pub(super) fn add_unverified_block(&mut self) {
+    pub(crate) fn add_unverified_block(&mut self) {
         self.counts.unverified_blocks += 1;
     }
 
     /// Records replicas that could not be searched for unreferenced blocks.
-    pub(super) fn add_unlisted_replicas(&mut self, count: u64) {
+    pub(crate) fn add_unlisted_replicas(&mut self, count: u64) {
         self.counts.unlisted_replicas += count;
     }
 
     /// Records blocks without a reference that sessions hold, and that await deletion.
-    pub(super) fn add_pending_blocks(&mut self, open: usize, queued: usize) {
+    pub(crate) fn add_pending_blocks(&mut self, open: usize, queued: usize) {
         self.counts.open_blocks += open;
         self.counts.queued_blocks += queued;
     }
 
-    pub(super) fn add_unreferenced(&mut self, found: Unreferenced) {
+    pub(crate) fn add_unreferenced(&mut self, found: Unreferenced) {
         self.counts.unreferenced += 1;
         if let Some(plan) = &mut self.plan {
             plan.add_unreferenced(found.block);
@@ -213,23 +215,24 @@ impl Report {
     }
 
     /// Records blocks whose live bytes the OM counts wrongly.
-    pub(super) fn add_miscounts(&mut self, found: Vec<String>) {
+    pub(crate) fn add_miscounts(&mut self, found: Vec<String>) {
         self.counts.miscounted += found.len() as u64;
         self.miscounts.extend(found);
         self.is_truncated |= self.miscounts.len() > self.max_listed;
         self.miscounts.truncate(self.max_listed);
     }
 
-    pub(super) fn add_deleted_blocks(&mut self, blocks: usize) {
+    pub(crate) fn add_deleted_blocks(&mut self, blocks: usize) {
         self.counts.deleted += blocks;
     }
 
-    pub(super) fn set_incomplete(&mut self, reason: String) {
+    /// Records why the check has ended early.
+    pub fn set_incomplete(&mut self, reason: String) {
         self.incomplete = Some(reason);
     }
 
     /// Must precede the check.
-    pub(super) fn set_suspension(&mut self, id: u64, reason: String) {
+    pub(crate) fn set_suspension(&mut self, id: u64, reason: String) {
         self.suspension = Some(reason);
         self.plan = self
             .path
@@ -239,12 +242,12 @@ impl Report {
     }
 
     /// Returns the losses, if every known replica has answered.
-    pub(super) fn plan(&self) -> Option<&Plan> {
+    pub(crate) fn plan(&self) -> Option<&Plan> {
         self.plan.as_ref().filter(|_| self.is_complete())
     }
 
     /// Records the end of the suspension.
-    pub(super) fn set_accepted(&mut self) {
+    pub(crate) fn set_accepted(&mut self) {
         (self.suspension, self.is_accepted) = (None, true);
     }
 
@@ -253,7 +256,7 @@ impl Report {
     }
 
     /// Returns the numbers of unreadable extents and of unreferenced blocks.
-    pub(super) fn losses(&self) -> (u64, u64) {
+    pub(crate) fn losses(&self) -> (u64, u64) {
         (self.counts.unreadable, self.counts.unreferenced)
     }
 
@@ -281,7 +284,8 @@ impl Report {
         }
     }
 
-    pub(super) fn exit_code(&self) -> ExitCode {
+    /// Returns the exit code that the help of the command explains.
+    pub fn exit_code(&self) -> ExitCode {
         self.status().1.into()
     }
 
@@ -305,7 +309,8 @@ impl Report {
         format!("Checked in {time}: {of_containers}files {files}, extents {extents} ({size})")
     }
 
-    pub(super) fn to_json(&self) -> Value {
+    /// Returns the output of `--json`.
+    pub fn to_json(&self) -> Value {
         let counts = &self.counts;
         let affected = self.affected.iter().map(|((state, path), it)| {
             json!({

@@ -4,9 +4,8 @@ use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
 use anyhow::{Error, Result, bail};
+use ozone_client::Client;
 use ozone_client::data::ContainerReplica;
-use ozone_client::{Client, ClientConfig};
-use ozone_common::config::Config;
 use ozone_model::Redundancy;
 use ozone_proto::fsck::fsck_request::Query;
 use ozone_proto::fsck::{
@@ -17,50 +16,50 @@ use ozone_proto::hdds::LifeCycleState;
 use ozone_proto::om::{Status, om_request, om_response};
 use ozone_proto::scm::{
     DeletionSuspension, GetContainerResponse, ListContainersRequest, ReplicaState,
-    ResumeDeletionRequest,
+    ResumeDeletionRequest, StatusRequest, StatusResponse,
 };
-
-use crate::admin::target::{self, Admin, DEADLINE, call};
-use crate::daemon::blocking;
+use ozone_scm::AdminClient;
 
 /// An OM cannot open the checkpoint of a snapshot that is just being created or removed.
 const OM_RETRIES: u32 = 3;
 const OM_RETRY_DELAY: Duration = Duration::from_secs(1);
 
-pub(super) struct Cluster {
+/// Calls a method of `ScmAdminService` at the leader: `call!(scm.method(request))`.
+macro_rules! call {
+    ($scm:ident.$method:ident($request:expr)) => {{
+        let request = &$request;
+        let sent = $scm.call(|mut scm| async move { scm.$method(Clone::clone(request)).await });
+        sent.await.map_err(Error::from)
+    }};
+}
+
+pub(crate) struct Cluster {
     client: Client,
-    scm: Admin,
+    scm: AdminClient,
 }
 
 /// A container, as SCM knows it.
-pub(super) struct Container {
+pub(crate) struct Container {
     /// The number of replicas that it should have.
-    pub(super) redundancy: Redundancy,
+    pub(crate) redundancy: Redundancy,
     /// The reported replicas, and those on its pipeline while it is written: their reports may be under way.
-    pub(super) replicas: Vec<ContainerReplica>,
+    pub(crate) replicas: Vec<ContainerReplica>,
     /// Whether SCM is going to delete whole replicas.
-    pub(super) has_surplus: bool,
+    pub(crate) has_surplus: bool,
     /// Whether all replicas are closed at the same commit.
-    pub(super) is_closed: bool,
+    pub(crate) is_closed: bool,
 }
 
 impl Cluster {
     /// Fails unless the caller is an administrator, and both services belong to one cluster.
-    pub(super) async fn connect(config: Config) -> Result<Self> {
-        let scm = Admin {
-            client: target::connect(&config, None, DEADLINE).await?,
-            json: false,
-        };
-        let config = blocking(move || ClientConfig::from_config(&config)).await?;
-        let mut config = config?;
-        config.first_deadline = DEADLINE;
-        let client = Client::connect(config).await?.pinned();
+    pub(crate) async fn connect(client: &Client, scm: AdminClient) -> Result<Self> {
+        let client = client.pinned();
         let cluster = Self { client, scm };
         let of_om = cluster
             .ask_om(Query::Uses(BlockList::default()))
             .await?
             .cluster_id;
-        let of_scm = cluster.scm.status().await?.cluster_id;
+        let of_scm = cluster.scm_status().await?.cluster_id;
         if of_om != of_scm {
             bail!(
                 "the OM belongs to cluster {of_om}, and SCM to {of_scm}: check ozone.om.address and ozone.scm.client.address"
@@ -69,7 +68,12 @@ impl Cluster {
         Ok(cluster)
     }
 
-    pub(super) async fn ask_om(&self, query: Query) -> Result<FsckResponse> {
+    async fn scm_status(&self) -> Result<StatusResponse> {
+        let scm = &self.scm;
+        call!(scm.status(StatusRequest { leader_only: true }))
+    }
+
+    pub(crate) async fn ask_om(&self, query: Query) -> Result<FsckResponse> {
         self.call_om(query).await.map_err(Error::from)
     }
 
@@ -83,7 +87,7 @@ impl Cluster {
     }
 
     /// Returns a page of extents. Rows that stay unreadable become a fault in it.
-    pub(super) async fn extents(&self, mut list: ListExtents) -> Result<ExtentPage> {
+    pub(crate) async fn extents(&self, mut list: ListExtents) -> Result<ExtentPage> {
         let mut retries = 0..OM_RETRIES;
         loop {
             list.skip_faults = retries.next().is_none();
@@ -99,24 +103,24 @@ impl Cluster {
     }
 
     /// Makes SCM learn of the OM's epoch now. The OM reports it before each deletion, even an empty one.
-    pub(super) async fn confirm_epoch(&self) -> Result<()> {
+    pub(crate) async fn confirm_epoch(&self) -> Result<()> {
         let request = om_request::Body::DeleteLeakedBlocks(DeleteLeakedBlocksRequest::default());
         self.client.call_om(request, Some).await?;
         Ok(())
     }
 
-    pub(super) async fn suspension(&self) -> Result<Option<DeletionSuspension>> {
-        Ok(self.scm.status().await?.suspension)
+    pub(crate) async fn suspension(&self) -> Result<Option<DeletionSuspension>> {
+        Ok(self.scm_status().await?.suspension)
     }
 
     /// Fails if another suspension has followed `id`.
-    pub(super) async fn resume_deletion(&self, id: u64) -> Result<()> {
+    pub(crate) async fn resume_deletion(&self, id: u64) -> Result<()> {
         let scm = &self.scm;
         call!(scm.resume_deletion(ResumeDeletionRequest { id })).map(drop)
     }
 
     /// Queues blocks for deletion on all replicas.
-    pub(super) async fn delete(&self, blocks: &[Block]) -> Result<()> {
+    pub(crate) async fn delete(&self, blocks: &[Block]) -> Result<()> {
         for some in blocks.chunks(MAX_ITEMS) {
             let blocks = some.to_vec();
             let request =
@@ -127,7 +131,7 @@ impl Cluster {
     }
 
     /// Returns the current use of each block, in order.
-    pub(super) async fn uses(&self, blocks: &[Block]) -> Result<Vec<BlockUse>> {
+    pub(crate) async fn uses(&self, blocks: &[Block]) -> Result<Vec<BlockUse>> {
         let mut uses = Vec::with_capacity(blocks.len());
         for some in blocks.chunks(MAX_ITEMS) {
             let blocks = some.to_vec();
@@ -137,7 +141,7 @@ impl Cluster {
     }
 
     /// Returns a page of the blocks in their grace period.
-    pub(super) async fn freed_blocks(&self, list: ListQueued) -> Result<BlockPage> {
+    pub(crate) async fn freed_blocks(&self, list: ListQueued) -> Result<BlockPage> {
         Ok(self
             .ask_om(Query::Freed(list))
             .await?
@@ -146,21 +150,21 @@ impl Cluster {
     }
 
     /// Returns a page of the blocks that SCM has yet to delete from some replica.
-    pub(super) async fn deleted_blocks(&self, list: ListQueued) -> Result<BlockPage> {
+    pub(crate) async fn deleted_blocks(&self, list: ListQueued) -> Result<BlockPage> {
         let scm = &self.scm;
         call!(scm.list_deleted_blocks(list))
     }
 
     /// Whether SCM may not know all replicas yet.
-    pub(super) async fn awaits_reports(&self) -> Result<bool> {
-        let datanodes = self.scm.status().await?.datanodes;
+    pub(crate) async fn awaits_reports(&self) -> Result<bool> {
+        let datanodes = self.scm_status().await?.datanodes;
         Ok(datanodes
             .iter()
             .any(|node| !node.heard && node.health != "DEAD"))
     }
 
     /// Returns the first `count` container ids from `start` on.
-    pub(super) async fn container_ids(&self, start: u64, count: u32) -> Result<BTreeSet<u64>> {
+    pub(crate) async fn container_ids(&self, start: u64, count: u32) -> Result<BTreeSet<u64>> {
         let (scm, start) = (&self.scm, start.cast_signed());
         let page = call!(scm.list_containers(ListContainersRequest { start, count }))?.containers;
         Ok(page
@@ -170,7 +174,7 @@ impl Cluster {
     }
 
     /// Returns the current replicas of the containers. Leaves out those that SCM does not know.
-    pub(super) async fn locate(&self, ids: &BTreeSet<u64>) -> Result<HashMap<u64, Container>> {
+    pub(crate) async fn locate(&self, ids: &BTreeSet<u64>) -> Result<HashMap<u64, Container>> {
         let (scm, mut located) = (&self.scm, HashMap::new());
         for ids in Vec::from_iter(ids.iter().copied()).chunks(MAX_ITEMS) {
             let list = ContainerList {

@@ -12,15 +12,15 @@ use ozone_proto::hdds::datanode::Result as Code;
 /// The bytes that a good replica has. A datanode serves nothing after a gap, so all before `end` must be
 /// intact or trimmed.
 #[derive(Clone, Copy)]
-pub(super) struct Need {
-    pub(super) block: Block,
+pub(crate) struct Need {
+    pub(crate) block: Block,
     /// No byte from here to `end` may be trimmed.
-    pub(super) start: u64,
+    pub(crate) start: u64,
     /// `None` for all bytes that the replica has committed.
-    pub(super) end: Option<u64>,
-    pub(super) bcsid: u64,
+    pub(crate) end: Option<u64>,
+    pub(crate) bcsid: u64,
     /// Whether their checksums must be verified.
-    pub(super) deep: bool,
+    pub(crate) deep: bool,
 }
 
 impl Need {
@@ -58,7 +58,7 @@ impl Need {
 }
 
 /// Returns the offsets that protect a range of a block on each datanode: in a unit, the cells of all its stripes.
-pub(super) fn stored_range(redundancy: Redundancy, range: Range<u64>) -> Range<u64> {
+pub(crate) fn stored_range(redundancy: Redundancy, range: Range<u64>) -> Range<u64> {
     let Some(scheme) = redundancy.scheme() else {
         return range;
     };
@@ -67,7 +67,7 @@ pub(super) fn stored_range(redundancy: Redundancy, range: Range<u64>) -> Range<u
 }
 
 /// Returns the first offset of a block that the byte at `stored` on a datanode protects.
-pub(super) fn block_offset(redundancy: Redundancy, stored: u64) -> u64 {
+pub(crate) fn block_offset(redundancy: Redundancy, stored: u64) -> u64 {
     redundancy
         .scheme()
         .map_or(stored, |it| stored / it.cell() * it.stripe_bytes())
@@ -80,53 +80,53 @@ fn distinct(parts: &[Option<UnitIndex>]) -> usize {
 }
 
 /// What one datanode has of a container.
-pub(super) struct Answer {
+pub(crate) struct Answer {
     /// `None` for a whole replica.
-    pub(super) unit: Option<UnitIndex>,
+    pub(crate) unit: Option<UnitIndex>,
     /// By local id.
-    pub(super) states: BTreeMap<u64, BlockState>,
+    pub(crate) states: BTreeMap<u64, BlockState>,
 }
 
 /// The state of the replicas for one [`Need`].
 #[derive(Clone, Default)]
-pub(super) struct Verdict {
+pub(crate) struct Verdict {
     /// Good replicas or different good units, except those on decommissioned datanodes.
-    pub(super) replicas: usize,
+    pub(crate) replicas: usize,
     /// `None` if the container is unknown.
-    pub(super) redundancy: Option<Redundancy>,
-    pub(super) is_readable: bool,
+    pub(crate) redundancy: Option<Redundancy>,
+    pub(crate) is_readable: bool,
     /// Whether a datanode has refused the check itself.
-    pub(super) is_refused: bool,
+    pub(crate) is_refused: bool,
     /// The offset of a needed byte that a replica has trimmed.
-    pub(super) trimmed_at: Option<u64>,
+    pub(crate) trimmed_at: Option<u64>,
     /// One for each replica that does not count.
-    pub(super) faults: Vec<String>,
+    pub(crate) faults: Vec<String>,
 }
 
 impl Verdict {
-    pub(super) fn expected_replicas(&self) -> usize {
+    pub(crate) fn expected_replicas(&self) -> usize {
         self.redundancy.map_or(0, Redundancy::nodes)
     }
 
     /// Returns the plural for what `replicas` counts.
-    pub(super) fn noun(&self) -> &'static str {
+    pub(crate) fn noun(&self) -> &'static str {
         self.redundancy
             .and_then(Redundancy::scheme)
             .map_or("replicas", |_| "units")
     }
 
     /// Returns the number of further failures that the bytes survive.
-    pub(super) fn spare(&self) -> usize {
+    pub(crate) fn spare(&self) -> usize {
         self.replicas
             .saturating_sub(self.redundancy.map_or(0, Redundancy::min_readable))
     }
 
-    pub(super) fn is_whole(&self) -> bool {
+    pub(crate) fn is_whole(&self) -> bool {
         self.is_readable && self.replicas >= self.expected_replicas()
     }
 
     /// Discounts the parity, which contradicts the data of the stripe at `offset` of the block.
-    pub(super) fn discount_parity(&mut self, offset: u64) {
+    pub(crate) fn discount_parity(&mut self, offset: u64) {
         self.replicas -= self.spare();
         self.faults.push(format!("the parity of the stripe at offset {offset} does not match its data: check the file, and write it again"));
     }
@@ -150,7 +150,7 @@ fn first_dead(bounds: &[u64], range: Range<u64>) -> Option<u64> {
     Some(range.start.max(*start)).filter(|at| *at < range.end)
 }
 
-pub(super) fn judge(
+pub(crate) fn judge(
     need: &Need,
     redundancy: Option<Redundancy>,
     replies: &[(&ContainerReplica, Result<Answer, BlockError>)],

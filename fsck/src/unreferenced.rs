@@ -14,27 +14,27 @@ use ozone_proto::fsck::{Block, BlockPage, BlockUse, ListQueued};
 use ozone_proto::hdds::datanode::Result as Code;
 use tokio::time::{Instant, sleep};
 
-use super::FsckArgs;
-use super::cluster::Cluster;
-use super::report::Report;
-use super::verifier::CONCURRENCY;
+use crate::FsckArgs;
+use crate::cluster::Cluster;
+use crate::report::Report;
+use crate::verifier::CONCURRENCY;
 
 /// Candidates that share one scan of the queues.
 const MAX_CANDIDATES: usize = 1_000_000;
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 /// A block that is neither in use nor queued for deletion.
-pub(super) struct Unreferenced {
-    pub(super) block: Block,
-    pub(super) datanodes: Vec<String>,
+pub(crate) struct Unreferenced {
+    pub(crate) block: Block,
+    pub(crate) datanodes: Vec<String>,
     /// False if it may go with a surplus replica.
-    pub(super) is_leaked: bool,
+    pub(crate) is_leaked: bool,
     /// Whether a quorum of closed replicas lacks it, so that it was deleted before or was never committed.
-    pub(super) is_deletable: bool,
+    pub(crate) is_deletable: bool,
 }
 
 /// Stored blocks that were not referenced when their container was checked.
-pub(super) struct Candidates<'a> {
+pub(crate) struct Candidates<'a> {
     cluster: &'a Cluster,
     blocks: HashSet<Block>,
     rate: RateLimit,
@@ -44,7 +44,7 @@ pub(super) struct Candidates<'a> {
 }
 
 impl<'a> Candidates<'a> {
-    pub(super) fn new(cluster: &'a Cluster, args: &FsckArgs) -> Self {
+    pub(crate) fn new(cluster: &'a Cluster, args: &FsckArgs) -> Self {
         Self {
             cluster,
             blocks: HashSet::new(),
@@ -55,7 +55,7 @@ impl<'a> Candidates<'a> {
     }
 
     /// Adds the blocks of these containers that are not in `referenced`.
-    pub(super) async fn collect(
+    pub(crate) async fn collect(
         &mut self,
         containers: &BTreeSet<u64>,
         referenced: &HashSet<Block>,
@@ -72,7 +72,7 @@ impl<'a> Candidates<'a> {
     }
 
     /// Reports and forgets all candidates.
-    pub(super) async fn classify(&mut self, report: &mut Report) -> Result<()> {
+    pub(crate) async fn classify(&mut self, report: &mut Report) -> Result<()> {
         let (cluster, blocks) = (self.cluster, Vec::from_iter(self.blocks.drain()));
         let uses = cluster.uses(&blocks).await?;
         let open = uses.iter().filter(|it| **it == BlockUse::Open).count();

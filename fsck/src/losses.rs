@@ -2,12 +2,12 @@
 
 use anyhow::{Result, bail};
 
-use super::FsckArgs;
-use super::cluster::Cluster;
-use super::report::Report;
+use crate::FsckArgs;
+use crate::cluster::Cluster;
+use crate::report::Report;
 
 /// Queues the reported unreferenced blocks for deletion, and ends the suspension `id`, which preceded the check in `report`.
-pub(super) async fn accept(
+pub(crate) async fn accept(
     args: &FsckArgs,
     cluster: &Cluster,
     id: u64,

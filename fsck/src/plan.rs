@@ -8,7 +8,7 @@ use ozone_proto::fsck::Block;
 /// Bound of each collection.
 const MAX_LOSSES: usize = 10_000_000;
 
-pub(super) struct Plan {
+pub(crate) struct Plan {
     suspension: u64,
     /// Hashes of a path and a block. A check may meet an extent twice.
     unreadable: BTreeSet<u64>,
@@ -21,7 +21,7 @@ fn hash(value: impl Hash) -> u64 {
 }
 
 impl Plan {
-    pub(super) fn new(suspension: u64) -> Self {
+    pub(crate) fn new(suspension: u64) -> Self {
         Self {
             suspension,
             unreadable: BTreeSet::new(),
@@ -29,26 +29,26 @@ impl Plan {
         }
     }
 
-    pub(super) fn add_unreadable(&mut self, path: &str, block: Option<Block>) {
+    pub(crate) fn add_unreadable(&mut self, path: &str, block: Option<Block>) {
         self.unreadable.insert(hash((path, block)));
         if self.unreadable.len() > MAX_LOSSES {
             self.unreadable.pop_last();
         }
     }
 
-    pub(super) fn add_unreferenced(&mut self, block: Block) {
+    pub(crate) fn add_unreferenced(&mut self, block: Block) {
         if self.unreferenced.len() < MAX_LOSSES {
             self.unreferenced.push(block);
         }
     }
 
     /// Returns the blocks to delete. Beyond the bound, these are the first ones.
-    pub(super) fn unreferenced(&self) -> &[Block] {
+    pub(crate) fn unreferenced(&self) -> &[Block] {
         &self.unreferenced
     }
 
     /// Is equal for two checks that find the same losses during the same suspension.
-    pub(super) fn digest(&self) -> String {
+    pub(crate) fn digest(&self) -> String {
         format!(
             "{:016x}",
             hash((self.suspension, &self.unreadable, &self.unreferenced))

@@ -13,27 +13,27 @@ use ozone_proto::fsck::{
 };
 use tokio::sync::Mutex;
 
-use super::cluster::Cluster;
-use super::parity::inconsistent_stripes;
-use super::verdict::{Answer, Need, Verdict, block_offset, judge, stored_range};
+use crate::cluster::Cluster;
+use crate::parity::inconsistent_stripes;
+use crate::verdict::{Answer, Need, Verdict, block_offset, judge, stored_range};
 
 /// Replicas that are asked at the same time.
-pub(super) const CONCURRENCY: usize = 32;
+pub(crate) const CONCURRENCY: usize = 32;
 /// Entries at which the cache of verified lengths is emptied.
 const MAX_CACHED: usize = 500_000;
 
 /// Damage that a datanode has found for this check.
-pub(super) struct Damage {
-    pub(super) block: Block,
+pub(crate) struct Damage {
+    pub(crate) block: Block,
     /// The first affected byte of the block.
-    pub(super) offset: u64,
-    pub(super) fault: String,
+    pub(crate) offset: u64,
+    pub(crate) fault: String,
 }
 
 /// The blocks to check in one container: local id → the length to verify.
 type Wanted = BTreeMap<u64, u64>;
 
-pub(super) struct Verifier<'a> {
+pub(crate) struct Verifier<'a> {
     cluster: &'a Cluster,
     bandwidth: RateLimit,
     /// By block and datanode. Spares the disks when files share a block, and when a suspect is checked again.
@@ -44,7 +44,7 @@ pub(super) struct Verifier<'a> {
 }
 
 impl<'a> Verifier<'a> {
-    pub(super) fn new(cluster: &'a Cluster, bandwidth: u64) -> Self {
+    pub(crate) fn new(cluster: &'a Cluster, bandwidth: u64) -> Self {
         Self {
             cluster,
             bandwidth: RateLimit::new(bandwidth),
@@ -55,12 +55,12 @@ impl<'a> Verifier<'a> {
     }
 
     /// Returns the damage that was found since the last call.
-    pub(super) fn take_damage(&mut self) -> Vec<Damage> {
+    pub(crate) fn take_damage(&mut self) -> Vec<Damage> {
         std::mem::take(self.damage.get_mut())
     }
 
     /// Returns a verdict for each need, in order, from the current locations.
-    pub(super) async fn check(&self, needs: &[Need]) -> Result<Vec<Verdict>> {
+    pub(crate) async fn check(&self, needs: &[Need]) -> Result<Vec<Verdict>> {
         let mut wanted: BTreeMap<u64, Wanted> = BTreeMap::new();
         for need in needs {
             let blocks = wanted.entry(need.block.container).or_default();
