@@ -111,6 +111,8 @@ table! {
         "Failed attempts to copy live data into a new block. The OM retries them.";
     OM_COMPACTION_REWRITTEN_BYTES = Counter("om_compaction_rewritten_bytes_total", "bytes", []):
         "Live data copied out of sparse blocks and fragmented files.";
+    OM_COMPACTION_CONVERTED_BYTES = Counter("om_compaction_converted_bytes_total", "bytes", []):
+        "Data rewritten with the redundancy of its files, such as staged data as stripes.";
     OM_COMPACTION_TRIMMED_BYTES = Counter("om_compaction_trimmed_bytes_total", "bytes", []):
         "Dead ranges of blocks handed to SCM for deletion.";
     OM_LIFECYCLE_ACTIONS = Counter("om_lifecycle_actions_total", "actions", [action]):

@@ -34,7 +34,7 @@ pub struct Piece {
     pub wanted: Option<Redundancy>,
     file_offset: u64,
     offset: u64,
-    length: u64,
+    pub(crate) length: u64,
     bcsid: u64,
     secret: Option<Secret>,
 }

@@ -168,6 +168,7 @@ impl Compactor {
         let (Some(mut batch), read_at) = found.await? else {
             return Ok(false);
         };
+        let bytes = batch.pieces.iter().map(|piece| piece.length).sum();
         let outcome = self
             .rewrite(
                 std::mem::take(&mut batch.pieces),
@@ -175,6 +176,9 @@ impl Compactor {
                 urgency,
             )
             .await;
+        if outcome.is_ok() {
+            metrics::counter!(metric::OM_COMPACTION_CONVERTED_BYTES).increment(bytes);
+        }
         let failure = outcome.err().map(|error| error.to_string());
         self.settle(SettleCompactionRequest {
             conversion: Some(batch.attempt(read_at, failure)),
