@@ -8,7 +8,9 @@ use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use uuid::Uuid;
 
 use crate::disk::{Disk, replace_file};
@@ -176,8 +178,10 @@ impl VersionFile {
         dir: &Path,
         change: impl FnOnce(&mut Self),
     ) -> Result<(), VersionError> {
-        static UPDATING: parking_lot::Mutex<()> = parking_lot::Mutex::new(());
-        let _updating = UPDATING.lock();
+        // Servers may share a process, and the fsync of one must not hold up the others.
+        static LOCKS: Mutex<BTreeMap<PathBuf, Arc<Mutex<()>>>> = Mutex::new(BTreeMap::new());
+        let lock = LOCKS.lock().entry(dir.to_owned()).or_default().clone();
+        let _updating = lock.lock();
         let path = dir.join(FILE_NAME);
         let mut file = Self::read(disk, dir)?.ok_or_else(|| VersionError::Io {
             path,
