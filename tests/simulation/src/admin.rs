@@ -1,45 +1,82 @@
-//! The administrator: creates the namespace, moves leaders, and compares replicas.
+//! The administrator: creates buckets, moves leaders, and checks the cluster at the end.
 
+use std::process::ExitCode;
 use std::time::Duration;
 
-use ozone_client::objects::{KeyName, NewBucket, NewKey};
+use clap::{Args, Command, FromArgMatches};
+use ozone_client::Client;
+use ozone_client::objects::{KeyName, NewBucket, Page, QuotaChange};
 use ozone_client::wire::om::om_request::Body as Request;
 use ozone_client::wire::om::om_response::Body as Response;
 use ozone_client::wire::om::{BucketLayoutProto, ChecksumRequest, TransferLeadershipRequest};
-use ozone_client::{Client, ClientConfig};
+use ozone_client::wire::settings::Encryption;
 use ozone_common::config::Config;
+use ozone_fsck::{FsckArgs, Report};
+use ozone_proto::hdds::PipelineState;
+use ozone_proto::scm::StatusRequest;
 use ozone_scm::{AdminClient, ScmOptions};
 use tokio::time::{sleep, timeout};
 
 use crate::hosts::{ADMIN, Host, OMS, SCMS};
-use crate::workload::{FILE, KEY_BUCKET};
+use crate::plan::{Fault, Feature, Plan};
 use crate::{kernel, network, trace};
 
+/// The volume of all buckets. The gateway serves it by default.
+pub(crate) const VOLUME: &str = "s3v";
+/// Has the smallest stripes.
+const SCHEME: &str = "rs-3-2-512k";
+/// No workload reaches these limits, but clients must reserve their shares.
+const QUOTA: QuotaChange = QuotaChange {
+    space: Some(1 << 36),
+    names: Some(1 << 20),
+};
+const FSCK_INTERVAL: Duration = Duration::from_secs(2);
 const DEADLINE: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(crate) struct Admin {
+    plan: Plan,
     om: Client,
     scm: AdminClient,
+    scm_options: ScmOptions,
 }
 
 impl Admin {
-    /// Waits until both groups have three voters.
-    pub(crate) async fn connect(site: &Config) -> Self {
-        let om = Client::connect(ClientConfig {
-            net: network::interface(ADMIN),
-            ..ClientConfig::from_config(site).expect("a valid configuration")
-        });
+    /// Waits until both groups have three voters, and the datanodes can store blocks.
+    pub(crate) async fn connect(plan: &Plan, site: &Config) -> Self {
+        let om = Client::connect(network::client_config(ADMIN, site));
         let options = ScmOptions {
             net: network::interface(ADMIN),
             ..ScmOptions::new(site.clone())
         };
         let admin = Self {
+            plan: plan.clone(),
             om: om.await.expect("an OM replies"),
-            scm: AdminClient::new(&options, None, DEADLINE).expect("a valid configuration"),
+            scm: scm_client(&options),
+            scm_options: options,
         };
         admin.wait_for_voters().await;
+        while !admin.has_datanodes().await {
+            sleep(POLL_INTERVAL).await;
+        }
         admin
+    }
+
+    pub(crate) fn client(&self) -> &Client {
+        &self.om
+    }
+
+    async fn has_datanodes(&self) -> bool {
+        let request = StatusRequest { leader_only: true };
+        let status = self
+            .scm
+            .call(|mut scm| async move { scm.status(request).await });
+        status.await.is_ok_and(|status| {
+            let mut pipelines = status.pipelines.iter();
+            !status.safe_mode
+                && status.datanodes.len() == self.plan.datanodes
+                && pipelines.any(|it| it.state() == PipelineState::PipelineOpen)
+        })
     }
 
     pub(crate) async fn wait_for_voters(&self) {
@@ -60,20 +97,63 @@ impl Admin {
             .count()
     }
 
-    pub(crate) async fn create_namespace(&self) -> ozone_client::Result<()> {
-        use BucketLayoutProto::{FileSystemOptimized, ObjectStore};
-        let (objects, KeyName { volume, bucket, .. }) = (self.om.objects(), FILE);
-        objects.create_volume(volume, None).await?;
-        let of_keys = kernel::pick(&[FileSystemOptimized, ObjectStore]);
-        for (bucket, layout) in [(bucket, FileSystemOptimized), (KEY_BUCKET, of_keys)] {
-            let new = NewBucket {
-                layout: Some(layout),
-                ..NewBucket::default()
-            };
-            objects.create_bucket(volume, bucket, new).await?;
+    /// Creates a bucket in [`VOLUME`] with the features of the plan.
+    pub(crate) async fn create_bucket(&self, bucket: &str, layout: BucketLayoutProto) {
+        let (objects, is_striped) = (self.om.objects(), self.plan.has(Feature::ErasureCoding));
+        let new = NewBucket {
+            layout: Some(layout),
+            replication: is_striped.then(|| SCHEME.parse().expect("a scheme")),
+            ..NewBucket::default()
+        };
+        let created = objects.create_bucket(VOLUME, bucket, new).await;
+        created.expect("the bucket is created");
+        if self.plan.has(Feature::Encryption) {
+            let set = objects.set_bucket_setting(VOLUME, bucket, Encryption::default());
+            set.await.expect("the bucket is encrypted");
         }
-        let empty = objects.put_key(FILE, tokio::io::empty(), NewKey::default());
-        empty.await.map(drop)
+        if self.plan.has(Feature::Quotas) {
+            let set = objects.set_quota(root_of(bucket), QUOTA);
+            set.await.expect("the quota is set");
+        }
+    }
+
+    /// Repeats a deep fsck until the repairs are complete. Panics on a finding that no repair explains.
+    pub(crate) async fn wait_for_clean_fsck(&self) {
+        let command = FsckArgs::augment_args(Command::new("fsck"));
+        let args = FsckArgs::from_arg_matches(&command.get_matches_from(["fsck", "--deep"]));
+        let args = args.expect("valid arguments");
+        loop {
+            let (scm, mut report) = (scm_client(&self.scm_options), Report::new(&args));
+            if let Err(error) = ozone_fsck::check(&args, &self.om, scm, &mut report).await {
+                report.set_incomplete(error.to_string());
+            }
+            trace::event("fsck", &report);
+            if report.exit_code() == ExitCode::SUCCESS {
+                return;
+            }
+            match report.to_json()["status"].as_str() {
+                Some("UNDER_REPLICATED" | "INCOMPLETE") => {}
+                Some("DAMAGE_FOUND") if self.plan.injects(Fault::FlippedBit) => {}
+                status => panic!("fsck has ended with {status:?}"),
+            }
+            sleep(FSCK_INTERVAL).await;
+        }
+    }
+
+    /// Asserts that a recount corrects the usage of no bucket.
+    pub(crate) async fn assert_exact_usage(&self) -> ozone_client::Result<()> {
+        let objects = self.om.objects();
+        for bucket in objects.list_buckets(VOLUME, &Page::default()).await? {
+            let name = &bucket.bucket_name;
+            objects.repair_quota(VOLUME, name).await?;
+            while objects.usage(root_of(name)).await?.recount_due {
+                sleep(POLL_INTERVAL).await;
+            }
+            let usage = objects.usage(root_of(name)).await?;
+            assert_eq!(usage.corrected, 0, "the usage of bucket {name} was wrong");
+            trace::event("exact usage", name);
+        }
+        Ok(())
     }
 
     /// Returns whether the transfer has succeeded.
@@ -111,6 +191,18 @@ impl Admin {
                 return Some(reply.replicas.into_iter().map(|om| om.tables).collect());
             }
         }
+    }
+}
+
+fn scm_client(options: &ScmOptions) -> AdminClient {
+    AdminClient::new(options, None, DEADLINE).expect("a valid configuration")
+}
+
+fn root_of(bucket: &str) -> KeyName<'_> {
+    KeyName {
+        volume: VOLUME,
+        bucket,
+        key: "",
     }
 }
 

@@ -4,6 +4,7 @@ use std::io::{self, IoSlice};
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::SystemTime;
 
 use ozone_common::disk::{
     DirEntry, Disk, DiskFile, DiskSpace, FaultyDisk, FileInfo, OpenMode, RealDisk,
@@ -13,7 +14,7 @@ use tokio::sync::Notify;
 use crate::kernel;
 
 /// The usual limit on the duration of an fsync.
-pub(crate) const FAST_SYNC_MS: u64 = 3;
+const FAST_SYNC_MS: u64 = 3;
 const CAPACITY: u64 = 1 << 40;
 
 #[derive(Debug)]
@@ -33,17 +34,30 @@ impl Timing {
 pub(crate) struct TimedDisk {
     pub(crate) faulty: Arc<FaultyDisk>,
     pub(crate) timing: Arc<Timing>,
+    /// SCM counts the space of datanodes on one device once.
+    device: u64,
 }
 
 impl TimedDisk {
     pub(crate) fn new() -> Arc<Self> {
         Arc::new(Self {
+            device: kernel::below(u64::MAX),
             faulty: FaultyDisk::with_power_cuts(Arc::new(RealDisk)),
             timing: Arc::new(Timing {
                 max_sync_ms: FAST_SYNC_MS.into(),
                 sync_started: Notify::new(),
             }),
         })
+    }
+
+    /// Replaces the values that depend on the real disk or clock.
+    fn simulated(&self, info: FileInfo) -> FileInfo {
+        FileInfo {
+            device: self.device,
+            allocated: info.len,
+            modified: SystemTime::now(),
+            ..info
+        }
     }
 }
 
@@ -90,12 +104,13 @@ impl Disk for TimedDisk {
         let mut entries = self.faulty.list(&normal(dir))?;
         for entry in &mut entries {
             entry.path = dir.join(&entry.name);
+            entry.info = self.simulated(entry.info);
         }
         Ok(entries)
     }
 
     fn metadata(&self, path: &Path) -> io::Result<FileInfo> {
-        self.faulty.metadata(&normal(path))
+        Ok(self.simulated(self.faulty.metadata(&normal(path))?))
     }
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
@@ -130,6 +145,14 @@ impl DiskFile for TimedFile {
     fn sync_data(&self) -> io::Result<()> {
         self.timing.delay_sync();
         self.file.sync_data()
+    }
+
+    /// Appends a hole, because the zeros of new log segments would be most of the bytes of a run.
+    fn zero(&self, offset: u64, length: u64) -> io::Result<()> {
+        match offset >= self.file.len()? && length > 0 {
+            true => self.file.set_len(offset + length),
+            false => self.file.zero(offset, length),
+        }
     }
 
     fn set_len(&self, length: u64) -> io::Result<()> {

@@ -9,25 +9,27 @@ mod admin;
 #[allow(dead_code, reason = "parts of the model describe mounts")]
 #[path = "../../tests/history/check/mod.rs"]
 mod check;
+mod cluster;
 mod disk;
 mod faults;
 mod hosts;
 mod kernel;
 mod network;
+mod plan;
 mod server;
 mod trace;
+mod wal;
 mod workload;
 
 use std::path::Path;
 use std::time::Duration;
 
-use futures::future::{join_all, try_join_all};
 use tokio::runtime::{Builder, Runtime};
 
 use crate::admin::Admin;
-use crate::hosts::{CLIENTS, DATANODE, OMS, SCMS};
-use crate::server::Server;
-use crate::workload::{Record, Worker};
+use crate::cluster::Cluster;
+use crate::plan::{Feature, Plan};
+use crate::workload::Workloads;
 
 /// The simulated time during which faults start.
 const FAULT_TIME: Duration = Duration::from_secs(8);
@@ -65,35 +67,31 @@ async fn phase<T>(name: &str, work: impl Future<Output = T>) -> T {
 }
 
 async fn simulate(dir: &Path) -> ! {
-    let (site, record) = (hosts::site(), Record::default());
-    let start = |host| {
-        let mut server = Server::new(host, &site, dir);
-        server.start();
-        server
-    };
-    let (mut scms, mut oms, _datanode) = (SCMS.map(start), OMS.map(start), start(DATANODE));
-    let admin = phase("form the groups", Admin::connect(&site)).await;
-    let created = phase("create the namespace", admin.create_namespace()).await;
-    created.expect("the namespace is created");
-    let workers = (0..CLIENTS.len()).map(|number| Worker::connect(number, &site, &record));
-    let workers = try_join_all(workers).await.expect("the clients connect");
+    let plan = Plan::draw();
+    trace::event("plan", format_args!("{plan:?}"));
+    let site = hosts::site(&plan);
+    let mut cluster = Cluster::start(&plan, &site, dir);
+    let admin = phase("form the groups", Admin::connect(&plan, &site)).await;
+    let workloads = phase(
+        "start the workloads",
+        Workloads::start(&plan, &site, &admin),
+    )
+    .await;
+    let mut workloads = workloads.expect("the workloads start");
 
     let end = kernel::now() + FAULT_TIME;
-    let faults = async {
-        tokio::join!(
-            faults::disturb_servers(&mut scms, end),
-            faults::disturb_servers(&mut oms, end),
-            faults::disturb_network(end),
-            faults::move_leaders(&admin, end),
-            join_all(workers.iter().map(|worker| worker.run(end))),
-            workers[0].allocate_blocks(end),
-        )
-    };
-    phase("inject faults", faults).await;
+    let faults = faults::inject(&plan, &mut cluster, &admin, end);
+    phase("inject faults", async {
+        tokio::join!(faults, workloads.run(end))
+    })
+    .await;
 
-    let reads = join_all(workers.iter().map(Worker::read_all));
-    phase("read everything", reads).await;
-    record.assert_linearizable();
+    phase("repair", admin.wait_for_clean_fsck()).await;
+    phase("read everything", workloads.verify()).await;
+    if plan.has(Feature::Quotas) {
+        let recounted = phase("recount the usage", admin.assert_exact_usage()).await;
+        recounted.expect("the buckets are recounted");
+    }
     phase("restore the groups", admin.wait_for_voters()).await;
     phase("compare the replicas", admin.assert_equal_replicas()).await;
     trace::summarize();

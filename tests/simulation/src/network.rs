@@ -1,4 +1,4 @@
-//! The simulated network: connections with delays, resets and partitions.
+//! The simulated network: connections with delays, limited bandwidth, resets and partitions.
 //!
 //! As with TCP, bytes arrive in order or the connection fails. A partition delays them until it heals.
 
@@ -12,22 +12,28 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use ozone_client::ClientConfig;
+use ozone_common::config::Config;
 use ozone_common::net::{BoxStream, Net, NetListener};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::mpsc;
-use tokio::time::{Instant, Sleep, sleep};
+use tokio::time::{Instant, Sleep, sleep, sleep_until};
 
 use crate::hosts::Host;
 use crate::{kernel, trace};
 
 /// How often a connection attempt is repeated across a partition.
 const CONNECT_INTERVAL: Duration = Duration::from_millis(250);
+/// On a narrow link, the connections of a host take turns to send this many bytes.
+const BURST_BYTES: usize = 16 << 10;
 
 static NETWORK: Mutex<Network> = Mutex::new(Network {
     quality: Quality::GOOD,
     cuts: BTreeSet::new(),
     powerless: BTreeSet::new(),
+    isolated: BTreeSet::new(),
+    busy_until: BTreeMap::new(),
     listeners: BTreeMap::new(),
     pipes: Vec::new(),
 });
@@ -37,6 +43,8 @@ type Accepted = (BoxStream, SocketAddr);
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Quality {
     pub(crate) max_delay_ms: u64,
+    /// The rate at which each host sends.
+    pub(crate) bytes_per_second: Option<u64>,
     /// One write in this many is lost, and resets its connection.
     pub(crate) reset_one_in: Option<u64>,
 }
@@ -44,6 +52,7 @@ pub(crate) struct Quality {
 impl Quality {
     pub(crate) const GOOD: Self = Self {
         max_delay_ms: 2,
+        bytes_per_second: None,
         reset_one_in: None,
     };
 }
@@ -68,17 +77,33 @@ struct Network {
     /// Senders and receivers between which nothing arrives.
     cuts: BTreeSet<(Host, Host)>,
     powerless: BTreeSet<Host>,
+    isolated: BTreeSet<Host>,
+    /// When the narrow link of each host has sent its queue.
+    busy_until: BTreeMap<Host, Instant>,
     listeners: BTreeMap<SocketAddr, mpsc::UnboundedSender<Accepted>>,
     pipes: Vec<Pipe>,
 }
 
 impl Network {
     fn is_open(&self, from: Host, to: Host) -> bool {
-        !self.cuts.contains(&(from, to)) && !self.powerless.contains(&from)
+        let is_isolated = self.isolated.contains(&from) || self.isolated.contains(&to);
+        !is_isolated && !self.cuts.contains(&(from, to)) && !self.powerless.contains(&from)
+    }
+
+    /// Queues `bytes` on the link of the sender, and returns when they have left it.
+    fn occupy_link(&mut self, pipe: usize, bytes: usize, rate: u64) -> Instant {
+        let now = Instant::now();
+        let until = self.busy_until.entry(self.pipes[pipe].from).or_insert(now);
+        *until = now.max(*until) + Duration::from_micros(bytes as u64 * 1_000_000 / rate);
+        *until
     }
 
     fn send(&mut self, pipe: usize, segment: Segment) {
-        let arrival = Instant::now() + kernel::up_to_ms(self.quality.max_delay_ms);
+        self.send_at(Instant::now(), pipe, segment);
+    }
+
+    fn send_at(&mut self, departure: Instant, pipe: usize, segment: Segment) {
+        let arrival = departure + kernel::up_to_ms(self.quality.max_delay_ms);
         let pipe = &mut self.pipes[pipe];
         pipe.segments.push_back((arrival, segment));
         if let Some(reader) = pipe.reader.take() {
@@ -103,6 +128,7 @@ impl Network {
             Box::new(Stream {
                 outgoing: self.pipes.len() - 1,
                 timer: Box::pin(sleep(Duration::ZERO)),
+                sending: None,
             }) as BoxStream
         })
     }
@@ -129,6 +155,16 @@ pub(crate) fn set_power(host: Host, on: bool) {
     network.wake_readers();
 }
 
+/// Separates a host from all others, or ends that.
+pub(crate) fn isolate(host: Host, on: bool) {
+    let mut network = NETWORK.lock();
+    match on {
+        true => network.isolated.insert(host),
+        false => network.isolated.remove(&host),
+    };
+    network.wake_readers();
+}
+
 /// Closes the listeners and resets the connections of a host whose process has died.
 pub(crate) fn close_sockets(host: Host) {
     let mut network = NETWORK.lock();
@@ -146,6 +182,14 @@ struct Interface(Host);
 
 pub(crate) fn interface(host: Host) -> Arc<dyn Net> {
     Arc::new(Interface(host))
+}
+
+/// Returns the settings of a client on `host`.
+pub(crate) fn client_config(host: Host, site: &Config) -> ClientConfig {
+    ClientConfig {
+        net: interface(host),
+        ..ClientConfig::from_config(site).expect("a valid configuration")
+    }
 }
 
 #[async_trait]
@@ -196,6 +240,8 @@ impl NetListener for Listener {
 struct Stream {
     outgoing: usize,
     timer: Pin<Box<Sleep>>,
+    /// Ends when the last write has left a narrow link.
+    sending: Option<Pin<Box<Sleep>>>,
 }
 
 impl AsyncRead for Stream {
@@ -231,10 +277,14 @@ impl AsyncRead for Stream {
 
 impl AsyncWrite for Stream {
     fn poll_write(
-        self: Pin<&mut Self>,
-        _context: &mut Context<'_>,
-        data: &[u8],
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        mut data: &[u8],
     ) -> Poll<io::Result<usize>> {
+        if let Some(sending) = &mut self.sending {
+            ready!(sending.as_mut().poll(context));
+            self.sending = None;
+        }
         let mut network = NETWORK.lock();
         kernel::record(self.outgoing as u64);
         if network.quality.reset_one_in.is_some_and(kernel::one_in) {
@@ -243,7 +293,14 @@ impl AsyncWrite for Stream {
             network.send(self.outgoing, Segment::Reset);
             network.send(self.outgoing ^ 1, Segment::Reset);
         } else if !data.is_empty() {
-            network.send(self.outgoing, Segment::Data(Bytes::copy_from_slice(data)));
+            let mut departure = Instant::now();
+            if let Some(rate) = network.quality.bytes_per_second {
+                data = &data[..data.len().min(BURST_BYTES)];
+                departure = network.occupy_link(self.outgoing, data.len(), rate);
+                self.sending = Some(Box::pin(sleep_until(departure)));
+            }
+            let segment = Segment::Data(Bytes::copy_from_slice(data));
+            network.send_at(departure, self.outgoing, segment);
         }
         Poll::Ready(Ok(data.len()))
     }

@@ -1,11 +1,14 @@
 //! Starts, stops and crashes the real servers. Each run of a server is a process with a runtime of its own.
 
 use std::fmt::Display;
+use std::fs::File;
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use ozone_client::Client;
 use ozone_common::clock::SystemClock;
 use ozone_common::config::Config;
 use ozone_common::disk::PowerCut;
@@ -13,12 +16,14 @@ use ozone_common::rng::OsRng;
 use ozone_datanode::{DatanodeOptions, DatanodeServer};
 use ozone_om::{OmOptions, OmServer};
 use ozone_scm::{ScmOptions, ScmServer};
+use ozone_tests::corrupt::find;
 use tokio::sync::oneshot;
 
 use crate::disk::TimedDisk;
-use crate::hosts::{Host, OMS, SCMS};
+use crate::hosts::{GATEWAY, Host, OMS, SCMS};
 use crate::kernel::{self, Process};
-use crate::{network, runtime, trace};
+use crate::plan::{Fault, Plan};
+use crate::{network, runtime, trace, wal};
 
 /// The limit on the difference between two wall clocks.
 const MAX_SKEW_MS: u64 = 5000;
@@ -28,6 +33,8 @@ pub(crate) struct Server {
     pub(crate) disk: Arc<TimedDisk>,
     site: Config,
     dir: PathBuf,
+    data_disks: usize,
+    max_skew_ms: u64,
     starts: usize,
     formatted: Arc<AtomicBool>,
     running: Option<Running>,
@@ -49,12 +56,18 @@ struct Launch {
 }
 
 impl Server {
-    pub(crate) fn new(host: Host, site: &Config, root: &Path) -> Self {
+    pub(crate) fn new(host: Host, plan: &Plan, site: &Config, root: &Path) -> Self {
         Self {
             host,
             disk: TimedDisk::new(),
             site: site.clone(),
             dir: root.join(host.name()),
+            data_disks: plan.disks_per_datanode,
+            max_skew_ms: if plan.injects(Fault::ClockSkew) {
+                MAX_SKEW_MS
+            } else {
+                0
+            },
             starts: 0,
             formatted: Arc::default(),
             running: None,
@@ -63,9 +76,14 @@ impl Server {
 
     fn config(&self) -> Config {
         // A killed process keeps its RocksDB lock, which is registered under the spelling of the path.
-        let dir = format!("{}{}", self.dir.display(), "/data/..".repeat(self.starts));
+        let dir = format!("{}{}", self.dir.display(), "/data0/..".repeat(self.starts));
+        let disks = (0..self.data_disks).map(|disk| format!("{dir}/data{disk}"));
+        let ip = self.host.ip();
         let mut own = vec![
-            ("hdds.datanode.dir", format!("{dir}/data")),
+            ("hdds.datanode.hostname", ip.to_string()),
+            ("hdds.datanode.client.address", ip.to_string()),
+            ("hdds.datanode.http-address", format!("{ip}:9882")),
+            ("hdds.datanode.dir", Vec::from_iter(disks).join(",")),
             ("ozone.metadata.dirs", dir),
         ];
         for (key, group) in [("ozone.scm.node.id", SCMS), ("ozone.om.node.id", OMS)] {
@@ -78,8 +96,16 @@ impl Server {
 
     /// Starts the process, and does not wait for it.
     pub(crate) fn start(&mut self) {
+        self.start_ahead(kernel::up_to_ms(self.max_skew_ms));
+    }
+
+    /// Starts the process with a wall clock that is ahead by `skew`.
+    pub(crate) fn start_ahead(&mut self, skew: Duration) {
         trace::event("start", self.host);
-        std::fs::create_dir_all(self.dir.join("data")).expect("a writable directory");
+        for disk in 0..self.data_disks {
+            let dir = self.dir.join(format!("data{disk}"));
+            std::fs::create_dir_all(dir).expect("a writable directory");
+        }
         network::set_power(self.host, true);
         let (stop, stop_requested) = oneshot::channel();
         let (exited, stopped) = oneshot::channel();
@@ -90,7 +116,6 @@ impl Server {
             formatted: self.formatted.clone(),
             stop: stop_requested,
         };
-        let skew = kernel::up_to_ms(MAX_SKEW_MS);
         let process = Process::spawn(self.host.name(), skew, move || {
             runtime().block_on(async {
                 launch.run().await;
@@ -137,6 +162,33 @@ impl Server {
         self.end(running.process);
         let cut = PowerCut::Random(kernel::below(u64::MAX));
         self.disk.faulty.crash(cut).expect("the disk is usable");
+        wal::cut_power(&self.dir);
+    }
+
+    /// Damages a block of this datanode, if it has one.
+    pub(crate) fn flip_bit(&self) {
+        let length = |path: &Path| path.metadata().expect("a file").len();
+        let is_block =
+            |path: &Path| path.extension().is_some_and(|it| it == "block") && length(path) > 0;
+        let mut blocks = find(&self.dir, &is_block);
+        blocks.sort();
+        let Some(path) = blocks.get(kernel::below(blocks.len() as u64) as usize) else {
+            return;
+        };
+        let (at, mut byte) = (kernel::below(length(path)), [0]);
+        let file = File::options()
+            .read(true)
+            .write(true)
+            .open(path)
+            .expect("a block");
+        file.read_exact_at(&mut byte, at).expect("a readable block");
+        file.write_all_at(&[byte[0] ^ 1], at)
+            .expect("a writable block");
+        let name = path.file_name().expect("a name").display();
+        trace::event(
+            "flipped bit",
+            format_args!("{}: byte {at} of {name}", self.host),
+        );
     }
 
     /// Cuts the power, and replaces the disk with an empty one.
@@ -172,6 +224,7 @@ impl Launch {
         match self.host {
             host if SCMS.contains(&host) => self.scm().await,
             host if OMS.contains(&host) => self.om().await,
+            GATEWAY => self.gateway().await,
             _ => self.datanode().await,
         }
     }
@@ -209,6 +262,19 @@ impl Launch {
             error = server.fatal_error() => panic!("{} has failed: {error}", self.host),
             _ = self.stop => server.shutdown().await,
         }
+    }
+
+    async fn gateway(self) {
+        let client = Client::connect(network::client_config(self.host, &self.config)).await;
+        let (client, net) = (
+            client.expect("an OM replies"),
+            network::interface(self.host),
+        );
+        let server = ozone_s3::start(&self.config, &*net, client.clone()).await;
+        let server = server.expect("the gateway starts");
+        self.stop.await.expect("the server is stopped or killed");
+        server.shutdown().await;
+        client.close().await;
     }
 
     async fn datanode(self) {

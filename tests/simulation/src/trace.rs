@@ -41,10 +41,18 @@ pub(crate) fn event(kind: &'static str, details: impl Display) {
     println!("{line}");
 }
 
-/// Prints the number of events of each kind, and the digest.
+/// Prints the number of events of each kind, the counters of all processes together, and the digest.
 pub(crate) fn summarize() {
     for (kind, count) in COUNTS.lock().iter() {
         println!("count {count} {kind}");
+    }
+    let metrics = ozone_common::telemetry::metrics_handle()
+        .expect("a recorder")
+        .render();
+    let samples = metrics.lines().filter_map(|line| line.rsplit_once(' '));
+    let counters = samples.filter(|(name, _)| name.ends_with("_total") && !name.starts_with('#'));
+    for (name, count) in BTreeMap::from_iter(counters) {
+        println!("count {count} {name}");
     }
     println!("digest {:016x}", kernel::digest());
 }

@@ -1,18 +1,23 @@
-//! The clients: they change and read four keys and one file, allocate blocks, and record the results.
+//! Four clients change and read four keys and one file, allocate blocks, and record the results.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
+use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::{join_all, try_join_all};
 use ozone_client::namespace::location_of;
-use ozone_client::objects::{KeyName, Page, S3Key};
+use ozone_client::objects::{KeyName, NewKey, Page, S3Key};
 use ozone_client::proto::{AllocateBlocksRequest, CommitRequest, InodeRef, WriteMode};
+use ozone_client::wire::om::BucketLayoutProto::{FileSystemOptimized, ObjectStore};
 use ozone_client::wire::om::Status;
-use ozone_client::{Client, ClientConfig, ClientError, Result, inline_extents};
+use ozone_client::{Client, ClientError, Result, inline_extents};
 use ozone_common::config::Config;
 use tokio::time::sleep;
 
+use super::is_transient;
+use crate::admin::{Admin, VOLUME};
 use crate::check::model::{Descriptor, Key, Op, Outcome, Run, Value};
 use crate::check::{Event, History, Verdict, Via};
 use crate::hosts::CLIENTS;
@@ -20,19 +25,50 @@ use crate::kernel::{self, below, one_in, pick, up_to_ms};
 use crate::{network, trace};
 
 /// The file to which all clients append.
-pub(crate) const FILE: KeyName<'_> = KeyName {
-    volume: "volume",
+const FILE: KeyName<'_> = KeyName {
+    volume: VOLUME,
     bucket: "files",
     key: "file",
 };
-pub(crate) const KEY_BUCKET: &str = "keys";
+const KEY_BUCKET: &str = "keys";
 const KEYS: [Key; 4] = [Key::A, Key::B, Key::C, Key::Dir];
 /// Larger than a sector, so that a power cut can tear a log entry.
 const KEY_BYTES: usize = 700;
 
+pub(super) struct SharedKeys {
+    record: Rc<Record>,
+    workers: Vec<Worker>,
+}
+
+impl SharedKeys {
+    pub(super) async fn start(site: &Config, admin: &Admin) -> Result<Self> {
+        admin.create_bucket(FILE.bucket, FileSystemOptimized).await;
+        admin
+            .create_bucket(KEY_BUCKET, pick(&[FileSystemOptimized, ObjectStore]))
+            .await;
+        let objects = admin.client().objects();
+        objects.put_key(FILE, &[][..], NewKey::default()).await?;
+        let record = Rc::<Record>::default();
+        let workers =
+            (0..CLIENTS.len()).map(|number| Worker::connect(number, site, record.clone()));
+        let workers = try_join_all(workers).await?;
+        Ok(Self { record, workers })
+    }
+
+    pub(super) async fn run(&self, end: Duration) {
+        let workers = join_all(self.workers.iter().map(|worker| worker.run(end)));
+        tokio::join!(workers, self.workers[0].allocate_blocks(end));
+    }
+
+    pub(super) async fn verify(&self) {
+        join_all(self.workers.iter().map(Worker::read_all)).await;
+        self.record.assert_linearizable();
+    }
+}
+
 /// The record that all clients share.
 #[derive(Default)]
-pub(crate) struct Record {
+struct Record {
     events: RefCell<Vec<Event>>,
     blocks: RefCell<BTreeSet<u64>>,
     /// The last value that was written to a key, and to the file.
@@ -41,7 +77,7 @@ pub(crate) struct Record {
 }
 
 impl Record {
-    pub(crate) fn assert_linearizable(&self) {
+    fn assert_linearizable(&self) {
         let mut history = History {
             events: self.events.take(),
             ..History::default()
@@ -76,18 +112,17 @@ impl Record {
     }
 }
 
-pub(crate) struct Worker<'a> {
+struct Worker {
     number: usize,
     client: Client,
     file: InodeRef,
-    record: &'a Record,
+    record: Rc<Record>,
 }
 
-impl<'a> Worker<'a> {
+impl Worker {
     /// Clients 0 and 1 read from followers. Client 2 abandons slow calls. Client 3 stores its keys in blocks.
-    pub(crate) async fn connect(number: usize, site: &Config, record: &'a Record) -> Result<Self> {
-        let mut config = ClientConfig::from_config(site)?;
-        config.net = network::interface(CLIENTS[number]);
+    async fn connect(number: usize, site: &Config, record: Rc<Record>) -> Result<Self> {
+        let mut config = network::client_config(CLIENTS[number], site);
         match number {
             0 | 1 => config.follower_reads = true,
             2 => config.om_deadline = Duration::from_secs(2),
@@ -105,7 +140,7 @@ impl<'a> Worker<'a> {
     }
 
     /// Runs random operations, in bursts, until the time `end`.
-    pub(crate) async fn run(&self, end: Duration) {
+    async fn run(&self, end: Duration) {
         while kernel::now() < end {
             if one_in(4) {
                 sleep(up_to_ms(500)).await;
@@ -115,7 +150,7 @@ impl<'a> Worker<'a> {
     }
 
     /// Reads everything, and repeats each read until it succeeds.
-    pub(crate) async fn read_all(&self) {
+    async fn read_all(&self) {
         let file = [Op::Read(Descriptor::Fresh)];
         for op in KEYS.map(Op::Get).into_iter().chain(file) {
             while !self.perform(op).await {
@@ -125,7 +160,7 @@ impl<'a> Worker<'a> {
     }
 
     /// Allocates blocks until the time `end`, and until one allocation after it has succeeded.
-    pub(crate) async fn allocate_blocks(&self, end: Duration) {
+    async fn allocate_blocks(&self, end: Duration) {
         loop {
             let is_last = kernel::now() >= end;
             match self.allocate().await {
@@ -254,17 +289,13 @@ fn name(key: Key) -> KeyName<'static> {
 
 /// Panics on an error that no fault explains.
 fn outcome_of(op: Op, error: &ClientError) -> Outcome {
-    use ClientError::{NoOm, SessionExpired, Timeout, Unavailable, Unknown};
-    match (error.om_status(), error) {
-        (Some(Status::KeyNotFound), _) => Outcome::Missing,
-        (Some(Status::KeyAlreadyExists), _) => Outcome::Exists,
-        (Some(Status::EtagMismatch), _) => Outcome::Refused,
+    match error.om_status() {
+        Some(Status::KeyNotFound) => Outcome::Missing,
+        Some(Status::KeyAlreadyExists) => Outcome::Exists,
+        Some(Status::EtagMismatch) => Outcome::Refused,
         // Every attempt to read the blocks has failed, and the key was replaced meanwhile.
-        (Some(Status::Stale), _) if matches!(op, Op::Get(_)) => Outcome::Failed(error.to_string()),
-        (
-            _,
-            NoOm { .. } | Timeout { .. } | Unavailable { .. } | Unknown { .. } | SessionExpired,
-        ) => Outcome::Failed(error.to_string()),
+        Some(Status::Stale) if matches!(op, Op::Get(_)) => Outcome::Failed(error.to_string()),
+        _ if is_transient(error) => Outcome::Failed(error.to_string()),
         _ => panic!("{op:?} has failed with {error:?}"),
     }
 }

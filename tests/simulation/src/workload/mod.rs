@@ -1,0 +1,102 @@
+//! The workloads of clients and of the S3 gateway. Each has buckets of its own, and verifies all that it reads.
+
+mod keys;
+mod objects;
+mod overwrites;
+mod register;
+mod s3;
+mod snapshots;
+
+use std::fmt::Display;
+use std::time::Duration;
+
+use futures::future::join_all;
+use ozone_client::{ClientError, Result};
+use ozone_common::config::Config;
+use tokio::time::sleep;
+
+use self::keys::SharedKeys;
+use self::objects::ObjectClient;
+use self::overwrites::Overwriter;
+use crate::admin::Admin;
+use crate::plan::{Feature, Plan};
+use crate::{kernel, trace};
+
+#[derive(Default)]
+pub(crate) struct Workloads<'a> {
+    keys: Option<SharedKeys>,
+    objects: Vec<ObjectClient<'a>>,
+    overwriter: Option<Overwriter<'a>>,
+}
+
+impl<'a> Workloads<'a> {
+    /// Creates the buckets and the clients of the workloads in `plan`.
+    pub(crate) async fn start(plan: &'a Plan, site: &Config, admin: &Admin) -> Result<Self> {
+        let mut all = Self::default();
+        if plan.has(Feature::Keys) {
+            all.keys = Some(SharedKeys::start(site, admin).await?);
+        }
+        if plan.has(Feature::Gateway) {
+            all.objects = ObjectClient::start_all(plan, admin).await?;
+        }
+        if plan.has(Feature::Overwrites) {
+            all.overwriter = Some(Overwriter::start(plan, site, admin).await?);
+        }
+        Ok(all)
+    }
+
+    /// Starts operations until the time `end`.
+    pub(crate) async fn run(&mut self, end: Duration) {
+        tokio::join!(
+            join_all(self.keys.iter().map(|it| it.run(end))),
+            join_all(self.objects.iter_mut().map(|it| it.run(end))),
+            join_all(self.overwriter.iter_mut().map(|it| it.run(end))),
+        );
+    }
+
+    /// Reads everything, and repeats each read until it succeeds.
+    pub(crate) async fn verify(&mut self) {
+        tokio::join!(
+            join_all(self.keys.iter().map(SharedKeys::verify)),
+            join_all(self.objects.iter_mut().map(ObjectClient::verify)),
+            join_all(self.overwriter.iter_mut().map(Overwriter::verify)),
+        );
+    }
+}
+
+async fn until_done(mut attempt: impl AsyncFnMut() -> Option<()>) {
+    while attempt().await.is_none() {
+        sleep(kernel::up_to_ms(500)).await;
+    }
+}
+
+/// Whether an outage can cause `error`.
+fn is_transient(error: &ClientError) -> bool {
+    use ClientError::{NoOm, ReplicasLagging, SessionExpired, Timeout, Unavailable, Unknown};
+    matches!(
+        error,
+        NoOm { .. }
+            | Timeout { .. }
+            | Unavailable { .. }
+            | Unknown { .. }
+            | ReplicasLagging { .. }
+            | SessionExpired
+    )
+}
+
+/// Returns `None` for an error that an outage explains, and panics on any other.
+fn excuse<T>(plan: &Plan, result: Result<T>) -> Option<T> {
+    if let Err(error) = &result {
+        assert!(is_transient(error), "a call has failed with {error:?}");
+        record_failure(plan, error);
+    }
+    result.ok()
+}
+
+fn record_failure(plan: &Plan, failure: impl Display) {
+    assert!(
+        plan.has_outages(),
+        "a call has failed without an outage: {failure}"
+    );
+    trace::event("failed call", failure);
+}
