@@ -9,6 +9,8 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use tokio::sync::watch;
 
+use crate::preemption;
+
 /// The future returned by [`Clock::sleep`].
 pub type Sleep = Pin<Box<dyn Future<Output = ()> + Send>>;
 
@@ -56,11 +58,14 @@ impl Clock for SystemClock {
         let since = SystemTime::now()
             .duration_since(UNIX_EPOCH)
             .unwrap_or_default();
+        preemption::point();
         u64::try_from(since.as_nanos()).unwrap_or(u64::MAX)
     }
 
     fn monotonic(&self) -> Duration {
-        self.start.elapsed()
+        let elapsed = self.start.elapsed();
+        preemption::point();
+        elapsed
     }
 
     fn sleep(&self, duration: Duration) -> Sleep {

@@ -18,6 +18,7 @@ pub mod json;
 pub mod metric;
 pub mod names;
 pub mod net;
+pub mod preemption;
 mod properties;
 pub mod rate;
 pub mod request;

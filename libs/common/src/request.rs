@@ -13,6 +13,7 @@ use std::sync::{Arc, LazyLock};
 use tracing::level_filters::LevelFilter;
 use tracing::{Instrument, Span};
 
+use crate::preemption;
 use crate::telemetry::request_span;
 use crate::trace::{self, OpenSpan};
 
@@ -116,7 +117,7 @@ pub fn begin_fast<F: Future + Unpin>(
     let mut span = (LevelFilter::current() >= LevelFilter::DEBUG).then(|| step.log_span());
     let traced = std::future::poll_fn(move |context| {
         let entered = span.as_ref().map(Span::enter);
-        let polled = Pin::new(&mut work).poll(context);
+        let polled = preemption::poll(op, Pin::new(&mut work), context);
         drop(entered);
         if polled.is_pending() && span.is_none() {
             span = Some(CURRENT.with(|(step, _)| step.log_span()));
@@ -200,7 +201,9 @@ fn within<F: Future>(
 ) -> impl Future<Output = F::Output> + use<F> {
     let span = step.log_span();
     // Boxed, because the future can be kilobytes in size and each wrapper would move it.
-    CURRENT.scope(step.open(parent), Box::pin(work).instrument(span))
+    let (op, mut work) = (step.op, Box::pin(work));
+    let work = std::future::poll_fn(move |context| preemption::poll(op, work.as_mut(), context));
+    CURRENT.scope(step.open(parent), work.instrument(span))
 }
 
 #[cfg(test)]
