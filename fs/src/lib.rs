@@ -33,6 +33,8 @@ pub(crate) use ozone_client::proto as wire;
 
 pub use disk_cache::DiskCacheStatus;
 pub use errno::FsError;
+pub use kernel::{KernelCache, NodeIds, Stale};
+pub use mount::device::serve_device;
 pub use mount::options::{MountOptions, SUPPORTED_OPTIONS};
 pub use mount::remount::remount;
 pub use mount::{MountError, MountedFs, check, guard, mount};

@@ -13,7 +13,7 @@ use crate::cache::inode::ROOT;
 
 /// An item to invalidate in the kernel.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Stale {
+pub enum Stale {
     /// A directory entry.
     Name {
         /// Inode number of the directory.
@@ -28,7 +28,7 @@ pub(crate) enum Stale {
 }
 
 /// The kernel's cache of one mount.
-pub(crate) trait KernelCache: Send + Sync {
+pub trait KernelCache: Send + Sync {
     /// Invalidates the groups concurrently, each in order. Blocks while system calls on the affected directories or
     /// files wait for this mount.
     fn invalidate(&self, stale: Vec<Vec<Stale>>);
@@ -78,14 +78,15 @@ impl NodeMask {
 
 /// Converts between inode numbers and the kernel's node ids.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct NodeIds {
+pub struct NodeIds {
     /// The inode number of the mount's root, to which the kernel always gives the node id 1.
     pub(crate) root: u64,
     pub(crate) mask: NodeMask,
 }
 
 impl NodeIds {
-    pub(crate) fn node(self, ino: u64) -> u64 {
+    /// Returns the node id of an inode.
+    pub fn node(self, ino: u64) -> u64 {
         self.mask.toggle(self.swap_roots(ino))
     }
 

@@ -8,8 +8,7 @@ use ozone_client::Client;
 use ozone_common::backoff::Backoff;
 
 use crate::disk_cache::DiskCache;
-use crate::fuse::kernel::Kernel;
-use crate::kernel::NodeMask;
+use crate::kernel::{KernelCache, NodeIds, NodeMask};
 use crate::mount::MountError;
 use crate::settings::Settings;
 use crate::vfs::Vfs;
@@ -67,7 +66,11 @@ impl Epochs {
     }
 
     /// Replaces the [`Vfs`] after each restore. Never returns.
-    pub(super) async fn follow(mut self, current: Arc<CurrentVfs>, kernel: Kernel) {
+    pub(super) async fn follow(
+        mut self,
+        current: Arc<CurrentVfs>,
+        caches: impl Fn(NodeIds) -> Arc<dyn KernelCache>,
+    ) {
         loop {
             current.stale().await;
             let mut backoff = Backoff::new(BACKOFF.0, BACKOFF.1);
@@ -80,7 +83,7 @@ impl Epochs {
                 }
                 tokio::time::sleep(backoff.next_delay()).await;
             };
-            let kernel = Arc::new(kernel.with_nodes(next.nodes()));
+            let kernel = caches(next.nodes());
             current.replace(next, kernel);
         }
     }

@@ -1,6 +1,7 @@
 //! Mounts the filesystem, and unmounts it without losing buffered data.
 
 mod connection;
+pub(crate) mod device;
 mod epochs;
 pub mod guard;
 mod mountpoint;
@@ -214,9 +215,10 @@ pub fn mount(
         })
         .await?;
         vfs.get().set_kernel(Arc::new(kernel.clone()));
+        let caches = move |nodes| Arc::new(kernel.with_nodes(nodes)) as _;
         let following = AbortOnDropHandle::new(supervisor::spawn(
             "epochs",
-            epochs.follow(vfs.clone(), kernel),
+            epochs.follow(vfs.clone(), caches),
         ));
         let guard = match guard {
             Some(program) => start_guard(program, device).await,

@@ -1,0 +1,53 @@
+//! Serves a FUSE device that has no mount point. The simulation connects its model of the kernel here.
+
+use std::os::fd::OwnedFd;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use fuser::{Config, Session, SessionACL};
+use futures::future::BoxFuture;
+use ozone_client::Client;
+
+use crate::fuse::Fuse;
+use crate::kernel::{KernelCache, NodeIds};
+use crate::mount::epochs::Epochs;
+use crate::mount::options::MountOptions;
+use crate::mount::{MountError, blocking, refused, settings};
+use crate::settings::Settings;
+use crate::vfs::epoch::CurrentVfs;
+
+/// Answers the requests on `device` until its connection ends, and then commits all changes. `caches` returns the
+/// receiver of the notifications of one epoch. There is no disk cache, and `options.source` names the mount.
+pub fn serve_device(
+    client: Client,
+    device: OwnedFd,
+    options: MountOptions,
+    caches: Box<dyn Fn(NodeIds) -> Arc<dyn KernelCache> + Send>,
+) -> BoxFuture<'static, Result<(), MountError>> {
+    Box::pin(async move {
+        let name = PathBuf::from(&options.source);
+        let settings = Settings {
+            description: options.source.clone(),
+            ..settings(&name, &options)
+        };
+        let mut epochs = Epochs::new(client, settings, None, options.subdir);
+        let vfs = CurrentVfs::new(epochs.start_vfs().await?);
+        vfs.get().set_kernel(caches(vfs.get().nodes()));
+        let mut config = Config::default();
+        config.n_threads = Some(options.threads);
+        let (fuse, path) = (Fuse::new(vfs.clone()), name.clone());
+        let serving = blocking(move || {
+            Session::from_fd(fuse, device, SessionACL::All, config)
+                .and_then(Session::run)
+                .map_err(|error| refused(&path, error))
+        });
+        let served = tokio::select! {
+            served = serving => served,
+            () = epochs.follow(vfs.clone(), caches) => Ok(()),
+        };
+        match vfs.get().shutdown().await {
+            true => served,
+            false => Err(MountError::Lost(name)),
+        }
+    })
+}
