@@ -12,10 +12,13 @@ mod check;
 mod cluster;
 mod disk;
 mod faults;
+mod fuse;
 mod hosts;
 mod kernel;
+mod mounts;
 mod network;
 mod plan;
+mod preemption;
 mod server;
 mod trace;
 mod wal;
@@ -28,7 +31,7 @@ use tokio::runtime::{Builder, Runtime};
 
 use crate::admin::Admin;
 use crate::cluster::Cluster;
-use crate::plan::{Feature, Plan};
+use crate::plan::{Fault, Feature, Plan};
 use crate::workload::Workloads;
 
 /// The simulated time during which faults start.
@@ -80,6 +83,9 @@ async fn simulate(dir: &Path) -> ! {
     let mut workloads = workloads.expect("the workloads start");
 
     let end = kernel::now() + FAULT_TIME;
+    if plan.injects(Fault::Preemption) {
+        preemption::enable(end);
+    }
     let faults = faults::inject(&plan, &mut cluster, &admin, end);
     phase("inject faults", async {
         tokio::join!(faults, workloads.run(end))

@@ -24,6 +24,14 @@ pub(crate) const DISABLED: &[(Fault, &str)] = &[
         Fault::ClockDaysAhead,
         "deletion by age and tokens trust the wall clock",
     ),
+    (
+        Fault::LongMountPause,
+        "other clients bypass the mount, and take names that it has claimed",
+    ),
+    (
+        Fault::MountPartition,
+        "the mount loses its locks and its buffered changes",
+    ),
 ];
 
 /// Defines an enum, and the percentage of the seeds that choose each variant.
@@ -81,6 +89,15 @@ choices!(Fault {
     NarrowLinks: 50,
     /// Wall clocks differ by seconds, and jump at a restart.
     ClockSkew: 70,
+    /// Threads and requests of servers and mounts stand still for up to 60 ms.
+    Preemption: 70,
+    MountKill: 25,
+    /// A mount stops for less than its leases last.
+    ShortMountPause: 50,
+    /// A mount stops for up to 20 s.
+    LongMountPause: 25,
+    /// A mount reaches no server for up to 20 s.
+    MountPartition: 25,
     /// All fsyncs take up to a second, until the end of the run.
     LastingSlowDisks: 10,
     /// A round trip takes 350 ms on average, until the end of the run.
@@ -99,7 +116,7 @@ const WORKLOADS: [Feature; 4] = [
 ];
 
 /// The faults that excuse a failed call.
-const OUTAGES: [Fault; 12] = {
+const OUTAGES: [Fault; 16] = {
     use Fault::*;
     [
         Kill,
@@ -114,6 +131,10 @@ const OUTAGES: [Fault; 12] = {
         Reset,
         Delay,
         NarrowLinks,
+        MountKill,
+        ShortMountPause,
+        LongMountPause,
+        MountPartition,
     ]
 };
 /// One seed in this many has no outage, so its workloads get far.
@@ -171,7 +192,7 @@ impl Plan {
         self.faults.contains(&fault)
     }
 
-    /// Whether servers or the network fail in this run.
+    /// Whether servers, mounts or the network fail in this run.
     pub(crate) fn has_outages(&self) -> bool {
         OUTAGES.iter().any(|fault| self.injects(*fault))
     }

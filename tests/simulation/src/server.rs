@@ -17,13 +17,14 @@ use ozone_datanode::{DatanodeOptions, DatanodeServer};
 use ozone_om::{OmOptions, OmServer};
 use ozone_scm::{ScmOptions, ScmServer};
 use ozone_tests::corrupt::find;
+use tokio::runtime::Runtime;
 use tokio::sync::oneshot;
 
 use crate::disk::TimedDisk;
 use crate::hosts::{GATEWAY, Host, OMS, SCMS};
 use crate::kernel::{self, Process};
 use crate::plan::{Fault, Plan};
-use crate::{network, runtime, trace, wal};
+use crate::{network, preemption, runtime, trace, wal};
 
 /// The limit on the difference between two wall clocks.
 const MAX_SKEW_MS: u64 = 5000;
@@ -35,6 +36,7 @@ pub(crate) struct Server {
     dir: PathBuf,
     data_disks: usize,
     max_skew_ms: u64,
+    runtime: fn() -> Runtime,
     starts: usize,
     formatted: Arc<AtomicBool>,
     running: Option<Running>,
@@ -67,6 +69,11 @@ impl Server {
                 MAX_SKEW_MS
             } else {
                 0
+            },
+            // More threads cost CPU time, so only some servers have them.
+            runtime: match plan.injects(Fault::Preemption) && kernel::one_in(3) {
+                true => preemption::runtime,
+                false => runtime,
             },
             starts: 0,
             formatted: Arc::default(),
@@ -116,6 +123,7 @@ impl Server {
             formatted: self.formatted.clone(),
             stop: stop_requested,
         };
+        let runtime = self.runtime;
         let process = Process::spawn(self.host.name(), skew, move || {
             runtime().block_on(async {
                 launch.run().await;

@@ -5,6 +5,7 @@
 #![allow(unsafe_code)]
 
 use std::ffi::{CStr, c_int, c_long, c_uint, c_void};
+use std::io::IoSlice;
 use std::sync::OnceLock;
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use libc::{clockid_t, pthread_cond_t, pthread_mutex_t, pthread_t, timespec};
 use parking_lot::Mutex;
 
 use super::baton::Baton;
-use super::{Priority, below, now, scheduler, wait, wake};
+use super::{Priority, below, devices, now, scheduler, wait, wake};
 
 /// The wall time and the monotonic time at the start of a run.
 const WALL_ORIGIN: Duration = Duration::from_secs(1_800_000_000);
@@ -23,6 +24,7 @@ const DESTRUCTOR_ROUNDS: usize = 4;
 /// While this is set, it replaces all clocks, and each reading advances it.
 static TICKING: Mutex<Option<Duration>> = Mutex::new(None);
 
+type Syscall = unsafe extern "C" fn(c_long, ...) -> c_long;
 type Routine = unsafe extern "C" fn(*mut c_void) -> *mut c_void;
 
 /// Ends the process without destructors, which would wait for the threads of killed servers.
@@ -48,6 +50,12 @@ pub(super) fn with_ticking_clock(work: impl FnOnce()) {
 unsafe fn original<F>(name: &CStr) -> F {
     // SAFETY: the caller states the type.
     unsafe { std::mem::transmute_copy(&libc::dlsym(libc::RTLD_NEXT, name.as_ptr())) }
+}
+
+fn real_syscall() -> Syscall {
+    static FOUND: OnceLock<Syscall> = OnceLock::new();
+    // SAFETY: that is the type of the function.
+    *FOUND.get_or_init(|| unsafe { original(c"syscall") })
 }
 
 fn origin(clock: clockid_t) -> Duration {
@@ -81,6 +89,10 @@ extern "C" fn clock_gettime(clock: clockid_t, out: &mut timespec) -> c_int {
         None => origin(clock) + now(),
     };
     (out.tv_sec, out.tv_nsec) = (time.as_secs() as _, time.subsec_nanos().into());
+    // Only the leases of mounts use this clock. RocksDB and parking_lot read the others under locks that all hosts share.
+    if clock == libc::CLOCK_BOOTTIME {
+        ozone_common::preemption::point();
+    }
     0
 }
 
@@ -132,8 +144,45 @@ extern "C" fn fsync(_file: c_int) -> c_int {
 }
 
 #[unsafe(no_mangle)]
-extern "C" fn fdatasync(_file: c_int) -> c_int {
+extern "C" fn fdatasync(file: c_int) -> c_int {
+    crate::wal::record_sync(file);
     0
+}
+
+#[unsafe(no_mangle)]
+unsafe extern "C" fn read(file: c_int, buffer: *mut c_void, length: usize) -> isize {
+    let Some(device) = devices::find(file) else {
+        // SAFETY: the arguments are the caller's.
+        return unsafe { real_syscall()(libc::SYS_read, file, buffer, length) as isize };
+    };
+    let Some(message) = device.read() else {
+        return fail(libc::ENODEV) as isize;
+    };
+    assert!(message.len() <= length, "the buffer holds any message");
+    // SAFETY: the buffer has `length` bytes.
+    unsafe { buffer.copy_from(message.as_ptr().cast(), message.len()) };
+    message.len() as isize
+}
+
+#[unsafe(no_mangle)]
+unsafe extern "C" fn writev(file: c_int, parts: *const libc::iovec, count: c_int) -> isize {
+    let Some(device) = devices::find(file) else {
+        // SAFETY: the arguments are the caller's.
+        return unsafe { real_syscall()(libc::SYS_writev, file, parts, count as usize) as isize };
+    };
+    // SAFETY: there are `count` parts, and `IoSlice` has the layout of `iovec`.
+    let parts: &[IoSlice<'_>] = unsafe { std::slice::from_raw_parts(parts.cast(), count as usize) };
+    let message = Vec::from_iter(parts.iter().map(|part| &**part)).concat();
+    let length = message.len();
+    device.write(message);
+    length as isize
+}
+
+#[unsafe(no_mangle)]
+unsafe extern "C" fn close(file: c_int) -> c_int {
+    devices::remove(file);
+    // SAFETY: the caller owns the descriptor.
+    unsafe { real_syscall()(libc::SYS_close, file) as c_int }
 }
 
 #[unsafe(no_mangle)]
@@ -156,13 +205,12 @@ unsafe extern "C" fn syscall(
     e: usize,
     f: usize,
 ) -> c_long {
-    type Syscall = unsafe extern "C" fn(c_long, ...) -> c_long;
     // SAFETY: the arguments are valid for the system call `number`.
     unsafe {
         match number {
             libc::SYS_futex => futex(a as _, b as c_int, c as u32, d as _),
             libc::SYS_getrandom => getrandom(a as _, b, 0) as c_long,
-            _ => original::<Syscall>(c"syscall")(number, a, b, c, d, e, f),
+            _ => real_syscall()(number, a, b, c, d, e, f),
         }
     }
 }

@@ -4,12 +4,14 @@
 //! runnable, the clock jumps to the next timeout. [`interpose`] routes all waits of the process here.
 
 mod baton;
+mod devices;
 mod interpose;
 mod scheduler;
 
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
+pub(crate) use self::devices::{Device, open_device};
 pub(crate) use self::interpose::{exit, limit_real_time};
 use self::scheduler::{Priority, Scheduler};
 

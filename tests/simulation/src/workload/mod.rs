@@ -19,6 +19,7 @@ use self::keys::SharedKeys;
 use self::objects::ObjectClient;
 use self::overwrites::Overwriter;
 use crate::admin::Admin;
+use crate::mounts::Mounts;
 use crate::plan::{Feature, Plan};
 use crate::{kernel, trace};
 
@@ -27,6 +28,7 @@ pub(crate) struct Workloads<'a> {
     keys: Option<SharedKeys>,
     objects: Vec<ObjectClient<'a>>,
     overwriter: Option<Overwriter<'a>>,
+    mounts: Option<Mounts>,
 }
 
 impl<'a> Workloads<'a> {
@@ -42,6 +44,9 @@ impl<'a> Workloads<'a> {
         if plan.has(Feature::Overwrites) {
             all.overwriter = Some(Overwriter::start(plan, site, admin).await?);
         }
+        if plan.has(Feature::Mounts) {
+            all.mounts = Some(Mounts::start(plan, site, admin).await);
+        }
         Ok(all)
     }
 
@@ -51,6 +56,7 @@ impl<'a> Workloads<'a> {
             join_all(self.keys.iter().map(|it| it.run(end))),
             join_all(self.objects.iter_mut().map(|it| it.run(end))),
             join_all(self.overwriter.iter_mut().map(|it| it.run(end))),
+            join_all(self.mounts.iter().map(|it| it.run(end))),
         );
     }
 
@@ -60,6 +66,7 @@ impl<'a> Workloads<'a> {
             join_all(self.keys.iter().map(SharedKeys::verify)),
             join_all(self.objects.iter_mut().map(ObjectClient::verify)),
             join_all(self.overwriter.iter_mut().map(Overwriter::verify)),
+            join_all(self.mounts.iter().map(Mounts::verify)),
         );
     }
 }

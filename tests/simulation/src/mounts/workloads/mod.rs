@@ -1,0 +1,93 @@
+//! The programs of a round. Its directory starts with the directories `p` and `q`, and the empty file `file`.
+
+mod appends;
+mod locks;
+mod names;
+mod orphans;
+
+use std::time::Duration;
+
+use futures::future::join_all;
+use libc::O_DIRECTORY;
+
+use super::program::Program;
+use super::round::Round;
+use crate::fuse::Result;
+use crate::kernel::pick;
+
+/// The wait after a round that could not begin, because its first mount is dead.
+const RETRY_DELAY: Duration = Duration::from_millis(200);
+
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Workload {
+    Names,
+    Holders,
+    Appends,
+    Flock,
+    Fcntl,
+    Unlinks,
+    Replacements,
+}
+
+impl Workload {
+    pub(super) fn choose() -> Self {
+        use Workload::*;
+        pick(&[
+            Names,
+            Holders,
+            Appends,
+            pick(&[Flock, Fcntl]),
+            Unlinks,
+            Unlinks,
+            Replacements,
+        ])
+    }
+
+    pub(super) async fn run(self, mut programs: Vec<Program<'_>>) {
+        let first = &programs[0];
+        if first
+            .attempt("prepare", Box::pin(prepare(first)))
+            .await
+            .is_none()
+        {
+            return tokio::time::sleep(RETRY_DELAY).await;
+        }
+        join_all(programs.iter_mut().map(async |program| {
+            program.enter().await?;
+            match self {
+                Self::Names => Box::pin(names::share(program)).await,
+                Self::Holders => Box::pin(names::hold(program)).await,
+                Self::Appends => Box::pin(appends::run(program)).await,
+                Self::Flock | Self::Fcntl => {
+                    Box::pin(locks::run(program, matches!(self, Self::Flock))).await
+                }
+                Self::Unlinks => Box::pin(orphans::unlink(program)).await,
+                Self::Replacements => Box::pin(orphans::replace(program)).await,
+            }
+        }))
+        .await;
+    }
+
+    /// Adds the final state to the history, as a client without a mount reads it.
+    pub(super) async fn observe_stored(self, round: &Round) {
+        match self {
+            Self::Names | Self::Holders => names::observe_stored(round).await,
+            Self::Appends => appends::observe_stored(round).await,
+            Self::Flock | Self::Fcntl => locks::observe_stored(round).await,
+            Self::Unlinks | Self::Replacements => {}
+        }
+    }
+}
+
+async fn prepare(program: &Program<'_>) -> Result<()> {
+    let (thread, dir) = (&program.thread, program.round.dir());
+    for suffix in ["", "/p", "/q"] {
+        thread.mkdir(&format!("{dir}{suffix}")).await?;
+    }
+    program
+        .create(&format!("{dir}/file"))
+        .await?
+        .close()
+        .await?;
+    thread.open(dir, O_DIRECTORY).await?.fsync().await
+}
