@@ -46,7 +46,7 @@ impl BufferedFile {
     }
 
     pub(super) fn buffer_write(&self, bufs: &[IoSlice<'_>], offset: u64) {
-        let data = bufs.iter().flat_map(|b| b.iter().copied()).collect();
+        let data = Vec::from_iter(bufs.iter().map(|b| &**b)).concat();
         let change = Change::Write { offset, data };
         self.pending.lock().push(Pending {
             change,
