@@ -9,20 +9,26 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
 use nix::unistd::Pid;
+use ozone_common::metric;
 
 /// Lines at the end of its output that the report of a failed seed shows.
 const TAIL: usize = 40;
 /// No seed starts after this many have failed.
 const MAX_FAILURES: usize = 5;
-/// Enough seeds for every kind of event to occur.
-const COVERING_SEEDS: u64 = 50;
-const EVENTS: [&str; 14] = [
-    "bad network",
-    "block",
+/// The default run has at least this many seeds.
+const DEFAULT_SEEDS: u64 = 25;
+/// It goes on until each mark has occurred, but not beyond this many. Every change of the source deals new runs, so a fixed
+/// small number would lack a rare mark now and then.
+const COVERING_SEEDS: u64 = 200;
+/// Events of the simulation and counters of the product, which prove that the runs reach the code that they should test.
+const MARKS: &[&str] = &[
+    // Faults.
+    "delays",
+    "flipped bit",
     "interrupted fsync",
     "kill",
     "lost disk",
-    "no result",
+    "narrow links",
     "one-way partition",
     "partition",
     "pause",
@@ -30,8 +36,34 @@ const EVENTS: [&str; 14] = [
     "reset",
     "slow disk",
     "stop",
+    "torn WAL",
     "transfer",
+    // Workloads.
+    "block",
+    "exact usage",
+    "failed call",
+    "linearizable",
+    "no result",
+    "s3 copy",
+    "s3 multipart upload",
+    "verified file",
+    "verified object",
+    "verified snapshot",
+    "verified version",
+    // Recalls.
+    metric::OM_DIRECTORY_RECALLS,
+    // Background jobs.
+    metric::DATANODE_DELETED_BYTES,
+    metric::OM_COMPACTION_CONVERTED_BYTES,
+    metric::OM_COMPACTION_REWRITTEN_BYTES,
+    metric::OM_COMPACTION_TRIMMED_BYTES,
+    metric::OM_INLINE_PACKED_BYTES,
+    // Repairs.
+    metric::DATANODE_BLOCKS_REPAIRED,
+    metric::RAFT_CHECKPOINT_SENT_BYTES,
 ];
+/// The marks that are messages in the logs of servers.
+const LOGGED_MARKS: &[&str] = &["container imported", "unit reconstructed"];
 
 fn variable(name: &str) -> Option<u64> {
     let value = std::env::var(name).ok().filter(|value| !value.is_empty())?;
@@ -49,6 +81,7 @@ fn first_seed() -> u64 {
 fn run(seed: u64) -> Result<String, String> {
     let dir = tempfile::tempdir().unwrap();
     let mut command = Command::new(env!("CARGO_BIN_EXE_ozone-simulation"));
+    command.env_remove("OZONE_LOGLEVEL");
     let output = command.arg(seed.to_string()).arg(dir.path()).output();
     let output = output.expect("the simulation starts");
     let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
@@ -89,8 +122,13 @@ struct Totals {
 
 impl Totals {
     /// Returns the offset of the next seed to run.
-    fn next(&mut self, seeds: u64) -> Option<u64> {
-        if self.started == seeds || self.failures.len() >= MAX_FAILURES {
+    fn next(&mut self, seeds: Option<u64>) -> Option<u64> {
+        let default = if self.missing_marks().is_empty() {
+            DEFAULT_SEEDS
+        } else {
+            COVERING_SEEDS
+        };
+        if self.started >= seeds.unwrap_or(default) || self.failures.len() >= MAX_FAILURES {
             return None;
         }
         self.started += 1;
@@ -106,6 +144,14 @@ impl Totals {
         for (count, kind) in counts.filter_map(|line| line.split_once(' ')) {
             *self.events.entry(kind.to_owned()).or_default() += count.parse::<u64>().unwrap();
         }
+        for &mark in LOGGED_MARKS {
+            *self.events.entry(mark.to_owned()).or_default() += output.matches(mark).count() as u64;
+        }
+    }
+
+    fn missing_marks(&self) -> Vec<&str> {
+        let marks = MARKS.iter().chain(LOGGED_MARKS).copied();
+        marks.filter(|mark| self.count(mark) == 0).collect()
     }
 
     fn count(&self, kind: &str) -> u64 {
@@ -116,9 +162,9 @@ impl Totals {
 #[test]
 fn histories_are_linearizable_and_replicas_agree_under_every_seed() {
     let (first, started) = (first_seed(), Instant::now());
-    let seeds = variable("SEEDS").unwrap_or(COVERING_SEEDS);
+    let wanted = variable("SEEDS");
     let totals = Mutex::new(Totals::default());
-    let next = || totals.lock().unwrap().next(seeds);
+    let next = || totals.lock().unwrap().next(wanted);
     on_each_cpu(|| {
         while let Some(offset) = next() {
             let outcome = run(first + offset);
@@ -129,10 +175,12 @@ fn histories_are_linearizable_and_replicas_agree_under_every_seed() {
     let (seeds, elapsed, events) = (totals.started, started.elapsed(), &totals.events);
     println!("{seeds} seeds from {first} in {elapsed:.0?}: {events:?}");
     assert!(totals.failures.is_empty(), "{}", totals.failures.join("\n"));
-    if seeds >= COVERING_SEEDS {
-        for kind in EVENTS {
-            assert!(totals.count(kind) > 0, "no seed had the event {kind:?}");
-        }
+    let is_forced = ["WITH", "WITHOUT"]
+        .iter()
+        .any(|name| std::env::var_os(name).is_some());
+    if !is_forced && wanted.is_none_or(|seeds| seeds >= COVERING_SEEDS) {
+        let missing = totals.missing_marks();
+        assert!(missing.is_empty(), "no seed has reached {missing:?}");
         let undecided = totals.count("undecided");
         assert!(undecided <= seeds / 20, "{undecided} undecided histories");
     }
