@@ -4,6 +4,8 @@
 // The binary replaces functions of the C library, so it cannot host a test harness.
 #![cfg(not(test))]
 #![allow(clippy::unwrap_used, clippy::expect_used)]
+// The futures of workloads are deeply nested, and the compiler recurses to lay them out.
+#![recursion_limit = "256"]
 
 mod admin;
 #[allow(dead_code, reason = "parts of the model describe mounts")]

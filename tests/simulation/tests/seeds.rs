@@ -50,6 +50,15 @@ const MARKS: &[&str] = &[
     "verified object",
     "verified snapshot",
     "verified version",
+    // Mounts and preemption.
+    "deferred request",
+    "invalidated name",
+    "killed mount",
+    "linearizable round",
+    "overtaken attributes",
+    "paused mount",
+    "stale path",
+    "suspended thread",
     // Recalls.
     metric::OM_DIRECTORY_RECALLS,
     // Background jobs.
@@ -183,6 +192,9 @@ fn histories_are_linearizable_and_replicas_agree_under_every_seed() {
         assert!(missing.is_empty(), "no seed has reached {missing:?}");
         let undecided = totals.count("undecided");
         assert!(undecided <= seeds / 20, "{undecided} undecided histories");
+        let undecided = totals.count("undecided round");
+        let allowed = totals.count("linearizable round") / 10;
+        assert!(undecided <= allowed, "{undecided} undecided rounds");
     }
 }
 
