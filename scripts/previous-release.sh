@@ -3,8 +3,8 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-# 0.3.0
-readonly COMMIT=1011e86e
+# 0.4.0
+readonly COMMIT=1c2839f7
 readonly DIR=${CARGO_TARGET_DIR:-$PWD/target}/release-$COMMIT
 
 if [[ ! -x $DIR/ozone ]]; then

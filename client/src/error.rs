@@ -109,19 +109,13 @@ pub enum ClientError {
 pub type Result<T, E = ClientError> = std::result::Result<T, E>;
 
 impl ClientError {
-    /// Whether the OM has refused to share extents, so that the caller must copy the data. That includes an older OM, and
-    /// a source that changes between the pages of a copy.
+    /// Whether the OM has refused to share extents, so that the caller must copy the data. That includes a source that
+    /// changes between the pages of a copy.
     pub fn cannot_share(&self) -> bool {
-        match self.om_status() {
-            Some(Status::NotSupportedOperation | Status::AtomicWriteConflict) => true,
-            _ => self.is_unknown_request(),
-        }
-    }
-
-    /// Whether the OM is of a release that lacks the request.
-    pub(crate) fn is_unknown_request(&self) -> bool {
-        self.om_status() == Some(Status::InvalidRequest)
-            && self.to_string().contains("by this version")
+        matches!(
+            self.om_status(),
+            Some(Status::NotSupportedOperation | Status::AtomicWriteConflict)
+        )
     }
 
     /// Returns the status if the OM rejected the request.

@@ -26,6 +26,11 @@ pub enum OmError {
     /// The database failed or is corrupt. During apply, this stops the replica.
     #[error("om.db: {0}")]
     Storage(String),
+    /// Rows contradict each other before a step that cannot be undone. During apply, this halts the replica.
+    #[error(
+        "om.db is inconsistent: {0}: run `ozone admin fsck`, and replace this OM or restore a backup"
+    )]
+    Inconsistent(String),
     /// The rows are not in memory. The caller must repeat the read on a blocking thread.
     #[error("om.db: not in memory")]
     NotInMemory,
@@ -80,7 +85,9 @@ impl OmError {
             Self::Scm(_) | Self::Datanode(_) => Status::KeyAllocationError,
             Self::Raft(ozone_raft::RaftError::ReadOnly(_)) => Status::InternalError,
             Self::Raft(_) => Status::RatisError,
-            Self::Storage(_) | Self::NotInMemory | Self::Start(_) => Status::InternalError,
+            Self::Storage(_) | Self::Inconsistent(_) | Self::NotInMemory | Self::Start(_) => {
+                Status::InternalError
+            }
         }
     }
 

@@ -102,8 +102,9 @@ pub use generated::ozone::namespace;
 pub use generated::ozone::scm;
 
 /// Version of the protocol between clients and the OM. An OM serves newer clients too, except for unknown requests.
-pub const CLIENT_VERSION: u32 = ENCRYPTION_CLIENT_VERSION;
-/// The first version whose clients encrypt the blocks of buckets with a default encryption.
+pub const CLIENT_VERSION: u32 = 7;
+/// The first version whose clients encrypt the blocks of buckets with a default encryption. It is that of release 0.4.0,
+/// and the oldest that the OM serves over gRPC.
 pub const ENCRYPTION_CLIENT_VERSION: u32 = 6;
 /// The first version whose clients encrypt and decrypt the blocks of GDPR buckets.
 pub const GDPR_CLIENT_VERSION: u32 = 5;

@@ -16,3 +16,9 @@ find "${trees[@]}" -mindepth 1 ! -type l | sort | xargs getfattr -d -e hex -m '^
   printf 'key getacl --no-json vol/%s\n' tree/*/team{,/upload} flat/*/object
 } | "${ozone[@]}" sh --interactive
 printf 'bucket info vol/%s\n' tree flat | "${ozone[@]}" sh --interactive | grep -E '"(used|quotaIn|bucketLayout)'
+
+# A cluster that was created before 0.4.0 lacks the other buckets.
+[[ -d striped ]] || exit 0
+others=(striped versioned encrypted clone-*)
+find "${others[@]}" ! -type d -printf '%p %M %U:%G %n %s %T@ [%l]\n' | sort
+find "${others[@]}" -type f | sort | xargs sha256sum

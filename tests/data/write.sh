@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Stores a small cluster for `servers earlier_data::`: `tests/data/write.sh BINARY NAME` writes NAME.tar.xz and NAME.txt.
 #
-# Run it as root with the last build before a format changes. The cluster ends by SIGKILL, so that part of its state is
+# Run it as root with the binary of each release. The cluster ends by SIGKILL, so that part of its state is
 # only in Raft logs.
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd) binary=$(realpath "$1") name=$2
@@ -17,7 +17,7 @@ settings=(hdds.x509.default.duration=30000d hdds.x509.max.duration=36500d
 
 start() {
   : >summary
-  "$binary" up --dir data --mount mnt --auto-ports --no-recon "${settings[@]/#/--set=}" >summary &
+  "$binary" up --dir data --mount mnt --datanodes 5 --auto-ports --no-recon "${settings[@]/#/--set=}" >summary &
   pid=$!
   until grep -q Ctrl-C summary; do kill -0 $pid && sleep 0.2 || exit 1; done
 }
@@ -54,18 +54,38 @@ fill() {
   rm "$dir/sparse"
 }
 
+# Writes stripes, versions and encrypted files named after $1, and clones the snapshot $1.
+fill_features() {
+  local n
+  text "$1 stripes" 20000 >source
+  ozone sh key put "vol/striped/$1" source
+  text "$1 staged" 300 | dd of="mnt/vol/striped/$1-staged" conv=fsync status=none
+  for n in 1 200; do text "$1 version" $n | dd of="mnt/vol/versioned/$1" conv=fsync status=none; done
+  echo "$1 deleted" >"mnt/vol/versioned/$1-deleted"
+  rm "mnt/vol/versioned/$1-deleted"
+  # Ciphertext does not compress, so these are small: one is inline, and one has a block.
+  for n in 1 90; do text "$1 secret" $n | dd of="mnt/vol/encrypted/$1-$n" conv=fsync status=none; done
+  ozone sh bucket clone vol/tree "$1" "vol/clone-$1"
+  text "$1 cloned" 100 | dd of="mnt/vol/clone-$1/$1/blocks" bs=64K seek=1 iflag=fullblock conv=notrunc,fsync status=none
+}
+
 start
 ozone sh volume create vol
 ozone sh bucket create vol/tree --space-quota 1GB
 ozone sh bucket create vol/flat --layout OBJECT_STORE
+ozone sh bucket create vol/striped --type EC --replication rs-3-2-1024k
+ozone sh bucket create vol/versioned --layout OBJECT_STORE --versioning
+ozone sh bucket create vol/encrypted --bucketkey ozone-default
 ozone sh bucket link vol/tree vol/link
 ozone sh bucket addacl -a user:games:rl vol/flat
 fill flushed
+fill_features flushed
 ozone admin container close 1
 kill $pid
 wait $pid
 start
 fill logged
+fill_features logged
 "$here/describe.sh" "$binary" "$work/data" mnt >"$here/$name.txt"
 kill -9 $pid
 wait $pid 2>/dev/null || true

@@ -1,7 +1,6 @@
 //! Buckets.
 
 use ozone_model::Redundancy;
-use ozone_proto::bucket::gdpr_flag;
 use ozone_proto::namespace::AclEntry;
 use ozone_proto::om::om_request::Body as Request;
 use ozone_proto::om::om_response::Body as Response;
@@ -61,24 +60,8 @@ impl Objects {
 
     /// Creates a bucket from a full description, including quotas.
     pub async fn create_bucket_with(&self, bucket_info: BucketInfo) -> Result<()> {
-        let is_gdpr = |info: &BucketInfo| info.metadata.contains(&gdpr_flag());
-        let wants_gdpr = is_gdpr(&bucket_info);
-        let (volume, bucket) = (
-            bucket_info.volume_name.clone(),
-            bucket_info.bucket_name.clone(),
-        );
-        if !bucket_info.settings.is_empty() {
-            self.check_knows_settings(&volume, &bucket).await?;
-        }
         let request = CreateBucketRequest { bucket_info };
         call!(self, CreateBucketRequest, CreateBucketResponse, request)?;
-        // An older OM ignores the flag.
-        if wants_gdpr && !is_gdpr(&self.bucket_properties(&volume, &bucket).await?) {
-            let what = format!(
-                "{volume}/{bucket} was created without GDPR: delete it, and upgrade the OMs"
-            );
-            return Err(ClientError::protocol("OM", what));
-        }
         Ok(())
     }
 

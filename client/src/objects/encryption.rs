@@ -2,7 +2,6 @@
 
 use ozone_proto::encryption::manage_keys_request::Change;
 use ozone_proto::encryption::{CallerKeys, FileEncryption, KeyStatus, ManageKeysRequest};
-use ozone_proto::om::Status;
 use ozone_proto::om::om_request::Body as Request;
 use ozone_proto::om::om_response::Body as Response;
 
@@ -10,25 +9,9 @@ use super::{Objects, call};
 use crate::{ClientError, Result};
 
 impl Objects {
-    /// Returns an interface that writes and reads with `keys`. Fails if an OM could ignore them.
-    pub async fn with_keys(&self, keys: CallerKeys) -> Result<Self> {
-        self.check_upgraded("encryption at rest").await?;
-        Ok(self.claiming(|claims| claims.keys = Some(Box::new(keys))))
-    }
-
-    /// Fails if an OM could ignore `feature`, which has come with the same release as encryption.
-    pub async fn check_upgraded(&self, feature: &str) -> Result<()> {
-        let known = self.namespace.om().encryption();
-        if !known.is_supported() {
-            self.as_process().service_list().await?;
-        }
-        if !known.is_supported() {
-            let message = format!(
-                "{feature} needs release 0.4: upgrade all servers, and run `ozone admin upgrade finalize`"
-            );
-            return Err(ClientError::om(Status::NotSupportedOperation, message));
-        }
-        Ok(())
+    /// Returns an interface that writes and reads with `keys`.
+    pub fn with_keys(&self, keys: CallerKeys) -> Self {
+        self.claiming(|claims| claims.keys = Some(Box::new(keys)))
     }
 
     /// Returns an interface that encrypts new data like an existing file, if that is encrypted.

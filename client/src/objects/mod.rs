@@ -171,7 +171,7 @@ impl Objects {
         self.namespace.om().call_until_resolved(body).await
     }
 
-    /// Lists the servers of the cluster.
+    /// Lists the servers of the cluster. Refuses OMs from before release 0.4.0, which would ignore keys, locks and holds.
     pub async fn service_list(&self) -> Result<Vec<ServiceInfo>> {
         let response = call!(
             self,
@@ -179,10 +179,13 @@ impl Objects {
             ServiceListResponse,
             ServiceListRequest {}
         )?;
-        self.namespace
-            .om()
-            .encryption()
-            .record_support(response.encrypts());
+        if !response.encrypts() {
+            let message = "the OMs are older than this client supports: upgrade all servers to release 0.4.0, and run its `ozone admin upgrade finalize`";
+            return Err(ClientError::om(
+                ozone_proto::om::Status::NotSupportedOperation,
+                message,
+            ));
+        }
         Ok(response.service_info)
     }
 

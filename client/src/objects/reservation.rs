@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use ozone_proto::om::om_request::Body as Request;
 use ozone_proto::om::om_response::Body as Response;
-use ozone_proto::om::{KeyArgs, ReserveUploadRequest, Status};
+use ozone_proto::om::{KeyArgs, ReserveUploadRequest};
 
 use super::{Objects, call};
 use crate::{ClientError, Result, Session};
@@ -67,11 +67,6 @@ impl Reservation {
         let was_held = std::mem::replace(&mut self.is_held, true);
         match request(&self.objects, key_args).await {
             Ok(room) => (self.room, self.is_held) = (room, room.is_some()),
-            // An OM of an older release checks the quota only when the key is put.
-            Err(ClientError::Om {
-                status: Status::InvalidRequest | Status::NotSupportedOperation,
-                ..
-            }) => (self.room, self.is_held) = (Some(u64::MAX), was_held),
             Err(error) => {
                 match error {
                     ClientError::SessionExpired => self.session.probe().await,

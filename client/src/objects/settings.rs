@@ -19,28 +19,8 @@ impl Objects {
             bucket: bucket.to_owned(),
             kind: T::KIND.into(),
         };
-        let found: Result<_> =
-            async { call!(self, GetBucketSetting, GetBucketSetting, request) }.await;
-        match found {
-            // An older OM has no settings, but the bucket must exist.
-            Err(error) if error.is_unknown_request() => {
-                self.bucket_properties(volume, bucket).await.map(|_| None)
-            }
-            found => Ok(found?.value.as_ref().and_then(T::of).cloned()),
-        }
-    }
-
-    /// Fails if the OM would ignore the settings of a new bucket.
-    pub(super) async fn check_knows_settings(&self, volume: &str, bucket: &str) -> Result<()> {
-        let request = GetBucketSettingRequest {
-            volume: volume.to_owned(),
-            bucket: bucket.to_owned(),
-            ..Default::default()
-        };
-        match self.call(Request::GetBucketSetting(request)).await {
-            Err(error) if error.is_unknown_request() || error.om_status().is_none() => Err(error),
-            _ => Ok(()),
-        }
+        let found = call!(self, GetBucketSetting, GetBucketSetting, request)?;
+        Ok(found.value.as_ref().and_then(T::of).cloned())
     }
 
     /// Replaces a setting of a bucket.

@@ -16,12 +16,7 @@ impl Objects {
         new: NewSnapshot<'_>,
         hold: &str,
     ) -> Result<SnapshotInfo> {
-        let created = self.take_snapshot(of, new, Some(hold)).await?;
-        if created.holds.is_empty() {
-            // An older OM has ignored the hold, and refuses this request.
-            self.hold_snapshot(of, created.name(), hold, None).await?;
-        }
-        Ok(created)
+        self.take_snapshot(of, new, Some(hold)).await
     }
 
     /// Adds a hold, or extends it. Before `until_ms` (since the epoch), no caller can release or shorten it.

@@ -9,7 +9,6 @@ use parking_lot::RwLock;
 /// Of two concurrent replies, the one that asks for encryption wins, because the OM accepts needless encryption.
 #[derive(Debug, Default)]
 pub(crate) struct KnownEncryption {
-    is_supported: AtomicBool,
     owns_master_keys: AtomicBool,
     /// The buckets that encrypt, with the stamp of the last reply that said so.
     buckets: RwLock<HashMap<BucketId, u64>>,
@@ -17,14 +16,6 @@ pub(crate) struct KnownEncryption {
 }
 
 impl KnownEncryption {
-    pub(crate) fn is_supported(&self) -> bool {
-        self.is_supported.load(Ordering::Relaxed)
-    }
-
-    pub(crate) fn record_support(&self, is_supported: bool) {
-        self.is_supported.fetch_or(is_supported, Ordering::Relaxed);
-    }
-
     pub(crate) fn owns_master_keys(&self) -> bool {
         self.owns_master_keys.load(Ordering::SeqCst)
     }

@@ -65,6 +65,8 @@ pub(crate) struct FakeOm {
     pub(crate) follower_of: Mutex<Option<Option<String>>>,
     /// If set, the status of replies, which keep their bodies.
     pub(crate) status: Mutex<Option<i32>>,
+    /// Whether it answers like an OM from before release 0.4.0.
+    pub(crate) is_older: Mutex<bool>,
     pub(crate) expired: Mutex<bool>,
     pub(crate) reannounce: Mutex<bool>,
     pub(crate) lease_ms: AtomicU64,
@@ -107,6 +109,7 @@ impl FakeOm {
             placements: Mutex::default(),
             replies: Mutex::default(),
             server: Mutex::new(Some(server)),
+            is_older: Mutex::default(),
             lose_replies: AtomicU64::new(0),
             follower_of: Mutex::default(),
             status: Mutex::default(),
@@ -205,7 +208,10 @@ impl FakeOm {
     fn run(&self, body: Request) -> Result<ResponseBody, Status> {
         Ok(match body {
             Request::ServiceListRequest(_) => {
-                ResponseBody::ServiceListResponse(ServiceListResponse::default())
+                ResponseBody::ServiceListResponse(ServiceListResponse {
+                    encrypts: (!*self.is_older.lock()).then_some(true),
+                    ..Default::default()
+                })
             }
             Request::OpenSession(_) => ResponseBody::OpenSession(OpenSessionResponse {
                 session: 77,

@@ -13,6 +13,16 @@ use crate::cluster::Cluster;
 use crate::om::FakeOm;
 
 #[tokio::test]
+async fn a_client_refuses_an_om_from_before_the_oldest_supported_release() {
+    let om = FakeOm::start().await;
+    *om.is_older.lock() = true;
+    let Err(error) = Client::connect(ClientConfig::new(vec![om.address.clone()])).await else {
+        panic!("the client has connected")
+    };
+    assert!(error.to_string().contains("release 0.4.0"), "{error}");
+}
+
+#[tokio::test]
 async fn a_retry_after_a_lost_reply_keeps_its_call_id() {
     let cluster = Cluster::start(&[]).await;
     let mut writer = cluster.writer().await;

@@ -34,7 +34,13 @@ pub(super) struct FakeOm {
 impl FakeOm {
     fn answer(&self, request: Request) -> Result<Response, Status> {
         Ok(match request {
-            Request::ServiceListRequest(_) => Response::ServiceListResponse(Default::default()),
+            Request::ServiceListRequest(_) => {
+                Response::ServiceListResponse(ozone_client::wire::om::ServiceListResponse {
+                    encrypts: Some(true),
+                    ..Default::default()
+                })
+            }
+            Request::GetUsage(_) => Response::GetUsage(Default::default()),
             Request::OpenSession(_) => Response::OpenSession(OpenSessionResponse {
                 session: self.sessions.fetch_add(1, Ordering::Relaxed) + 1,
                 lease_ms: 3_600_000,

@@ -140,7 +140,7 @@ impl Approvals {
             .await
             .check_access(request)
             .await;
-        // An older OM names no ids, and may have checked another right.
+        // The OM names no ids for a user that its host does not know.
         reply.ok().filter(|ids| ids.any_owner || ids.uid.is_some())
     }
 }

@@ -3,14 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ozone_client::wire::om::Status;
-
 use crate::cache::inode::Inode;
 use crate::cache::inode::table::InodeTable;
 use crate::cache::leases::Leases;
 use crate::cache::names::CachedName;
 use crate::session::sessions::Sessions;
-use crate::wire::{DirRef, InodeRef, QuotaMode, QuotaScope};
+use crate::wire::{DirRef, InodeRef, QuotaScope};
 use crate::write_back::quotas::Quotas;
 use crate::write_back_queue::WriteBackQueue;
 
@@ -95,10 +93,6 @@ impl QuotaModes {
         let asked = self.sessions.namespace().quota_mode(root, inode);
         let (mode, scope) = match tokio::time::timeout(MODE_TIMEOUT, asked).await {
             Ok(Ok(reply)) => reply,
-            // An OM of an older release, which enforces no quota.
-            Ok(Err(error)) if error.om_status() == Some(Status::InvalidRequest) => {
-                (QuotaMode::Unlimited, None)
-            }
             _ => {
                 tracing::debug!(bucket = root.bucket_id, "cannot learn the quota mode");
                 return None;

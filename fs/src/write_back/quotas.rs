@@ -155,7 +155,7 @@ impl Quotas {
         let (generation, mut renewals) = (self.generation(), Vec::new());
         for mut bucket in self.buckets.iter_mut() {
             if !only_used && bucket.epoch.is_none() {
-                // An older OM sends no notice when the last directory quota is gone.
+                // No reply has named a scope yet, so the next change asks again.
                 bucket.mode = bucket.mode.filter(|mode| *mode != QuotaMode::Directories);
             }
             let root = bucket.root;

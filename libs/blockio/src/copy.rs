@@ -76,7 +76,7 @@ pub async fn copy_ranges(
             if block.scheme.is_some() && datanodes.find_down(&block.members).await.is_some() {
                 datanodes.exclude_while_down(&block.members);
             } else {
-                // It may run older software, or be cut off from the sources.
+                // It may be cut off from the sources.
                 datanodes.exclude_datanode(members[0]);
             }
             Err(error)

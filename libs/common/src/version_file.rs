@@ -1,7 +1,7 @@
 //! The `VERSION` file: which server of which cluster a directory belongs to.
 //!
 //! A Java properties file, written once when a server is formatted and checked at every start, so
-//! that a server never works on another cluster's data or on data of a newer layout.
+//! that a server never works on another cluster's data or on data of an unsupported layout.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -29,6 +29,15 @@ pub enum NodeType {
 }
 
 impl NodeType {
+    /// The oldest layout that this software opens: that of release 0.4.0 (docs/adr/0061).
+    pub const fn oldest_layout(self) -> u32 {
+        match self {
+            Self::Om => 16,
+            Self::Scm => 8,
+            Self::Datanode => 1,
+        }
+    }
+
     /// The property that holds the server's uuid.
     pub fn uuid_key(self) -> &'static str {
         match self {
@@ -119,6 +128,16 @@ pub enum VersionError {
         /// This server's value.
         expected: String,
     },
+    /// The data layout is older than this release supports.
+    #[error(
+        "{}: layoutVersion is {found}, but this release needs layout {oldest} or later: start release 0.4.0 on the \
+         data, and run its `ozone admin upgrade finalize` (\"Older data\" in docs/operations/upgrades.md)", path.display()
+    )]
+    OlderLayout {
+        path: PathBuf,
+        found: u32,
+        oldest: u32,
+    },
     /// The data layout is newer than this release supports.
     #[error(
         "{}: data has layout version {found}, this software supports up to {supported}: \
@@ -136,13 +155,15 @@ impl VersionFile {
     pub fn read(disk: &dyn Disk, dir: &Path) -> Result<Option<Self>, VersionError> {
         let path = dir.join(FILE_NAME);
         match disk.read(&path) {
-            Ok(bytes) => {
-                let properties = parse(&String::from_utf8_lossy(&bytes));
-                Self::from_properties(&path, properties).map(Some)
-            }
+            Ok(bytes) => Self::parse(&path, &bytes).map(Some),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(source) => Err(VersionError::Io { path, source }),
         }
+    }
+
+    /// Parses the content of the file at `path`.
+    pub fn parse(path: &Path, content: &[u8]) -> Result<Self, VersionError> {
+        Self::from_properties(path, parse(&String::from_utf8_lossy(content)))
     }
 
     /// Writes `<dir>/VERSION` atomically and durably, creating `dir` if needed. Blocks.
@@ -195,7 +216,7 @@ impl VersionFile {
         }
     }
 
-    /// Checks that the node type and cluster id match and that the layout is not newer than `layout`. An empty
+    /// Checks that the node type and cluster id match and that the layout is supported, up to `layout`. An empty
     /// `cluster_id` means that the server has not joined a cluster yet.
     pub fn check(
         &self,
@@ -226,7 +247,21 @@ impl VersionFile {
                 supported: layout,
             });
         }
-        Ok(())
+        self.check_not_older(dir)
+    }
+
+    /// Refuses a layout below [`NodeType::oldest_layout`]. The file is that of `dir`.
+    pub fn check_not_older(&self, dir: &Path) -> Result<(), VersionError> {
+        let (found, oldest) = (self.layout_version, self.node_type.oldest_layout());
+        if found >= oldest {
+            return Ok(());
+        }
+        let path = dir.join(FILE_NAME);
+        Err(VersionError::OlderLayout {
+            path,
+            found,
+            oldest,
+        })
     }
 
     fn properties(&self) -> BTreeMap<String, String> {
@@ -329,7 +364,7 @@ mod tests {
             cluster_id: "CID-2a3f36e8-506f-40eb-986e-bb79d188fd55".to_owned(),
             uuid: "fa1376f0-23ad-4cda-93d6-0c9fd79c7ae3".parse().unwrap(),
             c_time: 1_771_013_425_196,
-            layout_version: 0,
+            layout_version: 8,
             extra: BTreeMap::from([("primaryScmNodeId".to_owned(), "scm 1=ä:\\".to_owned())]),
         }
     }
@@ -370,12 +405,12 @@ mod tests {
     fn foreign_and_newer_data_is_refused_with_both_values() {
         let (dir, file) = (Path::new("/d"), sample());
         let id = file.cluster_id.clone();
-        file.check(dir, NodeType::Scm, &id, 0).unwrap();
-        file.check(dir, NodeType::Scm, "", 3).unwrap();
+        file.check(dir, NodeType::Scm, &id, 8).unwrap();
+        file.check(dir, NodeType::Scm, "", 9).unwrap();
         let text = file.check(dir, NodeType::Scm, "CID-x", 0).unwrap_err();
         let text = text.to_string();
         assert!(text.contains(&id) && text.contains("CID-x"), "{text}");
-        assert!(file.check(dir, NodeType::Om, &id, 0).is_err());
+        assert!(file.check(dir, NodeType::Om, &id, 8).is_err());
         let newer = VersionFile {
             layout_version: 9,
             ..file
@@ -383,6 +418,19 @@ mod tests {
         let text = newer.check(dir, NodeType::Scm, &id, 4).unwrap_err();
         let text = text.to_string();
         assert!(text.contains('9') && text.contains('4'), "{text}");
+    }
+
+    #[test]
+    fn older_data_is_refused_with_the_release_that_upgrades_it() {
+        let older = VersionFile {
+            layout_version: 7,
+            ..sample()
+        };
+        let refused = older.check(Path::new("/d"), NodeType::Scm, "", 9);
+        let text = refused.unwrap_err().to_string();
+        for words in ["/d/VERSION", "is 7", "layout 8", "release 0.4.0"] {
+            assert!(text.contains(words), "{text}");
+        }
     }
 
     #[test]

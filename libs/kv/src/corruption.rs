@@ -13,9 +13,14 @@ use rocksdb::ErrorKind;
 pub struct CorruptionAlarm(Arc<Mutex<Option<String>>>);
 
 impl CorruptionAlarm {
-    /// Returns RocksDB's description of the corruption, if any was found.
+    /// Returns the description of the corruption, if any was found.
     pub fn cause(&self) -> Option<String> {
         self.0.lock().clone()
+    }
+
+    /// Raises the alarm for rows that contradict each other. An earlier cause stays.
+    pub fn raise(&self, cause: String) {
+        self.0.lock().get_or_insert(cause);
     }
 
     /// Resets the alarm after the databases were replaced.

@@ -41,7 +41,7 @@ pub use group::{
 };
 pub use history::{Survivor, force_sole_member, incarnation, replaced_copies};
 pub use host::{CloseMode, RaftHost};
-pub use log::check_log_format;
+pub use log::{check_log_format, find_in_log};
 pub use machine::{ApplyBatch, Command, StateMachine, StateMachineError, TableChecksum};
 pub use net::{RaftService, RaftServiceServer};
 pub use wire::CheckpointFile;

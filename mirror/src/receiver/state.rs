@@ -29,7 +29,7 @@ impl<'a> Fence<'a> {
         })
     }
 
-    /// Fails if the cluster of a missing bucket would refuse the mirror, because of its user or of its layout version.
+    /// Fails if the cluster of a missing bucket would refuse the mirror because of its user.
     pub(super) async fn probe(bucket: &'a Bucket) -> Result<()> {
         let mut fence = Self {
             bucket,

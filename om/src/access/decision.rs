@@ -15,7 +15,6 @@ use crate::access::rights::Right;
 use crate::error::{OmError, Result};
 use crate::state::namespace;
 use crate::state::principal::Principal;
-use crate::store::layout_version::Feature;
 
 /// Why a right is granted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -119,7 +118,6 @@ impl Principal {
         (right, place.depth) == (Right::Read, Depth::Key)
             && place.target.is_none()
             && place.version.is_none()
-            && self.layout.has(Feature::S3Access)
             && self.by_policies(Right::List, None, place) == Ok(true)
     }
 

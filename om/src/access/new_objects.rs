@@ -14,7 +14,6 @@ use crate::state::apply::{Apply, CommandContext};
 use crate::state::bucket_settings;
 use crate::state::namespace::{self, SETGID};
 use crate::state::target::Target;
-use crate::store::layout_version::{Feature, LayoutVersion};
 
 /// Maximum number of native entries of an inode. With them, its POSIX ACL stays within its own limit.
 const MAX_ENTRIES: usize = 250;
@@ -45,27 +44,6 @@ pub(crate) fn check_count(entries: usize) -> Result<()> {
     }
 }
 
-/// Returns the layout that a request with these entries needs.
-pub(crate) fn since_layout(entries: &[OzoneAclInfo]) -> LayoutVersion {
-    if entries.is_empty() {
-        LayoutVersion::FIRST
-    } else {
-        Feature::Acls.layout()
-    }
-}
-
-/// Returns the layout that a request for a new key needs.
-pub(crate) fn key_layout(args: &KeyArgs) -> LayoutVersion {
-    if args.lock.is_some() {
-        return Feature::ObjectLock.layout();
-    }
-    if args.exact_acl() {
-        Feature::ExactAcls.layout()
-    } else {
-        since_layout(&args.acls)
-    }
-}
-
 /// Makes `entries` the whole ACL of the new inode. While ACLs are off, its group and other users keep their mode bits.
 pub(crate) fn set_exact(apply: &Apply<'_>, row: &mut InodeRow, entries: &[AclEntry]) -> Result<()> {
     if apply.command.private {
@@ -90,9 +68,8 @@ pub(crate) fn check_copied_tags(
     args: &KeyArgs,
     source: &InodeRow,
 ) -> Result<()> {
-    let has_conditions = apply.command.layout.has(Feature::S3Access);
-    let Some(mut principal) = apply.command.principal.clone().filter(|_| has_conditions) else {
-        return check_tagging(apply, args);
+    let Some(mut principal) = apply.command.principal.clone() else {
+        return Ok(());
     };
     if let Some(facts) = &mut principal.facts {
         for tag in &source.tags {
@@ -117,9 +94,7 @@ pub(crate) fn check_takeover(apply: &Apply<'_>, args: &KeyArgs) -> Result<()> {
 }
 
 fn check_action(apply: &Apply<'_>, right: Right, args: &KeyArgs, action: &str) -> Result<()> {
-    if let Some(principal) = &apply.command.principal
-        && apply.command.layout.has(Feature::PolicyActions)
-    {
+    if let Some(principal) = &apply.command.principal {
         principal.check_need(right, Target::key(args), Some(action), apply)?;
     }
     Ok(())
@@ -165,7 +140,7 @@ pub(crate) fn key_entries(
     if names_others && let Some(principal) = &apply.command.principal {
         principal.check_need(Right::Grant, Target::key(args), None, apply)?;
     }
-    if is_guest && args.bucket_owner_grants() != 0 && apply.command.layout.has(Feature::S3Access) {
+    if is_guest && args.bucket_owner_grants() != 0 {
         requested.push(AclEntry::nominal(&bucket.owner, args.bucket_owner_grants()));
     }
     let excludes_owner = is_guest && args.exact_acl() && requested.is_empty();
@@ -219,15 +194,13 @@ pub(crate) fn follow_parent(apply: &Apply<'_>, row: &mut InodeRow) {
 }
 
 /// Returns whether a POSIX default ACL alone decides about the new entries of `parent`, as it does in a mount.
-pub(crate) fn follows_default_acl(apply: &Apply<'_>, parent: &InodeRow) -> bool {
-    apply.command.layout.has(Feature::PosixInheritance)
-        && !parent.acls.iter().any(|entry| entry.is_default)
-        && parent.acl(acl::DEFAULT).is_some()
+pub(crate) fn follows_default_acl(parent: &InodeRow) -> bool {
+    !parent.acls.iter().any(|entry| entry.is_default) && parent.acl(acl::DEFAULT).is_some()
 }
 
 /// Gives a new key the group of its directory, if that is set-gid.
-pub(crate) fn inherit_group(apply: &Apply<'_>, row: &mut InodeRow, parent: &InodeRow) {
-    if apply.command.layout.has(Feature::PosixInheritance) && parent.mode & SETGID != 0 {
+pub(crate) fn inherit_group(row: &mut InodeRow, parent: &InodeRow) {
+    if parent.mode & SETGID != 0 {
         row.gid = parent.gid;
     }
 }
@@ -247,14 +220,14 @@ pub(crate) fn inherit(
         true => bucket.inode.unwrap_or_default(),
         false => namespace::directory(apply, dir)?.row,
     };
-    inherit_group(apply, row, &parent);
+    inherit_group(row, &parent);
     let sources = [rules::prefix_acl(&rules, key), &parent.acls];
     match sources
         .into_iter()
         .find(|list| list.iter().any(|entry| entry.is_default))
     {
         Some(inherited) => row.inherit_native_acl(inherited, requested),
-        None if follows_default_acl(apply, &parent) => {
+        None if follows_default_acl(&parent) => {
             // As in acl(5), the default ACL replaces the umask.
             row.mode |= requested & 0o666;
             row.inherit_permissions(&parent, 0);

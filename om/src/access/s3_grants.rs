@@ -8,7 +8,6 @@ use super::place::{Depth, Place};
 use super::rights::Right;
 use super::{policy, rules};
 use crate::state::principal::Principal;
-use crate::store::layout_version::Feature;
 
 /// Returns the native right and the S3 permission for a right that the owner of a key controls.
 fn key_grant(right: Right) -> Option<(u32, u32)> {
@@ -44,8 +43,7 @@ impl Principal {
                 && key.is_owned_by(&self.identity)
                 && stored.is_some_and(|it| policy::allows_some_request(it, &question))
         };
-        self.layout.has(Feature::S3Access)
-            && place.depth == Depth::Key
+        place.depth == Depth::Key
             && !place.is_in_snapshot
             && place
                 .target

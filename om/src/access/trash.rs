@@ -15,7 +15,6 @@ use crate::error::{OmError, Result};
 use crate::state::namespace;
 use crate::state::principal::Principal;
 use crate::state::target::Target;
-use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
 
 /// The position of a user's trash in a [`Place`]: after the volume, the bucket and `.Trash`.
@@ -36,7 +35,7 @@ impl Principal {
             parent_id: bucket_id,
             snapshot: 0,
         };
-        (self.layout.has(Feature::PrivateTrash) && !root.is_object_store()).then_some(root)
+        (!root.is_object_store()).then_some(root)
     }
 
     /// Returns the path of `place` below `.Trash/`.

@@ -227,7 +227,7 @@ impl Leader {
         Ok(bucket.map(|bucket| {
             bucket
                 .replication
-                .unwrap_or(self.default_redundancy().into())
+                .unwrap_or(self.default_replication.into())
         }))
     }
 

@@ -10,8 +10,6 @@ pub(crate) struct Witnessed {
     pub(crate) first_scm: Option<u64>,
     /// Whether a restore has requested an epoch that has not begun yet.
     pub(crate) awaits_epoch: bool,
-    /// Whether SCM had no record when this leader asked with a layout without epochs.
-    pub(crate) was_never_finalized: bool,
     /// Whether this leader has begun the present epoch.
     pub(crate) began_epoch: bool,
 }

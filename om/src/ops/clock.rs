@@ -7,7 +7,6 @@ use crate::error::Result;
 use crate::ops::operation::{Operation, RowBound, Space, Visitor, WriteOperation};
 use crate::state::apply::Apply;
 use crate::state::clock;
-use crate::store::layout_version::{Feature, LayoutVersion};
 
 impl Operation for AdvanceClockRequest {
     type Reply = AdvanceClockResponse;
@@ -29,10 +28,6 @@ impl Operation for AdvanceClockRequest {
 impl WriteOperation for AdvanceClockRequest {
     fn space(&self) -> Space {
         Space::Frees
-    }
-
-    fn since_layout(&self) -> LayoutVersion {
-        Feature::ObjectLock.layout()
     }
 
     fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {

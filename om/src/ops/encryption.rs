@@ -16,10 +16,8 @@ use crate::ops::operation::{
     LeaderOperation, Operation, Proposer, RowBound, Serve, Space, Visitor, WriteOperation,
 };
 use crate::replica::keyring::MAX_KEYS;
-use crate::replica::members::check_layout;
 use crate::state::apply::Apply;
 use crate::state::encryption::key_id;
-use crate::store::layout_version::{Feature, LayoutVersion};
 use crate::tables;
 
 const MAX_NAME: usize = 128;
@@ -30,7 +28,6 @@ pub(crate) async fn provide(
     leader: &Leader,
     proposer: &dyn Proposer,
 ) -> Result<WrappingKey> {
-    check_layout(leader.common_layout(), Feature::Encryption.layout())?;
     if let Some(key) = leader.find_key(key_id(name)).await? {
         return Ok(key);
     }
@@ -108,7 +105,6 @@ impl Operation for ManageKeysRequest {
 impl LeaderOperation for ManageKeysRequest {
     async fn serve(&self, ctx: &Serve<'_>) -> Result<Self::Reply> {
         let leader = ctx.leader;
-        check_layout(leader.common_layout(), Feature::Encryption.layout())?;
         match &self.change {
             Some(Change::Create(name)) => {
                 check_name(name)?;
@@ -145,10 +141,6 @@ impl Operation for StoreNamedKeyRequest {
 impl WriteOperation for StoreNamedKeyRequest {
     fn space(&self) -> Space {
         Space::Frees
-    }
-
-    fn since_layout(&self) -> LayoutVersion {
-        Feature::Encryption.layout()
     }
 
     fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {

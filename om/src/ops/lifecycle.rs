@@ -21,7 +21,6 @@ use crate::state::lifecycle::{self, Action, Rank, Schedule, scan};
 use crate::state::namespace::{self, versions};
 use crate::state::target::Target;
 use crate::state::{assignment, clock};
-use crate::store::layout_version::{Feature, LayoutVersion};
 use crate::tables;
 
 impl Operation for ApplyLifecycleRequest {
@@ -46,10 +45,6 @@ impl Operation for ApplyLifecycleRequest {
 impl WriteOperation for ApplyLifecycleRequest {
     fn space(&self) -> Space {
         Space::Frees
-    }
-
-    fn since_layout(&self) -> LayoutVersion {
-        Feature::Lifecycle.layout()
     }
 
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {

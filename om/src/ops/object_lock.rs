@@ -14,7 +14,6 @@ use crate::state::content::write_lease;
 use crate::state::namespace::{self, key_path};
 use crate::state::target::Target;
 use crate::state::{limits, object_lock};
-use crate::store::layout_version::{Feature, LayoutVersion};
 
 const SET_RETENTION: Right = Right::Action("putobjectretention");
 const SET_LEGAL_HOLD: Right = Right::Action("putobjectlegalhold");
@@ -52,10 +51,6 @@ impl WriteOperation for SetObjectLockRequest {
     fn space(&self) -> Space {
         // A deletion may need the removal of a hold first.
         Space::Frees
-    }
-
-    fn since_layout(&self) -> LayoutVersion {
-        Feature::ObjectLock.layout()
     }
 
     fn validate(&self) -> Result<()> {

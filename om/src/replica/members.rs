@@ -1,6 +1,5 @@
 //! Values that follow from the membership and that every request needs.
 
-use ozone_model::{Redundancy, Scheme};
 use ozone_proto::om::Status;
 use ozone_raft::LogPosition;
 use parking_lot::Mutex;
@@ -8,7 +7,7 @@ use tonic::metadata::AsciiMetadataValue;
 
 use crate::error::{OmError, Result};
 use crate::replica::Replica;
-use crate::store::layout_version::{Feature, LayoutVersion};
+use crate::store::layout_version::LayoutVersion;
 
 /// The value of [`ozone_rpc::MEMBERS_HEADER`].
 #[derive(Default)]
@@ -32,32 +31,15 @@ impl ClientAddresses {
 impl Replica {
     /// Returns the layout of new commands. After an upgrade it is the old one, until the finalization.
     pub(crate) fn common_layout(&self) -> LayoutVersion {
-        LayoutVersion(self.group.common_layout())
-            .clamp(LayoutVersion::FIRST, LayoutVersion::CURRENT)
-    }
-
-    /// Returns the redundancy of files whose bucket sets none. A configured scheme takes effect with its layout.
-    pub(crate) fn default_redundancy(&self) -> Redundancy {
-        let configured = self.default_replication;
-        if configured.scheme().is_some() && !self.common_layout().has(Feature::ErasureCoding) {
-            configured.staged()
-        } else {
-            configured
-        }
+        LayoutVersion(self.group.common_layout()).min(LayoutVersion::CURRENT)
     }
 
     /// Refuses a new bucket that would inherit a scheme for which the cluster has too few datanodes.
     pub(crate) async fn check_default_scheme(&self) -> Result<()> {
-        match self.default_redundancy().scheme() {
-            Some(scheme) => Box::pin(self.check_scheme(scheme)).await,
+        match self.default_replication.scheme() {
+            Some(scheme) => Box::pin(self.blocks.check_datanodes(scheme)).await,
             None => Ok(()),
         }
-    }
-
-    /// Refuses a scheme before its layout is finalized, or if the cluster has too few datanodes.
-    pub(crate) async fn check_scheme(&self, scheme: Scheme) -> Result<()> {
-        check_layout(self.common_layout(), Feature::ErasureCoding.layout())?;
-        self.blocks.check_datanodes(scheme).await
     }
 }
 

@@ -510,7 +510,7 @@ impl Blocks {
             }
             if !found.awaiting_reports() {
                 return Err(OmError::Scm(
-                    "no healthy datanode is known: start one, or upgrade SCM".into(),
+                    "no healthy datanode is known: start one".into(),
                 ));
             }
             self.clock.sleep(RETRY_INTERVAL).await;
@@ -655,7 +655,7 @@ impl Blocks {
     }
 
     /// Hands dead ranges of blocks to SCM. They must be ascending and disjoint. Datanodes free the checksum windows that
-    /// lie wholly inside one range. Fails while an SCM or a datanode runs older software.
+    /// lie wholly inside one range.
     pub async fn trim(&self, blocks: &[([u64; 2], Vec<Range<u64>>)]) -> Result<()> {
         let blocks = blocks
             .iter()

@@ -14,7 +14,6 @@ use tokio_util::sync::CancellationToken;
 use crate::error::{OmError, Result, refuse};
 use crate::replica::Replica;
 use crate::replica::scm_security::ScmSecurity;
-use crate::store::layout_version::Feature;
 
 /// Interval between exchanges with SCM, and between attempts until one succeeds.
 const INTERVAL: Duration = Duration::from_secs(60);
@@ -90,14 +89,12 @@ impl Replica {
         &self.secrets.scm
     }
 
-    /// Replaces a secret with its ciphertext, once all OMs can read that.
+    /// Replaces a secret with its ciphertext.
     pub(crate) async fn encrypt_secret(&self, secret: &mut String) -> Result<()> {
-        if self.common_layout().has(Feature::EncryptedSecrets) {
-            *secret = self
-                .secrets
-                .with_keys(|keys| keys.encrypt(secret, &*self.rng))
-                .await?;
-        }
+        *secret = self
+            .secrets
+            .with_keys(|keys| keys.encrypt(secret, &*self.rng))
+            .await?;
         Ok(())
     }
 }
@@ -112,11 +109,9 @@ impl Worker for KeyExchange {
     }
 
     async fn work(&mut self, gate: &CancellationToken) -> Result<Next, WorkError> {
-        if self.0.common_layout().has(Feature::EncryptedSecrets) {
-            match gate.run_until_cancelled(self.0.secrets.exchange()).await {
-                Some(Err(error)) => tracing::debug!(%error, "will retry"),
-                _ => return Ok(Next::After(INTERVAL)),
-            }
+        match gate.run_until_cancelled(self.0.secrets.exchange()).await {
+            Some(Err(error)) => tracing::debug!(%error, "will retry"),
+            _ => return Ok(Next::After(INTERVAL)),
         }
         Ok(Next::After(RETRY_INTERVAL))
     }

@@ -5,12 +5,11 @@ use ozone_proto::om::om_request::Body;
 use ozone_proto::om::{OmRequest, Status};
 use ozone_proto::{ENCRYPTION_CLIENT_VERSION, GDPR_CLIENT_VERSION};
 
-use crate::error::{OmError, Result, refuse, unless_refused};
+use crate::error::{OmError, Result, refuse};
 use crate::leader::Leader;
 use crate::ops::operation::{Operation, RowBound, WriteOperation};
 use crate::request::targets::{self, ByName, RequestTargets};
 use crate::state::message::client_predates;
-use crate::state::namespace;
 
 /// Maximum number of items in one command. Each touches a few rows, and a thousand take milliseconds.
 const MAX_CHANGES: usize = 20_000;
@@ -29,7 +28,7 @@ pub fn check_size(body: &Body) -> Result<()> {
     }
 }
 
-/// Whether the request comes from a client that would take ciphertext for content.
+/// Whether the request comes from the Java client, which would take ciphertext for content.
 pub(crate) fn is_from_old_client(request: &OmRequest) -> bool {
     client_predates(request, GDPR_CLIENT_VERSION)
 }
@@ -50,27 +49,17 @@ pub(crate) async fn check_old_client(body: &Body, leader: &Leader) -> Result<()>
     Err(OmError::refused(Status::NotSupportedOperation, message))
 }
 
-/// Whether a gateway of release 0.3 serves `versionId=null`, for which it names the plain key.
-pub(crate) fn omits_version(request: &OmRequest) -> bool {
-    client_predates(request, ENCRYPTION_CLIENT_VERSION)
-        && request.context.as_ref().is_some_and(|it| it.s3_versioned())
-}
-
-/// Refuses such a request in a bucket with versioning, where it could reach another version.
-pub(crate) async fn check_unversioned(body: &Body, leader: &Leader) -> Result<()> {
-    let names = RequestTargets::of(body).by_name;
-    for name in names {
-        let ByName::Bucket(volume, bucket) = name else {
-            continue;
-        };
-        let found = leader.read_cached(move |rows| namespace::bucket(rows, &volume, &bucket));
-        if unless_refused(found.await)?.is_some_and(|row| row.versioning.is_some()) {
-            let message =
-                "a version id in a bucket with versioning needs release 0.4: upgrade the gateway";
-            return Err(OmError::refused(Status::NotSupportedOperation, message));
-        }
+/// Refuses a gRPC client from before release 0.4.0. It would write plain blocks to an encrypted bucket, and take the
+/// current version of a key for its null version.
+pub(crate) fn check_release(request: &OmRequest) -> Result<()> {
+    if !client_predates(request, ENCRYPTION_CLIENT_VERSION) {
+        return Ok(());
     }
-    Ok(())
+    let message = format!(
+        "the client has protocol {}, but this OM needs {ENCRYPTION_CLIENT_VERSION}: upgrade the client to release 0.4.0 or later",
+        request.version()
+    );
+    Err(OmError::refused(Status::NotSupportedOperation, message))
 }
 
 #[cfg(test)]

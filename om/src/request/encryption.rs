@@ -1,25 +1,21 @@
 //! Encrypts the content of a request before it enters the log, and decrypts that of a reply (docs/adr/0052).
 
 use bytes::Bytes;
-use ozone_proto::ENCRYPTION_CLIENT_VERSION;
 use ozone_proto::encryption::{CallerKeys, FileEncryption, KeyKind, WrappingKey};
 use ozone_proto::namespace::{BucketRow, CommitRequest, DirRef, Extent, InodeRef, InodeRow};
-use ozone_proto::om::{KeyArgs, OmRequest, OmResponse, Status};
+use ozone_proto::om::{KeyArgs, OmRequest, OmResponse};
 
-use crate::error::{OmError, Result, refuse, unless_refused};
+use crate::error::{Result, refuse, unless_refused};
 use crate::leader::Leader;
 use crate::ops::encryption::provide;
 use crate::ops::operation::{Content, Proposer, ReadOperation, WriteOperation};
 use crate::replica::Replica;
 use crate::replica::keyring::extents::conceal;
-use crate::replica::members::check_layout;
 use crate::state::encryption::{customer_key_needed, default_in, default_of};
-use crate::state::message::client_predates;
 use crate::state::namespace;
 use crate::state::open_keys::OpenedKey;
 use crate::state::reads::uploads;
 use crate::store::View;
-use crate::store::layout_version::Feature;
 
 type Encryption = Option<Box<FileEncryption>>;
 
@@ -34,7 +30,6 @@ pub(super) async fn conceal_request(
         leader,
         proposer,
         keys: keys.map(|it| *it).unwrap_or_default(),
-        is_old_client: client_predates(request, ENCRYPTION_CLIENT_VERSION),
         last_bucket: None,
     };
     let all = request.body.as_mut().map(|body| body.content());
@@ -71,7 +66,6 @@ struct Concealer<'a> {
     leader: &'a Leader,
     proposer: &'a dyn Proposer,
     keys: CallerKeys,
-    is_old_client: bool,
     /// The id and the default of a bucket, for the further parts of a batch.
     last_bucket: Option<(u64, Encryption)>,
 }
@@ -105,13 +99,6 @@ impl Concealer<'_> {
                     Ok(())
                 }
             },
-            Content::Blocks(dir) => {
-                if self.is_old_client && self.default_in(dir).await?.is_some() {
-                    let message = "an encrypted bucket needs a client of release 0.4 or later: upgrade the client";
-                    return Err(OmError::refused(Status::NotSupportedOperation, message));
-                }
-                Ok(())
-            }
         }
     }
 
@@ -199,7 +186,6 @@ impl Concealer<'_> {
         let Some(kind) = self.keys.kind else {
             return Ok(None);
         };
-        check_layout(self.leader.common_layout(), Feature::Encryption.layout())?;
         let mut encryption = FileEncryption {
             kind,
             ..Default::default()

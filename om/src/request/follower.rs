@@ -20,7 +20,7 @@ use crate::ops::operation::Operation;
 use crate::replica::Replica;
 use crate::request::runner::client_body;
 use crate::request::targets::RequestTargets;
-use crate::request::{authorize, checks, encryption, read};
+use crate::request::{authorize, encryption, read};
 use crate::state::message::build_response;
 use crate::state::principal::Principal;
 
@@ -56,8 +56,7 @@ impl Follower {
         let is_allowed = request
             .context
             .as_ref()
-            .is_some_and(|context| context.follower_read())
-            && !checks::omits_version(request);
+            .is_some_and(|context| context.follower_read());
         if !is_allowed || !body.is_follower_read() || replica.group.is_damaged() {
             return Err(replica.not_leader());
         }

@@ -27,7 +27,7 @@ use crate::state::history::Cursor;
 use crate::state::message::{build_response, call_of, client_of, is_ordinary, session_of};
 use crate::state::principal::Principal;
 use crate::state::retry_cache::ClientId;
-use crate::store::layout_version::{Feature, LayoutVersion};
+use crate::store::layout_version::LayoutVersion;
 use crate::store::storage_dirs::CHECKPOINTS;
 use crate::store::{self, BatchOverlay, Store, checkpoints, checksums};
 use crate::{ops, tables};
@@ -77,14 +77,7 @@ fn apply_one(
     let request = OmRequest::decode(command.data.clone())
         .map_err(|e| OmError::Storage(format!("undecodable command {}: {e}", command.index)))?;
     let decided = request.leader_context.unwrap_or_default();
-    let layout = decided.layout_version();
-    if LayoutVersion(layout) > LayoutVersion::CURRENT {
-        return Err(OmError::Storage(format!(
-            "command {} needs layout {layout}, but this release supports {}: start a newer release",
-            command.index,
-            LayoutVersion::CURRENT
-        )));
-    }
+    check_supported(command.index, LayoutVersion::of(&decided))?;
     let index = cursor.advance(rows, command.index, &decided)?;
     match state.cached_reply(&request) {
         Ok(None) => {}
@@ -104,12 +97,27 @@ fn apply_one(
     }
     let mut cache = state.retry_cache();
     if let Some(call) = call_of(&request) {
-        rows.apply(cache.insert(&call, command.index, encoded.clone(), LayoutVersion(layout)));
+        rows.apply(cache.insert(&call, command.index, encoded.clone()));
     }
     if let (Some(body), Some(reply)) = (&request.body, &response.body) {
         body.update_retry_cache(reply, client_of(&request), &mut cache);
     }
     Ok(encoded)
+}
+
+/// Fails, which stops the replica, unless this software has the rules of the command at `index`.
+fn check_supported(index: u64, layout: LayoutVersion) -> Result<()> {
+    let (first, last) = (LayoutVersion::FIRST, LayoutVersion::CURRENT);
+    let remedy = if layout > last {
+        "start a newer release"
+    } else if layout < first {
+        "upgrade all OMs with release 0.4.0 first (\"Older data\" in docs/operations/upgrades.md)"
+    } else {
+        return Ok(());
+    };
+    Err(OmError::Storage(format!(
+        "command {index} needs layout {layout}, but this release supports {first} to {last}: {remedy}"
+    )))
 }
 
 /// Looks only at the request body, as `apply` does: `cmd_type` comes from the client and is not validated.
@@ -196,17 +204,12 @@ fn command_context(request: &OmRequest, index: u64) -> CommandContext {
     let context = request.context.as_ref();
     let user = request.user_info.as_ref();
     let decided = request.leader_context.unwrap_or_default();
-    // Only a single OM has logged commands without a layout.
-    let layout = decided
-        .layout_version
-        .map_or(LayoutVersion::CURRENT, LayoutVersion);
-    let has_acls = layout.has(Feature::Acls);
     CommandContext {
         index,
-        layout,
-        principal: Principal::of(request).filter(|_| has_acls),
-        private: has_acls && decided.private(),
-        owner_uid: decided.owner_uid.filter(|_| has_acls),
+        layout: LayoutVersion::of(&decided),
+        principal: Principal::of(request),
+        private: decided.private(),
+        owner_uid: decided.owner_uid,
         time_ns: decided.time_ns(),
         uptime_ms: decided.uptime_ms(),
         default_replication: decided.replication,
@@ -239,7 +242,12 @@ impl StateMachine for OmState {
     }
 
     fn apply(&self, batch: ApplyBatch<'_>) -> Result<Vec<Bytes>, StateMachineError> {
-        apply_all(self, batch.commands, batch.position).map_err(fault)
+        let applied = apply_all(self, batch.commands, batch.position);
+        if let Err(error @ OmError::Inconsistent(_)) = &applied {
+            // With the alarm, Raft halts the state. Without it, each start would end at this command.
+            self.alarm().raise(error.to_string());
+        }
+        applied.map_err(fault)
     }
 
     fn ends_batch(&self, command: &Command) -> bool {
@@ -382,32 +390,32 @@ mod tests {
     }
 
     #[test]
-    fn a_command_of_a_newer_layout_stops_the_replica() {
-        let dir = tempfile::tempdir().unwrap();
-        let layout_version = Some(LayoutVersion::CURRENT.0 + 1);
-        let context = ozone_proto::om::LeaderContext {
-            layout_version,
-            ..Default::default()
-        };
-        let request = OmRequest {
-            leader_context: Some(context),
-            ..Default::default()
-        };
-        let commands = &[Command {
-            index: 1,
-            term: 1,
-            data: request.encode_to_vec().into(),
-        }];
-        let stopped = OmState::open(dir.path(), 1).unwrap().apply(ApplyBatch {
-            commands,
-            position: b"1",
-        });
-        assert!(
-            stopped
-                .unwrap_err()
-                .to_string()
-                .contains("start a newer release")
-        );
+    fn a_command_of_an_unsupported_layout_stops_the_replica() {
+        for (layout, remedy) in [
+            (LayoutVersion::CURRENT.0 + 1, "start a newer release"),
+            (LayoutVersion::FIRST.0 - 1, "release 0.4.0"),
+        ] {
+            let dir = tempfile::tempdir().unwrap();
+            let layout_version = Some(layout);
+            let context = ozone_proto::om::LeaderContext {
+                layout_version,
+                ..Default::default()
+            };
+            let request = OmRequest {
+                leader_context: Some(context),
+                ..Default::default()
+            };
+            let commands = &[Command {
+                index: 1,
+                term: 1,
+                data: request.encode_to_vec().into(),
+            }];
+            let stopped = OmState::open(dir.path(), 1).unwrap().apply(ApplyBatch {
+                commands,
+                position: b"1",
+            });
+            assert!(stopped.unwrap_err().to_string().contains(remedy));
+        }
     }
 
     #[test]

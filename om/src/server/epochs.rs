@@ -117,7 +117,7 @@ impl EpochKeeper {
     /// Fails with [`OmError::Start`] if the namespace is empty although the datanodes hold data.
     async fn check_empty(&mut self, witness: Witness<'_>) -> Result<()> {
         if self.may_hide_data
-            && witness.holds_data().await? == Some(true)
+            && witness.holds_data().await?
             && self.runner.leader.state.position().index == 0
         {
             return Err(data_exists());

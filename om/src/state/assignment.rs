@@ -20,7 +20,6 @@ use crate::state::content::{conversion, extents, file_map};
 use crate::state::namespace::{self, ROW_VERSION, Slot, StoredInode, flat, locations};
 use crate::state::object_lock;
 use crate::state::redundancy;
-use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -29,8 +28,7 @@ pub(crate) const MAX_EXTENTS: usize = 4096;
 
 /// Begins to assign the redundancy of `bucket`, in place of any earlier one. Fails if the result may exceed its quota.
 pub(crate) fn begin(apply: &mut Apply<'_>, bucket: &BucketRow) -> Result<()> {
-    let to = redundancy::named(bucket.replication);
-    let Some(to) = to.filter(|_| apply.command.layout.has(Feature::ErasureCoding)) else {
+    let Some(to) = redundancy::named(bucket.replication) else {
         return Ok(());
     };
     check_quota(bucket, to)?;
@@ -75,10 +73,8 @@ fn check_quota(bucket: &BucketRow, to: Redundancy) -> Result<()> {
 
 /// Removes the rows of a deleted bucket.
 pub(crate) fn forget(apply: &mut Apply<'_>, bucket: BucketId) {
-    if apply.command.layout.has(Feature::ErasureCoding) {
-        apply.delete(tables::ASSIGNMENT, &AssignmentKey::new(bucket));
-        apply.delete(tables::CONVERSION, &ConversionKey::new(bucket));
-    }
+    apply.delete(tables::ASSIGNMENT, &AssignmentKey::new(bucket));
+    apply.delete(tables::CONVERSION, &ConversionKey::new(bucket));
 }
 
 /// Returns the bucket's redundancy if it has changed since the `upload` began.
@@ -237,7 +233,7 @@ fn assign(
     apply.account_content(&cursor.root.unwrap_or_default(), &slot, before, &row)?;
     if let Slot::Key { dir, name } = &slot {
         // The backfill may not have reached the key.
-        locations::set_key(apply, &row, dir, name)?;
+        locations::set_key(apply, &row, dir, name);
     }
     cursor.offset = 0;
     let extents = queue_blocks(apply, &row, cursor, limit)?;

@@ -6,24 +6,12 @@ use ozone_proto::namespace::BlockSource;
 use ozone_proto::om::Status;
 
 use crate::error::{OmError, Result};
-use crate::store::layout_version::{Feature, LayoutVersion};
 
-/// Returns `block` as a file in the bucket stores it. A client answers the refusal of a copy by copying the data.
-pub(crate) fn admit(
-    block: &BlockSource,
-    bucket: BucketId,
-    layout: LayoutVersion,
-) -> Result<BlockSource> {
+/// Refuses a `block` that no file in the bucket can store. A client answers the refusal of a copy by copying the data.
+pub(crate) fn check_block(block: &BlockSource, bucket: BucketId) -> Result<()> {
     let message = match (bucket.is_gdpr(), block.secret.is_some()) {
-        (true, true) | (false, false) => return Ok(*block),
-        (false, true) if block.secret.is_some_and(|it| it.wrapped_by != 0) => return Ok(*block),
-        // An older OM in the group drops the unknown field.
-        (false, true) if !layout.has(Feature::Gdpr) => {
-            return Ok(BlockSource {
-                secret: None,
-                ..*block
-            });
-        }
+        (true, true) | (false, false) => return Ok(()),
+        (false, true) if block.secret.is_some_and(|it| it.wrapped_by != 0) => return Ok(()),
         (false, true) => "only a GDPR bucket can hold encrypted blocks: copy the data",
         (true, false) => "a GDPR bucket cannot hold unencrypted blocks: copy the data",
     };

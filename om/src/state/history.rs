@@ -9,7 +9,6 @@ use ozone_tables::{Counter, EpochKey, LastCommandKey, NextIdKey, TenuresKey};
 use crate::error::Result;
 use crate::state::apply::{Apply, first_unused_id};
 use crate::store::BatchOverlay;
-use crate::store::layout_version::{Feature, LayoutVersion};
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -81,7 +80,7 @@ impl Cursor {
         Ok(())
     }
 
-    /// Moves to the command at `log_index`, and returns its index. Commands of older layouts name no tenure.
+    /// Moves to the command at `log_index`, and returns its index.
     pub(crate) fn advance(
         &mut self,
         rows: &mut BatchOverlay,
@@ -102,9 +101,7 @@ impl Cursor {
             if self.index > 0 {
                 // The database may be an unnoticed old copy.
                 let mut floor = clock_floor(decided.time_ns() / 1_000_000);
-                if self.index > floor + MAX_LEAD
-                    && LayoutVersion(decided.layout_version()).has(Feature::RandomSkips)
-                {
+                if self.index > floor + MAX_LEAD {
                     // The floor no longer separates two copies. The low bits of a tenure, a time in ns, serve as a random number.
                     floor = self.index + u64::from(tenure as u32);
                 }

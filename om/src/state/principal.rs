@@ -6,7 +6,6 @@ use ozone_proto::om::{OmRequest, Standing};
 use prost::Message;
 
 use crate::state::message::session_of;
-use crate::store::layout_version::{Feature, LayoutVersion};
 
 /// A caller whose rights are checked.
 #[derive(Debug, Clone)]
@@ -22,13 +21,11 @@ pub struct Principal {
     pub(crate) s3_action: Option<String>,
     /// Whether the request to the gateway names a version.
     pub(crate) is_versioned: bool,
-    /// `None` for a gateway of release 0.3, which sends none.
+    /// `None` unless a gateway has sent them.
     pub(crate) facts: Option<RequestFacts>,
     /// The OM's time of the request, since the epoch.
     pub(crate) time_ns: u64,
     pub(crate) session: u64,
-    /// The layout whose rules apply. Only a logged command has an older one.
-    pub(crate) layout: LayoutVersion,
 }
 
 impl Principal {
@@ -41,11 +38,6 @@ impl Principal {
         let is_mapped = |id: &u32| *id != UNMAPPED;
         // An undecodable policy allows nothing.
         let decode = |bytes: &bytes::Bytes| Policy::decode(&**bytes).unwrap_or_default();
-        let layout = decided
-            .layout_version
-            .map_or(LayoutVersion::CURRENT, LayoutVersion);
-        // Older members would apply the command without these claims.
-        let has_actions = layout.has(Feature::PolicyActions);
         Some(Self {
             identity: Identity {
                 user: user.user_name().to_owned(),
@@ -57,20 +49,16 @@ impl Principal {
             },
             standing: decided.standing(),
             is_confined: decided.confined(),
-            subtree: context
-                .subtree
-                .clone()
-                .filter(|_| layout.has(Feature::Subtrees)),
+            subtree: context.subtree.clone(),
             session_policy: context.session_policy.as_ref().map(decode),
-            s3_action: context.s3_action.clone().filter(|_| has_actions),
-            is_versioned: context.s3_versioned() && has_actions,
+            s3_action: context.s3_action.clone(),
+            is_versioned: context.s3_versioned(),
             facts: context
                 .facts
                 .as_deref()
                 .and_then(|it| RequestFacts::decode(it).ok()),
             time_ns: decided.time_ns(),
             session: session_of(request),
-            layout,
         })
     }
 

@@ -8,7 +8,6 @@ use ozone_proto::namespace::Replication;
 use ozone_proto::om::KeyArgs;
 
 use crate::error::{Result, refuse};
-use crate::store::layout_version::{Feature, LayoutVersion};
 
 /// The unchecked fields of a request.
 #[derive(Debug, Clone, Copy)]
@@ -46,11 +45,9 @@ impl<'a> RequestedRedundancy<'a> {
         })
     }
 
-    /// Returns the form that rows of `layout` store. Refuses an unknown factor or scheme.
-    pub(crate) fn to_row(self, layout: LayoutVersion) -> Result<Replication> {
-        if layout.has(Feature::ErasureCoding)
-            && let Some(scheme) = self.scheme()?
-        {
+    /// Returns the form that rows store. Refuses an unknown factor or scheme.
+    pub(crate) fn to_row(self) -> Result<Replication> {
+        if let Some(scheme) = self.scheme()? {
             return Ok(Redundancy::ErasureCoded(scheme).into());
         }
         let factor = self.factor;

@@ -4,10 +4,13 @@
 
 use std::path::PathBuf;
 
+use bytes::Bytes;
 use ozone_backup::{EpochRequest, ServerDirs};
 use ozone_common::config::Config;
 use ozone_common::disk::Disk;
 use ozone_common::version_file::{FILE_NAME, NodeType, VersionFile};
+use ozone_proto::om::OmRequest;
+use prost::Message;
 use uuid::Uuid;
 
 use crate::error::{OmError, Result};
@@ -48,6 +51,13 @@ pub fn group_id(cluster_id: &str) -> Uuid {
 
 fn start(error: impl std::fmt::Display) -> OmError {
     OmError::Start(error.to_string())
+}
+
+/// Returns the layout of a logged command if this software cannot apply it for its age.
+fn older_layout(command: Bytes) -> Option<LayoutVersion> {
+    let decided = OmRequest::decode(command).ok()?.leader_context;
+    let layout = LayoutVersion(decided.unwrap_or_default().layout_version());
+    (layout < LayoutVersion::FIRST).then_some(layout)
 }
 
 impl StorageDirs {
@@ -121,22 +131,32 @@ impl StorageDirs {
         self.metadata.join("om")
     }
 
-    /// Refuses data of an older layout, and modifies nothing. Other faults of the VERSION file are left to
-    /// [`version`](Self::version) and [`init`](Self::init). Blocks.
+    /// Refuses data of an older layout, and modifies nothing. Other faults of the VERSION file and of the log are left
+    /// to the code that opens them. Blocks.
+    ///
+    /// Finalization leaves the earlier commands in the log. An OM that is killed soon afterwards replays them, and so
+    /// does a new member, however much later. This software no longer has their rules, so the log must be free of them.
     pub fn check_not_older(&self, disk: &dyn Disk) -> Result<()> {
         let dir = self.current();
-        let found = match VersionFile::read(disk, &dir) {
-            Ok(Some(file)) if file.node_type == NodeType::Om => file.layout_version,
+        let file = match VersionFile::read(disk, &dir) {
+            Ok(Some(file)) if file.node_type == NodeType::Om => file,
             _ => return Ok(()),
         };
-        if LayoutVersion(found) >= LayoutVersion::FIRST {
+        file.check_not_older(&dir).map_err(start)?;
+        if LayoutVersion(file.layout_version) > LayoutVersion::FIRST {
+            // The log has passed this check before that layout was finalized.
             return Ok(());
         }
+        let log = self.raft.join(group_id(&file.cluster_id).to_string());
+        let Ok(Some(layout)) = ozone_raft::find_in_log(disk, &log, older_layout) else {
+            return Ok(());
+        };
         Err(OmError::Start(format!(
-            "{}: layoutVersion is {found}, but this release needs layout {} and cannot \
-             convert the data: start the release that wrote it, and copy the files to a new cluster",
-            dir.join(FILE_NAME).display(),
-            LayoutVersion::CURRENT
+            "{}: the log has commands of layout {layout}, but this release needs layout {} or later: finalize with \
+             release 0.4.0, and run it once with `--set ozone.om.ratis.log.max.size=1B`, which purges them \
+             (\"Older data\" in docs/operations/upgrades.md)",
+            log.display(),
+            LayoutVersion::FIRST
         )))
     }
 
@@ -258,10 +278,10 @@ mod tests {
         version.layout_version = 1;
         version.write(&RealDisk, &dirs.current()).unwrap();
         std::fs::remove_dir(&dirs.raft).unwrap();
-        let expected = format!("needs layout {}", LayoutVersion::CURRENT);
+        let expected = format!("needs layout {}", LayoutVersion::FIRST);
         for refused in [init(), dirs.version(&RealDisk)] {
             let text = refused.unwrap_err().to_string();
-            for words in ["layoutVersion is 1", &expected, "new cluster"] {
+            for words in ["layoutVersion is 1", &expected, "release 0.4.0"] {
                 assert!(text.contains(words), "{text}");
             }
         }

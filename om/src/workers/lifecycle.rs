@@ -111,7 +111,7 @@ impl LifecycleWorker {
 
     async fn visit(&self, bucket: BucketRow, mut schedule: Schedule) -> Result<()> {
         if schedule.has_transitions()
-            && let Err(error) = self.runner.leader.check_scheme(SCHEME).await
+            && let Err(error) = self.runner.leader.blocks.check_datanodes(SCHEME).await
         {
             schedule.drop_transitions();
             return self.carry_out(bucket, schedule).await.and(Err(error));

@@ -41,6 +41,7 @@ use crate::error::Result;
 use crate::ops::operation::Proposer;
 use crate::ops::session;
 use crate::request::runner::Runner;
+use crate::state::content::block_refs;
 use crate::state::content::range_set::RangeSet;
 use crate::state::content::{block_usage, extents};
 use crate::state::message::internal_request;
@@ -247,7 +248,7 @@ impl Reclaim {
         Some(now.saturating_sub(i64::try_from(grace.as_millis()).unwrap_or(i64::MAX)))
     }
 
-    /// Like [`send_blocks`](Self::send_blocks), for trimmed ranges. They stay queued while an older SCM refuses them.
+    /// Like [`send_blocks`](Self::send_blocks), for trimmed ranges. They stay queued while SCM refuses them.
     async fn send_trims(&mut self, cutoff_ms: i64) -> Result<bool> {
         let leader = &self.runner.leader;
         let bounds = (cutoff_ms, self.moved.horizon(leader), MAX_TRIMS);
@@ -331,17 +332,21 @@ impl Reclaim {
 }
 
 /// Returns up to `limit` blocks that were freed no later than `cutoff_ms` (ms since the epoch), oldest first. Skips those
-/// that data has left after the log index `horizon`.
+/// that data has left after the log index `horizon`. Fails if one is in use, because its deletion cannot be undone.
 pub fn deletable_blocks(
     rows: &impl Rows,
     cutoff_ms: i64,
     horizon: u64,
     limit: usize,
 ) -> Result<Due<FreedBlockKey, FreedBlockRow>> {
-    moved_blocks::due(
+    let due = moved_blocks::due(
         rows,
         tables::FREED_BLOCK,
         (cutoff_ms, horizon, limit),
         |_, row| (row.freed_ms, row.moved),
-    )
+    )?;
+    for (key, _) in &due.entries {
+        block_refs::check_unused(rows, key.block)?;
+    }
+    Ok(due)
 }

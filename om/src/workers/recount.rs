@@ -1,7 +1,6 @@
 //! Recounts buckets in the background, and proposes the corrections.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use async_trait::async_trait;
 use ozone_common::worker::{Next, WorkError, Worker};
@@ -15,13 +14,9 @@ use crate::ops::operation::Proposer;
 use crate::request::runner::Runner;
 use crate::state::usage;
 use crate::state::usage::recount::{compare, due_buckets};
-use crate::store::layout_version::Feature;
 
 /// Corrections in one command.
 const PAGE: usize = 256;
-
-/// Interval between checks for the end of a rolling upgrade.
-const UPGRADE_POLL: Duration = Duration::from_secs(1);
 
 /// Recounts the buckets that `ozone repair om quota` has marked, and those of an older layout.
 pub(crate) struct Recount(pub(crate) Arc<Runner>);
@@ -34,10 +29,7 @@ impl Worker for Recount {
 
     async fn work(&mut self, gate: &CancellationToken) -> Result<Next, WorkError> {
         let leader = &self.0.leader;
-        if !leader.common_layout().has(Feature::LinkBalances) {
-            return Ok(Next::After(UPGRADE_POLL));
-        }
-        // Commands that were stamped with the older layout come first.
+        // The scan must see the commands of earlier leaders.
         leader.tenure.read_barrier().await.map_err(OmError::from)?;
         let round = async {
             for root in leader.read(due_buckets).await? {

@@ -18,13 +18,10 @@ use crate::error::Result;
 use crate::ops::operation::Proposer;
 use crate::request::runner::Runner;
 use crate::store::Store;
-use crate::store::layout_version::Feature;
 use crate::tables;
 
 /// Rows in one command.
 const PAGE: usize = 64;
-/// Interval between checks for the end of an upgrade.
-const UPGRADE_POLL: Duration = Duration::from_secs(1);
 /// A later pass finds the secrets of requests that were under way during the first one.
 const INTERVAL: Duration = Duration::from_secs(3600);
 
@@ -37,9 +34,6 @@ impl Worker for EncryptSecrets {
     }
 
     async fn work(&mut self, gate: &CancellationToken) -> Result<Next, WorkError> {
-        if !self.0.leader.common_layout().has(Feature::EncryptedSecrets) {
-            return Ok(Next::After(UPGRADE_POLL));
-        }
         gate.run_until_cancelled(encrypt_all(&self.0))
             .await
             .transpose()?;

@@ -176,19 +176,19 @@ fn copied_parts_cannot_make_an_upload_too_fragmented_to_complete() {
 }
 
 #[test]
-fn a_command_of_an_older_layout_still_shares_blocks_of_another_redundancy() {
+fn a_copy_shares_no_blocks_of_another_redundancy() {
     let dir = tempfile::tempdir().unwrap();
     let it = &mut fixture(dir.path());
-    for (layout, status) in [(9, Status::NotSupportedOperation), (8, Status::Ok)] {
-        it.om.layout = Some(layout);
-        let request = CopyKeyRequest {
-            source: args("file"),
-            key_args: KeyArgs {
-                factor: Some(3),
-                ..args("copy")
-            },
-            ..Default::default()
-        };
-        assert_eq!(it.om.call(Body::CopyKey(request)).status(), status);
-    }
+    let request = CopyKeyRequest {
+        source: args("file"),
+        key_args: KeyArgs {
+            factor: Some(3),
+            ..args("copy")
+        },
+        ..Default::default()
+    };
+    assert_eq!(
+        it.om.call(Body::CopyKey(request)).status(),
+        Status::NotSupportedOperation
+    );
 }

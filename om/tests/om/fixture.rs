@@ -2,6 +2,7 @@
 
 use ozone_om::ops;
 use ozone_om::state::apply::CommandContext;
+use ozone_om::store::layout_version::LayoutVersion;
 use ozone_proto::namespace::*;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
@@ -151,6 +152,7 @@ impl Fixture {
         let store = self.om.state.store()?;
         let mut rows = store.overlay();
         let command = CommandContext {
+            layout: LayoutVersion::CURRENT,
             index: self.om.log.len() as u64 + 1,
             time_ns: request.leader_context.unwrap_or_default().time_ns(),
             session: request.context.as_ref().map_or(0, |c| c.session()),

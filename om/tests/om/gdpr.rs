@@ -1,7 +1,6 @@
 //! The secrets of GDPR buckets in the OM's tables.
 
 use ozone_om::state::namespace;
-use ozone_om::store::layout_version::Feature;
 use ozone_proto::bucket::gdpr_flag;
 use ozone_proto::namespace::extent::Source;
 use ozone_proto::namespace::{DirRef, Extent, InodeKind, OpenHolders, Secret};
@@ -77,20 +76,5 @@ fn extents_merge_only_under_one_secret_and_deletion_drops_it() {
     };
     let removed = om.call(unlink(root, "file", false, Some(no_holders)));
     assert_eq!(removed.status(), Status::Ok);
-    assert!(!holds_key(&om));
-}
-
-#[test]
-fn a_command_of_an_older_layout_ignores_the_flag_and_the_secret() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut om = Om::open(dir.path());
-    om.layout = Some(Feature::Gdpr.layout().0 - 1);
-    let (_, session) = om.bucket();
-    let root = create_gdpr_bucket(&mut om);
-    assert!(!root.bucket().is_gdpr());
-    om.block(session, 1);
-    let file = om.create(root, "file", InodeKind::File);
-    let committed = om.commit(&file, session, vec![encrypted(0, 0)]);
-    assert_eq!(committed.status(), Status::Ok);
     assert!(!holds_key(&om));
 }

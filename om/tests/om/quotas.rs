@@ -3,7 +3,6 @@
 use ozone_om::ops;
 use ozone_om::state::namespace::{self, bucket_layout};
 use ozone_om::state::usage::{self, owners, recount};
-use ozone_om::store::layout_version::Feature;
 use ozone_om::store::rows::Rows;
 use ozone_proto::namespace::*;
 use ozone_proto::om::om_request::Body;
@@ -13,7 +12,8 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 
-use crate::objects::{args, delete, put};
+use crate::objects::{args, put};
+use crate::old_rows;
 use crate::support::{Om, extent, id, inline, rename, unlink};
 
 pub(crate) const MIB: u64 = 1 << 20;
@@ -247,14 +247,11 @@ fn a_bucket_of_the_older_layout_is_recounted_while_it_changes() {
     for seed in 0..14 {
         let (dir, mut rng) = (tempfile::tempdir().unwrap(), StdRng::seed_from_u64(seed));
         let mut om = Om::open(dir.path());
-        om.layout = Some(if seed < 10 {
-            2
-        } else {
-            Feature::LinkBalances.layout().0 - 1
-        });
         let (root, _) = om.bucket();
         for step in 0..160 {
-            om.layout = om.layout.filter(|_| step < 150);
+            if step == 150 {
+                old_rows::drop_counters(&om, seed >= 10);
+            }
             om.call(random_change(&om, root, &mut rng));
         }
         let mut owners = owner_corrections(&om, root);
@@ -359,27 +356,6 @@ fn no_random_change_puts_the_names_of_a_file_under_different_quotas() {
     assert!(refusals.contains(&Status::CrossDevice) && refusals.contains(&Status::QuotaError));
 }
 
-#[test]
-fn commands_of_the_previous_layout_keep_its_rules_for_links_and_implicit_directories() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut om = Om::open(dir.path());
-    om.layout = Some(Feature::LinkBalances.layout().0 - 1);
-    let (root, _) = om.bucket();
-    assert_eq!(put(&mut om, "home/key"), Status::Ok);
-    assert_eq!(set_quota(&mut om, "home", Some(100), None), Status::Ok);
-    let (_, home, name, row) = walk(&*om.state.store().unwrap(), root, "").remove(0);
-    let link = LinkRequest {
-        source: namespace::inode(&home, name.as_bytes(), row).r#ref,
-        dir: Some(root),
-        name: "link".into(),
-    };
-    assert_eq!(om.call(Body::Link(link)).status(), Status::Ok);
-    let below = usage::below(&*om.state.store().unwrap(), &root, home.parent());
-    assert_eq!(below.unwrap().link_balance, 0);
-    assert_eq!(delete(&mut om, "home/key"), Status::Ok);
-    assert_eq!(om.rows(ozone_om::tables::DIRECTORY), 0);
-}
-
 fn reserve(om: &mut Om, root: DirRef, session: u64, wants_more: bool) -> u64 {
     let request = ReserveQuotaRequest {
         session,
@@ -450,11 +426,11 @@ fn a_reservation_counts_for_all_quotas_above_its_scope_and_keeps_entries_there()
         };
         om.call_as(session, Body::Commit(request)).status()
     };
-    let older_mount = DirRef {
+    let no_scope = DirRef {
         parent_id: 0,
         ..root
     };
-    assert_eq!(reserve(&mut om, older_mount, session, true), 0);
+    assert_eq!(reserve(&mut om, no_scope, session, true), 0);
     assert_eq!(reserve(&mut om, ann, session, true), 10 * MIB);
     assert_eq!(write(&mut om, &outer, 71), Status::QuotaReserved);
     assert_eq!(write(&mut om, &outer, 70), Status::Ok);
@@ -470,33 +446,4 @@ fn a_reservation_counts_for_all_quotas_above_its_scope_and_keeps_entries_there()
     assert_eq!(move_out(&mut om, team, "file"), Status::Ok);
     reserve(&mut om, ann, session, false);
     assert_eq!(move_out(&mut om, team, "ann"), Status::Ok);
-    om.layout = Some(9);
-    assert_eq!(reserve(&mut om, root, session, true), 0);
-}
-
-#[test]
-fn a_command_of_the_older_layout_enforces_nothing_and_writes_no_new_field() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut om = Om::open(dir.path());
-    om.layout = Some(2);
-    let (root, _) = om.bucket();
-    assert_eq!(put(&mut om, "a/key"), Status::Ok);
-    let store = om.state.store().unwrap();
-    let bucket = namespace::bucket(&*store, "vol", "bucket").unwrap();
-    assert_eq!(
-        (bucket.used_namespace, bucket.used_bytes, bucket.accounting),
-        (2, 5, None)
-    );
-    let directory = namespace::child(&*store, &root, b"a")
-        .unwrap()
-        .unwrap()
-        .row
-        .object_id;
-    let row = namespace::directory_location(
-        &*store,
-        root.volume(),
-        root.bucket(),
-        ozone_proto::ids::ObjectId(directory),
-    );
-    assert_eq!(row.unwrap().unwrap().usage, None);
 }

@@ -268,6 +268,22 @@ impl Om {
             .collect()
     }
 
+    /// Changes all rows of a table without a command.
+    pub(crate) fn edit<K: KeyCodec, V: ozone_kv::ValueCodec>(
+        &self,
+        table: Table<K, V>,
+        mut change: impl FnMut(&mut K, &mut V),
+    ) {
+        let store = self.state.store().unwrap();
+        let mut changes = store.overlay();
+        for (mut key, mut row) in table.scan(&store, &Keys::all(), usize::MAX).unwrap() {
+            table.delete(&mut changes, &key);
+            change(&mut key, &mut row);
+            table.put(&mut changes, &key, &row);
+        }
+        store.write(changes).unwrap();
+    }
+
     pub(crate) fn purge(&mut self) {
         let request = PurgeRequest {
             deleted_rows: self.keys(tables::DELETED),

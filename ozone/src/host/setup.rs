@@ -106,7 +106,7 @@ fn found(host: &Host, restore: &RestoreArgs) -> Result<()> {
     credentials::prepare(host)?;
     restore.run(host)?;
     start_scm(host, "--init")?;
-    // Needs no token, so the servers of an older cluster run before its upgrade is finalized.
+    // The first host has the authority, so it needs no token.
     let issue = ["admin", "cert", "join", "--as=om,datanode", "--valid", "1h"];
     capture(
         host.ozone()?

@@ -99,7 +99,9 @@ pub(super) async fn start(
     counts: Counts,
     local_calls: bool,
 ) -> Result<Cluster> {
-    check_om_layout(dir, config).await?;
+    for node in 0..counts.oms {
+        check_om_layout(dir, config, node).await?;
+    }
     let mut servers = Servers::default();
     let started = async {
         let mut config = servers.start(dir, config, ports, counts).await?;
@@ -314,8 +316,8 @@ pub(crate) fn om_config(dir: &Path, config: &Config, node: u16) -> Result<Config
 }
 
 /// The OM starts last, but an older layout must be refused before SCM and the datanodes modify their data.
-async fn check_om_layout(dir: &Path, config: &Config) -> Result<()> {
-    let options = om_options(om_config(dir, config, 0)?);
+async fn check_om_layout(dir: &Path, config: &Config, node: u16) -> Result<()> {
+    let options = om_options(om_config(dir, config, node)?);
     Ok(
         blocking(move || {
             StorageDirs::from_config(&options.config)?.check_not_older(&*options.disk)

@@ -177,9 +177,6 @@ impl Probe {
         };
         match timeout(SURVEY_TIMEOUT, scm.run_survey(request)).await {
             Ok(Ok(response)) => Ok(Arc::new(response.into_inner())),
-            Ok(Err(status)) if status.code() == Code::Unimplemented => {
-                Err("SCM runs an older release".to_owned())
-            }
             Ok(Err(status)) => Err(describe(&status)),
             Err(_) => Err(format!("SCM has not finished within {SURVEY_TIMEOUT:?}")),
         }

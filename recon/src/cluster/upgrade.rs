@@ -42,7 +42,7 @@ impl ServiceLayout {
 pub struct Upgrade {
     pub state: UpgradeState,
     pub servers: Vec<ServerRelease>,
-    /// Without the services whose leader is missing, or older than finalization.
+    /// Without the services whose leader is missing.
     pub layouts: Vec<ServiceLayout>,
     /// Each has its remedy.
     pub obstacles: Vec<String>,
@@ -85,7 +85,6 @@ impl Upgrade {
                     is_finalized = false;
                     obstacles.push(format!("no {service} leads: see `ozone doctor`"));
                 }
-                Some(report) if report.software_layout == 0 => {}
                 Some(report) => layouts.push(ServiceLayout {
                     service,
                     finalized: report.finalized_layout,

@@ -1,7 +1,6 @@
 //! Reads and changes the settings of a bucket for the user of a request.
 
 use ozone_client::Objects;
-use ozone_client::wire::om::Status;
 use ozone_client::wire::settings::TypedSetting;
 use s3s::{S3Request, S3Result};
 
@@ -40,16 +39,7 @@ impl Gateway {
     ) -> S3Result<()> {
         let objects = self.objects_for_setting(request, bucket).await?;
         let removed = objects.remove_bucket_setting::<T>(&self.volume, bucket);
-        match removed.await {
-            // Until an upgrade is finalized, the OM refuses all changes, but no bucket has settings.
-            Err(error) if error.om_status() == Some(Status::NotSupportedOperation) => {
-                let found = objects.bucket_setting::<T>(&self.volume, bucket).await;
-                found
-                    .and_then(|found| found.map_or(Ok(()), |_| Err(error)))
-                    .map_err(to_s3_error)
-            }
-            removed => removed.map_err(to_s3_error),
-        }
+        removed.await.map_err(to_s3_error)
     }
 
     pub(crate) async fn objects_for_setting<I>(

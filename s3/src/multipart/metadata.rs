@@ -240,8 +240,7 @@ impl Uploaded {
             }
             (None, Some(_)) => Err(s3_error!(
                 InvalidRequest,
-                "A part has no stored checksum of this algorithm: name it when you create the upload. An upgraded \
-                 cluster stores checksums after `ozone admin upgrade finalize`"
+                "A part has no stored checksum of this algorithm: name it when you create the upload"
             )),
             (whole, _) => Ok(whole),
         }

@@ -91,7 +91,7 @@ impl Gateway {
             checksum: kind.clone(),
             metadata: Headers::new(&request.headers, input.metadata.take()).into_pairs()?,
             tags: tags_from_header(input.tagging.as_deref())?,
-            lock: lock::requested(&request.headers, &objects).await?,
+            lock: lock::requested(&request.headers)?,
             acls: Holder::Key.initial(&request.headers)?,
             bucket_owner_grants: grants::of_bucket_owner(&request.headers),
             ..Default::default()
@@ -99,7 +99,7 @@ impl Gateway {
         let name = self.name(&objects, &input.bucket, &input.key).await?;
         let replication = storage_class::requested(input.storage_class.as_ref(), &key.metadata)?;
         let sse = Sse::of_write(&request.headers)?;
-        let objects = sse.attach(objects).await?;
+        let objects = sse.attach(objects);
         let id = objects
             .begin_multipart(name, key, replication)
             .await
@@ -139,7 +139,6 @@ impl Gateway {
         let begun = Begun::load(&objects, name, &input.upload_id, Some(&sse)).await?;
         let objects = sse
             .attach(objects)
-            .await?
             .encrypting_like(begun.encryption.as_ref());
         let is_named = declared.has_checksum()
             || begun
@@ -186,7 +185,6 @@ impl Gateway {
         let begun = Begun::load(&objects, to, &input.upload_id, Some(&sse)).await?;
         let objects = sse
             .attach(objects)
-            .await?
             .encrypting_like(begun.encryption.as_ref());
         let conditions = source_conditions!(input);
         let source = Source {

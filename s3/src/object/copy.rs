@@ -114,7 +114,7 @@ impl Gateway {
             .objects_for_bucket(&request, &input.bucket, owner)
             .await?;
         let sse = Sse::of_write(&request.headers)?;
-        let objects = sse.attach(objects).await?;
+        let objects = sse.attach(objects);
         // `s3s` does not parse preconditions on the destination.
         let (if_absent, if_match) = conditions::for_write(
             conditions::parse_header(&request.headers, &IF_MATCH)?.as_ref(),
@@ -161,7 +161,7 @@ impl Gateway {
             checksum: computed.clone(),
             metadata: new_metadata,
             tags: tags_from_header(input.tagging.as_deref())?,
-            lock: lock::requested(&request.headers, &objects).await?,
+            lock: lock::requested(&request.headers)?,
             acls: Holder::Key.initial(&request.headers)?,
             bucket_owner_grants: grants::of_bucket_owner(&request.headers),
             if_absent,

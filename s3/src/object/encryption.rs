@@ -154,13 +154,11 @@ impl Sse {
     }
 
     /// Returns an interface that uses the keys.
-    pub(crate) async fn attach(&self, objects: Objects) -> S3Result<Objects> {
+    pub(crate) fn attach(&self, objects: Objects) -> Objects {
         if self.is_empty() {
-            return Ok(objects);
+            return objects;
         }
-        Box::pin(objects.with_keys(self.0.clone()))
-            .await
-            .map_err(to_s3_error)
+        objects.with_keys(self.0.clone())
     }
 
     /// Checks the key for an object that is read or copied.

@@ -1,14 +1,12 @@
 //! The headers of object lock.
 
 use http::{HeaderMap, HeaderName};
-use ozone_client::Objects;
 use ozone_client::proto::InodeLock;
 use ozone_client::wire::om::KeyInfo;
 use ozone_client::wire::settings::{LockChange, Retention, RetentionMode};
 use s3s::dto::{Timestamp, TimestampFormat};
 use s3s::{S3Result, s3_error};
 
-use crate::error::to_s3_error;
 use crate::http::fields::{millis_of, timestamp};
 use crate::object::response_headers::add;
 
@@ -39,21 +37,8 @@ pub(crate) fn retention(mode: &str, date: &Timestamp) -> Option<Retention> {
     })
 }
 
-/// Returns the lock that a request asks for its new object. Fails if an OM could ignore it.
-pub(crate) async fn requested(
-    headers: &HeaderMap,
-    objects: &Objects,
-) -> S3Result<Option<LockChange>> {
-    let change = parse_headers(headers)?;
-    if change.is_some() {
-        Box::pin(objects.check_upgraded("object lock"))
-            .await
-            .map_err(to_s3_error)?;
-    }
-    Ok(change)
-}
-
-fn parse_headers(headers: &HeaderMap) -> S3Result<Option<LockChange>> {
+/// Returns the lock that a request asks for its new object.
+pub(crate) fn requested(headers: &HeaderMap) -> S3Result<Option<LockChange>> {
     let text = |name| headers.get(name).map(|it| it.to_str().unwrap_or_default());
     let mut change = LockChange::default();
     if text(MODE).or(text(DATE)).is_some() {

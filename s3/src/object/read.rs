@@ -196,7 +196,7 @@ impl Gateway {
             .await?;
         let name = names::key(&objects, &self.volume, &requested.bucket, &requested.key).await?;
         let sse = Sse::of_read(&request.headers)?;
-        let objects = sse.attach(objects).await?;
+        let objects = sse.attach(objects);
         let found = find(&objects, name, requested.head).await;
         let (info, reader) = found.map_err(to_s3_error)?;
         let key = Key::new(info, &requested.key)?;

@@ -45,7 +45,7 @@ impl Gateway {
             .await?;
         let declared = Declared::of_upload(&request.headers, request.trailing_headers.take())?;
         let acls = Holder::Key.initial(&request.headers)?;
-        let lock = lock::requested(&request.headers, &objects).await?;
+        let lock = lock::requested(&request.headers)?;
         let input = &mut request.input;
         let name = names::key(&objects, &self.volume, &input.bucket, &input.key).await?;
         let (if_absent, if_match) =
@@ -54,7 +54,7 @@ impl Gateway {
         let tags = tags_from_header(input.tagging.as_deref())?;
         let replication = storage_class::requested(input.storage_class.as_ref(), &metadata)?;
         let sse = Sse::of_put(&request.headers, &objects, name).await?;
-        let objects = sse.attach(objects).await?;
+        let objects = sse.attach(objects);
         let mut upload = objects.upload(name, replication);
         if request.credentials.is_none() && request.headers.contains_key(http::header::EXPECT) {
             // Otherwise only the commit checks the rights to a small object, which saves a request.

@@ -8,7 +8,6 @@ use std::thread::JoinHandle;
 
 use nix::sys::signal::Signal;
 use ozone_tests::content::{bytes, write_durably};
-use ozone_tests::erasure::SCHEME;
 use ozone_tests::refused::assert_refused;
 use ozone_tests::scms::{ALL, Scms, TIMEOUT};
 use ozone_tests::wait::wait_for;
@@ -45,17 +44,12 @@ fn assert_fails(cluster: &Daemons, args: &[&str], words: &str) {
     );
 }
 
-fn assert_stripes_fail(cluster: &Daemons, bucket: &str, words: &str) {
-    let command = format!("sh bucket create --type EC --replication {SCHEME} {bucket}");
-    assert_fails(cluster, &command.split(' ').collect::<Vec<_>>(), words);
-}
-
 #[test]
-fn new_formats_wait_for_a_finalization_that_all_members_answer() {
+fn the_layouts_wait_for_a_finalization_that_all_members_answer() {
     let options = DaemonOptions {
         properties: vec![
-            ("ozone.om.init.default.layout.version", "2"),
-            ("hdds.scm.init.default.layout.version", "2"),
+            ("ozone.om.init.default.layout.version", "16"),
+            ("hdds.scm.init.default.layout.version", "8"),
         ],
         ..DaemonOptions::single_replica()
     };
@@ -63,19 +57,6 @@ fn new_formats_wait_for_a_finalization_that_all_members_answer() {
     cluster.unset("ozone.om.init.default.layout.version");
     cluster.unset("hdds.scm.init.default.layout.version");
     cluster.succeed(&["freon", "ockg", "-n", "3", "-s", "100000", "-p", "dir"]);
-    let newer: [&[&str]; 4] = [
-        &[
-            "sh",
-            "bucket",
-            "setquota",
-            "vol1/bucket1",
-            "--namespace-quota",
-            "4",
-        ],
-        &["sh", "bucket", "create", "-g", "vol1/gdpr"],
-        &["sh", "bucket", "create", "-k", "ozone-default", "vol1/safe"],
-        &["admin", "replicationmanager", "stop"],
-    ];
     for server in [Daemon::Scm, Daemon::OmNode(cluster.om_leader())] {
         cluster.kill9(server);
         cluster.start_one(server);
@@ -85,29 +66,15 @@ fn new_formats_wait_for_a_finalization_that_all_members_answer() {
     cluster.signal(Daemon::OmNode(3), Signal::SIGCONT);
     wait_for(TIMEOUT, || {
         let plan = cluster.ozone(&["admin", "upgrade", "finalize", "--dry-run"]);
-        let is_printed = String::from_utf8_lossy(&plan.stdout).contains("the OM layout from 2 to");
+        let is_printed = String::from_utf8_lossy(&plan.stdout).contains("the OM layout from 16 to");
         is_printed.then_some(()).ok_or_else(|| format!("{plan:?}"))
     });
-    for command in newer {
-        assert_fails(&cluster, command, "ozone admin upgrade finalize");
-    }
-    assert_stripes_fail(&cluster, "vol1/striped", "ozone admin upgrade finalize");
+    wait_for_state(&cluster, "FINALIZATION_REQUIRED");
 
     finalize(&cluster);
-    wait_for(TIMEOUT, || {
-        let summary = cluster.ozone(&["admin", "namespace", "summary", "/vol1/bucket1/dir"]);
-        let is_recounted = summary.stdout.ends_with(b"Keys : 3\n");
-        is_recounted
-            .then_some(())
-            .ok_or_else(|| format!("{summary:?}"))
-    });
     cluster.kill9(Daemon::OmNode(cluster.om_leader()));
     wait_for_state(&cluster, "FINALIZED");
-    for command in newer {
-        cluster.succeed(command);
-    }
-    assert_stripes_fail(&cluster, "vol1/striped", "needs 5 datanodes");
-    assert_fails(&cluster, &["fs", "-touch", "/vol1/bucket1/fifth"], "quota");
+    cluster.succeed(&["fs", "-touch", "/vol1/bucket1/later"]);
 }
 
 /// Writes, reads and replaces files until it is dropped or finished.
@@ -189,6 +156,14 @@ fn start_secure(binary: &Path) -> Scms {
     cluster
 }
 
+/// Until this build has a release number of its own, an older leader makes the cluster look finalized. The command then
+/// has nothing to do.
+fn assert_finalizes_nothing(cluster: &Daemons) {
+    let output = cluster.ozone(&FINALIZE);
+    let is_idle = String::from_utf8_lossy(&output.stdout).contains("already finalized");
+    assert!(is_idle || !output.status.success(), "{output:?}");
+}
+
 /// Kills and restarts the servers of one host.
 fn restart_host(cluster: &mut Scms, n: usize, load: &Load) {
     cluster.kill9(n);
@@ -215,7 +190,7 @@ fn a_cluster_under_load_returns_to_the_previous_release_until_it_is_finalized() 
         cluster.daemons.set_binary(binary.cloned());
         for n in ALL {
             if binary.is_none() {
-                assert_fails(&cluster.daemons, &FINALIZE, "restart it with");
+                assert_finalizes_nothing(&cluster.daemons);
             }
             restart_host(&mut cluster, n, &load);
         }
@@ -224,14 +199,9 @@ fn a_cluster_under_load_returns_to_the_previous_release_until_it_is_finalized() 
             .succeed(&["sh", "snapshot", "create", "vol/bucket", snapshot]);
     }
     wait_for_state(&cluster.daemons, "FINALIZATION_REQUIRED");
-    let versioned =
-        Vec::from_iter("sh bucket create --layout obs --versioning vol/versioned".split(' '));
-    assert_fails(&cluster.daemons, &versioned, "ozone admin upgrade finalize");
     finalize(&cluster.daemons);
     restart_host(&mut cluster, 1, &load);
-    cluster.daemons.succeed(&versioned);
 
-    // Only the OM has a new layout in this release.
     let om = Daemon::OmNode(2);
     cluster.daemons.set_binary(Some(old));
     cluster.daemons.kill9(om);

@@ -126,7 +126,7 @@ impl ObjectTree {
         is_copy.then_some(new.object_id)
     }
 
-    /// Fails with EXDEV, so that `mv` copies, if the directory has too many keys or the cluster is not finalized.
+    /// Fails with EXDEV, so that `mv` copies, if the directory has too many keys.
     async fn rename_directory(
         &self,
         caller: &Caller,

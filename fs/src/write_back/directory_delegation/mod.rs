@@ -27,7 +27,7 @@ const ATTEMPTS: u32 = 3;
 /// Longest wait of a change for a delegation, and the interval at which it polls the queue.
 const TIMEOUT: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
-/// The pause after an error, such as that of an OM of an older release.
+/// The pause after an error.
 const ERROR_DELAY: Duration = Duration::from_secs(3);
 /// How long a refusal is remembered after its pause, and for how many directories.
 const MEMORY: Duration = Duration::from_secs(3);

@@ -49,6 +49,16 @@ impl Series {
         chunks.try_for_each(|chunk| self.put(CORRUPT, chunk, Vec::new()))
     }
 
+    /// Returns the content of a small file, or `None` if it is missing or damaged.
+    pub(crate) fn read_file(&self, backup: &Backup, name: &str) -> Result<Option<Vec<u8>>> {
+        let Some(file) = backup.files.iter().find(|file| file.name == name) else {
+            return Ok(None);
+        };
+        let chunks = file.chunks.iter().map(|chunk| self.get(CHUNKS, chunk));
+        let chunks: Option<Vec<_>> = chunks.collect::<Result<_>>()?;
+        Ok(chunks.map(|chunks| chunks.concat()))
+    }
+
     /// Durably writes the files below `folder` into the new directory `to`. Equal immutable files become hard links.
     pub(crate) fn extract(
         &self,

@@ -8,7 +8,6 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::{sleep, timeout};
-use tonic::Code;
 use uuid::Uuid;
 
 use super::{Group, MemberRole};
@@ -68,11 +67,8 @@ impl Group {
     pub(super) async fn ask_condition(&self, member: &Peer) -> Option<ConditionReply> {
         let mut client = self.connections.client(member).ok()?;
         let call = client.get_condition(self.request_to(member.id));
-        match timeout(self.options.election_max * 2, call).await.ok()? {
-            Ok(reply) => Some(reply.into_inner()),
-            // An older release.
-            Err(status) => (status.code() == Code::Unimplemented).then(ConditionReply::default),
-        }
+        let reply = timeout(self.options.election_max * 2, call).await.ok()?;
+        Some(reply.ok()?.into_inner())
     }
 
     /// Returns the available follower in the best condition, if that is better than `limit`.

@@ -23,7 +23,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
-use tonic::{Code, Status};
+use tonic::Status;
 use uuid::Uuid;
 
 use self::conflict::OwnLog;
@@ -227,8 +227,6 @@ impl History {
         };
         let mut reply = match timeout(COMPARE_TIMEOUT, client.compare(request)).await {
             Err(_) => return Err(Status::deadline_exceeded("no reply to a comparison")),
-            // An older release.
-            Ok(Err(status)) if status.code() == Code::Unimplemented => CompareReply::default(),
             Ok(reply) => reply?.into_inner(),
         };
         if let Some(summary) = &reply.summary {

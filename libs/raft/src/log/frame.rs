@@ -70,6 +70,12 @@ pub(super) struct Frame {
 }
 
 impl Frame {
+    /// Returns the body of this frame, which begins at `at`, if it is a command.
+    pub(super) fn command(&self, buf: &Bytes, at: usize) -> Option<Bytes> {
+        let start = at + FRAME_HEADER;
+        (self.kind == KIND_COMMAND).then(|| buf.slice(start..start + self.body))
+    }
+
     /// Returns the size on disk in bytes, including padding.
     pub(super) fn size(&self) -> usize {
         FRAME_HEADER + self.body.next_multiple_of(ALIGN)

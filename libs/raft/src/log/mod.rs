@@ -20,6 +20,7 @@ mod tests;
 
 pub(crate) use flusher::Flushers;
 pub use meta::check_log_format;
+pub use recovery::find_in_log;
 pub(crate) use recovery::peek_last;
 pub(crate) use store::{LogOptions, LogStore};
 

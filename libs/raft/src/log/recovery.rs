@@ -69,13 +69,7 @@ pub(crate) fn peek_last(disk: &dyn Disk, dir: &Path) -> Result<Option<LogId>, Ra
     let Some(meta) = Meta::load(disk, dir)? else {
         return Ok(None);
     };
-    let files = disk.list(dir).map_err(io_error("list", dir))?;
-    let mut names: Vec<_> = files
-        .iter()
-        .filter_map(|file| SegmentName::parse(&file.name))
-        .collect();
-    names.sort_by_key(|name| name.first);
-    for name in names.into_iter().rev() {
+    for name in peek_names(disk, dir)?.into_iter().rev() {
         let path = name.path(dir);
         let buf = Bytes::from(disk.read(&path).map_err(io_error("read", &path))?);
         let last =
@@ -85,6 +79,49 @@ pub(crate) fn peek_last(disk: &dyn Disk, dir: &Path) -> Result<Option<LogId>, Ra
         }
     }
     Ok(meta.purged)
+}
+
+/// Returns the first result of `find` for the unpurged commands of the stopped group in `group_dir`. Repairs nothing,
+/// and skips damaged entries. Blocks.
+pub fn find_in_log<T>(
+    disk: &dyn Disk,
+    group_dir: &Path,
+    find: impl Fn(Bytes) -> Option<T>,
+) -> Result<Option<T>, RaftError> {
+    let dir = &group_dir.join(super::DIR_NAME);
+    let Some(meta) = Meta::load(disk, dir)? else {
+        return Ok(None);
+    };
+    let purged = meta.purged.map(|id| id.index());
+    for name in peek_names(disk, dir)? {
+        let path = name.path(dir);
+        let buf = Bytes::from(disk.read(&path).map_err(io_error("read", &path))?);
+        let Some(salt) = read_salt(&buf, name.first) else {
+            continue;
+        };
+        let mut at = FILE_HEADER as usize;
+        while let Some(frame) = frame::parse(&buf, at, salt, at as u64) {
+            let command = frame
+                .command(&buf, at)
+                .filter(|_| Some(frame.index) > purged);
+            if let Some(found) = command.and_then(&find) {
+                return Ok(Some(found));
+            }
+            at += frame.size();
+        }
+    }
+    Ok(None)
+}
+
+/// Returns all segments in `dir`, in order.
+fn peek_names(disk: &dyn Disk, dir: &Path) -> Result<Vec<SegmentName>, RaftError> {
+    let files = disk.list(dir).map_err(io_error("list", dir))?;
+    let mut names: Vec<_> = files
+        .iter()
+        .filter_map(|file| SegmentName::parse(&file.name))
+        .collect();
+    names.sort_by_key(|name| name.first);
+    Ok(names)
 }
 
 /// Fsyncs the last segment and the directory. Each earlier segment was fsynced before its successor was created.

@@ -64,19 +64,14 @@ impl Follower {
         })
     }
 
-    /// Fetches and applies the list. An SCM of an earlier release has none.
+    /// Fetches and applies the list.
     pub(crate) async fn poll(&mut self) -> Result<(), SignError> {
         let request = self.next.clone();
         let send = move |mut client: SecurityClient| {
             let request = request.clone();
             async move { client.get_trust_list(request).await }
         };
-        let reply = match self.scm.call(send).await {
-            Err(SignError::Refused(it)) if it.0.code() == tonic::Code::Unimplemented => {
-                return Ok(());
-            }
-            reply => reply?,
-        };
+        let reply = self.scm.call(send).await?;
         if let Some(list) = reply.list {
             self.live.learn(list.clone(), self.clock.wall_ms())?;
             if self.live.credentials().summary()?.subject.role == Role::Om {

@@ -19,7 +19,6 @@ pub(crate) use self::keys::{BEGINS_UPLOAD, add_lock_facts};
 use self::pattern::matches;
 use super::actions;
 use crate::state::principal::Principal;
-use crate::store::layout_version::{Feature, LayoutVersion};
 
 /// The principal that stands for everyone, including anonymous callers.
 const EVERYONE: &str = "*";
@@ -146,22 +145,6 @@ fn general_conditions(statement: &Statement) -> impl Iterator<Item = &Condition>
 /// Returns whether a network is too small to count as the public.
 pub(super) fn is_narrow_network(text: &str) -> bool {
     network(text).is_some_and(|it| it.prefix_len() >= it.max_prefix_len() / 4)
-}
-
-/// Returns the first layout whose software evaluates the policy correctly.
-pub(crate) fn since_layout(policy: Option<&Policy>) -> LayoutVersion {
-    let is_extended = |it: &Statement| {
-        it.except_users
-            || it
-                .conditions
-                .iter()
-                .any(|it| it.key() == ConditionKey::Named)
-            || texts(it).any(|text| pattern::is_extended(text))
-    };
-    match policy.is_some_and(|it| it.statements.iter().any(is_extended)) {
-        true => Feature::S3Access.layout(),
-        false => Feature::Acls.layout(),
-    }
 }
 
 /// Returns all texts that may be patterns.

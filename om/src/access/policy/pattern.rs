@@ -6,9 +6,6 @@ use ozone_model::native_acl::Identity;
 
 use super::keys;
 
-/// The only variable of release 0.3.
-const USER_VARIABLE: &str = "${aws:username}";
-
 /// The part of a pattern between two stars: texts, with a `?` between each two.
 struct Segment(Vec<String>);
 
@@ -110,11 +107,6 @@ pub(super) fn is_fixed(text: &str) -> bool {
     !text.contains(['*', '?']) && !text.contains("${")
 }
 
-/// Returns whether release 0.3 would misread the text.
-pub(super) fn is_extended(text: &str) -> bool {
-    text.contains('?') || text.replace(USER_VARIABLE, "").contains("${")
-}
-
 /// Refuses an unknown or unclosed variable.
 pub(super) fn parse(text: &str) -> Result<String, String> {
     let caller = Identity {
@@ -124,7 +116,7 @@ pub(super) fn parse(text: &str) -> Result<String, String> {
     match expand(text, &caller) {
         Some(_) => Ok(text.to_owned()),
         None => Err(format!(
-            "{text:?} has an unknown variable: use one about the caller, such as {USER_VARIABLE}"
+            "{text:?} has an unknown variable: use one about the caller, such as ${{aws:username}}"
         )),
     }
 }

@@ -105,10 +105,6 @@ fn operators_treat_present_and_absent_keys_as_aws_does() {
                 "{condition}"
             );
         }
-        assert_eq!(
-            since_layout(policy("Deny", &condition).ok().as_ref()),
-            Feature::S3Access.layout()
-        );
     }
 }
 

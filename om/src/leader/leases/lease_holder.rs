@@ -40,8 +40,6 @@ struct State {
     expired: bool,
     /// The leases have expired, and none was granted since.
     void: bool,
-    /// Whether the mount understands recalls of directories.
-    knows_directories: bool,
     /// The lease is not extended until the session acknowledges this number.
     overdue: Option<u64>,
     next: u64,
@@ -77,7 +75,6 @@ impl LeaseHolder {
                 until: Duration::ZERO,
                 expired: true,
                 void: true,
-                knows_directories: false,
                 overdue: None,
                 next: first,
                 reset_seq: None,
@@ -205,14 +202,6 @@ impl LeaseHolder {
     pub(super) fn discount(&self, gone: usize) {
         let mut state = self.state.lock();
         state.inodes = state.inodes.saturating_sub(gone);
-    }
-
-    pub(super) fn knows_directories(&self) -> bool {
-        self.state.lock().knows_directories
-    }
-
-    pub(super) fn set_knows_directories(&self, knows: bool) {
-        self.state.lock().knows_directories = knows;
     }
 
     /// Queues invalidations, and returns the sequence number that acknowledges all of them.

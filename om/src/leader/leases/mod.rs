@@ -160,9 +160,8 @@ impl Leases {
     ) -> RenewLeasesResponse {
         let session = request.session;
         let now = self.clock.monotonic();
-        self.directories_returned(session, request.returned_seq.unwrap_or(request.acked_seq));
+        self.directories_returned(session, request.returned_seq());
         let holder = self.record_renewal(session, request.acked_seq, now);
-        holder.set_knows_directories(request.returned_seq.is_some());
         let acked =
             [request.revoked_seq, request.acked_seq].map(|number| holder.own_number(number));
         holder.acknowledge_revocations(acked[0].max(acked[1]));

@@ -101,9 +101,7 @@ impl Leases {
     /// Delegates the row of a new file to the session that has its lease. Returns false if another client may know it.
     pub(crate) fn delegate_row(&self, session: u64, file: &InodeRef) -> bool {
         let dir = DirectoryId::of(&file.dir.unwrap_or_default());
-        let can_return = self
-            .holder(session)
-            .is_some_and(|it| it.knows_directories());
+        let can_return = self.holder(session).is_some();
         let mut rows = self.rows.write();
         if !can_return
             || rows.files.len() >= MAX_DELEGATIONS

@@ -15,7 +15,6 @@ use crate::access::rights::Access;
 use crate::error::{OmError, Result, refuse};
 use crate::ops::operation::{LeaderOperation, Operation, RowBound, Serve, Visitor};
 use crate::replica::Replica;
-use crate::store::layout_version::Feature;
 
 const RECORD_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Within this time, a running OM hears of its removal and exits. It needs its certificate for that.
@@ -54,7 +53,7 @@ impl LeaderOperation for ServiceListRequest {
         let _ = Box::pin(tokio::time::timeout(RECORD_TIMEOUT, recorded)).await;
         Ok(ServiceListResponse {
             service_info: list().collect(),
-            encrypts: Some(ctx.leader.common_layout().has(Feature::Encryption)),
+            encrypts: Some(true),
             ..Default::default()
         })
     }

@@ -27,7 +27,6 @@ use crate::state::namespace::{self, ROW_VERSION, Slot};
 use crate::state::redundancy::RequestedRedundancy;
 use crate::state::target::Target;
 use crate::state::usage::limits as quotas;
-use crate::store::layout_version::{Feature, LayoutVersion};
 use crate::tables;
 
 /// The properties of a new bucket.
@@ -76,19 +75,6 @@ impl WriteOperation for CreateBucketRequest {
 
     fn acls_mut(&mut self) -> &mut [OzoneAclInfo] {
         &mut self.bucket_info.acls
-    }
-
-    fn since_layout(&self) -> LayoutVersion {
-        if !self.bucket_info.settings.is_empty() {
-            return Feature::BucketSettings.layout();
-        }
-        if self.bucket_info.exact_acl() {
-            return Feature::ExactAcls.layout();
-        }
-        match self.bucket_info.metadata.contains(&gdpr_flag()) {
-            true => Feature::Gdpr.layout(),
-            false => new_objects::since_layout(&self.bucket_info.acls),
-        }
     }
 
     fn new_owner(&self) -> Option<&str> {
@@ -166,10 +152,10 @@ pub fn apply(request: &CreateBucketRequest, apply: &mut Apply<'_>) -> Result<Cre
         name: info.bucket_name.clone(),
         owner,
         layout,
-        gdpr: apply.command.layout.has(Feature::Gdpr) && info.metadata.contains(&gdpr_flag()),
+        gdpr: info.metadata.contains(&gdpr_flag()),
         replication: request
             .requested_redundancy()
-            .map(|it| it.to_row(apply.command.layout))
+            .map(RequestedRedundancy::to_row)
             .transpose()?,
         quota_bytes: quota(info.quota_in_bytes),
         quota_namespace: quota(info.quota_in_namespace),
@@ -197,14 +183,6 @@ pub fn apply(request: &CreateBucketRequest, apply: &mut Apply<'_>) -> Result<Cre
 
 /// Creates a bucket and returns its inode.
 pub fn create(apply: &mut Apply<'_>, volume: VolumeRow, new: NewBucket) -> Result<InodeRow> {
-    // It is stored as a tree, and so serves keys and files, as in Ozone with ozone.om.enable.filesystem.paths.
-    if new.layout == BucketLayoutProto::Legacy && !apply.command.layout.has(Feature::LegacyBuckets)
-    {
-        return Err(OmError::refused(
-            Status::NotSupportedOperation,
-            "an OM does not support the bucket layout LEGACY: upgrade it, or use FILE_SYSTEM_OPTIMIZED",
-        ));
-    }
     check_name(apply, &volume, &new.name)?;
     let mut row = container_inode(apply)?;
     if new.layout == BucketLayoutProto::ObjectStore {
@@ -221,16 +199,17 @@ pub fn create(apply: &mut Apply<'_>, volume: VolumeRow, new: NewBucket) -> Resul
         volume: volume.name.clone(),
         volume_id,
         owner: new.owner,
+        // LEGACY is stored as a tree, and so serves keys and files, as in Ozone with ozone.om.enable.filesystem.paths.
         layout: new.layout as u32,
         quota_bytes: new.quota_bytes,
         quota_namespace: new.quota_namespace,
         used_bytes: 0,
         used_namespace: 0,
         replication: new.replication,
-        accounting: (apply.command.layout.has(Feature::Quotas)).then(|| Accounting {
+        accounting: Some(Accounting {
             counted: true,
-            owners_counted: apply.command.layout.has(Feature::OwnerUsage),
-            links_counted: apply.command.layout.has(Feature::LinkBalances),
+            owners_counted: true,
+            links_counted: true,
             ..Default::default()
         }),
         ..Default::default()
@@ -301,7 +280,7 @@ fn check_name(apply: &Apply<'_>, volume: &VolumeRow, name: &str) -> Result<()> {
 
 /// Inserts a bucket or a link into its volume.
 fn insert(apply: &mut Apply<'_>, volume: VolumeRow, bucket: &BucketRow) -> Result<()> {
-    quotas::check_volume_names(apply, &volume)?;
+    quotas::check_volume_names(&volume)?;
     apply.put_bucket(bucket);
     apply.put(
         tables::BUCKET_ID,

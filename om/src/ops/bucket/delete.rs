@@ -16,7 +16,6 @@ use crate::state::namespace::{self, bucket_layout, implied};
 use crate::state::snapshots;
 use crate::state::target::Target;
 use crate::state::{assignment, bucket_settings};
-use crate::store::layout_version::Feature;
 use crate::tables;
 
 /// The most emptied directories that are deleted with their bucket.
@@ -57,7 +56,7 @@ pub fn apply(request: &DeleteBucketRequest, apply: &mut Apply<'_>) -> Result<Del
         return Ok(DeleteBucketResponse {});
     }
     let bucket = namespace::bucket_entry(apply, &request.volume_name, &request.bucket_name)?;
-    if apply.command.layout.has(Feature::DirectorySettings) && !namespace::is_link(&bucket) {
+    if !namespace::is_link(&bucket) {
         remove_emptied(apply, &bucket)?;
     }
     delete(apply, &request.volume_name, &request.bucket_name)?;
@@ -111,9 +110,7 @@ pub fn delete(apply: &mut Apply<'_>, volume_name: &str, name: &str) -> Result<()
 pub(crate) fn remove(apply: &mut Apply<'_>, bucket: &BucketRow) -> Result<()> {
     let (id, volume_name, name) = (bucket.id(), &bucket.volume, &bucket.name);
     assignment::forget(apply, id);
-    if apply.command.layout.has(Feature::BucketSettings) {
-        bucket_settings::forget(apply, bucket);
-    }
+    bucket_settings::forget(apply, bucket);
     if tables::RESTORE.contains(apply, &RestoreKey::new(id))? {
         apply.delete(tables::RESTORE, &RestoreKey::new(id));
     }

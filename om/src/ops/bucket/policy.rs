@@ -17,7 +17,6 @@ use crate::replica::Replica;
 use crate::state::apply::Apply;
 use crate::state::namespace;
 use crate::state::target::Target;
-use crate::store::layout_version::LayoutVersion;
 use crate::store::rows::Rows;
 
 impl Operation for SetBucketPolicyRequest {
@@ -48,10 +47,6 @@ impl WriteOperation for SetBucketPolicyRequest {
     fn space(&self) -> Space {
         // Access must be revocable on a full disk.
         Space::Frees
-    }
-
-    fn since_layout(&self) -> LayoutVersion {
-        policy::since_layout(self.policy.as_ref())
     }
 
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {

@@ -12,7 +12,6 @@ use crate::state::apply::Apply;
 use crate::state::content::{block_usage, fragmented_files};
 use crate::state::namespace::{self, key_path, locations};
 use crate::state::target::Target;
-use crate::store::layout_version::{Feature, LayoutVersion};
 use crate::store::rows::Rows;
 
 /// Maximum number of keys in one request.
@@ -39,10 +38,6 @@ impl WriteOperation for CompactRequest {
         Space::Frees
     }
 
-    fn since_layout(&self) -> LayoutVersion {
-        Feature::Compaction.layout()
-    }
-
     fn validate(&self) -> Result<()> {
         if self.keys.len() > MAX_KEYS {
             return Err(refuse::invalid(format!(
@@ -60,7 +55,7 @@ impl WriteOperation for CompactRequest {
             match key_path::resolve(apply, &root, key) {
                 Ok(Some((dir, name, found))) if namespace::kind(&found.row) == InodeKind::File => {
                     // The backfill may not have reached the key.
-                    locations::set_key(apply, &found.row, &dir, name)?;
+                    locations::set_key(apply, &found.row, &dir, name);
                     fragmented_files::add(
                         apply,
                         FileId::of(&root, &found.row),

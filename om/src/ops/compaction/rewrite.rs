@@ -19,7 +19,6 @@ use crate::state::apply::Apply;
 use crate::state::content::{block_refs, block_usage, conversion, file_map};
 use crate::state::namespace::{StoredInode, locations, unlink};
 use crate::state::{limits, snapshots};
-use crate::store::layout_version::{Feature, LayoutVersion};
 
 impl Operation for RewriteExtentsRequest {
     type Reply = RewriteExtentsResponse;
@@ -40,10 +39,6 @@ impl WriteOperation for RewriteExtentsRequest {
         Space::Frees
     }
 
-    fn since_layout(&self) -> LayoutVersion {
-        Feature::Compaction.layout()
-    }
-
     fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
         let target = self.block.unwrap_or_default();
         let block = BlockId::new(target.container, target.local);
@@ -59,12 +54,10 @@ impl WriteOperation for RewriteExtentsRequest {
         if self.shared {
             block_usage::share(apply, block)?;
         }
-        if apply.command.layout.has(Feature::MovedBlocks) {
-            let source_of = |range: &MovedRange| BlockId::new(range.container, range.local);
-            for source in self.ranges.iter().map(source_of).collect::<BTreeSet<_>>() {
-                adopt_if_sealed(apply, source)?;
-                block_usage::mark_moved(apply, source)?;
-            }
+        let source_of = |range: &MovedRange| BlockId::new(range.container, range.local);
+        for source in self.ranges.iter().map(source_of).collect::<BTreeSet<_>>() {
+            adopt_if_sealed(apply, source)?;
+            block_usage::mark_moved(apply, source)?;
         }
         let is_single = conversion::stored_as(apply, block)? == Some(Redundancy::ONE.into());
         let mut bucket = None;

@@ -14,7 +14,6 @@ use crate::state::apply::Apply;
 use crate::state::assignment;
 use crate::state::content::{block_refs, block_usage, conversion, fragmented_files};
 use crate::state::namespace::{self, ROW_VERSION, locations};
-use crate::store::layout_version::{Feature, LayoutVersion};
 use crate::tables;
 
 impl Operation for SettleCompactionRequest {
@@ -34,10 +33,6 @@ impl Operation for SettleCompactionRequest {
 impl WriteOperation for SettleCompactionRequest {
     fn space(&self) -> Space {
         Space::Frees
-    }
-
-    fn since_layout(&self) -> LayoutVersion {
-        Feature::Compaction.layout()
     }
 
     fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
@@ -112,7 +107,7 @@ fn index_keys(apply: &mut Apply<'_>, cursor: &[u8], limit: usize) -> Result<Opti
     let page = tables::KEY.scan(apply, &Keys::all().after_cursor(cursor), limit)?;
     for (key, row) in &page {
         if let Some(bucket) = tables::BUCKET.get(apply, &key.bucket())? {
-            locations::set_key(apply, row, &namespace::bucket_root(&bucket), key.name())?;
+            locations::set_key(apply, row, &namespace::bucket_root(&bucket), key.name());
         }
     }
     Ok(page.last().map(|(key, _)| key.encode()))

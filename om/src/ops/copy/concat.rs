@@ -19,7 +19,6 @@ use crate::state::content::write_lease;
 use crate::state::limits;
 use crate::state::namespace::{self, StoredInode, bucket_layout, unlink};
 use crate::state::target::Target;
-use crate::store::layout_version::{Feature, LayoutVersion};
 
 const MAX_SOURCES: usize = 1000;
 
@@ -62,10 +61,6 @@ impl WriteOperation for ConcatRequest {
         Space::Takes
     }
 
-    fn since_layout(&self) -> LayoutVersion {
-        Feature::Concat.layout()
-    }
-
     fn validate(&self) -> Result<()> {
         match self.sources.len() {
             1..=MAX_SOURCES => Ok(()),
@@ -89,7 +84,7 @@ impl WriteOperation for ConcatRequest {
     fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
         let (location, bucket) = namespace::ref_of(self.target.as_ref())?;
         bucket_layout::of(bucket).check_filesystem()?;
-        let mut target = named_file(apply, location, bucket)?.1.row;
+        let target = named_file(apply, location, bucket)?.1.row;
         let file = FileId::of(bucket, &target);
         let mut change = CommitRequest {
             r#ref: self.target.clone(),
@@ -108,7 +103,7 @@ impl WriteOperation for ConcatRequest {
                 (0, row.size),
                 (file, change.size),
             )?;
-            page::match_redundancy(apply, &row, &mut target, &shared)?;
+            page::check_same_storage(&row, &target, &shared)?;
             change.extents.extend(shared);
             change.size = end;
             if change.extents.len() > MAX_EXTENTS {

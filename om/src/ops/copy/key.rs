@@ -11,7 +11,7 @@ use crate::access::rights::{Access, NeedVisitor, Right};
 use crate::access::{new_objects, policy};
 use crate::error::Result;
 use crate::ops::key::commit::{put, with_content};
-use crate::ops::key::create::{check_path, checksum_of, new_inode};
+use crate::ops::key::create::{check_path, new_inode};
 use crate::ops::multipart;
 use crate::ops::operation::{
     Content, ContentAccess, LeaseEffects, Operation, Prepare, RowBound, Space, Visitor,
@@ -24,7 +24,6 @@ use crate::state::namespace::{self, StoredInode, key_path, versions};
 use crate::state::redundancy::RequestedRedundancy;
 use crate::state::target::Target;
 use crate::state::{limits, snapshots};
-use crate::store::layout_version::{Feature, LayoutVersion};
 use crate::store::rows::Rows;
 
 impl Operation for CopyKeyRequest {
@@ -75,10 +74,6 @@ impl WriteOperation for CopyKeyRequest {
         &mut self.key_args.acls
     }
 
-    fn since_layout(&self) -> LayoutVersion {
-        new_objects::key_layout(&self.key_args)
-    }
-
     fn restrict(&mut self, owner: &Owner<'_>) -> Result<()> {
         owner.restrict_key(&mut self.key_args);
         Ok(())
@@ -89,7 +84,6 @@ impl WriteOperation for CopyKeyRequest {
     }
 
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
-        ctx.adapt_address(&mut self.source.key_name);
         let replaced = ctx.leader.key(&self.key_args).await?;
         self.key_args.holders = ctx.begin_unlink(replaced);
         Ok(())
@@ -128,7 +122,6 @@ fn apply(request: &CopyKeyRequest, apply: &mut Apply<'_>) -> Result<CopyKeyRespo
     let takes_over =
         to.exact_acl() && apply.command.private && source.row.owner != apply.command.caller.user;
     let hands_over = to.bucket_owner_grants() != 0
-        && apply.command.layout.has(Feature::S3Access)
         && namespace::bucket(apply, &to.volume_name, &to.bucket_name)?.owner != source.row.owner;
     let row = if is_in_place(from, to, apply)?
         && !takes_over
@@ -189,8 +182,9 @@ pub(super) fn source(args: &KeyArgs, rows: &Apply<'_>) -> Result<(FileId, Stored
 }
 
 /// Sets the checksum, metadata and tags of the copy, from the source or from the request.
-fn attributes(request: &CopyKeyRequest, source: &InodeRow, row: &mut InodeRow, apply: &Apply<'_>) {
-    row.checksum = checksum_of(&request.key_args, apply).or_else(|| etag::checksum(source));
+fn attributes(request: &CopyKeyRequest, source: &InodeRow, row: &mut InodeRow) {
+    let requested = request.key_args.checksum.clone();
+    row.checksum = requested.or_else(|| etag::checksum(source));
     let digest = etag::metadata(source);
     let digest = digest.into_iter().filter(|pair| pair.key == etag::KEY);
     if request.replace_metadata() {
@@ -214,7 +208,7 @@ fn update_metadata(
     etag::check_conditions(&request.key_args, Some(&found.row))?;
     let mut row = found.row;
     let source = row.clone();
-    attributes(request, &source, &mut row, apply);
+    attributes(request, &source, &mut row);
     if row.tags != source.tags {
         new_objects::check_tagging(apply, &request.key_args)?;
     }
@@ -225,7 +219,7 @@ fn update_metadata(
         new_objects::set_exact(apply, &mut row, &entries)?;
         fencing::check_and_stamp(&mut row.attribute_stamp, None, apply.command)?;
     }
-    if apply.command.layout.has(Feature::Checksums) && etag::parts(&source).is_none() {
+    if etag::parts(&source).is_none() {
         row.uploaded = None;
     }
     etag::bind(&mut row);
@@ -252,7 +246,7 @@ pub(super) fn new_key(
         new_objects::check_copied_tags(apply, args, source)?;
     }
     let mut new = new_inode(args, &bucket, apply)?;
-    attributes(request, source, &mut new, apply);
+    attributes(request, source, &mut new);
     new.uploaded = etag::parts(source);
     Ok((root, new))
 }
@@ -263,10 +257,10 @@ fn copy(
     apply: &mut Apply<'_>,
 ) -> Result<InodeRow> {
     let args = &request.key_args;
-    let (root, mut new) = new_key(request, source, apply)?;
+    let (root, new) = new_key(request, source, apply)?;
     let target = FileId::of(&root, &new);
     let extents = page::share_all(apply, (file, source), (0, source.size), (target, 0))?;
-    page::match_redundancy(apply, source, &mut new, &extents)?;
+    page::check_same_storage(source, &new, &extents)?;
     let row = with_content(args, new, (source.size, extents), &root, apply)?;
     let path = key_path::split(&root, &args.key_name)?;
     put(args, &root, &path, row, apply)

@@ -32,7 +32,6 @@ use crate::state::content::packing_queue;
 use crate::state::namespace::unlink::NEVER_LINKED;
 use crate::state::namespace::{ROW_VERSION, key_path};
 use crate::state::redundancy::RequestedRedundancy;
-use crate::store::layout_version::{Feature, LayoutVersion};
 use crate::tables;
 
 impl Operation for CopyKeyPageRequest {
@@ -86,10 +85,6 @@ impl WriteOperation for CopyKeyPageRequest {
 
     fn acls_mut(&mut self) -> &mut [OzoneAclInfo] {
         self.copy.acls_mut()
-    }
-
-    fn since_layout(&self) -> LayoutVersion {
-        self.copy.since_layout().max(Feature::SharedCopies.layout())
     }
 
     fn restrict(&mut self, owner: &Owner<'_>) -> Result<()> {
@@ -191,7 +186,7 @@ fn append(
     }
     let file = FileId::of(&root, &new);
     let shared = page::extents_for(page, (from, page.end), (file.bucket, from))?;
-    page::match_redundancy(apply, source, &mut new, &shared)?;
+    page::check_same_storage(source, &new, &shared)?;
     let shared = store_copied_extents(apply, file, &shared)?;
     let row = with_content(args, new, (page.end, shared.clone()), &root, apply)?;
     let path = key_path::split(&root, &args.key_name)?;

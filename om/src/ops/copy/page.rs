@@ -12,7 +12,6 @@ use crate::ops::inode::commit::store_copied_extents;
 use crate::state::apply::Apply;
 use crate::state::content::{extents, file_map};
 use crate::state::namespace;
-use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
 
 /// Maximum number of extents of a copy that must take a single command.
@@ -106,21 +105,16 @@ pub(crate) fn share_all(
     store_copied_extents(apply, target, &found)
 }
 
-/// Refuses to share blocks that have another redundancy or encryption than `target` needs. Older layouts change the
-/// redundancy of the target instead.
-pub(crate) fn match_redundancy(
-    apply: &Apply<'_>,
+/// Refuses to share blocks that have another redundancy or encryption than `target` needs.
+pub(crate) fn check_same_storage(
     source: &InodeRow,
-    target: &mut InodeRow,
+    target: &InodeRow,
     shared: &[Extent],
 ) -> Result<()> {
     if source.encryption != target.encryption {
         return Err(cannot_share(
             "the source and the target differ in their encryption",
         ));
-    }
-    if !apply.command.layout.has(Feature::SharedCopies) {
-        target.replication = source.replication;
     }
     let has = Redundancy::of_row(source.replication);
     let needs = Redundancy::of_row(target.replication);

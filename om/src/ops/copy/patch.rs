@@ -17,7 +17,6 @@ use crate::state::apply::Apply;
 use crate::state::namespace;
 use crate::state::redundancy::RequestedRedundancy;
 use crate::state::target::Target;
-use crate::store::layout_version::{Feature, LayoutVersion};
 
 impl Operation for PatchKeyRequest {
     type Reply = PutKeyResponse;
@@ -59,10 +58,6 @@ impl WriteOperation for PatchKeyRequest {
         self.put.acls_mut()
     }
 
-    fn since_layout(&self) -> LayoutVersion {
-        Feature::ObjectEdits.layout()
-    }
-
     fn restrict(&mut self, owner: &Owner<'_>) -> Result<()> {
         self.put.restrict(owner)
     }
@@ -87,7 +82,7 @@ impl WriteOperation for PatchKeyRequest {
     fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
         let args = &self.put.key_args;
         let (location, dir) = namespace::ref_of(self.base.as_ref())?;
-        put::apply_over(&self.put, ctx, |mut new, root, apply| {
+        put::apply_over(&self.put, ctx, |new, root, apply| {
             if !root.is_object_store() || dir != root {
                 return Err(refuse::invalid(
                     "the base of a key must be in the same object-store bucket",
@@ -99,7 +94,7 @@ impl WriteOperation for PatchKeyRequest {
             let kept = self.kept().min(base.size).min(args.data_size());
             let (from, to) = (FileId::of(root, &base), FileId::of(root, &new));
             let shared = page::share_all(apply, (from, &base), (0, kept), (to, 0))?;
-            page::match_redundancy(apply, &base, &mut new, &shared)?;
+            page::check_same_storage(&base, &new, &shared)?;
             with_content(args, new, (kept, shared), root, apply)
         })
     }

@@ -20,7 +20,6 @@ use crate::state::apply::Apply;
 use crate::state::content::{extents, file_map};
 use crate::state::target::Target;
 use crate::state::{limits, namespace};
-use crate::store::layout_version::{Feature, LayoutVersion};
 
 impl Operation for CopyRangeRequest {
     type Reply = CopyRangeResponse;
@@ -62,10 +61,6 @@ impl Operation for CopyRangeRequest {
 impl WriteOperation for CopyRangeRequest {
     fn space(&self) -> Space {
         Space::Takes
-    }
-
-    fn since_layout(&self) -> LayoutVersion {
-        Feature::SharedCopies.layout()
     }
 
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
@@ -113,7 +108,7 @@ fn apply(request: &CopyRangeRequest, apply: &mut Apply<'_>) -> Result<CopyRangeR
     }
     limits::check_file_range(at, length)?;
     let (location, dir) = namespace::ref_of(request.target.as_ref())?;
-    let mut target = namespace::find(apply, location)?.row;
+    let target = namespace::find(apply, location)?.row;
     let file = FileId::of(dir, &target);
     // The replaced extents cost as much as the new ones.
     let (old, more) = file_map::read(apply, file, &target, at, at + length, PAGE_EXTENTS)?;
@@ -122,7 +117,7 @@ fn apply(request: &CopyRangeRequest, apply: &mut Apply<'_>) -> Result<CopyRangeR
     let copied = end - at;
     let shared = page::extents_for(&page, (from, from + copied), (file.bucket, at))?;
     let source = page.inode.take().unwrap_or_default();
-    page::match_redundancy(apply, &source, &mut target, &shared)?;
+    page::check_same_storage(&source, &target, &shared)?;
     let change = CommitRequest {
         r#ref: request.target.clone(),
         holes: gaps(&shared, at, end),

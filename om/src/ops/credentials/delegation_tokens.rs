@@ -23,7 +23,6 @@ use crate::ops::operation::{
 };
 use crate::state::apply::Apply;
 use crate::state::limits;
-use crate::store::layout_version::{Feature, LayoutVersion};
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -155,14 +154,6 @@ impl WriteOperation for GetDelegationTokenRequest {
         Space::Takes
     }
 
-    fn since_layout(&self) -> LayoutVersion {
-        if self.with_password {
-            Feature::TokenPasswords.layout()
-        } else {
-            Feature::DelegationTokens.layout()
-        }
-    }
-
     fn validate(&self) -> Result<()> {
         limits::check_label(&self.renewer)
     }
@@ -215,10 +206,6 @@ impl WriteOperation for RenewDelegationTokenRequest {
         Space::Frees
     }
 
-    fn since_layout(&self) -> LayoutVersion {
-        Feature::DelegationTokens.layout()
-    }
-
     fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
         let token = find(apply, self.id, apply.time_ms())?;
         let user = &apply.command.caller.user;
@@ -235,10 +222,6 @@ impl WriteOperation for RenewDelegationTokenRequest {
 impl WriteOperation for CancelDelegationTokenRequest {
     fn space(&self) -> Space {
         Space::Frees
-    }
-
-    fn since_layout(&self) -> LayoutVersion {
-        Feature::DelegationTokens.layout()
     }
 
     fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {

@@ -10,7 +10,6 @@ use crate::access::rights::Access;
 use crate::error::Result;
 use crate::ops::operation::{Operation, RowBound, Space, Visitor, WriteOperation};
 use crate::state::apply::Apply;
-use crate::store::layout_version::{Feature, LayoutVersion};
 use crate::tables;
 
 impl Operation for EncryptS3SecretsRequest {
@@ -30,10 +29,6 @@ impl Operation for EncryptS3SecretsRequest {
 impl WriteOperation for EncryptS3SecretsRequest {
     fn space(&self) -> Space {
         Space::Frees
-    }
-
-    fn since_layout(&self) -> LayoutVersion {
-        Feature::EncryptedSecrets.layout()
     }
 
     fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {

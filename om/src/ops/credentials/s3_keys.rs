@@ -21,7 +21,6 @@ use crate::ops::operation::{
 use crate::state::apply::Apply;
 use crate::state::namespace::ROW_VERSION;
 use crate::state::target::Target;
-use crate::store::layout_version::{Feature, LayoutVersion};
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -73,12 +72,6 @@ impl Operation for CreateS3KeyRequest {
 impl WriteOperation for CreateS3KeyRequest {
     fn space(&self) -> Space {
         Space::Takes
-    }
-
-    fn since_layout(&self) -> LayoutVersion {
-        Feature::S3Keys
-            .layout()
-            .max(policy::since_layout(self.policy.as_ref()))
     }
 
     fn validate(&self) -> Result<()> {
@@ -236,10 +229,6 @@ impl Operation for DeleteS3KeyRequest {
 impl WriteOperation for DeleteS3KeyRequest {
     fn space(&self) -> Space {
         Space::Frees
-    }
-
-    fn since_layout(&self) -> LayoutVersion {
-        Feature::S3Keys.layout()
     }
 
     fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {

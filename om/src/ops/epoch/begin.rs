@@ -7,7 +7,6 @@ use crate::error::Result;
 use crate::ops::operation::{Operation, RowBound, Space, Visitor, WriteOperation};
 use crate::state::apply::Apply;
 use crate::state::history;
-use crate::store::layout_version::{Feature, LayoutVersion};
 
 impl Operation for BeginEpochRequest {
     type Reply = BeginEpochResponse;
@@ -26,10 +25,6 @@ impl Operation for BeginEpochRequest {
 impl WriteOperation for BeginEpochRequest {
     fn space(&self) -> Space {
         Space::Frees
-    }
-
-    fn since_layout(&self) -> LayoutVersion {
-        Feature::Epochs.layout()
     }
 
     fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {

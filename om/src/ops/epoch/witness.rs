@@ -17,7 +17,6 @@ use crate::ops::operation::Proposer;
 use crate::state::apply::first_unused_id;
 use crate::state::history;
 use crate::state::message::internal_request;
-use crate::store::layout_version::Feature;
 
 /// How long a start or a client waits for SCM.
 const SCM_PATIENCE: Duration = Duration::from_secs(2);
@@ -60,10 +59,10 @@ impl<'a> Witness<'a> {
             .await?
     }
 
-    /// Whether the datanodes hold data. `None` if SCM is of an older release, which is no witness either.
-    pub(crate) async fn holds_data(&self) -> Result<Option<bool>> {
+    /// Whether the datanodes hold data.
+    pub(crate) async fn holds_data(&self) -> Result<bool> {
         let info = self.wait(Box::pin(self.leader.blocks.scm_info())).await?;
-        Ok(info?.holds_data)
+        Ok(info?.holds_data())
     }
 
     /// Begins an epoch if the database has gone back in time, and makes SCM store the present position. Blocks may be
@@ -71,18 +70,15 @@ impl<'a> Witness<'a> {
     pub(crate) async fn confirm(&self) -> Result<()> {
         let mut known = self.wait(self.leader.witnessed.lock()).await?;
         if known.awaits_epoch {
-            return Err(not_finalized());
-        }
-        if !self.regain_epochs(&mut known).await? {
-            return Ok(());
+            return Err(OmError::refused(
+                Status::NotSupportedOperation,
+                "this OM was restored, and deletes no block until it has begun a new epoch: see its log",
+            ));
         }
         let found = self.ask(WitnessOmRequest::default()).await?;
         if found.unsupported {
             // This SCM cannot suspend deletion.
-            return match self.leader.state.position().epoch {
-                0 => Ok(()),
-                _ => Err(not_finalized()),
-            };
+            return Err(OmError::Scm("its layout is older than that of release 0.4.0: run `ozone admin upgrade finalize` with that release".to_owned()));
         }
         if let Some(reason) = self.find_loss(&found, *known).await? {
             self.begin_epoch(found.record.clone(), reason, &mut known)
@@ -111,38 +107,9 @@ impl<'a> Witness<'a> {
     pub(crate) async fn begin_requested(&self, reason: &str) -> Result<()> {
         let mut known = self.leader.witnessed.lock().await;
         known.awaits_epoch = true;
-        // Without an epoch, ids would repeat. That outweighs the way back to the previous release.
-        if !self.has_epochs() && self.leader.group.finalize().await.is_err() {
-            return Err(not_finalized());
-        }
         let found = self.with_deadline().ask(WitnessOmRequest::default()).await;
         let lost = found.ok().and_then(|found| found.record);
         self.begin_epoch(lost, reason, &mut known).await
-    }
-
-    fn has_epochs(&self) -> bool {
-        self.leader.common_layout().has(Feature::Epochs)
-    }
-
-    /// Returns whether the layout has epochs. Only such an OM leaves a record in SCM, so an older layout beside a record
-    /// has lost its finalization, which this repeats.
-    async fn regain_epochs(&self, known: &mut Witnessed) -> Result<bool> {
-        if self.has_epochs() || known.was_never_finalized {
-            return Ok(self.has_epochs());
-        }
-        let is_witness = self.holds_data().await?.is_some();
-        if !is_witness
-            || self
-                .ask(WitnessOmRequest::default())
-                .await?
-                .record
-                .is_none()
-        {
-            known.was_never_finalized = true;
-            return Ok(false);
-        }
-        self.leader.group.finalize().await?;
-        self.has_epochs().then_some(true).ok_or_else(not_finalized)
     }
 
     /// Returns the reason for a new epoch, if there is one.
@@ -208,11 +175,4 @@ impl<'a> Witness<'a> {
             address: self.leader.address.clone(),
         })
     }
-}
-
-fn not_finalized() -> OmError {
-    OmError::refused(
-        Status::NotSupportedOperation,
-        "this OM was restored, and deletes no block until SCM has recorded a new epoch: run `ozone admin upgrade finalize`",
-    )
 }

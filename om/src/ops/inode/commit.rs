@@ -267,8 +267,8 @@ fn store_with_limit(
                 if writer.is_none() {
                     block_usage::share(apply, BlockId::new(block.container, block.local))?;
                 }
-                let block = gdpr::admit(block, file.bucket, apply.command.layout)?;
-                let source = Some(Source::Block(block));
+                gdpr::check_block(block, file.bucket)?;
+                let source = Some(Source::Block(*block));
                 stored.push(Extent { source, ..*extent });
             }
             Some(Source::Inline(_)) => inline.store(apply, file, extent, &mut stored)?,

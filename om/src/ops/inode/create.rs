@@ -280,7 +280,7 @@ pub(super) fn new_row(
     }
     if inherit(request, &mut row, parent, apply) {
         let is_trash = dir.parent_id == dir.bucket_id && request.name == TRASH;
-        if is_trash || !new_objects::follows_default_acl(apply, parent) {
+        if is_trash || !new_objects::follows_default_acl(parent) {
             new_objects::follow_parent(apply, &mut row);
         }
         if is_trash {
@@ -372,7 +372,7 @@ pub fn insert_entry(
         key.put(&mut apply.rows, row);
     }
     namespace::locations::set(apply, row.id(), dir, name);
-    namespace::locations::set_key(apply, row, dir, name)?;
+    namespace::locations::set_key(apply, row, dir, name);
     apply.name_changed(dir, name);
     apply.account(dir, usage::of_name(directory) + row.content_usage());
     apply.touch_directory(dir, i32::from(directory))

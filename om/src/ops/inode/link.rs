@@ -12,7 +12,6 @@ use crate::state::apply::{Apply, without_location};
 use crate::state::namespace::{self, ROW_VERSION, Slot, bucket_layout, implied, links};
 use crate::state::target::Target;
 use crate::state::usage;
-use crate::store::layout_version::Feature;
 use crate::tables;
 
 /// As on ext4.
@@ -86,8 +85,8 @@ pub fn apply(request: &LinkRequest, apply: &mut Apply<'_>) -> Result<LinkRespons
             "cannot create a hard link to a directory",
         ));
     }
-    let staged = apply.is_mirror && apply.command.layout.has(Feature::StagedLinks);
-    if found.row.nlink >= MAX_LINKS + u32::from(staged) {
+    // The link in a mirror's stage does not count.
+    if found.row.nlink >= MAX_LINKS + u32::from(apply.is_mirror) {
         return Err(OmError::refused(
             Status::TooManyLinks,
             format!("too many hard links: the limit is {MAX_LINKS}"),

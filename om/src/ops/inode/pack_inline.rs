@@ -109,9 +109,9 @@ fn pack_file(apply: &mut Apply<'_>, block: &BlockSource, file: &PackedFile) -> R
     let packed = file_map::pack_inline(apply, referrer, &mut row, &block, &file.ranges)?;
     if packed > 0 {
         if let Slot::Key { dir, name } = &found.slot {
-            namespace::locations::set_key(apply, &row, dir, name)?;
+            namespace::locations::set_key(apply, &row, dir, name);
         } else if let (Some(dir), Some(name)) = (&location.dir, row.noncurrent_key()) {
-            namespace::locations::set_key(apply, &row, dir, name)?;
+            namespace::locations::set_key(apply, &row, dir, name);
         }
         apply.store_unchanged(&found.slot, row)?;
     }

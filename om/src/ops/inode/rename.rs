@@ -321,7 +321,7 @@ fn attach(apply: &mut Apply<'_>, dir: &DirRef, name: &[u8], id: u64, row: InodeR
     let directory = namespace::is_dir(&row);
     row_key(apply, dir, name, directory)?.put(&mut apply.rows, &row);
     namespace::locations::set(apply, ObjectId(id), dir, name);
-    namespace::locations::set_key(apply, &row, dir, name)?;
+    namespace::locations::set_key(apply, &row, dir, name);
     apply.account(dir, usage_of(apply, dir, &row)?);
     if directory {
         let old = namespace::directory_location(apply, dir.volume(), dir.bucket(), ObjectId(id))?;

@@ -132,7 +132,7 @@ pub fn apply(request: &SetAttrRequest, apply: &mut Apply<'_>) -> Result<SetAttrR
         implied::keep_parent(apply, dir, &found.slot)?;
     }
     if request.mode.or(request.uid).or(request.gid).is_some() || item_count(request) > 0 {
-        implied::make_explicit(apply, &mut row);
+        implied::make_explicit(&mut row);
     }
     let now = apply.time_ns;
     row.atime_ns = if request.atime_now {

@@ -31,7 +31,6 @@ use crate::state::namespace::{self, key_path, versions};
 use crate::state::object_lock;
 use crate::state::open_keys::OpenedKey;
 use crate::state::target::Target;
-use crate::store::layout_version::{Feature, LayoutVersion};
 use crate::tables;
 
 impl Operation for CommitKeyRequest {
@@ -72,14 +71,6 @@ impl WriteOperation for CommitKeyRequest {
         Ok(())
     }
 
-    fn since_layout(&self) -> LayoutVersion {
-        if self.abandon() {
-            return Feature::HadoopWrites.layout();
-        }
-        etag::expected_generation(&self.key_args)
-            .map_or(LayoutVersion::FIRST, |_| Feature::KeyGenerations.layout())
-    }
-
     fn validate(&self) -> Result<()> {
         limits::check_key(&self.key_args)
     }
@@ -113,9 +104,7 @@ pub fn apply(request: &CommitKeyRequest, apply: &mut Apply<'_>) -> Result<Commit
         return file::commit::apply(request, opened, apply);
     }
     let root = opened.root;
-    if let Some(expected) = etag::expected_generation(args)
-        .filter(|_| apply.command.layout.has(Feature::KeyGenerations))
-    {
+    if let Some(expected) = etag::expected_generation(args) {
         let old = key_path::resolve(apply, &root, &args.key_name)?;
         if let Some((_, _, old)) = &old {
             // Such a file grows without a new generation.
@@ -204,7 +193,7 @@ pub(crate) fn publish(
     let inherit = |row: &mut InodeRow| {
         new_objects::inherit(apply, row, (&dir, &key), args.mode.unwrap_or(0o777))
     };
-    let is_exact = args.exact_acl() && apply.command.layout.has(Feature::ExactAcls);
+    let is_exact = args.exact_acl();
     match old
         .as_ref()
         .filter(|old| principal.is_none_or(|principal| principal.may_write(&old.row)))
@@ -219,11 +208,7 @@ pub(crate) fn publish(
             let keeps_owner =
                 principal.is_some() || old.row.owner == row.owner || apply.command.caller.is_root();
             if !keeps_owner {
-                new_objects::inherit_group(
-                    apply,
-                    &mut row,
-                    &namespace::directory(apply, &dir)?.row,
-                );
+                new_objects::inherit_group(&mut row, &namespace::directory(apply, &dir)?.row);
             }
             keep_rights(&mut row, &old.row, keeps_owner);
             new_objects::unpublish(&mut row, inherit)?;
@@ -236,10 +221,7 @@ pub(crate) fn publish(
     } else {
         new_objects::add_requested(&mut row, &requested)?;
     }
-    let overwritten = old
-        .as_ref()
-        .filter(|_| apply.command.layout.has(Feature::FirstObjectIds));
-    row.first_object_id = overwritten.map_or(0, |old| old.row.first_id());
+    row.first_object_id = old.as_ref().map_or(0, |old| old.row.first_id());
     object_lock::on_upload(apply, &dir, name, &mut row)?;
     versions::supersede(apply, (&dir, name), old, &mut row, args.holders.as_ref())?;
     insert_entry(apply, &dir, name, &row)?;
@@ -275,7 +257,7 @@ fn committed_inode(
         inode::commit::store_extents(apply, FileId::of(root, &opened), &requested, args.session())?;
     let reach = extents.iter().map(extents::end).max().unwrap_or(0);
     let size = args.data_size.unwrap_or(reach);
-    if !args.parts.is_empty() && apply.command.layout.has(Feature::Checksums) {
+    if !args.parts.is_empty() {
         limits::check_parts(&args.parts, size)?;
         opened
             .uploaded
@@ -392,7 +374,7 @@ fn create_directory(
         implied: true,
         ..initial_row(apply, attributes, &parent)?
     };
-    let is_shared = !new_objects::follows_default_acl(apply, &parent);
+    let is_shared = !new_objects::follows_default_acl(&parent);
     if is_shared && apply.command.private && parent.owner != row.owner {
         new_objects::give_to_bucket_owner(&mut row, &bucket);
     }

@@ -1,8 +1,6 @@
 //! CreateKey: opens a key for writing. It is not visible until it is committed.
 
-use ozone_proto::namespace::{
-    BucketRow, DirRef, InodeRow, ObjectChecksum, OpenKeyRow, Replication, RequestFacts,
-};
+use ozone_proto::namespace::{BucketRow, DirRef, InodeRow, OpenKeyRow, Replication, RequestFacts};
 use ozone_proto::om::{CreateKeyRequest, CreateKeyResponse, KeyArgs, OzoneAclInfo, Status};
 use ozone_tables::OpenKey;
 
@@ -21,7 +19,6 @@ use crate::state::namespace::{self, ROW_VERSION, key_path};
 use crate::state::open_keys::OpenedKey;
 use crate::state::reads::key_info;
 use crate::state::redundancy::{self, RequestedRedundancy};
-use crate::store::layout_version::{Feature, LayoutVersion};
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -64,16 +61,6 @@ impl WriteOperation for CreateKeyRequest {
 
     fn acls_mut(&mut self) -> &mut [OzoneAclInfo] {
         &mut self.key_args.acls
-    }
-
-    fn since_layout(&self) -> LayoutVersion {
-        if self.key_args.lock.is_some() {
-            return Feature::ObjectLock.layout();
-        }
-        if self.file.is_some() {
-            return Feature::HadoopWrites.layout();
-        }
-        new_objects::since_layout(&self.key_args.acls)
     }
 
     fn needs_early_check(&self) -> bool {
@@ -157,7 +144,7 @@ pub(crate) fn replication_of(
     bucket: &BucketRow,
     apply: &Apply<'_>,
 ) -> Result<Option<Replication>> {
-    let requested = RequestedRedundancy::of_key(args).to_row(apply.command.layout)?;
+    let requested = RequestedRedundancy::of_key(args).to_row()?;
     Ok(match redundancy::named(Some(requested)).is_some() {
         true => Some(requested),
         false => bucket.replication.or(apply.command.default_replication),
@@ -183,18 +170,11 @@ pub fn new_inode(args: &KeyArgs, bucket: &BucketRow, apply: &mut Apply<'_>) -> R
         metadata: args.metadata.clone(),
         tags: args.tags.clone(),
         lock: object_lock::of_new_key(args, bucket, apply)?,
-        checksum: checksum_of(args, apply),
+        checksum: args.checksum.clone(),
         // They take effect when the key is published.
         acls: new_objects::key_entries(apply, args, bucket)?,
         ..Default::default()
     })
-}
-
-/// Returns the checksum of a request, if the layout stores checksums.
-pub(crate) fn checksum_of(args: &KeyArgs, apply: &Apply<'_>) -> Option<Box<ObjectChecksum>> {
-    args.checksum
-        .clone()
-        .filter(|_| apply.command.layout.has(Feature::Checksums))
 }
 
 /// Refuses a key whose path leads through a file, or ends at a directory.

@@ -51,7 +51,6 @@ impl WriteOperation for DeleteKeyRequest {
     }
 
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
-        ctx.adapt_address(&mut self.key_args.key_name);
         let removed = ctx.leader.key(&self.key_args).await?;
         self.holders = ctx.begin_unlink(removed);
         Ok(())

@@ -58,8 +58,7 @@ impl WriteOperation for DeleteObjectsRequest {
             .read_cached(move |rows| namespace::bucket(rows, &volume, &name));
         let root = namespace::bucket_root(&bucket.await?);
         self.holders.clear();
-        for key in &mut self.keys {
-            ctx.adapt_address(key);
+        for key in &self.keys {
             let key = key.clone();
             let removed = ctx.leader.read_cached(move |rows| {
                 let found = key_path::resolve_with_markers(rows, &root, &key)?;

@@ -22,7 +22,6 @@ use crate::state::limits;
 use crate::state::namespace::{self, bucket_layout, key_path, versions};
 use crate::state::redundancy::RequestedRedundancy;
 use crate::state::{lifecycle, object_lock};
-use crate::store::layout_version::{Feature, LayoutVersion};
 
 impl Operation for PutKeyRequest {
     type Reply = PutKeyResponse;
@@ -63,10 +62,6 @@ impl WriteOperation for PutKeyRequest {
 
     fn acls_mut(&mut self) -> &mut [OzoneAclInfo] {
         &mut self.key_args.acls
-    }
-
-    fn since_layout(&self) -> LayoutVersion {
-        new_objects::key_layout(&self.key_args)
     }
 
     fn needs_early_check(&self) -> bool {
@@ -114,8 +109,7 @@ pub(crate) fn apply_over(
     let args = &request.key_args;
     // The bytes of an inline upload outlive the session of its reservation.
     let is_inline = |extent: &Extent| !matches!(extent.source, Some(Source::Block(_)));
-    let has_reservation =
-        args.upload() != 0 && apply.command.layout.has(Feature::UploadReservations);
+    let has_reservation = args.upload() != 0;
     if !(has_reservation && args.key_locations.is_empty() && args.extents.iter().all(is_inline)) {
         inode::commit::check_session(apply, args.session())?;
     }
@@ -139,7 +133,7 @@ pub(crate) fn apply_over(
     Ok(PutKeyResponse {
         version_id,
         expiry,
-        object_id: object_id.filter(|_| apply.command.layout.has(Feature::ObjectEdits)),
+        object_id,
         encryption: args.encryption.as_deref().cloned(),
         modification_time: u64::try_from(apply.time_ms()).ok(),
     })

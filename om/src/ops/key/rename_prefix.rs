@@ -16,7 +16,6 @@ use crate::ops::operation::{
 use crate::state::apply::Apply;
 use crate::state::namespace::{self, bucket_layout, flat};
 use crate::store::Store;
-use crate::store::layout_version::{Feature, LayoutVersion};
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -49,10 +48,6 @@ impl Operation for RenamePrefixRequest {
 impl WriteOperation for RenamePrefixRequest {
     fn space(&self) -> Space {
         Space::Takes
-    }
-
-    fn since_layout(&self) -> LayoutVersion {
-        Feature::ObjectEdits.layout()
     }
 
     fn lease_effects(&self) -> LeaseEffects {

@@ -6,9 +6,7 @@ use ozone_proto::om::{KeyArgs, PutObjectTaggingRequest, PutObjectTaggingResponse
 use crate::access::new_objects;
 use crate::access::rights::{Access, Right};
 use crate::error::Result;
-use crate::ops::operation::{
-    Operation, Prepare, RowBound, Space, Visitor, WriteOperation, visit_key,
-};
+use crate::ops::operation::{Operation, RowBound, Space, Visitor, WriteOperation, visit_key};
 use crate::state::apply::Apply;
 use crate::state::limits;
 use crate::state::namespace::{self, bucket_layout, key_path, versions};
@@ -48,11 +46,6 @@ impl WriteOperation for PutObjectTaggingRequest {
 
     fn validate(&self) -> Result<()> {
         limits::check_key(&self.key_args)
-    }
-
-    async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
-        ctx.adapt_address(&mut self.key_args.key_name);
-        Ok(())
     }
 
     fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {

@@ -57,7 +57,7 @@ pub(super) fn write(
     if let Some(source) = &data.row {
         row = with_attributes(row, source);
     }
-    locations::set_key(apply, &row, dir, &location.name)?;
+    locations::set_key(apply, &row, dir, &location.name);
     apply.account_content(dir, &slot, before, &row)?;
     apply.store(&slot, &row)
 }

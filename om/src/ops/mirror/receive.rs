@@ -14,7 +14,6 @@ use crate::ops::operation::{
 use crate::state::apply::Apply;
 use crate::state::namespace;
 use crate::state::target::Target;
-use crate::store::layout_version::{Feature, LayoutVersion};
 
 /// The weight of an entry in the row bound, besides its path and its extents.
 const ENTRY_COST: usize = 20;
@@ -52,10 +51,6 @@ impl Operation for ReceiveRequest {
 impl WriteOperation for ReceiveRequest {
     fn space(&self) -> Space {
         Space::takes_if(!self.placed.is_empty() || !self.data.is_empty())
-    }
-
-    fn since_layout(&self) -> LayoutVersion {
-        Feature::SnapshotProtection.layout()
     }
 
     fn validate(&self) -> Result<()> {

@@ -14,7 +14,6 @@ use crate::ops::snapshot::restore::job;
 use crate::state::apply::Apply;
 use crate::state::target::Target;
 use crate::state::{mirror, namespace, snapshots};
-use crate::store::layout_version::{Feature, LayoutVersion};
 
 /// Most changes in a bucket rewrite its row.
 const MAX_STATE_BYTES: usize = 4096;
@@ -38,10 +37,6 @@ impl Operation for UpdateMirrorRequest {
 impl WriteOperation for UpdateMirrorRequest {
     fn space(&self) -> Space {
         Space::takes_if(self.snapshot.is_some())
-    }
-
-    fn since_layout(&self) -> LayoutVersion {
-        Feature::SnapshotProtection.layout()
     }
 
     fn validate(&self) -> Result<()> {

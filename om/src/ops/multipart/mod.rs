@@ -23,7 +23,7 @@ use ozone_tables::{FileId, PartKey, UploadKey};
 use super::copy::page::{self, MAX_EXTENTS};
 use super::inode::commit::{check_session, store_extents};
 use super::key::commit::{put, with_content};
-use super::key::create::{check_path, checksum_of, new_inode};
+use super::key::create::{check_path, new_inode};
 use crate::error::{OmError, Result, refuse};
 use crate::state::apply::Apply;
 use crate::state::assignment;
@@ -34,7 +34,6 @@ use crate::state::limits::MAX_PARTS;
 use crate::state::namespace::{self, ROW_VERSION, key_path, unlink, versions};
 use crate::state::reads::uploads::find;
 use crate::state::{limits, usage};
-use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -137,9 +136,9 @@ pub(crate) fn put_copy(
     if from > to || to > source.size {
         return Err(refuse::invalid("the range is not within the source"));
     }
-    let mut inode = part_inode(&upload, apply)?;
+    let inode = part_inode(&upload, apply)?;
     let extents = share(apply, (from, to), FileId::of(&upload.root, &inode))?;
-    page::match_redundancy(apply, source, &mut inode, &extents)?;
+    page::check_same_storage(source, &inode, &extents)?;
     add_weight(&mut upload, &extents, apply)?;
     put_part(&upload, args, (inode, to - from, extents), apply)
 }
@@ -148,7 +147,7 @@ pub(crate) fn put_copy(
 fn add_weight(upload: &mut Upload, extents: &[Extent], apply: &mut Apply<'_>) -> Result<()> {
     let inline: u64 = extents.iter().map(page::inline_length).sum();
     let weight = extents.len() as u64 + inline.div_ceil(1024);
-    if weight <= LIGHT_PART || !apply.command.layout.has(Feature::SharedCopies) {
+    if weight <= LIGHT_PART {
         return Ok(());
     }
     upload.row.copied_weight += weight;
@@ -198,7 +197,7 @@ fn put_part(
         let message = format!("an ETag of {} bytes: the limit is {MAX_ETAG}", etag.len());
         return Err(refuse::invalid(message));
     }
-    let checksum = checksum_of(args, apply);
+    let checksum = args.checksum.clone();
     if checksum
         .as_ref()
         .is_some_and(|it| it.digest.len() + it.part_digests.len() > MAX_ETAG)
@@ -260,7 +259,7 @@ pub fn complete(
     let mut new = InodeRow {
         object_id: apply.next_id()?,
         btime_ns: apply.time_ns,
-        checksum: checksum_of(args, apply),
+        checksum: args.checksum.clone(),
         uploaded: Some(UploadedParts {
             upload_id: upload.row.upload_id.clone(),
             runs: runs(&parts),

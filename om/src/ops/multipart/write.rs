@@ -21,7 +21,6 @@ use crate::state::apply::Apply;
 use crate::state::limits;
 use crate::state::redundancy::RequestedRedundancy;
 use crate::state::target::Target;
-use crate::store::layout_version::LayoutVersion;
 
 impl Operation for MultipartInfoInitiateRequest {
     type Reply = MultipartInfoInitiateResponse;
@@ -59,10 +58,6 @@ impl WriteOperation for MultipartInfoInitiateRequest {
 
     fn acls_mut(&mut self) -> &mut [OzoneAclInfo] {
         &mut self.key_args.acls
-    }
-
-    fn since_layout(&self) -> LayoutVersion {
-        new_objects::key_layout(&self.key_args)
     }
 
     fn restrict(&mut self, owner: &Owner<'_>) -> Result<()> {

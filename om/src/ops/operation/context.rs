@@ -7,7 +7,6 @@ use ozone_proto::namespace::{CreateRequest, OpenHolders};
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
 use ozone_proto::om::{OmRequest, OmResponse};
-use ozone_proto::version::{self, VersionId};
 
 use super::{Operation, check_rights};
 use crate::error::{OmError, Result};
@@ -16,7 +15,6 @@ use crate::leader::pending::{EntryName, PendingGuard};
 use crate::state::message::internal_request;
 use crate::state::principal::Principal;
 use crate::store::View;
-use crate::store::layout_version::Feature;
 
 /// Appends the OM's own commands to the Raft log. All methods that propose fail once the tenure has ended.
 #[async_trait]
@@ -108,15 +106,6 @@ impl<'a> Prepare<'a> {
     /// Returns the caller, or `None` if its rights are not checked.
     pub(crate) fn principal(&self) -> Option<Principal> {
         Principal::of(self.request)
-    }
-
-    /// Replaces the address of a null version with its key, while the layout knows no other versions.
-    pub(crate) fn adapt_address(&self, name: &mut String) {
-        if let (key, Some(VersionId::Null)) = version::split(name)
-            && !self.leader.common_layout().has(Feature::Versions)
-        {
-            *name = key.to_owned();
-        }
     }
 
     /// Whether the OM itself has made the request. Authentication gives every other one a context.

@@ -152,8 +152,6 @@ pub(crate) enum Content<'a> {
     File(&'a mut CommitRequest),
     /// Data in a batch, with its file unless the batch creates it.
     QueuedFile(&'a mut CommitRequest, Option<InodeRef>),
-    /// Empty blocks for the bucket of this directory.
-    Blocks(DirRef),
 }
 
 #[cfg(test)]

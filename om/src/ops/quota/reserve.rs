@@ -16,7 +16,6 @@ use crate::state::apply::Apply;
 use crate::state::target::Target;
 use crate::state::usage::limits;
 use crate::state::usage::scopes::{self, QuotaPath};
-use crate::store::layout_version::{Feature, LayoutVersion};
 
 /// A mount may reserve this fraction of the quota that is neither used nor reserved by others.
 const SHARE_DIVISOR: u64 = 8;
@@ -74,12 +73,6 @@ impl WriteOperation for ReserveQuotaRequest {
         Space::Frees
     }
 
-    fn since_layout(&self) -> LayoutVersion {
-        directory_of(self)
-            .map_or(Feature::Quotas, |_| Feature::DirectoryReservations)
-            .layout()
-    }
-
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
         let bucket = self.root.unwrap_or_default().bucket_id;
         self.wants_more &= !ctx.leader.reservation_pauses.is_pending(&bucket);
@@ -103,7 +96,7 @@ impl WriteOperation for ReserveQuotaRequest {
             None => QuotaPath::default(),
         };
         let directories: Vec<u64> = path.directories.iter().map(|(id, _)| *id).collect();
-        let has_scopes = self.scope != 0 && scopes::are_used(apply, &bucket);
+        let has_scopes = self.scope != 0 && scopes::are_used(&bucket);
         let capacity = match mode {
             _ if path.nearest() != scope || directories.len() > MAX_NESTING => 0,
             QuotaMode::Bucket => MAX_RESERVATIONS,

@@ -18,7 +18,6 @@ use crate::state::limits;
 use crate::state::namespace::{self, key_path, versions};
 use crate::state::target::Target;
 use crate::state::usage::limits as quotas;
-use crate::store::layout_version::{Feature, LayoutVersion};
 
 /// An upload gets as many bytes in advance as it has, within these bounds. Few of its writes then need a command.
 const MIN_ADVANCE: u64 = 64 << 10;
@@ -58,10 +57,6 @@ impl Operation for ReserveUploadRequest {
 impl WriteOperation for ReserveUploadRequest {
     fn space(&self) -> Space {
         Space::Frees
-    }
-
-    fn since_layout(&self) -> LayoutVersion {
-        Feature::UploadReservations.layout()
     }
 
     fn validate(&self) -> Result<()> {

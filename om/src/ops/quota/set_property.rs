@@ -31,7 +31,6 @@ use crate::state::namespace::{self, implied, key_path};
 use crate::state::redundancy::RequestedRedundancy;
 use crate::state::target::Target;
 use crate::state::usage::{boundaries, limits as quotas, scopes};
-use crate::store::layout_version::{Feature, LayoutVersion};
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -71,10 +70,6 @@ impl WriteOperation for SetVolumePropertyRequest {
 
     fn new_owner(&self) -> Option<&str> {
         self.owner_name.as_deref()
-    }
-
-    fn since_layout(&self) -> LayoutVersion {
-        Feature::Quotas.layout()
     }
 
     fn validate(&self) -> Result<()> {
@@ -165,10 +160,6 @@ impl WriteOperation for SetBucketPropertyRequest {
         args_of(self).owner_name.as_deref()
     }
 
-    fn since_layout(&self) -> LayoutVersion {
-        Feature::Quotas.layout()
-    }
-
     fn validate(&self) -> Result<()> {
         limits::check_label(args_of(self).owner_name())
     }
@@ -214,7 +205,7 @@ impl WriteOperation for SetBucketPropertyRequest {
             .is_none_or(|it| *it != bucket.owner);
         bucket.owner = args.owner_name.clone().unwrap_or(bucket.owner);
         if let Some(requested) = self.requested_redundancy() {
-            bucket.replication = Some(requested.to_row(apply.command.layout)?);
+            bucket.replication = Some(requested.to_row()?);
             assignment::begin(apply, &bucket)?;
         }
         apply.put_bucket(&bucket);
@@ -281,19 +272,14 @@ impl WriteOperation for SetDirectoryQuotaRequest {
         Space::Frees
     }
 
-    fn since_layout(&self) -> LayoutVersion {
-        Feature::Quotas.layout()
-    }
-
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
         // A mistyped path must not slow down the bucket's mounts.
         let (request, wanted) = (self.clone(), [self.max_space, self.max_names]);
-        let layout = ctx.leader.common_layout();
         let check = move |rows: &crate::store::Store| {
             let bucket = namespace::bucket(rows, &request.volume, &request.bucket)?;
             let (_, row) =
                 key_path::directory(rows, &namespace::bucket_root(&bucket), &request.key)?;
-            boundaries::check_new_quota(layout, &bucket, &row, request.max_space)?;
+            boundaries::check_new_quota(&bucket, &row, request.max_space)?;
             quotas::changed(
                 "directory",
                 Quota::default(),
@@ -314,7 +300,7 @@ impl WriteOperation for SetDirectoryQuotaRequest {
         let bucket = namespace::bucket(apply, &self.volume, &self.bucket)?;
         let root = namespace::bucket_root(&bucket);
         let (id, row) = key_path::directory(apply, &root, &self.key)?;
-        boundaries::check_new_quota(apply.command.layout, &bucket, &row, self.max_space)?;
+        boundaries::check_new_quota(&bucket, &row, self.max_space)?;
         let wanted = [self.max_space, self.max_names];
         let (old, used) = (row.quota.unwrap_or_default(), row.usage.unwrap_or_default());
         let quota = quotas::changed("directory", old, used, wanted)?;
@@ -327,7 +313,7 @@ impl WriteOperation for SetDirectoryQuotaRequest {
                     ..root
                 },
             )?;
-            implied::make_explicit(apply, &mut found.row);
+            implied::make_explicit(&mut found.row);
             apply.store_unchanged(&found.slot, found.row)?;
         }
         Ok(SetDirectoryQuotaResponse {})
@@ -428,10 +414,6 @@ impl Operation for LimitBucketRequest {
 impl WriteOperation for LimitBucketRequest {
     fn space(&self) -> Space {
         Space::Frees
-    }
-
-    fn since_layout(&self) -> LayoutVersion {
-        Feature::Quotas.layout()
     }
 
     fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {

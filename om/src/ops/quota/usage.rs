@@ -10,13 +10,10 @@ use crate::access::rights::{Access, NeedVisitor, Right};
 use crate::error::{Result, refuse};
 use crate::leader::Leader;
 use crate::ops::operation::{Operation, ReadOperation, RowBound, Space, Visitor, WriteOperation};
-use crate::replica::Replica;
 use crate::state::apply::Apply;
 use crate::state::namespace::{self, key_path};
-use crate::state::principal::Principal;
 use crate::state::target::Target;
 use crate::state::usage::{self, scopes};
-use crate::store::layout_version::{Feature, LayoutVersion};
 use crate::store::rows::Rows;
 
 pub(super) fn bucket_of(rows: &impl Rows, dir: Option<&DirRef>) -> Result<BucketRow> {
@@ -91,18 +88,6 @@ impl ReadOperation for GetUsageRequest {
             corrected: bucket.accounting.map_or(0, |state| state.corrected),
         })
     }
-
-    async fn complete(
-        &self,
-        reply: &mut Self::Reply,
-        replica: &Replica,
-        _: Option<&Principal>,
-    ) -> Result<()> {
-        reply.scope = reply
-            .scope
-            .filter(|_| replica.common_layout().has(Feature::DirectoryReservations));
-        Ok(())
-    }
 }
 
 impl Operation for RepairQuotaRequest {
@@ -124,10 +109,6 @@ impl Operation for RepairQuotaRequest {
 impl WriteOperation for RepairQuotaRequest {
     fn space(&self) -> Space {
         Space::Frees
-    }
-
-    fn since_layout(&self) -> LayoutVersion {
-        Feature::Quotas.layout()
     }
 
     fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
@@ -162,10 +143,6 @@ impl WriteOperation for CorrectUsageRequest {
         Space::Frees
     }
 
-    fn since_layout(&self) -> LayoutVersion {
-        Feature::LinkBalances.layout()
-    }
-
     fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
         let root = *namespace::dir_of(self.root.as_ref())?;
         apply.usage.is_exempt = true;
@@ -183,8 +160,7 @@ impl WriteOperation for CorrectUsageRequest {
         if let Some((mut bucket, corrected)) = bucket.zip(self.corrected) {
             let state = bucket.accounting.get_or_insert_default();
             (state.counted, state.recount_due, state.corrected) = (true, false, corrected);
-            state.owners_counted = apply.command.layout.has(Feature::OwnerUsage);
-            state.links_counted = apply.command.layout.has(Feature::LinkBalances);
+            (state.owners_counted, state.links_counted) = (true, true);
             apply.put_bucket(&bucket);
         }
         Ok(CorrectUsageResponse {})

@@ -14,7 +14,7 @@ use crate::access::rights::{Access, NeedVisitor, Right};
 use crate::access::{new_objects, rules};
 use crate::error::{Result, refuse};
 use crate::ops::operation::{
-    LeaseEffects, Operation, Prepare, ReadOperation, RowBound, Space, Visitor, WriteOperation,
+    LeaseEffects, Operation, ReadOperation, RowBound, Space, Visitor, WriteOperation,
 };
 use crate::replica::Replica;
 use crate::state::apply::Apply;
@@ -24,7 +24,6 @@ use crate::state::principal::Principal;
 use crate::state::reads::key_info::{self, FROM_MODE};
 use crate::state::snapshots;
 use crate::state::target::Target;
-use crate::store::layout_version::{Feature, LayoutVersion};
 use crate::store::rows::Rows;
 
 /// Returns the volume, the bucket and the key of the object.
@@ -202,7 +201,7 @@ fn edit(apply: &mut Apply<'_>, object: &OzoneObj, edit: AclEdit<'_>) -> Result<b
 
 fn store(apply: &mut Apply<'_>, slot: &Slot, mut row: InodeRow) -> Result<()> {
     fencing::check_and_stamp(&mut row.attribute_stamp, None, apply.command)?;
-    namespace::implied::make_explicit(apply, &mut row);
+    namespace::implied::make_explicit(&mut row);
     row.ctime_ns = apply.time_ns;
     apply.store(slot, &row)
 }
@@ -250,17 +249,8 @@ macro_rules! acl_change {
                 Space::Frees
             }
 
-            fn since_layout(&self) -> LayoutVersion {
-                Feature::Acls.layout()
-            }
-
             fn acls_mut(&mut self) -> &mut [OzoneAclInfo] {
                 $entries_mut(&mut self.acl)
-            }
-
-            async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
-                ctx.adapt_address(&mut self.obj.path);
-                Ok(())
             }
 
             fn lease_effects(&self) -> LeaseEffects {

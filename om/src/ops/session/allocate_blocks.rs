@@ -9,15 +9,11 @@ use crate::access::rights::{Access, Right};
 use crate::error::{Result, refuse};
 use crate::leader::Leader;
 use crate::ops::inode;
-use crate::ops::operation::{
-    Content, Operation, Prepare, RowBound, Space, Visitor, WriteOperation,
-};
-use crate::replica::members::check_layout;
+use crate::ops::operation::{Operation, Prepare, RowBound, Space, Visitor, WriteOperation};
 use crate::state::apply::Apply;
 use crate::state::content::block_refs;
 use crate::state::target::Target;
 use crate::state::{namespace, redundancy};
-use crate::store::layout_version::Feature;
 
 /// Maximum number of blocks in one request.
 const MAX_BLOCKS: u32 = 64;
@@ -48,10 +44,6 @@ impl WriteOperation for AllocateBlocksRequest {
         prepare(self, ctx.leader).await
     }
 
-    fn content(&mut self) -> Vec<Content<'_>> {
-        Vec::from_iter(self.bucket.map(Content::Blocks))
-    }
-
     fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
         apply(self, ctx)
     }
@@ -70,9 +62,6 @@ pub async fn prepare(request: &mut AllocateBlocksRequest, leader: &Leader) -> Re
     };
     let redundancy =
         Redundancy::try_from(replication).map_err(|error| refuse::invalid(error.to_string()))?;
-    if redundancy.scheme().is_some() {
-        check_layout(leader.common_layout(), Feature::ErasureCoding.layout())?;
-    }
     request.replication = Some(redundancy.into());
     let exclude = request.exclude.take();
     request.allocated = leader

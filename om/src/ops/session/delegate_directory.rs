@@ -118,8 +118,6 @@ async fn delegate(dir: DirRef, changes: u32, ctx: &Serve<'_>) -> Result<Option<D
     }
     let files = if !offer.has_rivals() {
         Some(Vec::new())
-    } else if offer.needs_reset() {
-        None
     } else {
         let limit = FILES_PER_CHANGE * changes.clamp(1, RESET_CHANGES) as usize;
         leader

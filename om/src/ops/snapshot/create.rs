@@ -20,7 +20,6 @@ use crate::state::mirror;
 use crate::state::namespace::{self, ROW_VERSION};
 use crate::state::snapshots;
 use crate::state::target::Target;
-use crate::store::layout_version::{Feature, LayoutVersion};
 use crate::tables;
 
 impl Operation for CreateSnapshotRequest {
@@ -50,13 +49,6 @@ impl Operation for CreateSnapshotRequest {
 impl WriteOperation for CreateSnapshotRequest {
     fn space(&self) -> Space {
         Space::Takes
-    }
-
-    fn since_layout(&self) -> LayoutVersion {
-        match self.hold {
-            Some(_) => Feature::SnapshotProtection.layout(),
-            None => LayoutVersion::FIRST,
-        }
     }
 
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {

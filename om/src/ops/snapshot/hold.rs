@@ -15,7 +15,6 @@ use crate::ops::operation::{Operation, Prepare, RowBound, Space, Visitor, WriteO
 use crate::state::apply::Apply;
 use crate::state::snapshots::{self, holds};
 use crate::state::target::Target;
-use crate::store::layout_version::{Feature, LayoutVersion};
 
 /// The longest dated hold of an administrator: 100 years.
 const LONGEST: Duration = Duration::from_secs(36_525 * 86_400);
@@ -62,10 +61,6 @@ impl WriteOperation for HoldSnapshotRequest {
         Space::Frees
     }
 
-    fn since_layout(&self) -> LayoutVersion {
-        Feature::SnapshotProtection.layout()
-    }
-
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
         let length_ms = self.until_ms().saturating_sub(ctx.leader.clock.wall_ms());
         check_length(Duration::from_millis(length_ms), ctx)
@@ -101,10 +96,6 @@ impl Operation for ReleaseSnapshotRequest {
 impl WriteOperation for ReleaseSnapshotRequest {
     fn space(&self) -> Space {
         Space::Frees
-    }
-
-    fn since_layout(&self) -> LayoutVersion {
-        Feature::SnapshotProtection.layout()
     }
 
     fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {

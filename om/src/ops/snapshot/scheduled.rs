@@ -20,7 +20,6 @@ use crate::state::mirror;
 use crate::state::namespace;
 use crate::state::snapshots::{self, holds, schedule};
 use crate::state::target::Target;
-use crate::store::layout_version::{Feature, LayoutVersion};
 use crate::tables;
 
 impl Operation for TakeScheduledSnapshotsRequest {
@@ -45,10 +44,6 @@ impl Operation for TakeScheduledSnapshotsRequest {
 impl WriteOperation for TakeScheduledSnapshotsRequest {
     fn space(&self) -> Space {
         Space::Takes
-    }
-
-    fn since_layout(&self) -> LayoutVersion {
-        Feature::SnapshotProtection.layout()
     }
 
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {

@@ -16,7 +16,6 @@ use crate::state::apply::Apply;
 use crate::state::limits;
 use crate::state::namespace::{self, ROW_VERSION, root};
 use crate::state::target::Target;
-use crate::store::layout_version::LayoutVersion;
 use crate::tables;
 
 impl Operation for CreateVolumeRequest {
@@ -42,10 +41,6 @@ impl WriteOperation for CreateVolumeRequest {
 
     fn acls_mut(&mut self) -> &mut [OzoneAclInfo] {
         &mut self.volume_info.volume_acls
-    }
-
-    fn since_layout(&self) -> LayoutVersion {
-        new_objects::since_layout(&self.volume_info.volume_acls)
     }
 
     fn new_owner(&self) -> Option<&str> {

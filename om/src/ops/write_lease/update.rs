@@ -12,7 +12,6 @@ use crate::state::apply::Apply;
 use crate::state::content::write_lease::WriteLease;
 use crate::state::open_keys::OpenedKey;
 use crate::state::target::Target;
-use crate::store::layout_version::{Feature, LayoutVersion};
 
 impl Operation for UpdateWriteLeaseRequest {
     type Reply = UpdateWriteLeaseResponse;
@@ -33,10 +32,6 @@ impl Operation for UpdateWriteLeaseRequest {
 impl WriteOperation for UpdateWriteLeaseRequest {
     fn space(&self) -> Space {
         Space::Frees
-    }
-
-    fn since_layout(&self) -> LayoutVersion {
-        Feature::HadoopWrites.layout()
     }
 
     fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {

@@ -18,7 +18,6 @@ use crate::request::checks;
 use crate::request::targets::{RequestTargets, buckets, directories, files};
 use crate::state::message::session_of;
 use crate::state::principal::Principal;
-use crate::store::layout_version::Feature;
 
 impl Runner {
     /// Lets a request for a directory delegation wait for its turn. One that no change needs yet recalls no holder: it
@@ -89,10 +88,7 @@ impl Runner {
         principal: Option<Arc<Principal>>,
     ) -> Result<Option<OmResponse>> {
         let (leader, body, session) = (&self.leader, client_body(request)?, session_of(request));
-        if !leader.leases.is_grace_over(session)
-            || leader.group.is_out_of_space()
-            || !leader.common_layout().has(Feature::TrailingCreates)
-        {
+        if !leader.leases.is_grace_over(session) || leader.group.is_out_of_space() {
             return Ok(None);
         }
         let guard = self

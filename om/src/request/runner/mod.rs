@@ -33,7 +33,6 @@ use crate::ops::operation::{
     Kind, LeaderOperation, Operation, Prepare, ReadOperation, Serve, WriteOperation,
 };
 use crate::ops::session::orphans::Orphans;
-use crate::replica::members::check_layout;
 use crate::request::activity::Activity;
 use crate::request::runner::revoke::Applied;
 use crate::request::targets::RequestTargets;
@@ -41,7 +40,6 @@ use crate::request::{authorize, checks, disk_space, encryption, read};
 use crate::state::message::{build_response, client_of, decode, is_ordinary, session_of};
 use crate::state::principal::Principal;
 use crate::state::snapshots;
-use crate::store::layout_version::Feature;
 
 /// Maximum number of attempts for a lookup that keeps racing with unlinks.
 const MAX_LOOKUP_ATTEMPTS: u32 = 4;
@@ -103,16 +101,10 @@ impl Runner {
             );
         }
         authorize::authorize(request, access, &self.leader).await?;
-        if checks::omits_version(request) {
-            Box::pin(checks::check_unversioned(body, &self.leader)).await?;
-        }
         if checks::is_from_old_client(request) {
             Box::pin(checks::check_old_client(body, &self.leader)).await?;
         }
         let principal = Principal::of(request).map(Arc::new);
-        if principal.as_ref().is_some_and(|it| it.subtree.is_some()) {
-            check_layout(self.leader.common_layout(), Feature::Subtrees.layout())?;
-        }
         if kind == Kind::Write && targets.snapshot.is_some() {
             return Err(snapshots::reads::read_only());
         }
@@ -358,7 +350,7 @@ impl Runner {
             if let Some(requested) = body.requested_redundancy()
                 && let Some(scheme) = requested.scheme()?
             {
-                Box::pin(self.leader.check_scheme(scheme)).await?;
+                Box::pin(self.leader.blocks.check_datanodes(scheme)).await?;
             }
             body.prepare(&mut preparation).await?;
         }

@@ -16,9 +16,9 @@ use crate::replica::members::check_layout;
 use crate::request::runner::Runner;
 use crate::request::runner::revoke::Applied;
 use crate::request::state_machine;
-use crate::request::targets::{self, RequestTargets};
+use crate::request::targets::RequestTargets;
 use crate::state::message::session_of;
-use crate::store::layout_version::{Feature, LayoutVersion};
+use crate::store::layout_version::LayoutVersion;
 
 #[async_trait]
 impl Proposer for Runner {
@@ -65,9 +65,6 @@ impl Runner {
         let layout = self.decide(request);
         if let Some(body) = &request.body {
             check_layout(layout, body.since_layout())?;
-            if !layout.has(Feature::Versions) && targets::names_version(body) {
-                check_layout(layout, Feature::Versions.layout())?;
-            }
         }
         if self.leader.group.is_damaged() {
             // A command that reads a corrupt row would keep this OM from applying all later ones.
@@ -81,10 +78,6 @@ impl Runner {
             .tenure
             .propose(request.encode_to_vec().into())
             .await?;
-        if !layout.has(Feature::LinkBalances) {
-            // The command may have created a bucket without counters.
-            self.leader.recount_due.notify_one();
-        }
         Ok(reply)
     }
 
@@ -94,12 +87,10 @@ impl Runner {
         let decided = request.leader_context.unwrap_or_default();
         request.leader_context = Some(LeaderContext {
             time_ns: Some(self.leader.clock.wall_ns()),
-            uptime_ms: layout
-                .has(Feature::ObjectLock)
-                .then(|| self.leader.uptime_ms()),
-            replication: Some(self.leader.default_redundancy().into()),
+            uptime_ms: Some(self.leader.uptime_ms()),
+            replication: Some(self.leader.default_replication.into()),
             layout_version: Some(layout.0),
-            tenure: layout.has(Feature::Epochs).then_some(self.leader.tenure_id),
+            tenure: Some(self.leader.tenure_id),
             private: self.leader.admins.enforces_acls.then_some(true),
             ..decided
         });

@@ -17,14 +17,13 @@ use crate::request::checks;
 use crate::state::limits;
 use crate::state::principal::Principal;
 use crate::store::View;
-use crate::store::layout_version::Feature;
 
 /// A request with more targets is checked on a blocking thread.
 const FEW_TARGETS: usize = 4;
 
 impl Runner {
-    /// An anonymous caller or a lent key must not be able to fill the log, and apply checks less under an older
-    /// layout. A caller without rights must neither probe the names of encryption keys nor reach the KMS.
+    /// An anonymous caller or a lent key must not be able to fill the log.
+    /// A caller without rights must neither probe the names of encryption keys nor reach the KMS.
     pub(super) fn needs_early_check(
         &self,
         principal: &Principal,
@@ -40,7 +39,6 @@ impl Runner {
                     || keys.is_some_and(|it| !it.key_name.is_empty())
                     || principal.is_anonymous()
                     || principal.has_session_policy()
-                    || !self.leader.common_layout().has(Feature::PolicyActions)
             }
         }
     }
@@ -89,11 +87,11 @@ impl Runner {
         Box::pin(controls).await.unwrap_or(false)
     }
 
-    /// Refuses a grant of S3 to an unknown user. Under an older layout, grants become plain entries.
+    /// Refuses a grant of S3 to an unknown user.
     async fn admit_grants(&self, entries: &mut [OzoneAclInfo]) -> Result<()> {
         for info in entries {
             let entry = AclEntry::from(&*info);
-            if entry.is_default || !self.leader.common_layout().has(Feature::S3Access) {
+            if entry.is_default {
                 info.s3_grants = None;
             }
             if entry.s3_grants == 0

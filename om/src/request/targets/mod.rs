@@ -9,7 +9,6 @@ pub(crate) mod write_leases;
 use ozone_proto::namespace::{DirRef, InodeRef, ReadDirRequest};
 use ozone_proto::om::ListBucketsRequest;
 use ozone_proto::om::om_request::Body;
-use ozone_proto::version;
 
 use crate::ops::operation::Operation;
 use crate::state::namespace::{self, Level};
@@ -113,17 +112,6 @@ impl RequestTargets {
         let (volume, bucket) = (volume.to_owned(), bucket.to_owned());
         self.by_name.push(ByName::Bucket(volume, bucket));
     }
-}
-
-/// Returns whether a key of the request is the address of a version.
-pub(crate) fn names_version(body: &Body) -> bool {
-    let mut found = false;
-    body.targets(&mut |target| {
-        if let Target::Key(.., key) | Target::Upload(.., key) = target {
-            found |= version::split(key).1.is_some();
-        }
-    });
-    found
 }
 
 fn push_new(ids: &mut Vec<u64>, id: u64) {

@@ -266,7 +266,7 @@ impl MonitorService {
     /// Leaves out a part that fails or hangs: the member must still show as the leader.
     async fn leader_report(&self, leader: Arc<Leader>) -> LeaderReport {
         let (stale_age, now_ms) = (self.stale_upload_age, leader.clock.wall_ms());
-        let default_replication = leader.default_redundancy();
+        let default_replication = leader.default_replication;
         let activity = self.activity.clone();
         let clients = self.read(move |store| {
             let (rows, now) = (&store.view(), leader.now());

@@ -15,9 +15,11 @@ use tonic::{Request, Response, Status};
 
 use crate::replica::Replica;
 use crate::replica::members::ClientAddresses;
+use crate::request::checks::check_release;
 use crate::request::handler::Handler;
 use crate::request::peer::Peer;
 use crate::request::serving::Serving;
+use crate::state::message::build_response;
 
 /// The gRPC service for clients.
 pub(crate) struct OmService {
@@ -87,7 +89,10 @@ impl OmService {
         request: Box<OmRequest>,
     ) -> Result<Response<OmResponse>, Status> {
         let failed = |e| Status::internal(format!("the request handler failed: {e}"));
-        let mut response = Response::new(self.handler.handle(peer, request).await.map_err(failed)?);
+        let mut response = Response::new(match check_release(&request) {
+            Ok(()) => self.handler.handle(peer, request).await.map_err(failed)?,
+            Err(refusal) => build_response(&request, Err(refusal)),
+        });
         let metadata = response.metadata_mut();
         metadata.insert(CLUSTER_ID_HEADER, self.cluster_id.clone());
         if let Some(members) = self.members.get(&self.replica) {

@@ -15,12 +15,13 @@ use ozone_proto::namespace::{
 };
 use ozone_tables::{BlockRefKey, FileId, FreedBlockKey, InlineKey, OpenBlockKey, SnapshotBlockKey};
 
-use crate::error::{Result, refuse};
+use crate::error::{OmError, Result, refuse};
 use crate::state::apply::Apply;
 use crate::state::content::{block_usage, conversion, extents};
 use crate::state::namespace::ROW_VERSION;
 use crate::state::snapshots;
 use crate::state::snapshots::span::SnapshotSpan;
+use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -123,16 +124,14 @@ impl RefChange {
             let old = tables::BLOCK_REF.get(apply, &key)?.unwrap_or_default();
             let mut row = BlockRefRow {
                 version: ROW_VERSION,
-                bytes: apply.adjust("block reference count", old.bytes, bytes),
+                bytes: referenced_bytes(apply, block, old.bytes, bytes)?,
                 birth: match old.bytes {
                     0 => apply.index,
                     _ => old.birth,
                 },
                 ..old
             };
-            if let Some(Gain { span, .. }) = gain
-                && (old.grown != 0 || block_usage::is_enabled(apply)?)
-            {
+            if let Some(Gain { span, .. }) = gain {
                 let known = if old.bytes == 0 {
                     span.clone()
                 } else {
@@ -164,6 +163,20 @@ impl RefChange {
         }
         Ok(())
     }
+}
+
+/// Returns the bytes of `block` that a file refers to after a `change`. A count that was too low would free the block
+/// while other extents of the file still use it.
+fn referenced_bytes(apply: &Apply<'_>, block: BlockId, counted: u64, change: i64) -> Result<u64> {
+    // A trial has no consistent view.
+    let is_checked = !apply.is_trial() && apply.command.layout.has(Feature::ReferenceChecks);
+    if is_checked && change < 0 && counted < change.unsigned_abs() {
+        return Err(OmError::Inconsistent(format!(
+            "a file releases {} bytes of block {block}, but has counted {counted}",
+            change.unsigned_abs()
+        )));
+    }
+    Ok(counted.saturating_add_signed(change))
 }
 
 /// The references of many new files in one bucket to existing blocks. Each block is checked and counted once.
@@ -246,14 +259,10 @@ fn leave_to_snapshots(
     death: u64,
 ) -> Result<()> {
     apply.put(tables::SNAPSHOT_BLOCK, key, row);
-    let by_block = if block_usage::is_enabled(apply)? {
-        BlockRefRow {
-            bytes: 0,
-            death,
-            ..*row
-        }
-    } else {
-        BlockRefRow::default()
+    let by_block = BlockRefRow {
+        bytes: 0,
+        death,
+        ..*row
     };
     apply.put(tables::BLOCK_REF, &key.by_block(), &by_block);
     Ok(())
@@ -375,6 +384,16 @@ pub(crate) fn seal_block(apply: &mut Apply<'_>, block: BlockId, length: Option<u
 /// Returns whether a commit may reference the block: it must be open for writing or already referenced.
 pub fn may_refer(apply: &Apply<'_>, block: BlockId) -> Result<bool> {
     Ok(is_open(apply, block)? || is_referenced(apply, block)?)
+}
+
+/// Fails if a freed block is in use. No command can refer to such a block again, so `rows` need not be one view.
+pub(crate) fn check_unused(rows: &impl Rows, block: BlockId) -> Result<()> {
+    if is_referenced(rows, block)? || is_open(rows, block)? {
+        return Err(OmError::Inconsistent(format!(
+            "block {block} awaits deletion but is in use, so deletion has stopped"
+        )));
+    }
+    Ok(())
 }
 
 /// Whether a file or a snapshot refers to the block.

@@ -23,7 +23,6 @@ use crate::state::apply::Apply;
 use crate::state::content::range_set::RangeSet;
 use crate::state::limits::MAX_BLOCK;
 use crate::state::namespace::ROW_VERSION;
-use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -35,12 +34,6 @@ pub(crate) const STEP: u64 = 16;
 const MUCH_GARBAGE: u64 = 16 << 20;
 /// Datanodes free whole checksum windows, by default of this many bytes.
 pub(crate) const WINDOW: u64 = 16 << 10;
-
-/// Whether the command keeps the rows of compaction. Once they exist, commands of every layout do.
-pub(crate) fn is_enabled(apply: &Apply<'_>) -> Result<bool> {
-    Ok(apply.command.layout.has(Feature::Compaction)
-        || tables::GARBAGE.contains(apply, &GarbageKey)?)
-}
 
 /// Returns the sums over all blocks.
 pub fn totals(rows: &impl Rows) -> Result<GarbageTotals> {
@@ -190,13 +183,8 @@ pub(super) fn open(
     block: BlockId,
     redundancy: Option<Redundancy>,
 ) -> Result<()> {
-    if !is_enabled(apply)? {
-        return Ok(());
-    }
     let old = find(apply, block)?.unwrap_or_default();
-    let replication = redundancy
-        .filter(|_| apply.command.layout.has(Feature::ErasureCoding))
-        .map(Into::into);
+    let replication = redundancy.map(Into::into);
     replace(
         apply,
         block,
@@ -234,7 +222,7 @@ pub(super) fn seal(apply: &mut Apply<'_>, block: BlockId, length: Option<u64>) -
 
 /// Starts to count a sealed block of an older layout. Its first survey is due at once.
 pub(crate) fn adopt(apply: &mut Apply<'_>, block: BlockId) -> Result<()> {
-    if !is_enabled(apply)? || find(apply, block)?.is_some() {
+    if find(apply, block)?.is_some() {
         return Ok(());
     }
     let row = BlockRow {

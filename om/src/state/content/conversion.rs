@@ -18,7 +18,6 @@ use crate::state::apply::Apply;
 use crate::state::content::block_usage;
 use crate::state::namespace::ROW_VERSION;
 use crate::state::redundancy;
-use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -155,10 +154,8 @@ pub(crate) fn exempt_part(
     part: FileId,
     blocks: BTreeSet<BlockId>,
 ) -> Result<()> {
-    if apply.command.layout.has(Feature::UnqueuedParts) {
-        for block in blocks {
-            set_wanted(apply, part, block, None)?;
-        }
+    for block in blocks {
+        set_wanted(apply, part, block, None)?;
     }
     Ok(())
 }

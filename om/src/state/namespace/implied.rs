@@ -9,7 +9,6 @@ use super::Slot;
 use crate::error::Result;
 use crate::state::apply::Apply;
 use crate::state::namespace::SETGID;
-use crate::store::layout_version::Feature;
 
 /// Returns whether the directory exists only for the keys below it.
 pub(crate) fn is_transient(directory: &InodeRow) -> bool {
@@ -23,9 +22,6 @@ pub(crate) fn has_settings(
     dir: &DirRef,
     location: &LocationRow,
 ) -> Result<bool> {
-    if !apply.command.layout.has(Feature::DirectorySettings) {
-        return Ok(false);
-    }
     let row = super::directory(apply, dir)?.row;
     let above = DirRef {
         parent_id: location.parent_id,
@@ -63,14 +59,14 @@ fn has_first_rights(row: &InodeRow, parent: &InodeRow) -> bool {
 }
 
 /// Makes a directory that gets an owner, rights, attributes or a quota equal to one from `mkdir`.
-pub(crate) fn make_explicit(apply: &Apply<'_>, row: &mut InodeRow) {
-    row.implied &= !apply.command.layout.has(Feature::DirectorySettings);
+pub(crate) fn make_explicit(row: &mut InodeRow) {
+    row.implied = false;
 }
 
 /// Keeps `dir`, whose row is `current`, because a filesystem operation writes into it. It stays implicit for the check
 /// of rights, so the user that has created it can still remove it.
 pub(crate) fn keep(apply: &mut Apply<'_>, dir: &DirRef, current: &InodeRow) -> Result<()> {
-    if !apply.command.layout.has(Feature::DirectorySettings) || !is_transient(current) {
+    if !is_transient(current) {
         return Ok(());
     }
     let mut found = super::directory(apply, dir)?;

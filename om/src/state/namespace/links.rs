@@ -12,7 +12,6 @@ use ozone_tables::{FileId, InodeKey, LinkKey};
 use crate::error::Result;
 use crate::state::apply::Apply;
 use crate::state::namespace::{self, Slot, StoredInode};
-use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -57,9 +56,7 @@ pub(crate) fn balance(file: FileId, names: i64) -> Usage {
 }
 
 fn account_balance(apply: &mut Apply<'_>, file: FileId, dir: &DirRef, names: i64) {
-    if apply.command.layout.has(Feature::LinkBalances) {
-        apply.account(dir, balance(file, names));
-    }
+    apply.account(dir, balance(file, names));
 }
 
 /// Accounts for a `change` of the link count in `inodeTable`. `dir` may be any directory of the bucket.

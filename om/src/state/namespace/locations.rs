@@ -11,7 +11,7 @@ use ozone_tables::{FileId, LocationKey};
 use super::{ROOT_ID, Slot, StoredInode};
 use crate::error::Result;
 use crate::state::apply::Apply;
-use crate::state::content::{block_usage, extents};
+use crate::state::content::extents;
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -23,12 +23,7 @@ pub fn set(apply: &mut Apply<'_>, object: ObjectId, dir: &DirRef, name: &[u8]) {
 }
 
 /// Records the name of a key of an object store, so that compaction finds the key from its blocks.
-pub(crate) fn set_key(
-    apply: &mut Apply<'_>,
-    row: &InodeRow,
-    dir: &DirRef,
-    name: &[u8],
-) -> Result<()> {
+pub(crate) fn set_key(apply: &mut Apply<'_>, row: &InodeRow, dir: &DirRef, name: &[u8]) {
     let has_blocks = || {
         row.extents_in_table
             || row
@@ -36,10 +31,9 @@ pub(crate) fn set_key(
                 .iter()
                 .any(|extent| extents::in_block(extent).is_some())
     };
-    if dir.is_object_store() && has_blocks() && block_usage::is_enabled(apply)? {
+    if dir.is_object_store() && has_blocks() {
         put(apply, row.id(), dir, name);
     }
-    Ok(())
 }
 
 /// Reverses [`set_key`].

@@ -15,7 +15,6 @@ use crate::state::namespace::{
 };
 use crate::state::snapshots::change_log::Changed;
 use crate::state::{retained_sessions, usage};
-use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
 use crate::store::secrets;
 use crate::tables;
@@ -122,13 +121,9 @@ pub(super) fn dispose(
         return Ok(row);
     }
     apply.inode_gone(row.object_id);
-    let (last_parent, last_name) = match apply.command.layout.has(Feature::Acls) {
-        true => (dir.parent_id, name.to_vec().into()),
-        false => Default::default(),
-    };
     let orphan = OrphanRow {
-        last_parent,
-        last_name,
+        last_parent: dir.parent_id,
+        last_name: name.to_vec().into(),
         version: ROW_VERSION,
         volume_id: volume.0,
         bucket_id: bucket.0,

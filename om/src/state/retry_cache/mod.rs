@@ -18,7 +18,6 @@ use ozone_tables::{ReplyClientKey, ReplyKey};
 use self::unacknowledged::Unacknowledged;
 use crate::error::{OmError, Result, refuse};
 use crate::state::namespace::ROW_VERSION;
-use crate::store::layout_version::{Feature, LayoutVersion};
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -158,13 +157,7 @@ impl RetryCache {
 
     /// Caches the reply to a call that was applied at `index`, and evicts old entries. The caller must write the
     /// returned changes.
-    pub fn insert(
-        &mut self,
-        call: &Call,
-        index: u64,
-        response: Bytes,
-        layout: LayoutVersion,
-    ) -> Batch {
+    pub fn insert(&mut self, call: &Call, index: u64, response: Bytes) -> Batch {
         let mut changes = Batch::new();
         let client = self.clients.entry(call.client).or_default();
         debug_assert!(index > client.last, "log index {index} does not grow");
@@ -184,7 +177,7 @@ impl RetryCache {
         tables::REPLY.put(&mut changes, &ReplyKey::new(call.client, call.id), &row);
         let mut marked = BTreeSet::from([call.client]);
         // Evict first, so that even a very large reply displaces no other.
-        self.evict(layout, &mut changes, &mut marked);
+        self.evict(&mut changes, &mut marked);
         self.add_reply(call.client, call.id, index, response);
         self.evict_idle_clients(&mut changes, &mut marked);
         for id in marked {
@@ -258,10 +251,8 @@ impl RetryCache {
     /// The call whose reply is evicted next: the first of the largest client, if that exceeds its share. Otherwise
     /// the oldest, because the last replies of clients that have exited must go before those of a busy mount.
     /// Clients without a low-water mark get half the capacity together.
-    fn victim(&self, layout: LayoutVersion) -> Option<(ClientId, u64)> {
-        if layout.has(Feature::HadoopWrites)
-            && let Some(oldest) = self.unacknowledged.excess(self.max_bytes / 2)
-        {
+    fn victim(&self) -> Option<(ClientId, u64)> {
+        if let Some(oldest) = self.unacknowledged.excess(self.max_bytes / 2) {
             return Some(oldest);
         }
         if self.bytes <= self.max_bytes {
@@ -275,14 +266,9 @@ impl RetryCache {
     }
 
     /// Evicts replies while the cache exceeds its capacity.
-    fn evict(
-        &mut self,
-        layout: LayoutVersion,
-        changes: &mut Batch,
-        marked: &mut BTreeSet<ClientId>,
-    ) {
+    fn evict(&mut self, changes: &mut Batch, marked: &mut BTreeSet<ClientId>) {
         for _ in 0..MAX_DROPS {
-            let Some((id, call)) = self.victim(layout) else {
+            let Some((id, call)) = self.victim() else {
                 return;
             };
             if let Some(client) = self.clients.get_mut(&id) {

@@ -40,9 +40,7 @@ impl Fixture {
     fn reply(&mut self, call: Call, response: &str) {
         self.index += 1;
         let response = Bytes::from(response.to_owned());
-        let changes = self
-            .cache
-            .insert(&call, self.index, response, LayoutVersion::CURRENT);
+        let changes = self.cache.insert(&call, self.index, response);
         self.db.write(changes);
     }
 

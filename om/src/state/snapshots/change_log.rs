@@ -13,7 +13,6 @@ use crate::error::Result;
 use crate::state::apply::Apply;
 use crate::state::snapshots::span::SnapshotSpan;
 use crate::state::{namespace, snapshots};
-use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -94,11 +93,7 @@ pub fn write(apply: &mut Apply<'_>, before: &impl Rows) -> Result<()> {
         };
         known = Some((bucket, newest));
         let Some(newest) = newest else { continue };
-        if apply.command.layout.has(Feature::NetChanges) {
-            merge(apply, before, &changed, &changed.key(newest + 1))?;
-        } else if !changed.is_implied {
-            apply.put(tables::CHANGE_LOG, &changed.key(apply.index), &false);
-        }
+        merge(apply, before, &changed, &changed.key(newest + 1))?;
     }
     Ok(())
 }
@@ -112,9 +107,7 @@ fn merge(
     match tables::CHANGE_LOG.get(apply, key)? {
         Some(is_new) if is_new && !changed.exists(apply)? => {
             apply.delete(tables::CHANGE_LOG, key);
-            if apply.command.layout.has(Feature::SnapshotProtection)
-                && let Some(directory) = changed.directory(apply)?
-            {
+            if let Some(directory) = changed.directory(apply)? {
                 merge(apply, before, &directory, &directory.key(key.index))?;
             }
         }
@@ -130,9 +123,6 @@ fn merge(
 /// older snapshot, no comparison needs them.
 pub fn fold(apply: &mut Apply<'_>, span: &SnapshotSpan, limit: usize) -> Result<usize> {
     let heir = (span.older != 0).then_some(span.older + 1);
-    if heir.is_some() && !apply.command.layout.has(Feature::FoldedChanges) {
-        return Ok(0);
-    }
     let keys = ChangeLogKey::since(span.bucket, heir.map_or(0, |index| index + 1));
     let mut keys = tables::CHANGE_LOG.scan_keys(apply, &keys, limit)?;
     keys.retain(|key| span.newer.is_none_or(|newer| key.index < newer));

@@ -14,7 +14,6 @@ use crate::error::{OmError, Result};
 use crate::state::apply::Apply;
 use crate::state::limits::MAX_DEPTH;
 use crate::state::namespace::{self, StoredInode, links};
-use crate::store::layout_version::{Feature, LayoutVersion};
 use crate::store::rows::Rows;
 
 /// Refuses with `CROSS_DEVICE` a new name in `to` that would lie below other quotas than the name `source` of `file`.
@@ -65,15 +64,11 @@ pub(crate) fn check_move(
 
 /// Refuses the first limit of `space` for a directory whose files have names outside of it.
 pub(crate) fn check_new_quota(
-    layout: LayoutVersion,
     bucket: &BucketRow,
     directory: &LocationRow,
     space: Option<i64>,
 ) -> Result<()> {
-    if !layout.has(Feature::LinkBalances)
-        || space.is_none_or(|limit| limit <= 0)
-        || is_boundary(directory)
-    {
+    if space.is_none_or(|limit| limit <= 0) || is_boundary(directory) {
         return Ok(());
     }
     let name = String::from_utf8_lossy(&directory.name);
@@ -106,9 +101,6 @@ fn is_boundary(directory: &LocationRow) -> bool {
 
 /// Returns the bucket of `dir` if one of its directories may have a quota.
 fn bucket_with_boundaries(apply: &Apply<'_>, dir: &DirRef) -> Result<Option<BucketRow>> {
-    if !apply.command.layout.has(Feature::LinkBalances) {
-        return Ok(None);
-    }
     let bucket = namespace::bucket_by_id(apply, dir.volume(), dir.bucket())?;
     Ok(bucket.filter(BucketRow::has_directory_quotas))
 }

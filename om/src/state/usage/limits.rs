@@ -13,7 +13,6 @@ use super::scopes::QuotaPath;
 use crate::error::{OmError, Result, refuse};
 use crate::state::apply::Apply;
 use crate::state::namespace;
-use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -244,7 +243,7 @@ pub(crate) fn check_volume_space(
     let limit = u64::try_from(volume.quota_bytes)
         .ok()
         .filter(|limit| *limit > 0);
-    let Some(limit) = limit.filter(|_| apply.command.layout.has(Feature::Quotas)) else {
+    let Some(limit) = limit else {
         return Ok(());
     };
     let mut total: u64 = 0;
@@ -260,9 +259,9 @@ pub(crate) fn check_volume_space(
 }
 
 /// Refuses one more bucket or link in a volume whose namespace quota is used up.
-pub(crate) fn check_volume_names(apply: &Apply<'_>, volume: &VolumeRow) -> Result<()> {
+pub(crate) fn check_volume_names(volume: &VolumeRow) -> Result<()> {
     let limit = u64::try_from(volume.quota_namespace).unwrap_or(0);
-    if !apply.command.layout.has(Feature::Quotas) || limit == 0 || volume.used_namespace < limit {
+    if limit == 0 || volume.used_namespace < limit {
         return Ok(());
     }
     Err(exceeded(format!(

@@ -20,7 +20,6 @@ use crate::error::Result;
 use crate::state::apply::Apply;
 use crate::state::limits::MAX_DEPTH;
 use crate::state::namespace::{self, Slot, links};
-use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -101,13 +100,7 @@ pub(crate) fn settle(apply: &mut Apply<'_>) -> Result<()> {
         let Some(mut bucket) = namespace::bucket_by_id(apply, volume, id)? else {
             continue;
         };
-        // While an OM of an older layout is a member, all count only whole buckets, as that one does.
-        let has_directories =
-            apply.command.layout.has(Feature::Quotas) || bucket.accounting.is_some();
-        let total = match has_directories {
-            true => settle_directories(apply, &mut bucket, changes)?,
-            false => changes.into_values().sum(),
-        };
+        let total = settle_directories(apply, &mut bucket, changes)?;
         if total == Usage::default() {
             continue;
         }
@@ -118,11 +111,9 @@ pub(crate) fn settle(apply: &mut Apply<'_>) -> Result<()> {
         );
         bucket.used_namespace = bucket.used_namespace.saturating_add_signed(total.names);
         bucket.used_bytes = bucket.used_bytes.saturating_add_signed(total.space);
-        if has_directories {
-            let state = bucket.accounting.get_or_insert_default();
-            state.directories += total.directories;
-            state.size = state.size.wrapping_add(total.size);
-        }
+        let state = bucket.accounting.get_or_insert_default();
+        state.directories += total.directories;
+        state.size = state.size.wrapping_add(total.size);
         apply.put_bucket(&bucket);
     }
     Ok(())
@@ -162,7 +153,7 @@ fn settle_directories(
             id = ObjectId(row.parent_id);
         }
     }
-    if scopes::are_used(apply, bucket) && std::mem::take(&mut apply.usage.is_buffered) {
+    if scopes::are_used(bucket) && std::mem::take(&mut apply.usage.is_buffered) {
         let limited = ancestors.iter().filter(|(_, (row, _))| row.quota.is_some());
         let limited: Vec<u64> = limited.map(|(id, _)| id.0).collect();
         apply.usage.prepaid = limits::pay(bucket, apply.command.session, &limited, total.amount());

@@ -14,7 +14,6 @@ use ozone_tables::{BucketIdKey, ObjectKey, OwnerKey, OwnerShare};
 use crate::error::{OmError, Result};
 use crate::state::apply::Apply;
 use crate::state::namespace::flat;
-use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -30,7 +29,7 @@ fn usage_of(inode: &InodeShare) -> Usage {
 
 /// Counts the inodes that the operation has created, changed or removed.
 pub(crate) fn settle(apply: &mut Apply<'_>) -> Result<()> {
-    if !apply.command.layout.has(Feature::OwnerUsage) || apply.is_trial() {
+    if apply.is_trial() {
         return Ok(());
     }
     let mut buckets = BTreeMap::new();

@@ -15,7 +15,6 @@ use crate::error::{OmError, Result};
 use crate::state::apply::Apply;
 use crate::state::limits::MAX_DEPTH;
 use crate::state::namespace::{self, Slot};
-use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
 
 /// The directories with a quota on the way up from a directory, itself included.
@@ -50,8 +49,8 @@ impl QuotaPath {
 }
 
 /// Whether reservations in the bucket have scopes.
-pub(crate) fn are_used(apply: &Apply<'_>, bucket: &BucketRow) -> bool {
-    apply.command.layout.has(Feature::DirectoryReservations) && bucket.has_directory_quotas()
+pub(crate) fn are_used(bucket: &BucketRow) -> bool {
+    bucket.has_directory_quotas()
 }
 
 /// Returns the scope of a file's content, or of a directory's entries.
@@ -78,9 +77,7 @@ pub(crate) fn of_inode(
 
 /// Voids the scopes that mounts have learnt. The caller stores the bucket.
 pub(crate) fn begin_epoch(apply: &Apply<'_>, bucket: &mut BucketRow) {
-    if apply.command.layout.has(Feature::DirectoryReservations) {
-        bucket.accounting.get_or_insert_default().scope_epoch = apply.index;
-    }
+    bucket.accounting.get_or_insert_default().scope_epoch = apply.index;
 }
 
 /// Prepares for an entry of `from` that gets a name in `to`. If that lies in another scope, fails with `QUOTA_RESERVED`
@@ -91,7 +88,7 @@ pub(super) fn cross(
     (from, to): (&DirRef, &DirRef),
     is_directory: bool,
 ) -> Result<()> {
-    if !are_used(apply, &bucket) {
+    if !are_used(&bucket) {
         return Ok(());
     }
     let old = QuotaPath::of(&*apply, &bucket, from.parent_id)?;

@@ -33,7 +33,6 @@ use crate::state::compaction::plan::{self, NewBlock, Piece};
 use crate::state::compaction::survey;
 use crate::state::content::block_usage;
 use crate::state::content::conversion::DESPITE_SNAPSHOTS;
-use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
 use crate::tables;
 use crate::workers::own_block;
@@ -115,7 +114,7 @@ impl Compactor {
                 && !tables::UNCONVERTED_DUE.any(rows, &Keys::all())?
                 && !tables::FRAGMENTED_DUE.any(rows, &Keys::all())?)
         });
-        if !leader.common_layout().has(Feature::Compaction) || is_idle.await? {
+        if is_idle.await? {
             return Ok(false);
         }
         let mut has_worked = self.serve_requests().await?;

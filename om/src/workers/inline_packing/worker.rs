@@ -154,7 +154,7 @@ impl InlinePacker {
         let after = self.pass.after.clone();
         let now_ms = i64::try_from(leader.clock.wall_ms()).unwrap_or(i64::MAX);
         let now_ms = now_ms.max(leader.pack_until_ms.load(Ordering::Relaxed));
-        let default = leader.default_redundancy();
+        let default = leader.default_replication;
         let batch = leader.read(move |store| {
             let scan = QueueScan {
                 after,

@@ -3,8 +3,8 @@
 use ozone_om::state::snapshots::{self, freed_space};
 use ozone_proto::namespace::MeasureSnapshotResponse;
 
-use super::OLD_LAYOUT;
 use super::rig::{CELL, Rig};
+use crate::old_rows;
 use crate::support::unlink;
 
 fn measure(rig: &Rig, index: u64) -> MeasureSnapshotResponse {
@@ -28,9 +28,8 @@ fn delete_as_predicted(rig: &mut Rig, index: u64) -> u64 {
 
 #[test]
 fn a_shared_block_counts_once_and_only_for_its_last_holder() {
-    for layout in [None, OLD_LAYOUT] {
+    for is_old in [false, true] {
         let mut rig = Rig::new();
-        rig.om.layout = layout;
         let [file, copy, other, kept] = ["file", "copy", "other", "kept"].map(|it| rig.create(it));
         rig.write(&file, 0..8);
         rig.write(&other, 0..5);
@@ -45,7 +44,9 @@ fn a_shared_block_counts_once_and_only_for_its_last_holder() {
             "awaits the purge"
         );
         rig.om.purge();
-        rig.om.layout = None;
+        if is_old {
+            old_rows::drop_block_usage(&rig.om);
+        }
         let freed = [2, 0, 1].map(|n| delete_as_predicted(&mut rig, snapshots[n]));
         assert_eq!(freed, [0, 0, 8]);
     }

@@ -18,10 +18,8 @@ use self::rig::{CELL, Rig};
 use crate::gdpr::create_gdpr_bucket;
 use crate::object_store::object_store;
 use crate::objects::args;
+use crate::old_rows;
 use crate::support::{extent, unlink};
-
-/// The last layout without compaction.
-const OLD_LAYOUT: Option<u32> = Some(8);
 
 #[test]
 fn a_long_dead_range_is_trimmed_and_refused_from_then_on() {
@@ -72,11 +70,10 @@ fn a_rewrite_merges_fragments_and_yields_to_a_writer() {
 #[test]
 fn an_overwritten_file_of_an_older_layout_becomes_one_extent() {
     let mut rig = Rig::new();
-    rig.om.layout = OLD_LAYOUT;
     let file = rig.create("file");
     rig.write(&file, 0..128);
     rig.write(&file, (0..128).step_by(2));
-    rig.om.layout = None;
+    old_rows::drop_block_usage(&rig.om);
     rig.compact();
     assert_eq!((rig.map("file").len(), rig.stored()), (1, 128));
 }
@@ -154,9 +151,8 @@ fn a_snapshot_pins_only_its_ranges_until_it_is_deleted() {
 
 #[test]
 fn a_range_that_only_a_later_snapshot_has_is_kept() {
-    for layout in [OLD_LAYOUT, None] {
+    for is_old in [true, false] {
         let mut rig = Rig::new();
-        rig.om.layout = layout;
         let (file, block) = (rig.create("file"), rig.block(32));
         for cell in [0, 16] {
             rig.om
@@ -166,7 +162,9 @@ fn a_range_that_only_a_later_snapshot_has_is_kept() {
         let map = rig.map("file");
         rig.om.release(rig.session, block);
         rig.punch(&file, [0]);
-        rig.om.layout = None;
+        if is_old {
+            old_rows::drop_block_usage(&rig.om);
+        }
         rig.compact();
         assert_eq!((rig.read(&map).len(), rig.stored()), (1, 2));
     }
@@ -174,9 +172,8 @@ fn a_range_that_only_a_later_snapshot_has_is_kept() {
 
 #[test]
 fn keys_of_an_object_store_are_rewritten_whatever_layout_has_stored_them() {
-    for layout in [OLD_LAYOUT, None] {
+    for is_old in [true, false] {
         let mut rig = Rig::with(object_store);
-        rig.om.layout = layout;
         let block = rig.block(16);
         for n in 0..8u64 {
             let key_args = KeyArgs {
@@ -186,9 +183,11 @@ fn keys_of_an_object_store_are_rewritten_whatever_layout_has_stored_them() {
             rig.ok(Body::PutKey(PutKeyRequest { key_args }));
         }
         rig.om.release(rig.session, block);
-        assert_eq!(rig.om.keys(tables::BLOCK).is_empty(), layout == OLD_LAYOUT);
+        if is_old {
+            old_rows::drop_block_usage(&rig.om);
+        }
+        assert_eq!(rig.om.keys(tables::BLOCK).is_empty(), is_old);
         let content = rig.content("a/5");
-        rig.om.layout = None;
         rig.compact();
         assert_eq!((rig.content("a/5"), rig.stored()), (content, 8));
     }
@@ -222,7 +221,7 @@ fn moved_ciphertext_keeps_its_keystream() {
     );
 }
 
-/// Each step has an action, a file and some cells. The first `old` steps have the old layout.
+/// Each step has an action, a file and some cells. The first `old` steps leave the rows of an old layout.
 fn run_history(steps: Vec<(u8, usize, Vec<u64>)>, old: usize, converts: bool) {
     const NAMES: [&str; 3] = ["a", "b", "c"];
     let mut rig = Rig::new();
@@ -230,7 +229,9 @@ fn run_history(steps: Vec<(u8, usize, Vec<u64>)>, old: usize, converts: bool) {
     let mut redundancy = None;
     let (mut snapshots, mut pending) = (Vec::new(), Vec::new());
     for (step, (action, n, cells)) in steps.into_iter().enumerate() {
-        rig.om.layout = OLD_LAYOUT.filter(|_| step < old);
+        if step == old {
+            old_rows::drop_block_usage(&rig.om);
+        }
         let run = cells[0]..cells[0] + cells.len() as u64;
         match action {
             0..4 => _ = rig.write(&files[n], cells),

@@ -9,10 +9,8 @@ use ozone_proto::namespace::{DirRef, InodeKind, TreeEntry};
 
 use super::model::Model;
 use super::oracle::{Tree, tree};
+use crate::old_rows;
 use crate::support::{id, unlink};
-
-/// The last layout that logs each command by itself.
-const OLD_LAYOUT: Option<u32> = Some(8);
 
 fn check(comparison: &Comparison<'_>, limit: usize) {
     let root = comparison.root;
@@ -120,10 +118,9 @@ fn a_temporary_file_changes_the_times_of_its_directory() {
 
 #[test]
 fn long_runs_and_too_many_runs_of_the_log_are_compared_in_full() {
-    for (layout, files) in [(None, 600), (OLD_LAYOUT, 4100)] {
+    for (is_old, files) in [(false, 600), (true, 4100)] {
         let dir = tempfile::tempdir().unwrap();
         let mut model = Model::new(dir.path(), 1);
-        model.om.layout = layout;
         for name in ["kept", "gone", "0"] {
             model.om.create(model.root, name, InodeKind::File);
         }
@@ -133,6 +130,9 @@ fn long_runs_and_too_many_runs_of_the_log_are_compared_in_full() {
         }
         for n in 0..files {
             model.om.create(model.root, &n.to_string(), InodeKind::File);
+        }
+        if is_old {
+            old_rows::split_change_log(&model.om);
         }
         check_all(&model, 500);
     }

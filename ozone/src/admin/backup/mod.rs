@@ -152,11 +152,7 @@ fn is_silent(member: &Member) -> bool {
 
 async fn ask(probe: &Probe, member: &Member, action: &Action) -> Result<Vec<BackupInfo>> {
     if !is_silent(member) {
-        let report = member.report.as_ref().map_err(Clone::clone)?;
-        ensure!(
-            report.backups.is_some(),
-            "it runs an older release, which takes no backups"
-        );
+        member.report.as_ref().map_err(Clone::clone)?;
     }
     let mut client = BackupServiceClient::new(probe.channel(member.service, &member.address)?);
     let reply = match action {

@@ -72,6 +72,7 @@ pub(super) fn run(args: &RestoreArgs, config: Config) -> Result<()> {
         anyhow::Ok(server)
     };
     let restore = Restore::plan(series, backup, &dirs, stopped()?.log_dir());
+    restore.check_layout()?;
     let now_ms = SystemClock::new().wall_ms();
     output::line(format_args!(
         "This {name} returns to backup {}, which is {} old. Later changes are lost.\n\

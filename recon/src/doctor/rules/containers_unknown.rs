@@ -16,7 +16,7 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
             ),
         )
         .cause("SCM has lost changes, as after a restore from an old copy of its directories")
-        .effect("their files are unreadable until SCM has begun a new epoch and adopted them. Striped ones also wait for `ozone admin upgrade finalize`")
+        .effect("their files are unreadable until SCM has begun a new epoch and adopted them")
         .command("ozone admin safemode status --verbose")
     });
     finding.into_iter().collect()

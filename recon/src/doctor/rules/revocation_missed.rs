@@ -26,9 +26,7 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
                 Warning,
                 format!("{name} has missed the revocation of a certificate"),
             )
-            .cause(
-                "it cannot reach the security service of SCM's leader, or runs an earlier release",
-            )
+            .cause("it cannot reach the security service of SCM's leader")
             .effect("it still serves the holder of that certificate")
             .command(format!(
                 "ozone getconf confKey ozone.scm.security.service.address   # on the host of {name}"

@@ -477,7 +477,7 @@ fn a_group_of_old_copies_begins_an_epoch_but_a_superseded_or_empty_one_stops() {
 #[test]
 fn a_copy_from_before_the_finalization_begins_an_epoch_and_spares_the_newer_backup() {
     let mut cluster = cluster_with(&[
-        ("ozone.om.init.default.layout.version", "11"),
+        ("ozone.om.init.default.layout.version", "16"),
         ("ozone.backup.dir", "{dir}/backups"),
         ("ozone.backup.keep", "1"),
     ]);
@@ -492,7 +492,7 @@ fn a_copy_from_before_the_finalization_begins_an_epoch_and_spares_the_newer_back
     assert_suspended(&cluster);
     back_up(&cluster);
     cluster.kill9(Daemon::Om);
-    // The OM may have replaced the first backup, because the finalization gives it new keys.
+    // The OM may have replaced the first backup, so its id comes from the note.
     let plan = cluster.ozone(&["admin", "backup", "restore", "om", "--dry-run"]);
     let note = String::from_utf8_lossy(&plan.stderr);
     let (_, newer) = note
@@ -506,8 +506,8 @@ fn a_copy_from_before_the_finalization_begins_an_epoch_and_spares_the_newer_back
 #[test]
 fn a_restore_during_a_pending_upgrade_begins_an_epoch_before_it_serves() {
     let mut cluster = cluster_with(&[
-        ("ozone.om.init.default.layout.version", "11"),
-        ("hdds.scm.init.default.layout.version", "6"),
+        ("ozone.om.init.default.layout.version", "16"),
+        ("hdds.scm.init.default.layout.version", "8"),
         ("ozone.backup.dir", "{dir}/backups"),
     ]);
     put(&cluster, "older");

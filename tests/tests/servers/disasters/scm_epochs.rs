@@ -389,10 +389,10 @@ fn a_replica_that_has_moved_is_found_and_a_deletion_from_before_the_epoch_is_can
 }
 
 #[test]
-fn a_copy_from_before_the_finalization_adopts_stripes_after_another_one() {
+fn a_copy_from_before_the_finalization_adopts_later_stripes() {
     let mut scms = Scms::single(options(5));
     scms.daemons
-        .set("hdds.scm.init.default.layout.version", "7");
+        .set("hdds.scm.init.default.layout.version", "8");
     scms.start_primary();
     start_others(&mut scms.daemons);
     take_copies(&mut scms, &[1]);
@@ -411,8 +411,6 @@ fn a_copy_from_before_the_finalization_adopts_stripes_after_another_one() {
     go_back(&mut scms, &[1]);
     let cluster = &scms.daemons;
     wait_for_epoch(cluster, "old copy");
-    cluster.doctor().finds("containers_unknown", &[]);
-    finalize(cluster);
     cluster.doctor().clears("containers_unknown");
     accept(cluster);
     assert!(

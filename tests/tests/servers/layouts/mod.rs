@@ -286,14 +286,39 @@ fn newer_layouts_are_refused_with_both_versions() {
 }
 
 #[test]
-fn an_older_om_layout_is_refused_with_both_versions() {
+fn older_layouts_are_refused_with_the_release_that_upgrades_them() {
     let cluster = stopped_cluster();
+    for (server, name, oldest) in [(Daemon::Om, "om", 16), (Daemon::Scm, "scm", 8)] {
+        let file = cluster
+            .dir()
+            .join(format!("metadata/{name}/current/VERSION"));
+        replace(&file, "layoutVersion", &(oldest - 1).to_string());
+        let versions = format!("is {}, but this release needs layout {oldest}", oldest - 1);
+        let words = ["release 0.4.0", &versions, file.to_str().unwrap()];
+        assert_refused(&cluster.refused(server), &words);
+        assert_refused(&Refused::from(&cluster.ozone(&[name, "--init"])), &words);
+    }
+}
+
+#[test]
+fn a_backup_of_an_older_layout_is_refused_and_replaces_nothing() {
+    let mut cluster = Daemons::new(options(&[("ozone.backup.dir", "{dir}/backups")]));
+    cluster.start_servers();
+    cluster.succeed(&["sh", "volume", "create", "earlier"]);
     let file = cluster.dir().join("metadata/om/current/VERSION");
-    let expected = format!("needs layout {}", replace(&file, "layoutVersion", "1"));
-    let words = ["layoutVersion is 1", &expected, file.to_str().unwrap()];
-    assert_refused(&cluster.refused(Daemon::Om), &words);
-    let init = cluster.ozone(&["om", "--init"]);
-    assert_refused(&Refused::from(&init), &words);
+    let own = replace(&file, "layoutVersion", "13");
+    cluster.succeed(&["admin", "backup", "create"]);
+    cluster.succeed(&["sh", "volume", "create", "later"]);
+    cluster.kill9(Daemon::Om);
+    replace(&file, "layoutVersion", &own);
+    let restore = cluster.ozone(&["admin", "backup", "restore", "om"]);
+    assert_refused(
+        &Refused::from(&restore),
+        &["layoutVersion is 13", "release 0.4.0"],
+    );
+    cluster.start_one(Daemon::Om);
+    cluster.succeed(&["sh", "volume", "info", "later"]);
+    cluster.stop_all();
 }
 
 #[test]

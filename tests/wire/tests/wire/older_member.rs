@@ -20,8 +20,9 @@ use ozone_tests::{Daemon, DaemonOptions, Daemons};
 use tokio::runtime::Runtime;
 use tokio_stream::wrappers::TcpListenerStream;
 
-/// The layout of the OM and the command version of SCM in the older release.
-const OLD_VERSION: u32 = 2;
+/// The layouts of the older release.
+const OLD_OM: u32 = 16;
+const OLD_SCM: u32 = 8;
 
 /// Stands for the older release, of which the leader sees only the version that it announces.
 struct Discard;
@@ -49,7 +50,7 @@ impl StateMachine for Discard {
 }
 
 /// Joins the group whose only log is in `logs`, as the member `old`.
-async fn join(logs: &Path, leader_port: &str, own_dir: &Path) -> Arc<Group> {
+async fn join(logs: &Path, leader_port: &str, own_dir: &Path, layout: u32) -> Arc<Group> {
     let mut names = std::fs::read_dir(logs).unwrap().flatten();
     let group_id = names.find_map(|entry| entry.file_name().to_str()?.parse().ok());
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -72,10 +73,10 @@ async fn join(logs: &Path, leader_port: &str, own_dir: &Path) -> Arc<Group> {
             name: "old".to_owned(),
             client_address: address.clone(),
             address,
-            layout_version: OLD_VERSION,
+            layout_version: layout,
         },
         layout: LayoutConfig {
-            initial: OLD_VERSION,
+            initial: layout,
             version_dir: None,
         },
         others: vec![format!("127.0.0.1:{leader_port}")],
@@ -98,14 +99,14 @@ fn with_older_member(initial: &'static str, check: impl FnOnce(&Daemons, &Runtim
         cluster.dir().join("metadata/ratis"),
         cluster.property("ozone.om.ratis.port"),
     );
-    let _member = runtime.block_on(join(&logs, port, dir.path()));
+    let _member = runtime.block_on(join(&logs, port, dir.path(), OLD_OM));
     check(&cluster, &runtime);
 }
 
-fn wait_for_refusal(cluster: &Daemons, leader: Daemon) {
+fn wait_for_refusal(cluster: &Daemons, leader: Daemon, layout: u32) {
     wait_for(Duration::from_secs(120), || {
         let log = cluster.log(leader);
-        log.contains("supports layout 2, but")
+        log.contains(&format!("supports layout {layout}, but"))
             .then_some(())
             .ok_or(log)
     });
@@ -113,7 +114,7 @@ fn wait_for_refusal(cluster: &Daemons, leader: Daemon) {
 
 #[test]
 fn the_leader_refuses_a_finalization_while_a_member_is_older() {
-    with_older_member("2", |cluster, runtime| {
+    with_older_member("16", |cluster, runtime| {
         wait_for(Duration::from_secs(120), || {
             let roles = cluster.succeed(&["admin", "om", "roles"]);
             roles.contains("FOLLOWER").then_some(()).ok_or(roles)
@@ -139,7 +140,7 @@ fn the_leader_refuses_a_finalization_while_a_member_is_older() {
 #[test]
 fn an_older_server_cannot_join_a_finalized_service() {
     with_older_member("0", |cluster, _| {
-        wait_for_refusal(cluster, Daemon::Om);
+        wait_for_refusal(cluster, Daemon::Om, OLD_OM);
         assert_eq!(
             cluster.succeed(&["admin", "om", "roles"]).lines().count(),
             1
@@ -150,15 +151,14 @@ fn an_older_server_cannot_join_a_finalized_service() {
 #[test]
 fn a_finalization_shuts_out_older_scms_and_datanodes() {
     let mut cluster = Daemons::new(DaemonOptions {
-        properties: vec![("hdds.scm.init.default.layout.version", "2")],
+        properties: vec![("hdds.scm.init.default.layout.version", "8")],
         ..DaemonOptions::single_replica()
     });
     cluster.start_servers();
     // SCM refuses to start if this file has a newer layout than its own.
     let version_file = cluster.dir().join("metadata/scm/current/VERSION");
     let read = || std::fs::read_to_string(&version_file).unwrap();
-    let [old, new] =
-        [OLD_VERSION, ozone_scm::LAYOUT_VERSION].map(|it| format!("layoutVersion={it}\n"));
+    let [old, new] = [OLD_SCM, ozone_scm::LAYOUT_VERSION].map(|it| format!("layoutVersion={it}\n"));
     cluster.kill9(Daemon::Scm);
     std::fs::write(&version_file, read().replace(&new, &old)).unwrap();
     cluster.start_one(Daemon::Scm);
@@ -183,7 +183,7 @@ fn a_finalization_shuts_out_older_scms_and_datanodes() {
             uuid: Some("00000000-0000-0000-0000-000000000008".to_owned()),
             ..Default::default()
         }),
-        max_layout_version: OLD_VERSION,
+        max_layout_version: OLD_SCM,
         ..Default::default()
     };
     let reply = runtime
@@ -197,6 +197,6 @@ fn a_finalization_shuts_out_older_scms_and_datanodes() {
 
     let logs = cluster.dir().join("metadata/scm-ha");
     let port = cluster.property("ozone.scm.ratis.port");
-    let _member = runtime.block_on(join(&logs, port, dir.path()));
-    wait_for_refusal(&cluster, Daemon::Scm);
+    let _member = runtime.block_on(join(&logs, port, dir.path(), OLD_SCM));
+    wait_for_refusal(&cluster, Daemon::Scm, OLD_SCM);
 }

@@ -43,12 +43,6 @@ impl Offer<'_> {
         !self.rivals.is_empty()
     }
 
-    /// Whether one of those sessions can only drop its whole cache, because its mount is of an older release.
-    pub(crate) fn needs_reset(&self) -> bool {
-        let mut rivals = self.rivals.iter().filter_map(|id| self.leases.holder(*id));
-        rivals.any(|rival| !rival.knows_directories())
-    }
-
     /// Takes the other sessions' leases on the directory and its `files`, or without that list all their leases. Returns
     /// whether the directory is delegated now. A session stays a holder of the files for which `is_open` is true.
     pub(crate) async fn confirm(

@@ -49,7 +49,7 @@ impl Rules for Lifecycle {
             .iter()
             .any(|rule| rule.enabled && rule.transition.or(rule.noncurrent_transition).is_some())
         {
-            Box::pin(ctx.leader.check_scheme(SCHEME)).await?;
+            Box::pin(ctx.leader.blocks.check_datanodes(SCHEME)).await?;
         }
         Ok(())
     }

@@ -26,7 +26,6 @@ use crate::ops::operation::{
 use crate::state::apply::Apply;
 use crate::state::target::Target;
 use crate::state::{bucket_settings, namespace};
-use crate::store::layout_version::{Feature, LayoutVersion};
 use crate::store::rows::Rows;
 
 /// The conditions under which one kind of setting may change. They hold for a new bucket too.
@@ -135,13 +134,6 @@ impl WriteOperation for SetBucketSettingRequest {
     fn space(&self) -> Space {
         // On a full disk, access must be revocable, and lifecycle rules can free space.
         Space::Frees
-    }
-
-    fn since_layout(&self) -> LayoutVersion {
-        match self.kind() {
-            SettingKind::SnapshotSchedule => Feature::SnapshotProtection.layout(),
-            _ => Feature::BucketSettings.layout(),
-        }
     }
 
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {

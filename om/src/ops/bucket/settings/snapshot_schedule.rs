@@ -9,20 +9,13 @@ use super::Rules;
 use crate::error::{OmError, Result, refuse};
 use crate::ops::operation::Prepare;
 use crate::ops::snapshot::hold;
-use crate::replica::members::check_layout;
 use crate::state::snapshots::schedule;
-use crate::store::layout_version::Feature;
 
 /// The most snapshots that the schedule of an ordinary user may keep. All buckets share the cluster's limit.
 const MAX_KEPT: u64 = 1000;
 
 impl Rules for SnapshotSchedule {
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
-        // CreateBucket can carry the setting too.
-        check_layout(
-            ctx.leader.common_layout(),
-            Feature::SnapshotProtection.layout(),
-        )?;
         ctx.leader.snapshots.check_enabled()?;
         if (self.interval_ms == 0) != (self.keep == 0) || !self.interval_ms.is_multiple_of(1000) {
             return Err(refuse::invalid(

@@ -8,7 +8,6 @@ use crate::ops::inode::create;
 use crate::ops::operation::{WriteOperation, check_rights};
 use crate::state::apply::CommandContext;
 use crate::store::BatchOverlay;
-use crate::store::layout_version::Feature;
 
 /// Applies the create, and adds its invalidations to `changes`. Returns `None` for a refusal: the mount then sends the
 /// create alone, and gets the reason.
@@ -22,7 +21,7 @@ pub(super) fn apply(
         && !request.unnamed
         && request.object_id == 0
         && !request.lease_effects().beyond_buckets;
-    if !is_plain || !command.layout.has(Feature::TrailingCreates) {
+    if !is_plain {
         return Ok(None);
     }
     let applied = command.apply(rows, |apply| {

@@ -7,7 +7,7 @@ use ozone_proto::om::{AllocateBlockRequest, AllocateBlockResponse};
 use super::commit::unmoved_parent;
 use super::{allocated, check_quotas};
 use crate::access::rights::{Access, Right};
-use crate::error::{Result, refuse};
+use crate::error::Result;
 use crate::ops::key::commit::own_key;
 use crate::ops::operation::{
     LeaseEffects, Operation, Prepare, RowBound, Space, Visitor, WriteOperation,
@@ -15,7 +15,6 @@ use crate::ops::operation::{
 use crate::state::apply::Apply;
 use crate::state::open_keys::OpenedKey;
 use crate::state::target::Target;
-use crate::store::layout_version::{Feature, LayoutVersion};
 
 impl Operation for AllocateBlockRequest {
     type Reply = AllocateBlockResponse;
@@ -42,10 +41,6 @@ impl WriteOperation for AllocateBlockRequest {
         Space::Takes
     }
 
-    fn since_layout(&self) -> LayoutVersion {
-        Feature::HadoopWrites.layout()
-    }
-
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
         let (leader, args, client) = (ctx.leader, self.key_args.clone(), self.client_id);
         let opened = leader.read_cached(move |rows| {
@@ -70,9 +65,6 @@ impl WriteOperation for AllocateBlockRequest {
     }
 
     fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
-        if !apply.command.layout.has(Feature::HadoopWrites) {
-            return Err(refuse::not_applicable());
-        }
         let mut opened = own_key(apply, &self.key_args, self.client_id)?;
         if let Some(lease) = opened.lease(apply)? {
             lease.check_held(apply, &self.key_args.key_name)?;

@@ -28,8 +28,8 @@ pub(crate) async fn prepare(args: &mut KeyArgs, leader: &Leader) -> Result<()> {
         .await?;
     let default = bucket
         .replication
-        .unwrap_or(leader.default_redundancy().into());
-    let requested = RequestedRedundancy::of_key(args).to_row(leader.common_layout())?;
+        .unwrap_or(leader.default_replication.into());
+    let requested = RequestedRedundancy::of_key(args).to_row()?;
     // A client without settings asks for THREE, even of a cluster with one datanode or an erasure-coded bucket.
     let overrides_three = leader.default_replication == Redundancy::ONE
         || Redundancy::of_row(Some(default)).scheme().is_some();

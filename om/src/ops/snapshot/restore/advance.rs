@@ -18,7 +18,6 @@ use crate::ops::operation::{
 use crate::ops::quota::set_property::limit_bucket;
 use crate::state::apply::Apply;
 use crate::state::target::Target;
-use crate::store::layout_version::{Feature, LayoutVersion};
 use crate::tables;
 
 /// The rows of [`tables::RESTORED_LINK`] that one command removes.
@@ -48,18 +47,12 @@ impl WriteOperation for AdvanceRestoreRequest {
         Space::takes_if(self.steps.iter().any(adds))
     }
 
-    fn since_layout(&self) -> LayoutVersion {
-        Feature::SnapshotProtection.layout()
-    }
-
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
         if !ctx.is_internal() {
             let message = "only the OM itself carries out a restore";
             return Err(OmError::refused(Status::PermissionDenied, message));
         }
-        if self.steps.iter().any(RestoreStep::sets_quota)
-            && ctx.leader.common_layout().has(Feature::RestoredQuotas)
-        {
+        if self.steps.iter().any(RestoreStep::sets_quota) {
             let names = (&*self.volume, &*self.bucket);
             limit_bucket(ctx, names, true, QuotaMode::Directories).await?;
         }

@@ -11,7 +11,6 @@ use crate::state::apply::Apply;
 use crate::state::namespace;
 use crate::state::principal::Principal;
 use crate::state::target::Target;
-use crate::store::layout_version::{Feature, LayoutVersion};
 use crate::store::rows::Rows;
 
 pub(super) fn owner_of<'a>(volume: &'a str, bucket: &'a str) -> Access<'a> {
@@ -78,10 +77,6 @@ impl Operation for CancelRestoreRequest {
 impl WriteOperation for CancelRestoreRequest {
     fn space(&self) -> Space {
         Space::Frees
-    }
-
-    fn since_layout(&self) -> LayoutVersion {
-        Feature::SnapshotProtection.layout()
     }
 
     fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {

@@ -12,7 +12,6 @@ use crate::state::apply::Apply;
 use crate::state::namespace;
 use crate::state::snapshots::{self, holds};
 use crate::state::usage::limits;
-use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -61,7 +60,7 @@ pub(crate) fn begin(
         id: apply.index,
         first_id: apply.next_ids(RESERVED_IDS)?,
         is_ordinary: apply.command.caller.ordinary,
-        compares_path_alone: apply.command.layout.has(Feature::PathComparisons),
+        compares_path_alone: true,
         ..describe(source, target, options)
     };
     if !job.is_in_place() {
@@ -126,10 +125,7 @@ pub(super) fn end(apply: &mut Apply<'_>, job: &mut RestoreJob) -> Result<()> {
             delete::remove(apply, snapshot)?;
         }
     }
-    if job.is_in_place()
-        && job.state() != RestoreState::Done
-        && apply.command.layout.has(Feature::RestoredQuotas)
-    {
+    if job.is_in_place() && job.state() != RestoreState::Done {
         // The job may have raised the mode for a quota that it has not restored.
         let mut bucket = namespace::bucket(apply, &job.volume, &job.bucket)?;
         limits::update_mode(&mut bucket, 0);

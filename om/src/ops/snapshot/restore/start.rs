@@ -21,7 +21,6 @@ use crate::state::apply::Apply;
 use crate::state::mirror;
 use crate::state::snapshots;
 use crate::state::target::Target;
-use crate::store::layout_version::{Feature, LayoutVersion};
 use crate::tables;
 
 /// The number of undo snapshots that a bucket may take beyond the limit of snapshots.
@@ -46,10 +45,6 @@ impl Operation for RestoreSnapshotRequest {
 impl WriteOperation for RestoreSnapshotRequest {
     fn space(&self) -> Space {
         Space::Takes
-    }
-
-    fn since_layout(&self) -> LayoutVersion {
-        Feature::SnapshotProtection.layout()
     }
 
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {

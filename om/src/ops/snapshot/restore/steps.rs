@@ -21,7 +21,6 @@ use crate::state::content::{fencing, packing_queue};
 use crate::state::namespace::unlink::{self, NEVER_LINKED};
 use crate::state::namespace::{self, ROW_VERSION, Slot, StoredInode, versions};
 use crate::state::{object_lock, usage};
-use crate::store::layout_version::Feature;
 use crate::tables;
 
 pub(super) fn apply_all(
@@ -212,10 +211,8 @@ impl Entry<'_> {
         versions::supersede(apply, (dir, name), replaced, &mut row, holders)?;
         create::insert_entry(apply, dir, name, &row)?;
         match copy.quota {
-            Some(quota) if apply.command.layout.has(Feature::RestoredQuotas) => {
-                self.limit(apply, row.id(), quota)
-            }
-            _ => Ok(()),
+            Some(quota) => self.limit(apply, row.id(), quota),
+            None => Ok(()),
         }
     }
 

@@ -21,7 +21,7 @@ use self::segments::{SegmentEditor, row_before};
 use crate::error::{OmError, Result};
 use crate::state::apply::Apply;
 use crate::state::content::block_refs::{RefChange, Referrer};
-use crate::state::content::{block_usage, extents, fragmented_files};
+use crate::state::content::{extents, fragmented_files};
 use crate::state::encryption;
 use crate::state::namespace::ROW_VERSION;
 use crate::store::rows::Rows;
@@ -232,7 +232,7 @@ fn moved(extent: &Extent, range: &MovedRange, block: &BlockSource) -> Option<Ext
 /// Queues the file for defragmentation if `map`, the row of one segment, calls for it.
 fn queue_if_fragmented(apply: &mut Apply<'_>, file: FileId, map: &[Extent]) -> Result<()> {
     let urgency = fragmented_files::urgency_of(extents::seams(map));
-    if urgency == Urgency::None || !block_usage::is_enabled(apply)? {
+    if urgency == Urgency::None {
         return Ok(());
     }
     let from = map[0].file_offset / SEGMENT * SEGMENT;

@@ -230,7 +230,7 @@ fn retire(apply: &mut Apply<'_>, root: &DirRef, name: &[u8], mut row: InodeRow) 
 /// Reverses [`retire`].
 fn promote(apply: &mut Apply<'_>, root: &DirRef, name: &[u8], mut row: InodeRow) -> Result<()> {
     take(apply, root, name, &mut row);
-    locations::set_key(apply, &row, root, name)?;
+    locations::set_key(apply, &row, root, name);
     apply.name_changed(root, name);
     apply.store(
         &Slot::Key {

@@ -73,7 +73,7 @@ impl<'a> NewFiles<'a> {
             .row_key(&*apply, dir, name)?
             .put(&mut apply.rows, &row);
         locations::set(apply, row.id(), dir, name);
-        locations::set_key(apply, &row, dir, name)?;
+        locations::set_key(apply, &row, dir, name);
         apply.account(dir, usage::of_name(false) + row.content_usage());
         self.references.add(FileId::of(dir, &row), &row);
         Ok(())

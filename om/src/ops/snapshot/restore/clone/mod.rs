@@ -23,7 +23,6 @@ use crate::ops::operation::{
 use crate::state::apply::Apply;
 use crate::state::target::Target;
 use crate::state::{namespace, snapshots};
-use crate::store::layout_version::{Feature, LayoutVersion};
 use crate::store::rows::Rows;
 
 /// Each running clone holds its snapshot. A snapshot with this many holds gets no further clone.
@@ -67,10 +66,6 @@ impl Operation for CloneBucketRequest {
 impl WriteOperation for CloneBucketRequest {
     fn space(&self) -> Space {
         Space::Takes
-    }
-
-    fn since_layout(&self) -> LayoutVersion {
-        Feature::SnapshotProtection.layout()
     }
 
     fn lease_effects(&self) -> LeaseEffects {
