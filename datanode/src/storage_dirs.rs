@@ -75,13 +75,6 @@ impl VolumeLayout {
         self.tmp().join("container-copy")
     }
 
-    /// The temporary copy of a shared block file.
-    pub fn block_copy(&self, container: i64, local: i64) -> PathBuf {
-        self.tmp()
-            .join("moved-blocks")
-            .join(format!("{container}-{local}"))
-    }
-
     /// The directory of a container during its removal.
     pub fn outgoing(&self, id: i64) -> PathBuf {
         self.tmp().join("deleted-containers").join(id.to_string())

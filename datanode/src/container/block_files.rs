@@ -2,7 +2,7 @@
 
 use std::fmt::Debug;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use ozone_common::disk::{Disk, DiskFile, OpenMode};
@@ -18,12 +18,6 @@ pub trait ContainerLayout: Send + Sync + Debug {
 
     /// Opens a block file for writing. Returns `None` if the file does not exist.
     fn modify_block(&self, local: i64) -> io::Result<Option<Arc<dyn DiskFile>>>;
-
-    /// Copies a block file to `to`, which must not exist.
-    fn copy_block(&self, local: i64, to: &Path) -> io::Result<()>;
-
-    /// Replaces a block file with `from`, which must be on the same filesystem.
-    fn replace_block(&self, local: i64, from: &Path) -> io::Result<()>;
 
     /// Makes the directory entries of all block files created so far durable.
     fn sync_dir(&self) -> io::Result<()>;
@@ -83,14 +77,6 @@ impl ContainerLayout for FilePerBlock {
 
     fn modify_block(&self, local: i64) -> io::Result<Option<Arc<dyn DiskFile>>> {
         none_if_missing(self.disk.open(&self.path(local), OpenMode::Write))
-    }
-
-    fn copy_block(&self, local: i64, to: &Path) -> io::Result<()> {
-        self.disk.copy(&self.path(local), to)
-    }
-
-    fn replace_block(&self, local: i64, from: &Path) -> io::Result<()> {
-        self.disk.rename(from, &self.path(local))
     }
 
     fn sync_dir(&self) -> io::Result<()> {

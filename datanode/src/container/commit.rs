@@ -1,6 +1,5 @@
 //! The write path of a container: stage chunks, verify that they are stored, and commit them.
 
-use std::collections::HashMap;
 use std::io;
 use std::sync::Arc;
 
@@ -12,9 +11,6 @@ use super::{Container, OpenBlock, State};
 use crate::chunk::Chunk;
 use crate::error::{OpError, OpResult};
 use crate::rows::{BlockRow, Change, Counters};
-
-/// Approximate number of uncommitted bytes that a short-circuit writer may have in a block file.
-const MAX_UNCOMMITTED_BYTES: u64 = 64 << 20;
 
 /// A block commit from the pipeline's log, which makes written data visible.
 #[derive(Debug, Clone)]
@@ -84,38 +80,6 @@ impl Container {
         self.stage(local, |block| block.write(chunk, data))
     }
 
-    /// Stages the `chunks` of a commit that a short-circuit writer wrote directly to the block file. Returns the number
-    /// of newly staged bytes.
-    pub fn stage_direct_writes(&self, local: i64, chunks: &[Chunk]) -> OpResult<u64> {
-        let committed = self.block(local)?.map_or(0, |row| row.size);
-        // The data is already on disk, so only a full volume rejects it.
-        self.volume.check_free_space(1)?;
-        let mut bytes = 0;
-        for chunk in chunks.iter().filter(|chunk| chunk.end() > committed) {
-            self.stage(local, |block| {
-                if block.stage_direct(chunk)? {
-                    bytes += u64::from(chunk.len);
-                }
-                Ok(())
-            })?;
-        }
-        Ok(bytes)
-    }
-
-    /// Returns the block file for a short-circuit writer, which writes the following chunks directly.
-    pub fn share_for_write(&self, local: i64) -> OpResult<Arc<dyn DiskFile>> {
-        self.check_writable()?;
-        self.check_complete(local)?;
-        if self.shared_files.is_shared(local) {
-            return Err(self.cannot_share(local, "a passthrough reader holds its file"));
-        }
-        // Direct writes are not accounted for until they are committed.
-        self.volume.check_free_space(MAX_UNCOMMITTED_BYTES)?;
-        self.shared_files.add_writer(local);
-        let shared = self.open_for_write(local)?.share_for_write();
-        shared.map_err(|error| self.io_failed("truncate block in", &error))
-    }
-
     /// Rejects writes to a block that is missing committed data on this replica.
     fn check_complete(&self, local: i64) -> OpResult<()> {
         let Some(from) = self.missing_from(local) else {
@@ -145,29 +109,9 @@ impl Container {
         })
     }
 
-    /// Opens a block for writing. A shared block first moves to a copy of its file (copy-on-write).
+    /// Opens a block for writing, unless it is open already.
     pub(super) fn open_for_write(&self, local: i64) -> OpResult<Arc<OpenBlock>> {
-        if let Some(block) = self.open.lock().get(&local) {
-            // Invariant: a block that is open for writing is not shared.
-            return Ok(block.clone());
-        }
-        self.copy_on_write(local)?;
         let mut open = self.open.lock();
-        if self.shared_files.is_shared(local) {
-            let text = format!(
-                "block {}/{local} was shared concurrently: try again",
-                self.id
-            );
-            return Err(OpError::new(Code::ContainerNotOpen, text));
-        }
-        self.get_or_open(&mut open, local)
-    }
-
-    fn get_or_open(
-        &self,
-        open: &mut HashMap<i64, Arc<OpenBlock>>,
-        local: i64,
-    ) -> OpResult<Arc<OpenBlock>> {
         if let Some(block) = open.get(&local) {
             return Ok(block.clone());
         }
@@ -424,14 +368,10 @@ impl Container {
 
     /// Closes the files of blocks that have been idle since the last call and have no staged chunks.
     pub fn close_idle_blocks(&self) {
-        self.open.lock().retain(|_, block| {
-            let stays = block.was_used() || block.has_staged();
-            if !stays {
-                block.revoke_writer();
-            }
-            stays
-        });
-        self.shared_files.close_idle_file();
+        self.open
+            .lock()
+            .retain(|_, block| block.was_used() || block.has_staged());
+        self.read_cache.close_idle();
     }
 
     /// Closes the file of a block whose writer has finished, unless chunks are still staged.
@@ -440,6 +380,5 @@ impl Container {
         if open.get(&local).is_some_and(|block| !block.has_staged()) {
             open.remove(&local);
         }
-        self.shared_files.remove_writer(local);
     }
 }

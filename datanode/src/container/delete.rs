@@ -93,8 +93,6 @@ impl Container {
             open.remove(local);
             missing.remove(local);
             damage.remove(local);
-            self.shared_files.invalidate_verified(*local);
-            self.shared_files.remove_writer(*local);
         }
         Ok(())
     }
@@ -103,7 +101,7 @@ impl Container {
         let mut freed = 0;
         for &local in locals {
             let removed = self.layout.remove_block(local);
-            self.shared_files.close_file(local);
+            self.read_cache.close(local);
             freed += removed.map_err(|error| self.io_failed("remove block from", &error))?;
         }
         self.layout

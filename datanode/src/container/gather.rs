@@ -1,12 +1,13 @@
 //! Reads that concatenate parts of a block, for copies.
 
 use std::ops::Range;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use ozone_proto::hdds::datanode::Result as Code;
 
 use super::Container;
-use super::shared_files::BlockReader;
+use super::read_ahead::ReadAhead;
 use crate::chunk::Chunk;
 use crate::error::{OpError, OpResult};
 
@@ -63,7 +64,7 @@ impl Container {
         Ok(out.into())
     }
 
-    fn existing_file(&self, local: i64) -> OpResult<BlockReader> {
+    fn existing_file(&self, local: i64) -> OpResult<Arc<ReadAhead>> {
         self.open_for_read(local)?
             .ok_or_else(|| self.no_file_error(local, Code::NoSuchBlock))
     }

@@ -8,7 +8,7 @@ use ozone_common::disk::create_dir_durably;
 use ozone_proto::hdds::datanode::Result as Code;
 use parking_lot::Mutex;
 
-use super::shared_files::SharedFiles;
+use super::read_ahead::ReadCache;
 use super::{Container, Descriptor, FILE_PER_BLOCK, FilePerBlock, State};
 use crate::error::{OpError, OpResult};
 use crate::rows::{Change, Counters};
@@ -94,7 +94,7 @@ impl Container {
             damage: Mutex::default(),
             orphan_files: Mutex::default(),
             file_check: Mutex::default(),
-            shared_files: SharedFiles::default(),
+            read_cache: ReadCache::default(),
             reconstruction_lock: tokio::sync::Mutex::default(),
             is_new: false,
             agreed_bcsid: std::sync::OnceLock::new(),
@@ -182,8 +182,7 @@ impl Container {
         self.drop_uncommitted()
     }
 
-    /// Truncates open blocks to their committed length and removes blocks without a commit. Files that short-circuit
-    /// writers still hold stay open, so that their late writes are truncated once the block is idle.
+    /// Truncates open blocks to their committed length and removes blocks without a commit.
     fn drop_uncommitted(&self) -> OpResult<()> {
         let open = std::mem::take(&mut *self.open.lock());
         let missing = self.missing.lock().clone();
@@ -191,13 +190,11 @@ impl Container {
             if missing.contains_key(&local) {
                 continue;
             }
-            let shared = match self.block(local)? {
+            let dropped = match self.block(local)? {
                 Some(row) => block.trim(row.size),
-                None => self.layout.remove_block(local).map(|_| false),
+                None => self.layout.remove_block(local).map(drop),
             };
-            if shared.map_err(|error| self.io_failed("trim block in", &error))? {
-                self.open.lock().insert(local, block);
-            }
+            dropped.map_err(|error| self.io_failed("trim block in", &error))?;
         }
         Ok(())
     }

@@ -24,7 +24,6 @@ mod read_ahead;
 mod reconcile;
 mod repair;
 mod set;
-mod shared_files;
 mod striped;
 mod trim;
 
@@ -47,14 +46,13 @@ pub use load::load_volume;
 pub use open_block::OpenBlock;
 pub use read::{Piece, ReadPlan};
 pub use set::ContainerSet;
-pub use shared_files::{ShareError, ShareRequest};
 
 use crate::error::{OpError, OpResult};
 use crate::rows::{BlockDb, BlockRow, Counters};
 use crate::volume::Volume;
 use file_check::FileCheck;
+use read_ahead::ReadCache;
 use repair::Gap;
-use shared_files::SharedFiles;
 
 /// A container with this many tombstones is closed, which removes them.
 const MAX_TOMBSTONES: u64 = 65_536;
@@ -145,8 +143,8 @@ pub struct Container {
     orphan_files: Mutex<BTreeSet<i64>>,
     /// Held across I/O. Locked before `rows_lock`.
     file_check: Mutex<FileCheck>,
-    /// Block files shared with clients on this host. Locked after `open`.
-    shared_files: SharedFiles,
+    /// Locked after `open`.
+    read_cache: ReadCache,
     reconstruction_lock: tokio::sync::Mutex<()>,
     /// Whether it was created empty, and not found on a disk.
     is_new: bool,

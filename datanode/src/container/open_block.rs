@@ -39,8 +39,6 @@ struct Tail {
     synced: u64,
     /// The file's directory entry is durable.
     dir_synced: bool,
-    /// A short-circuit writer may write beyond `end`: the file has not been truncated since it was shared.
-    shared: bool,
     /// Writes from this offset on bypass the page cache.
     uncached_from: u64,
 }
@@ -66,10 +64,6 @@ impl Tail {
                 .is_none_or(|(_, last)| last.end() == self.end),
             "the last staged chunk must end the block"
         );
-        debug_assert!(
-            !(self.stale && self.shared),
-            "truncating stale data would destroy direct writes"
-        );
     }
 }
 
@@ -91,7 +85,6 @@ impl OpenBlock {
             staged: BTreeMap::new(),
             synced: 0,
             dir_synced: false,
-            shared: false,
             uncached_from: UNCACHED_WRITE_OFFSET,
         };
         Ok(Self {
@@ -154,7 +147,6 @@ impl OpenBlock {
             self.file.write_uncached(rest, tail.end)
         };
         if let Err(error) = written {
-            tail.shared = false;
             tail.stale = self.file.set_len(tail.end).is_err();
             return Err(error.into());
         }
@@ -162,64 +154,8 @@ impl OpenBlock {
         Ok(())
     }
 
-    /// Returns the file for a short-circuit writer, which writes the following chunks directly.
-    pub(super) fn share_for_write(&self) -> io::Result<Arc<dyn DiskFile>> {
-        self.used.store(true, Ordering::Relaxed);
-        let mut tail = self.tail.lock();
-        self.truncate_stale(&mut tail)?;
-        tail.shared = true;
-        tail.check_invariants();
-        Ok(self.file.clone())
-    }
-
-    /// Stages the next chunk, which the client wrote directly to the file. Returns false if the chunk is already
-    /// staged. The data is not verified: a faulty client harms only its own block, and readers verify checksums.
-    pub(super) fn stage_direct(&self, chunk: &Chunk) -> Result<bool, WriteFailure> {
-        self.used.store(true, Ordering::Relaxed);
-        let mut tail = self.tail.lock();
-        if tail.staged.get(&chunk.offset) == Some(chunk) {
-            return Ok(false);
-        }
-        let misplaced = |text: String| Err(WriteFailure::Misplaced(text));
-        if !tail.shared {
-            return misplaced("the block file is not shared for writing".to_owned());
-        }
-        if chunk.offset != tail.end {
-            let text = format!(
-                "directly written chunk begins at {}, the block ends at {}",
-                chunk.offset, tail.end
-            );
-            return misplaced(text);
-        }
-        let length = self.file.len()?;
-        if length < chunk.end() {
-            let text = format!(
-                "directly written chunk ends at {}, the file at {length}",
-                chunk.end()
-            );
-            return misplaced(text);
-        }
-        tail.stage(chunk);
-        Ok(true)
-    }
-
-    /// Stops accepting direct writes from a short-circuit writer that may have died, and truncates its unstaged data.
-    pub(super) fn revoke_writer(&self) {
-        let mut tail = self.tail.lock();
-        if !std::mem::take(&mut tail.shared) {
-            return;
-        }
-        let truncated = self.file.len().and_then(|length| match length > tail.end {
-            true => self.file.set_len(tail.end),
-            false => Ok(()),
-        });
-        if let Err(error) = truncated {
-            tracing::debug!(%error, "cannot truncate uncommitted data: it remains until the next write");
-        }
-    }
-
-    /// Truncates the block to its final `size`. Returns whether a short-circuit writer may still append to the file.
-    pub(super) fn trim(&self, size: u64) -> io::Result<bool> {
+    /// Truncates the block to its final `size`.
+    pub(super) fn trim(&self, size: u64) -> io::Result<()> {
         self.used.store(true, Ordering::Relaxed);
         let mut tail = self.tail.lock();
         tail.staged.clear();
@@ -229,7 +165,7 @@ impl OpenBlock {
         if self.file.len().map_or(true, |length| length > size) {
             self.file.set_len(size)?;
         }
-        Ok(tail.shared)
+        Ok(())
     }
 
     fn truncate_stale(&self, tail: &mut Tail) -> io::Result<()> {
@@ -346,44 +282,6 @@ mod tests {
         write(&block, 0, b"abcdef").unwrap();
         assert!(block.is_staged(&chunk_of(0, b"abcdef")));
         assert_eq!(content(&block), b"abcdef");
-    }
-
-    #[test]
-    fn direct_writes_are_staged_in_order() {
-        let (_dir, block) = block(&RealDisk, b"", 0);
-        write(&block, 0, b"abc").unwrap();
-        let put = |offset, data: &[u8]| block.stage_direct(&chunk_of(offset, data));
-        assert!(put(3, b"def").is_err(), "the file is not shared");
-        let shared = block.share_for_write().unwrap();
-        shared.write_at(b"defghi", 3).unwrap();
-        assert!(put(6, b"ghi").is_err(), "out of order");
-        assert!(put(3, b"def").unwrap());
-        assert!(!put(3, b"def").unwrap(), "already staged");
-        assert!(put(6, b"ghi").unwrap());
-        assert!(put(9, b"jkl").is_err(), "beyond the end of the file");
-        assert_eq!((block.end(), content(&block)), (9, b"abcdefghi".to_vec()));
-    }
-
-    #[test]
-    fn a_truncated_file_must_be_shared_again() {
-        let disk = FaultyDisk::new(Arc::new(RealDisk));
-        let (_dir, block) = block(&*disk, b"", 0);
-        let shared = block.share_for_write().unwrap();
-        disk.limit_free_space(Some(1));
-        assert!(write(&block, 0, b"abc").is_err());
-        disk.limit_free_space(None);
-        shared.write_at(b"abc", 0).unwrap();
-        assert!(block.stage_direct(&chunk_of(0, b"abc")).is_err());
-        block.share_for_write().unwrap();
-        shared.write_at(b"abc", 0).unwrap();
-        assert!(block.stage_direct(&chunk_of(0, b"abc")).unwrap());
-    }
-
-    #[test]
-    fn stale_data_is_truncated_before_sharing() {
-        let (_dir, block) = block(&RealDisk, b"goodJUNK-JUNK", 4);
-        block.share_for_write().unwrap();
-        assert_eq!(content(&block), b"good");
     }
 
     #[test]

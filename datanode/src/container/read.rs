@@ -8,7 +8,7 @@ use ozone_common::disk::DiskFile;
 use ozone_proto::hdds::datanode::{ChecksumData, Result as Code};
 
 use super::Container;
-use super::shared_files::{BlockReader, MIN_SHARED_LEN};
+use super::read_ahead::ReadAhead;
 use crate::chunk::{Chunk, MAX_CHUNK};
 use crate::error::{OpError, OpResult};
 use crate::rows::BlockRow;
@@ -32,10 +32,8 @@ impl Run {
 /// The disk reads needed to serve a byte range.
 #[derive(Debug)]
 pub struct ReadPlan {
-    file: Option<BlockReader>,
+    file: Option<Arc<ReadAhead>>,
     local: i64,
-    /// Whether the block is long enough to be shared, so that verified ranges are worth tracking.
-    shareable: bool,
     runs: Vec<Run>,
 }
 
@@ -133,7 +131,6 @@ impl Container {
             return Ok(ReadPlan {
                 file: None,
                 local,
-                shareable: false,
                 runs: Vec::new(),
             });
         }
@@ -155,12 +152,7 @@ impl Container {
         if file.is_none() {
             return Err(self.no_file_error(local, Code::UnableToFindChunk));
         }
-        Ok(ReadPlan {
-            file,
-            local,
-            shareable: row.size >= MIN_SHARED_LEN,
-            runs,
-        })
+        Ok(ReadPlan { file, local, runs })
     }
 }
 
@@ -211,7 +203,7 @@ impl ReadPlan {
         Ok((end - offset, piece))
     }
 
-    fn piece(&self, index: usize) -> OpResult<(&Run, &BlockReader)> {
+    fn piece(&self, index: usize) -> OpResult<(&Run, &ReadAhead)> {
         match (self.runs.get(index), &self.file) {
             (Some(run), Some(file)) => Ok((run, file)),
             _ => Err(OpError::internal(format!("read plan has no piece {index}"))),
@@ -225,9 +217,6 @@ impl ReadPlan {
         let (offset, end) = run.range();
         file.prefetch(offset, end);
         let data = container.read_windows(file.file(), self.local, &run.chunk, offset..end)?;
-        if self.shareable {
-            container.record_verified(self.local, offset..end);
-        }
         let checksums = run.chunk.checksums(run.first, run.end);
         Ok(Piece {
             offset,
@@ -238,6 +227,12 @@ impl ReadPlan {
 }
 
 impl Container {
+    /// Opens a block file for reading. Returns `None` if the file does not exist.
+    pub(super) fn open_for_read(&self, local: i64) -> OpResult<Option<Arc<ReadAhead>>> {
+        let opened = self.read_cache.open(&*self.layout, local);
+        opened.map_err(|error| self.io_failed("open block in", &error))
+    }
+
     /// Reads and verifies `span`, which consists of live windows of `chunk`.
     pub(super) fn read_windows(
         &self,

@@ -1,14 +1,16 @@
 //! Read-ahead for block files.
 //!
 //! A long block that is read sequentially is prefetched into the page cache window by window, in large folios. The
-//! concurrent reads themselves would create small folios, which slow down later reads of the file, including
-//! passthrough reads.
+//! concurrent reads themselves would create small folios, which slow down later reads of the file.
 
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use ozone_common::disk::DiskFile;
 use parking_lot::Mutex;
+
+use super::ContainerLayout;
 
 /// Bytes prefetched at a time.
 const WINDOW_BYTES: u64 = 4 << 20;
@@ -73,9 +75,53 @@ impl ReadAhead {
     }
 }
 
+/// The most recently read block file of a container, which stays open to keep its read-ahead position.
+#[derive(Debug, Default)]
+pub(super) struct ReadCache(Mutex<Option<LastRead>>);
+
+#[derive(Debug)]
+struct LastRead {
+    local: i64,
+    read_ahead: Arc<ReadAhead>,
+    used: bool,
+}
+
+impl ReadCache {
+    /// Returns `None` if the block has no file. Blocking.
+    pub(super) fn open(
+        &self,
+        layout: &dyn ContainerLayout,
+        local: i64,
+    ) -> io::Result<Option<Arc<ReadAhead>>> {
+        let mut last = self.0.lock();
+        if last.as_ref().is_none_or(|last| last.local != local) {
+            *last = layout.open_block(local)?.map(|file| LastRead {
+                local,
+                read_ahead: Arc::new(ReadAhead::new(file)),
+                used: true,
+            });
+        }
+        Ok(last.as_mut().map(|last| {
+            last.used = true;
+            last.read_ahead.clone()
+        }))
+    }
+
+    /// Closes the file if it belongs to block `local`.
+    pub(super) fn close(&self, local: i64) {
+        self.0.lock().take_if(|last| last.local == local);
+    }
+
+    /// Closes the file if it has been idle since the last call.
+    pub(super) fn close_idle(&self) {
+        let mut last = self.0.lock();
+        last.take_if(|last| !std::mem::take(&mut last.used));
+    }
+}
+
 #[cfg(test)]
 mod tests {
-    use std::io::{self, IoSlice};
+    use std::io::IoSlice;
 
     use super::*;
 

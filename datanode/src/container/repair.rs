@@ -1,6 +1,5 @@
 //! Detection and repair of committed data that is missing or damaged on this replica.
 
-use super::shared_files::MIN_SHARED_LEN;
 use super::{Container, State};
 use crate::chunk::Chunk;
 use crate::error::OpResult;
@@ -152,7 +151,7 @@ impl Container {
 
     /// Closes the descriptors of a damaged block that may belong to a deleted file, so that the repair uses its path.
     fn close_stale_files(&self, local: i64, chunk: &Chunk) {
-        self.shared_files.close_file(local);
+        self.read_cache.close(local);
         let Some(open) = self.open.lock().get(&local).cloned() else {
             return;
         };
@@ -181,10 +180,6 @@ impl Container {
     /// served until it has been fetched again. A chunk that this replica has yet to fetch is not damaged.
     pub fn check_chunk(&self, local: i64, chunk: &Chunk) -> OpResult<bool> {
         if self.find_damage(local, chunk)?.is_none() {
-            // Skips the chunks of blocks that are too short to be shared.
-            if chunk.end() >= MIN_SHARED_LEN {
-                self.record_verified(local, chunk.offset..chunk.end());
-            }
             return Ok(true);
         }
         // A deletion, a commit or a repair may have changed the chunk meanwhile.
@@ -203,7 +198,6 @@ impl Container {
         }
         tracing::error!(block = %format!("{}/{local}", self.id), reason, "stored data is damaged");
         self.damage.lock().insert(local, reason);
-        self.shared_files.invalidate_verified(local);
         let from = self.add_gap(local, start, ANY_COMMIT);
         let mut change = Change::new(self.id);
         change.put_missing(local, from);

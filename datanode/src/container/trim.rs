@@ -3,7 +3,7 @@
 //! SCM repeats a trim until both steps have succeeded. A window never comes back to life, so a replica may also adopt
 //! the dead windows of another (docs/adr/0024-trimmed-blocks.md).
 
-use std::fs::File;
+use std::fs::{File, TryLockError};
 use std::io;
 use std::ops::Range;
 
@@ -11,7 +11,6 @@ use ozone_common::disk::DiskFile;
 use ozone_proto::hdds::datanode::Result as Code;
 
 use super::Container;
-use super::shared_files::try_flock;
 use crate::chunk::{Chunk, dead_ranges};
 use crate::error::{OpError, OpResult};
 use crate::rows::Change;
@@ -28,14 +27,12 @@ impl Container {
             return Ok(0);
         }
         let failed = |error: io::Error| self.io_failed("open block in", &error);
-        let mut is_shared = self.shared_files.is_shared(local);
         let file = self.layout.modify_block(local).map_err(failed)?;
-        if let Some(file) = &file {
-            is_shared |= !try_flock(&**file, File::try_lock).map_err(failed)?;
-        }
-        if is_shared {
+        if let Some(file) = &file
+            && is_locked(&**file).map_err(failed)?
+        {
             let text = format!(
-                "block {}/{local}: a passthrough reader holds its file",
+                "block {}/{local}: a mount of 0.4.0 holds its file: upgrade that mount",
                 self.id
             );
             return Err(OpError::new(Code::InvalidContainerState, text));
@@ -106,5 +103,20 @@ impl Container {
             range.start,
             range.end,
         )?))
+    }
+}
+
+/// Whether another open file holds an `flock`.
+///
+/// A datanode of 0.4.0 gave mounts locked descriptors, which they read without checksums. Such a mount may keep its
+/// descriptor while the datanode is upgraded, and would then take a hole for data.
+fn is_locked(file: &dyn DiskFile) -> io::Result<bool> {
+    let Some(descriptor) = file.descriptor() else {
+        return Ok(false);
+    };
+    match File::from(descriptor.try_clone_to_owned()?).try_lock() {
+        Ok(()) => Ok(false),
+        Err(TryLockError::WouldBlock) => Ok(true),
+        Err(TryLockError::Error(error)) => Err(error),
     }
 }

@@ -1,9 +1,9 @@
 //! PutBlock: commits the data written so far.
 
-use ozone_common::metric;
 use ozone_proto::hdds::datanode::container_command_response_proto::Body as Response;
 use ozone_proto::hdds::datanode::{
     GetCommittedBlockLengthResponseProto, PutBlockRequestProto, PutBlockResponseProto,
+    Result as Code,
 };
 
 use super::{Call, committed_length};
@@ -54,7 +54,9 @@ pub(super) async fn commit(
     }
     let end = chunks.last().map_or(0, Chunk::end);
     if request.short_circuit == Some(true) {
-        stage_direct_writes(call, block.local_id, chunks.clone()).await?;
+        // A client of 0.4.0 got the block file before this datanode was upgraded. It now sends those chunks again.
+        let text = "short-circuit writes are not supported: send the chunks with WriteChunk";
+        return Err(OpError::new(Code::ChunkFileInconsistency, text));
     }
     let proposal = Proposal {
         pipeline: call.pipeline.clone(),
@@ -99,16 +101,4 @@ async fn commit_unit(
         call.node.containers.mark_changed(call.container);
     }
     Ok(committed_length(call.container, block.local_id, length, 0))
-}
-
-/// Stages the chunks that a short-circuit writer wrote directly to the block file.
-async fn stage_direct_writes(call: &Call, local: i64, chunks: Vec<Chunk>) -> OpResult<()> {
-    let container = call.node.containers.get(call.container)?;
-    let staged = on_container(&container, Lane::Write, move |container| {
-        container.stage_direct_writes(local, &chunks)
-    });
-    let bytes = staged.await?;
-    call.node.traffic.count_written(bytes);
-    metrics::counter!(metric::DATANODE_SHORT_CIRCUIT_WRITE_BYTES).increment(bytes);
-    Ok(())
 }

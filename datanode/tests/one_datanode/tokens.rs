@@ -12,9 +12,7 @@ use ozone_proto::hdds::datanode::{
     ListBlockRequestProto, MeasureBlockRequest, ReadBlockRequestProto, ReadChunkRequestProto,
     ReadContainerRequestProto, ReadRangesRequest, Result as Code, Type,
 };
-use ozone_proto::local::{
-    LocalReply, LocalRequest, OpenForRead, OpenForWrite, Share, local_request,
-};
+use ozone_proto::local::{LocalReply, LocalRequest, OpenForRead, local_request};
 use ozone_rpc::local::LocalClient;
 use ozone_security::secret_keys::SecretKey;
 use ozone_security::token::AccessMode;
@@ -189,14 +187,14 @@ async fn the_block_must_belong_to_the_container_of_the_request() {
 /// Sends a request over the short-circuit socket.
 fn call_local(
     local: &mut LocalClient,
-    body: local_request::Body,
+    body: Option<local_request::Body>,
     token: Option<String>,
 ) -> (LocalReply, Option<OwnedFd>) {
     let request = LocalRequest {
         container: BLOCK.0,
         local: BLOCK.1,
         token: token.unwrap_or_default(),
-        body: Some(body),
+        body,
     };
     local.call(&request, CALL_TIMEOUT).unwrap()
 }
@@ -213,32 +211,19 @@ async fn sharing_a_block_file_requires_a_valid_token() {
     let uuid = fixture.datanode.uuid().to_string();
     let calls = tokio::task::spawn_blocking(move || {
         let mut local = LocalClient::connect(&uuid).unwrap();
-        let share = Share {
-            length: 2 << 20,
-            bcsid: 0,
-            verified: true,
-        };
         let later = SystemClock::new().wall_ms() + 60_000;
-        for (body, mode) in [
-            (Body::OpenForRead(OpenForRead {}), AccessMode::Read),
-            (Body::OpenForWrite(OpenForWrite {}), AccessMode::Write),
-            (Body::Share(share), AccessMode::Read),
-        ] {
-            for (what, token) in invalid_tokens(&key, BLOCK, mode) {
-                let (reply, file) = call_local(&mut local, body, token);
-                assert!(!reply.success && file.is_none(), "{body:?}, {what}");
-                let refusal = &reply.error;
-                assert!(refusal.contains("TOKEN"), "{body:?}, {what}: {refusal}");
-            }
-            let token = Some(sign(&key, BLOCK, later, vec![mode]));
+        let (body, mode) = (Some(Body::OpenForRead(OpenForRead {})), AccessMode::Read);
+        for (what, token) in invalid_tokens(&key, BLOCK, mode) {
             let (reply, file) = call_local(&mut local, body, token);
-            let refusal = &reply.error;
-            match body {
-                // Rejected for another reason: the writer holds the file.
-                Body::Share(_) => assert!(!refusal.contains("TOKEN"), "{refusal}"),
-                _ => assert!(reply.success && file.is_some(), "{body:?}: {refusal}"),
-            }
+            assert!(!reply.success && file.is_none(), "{what}");
+            assert!(reply.error.contains("TOKEN"), "{what}: {reply:?}");
         }
+        let token = Some(sign(&key, BLOCK, later, vec![mode]));
+        // The other requests of 0.4.0 decode like this one. Their refusal leaves the connection usable.
+        let (reply, file) = call_local(&mut local, None, token.clone());
+        assert!(!reply.success && file.is_none(), "{reply:?}");
+        let (reply, file) = call_local(&mut local, body, token);
+        assert!(reply.success && file.is_some(), "{reply:?}");
     });
     calls.await.unwrap();
     assert_eq!(client.read(BLOCK, 0, None).await.unwrap(), bytes);

@@ -41,10 +41,6 @@ macro_rules! table {
 table! {
     AUDIT_LOST_LINES = Counter("audit_lost_lines_total", "lines", []):
         "Lines that are missing in the audit log, because its disk was slow or failed.";
-    DATANODE_SHARED_BLOCK_FILES = Counter("datanode_shared_block_files_total", "files", []):
-        "Block files passed to local mounts for FUSE passthrough.";
-    DATANODE_DETACHED_BLOCK_FILES = Counter("datanode_detached_block_files_total", "files", []):
-        "Shared block files that a mount took over because the file changed while it was open.";
     DATANODE_BLOCKS_REPAIRED = Counter("datanode_blocks_repaired_total", "blocks", []):
         "Blocks whose missing chunks were fetched from another pipeline member.";
     DATANODE_CHUNKS_SKIPPED = Counter("datanode_chunks_skipped_total", "chunks", []):
@@ -71,8 +67,6 @@ table! {
         "Data written to block files, including short-circuit writes.";
     DATANODE_SHORT_CIRCUIT_READ_BYTES = Counter("datanode_short_circuit_read_bytes_total", "bytes", []):
         "Data that local clients read directly from block files.";
-    DATANODE_SHORT_CIRCUIT_WRITE_BYTES = Counter("datanode_short_circuit_write_bytes_total", "bytes", []):
-        "Data that local clients wrote directly to block files.";
     DATANODE_SCANNER_BYTES = Counter("datanode_scanner_bytes_total", "bytes", []):
         "Data whose checksums the background scanner has verified.";
     DATANODE_SCANNER_CORRUPT_BLOCKS = Counter("datanode_scanner_corrupt_blocks_total", "blocks", []):

@@ -186,3 +186,24 @@ fn a_block_listed_twice_in_a_deletion_is_counted_once() {
     assert_eq!((counters.blocks, counters.bytes), (1, 1));
     assert!(!container.report().empty);
 }
+
+/// Counts this process's open descriptors of deleted files under `dir`.
+fn open_deleted_files(dir: &std::path::Path) -> usize {
+    let links = std::fs::read_dir("/proc/self/fd").unwrap();
+    let targets = links.filter_map(|link| std::fs::read_link(link.unwrap().path()).ok());
+    targets
+        .filter(|target| target.starts_with(dir) && target.to_string_lossy().ends_with("(deleted)"))
+        .count()
+}
+
+#[test]
+fn deleting_a_block_closes_its_cached_file() {
+    let fixture = Fixture::real();
+    let container = fixture.container();
+    put(&container, 1, 1, 0, &data(5000, 3));
+    container.finish_block(1);
+    read(&container, 1, (0, None)).unwrap();
+    container.delete_blocks(1, &[1]).unwrap();
+    assert_eq!(open_deleted_files(&container.dir), 0);
+    assert!(read(&container, 1, (0, None)).is_err());
+}

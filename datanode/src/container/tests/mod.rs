@@ -8,7 +8,6 @@ mod moves;
 mod read_write;
 mod recovery;
 mod repair;
-mod shared_files;
 mod trim;
 
 use ozone_common::disk::{Disk, RealDisk};

@@ -111,16 +111,11 @@ fn a_trim_that_a_power_cut_interrupts_is_completed_by_its_repetition() {
 }
 
 #[test]
-fn a_passthrough_reader_defers_a_trim_even_after_a_restart() {
+fn a_block_file_that_an_older_mount_has_locked_defers_a_trim() {
     let mut fixture = Fixture::real();
     let bytes = with_block(&fixture);
-    let request = ShareRequest {
-        local: 7,
-        length: LEN,
-        bcsid: 0,
-        verified: true,
-    };
-    let shared = fixture.container().share(&request, 1).unwrap();
+    let shared = std::fs::File::open(block_file(&fixture, 7)).unwrap();
+    shared.lock_shared().unwrap();
     fixture.restart();
     let container = fixture.container();
     assert_eq!(
@@ -130,14 +125,6 @@ fn a_passthrough_reader_defers_a_trim_even_after_a_restart() {
     assert!(read(&container, 7, (0, None)).unwrap() == bytes);
     drop(shared);
     container.trim_block(1, 7, &RANGES).unwrap();
-    assert!(
-        container
-            .share(&request, 1)
-            .unwrap_err()
-            .error
-            .message
-            .contains("trimmed")
-    );
 }
 
 #[test]
