@@ -88,11 +88,13 @@ pub enum StartError {
     /// A data directory has lost its filesystem.
     #[error(
         "{} was on a disk at {}, which is not mounted: mount that disk or a new one, or create the file {} to store data without it",
-        dir.display(), mount_point.display(), dir.join(crate::storage_dirs::ACCEPT_FILE).display()
+        dir.display(), mount_point.display(), accept_file.display()
     )]
     NotMounted {
         dir: std::path::PathBuf,
         mount_point: std::path::PathBuf,
+        /// The file with which the operator accepts the directory.
+        accept_file: std::path::PathBuf,
     },
     /// Two data directories hold the same disk, or copies of one.
     #[error(

@@ -9,42 +9,31 @@ use std::time::Duration;
 use ozone_common::clock::Clock;
 use parking_lot::Mutex;
 
+use crate::container::Loaded;
 use crate::error::{OpError, StartError};
-use crate::node::{Node, run_blocking};
-use crate::pipeline::attach_volume_at_start;
-use crate::volume::{Owner, VolumeOpener, VolumeSet};
+use crate::pipeline::Pipelines;
+use crate::storage::Storage;
+use crate::volume::{Owner, VolumeOpener, VolumeSet, run_blocking};
 
 const MOUNT_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-pub(crate) type JoinCallback = Box<dyn Fn(&Arc<Node>, &Owner) + Send + Sync>;
+pub(crate) type JoinCallback = Box<dyn Fn(&Owner) + Send + Sync>;
 
-pub(crate) struct JoinSettings {
-    pub(crate) opener: Arc<VolumeOpener>,
-    pub(crate) dirs: Vec<PathBuf>,
-    pub(crate) tolerated: u64,
-    /// Called once the volumes are open.
-    pub(crate) on_joined: JoinCallback,
+/// The configured data directories.
+pub(crate) struct DataDirs {
+    opener: Arc<VolumeOpener>,
+    dirs: Vec<PathBuf>,
+    /// How many of them may fail.
+    tolerated: u64,
 }
 
-/// Joins the cluster, at most once.
-pub(crate) struct Join {
-    settings: JoinSettings,
-    cluster: Mutex<Option<Owner>>,
-    joining: tokio::sync::Mutex<()>,
-}
-
-impl Join {
-    pub(crate) fn new(settings: JoinSettings) -> Self {
+impl DataDirs {
+    pub(crate) fn new(opener: Arc<VolumeOpener>, dirs: Vec<PathBuf>, tolerated: u64) -> Self {
         Self {
-            settings,
-            cluster: Mutex::default(),
-            joining: tokio::sync::Mutex::default(),
+            opener,
+            dirs,
+            tolerated,
         }
-    }
-
-    /// Returns the cluster of this datanode, once joined.
-    pub(crate) fn cluster(&self) -> Option<Owner> {
-        self.cluster.lock().clone()
     }
 
     /// Probes the data directories and returns their owner, or `None` if none is formatted. Waits while too many disks
@@ -56,8 +45,8 @@ impl Join {
     ) -> Result<Option<Owner>, StartError> {
         let mut logged = String::new();
         loop {
-            let join = self.clone();
-            let probed = run_blocking(move || Ok(join.probe_dirs(datanode.to_string()))).await;
+            let dirs = self.clone();
+            let probed = run_blocking(move || Ok(dirs.probe_dirs(datanode.to_string()))).await;
             let (owner, errors) = probed.map_err(|error| database(&error))?;
             let lasting = errors
                 .iter()
@@ -84,13 +73,8 @@ impl Join {
             c_time: 0,
         };
         let mut errors = Vec::new();
-        for dir in &self.settings.dirs {
-            match self
-                .settings
-                .opener
-                .admit(dir, &owner)
-                .map(|found| found.version)
-            {
+        for dir in &self.dirs {
+            match self.opener.admit(dir, &owner).map(|found| found.version) {
                 Ok(Some(version)) => {
                     (owner.cluster_id, owner.c_time) = (version.cluster_id, version.c_time)
                 }
@@ -101,9 +85,59 @@ impl Join {
         (owner, errors)
     }
 
+    fn check_tolerated(&self, broken: &[String]) -> Result<(), StartError> {
+        let (failed, all) = (broken.len(), self.dirs.len());
+        let Some(first) = broken.first().cloned() else {
+            return Ok(());
+        };
+        if failed as u64 <= self.tolerated && failed < all {
+            return Ok(());
+        }
+        Err(StartError::Volumes {
+            failed,
+            all,
+            tolerated: self.tolerated,
+            first,
+        })
+    }
+}
+
+/// Joins the cluster, at most once.
+pub(crate) struct Join {
+    data: Arc<DataDirs>,
+    storage: Arc<Storage>,
+    pipelines: Arc<Pipelines>,
+    /// Called once the volumes are open.
+    on_joined: JoinCallback,
+    cluster: Mutex<Option<Owner>>,
+    joining: tokio::sync::Mutex<()>,
+}
+
+impl Join {
+    pub(crate) fn new(
+        data: Arc<DataDirs>,
+        storage: Arc<Storage>,
+        pipelines: Arc<Pipelines>,
+        on_joined: JoinCallback,
+    ) -> Self {
+        Self {
+            data,
+            storage,
+            pipelines,
+            on_joined,
+            cluster: Mutex::default(),
+            joining: tokio::sync::Mutex::default(),
+        }
+    }
+
+    /// Returns the cluster of this datanode, once joined.
+    pub(crate) fn cluster(&self) -> Option<Owner> {
+        self.cluster.lock().clone()
+    }
+
     /// Opens the volumes and loads their containers. Blocking.
-    fn open_volumes(&self, node: &Node, owner: &Owner) -> Result<VolumeSet, StartError> {
-        let JoinSettings { opener, dirs, .. } = &self.settings;
+    fn open_volumes(&self, owner: &Owner) -> Result<VolumeSet, StartError> {
+        let DataDirs { opener, dirs, .. } = &*self.data;
         let volumes = VolumeSet::new(dirs);
         let mut slots = volumes.slots().to_vec();
         // A disk at its usual place takes precedence over a copy.
@@ -113,10 +147,11 @@ impl Join {
                 .is_ok_and(|found| found.is_expected)
         });
         for slot in slots {
-            let attached = match opener.open(slot.dir(), owner) {
-                Ok(loaded) => {
-                    attach_volume_at_start(node, &slot, loaded).map_err(|error| error.message)
-                }
+            let attached = match opener.open(slot.dir(), owner).and_then(Loaded::new) {
+                Ok(loaded) => self
+                    .pipelines
+                    .attach_volume_at_start(&slot, loaded)
+                    .map_err(|error| error.message),
                 Err(error) => Err(error.to_string()),
             };
             if let Err(reason) = attached {
@@ -127,26 +162,9 @@ impl Join {
         Ok(volumes)
     }
 
-    fn check_tolerated(&self, broken: &[String]) -> Result<(), StartError> {
-        let (failed, all) = (broken.len(), self.settings.dirs.len());
-        let Some(first) = broken.first().cloned() else {
-            return Ok(());
-        };
-        if failed as u64 <= self.settings.tolerated && failed < all {
-            return Ok(());
-        }
-        Err(StartError::Volumes {
-            failed,
-            all,
-            tolerated: self.settings.tolerated,
-            first,
-        })
-    }
-
     /// Joins the cluster. Idempotent; fails if the datanode belongs to another cluster.
     pub(crate) async fn join(
         self: &Arc<Self>,
-        node: &Arc<Node>,
         cluster_id: &str,
         c_time: u64,
     ) -> Result<(), StartError> {
@@ -155,39 +173,39 @@ impl Join {
             return match own.cluster_id == cluster_id {
                 true => Ok(()),
                 false => Err(StartError::Foreign {
-                    path: self.settings.dirs.first().cloned().unwrap_or_default(),
+                    path: self.data.dirs.first().cloned().unwrap_or_default(),
                     property: "clusterID",
                     found: own.cluster_id,
                     expected: cluster_id.to_owned(),
                 }),
             };
         }
-        let unsupported = node.pipelines.find_unsupported_log().await;
+        let unsupported = self.pipelines.find_unsupported_log().await;
         if let Some(error) = unsupported.map_err(|error| database(&error))? {
             return Err(error.into());
         }
         let owner = Owner {
             cluster_id: cluster_id.to_owned(),
-            datanode: node.uuid.to_string(),
+            datanode: self.storage.datanode().to_string(),
             c_time,
         };
-        let (join, shared, owned) = (self.clone(), node.clone(), owner.clone());
-        let opened = run_blocking(move || Ok(join.open_volumes(&shared, &owned)));
+        let (join, owned) = (self.clone(), owner.clone());
+        let opened = run_blocking(move || Ok(join.open_volumes(&owned)));
         let volumes = opened.await.map_err(|error| database(&error))??;
         let broken: Vec<_> = volumes
             .failures()
             .into_iter()
             .map(|(_, reason)| reason)
             .collect();
-        self.check_tolerated(&broken)?;
-        let is_first = node.volumes.set(volumes).is_ok();
-        debug_assert!(is_first, "only the first join opens the volumes");
+        self.data.check_tolerated(&broken)?;
+        self.storage.set_volumes(volumes);
         *self.cluster.lock() = Some(owner.clone());
-        crate::pipeline::reopen_all(node)
+        self.pipelines
+            .reopen_all()
             .await
             .map_err(|error| database(&error))?;
-        (self.settings.on_joined)(node, &owner);
-        node.trigger_repair();
+        (self.on_joined)(&owner);
+        self.storage.trigger_repair();
         Ok(())
     }
 }

@@ -8,47 +8,34 @@
 //! - [`container`]: the on-disk state
 //! - `ops`: client commands
 //! - `pipeline`: replication of commits
-//! - `short_circuit`: block files shared with clients on this host
-//! - `peer`: calls between datanodes
-//! - [`mod@unit`] and `reconstruction`: erasure-coded containers, which have no log
+//! - `peer`: calls to other datanodes
+//! - `replication`: copies, repairs and reconstruction
+//! - [`mod@unit`]: erasure-coded containers, which have no log
 //! - `heartbeat`: reports to SCM and commands from SCM
+//! - `server`: builds all components
 
-mod anonymous;
-mod bandwidth;
 pub mod chunk;
 pub mod container;
-mod disk_balancer;
 mod error;
-mod footprint;
-mod gather;
 mod heartbeat;
 mod identity;
-mod io;
 mod join;
-mod lifecycle;
-mod node;
 mod ops;
 mod options;
 mod peer;
 mod pipeline;
-mod probe;
-mod reconstruction;
-mod repair;
+mod replication;
 mod rows;
-mod scanner;
-mod security;
-mod sequence;
 mod server;
 mod service;
-mod short_circuit;
-mod stall;
+mod storage;
 pub mod storage_dirs;
-mod sweep;
 mod tokens;
+mod trigger;
 pub mod unit;
 mod volume;
+mod workers;
 
 pub use error::{OpError, OpResult, StartError};
-pub use options::{DatanodeOptions, security_dir};
+pub use options::{DatanodeOptions, Reserve, security_dir};
 pub use server::{Addresses, DatanodeServer};
-pub use volume::Reserve;

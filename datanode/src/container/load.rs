@@ -9,6 +9,21 @@ use crate::rows::{Change, Counters};
 use crate::storage_dirs::descriptor_path;
 use crate::volume::Volume;
 
+/// An open volume that is not in service yet.
+pub(crate) struct Loaded {
+    pub(crate) volume: Arc<Volume>,
+    pub(crate) containers: Vec<Container>,
+}
+
+impl Loaded {
+    /// Loads the containers of `volume`. Blocking.
+    pub(crate) fn new(volume: Volume) -> Result<Self, StartError> {
+        let volume = Arc::new(volume);
+        let containers = load_volume(&volume)?;
+        Ok(Self { volume, containers })
+    }
+}
+
 /// Loads all containers of a volume. A damaged container is loaded as unhealthy and does not affect the others.
 /// Blocking.
 pub fn load_volume(volume: &Arc<Volume>) -> Result<Vec<Container>, StartError> {

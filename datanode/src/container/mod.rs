@@ -42,17 +42,19 @@ pub use delete::ExportGuard;
 pub use descriptor::{Descriptor, DescriptorError, FILE_PER_BLOCK};
 pub use import::ContainerImport;
 pub use lifecycle::NewContainer;
+pub(crate) use load::Loaded;
 pub use load::load_volume;
 pub use open_block::OpenBlock;
 pub use read::{Piece, ReadPlan};
 pub use set::ContainerSet;
 
-use crate::error::{OpError, OpResult};
-use crate::rows::{BlockDb, BlockRow, Counters};
-use crate::volume::Volume;
 use file_check::FileCheck;
 use read_ahead::ReadCache;
 use repair::Gap;
+
+use crate::error::{OpError, OpResult};
+use crate::rows::{BlockDb, BlockRow, Counters};
+use crate::volume::{Lane, Volume};
 
 /// A container with this many tombstones is closed, which removes them.
 const MAX_TOMBSTONES: u64 = 65_536;
@@ -289,6 +291,20 @@ impl Container {
             .fail(&format!("fsync in {}: {cause}", self.dir.display()));
         self.io_failed("fsync in", cause)
     }
+}
+
+/// Runs blocking work on a container, on the threads of its volume.
+pub(crate) async fn on_container<T: Send + 'static>(
+    container: &Arc<Container>,
+    lane: Lane,
+    work: impl FnOnce(&Container) -> OpResult<T> + Send + 'static,
+) -> OpResult<T> {
+    let shared = container.clone();
+    container
+        .volume()
+        .io()
+        .run(lane, move || work(&shared))
+        .await
 }
 
 #[cfg(test)]

@@ -12,7 +12,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ozone_common::backoff::Backoff;
+use ozone_common::clock::Clock;
 use ozone_common::metric;
+use ozone_common::rng::Rng;
 use ozone_proto::hdds::DatanodeDetailsProto;
 use ozone_proto::scm::scm_datanode_service_client::ScmDatanodeServiceClient;
 use ozone_proto::scm::{HeartbeatRequest, HeartbeatResponse, RegisterRequest, ScmPosition};
@@ -20,15 +22,22 @@ use ozone_rpc::channel::Channels;
 use ozone_rpc::trust::describe;
 use parking_lot::Mutex;
 use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
 
 use self::commands::Commands;
+pub(crate) use self::commands::Executor;
+pub(crate) use self::report::Reporter;
 use self::report::StorageReporter;
 pub(crate) use self::witness::{Witness, WitnessWriter};
 use crate::error::StartError;
 use crate::join::Join;
-use crate::node::Node;
+use crate::options::Settings;
+use crate::pipeline::Pipelines;
+use crate::storage::Storage;
 use crate::storage_dirs::{LAYOUT_VERSION, MAX_SCM_LAYOUT};
+use crate::tokens::Tokens;
+use crate::trigger::Trigger;
 
 const RPC_TIMEOUT: Duration = Duration::from_secs(10);
 /// Initial backoff after a failed call; doubles with each failure.
@@ -57,25 +66,55 @@ pub(crate) enum Membership {
     },
 }
 
+/// All that the heartbeats may use.
+pub(crate) struct HeartbeatParts {
+    pub(crate) storage: Arc<Storage>,
+    pub(crate) pipelines: Arc<Pipelines>,
+    pub(crate) tokens: Arc<Tokens>,
+    pub(crate) reporter: Arc<Reporter>,
+    pub(crate) executor: Arc<Executor>,
+    pub(crate) join: Arc<Join>,
+    pub(crate) witness: Arc<Witness>,
+    pub(crate) channels: Channels,
+    pub(crate) trigger: Trigger,
+    pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) rng: Arc<dyn Rng>,
+    pub(crate) shutdown: CancellationToken,
+}
+
 /// State shared by all heartbeat tasks.
 pub(crate) struct Heartbeats {
-    pub(crate) node: Arc<Node>,
-    pub(crate) join: Arc<Join>,
-    pub(crate) channels: Channels,
-    pub(crate) details: DatanodeDetailsProto,
-    pub(crate) transport: ozone_security::tls::Transport,
-    pub(crate) interval: Duration,
-    pub(crate) revision: &'static str,
-    pub(crate) fill_rate_window: Duration,
-    pub(crate) full_report_interval: Duration,
-    pub(crate) replication_limit: usize,
-    pub(crate) membership: watch::Sender<Membership>,
+    parts: HeartbeatParts,
+    details: DatanodeDetailsProto,
+    interval: Duration,
+    fill_rate_window: Duration,
+    full_report_interval: Duration,
+    replication_limit: usize,
+    membership: watch::Sender<Membership>,
     /// The addresses of the SCMs that have not refused this datanode.
-    pub(crate) candidates: Mutex<BTreeSet<String>>,
-    pub(crate) witness: Arc<Witness>,
+    candidates: Mutex<BTreeSet<String>>,
 }
 
 impl Heartbeats {
+    /// The heartbeats advertise `details`, and publish the result of the registration to `membership`.
+    pub(crate) fn new(
+        parts: HeartbeatParts,
+        settings: &Settings,
+        details: DatanodeDetailsProto,
+        membership: watch::Sender<Membership>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            parts,
+            details,
+            interval: settings.heartbeat,
+            fill_rate_window: settings.fill_rate_window,
+            full_report_interval: settings.full_report,
+            replication_limit: settings.replication_limit,
+            membership,
+            candidates: Mutex::new(settings.scm.iter().cloned().collect()),
+        })
+    }
+
     /// Starts the heartbeats to the `known` SCMs, and to each that joins later.
     pub(crate) fn start(self: Arc<Self>, mut known: Vec<String>) {
         for address in &known {
@@ -84,7 +123,7 @@ impl Heartbeats {
         tokio::spawn(async move {
             loop {
                 let joined = ozone_rpc::discovery::wait_beyond(&known);
-                let Some(joined) = self.node.shutdown.run_until_cancelled(joined).await else {
+                let Some(joined) = self.parts.shutdown.run_until_cancelled(joined).await else {
                     return;
                 };
                 for address in joined {
@@ -97,7 +136,11 @@ impl Heartbeats {
 
     /// Sends heartbeats to the SCM at `address` until shutdown.
     async fn run(self: Arc<Self>, address: String) {
-        let commands = Commands::new(self.node.clone(), self.replication_limit);
+        let commands = Commands::new(
+            self.parts.executor.clone(),
+            self.parts.trigger.clone(),
+            self.replication_limit,
+        );
         let mut endpoint = Endpoint {
             shared: self.clone(),
             address,
@@ -110,12 +153,12 @@ impl Heartbeats {
             seen_failures: 0,
             full_report_at: None,
             warned_at: None,
-            incarnation: self.node.rng.u64() | 1,
+            incarnation: self.parts.rng.u64() | 1,
             sent: 0,
         };
         let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
-        let mut heartbeat_trigger = self.node.heartbeat_trigger.subscribe();
-        let mut containers = self.node.containers.watch();
+        let mut heartbeat_trigger = self.parts.trigger.subscribe();
+        let mut containers = self.parts.storage.containers().watch();
         loop {
             heartbeat_trigger.borrow_and_update();
             containers.borrow_and_update();
@@ -138,18 +181,18 @@ impl Heartbeats {
             };
             self.sleep(MIN_INTERVAL.min(next)).await;
             tokio::select! {
-                () = self.node.shutdown.cancelled() => return,
+                () = self.parts.shutdown.cancelled() => return,
                 _ = heartbeat_trigger.changed() => {}
                 _ = containers.changed() => {}
-                () = self.node.clock.sleep(next.saturating_sub(MIN_INTERVAL)) => {}
+                () = self.parts.clock.sleep(next.saturating_sub(MIN_INTERVAL)) => {}
             }
         }
     }
 
     async fn sleep(&self, pause: Duration) {
         tokio::select! {
-            () = self.node.shutdown.cancelled() => {}
-            () = self.node.clock.sleep(pause) => {}
+            () = self.parts.shutdown.cancelled() => {}
+            () = self.parts.clock.sleep(pause) => {}
         }
     }
 }
@@ -190,7 +233,7 @@ struct Endpoint {
 impl Endpoint {
     /// Registers if needed and sends a heartbeat. Returns the maximum delay until the next heartbeat.
     async fn run_once(&mut self) -> Result<Duration, Failure> {
-        if self.shared.node.shutdown.is_cancelled() {
+        if self.shared.parts.shutdown.is_cancelled() {
             return Ok(Duration::ZERO);
         }
         if !self.registered {
@@ -205,7 +248,7 @@ impl Endpoint {
     }
 
     fn client(&self) -> Result<ScmDatanodeServiceClient<Channel>, Failure> {
-        let channel = self.shared.channels.get(&self.address);
+        let channel = self.shared.parts.channels.get(&self.address);
         let channel = channel.map_err(|error| Failure::Unreachable(error.to_string()))?;
         Ok(ScmDatanodeServiceClient::new(channel)
             .max_decoding_message_size(ozone_rpc::MAX_MESSAGE)
@@ -214,11 +257,11 @@ impl Endpoint {
 
     async fn register(&mut self) -> Result<(), Failure> {
         let shared = self.shared.clone();
-        let node = &shared.node;
-        let cluster = shared.join.cluster();
-        let (changes, containers) = report::all_containers(node).await;
+        let parts = &shared.parts;
+        let cluster = parts.join.cluster();
+        let (changes, containers) = report::all_containers(&parts.storage);
         let request = RegisterRequest {
-            witnessed: Some(shared.witness.newest()),
+            witnessed: Some(parts.witness.newest()),
             datanode: Some(shared.details.clone()),
             cluster_id: cluster
                 .as_ref()
@@ -226,9 +269,9 @@ impl Endpoint {
             c_time: cluster.map_or(0, |c| i64::try_from(c.c_time).unwrap_or(0)),
             layout_version: LAYOUT_VERSION,
             max_layout_version: MAX_SCM_LAYOUT,
-            storage: self.disks.report(node).await,
+            storage: self.disks.report(&parts.storage, &*parts.clock).await,
             containers,
-            pipelines: node.pipelines.report(),
+            pipelines: parts.pipelines.report(),
             incarnation: self.incarnation,
             sequence: self.next_number(),
         };
@@ -238,10 +281,10 @@ impl Endpoint {
             return Err(Failure::Refused(response.error));
         }
         let c_time = u64::try_from(response.c_time).unwrap_or(0);
-        let joined = shared.join.join(node, &response.cluster_id, c_time).await;
+        let joined = parts.join.join(&response.cluster_id, c_time).await;
         joined.map_err(|error: StartError| Failure::Refused(error.to_string()))?;
         // Only now: an SCM of another cluster accepts a new datanode too.
-        node.tokens.update_keys(&response.secret_keys);
+        parts.tokens.update_keys(&response.secret_keys);
         (self.registered, self.accepted) = (true, true);
         self.keys_version = 0;
         self.seen_changes = changes;
@@ -256,38 +299,35 @@ impl Endpoint {
 
     async fn heartbeat(&mut self) -> Result<Duration, Failure> {
         let shared = self.shared.clone();
-        let node = &shared.node;
-        let ticket = *node.heartbeat_trigger.borrow();
-        let now = node.clock.monotonic();
+        let parts = &shared.parts;
+        let ticket = parts.trigger.count();
+        let now = parts.clock.monotonic();
         // A volume failure affects all containers on the volume, so it triggers a full report.
-        let failures = node
-            .volumes
-            .get()
-            .map_or(0, |volumes| volumes.failures().len());
+        let failures = parts.storage.volume_failures().len();
         let full_report =
             failures != self.seen_failures || self.full_report_at.is_none_or(|at| now >= at);
         // Taken first, so that the reports show the effects of these commands.
         let statuses = self.commands.take_statuses();
         let (changes, containers) = match full_report {
-            true => report::all_containers(node).await,
-            false => report::changed_containers(node, self.seen_changes).await,
+            true => report::all_containers(&parts.storage),
+            false => report::changed_containers(&parts.storage, self.seen_changes),
         };
-        let cluster = shared.join.cluster();
-        let storage = self.disks.report(node).await;
-        let close_containers = report::full_containers(node, &storage);
+        let cluster = parts.join.cluster();
+        let storage = self.disks.report(&parts.storage, &*parts.clock).await;
+        let close_containers = report::full_containers(&parts.storage, &storage);
         let request = HeartbeatRequest {
-            witnessed: Some(shared.witness.newest()),
-            datanode_uuid: node.uuid.to_string(),
+            witnessed: Some(parts.witness.newest()),
+            datanode_uuid: parts.storage.datanode().to_string(),
             cluster_id: cluster.map_or_else(String::new, |cluster| cluster.cluster_id),
             storage,
             full_report,
             containers,
-            pipelines: node.pipelines.report(),
+            pipelines: parts.pipelines.report(),
             command_status: statuses.clone(),
-            pipeline_actions: node.pipelines.actions(),
+            pipeline_actions: parts.pipelines.actions(),
             close_containers,
             known_secret_keys_version: self.keys_version,
-            report: Some(report::datanode(&shared, ticket, self.commands.repairing())),
+            report: Some(parts.reporter.report(ticket, self.commands.repairing())),
             incarnation: self.incarnation,
             sequence: self.next_number(),
         };
@@ -300,7 +340,11 @@ impl Endpoint {
             }
         };
         metrics::counter!(metric::DATANODE_HEARTBEATS).increment(1);
-        if node.containers.has_forgotten_changes(self.seen_changes) {
+        if parts
+            .storage
+            .containers()
+            .has_forgotten_changes(self.seen_changes)
+        {
             self.full_report_at = None;
         }
         self.seen_changes = changes;
@@ -317,11 +361,12 @@ impl Endpoint {
             self.registered = false;
             return Duration::ZERO;
         }
-        shared.node.tokens.update_keys(&response.secret_keys);
+        shared.parts.tokens.update_keys(&response.secret_keys);
         self.keys_version = response.secret_keys_version;
         // Followers and older releases send no position.
         let position = response.position.unwrap_or_else(|| ScmPosition {
             cluster_id: shared
+                .parts
                 .join
                 .cluster()
                 .map(|it| it.cluster_id)
@@ -329,7 +374,7 @@ impl Endpoint {
             term: response.term,
             ..ScmPosition::default()
         });
-        if !shared.witness.observe(position) && !response.commands.is_empty() {
+        if !shared.parts.witness.observe(position) && !response.commands.is_empty() {
             tracing::warn!(
                 scm = self.address,
                 term = response.term,
@@ -346,7 +391,7 @@ impl Endpoint {
 
     /// Logs a rate-limited warning that the SCM is unreachable.
     fn warn_unreachable(&mut self, cause: &str) {
-        let now = self.shared.node.clock.monotonic();
+        let now = self.shared.parts.clock.monotonic();
         let is_recent = |at| now < at + WARNING_INTERVAL;
         if self.warned_at.is_some_and(is_recent) {
             return;

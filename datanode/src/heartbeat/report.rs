@@ -2,22 +2,89 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use ozone_common::clock::Clock;
 use ozone_proto::monitor::DatanodeReport;
 use ozone_proto::scm::{ContainerReplica, StorageReport};
 use ozone_proto::space::Room;
+use ozone_security::tls::Transport;
 
-use super::Heartbeats;
 use crate::container::State;
-use crate::node::{Node, run_blocking};
+use crate::storage::Storage;
+use crate::storage_dirs::{LAYOUT_VERSION, MAX_SCM_LAYOUT};
+use crate::trigger::Trigger;
+use crate::volume::run_blocking;
 
 /// How long a heartbeat waits for disk usage.
 const STORAGE_REPORT_TIMEOUT: Duration = Duration::from_millis(500);
 const SECONDS_PER_DAY: f64 = 86_400.0;
+
+/// Describes this run of the datanode, for heartbeats and for SCM's probes.
+pub(crate) struct Reporter {
+    storage: Arc<Storage>,
+    heartbeat: Trigger,
+    transport: Transport,
+    clock: Arc<dyn Clock>,
+    interval: Duration,
+    revision: &'static str,
+    /// In ms since the epoch.
+    started_ms: u64,
+}
+
+impl Reporter {
+    /// `interval` is the time between heartbeats.
+    pub(crate) fn new(
+        storage: Arc<Storage>,
+        heartbeat: Trigger,
+        transport: Transport,
+        clock: Arc<dyn Clock>,
+        interval: Duration,
+        revision: &'static str,
+    ) -> Self {
+        Self {
+            started_ms: clock.wall_ms(),
+            storage,
+            heartbeat,
+            transport,
+            clock,
+            interval,
+            revision,
+        }
+    }
+
+    pub(crate) fn started_ms(&self) -> u64 {
+        self.started_ms
+    }
+
+    /// Triggers a heartbeat, and returns a number that only heartbeats collected after this call reach.
+    pub(crate) fn heartbeat_ticket(&self) -> u64 {
+        self.heartbeat.fire();
+        self.heartbeat.count()
+    }
+
+    /// Describes the datanode from memory.
+    pub(super) fn report(&self, heartbeat_ticket: u64, repairing: Vec<i64>) -> DatanodeReport {
+        let stalled = self.storage.open_volumes().filter(|it| it.is_stalled());
+        DatanodeReport {
+            server: Some(self.transport.report(self.clock.wall_ms())),
+            heartbeat_interval_ms: u64::try_from(self.interval.as_millis()).unwrap_or(u64::MAX),
+            started_ms: self.started_ms,
+            // An SCM of 0.4.0 asks for both.
+            supports_trim: true,
+            supports_disk_drain: true,
+            max_layout_version: MAX_SCM_LAYOUT,
+            heartbeat_ticket,
+            repairing,
+            revision: self.revision.to_owned(),
+            layout_version: LAYOUT_VERSION,
+            stalled: stalled.map(|it| it.dir().display().to_string()).collect(),
+            ..self.storage.traffic().report()
+        }
+    }
+}
 
 /// The free space of a disk at the starts of the last two windows, with their monotonic times.
 struct Trend {
@@ -59,14 +126,18 @@ impl StorageReporter {
         }
     }
 
-    pub(super) async fn report(&mut self, node: &Arc<Node>) -> Vec<StorageReport> {
-        let query = || storage(node.clone()).boxed();
+    pub(super) async fn report(
+        &mut self,
+        storage: &Arc<Storage>,
+        clock: &dyn Clock,
+    ) -> Vec<StorageReport> {
+        let query = || disks(storage.clone()).boxed();
         let pending = self.pending.get_or_insert_with(query);
         if let Ok(reports) = tokio::time::timeout(STORAGE_REPORT_TIMEOUT, pending).await {
             self.pending = None;
             self.last = reports;
             for report in &mut self.last {
-                let sample = (node.clock.monotonic(), report.remaining);
+                let sample = (clock.monotonic(), report.remaining);
                 let trend = self.trends.entry(report.location.clone()).or_insert(Trend {
                     older: None,
                     newer: sample,
@@ -78,15 +149,15 @@ impl StorageReporter {
     }
 }
 
-async fn storage(node: Arc<Node>) -> Vec<StorageReport> {
+async fn disks(storage: Arc<Storage>) -> Vec<StorageReport> {
     let reports = run_blocking(move || {
-        let Some(volumes) = node.volumes.get() else {
+        let Ok(volumes) = storage.volumes() else {
             return Ok(Vec::new());
         };
         Ok(volumes.reports(|volume| {
-            let mut report = volume.report(node.containers.used_on(volume));
+            let mut report = volume.report(storage.containers().used_on(volume));
             if let Some(drain) = &mut report.drain {
-                drain.containers = node.containers.list_on(volume).len() as u64;
+                drain.containers = storage.containers().list_on(volume).len() as u64;
             }
             report
         }))
@@ -95,58 +166,17 @@ async fn storage(node: Arc<Node>) -> Vec<StorageReport> {
     reports.await.unwrap_or_default()
 }
 
-/// Describes the datanode from memory.
-pub(super) fn datanode(
-    heartbeats: &Heartbeats,
-    heartbeat_ticket: u64,
-    repairing: Vec<i64>,
-) -> DatanodeReport {
-    let Heartbeats {
-        node,
-        transport,
-        interval,
-        ..
-    } = heartbeats;
-    let stalled = node
-        .volumes
-        .get()
-        .into_iter()
-        .flat_map(|volumes| volumes.iter())
-        .filter(|volume| volume.is_stalled());
-    DatanodeReport {
-        server: Some(transport.report(node.clock.wall_ms())),
-        heartbeat_interval_ms: u64::try_from(interval.as_millis()).unwrap_or(u64::MAX),
-        read_bytes: node.traffic.read.load(Ordering::Relaxed),
-        written_bytes: node.traffic.written.load(Ordering::Relaxed),
-        log_bytes: node.traffic.log_bytes.load(Ordering::Relaxed),
-        started_ms: node.started_ms,
-        supports_trim: true,
-        supports_disk_drain: true,
-        max_layout_version: crate::storage_dirs::MAX_SCM_LAYOUT,
-        heartbeat_ticket,
-        repairing,
-        revision: heartbeats.revision.to_owned(),
-        layout_version: crate::storage_dirs::LAYOUT_VERSION,
-        stalled: stalled
-            .map(|volume| volume.dir().display().to_string())
-            .collect(),
-    }
-}
-
 /// Returns the change counter and reports of all containers.
-pub(super) async fn all_containers(node: &Arc<Node>) -> (u64, Vec<ContainerReplica>) {
-    let (_, count) = node.containers.changes_since(u64::MAX);
-    (count, node.containers.report_all())
+pub(super) fn all_containers(storage: &Storage) -> (u64, Vec<ContainerReplica>) {
+    let (_, count) = storage.containers().changes_since(u64::MAX);
+    (count, storage.containers().report_all())
 }
 
 /// Returns the change counter, and reports of the containers that accept commits or changed after `seen`.
-pub(super) async fn changed_containers(
-    node: &Arc<Node>,
-    seen: u64,
-) -> (u64, Vec<ContainerReplica>) {
-    let (mut reports, count) = node.containers.changes_since(seen);
+pub(super) fn changed_containers(storage: &Storage, seen: u64) -> (u64, Vec<ContainerReplica>) {
+    let (mut reports, count) = storage.containers().changes_since(seen);
     let reported: Vec<i64> = reports.iter().map(|report| report.container_id).collect();
-    let written = node.containers.list();
+    let written = storage.containers().list();
     let written = written.iter().filter(|c| c.state() <= State::Closing);
     reports.extend(
         written
@@ -158,7 +188,7 @@ pub(super) async fn changed_containers(
 
 /// Returns the open containers that are full, that only a close lets SCM repair, or whose disk is draining, or
 /// full while another has room.
-pub(super) fn full_containers(node: &Arc<Node>, disks: &[StorageReport]) -> Vec<i64> {
+pub(super) fn full_containers(storage: &Storage, disks: &[StorageReport]) -> Vec<i64> {
     let has_room = disks.iter().any(|disk| Room::of(disk) == Room::Ample);
     let must_leave = |volume: &str| {
         disks.iter().any(|disk| {
@@ -166,7 +196,7 @@ pub(super) fn full_containers(node: &Arc<Node>, disks: &[StorageReport]) -> Vec<
                 && (disk.drain.is_some() || (has_room && Room::of(disk) == Room::Full))
         })
     };
-    let all = node.containers.list();
+    let all = storage.containers().list();
     let full = all.iter().filter(|c| {
         c.state() == State::Open
             && (c.is_full() || c.may_need_reconstruction() || must_leave(c.volume().storage_id()))

@@ -9,11 +9,10 @@ use ozone_proto::hdds::datanode::Result as Code;
 use ozone_proto::hdds::datanode::container_command_response_proto::Body as Response;
 
 use super::Call;
+use crate::container::on_container;
 use crate::error::{OpError, OpResult};
-use crate::io::Lane;
-use crate::node::on_container;
-use crate::scanner::verify_chunk;
 use crate::tokens::Access;
+use crate::volume::Lane;
 
 /// Blocks per unit of disk work. A unit that takes a second makes the disk look stalled.
 const BATCH: usize = 32;
@@ -23,8 +22,8 @@ const MAX_BOUNDS: usize = 1_000_000;
 pub(super) async fn run(call: &Call, request: CheckBlocksRequest) -> OpResult<Response> {
     check_limits(&request.blocks)?;
     call.authorize_container(Access::Read)?;
-    if request.datanode != call.node.uuid.to_string() {
-        let text = format!("this address now belongs to datanode {}", call.node.uuid);
+    if request.datanode != call.datanode().to_string() {
+        let text = format!("this address now belongs to datanode {}", call.datanode());
         return Err(OpError::new(Code::InvalidArgument, text));
     }
     let mut blocks = Vec::with_capacity(request.blocks.len());
@@ -34,7 +33,7 @@ pub(super) async fn run(call: &Call, request: CheckBlocksRequest) -> OpResult<Re
         for check in checks {
             findings.push(verify(call, *check).await?);
         }
-        let container = call.node.containers.get(call.container)?;
+        let container = call.containers().get(call.container)?;
         let locals: Vec<_> = checks.iter().map(|it| it.local.cast_signed()).collect();
         let states = on_container(&container, Lane::Read, move |container| {
             container.check_readable()?;
@@ -61,8 +60,7 @@ pub(super) async fn run(call: &Call, request: CheckBlocksRequest) -> OpResult<Re
     Ok(Response::CheckBlocks(CheckBlocksResponse {
         blocks,
         unit: call
-            .node
-            .containers
+            .containers()
             .find(call.container)
             .map_or(0, |it| it.replica_index()),
     }))
@@ -102,7 +100,7 @@ async fn verify(call: &Call, check: BlockCheck) -> OpResult<Findings> {
         return Ok(found);
     }
     let (container, local) = (
-        call.node.containers.get(call.container)?,
+        call.containers().get(call.container)?,
         check.local.cast_signed(),
     );
     let chunks = on_container(&container, Lane::Read, move |container| {
@@ -111,7 +109,12 @@ async fn verify(call: &Call, check: BlockCheck) -> OpResult<Findings> {
     });
     for chunk in chunks.await? {
         let (offset, len) = (chunk.offset, u64::from(chunk.len));
-        if !verify_chunk(&call.node, &container, local, chunk).await? {
+        if !call
+            .dispatcher
+            .storage
+            .verify_chunk(&container, local, chunk)
+            .await?
+        {
             found.damage = Some(offset);
             break;
         }

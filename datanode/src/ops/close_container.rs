@@ -10,7 +10,10 @@ use crate::tokens::Access;
 
 pub(super) async fn run(call: &Call) -> OpResult<Response> {
     call.authorize_container(Access::Write(0))?;
-    crate::lifecycle::close(&call.node, call.container, false).await?;
+    call.dispatcher
+        .pipelines
+        .close_container(call.container, false)
+        .await?;
     let response = CloseContainerResponseProto {
         hash: None,
         container_id: Some(call.container),

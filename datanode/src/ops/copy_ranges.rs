@@ -12,31 +12,34 @@ use ozone_proto::hdds::datanode::{
 use super::Call;
 use crate::chunk::MIN_WINDOW;
 use crate::error::{OpError, OpResult};
-use crate::gather::{failed, gather, location};
+use crate::ops::gather::{failed, location};
 use crate::tokens::Access;
 
 pub(super) async fn run(call: &Call, request: CopyRangesRequest) -> OpResult<Response> {
-    let (node, length) = (&*call.node, checked_length(&request)?);
+    let (dispatcher, length) = (&*call.dispatcher, checked_length(&request)?);
     call.authorize_block(&request.block_id, Access::Copy)?;
     call.authorize_block(&request.block_id, Access::Write(length))?;
     for CopySource {
         block_id, token, ..
     } in &request.sources
     {
-        node.tokens.check_block(
+        dispatcher.tokens.check_block(
             Some(token),
             block_id.container_id,
             block_id.local_id,
             Access::Read,
         )?;
     }
-    let _permit = node.copies.acquire().await;
+    let _permit = dispatcher.copies.acquire().await;
     let (mut data, mut ranges, mut at) = (vec![0; length as usize], Vec::new(), 0);
     for range in &request.ranges {
         ranges.push((*range, at));
         at += range.length as usize;
     }
-    gather(node, &request.sources, ranges, &mut data).await?;
+    dispatcher
+        .gatherer
+        .gather(&request.sources, ranges, &mut data)
+        .await?;
     let reencrypted = !request.reencryptions.is_empty();
     if reencrypted {
         let changes = request.reencryptions;
@@ -49,7 +52,7 @@ pub(super) async fn run(call: &Call, request: CopyRangesRequest) -> OpResult<Res
         call.token.clone().unwrap_or_default(),
     );
     let written = write_block_with_window(
-        &node.datanodes,
+        dispatcher.gatherer.datanodes(),
         &target,
         data.into(),
         request.bytes_per_checksum,

@@ -5,14 +5,17 @@ use ozone_proto::hdds::datanode::container_command_response_proto::Body as Respo
 
 use super::Call;
 use crate::error::OpResult;
-use crate::node::run_blocking;
 use crate::tokens::Access;
+use crate::volume::run_blocking;
 
 pub(super) async fn run(call: &Call) -> OpResult<Response> {
     call.authorize_container(Access::Write(0))?;
-    call.node.pipelines.get(&call.pipeline)?;
-    let new = call.node.new_container(call.container, &call.pipeline, 1);
-    let node = call.node.clone();
-    run_blocking(move || node.create_container(&new)).await?;
+    call.dispatcher.pipelines.get(&call.pipeline)?;
+    let new = call
+        .dispatcher
+        .storage
+        .new_container(call.container, &call.pipeline, 1);
+    let storage = call.dispatcher.storage.clone();
+    run_blocking(move || storage.create_container(&new)).await?;
     Ok(Response::CreateContainer(CreateContainerResponseProto {}))
 }

@@ -9,6 +9,9 @@ use crate::tokens::Access;
 
 pub(super) async fn run(call: &Call, request: DeleteContainerRequestProto) -> OpResult<Response> {
     call.authorize_container(Access::Delete)?;
-    crate::lifecycle::delete(&call.node, call.container, request.force_delete()).await?;
+    call.dispatcher
+        .pipelines
+        .delete_container(call.container, request.force_delete())
+        .await?;
     Ok(Response::DeleteContainer(DeleteContainerResponseProto {}))
 }

@@ -6,12 +6,11 @@ use ozone_proto::hdds::datanode::{BlockData, GetBlockRequestProto, GetBlockRespo
 
 use super::hadoop::read;
 use super::{Call, block_id};
-use crate::container::Container;
+use crate::container::{Container, on_container};
 use crate::error::OpResult;
-use crate::io::Lane;
-use crate::node::on_container;
 use crate::rows::BlockRow;
 use crate::tokens::Access;
+use crate::volume::Lane;
 
 pub(super) async fn run(call: &Call, request: GetBlockRequestProto) -> OpResult<Response> {
     let block = request.block_id;
@@ -23,7 +22,7 @@ pub(super) async fn run(call: &Call, request: GetBlockRequestProto) -> OpResult<
         }));
     }
     call.authorize_block(&block, Access::Read)?;
-    let container = call.node.containers.holder_of(&block)?;
+    let container = call.containers().holder_of(&block)?;
     let bcsid = block.block_commit_sequence_id();
     let file = Some(container.block_path(block.local_id).display().to_string());
     let block_data = on_container(&container, Lane::Read, move |container| {

@@ -5,13 +5,15 @@ use ozone_proto::hdds::datanode::{MeasureBlockRequest, MeasureBlockResponse};
 
 use super::{Call, committed_length};
 use crate::error::OpResult;
-use crate::pipeline::measure_block;
 use crate::tokens::Access;
 
 pub(super) async fn run(call: &Call, request: MeasureBlockRequest) -> OpResult<Response> {
     let block = request.block_id;
     call.authorize_block(&block, Access::Copy)?;
-    let committed = measure_block(&call.node, &request)
+    let committed = call
+        .dispatcher
+        .pipelines
+        .measure_block(&request)
         .await?
         .map(|(length, bcsid)| committed_length(call.container, block.local_id, length, bcsid));
     Ok(Response::MeasureBlock(MeasureBlockResponse { committed }))

@@ -8,9 +8,10 @@ mod copy_ranges;
 mod create_container;
 mod delete_container;
 mod echo;
+mod gather;
 mod get_block;
 mod get_committed_block_length;
-pub(crate) mod hadoop;
+mod hadoop;
 mod list_block;
 mod list_stored;
 mod measure_block;
@@ -19,10 +20,13 @@ mod read_block;
 mod read_chunk;
 mod read_container;
 mod read_ranges;
+mod sequence;
 mod write_chunk;
 
 use std::sync::Arc;
 
+use ozone_blockio::Datanodes;
+use ozone_common::clock::Clock;
 use ozone_common::metric;
 use ozone_common::request::proceed;
 use ozone_proto::hdds::datanode::container_command_request_proto::Body as Request;
@@ -31,21 +35,31 @@ use ozone_proto::hdds::datanode::{
     ContainerCommandRequestProto, ContainerCommandResponseProto, DatanodeBlockId,
     GetCommittedBlockLengthResponseProto, Result as Code, Type,
 };
-use tokio::sync::mpsc;
+use ozone_rpc::channel::Channels;
+use tokio::sync::{Semaphore, mpsc};
 
+use self::gather::Gatherer;
+use self::hadoop::read::VirtualBlocks;
+use self::hadoop::write::PendingChunks;
+pub(crate) use self::sequence::{Sequencer, Turn};
+use crate::container::ContainerSet;
 use crate::error::{OpError, OpResult};
-use crate::node::Node;
-use crate::sequence::Turn;
-use crate::tokens::{Access, Grant, block_of};
+use crate::peer::Peers;
+use crate::pipeline::{Committer, Pipelines};
+use crate::storage::Storage;
+use crate::tokens::{Access, Grant, Tokens, block_of};
+
+/// Each copy holds its block in memory.
+const CONCURRENT_COPIES: usize = 2;
 
 pub(crate) type ResponseSender = mpsc::Sender<Result<ContainerCommandResponseProto, tonic::Status>>;
 
 /// The context of one command.
 pub(crate) struct Call {
-    pub(crate) node: Arc<Node>,
-    pub(crate) container: i64,
-    pub(crate) pipeline: String,
-    pub(crate) token: Option<String>,
+    dispatcher: Arc<Dispatcher>,
+    container: i64,
+    pipeline: String,
+    token: Option<String>,
     /// The UUID of the datanode that the client has tried first.
     addressee: String,
     /// The response template, without result and body.
@@ -54,6 +68,15 @@ pub(crate) struct Call {
 }
 
 impl Call {
+    fn containers(&self) -> &ContainerSet {
+        self.dispatcher.storage.containers()
+    }
+
+    /// Returns the UUID of this datanode.
+    fn datanode(&self) -> uuid::Uuid {
+        self.dispatcher.storage.datanode()
+    }
+
     /// Fails unless the block is in the request's container and the token grants `access` to the block.
     pub(crate) fn authorize_block(
         &self,
@@ -68,7 +91,7 @@ impl Call {
             return Err(OpError::new(Code::ContainerIdMismatch, text));
         }
         let token = self.token.as_deref();
-        self.node
+        self.dispatcher
             .tokens
             .check_block(token, block.container_id, block.local_id, access)
     }
@@ -81,7 +104,7 @@ impl Call {
                 self.container
             )));
         }
-        self.node
+        self.dispatcher
             .tokens
             .check_container(self.token.as_deref(), self.container, access)
     }
@@ -90,11 +113,11 @@ impl Call {
     pub(crate) fn with_write_grant(&self, block: &DatanodeBlockId) -> Option<Self> {
         let token = self.token.as_deref().filter(|_| self.pipeline.is_empty())?;
         let (pipeline, token) = self
-            .node
+            .dispatcher
             .tokens
             .exchange(token, block_of(block.container_id, block.local_id))?;
         Some(Self {
-            node: self.node.clone(),
+            dispatcher: self.dispatcher.clone(),
             container: self.container,
             pipeline,
             token: Some(token),
@@ -107,7 +130,7 @@ impl Call {
 
     /// Returns whether the client sends the command here because another datanode has failed it.
     pub(crate) fn is_for_another_datanode(&self) -> bool {
-        uuid::Uuid::parse_str(&self.addressee).is_ok_and(|id| id != self.node.uuid)
+        uuid::Uuid::parse_str(&self.addressee).is_ok_and(|id| id != self.datanode())
     }
 
     /// Sends a non-final part of the response. Returns false if the client has disconnected.
@@ -119,26 +142,79 @@ impl Call {
     }
 }
 
-/// Executes one command and sends its response.
-pub(crate) async fn handle(
-    node: Arc<Node>,
-    request: ContainerCommandRequestProto,
-    turn: Turn,
-    responses: ResponseSender,
-) {
-    let name = name(request.cmd_type);
-    let id = request.trace_id.clone();
-    let work = execute(name, node, request, (turn, responses));
-    proceed(("datanode", name), id.as_deref(), work).await;
+/// Runs the container commands of all streams.
+pub(crate) struct Dispatcher {
+    storage: Arc<Storage>,
+    pipelines: Arc<Pipelines>,
+    peers: Arc<Peers>,
+    tokens: Arc<Tokens>,
+    clock: Arc<dyn Clock>,
+    committer: Committer,
+    gatherer: Arc<Gatherer>,
+    virtual_blocks: VirtualBlocks,
+    hadoop_writes: PendingChunks,
+    /// One permit for each running copy.
+    copies: Semaphore,
+}
+
+impl Dispatcher {
+    /// Commands read blocks of other datanodes through `datanodes`, and the maps of virtual blocks through `oms`.
+    pub(crate) fn new(
+        storage: Arc<Storage>,
+        pipelines: Arc<Pipelines>,
+        peers: Arc<Peers>,
+        tokens: Arc<Tokens>,
+        clock: Arc<dyn Clock>,
+        datanodes: Arc<Datanodes>,
+        oms: Channels,
+    ) -> Self {
+        let gatherer = Arc::new(Gatherer::new(storage.clone(), datanodes));
+        Self {
+            committer: Committer::new(
+                storage.clone(),
+                pipelines.clone(),
+                peers.clone(),
+                clock.clone(),
+            ),
+            virtual_blocks: VirtualBlocks::new(
+                oms,
+                storage.clone(),
+                gatherer.clone(),
+                tokens.clone(),
+                clock.clone(),
+            ),
+            hadoop_writes: PendingChunks::default(),
+            copies: Semaphore::new(CONCURRENT_COPIES),
+            gatherer,
+            storage,
+            pipelines,
+            peers,
+            tokens,
+            clock,
+        }
+    }
+
+    /// Executes one command and sends its response.
+    pub(crate) async fn handle(
+        self: Arc<Self>,
+        request: ContainerCommandRequestProto,
+        turn: Turn,
+        responses: ResponseSender,
+    ) {
+        let name = name(request.cmd_type);
+        let id = request.trace_id.clone();
+        let work = execute(name, self, request, (turn, responses));
+        proceed(("datanode", name), id.as_deref(), work).await;
+    }
 }
 
 async fn execute(
     name: &'static str,
-    node: Arc<Node>,
+    dispatcher: Arc<Dispatcher>,
     request: ContainerCommandRequestProto,
     (turn, responses): (Turn, ResponseSender),
 ) {
-    let started = node.clock.monotonic();
+    let started = dispatcher.clock.monotonic();
     let head = ContainerCommandResponseProto {
         cmd_type: request.cmd_type,
         trace_id: request.trace_id,
@@ -147,7 +223,7 @@ async fn execute(
         ..ContainerCommandResponseProto::default()
     };
     let call = Call {
-        node,
+        dispatcher,
         container: request.container_id,
         pipeline: request.pipeline_id.unwrap_or_default(),
         token: request.encoded_token,
@@ -166,7 +242,7 @@ async fn execute(
             format!("command {name} is not supported, or has no body"),
         )),
     };
-    let took = call.node.clock.monotonic().saturating_sub(started);
+    let took = call.dispatcher.clock.monotonic().saturating_sub(started);
     let mut response = call.head;
     match outcome {
         Ok(body) => {
@@ -220,8 +296,12 @@ fn check_pending_replay(call: &Call, error: OpError) -> OpError {
     if !not_found {
         return error;
     }
-    let container = call.node.containers.find(call.container);
-    match call.node.pipelines.check_replayed(container.as_deref()) {
+    let container = call.containers().find(call.container);
+    match call
+        .dispatcher
+        .pipelines
+        .check_replayed(container.as_deref())
+    {
         Ok(()) => error,
         Err(replaying) => OpError::new(replaying.code, format!("{error}; {}", replaying.message)),
     }

@@ -8,12 +8,12 @@ use ozone_proto::hdds::datanode::{
 
 use super::{Call, committed_length};
 use crate::chunk::Chunk;
+use crate::container::on_container;
 use crate::error::{OpError, OpResult};
-use crate::io::Lane;
-use crate::node::on_container;
+use crate::ops::Turn;
 use crate::pipeline::Proposal;
-use crate::sequence::Turn;
 use crate::tokens::Access;
+use crate::volume::Lane;
 
 pub(super) async fn run(
     call: &Call,
@@ -49,7 +49,7 @@ pub(super) async fn commit(
     if block.replica_index() != 0 {
         return commit_unit(call, request, chunks).await;
     }
-    if let Some(container) = call.node.containers.find(call.container) {
+    if let Some(container) = call.containers().find(call.container) {
         container.check_index(0)?;
     }
     let end = chunks.last().map_or(0, Chunk::end);
@@ -69,7 +69,7 @@ pub(super) async fn commit(
         is_staged: grant.is_staged,
         eof: request.eof.unwrap_or(true),
     };
-    let done = crate::pipeline::commit_block(&call.node, proposal).await?;
+    let done = call.dispatcher.committer.commit_block(proposal).await?;
     Ok(committed_length(
         call.container,
         block.local_id,
@@ -85,7 +85,7 @@ async fn commit_unit(
     cells: Vec<Chunk>,
 ) -> OpResult<GetCommittedBlockLengthResponseProto> {
     let (block, eof) = (request.block_data.block_id, request.eof.unwrap_or(true));
-    let container = call.node.containers.holder_of(&block)?;
+    let container = call.containers().holder_of(&block)?;
     let stripes = request
         .stripes
         .ok_or_else(|| OpError::malformed("the commit of a unit must describe its stripes"))?;
@@ -98,7 +98,7 @@ async fn commit_unit(
     })
     .await?;
     if container.is_full() {
-        call.node.containers.mark_changed(call.container);
+        call.containers().mark_changed(call.container);
     }
     Ok(committed_length(call.container, block.local_id, length, 0))
 }

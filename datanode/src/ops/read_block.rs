@@ -12,12 +12,11 @@ use ozone_proto::hdds::datanode::{
 };
 
 use super::Call;
-use crate::container::{Container, Piece, ReadPlan};
+use crate::container::{Container, Piece, ReadPlan, on_container};
 use crate::error::{OpError, OpResult};
-use crate::io::Lane;
-use crate::node::on_container;
 use crate::tokens::Access;
 use crate::unit::Unit;
+use crate::volume::Lane;
 
 /// Piece size in bytes, unless the request sets one.
 const DEFAULT_PIECE_BYTES: u64 = 1 << 20;
@@ -36,7 +35,7 @@ pub(super) async fn run(call: &Call, request: ReadBlockRequestProto) -> OpResult
     };
     let readable = call.authorize_block(&block, access)?.readable;
     let is_partial = !readable.is_empty();
-    let container = call.node.containers.holder_of(&block)?;
+    let container = call.containers().holder_of(&block)?;
     let (local, bcsid) = (block.local_id, block.block_commit_sequence_id());
     let mut range = (request.offset, request.length);
     let piece = request
@@ -172,7 +171,7 @@ impl Reader<'_> {
         } else {
             metrics::counter!(metric::DATANODE_READ_BYTES).increment(length);
         }
-        self.call.node.traffic.count_read(length);
+        self.call.dispatcher.storage.traffic().count_read(length);
         Ok(response(
             piece,
             index + 1 == self.plan.len(),
@@ -189,8 +188,10 @@ impl Reader<'_> {
         let local = self.local;
         let check = move |container: &Container| container.check_chunk(local, &chunk);
         if !on_container(&self.container, Lane::Read, check).await? {
-            self.call.node.containers.mark_changed(self.container.id());
-            self.call.node.trigger_repair();
+            self.call
+                .dispatcher
+                .storage
+                .report_damage(self.container.id());
         }
         Ok(())
     }

@@ -8,11 +8,10 @@ use ozone_proto::hdds::datanode::{DatanodeBlockId, ReadChunkRequestProto, ReadCh
 use super::Call;
 use super::hadoop::read;
 use crate::chunk::MAX_CHUNK;
-use crate::container::Container;
+use crate::container::{Container, on_container};
 use crate::error::{OpError, OpResult};
-use crate::io::Lane;
-use crate::node::on_container;
 use crate::tokens::Access;
+use crate::volume::Lane;
 
 pub(super) async fn run(call: &Call, request: ReadChunkRequestProto) -> OpResult<Response> {
     let block = request.block_id;
@@ -28,7 +27,10 @@ pub(super) async fn run(call: &Call, request: ReadChunkRequestProto) -> OpResult
         read_stored(call, block, (offset, len)).await?
     };
     metrics::counter!(metric::DATANODE_READ_BYTES).increment(data.len() as u64);
-    call.node.traffic.count_read(data.len() as u64);
+    call.dispatcher
+        .storage
+        .traffic()
+        .count_read(data.len() as u64);
     Ok(Response::ReadChunk(ReadChunkResponseProto {
         block_id: block,
         chunk_data: request.chunk_data,
@@ -38,7 +40,7 @@ pub(super) async fn run(call: &Call, request: ReadChunkRequestProto) -> OpResult
 
 async fn read_stored(call: &Call, block: DatanodeBlockId, range: (u64, u64)) -> OpResult<Bytes> {
     call.authorize_block(&block, Access::Read)?;
-    let container = call.node.containers.holder_of(&block)?;
+    let container = call.containers().holder_of(&block)?;
     let (local, bcsid) = (block.local_id, block.block_commit_sequence_id());
     let work = move |container: &Container| container.read_range(local, bcsid, range);
     on_container(&container, Lane::Read, work).await

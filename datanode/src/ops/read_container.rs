@@ -9,7 +9,7 @@ use crate::tokens::Access;
 
 pub(super) fn run(call: &Call) -> OpResult<Response> {
     call.authorize_container(Access::Read)?;
-    let container = call.node.containers.get(call.container)?;
+    let container = call.containers().get(call.container)?;
     let counters = container.counters();
     Ok(Response::ReadContainer(ReadContainerResponseProto {
         state: Some(container.state().name().to_owned()),

@@ -15,7 +15,7 @@ use ozone_proto::ranges::from_bounds;
 
 use super::Call;
 use crate::error::{OpError, OpResult};
-use crate::gather::{MAX_BYTES, MAX_RANGES, failed, located, read_local};
+use crate::ops::gather::{MAX_BYTES, MAX_RANGES, failed, located};
 use crate::tokens::{Access, block_of};
 
 pub(super) async fn run(call: &Call, request: ReadRangesRequest) -> OpResult<Response> {
@@ -37,10 +37,13 @@ pub(super) async fn run(call: &Call, request: ReadRangesRequest) -> OpResult<Res
         Box::pin(decode(call, block, *units, &ranges)).await?
     } else {
         call.authorize_block(&block, Access::Read)?;
-        read_local(&call.node, block, ranges).await?
+        call.dispatcher.gatherer.read_local(block, ranges).await?
     };
     metrics::counter!(metric::DATANODE_READ_BYTES).increment(data.len() as u64);
-    call.node.traffic.count_read(data.len() as u64);
+    call.dispatcher
+        .storage
+        .traffic()
+        .count_read(data.len() as u64);
     Ok(Response::ReadRanges(ReadRangesResponse {
         crc32c: crc32c(&data),
         data,
@@ -57,19 +60,19 @@ async fn decode(
     for range in ranges {
         call.authorize_block(&block_id, Access::ReadRange(range.start, range.end))?;
     }
-    let (node, id) = (
-        &call.node,
+    let (dispatcher, id) = (
+        &call.dispatcher,
         block_of(block_id.container_id, block_id.local_id),
     );
-    let token = node
+    let token = dispatcher
         .tokens
-        .read_token(&node.uuid.to_string(), id)
+        .read_token(&dispatcher.storage.datanode().to_string(), id)
         .unwrap_or_default();
     let block = located(&CopySource {
         block_id,
         pipeline: Some(units),
         token,
     })?;
-    let read = ozone_blockio::read_ranges(&node.datanodes, &block, 0, ranges);
+    let read = ozone_blockio::read_ranges(dispatcher.gatherer.datanodes(), &block, 0, ranges);
     read.await.map_err(failed)
 }

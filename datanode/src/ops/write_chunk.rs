@@ -19,14 +19,13 @@ use ozone_proto::hdds::datanode::{
 
 use super::Call;
 use crate::chunk::Chunk;
-use crate::container::Container;
+use crate::container::{Container, on_container};
 use crate::error::{OpError, OpResult};
-use crate::io::Lane;
-use crate::node::{on_container, run_blocking};
+use crate::ops::Turn;
 use crate::peer::{Forward, Forwarded};
 use crate::pipeline::Pipeline;
-use crate::sequence::Turn;
 use crate::tokens::{Access, Grant};
+use crate::volume::{Lane, run_blocking};
 
 /// Chunks up to this size are verified on the async thread.
 pub(super) const MAX_INLINE_VERIFY_BYTES: usize = 64 << 10;
@@ -55,7 +54,7 @@ pub(super) async fn run(
     turn.wait().await;
     let next = next_members(call, pipeline.as_deref(), &request.forward);
     let forward = Forward {
-        node: call.node.clone(),
+        peers: call.dispatcher.peers.clone(),
         container: call.container,
         pipeline: call.pipeline.clone(),
         token: call.token.clone(),
@@ -84,7 +83,7 @@ pub(super) async fn run(
         },
     ) = store(call, local_write, (downstream.outcome(), needed), &mut turn).await;
     match local_write {
-        Ok(()) => stored.insert(0, call.node.uuid.to_string()),
+        Ok(()) => stored.insert(0, call.datanode().to_string()),
         Err(error) if stored.is_empty() => return Err(error),
         Err(error) => {
             full = full.saturating_add(u32::from(error.code == Code::DiskOutOfSpace));
@@ -126,7 +125,7 @@ async fn store(
     tokio::select! {
         // Never start a write on a disk that is already stalled.
         biased;
-        () = call.node.wait_write_stall(call.container) => {}
+        () = call.dispatcher.storage.wait_write_stall(call.container) => {}
         written = &mut local_write => {
             turn.release();
             return (written, downstream.await);
@@ -147,8 +146,8 @@ async fn store(
 /// Returns the request's pipeline, or `None` if it is not open here. Fails if the container is missing and must not be
 /// created.
 fn pipeline(call: &Call, may_create: bool) -> OpResult<Option<Arc<Pipeline>>> {
-    let pipeline = call.node.pipelines.get(&call.pipeline);
-    match call.node.containers.get(call.container) {
+    let pipeline = call.dispatcher.pipelines.get(&call.pipeline);
+    match call.containers().get(call.container) {
         Ok(_) => Ok(pipeline.ok()),
         Err(missing) if !may_create => Err(missing),
         // A container on a datanode outside the pipeline would look like a valid replica.
@@ -164,7 +163,7 @@ fn next_members(
     named: &[DatanodeDetailsProto],
 ) -> Vec<DatanodeDetailsProto> {
     let members = pipeline.into_iter().flat_map(|pipeline| &pipeline.members);
-    let mut others: Vec<_> = members.filter(|m| m.uuid != call.node.uuid).collect();
+    let mut others: Vec<_> = members.filter(|m| m.uuid != call.datanode()).collect();
     let take = |named: &DatanodeDetailsProto| {
         let at = others.iter().position(|m| m.details.uuid == named.uuid)?;
         Some(others.swap_remove(at).details.clone())
@@ -181,18 +180,21 @@ async fn write(
     uncached: bool,
 ) -> OpResult<()> {
     let id = call.container;
-    let container = match call.node.containers.get(id) {
+    let container = match call.containers().get(id) {
         Ok(container) => container,
         Err(missing) if block.replica_index() != 0 => return Err(missing),
         Err(_) => {
-            let (node, pipeline) = (call.node.clone(), call.pipeline.clone());
+            let (storage, pipeline) = (call.dispatcher.storage.clone(), call.pipeline.clone());
             let required_space = u64::from(!grant.is_copy);
-            run_blocking(move || node.get_or_create_container(id, &pipeline, required_space))
+            run_blocking(move || storage.get_or_create_container(id, &pipeline, required_space))
                 .await?
         }
     };
     container.check_index(block.replica_index())?;
-    call.node.traffic.count_written(data.len() as u64);
+    call.dispatcher
+        .storage
+        .traffic()
+        .count_written(data.len() as u64);
     let work = move |container: &Container| {
         if grant.is_copy {
             container.write_copied_chunk(block.local_id, &chunk, &data)

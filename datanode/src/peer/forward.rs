@@ -19,14 +19,14 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::link::Reply;
 use super::{CLIENT_PORT, RPC_TIMEOUT, address};
-use crate::node::Node;
+use crate::peer::Peers;
 
 /// Delay before resending a chunk that arrived out of order.
 const RESEND_DELAY: Duration = Duration::from_millis(20);
 
 /// A chunk to forward.
 pub(crate) struct Forward {
-    pub(crate) node: Arc<Node>,
+    pub(crate) peers: Arc<Peers>,
     pub(crate) container: i64,
     pub(crate) pipeline: String,
     pub(crate) token: Option<String>,
@@ -63,15 +63,15 @@ impl Forward {
             let Ok(address) = address(&member, CLIENT_PORT) else {
                 continue;
             };
-            if self.node.peers.is_excluded(&address) {
+            if self.peers.is_excluded(&address) {
                 continue;
             }
             let request = self.request(&member, rest.clone());
             let sent_at = Instant::now();
             let queued = tokio::select! {
                 biased;
-                queued = timeout(RPC_TIMEOUT, self.node.peers.send(&address, request)) => queued,
-                () = self.node.peers.wait_unresponsive(&address, sent_at) => Ok(None),
+                queued = timeout(RPC_TIMEOUT, self.peers.send(&address, request)) => queued,
+                () = self.peers.wait_unresponsive(&address, sent_at) => Ok(None),
             };
             match queued {
                 Ok(Some(reply)) => {
@@ -81,7 +81,7 @@ impl Forward {
                         rest,
                     };
                 }
-                _ => self.node.peers.exclude(&address, "cannot send the chunk"),
+                _ => self.peers.exclude(&address, "cannot send the chunk"),
             }
         }
         PendingForward {
@@ -105,7 +105,7 @@ impl Forward {
                 Ok(Err(_)) => Err("stream broke"),
                 Err(_) => Err("timed out"),
             },
-            () = self.node.peers.wait_unresponsive(address, sent_at) => Err("liveness probe failed"),
+            () = self.peers.wait_unresponsive(address, sent_at) => Err("liveness probe failed"),
         }
     }
 
@@ -119,7 +119,7 @@ impl Forward {
             .iter()
             .filter_map(|it| address(it, CLIENT_PORT).ok())
         {
-            self.node.peers.wait_unresponsive(&address, sent_at).await;
+            self.peers.wait_unresponsive(&address, sent_at).await;
         }
         std::future::pending().await
     }
@@ -186,7 +186,7 @@ impl PendingForward {
                         "a pipeline member rejected a forwarded chunk"
                     );
                 }
-                Err(reason) => forward.node.peers.exclude(&address, reason),
+                Err(reason) => forward.peers.exclude(&address, reason),
             }
             // The members after the failed member may not have the chunk, so send it to them directly.
             sent = forward.start(rest).await;
@@ -204,12 +204,12 @@ fn is_out_of_order(
     sent_at: Instant,
 ) -> bool {
     response.result() == Code::ChunkFileInconsistency
-        && forward.node.peers.is_rerouted()
+        && forward.peers.is_rerouted()
         && sent_at.elapsed() + RESEND_DELAY < RPC_TIMEOUT
 }
 
 async fn resend(forward: &Forward, address: &str, rest: &[DatanodeDetailsProto]) -> Option<Reply> {
     // The receiver ignores the UUID; the address identifies it.
     let request = forward.request(&DatanodeDetailsProto::default(), rest.to_vec());
-    forward.node.peers.send(address, request).await
+    forward.peers.send(address, request).await
 }

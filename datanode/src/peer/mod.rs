@@ -1,13 +1,7 @@
-//! Calls between datanodes, client and server side: chunk forwarding, data checks before a commit, repair and container
-//! replication.
+//! Calls to other datanodes: chunk forwarding, data checks before a commit, repair and container replication.
 
-mod export;
 mod forward;
-mod import;
 mod link;
-mod local;
-mod prober;
-mod service;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,11 +22,7 @@ use tokio::time::Instant;
 use tonic::Request;
 use tonic::transport::Channel;
 
-pub(crate) use export::export_container;
 pub(crate) use forward::{Forward, Forwarded};
-pub(crate) use local::copy_to_volume;
-pub(crate) use prober::Prober;
-pub(crate) use service::PeerService;
 
 pub(crate) use ozone_proto::address::{CLIENT_PORT, PEER_PORT};
 
@@ -42,12 +32,12 @@ use crate::container::{DataStatus, ExpectedData};
 use crate::error::{OpError, OpResult};
 use crate::tokens::{Tokens, block_of};
 
-const RPC_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const RPC_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long an unresponsive datanode is excluded from forwarding.
 const EXCLUDE_DURATION: Duration = Duration::from_secs(5);
 
 /// The gRPC metadata key that carries the block token.
-const TOKEN_METADATA_KEY: &str = "ozone-block-token";
+pub(crate) const TOKEN_METADATA_KEY: &str = "ozone-block-token";
 
 /// Returns `host:port` for a named port of a datanode.
 pub(crate) fn address(member: &DatanodeDetailsProto, port: &str) -> OpResult<String> {
@@ -99,7 +89,11 @@ impl Peers {
         Self::client_on(&self.channels, address)
     }
 
-    fn bulk_client(&self, address: &str) -> OpResult<DatanodePeerServiceClient<Channel>> {
+    /// Like [`Self::client`], for a container copy.
+    pub(crate) fn bulk_client(
+        &self,
+        address: &str,
+    ) -> OpResult<DatanodePeerServiceClient<Channel>> {
         Self::client_on(&self.bulk_channels, address)
     }
 
@@ -267,6 +261,17 @@ impl Peers {
             }
         };
         link.send(request).await
+    }
+
+    /// Starts the liveness probes of `member` that are due.
+    pub(crate) fn probe(&self, member: &DatanodeDetailsProto) {
+        for port in [CLIENT_PORT, PEER_PORT] {
+            if let Some(address) = member.address(port)
+                && let Ok(liveness) = self.channels.liveness(&address)
+            {
+                liveness.check();
+            }
+        }
     }
 
     fn is_unresponsive(&self, address: &str) -> bool {

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use futures::StreamExt;
 use futures::future::try_join_all;
 use futures::stream::FuturesUnordered;
+use ozone_common::clock::Clock;
 use ozone_proto::hdds::datanode::Result as Code;
 use ozone_proto::scm::pipeline_entry::Command as Entry;
 use ozone_proto::scm::{CommitBlock, CommitClose, CommitReply, PipelineEntry};
@@ -14,13 +15,14 @@ use ozone_raft::RaftError;
 use prost::Message;
 
 use super::machine::ENTRY_VERSION;
-use super::{Member, Pipeline};
+use super::{Member, Pipeline, Pipelines};
 use crate::chunk::Chunk;
-use crate::container::{Committed, Container, DataStatus, ExpectedData, State};
+use crate::container::{Committed, Container, DataStatus, ExpectedData, State, on_container};
 use crate::error::{OpError, OpResult};
-use crate::io::Lane;
-use crate::node::{Node, on_container, run_blocking};
+use crate::peer::Peers;
 use crate::rows::BlockRow;
+use crate::storage::Storage;
+use crate::volume::{Lane, run_blocking};
 
 /// A client's request to commit a block.
 #[derive(Debug, Clone)]
@@ -39,223 +41,258 @@ pub(crate) struct Proposal {
     pub(crate) eof: bool,
 }
 
-/// Commits a block through its pipeline's log. Fails with `PIPELINE_NOT_LEADER` on a follower.
-pub(crate) async fn commit_block(node: &Arc<Node>, proposal: Proposal) -> OpResult<Committed> {
-    let container = container_of(node, &proposal).await?;
-    let pipeline = match proposal.pipeline.is_empty() {
-        true => node.pipelines.get(&container.pipeline_id())?,
-        false => node.pipelines.get(&proposal.pipeline)?,
-    };
-    if pipeline.id.to_string() != container.pipeline_id() {
-        // A higher sequence id from another log would make the container skip commits from its own log.
-        let text = format!(
-            "container {} is not written by pipeline {}",
-            proposal.container, pipeline.id
-        );
-        return Err(OpError::new(Code::InvalidContainerState, text));
-    }
-    if let Some(reason) = pipeline.fault() {
-        // This member will never lead again. The client must switch pipelines, and SCM closes this pipeline.
-        let text = format!("pipeline {} has stopped: {reason}", pipeline.id);
-        return Err(OpError::new(Code::PipelineNotFound, text));
-    }
-    if !pipeline.group.is_leader() {
-        return Err(not_leader(pipeline.group.leader()));
-    }
-    match container.state() {
-        State::Open | State::Closing => {}
-        state => {
-            let text = format!("container {} is {}", proposal.container, state.name());
-            return Err(OpError::new(Code::ContainerNotOpen, text));
-        }
-    }
-    let commit = commit_as_leader(node, &pipeline, &container, &proposal);
-    let committed = pipeline
-        .transfer_if_stalled(node, proposal.container, commit)
-        .await?;
-    if proposal.is_staged {
-        let others = pipeline.members.iter().filter(|it| it.uuid != node.uuid);
-        let checks = others.map(|member| await_applied(node, member, &proposal, committed.bcsid));
-        try_join_all(Vec::from_iter(checks)).await?;
-    }
-    Ok(committed)
+/// Commits blocks in the pipelines that this datanode leads.
+pub(crate) struct Committer {
+    pub(super) storage: Arc<Storage>,
+    pipelines: Arc<Pipelines>,
+    pub(super) peers: Arc<Peers>,
+    pub(super) clock: Arc<dyn Clock>,
 }
 
-/// Waits until `member` can serve a commit without the others.
-async fn await_applied(
-    node: &Node,
-    member: &Member,
-    proposal: &Proposal,
-    bcsid: u64,
-) -> OpResult<()> {
-    let block = (proposal.container, proposal.local);
-    match node
-        .peers
-        .check_commit(&member.address, block, bcsid)
-        .await?
-    {
-        DataStatus::Present => Ok(()),
-        DataStatus::Missing(reason) => {
+impl Committer {
+    pub(crate) fn new(
+        storage: Arc<Storage>,
+        pipelines: Arc<Pipelines>,
+        peers: Arc<Peers>,
+        clock: Arc<dyn Clock>,
+    ) -> Self {
+        Self {
+            storage,
+            pipelines,
+            peers,
+            clock,
+        }
+    }
+
+    /// Commits a block through its pipeline's log. Fails with `PIPELINE_NOT_LEADER` on a follower.
+    pub(crate) async fn commit_block(&self, proposal: Proposal) -> OpResult<Committed> {
+        let container = self.container_of(&proposal).await?;
+        let pipeline = match proposal.pipeline.is_empty() {
+            true => self.pipelines.get(&container.pipeline_id())?,
+            false => self.pipelines.get(&proposal.pipeline)?,
+        };
+        if pipeline.id.to_string() != container.pipeline_id() {
+            // A higher sequence id from another log would make the container skip commits from its own log.
             let text = format!(
-                "staged block {}/{} is not committed on {}: {reason}",
-                block.0, block.1, member.uuid
+                "container {} is not written by pipeline {}",
+                proposal.container, pipeline.id
             );
-            Err(OpError::new(Code::IoException, text))
+            return Err(OpError::new(Code::InvalidContainerState, text));
         }
-    }
-}
-
-async fn commit_as_leader(
-    node: &Arc<Node>,
-    pipeline: &Pipeline,
-    container: &Arc<Container>,
-    proposal: &Proposal,
-) -> OpResult<Committed> {
-    let (local, size) = (proposal.local, proposal.size);
-    let chunks = proposal.chunks.clone();
-    let (new, row) = on_container(container, Lane::Read, move |container| {
-        Ok((
-            container.new_chunks(local, size, &chunks)?,
-            container.block(local)?,
-        ))
-    })
-    .await?;
-    if row.is_some_and(BlockRow::is_finalized) {
-        return Err(super::measure::finalized(proposal.container, local));
-    }
-    let expected = ExpectedData {
-        committed: row.map_or(0, |row| row.size),
-        chunks: new.clone(),
-    };
-    let replicas = await_quorum(node, pipeline, container, proposal, &expected).await?;
-    if let (Some(row), true) = (row, new.is_empty()) {
-        if proposal.eof {
-            on_container(container, Lane::Read, move |container| {
-                container.finish_block(local);
-                Ok(())
-            })
+        if let Some(reason) = pipeline.fault() {
+            // This member will never lead again. The client must switch pipelines, and SCM closes this pipeline.
+            let text = format!("pipeline {} has stopped: {reason}", pipeline.id);
+            return Err(OpError::new(Code::PipelineNotFound, text));
+        }
+        if !pipeline.group.is_leader() {
+            return Err(not_leader(pipeline.group.leader()));
+        }
+        match container.state() {
+            State::Open | State::Closing => {}
+            state => {
+                let text = format!("container {} is {}", proposal.container, state.name());
+                return Err(OpError::new(Code::ContainerNotOpen, text));
+            }
+        }
+        let commit = self.commit_as_leader(&pipeline, &container, &proposal);
+        let committed = self
+            .transfer_if_stalled(&pipeline, proposal.container, commit)
             .await?;
+        if proposal.is_staged {
+            let others = pipeline
+                .members
+                .iter()
+                .filter(|it| it.uuid != self.storage.datanode());
+            let checks =
+                others.map(|member| self.await_applied(member, &proposal, committed.bcsid));
+            try_join_all(Vec::from_iter(checks)).await?;
         }
-        return Ok(Committed {
-            length: row.size,
-            bcsid: row.bcsid,
+        Ok(committed)
+    }
+
+    /// Waits until `member` can serve a commit without the others.
+    async fn await_applied(
+        &self,
+        member: &Member,
+        proposal: &Proposal,
+        bcsid: u64,
+    ) -> OpResult<()> {
+        let block = (proposal.container, proposal.local);
+        match self
+            .peers
+            .check_commit(&member.address, block, bcsid)
+            .await?
+        {
+            DataStatus::Present => Ok(()),
+            DataStatus::Missing(reason) => {
+                let text = format!(
+                    "staged block {}/{} is not committed on {}: {reason}",
+                    block.0, block.1, member.uuid
+                );
+                Err(OpError::new(Code::IoException, text))
+            }
+        }
+    }
+
+    async fn commit_as_leader(
+        &self,
+        pipeline: &Pipeline,
+        container: &Arc<Container>,
+        proposal: &Proposal,
+    ) -> OpResult<Committed> {
+        let (local, size) = (proposal.local, proposal.size);
+        let chunks = proposal.chunks.clone();
+        let (new, row) = on_container(container, Lane::Read, move |container| {
+            Ok((
+                container.new_chunks(local, size, &chunks)?,
+                container.block(local)?,
+            ))
+        })
+        .await?;
+        if row.is_some_and(BlockRow::is_finalized) {
+            return Err(super::measure::finalized(proposal.container, local));
+        }
+        let expected = ExpectedData {
+            committed: row.map_or(0, |row| row.size),
+            chunks: new.clone(),
+        };
+        let replicas = self
+            .await_quorum(pipeline, container, proposal, &expected)
+            .await?;
+        if let (Some(row), true) = (row, new.is_empty()) {
+            if proposal.eof {
+                on_container(container, Lane::Read, move |container| {
+                    container.finish_block(local);
+                    Ok(())
+                })
+                .await?;
+            }
+            return Ok(Committed {
+                length: row.size,
+                bcsid: row.bcsid,
+                incomplete: false,
+                late: false,
+            });
+        }
+        let staged = if proposal.is_staged {
+            BlockRow::STAGED
+        } else {
+            0
+        };
+        let entry = Entry::CommitBlock(CommitBlock {
+            container_id: proposal.container,
+            local_id: local,
+            size,
+            flags: (proposal.flags & !(BlockRow::FINALIZED | BlockRow::STAGED)) | staged,
+            chunks: new.iter().map(Chunk::to_stored).collect(),
+            replicas,
+            eof: proposal.eof,
+        });
+        let reply = self
+            .transfer_if_slow(pipeline, propose(pipeline, entry))
+            .await?;
+        Ok(Committed {
+            length: reply.length,
+            bcsid: reply.bcsid,
             incomplete: false,
             late: false,
-        });
-    }
-    let staged = if proposal.is_staged {
-        BlockRow::STAGED
-    } else {
-        0
-    };
-    let entry = Entry::CommitBlock(CommitBlock {
-        container_id: proposal.container,
-        local_id: local,
-        size,
-        flags: (proposal.flags & !(BlockRow::FINALIZED | BlockRow::STAGED)) | staged,
-        chunks: new.iter().map(Chunk::to_stored).collect(),
-        replicas,
-        eof: proposal.eof,
-    });
-    let reply = pipeline
-        .transfer_if_slow(node, propose(pipeline, entry))
-        .await?;
-    Ok(Committed {
-        length: reply.length,
-        bcsid: reply.bcsid,
-        incomplete: false,
-        late: false,
-    })
-}
-
-async fn container_of(node: &Arc<Node>, proposal: &Proposal) -> OpResult<Arc<Container>> {
-    if let Some(container) = node.containers.find(proposal.container) {
-        return Ok(container);
-    }
-    // The leader may have been bypassed by every chunk so far.
-    let pipeline = node.pipelines.get(&proposal.pipeline)?;
-    if !pipeline.group.is_leader() {
-        return Err(not_leader(pipeline.group.leader()));
-    }
-    let (shared, id, name) = (node.clone(), proposal.container, proposal.pipeline.clone());
-    let created = run_blocking(move || shared.get_or_create_container(id, &name, 0));
-    let created = pipeline
-        .transfer_if_stalled(node, id, pipeline.transfer_if_slow(node, created))
-        .await;
-    created.map_err(|error| match error.code {
-        Code::IoException | Code::DiskOutOfSpace => pipeline.transfer_after(node, error),
-        _ => error,
-    })
-}
-
-/// Waits until a quorum stores the data, and returns the UUIDs of these members.
-async fn await_quorum(
-    node: &Arc<Node>,
-    pipeline: &Pipeline,
-    container: &Arc<Container>,
-    proposal: &Proposal,
-    expected: &ExpectedData,
-) -> OpResult<Vec<String>> {
-    let needed = if proposal.is_staged {
-        pipeline.members.len()
-    } else {
-        pipeline.quorum()
-    };
-    let mut checks: FuturesUnordered<_> = pipeline
-        .members
-        .iter()
-        .map(|member| async move {
-            (
-                member,
-                check_member(node, member, container, proposal, expected).await,
-            )
         })
-        .collect();
-    let mut have = Vec::new();
-    let mut incomplete = Vec::new();
-    while let Some((member, data_status)) = checks.next().await {
-        match data_status {
-            Ok(DataStatus::Present) => have.push(member.uuid.to_string()),
-            Ok(DataStatus::Missing(reason)) => {
-                incomplete.push(format!("{}: {reason}", member.uuid))
-            }
-            Err(error) => incomplete.push(format!("{}: {error}", member.uuid)),
-        }
-        if have.len() >= needed {
-            return Ok(have);
-        }
     }
-    let text = format!(
-        "the bytes of block {}/{} are on {} of {} members, {needed} are needed: {}",
-        proposal.container,
-        proposal.local,
-        have.len(),
-        pipeline.members.len(),
-        incomplete.join("; ")
-    );
-    Err(OpError::new(Code::IoException, text))
-}
 
-async fn check_member(
-    node: &Arc<Node>,
-    member: &Member,
-    container: &Arc<Container>,
-    proposal: &Proposal,
-    expected: &ExpectedData,
-) -> OpResult<DataStatus> {
-    let (local, sync) = (proposal.local, proposal.sync);
-    if member.uuid != node.uuid {
-        return node
-            .peers
-            .check_data(&member.address, (proposal.container, local), expected, sync)
+    async fn container_of(&self, proposal: &Proposal) -> OpResult<Arc<Container>> {
+        if let Some(container) = self.storage.containers().find(proposal.container) {
+            return Ok(container);
+        }
+        // The leader may have been bypassed by every chunk so far.
+        let pipeline = self.pipelines.get(&proposal.pipeline)?;
+        if !pipeline.group.is_leader() {
+            return Err(not_leader(pipeline.group.leader()));
+        }
+        let (shared, id, name) = (
+            self.storage.clone(),
+            proposal.container,
+            proposal.pipeline.clone(),
+        );
+        let created = run_blocking(move || shared.get_or_create_container(id, &name, 0));
+        let created = self
+            .transfer_if_stalled(&pipeline, id, self.transfer_if_slow(&pipeline, created))
             .await;
+        created.map_err(|error| match error.code {
+            Code::IoException | Code::DiskOutOfSpace => self.transfer_after(&pipeline, error),
+            _ => error,
+        })
     }
-    let expected = expected.clone();
-    let lane = if sync { Lane::Sync } else { Lane::Read };
-    on_container(container, lane, move |container| {
-        container.check_data(local, &expected, sync)
-    })
-    .await
+
+    /// Waits until a quorum stores the data, and returns the UUIDs of these members.
+    async fn await_quorum(
+        &self,
+        pipeline: &Pipeline,
+        container: &Arc<Container>,
+        proposal: &Proposal,
+        expected: &ExpectedData,
+    ) -> OpResult<Vec<String>> {
+        let needed = if proposal.is_staged {
+            pipeline.members.len()
+        } else {
+            pipeline.quorum()
+        };
+        let mut checks: FuturesUnordered<_> = pipeline
+            .members
+            .iter()
+            .map(|member| async move {
+                (
+                    member,
+                    self.check_member(member, container, proposal, expected)
+                        .await,
+                )
+            })
+            .collect();
+        let mut have = Vec::new();
+        let mut incomplete = Vec::new();
+        while let Some((member, data_status)) = checks.next().await {
+            match data_status {
+                Ok(DataStatus::Present) => have.push(member.uuid.to_string()),
+                Ok(DataStatus::Missing(reason)) => {
+                    incomplete.push(format!("{}: {reason}", member.uuid))
+                }
+                Err(error) => incomplete.push(format!("{}: {error}", member.uuid)),
+            }
+            if have.len() >= needed {
+                return Ok(have);
+            }
+        }
+        let text = format!(
+            "the bytes of block {}/{} are on {} of {} members, {needed} are needed: {}",
+            proposal.container,
+            proposal.local,
+            have.len(),
+            pipeline.members.len(),
+            incomplete.join("; ")
+        );
+        Err(OpError::new(Code::IoException, text))
+    }
+
+    async fn check_member(
+        &self,
+        member: &Member,
+        container: &Arc<Container>,
+        proposal: &Proposal,
+        expected: &ExpectedData,
+    ) -> OpResult<DataStatus> {
+        let (local, sync) = (proposal.local, proposal.sync);
+        if member.uuid != self.storage.datanode() {
+            return self
+                .peers
+                .check_data(&member.address, (proposal.container, local), expected, sync)
+                .await;
+        }
+        let expected = expected.clone();
+        let lane = if sync { Lane::Sync } else { Lane::Read };
+        on_container(container, lane, move |container| {
+            container.check_data(local, &expected, sync)
+        })
+        .await
+    }
 }
 
 /// Closes a container at the same log position on every member.

@@ -9,23 +9,24 @@ use async_trait::async_trait;
 use ozone_common::worker::{Next, WorkError, Worker};
 use tokio_util::sync::CancellationToken;
 
-use super::PipelineStore;
+use super::Pipelines;
 use crate::error::OpResult;
-use crate::node::{Node, run_blocking};
+use crate::storage::PipelineStore;
+use crate::volume::run_blocking;
 
 /// Far longer than SCM repeats a `CreatePipeline`.
 const INTERVAL: Duration = Duration::from_secs(3600);
 
 /// Removes a row that is unused in two consecutive passes.
 pub(crate) struct RowExpiry {
-    node: Arc<Node>,
+    pipelines: Arc<Pipelines>,
     unused: HashSet<String>,
 }
 
 impl RowExpiry {
-    pub(crate) fn new(node: Arc<Node>) -> Self {
+    pub(crate) fn new(pipelines: Arc<Pipelines>) -> Self {
         Self {
-            node,
+            pipelines,
             unused: HashSet::new(),
         }
     }
@@ -38,8 +39,8 @@ impl Worker for RowExpiry {
     }
 
     async fn work(&mut self, shutdown: &CancellationToken) -> Result<Next, WorkError> {
-        let (node, before) = (self.node.clone(), std::mem::take(&mut self.unused));
-        let pass = run_blocking(move || expire(&node.pipelines.store, &in_use(&node)?, &before));
+        let (pipelines, before) = (self.pipelines.clone(), std::mem::take(&mut self.unused));
+        let pass = run_blocking(move || expire(&pipelines.store, &in_use(&pipelines)?, &before));
         match shutdown.run_until_cancelled(pass).await {
             Some(Ok(unused)) => self.unused = unused,
             Some(Err(error)) => tracing::debug!(%error, "the rows of closed pipelines stay"),
@@ -51,20 +52,21 @@ impl Worker for RowExpiry {
 
 /// Returns the pipelines that a container, a volume or a report refers to. A disk that is away does not count: its
 /// return records its unknown pipelines as closed. Blocking.
-fn in_use(node: &Node) -> OpResult<HashSet<String>> {
-    let mut ids: HashSet<_> = node
-        .containers
+fn in_use(pipelines: &Pipelines) -> OpResult<HashSet<String>> {
+    let mut ids: HashSet<_> = pipelines
+        .storage
+        .containers()
         .list()
         .iter()
         .map(|it| it.pipeline_id())
         .collect();
-    ids.extend(
-        node.pipelines
-            .failed
-            .iter()
-            .map(|entry| entry.key().to_string()),
-    );
-    for volume in node.volumes()?.iter().filter(|it| it.failure().is_none()) {
+    ids.extend(pipelines.failed.iter().map(|entry| entry.key().to_string()));
+    for volume in pipelines
+        .storage
+        .volumes()?
+        .iter()
+        .filter(|it| it.failure().is_none())
+    {
         ids.extend(volume.db().pipelines()?.iter().map(ToString::to_string));
     }
     Ok(ids)

@@ -8,9 +8,8 @@ use std::time::Duration;
 use ozone_raft::Peer;
 
 use super::Pipeline;
-use super::commit::not_leader;
+use super::commit::{Committer, not_leader};
 use crate::error::{OpError, OpResult};
-use crate::node::Node;
 
 /// How long a commit waits for the disks of the leader.
 const SLOW_COMMIT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -31,21 +30,21 @@ pub(super) struct LeaderTransfer {
     to: Peer,
 }
 
-impl Pipeline {
+impl Committer {
     /// Runs the leader's `work` on a container. If writes to its disk stall, transfers leadership and redirects the
     /// client. An entry that was already proposed may still take effect.
     pub(super) async fn transfer_if_stalled<T>(
         &self,
-        node: &Node,
+        pipeline: &Pipeline,
         container: i64,
         work: impl Future<Output = OpResult<T>>,
     ) -> OpResult<T> {
-        if let Some(successor) = self.successor() {
+        if let Some(successor) = pipeline.successor() {
             return Err(not_leader(Some(successor)));
         }
         let replaced = async {
-            node.wait_write_stall(container).await;
-            self.transfer_leadership(node, STALLED_TRANSFER_COOLDOWN)
+            self.storage.wait_write_stall(container).await;
+            self.transfer_leadership(pipeline, STALLED_TRANSFER_COOLDOWN)
                 .await
         };
         tokio::select! {
@@ -58,12 +57,12 @@ impl Pipeline {
     /// Runs `work` on the log or the databases, which no watchdog covers. Transfers leadership if the work is too slow.
     pub(super) async fn transfer_if_slow<T>(
         &self,
-        node: &Node,
+        pipeline: &Pipeline,
         work: impl Future<Output = OpResult<T>>,
     ) -> OpResult<T> {
         let replaced = async {
-            node.clock.sleep(SLOW_COMMIT_TIMEOUT).await;
-            self.transfer_leadership(node, TRANSFER_COOLDOWN).await
+            self.clock.sleep(SLOW_COMMIT_TIMEOUT).await;
+            self.transfer_leadership(pipeline, TRANSFER_COOLDOWN).await
         };
         tokio::select! {
             biased;
@@ -73,23 +72,60 @@ impl Pipeline {
     }
 
     /// Transfers leadership after an `error` of this member's disks. Returns the redirect, or else the error.
-    pub(super) fn transfer_after(&self, node: &Node, error: OpError) -> OpError {
-        self.begin_transfer(node, STALLED_TRANSFER_COOLDOWN);
-        self.successor()
+    pub(super) fn transfer_after(&self, pipeline: &Pipeline, error: OpError) -> OpError {
+        self.begin_transfer(pipeline, STALLED_TRANSFER_COOLDOWN);
+        pipeline
+            .successor()
             .map_or(error, |successor| not_leader(Some(successor)))
     }
 
     /// Transfers leadership and returns the successor. Waits for as long as there is none.
-    async fn transfer_leadership(&self, node: &Node, cooldown: Duration) -> Peer {
+    async fn transfer_leadership(&self, pipeline: &Pipeline, cooldown: Duration) -> Peer {
         loop {
-            if let Some(successor) = self.successor() {
+            if let Some(successor) = pipeline.successor() {
                 return successor;
             }
-            self.begin_transfer(node, cooldown);
-            node.clock.sleep(POLL_INTERVAL).await;
+            self.begin_transfer(pipeline, cooldown);
+            self.clock.sleep(POLL_INTERVAL).await;
         }
     }
 
+    /// Starts a leadership transfer, unless the previous transfer was less than `cooldown` ago.
+    fn begin_transfer(&self, pipeline: &Pipeline, cooldown: Duration) {
+        let (at, now) = (
+            self.clock.monotonic(),
+            pipeline.group.watch_leadership().borrow().clone(),
+        );
+        let mut last = pipeline.last_transfer.lock();
+        if !now.is_leader || last.as_ref().is_some_and(|last| at < last.at + cooldown) {
+            return;
+        }
+        let others = pipeline
+            .members
+            .iter()
+            .filter(|m| m.uuid != self.storage.datanode());
+        let was_tried = |id| last.as_ref().is_some_and(|last| last.to.id == id);
+        let Some(member) =
+            others.min_by_key(|m| (self.peers.is_member_excluded(&m.details), was_tried(m.uuid)))
+        else {
+            return;
+        };
+        *last = Some(LeaderTransfer {
+            at,
+            term: now.term,
+            to: member.peer(),
+        });
+        let (group, pipeline, to) = (pipeline.group.clone(), pipeline.id, member.uuid);
+        tracing::warn!(%pipeline, %to, "a disk is stalled or unusable, transferring leadership");
+        tokio::spawn(async move {
+            if let Err(error) = group.transfer_leadership(to).await {
+                tracing::debug!(%pipeline, %error, "leadership transfer was not confirmed");
+            }
+        });
+    }
+}
+
+impl Pipeline {
     /// Returns the member that has taken over or is about to. A member with a stalled log cannot persist a new term and
     /// appears to lead forever, but it accepts no proposals in a term that it has transferred.
     fn successor(&self) -> Option<Peer> {
@@ -100,36 +136,5 @@ impl Pipeline {
         let last = self.last_transfer.lock();
         let current = last.as_ref().filter(|last| last.term == now.term);
         current.map(|last| last.to.clone())
-    }
-
-    /// Starts a leadership transfer, unless the previous transfer was less than `cooldown` ago.
-    fn begin_transfer(&self, node: &Node, cooldown: Duration) {
-        let (at, now) = (
-            node.clock.monotonic(),
-            self.group.watch_leadership().borrow().clone(),
-        );
-        let mut last = self.last_transfer.lock();
-        if !now.is_leader || last.as_ref().is_some_and(|last| at < last.at + cooldown) {
-            return;
-        }
-        let others = self.members.iter().filter(|m| m.uuid != node.uuid);
-        let was_tried = |id| last.as_ref().is_some_and(|last| last.to.id == id);
-        let Some(member) =
-            others.min_by_key(|m| (node.peers.is_member_excluded(&m.details), was_tried(m.uuid)))
-        else {
-            return;
-        };
-        *last = Some(LeaderTransfer {
-            at,
-            term: now.term,
-            to: member.peer(),
-        });
-        let (group, pipeline, to) = (self.group.clone(), self.id, member.uuid);
-        tracing::warn!(%pipeline, %to, "a disk is stalled or unusable, transferring leadership");
-        tokio::spawn(async move {
-            if let Err(error) = group.transfer_leadership(to).await {
-                tracing::debug!(%pipeline, %error, "leadership transfer was not confirmed");
-            }
-        });
     }
 }

@@ -4,7 +4,7 @@ use ozone_raft::{RaftError, check_log_format};
 
 use super::{Pipelines, id_of};
 use crate::error::OpResult;
-use crate::node::run_blocking;
+use crate::volume::run_blocking;
 
 impl Pipelines {
     /// Returns the error for the first open pipeline whose log has an unsupported format.

@@ -20,11 +20,11 @@ use parking_lot::Mutex;
 use prost::Message;
 use uuid::Uuid;
 
-use super::PipelineStore;
 use crate::chunk::Chunk;
 use crate::container::{Commit, Container, State};
 use crate::error::{OpError, OpResult};
-use crate::node::Node;
+use crate::storage::{PipelineStore, Storage};
+use crate::trigger::Trigger;
 
 /// The version of new log entries, and the highest supported version.
 pub(super) const ENTRY_VERSION: u32 = 1;
@@ -34,7 +34,9 @@ const INDEX_BITS: u32 = 40;
 
 /// The state machine of one pipeline on this datanode.
 pub(super) struct PipelineStateMachine {
-    node: Weak<Node>,
+    /// Weak, because a Raft group may outlive its datanode, and must not keep the volumes locked.
+    storage: Weak<Storage>,
+    heartbeat: Trigger,
     id: Uuid,
     store: Arc<PipelineStore>,
     position: Mutex<Option<Vec<u8>>>,
@@ -51,15 +53,16 @@ pub(super) struct PipelineStateMachine {
 impl PipelineStateMachine {
     /// `replayed` is true if there is no existing log to replay.
     pub(super) fn new(
-        node: &Arc<Node>,
+        storage: &Arc<Storage>,
+        heartbeat: Trigger,
         id: Uuid,
-        store: Arc<PipelineStore>,
         replayed: bool,
     ) -> Self {
         Self {
-            node: Arc::downgrade(node),
+            storage: Arc::downgrade(storage),
+            heartbeat,
             id,
-            store,
+            store: storage.pipeline_store().clone(),
             position: Mutex::default(),
             flush_sequence: Mutex::default(),
             fault: Mutex::default(),
@@ -110,13 +113,13 @@ impl PipelineStateMachine {
         let Some(position) = self.position.lock().clone() else {
             return Ok(());
         };
-        let node = self
-            .node
+        let storage = self
+            .storage
             .upgrade()
             .ok_or_else(|| OpError::internal("shutting down"))?;
         let mut flush_sequence = self.flush_sequence.lock();
         *flush_sequence += 1;
-        let volumes = node.volumes()?;
+        let volumes = storage.volumes()?;
         for volume in volumes.iter().filter(|volume| volume.failure().is_none()) {
             volume.db().record_flush(self.id, *flush_sequence)?;
         }
@@ -133,20 +136,20 @@ impl PipelineStateMachine {
     /// Returns the position at which replay must start.
     fn read_position(&self) -> OpResult<Option<Vec<u8>>> {
         let id = self.id.to_string();
-        let node = self
-            .node
+        let storage = self
+            .storage
             .upgrade()
             .ok_or_else(|| OpError::internal("shutting down"))?;
         let recorded = self.store.flush_sequence(&id)?;
         let (mut newest, mut lost) = (recorded, false);
-        for volume in node.volumes()?.iter() {
+        for volume in storage.volumes()?.iter() {
             let found = volume.db().flush_sequence(self.id)?;
             newest = newest.max(found);
             let affected = |container: &Arc<Container>| {
                 container.volume().storage_id() == volume.storage_id()
                     && container.pipeline_id() == id
             };
-            if found < recorded && node.containers.list().iter().any(affected) {
+            if found < recorded && storage.containers().list().iter().any(affected) {
                 let volume = volume.dir().display().to_string();
                 tracing::warn!(
                     pipeline = id,
@@ -163,7 +166,11 @@ impl PipelineStateMachine {
         }
     }
 
-    fn apply_one(&self, node: &Node, command: &Command) -> Result<CommitReply, StateMachineError> {
+    fn apply_one(
+        &self,
+        storage: &Storage,
+        command: &Command,
+    ) -> Result<CommitReply, StateMachineError> {
         let index = command.index;
         let entry = PipelineEntry::decode(&*command.data).map_err(StateMachineError::new)?;
         if entry.version > ENTRY_VERSION {
@@ -176,23 +183,23 @@ impl PipelineStateMachine {
         let container = container_of(&entry);
         let outcome = match entry.command {
             Some(Entry::CommitBlock(commit)) => {
-                self.commit_block(node, commit_sequence_id(command), commit)
+                self.commit_block(storage, commit_sequence_id(command), commit)
             }
             Some(Entry::CommitClose(close)) => {
                 let state = match index > self.commit_bound.load(Ordering::Acquire) {
                     true => State::QuasiClosed,
                     false => State::Closed,
                 };
-                close_container(node, close.container_id, state)
+                close_container(storage, close.container_id, state)
             }
             None => Err(OpError::malformed("entry without a command")),
         };
         if let Err(error) = &outcome
-            && is_fault(node, self.id, container, error)
+            && is_fault(storage, self.id, container, error)
         {
             // Do not skip the entry: it is applied after a restart, once the cause is fixed.
             *self.fault.lock() = Some(error.to_string());
-            node.trigger_heartbeat();
+            self.heartbeat.fire();
             return Err(StateMachineError::new(error.to_string()));
         }
         Ok(outcome.unwrap_or_else(|error| {
@@ -207,8 +214,13 @@ impl PipelineStateMachine {
         }))
     }
 
-    fn commit_block(&self, node: &Node, bcsid: u64, commit: CommitBlock) -> OpResult<CommitReply> {
-        let container = node.container_for_commit(commit.container_id, &self.id.to_string())?;
+    fn commit_block(
+        &self,
+        storage: &Storage,
+        bcsid: u64,
+        commit: CommitBlock,
+    ) -> OpResult<CommitReply> {
+        let container = storage.container_for_commit(commit.container_id, &self.id.to_string())?;
         let chunks = commit
             .chunks
             .iter()
@@ -228,10 +240,10 @@ impl PipelineStateMachine {
             container.finish_block(local);
         }
         if done.incomplete {
-            node.trigger_repair();
+            storage.trigger_repair();
         }
         if is_first || (container.is_full() && !was_full) {
-            node.containers.mark_changed(container.id());
+            storage.containers().mark_changed(container.id());
         }
         // The commit is stored all the same, so that replicas with older software stay equal.
         if done.late {
@@ -264,19 +276,18 @@ fn container_of(entry: &PipelineEntry) -> i64 {
 /// Whether `error` is a local fault that must stop the pipeline. Skipping the entry would leave a hole in the replica,
 /// which later entries would hide by raising its sequence id. Only a container on a failed volume may miss entries: no
 /// later entry is applied to it, SCM sees it as unhealthy, and the pipeline continues for other containers.
-fn is_fault(node: &Node, pipeline: Uuid, container: i64, error: &OpError) -> bool {
+fn is_fault(storage: &Storage, pipeline: Uuid, container: i64, error: &OpError) -> bool {
     let faulty = [
         Code::IoException,
         Code::DiskOutOfSpace,
         Code::ContainerInternalError,
     ]
     .contains(&error.code);
-    let has_failed = match node.containers.find(container) {
+    let has_failed = match storage.containers().find(container) {
         Some(container) => container.volume().failure().is_some(),
         // It has left with its volume since the error, and is never created again.
-        None => node
-            .pipelines
-            .store()
+        None => storage
+            .pipeline_store()
             .has_created(&pipeline.to_string(), container)
             .unwrap_or(false),
     };
@@ -293,9 +304,9 @@ fn success(length: u64, bcsid: u64) -> CommitReply {
     }
 }
 
-fn close_container(node: &Node, id: i64, state: State) -> OpResult<CommitReply> {
+fn close_container(storage: &Storage, id: i64, state: State) -> OpResult<CommitReply> {
     // A member that never saw the container has none of its commits either.
-    let Some(container) = node.containers.find(id) else {
+    let Some(container) = storage.containers().find(id) else {
         return Ok(success(0, 0));
     };
     container.volume().check_healthy()?;
@@ -303,7 +314,7 @@ fn close_container(node: &Node, id: i64, state: State) -> OpResult<CommitReply> 
     if container.state() != State::QuasiClosed {
         container.close(state)?;
     }
-    node.containers.mark_changed(id);
+    storage.containers().mark_changed(id);
     Ok(success(0, container.counters().bcsid))
 }
 
@@ -315,8 +326,8 @@ impl StateMachine for PipelineStateMachine {
     }
 
     fn apply(&self, batch: ApplyBatch<'_>) -> Result<Vec<Bytes>, StateMachineError> {
-        let node = self
-            .node
+        let storage = self
+            .storage
             .upgrade()
             .ok_or_else(|| StateMachineError::new("shutting down"))?;
         debug_assert!(
@@ -325,7 +336,7 @@ impl StateMachine for PipelineStateMachine {
         );
         let mut replies = Vec::with_capacity(batch.commands.len());
         for command in batch.commands {
-            let reply = self.apply_one(&node, command)?;
+            let reply = self.apply_one(&storage, command)?;
             replies.push(Bytes::from(reply.encode_to_vec()));
         }
         *self.position.lock() = Some(batch.position.to_vec());

@@ -4,53 +4,41 @@
 //! commits, never block data. The log is never purged: SCM renews a pipeline whose log is full.
 
 mod commit;
+mod containers;
 mod expiry;
 mod leader_transfer;
 mod leave;
 mod log_format;
 mod machine;
 mod measure;
+mod open;
 mod recovery;
 mod replay;
-mod store;
 
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use dashmap::DashMap;
+use ozone_common::clock::Clock;
 use ozone_common::disk::Disk;
 use ozone_proto::hdds;
 use ozone_proto::hdds::datanode::Result as Code;
 use ozone_proto::scm::{PipelineAction, PipelineReport};
-use ozone_raft::{Group, GroupConfig, Peer, RaftHost, RaftOptions};
+use ozone_raft::{Group, Peer, RaftHost};
 use parking_lot::Mutex;
+use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-pub(crate) use commit::{Proposal, close_in_log, commit_block};
+pub(crate) use commit::{Committer, Proposal, close_in_log};
 pub(crate) use expiry::RowExpiry;
-pub(crate) use leave::leave;
-pub(crate) use measure::measure_block;
-pub(crate) use recovery::{attach_volume, attach_volume_at_start};
-pub(crate) use store::PipelineStore;
 
 use self::machine::PipelineStateMachine;
 use crate::error::{OpError, OpResult};
-use crate::node::Node;
+use crate::options::{DatanodeOptions, Settings};
 use crate::peer::{PEER_PORT, address};
-
-/// Log entries between flushes; bounds the replay after a crash.
-const FLUSH_AFTER_ENTRIES: u64 = 5_000;
-/// A log is full at this fraction of its disk, unless that is less than a segment.
-const DISK_SHARE: u64 = 128;
-/// Log segments are preallocated and entries are small, so segments are small too.
-const SEGMENT_BYTES: u64 = 4 << 20;
-
-/// Short, because writers wait while a pipeline has no leader. An election follows 1.1 to 1.4 s after the leader fails,
-/// including its lease.
-const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(150);
-const ELECTION_TIMEOUT: (Duration, Duration) =
-    (Duration::from_millis(400), Duration::from_millis(700));
+use crate::storage::{PipelineStore, Storage};
+use crate::trigger::Trigger;
 
 /// A member of a pipeline.
 #[derive(Debug, Clone)]
@@ -110,6 +98,7 @@ struct FailedPipeline {
 
 /// All pipelines of a datanode.
 pub(crate) struct Pipelines {
+    storage: Arc<Storage>,
     host: Arc<RaftHost>,
     store: Arc<PipelineStore>,
     logs: PathBuf,
@@ -122,6 +111,9 @@ pub(crate) struct Pipelines {
     failed: DashMap<Uuid, FailedPipeline>,
     /// Held while a pipeline is opened or closed.
     lifecycle_lock: tokio::sync::Mutex<()>,
+    heartbeat: Trigger,
+    clock: Arc<dyn Clock>,
+    shutdown: CancellationToken,
 }
 
 fn bad_id(id: &str) -> OpError {
@@ -132,34 +124,34 @@ fn bad_id(id: &str) -> OpError {
 }
 
 impl Pipelines {
+    /// `heartbeat` fires when the report of a pipeline changes.
     pub(crate) fn new(
         host: Arc<RaftHost>,
-        store: Arc<PipelineStore>,
-        logs: PathBuf,
-        disk: Arc<dyn Disk>,
-        max_log_lag: u64,
-        max_log_bytes: u64,
+        storage: Arc<Storage>,
+        heartbeat: Trigger,
+        options: &DatanodeOptions,
+        settings: &Settings,
+        shutdown: CancellationToken,
     ) -> Self {
-        let lifecycle_lock = tokio::sync::Mutex::default();
         Self {
+            store: storage.pipeline_store().clone(),
+            storage,
             host,
-            store,
-            logs,
-            disk,
-            max_log_lag,
-            max_log_bytes,
+            logs: settings.log_dir.clone(),
+            disk: options.disk.clone(),
+            max_log_lag: settings.max_log_lag,
+            max_log_bytes: settings.max_log_bytes,
             open: DashMap::new(),
             failed: DashMap::new(),
-            lifecycle_lock,
+            lifecycle_lock: tokio::sync::Mutex::default(),
+            heartbeat,
+            clock: options.clock.clone(),
+            shutdown,
         }
     }
 
     pub(crate) fn host(&self) -> &Arc<RaftHost> {
         &self.host
-    }
-
-    pub(crate) fn store(&self) -> &PipelineStore {
-        &self.store
     }
 
     /// Returns an open pipeline, or fails with `PIPELINE_NOT_FOUND`.
@@ -217,11 +209,10 @@ impl Pipelines {
         open.chain(failed).collect()
     }
 
-    /// Returns the open pipelines.
-    pub(crate) fn all(&self) -> Vec<Arc<Pipeline>> {
-        self.open
-            .iter()
-            .map(|entry| entry.value().clone())
+    /// Returns the other members of each open pipeline.
+    pub(crate) fn other_members(&self) -> Vec<Member> {
+        let all = self.open.iter().flat_map(|entry| entry.members.clone());
+        all.filter(|it| it.uuid != self.storage.datanode())
             .collect()
     }
 
@@ -301,31 +292,6 @@ impl Pipelines {
         open.iter().try_for_each(|machine| machine.flush_rows())
     }
 
-    /// Overrides the member addresses in the log, which date from the creation of the pipeline.
-    fn relocate(&self, members: &[Member]) {
-        for member in members {
-            self.host.relocate(member.peer());
-        }
-    }
-
-    async fn log_limit(&self) -> OpResult<u64> {
-        let (disk, dir) = (self.disk.clone(), self.logs.clone());
-        let capacity = move || Ok(disk.space(&dir).map_or(u64::MAX, |space| space.total));
-        let capacity: u64 = crate::node::run_blocking(capacity).await?;
-        Ok(self
-            .max_log_bytes
-            .min((capacity / DISK_SHARE).max(SEGMENT_BYTES)))
-    }
-
-    async fn has_log(&self, id: Uuid) -> OpResult<bool> {
-        let (disk, dir) = (self.disk.clone(), self.logs.join(id.to_string()));
-        crate::node::run_blocking(move || {
-            let exists = disk.exists(&dir);
-            exists.map_err(|error| OpError::io("stat", &dir, &error))
-        })
-        .await
-    }
-
     /// Stops all groups. They reopen at the next start.
     pub(crate) async fn shutdown(&self) {
         self.host.shutdown().await;
@@ -349,168 +315,4 @@ fn members(info: &hdds::Pipeline) -> OpResult<Vec<Member>> {
 fn id_of(info: &hdds::Pipeline) -> OpResult<Uuid> {
     let id = info.id.text();
     Uuid::parse_str(&id).map_err(|_| bad_id(&id))
-}
-
-/// Persists and opens a pipeline. If it is already open, updates the member addresses.
-pub(crate) async fn create(node: &Arc<Node>, info: hdds::Pipeline) -> OpResult<()> {
-    let id = id_of(&info)?;
-    let members = members(&info)?;
-    if !members.iter().any(|member| member.uuid == node.uuid) {
-        let text = format!(
-            "this datanode, {}, is not a member of pipeline {id}",
-            node.uuid
-        );
-        return Err(OpError::malformed(text));
-    }
-    let pipelines = &node.pipelines;
-    let _guard = pipelines.lifecycle_lock.lock().await;
-    let existing = pipelines.open.get(&id).map(|entry| entry.value().clone());
-    if existing
-        .as_ref()
-        .is_some_and(|existing| existing.addresses == info.member_addresses())
-    {
-        return Ok(());
-    }
-    let (store, row) = (pipelines.store.clone(), info.clone());
-    crate::node::run_blocking(move || {
-        // The log is gone, so reopening would start a different Raft group with the same id.
-        let before = store.pipeline(&id.to_string())?;
-        if before.is_some_and(|before| before.state() == hdds::PipelineState::PipelineClosed) {
-            let text = format!("this datanode has permanently left pipeline {id}");
-            return Err(OpError::new(Code::PipelineNotFound, text));
-        }
-        store.mark_open(&id.to_string(), &row)
-    })
-    .await?;
-    let Some(existing) = existing else {
-        open(node, &info).await?;
-        tracing::info!(pipeline = %id, "pipeline opened");
-        return Ok(());
-    };
-    pipelines.relocate(&members);
-    tracing::info!(pipeline = %id, addresses = ?info.member_addresses(), "pipeline member addresses changed");
-    let moved = Pipeline {
-        id,
-        members,
-        addresses: info.member_addresses(),
-        group: existing.group.clone(),
-        machine: existing.machine.clone(),
-        last_transfer: Mutex::new(existing.last_transfer.lock().clone()),
-        opened: existing.opened,
-        log_limit: existing.log_limit,
-    };
-    pipelines.open.insert(id, Arc::new(moved));
-    node.trigger_heartbeat();
-    Ok(())
-}
-
-/// Opens all pipelines that were open when the datanode stopped.
-pub(crate) async fn reopen_all(node: &Arc<Node>) -> OpResult<()> {
-    let _guard = node.pipelines.lifecycle_lock.lock().await;
-    for info in node.pipelines.store.open_pipelines()? {
-        let id = id_of(&info)?;
-        if node.pipelines.open.contains_key(&id) {
-            continue;
-        }
-        reopen(node, id, &info).await;
-    }
-    node.pipelines.host.mark_all_groups_open();
-    Ok(())
-}
-
-/// Opens a pipeline, or records why that is impossible.
-async fn reopen(node: &Arc<Node>, id: Uuid, info: &hdds::Pipeline) {
-    if let Err(error) = open(node, info).await {
-        tracing::error!(pipeline = %id, %error, "pipeline cannot be reopened");
-        let failed = FailedPipeline {
-            reason: error.message,
-            addresses: info.member_addresses(),
-            is_only_copy: info.members.len() == 1 && may_have_data(node, id).await,
-        };
-        node.pipelines.failed.insert(id, failed);
-        node.pipelines.open.remove(&id);
-    }
-}
-
-/// Whether this datanode has created a container for a pipeline, or cannot tell.
-async fn may_have_data(node: &Node, id: Uuid) -> bool {
-    let (store, id) = (node.pipelines.store.clone(), id.to_string());
-    if node
-        .containers
-        .list()
-        .iter()
-        .any(|it| it.pipeline_id() == id)
-    {
-        return true;
-    }
-    let created = crate::node::run_blocking(move || store.created(&id)).await;
-    !created.is_ok_and(|created| created.is_empty())
-}
-
-async fn open(node: &Arc<Node>, info: &hdds::Pipeline) -> OpResult<()> {
-    let pipelines = &node.pipelines;
-    let (id, members) = (id_of(info)?, members(info)?);
-    pipelines.relocate(&members);
-    let is_new = !pipelines.has_log(id).await?;
-    let log_limit = pipelines.log_limit().await?;
-    let machine = Arc::new(PipelineStateMachine::new(
-        node,
-        id,
-        pipelines.store.clone(),
-        is_new,
-    ));
-    let peers = members.iter().map(Member::peer);
-    let config = GroupConfig {
-        group_id: id,
-        storage_dir: pipelines.logs.clone(),
-        members: peers.collect(),
-        options: RaftOptions {
-            flush_after_entries: Some(FLUSH_AFTER_ENTRIES),
-            // A member that lags, and a database that has lost rows, need the whole log.
-            max_log_bytes: None,
-            segment_bytes: SEGMENT_BYTES,
-            heartbeat: HEARTBEAT_INTERVAL,
-            election_min: ELECTION_TIMEOUT.0,
-            election_max: ELECTION_TIMEOUT.1,
-            propose_timeout: Duration::from_secs(20),
-            disk: pipelines.disk.clone(),
-            ..RaftOptions::default()
-        },
-    };
-    let opened = pipelines.host.open_group(config, machine.clone()).await;
-    let group = opened.map_err(|error| OpError::internal(error.to_string()))?;
-    follow_leadership(node, &group);
-    pipelines.failed.remove(&id);
-    let pipeline = Arc::new(Pipeline {
-        id,
-        members,
-        addresses: info.member_addresses(),
-        group,
-        machine,
-        last_transfer: Mutex::default(),
-        opened: node.clock.monotonic(),
-        log_limit,
-    });
-    replay::track(node, &pipeline);
-    pipelines.open.insert(id, pipeline);
-    node.trigger_heartbeat();
-    Ok(())
-}
-
-/// Triggers a heartbeat whenever the leader changes.
-fn follow_leadership(node: &Arc<Node>, group: &Arc<Group>) {
-    let mut leadership = group.watch_leadership();
-    let (node, shutdown) = (Arc::downgrade(node), node.shutdown.clone());
-    tokio::spawn(async move {
-        loop {
-            let changed = tokio::select! {
-                () = shutdown.cancelled() => return,
-                changed = leadership.changed() => changed,
-            };
-            match (changed, node.upgrade()) {
-                (Ok(()), Some(node)) => node.trigger_heartbeat(),
-                _ => return,
-            }
-        }
-    });
 }

@@ -6,14 +6,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ozone_common::clock::Clock;
 use ozone_proto::hdds::datanode::Result as Code;
 use ozone_raft::RaftError;
+use tokio_util::sync::CancellationToken;
 
 use super::{Pipeline, Pipelines};
 use crate::container::Container;
 use crate::error::{OpError, OpResult};
-use crate::node::Node;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -21,13 +20,12 @@ impl Pipelines {
     /// Waits until [`Self::check_replayed`] succeeds, or until the monotonic time `until`.
     pub(crate) async fn await_replayed(
         &self,
-        clock: &dyn Clock,
         until: Duration,
         container: Option<&Container>,
     ) -> OpResult<()> {
         loop {
             match self.check_replayed(container) {
-                Err(_) if clock.monotonic() < until => clock.sleep(POLL_INTERVAL).await,
+                Err(_) if self.clock.monotonic() < until => self.clock.sleep(POLL_INTERVAL).await,
                 known => return known,
             }
         }
@@ -64,12 +62,11 @@ pub(super) fn not_replayed(pipeline: &str) -> OpError {
 }
 
 /// Spawns a task that records when replay completes.
-pub(super) fn track(node: &Arc<Node>, pipeline: &Arc<Pipeline>) {
+pub(super) fn track(pipeline: &Pipeline, shutdown: CancellationToken) {
     if pipeline.machine.is_replayed() {
         return;
     }
     let (group, machine) = (Arc::downgrade(&pipeline.group), pipeline.machine.clone());
-    let shutdown = node.shutdown.clone();
     tokio::spawn(async move {
         while let Some(group) = group.upgrade() {
             let barrier = tokio::select! {

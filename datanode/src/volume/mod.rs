@@ -2,12 +2,12 @@
 
 mod drain;
 mod fence;
-mod monitor;
+mod io;
 mod mount;
 mod opener;
 mod records;
-mod reserve;
 mod set;
+mod stall;
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -23,16 +23,17 @@ use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use self::fence::{DISPLACED, FencedDisk};
-pub(crate) use self::monitor::{VolumeMonitor, check_volumes};
-pub(crate) use self::opener::{Loaded, VolumeOpener};
+use self::io::IoLanes;
+pub(crate) use self::io::{Lane, run_blocking};
+pub(crate) use self::mount::Mount;
+pub(crate) use self::opener::VolumeOpener;
 use self::records::Adoption;
-pub use self::reserve::Reserve;
 pub(crate) use self::set::{Slot, VolumeSet};
+pub(crate) use self::stall::until_stalled;
+use self::stall::{StallLimit, Watchdog};
 use crate::error::{OpError, OpResult, StartError};
-use crate::footprint::Footprint;
-use crate::io::{IoLanes, Lane};
+use crate::options::Reserve;
 use crate::rows::BlockDb;
-use crate::stall::{StallLimit, Watchdog};
 use crate::storage_dirs::{HDDS, LAYOUT_VERSION, VolumeLayout, VolumeVersion};
 
 /// Whether an error is `ENOMEM`, `ENFILE` or `EMFILE`, which say nothing about a disk.
@@ -48,6 +49,15 @@ pub(crate) struct Owner {
     pub datanode: String,
     /// Creation time of the cluster, in milliseconds since the Unix epoch.
     pub c_time: u64,
+}
+
+/// Allocated bytes, as `du` counts them.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Footprint {
+    /// Of everything but block files.
+    pub(crate) metadata: u64,
+    /// Of block files, minus their untrimmed lengths.
+    pub(crate) slack: i64,
 }
 
 /// One data directory, formatted and open.
@@ -332,9 +342,19 @@ impl Volume {
         *self.footprint.lock() = footprint;
     }
 
+    /// Waits until no other check runs, and returns the container id at which this one continues.
+    pub(crate) async fn begin_check(&self) -> tokio::sync::OwnedMutexGuard<i64> {
+        self.check_cursor.clone().lock_owned().await
+    }
+
+    /// Whether the disk has left its directory.
+    pub(crate) fn is_displaced(&self) -> bool {
+        self.fence.is_displaced()
+    }
+
     /// Fails the volume if its disk has left or cannot be read. This finds a dead disk that no fsync has reached.
     /// Blocking.
-    fn check_presence(&self) {
+    pub(crate) fn check_presence(&self) {
         match VolumeVersion::read(&*self.disk, &self.dir) {
             Ok(Some(version)) if version.storage_id == self.storage_id => {}
             Ok(_) | Err(StartError::BadFile { .. }) => self.fence.mark_displaced(),

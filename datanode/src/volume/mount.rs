@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 /// An entry of the mount table. The default stands for a host without `/proc`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Mount {
+pub(crate) struct Mount {
     pub(super) point: PathBuf,
     /// The ids, device and root, which tell successive mounts at one point apart.
     instance: String,

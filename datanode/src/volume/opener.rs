@@ -11,28 +11,21 @@ use parking_lot::Mutex;
 
 use super::mount::Mount;
 use super::records::{Adoption, Record, Records};
+use super::stall::StallLimit;
 use super::{Owner, Volume, VolumeSettings, probe};
-use crate::container::{Container, load_volume};
 use crate::error::StartError;
 use crate::options::{DatanodeOptions, Settings};
-use crate::stall::StallLimit;
 use crate::storage_dirs::{ACCEPT_FILE, VolumeVersion};
 
 /// The present content of a data directory.
 pub(crate) struct Candidate {
-    pub(super) mount: Mount,
+    pub(crate) mount: Mount,
     /// `None` if the directory is not formatted.
     pub(crate) version: Option<VolumeVersion>,
     /// Whether the directory held this disk the last time.
     pub(crate) is_expected: bool,
     /// Whether the operator has created [`ACCEPT_FILE`].
-    pub(super) is_accepted: bool,
-}
-
-/// An open volume that is not in service yet.
-pub(crate) struct Loaded {
-    pub(crate) volume: Arc<Volume>,
-    pub(crate) containers: Vec<Container>,
+    pub(crate) is_accepted: bool,
 }
 
 pub(crate) struct VolumeOpener {
@@ -131,6 +124,7 @@ impl VolumeOpener {
             return Err(StartError::NotMounted {
                 dir: dir.to_owned(),
                 mount_point: record.mount_point,
+                accept_file: dir.join(ACCEPT_FILE),
             });
         }
         Ok(Candidate {
@@ -151,8 +145,8 @@ impl VolumeOpener {
         Ok(found)
     }
 
-    /// Opens a data directory and loads its containers. An empty directory becomes a new volume. Blocking.
-    pub(crate) fn open(&self, dir: &Path, owner: &Owner) -> Result<Loaded, StartError> {
+    /// Opens a data directory. An empty directory becomes a new volume. Blocking.
+    pub(crate) fn open(&self, dir: &Path, owner: &Owner) -> Result<Volume, StartError> {
         let found = self.admit(dir, owner)?;
         let previous = self.record(dir);
         let is_adopted = found.version.is_none() && (previous.is_some() || !self.is_first_start);
@@ -190,15 +184,7 @@ impl VolumeOpener {
                 .and_then(|()| self.disk.sync_dir(dir));
             removed.map_err(StartError::io("remove", &path))?;
         }
-        let volume = Arc::new(Volume::open(
-            &self.disk,
-            claim,
-            version,
-            adoption,
-            &self.settings,
-        )?);
-        let containers = load_volume(&volume)?;
-        Ok(Loaded { volume, containers })
+        Volume::open(&self.disk, claim, version, adoption, &self.settings)
     }
 
     /// Reserves a storage id until the returned path is dropped.

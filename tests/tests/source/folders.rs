@@ -16,10 +16,35 @@ const ORDERS: &[(&str, &[&str])] = &[
     ("cli", CLI),
     ("s3", S3),
     ("httpfs", HTTPFS),
+    ("datanode", DATANODE),
 ];
 
 const CLI: &[&str] = &[
     "admin", "freon", "fs", "s3", "sh", "content", "shell", "args", "output", "error",
+];
+
+const DATANODE: &[&str] = &[
+    "server",
+    "service",
+    "heartbeat",
+    "ops",
+    "workers",
+    "join",
+    "replication",
+    "pipeline",
+    "peer",
+    "storage",
+    "container",
+    "volume",
+    "rows",
+    "options",
+    "identity",
+    "tokens",
+    "trigger",
+    "unit",
+    "chunk",
+    "storage_dirs",
+    "error",
 ];
 
 const S3: &[&str] = &[

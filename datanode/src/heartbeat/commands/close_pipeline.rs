@@ -5,9 +5,8 @@ use std::sync::Arc;
 use ozone_proto::scm::ClosePipeline;
 
 use crate::error::OpResult;
-use crate::lifecycle;
-use crate::node::Node;
+use crate::pipeline::Pipelines;
 
-pub(super) async fn run(node: &Arc<Node>, command: ClosePipeline) -> OpResult<()> {
-    lifecycle::close_pipeline(node, &command.pipeline_id).await
+pub(super) async fn run(pipelines: &Arc<Pipelines>, command: ClosePipeline) -> OpResult<()> {
+    pipelines.close_pipeline(&command.pipeline_id).await
 }

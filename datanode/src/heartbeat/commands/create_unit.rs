@@ -6,18 +6,19 @@ use ozone_proto::scm::CreateUnit;
 
 use crate::container::NewContainer;
 use crate::error::OpResult;
-use crate::node::{Node, run_blocking};
+use crate::storage::Storage;
 use crate::unit::Unit;
+use crate::volume::run_blocking;
 
-pub(super) async fn run(node: &Arc<Node>, command: CreateUnit) -> OpResult<()> {
+pub(super) async fn run(storage: &Arc<Storage>, command: CreateUnit) -> OpResult<()> {
     let new = NewContainer {
         unit: Some(Unit::parse(command.scheme.as_ref(), command.replica_index)?),
-        ..node.new_container(command.container_id, &command.pipeline_id, 0)
+        ..storage.new_container(command.container_id, &command.pipeline_id, 0)
     };
-    let node = node.clone();
+    let storage = storage.clone();
     run_blocking(move || {
-        let created = node.containers.create(node.volumes()?, &new);
-        let container = created.or_else(|error| node.containers.find(new.id).ok_or(error))?;
+        let created = storage.containers().create(storage.volumes()?, &new);
+        let container = created.or_else(|error| storage.containers().find(new.id).ok_or(error))?;
         container.check_index(command.replica_index.cast_signed())
     })
     .await

@@ -3,14 +3,15 @@
 use ozone_proto::scm::DrainDisk;
 
 use crate::error::{OpError, OpResult};
-use crate::node::{Node, run_blocking};
+use crate::storage::Storage;
+use crate::volume::run_blocking;
 
-pub(super) async fn run(node: &Node, command: DrainDisk) -> OpResult<()> {
+pub(super) async fn run(storage: &Storage, command: DrainDisk) -> OpResult<()> {
     let DrainDisk {
         storage_uuid,
         cancel,
     } = command;
-    let found = node
+    let found = storage
         .volumes()?
         .iter()
         .find(|it| it.storage_id() == storage_uuid);

@@ -17,16 +17,53 @@ mod trim_blocks;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use ozone_common::clock::Clock;
 use ozone_proto::scm::command::Body;
 use ozone_proto::scm::{Command, CommandStatus};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use crate::error::OpResult;
-use crate::node::Node;
+use crate::pipeline::Pipelines;
+use crate::replication::{Reconstructor, RepairBandwidth, Repairer, Replicator};
+use crate::storage::Storage;
+use crate::trigger::Trigger;
 
 /// Concurrency limit for DeleteBlocks and TrimBlocks commands.
 const MAX_CONCURRENT_DELETIONS: usize = 4;
+
+/// The components that carry out the commands of all SCMs.
+pub(crate) struct Executor {
+    storage: Arc<Storage>,
+    pipelines: Arc<Pipelines>,
+    replicator: Arc<Replicator>,
+    repairer: Repairer,
+    reconstructor: Reconstructor,
+    bandwidth: Arc<RepairBandwidth>,
+    clock: Arc<dyn Clock>,
+}
+
+impl Executor {
+    pub(crate) fn new(
+        storage: Arc<Storage>,
+        pipelines: Arc<Pipelines>,
+        replicator: Arc<Replicator>,
+        repairer: Repairer,
+        reconstructor: Reconstructor,
+        bandwidth: Arc<RepairBandwidth>,
+        clock: Arc<dyn Clock>,
+    ) -> Self {
+        Self {
+            storage,
+            pipelines,
+            replicator,
+            repairer,
+            reconstructor,
+            bandwidth,
+            clock,
+        }
+    }
+}
 
 /// Runs the commands of one SCM.
 pub(super) struct Commands {
@@ -34,7 +71,8 @@ pub(super) struct Commands {
 }
 
 struct Shared {
-    node: Arc<Node>,
+    executor: Arc<Executor>,
+    heartbeat: Trigger,
     /// By command id, with the container that it repairs.
     running: Mutex<BTreeMap<i64, Option<i64>>>,
     done: Mutex<Vec<CommandStatus>>,
@@ -50,9 +88,10 @@ struct Outcome {
 }
 
 impl Commands {
-    pub(super) fn new(node: Arc<Node>, replications: usize) -> Self {
+    pub(super) fn new(executor: Arc<Executor>, heartbeat: Trigger, replications: usize) -> Self {
         let shared = Arc::new(Shared {
-            node,
+            executor,
+            heartbeat,
             running: Mutex::default(),
             done: Mutex::default(),
             replications: Semaphore::new(replications.max(1)),
@@ -84,7 +123,7 @@ impl Commands {
 
     /// Returns the containers whose repairs SCM should go on waiting for.
     pub(super) fn repairing(&self) -> Vec<i64> {
-        if self.shared.node.repair_bandwidth.is_idle() {
+        if self.shared.executor.bandwidth.is_idle() {
             return Vec::new();
         }
         self.shared
@@ -135,37 +174,42 @@ impl Shared {
         self.done.lock().push(status);
         let was_running = self.running.lock().remove(&id).is_some();
         debug_assert!(was_running, "command {id} ran twice concurrently");
-        self.node.trigger_heartbeat();
+        self.heartbeat.fire();
     }
 
     async fn execute(&self, command: Command) -> OpResult<Outcome> {
-        let node = &self.node;
+        let executor = &*self.executor;
+        let (storage, pipelines) = (&executor.storage, &executor.pipelines);
         match command.body {
-            Some(Body::CreatePipeline(command)) => create_pipeline::run(node, command).await?,
-            Some(Body::ClosePipeline(command)) => close_pipeline::run(node, command).await?,
-            Some(Body::CloseContainer(command)) => close_container::run(node, command).await?,
-            Some(Body::DeleteContainer(command)) => delete_container::run(node, command).await?,
-            Some(Body::DrainDisk(command)) => drain_disk::run(node, command).await?,
+            Some(Body::CreatePipeline(command)) => create_pipeline::run(pipelines, command).await?,
+            Some(Body::ClosePipeline(command)) => close_pipeline::run(pipelines, command).await?,
+            Some(Body::CloseContainer(command)) => {
+                close_container::run(storage, pipelines, command).await?
+            }
+            Some(Body::DeleteContainer(command)) => {
+                delete_container::run(storage, pipelines, command).await?
+            }
+            Some(Body::DrainDisk(command)) => drain_disk::run(storage, command).await?,
             Some(Body::DeleteBlocks(command)) => {
                 let _permit = self.deletions.acquire().await;
-                return Ok(delete_blocks::run(node, command).await);
+                return Ok(delete_blocks::run(executor, command).await);
             }
             Some(Body::TrimBlocks(command)) => {
                 let _permit = self.deletions.acquire().await;
-                return Ok(trim_blocks::run(node, command).await);
+                return Ok(trim_blocks::run(executor, command).await);
             }
             Some(Body::ReplicateContainer(command)) => {
                 let _permit = self.replications.acquire().await;
-                replicate_container::run(node, command).await?;
+                replicate_container::run(&executor.replicator, command).await?;
             }
             Some(Body::ReconcileContainer(command)) => {
                 let _permit = self.replications.acquire().await;
-                reconcile_container::run(node, command).await?;
+                reconcile_container::run(&executor.repairer, command).await?;
             }
-            Some(Body::CreateUnit(command)) => create_unit::run(node, command).await?,
+            Some(Body::CreateUnit(command)) => create_unit::run(storage, command).await?,
             Some(Body::ReconstructUnit(command)) => {
                 let _permit = self.replications.acquire().await;
-                reconstruct_unit::run(node, command).await?;
+                reconstruct_unit::run(&executor.reconstructor, command).await?;
             }
             None => {
                 return Err(crate::error::OpError::malformed("unknown SCM command"));

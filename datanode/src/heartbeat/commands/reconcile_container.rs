@@ -3,12 +3,11 @@
 use ozone_proto::scm::ReconcileContainer;
 
 use crate::error::OpResult;
-use crate::node::Node;
 use crate::peer::{PEER_PORT, address};
-use crate::repair::reconcile;
+use crate::replication::Repairer;
 
-pub(super) async fn run(node: &Node, command: ReconcileContainer) -> OpResult<()> {
+pub(super) async fn run(repairer: &Repairer, command: ReconcileContainer) -> OpResult<()> {
     let peers = command.peers.iter().map(|peer| address(peer, PEER_PORT));
     let peers = peers.collect::<OpResult<_>>()?;
-    reconcile(node, command.container_id, peers).await
+    repairer.reconcile(command.container_id, peers).await
 }

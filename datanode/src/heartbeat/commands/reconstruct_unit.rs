@@ -1,16 +1,13 @@
 //! ReconstructUnit: decodes a lost or damaged unit on this datanode. Idempotent.
 
-use std::sync::Arc;
-
 use ozone_proto::scm::{ReconstructUnit, UnitSource};
 
 use crate::error::OpResult;
-use crate::node::Node;
 use crate::peer::{PEER_PORT, address};
-use crate::reconstruction::{Source, Target, reconstruct};
+use crate::replication::{Reconstructor, Source, Target};
 use crate::unit::Unit;
 
-pub(super) async fn run(node: &Arc<Node>, command: ReconstructUnit) -> OpResult<()> {
+pub(super) async fn run(reconstructor: &Reconstructor, command: ReconstructUnit) -> OpResult<()> {
     let unit = |index| Unit::parse(command.scheme.as_ref(), index);
     let source = |source: UnitSource| {
         Ok(Source {
@@ -29,5 +26,5 @@ pub(super) async fn run(node: &Arc<Node>, command: ReconstructUnit) -> OpResult<
         pipeline: command.pipeline_id,
         unit: unit(command.replica_index)?,
     };
-    reconstruct(node, target, sources).await
+    reconstructor.reconstruct(target, sources).await
 }

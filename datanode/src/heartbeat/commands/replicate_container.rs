@@ -1,17 +1,17 @@
 //! ReplicateContainer: copies a closed container to another datanode.
 
-use std::sync::Arc;
-
 use ozone_proto::scm::ReplicateContainer;
 
 use crate::error::{OpError, OpResult};
-use crate::node::Node;
-use crate::peer::{PEER_PORT, address, export_container};
+use crate::peer::{PEER_PORT, address};
+use crate::replication::Replicator;
 
-pub(super) async fn run(node: &Arc<Node>, command: ReplicateContainer) -> OpResult<()> {
+pub(super) async fn run(replicator: &Replicator, command: ReplicateContainer) -> OpResult<()> {
     let target = command
         .target
         .ok_or_else(|| OpError::malformed("no target"))?;
     let address = address(&target, PEER_PORT)?;
-    export_container(node, command.container_id, &address).await
+    replicator
+        .export_container(command.container_id, &address)
+        .await
 }

@@ -8,31 +8,31 @@ use std::time::Duration;
 
 use ozone_proto::hdds::datanode::Result as Code;
 
-use super::Outcome;
+use super::{Executor, Outcome};
 use crate::container::Container;
 use crate::error::{OpError, OpResult};
-use crate::node::Node;
 
 /// How long a command waits for the logs of pipelines.
 pub(super) const LOG_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Returns the container of a transaction. Waits for log replay until the monotonic time `until`.
 pub(super) async fn container_of(
-    node: &Node,
+    executor: &Executor,
     id: i64,
     until: Duration,
 ) -> OpResult<Arc<Container>> {
-    let found = node.containers.find(id);
-    node.pipelines
-        .await_replayed(&*node.clock, until, found.as_deref())
+    let found = executor.storage.containers().find(id);
+    executor
+        .pipelines
+        .await_replayed(until, found.as_deref())
         .await?;
-    let is_arriving = node.containers.is_importing(id);
-    let found = node.containers.get(id);
+    let is_arriving = executor.storage.containers().is_importing(id);
+    let found = executor.storage.containers().get(id);
     if found.is_err() && is_arriving {
         let text = format!("container {id} is being imported");
         return Err(OpError::new(Code::ContainerMissing, text));
     }
-    if found.is_err() && !node.volumes()?.failures().is_empty() {
+    if found.is_err() && !executor.storage.volumes()?.failures().is_empty() {
         let text = format!("container {id} may return with its disk");
         return Err(OpError::new(Code::ContainerMissing, text));
     }

@@ -9,31 +9,30 @@ use ozone_proto::hdds::datanode::Result as Code;
 use ozone_proto::ranges::from_sorted_bounds;
 use ozone_proto::scm::{TrimBlocks, TrimTransaction};
 
-use super::Outcome;
 use super::transactions::{LOG_TIMEOUT, container_of};
-use crate::container::{Container, State};
+use super::{Executor, Outcome};
+use crate::container::{Container, State, on_container};
 use crate::error::{OpError, OpResult};
-use crate::io::Lane;
-use crate::node::{Node, on_container};
+use crate::volume::Lane;
 
 /// Ranges per unit of disk work. A unit that takes a second makes the disk look stalled.
 const BATCH: usize = 256;
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-pub(super) async fn run(node: &Node, command: TrimBlocks) -> Outcome {
+pub(super) async fn run(executor: &Executor, command: TrimBlocks) -> Outcome {
     let mut outcome = Outcome::default();
-    let until = node.clock.monotonic() + LOG_TIMEOUT;
+    let until = executor.clock.monotonic() + LOG_TIMEOUT;
     for transaction in command.transactions {
-        outcome.record(transaction.tx_id, trim(node, &transaction, until).await);
+        outcome.record(transaction.tx_id, trim(executor, &transaction, until).await);
     }
     outcome
 }
 
-async fn trim(node: &Node, transaction: &TrimTransaction, until: Duration) -> OpResult<()> {
-    let container = container_of(node, transaction.container_id, until).await?;
+async fn trim(executor: &Executor, transaction: &TrimTransaction, until: Duration) -> OpResult<()> {
+    let container = container_of(executor, transaction.container_id, until).await?;
     let mut done = Ok(());
     while container.state() < State::Closed && container.counters().bcsid < transaction.bcsid {
-        if node.clock.monotonic() >= until {
+        if executor.clock.monotonic() >= until {
             let text = format!(
                 "container {} lacks commit {}",
                 container.id(),
@@ -42,13 +41,13 @@ async fn trim(node: &Node, transaction: &TrimTransaction, until: Duration) -> Op
             done = Err(OpError::new(Code::UnknownBcsid, text));
             break;
         }
-        node.clock.sleep(POLL_INTERVAL).await;
+        executor.clock.sleep(POLL_INTERVAL).await;
     }
     // A deferred transaction still frees as much as it can.
     for block in &transaction.blocks {
         done = done.and(trim_block(&container, transaction.tx_id, block).await);
     }
-    node.containers.mark_changed(container.id());
+    executor.storage.containers().mark_changed(container.id());
     done
 }
 

@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ozone_common::cache::Cache;
+use ozone_common::clock::Clock;
 use ozone_common::ids::BlockId;
 use ozone_proto::hdds::datanode::{BlockData, ChunkInfo, DatanodeBlockId};
 use ozone_proto::virtual_block::{FIRST_CONTAINER, MapPage};
@@ -23,6 +24,9 @@ use self::retries::Retries;
 use crate::chunk::{Chunk, chunk_name};
 use crate::error::{OpError, OpResult};
 use crate::ops::Call;
+use crate::ops::gather::Gatherer;
+use crate::storage::Storage;
+use crate::tokens::Tokens;
 
 const MAP_CACHE_BYTES: usize = 64 << 20;
 const CHUNK_CACHE_BYTES: usize = 16 << 20;
@@ -30,6 +34,11 @@ const CHUNK_CACHE_BYTES: usize = 16 << 20;
 /// The state that all reads of virtual blocks share.
 pub(crate) struct VirtualBlocks {
     channels: Channels,
+    storage: Arc<Storage>,
+    gatherer: Arc<Gatherer>,
+    tokens: Arc<Tokens>,
+    clock: Arc<dyn Clock>,
+
     /// By block, and by the file offset at which the page starts.
     pages: Cache<(BlockId, u64), Arc<MapPage>>,
     /// A request that is repeated after a timeout joins the running computation.
@@ -39,9 +48,19 @@ pub(crate) struct VirtualBlocks {
 
 impl VirtualBlocks {
     /// `channels` connect to OMs and datanodes.
-    pub(crate) fn new(channels: Channels) -> Self {
+    pub(crate) fn new(
+        channels: Channels,
+        storage: Arc<Storage>,
+        gatherer: Arc<Gatherer>,
+        tokens: Arc<Tokens>,
+        clock: Arc<dyn Clock>,
+    ) -> Self {
         Self {
             channels,
+            storage,
+            gatherer,
+            tokens,
+            clock,
             pages: Cache::new(MAP_CACHE_BYTES),
             chunks: Cache::new(CHUNK_CACHE_BYTES),
             retries: Retries::new(),
@@ -57,8 +76,11 @@ pub(crate) fn is_virtual(block: &DatanodeBlockId) -> bool {
 /// Returns the chunks of a virtual block with their checksums.
 pub(crate) async fn describe(call: &Call, block: DatanodeBlockId) -> OpResult<BlockData> {
     let reader = Reader::authorize(call, &block)?;
-    call.node.virtual_blocks.retries.allow(call, &reader.block);
-    let cache = &call.node.virtual_blocks.chunks;
+    call.dispatcher
+        .virtual_blocks
+        .retries
+        .allow(call, &reader.block);
+    let cache = &call.dispatcher.virtual_blocks.chunks;
     let cell = cache.get(&reader.id).unwrap_or_else(|| {
         let cell = Arc::new(OnceCell::new());
         cache.insert(reader.id, cell.clone(), 0);
@@ -92,11 +114,15 @@ pub(crate) async fn read(call: &Call, block: DatanodeBlockId, part: &ChunkInfo) 
             reader.id
         )));
     }
-    let retries = &call.node.virtual_blocks.retries;
+    let retries = &call.dispatcher.virtual_blocks.retries;
     if part.chunk_name == chunk_name(block.local_id, offset) {
         retries.allow(call, &reader.block);
         retries
-            .avoid_paused_datanode(call, &reader.block, &call.node.virtual_blocks.channels)
+            .avoid_paused_datanode(
+                call,
+                &reader.block,
+                &call.dispatcher.virtual_blocks.channels,
+            )
             .await?;
     } else {
         retries.check(call, &reader.block)?;

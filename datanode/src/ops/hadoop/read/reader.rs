@@ -17,13 +17,13 @@ use ozone_proto::virtual_block::virtual_block_service_client::VirtualBlockServic
 use ozone_proto::virtual_block::{GetMapRequest, MapPage, VirtualBlock};
 use tokio::time::Instant;
 
+use super::VirtualBlocks;
 use crate::chunk::Chunk;
+use crate::container::on_container;
 use crate::error::{OpError, OpResult};
-use crate::gather;
-use crate::io::Lane;
-use crate::node::{Node, on_container};
-use crate::ops::{Call, block_id};
+use crate::ops::{Call, block_id, gather};
 use crate::tokens::{Access, block_of};
+use crate::volume::Lane;
 
 const OM_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -49,7 +49,7 @@ impl Attempt {
 
 /// One request's access to a virtual block.
 pub(super) struct Reader<'a> {
-    node: &'a Node,
+    shared: &'a VirtualBlocks,
     token: &'a str,
     pub(super) id: BlockId,
     pub(super) block: Box<VirtualBlock>,
@@ -69,7 +69,7 @@ impl<'a> Reader<'a> {
         })?;
         let in_token = block.map.take().map(Arc::new);
         Ok(Self {
-            node: &call.node,
+            shared: &call.dispatcher.virtual_blocks,
             token: call.token.as_deref().unwrap_or_default(),
             id,
             block,
@@ -154,7 +154,7 @@ impl<'a> Reader<'a> {
             .iter()
             .map(|source| self.locate(page, source))
             .collect();
-        Box::pin(gather::gather(self.node, &sources, ranges, &mut data)).await?;
+        Box::pin(self.shared.gatherer.gather(&sources, ranges, &mut data)).await?;
         for extent in &extents {
             if let Some(Source::Block(block)) = &extent.source
                 && let Some(secret) = block.secret
@@ -168,8 +168,9 @@ impl<'a> Reader<'a> {
 
     async fn read_local(&self, source: BlockSource, length: u64) -> OpResult<Bytes> {
         let container = self
-            .node
-            .containers
+            .shared
+            .storage
+            .containers()
             .get_part(source.container.cast_signed(), 0)?;
         on_container(&container, Lane::Read, move |container| {
             container.read_range(
@@ -189,8 +190,9 @@ impl<'a> Reader<'a> {
         end: u64,
     ) -> OpResult<Vec<Chunk>> {
         if let Ok(container) = self
-            .node
-            .containers
+            .shared
+            .storage
+            .containers()
             .get_part(source.container.cast_signed(), 0)
         {
             let local = source.local.cast_signed();
@@ -203,7 +205,7 @@ impl<'a> Reader<'a> {
             }
         }
         let block = gather::located(&self.locate(page, &source))?;
-        let chunks = read_chunks(&self.node.datanodes, &block, source.bcsid).await;
+        let chunks = read_chunks(self.shared.gatherer.datanodes(), &block, source.bcsid).await;
         chunks
             .map_err(gather::failed)?
             .iter()
@@ -222,16 +224,16 @@ impl<'a> Reader<'a> {
             ),
             pipeline: page.pipelines.get(&source.container).cloned(),
             token: self
-                .node
+                .shared
                 .tokens
-                .read_token(&self.node.uuid.to_string(), block)
+                .read_token(&self.shared.storage.datanode().to_string(), block)
                 .unwrap_or_default(),
         }
     }
 
     /// Returns the page of the map that begins at the file offset `start`.
     pub(super) async fn page(&self, start: u64, attempt: Attempt) -> OpResult<Arc<MapPage>> {
-        let (cache, key) = (&self.node.virtual_blocks.pages, (self.id, start));
+        let (cache, key) = (&self.shared.pages, (self.id, start));
         if attempt == Attempt::Known
             && let Some(page) = cache.get(&key).or_else(|| self.in_token.clone())
         {
@@ -272,7 +274,7 @@ impl<'a> Reader<'a> {
         request: GetMapRequest,
         has_others: bool,
     ) -> Result<MapPage, String> {
-        let (channels, start) = (&self.node.virtual_blocks.channels, request.offset);
+        let (channels, start) = (&self.shared.channels, request.offset);
         let channel = channels.get(om).map_err(|error| error.to_string())?;
         let liveness = channels.liveness(om).map_err(|error| error.to_string())?;
         let mut client = VirtualBlockServiceClient::new(channel)
@@ -280,7 +282,7 @@ impl<'a> Reader<'a> {
         let page = tokio::select! {
             reply = client.get_map(request) => reply.map_err(|status| status.message().to_owned())?.into_inner(),
             () = liveness.wait_unresponsive(Instant::now()), if has_others => return Err("no response".to_owned()),
-            () = self.node.clock.sleep(OM_TIMEOUT) => return Err("timed out".to_owned()),
+            () = self.shared.clock.sleep(OM_TIMEOUT) => return Err("timed out".to_owned()),
         };
         let is_intact = page.extents.iter().all(|extent| match &extent.source {
             Some(Source::Inline(inline)) => {

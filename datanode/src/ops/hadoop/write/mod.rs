@@ -16,12 +16,13 @@ use ozone_proto::hdds::datanode::{
 };
 use tracing::Instrument;
 
-pub(crate) use self::pending::PendingChunks;
 use crate::error::{OpError, OpResult};
-use crate::node::run_blocking;
 use crate::ops::write_chunk::MAX_INLINE_VERIFY_BYTES;
 use crate::ops::{self, Call};
 use crate::tokens::Access;
+use crate::volume::run_blocking;
+
+pub(crate) use self::pending::PendingChunks;
 
 /// Maximum number of chunks in a block. Each hsync adds one, and each PutBlock lists them all.
 const MAX_CHUNKS: usize = 4096;
@@ -35,13 +36,16 @@ pub(crate) async fn write_chunk(call: Call, request: WriteChunkRequestProto) -> 
             "expected a chunk with data and without a commit",
         ));
     };
-    let (node, block_id) = (call.node.clone(), request.block_id);
+    let (dispatcher, block_id) = (call.dispatcher.clone(), request.block_id);
     let grant = call.authorize_block(
         &block_id,
         Access::Write(info.offset.saturating_add(info.len)),
     )?;
     check_count(&info)?;
-    let pipeline = node.pipelines.get(&call.pipeline).map_err(for_client)?;
+    let pipeline = dispatcher
+        .pipelines
+        .get(&call.pipeline)
+        .map_err(for_client)?;
     let (digest, cipher) = (checksums::digest(&info), grant.cipher);
     let (chunk, data) = if data.len() <= MAX_INLINE_VERIFY_BYTES {
         checksums::convert(&info, &data, cipher)?
@@ -73,7 +77,8 @@ pub(crate) async fn write_chunk(call: Call, request: WriteChunkRequestProto) -> 
         })
         .in_current_span()
     };
-    node.hadoop_writes
+    dispatcher
+        .hadoop_writes
         .start(&block_id, (chunk, digest), write)
         .await?;
     Ok(Response::WriteChunk(WriteChunkResponseProto::default()))
@@ -128,7 +133,11 @@ pub(crate) async fn put_block(
         .map_or(0, |last| last.offset.saturating_add(last.len));
     call.authorize_block(&block_id, Access::Write(size))?;
     let commit = async {
-        let new = call.node.hadoop_writes.finish(&block_id, &listed).await?;
+        let new = call
+            .dispatcher
+            .hadoop_writes
+            .finish(&block_id, &listed)
+            .await?;
         // The leader refuses the commit unless the new chunks extend the block to `size`.
         let put = PutBlockRequestProto {
             block_data: BlockData {
@@ -152,7 +161,7 @@ pub(crate) async fn put_block(
             .as_ref()
             .is_err_and(|error| error.code == Code::IoException)
     {
-        call.node.clock.sleep(FAILURE_DELAY).await;
+        call.dispatcher.clock.sleep(FAILURE_DELAY).await;
     }
     outcome
 }

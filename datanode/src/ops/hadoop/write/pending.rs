@@ -12,7 +12,7 @@ use tokio::task::JoinHandle;
 use super::checksums;
 use crate::chunk::{Chunk, MAX_CHUNK};
 use crate::error::{OpError, OpResult};
-use crate::sequence::{Sequencer, Turn};
+use crate::ops::{Sequencer, Turn};
 
 /// Bytes of all chunks that are acknowledged but not written yet. Further chunks wait (backpressure).
 const MAX_UNWRITTEN_BYTES: usize = 2 * MAX_CHUNK as usize;

@@ -10,9 +10,8 @@ use ozone_proto::hdds::datanode::{
 };
 
 use crate::error::{OpError, OpResult};
-use crate::ops::{Call, put_block};
+use crate::ops::{Call, Turn, put_block};
 use crate::pipeline::Pipeline;
-use crate::sequence::Turn;
 
 /// How long a command waits for a leader. The client gives up after 30 s.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(20);
@@ -25,10 +24,10 @@ pub(super) async fn to_leader(
     token: Option<&str>,
     put: PutBlockRequestProto,
 ) -> OpResult<Response> {
-    let clock = &call.node.clock;
+    let clock = &call.dispatcher.clock;
     let deadline = clock.monotonic() + LEADER_TIMEOUT;
     while clock.monotonic() < deadline {
-        let pipeline = call.node.pipelines.get(&call.pipeline)?;
+        let pipeline = call.dispatcher.pipelines.get(&call.pipeline)?;
         // A member with a fault learns of no leader, and refuses the command itself.
         let outcome = if pipeline.group.is_leader() || pipeline.fault().is_some() {
             Some(here(call, put.clone()).await)
@@ -75,7 +74,11 @@ async fn remote(
         body: Some(Request::PutBlock(put)),
         ..Default::default()
     };
-    let response = call.node.peers.command(&leader.details, request).await?;
+    let response = call
+        .dispatcher
+        .peers
+        .command(&leader.details, request)
+        .await?;
     Some(match response.result() {
         Code::Success => response
             .body

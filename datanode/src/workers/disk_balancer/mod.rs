@@ -1,0 +1,201 @@
+//! Moves containers between the disks of this datanode, to drain one or to balance them (docs/operations/racks.md).
+
+mod plan;
+
+use std::collections::HashSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use ozone_common::clock::Clock;
+use ozone_common::worker::{Next, WorkError, Worker};
+use ozone_proto::scm::ReplicaState;
+use tokio_util::sync::CancellationToken;
+
+use crate::container::State;
+use crate::error::OpResult;
+use crate::options::BalanceSettings;
+use crate::pipeline::Pipelines;
+use crate::replication::Replicator;
+use crate::storage::Storage;
+use crate::volume::{Volume, run_blocking};
+
+const DRAIN_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(5);
+/// Running reads keep the original of a moved container for at most this many polls.
+const READER_POLLS: u32 = 300;
+const READER_POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Moves one container at a time. Drains come first.
+pub(crate) struct DiskBalancer {
+    storage: Arc<Storage>,
+    pipelines: Arc<Pipelines>,
+    replicator: Arc<Replicator>,
+    clock: Arc<dyn Clock>,
+    settings: Option<BalanceSettings>,
+    /// Monotonic time of the next comparison.
+    balance_at: Duration,
+    /// Containers that could not be moved. They are skipped until no other move is left.
+    failed: HashSet<i64>,
+}
+
+#[async_trait]
+impl Worker for DiskBalancer {
+    fn name(&self) -> String {
+        "disk balancer".to_owned()
+    }
+
+    async fn work(&mut self, shutdown: &CancellationToken) -> Result<Next, WorkError> {
+        let pause = shutdown.run_until_cancelled(self.round()).await;
+        Ok(pause.map_or(Next::Done, Next::After))
+    }
+}
+
+impl DiskBalancer {
+    pub(crate) fn new(
+        storage: Arc<Storage>,
+        pipelines: Arc<Pipelines>,
+        replicator: Arc<Replicator>,
+        clock: Arc<dyn Clock>,
+        settings: Option<BalanceSettings>,
+    ) -> Self {
+        let balance_at = clock.monotonic() + settings.map_or(Duration::ZERO, |it| it.interval);
+        Self {
+            storage,
+            pipelines,
+            replicator,
+            clock,
+            settings,
+            balance_at,
+            failed: HashSet::new(),
+        }
+    }
+
+    /// Returns the pause before the next round.
+    async fn round(&mut self) -> Duration {
+        let mut pause = DRAIN_CHECK_INTERVAL;
+        for volume in working_volumes(&self.storage, true) {
+            if !self.drain(&volume).await {
+                pause = RETRY_DELAY;
+            }
+        }
+        let now = self.clock.monotonic();
+        let Some(settings) = self.settings.filter(|_| now >= self.balance_at) else {
+            return pause;
+        };
+        let moved = self
+            .balance(settings.threshold)
+            .await
+            .unwrap_or_else(|error| {
+                tracing::warn!(%error, "cannot balance the disks");
+                None
+            });
+        let delay = moved.map_or(settings.interval, |bytes| {
+            Duration::from_secs_f64(bytes as f64 / settings.bytes_per_second as f64)
+        });
+        self.balance_at = now + delay;
+        pause.min(delay)
+    }
+
+    /// Returns false if a container cannot leave. Heartbeats ask SCM to close the open ones.
+    async fn drain(&self, volume: &Arc<Volume>) -> bool {
+        let mut obstacle = String::new();
+        for container in self.storage.containers().list_on(volume) {
+            let (id, state, bytes) = (
+                container.id(),
+                container.state(),
+                container.counters().bytes,
+            );
+            drop(container);
+            if !volume.is_draining() || volume.failure().is_some() {
+                break;
+            }
+            if state == State::Unhealthy {
+                obstacle =
+                    format!("container {id} is damaged, and stays until SCM has replaced it");
+            } else if matches!(state, State::Closed | State::QuasiClosed) {
+                let storage = self.storage.clone();
+                let target = run_blocking(move || storage.volumes()?.choose(bytes)).await;
+                let moved = match target {
+                    Ok(target) => self.move_container(id, target).await,
+                    Err(error) => Err(error),
+                };
+                if let Err(error) = moved {
+                    obstacle = error.message;
+                }
+            }
+        }
+        let is_clear = obstacle.is_empty();
+        volume.set_drain_obstacle(obstacle);
+        is_clear
+    }
+
+    /// Makes one move if any helps, and returns its bytes.
+    async fn balance(&mut self, threshold: f64) -> OpResult<Option<u64>> {
+        let (storage, failed) = (self.storage.clone(), std::mem::take(&mut self.failed));
+        let planned = run_blocking(move || {
+            let volumes = working_volumes(&storage, false);
+            let disks: Vec<_> = volumes
+                .iter()
+                .map(|it| it.report(storage.containers().used_on(it)))
+                .collect();
+            let movable = |disk: usize| -> Vec<(i64, u64)> {
+                let all = storage
+                    .containers()
+                    .list_on(&volumes[disk])
+                    .into_iter()
+                    .map(|it| it.report());
+                all.filter(|it| {
+                    it.state() == ReplicaState::ReplicaClosed && !failed.contains(&it.container_id)
+                })
+                .map(|it| (it.container_id, it.used_bytes))
+                .collect()
+            };
+            let next = plan::next_move(&disks, threshold, movable);
+            Ok(next.map(|(id, disk)| (id, volumes[disk].clone(), failed)))
+        });
+        let Some((id, target, failed)) = planned.await? else {
+            return Ok(None);
+        };
+        let moved = self.move_container(id, target).await;
+        self.failed = failed;
+        self.failed.extend(moved.is_err().then_some(id));
+        moved.map(Some)
+    }
+
+    /// Returns the size of the container in bytes.
+    async fn move_container(&self, id: i64, target: Arc<Volume>) -> OpResult<u64> {
+        let (storage, pipelines) = (self.storage.clone(), self.pipelines.clone());
+        let moving = run_blocking(move || {
+            let moving = storage.containers().begin_move(id)?;
+            // No log may be replayed into the original afterwards.
+            pipelines.check_replayed(Some(&**moving.original()))?;
+            pipelines.flush()?;
+            Ok(moving)
+        })
+        .await?;
+        if moving.original().volume().storage_id() == target.storage_id() {
+            return Ok(0);
+        }
+        let copy = self
+            .replicator
+            .copy_to_volume(moving.original(), &target)
+            .await?;
+        let bytes = copy.counters().bytes;
+        let moving = run_blocking(move || moving.switch_to(copy).map(|()| moving)).await?;
+        for _ in 0..READER_POLLS {
+            if moving.is_original_in_use() {
+                self.clock.sleep(READER_POLL_INTERVAL).await;
+            }
+        }
+        run_blocking(move || moving.erase_original()).await?;
+        tracing::info!(container = id, bytes, volume = %target.dir().display(), "container moved");
+        Ok(bytes)
+    }
+}
+
+fn working_volumes(storage: &Storage, draining: bool) -> Vec<Arc<Volume>> {
+    let all = storage.open_volumes();
+    all.filter(|it| it.failure().is_none() && !it.is_stalled() && it.is_draining() == draining)
+        .collect()
+}

@@ -1,0 +1,276 @@
+//! The data scanner (scrubber): periodically verifies the committed data of all containers at a limited rate.
+//!
+//! Damaged chunks are no longer served, and the replica is reported as unhealthy until they have been fetched from
+//! another replica.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use ozone_common::clock::Clock;
+use ozone_common::worker::{Next, WorkError, Worker};
+use tokio_util::sync::CancellationToken;
+
+use crate::container::{Container, State, on_container};
+use crate::error::OpResult;
+use crate::options::ScanSettings;
+use crate::storage::Storage;
+use crate::volume::{Lane, Slot, run_blocking};
+
+/// Blocks per database scan.
+const PAGE_SIZE: usize = 256;
+/// Maximum delay between checks for containers that are due.
+const IDLE_INTERVAL: Duration = Duration::from_secs(60);
+/// The bounds of the default rate, in bytes per second.
+const MIN_RATE: u64 = 5 << 20;
+const MAX_RATE: u64 = 64 << 20;
+/// How much lost time a round makes up for at once.
+const MAX_BURST: Duration = Duration::from_millis(100);
+
+/// The schedule of one round. The time of the reads counts towards it.
+#[derive(Default)]
+struct Pace {
+    /// The configured rate in bytes per second.
+    limit: Option<u64>,
+    bytes_left: u64,
+    /// The monotonic time at which the round should end.
+    goal: Duration,
+    /// The monotonic time at which the bytes read so far are due.
+    due: Duration,
+}
+
+impl Pace {
+    /// Without a `limit`, a round over `stored` bytes takes two thirds of `interval`. The rest is left for delays.
+    fn new(limit: Option<u64>, stored: u64, interval: Duration, now: Duration) -> Self {
+        Self {
+            limit,
+            bytes_left: stored,
+            goal: now.saturating_add(interval / 3 * 2),
+            due: now,
+        }
+    }
+
+    /// Spreads a delay over the rest of the round.
+    fn pause_after(&mut self, bytes: u64, now: Duration) -> Duration {
+        let needed = self.bytes_left as f64 / self.goal.saturating_sub(now).as_secs_f64();
+        let rate = self
+            .limit
+            .unwrap_or((needed as u64).clamp(MIN_RATE, MAX_RATE));
+        self.bytes_left = self.bytes_left.saturating_sub(bytes);
+        let cost = Duration::from_secs_f64(bytes as f64 / rate.max(1) as f64);
+        self.due = (self.due + cost).max(now.saturating_sub(MAX_BURST));
+        self.due.saturating_sub(now)
+    }
+}
+
+/// The scanner of one data directory.
+pub(crate) struct Scanner {
+    slot: Arc<Slot>,
+    storage: Arc<Storage>,
+    clock: Arc<dyn Clock>,
+    configured_rate: Option<u64>,
+    pace: Pace,
+    /// Time between scans of a container.
+    interval: Duration,
+    /// The last scan of each open container. It is not in the descriptor, so that a full scan follows the close.
+    open_scans_ms: HashMap<i64, u64>,
+}
+
+#[async_trait]
+impl Worker for Scanner {
+    fn name(&self) -> String {
+        format!("scanner of {}", self.slot.dir().display())
+    }
+
+    async fn work(&mut self, shutdown: &CancellationToken) -> Result<Next, WorkError> {
+        let next = Next::After(IDLE_INTERVAL.min(self.interval));
+        let Some(volume) = self.slot.volume() else {
+            return Ok(next);
+        };
+        let set = self.storage.containers().clone();
+        let (shared, here) = (set.clone(), volume.clone());
+        let promoted = run_blocking(move || {
+            shared.promote_duplicates(&here);
+            Ok(())
+        });
+        if let Err(error) = promoted.await {
+            tracing::warn!(%error, "cannot compare duplicate replicas");
+        }
+        self.open_scans_ms
+            .retain(|id, _| set.find(*id).is_some_and(|container| is_open(&container)));
+        let mut files_due = Duration::ZERO;
+        let mut containers = set.list_on(&volume);
+        // Otherwise restarts could keep a round from ever reaching the last ones.
+        containers.sort_by_cached_key(|it| it.descriptor().data_scan_ms);
+        let stored = containers.iter().map(|it| it.counters().bytes).sum();
+        let began = self.clock.monotonic();
+        self.pace = Pace::new(self.configured_rate, stored, self.interval, began);
+        for container in containers {
+            // A round can take days.
+            if self.clock.monotonic() >= files_due {
+                let check = volume.unless_failed(self.storage.check_files(volume.clone()));
+                shutdown.run_until_cancelled(check).await;
+                files_due = self.clock.monotonic() + IDLE_INTERVAL;
+            }
+            if shutdown.is_cancelled()
+                || !(self.is_due(&container) || set.covers_duplicate(&container))
+            {
+                continue;
+            }
+            if is_open(&container) {
+                self.open_scans_ms
+                    .insert(container.id(), self.clock.wall_ms());
+            }
+            match volume.unless_failed(self.scan(&container, shutdown)).await {
+                None => break,
+                Some(Ok(())) => {}
+                Some(Err(error)) => {
+                    tracing::warn!(container = container.id(), %error, "cannot scan a container")
+                }
+            }
+        }
+        let took = self.clock.monotonic().saturating_sub(began);
+        if took > self.interval.max(IDLE_INTERVAL) {
+            tracing::warn!(dir = %self.slot.dir().display(), ?took, "scrubbing took longer than its interval: raise hdds.container.scrub.volume.bytes.per.second, unless the disk is too busy");
+        }
+        Ok(next)
+    }
+}
+
+fn is_open(container: &Container) -> bool {
+    matches!(container.state(), State::Open | State::Closing)
+}
+
+impl Scanner {
+    pub(crate) fn new(
+        storage: Arc<Storage>,
+        clock: Arc<dyn Clock>,
+        slot: Arc<Slot>,
+        settings: ScanSettings,
+    ) -> Self {
+        Self {
+            slot,
+            storage,
+            clock,
+            configured_rate: settings.rate,
+            pace: Pace::default(),
+            interval: settings.interval,
+            open_scans_ms: HashMap::new(),
+        }
+    }
+
+    fn is_due(&self, container: &Container) -> bool {
+        let scanned = match container.state() {
+            State::Open | State::Closing => self.open_scans_ms.get(&container.id()).copied(),
+            State::Closed | State::QuasiClosed => container.descriptor().data_scan_ms,
+            State::Unhealthy | State::Deleted => return false,
+        };
+        let interval = u64::try_from(self.interval.as_millis()).unwrap_or(u64::MAX);
+        self.clock.wall_ms() >= scanned.unwrap_or(0).saturating_add(interval)
+    }
+
+    async fn scan(
+        &mut self,
+        container: &Arc<Container>,
+        shutdown: &CancellationToken,
+    ) -> OpResult<()> {
+        let was_open = is_open(container);
+        let mut start = 0;
+        let mut good = true;
+        loop {
+            let page =
+                on_container(container, Lane::Read, move |c| c.blocks(start, PAGE_SIZE)).await?;
+            let Some((last, _)) = page.last().copied() else {
+                break;
+            };
+            for (local, _) in page {
+                good &= self.scan_block(container, local, shutdown).await?;
+                if shutdown.is_cancelled() {
+                    return Ok(());
+                }
+            }
+            let Some(next) = last.checked_add(1) else {
+                break;
+            };
+            start = next;
+        }
+        if good && self.storage.containers().covers_duplicate(container) {
+            let (set, verified) = (self.storage.containers().clone(), container.clone());
+            run_blocking(move || {
+                set.erase_duplicate(&verified);
+                Ok(())
+            })
+            .await?;
+        }
+        if good && !was_open {
+            let now = self.clock.wall_ms();
+            on_container(container, Lane::Sync, move |c| c.set_scanned(now)).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns false if the block is damaged.
+    async fn scan_block(
+        &mut self,
+        container: &Arc<Container>,
+        local: i64,
+        shutdown: &CancellationToken,
+    ) -> OpResult<bool> {
+        let chunks = on_container(container, Lane::Read, move |c| c.chunks(local)).await?;
+        for chunk in chunks {
+            let bytes = chunk.live_len();
+            if !self.storage.verify_chunk(container, local, chunk).await? {
+                return Ok(false);
+            }
+            let pause = self.pace.pause_after(bytes, self.clock.monotonic());
+            if pause.is_zero() && !shutdown.is_cancelled() {
+                continue;
+            }
+            tokio::select! {
+                () = shutdown.cancelled() => return Ok(true),
+                () = self.clock.sleep(pause) => {}
+            }
+        }
+        Ok(true)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const DAY: Duration = Duration::from_secs(86_400);
+
+    /// Returns the duration of a weekly round on a disk that reads 128 MiB a second, and stalls for a day at first.
+    fn round(limit: Option<u64>, gib: u64) -> Duration {
+        let (mut pace, mut now) = (Pace::new(limit, gib << 30, DAY * 7, Duration::ZERO), DAY);
+        for _ in 0..gib {
+            now += Duration::from_secs(8);
+            now += pace.pause_after(1 << 30, now);
+        }
+        now
+    }
+
+    #[test]
+    fn a_round_is_spread_over_its_interval_and_ends_within_it() {
+        for tib in [4, 16, 30] {
+            let took = round(None, tib << 10);
+            assert!(DAY * 4 < took && took < DAY * 7, "{tib} TiB: {took:?}");
+        }
+    }
+
+    #[test]
+    fn a_configured_rate_holds_even_after_a_stall() {
+        assert!(round(Some(1 << 20), 10) > DAY + Duration::from_secs(9_000));
+    }
+
+    #[test]
+    fn neither_a_stall_nor_a_short_interval_causes_a_burst() {
+        for (interval, most) in [(DAY * 7, 16 << 20), (Duration::from_secs(1), MAX_RATE)] {
+            let mut pace = Pace::new(None, 4 << 40, interval, Duration::ZERO);
+            pace.pause_after(1, DAY);
+            assert!(pace.pause_after(10 * most, DAY) > Duration::from_secs(9));
+        }
+    }
+}
