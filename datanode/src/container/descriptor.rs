@@ -36,7 +36,7 @@ pub struct Descriptor {
     pub origin_node_id: String,
     /// Time of the last clean data scan, in milliseconds since the Unix epoch.
     pub data_scan_ms: Option<u64>,
-    /// `None` for a whole replica. Older software finds the checksum of a unit wrong, and so never serves it.
+    /// `None` for a whole replica.
     pub unit: Option<Unit>,
 }
 

@@ -17,7 +17,7 @@ use ozone_common::metric;
 use ozone_common::rng::Rng;
 use ozone_proto::hdds::DatanodeDetailsProto;
 use ozone_proto::scm::scm_datanode_service_client::ScmDatanodeServiceClient;
-use ozone_proto::scm::{HeartbeatRequest, HeartbeatResponse, RegisterRequest, ScmPosition};
+use ozone_proto::scm::{HeartbeatRequest, HeartbeatResponse, RegisterRequest};
 use ozone_rpc::channel::Channels;
 use ozone_rpc::trust::describe;
 use parking_lot::Mutex;
@@ -363,18 +363,10 @@ impl Endpoint {
         }
         shared.parts.tokens.update_keys(&response.secret_keys);
         self.keys_version = response.secret_keys_version;
-        // Followers and older releases send no position.
-        let position = response.position.unwrap_or_else(|| ScmPosition {
-            cluster_id: shared
-                .parts
-                .join
-                .cluster()
-                .map(|it| it.cluster_id)
-                .unwrap_or_default(),
-            term: response.term,
-            ..ScmPosition::default()
-        });
-        if !shared.parts.witness.observe(position) && !response.commands.is_empty() {
+        // Followers send neither a position nor commands.
+        let witness = &shared.parts.witness;
+        let is_leader = response.position.is_some_and(|it| witness.observe(it));
+        if !is_leader && !response.commands.is_empty() {
             tracing::warn!(
                 scm = self.address,
                 term = response.term,

@@ -225,7 +225,7 @@ impl Pipelines {
     /// - the pipeline has stopped on this member;
     /// - it could not be reopened (a log that may be the only copy of a commit is left for the operator to repair);
     /// - a member lags so far that copying its containers is cheaper than catching up;
-    /// - the log has twice its limit, because the renewal has failed or SCM is of an older release.
+    /// - the log has twice its limit, because the renewal has failed.
     pub(crate) fn actions(&self) -> Vec<PipelineAction> {
         let action = |pipeline: &Pipeline| {
             let pipeline_id = pipeline.id.to_string();

@@ -46,7 +46,7 @@ impl Replicator {
             self.peers
                 .request((id, 0), ListKeptRequest { container_id: id }),
         );
-        // An older release does not know the call.
+        // The list only saves traffic: without it, the whole container is sent.
         let kept = match tokio::time::timeout(RPC_TIMEOUT, listing).await {
             Ok(Ok(kept)) => kept.into_inner(),
             _ => ListKeptResponse::default(),

@@ -7,7 +7,7 @@ use ozone_proto::scm::ImportBlock;
 use crate::chunk::Chunk;
 
 const ROW_VERSION: u8 = 1;
-/// The rows of trimmed blocks and chunks. Older software refuses them, instead of taking the holes for damage.
+/// The rows of trimmed blocks and chunks.
 const TRIMMED_VERSION: u8 = 2;
 
 /// Metadata of a committed block.
@@ -24,7 +24,7 @@ pub struct BlockRow {
 }
 
 impl BlockRow {
-    /// The flag of a block for which no further commit is acknowledged. Older software stores it like a client's.
+    /// The flag of a block for which no further commit is acknowledged.
     pub(crate) const FINALIZED: i64 = 1 << 62;
     /// The flag of a block whose commits are acknowledged only when all members have applied them.
     pub(crate) const STAGED: i64 = 1 << 61;

@@ -306,6 +306,10 @@ impl ScmDatanodeService for FakeScm {
         self.heartbeat_count.send_modify(|count| *count += 1);
         Ok(Response::new(HeartbeatResponse {
             term,
+            position: Some(ozone_proto::scm::ScmPosition {
+                term,
+                ..Default::default()
+            }),
             commands,
             next_heartbeat_ms: 50,
             ..Default::default()

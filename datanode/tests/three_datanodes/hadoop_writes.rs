@@ -34,7 +34,7 @@ async fn a_follower_replicates_and_commits_only_verified_chunks() {
     let [put, other] =
         [b"bytes", b"other"].map(|data| entry.put_request(BLOCK, vec![chunk_info(0, data)], false));
 
-    // An older datanode treats every request like this one.
+    // A request that names the pipeline is a native one, which this token does not allow.
     let direct = ContainerCommandRequestProto {
         encoded_token: Some(token(&entry)),
         ..write.clone()

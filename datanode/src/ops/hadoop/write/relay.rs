@@ -17,8 +17,8 @@ use crate::pipeline::Pipeline;
 const LEADER_TIMEOUT: Duration = Duration::from_secs(20);
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
-/// Commits at the leader of `call.pipeline`, through elections. Another leader gets the client's own `token`, so one of
-/// an older release, which fences no writer, refuses the commit.
+/// Commits at the leader of `call.pipeline`, through elections. Another leader gets the client's own `token`, and
+/// exchanges it itself.
 pub(super) async fn to_leader(
     call: &Call,
     token: Option<&str>,
