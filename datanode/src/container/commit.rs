@@ -311,7 +311,7 @@ impl Container {
         let new = self.new_chunks(commit.local, commit.size, &commit.chunks)?;
         let old_size = old.map_or(0, |row| row.size);
         let size = commit.size.max(old_size);
-        debug_assert_eq!(
+        assert_eq!(
             new.last().map_or(old_size, Chunk::end),
             size,
             "the chunks must end at the block length"

@@ -100,6 +100,11 @@ impl Container {
     fn remove_files(&self, transaction: i64, locals: &[i64]) -> OpResult<u64> {
         let mut freed = 0;
         for &local in locals {
+            assert!(
+                self.block(local)?.is_none(),
+                "block {}/{local} is committed, and must keep its file",
+                self.id
+            );
             let removed = self.layout.remove_block(local);
             self.read_cache.close(local);
             freed += removed.map_err(|error| self.io_failed("remove block from", &error))?;
@@ -156,6 +161,12 @@ impl Container {
 
     /// Removes rows and files of a container that is marked as deleted.
     pub(super) fn erase(&self) -> OpResult<()> {
+        // A partially created container has no descriptor to mark, and is loaded as unhealthy.
+        assert!(
+            self.state() >= State::Unhealthy,
+            "container {} is in service, and must not be erased",
+            self.id
+        );
         let mut change = Change::new(self.id);
         change.delete_all();
         self.db().write(change, true)?;

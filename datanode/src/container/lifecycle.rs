@@ -127,7 +127,7 @@ impl Container {
         }
         let previous = next.state;
         change(&mut next);
-        debug_assert!(previous <= next.state, "the state must only advance");
+        assert!(previous <= next.state, "the state must only advance");
         let path: &Path = &descriptor_path(&self.dir, self.id);
         let written = next.write(&**self.volume.disk(), path);
         written.map_err(|error| OpError::io("write", path, &error))?;
@@ -158,7 +158,7 @@ impl Container {
     /// Closes the container and drops uncommitted data. `to` is `Closed` if the pipeline's log or SCM decided the
     /// close, otherwise `QuasiClosed`.
     pub fn close(&self, to: State) -> OpResult<()> {
-        debug_assert!(
+        assert!(
             matches!(to, State::Closed | State::QuasiClosed),
             "{to:?} is not a closed state"
         );

@@ -169,6 +169,10 @@ impl Pipelines {
 
     /// Removes a log whose entries have all been applied.
     async fn remove_log(&self, id: Uuid) -> OpResult<()> {
+        assert!(
+            self.host.group(id).is_none(),
+            "pipeline {id} still uses its log"
+        );
         let (disk, logs) = (self.disk.clone(), self.logs.clone());
         run_blocking(move || {
             let dir = logs.join(id.to_string());

@@ -257,7 +257,7 @@ impl PipelineStateMachine {
 /// commits. As in Raft, the term ranks before the index, because a partitioned leader may have a longer log than the
 /// quorum that replaced it.
 fn commit_sequence_id(command: &Command) -> u64 {
-    debug_assert!(
+    assert!(
         command.index < 1 << INDEX_BITS,
         "the log index overflows into the term"
     );
@@ -330,7 +330,7 @@ impl StateMachine for PipelineStateMachine {
             .storage
             .upgrade()
             .ok_or_else(|| StateMachineError::new("shutting down"))?;
-        debug_assert!(
+        assert!(
             batch.commands.is_sorted_by(|a, b| a.index < b.index),
             "commands must be applied in log order"
         );

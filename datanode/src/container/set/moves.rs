@@ -64,7 +64,8 @@ impl VolumeMove {
                 let text = format!("container {id} has changed during its move");
                 return Err(OpError::new(Code::InvalidContainerState, text));
             }
-            // For good: a deletion that still holds the original must be sent again.
+            // Never decremented. A DeleteBlocks command may have looked up the original just before the switch. Marking
+            // the original as exporting defers the command, so SCM resends it and it reaches the copy.
             original.exports.fetch_add(1, Ordering::AcqRel);
             set.all.insert(id, Arc::new(copy));
             set.mark_changed(id);
@@ -80,6 +81,12 @@ impl VolumeMove {
 
     /// Ends a move after [`Self::switch_to`].
     pub(crate) fn erase_original(self) -> OpResult<()> {
+        let id = self.original.id;
+        let serving = self.reservation.set.find(id);
+        assert!(
+            serving.is_none_or(|it| !Arc::ptr_eq(&it, &self.original)),
+            "no copy has replaced container {id}"
+        );
         self.original.destroy(true)
     }
 }

@@ -51,3 +51,10 @@ fn the_duplicate_of_an_interrupted_move_is_resolved_before_the_next() {
     set.erase_duplicate(&set.get(1).unwrap());
     assert!(set.begin_move(1).is_ok());
 }
+
+#[test]
+#[should_panic(expected = "no copy has replaced container 1")]
+fn the_original_is_not_erased_before_its_copy_serves() {
+    let (_fixtures, set) = twins();
+    set.begin_move(1).unwrap().erase_original().unwrap();
+}
