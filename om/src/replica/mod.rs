@@ -24,6 +24,7 @@ use ozone_common::ids::BlockId;
 use ozone_common::rng::Rng;
 use ozone_model::Redundancy;
 use ozone_proto::epoch::Position;
+use ozone_proto::om::BucketLayoutProto;
 use ozone_proto::virtual_block::MapPage;
 use ozone_raft::Group;
 
@@ -52,6 +53,8 @@ pub struct Replica {
     pub(crate) block_pool: BlockPool,
     /// Used if neither the bucket nor the key sets a replication.
     pub default_replication: Redundancy,
+    /// Used if CreateBucket names no layout.
+    pub(crate) default_bucket_layout: BucketLayoutProto,
     pub snapshots: snapshots::Settings,
     /// The maps of recently opened virtual blocks that are too large for their tokens. They outlast a change of the file.
     pub(crate) opened_maps: Cache<BlockId, Arc<MapPage>>,

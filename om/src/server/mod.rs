@@ -63,7 +63,9 @@ use crate::server::group::{GroupOptions, Nodes};
 use crate::server::listeners::{listen, serve_clients, serve_http, serve_raft};
 use crate::server::monitor::MonitorService;
 use crate::server::security::{enrol, enrolment};
-use crate::server::settings::{default_replication, namespace_cache, number, snapshot_settings};
+use crate::server::settings::{
+    default_bucket_layout, default_replication, namespace_cache, number, snapshot_settings,
+};
 use crate::server::tenures::Tenures;
 use crate::server::transport::grpc::{InProcessService, OmService};
 use crate::server::transport::hadoop::{HadoopService, MapService, Methods};
@@ -483,6 +485,7 @@ fn replica(
             .get_duration("ozone.om.lease.soft.limit")
             .map_err(start)?,
         default_replication: default_replication(&options.config)?,
+        default_bucket_layout: default_bucket_layout(&options.config)?,
         snapshots: snapshot_settings(&options.config)?,
         opened_maps: Cache::new(OPENED_MAP_BYTES),
         diffs: Jobs::new(reports),

@@ -3,6 +3,7 @@
 use ozone_common::config::Config;
 use ozone_kv::Machine;
 use ozone_model::Redundancy;
+use ozone_proto::om::BucketLayoutProto;
 
 use crate::error::{OmError, Result};
 use crate::server::start;
@@ -23,6 +24,14 @@ pub(crate) fn default_replication(config: &Config) -> Result<Redundancy> {
             "ozone.server.default.replication is {text:?}: expected ONE, THREE or a scheme such as rs-3-2-1024k"
         ))
     })
+}
+
+/// Returns the layout to use if CreateBucket names none.
+pub(crate) fn default_bucket_layout(config: &Config) -> Result<BucketLayoutProto> {
+    let key = "ozone.default.bucket.layout";
+    let text = config.get_str(key).map_err(start)?;
+    BucketLayoutProto::from_str_name(text.trim())
+        .ok_or_else(|| start(config.bad(key, text, "FILE_SYSTEM_OPTIMIZED or OBJECT_STORE")))
 }
 
 /// Reads an integer setting, and fails if it does not fit into `T`.

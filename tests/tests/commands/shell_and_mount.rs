@@ -158,3 +158,21 @@ fn an_open_file_stays_writable_after_a_rename_by_the_shell() {
         all
     );
 }
+
+#[test]
+fn a_bucket_without_a_layout_takes_the_configured_one() {
+    let mut cluster = Cluster::start(ClusterOptions {
+        sets: vec!["ozone.default.bucket.layout=OBJECT_STORE".to_owned()],
+        ..ClusterOptions::single_replica()
+    });
+    cluster.sh("volume create vol");
+    for (bucket, option, layout) in [
+        ("plain", "", "OBJECT_STORE"),
+        ("tree", " -l FILE_SYSTEM_OPTIMIZED", "FILE_SYSTEM_OPTIMIZED"),
+    ] {
+        cluster.sh(&format!("bucket create vol/{bucket}{option}"));
+        let info = cluster.sh(&format!("bucket info vol/{bucket}"));
+        assert!(info.contains(layout), "{info}");
+    }
+    cluster.stop();
+}

@@ -1,4 +1,4 @@
-//! The table of configuration keys marks exactly the unused keys as unused.
+//! The table of configuration keys has only keys that the code reads.
 
 use std::fs;
 
@@ -15,7 +15,6 @@ struct Row<'a> {
     name: &'a str,
     /// The key to use if this key is unset. Only directory keys have a fallback.
     fallback: Option<&'a str>,
-    has_effect: bool,
 }
 
 impl<'a> Row<'a> {
@@ -26,7 +25,6 @@ impl<'a> Row<'a> {
         Self {
             name: texts.next().expect("a name"),
             fallback: texts.next().filter(|_| row.starts_with("dirs(")),
-            has_effect: !row.contains(".unused()"),
         }
     }
 }
@@ -41,7 +39,7 @@ fn table(text: &str) -> Vec<Row<'_>> {
 }
 
 #[test]
-fn a_key_is_marked_unused_exactly_if_no_code_reads_it() {
+fn the_code_reads_every_registered_key() {
     let text = fs::read_to_string(root().join(KEYS)).unwrap();
     let table = table(&text);
     assert!(!table.is_empty(), "no key in {KEYS}");
@@ -49,6 +47,6 @@ fn a_key_is_marked_unused_exactly_if_no_code_reads_it() {
     let is_fallback = |name| table.iter().any(|row| row.fallback == Some(name));
     for row in &table {
         let read = is_fallback(row.name) || sources.contains(&format!("\"{}\"", row.name));
-        assert_eq!(row.has_effect, read, "{}", row.name);
+        assert!(read, "no code reads {}: move it to ignored.rs", row.name);
     }
 }

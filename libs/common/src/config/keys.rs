@@ -1,5 +1,4 @@
-//! The registry of configuration keys, with default, type and description. Keys marked `unused` are validated but have
-//! no effect; changing one causes a warning.
+//! The registry of configuration keys, with default, type and description.
 //!
 //! Names and fallback chains are Apache Ozone's. A key that is neither here nor in [`super::ignored`] is rejected.
 
@@ -54,8 +53,6 @@ pub struct KeySpec {
     pub per_node: bool,
     /// Whether 0 is rejected. Where allowed, 0 means none, disabled, or any port.
     pub above_zero: bool,
-    /// Whether a value other than the default changes anything in this version.
-    pub has_effect: bool,
 }
 
 impl KeySpec {
@@ -69,7 +66,6 @@ impl KeySpec {
             aliases: &[],
             per_node: false,
             above_zero: false,
-            has_effect: true,
         }
     }
 
@@ -104,12 +100,6 @@ impl KeySpec {
         self
     }
 
-    /// Marks a key that is accepted but ignored, because its feature is missing or not configurable.
-    const fn unused(mut self) -> Self {
-        self.has_effect = false;
-        self
-    }
-
     const fn above_zero(mut self) -> Self {
         self.above_zero = true;
         self
@@ -135,7 +125,6 @@ pub const KEYS: &[KeySpec] = &[
     KeySpec::unset("hdds.datanode.dir", Kind::Dirs, "The disks of a datanode, one directory each; a [SSD] or [DISK] prefix is allowed."),
     KeySpec::dirs("hdds.datanode.id.dir", "ozone.metadata.dirs", "", "Where a datanode keeps its identity.").alias(&["ozone.scm.datanode.id.dir"]),
     KeySpec::dirs("hdds.container.ratis.datanode.storage.dir", "ozone.metadata.dirs", "datanode/ratis", "The Raft logs of a datanode's pipelines."),
-    KeySpec::dirs("hdds.datanode.container.db.dir", "hdds.datanode.dir", "", "Block metadata of a datanode, if it is not stored on the data disks.").unused(),
 
     // Written by `ozone init` and `ozone join`.
     KeySpec::new("ozone.host.address", "", Kind::Text, "The name or address under which this host has joined."),
@@ -173,11 +162,6 @@ pub const KEYS: &[KeySpec] = &[
     KeySpec::new("ozone.lifecycle.service.interval", "1h", Kind::Duration, "Pause between passes over the buckets that have lifecycle rules.").above_zero(),
     KeySpec::new("ozone.lifecycle.day", "24h", Kind::Duration, "The length of a day in lifecycle rules. Shorten it only to try rules on a test cluster.").above_zero(),
     KeySpec::new("ozone.om.save.metrics.interval", "5m", Kind::Duration, "How often the OM writes omMetrics, which records the number of keys.").above_zero(),
-    KeySpec::new("ozone.om.server.list.max.size", "1000", Kind::Int, "Maximum number of entries in one page of a listing.").unused(),
-    KeySpec::new("ozone.om.max.buckets", "100000", Kind::Int, "Maximum number of buckets in a cluster.").unused(),
-    KeySpec::new("ozone.om.user.max.volume", "1024", Kind::Int, "Maximum number of volumes of one owner.").unused(),
-    KeySpec::new("ozone.om.volume.listall.allowed", "true", Kind::Bool, "Whether any user may list all volumes.").unused(),
-    KeySpec::new("ozone.om.namespace.s3.strict", "true", Kind::Bool, "Whether volume and bucket names must be valid host names (no underscore).").unused(),
     KeySpec::new("ozone.om.fs.snapshot.max.limit", "10000", Kind::Int, "Maximum number of snapshots in a cluster."),
     KeySpec::new("ozone.om.snapshot.cache.max.size", "10", Kind::Int, "Maximum number of snapshot databases kept open at a time.").above_zero(),
     KeySpec::new("ozone.om.snapshot.hold.max", "31d", Kind::Duration, "The longest dated hold on a snapshot, unless an administrator places it."),
@@ -186,10 +170,7 @@ pub const KEYS: &[KeySpec] = &[
     KeySpec::new("ozone.om.snapshot.diff.job.default.wait.time", "500ms", Kind::Duration, "The time after which the OM advises clients to ask for the report of a snapshot diff."),
     KeySpec::new("ozone.om.snapshot.diff.max.page.size", "5000", Kind::Int, "Maximum number of entries in one page of a snapshot diff.").above_zero(),
     KeySpec::new("ozone.filesystem.snapshot.enabled", "true", Kind::Bool, "Whether bucket snapshots may be taken."),
-    KeySpec::new("ozone.default.bucket.layout", "FILE_SYSTEM_OPTIMIZED", Kind::Choice(&["FILE_SYSTEM_OPTIMIZED", "OBJECT_STORE"]), "Layout of a bucket that is created without one.").unused(),
-    KeySpec::new("ozone.key.preallocation.max.blocks", "64", Kind::Int, "Maximum number of blocks allocated when a key is opened.").unused(),
-    KeySpec::new("ozone.key.deleting.limit.per.task", "50000", Kind::Int, "Maximum number of deleted keys handled in one round.").unused(),
-    KeySpec::new("ozone.path.deleting.limit.per.task", "20000", Kind::Int, "Maximum number of deleted directories and files handled in one round.").unused(),
+    KeySpec::new("ozone.default.bucket.layout", "FILE_SYSTEM_OPTIMIZED", Kind::Choice(&["FILE_SYSTEM_OPTIMIZED", "OBJECT_STORE"]), "Layout of a bucket that is created without one, except by mkdir or through S3."),
     KeySpec::new("ozone.block.deleting.service.interval", "1m", Kind::Duration, "How often freed blocks are handed to the datanodes and deleted there.").above_zero(),
     KeySpec::new("ozone.om.freed.block.grace", "60s", Kind::Duration, "How long a freed block is kept for readers that have cached its location."),
     KeySpec::new("ozone.om.compaction.enabled", "true", Kind::Bool, "Whether the OM compacts sparse blocks and fragmented files without a request."),
@@ -205,7 +186,6 @@ pub const KEYS: &[KeySpec] = &[
     KeySpec::unset("ozone.backup.s3.credentials.file", Kind::Text, "A file with ACCESS_KEY:SECRET for the S3 store of backups. Default: the credentials of the environment."),
     KeySpec::new("ozone.backup.s3.region", "us-east-1", Kind::Text, "The region of the S3 store of backups."),
     KeySpec::unset("ozone.backup.s3.ca.file", Kind::Text, "A PEM file with the authorities of the S3 store of backups. Default: those of the system."),
-    KeySpec::new("ozone.directory.deleting.service.interval", "1m", Kind::Duration, "How often deleted directories are purged.").unused(),
     KeySpec::new("ozone.snapshot.deleting.service.interval", "30s", Kind::Duration, "How often deleted snapshots are reclaimed.").above_zero(),
     KeySpec::new("ozone.om.snapshot.defrag.interval", "60s", Kind::Duration, "How often an OM reduces the checkpoints of snapshots to the rows of their buckets; 0 never does."),
 
@@ -233,14 +213,12 @@ pub const KEYS: &[KeySpec] = &[
     KeySpec::new("ozone.scm.container.size", "5GB", Kind::Size, "Size at which a container is closed.").above_zero(),
     KeySpec::new("ozone.scm.block.size", "256MB", Kind::Size, "Largest block.").above_zero(),
     KeySpec::new("ozone.scm.chunk.size", "4MB", Kind::Size, "Largest chunk that a client writes at a time.").above_zero(),
-    KeySpec::new("ozone.scm.container.layout", "FILE_PER_BLOCK", Kind::Choice(&["FILE_PER_BLOCK", "PACKED"]), "How a new container lays out its blocks in files.").unused(),
     KeySpec::new("ozone.scm.stale.node.interval", "5m", Kind::Duration, "Time without heartbeats after which a datanode gets no new data.").above_zero(),
     KeySpec::new("ozone.scm.dead.node.interval", "10m", Kind::Duration, "Time without heartbeats after which a datanode's containers are re-replicated.").above_zero(),
     KeySpec::new("ozone.scm.heartbeat.thread.interval", "3s", Kind::Duration, "How often the SCM checks for missed heartbeats.").above_zero(),
     KeySpec::new("ozone.scm.datanode.pipeline.limit", "2", Kind::Int, "Maximum number of three-way pipelines of one datanode."),
     KeySpec::new("ozone.scm.pipeline.owner.container.count", "3", Kind::Int, "Open containers per data disk. A pipeline gets its share by ozone.scm.datanode.pipeline.limit, rounded up.").above_zero(),
     KeySpec::new("ozone.scm.pipeline.rotation.containers", "512", Kind::Int, "Number of new containers in the cluster after which two pipelines exchange a member. 0: never."),
-    KeySpec::new("ozone.scm.pipeline.creation.interval", "120s", Kind::Duration, "How often missing pipelines are created.").unused(),
     KeySpec::new("ozone.scm.pipeline.creation.auto.factor.one", "true", Kind::Bool, "Whether single-node pipelines are created automatically."),
     KeySpec::new("hdds.scm.init.default.layout.version", "0", Kind::Int, "The layout of a new SCM service, to rehearse a finalization. 0: the newest."),
     KeySpec::new("hdds.scm.safemode.enabled", "true", Kind::Bool, "Whether the SCM waits for reports before it allocates blocks."),
@@ -253,17 +231,13 @@ pub const KEYS: &[KeySpec] = &[
     // Datanodes.
     KeySpec::new("hdds.datanode.hostname", "", Kind::Text, "The name under which a datanode is reached; its address when not set."),
     KeySpec::new("hdds.container.ipc.port", "9859", Kind::Int, "Port on which a datanode serves blocks."),
-    KeySpec::new("hdds.container.ratis.ipc.port", "9858", Kind::Int, "Port on which a datanode serves the clients of its pipelines.").unused(),
     KeySpec::new("hdds.container.ratis.server.port", "9856", Kind::Int, "Port on which the datanodes of a pipeline talk to one another."),
     KeySpec::new("hdds.container.ratis.log.max.size", "32MB", Kind::Size, "Size of a pipeline's Raft log at which a new pipeline takes over. The limit is lower on a small disk.").above_zero(),
     KeySpec::new("hdds.container.ratis.log.purge.gap", "1000000", Kind::Int, "Lag of a pipeline member, in log entries, above which the pipeline is replaced and its containers are re-replicated."),
-    KeySpec::new("hdds.datanode.replication.port", "9886", Kind::Int, "Port on which datanodes copy containers from one another.").unused(),
     KeySpec::new("hdds.datanode.client.address", "127.0.0.1", Kind::Text, "Address on which a datanode's listeners are bound."),
     KeySpec::address("hdds.datanode.http-address", "127.0.0.1:9882", 9882, "Metrics and health of a datanode."),
     KeySpec::new("hdds.heartbeat.interval", "3s", Kind::Duration, "How often a datanode reports to the SCMs.").above_zero(),
-    KeySpec::new("hdds.node.report.interval", "60s", Kind::Duration, "How often a datanode reports its disks.").unused(),
     KeySpec::new("hdds.container.report.interval", "60m", Kind::Duration, "How often a datanode reports all its containers.").above_zero(),
-    KeySpec::new("hdds.pipeline.report.interval", "60s", Kind::Duration, "How often a datanode reports its pipelines.").unused(),
     KeySpec::new("hdds.datanode.volume.min.free.space", "1GB", Kind::Size, "Space on each data disk that clients cannot use. Compaction may borrow half of it. Unless set, at most an eighth of the disk."),
     KeySpec::new("hdds.datanode.fill.rate.window", "6h", Kind::Duration, "Time over which a datanode measures how fast its disks fill.").above_zero(),
     KeySpec::new("hdds.datanode.failed.data.volumes.tolerated", "0", Kind::Int, "Number of failed or unmounted disks with which a datanode still starts, and passes its health check."),
@@ -272,24 +246,17 @@ pub const KEYS: &[KeySpec] = &[
     KeySpec::new("hdds.datanode.replication.bytes.per.second", "256MB", Kind::Size, "Data that a datanode sends and receives each second for repairs and moves.").above_zero(),
     KeySpec::new("hdds.container.scrub.enabled", "true", Kind::Bool, "Whether data at rest is verified in the background."),
     KeySpec::new("hdds.container.scrub.data.scan.interval", "7d", Kind::Duration, "How often all data at rest is verified.").above_zero(),
-    KeySpec::new("hdds.container.scrub.metadata.scan.interval", "3h", Kind::Duration, "How often all container metadata is verified.").unused(),
     KeySpec::unset("hdds.container.scrub.volume.bytes.per.second", Kind::Size, "Read rate limit of the scrubber, per disk and second; defaults to the rate that the scan interval needs, from 5MB to 64MB.").above_zero(),
-    KeySpec::new("ozone.domain.socket.path", "", Kind::Text, "Unix socket on which a datanode passes open block files to clients of the same machine.").unused(),
 
     // Clients.
     KeySpec::new("ozone.replication", "", Kind::Text, "Replication that a client requests; the bucket's or server's when not set."),
     KeySpec::new("ozone.replication.type", "", Kind::Choice(&["", "RATIS", "STANDALONE", "EC"]), "Replication type that a client requests."),
     KeySpec::new("ozone.server.default.replication", "3", Kind::Text, "Replication of keys if neither the client nor the bucket specifies one."),
-    KeySpec::new("ozone.server.default.replication.type", "RATIS", Kind::Choice(&["RATIS", "STANDALONE", "EC"]), "Replication type of keys if neither the client nor the bucket specifies one.").unused(),
     KeySpec::new("ozone.client.bytes.per.checksum", "16KB", Kind::Size, "Bytes that one checksum covers.").above_zero(),
-    KeySpec::new("ozone.client.checksum.type", "CRC32C", Kind::Choice(&["CRC32C", "CRC32", "SHA256", "MD5", "NONE"]), "Checksum of written data.").unused(),
-    KeySpec::new("ozone.client.verify.checksum", "true", Kind::Bool, "Whether a client verifies checksums on reads.").unused(),
-    KeySpec::new("ozone.client.stream.buffer.size", "4MB", Kind::Size, "Bytes that a client collects into one chunk.").unused(),
     KeySpec::new("ozone.client.connection.timeout", "5000ms", Kind::Duration, "How long a client waits for a connection.").above_zero(),
     KeySpec::new("ozone.client.follower.read.enabled", "false", Kind::Bool, "Whether lookups and listings go to all OMs in turn. They stay linearizable."),
     KeySpec::new("ozone.client.read.timeout", "30s", Kind::Duration, "How long a client waits for data.").above_zero(),
     KeySpec::new("ozone.client.write.timeout", "30s", Kind::Duration, "How long a client waits for written data to be acknowledged.").above_zero(),
-    KeySpec::new("ozone.client.failover.max.attempts", "500", Kind::Int, "Maximum number of attempts to reach a service.").unused(),
     KeySpec::new("ozone.fs.trash.interval", "0", Kind::Int, "Minutes that deleted files stay in the trash; 0 deletes them at once."),
     KeySpec::new("fs.trash.interval", "0", Kind::Int, "Same as ozone.fs.trash.interval, which takes precedence."),
     KeySpec::new("ozone.fs.trash.checkpoint.interval", "0", Kind::Int, "Minutes between trash checkpoints; 0 or a value above the trash interval selects the trash interval."),
@@ -300,11 +267,9 @@ pub const KEYS: &[KeySpec] = &[
     // Security.
     KeySpec::new("ozone.security.enabled", "false", Kind::Bool, "Whether servers authenticate each other (mTLS)."),
     KeySpec::new("hdds.grpc.tls.enabled", "true", Kind::Bool, "Whether connections are encrypted while security is on."),
-    KeySpec::new("hdds.block.token.enabled", "true", Kind::Bool, "Whether datanodes require a block token: they always do.").unused(),
     KeySpec::new("hdds.block.token.expiry.time", "1d", Kind::Duration, "How long a block token is valid.").above_zero(),
     KeySpec::new("hdds.secret.key.rotate.duration", "1d", Kind::Duration, "Age at which the signing key is replaced.").above_zero(),
     KeySpec::new("hdds.secret.key.expiry.duration", "9d", Kind::Duration, "Age at which a signing key is no longer trusted.").above_zero(),
-    KeySpec::new("hdds.secret.key.rotate.check.duration", "10m", Kind::Duration, "How often the age of the signing key is checked.").unused(),
     KeySpec::new("hdds.x509.default.duration", "365d", Kind::Duration, "How long a certificate is valid.").above_zero(),
     KeySpec::new("hdds.x509.max.duration", "1865d", Kind::Duration, "How long the certificate of an authority is valid.").above_zero(),
     KeySpec::new("hdds.x509.renew.grace.duration", "28d", Kind::Duration, "How long before its expiry a certificate is renewed."),

@@ -61,14 +61,10 @@ impl Config {
         load::overlay(self, pairs.collect(), &Source::CommandLine)
     }
 
-    /// Returns a warning that lists the keys that are set but have no effect: keys specific to Apache Ozone, and keys
-    /// that this version ignores.
+    /// Returns a warning that lists the keys that are set but have no effect.
     pub fn warning(&self) -> Option<String> {
-        let idle = |(key, entry): &(&String, &Entry)| match keys::spec(key) {
-            Some(spec) => {
-                !spec.has_effect && entry.value.trim() != spec.default.unwrap_or_default()
-            }
-            None => !key.contains(".proxyuser."),
+        let idle = |(key, _): &(&String, &Entry)| {
+            keys::spec(key).is_none() && !key.contains(".proxyuser.")
         };
         let idle = self.set.iter().filter(idle);
         let named: Vec<_> = idle
@@ -337,7 +333,7 @@ mod tests {
     fn one_warning_names_every_key_that_changes_nothing() {
         let quiet = Config::from_pairs([
             ("ozone.om.address", "h:1"),
-            ("ozone.client.checksum.type", "CRC32C"),
+            ("ozone.default.bucket.layout", "OBJECT_STORE"),
         ]);
         assert_eq!(quiet.unwrap().warning(), None);
         let config = Config::from_pairs([

@@ -108,6 +108,9 @@ impl WriteOperation for CreateBucketRequest {
             self.validate()?;
         }
         let info = &mut self.bucket_info;
+        // The leader decides, because the members may be configured differently.
+        info.bucket_layout
+            .get_or_insert(ctx.leader.default_bucket_layout.into());
         // Ozone's clients know only this flag.
         if info.is_version_enabled
             && info.source_bucket.is_none()
