@@ -9,7 +9,9 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use ozone_common::clock::Clock;
+use ozone_common::rate::RateLimit;
 use ozone_common::worker::{Next, WorkError, Worker};
+use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use crate::container::{Container, State, on_container};
@@ -25,42 +27,41 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(60);
 /// The bounds of the default rate, in bytes per second.
 const MIN_RATE: u64 = 5 << 20;
 const MAX_RATE: u64 = 64 << 20;
-/// How much lost time a round makes up for at once.
-const MAX_BURST: Duration = Duration::from_millis(100);
 
-/// The schedule of one round. The time of the reads counts towards it.
-#[derive(Default)]
-struct Pace {
-    /// The configured rate in bytes per second.
-    limit: Option<u64>,
+/// Chooses the rate of one round. The time of the reads counts towards it.
+struct Round {
+    limit: RateLimit,
+    /// In bytes per second.
+    configured_rate: Option<u64>,
     bytes_left: u64,
-    /// The monotonic time at which the round should end.
+    began: Instant,
+    /// The time that the round should take.
     goal: Duration,
-    /// The monotonic time at which the bytes read so far are due.
-    due: Duration,
 }
 
-impl Pace {
-    /// Without a `limit`, a round over `stored` bytes takes two thirds of `interval`. The rest is left for delays.
-    fn new(limit: Option<u64>, stored: u64, interval: Duration, now: Duration) -> Self {
+impl Round {
+    /// Without a configured rate, a round over `stored` bytes takes two thirds of `interval`. The rest is left for
+    /// delays.
+    fn new(configured_rate: Option<u64>, stored: u64, interval: Duration) -> Self {
         Self {
-            limit,
+            limit: RateLimit::new(MIN_RATE),
+            configured_rate,
             bytes_left: stored,
-            goal: now.saturating_add(interval / 3 * 2),
-            due: now,
+            began: Instant::now(),
+            goal: interval / 3 * 2,
         }
     }
 
-    /// Spreads a delay over the rest of the round.
-    fn pause_after(&mut self, bytes: u64, now: Duration) -> Duration {
-        let needed = self.bytes_left as f64 / self.goal.saturating_sub(now).as_secs_f64();
+    /// Counts a read, and returns the time of the next one. Spreads a delay over the rest of the round.
+    fn record(&mut self, bytes: u64, started: Instant) -> Instant {
+        let time_left = self.goal.saturating_sub(started - self.began);
+        let needed = (self.bytes_left as f64 / time_left.as_secs_f64()) as u64;
         let rate = self
-            .limit
-            .unwrap_or((needed as u64).clamp(MIN_RATE, MAX_RATE));
+            .configured_rate
+            .unwrap_or(needed.clamp(MIN_RATE, MAX_RATE));
         self.bytes_left = self.bytes_left.saturating_sub(bytes);
-        let cost = Duration::from_secs_f64(bytes as f64 / rate.max(1) as f64);
-        self.due = (self.due + cost).max(now.saturating_sub(MAX_BURST));
-        self.due.saturating_sub(now)
+        self.limit.set_rate(rate.max(1));
+        self.limit.record(bytes, started)
     }
 }
 
@@ -70,7 +71,7 @@ pub(crate) struct Scanner {
     storage: Arc<Storage>,
     clock: Arc<dyn Clock>,
     configured_rate: Option<u64>,
-    pace: Pace,
+    round: Round,
     /// Time between scans of a container.
     interval: Duration,
     /// The last scan of each open container. It is not in the descriptor, so that a full scan follows the close.
@@ -105,7 +106,7 @@ impl Worker for Scanner {
         containers.sort_by_cached_key(|it| it.descriptor().data_scan_ms);
         let stored = containers.iter().map(|it| it.counters().bytes).sum();
         let began = self.clock.monotonic();
-        self.pace = Pace::new(self.configured_rate, stored, self.interval, began);
+        self.round = Round::new(self.configured_rate, stored, self.interval);
         for container in containers {
             // A round can take days.
             if self.clock.monotonic() >= files_due {
@@ -154,7 +155,7 @@ impl Scanner {
             storage,
             clock,
             configured_rate: settings.rate,
-            pace: Pace::default(),
+            round: Round::new(settings.rate, 0, settings.interval),
             interval: settings.interval,
             open_scans_ms: HashMap::new(),
         }
@@ -219,17 +220,17 @@ impl Scanner {
     ) -> OpResult<bool> {
         let chunks = on_container(container, Lane::Read, move |c| c.chunks(local)).await?;
         for chunk in chunks {
-            let bytes = chunk.live_len();
+            let (bytes, started) = (chunk.live_len(), Instant::now());
             if !self.storage.verify_chunk(container, local, chunk).await? {
                 return Ok(false);
             }
-            let pause = self.pace.pause_after(bytes, self.clock.monotonic());
-            if pause.is_zero() && !shutdown.is_cancelled() {
+            let due = self.round.record(bytes, started);
+            if due <= Instant::now() && !shutdown.is_cancelled() {
                 continue;
             }
             tokio::select! {
                 () = shutdown.cancelled() => return Ok(true),
-                () = self.clock.sleep(pause) => {}
+                () = sleep_until(due) => {}
             }
         }
         Ok(true)
@@ -244,12 +245,12 @@ mod tests {
 
     /// Returns the duration of a weekly round on a disk that reads 128 MiB a second, and stalls for a day at first.
     fn round(limit: Option<u64>, gib: u64) -> Duration {
-        let (mut pace, mut now) = (Pace::new(limit, gib << 30, DAY * 7, Duration::ZERO), DAY);
+        let mut round = Round::new(limit, gib << 30, DAY * 7);
+        let mut now = round.began + DAY;
         for _ in 0..gib {
-            now += Duration::from_secs(8);
-            now += pace.pause_after(1 << 30, now);
+            now = round.record(1 << 30, now).max(now + Duration::from_secs(8));
         }
-        now
+        now - round.began
     }
 
     #[test]
@@ -268,9 +269,10 @@ mod tests {
     #[test]
     fn neither_a_stall_nor_a_short_interval_causes_a_burst() {
         for (interval, most) in [(DAY * 7, 16 << 20), (Duration::from_secs(1), MAX_RATE)] {
-            let mut pace = Pace::new(None, 4 << 40, interval, Duration::ZERO);
-            pace.pause_after(1, DAY);
-            assert!(pace.pause_after(10 * most, DAY) > Duration::from_secs(9));
+            let mut round = Round::new(None, 4 << 40, interval);
+            let now = round.began + DAY;
+            round.record(1, now);
+            assert!(round.record(10 * most, now) - now > Duration::from_secs(9));
         }
     }
 }

@@ -28,11 +28,26 @@ impl RateLimit {
     /// Waits until `amount` more units keep within the rate.
     pub async fn acquire(&self, amount: u64) {
         let mut paid_at = self.paid_at.lock().await;
-        let cost = Duration::from_secs_f64(amount as f64 / self.per_second as f64);
         let now = Instant::now();
-        *paid_at = now.max(*paid_at) + cost;
-        if *paid_at > now + BURST {
-            sleep_until(*paid_at - BURST).await;
+        let due = charge(&mut paid_at, amount, self.per_second, now);
+        if due > now {
+            sleep_until(due).await;
         }
     }
+
+    /// Counts work that began at `started`, without waiting. Returns the time at which further work may begin.
+    pub fn record(&mut self, amount: u64, started: Instant) -> Instant {
+        charge(self.paid_at.get_mut(), amount, self.per_second, started)
+    }
+
+    /// Changes the rate of further work. `per_second` must not be 0.
+    pub fn set_rate(&mut self, per_second: u64) {
+        self.per_second = per_second;
+    }
+}
+
+/// Adds the cost of `amount` to `paid_at`, and returns the end of the pause.
+fn charge(paid_at: &mut Instant, amount: u64, per_second: u64, now: Instant) -> Instant {
+    *paid_at = now.max(*paid_at) + Duration::from_secs_f64(amount as f64 / per_second as f64);
+    (now + BURST).max(*paid_at) - BURST
 }

@@ -8,8 +8,10 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use ozone_common::clock::Clock;
+use ozone_common::rate::RateLimit;
 use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_proto::scm::ReplicaState;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::container::State;
@@ -33,8 +35,10 @@ pub(crate) struct DiskBalancer {
     replicator: Arc<Replicator>,
     clock: Arc<dyn Clock>,
     settings: Option<BalanceSettings>,
-    /// Monotonic time of the next comparison.
-    balance_at: Duration,
+    /// Spaces the moves that balance. It is never awaited, so that a drain can start during the pause.
+    limit: RateLimit,
+    /// Time of the next comparison.
+    balance_at: Instant,
     /// Containers that could not be moved. They are skipped until no other move is left.
     failed: HashSet<i64>,
 }
@@ -59,13 +63,14 @@ impl DiskBalancer {
         clock: Arc<dyn Clock>,
         settings: Option<BalanceSettings>,
     ) -> Self {
-        let balance_at = clock.monotonic() + settings.map_or(Duration::ZERO, |it| it.interval);
+        let balance_at = Instant::now() + settings.map_or(Duration::ZERO, |it| it.interval);
         Self {
             storage,
             pipelines,
             replicator,
             clock,
             settings,
+            limit: RateLimit::new(settings.map_or(u64::MAX, |it| it.bytes_per_second)),
             balance_at,
             failed: HashSet::new(),
         }
@@ -79,7 +84,7 @@ impl DiskBalancer {
                 pause = RETRY_DELAY;
             }
         }
-        let now = self.clock.monotonic();
+        let now = Instant::now();
         let Some(settings) = self.settings.filter(|_| now >= self.balance_at) else {
             return pause;
         };
@@ -90,11 +95,10 @@ impl DiskBalancer {
                 tracing::warn!(%error, "cannot balance the disks");
                 None
             });
-        let delay = moved.map_or(settings.interval, |bytes| {
-            Duration::from_secs_f64(bytes as f64 / settings.bytes_per_second as f64)
+        self.balance_at = moved.map_or(now + settings.interval, |bytes| {
+            self.limit.record(bytes, now)
         });
-        self.balance_at = now + delay;
-        pause.min(delay)
+        pause.min(self.balance_at - now)
     }
 
     /// Returns false if a container cannot leave. Heartbeats ask SCM to close the open ones.
