@@ -15,6 +15,7 @@ use ozone_common::backoff::Backoff;
 use ozone_common::clock::Clock;
 use ozone_common::metric;
 use ozone_common::rng::Rng;
+use ozone_common::supervisor;
 use ozone_proto::hdds::DatanodeDetailsProto;
 use ozone_proto::scm::scm_datanode_service_client::ScmDatanodeServiceClient;
 use ozone_proto::scm::{HeartbeatRequest, HeartbeatResponse, RegisterRequest};
@@ -118,16 +119,16 @@ impl Heartbeats {
     /// Starts the heartbeats to the `known` SCMs, and to each that joins later.
     pub(crate) fn start(self: Arc<Self>, mut known: Vec<String>) {
         for address in &known {
-            tokio::spawn(self.clone().run(address.clone()));
+            supervisor::spawn("heartbeat", self.clone().run(address.clone()));
         }
-        tokio::spawn(async move {
+        supervisor::spawn("SCM discovery", async move {
             loop {
                 let joined = ozone_rpc::discovery::wait_beyond(&known);
                 let Some(joined) = self.parts.shutdown.run_until_cancelled(joined).await else {
                     return;
                 };
                 for address in joined {
-                    tokio::spawn(self.clone().run(address.clone()));
+                    supervisor::spawn("heartbeat", self.clone().run(address.clone()));
                     known.push(address);
                 }
             }

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use ozone_common::supervisor;
 use ozone_proto::hdds::datanode::xceiver_client_protocol_service_client::XceiverClientProtocolServiceClient;
 use ozone_proto::hdds::datanode::{ContainerCommandRequestProto, ContainerCommandResponseProto};
 use parking_lot::Mutex;
@@ -35,7 +36,7 @@ impl Link {
     pub(super) fn open(channel: Channel) -> Arc<Self> {
         let (requests, outgoing) = mpsc::channel(QUEUE_CAPACITY);
         let pending: Pending = Arc::new(Mutex::new(Some(Waiting::new())));
-        tokio::spawn(run(channel, outgoing, pending.clone()));
+        supervisor::spawn("peer link", run(channel, outgoing, pending.clone()));
         Arc::new(Self {
             requests,
             pending,

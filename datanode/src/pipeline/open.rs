@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use ozone_common::supervisor;
 use ozone_proto::hdds;
 use ozone_proto::hdds::datanode::Result as Code;
 use ozone_raft::{Group, GroupConfig, RaftOptions};
@@ -179,7 +180,7 @@ impl Pipelines {
     fn follow_leadership(&self, group: &Arc<Group>) {
         let mut leadership = group.watch_leadership();
         let (heartbeat, shutdown) = (self.heartbeat.clone(), self.shutdown.clone());
-        tokio::spawn(async move {
+        supervisor::spawn("pipeline leadership", async move {
             loop {
                 let changed = tokio::select! {
                     () = shutdown.cancelled() => return,

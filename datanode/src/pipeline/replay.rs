@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use ozone_common::supervisor;
 use ozone_proto::hdds::datanode::Result as Code;
 use ozone_raft::RaftError;
 use tokio_util::sync::CancellationToken;
@@ -67,7 +68,7 @@ pub(super) fn track(pipeline: &Pipeline, shutdown: CancellationToken) {
         return;
     }
     let (group, machine) = (Arc::downgrade(&pipeline.group), pipeline.machine.clone());
-    tokio::spawn(async move {
+    supervisor::spawn("pipeline replay", async move {
         while let Some(group) = group.upgrade() {
             let barrier = tokio::select! {
                 () = shutdown.cancelled() => return,

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use ozone_blockio::{BlockConfig, Datanodes};
 use ozone_common::clock::Clock;
+use ozone_common::supervisor;
 use ozone_common::worker::Workers;
 use ozone_kv::BlockCache;
 use ozone_proto::monitor::datanode_monitor_service_server::DatanodeMonitorServiceServer;
@@ -225,7 +226,7 @@ impl<'a> Assembly<'a> {
         let mut requests = self.storage.watch_repairs();
         self.workers.spawn(self.repairer.clone());
         let (workers, shutdown) = (Arc::downgrade(&self.workers), self.shutdown.clone());
-        tokio::spawn(async move {
+        supervisor::spawn("repair requests", async move {
             while let Some(Ok(())) = shutdown.run_until_cancelled(requests.changed()).await
                 && let Some(workers) = workers.upgrade()
             {
@@ -294,7 +295,7 @@ impl<'a> Assembly<'a> {
             self.clock.clone(),
             self.shutdown.clone(),
         );
-        tokio::spawn(service.serve());
+        supervisor::spawn("short-circuit listener", service.serve());
     }
 
     pub(super) fn heartbeat_parts(&self, join: Arc<Join>, witness: Arc<Witness>) -> HeartbeatParts {

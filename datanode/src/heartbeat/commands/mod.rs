@@ -18,6 +18,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ozone_common::clock::Clock;
+use ozone_common::supervisor;
 use ozone_proto::scm::command::Body;
 use ozone_proto::scm::{Command, CommandStatus};
 use parking_lot::Mutex;
@@ -116,7 +117,7 @@ impl Commands {
                 .insert(command.id, repaired)
                 .is_none()
             {
-                tokio::spawn(self.shared.clone().run(command));
+                supervisor::spawn("SCM command", self.shared.clone().run(command));
             }
         }
     }
