@@ -100,11 +100,11 @@ impl ShortCircuitService {
         stream.check_peer()?;
         while let Some(request) = stream.receive().await? {
             let opened = self.open(&request).await;
-            let mut reply = LocalReply::default();
-            match &opened {
-                Ok(_) => reply.success = true,
-                Err(error) => reply.error = error.to_string(),
-            }
+            let error = opened.as_ref().err().map(ToString::to_string);
+            let reply = LocalReply {
+                success: error.is_none(),
+                error: error.unwrap_or_default(),
+            };
             let descriptor = opened.as_ref().ok().and_then(|file| file.descriptor());
             stream.reply(&reply, descriptor).await?;
         }

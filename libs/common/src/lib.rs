@@ -8,7 +8,6 @@ pub mod caller;
 pub mod checksum;
 pub mod clock;
 pub mod config;
-pub mod coverage;
 pub mod descriptors;
 pub mod disk;
 pub mod gateway;

@@ -186,7 +186,7 @@ impl LocalClient {
 mod tests {
     use std::fs::File;
 
-    use ozone_proto::local::{Share, local_request::Body};
+    use ozone_proto::local::{OpenForRead, local_request::Body};
 
     use super::*;
 
@@ -197,7 +197,7 @@ mod tests {
             container: 1,
             local,
             token: "t".repeat(500),
-            body: Some(Body::Share(Share::default())),
+            body: Some(Body::OpenForRead(OpenForRead {})),
         }
     }
 

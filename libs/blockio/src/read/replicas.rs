@@ -294,7 +294,7 @@ fn protocol_failure(pending: &PendingCall, what: &str) -> Failure {
     Failure::Error(BlockError::protocol(from, what))
 }
 
-/// Logs a failure, excludes an unreachable datanode, and marks a corrupt replica as unverified.
+/// Logs a failure, and excludes an unreachable datanode.
 pub(super) fn record_failure(
     datanodes: &Arc<Datanodes>,
     range: &BlockRange,
