@@ -48,7 +48,7 @@ impl Log {
     pub(crate) async fn propose(&self, command: Command) -> Result<u64, ScmError> {
         let tenure = self.tenure.lock().clone().ok_or(ScmError::NotLeader)?;
         let entry = Entry {
-            version: command.version(),
+            version: command.op().version(),
             command: Some(command),
             started_ms: self.started_ms,
         };
@@ -66,9 +66,14 @@ impl Log {
         }
     }
 
+    /// Returns the finalized layout.
+    pub(crate) fn layout(&self) -> u32 {
+        self.group.common_layout().max(FIRST_VERSION)
+    }
+
     /// Fails if the layout `version` is not finalized.
-    pub(crate) fn require_version(&self, version: u32) -> Result<(), ScmError> {
-        let common = self.group.common_layout().max(FIRST_VERSION);
+    fn require_version(&self, version: u32) -> Result<(), ScmError> {
+        let common = self.layout();
         match version <= common {
             true => Ok(()),
             false => Err(ScmError::Refused(format!(

@@ -36,7 +36,7 @@ impl Scm {
         self: &Arc<Self>,
         request: RegisterRequest,
     ) -> Result<RegisterResponse, ScmError> {
-        let mut refused = admit(&self.identity, self.log.group().common_layout(), &request).err();
+        let mut refused = admit(&self.identity, self.log.layout(), &request).err();
         let details = request.datanode.clone().unwrap_or_default();
         let id = datanode_id(&details);
         if let (None, Some(id)) = (&refused, id) {

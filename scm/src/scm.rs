@@ -27,7 +27,6 @@ use crate::epoch::Epochs;
 use crate::lock::Mutex;
 use crate::log::Log;
 use crate::node::{NodeView, Nodes, OperationalState};
-use crate::ops::RaiseReplication;
 use crate::pipeline::reports::PipelineReports;
 use crate::pipeline::{Pipeline, wire as pipeline_wire};
 use crate::replication::{self, Move};
@@ -188,10 +187,7 @@ impl Scm {
             .datanodes()
             .nth(min.nodes() - 1)
             .is_some();
-        match has_datanodes && self.log.require_version(RaiseReplication::VERSION).is_ok() {
-            true => min,
-            false => Redundancy::ONE,
-        }
+        if has_datanodes { min } else { Redundancy::ONE }
     }
 
     /// Requests a replication check of the unsettled containers, for example after a datanode has registered or died.

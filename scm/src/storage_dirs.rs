@@ -23,7 +23,7 @@ use uuid::Uuid;
 use crate::error::StartError;
 use crate::members::Members;
 
-/// The newest layout of SCM and datanodes that this software supports. Before layout 7, `VERSION` always held 1.
+/// The newest layout of SCM and datanodes that this software supports.
 pub const LAYOUT_VERSION: u32 = crate::ops::COMMAND_VERSION;
 
 /// The property of `VERSION` with the id of the SCM that created the cluster.

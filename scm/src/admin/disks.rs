@@ -49,15 +49,6 @@ impl Scm {
         if request.dry_run || disk.drain.is_none() == cancel {
             return Ok(disk.clone());
         }
-        if !node
-            .report
-            .as_ref()
-            .is_some_and(|it| it.supports_disk_drain)
-        {
-            return Err(ScmError::Refused(format!(
-                "Datanode {name} runs a release that cannot drain disks: upgrade it"
-            )));
-        }
         if !cancel {
             check_room(disk, &node.storage)?;
         }

@@ -182,7 +182,6 @@ impl Scm {
         &self,
         request: &RevokeCertificatesRequest,
     ) -> Result<CertificateList, ScmError> {
-        self.log.require_version(ChangeTrust::VERSION)?;
         self.secure_authority()?;
         let _joining = self.authorities.joining.lock().await;
         let mut records = self.certificate_records().await?;

@@ -84,7 +84,6 @@ impl Scm {
         &self,
         request: &RotateRootRequest,
     ) -> Result<CertificateList, ScmError> {
-        self.log.require_version(ChangeTrust::VERSION)?;
         self.secure_authority()?;
         let _rotating = self.authorities.rotating.lock().await;
         let mut holders = self.certificate_records().await?;
@@ -290,10 +289,7 @@ impl Worker for AuthorityUpkeep {
     async fn work(&mut self, gate: &CancellationToken) -> Result<Next, WorkError> {
         gate.run_until_cancelled(self.follow()).await.transpose()?;
         let (log, now) = (&self.scm.log, self.scm.clock.monotonic());
-        if now > self.pruned + PRUNE_INTERVAL
-            && log.serving_term().is_some()
-            && log.require_version(ChangeTrust::VERSION).is_ok()
-        {
+        if now > self.pruned + PRUNE_INTERVAL && log.serving_term().is_some() {
             self.pruned = now;
             self.scm.prune_certificates().await?;
         }

@@ -18,7 +18,7 @@ use ozone_security::summary::{Lineage, Summary};
 
 use super::{FIRST_SUB_SERIAL, millis, primary_of, subject};
 use crate::error::ScmError;
-use crate::ops::{Command, ROLES_VERSION, SequenceRange, StoreCertificate, sequence};
+use crate::ops::{Command, SequenceRange, StoreCertificate, sequence};
 use crate::rows::Origin;
 use crate::scm::Scm;
 
@@ -146,9 +146,6 @@ impl Scm {
         }
         self.log.require_leader()?;
         let authority = self.authority()?;
-        if role.is_service() {
-            self.log.require_version(ROLES_VERSION)?;
-        }
         // A malformed request uses no serial number.
         request_der(&request.csr_pem)?;
         let serial = self.next_serial().await?;
@@ -174,12 +171,7 @@ impl Scm {
             node_type: request.node_type,
             node_uuid: request.node_uuid,
             at_ms: self.clock.wall_ms(),
-            // A member of an earlier release would store another row.
-            origin: self
-                .log
-                .require_version(ROLES_VERSION)
-                .is_ok()
-                .then_some(origin),
+            origin: Some(origin),
         });
         self.log.propose(store).await?;
         Ok(response)

@@ -13,7 +13,7 @@ use ozone_proto::space::Room;
 use super::allocate::{BlockRequest, PIPELINE_WAIT_TIMEOUT};
 use crate::container::Container;
 use crate::error::ScmError;
-use crate::ops::{AddPipeline, ClosePipeline, Command, ERASURE_VERSION};
+use crate::ops::{AddPipeline, ClosePipeline, Command};
 use crate::pipeline::{self, Pipeline, PipelineState};
 use crate::placement::Placement;
 use crate::rows::uuid_bytes;
@@ -172,7 +172,6 @@ impl Scm {
     ) -> Result<(Arc<Pipeline>, ContainerId), ScmError> {
         let replication = request.replication;
         if replication.scheme().is_some() {
-            self.log.require_version(ERASURE_VERSION)?;
             self.skip_container_ids().await?;
             self.forget_use_of_closed_containers();
         }

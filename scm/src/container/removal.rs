@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::Container;
 use crate::error::ScmError;
 use crate::node::{NodeView, OperationalState};
-use crate::ops::{Command, RECLAIM_VERSION, RemoveContainers};
+use crate::ops::{Command, RemoveContainers};
 use crate::reports::millis;
 use crate::scm::Scm;
 
@@ -19,7 +19,7 @@ impl Scm {
         containers: &[Arc<Container>],
     ) -> Result<(), ScmError> {
         let ids = self.removable(containers);
-        if !ids.is_empty() && self.log.require_version(RECLAIM_VERSION).is_ok() {
+        if !ids.is_empty() {
             self.log
                 .propose(Command::RemoveContainers(RemoveContainers { ids }))
                 .await?;

@@ -12,7 +12,7 @@ use crate::container::transition::{Action, ContainerView, PipelineStatus, decide
 use crate::container::{Container, LifeCycleState, id_to_wire};
 use crate::error::ScmError;
 use crate::node::{CommandKey, Health, NodeCommand, OperationalState};
-use crate::ops::{Command, MoveContainer, RECLAIM_VERSION, RecordCommit};
+use crate::ops::{Command, MoveContainer, RecordCommit};
 use crate::pipeline::transition::MemberStatus;
 
 const CLOSE_RESEND_INTERVAL: Duration = Duration::from_secs(2);
@@ -178,9 +178,7 @@ impl Coordinator {
 
     fn may_delete_emptied(&self) -> bool {
         let is_stopped = self.scm.store.model().services().replication_stopped;
-        !is_stopped
-            && !self.scm.in_safe_mode()
-            && self.scm.log.require_version(RECLAIM_VERSION).is_ok()
+        !is_stopped && !self.scm.in_safe_mode()
     }
 
     /// Deletes the empty replicas of a removed container. Blocks are never deleted for lack of a row: SCM's database may

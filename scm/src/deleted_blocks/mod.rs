@@ -75,7 +75,7 @@ impl Scm {
         self.queue_transactions(group(blocks)).await
     }
 
-    /// Durably queues dead ranges. Fails while an older datanode runs, which could neither repair nor import such blocks.
+    /// Durably queues dead ranges.
     pub(crate) async fn trim_blocks(&self, blocks: Vec<BlockRanges>) -> Result<(), ScmError> {
         self.log.require_leader()?;
         if blocks
@@ -85,11 +85,6 @@ impl Scm {
             return Err(ScmError::BadRequest(
                 "dead ranges must be ascending, disjoint and not empty".to_owned(),
             ));
-        }
-        if let Some(node) = self.nodes.find_without(|it| it.supports_trim) {
-            return Err(ScmError::Refused(format!(
-                "datanode {node} cannot store trimmed blocks: upgrade it"
-            )));
         }
         self.queue_transactions(group_trims(blocks)).await
     }

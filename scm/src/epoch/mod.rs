@@ -20,7 +20,7 @@ pub use self::request::request_epoch;
 use crate::container::id_from_wire;
 use crate::error::ScmError;
 use crate::lock::Mutex;
-use crate::ops::{Command, EPOCH_VERSION, RotateSecretKey, StartEpoch, SuspendDeletion, sequence};
+use crate::ops::{Command, RotateSecretKey, StartEpoch, SuspendDeletion, sequence};
 use crate::scm::Scm;
 
 const DETECTED: &str = "SCM has lost changes that its datanodes know, as after a start from an old copy of its directories";
@@ -120,9 +120,6 @@ impl Scm {
         let time = now.saturating_sub(self.settings.health_timeouts.dead);
         let claimant = self.weigh(|evidence, leader| evidence.claimant_before(leader, time));
         if let Some(node) = claimant.flatten() {
-            if self.log.require_version(SuspendDeletion::VERSION).is_err() {
-                return Ok(());
-            }
             let suspend = SuspendDeletion {
                 reason: format!("a witness is dead: {}", dispute_reason(node)),
                 at_ms: self.clock.wall_ms(),
@@ -240,9 +237,6 @@ impl Scm {
 
     /// Returns the command that an operator must run before an epoch can begin.
     fn epoch_obstacle(&self) -> Option<&'static str> {
-        if self.log.require_version(EPOCH_VERSION).is_err() {
-            return Some("ozone admin upgrade finalize");
-        }
         self.store
             .model()
             .safe_mode()
@@ -250,15 +244,15 @@ impl Scm {
             .then_some("ozone admin safemode exit")
     }
 
-    /// Proposes `command`, unless another epoch has followed `epoch`. Callers of older releases name none.
+    /// Proposes `command`, unless another epoch has followed `epoch`.
     pub(crate) async fn propose_in_epoch(
         &self,
-        epoch: Option<u64>,
+        epoch: u64,
         command: Command,
     ) -> Result<(), ScmError> {
         let _no_new_epoch = self.epochs.skipped_in.lock().await;
         let current = self.store.model().epoch().number;
-        if epoch.is_some_and(|epoch| epoch != current) {
+        if epoch != current {
             return Err(ScmError::Refused(format!(
                 "SCM has begun epoch {current} meanwhile: read its state again"
             )));

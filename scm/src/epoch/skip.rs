@@ -1,7 +1,7 @@
 //! Keeps container ids unique although the leader may have lost changes that no datanode has shown yet.
 //!
 //! Before its first container, a leader raises the counter to the time in ms. It records the skipped range, so that a
-//! container of the lost time does not pass for a deleted one. Every release can apply these commands.
+//! container of the lost time does not pass for a deleted one.
 
 use super::evidence::MAX_LEAD_MS;
 use crate::error::ScmError;

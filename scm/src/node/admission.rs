@@ -63,9 +63,6 @@ pub(crate) enum AdmissionError {
     },
 }
 
-/// Older datanodes announce no layout of SCM, and work with all earlier ones.
-const FIRST_ANNOUNCED_LAYOUT: u32 = 7;
-
 /// Checks that a datanode may join a cluster with the finalized `layout`. A datanode without a cluster id is new and
 /// adopts this cluster's.
 pub(crate) fn admit(
@@ -100,7 +97,7 @@ pub(crate) fn admit(
             ours: LAYOUT_VERSION,
         });
     }
-    if layout >= FIRST_ANNOUNCED_LAYOUT && request.max_layout_version < layout {
+    if request.max_layout_version < layout {
         return Err(AdmissionError::OlderSoftware {
             node,
             theirs: request.max_layout_version,
@@ -186,12 +183,12 @@ mod tests {
     #[test]
     fn software_older_than_the_cluster_is_refused() {
         let old = RegisterRequest {
-            max_layout_version: 2,
+            max_layout_version: 8,
             ..request()
         };
-        admit(&scm(), 6, &old).unwrap();
-        let text = admit(&scm(), 7, &old).unwrap_err().to_string();
-        assert!(text.contains("up to 2, this cluster has 7"), "{text}");
+        admit(&scm(), 8, &old).unwrap();
+        let text = admit(&scm(), 9, &old).unwrap_err().to_string();
+        assert!(text.contains("up to 8, this cluster has 9"), "{text}");
     }
 
     #[test]

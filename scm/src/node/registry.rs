@@ -317,7 +317,7 @@ impl Nodes {
         }
     }
 
-    /// Keeps the report in a heartbeat that has arrived at `wall_ms`. Datanodes of older releases send none.
+    /// Keeps the report in a heartbeat that has arrived at `wall_ms`.
     pub(crate) fn set_report(&self, id: DatanodeId, report: Option<DatanodeReport>, wall_ms: u64) {
         let server = report.as_ref().and_then(|report| report.server.as_ref());
         let offset = server.map_or(0, |server| {

@@ -42,8 +42,7 @@ impl ReportSequence {
         if incarnation != self.incarnation {
             return ReportOrder::OtherIncarnation;
         }
-        // Older datanode versions do not number their reports.
-        if number != 0 && number <= self.number {
+        if number <= self.number {
             return ReportOrder::Late;
         }
         self.number = number;
@@ -68,13 +67,5 @@ mod tests {
             ReportOrder::OtherIncarnation
         );
         assert_eq!(report_sequence.heartbeat(8, 2), ReportOrder::Next);
-    }
-
-    #[test]
-    fn unnumbered_reports_are_always_accepted() {
-        let mut report_sequence = ReportSequence::default();
-        assert_eq!(report_sequence.register(0, 0), ReportOrder::Next);
-        assert_eq!(report_sequence.heartbeat(0, 0), ReportOrder::Next);
-        assert_eq!(report_sequence.heartbeat(0, 0), ReportOrder::Next);
     }
 }

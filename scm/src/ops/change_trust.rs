@@ -29,8 +29,6 @@ pub(crate) struct ChangeTrust {
 }
 
 impl ChangeTrust {
-    pub(crate) const VERSION: u32 = 7;
-
     fn revocations(&self, old: &TrustRow) -> Vec<Revocation> {
         let mut all = old.revocations.clone();
         all.extend(missing_from(&old.revocations, &self.revoke));

@@ -68,17 +68,10 @@ pub(crate) use witness_om::WitnessOm;
 use crate::model::{Change, QueueError, View};
 
 /// Newest version of commands that this software applies. A newer entry stops the state machine.
-pub(crate) const COMMAND_VERSION: u32 = 8;
-/// The version with striped containers.
-pub(crate) const ERASURE_VERSION: u32 = 8;
-/// The version that trims blocks and removes emptied containers.
-pub(crate) const RECLAIM_VERSION: u32 = 6;
-/// The version with join tokens, data keys, and the roles of mounts, gateways and Recon.
-pub(crate) const ROLES_VERSION: u32 = 7;
-/// The version with epochs and the suspension of deletion.
-pub(crate) const EPOCH_VERSION: u32 = 7;
-/// The version that every release can apply.
-pub(crate) const FIRST_VERSION: u32 = 2;
+pub(crate) const COMMAND_VERSION: u32 = 9;
+/// The version of release 0.4.0, which every supported member can apply. Its own entries may carry lower numbers, but
+/// no rule of the state machine depends on them.
+pub(crate) const FIRST_VERSION: u32 = 8;
 
 /// Names of the counters in `sequenceId`.
 pub(crate) mod sequence {
@@ -224,45 +217,17 @@ impl Command {
             Self::SuspendDeletion(op) => op,
         }
     }
-
-    /// Returns the version that a member's software needs to apply the command.
-    pub(crate) fn version(&self) -> u32 {
-        match self {
-            Self::AddPipeline(AddPipeline {
-                scheme: Some(_), ..
-            })
-            | Self::AdoptContainer(AdoptContainer {
-                scheme: Some(_), ..
-            }) => ERASURE_VERSION,
-            Self::WitnessOm(_) => EPOCH_VERSION,
-            Self::SetSafeMode(_) => 3,
-            Self::SuspendDeletion(_) => SuspendDeletion::VERSION,
-            Self::ChangeTrust(_) => ChangeTrust::VERSION,
-            Self::AddJoinToken(_) | Self::UseJoinToken(_) | Self::AddDataKeys(_) => ROLES_VERSION,
-            Self::RaiseReplication(_) => RaiseReplication::VERSION,
-            Self::SetOperationalState(_)
-            | Self::DeactivatePipeline(_)
-            | Self::SetReplicationManager(_)
-            | Self::SetBalancer(_)
-            | Self::CondemnReplica(_) => 4,
-            Self::RecordCommit(_) | Self::AbandonCommits(_) => 5,
-            Self::RemoveContainers(_)
-            | Self::MoveContainer(MoveContainer { emptied: true, .. }) => RECLAIM_VERSION,
-            Self::AddDeletedBlocks(op) if op.containers.iter().any(|it| !it.trims.is_empty()) => {
-                RECLAIM_VERSION
-            }
-            Self::StartEpoch(_) | Self::AdoptContainer(_) | Self::ResumeDeletion(_) => {
-                EPOCH_VERSION
-            }
-            _ => FIRST_VERSION,
-        }
-    }
 }
 
 /// An operation on the replicated state.
 pub(crate) trait Op {
     /// Returns the name used in logs and metrics.
     fn name(&self) -> &'static str;
+
+    /// Returns the layout that must be finalized before a leader proposes the operation.
+    fn version(&self) -> u32 {
+        FIRST_VERSION
+    }
 
     /// Checks the preconditions.
     fn validate(&self, view: View<'_>) -> Result<(), Refusal>;

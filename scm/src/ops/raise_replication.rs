@@ -17,9 +17,6 @@ pub(crate) struct RaiseReplication {
 }
 
 impl RaiseReplication {
-    /// The first layout with this command.
-    pub(crate) const VERSION: u32 = 7;
-
     fn raised(&self, view: View<'_>) -> Result<Container, Refusal> {
         let wanted = Redundancy::from_config(ReplicationType::Ratis.into(), self.factor, None);
         let wanted = wanted.ok_or(Refusal::Malformed("replication factor"))?;

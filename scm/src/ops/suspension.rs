@@ -35,10 +35,6 @@ pub(crate) struct SuspendDeletion {
     pub(crate) at_ms: u64,
 }
 
-impl SuspendDeletion {
-    pub(crate) const VERSION: u32 = 8;
-}
-
 impl Op for SuspendDeletion {
     fn name(&self) -> &'static str {
         "SuspendDeletion"

@@ -27,7 +27,7 @@ use crate::block::choose::ExcludeList;
 use crate::container::{Container, id_from_wire, id_to_wire};
 use crate::error::ScmError;
 use crate::node::is_decommission;
-use crate::ops::{Command, EPOCH_VERSION, WitnessOm};
+use crate::ops::{Command, WitnessOm};
 use crate::pipeline::wire;
 use crate::scm::Scm;
 use crate::transport::require;
@@ -220,15 +220,15 @@ impl BlockService {
                 at_ms: scm.clock.wall_ms(),
             });
             // The command clears `outdated`, which the OM must have seen first.
-            scm.propose_in_epoch(request.scm_epoch, command).await?;
+            scm.propose_in_epoch(request.scm_epoch.unwrap_or_default(), command)
+                .await?;
         }
-        let unsupported = scm.log.require_version(EPOCH_VERSION).is_err();
         let model = scm.store.model();
         Ok(WitnessOmResponse {
             record: model.om_witness().record.clone(),
             outdated: model.om_witness().scm_epoch != model.epoch().number,
             started_ns: scm.started_ns,
-            unsupported,
+            unsupported: false,
             scm_epoch: Some(model.epoch().number),
         })
     }

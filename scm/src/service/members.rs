@@ -81,11 +81,7 @@ impl Scm {
                 "datanode {node} runs an older release: upgrade it, or stop it and wait until it counts as dead"
             )));
         }
-        self.log.group().finalize().await.map_err(refusal)?;
-        // A copy from before an earlier finalization could not adopt striped containers until now.
-        self.mark_adoptable();
-        self.request_pass();
-        Ok(())
+        self.log.group().finalize().await.map_err(refusal)
     }
 
     pub(super) async fn decommission(&self, id: &str) -> Result<(), ScmError> {

@@ -13,7 +13,6 @@ use ozone_rpc::channel::Channels;
 use ozone_rpc::trust::describe;
 use ozone_security::identity::Role;
 use tokio::time::{sleep, timeout};
-use tonic::Code;
 
 use crate::node::{CommandKey, Health};
 use crate::pipeline::Pipeline;
@@ -33,8 +32,6 @@ pub(super) enum ProbeError {
     Failed(String),
     #[error("it does not answer SCM at its data port: it is paused or cut off, or a disk hangs")]
     Timeout,
-    #[error("it runs an older release, which answers no probe")]
-    Old,
     #[error("it answers at its data port, but its report does not reach SCM")]
     Unreported,
 }
@@ -117,7 +114,6 @@ impl Scm {
         };
         let response = match timeout(TIMEOUT, client.probe(request)).await {
             Ok(Ok(response)) => response.into_inner(),
-            Ok(Err(status)) if status.code() == Code::Unimplemented => return Err(ProbeError::Old),
             Ok(Err(status)) => return Err(ProbeError::Failed(describe(&status))),
             Err(_) => return Err(ProbeError::Timeout),
         };

@@ -8,7 +8,6 @@ use ozone_proto::hdds::block::{
 use ozone_proto::hdds::{
     BlockRanges, ContainerBlockId, ExcludeListProto, LifeCycleState, ReplicationFactor::One,
 };
-use ozone_proto::monitor::DatanodeReport;
 use ozone_proto::scm::command::Body;
 use ozone_proto::scm::{
     ContainerReplica, DeleteContainer, GetContainerRequest, SetSafeModeRequest,
@@ -38,21 +37,13 @@ async fn trim(om: &FakeOm, container_id: i64, bounds: Vec<u64>) -> Status {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn trims_wait_for_upgrades_survive_a_restart_and_never_become_deletions() {
+async fn trims_survive_a_restart_and_never_become_deletions() {
     let dir = tempfile::tempdir().unwrap();
     let config = config(dir.path()).with(QUICK).unwrap();
     let server = start(&config).await;
     let om = FakeOm::connect(&server).await;
     let mut datanodes = three_datanodes(&server).await;
     let container = closed_container(&om, &mut datanodes).await;
-    for datanode in &mut datanodes {
-        assert_ne!(trim(&om, container, vec![0, 1]).await, Status::Ok);
-        datanode.report = Some(DatanodeReport {
-            supports_trim: true,
-            ..Default::default()
-        });
-        datanode.heartbeat().await;
-    }
     for invalid in [vec![1], vec![2, 1], vec![0, 5, 4, 9]] {
         assert_ne!(trim(&om, container, invalid).await, Status::Ok);
     }

@@ -117,6 +117,13 @@ async fn mismatched_registration_is_refused_with_both_values() {
     let cases = [
         (
             RegisterRequest {
+                max_layout_version: 7,
+                ..good.clone()
+            },
+            ["up to 7".to_owned(), "upgrade the datanode".to_owned()],
+        ),
+        (
+            RegisterRequest {
                 cluster_id: "CID-x".to_owned(),
                 ..good.clone()
             },

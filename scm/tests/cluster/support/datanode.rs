@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 
 use ozone_proto::hdds::DatanodeDetailsProto;
-use ozone_proto::monitor::DatanodeReport;
 use ozone_proto::scm::command::Body;
 use ozone_proto::scm::scm_datanode_service_client::ScmDatanodeServiceClient;
 use ozone_proto::scm::{
@@ -28,8 +27,6 @@ pub(crate) struct FakeDatanode {
     pub(crate) ignore_commands: bool,
     /// If set, copies of containers are reported as failed.
     pub(crate) fail_copies: bool,
-    /// Sent with each heartbeat. Older software sends none.
-    pub(crate) report: Option<DatanodeReport>,
     /// The number of trim commands that it defers before it completes one.
     pub(crate) deferrals: usize,
     /// If set, pipelines have no quorum, so replicas become quasi-closed.
@@ -61,7 +58,6 @@ impl FakeDatanode {
             keys: Vec::new(),
             ignore_commands: false,
             fail_copies: false,
-            report: None,
             deferrals: 0,
             no_quorum: false,
             to_close: Vec::new(),
@@ -104,7 +100,7 @@ impl FakeDatanode {
             containers: self.containers.values().cloned().collect(),
             pipelines: self.pipelines.values().cloned().collect(),
             incarnation: self.incarnation,
-            sequence: 0,
+            sequence: self.sent + 1,
             witnessed: None,
         }
     }
@@ -126,6 +122,7 @@ impl FakeDatanode {
 
     pub(crate) async fn register(&mut self) -> RegisterResponse {
         let response = self.send(self.registration()).await;
+        self.sent += 1;
         assert!(response.accepted, "{}", response.error);
         self.cluster = (response.cluster_id.clone(), response.c_time);
         self.keys = response.secret_keys.clone();
@@ -141,7 +138,7 @@ impl FakeDatanode {
     /// Like [`Self::heartbeat`], with the given sequence number.
     pub(crate) async fn heartbeat_numbered(&mut self, number: u64) -> HeartbeatResponse {
         let request = HeartbeatRequest {
-            report: self.report.clone(),
+            report: None,
             datanode_uuid: self.uuid.to_string(),
             cluster_id: self.cluster.0.clone(),
             storage: Vec::new(),
