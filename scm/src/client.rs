@@ -19,7 +19,7 @@ use ozone_security::signer::scm_policy;
 use tonic::transport::Channel;
 use tonic::{Response, Status};
 
-use crate::server::ScmOptions;
+use crate::config::options::ScmOptions;
 
 /// Enough for the status of ten thousand datanodes.
 const MAX_REPLY: usize = 128 << 20;

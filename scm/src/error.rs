@@ -8,7 +8,7 @@ use ozone_security::credentials::CredentialError;
 use ozone_security::settings::JOIN_FILE;
 use ozone_security::signer::SignError;
 
-use crate::state_machine::StoreError;
+use crate::state::machine::StoreError;
 
 /// The failure of a request.
 #[derive(Debug, thiserror::Error)]

@@ -8,12 +8,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use ozone_raft::{Group, RaftError, Tenure};
+use ozone_raft::{Group, MemberRole, RaftError, Tenure};
 use prost::Message;
+use uuid::Uuid;
 
 use crate::error::ScmError;
 use crate::lock::Mutex;
-use crate::ops::{Command, Entry, FIRST_VERSION, Reply, ReplyCode};
+use crate::state::ops::{Command, Entry, FIRST_VERSION, Reply, ReplyCode};
 
 /// Delay before a failed read barrier is retried.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -23,6 +24,7 @@ const PROPOSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The Raft group and this SCM's serving state.
 pub(crate) struct Log {
     group: Arc<Group>,
+    scm_id: Uuid,
     /// Set while this SCM is the serving leader.
     tenure: Mutex<Option<Arc<Tenure>>>,
     caught_up: AtomicBool,
@@ -30,9 +32,10 @@ pub(crate) struct Log {
 }
 
 impl Log {
-    pub(crate) fn new(group: Arc<Group>, started_ms: u64) -> Self {
+    pub(crate) fn new(group: Arc<Group>, scm_id: Uuid, started_ms: u64) -> Self {
         Self {
             group,
+            scm_id,
             started_ms,
             tenure: Mutex::default(),
             caught_up: AtomicBool::new(false),
@@ -111,5 +114,26 @@ impl Log {
                 Err(_) => tokio::time::sleep(RETRY_DELAY).await,
             }
         }
+    }
+
+    /// Returns the leader's block service address, if another SCM is known to lead.
+    pub(crate) fn leader_hint(&self) -> Option<String> {
+        let mut members = self.group().members().into_iter();
+        let leader = members.find(|member| member.role == MemberRole::Leader)?;
+        (leader.id != self.scm_id).then_some(leader.info.client_address)
+    }
+
+    /// Returns this SCM's role, or `None` until it has joined the group.
+    pub(crate) fn role(&self) -> Option<MemberRole> {
+        let mut members = self.group().members().into_iter();
+        let own = members.find(|member| member.id == self.scm_id);
+        own.map(|member| member.role)
+    }
+
+    /// Whether this SCM serves as the leader, or follows a leader with a vote and a good replica.
+    pub(crate) fn is_ready(&self) -> bool {
+        let group = self.group();
+        let follows = self.role() == Some(MemberRole::Follower) && group.leader().is_some();
+        self.serving_term().is_some() || (follows && self.has_caught_up() && !group.is_damaged())
     }
 }

@@ -1,11 +1,15 @@
-//! The work behind `ozone admin datanode`, `container`, `pipeline`, `replicationmanager` and `containerbalancer`.
+//! The work behind `ozone admin datanode`, `container`, `pipeline`, `replicationmanager` and `scm`.
 //!
 //! [`crate::service::admin`] has checked that the caller is an administrator, and that this SCM is the leader.
 
-mod abandon;
+mod catalog;
 mod containers;
 mod datanodes;
-mod disks;
-mod fsck;
+mod members;
 mod report;
-mod services;
+
+pub(crate) use catalog::Catalog;
+pub(crate) use containers::ContainerAdmin;
+pub(crate) use datanodes::DatanodeAdmin;
+pub(crate) use members::Membership;
+pub(crate) use report::Reporter;

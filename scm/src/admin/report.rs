@@ -1,26 +1,102 @@
-//! The status, the report that Recon and `ozone doctor` read, and searches for containers by health.
+//! The status, and the report that Recon and `ozone doctor` read.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use ozone_common::ids::{ContainerId, DatanodeId};
+use ozone_backup::Backups;
+use ozone_common::clock::Clock;
+use ozone_common::ids::DatanodeId;
+use ozone_common::sampler::Sampler;
 use ozone_proto::monitor::ReplicaReport;
-use ozone_proto::scm::{
-    DatanodeUsage, DescribeContainersRequest, DescribeContainersResponse, ScmReport, StatusResponse,
-};
+use ozone_proto::scm::{DatanodeUsage, ScmReport, StatusResponse};
+use ozone_raft::Directories;
+use ozone_security::tls::Transport;
 
+use super::{Catalog, DatanodeAdmin};
+use crate::balancer::Balancer;
+use crate::cluster::ClusterMap;
+use crate::config::settings::{Settings, millis};
+use crate::config::storage_dirs::Identity;
+use crate::container::LifeCycleState;
 use crate::container::id_map::IdSet;
-use crate::container::{LifeCycleState, id_to_wire};
-use crate::replication::{ReplicationView, health_of};
-use crate::scm::{CONTAINER_PAGE, Scm};
+use crate::container::replicas::Replicas;
+use crate::epoch::Epochs;
+use crate::log::Log;
+use crate::node::Nodes;
+use crate::replication::{Triage, health_of};
+use crate::safemode::SafeMode;
+use crate::state::machine::Store;
 
-/// Containers that one search visits at most.
-const MAX_VISITED: usize = 100_000;
+/// Describes this SCM and, on the leader, the cluster.
+pub(crate) struct Reporter {
+    identity: Arc<Identity>,
+    settings: Arc<Settings>,
+    clock: Arc<dyn Clock>,
+    transport: Transport,
+    backups: Arc<Backups>,
+    store: Arc<Store>,
+    log: Arc<Log>,
+    nodes: Arc<Nodes>,
+    replicas: Arc<Replicas>,
+    cluster: Arc<ClusterMap>,
+    epochs: Arc<Epochs>,
+    safemode: Arc<SafeMode>,
+    triage: Arc<Triage>,
+    balancer: Arc<Balancer>,
+    catalog: Arc<Catalog>,
+    datanodes: Arc<DatanodeAdmin>,
+    directories: Directories,
+    /// The parts of the report that visit all containers.
+    scans: Sampler<ScmReport>,
+}
 
-impl Scm {
+impl Reporter {
+    #[expect(clippy::too_many_arguments, reason = "names each dependency")]
+    pub(crate) fn new(
+        identity: &Arc<Identity>,
+        settings: &Arc<Settings>,
+        clock: &Arc<dyn Clock>,
+        transport: &Transport,
+        backups: &Arc<Backups>,
+        store: &Arc<Store>,
+        log: &Arc<Log>,
+        nodes: &Arc<Nodes>,
+        replicas: &Arc<Replicas>,
+        cluster: &Arc<ClusterMap>,
+        epochs: &Arc<Epochs>,
+        safemode: &Arc<SafeMode>,
+        triage: &Arc<Triage>,
+        balancer: &Arc<Balancer>,
+        catalog: &Arc<Catalog>,
+        datanodes: &Arc<DatanodeAdmin>,
+        directories: Directories,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            identity: identity.clone(),
+            settings: settings.clone(),
+            clock: clock.clone(),
+            transport: transport.clone(),
+            backups: backups.clone(),
+            store: store.clone(),
+            log: log.clone(),
+            nodes: nodes.clone(),
+            replicas: replicas.clone(),
+            cluster: cluster.clone(),
+            epochs: epochs.clone(),
+            safemode: safemode.clone(),
+            triage: triage.clone(),
+            balancer: balancer.clone(),
+            catalog: catalog.clone(),
+            datanodes: datanodes.clone(),
+            directories,
+            scans: Sampler::default(),
+        })
+    }
+
     pub(crate) async fn status(&self) -> StatusResponse {
         let mut status = self.status_without_containers();
         let settled = self
+            .triage
             .for_each_notable(IdSet::default(), |container| match container.state {
                 LifeCycleState::Open => status.open_containers += 1,
                 LifeCycleState::Closed | LifeCycleState::QuasiClosed => {
@@ -68,12 +144,13 @@ impl Scm {
             .status()
             .into_iter()
             .map(|(id, node)| DatanodeUsage {
-                datanode: Some(self.with_operational_state(id, node.details.as_ref().clone())),
+                datanode: Some(
+                    self.cluster
+                        .with_operational_state(id, node.details.as_ref().clone()),
+                ),
                 health: node.health.to_string(),
                 storage: node.storage,
-                silent_ms: crate::reports::millis(
-                    self.clock.monotonic().saturating_sub(node.last_heartbeat),
-                ),
+                silent_ms: millis(self.clock.monotonic().saturating_sub(node.last_heartbeat)),
                 heard: node.heard,
                 clock_offset_ms: node.clock_offset_ms,
                 report: node.report,
@@ -82,21 +159,22 @@ impl Scm {
             });
         let epoch = self.store.model().epoch().number;
         let suspension = self
+            .epochs
             .dispute()
             .or_else(|| self.store.model().suspension().cloned());
         let safe_mode_manual = self.store.model().safe_mode().entered;
         StatusResponse {
             leader: self.log.serving_term().is_some(),
-            safe_mode: self.in_safe_mode(),
+            safe_mode: self.safemode.is_on(),
             safe_mode_manual,
             epoch,
             suspension,
-            safe_mode_reason: self.safe_mode_reason().unwrap_or_default(),
+            safe_mode_reason: self.safemode.reason().unwrap_or_default(),
             cluster_id: self.identity.cluster_id.clone(),
             datanodes: datanodes.collect(),
             pipelines: pipelines
                 .iter()
-                .map(|p| self.describe_pipeline(p))
+                .map(|p| self.catalog.describe_pipeline(p))
                 .collect(),
             pending_deleted_blocks: pending,
             open_containers: 0,
@@ -107,11 +185,11 @@ impl Scm {
 
     /// `containers` is absent from a leader's report until a scan has ended.
     pub(crate) async fn report(self: &Arc<Self>) -> ScmReport {
-        let member = self.log.group().report(&self.host.directories).await;
+        let member = self.log.group().report(&self.directories).await;
         let replica = Some(ReplicaReport {
-            server: Some(self.host.transport.report(self.clock.wall_ms())),
+            server: Some(self.transport.report(self.clock.wall_ms())),
             cluster_id: self.identity.cluster_id.clone(),
-            backups: Some(self.host.backups.report()),
+            backups: Some(self.backups.report()),
             ..member
         });
         if self.log.serving_term().is_none() {
@@ -120,24 +198,25 @@ impl Scm {
                 ..ScmReport::default()
             };
         }
-        let scanned = self.host.scans.get(self.clone().scan()).await;
+        let scanned = self.scans.get(self.clone().scan()).await;
         ScmReport {
             replica,
             status: Some(self.status_without_containers()),
-            balancer: Some(self.balancer_status()),
-            dead_interval_ms: crate::reports::millis(self.settings.health_timeouts.dead),
+            balancer: Some(self.balancer.balancer_status()),
+            dead_interval_ms: millis(self.settings.health_timeouts.dead),
             open_containers: self.open_containers_by_pipeline().collect(),
             ..scanned.unwrap_or_default()
         }
     }
 
     async fn scan(self: Arc<Self>) -> Option<ScmReport> {
-        let min_replication = self.min_replication().nodes() as u32;
+        let min_replication = self.cluster.min_replication().nodes() as u32;
         Some(ScmReport {
             min_replication,
-            containers: Some(self.container_report(health_of).await),
-            drains: self.all_drain_progress().await.datanodes,
+            containers: Some(self.catalog.container_report(health_of).await),
+            drains: self.datanodes.all_drain_progress().await.datanodes,
             blocked: self
+                .datanodes
                 .blocked_drains()
                 .await
                 .iter()
@@ -154,54 +233,5 @@ impl Scm {
             .pipelines()
             .map(|pipeline| (pipeline.id.to_string(), count(pipeline.id)));
         counts.collect::<Vec<_>>().into_iter()
-    }
-
-    pub(crate) async fn describe_containers(
-        &self,
-        request: &DescribeContainersRequest,
-    ) -> DescribeContainersResponse {
-        let (mut response, nodes) = (DescribeContainersResponse::default(), &self.node_views());
-        let count = (request.count as usize).clamp(1, CONTAINER_PAGE);
-        let mut next = u64::try_from(request.start).unwrap_or(0);
-        let wants_healthy =
-            request.health.is_empty() || request.health.iter().any(|it| it == "HEALTHY");
-        let unsettled = (!wants_healthy).then(|| self.unsettled());
-        for _ in 0..MAX_VISITED / CONTAINER_PAGE {
-            let page: Vec<_> = {
-                let (model, from) = (self.store.model(), ContainerId(next));
-                match &unsettled {
-                    Some(ids) => ids
-                        .iter_from(from)
-                        .filter_map(|(id, ())| model.container(id))
-                        .take(CONTAINER_PAGE)
-                        .collect(),
-                    None => model.containers_from(from).take(CONTAINER_PAGE).collect(),
-                }
-            };
-            for container in &page {
-                if response.containers.len() == count {
-                    response.next = id_to_wire(container.id);
-                    return response;
-                }
-                let replicas = &self.replicas.of(container);
-                let view = ReplicationView {
-                    container,
-                    replicas,
-                    nodes,
-                };
-                let health = health_of(&view, self.surveys.watermark(&view));
-                if request.health.is_empty() || request.health.iter().any(|wanted| wanted == health)
-                {
-                    response.containers.push(self.describe(container, nodes));
-                }
-                next = container.id.0 + 1;
-            }
-            if page.len() < CONTAINER_PAGE {
-                return response;
-            }
-            tokio::task::yield_now().await;
-        }
-        response.next = id_to_wire(ContainerId(next));
-        response
     }
 }

@@ -1,6 +1,5 @@
 //! The CAs of a running SCM, which a rotation replaces.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ozone_common::worker::WorkError;
@@ -9,35 +8,21 @@ use tokio::sync::{Mutex, watch};
 
 use super::Authority;
 use crate::error::ScmError;
-use crate::scm::Scm;
 
+/// The loaded CAs, and the only writer of their files.
 pub(crate) struct Authorities {
     /// `None` if this SCM has no sub-CA.
     current: watch::Sender<Option<Arc<Authority>>>,
     /// Held while the files change.
     files: Arc<Mutex<()>>,
-    /// Held during an administrator's request.
-    pub(super) rotating: Mutex<()>,
-    /// Held while a token yields a certificate, and during a revocation, which would otherwise miss it.
-    pub(super) joining: Mutex<()>,
-    /// The ids of the servers that have been silent since their renewal under a new root. They may not have saved it.
-    pub(super) unconfirmed: Mutex<BTreeSet<String>>,
 }
 
 impl Authorities {
-    pub(crate) fn new(loaded: Option<Authority>) -> Self {
-        Self {
+    pub(crate) fn new(loaded: Option<Authority>) -> Arc<Self> {
+        Arc::new(Self {
             current: watch::Sender::new(loaded.map(Arc::new)),
             files: Arc::default(),
-            rotating: Mutex::default(),
-            joining: Mutex::default(),
-            unconfirmed: Mutex::default(),
-        }
-    }
-
-    /// Records that the server `id` runs, and so completes or repeats its renewal.
-    pub(crate) async fn confirm(&self, id: &str) {
-        self.unconfirmed.lock().await.remove(id);
+        })
     }
 
     /// Waits until the CAs meet `condition`.
@@ -50,11 +35,9 @@ impl Authorities {
             }
         }
     }
-}
 
-impl Scm {
-    pub(crate) fn authority(&self) -> Result<Arc<Authority>, ScmError> {
-        let current = self.authorities.current.borrow().clone();
+    pub(crate) fn current(&self) -> Result<Arc<Authority>, ScmError> {
+        let current = self.current.borrow().clone();
         current.ok_or_else(|| {
             ScmError::Authority(
                 "this SCM has no sub-CA: restore scm/sub-ca, or run `ozone scm --bootstrap`"
@@ -63,9 +46,9 @@ impl Scm {
         })
     }
 
-    /// Like [`Self::authority`], but fails while security is off.
+    /// Like [`Self::current`], but fails while security is off.
     pub(super) fn secure_authority(&self) -> Result<Arc<Authority>, ScmError> {
-        let authority = self.authority()?;
+        let authority = self.current()?;
         match authority.policy.trust_level {
             TrustLevel::Authenticated => Ok(authority),
             TrustLevel::Unauthenticated => Err(ScmError::Refused(
@@ -77,7 +60,7 @@ impl Scm {
 
     /// Returns the CA chain as PEM, or an empty list if this SCM has no CA.
     pub(crate) fn authority_certificates(&self) -> Vec<String> {
-        self.authority().map(|it| it.chain()).unwrap_or_default()
+        self.current().map(|it| it.chain()).unwrap_or_default()
     }
 
     /// Runs a blocking `change` of the files, and loads them again, also if the caller is cancelled.
@@ -85,8 +68,8 @@ impl Scm {
         &self,
         change: impl FnOnce(&Authority) -> Result<T, WorkError> + Send + 'static,
     ) -> Result<T, ScmError> {
-        let files = self.authorities.files.clone().lock_owned().await;
-        let (old, current) = (self.authority()?, self.authorities.current.clone());
+        let files = self.files.clone().lock_owned().await;
+        let (old, current) = (self.current()?, self.current.clone());
         let done = ozone_kv::blocking(move || -> Result<T, WorkError> {
             let _files = files;
             let value = change(&old)?;

@@ -1,7 +1,9 @@
 //! Creates join tokens, and exchanges them for certificates.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 
+use ozone_common::clock::Clock;
 use ozone_proto::scm::{
     CreateJoinTokenRequest, RedeemJoinTokenRequest, Revocation, SignCertificateRequest,
     SignCertificateResponse,
@@ -15,12 +17,14 @@ use ozone_security::subtree::Subtree;
 use ozone_security::summary::Summary;
 
 use super::records::Record;
-use super::{FOLLOW_MS, millis, request_der};
+use super::{Authorities, CertificateRecords, FOLLOW_MS, Issuer, Revocations, request_der};
+use crate::config::settings::millis;
 use crate::error::ScmError;
-use crate::ops::join_tokens::JOIN_PERIOD_MS;
-use crate::ops::{AddJoinToken, Command, UseJoinToken};
-use crate::rows::{JoinTokenRecord, JoinTokenUse, Origin};
-use crate::scm::Scm;
+use crate::log::Log;
+use crate::state::machine::Store;
+use crate::state::ops::join_tokens::JOIN_PERIOD_MS;
+use crate::state::ops::{AddJoinToken, Command, UseJoinToken};
+use crate::state::rows::{JoinTokenRecord, JoinTokenUse, Origin};
 
 /// Maximum size of a host name with its signing request, in bytes.
 const MAX_REQUEST: usize = 4096;
@@ -63,7 +67,38 @@ fn replaces(new: &Summary, old: &Summary) -> bool {
     role == old.subject.role && role != Role::ScmSub && old.key != new.key && !is_same_server
 }
 
-impl Scm {
+/// Admits new hosts by their tokens.
+pub(crate) struct JoinTokens {
+    clock: Arc<dyn Clock>,
+    store: Arc<Store>,
+    log: Arc<Log>,
+    authorities: Arc<Authorities>,
+    records: Arc<CertificateRecords>,
+    revocations: Arc<Revocations>,
+    issuer: Arc<Issuer>,
+}
+
+impl JoinTokens {
+    pub(crate) fn new(
+        clock: &Arc<dyn Clock>,
+        store: &Arc<Store>,
+        log: &Arc<Log>,
+        authorities: &Arc<Authorities>,
+        records: &Arc<CertificateRecords>,
+        revocations: &Arc<Revocations>,
+        issuer: &Arc<Issuer>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            clock: clock.clone(),
+            store: store.clone(),
+            log: log.clone(),
+            authorities: authorities.clone(),
+            records: records.clone(),
+            revocations: revocations.clone(),
+            issuer: issuer.clone(),
+        })
+    }
+
     pub(crate) async fn create_join_token(
         &self,
         request: &CreateJoinTokenRequest,
@@ -141,10 +176,10 @@ impl Scm {
             host: usage.by.host.clone(),
             ..Origin::default()
         };
-        let _joining = self.authorities.joining.lock().await;
+        let _joining = self.revocations.lock_joins().await;
         let earlier = check_count(self.joins_from(source).await?, &origin)?;
         self.log.propose(Command::UseJoinToken(usage)).await?;
-        let issued = self.sign_certificate(request, None, origin).await?;
+        let issued = self.issuer.sign_certificate(request, None, origin).await?;
         self.revoke_replaced(&issued, &earlier).await?;
         Ok(issued)
     }
@@ -156,9 +191,11 @@ impl Scm {
         bundle: &Summary,
         source: IpAddr,
     ) -> Result<SignCertificateResponse, ScmError> {
-        let _joining = self.authorities.joining.lock().await;
+        let _joining = self.revocations.lock_joins().await;
         self.log.require_leader()?;
-        self.check_may_enrol(bundle, &request.node_type).await?;
+        self.revocations
+            .check_may_enrol(bundle, &request.node_type)
+            .await?;
         let records = self.joins_from(source).await?;
         let own = records
             .iter()
@@ -179,7 +216,10 @@ impl Scm {
         }
         let origin = own.origin.clone();
         let earlier = check_count(records, &origin)?;
-        let issued = self.sign_certificate(request, Some(bundle), origin).await?;
+        let issued = self
+            .issuer
+            .sign_certificate(request, Some(bundle), origin)
+            .await?;
         self.revoke_replaced(&issued, &earlier).await?;
         Ok(issued)
     }
@@ -187,12 +227,13 @@ impl Scm {
     /// Returns the certificates that tokens have yielded to the hosts at `source`, without their renewals.
     async fn joins_from(&self, source: IpAddr) -> Result<Vec<Record>, ScmError> {
         let address = source.to_string();
-        self.records_where(move |row| {
-            row.origin
-                .as_ref()
-                .is_some_and(|it| it.address == address && !it.token.is_empty())
-        })
-        .await
+        self.records
+            .records_where(move |row| {
+                row.origin
+                    .as_ref()
+                    .is_some_and(|it| it.address == address && !it.token.is_empty())
+            })
+            .await
     }
 
     /// SCM renews a replaced certificate no more. Servers accept it until a running client has reloaded its file.
@@ -203,12 +244,12 @@ impl Scm {
     ) -> Result<(), ScmError> {
         let new = Summary::of(&from_pem(&issued.certificate_pem)?)?;
         let at_ms = self.clock.wall_ms() + FOLLOW_MS;
-        let policy = self.authority()?.policy;
+        let policy = self.authorities.current()?.policy;
         let longest = at_ms.saturating_add(millis(policy.authority.max(policy.server)));
         let revocations: Vec<_> = earlier
             .iter()
             .map(|it| &it.summary)
-            .filter(|old| replaces(&new, old) && self.check_not_revoked(old).is_ok())
+            .filter(|old| replaces(&new, old) && self.revocations.check_not_revoked(old).is_ok())
             .map(|old| Revocation {
                 serial: old.lineage.serial,
                 at_ms,
@@ -217,7 +258,7 @@ impl Scm {
                 ..Revocation::default()
             })
             .collect();
-        self.revoke(revocations).await
+        self.revocations.revoke(revocations).await
     }
 }
 

@@ -9,11 +9,15 @@ mod records;
 mod revocation;
 mod rotation;
 mod signing;
+pub(crate) mod transport;
+mod upkeep;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use ozone_common::config::Config;
+use ozone_common::disk::Disk;
+use ozone_common::version_file::VersionFile;
 use ozone_security::ca::{CertificateAuthority, Grant, TrustLevel};
 use ozone_security::chain::serial;
 use ozone_security::credentials::{CredentialError, Credentials, Owner, to_pem};
@@ -22,10 +26,14 @@ use ozone_security::settings::{local_hostname, tls_enabled};
 use ozone_security::summary::Summary;
 
 pub(crate) use self::current::Authorities;
-pub(crate) use self::rotation::AuthorityUpkeep;
-pub(crate) use self::signing::request_der;
+pub(crate) use self::join::JoinTokens;
+pub(crate) use self::records::CertificateRecords;
+pub(crate) use self::revocation::Revocations;
+pub(crate) use self::rotation::RootRotation;
+pub(crate) use self::signing::{Issuer, request_der};
+pub(crate) use self::upkeep::AuthorityUpkeep;
+use crate::config::storage_dirs::{Identity, Layout};
 use crate::error::StartError;
-use crate::storage_dirs::Identity;
 
 /// Serial number of the first SCM's sub-CA.
 const FIRST_SUB_SERIAL: u64 = ozone_security::ca::ROOT_SERIAL + 1;
@@ -235,10 +243,6 @@ fn primary_of(credentials: &Credentials) -> String {
         .unwrap_or_default()
 }
 
-fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
-}
-
 fn load(dir: &Path) -> Result<Option<CertificateAuthority>, StartError> {
     let loaded = Credentials::load(dir).map_err(fail(dir))?;
     loaded
@@ -254,4 +258,21 @@ fn subject(role: Role, host: String, id: String, identity: &Identity) -> Subject
         id,
         cluster_id: identity.cluster_id.clone(),
     }
+}
+
+/// Writes the serial number of the sub-CA to `VERSION`. Blocking.
+pub(crate) fn record_serial(
+    layout: &Layout,
+    policy: CertificatePolicy,
+    disk: &dyn Disk,
+) -> Result<(), StartError> {
+    if let Some(authority) = Authority::load(&layout.authority, policy)? {
+        VersionFile::set_extra(
+            disk,
+            &layout.version,
+            "scmCertSerialId",
+            &authority.serial()?,
+        )?;
+    }
+    Ok(())
 }

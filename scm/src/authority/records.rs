@@ -1,7 +1,9 @@
 //! The certificates on record: their list, and the bound on their number.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
+use std::sync::Arc;
 
+use ozone_common::clock::Clock;
 use ozone_proto::scm::{CertificateInfo, CertificateList};
 use ozone_security::credentials::from_pem;
 use ozone_security::digest;
@@ -9,10 +11,12 @@ use ozone_security::hosts::certified_hosts;
 use ozone_security::summary::Summary;
 use ozone_security::trust::covers;
 
+use super::Authorities;
 use crate::error::ScmError;
-use crate::ops::{ChangeTrust, Command};
-use crate::rows::{CertificateRow, Origin, TrustRow};
-use crate::scm::Scm;
+use crate::log::Log;
+use crate::state::machine::Store;
+use crate::state::ops::{ChangeTrust, Command};
+use crate::state::rows::{CertificateRow, Origin, TrustRow};
 
 /// How long a record outlasts its certificate.
 const RETENTION_MS: u64 = 30 * 24 * 3600 * 1000;
@@ -121,7 +125,29 @@ fn parse(
     Ok(records)
 }
 
-impl Scm {
+/// Reads and prunes the records of issued certificates.
+pub(crate) struct CertificateRecords {
+    clock: Arc<dyn Clock>,
+    store: Arc<Store>,
+    log: Arc<Log>,
+    authorities: Arc<Authorities>,
+}
+
+impl CertificateRecords {
+    pub(crate) fn new(
+        clock: &Arc<dyn Clock>,
+        store: &Arc<Store>,
+        log: &Arc<Log>,
+        authorities: &Arc<Authorities>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            clock: clock.clone(),
+            store: store.clone(),
+            log: log.clone(),
+            authorities: authorities.clone(),
+        })
+    }
+
     /// Returns the stored certificates and this SCM's own chain, newest first.
     pub(super) async fn certificate_records(&self) -> Result<Vec<Record>, ScmError> {
         self.records_where(|_| true).await
@@ -133,7 +159,7 @@ impl Scm {
         wanted: impl Fn(&CertificateRow) -> bool + Send + 'static,
     ) -> Result<Vec<Record>, ScmError> {
         let (store, now_ms) = (self.store.clone(), self.clock.wall_ms());
-        let own = self.authority_certificates().into_iter();
+        let own = self.authorities.authority_certificates().into_iter();
         let read = ozone_kv::blocking(move || {
             let mut rows = store.certificates()?;
             rows.extend(own.map(|pem| CertificateRow {

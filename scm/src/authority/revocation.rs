@@ -1,7 +1,9 @@
 //! Revokes certificates, and supplies the trust list.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
+use ozone_common::clock::Clock;
 use ozone_common::config::HostPort;
 use ozone_proto::scm::{CertificateList, Revocation, RevokeCertificatesRequest, TrustList};
 use ozone_security::hosts::addresses_of;
@@ -9,12 +11,14 @@ use ozone_security::identity::Role;
 use ozone_security::summary::Summary;
 use ozone_security::trust::{covers, missing_from};
 
-use super::millis;
 use super::records::{Record, Status, usable_lineages};
 use super::signing::is_unrecorded;
+use super::{Authorities, CertificateRecords};
+use crate::config::settings::millis;
 use crate::error::ScmError;
-use crate::ops::ChangeTrust;
-use crate::scm::Scm;
+use crate::log::Log;
+use crate::state::machine::Store;
+use crate::state::ops::ChangeTrust;
 
 /// The longest user name or server id in a revocation, in bytes.
 const MAX_ID: usize = 256;
@@ -96,10 +100,42 @@ fn targets_on(names: &BTreeSet<String>, records: &[Record]) -> Option<BTreeSet<T
     found
 }
 
-impl Scm {
+/// Decides which certificates are still trusted.
+pub(crate) struct Revocations {
+    clock: Arc<dyn Clock>,
+    store: Arc<Store>,
+    log: Arc<Log>,
+    authorities: Arc<Authorities>,
+    records: Arc<CertificateRecords>,
+    joining: tokio::sync::Mutex<()>,
+}
+
+impl Revocations {
+    pub(crate) fn new(
+        clock: &Arc<dyn Clock>,
+        store: &Arc<Store>,
+        log: &Arc<Log>,
+        authorities: &Arc<Authorities>,
+        records: &Arc<CertificateRecords>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            clock: clock.clone(),
+            store: store.clone(),
+            log: log.clone(),
+            authorities: authorities.clone(),
+            records: records.clone(),
+            joining: tokio::sync::Mutex::default(),
+        })
+    }
+
+    /// Held while a token yields a certificate, and during a revocation, which would otherwise miss it.
+    pub(super) async fn lock_joins(&self) -> tokio::sync::MutexGuard<'_, ()> {
+        self.joining.lock().await
+    }
+
     /// Returns the list for servers and clients. It names a new root only once this SCM can sign under it.
     pub(crate) fn trust_list(&self) -> Result<TrustList, ScmError> {
-        let authority = self.authority()?;
+        let authority = self.authorities.current()?;
         let own = authority.sub.credentials();
         let mut revocations = self.store.model().trust().revocations.clone();
         let now_ms = self.clock.wall_ms();
@@ -169,7 +205,13 @@ impl Scm {
             record.summary.subject.role.node_type() == node_type
                 && newer.iter().any(|it| covers(it, &record.summary))
         };
-        match self.certificate_records().await?.iter().any(is_revoked) {
+        match self
+            .records
+            .certificate_records()
+            .await?
+            .iter()
+            .any(is_revoked)
+        {
             true => Err(ScmError::Refused(format!(
                 "a server with the role {node_type} was revoked after this host used its token: join with a new token"
             ))),
@@ -182,9 +224,9 @@ impl Scm {
         &self,
         request: &RevokeCertificatesRequest,
     ) -> Result<CertificateList, ScmError> {
-        self.secure_authority()?;
-        let _joining = self.authorities.joining.lock().await;
-        let mut records = self.certificate_records().await?;
+        self.authorities.secure_authority()?;
+        let _joining = self.lock_joins().await;
+        let mut records = self.records.certificate_records().await?;
         let targets = match request.serial == 0 && request.id.is_empty() && !request.host.is_empty()
         {
             true => self.targets_of_host(&request.host, &records).await?,
@@ -205,7 +247,7 @@ impl Scm {
         }
         Ok(CertificateList {
             revocations,
-            ..self.describe_certificates(&records)
+            ..self.records.describe_certificates(&records)
         })
     }
 
@@ -213,11 +255,12 @@ impl Scm {
         if revoke.is_empty() {
             return Ok(());
         }
-        self.change_trust(ChangeTrust {
-            revoke,
-            ..ChangeTrust::default()
-        })
-        .await
+        self.records
+            .change_trust(ChangeTrust {
+                revoke,
+                ..ChangeTrust::default()
+            })
+            .await
     }
 
     async fn targets_of_host(
@@ -253,7 +296,7 @@ impl Scm {
 
     /// Fails for a member of the group.
     fn revocation(&self, (serial, id): Target, records: &[Record]) -> Result<Revocation, ScmError> {
-        let policy = self.authority()?.policy;
+        let policy = self.authorities.current()?.policy;
         if let Some(address) = self.member_address(&id) {
             return Err(ScmError::Refused(format!(
                 "SCM {id} at {address} is a member of the group: run `ozone admin scm decommission` first. If it was restored \
@@ -284,7 +327,7 @@ impl Scm {
 
     /// Revokes the certificates of an OM. Refuses the id of any other holder.
     pub(crate) async fn revoke_om(&self, uuid: &str) -> Result<CertificateList, ScmError> {
-        let records = self.certificate_records().await?;
+        let records = self.records.certificate_records().await?;
         let is_other = records
             .iter()
             .any(|it| it.summary.subject.id == uuid && it.summary.subject.role != Role::Om);

@@ -3,33 +3,28 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
+use ozone_common::clock::Clock;
 use ozone_common::disk::{RealDisk, set_aside};
-use ozone_common::worker::{Next, WorkError, Worker};
+use ozone_common::worker::WorkError;
 use ozone_proto::scm::{CertificateList, RotateRootRequest};
 use ozone_security::ca::{Grant, TrustLevel};
 use ozone_security::credentials::{Credentials, Owner, from_pem, to_pem};
 use ozone_security::identity::Role;
 use ozone_security::settings::local_hostname;
-use ozone_security::signer::{CertificateSpec, Signer};
-use ozone_security::summary::Summary;
-use tokio_util::sync::CancellationToken;
 
 use super::records::{Record, Status};
-use super::{Authority, Dirs, FOLLOW_MS, subject};
+use super::{
+    Authorities, Authority, CertificateRecords, Dirs, FOLLOW_MS, Issuer, Revocations, subject,
+};
+use crate::config::storage_dirs::Identity;
 use crate::error::ScmError;
-use crate::members::Members;
-use crate::ops::ChangeTrust;
-use crate::rows::RootRow;
-use crate::scm::Scm;
-use crate::server::{ScmOptions, blocking};
-use crate::setup::record_serial;
-use crate::storage_dirs::Layout;
+use crate::log::Log;
+use crate::state::machine::Store;
+use crate::state::ops::ChangeTrust;
+use crate::state::rows::RootRow;
 
-const INTERVAL: Duration = Duration::from_secs(1);
 /// How long the start of a rotation waits for the leader's new sub-CA.
 const SUB_CA_TIMEOUT: Duration = Duration::from_secs(3);
-const PRUNE_INTERVAL: Duration = Duration::from_secs(600);
 
 impl Authority {
     /// Creates the next root in a directory of its own, because its rotation may not be committed. Blocking.
@@ -49,7 +44,7 @@ impl Authority {
     }
 
     /// Moves the staged root into place if it is `next`. Blocking.
-    fn promote_root(&self, next: &RootRow) -> Result<(), WorkError> {
+    pub(super) fn promote_root(&self, next: &RootRow) -> Result<(), WorkError> {
         let dirs = Dirs::below(&self.base);
         if let Some(staged) = Credentials::load(&dirs.next_root)?
             && staged.summary()?.root_ms == next.created_ms
@@ -78,15 +73,53 @@ impl Authority {
     }
 }
 
-impl Scm {
+/// Starts and finishes rotations.
+pub(crate) struct RootRotation {
+    identity: Arc<Identity>,
+    clock: Arc<dyn Clock>,
+    store: Arc<Store>,
+    log: Arc<Log>,
+    authorities: Arc<Authorities>,
+    records: Arc<CertificateRecords>,
+    revocations: Arc<Revocations>,
+    issuer: Arc<Issuer>,
+    /// Held during an administrator's request.
+    rotating: tokio::sync::Mutex<()>,
+}
+
+impl RootRotation {
+    #[expect(clippy::too_many_arguments, reason = "names each dependency")]
+    pub(crate) fn new(
+        identity: &Arc<Identity>,
+        clock: &Arc<dyn Clock>,
+        store: &Arc<Store>,
+        log: &Arc<Log>,
+        authorities: &Arc<Authorities>,
+        records: &Arc<CertificateRecords>,
+        revocations: &Arc<Revocations>,
+        issuer: &Arc<Issuer>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            identity: identity.clone(),
+            clock: clock.clone(),
+            store: store.clone(),
+            log: log.clone(),
+            authorities: authorities.clone(),
+            records: records.clone(),
+            revocations: revocations.clone(),
+            issuer: issuer.clone(),
+            rotating: tokio::sync::Mutex::default(),
+        })
+    }
+
     /// Starts or finishes a rotation. Returns the certificates whose holders have none under the new root.
     pub(crate) async fn rotate_root(
         &self,
         request: &RotateRootRequest,
     ) -> Result<CertificateList, ScmError> {
-        self.secure_authority()?;
-        let _rotating = self.authorities.rotating.lock().await;
-        let mut holders = self.certificate_records().await?;
+        self.authorities.secure_authority()?;
+        let _rotating = self.rotating.lock().await;
+        let mut holders = self.records.certificate_records().await?;
         holders.retain(|it| it.status == Status::Valid && !it.summary.is_root);
         let next = self.store.model().trust().next_root.clone();
         match next {
@@ -98,7 +131,7 @@ impl Scm {
             }
             Some(next) if request.finish || !request.force => {
                 let finishes = request.finish && !request.dry_run;
-                let unconfirmed = self.authorities.unconfirmed.lock().await.clone();
+                let unconfirmed = self.issuer.unconfirmed_servers().await;
                 let is_renewed = |it: &mut Record| {
                     it.summary.root_ms >= next.created_ms
                         && !unconfirmed.contains(&it.summary.subject.id)
@@ -106,11 +139,12 @@ impl Scm {
                 let renewed: Vec<_> = holders.extract_if(.., is_renewed).collect();
                 if finishes {
                     self.check_followed(&next, &holders, &renewed, request.force)?;
-                    self.change_trust(ChangeTrust {
-                        finish: Some(next),
-                        ..ChangeTrust::default()
-                    })
-                    .await?;
+                    self.records
+                        .change_trust(ChangeTrust {
+                            finish: Some(next),
+                            ..ChangeTrust::default()
+                        })
+                        .await?;
                     holders
                         .iter_mut()
                         .for_each(|it| it.status = Status::Retired);
@@ -123,14 +157,14 @@ impl Scm {
                     .await?
             }
         }
-        Ok(self.describe_certificates(&holders))
+        Ok(self.records.describe_certificates(&holders))
     }
 
     async fn start_rotation(&self, unfinished_ms: u64) -> Result<(), ScmError> {
         self.retire_old_root().await?;
         let (serial, newest_ms) = (
-            self.next_serial().await?,
-            self.trust_list()?.signing_root_ms,
+            self.issuer.next_serial().await?,
+            self.revocations.trust_list()?.signing_root_ms,
         );
         // A chain is built by names, so each CA needs its own.
         let host = format!("{}-{serial}", local_hostname());
@@ -143,20 +177,22 @@ impl Scm {
             ),
             serial,
             now_ms: self.clock.wall_ms().max(newest_ms.max(unfinished_ms) + 1),
-            lifetime: self.authority()?.policy.authority,
+            lifetime: self.authorities.current()?.policy.authority,
             trust_level: TrustLevel::Authenticated,
         };
         let root = self
+            .authorities
             .change_authority(move |it| it.stage_root(&grant))
             .await?;
-        self.change_trust(ChangeTrust {
-            start: Some(root),
-            ..ChangeTrust::default()
-        })
-        .await?;
+        self.records
+            .change_trust(ChangeTrust {
+                start: Some(root),
+                ..ChangeTrust::default()
+            })
+            .await?;
         // A renewal that follows the reply is then under the new root.
         tokio::select! {
-            () = self.authorities.wait_for(|it| self.is_under_newest_root(&it.sub)) => {}
+            () = self.authorities.wait_for(|it| self.issuer.is_under_newest_root(&it.sub)) => {}
             () = self.clock.sleep(SUB_CA_TIMEOUT) => {}
         }
         Ok(())
@@ -201,98 +237,18 @@ impl Scm {
     }
 
     /// Applies a finished rotation to this SCM's files.
-    async fn retire_old_root(&self) -> Result<(), ScmError> {
-        let own = self.trust_list()?;
+    pub(super) async fn retire_old_root(&self) -> Result<(), ScmError> {
+        let own = self.revocations.trust_list()?;
         let root = self.store.model().trust().root.clone();
         match root
             .filter(|it| own.oldest_root_ms < it.created_ms && it.created_ms <= own.signing_root_ms)
         {
             Some(root) => {
-                self.change_authority(move |it| it.retire_before(&root))
+                self.authorities
+                    .change_authority(move |it| it.retire_before(&root))
                     .await
             }
             None => Ok(()),
         }
-    }
-}
-
-/// The worker that makes this SCM follow a rotation, and prunes the records on the leader.
-pub(crate) struct AuthorityUpkeep {
-    scm: Arc<Scm>,
-    options: ScmOptions,
-    /// Monotonic time.
-    pruned: Duration,
-}
-
-impl AuthorityUpkeep {
-    pub(crate) fn new(scm: Arc<Scm>, options: ScmOptions) -> Self {
-        Self {
-            pruned: scm.clock.monotonic(),
-            scm,
-            options,
-        }
-    }
-
-    async fn follow(&self) -> Result<(), WorkError> {
-        let scm = &self.scm;
-        scm.retire_old_root().await?;
-        let own_ms = scm.trust_list()?.signing_root_ms;
-        let next = scm.store.model().trust().next_root.clone();
-        let Some(next) = next.filter(|it| it.created_ms > own_ms) else {
-            return Ok(());
-        };
-        let wanted = CertificateSpec {
-            role: Role::ScmSub,
-            id: scm.identity.scm_id.to_string(),
-            hosts: vec![format!(
-                "{}-{}",
-                local_hostname(),
-                Summary::of(&from_pem(&next.pem)?)?.serial
-            )],
-            valid: None,
-        };
-        scm.change_authority(move |it| it.promote_root(&next))
-            .await?;
-        let signer = Signer {
-            scm: scm
-                .log
-                .group()
-                .members()
-                .into_iter()
-                .map(|it| it.info.client_address)
-                .collect(),
-            net: self.options.net.clone(),
-            clock: scm.clock.clone(),
-            rng: scm.rng.clone(),
-        };
-        let sub = signer
-            .sign(&wanted, scm.host.transport.client.clone())
-            .await?;
-        scm.change_authority(move |it| Ok(Authority::save_sub(&it.base, &sub)?))
-            .await?;
-        tracing::info!("this SCM signs under the new root");
-        let (options, policy) = (self.options.clone(), scm.authority()?.policy);
-        let record = move || {
-            let layout = Layout::new(&options.config, &Members::find(&options.config)?)?;
-            record_serial(&layout, policy, options.disk.as_ref())
-        };
-        Ok(blocking(record).await?)
-    }
-}
-
-#[async_trait]
-impl Worker for AuthorityUpkeep {
-    fn name(&self) -> String {
-        "authority".to_owned()
-    }
-
-    async fn work(&mut self, gate: &CancellationToken) -> Result<Next, WorkError> {
-        gate.run_until_cancelled(self.follow()).await.transpose()?;
-        let (log, now) = (&self.scm.log, self.scm.clock.monotonic());
-        if now > self.pruned + PRUNE_INTERVAL && log.serving_term().is_some() {
-            self.pruned = now;
-            self.scm.prune_certificates().await?;
-        }
-        Ok(Next::After(INTERVAL))
     }
 }

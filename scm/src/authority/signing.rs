@@ -1,26 +1,32 @@
 //! Issues certificates on request. The leader takes the serial number from a replicated counter, and stores the
 //! certificate through Raft.
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use ozone_common::clock::Clock;
+use ozone_common::rng::{OsRng, Rng};
 use ozone_proto::scm::scm_peer_service_client::ScmPeerServiceClient;
 use ozone_proto::scm::{SignCertificateRequest, SignCertificateResponse, SignWithRootRequest};
+use ozone_rpc::channel::Channels;
 use ozone_security::ca::{CertificateAuthority, Grant};
+use ozone_security::credentials::Credentials;
 use ozone_security::credentials::to_pem;
 use ozone_security::identity::Role;
-
-use ozone_common::rng::{OsRng, Rng};
-use ozone_security::credentials::Credentials;
 use ozone_security::kerberos::LOGIN_HOST;
 use ozone_security::summary::{Lineage, Summary};
 
-use super::{FIRST_SUB_SERIAL, millis, primary_of, subject};
+use super::{Authorities, FIRST_SUB_SERIAL, Revocations, primary_of, subject};
+use crate::config::settings::millis;
+use crate::config::storage_dirs::Identity;
 use crate::error::ScmError;
-use crate::ops::{Command, SequenceRange, StoreCertificate, sequence};
-use crate::rows::Origin;
-use crate::scm::Scm;
+use crate::log::Log;
+use crate::state::machine::Store;
+use crate::state::ops::{Command, SequenceRange, StoreCertificate, sequence};
+use crate::state::rows::Origin;
 
 /// Maximum lifetime of the certificate for a Kerberos ticket.
 const MAX_LOGIN: Duration = Duration::from_secs(24 * 3600);
@@ -78,7 +84,41 @@ fn lineage_of(grant: &Grant, valid_ms: u64, requester: Option<&Summary>) -> Line
     }
 }
 
-impl Scm {
+/// Signs certificates.
+pub(crate) struct Issuer {
+    identity: Arc<Identity>,
+    clock: Arc<dyn Clock>,
+    channels: Arc<Channels>,
+    store: Arc<Store>,
+    log: Arc<Log>,
+    authorities: Arc<Authorities>,
+    revocations: Arc<Revocations>,
+    /// The ids of the servers that have been silent since their renewal under a new root. They may not have saved it.
+    unconfirmed: tokio::sync::Mutex<BTreeSet<String>>,
+}
+
+impl Issuer {
+    pub(crate) fn new(
+        identity: &Arc<Identity>,
+        clock: &Arc<dyn Clock>,
+        channels: &Arc<Channels>,
+        store: &Arc<Store>,
+        log: &Arc<Log>,
+        authorities: &Arc<Authorities>,
+        revocations: &Arc<Revocations>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            identity: identity.clone(),
+            clock: clock.clone(),
+            channels: channels.clone(),
+            store: store.clone(),
+            log: log.clone(),
+            authorities: authorities.clone(),
+            revocations: revocations.clone(),
+            unconfirmed: tokio::sync::Mutex::default(),
+        })
+    }
+
     /// Issues a client's next certificate. One with a chosen period keeps its end.
     pub(crate) async fn renew_certificate(
         &self,
@@ -90,7 +130,7 @@ impl Scm {
         // Earlier releases did not record whether the period was chosen.
         let has_default_period = !is_unrecorded(current.serial)
             && current.expires_ms.saturating_sub(current.issued_ms)
-                >= millis(self.authority()?.policy.server);
+                >= millis(self.authorities.current()?.policy.server);
         let assumed_ms = if has_default_period {
             u64::MAX
         } else {
@@ -106,6 +146,16 @@ impl Scm {
             ..Default::default()
         };
         self.sign_certificate(request, Some(&current), origin).await
+    }
+
+    /// Records that the server `id` runs, and so completes or repeats its renewal.
+    pub(crate) async fn confirm(&self, id: &str) {
+        self.unconfirmed.lock().await.remove(id);
+    }
+
+    /// Returns the servers that may not have saved their certificate under the new root.
+    pub(super) async fn unconfirmed_servers(&self) -> BTreeSet<String> {
+        self.unconfirmed.lock().await.clone()
     }
 
     pub(super) async fn next_serial(&self) -> Result<u64, ScmError> {
@@ -126,8 +176,8 @@ impl Scm {
         let role = role_of(&request)?;
         if let Some(requester) = requester {
             // The connection may be older than a revocation or the expiry.
-            self.check_not_revoked(requester)?;
-            self.check_issuer(requester)?;
+            self.revocations.check_not_revoked(requester)?;
+            self.revocations.check_issuer(requester)?;
             if requester.expires_ms < self.clock.wall_ms() {
                 return Err(ScmError::Refused(
                     "the caller's certificate has expired: get a new one with `ozone admin cert`"
@@ -138,14 +188,14 @@ impl Scm {
         if role == Role::Token {
             // The OM keeps the record, and removes it again.
             return self.sign(
-                &self.authority()?.sub,
+                &self.authorities.current()?.sub,
                 &request,
                 unrecorded_serial(),
                 requester,
             );
         }
         self.log.require_leader()?;
-        let authority = self.authority()?;
+        let authority = self.authorities.current()?;
         // A malformed request uses no serial number.
         request_der(&request.csr_pem)?;
         let serial = self.next_serial().await?;
@@ -162,7 +212,7 @@ impl Scm {
         if matches!(role, Role::Om | Role::Datanode)
             && requester.is_some_and(|it| it.subject.role == role && it.root_ms < root_ms)
         {
-            let mut unconfirmed = self.authorities.unconfirmed.lock().await;
+            let mut unconfirmed = self.unconfirmed.lock().await;
             unconfirmed.insert(request.node_uuid.clone());
         }
         let store = Command::StoreCertificate(StoreCertificate {
@@ -183,7 +233,7 @@ impl Scm {
         user: &str,
         lifetime: Duration,
     ) -> Result<Credentials, ScmError> {
-        let authority = self.authority()?;
+        let authority = self.authorities.current()?;
         let grant = Grant {
             subject: subject(
                 Role::Client,
@@ -202,7 +252,7 @@ impl Scm {
             ..Lineage::of(&grant)
         };
         let issued = authority.sub.issue_in(&grant, lineage, &[])?;
-        self.check_not_revoked(&issued.summary()?)?;
+        self.revocations.check_not_revoked(&issued.summary()?)?;
         Ok(issued)
     }
 
@@ -230,7 +280,7 @@ impl Scm {
                 "the root CA signs only the sub-CAs of SCMs".to_owned(),
             ));
         }
-        let authority = self.authority()?;
+        let authority = self.authorities.current()?;
         let root = authority
             .root
             .as_ref()
@@ -264,7 +314,7 @@ impl Scm {
                 return Ok(response);
             }
         }
-        let authority = self.authority()?;
+        let authority = self.authorities.current()?;
         let sub = &authority.sub;
         if !self.is_under_newest_root(sub) {
             return Err(ScmError::Authority("no SCM has signed with the key of the new root: start the SCM that began the rotation, or begin again with `ozone admin cert rotate --force`".to_owned()));
@@ -305,7 +355,7 @@ impl Scm {
         serial: u64,
         requester: Option<&Summary>,
     ) -> Result<SignCertificateResponse, ScmError> {
-        let (role, policy) = (role_of(request)?, self.authority()?.policy);
+        let (role, policy) = (role_of(request)?, self.authorities.current()?.policy);
         let longest = match role {
             // The operator chooses the lifetime of a join bundle, up to the CA lifetime.
             Role::ScmSub | Role::Join => policy.authority,

@@ -158,7 +158,7 @@ mod tests {
     use std::cell::Cell;
 
     use super::*;
-    use crate::ops::testing::node_id;
+    use crate::testing::node_id;
 
     fn config() -> BalancerConfig {
         BalancerConfig {

@@ -1,23 +1,21 @@
 //! `AllocateScmBlock`: picks a pipeline, a container and a new local id for each block.
 
-use std::collections::HashMap;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use ozone_common::ids::{BlockId, ContainerId, DatanodeId, LocalId, PipelineId};
+use ozone_common::ids::{BlockId, ContainerId, LocalId, PipelineId};
 use ozone_model::Redundancy;
 use ozone_proto::space::Room;
 
+use super::Allocator;
 use super::choose::{self, ExcludeList};
 use super::local_ids::reserve_from;
 use crate::container::{Container, LifeCycleState};
 use crate::error::ScmError;
-use crate::lock::Mutex;
-use crate::ops::{AddContainer, Command, SequenceRange, sequence};
 use crate::pipeline::Pipeline;
-use crate::rows::uuid_bytes;
-use crate::scm::Scm;
+use crate::state::ops::{AddContainer, Command, SequenceRange, sequence};
+use crate::state::rows::uuid_bytes;
 
 /// Maximum number of blocks per request.
 pub(crate) const MAX_BLOCKS_PER_REQUEST: u64 = 10_000;
@@ -62,22 +60,6 @@ pub(crate) struct AllocatedBlock {
     pub(crate) pipeline: Arc<Pipeline>,
 }
 
-/// Allocation state shared by all requests.
-#[derive(Debug, Default)]
-pub(crate) struct Allocator {
-    /// Round-robin counter over pipelines and containers. It counts requests, not blocks: a short-lived client uses only
-    /// the first block of its batch, and batches of equal size would all begin in the same container.
-    turn: AtomicUsize,
-    /// Serializes the creation of pipelines on demand.
-    pub(super) pipeline_creation: Arc<tokio::sync::Mutex<()>>,
-    /// The monotonic time at which each datanode has last failed to create a unit.
-    pub(super) unit_failures: Mutex<HashMap<DatanodeId, Duration>>,
-    /// Serializes container creation per pipeline.
-    creation_locks: Mutex<HashMap<PipelineId, Weak<tokio::sync::Mutex<()>>>>,
-    /// The time of the last allocation in each open container, in ms since the epoch.
-    last_used: Mutex<HashMap<ContainerId, u64>>,
-}
-
 impl Allocator {
     /// Returns the time of the container's last allocation or change of state, as far as this SCM knows.
     pub(crate) fn last_used_ms(&self, container: &Container) -> u64 {
@@ -97,14 +79,14 @@ impl Allocator {
     }
 }
 
-impl Scm {
+impl Allocator {
     /// Allocates `request.count` blocks. Fails on a follower, in safe mode, or if no suitable pipeline opens.
     pub(crate) async fn allocate(
         self: &Arc<Self>,
         request: &BlockRequest,
     ) -> Result<Vec<AllocatedBlock>, ScmError> {
         self.log.require_leader()?;
-        if let Some(reason) = self.safe_mode_reason() {
+        if let Some(reason) = self.safemode.reason() {
             return Err(ScmError::SafeMode { reason });
         }
         let limit = self.settings.container_size;
@@ -124,7 +106,7 @@ impl Scm {
         let ids = self.local_ids(request.count).await?;
         let mut blocks = Vec::with_capacity(candidates.len());
         let now_ms = self.clock.wall_ms();
-        let first_turn = self.allocator.turn.fetch_add(1, Ordering::Relaxed);
+        let first_turn = self.turn.fetch_add(1, Ordering::Relaxed);
         for (turn, id) in (first_turn..).zip(ids) {
             let (pipeline, container) = loop {
                 let pipeline = candidates[turn % candidates.len()].clone();
@@ -143,7 +125,7 @@ impl Scm {
                 // The pipeline is being replaced.
                 candidates = self.candidates(request).await?;
             };
-            self.allocator.last_used.lock().insert(container, now_ms);
+            self.last_used.lock().insert(container, now_ms);
             let id = BlockId {
                 container,
                 local: LocalId(id),
@@ -167,13 +149,13 @@ impl Scm {
         loop {
             passes.borrow_and_update();
             self.log.require_leader()?;
-            let open = self.open_pipelines(request.replication);
+            let open = self.store.open_pipelines(request.replication);
             if !open.is_empty() {
                 let allowed = choose::candidates(open, &request.excluded);
                 return Ok(choose::by_free_space(allowed, |it| self.free_space(it)));
             }
             let left = deadline.saturating_sub(self.clock.monotonic());
-            let usable = self.writable_nodes().len();
+            let usable = self.cluster.writable_nodes().len();
             if usable < request.replication.nodes() || left.is_zero() {
                 return Err(self.shortage(request.replication, usable));
             }
@@ -214,22 +196,11 @@ impl Scm {
         free.min().unwrap_or(0)
     }
 
-    pub(crate) fn open_pipelines(&self, replication: Redundancy) -> Vec<Arc<Pipeline>> {
-        let model = self.store.model();
-        let open = model.open_pipelines(replication).iter();
-        open.filter_map(|id| model.pipeline(*id).cloned()).collect()
-    }
-
     async fn local_ids(self: &Arc<Self>, count: u64) -> Result<std::ops::Range<u64>, ScmError> {
         loop {
             if let Some(ids) = self.ids.take(count) {
                 if self.ids.is_low() {
-                    let scm = self.clone();
-                    tokio::spawn(async move {
-                        if let Err(error) = scm.refill_ids().await {
-                            tracing::debug!(%error, "cannot prefetch local ids");
-                        }
-                    });
+                    self.prefetch_ids();
                 }
                 return Ok(ids);
             }
@@ -237,9 +208,19 @@ impl Scm {
         }
     }
 
+    /// Reserves local ids in the background, so that the next allocation does not wait for Raft.
+    pub(crate) fn prefetch_ids(self: &Arc<Self>) {
+        let allocator = self.clone();
+        tokio::spawn(async move {
+            if let Err(error) = allocator.refill_ids().await {
+                tracing::debug!(%error, "cannot prefetch local ids");
+            }
+        });
+    }
+
     /// Reserves another range of local ids if few are left. Ids are at least the time in microseconds: an SCM that was
     /// restored from a backup must not repeat them, because mounts cache data by block id.
-    pub(crate) async fn refill_ids(&self) -> Result<(), ScmError> {
+    async fn refill_ids(&self) -> Result<(), ScmError> {
         let reserve = |count| {
             self.log.propose(Command::SequenceRange(SequenceRange {
                 name: sequence::LOCAL_ID.to_owned(),
@@ -261,7 +242,7 @@ impl Scm {
         request: &BlockRequest,
     ) -> Result<ContainerId, ScmError> {
         if pipeline.is_striped() {
-            let only = self.striped_container(pipeline).map(|it| it.id);
+            let only = self.store.striped_container(pipeline).map(|it| it.id);
             return only
                 .ok_or_else(|| ScmError::Refused(format!("pipeline {} is closing", pipeline.id)));
         }
@@ -274,7 +255,7 @@ impl Scm {
             }
             return Ok(found);
         }
-        let creation_lock = self.allocator.creation_lock(pipeline.id);
+        let creation_lock = self.creation_lock(pipeline.id);
         let _guard = creation_lock.lock().await;
         // The previous lock holder may have created a container.
         match choose().1 {
@@ -317,13 +298,13 @@ impl Scm {
     }
 
     fn create_container_in_background(self: &Arc<Self>, pipeline: PipelineId, owner: &str) {
-        let creation_lock = self.allocator.creation_lock(pipeline);
+        let creation_lock = self.creation_lock(pipeline);
         let Ok(guard) = creation_lock.try_lock_owned() else {
             return;
         };
-        let (scm, owner) = (self.clone(), owner.to_owned());
+        let (allocator, owner) = (self.clone(), owner.to_owned());
         tokio::spawn(async move {
-            if let Err(error) = scm.create_container(pipeline, &owner).await {
+            if let Err(error) = allocator.create_container(pipeline, &owner).await {
                 tracing::debug!(%error, "cannot create an additional container");
             }
             drop(guard);
@@ -337,7 +318,7 @@ impl Scm {
                 .container(id)
                 .is_some_and(|it| it.state == LifeCycleState::Open)
         };
-        self.allocator.last_used.lock().retain(|id, _| is_open(*id));
+        self.last_used.lock().retain(|id, _| is_open(*id));
     }
 
     pub(crate) async fn create_container(
@@ -345,7 +326,7 @@ impl Scm {
         pipeline: PipelineId,
         owner: &str,
     ) -> Result<ContainerId, ScmError> {
-        self.skip_container_ids().await?;
+        self.epochs.skip_container_ids().await?;
         self.forget_use_of_closed_containers();
         let found = self.store.model().pipeline(pipeline).cloned();
         let members = found.map(|pipeline| pipeline.members.clone());

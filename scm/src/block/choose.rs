@@ -105,8 +105,8 @@ mod tests {
     use ozone_proto::hdds::PipelineState;
 
     use super::*;
-    use crate::ops::testing::{node_id, pipeline_id};
     use crate::pipeline::wire;
+    use crate::testing::{node_id, pipeline_id};
 
     fn pipeline(id: u128, members: &[u128]) -> Arc<Pipeline> {
         Arc::new(Pipeline {

@@ -10,21 +10,21 @@ use ozone_common::ids::{ContainerId, DatanodeId, PipelineId};
 use ozone_model::Redundancy;
 use ozone_proto::space::Room;
 
+use super::Allocator;
 use super::allocate::{BlockRequest, PIPELINE_WAIT_TIMEOUT};
 use crate::container::Container;
 use crate::error::ScmError;
-use crate::ops::{AddPipeline, ClosePipeline, Command};
 use crate::pipeline::{self, Pipeline, PipelineState};
 use crate::placement::Placement;
-use crate::rows::uuid_bytes;
-use crate::scm::Scm;
+use crate::state::ops::{AddPipeline, ClosePipeline, Command};
+use crate::state::rows::uuid_bytes;
 
 /// With this many pipelines of one redundancy for each datanode, a new one replaces the oldest.
 const MAX_PIPELINES_PER_NODE: usize = 2;
 /// How long new striped pipelines avoid a datanode that has failed to create a unit.
 const FAILURE_PAUSE: Duration = Duration::from_secs(30);
 
-impl Scm {
+impl Allocator {
     /// Returns at least one open pipeline whose members can all be written. Fails at once if too few datanodes can.
     pub(super) async fn whole_pipelines(
         self: &Arc<Self>,
@@ -48,7 +48,7 @@ impl Scm {
                 });
             }
             let opening = {
-                let _guard = self.allocator.pipeline_creation.lock().await;
+                let _guard = self.pipeline_creation.lock().await;
                 match self.suitable_pipelines(&request).pop() {
                     Some(pipeline) => pipeline,
                     None => self.add_pipeline_for(&request).await?.0,
@@ -64,17 +64,9 @@ impl Scm {
         }
     }
 
-    /// Returns the container of a striped pipeline, while it is open.
-    pub(crate) fn striped_container(&self, pipeline: &Pipeline) -> Option<Arc<Container>> {
-        let model = self.store.model();
-        let id = model.open_containers(pipeline.id).next()?;
-        model.container(id)
-    }
-
     /// Gives up a new striped container at once, so that the waiting writers get one without `node`.
     pub(crate) fn unit_creation_failed(&self, container: ContainerId, node: DatanodeId) {
-        self.allocator
-            .unit_failures
+        self.unit_failures
             .lock()
             .insert(node, self.clock.monotonic());
         self.work_queue.request_close(container);
@@ -84,7 +76,7 @@ impl Scm {
     fn possible_members(&self, request: &BlockRequest) -> Vec<DatanodeId> {
         let mut nodes = self.available_nodes(request);
         if request.replication.scheme().is_some() {
-            let (now, mut failures) = (self.clock.monotonic(), self.allocator.unit_failures.lock());
+            let (now, mut failures) = (self.clock.monotonic(), self.unit_failures.lock());
             failures.retain(|_, at| now < *at + FAILURE_PAUSE);
             nodes.retain(|id| !failures.contains_key(id));
         }
@@ -102,12 +94,12 @@ impl Scm {
 
     /// Returns the datanodes that can take part, in id order. Staged writes go to full ones too, and get their error.
     fn available_nodes(&self, request: &BlockRequest) -> Vec<DatanodeId> {
-        let mut nodes = self.writable_nodes();
+        let mut nodes = self.cluster.writable_nodes();
         let model = self.store.model();
         nodes.retain(|id| {
             model.datanode(*id).is_some()
                 && !request.excluded.nodes.contains(id)
-                && !self.is_silent(*id)
+                && !self.cluster.is_silent(*id)
                 && (request.is_staged || self.nodes.room(*id) != Room::Full)
         });
         nodes
@@ -136,7 +128,7 @@ impl Scm {
                     .members
                     .iter()
                     .all(|id| available.binary_search(id).is_ok())
-                && (!it.is_striped() || self.striped_container(it).is_some_and(takes_block))
+                && (!it.is_striped() || self.store.striped_container(it).is_some_and(takes_block))
         });
         pipelines
     }
@@ -146,7 +138,7 @@ impl Scm {
         if !open.is_striped() {
             return;
         }
-        let Ok(guard) = self.allocator.pipeline_creation.clone().try_lock_owned() else {
+        let Ok(guard) = self.pipeline_creation.clone().try_lock_owned() else {
             return;
         };
         let nodes = self.possible_members(request).len();
@@ -156,9 +148,9 @@ impl Scm {
         {
             return;
         }
-        let (scm, request) = (self.clone(), request.clone());
+        let (allocator, request) = (self.clone(), request.clone());
         tokio::spawn(async move {
-            if let Err(error) = scm.add_pipeline_for(&request).await {
+            if let Err(error) = allocator.add_pipeline_for(&request).await {
                 tracing::debug!(%error, "cannot create an additional pipeline");
             }
             drop(guard);
@@ -172,7 +164,7 @@ impl Scm {
     ) -> Result<(Arc<Pipeline>, ContainerId), ScmError> {
         let replication = request.replication;
         if replication.scheme().is_some() {
-            self.skip_container_ids().await?;
+            self.epochs.skip_container_ids().await?;
             self.forget_use_of_closed_containers();
         }
         let alive = self.alive_pipelines(replication);
@@ -188,7 +180,7 @@ impl Scm {
                 self.rng.u64(),
             )
         });
-        let nodes = self.node_views();
+        let nodes = self.cluster.node_views();
         let members = Placement::new(&nodes, replication).members(&available);
         let members = members.ok_or_else(|| self.shortage(replication, available.len()))?;
         let at_ms = self.clock.wall_ms();
@@ -213,7 +205,7 @@ impl Scm {
         };
         let container = ContainerId(self.log.propose(Command::AddPipeline(add)).await?);
         let added = self.store.model().pipeline(id).cloned();
-        self.request_pass();
+        self.work_queue.request_pass();
         Ok((
             added.ok_or_else(|| self.shortage(replication, available.len()))?,
             container,
@@ -227,7 +219,7 @@ impl Scm {
             let found = self.store.model().pipeline(id).cloned();
             found.is_some_and(|it| {
                 it.state == PipelineState::PipelineAllocated
-                    && (!it.is_striped() || self.striped_container(&it).is_some())
+                    && (!it.is_striped() || self.store.striped_container(&it).is_some())
             })
         };
         while is_opening() && passes.changed().await.is_ok() {}
@@ -239,8 +231,8 @@ impl Scm {
         pipeline: &Pipeline,
         request: &BlockRequest,
     ) -> Vec<DatanodeId> {
-        self.wait_for_pass().await;
-        let failed = self.request_heartbeats(&pipeline.members).await;
+        self.work_queue.wait_for_pass().await;
+        let failed = self.prober.request_heartbeats(&pipeline.members).await;
         let mut others = self.possible_members(request);
         others.retain(|id| !failed.contains(id));
         if failed.is_empty() || others.len() < pipeline.members.len() {

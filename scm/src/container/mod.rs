@@ -6,7 +6,6 @@
 pub(crate) mod id_map;
 pub(crate) mod lifecycle;
 mod packing;
-mod removal;
 mod replica_table;
 pub(crate) mod replicas;
 pub(crate) mod table;

@@ -7,6 +7,7 @@ use ozone_common::ids::{ContainerId, DatanodeId, PipelineId};
 use ozone_model::{Scheme, UnitIndex};
 use ozone_proto::scm::{ContainerReplica, ReplicaState};
 
+use super::id_map::IdSet;
 use super::replica_table::ReplicaTable;
 use super::{Container, id_from_wire};
 use crate::lock::RwLock;
@@ -206,6 +207,14 @@ impl Replicas {
         let maps = self.maps.read();
         maps.by_node.get(&node).map_or(0, Vec::len)
     }
+
+    /// Returns the containers of which any of `nodes` reports a replica.
+    pub(crate) fn held_by(&self, nodes: &[DatanodeId]) -> IdSet {
+        nodes
+            .iter()
+            .flat_map(|node| self.containers_of(*node))
+            .collect()
+    }
 }
 
 impl Maps {
@@ -306,7 +315,7 @@ mod tests {
 
     use super::*;
     use crate::container::LifeCycleState;
-    use crate::ops::testing::{node_id, pipeline_id};
+    use crate::testing::{node_id, pipeline_id};
 
     fn container(id: u64, members: &[u128]) -> Container {
         Container {

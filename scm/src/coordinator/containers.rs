@@ -12,8 +12,8 @@ use crate::container::transition::{Action, ContainerView, PipelineStatus, decide
 use crate::container::{Container, LifeCycleState, id_to_wire};
 use crate::error::ScmError;
 use crate::node::{CommandKey, Health, NodeCommand, OperationalState};
-use crate::ops::{Command, MoveContainer, RecordCommit};
 use crate::pipeline::transition::MemberStatus;
+use crate::state::ops::{Command, MoveContainer, RecordCommit};
 
 const CLOSE_RESEND_INTERVAL: Duration = Duration::from_secs(2);
 const DELETE_RESEND_INTERVAL: Duration = Duration::from_secs(60);
@@ -22,16 +22,16 @@ impl Coordinator {
     /// Reconciles all dirty containers, and repeats until no container changes state.
     pub(super) async fn reconcile_containers(&mut self, now: Duration) -> Result<(), ScmError> {
         loop {
-            let changed = self.scm.work_queue.take();
+            let changed = self.work_queue.take();
             if changed.is_empty() {
                 return Ok(());
             }
             let adoptions = changed
                 .iter()
-                .filter_map(|id| self.scm.adoption(*id))
+                .filter_map(|id| self.adoption.command_for(*id))
                 .collect();
             if self.propose_all(adoptions).await? > 0 {
-                self.scm.request_replication_sweep();
+                self.work_queue.request_replication_sweep();
             }
             let first_commits = changed
                 .iter()
@@ -49,14 +49,14 @@ impl Coordinator {
                 return Ok(());
             }
             self.propose_all(commands).await?;
-            self.scm.replicas_changed(moved);
+            self.changes.replicas_changed(moved);
         }
     }
 
     /// Forgets the lost replicas of containers that have closed.
     pub(super) fn forget_lost_replicas(&self) {
-        let model = self.scm.store.model();
-        self.scm.replicas.retain_lost(|id| {
+        let model = self.store.model();
+        self.replicas.retain_lost(|id| {
             let state = model.container(id).map(|container| container.state);
             matches!(state, Some(LifeCycleState::Open | LifeCycleState::Closing))
         });
@@ -64,9 +64,9 @@ impl Coordinator {
 
     /// Returns the command that records a container's first reported commit, if that is due.
     fn first_commit(&self, id: ContainerId) -> Option<Command> {
-        let found = self.scm.store.model().container(id);
+        let found = self.store.model().container(id);
         let container = found.filter(|it| it.awaits_first_commit())?;
-        let replicas = self.scm.replicas.of(&container);
+        let replicas = self.replicas.of(&container);
         let written = replicas
             .iter()
             .filter(|it| it.sequence_id > 0 || (container.is_striped() && it.blocks > 0));
@@ -78,27 +78,27 @@ impl Coordinator {
 
     /// Queues the datanode commands for a container and returns the state change to propose, if any.
     fn reconcile_container(&mut self, id: ContainerId, now: Duration) -> Option<MoveContainer> {
-        let found = self.scm.store.model().container(id);
+        let found = self.store.model().container(id);
         let Some(container) = found else {
             self.reconcile_unknown(id, now);
-            self.scm.work_queue.clear_close_request(id);
+            self.work_queue.clear_close_request(id);
             return None;
         };
         if container.state != LifeCycleState::Open {
-            self.scm.work_queue.clear_close_request(id);
+            self.work_queue.clear_close_request(id);
         }
-        let pipeline = self.scm.store.model().pipeline(container.pipeline).cloned();
-        let leader = pipeline.as_ref().and_then(|it| self.scm.reports.leader(it));
+        let pipeline = self.store.model().pipeline(container.pipeline).cloned();
+        let leader = pipeline.as_ref().and_then(|it| self.reports.leader(it));
         let members = pipeline.map(|pipeline| pipeline.members.clone());
         let actions = decide(&ContainerView {
             container: &container,
-            replicas: &self.scm.replicas.of(&container),
-            lost: &self.scm.replicas.lost(&container),
+            replicas: &self.replicas.of(&container),
+            lost: &self.replicas.lost(&container),
             members: members.as_deref(),
             pipeline: self.pipeline_status(&container, now),
             retired: &self.retired_members(&container),
-            size_limit: self.scm.settings.container_size,
-            close_requested: self.scm.work_queue.is_close_requested(id)
+            size_limit: self.settings.container_size,
+            close_requested: self.work_queue.is_close_requested(id)
                 || container.replication < self.min_replication,
         });
         let mut moved = None;
@@ -118,7 +118,7 @@ impl Coordinator {
                     let emptied =
                         (container.state, to) == (LifeCycleState::Closed, LifeCycleState::Deleting);
                     let is_suspended =
-                        to == LifeCycleState::Deleting && self.scm.is_deletion_suspended();
+                        to == LifeCycleState::Deleting && self.epochs.is_deletion_suspended();
                     if is_suspended || (emptied && !self.may_delete_emptied()) {
                         self.unfinished.insert(id);
                         continue;
@@ -130,7 +130,7 @@ impl Coordinator {
                         used_bytes,
                         blocks,
                         sequence_id,
-                        at_ms: self.scm.clock.wall_ms(),
+                        at_ms: self.clock.wall_ms(),
                         emptied,
                     });
                 }
@@ -139,16 +139,15 @@ impl Coordinator {
                     let command = close_command(&container, force);
                     // Only the leader can close through the log, and it may have no open replica.
                     if let Some(leader) = leader.filter(|_| !force) {
-                        self.scm.nodes.queue_command(leader, command.clone(), now);
+                        self.nodes.queue_command(leader, command.clone(), now);
                     }
-                    self.scm.nodes.queue_command(node, command, now);
+                    self.nodes.queue_command(node, command, now);
                 }
                 Action::Delete { node, force } => {
                     if force {
                         self.unfinished.insert(id);
                     }
-                    self.scm
-                        .nodes
+                    self.nodes
                         .queue_command(node, delete_command(id, force), now);
                 }
             }
@@ -161,13 +160,12 @@ impl Coordinator {
             return Vec::new();
         }
         let is_dead = |id: &DatanodeId| {
-            self.scm
-                .nodes
+            self.nodes
                 .view(*id)
                 .is_some_and(|it| it.health == Health::Dead)
         };
         let mut members: Vec<_> = container.members.iter().copied().filter(is_dead).collect();
-        let model = self.scm.store.model();
+        let model = self.store.model();
         members.retain(|id| {
             model
                 .datanode(*id)
@@ -177,18 +175,17 @@ impl Coordinator {
     }
 
     fn may_delete_emptied(&self) -> bool {
-        let is_stopped = self.scm.store.model().services().replication_stopped;
-        !is_stopped && !self.scm.in_safe_mode()
+        let is_stopped = self.store.model().services().replication_stopped;
+        !is_stopped && !self.safemode.is_on()
     }
 
     /// Deletes the empty replicas of a removed container. Blocks are never deleted for lack of a row: SCM's database may
     /// be an old backup.
     fn reconcile_unknown(&self, id: ContainerId, now: Duration) {
-        let was_removed = self.scm.store.model().has_issued(id);
-        for replica in self.scm.replicas.reported(id) {
+        let was_removed = self.store.model().has_issued(id);
+        for replica in self.replicas.reported(id) {
             if was_removed && replica.empty {
-                self.scm
-                    .nodes
+                self.nodes
                     .queue_command(replica.node, delete_command(id, false), now);
             } else if was_removed {
                 tracing::warn!(container = %id, node = %replica.node, "a disk has returned with a deleted container: remove its directory to free the space");
@@ -200,18 +197,17 @@ impl Coordinator {
 
     /// Whether all three members of a closing container's removed pipeline report all their disks, and have left it.
     fn have_members_returned(&self, container: &Container) -> bool {
-        let scm = &self.scm;
         // After a restore, the replicas may have moved to datanodes of which SCM knows nothing.
-        let predates_epoch = scm.store.model().predates_epoch(container.id);
+        let predates_epoch = self.store.model().predates_epoch(container.id);
         matches!(
             container.state,
             LifeCycleState::Closing | LifeCycleState::QuasiClosed
         ) && !predates_epoch
             && container.members.len() == Redundancy::THREE.nodes()
             && container.members.iter().all(|&id| {
-                scm.reports.is_settled(id)
-                    && scm.nodes.has_all_disks(id)
-                    && scm.reports.report(container.pipeline, id).is_none()
+                self.reports.is_settled(id)
+                    && self.nodes.has_all_disks(id)
+                    && self.reports.report(container.pipeline, id).is_none()
             })
     }
 
@@ -219,7 +215,7 @@ impl Coordinator {
         if container.is_striped() {
             return self.striped_status(container);
         }
-        let pipeline = self.scm.store.model().pipeline(container.pipeline).cloned();
+        let pipeline = self.store.model().pipeline(container.pipeline).cloned();
         // A pipeline that still has closing containers is removed only when a member is dead.
         let Some(pipeline) = pipeline else {
             return PipelineStatus::Closed {

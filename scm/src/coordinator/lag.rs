@@ -11,9 +11,10 @@ use ozone_common::ids::{ContainerId, DatanodeId};
 use ozone_model::Redundancy;
 use ozone_proto::space::Room;
 
+use super::Coordinator;
 use crate::container::Container;
 use crate::container::replicas::Replica;
-use crate::scm::Scm;
+use crate::state::machine::Store;
 
 /// The time that a member gets to catch up, unless six heartbeats take longer.
 const PERIOD: Duration = Duration::from_secs(10);
@@ -48,46 +49,49 @@ impl LagTracker {
         }
         *since == now
     }
+}
 
+impl Coordinator {
     /// At the end of a period, requests the close of the containers in which a member lags.
-    pub(super) fn check(&mut self, scm: &Scm, now: Duration) {
-        let period = PERIOD.max(scm.settings.heartbeat * 6);
-        if now < self.period_start + period {
+    pub(super) fn check_lag(&mut self, now: Duration) {
+        let period = PERIOD.max(self.settings.heartbeat * 6);
+        if now < self.lag.period_start + period {
             return;
         }
-        self.period_start = now;
-        self.lagging
+        self.lag.period_start = now;
+        self.lag
+            .lagging
             .retain(|_, (since, penalty)| now < *since + *penalty + MAX_PENALTY);
         // A close would not help a silent or a full datanode. Other rules replace their pipelines.
         let could_catch_up = |node| {
-            scm.nodes.age(node, now).is_some_and(|age| age >= period)
-                && !scm.is_silent(node)
-                && scm.nodes.room(node) != Room::Full
+            self.nodes.age(node, now).is_some_and(|age| age >= period)
+                && !self.cluster.is_silent(node)
+                && self.nodes.room(node) != Room::Full
         };
-        let targets = std::mem::take(&mut self.targets);
-        for container in open_containers(scm) {
-            let replicas = scm.replicas.of(&container);
+        let targets = std::mem::take(&mut self.lag.targets);
+        for container in open_containers(&self.store) {
+            let replicas = self.replicas.of(&container);
             let target = targets.get(&container.id).copied().unwrap_or(0);
-            let is_old = Duration::from_millis(scm.clock.wall_ms().abs_diff(container.changed_ms))
+            let is_old = Duration::from_millis(self.clock.wall_ms().abs_diff(container.changed_ms))
                 >= PENALTY;
             for &node in &container.members {
                 let own = replicas.iter().find(|replica| replica.node == node);
                 let lags =
                     own.map_or(0, Replica::complete_through) < target && could_catch_up(node);
                 // An absent replica never catches up, so it does not wait for the end of a penalty.
-                if lags && (self.penalize(node) || (own.is_none() && is_old)) {
+                if lags && (self.lag.penalize(node) || (own.is_none() && is_old)) {
                     tracing::warn!(container = %container.id, %node, "closing a container whose replica does not catch up");
-                    scm.work_queue.request_close(container.id);
+                    self.work_queue.request_close(container.id);
                 }
             }
             let best = replicas.iter().map(Replica::complete_through).max();
-            self.targets.insert(container.id, best.unwrap_or(0));
+            self.lag.targets.insert(container.id, best.unwrap_or(0));
         }
     }
 }
 
-fn open_containers(scm: &Scm) -> Vec<Arc<Container>> {
-    let model = scm.store.model();
+fn open_containers(store: &Store) -> Vec<Arc<Container>> {
+    let model = store.model();
     let replicated = model
         .pipelines()
         .filter(|it| it.replication == Redundancy::THREE);

@@ -5,29 +5,29 @@ use ozone_model::Redundancy;
 
 use super::Coordinator;
 use crate::container::LifeCycleState;
-use crate::ops::{Command, RaiseReplication};
+use crate::state::ops::{Command, RaiseReplication};
 
 impl Coordinator {
     /// Queues the containers below the minimum, once for each term and minimum.
     pub(super) fn follow_min_replication(&mut self, is_new_leader: bool) {
-        let min = self.scm.min_replication();
+        let min = self.cluster.min_replication();
         let has_changed = std::mem::replace(&mut self.min_replication, min) != min;
         if min == Redundancy::ONE || !(has_changed || is_new_leader) {
             return;
         }
         let below: Vec<_> = {
-            let model = self.scm.store.model();
+            let model = self.store.model();
             let all = model.containers_from(ContainerId(0));
             all.filter(|it| it.replication < min)
                 .map(|it| it.id)
                 .collect()
         };
-        self.scm.work_queue.mark(below);
+        self.work_queue.mark(below);
     }
 
     /// Returns the command for a container that has closed below the minimum.
     pub(super) fn raise_replication(&self, id: ContainerId) -> Option<Command> {
-        let container = self.scm.store.model().container(id)?;
+        let container = self.store.model().container(id)?;
         let is_due = container.state == LifeCycleState::Closed
             && container.replication < self.min_replication;
         is_due.then(|| {

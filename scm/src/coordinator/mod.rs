@@ -19,29 +19,51 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use futures::future::join_all;
+use ozone_common::clock::Clock;
 use ozone_common::ids::{ContainerId, DatanodeId};
+use ozone_common::rng::Rng;
 use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_model::Redundancy;
 use ozone_proto::hdds::DatanodeDetailsProto;
 use ozone_security::secret_keys::{SecretKey, SecretKeys};
 use tokio_util::sync::CancellationToken;
 
-use crate::deleted_blocks;
+use crate::cluster::{ClusterMap, PipelinePlanner};
+use crate::config::settings::Settings;
+use crate::container::replicas::Replicas;
+use crate::epoch::{Adoption, Epochs};
 use crate::error::ScmError;
-use crate::node::Health;
-use crate::ops::{AddDatanode, Command, RotateSecretKey};
-use crate::rows::uuid_bytes;
-use crate::safemode::ReportCounts;
-use crate::scm::Scm;
+use crate::log::Log;
+use crate::node::{Health, Nodes};
+use crate::pipeline::reports::PipelineReports;
+use crate::replication::ReplicaChanges;
+use crate::safemode::SafeMode;
+use crate::state::machine::Store;
+use crate::state::ops::{AddDatanode, Command, RotateSecretKey};
+use crate::state::rows::uuid_bytes;
+use crate::work::{Job, WorkQueue};
 
-pub(crate) const NAME: &str = "scm-coordinator";
 /// Maximum number of concurrent Raft proposals.
 const MAX_CONCURRENT_PROPOSALS: usize = 256;
 /// A check visits all pipelines, so a large cluster makes fewer of them than passes.
 const PASSES_PER_PIPELINE_CHECK: u32 = 5;
 
 pub(crate) struct Coordinator {
-    scm: Arc<Scm>,
+    settings: Arc<Settings>,
+    clock: Arc<dyn Clock>,
+    rng: Arc<dyn Rng>,
+    store: Arc<Store>,
+    log: Arc<Log>,
+    nodes: Arc<Nodes>,
+    replicas: Arc<Replicas>,
+    reports: Arc<PipelineReports>,
+    work_queue: Arc<WorkQueue>,
+    cluster: Arc<ClusterMap>,
+    planner: Arc<PipelinePlanner>,
+    epochs: Arc<Epochs>,
+    adoption: Arc<Adoption>,
+    safemode: Arc<SafeMode>,
+    changes: Arc<ReplicaChanges>,
     /// Monotonic time of the last pass over all containers in a transitional state.
     last_sweep: Option<Duration>,
     /// The last term in which this SCM ran a pass as the leader.
@@ -64,22 +86,22 @@ pub(crate) struct Coordinator {
 #[async_trait]
 impl Worker for Coordinator {
     fn name(&self) -> String {
-        NAME.to_owned()
+        Job::Coordinator.name().to_owned()
     }
 
     async fn work(&mut self, _: &CancellationToken) -> Result<Next, WorkError> {
-        let now = self.scm.clock.monotonic();
+        let now = self.clock.monotonic();
         if now < self.next_pass {
             return Ok(Next::After(self.next_pass - now));
         }
-        self.next_pass = now + self.scm.round_spacing();
-        let ticket = self.scm.work_queue.requested();
+        self.next_pass = now + self.cluster.round_spacing();
+        let ticket = self.work_queue.requested();
         let result = self.run_pass().await;
-        self.scm.work_queue.finish(ticket);
+        self.work_queue.finish(ticket);
         match result {
             // The next leader takes over.
             Ok(()) | Err(ScmError::NotLeader | ScmError::ShuttingDown) => {
-                Ok(Next::After(self.scm.settings.health_interval))
+                Ok(Next::After(self.settings.health_interval))
             }
             Err(error) => Err(error.into()),
         }
@@ -87,15 +109,46 @@ impl Worker for Coordinator {
 }
 
 impl Coordinator {
-    pub(crate) fn new(scm: Arc<Scm>) -> Self {
+    #[expect(clippy::too_many_arguments, reason = "names each dependency")]
+    pub(crate) fn new(
+        settings: &Arc<Settings>,
+        clock: &Arc<dyn Clock>,
+        rng: &Arc<dyn Rng>,
+        store: &Arc<Store>,
+        log: &Arc<Log>,
+        nodes: &Arc<Nodes>,
+        replicas: &Arc<Replicas>,
+        reports: &Arc<PipelineReports>,
+        work_queue: &Arc<WorkQueue>,
+        cluster: &Arc<ClusterMap>,
+        planner: &Arc<PipelinePlanner>,
+        epochs: &Arc<Epochs>,
+        adoption: &Arc<Adoption>,
+        safemode: &Arc<SafeMode>,
+        changes: &Arc<ReplicaChanges>,
+    ) -> Self {
         Self {
-            scm,
+            settings: settings.clone(),
+            clock: clock.clone(),
+            rng: rng.clone(),
+            store: store.clone(),
+            log: log.clone(),
+            nodes: nodes.clone(),
+            replicas: replicas.clone(),
+            reports: reports.clone(),
+            work_queue: work_queue.clone(),
+            cluster: cluster.clone(),
+            planner: planner.clone(),
+            epochs: epochs.clone(),
+            adoption: adoption.clone(),
+            safemode: safemode.clone(),
+            changes: changes.clone(),
             last_sweep: None,
             term: None,
             forced_exits: None,
-            min_replication: Redundancy::ONE,
             lag: lag::LagTracker::default(),
-            unfinished: BTreeSet::new(),
+            min_replication: Redundancy::ONE,
+            unfinished: BTreeSet::default(),
             next_pass: Duration::ZERO,
             next_pipeline_check: Duration::ZERO,
             rotated_at: None,
@@ -103,61 +156,64 @@ impl Coordinator {
     }
 
     async fn run_pass(&mut self) -> Result<(), ScmError> {
-        let now = self.scm.clock.monotonic();
-        let term = self.scm.log.serving_term();
-        let is_new_epoch = self.scm.begin_epoch_if_behind(|| self.next_key()).await?;
+        let now = self.clock.monotonic();
+        let term = self.log.serving_term();
+        let is_new_epoch = self
+            .epochs
+            .begin_epoch_if_behind(|| self.next_key())
+            .await?;
         let is_new_leader = is_new_epoch || (term.is_some() && self.term != term);
-        if is_new_leader || (self.forced_exits.is_none() && self.scm.log.has_caught_up()) {
-            self.scm.seed_soft_state(now);
-            self.scm.mark_adoptable();
+        if is_new_leader || (self.forced_exits.is_none() && self.log.has_caught_up()) {
+            self.cluster.track_recorded(now);
+            self.safemode.track_containers();
+            self.adoption.mark_adoptable();
             self.term = term;
-            let exits = self.scm.store.model().safe_mode().exits;
+            let exits = self.store.model().safe_mode().exits;
             self.forced_exits.get_or_insert(exits);
         }
         self.refresh_health(now);
-        self.scm.forget_dead_witnesses(now).await?;
+        self.epochs.forget_dead_witnesses(now).await?;
         self.forget_lost_replicas();
-        if term.is_some() && !self.scm.is_outdated() {
+        if term.is_some() && !self.epochs.is_outdated() {
             self.follow_min_replication(is_new_leader);
-            let interval = self.scm.settings.health_interval;
+            let interval = self.settings.health_interval;
             let sweep = self.last_sweep.is_none_or(|last| now - last >= interval);
             if sweep {
                 self.last_sweep = Some(now);
-                self.lag.check(&self.scm, now);
-                self.scm
-                    .work_queue
-                    .mark(std::mem::take(&mut self.unfinished));
+                self.check_lag(now);
+                self.work_queue.mark(std::mem::take(&mut self.unfinished));
             }
             self.rotate_key().await?;
             let checks_pipelines = now >= self.next_pipeline_check;
             let mut changed = false;
             if checks_pipelines {
                 self.next_pipeline_check =
-                    now + self.scm.round_spacing() * PASSES_PER_PIPELINE_CHECK;
+                    now + self.cluster.round_spacing() * PASSES_PER_PIPELINE_CHECK;
                 self.record_datanodes().await?;
                 self.rotate_pipelines().await?;
                 changed = self.reconcile_pipelines(now).await?;
             }
             if sweep || changed {
-                let in_transition: Vec<ContainerId> =
-                    self.scm.store.model().in_transition().collect();
-                self.scm.work_queue.mark(in_transition);
+                let in_transition: Vec<ContainerId> = self.store.model().in_transition().collect();
+                self.work_queue.mark(in_transition);
             }
             self.reconcile_containers(now).await?;
             // Containers go first, because they can close cleanly only while their pipeline exists.
             if checks_pipelines {
                 self.queue_pipeline_commands(now);
             } else {
-                self.scm.request_pass();
+                self.work_queue.request_pass();
             }
         }
-        self.check_safe_mode(now);
+        if let Some(forced_exits) = self.forced_exits {
+            self.safemode.check_exit(forced_exits, now);
+        }
         Ok(())
     }
 
     /// Updates datanode health and discards the reports of dead datanodes.
     fn refresh_health(&self, now: Duration) {
-        let changes = self.scm.nodes.refresh(now);
+        let changes = self.nodes.refresh(now);
         for (node, health) in &changes {
             tracing::warn!(%node, %health, "datanode missed its heartbeats");
             if *health == Health::Dead {
@@ -165,30 +221,30 @@ impl Coordinator {
             }
         }
         if changes.iter().any(|(_, health)| *health == Health::Dead) {
-            self.scm.request_replication_sweep();
-            self.scm.workers.wake(deleted_blocks::NAME);
+            self.work_queue.request_replication_sweep();
+            self.work_queue.wake(Job::BlockDeletion);
         }
     }
 
     /// Discards the reports of a dead datanode, unless it has registered again in the meantime.
     fn discard_reports(&self, node: DatanodeId) {
-        let Some(report_sequence) = self.scm.nodes.report_sequence(node) else {
+        let Some(report_sequence) = self.nodes.report_sequence(node) else {
             return;
         };
         let _guard = report_sequence.lock();
-        let view = self.scm.nodes.view(node);
+        let view = self.nodes.view(node);
         if view.is_some_and(|view| view.health == Health::Dead) {
-            self.scm.reports.drop_node(node);
-            let held = self.scm.replicas.drop_node(node);
-            self.scm.store.settled().unsettle(held.iter().copied());
-            self.scm.replicas_changed(held);
+            self.reports.drop_node(node);
+            let held = self.replicas.drop_node(node);
+            self.store.settled().unsettle(held.iter().copied());
+            self.changes.replicas_changed(held);
         }
     }
 
     /// Creates the first signing key, or a new key when rotation is due.
     async fn rotate_key(&self) -> Result<(), ScmError> {
-        let (policy, now_ms) = (&self.scm.settings.keys, self.scm.clock.wall_ms());
-        let known: Vec<_> = self.scm.store.model().keys().to_vec();
+        let (policy, now_ms) = (&self.settings.keys, self.clock.wall_ms());
+        let known: Vec<_> = self.store.model().keys().to_vec();
         let keys = SecretKeys::new(known.iter().map(|key| key.as_ref().clone()));
         if !keys.is_rotation_due(now_ms, policy) {
             return Ok(());
@@ -198,12 +254,9 @@ impl Coordinator {
     }
 
     fn next_key(&self) -> RotateSecretKey {
-        let (lifetime, now_ms) = (
-            self.scm.settings.keys.expire_after,
-            self.scm.clock.wall_ms(),
-        );
-        let fresh = SecretKey::generate(self.scm.rng.as_ref(), now_ms, lifetime);
-        let previous = self.scm.store.model().keys().last().map(|key| key.id);
+        let (lifetime, now_ms) = (self.settings.keys.expire_after, self.clock.wall_ms());
+        let fresh = SecretKey::generate(self.rng.as_ref(), now_ms, lifetime);
+        let previous = self.store.model().keys().last().map(|key| key.id);
         RotateSecretKey {
             id: uuid_bytes(fresh.id),
             created_ms: fresh.created_ms,
@@ -215,9 +268,9 @@ impl Coordinator {
 
     /// Persists new and changed registrations, including any that arrived while there was no leader.
     async fn record_datanodes(&self) -> Result<(), ScmError> {
-        let registered = self.scm.nodes.registrations();
+        let registered = self.nodes.registrations();
         let commands: Vec<_> = {
-            let model = self.scm.store.model();
+            let model = self.store.model();
             let is_new = |id: DatanodeId, details: &DatanodeDetailsProto, layout: u32| {
                 model
                     .datanode(id)
@@ -230,7 +283,7 @@ impl Coordinator {
                 Command::AddDatanode(AddDatanode {
                     details: Some(details.as_ref().clone()),
                     layout_version: *layout,
-                    at_ms: self.scm.clock.wall_ms(),
+                    at_ms: self.clock.wall_ms(),
                 })
             })
             .collect()
@@ -245,7 +298,7 @@ impl Coordinator {
         let mut commands = commands.into_iter().peekable();
         while commands.peek().is_some() {
             let some = commands.by_ref().take(MAX_CONCURRENT_PROPOSALS);
-            let proposed = join_all(some.map(|command| self.scm.log.propose(command))).await;
+            let proposed = join_all(some.map(|command| self.log.propose(command))).await;
             for outcome in proposed {
                 match outcome {
                     Ok(_) => done += 1,
@@ -257,38 +310,5 @@ impl Coordinator {
             }
         }
         Ok(done)
-    }
-
-    fn check_safe_mode(&self, now: Duration) {
-        let safemode = &self.scm.safemode;
-        let Some(forced_exits) = self.forced_exits.filter(|_| safemode.is_on()) else {
-            return;
-        };
-        if self.scm.store.model().safe_mode().exits > forced_exits {
-            tracing::warn!("left safe mode at an administrator's request");
-            safemode.force_exit();
-            return self.scm.resume_workers();
-        }
-        // After the grace period, unreported pipelines no longer keep the whole cluster in safe mode.
-        let grace = (self.scm.settings.heartbeat * 2).max(Duration::from_secs(10));
-        let waiting = self.scm.nodes.uptime(now) < grace;
-        let mut counts = ReportCounts {
-            datanodes: self.scm.nodes.registered(),
-            ..ReportCounts::default()
-        };
-        for pipeline in self.pipelines().iter().filter(|p| p.is_open()) {
-            let three = usize::from(pipeline.replication.nodes() > 1);
-            if self.scm.reports.is_reported(pipeline) {
-                counts.pipelines_reported += 1;
-                counts.threes_reported += three;
-            } else if waiting {
-                counts.pipelines_awaited += 1;
-                counts.threes_awaited += three;
-            }
-        }
-        if safemode.check_exit(counts) {
-            tracing::info!(datanodes = counts.datanodes, "left safe mode");
-            self.scm.resume_workers();
-        }
     }
 }

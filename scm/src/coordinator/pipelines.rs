@@ -14,13 +14,12 @@ use crate::container::LifeCycleState;
 use crate::container::replicas::Replica;
 use crate::error::ScmError;
 use crate::node::{CommandKey, Health, NodeCommand, is_maintenance};
-use crate::ops::{AddPipeline, ClosePipeline, Command, OpenPipeline, RemovePipeline};
 use crate::pipeline::Pipeline;
-use crate::pipeline::create::{Candidates, Limits, NewPipeline, plan, to_replace};
+use crate::pipeline::create::{Candidates, to_replace};
 use crate::pipeline::reports::{CloseRequest, MemberReport};
 use crate::pipeline::transition::{Decision, MemberStatus, PipelineView, decide};
-use crate::rows::uuid_bytes;
-use crate::scm::Scm;
+use crate::state::ops::{ClosePipeline, Command, OpenPipeline, RemovePipeline};
+use crate::state::rows::uuid_bytes;
 
 /// For this long after registration, an unreported single-node pipeline does not count as missing: its log has no
 /// other copy, and the operator may be repairing it.
@@ -33,7 +32,7 @@ const CLEAN_CLOSE_WAIT_MS: u64 = 5_000;
 impl Coordinator {
     /// Returns whether any pipeline changed.
     pub(super) async fn reconcile_pipelines(&self, now: Duration) -> Result<bool, ScmError> {
-        let candidates = self.scm.pipeline_candidates(|id| self.lag.lags(id));
+        let candidates = self.planner.pipeline_candidates(|id| self.lag.lags(id));
         let mut changed = self.renew_pipelines(now).await?;
         let transitions = self.pipeline_transitions(&candidates, now);
         changed += self.propose_all(transitions).await?;
@@ -41,8 +40,8 @@ impl Coordinator {
             .propose_all(self.make_room(&candidates).into_iter().collect())
             .await?;
         let planned = self
-            .scm
-            .plan_pipelines(&candidates, self.scm.settings.pipelines);
+            .planner
+            .plan_pipelines(&candidates, self.settings.pipelines);
         let planned = planned.into_iter().map(Command::AddPipeline).collect();
         changed += self.propose_all(planned).await?;
         changed += self.propose_all(self.striped_transitions(now)).await?;
@@ -56,11 +55,11 @@ impl Coordinator {
             .iter()
             .map(AsRef::as_ref)
             .filter(|it: &&Pipeline| it.is_alive());
-        let id = to_replace(candidates, alive, self.scm.settings.pipelines)?;
+        let id = to_replace(candidates, alive, self.settings.pipelines)?;
         tracing::info!(pipeline = %id, reason = "a datanode has no pipeline", "closing pipeline");
         Some(Command::ClosePipeline(ClosePipeline {
             id: uuid_bytes(id),
-            at_ms: self.scm.clock.wall_ms(),
+            at_ms: self.clock.wall_ms(),
         }))
     }
 
@@ -70,20 +69,20 @@ impl Coordinator {
         member: DatanodeId,
         now: Duration,
     ) -> MemberStatus {
-        let view = self.scm.nodes.view(member);
+        let view = self.nodes.view(member);
         if view.as_ref().is_none_or(|view| view.health == Health::Dead) {
             return MemberStatus::Lost;
         }
         let is_settled = match pipeline.replication {
-            Redundancy::ONE => self.scm.reports.has_left(pipeline.id, member),
-            Redundancy::THREE | Redundancy::ErasureCoded(_) => self.scm.reports.is_settled(member),
+            Redundancy::ONE => self.reports.has_left(pipeline.id, member),
+            Redundancy::THREE | Redundancy::ErasureCoded(_) => self.reports.is_settled(member),
         };
-        if let Some(report) = self.scm.reports.report(pipeline.id, member) {
+        if let Some(report) = self.reports.report(pipeline.id, member) {
             return MemberStatus::Serving {
                 leader: report.leader.is_some(),
             };
         }
-        match self.scm.nodes.age(member, now) {
+        match self.nodes.age(member, now) {
             Some(age) if is_settled || age >= REGISTRATION_GRACE => MemberStatus::Missing,
             _ => MemberStatus::Unreported,
         }
@@ -97,15 +96,15 @@ impl Coordinator {
     }
 
     pub(super) fn pipelines(&self) -> Vec<Arc<Pipeline>> {
-        self.scm.store.model().raft_pipelines().cloned().collect()
+        self.store.model().raft_pipelines().cloned().collect()
     }
 
     fn pipeline_transitions(&self, candidates: &Candidates, now: Duration) -> Vec<Command> {
-        let (at_ms, busy) = (self.scm.clock.wall_ms(), self.busy_pipelines());
-        let usable = self.scm.writable_nodes().len();
+        let (at_ms, busy) = (self.clock.wall_ms(), self.busy_pipelines());
+        let usable = self.cluster.writable_nodes().len();
         let mut commands = Vec::new();
         for pipeline in self.pipelines() {
-            let close_request = self.scm.reports.close_request(&pipeline);
+            let close_request = self.reports.close_request(&pipeline);
             let close_request = close_request.or_else(|| self.absent_member(&pipeline));
             let close_request =
                 close_request.or_else(|| self.unfit_member(&pipeline, candidates, now));
@@ -130,7 +129,7 @@ impl Coordinator {
                     commands.push(Command::ClosePipeline(ClosePipeline { id, at_ms }));
                 }
                 Decision::Remove => {
-                    self.scm.reports.remove(pipeline.id);
+                    self.reports.remove(pipeline.id);
                     commands.push(Command::RemovePipeline(RemovePipeline { id }));
                 }
             }
@@ -140,7 +139,7 @@ impl Coordinator {
 
     /// Requests the replacement of a pipeline with a member that is out of service.
     fn absent_member(&self, pipeline: &Pipeline) -> Option<CloseRequest> {
-        let model = self.scm.store.model();
+        let model = self.store.model();
         let mut members = pipeline.members.iter().filter_map(|id| model.datanode(*id));
         let absent = members.find(|member| member.absence.is_some())?;
         Some(CloseRequest {
@@ -153,7 +152,7 @@ impl Coordinator {
 
     /// Returns the pipelines that have closing or quasi-closed containers.
     fn busy_pipelines(&self) -> HashSet<PipelineId> {
-        let model = self.scm.store.model();
+        let model = self.store.model();
         let in_transition = model.in_transition().filter_map(|id| model.container(id));
         let closing = in_transition.filter(|container| container.state != LifeCycleState::Deleting);
         closing.map(|container| container.pipeline).collect()
@@ -161,10 +160,10 @@ impl Coordinator {
 
     /// Returns the pipelines with a container that waits for replicas to close.
     fn pipelines_with_unclosed_replicas(&self) -> HashSet<PipelineId> {
-        let model = self.scm.store.model();
+        let model = self.store.model();
         let in_transition = model.in_transition().filter_map(|id| model.container(id));
         let waiting =
-            in_transition.filter(|it| self.scm.replicas.of(it).iter().any(Replica::is_unclosed));
+            in_transition.filter(|it| self.replicas.of(it).iter().any(Replica::is_unclosed));
         waiting.map(|container| container.pipeline).collect()
     }
 
@@ -173,10 +172,10 @@ impl Coordinator {
         let pipelines = self.pipelines();
         let closing = self.pipelines_with_unclosed_replicas();
         for pipeline in &pipelines {
-            let age_ms = self.scm.clock.wall_ms().abs_diff(pipeline.changed_ms);
+            let age_ms = self.clock.wall_ms().abs_diff(pipeline.changed_ms);
             let is_needed = closing.contains(&pipeline.id) && age_ms < CLEAN_CLOSE_WAIT_MS;
             for member in &pipeline.members {
-                let report = self.scm.reports.report(pipeline.id, *member);
+                let report = self.reports.report(pipeline.id, *member);
                 match (pipeline.is_alive(), report) {
                     (true, None) => self.queue_create(pipeline, *member, now),
                     (true, Some(report)) => {
@@ -187,7 +186,7 @@ impl Coordinator {
                 }
             }
         }
-        for (id, reporter) in self.scm.reports.non_member_reports(&pipelines) {
+        for (id, reporter) in self.reports.non_member_reports(&pipelines) {
             self.queue_close(id, reporter, now);
         }
     }
@@ -200,7 +199,7 @@ impl Coordinator {
         report: &MemberReport,
         now: Duration,
     ) {
-        let info = self.scm.pipeline_to_wire(pipeline);
+        let info = self.cluster.pipeline_to_wire(pipeline);
         let addresses = info.member_addresses();
         if report.addresses == addresses {
             return;
@@ -212,24 +211,24 @@ impl Coordinator {
             }),
             resend_interval: RESEND_INTERVAL,
         };
-        self.scm.nodes.queue_command(member, command, now);
+        self.nodes.queue_command(member, command, now);
     }
 
     fn queue_create(&self, pipeline: &Pipeline, member: DatanodeId, now: Duration) {
-        let young = self.scm.clock.wall_ms().abs_diff(pipeline.changed_ms)
+        let young = self.clock.wall_ms().abs_diff(pipeline.changed_ms)
             < crate::pipeline::transition::CREATION_TIMEOUT_MS;
         if !young || !self.may_join(pipeline, member, now) {
             return;
         }
         let create = wire::CreatePipeline {
-            pipeline: Some(self.scm.pipeline_to_wire(pipeline)),
+            pipeline: Some(self.cluster.pipeline_to_wire(pipeline)),
         };
         let command = NodeCommand {
             key: CommandKey::CreatePipeline(pipeline.id),
             body: Body::CreatePipeline(create),
             resend_interval: RESEND_INTERVAL,
         };
-        self.scm.nodes.queue_command(member, command, now);
+        self.nodes.queue_command(member, command, now);
     }
 
     fn queue_close(&self, id: PipelineId, member: DatanodeId, now: Duration) {
@@ -240,37 +239,7 @@ impl Coordinator {
             }),
             resend_interval: RESEND_INTERVAL,
         };
-        self.scm.nodes.queue_command(member, command, now);
-    }
-}
-
-impl Scm {
-    pub(super) fn add_pipeline(&self, new: &NewPipeline) -> AddPipeline {
-        AddPipeline {
-            id: uuid_bytes(crate::pipeline::id::generate(&*self.rng, new.replication)),
-            factor: new.replication.factor() as i32,
-            members: new.members.iter().map(|m| uuid_bytes(*m)).collect(),
-            suggested_leader: uuid_bytes(new.leader),
-            at_ms: self.clock.wall_ms(),
-            ..AddPipeline::default()
-        }
-    }
-
-    /// Returns the pipelines that `limits` allow in addition to the existing ones.
-    pub(crate) fn plan_pipelines(
-        &self,
-        candidates: &Candidates,
-        limits: Limits,
-    ) -> Vec<AddPipeline> {
-        let model = self.store.model();
-        let alive = model
-            .raft_pipelines()
-            .map(AsRef::as_ref)
-            .filter(|p: &&Pipeline| p.is_alive());
-        plan(candidates, alive, limits)
-            .into_iter()
-            .map(|new| self.add_pipeline(&new))
-            .collect()
+        self.nodes.queue_command(member, command, now);
     }
 }
 

@@ -11,10 +11,10 @@ use ozone_model::Redundancy;
 use super::Coordinator;
 use crate::error::ScmError;
 use crate::node::is_maintenance;
-use crate::ops::{AddPipeline, ClosePipeline, Command};
 use crate::pipeline::transition::{CREATION_TIMEOUT_MS, MemberStatus};
 use crate::pipeline::{Pipeline, PipelineState};
-use crate::rows::uuid_bytes;
+use crate::state::ops::{AddPipeline, ClosePipeline, Command};
+use crate::state::rows::uuid_bytes;
 
 impl Coordinator {
     /// Returns the number of changes.
@@ -24,8 +24,8 @@ impl Coordinator {
     }
 
     fn renewals(&self, now: Duration) -> (Vec<Command>, Vec<Command>) {
-        let writable: HashSet<_> = self.scm.writable_nodes().into_iter().collect();
-        let (pipelines, at_ms) = (self.pipelines(), self.scm.clock.wall_ms());
+        let writable: HashSet<_> = self.cluster.writable_nodes().into_iter().collect();
+        let (pipelines, at_ms) = (self.pipelines(), self.clock.wall_ms());
         let (mut closes, mut successors) = (Vec::new(), Vec::new());
         for pipeline in &pipelines {
             let Some(reason) = self.renewal_reason(pipeline, &writable, now) else {
@@ -53,7 +53,7 @@ impl Coordinator {
                 let leader = leaders.find(|id| writable.contains(*id));
                 successors.push(Command::AddPipeline(AddPipeline {
                     id: uuid_bytes(crate::pipeline::id::generate(
-                        &*self.scm.rng,
+                        &*self.rng,
                         pipeline.replication,
                     )),
                     factor: pipeline.replication.factor() as i32,
@@ -91,12 +91,12 @@ impl Coordinator {
         if !pipeline.is_open() || present().count() < required {
             return None;
         }
-        let is_old = self.scm.clock.wall_ms().abs_diff(pipeline.changed_ms) >= CREATION_TIMEOUT_MS;
+        let is_old = self.clock.wall_ms().abs_diff(pipeline.changed_ms) >= CREATION_TIMEOUT_MS;
         let is_shut_out = |id: DatanodeId| {
             self.member_status(pipeline, id, now) == MemberStatus::Missing
                 && (is_old || !self.may_join(pipeline, id, now))
         };
-        let mut reports = present().filter_map(|id| self.scm.reports.report(pipeline.id, id));
+        let mut reports = present().filter_map(|id| self.reports.report(pipeline.id, id));
         let reason = if !is_replaceable && present().any(is_shut_out) {
             "its quorum needs a member that cannot join it"
         } else if reports.any(|report| report.log_full) {
@@ -109,7 +109,7 @@ impl Coordinator {
 
     /// Whether a member is being decommissioned, which would close a successor at once.
     fn has_leaving_member(&self, pipeline: &Pipeline) -> bool {
-        let model = self.scm.store.model();
+        let model = self.store.model();
         let mut members = pipeline.members.iter().filter_map(|id| model.datanode(*id));
         members.any(|member| member.absence.is_some() && !is_maintenance(member.state()))
     }

@@ -12,7 +12,6 @@ use crate::pipeline::create::Candidates;
 use crate::pipeline::reports::CloseRequest;
 use crate::pipeline::transition::MemberStatus;
 use crate::pipeline::{Pipeline, PipelineState};
-use crate::scm::Scm;
 
 impl Coordinator {
     /// Requests the replacement of a pipeline with a member that stores no new data.
@@ -25,7 +24,7 @@ impl Coordinator {
         if pipeline.replication == Redundancy::ONE || !pipeline.is_alive() {
             return None;
         }
-        let nodes = &self.scm.nodes;
+        let nodes = &self.nodes;
         pipeline.members.iter().find_map(|&member| {
             let is_missing = self.member_status(pipeline, member, now) == MemberStatus::Missing;
             let fault = if is_missing && !self.may_join(pipeline, member, now) {
@@ -55,41 +54,25 @@ impl Coordinator {
         pipeline: &Pipeline,
         candidates: &Candidates,
     ) -> Option<CloseRequest> {
-        let age = Duration::from_millis(self.scm.clock.wall_ms().abs_diff(pipeline.changed_ms));
-        (pipeline.is_open() && age > self.scm.silence_limit() && candidates.can_improve(pipeline))
-            .then(|| CloseRequest {
-                reason: "too many members share a rack".to_owned(),
-                can_wait: true,
-            })
+        let age = Duration::from_millis(self.clock.wall_ms().abs_diff(pipeline.changed_ms));
+        (pipeline.is_open()
+            && age > self.cluster.silence_limit()
+            && candidates.can_improve(pipeline))
+        .then(|| CloseRequest {
+            reason: "too many members share a rack".to_owned(),
+            can_wait: true,
+        })
     }
 
     /// Whether a member may still create the pipeline. After a restart it may have lost a log, with votes and entries
     /// that the others rely on.
     pub(super) fn may_join(&self, pipeline: &Pipeline, member: DatanodeId, now: Duration) -> bool {
         let pipeline_age =
-            Duration::from_millis(self.scm.clock.wall_ms().abs_diff(pipeline.changed_ms));
-        self.scm.nodes.age(member, now).is_some_and(|age| {
+            Duration::from_millis(self.clock.wall_ms().abs_diff(pipeline.changed_ms));
+        self.nodes.age(member, now).is_some_and(|age| {
             pipeline.state == PipelineState::PipelineAllocated
                 || pipeline.replication == Redundancy::ONE
                 || age >= pipeline_age
         })
-    }
-}
-
-impl Scm {
-    /// Returns the datanodes that new pipelines may use.
-    pub(crate) fn pipeline_candidates(&self, lags: impl Fn(DatanodeId) -> bool) -> Candidates {
-        let views = self.node_views();
-        let mut nodes = views.clone();
-        let model = self.store.model();
-        // `AddPipeline` accepts only datanodes whose registration is persisted.
-        nodes.retain(|node| node.is_writable() && model.datanode(node.id).is_some());
-        drop(model);
-        nodes.sort_by_key(|node| std::cmp::Reverse(node.remaining));
-        let ids = nodes.iter().map(|node| node.id);
-        Candidates::new(ids, |id| {
-            self.nodes.room(id) == Room::Ample && !lags(id) && !self.is_silent(id)
-        })
-        .in_racks(views)
     }
 }

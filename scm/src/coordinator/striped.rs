@@ -10,11 +10,11 @@ use super::Coordinator;
 use crate::container::transition::PipelineStatus;
 use crate::container::{Container, LifeCycleState, id_to_wire};
 use crate::node::{CommandKey, Health, NodeCommand, NodeView, OperationalState};
-use crate::ops::{ClosePipeline, Command, OpenPipeline, RemovePipeline};
 use crate::pipeline::transition::Decision;
 use crate::pipeline::{Pipeline, PipelineState};
 use crate::placement::Placement;
-use crate::rows::uuid_bytes;
+use crate::state::ops::{ClosePipeline, Command, OpenPipeline, RemovePipeline};
+use crate::state::rows::uuid_bytes;
 
 const RESEND_INTERVAL: Duration = Duration::from_secs(3);
 /// The time that a datanode gets to create and report a unit.
@@ -26,7 +26,7 @@ impl Coordinator {
     /// Queues the creation of units, and returns the changes of striped pipelines.
     pub(super) fn striped_transitions(&self, now: Duration) -> Vec<Command> {
         let striped: Vec<_> = {
-            let model = self.scm.store.model();
+            let model = self.store.model();
             model
                 .pipelines()
                 .filter(|it| it.is_striped())
@@ -36,7 +36,7 @@ impl Coordinator {
         if striped.is_empty() {
             return Vec::new();
         }
-        let (nodes, at_ms) = (self.scm.node_views(), self.scm.clock.wall_ms());
+        let (nodes, at_ms) = (self.cluster.node_views(), self.clock.wall_ms());
         let commands = striped.iter().filter_map(|pipeline| {
             let id = uuid_bytes(pipeline.id);
             match self.advance_striped(pipeline, &nodes, now) {
@@ -59,28 +59,28 @@ impl Coordinator {
         if !pipeline.is_alive() {
             return Decision::Remove;
         }
-        let Some(container) = self.scm.striped_container(pipeline) else {
+        let Some(container) = self.store.striped_container(pipeline) else {
             return Decision::Close("its container is closed".to_owned());
         };
-        let units = self.scm.replicas.of(&container);
+        let units = self.replicas.of(&container);
         let has_unit = |node: DatanodeId| units.iter().any(|it| it.node == node);
         let is_new = pipeline.state == PipelineState::PipelineAllocated;
-        let age_ms = self.scm.clock.wall_ms().abs_diff(pipeline.changed_ms);
+        let age_ms = self.clock.wall_ms().abs_diff(pipeline.changed_ms);
         for node in pipeline
             .members
             .iter()
             .filter_map(|id| NodeView::find(nodes, *id))
         {
             let is_overdue = if is_new {
-                age_ms >= CREATION_TIMEOUT_MS || self.scm.is_silent(node.id)
+                age_ms >= CREATION_TIMEOUT_MS || self.cluster.is_silent(node.id)
             } else {
-                self.scm.reports.is_settled(node.id)
+                self.reports.is_settled(node.id)
             };
             let fault = if node.health != Health::Healthy {
                 "sends no heartbeats"
             } else if node.state != OperationalState::InService {
                 "leaves service"
-            } else if node.registered && self.scm.nodes.room(node.id) == Room::Full {
+            } else if node.registered && self.nodes.room(node.id) == Room::Full {
                 "is full"
             } else if is_overdue && !has_unit(node.id) {
                 "lacks its unit"
@@ -93,7 +93,7 @@ impl Coordinator {
         // While the other racks are full, a successor would be no better.
         let with_room = nodes
             .iter()
-            .filter(|it| it.is_writable() && self.scm.nodes.room(it.id) != Room::Full);
+            .filter(|it| it.is_writable() && self.nodes.room(it.id) != Room::Full);
         if age_ms >= MISPLACED_GRACE_MS
             && placement
                 .correction(&pipeline.members, with_room, |_| ())
@@ -111,8 +111,7 @@ impl Coordinator {
             .zip(1..)
             .filter(|(node, _)| !has_unit(**node))
         {
-            self.scm
-                .nodes
+            self.nodes
                 .queue_command(node, create_command(&container, unit), now);
             decision = Decision::Keep;
         }
@@ -124,13 +123,14 @@ impl Coordinator {
         if container.state == LifeCycleState::Open {
             return PipelineStatus::Open;
         }
-        let scm = &self.scm;
         let answering = container.members.iter().filter(|&&id| {
-            scm.reports.is_settled(id) && !scm.is_silent(id) && scm.nodes.has_all_disks(id)
+            self.reports.is_settled(id)
+                && !self.cluster.is_silent(id)
+                && self.nodes.has_all_disks(id)
         });
         PipelineStatus::Closed {
             cleared: container.state == LifeCycleState::Closing
-                && scm.clock.wall_ms().abs_diff(container.changed_ms) >= CREATION_TIMEOUT_MS
+                && self.clock.wall_ms().abs_diff(container.changed_ms) >= CREATION_TIMEOUT_MS
                 && answering.count() >= container.replication.quorum(),
             member_lost: false,
         }

@@ -9,19 +9,23 @@ mod suspension;
 mod worker;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use ozone_common::ids::DatanodeId;
 use ozone_proto::hdds::{BlockId, BlockRanges};
 use ozone_proto::ranges::from_sorted_bounds;
 
-pub(crate) use worker::{BlockDeletion, NAME};
-
+use self::progress::Progress;
 use crate::container::id_from_wire;
+use crate::epoch::{Adoption, Epochs};
 use crate::error::ScmError;
 use crate::lock::Mutex;
-use crate::ops::{AddDeletedBlocks, Command, ContainerBlocks};
-use crate::scm::Scm;
-use progress::Progress;
+use crate::log::Log;
+use crate::safemode::SafeMode;
+use crate::state::machine::Store;
+use crate::state::ops::{AddDeletedBlocks, Command, ContainerBlocks};
+use crate::work::{Job, WorkQueue};
+pub(crate) use worker::BlockDeletion;
 
 /// A log entry is proposed once it holds this many block ids or bounds of ranges.
 const BLOCKS_PER_ENTRY: usize = 100_000;
@@ -30,13 +34,38 @@ const BLOCKS_PER_TRANSACTION: usize = 5_000;
 /// Maximum number of starts and ends of ranges per transaction. It must be even.
 const BOUNDS_PER_TRANSACTION: usize = 2_048;
 
-/// Delivery progress, shared by the worker and the heartbeat handlers.
-#[derive(Debug, Default)]
+/// The queue of deletion transactions.
 pub(crate) struct Deletions {
+    store: Arc<Store>,
+    log: Arc<Log>,
+    work_queue: Arc<WorkQueue>,
+    epochs: Arc<Epochs>,
+    adoption: Arc<Adoption>,
+    safemode: Arc<SafeMode>,
+    /// Delivery progress, shared by the worker and the heartbeat handlers.
     progress: Mutex<Progress>,
 }
 
 impl Deletions {
+    pub(crate) fn new(
+        store: &Arc<Store>,
+        log: &Arc<Log>,
+        work_queue: &Arc<WorkQueue>,
+        epochs: &Arc<Epochs>,
+        adoption: &Arc<Adoption>,
+        safemode: &Arc<SafeMode>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            store: store.clone(),
+            log: log.clone(),
+            work_queue: work_queue.clone(),
+            epochs: epochs.clone(),
+            adoption: adoption.clone(),
+            safemode: safemode.clone(),
+            progress: Mutex::default(),
+        })
+    }
+
     /// Records that `node` has executed `transactions`.
     pub(crate) fn acknowledge(&self, node: DatanodeId, transactions: impl Iterator<Item = u64>) {
         let mut progress = self.progress.lock();
@@ -63,9 +92,7 @@ impl Deletions {
         *progress = Progress::default();
         progress.request_rescan();
     }
-}
 
-impl Scm {
     /// Durably queues blocks for deletion. After success they are deleted even if the leader fails.
     pub(crate) async fn delete_blocks<'a>(
         &self,
@@ -105,7 +132,7 @@ impl Scm {
         if size > 0 {
             self.log.propose(Command::AddDeletedBlocks(entry)).await?;
         }
-        self.workers.wake(NAME);
+        self.work_queue.wake(Job::BlockDeletion);
         Ok(())
     }
 }

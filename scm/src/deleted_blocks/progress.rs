@@ -146,7 +146,7 @@ impl Progress {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ops::testing::node_id;
+    use crate::testing::node_id;
 
     const START: Duration = Duration::ZERO;
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use ozone_common::clock::Clock;
 use ozone_common::ids::{ContainerId, DatanodeId};
 use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_kv::blocking;
@@ -14,30 +15,26 @@ use ozone_proto::scm::{
 };
 use tokio_util::sync::CancellationToken;
 
+use super::Deletions;
 use super::progress::{Holders, Step};
+use crate::config::settings::Settings;
 use crate::container::id_to_wire;
+use crate::container::replicas::Replicas;
+use crate::epoch::Epochs;
 use crate::error::ScmError;
-use crate::node::{CommandKey, NodeCommand, is_decommission};
-use crate::ops::{Command, RemoveDeletedBlocks};
-use crate::rows::DeletedBlocksRow;
-use crate::scm::Scm;
+use crate::log::Log;
+use crate::node::{CommandKey, NodeCommand, Nodes, is_decommission};
+use crate::replication::Moves;
+use crate::safemode::SafeMode;
+use crate::state::machine::Store;
+use crate::state::ops::{Command, RemoveDeletedBlocks};
+use crate::state::rows::DeletedBlocksRow;
+use crate::work::Job;
 
-pub(crate) const NAME: &str = "scm-block-deletion";
 /// Number of transactions read per round.
 const PAGE_SIZE: usize = 1000;
 /// Backpressure: a datanode with this many queued commands gets no further deletions.
 const QUEUE_LIMIT: usize = 20;
-
-/// Scans the table of deletion transactions.
-pub(crate) struct BlockDeletion {
-    scm: Arc<Scm>,
-    /// The last transaction processed in this sweep.
-    cursor: u64,
-    /// Monotonic time of the next full sweep. Until then only new transactions are processed.
-    next_sweep: Duration,
-    /// Counter that gives each command a unique key, so that the queue does not deduplicate them.
-    batch: u64,
-}
 
 /// The results of one round.
 #[derive(Default)]
@@ -47,14 +44,34 @@ struct Round {
     trims: BTreeMap<DatanodeId, TrimBlocks>,
 }
 
+/// Scans the table of deletion transactions.
+pub(crate) struct BlockDeletion {
+    settings: Arc<Settings>,
+    clock: Arc<dyn Clock>,
+    store: Arc<Store>,
+    log: Arc<Log>,
+    nodes: Arc<Nodes>,
+    replicas: Arc<Replicas>,
+    epochs: Arc<Epochs>,
+    safemode: Arc<SafeMode>,
+    moves: Arc<Moves>,
+    deletions: Arc<Deletions>,
+    /// The last transaction processed in this sweep.
+    cursor: u64,
+    /// Monotonic time of the next full sweep. Until then only new transactions are processed.
+    next_sweep: Duration,
+    /// Counter that gives each command a unique key, so that the queue does not deduplicate them.
+    batch: u64,
+}
+
 #[async_trait]
 impl Worker for BlockDeletion {
     fn name(&self) -> String {
-        NAME.to_owned()
+        Job::BlockDeletion.name().to_owned()
     }
 
     async fn work(&mut self, _: &CancellationToken) -> Result<Next, WorkError> {
-        if self.scm.log.serving_term().is_none() || self.scm.in_safe_mode() {
+        if self.log.serving_term().is_none() || self.safemode.is_on() {
             self.cursor = 0;
             return Ok(Next::WhenWoken);
         }
@@ -67,9 +84,30 @@ impl Worker for BlockDeletion {
 }
 
 impl BlockDeletion {
-    pub(crate) fn new(scm: Arc<Scm>) -> Self {
+    #[expect(clippy::too_many_arguments, reason = "names each dependency")]
+    pub(crate) fn new(
+        settings: &Arc<Settings>,
+        clock: &Arc<dyn Clock>,
+        store: &Arc<Store>,
+        log: &Arc<Log>,
+        nodes: &Arc<Nodes>,
+        replicas: &Arc<Replicas>,
+        epochs: &Arc<Epochs>,
+        safemode: &Arc<SafeMode>,
+        moves: &Arc<Moves>,
+        deletions: &Arc<Deletions>,
+    ) -> Self {
         Self {
-            scm,
+            settings: settings.clone(),
+            clock: clock.clone(),
+            store: store.clone(),
+            log: log.clone(),
+            nodes: nodes.clone(),
+            replicas: replicas.clone(),
+            epochs: epochs.clone(),
+            safemode: safemode.clone(),
+            moves: moves.clone(),
+            deletions: deletions.clone(),
             cursor: 0,
             next_sweep: Duration::ZERO,
             batch: 0,
@@ -77,10 +115,10 @@ impl BlockDeletion {
     }
 
     async fn round(&mut self) -> Result<Next, ScmError> {
-        let now = self.scm.clock.monotonic();
-        if self.scm.deletions.progress.lock().take_rescan() || now >= self.next_sweep {
+        let now = self.clock.monotonic();
+        if self.deletions.progress.lock().take_rescan() || now >= self.next_sweep {
             self.cursor = 0;
-            self.next_sweep = now + self.scm.settings.deletion_interval;
+            self.next_sweep = now + self.settings.deletion_interval;
         }
         let page = self.read_page().await?;
         let is_last = page.len() < PAGE_SIZE;
@@ -104,14 +142,14 @@ impl BlockDeletion {
     }
 
     async fn read_page(&self) -> Result<Vec<(u64, DeletedBlocksRow)>, ScmError> {
-        let (store, after) = (self.scm.store.clone(), self.cursor);
+        let (store, after) = (self.store.clone(), self.cursor);
         let read = blocking(move || store.deleted_blocks(after, PAGE_SIZE)).await;
         Ok(read.map_err(|_| ScmError::ShuttingDown)??)
     }
 
     /// Checks whether newly acknowledged transactions are complete.
     fn process_acks(&self, round: &mut Round, now: Duration) {
-        let newly_acked = self.scm.deletions.progress.lock().take_newly_acked();
+        let newly_acked = self.deletions.progress.lock().take_newly_acked();
         for (id, container) in newly_acked {
             let done = match self.holders(container) {
                 Some(holders) => self.step(id, &holders, now) == Step::Done,
@@ -131,12 +169,12 @@ impl BlockDeletion {
         now: Duration,
     ) {
         let container = ContainerId(row.container);
-        let is_void = id <= self.scm.store.model().void_through();
+        let is_void = id <= self.store.model().void_through();
         let Some(holders) = self.holders(container).filter(|_| !is_void) else {
             round.done.insert(id);
             return;
         };
-        if self.scm.is_deletion_suspended() {
+        if self.epochs.is_deletion_suspended() {
             return;
         }
         match self.step(id, &holders, now) {
@@ -147,9 +185,9 @@ impl BlockDeletion {
             Step::Send(nodes) => {
                 for node in nodes
                     .into_iter()
-                    .filter(|n| self.scm.nodes.queued(*n) < QUEUE_LIMIT)
+                    .filter(|n| self.nodes.queued(*n) < QUEUE_LIMIT)
                 {
-                    let progress = &self.scm.deletions.progress;
+                    let progress = &self.deletions.progress;
                     progress.lock().sent(id, container, node, now);
                     self.add_transaction(id, row, node, round);
                 }
@@ -179,8 +217,8 @@ impl BlockDeletion {
                 local_ids,
             });
         } else {
-            let found = self.scm.store.model().container(container);
-            let replicas = found.iter().flat_map(|it| self.scm.replicas.of(it));
+            let found = self.store.model().container(container);
+            let replicas = found.iter().flat_map(|it| self.replicas.of(it));
             let bcsid = replicas.map(|it| it.sequence_id).max().unwrap_or(0);
             let command = round.trims.entry(node).or_default();
             command.transactions.push(TrimTransaction {
@@ -193,20 +231,20 @@ impl BlockDeletion {
     }
 
     fn step(&self, id: u64, holders: &Holders, now: Duration) -> Step {
-        let progress = self.scm.deletions.progress.lock();
+        let progress = self.deletions.progress.lock();
         progress.step(id, holders, now)
     }
 
     /// Returns the datanodes with a replica, or `None` if the container is unknown or deleted.
     fn holders(&self, id: ContainerId) -> Option<Holders> {
-        let container = self.scm.store.model().container(id)?;
+        let container = self.store.model().container(id)?;
         if container.state == LifeCycleState::Deleted {
             return None;
         }
-        let replicas = self.scm.replicas.of(&container);
+        let replicas = self.replicas.of(&container);
         // The replacement of a replica may have been copied before the deletion, so it must execute the deletion too.
-        let moved_from = self.scm.moves.lock().get(&id).map(|planned| planned.source);
-        let model = self.scm.store.model();
+        let moved_from = self.moves.get(id).map(|planned| planned.source);
+        let model = self.store.model();
         let is_replaced = |node: DatanodeId| {
             let state = model.datanode(node).map(|node| node.state());
             moved_from == Some(node) || state.is_some_and(is_decommission)
@@ -226,7 +264,7 @@ impl BlockDeletion {
             body,
             resend_interval: Duration::ZERO,
         };
-        self.scm.nodes.queue_command(node, command, now);
+        self.nodes.queue_command(node, command, now);
     }
 
     async fn remove(&self, done: BTreeSet<u64>) -> Result<(), ScmError> {
@@ -235,8 +273,8 @@ impl BlockDeletion {
         }
         let transactions = done.iter().copied().collect();
         let remove = Command::RemoveDeletedBlocks(RemoveDeletedBlocks { transactions });
-        self.scm.log.propose(remove).await?;
-        let mut progress = self.scm.deletions.progress.lock();
+        self.log.propose(remove).await?;
+        let mut progress = self.deletions.progress.lock();
         done.into_iter().for_each(|id| progress.remove(id));
         Ok(())
     }

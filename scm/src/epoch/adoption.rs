@@ -1,18 +1,55 @@
 //! Brings the rows of containers from earlier epochs into line with the reports of the datanodes.
 
+use std::sync::Arc;
+
+use ozone_common::clock::Clock;
 use ozone_common::ids::{ContainerId, PipelineId};
 use ozone_model::Redundancy;
 use uuid::Uuid;
 
+use crate::cluster::ClusterMap;
+use crate::config::settings::Settings;
 use crate::container::LifeCycleState;
-use crate::container::replicas::Replica;
-use crate::node::{Health, OperationalState};
-use crate::ops::{AdoptContainer, Command};
+use crate::container::replicas::{Replica, Replicas};
+use crate::node::{Health, Nodes, OperationalState};
 use crate::pipeline::id::replication_of;
-use crate::rows::uuid_bytes;
-use crate::scm::Scm;
+use crate::state::machine::Store;
+use crate::state::ops::{AdoptContainer, Command};
+use crate::state::rows::uuid_bytes;
+use crate::work::WorkQueue;
 
-impl Scm {
+/// Finds the containers that lack a row or a holder, and the rows that lack a container.
+pub(crate) struct Adoption {
+    settings: Arc<Settings>,
+    clock: Arc<dyn Clock>,
+    store: Arc<Store>,
+    nodes: Arc<Nodes>,
+    replicas: Arc<Replicas>,
+    work_queue: Arc<WorkQueue>,
+    cluster: Arc<ClusterMap>,
+}
+
+impl Adoption {
+    pub(crate) fn new(
+        settings: &Arc<Settings>,
+        clock: &Arc<dyn Clock>,
+        store: &Arc<Store>,
+        nodes: &Arc<Nodes>,
+        replicas: &Arc<Replicas>,
+        work_queue: &Arc<WorkQueue>,
+        cluster: &Arc<ClusterMap>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            settings: settings.clone(),
+            clock: clock.clone(),
+            store: store.clone(),
+            nodes: nodes.clone(),
+            replicas: replicas.clone(),
+            work_queue: work_queue.clone(),
+            cluster: cluster.clone(),
+        })
+    }
+
     /// Makes the coordinator visit every reported container that may need adoption.
     pub(crate) fn mark_adoptable(&self) {
         let epoch = ContainerId(self.store.model().epoch().number);
@@ -26,7 +63,7 @@ impl Scm {
     }
 
     /// Returns the command that records the unknown replicas of a container from an earlier epoch, if there are any.
-    pub(crate) fn adoption(&self, id: ContainerId) -> Option<Command> {
+    pub(crate) fn command_for(&self, id: ContainerId) -> Option<Command> {
         let model = self.store.model();
         if !model.predates_epoch(id) {
             return None;
@@ -76,23 +113,24 @@ impl Scm {
     /// Returns the containers of earlier epochs that no datanode has, or is about to report. SCM may have deleted them
     /// in the time that it has lost.
     pub(crate) async fn vanished_containers(&self) -> Vec<u64> {
-        let mut awaited = self.node_views();
+        let mut awaited = self.cluster.node_views();
         awaited.retain(|node| {
             node.health != Health::Dead
                 && node.state != OperationalState::Decommissioned
                 && !(node.registered && self.nodes.has_all_disks(node.id))
         });
         let (epoch, mut vanished) = (self.store.model().epoch().number, Vec::new());
-        self.for_each_container(|container| {
-            if container.id.get() < epoch
-                && container.state != LifeCycleState::Deleted
-                && self.replicas.reported(container.id).is_empty()
-                && !awaited.iter().any(|node| container.may_be_on(node.id))
-            {
-                vanished.push(container.id.get());
-            }
-        })
-        .await;
+        self.store
+            .for_each_container(|container| {
+                if container.id.get() < epoch
+                    && container.state != LifeCycleState::Deleted
+                    && self.replicas.reported(container.id).is_empty()
+                    && !awaited.iter().any(|node| container.may_be_on(node.id))
+                {
+                    vanished.push(container.id.get());
+                }
+            })
+            .await;
         vanished
     }
 }

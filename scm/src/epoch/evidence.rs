@@ -181,7 +181,7 @@ impl Evidence {
 mod tests {
     use super::Standing::{Behind, Current, Disputed, Superseded, Undecided};
     use super::*;
-    use crate::ops::testing::node_id;
+    use crate::testing::node_id;
 
     const FAR: u64 = 1 << 50;
 

@@ -8,20 +8,30 @@ mod evidence;
 mod request;
 mod skip;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use ozone_backup::EpochRequest;
+use ozone_common::clock::Clock;
 use ozone_common::ids::{ContainerId, DatanodeId};
+use ozone_common::rng::Rng;
 use ozone_proto::scm::{ContainerReplica, DeletionSuspension, ScmPosition};
 use ozone_raft::Tenure;
 
+pub(crate) use self::adoption::Adoption;
 use self::evidence::{Evidence, Leader, Standing};
 pub use self::request::request_epoch;
+use crate::cluster::ClusterMap;
+use crate::config::settings::Settings;
+use crate::config::storage_dirs::Identity;
 use crate::container::id_from_wire;
 use crate::error::ScmError;
 use crate::lock::Mutex;
-use crate::ops::{Command, RotateSecretKey, StartEpoch, SuspendDeletion, sequence};
-use crate::scm::Scm;
+use crate::log::Log;
+use crate::node::Nodes;
+use crate::state::machine::Store;
+use crate::state::ops::{Command, RotateSecretKey, StartEpoch, SuspendDeletion, sequence};
+use crate::work::WorkQueue;
 
 const DETECTED: &str = "SCM has lost changes that its datanodes know, as after a start from an old copy of its directories";
 const UNDECIDED: &str =
@@ -30,6 +40,15 @@ const SUPERSEDED: &str = "the datanodes follow a later epoch of SCM: stop this S
 
 /// The soft state from which the need for an epoch follows.
 pub(crate) struct Epochs {
+    identity: Arc<Identity>,
+    settings: Arc<Settings>,
+    clock: Arc<dyn Clock>,
+    rng: Arc<dyn Rng>,
+    store: Arc<Store>,
+    log: Arc<Log>,
+    nodes: Arc<Nodes>,
+    work_queue: Arc<WorkQueue>,
+    cluster: Arc<ClusterMap>,
     request: EpochRequest,
     evidence: Mutex<Evidence>,
     /// The term, the id and the inherited index of this SCM's last tenure.
@@ -41,14 +60,35 @@ pub(crate) struct Epochs {
 }
 
 impl Epochs {
-    pub(crate) fn new(request: EpochRequest) -> Self {
-        Self {
+    #[expect(clippy::too_many_arguments, reason = "names each dependency")]
+    pub(crate) fn new(
+        identity: &Arc<Identity>,
+        settings: &Arc<Settings>,
+        clock: &Arc<dyn Clock>,
+        rng: &Arc<dyn Rng>,
+        store: &Arc<Store>,
+        log: &Arc<Log>,
+        nodes: &Arc<Nodes>,
+        work_queue: &Arc<WorkQueue>,
+        cluster: &Arc<ClusterMap>,
+        request: EpochRequest,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            identity: identity.clone(),
+            settings: settings.clone(),
+            clock: clock.clone(),
+            rng: rng.clone(),
+            store: store.clone(),
+            log: log.clone(),
+            nodes: nodes.clone(),
+            work_queue: work_queue.clone(),
+            cluster: cluster.clone(),
             request,
             evidence: Mutex::default(),
             tenure: Mutex::default(),
             founded_in: Mutex::default(),
             skipped_in: tokio::sync::Mutex::default(),
-        }
+        })
     }
 
     /// Must precede the service as the leader. `id` is random.
@@ -66,15 +106,7 @@ impl Epochs {
     pub(crate) fn was_recovered(&self) -> bool {
         self.request.was_made()
     }
-}
 
-fn dispute_reason(node: DatanodeId) -> String {
-    format!(
-        "datanode {node} alone claims that SCM has lost changes. If SCM's directories were put back, run `ozone scm --recover`. Otherwise see \"A single witness\" in docs/operations/disaster-recovery.md"
-    )
-}
-
-impl Scm {
     /// Takes the evidence in a datanode's report. Must precede any other use of the report. A registration replaces the
     /// datanode's earlier evidence. Fails if the datanode alone follows a later leader: it would ignore all commands.
     pub(crate) fn hear_witness(
@@ -85,14 +117,14 @@ impl Scm {
         is_registration: bool,
     ) -> Result<(), ScmError> {
         let seen = seen.filter(|it| it.cluster_id == self.identity.cluster_id);
-        let tenure = self.epochs.tenure.lock().tenure;
+        let tenure = self.tenure.lock().tenure;
         {
             let model = self.store.model();
             let ids = replicas
                 .iter()
                 .filter_map(|it| id_from_wire(it.container_id));
             let unknown = ids.filter(|id| !model.has_issued(*id)).max();
-            let mut evidence = self.epochs.evidence.lock();
+            let mut evidence = self.evidence.lock();
             if is_registration {
                 evidence.forget(node);
             }
@@ -126,14 +158,14 @@ impl Scm {
             };
             self.log.propose(Command::SuspendDeletion(suspend)).await?;
         }
-        self.epochs.evidence.lock().forget_before(time);
+        self.evidence.lock().forget_before(time);
         Ok(())
     }
 
     /// Returns the leader's position, with the index at the start of its tenure.
     fn inherited_position(&self) -> Option<ScmPosition> {
         self.log.serving_term()?;
-        let tenure = self.epochs.tenure.lock().clone();
+        let tenure = self.tenure.lock().clone();
         let model = self.store.model();
         Some(ScmPosition {
             epoch: model.epoch().number,
@@ -166,12 +198,12 @@ impl Scm {
             now_ms: self.clock.wall_ms(),
             has_issued: &|id| model.has_issued(ContainerId(id)),
         };
-        let result = compare(&self.epochs.evidence.lock(), &leader);
+        let result = compare(&self.evidence.lock(), &leader);
         (self.log.serving_term() == Some(position.term)).then_some(result)
     }
 
     fn standing(&self) -> Standing {
-        if self.log.serving_term().is_some() && self.epochs.request.pending().is_some() {
+        if self.log.serving_term().is_some() && self.request.pending().is_some() {
             return Standing::Behind;
         }
         if self.weigh(Evidence::has_claim) != Some(true) {
@@ -180,7 +212,8 @@ impl Scm {
         let (has_peers, now) = (self.log.group().members().len() > 1, self.clock.monotonic());
         let mut expected: Vec<_> = self.store.model().datanodes().map(|it| it.id).collect();
         // The registry learns of the recorded datanodes only in the first pass.
-        expected.retain(|id| self.nodes.silence(*id, now).is_none() || !self.is_silent(*id));
+        expected
+            .retain(|id| self.nodes.silence(*id, now).is_none() || !self.cluster.is_silent(*id));
         self.weigh(|evidence, leader| evidence.judge(leader, has_peers, &expected))
             .unwrap_or(Standing::Current)
     }
@@ -199,6 +232,10 @@ impl Scm {
             reason: dispute_reason(node),
             ..DeletionSuspension::default()
         })
+    }
+
+    pub(crate) fn is_deletion_suspended(&self) -> bool {
+        self.dispute().is_some() || self.store.model().suspension().is_some()
     }
 
     /// Explains [`Self::is_outdated`].
@@ -229,8 +266,7 @@ impl Scm {
     }
 
     fn epoch_reason(&self) -> String {
-        self.epochs
-            .request
+        self.request
             .pending()
             .unwrap_or_else(|| DETECTED.to_owned())
     }
@@ -250,7 +286,7 @@ impl Scm {
         epoch: u64,
         command: Command,
     ) -> Result<(), ScmError> {
-        let _no_new_epoch = self.epochs.skipped_in.lock().await;
+        let _no_new_epoch = self.skipped_in.lock().await;
         let current = self.store.model().epoch().number;
         if epoch != current {
             return Err(ScmError::Refused(format!(
@@ -270,7 +306,7 @@ impl Scm {
             return Ok(false);
         }
         let term = self.log.serving_term();
-        let _counter = self.epochs.skipped_in.lock().await;
+        let _counter = self.skipped_in.lock().await;
         let number = self
             .weigh(Evidence::next_epoch)
             .filter(|_| self.log.serving_term() == term);
@@ -287,12 +323,18 @@ impl Scm {
             reason,
             "began a new epoch: deletion is suspended until `ozone admin fsck --accept-losses`"
         );
-        if self.epochs.request.pending().is_none() {
-            self.epochs.evidence.lock().mark_heeded();
+        if self.request.pending().is_none() {
+            self.evidence.lock().mark_heeded();
         }
         self.nodes.begin_term(self.clock.monotonic());
-        self.epochs.request.fulfil().await;
-        self.resume_workers();
+        self.request.fulfil().await;
+        self.work_queue.resume_workers();
         Ok(true)
     }
+}
+
+fn dispute_reason(node: DatanodeId) -> String {
+    format!(
+        "datanode {node} alone claims that SCM has lost changes. If SCM's directories were put back, run `ozone scm --recover`. Otherwise see \"A single witness\" in docs/operations/disaster-recovery.md"
+    )
 }

@@ -4,9 +4,9 @@ use ozone_backup::EpochRequest;
 use ozone_common::config::Config;
 use ozone_common::disk::RealDisk;
 
+use crate::config::members::Members;
+use crate::config::storage_dirs::Layout;
 use crate::error::StartError;
-use crate::members::Members;
-use crate::storage_dirs::Layout;
 
 /// Makes the stopped SCM begin a new epoch at its next start. `reason` is a clause for operators, such as "SCM was
 /// restored from a backup". Fails if the directory of `VERSION` cannot be written. Blocking.

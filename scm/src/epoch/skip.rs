@@ -3,10 +3,10 @@
 //! Before its first container, a leader raises the counter to the time in ms. It records the skipped range, so that a
 //! container of the lost time does not pass for a deleted one.
 
+use super::Epochs;
 use super::evidence::MAX_LEAD_MS;
 use crate::error::ScmError;
-use crate::ops::{Command, SequenceRange, sequence};
-use crate::scm::Scm;
+use crate::state::ops::{Command, SequenceRange, sequence};
 
 /// Returns the counter for a new tenure. If a wrong clock has pushed it ahead, chance separates two copies instead.
 fn floor(last: u64, now_ms: u64, random: impl FnOnce() -> u64) -> u64 {
@@ -16,12 +16,12 @@ fn floor(last: u64, now_ms: u64, random: impl FnOnce() -> u64) -> u64 {
     }
 }
 
-impl Scm {
+impl Epochs {
     /// Must precede the creation of a container. Does its work once in a tenure. Fails if the tenure ends.
     pub(crate) async fn skip_container_ids(&self) -> Result<(), ScmError> {
-        let mut skipped_in = self.epochs.skipped_in.lock().await;
+        let mut skipped_in = self.skipped_in.lock().await;
         let term = self.log.serving_term().ok_or(ScmError::NotLeader)?;
-        if *skipped_in == Some(term) || *self.epochs.founded_in.lock() == Some(term) {
+        if *skipped_in == Some(term) || *self.founded_in.lock() == Some(term) {
             return Ok(());
         }
         // Also a barrier: the commands of a cancelled attempt are applied before this one.

@@ -51,7 +51,7 @@ impl Invitations {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ops::testing::node_id;
+    use crate::testing::node_id;
 
     #[test]
     fn a_datanode_that_had_to_wait_is_expected_for_a_while() {

@@ -1,12 +1,12 @@
-//! Datanode management: [`admission`], liveness ([`health`], [`uptime`]), reports ([`registry`], [`report_order`]) and
+//! Datanode management: liveness ([`health`], [`uptime`]), reports ([`registry`], [`report_order`]) and
 //! [`commands`]. Except for datanode identities and their [`absence`], this is soft state that is rebuilt from reports.
 
 mod absence;
-pub(crate) mod admission;
 pub(crate) mod commands;
 pub(crate) mod health;
 pub(crate) mod identity;
 mod invitations;
+mod rack;
 pub(crate) mod registry;
 pub(crate) mod report_order;
 pub(crate) mod uptime;
@@ -15,4 +15,5 @@ pub(crate) use absence::{Absence, OperationalState, is_decommission, is_maintena
 pub(crate) use commands::{CommandKey, NodeCommand};
 pub(crate) use health::Health;
 pub(crate) use invitations::Invitations;
+pub(crate) use rack::Rack;
 pub(crate) use registry::{NodeView, Nodes, Registration};

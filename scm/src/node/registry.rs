@@ -17,9 +17,8 @@ use super::health::HealthTimeouts;
 use super::identity::{Claim, Process, is_replaced, mark_replaced};
 use super::report_order::ReportSequence;
 use super::uptime::Uptime;
-use super::{CommandKey, Health, NodeCommand, OperationalState};
+use super::{CommandKey, Health, NodeCommand, OperationalState, Rack};
 use crate::lock::{Mutex, Rank, RwLock};
-use crate::placement::Rack;
 
 /// Maximum number of commands per heartbeat response.
 const COMMANDS_PER_HEARTBEAT: usize = 200;
@@ -33,7 +32,7 @@ pub(crate) struct NodeView {
     pub(crate) registered: bool,
     /// Free space in bytes.
     pub(crate) remaining: u64,
-    /// Replicated, so the registry knows it only for a replaced datanode: see [`crate::scm::Scm::node_views`].
+    /// Replicated, so the registry knows it only for a replaced datanode: see [`crate::cluster::ClusterMap::node_views`].
     pub(crate) state: OperationalState,
     pub(crate) rack: Rack,
 }
@@ -593,7 +592,7 @@ fn view(id: DatanodeId, node: &Node) -> NodeView {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ops::testing::{details, node_id};
+    use crate::testing::{details, node_id};
 
     fn nodes() -> Nodes {
         let health_timeouts = HealthTimeouts {

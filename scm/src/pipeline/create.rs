@@ -282,8 +282,8 @@ fn next_three(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ops::testing::{node_id, pipeline_id};
     use crate::placement::tests::in_racks;
+    use crate::testing::{node_id, pipeline_id};
 
     const LIMITS: Limits = Limits {
         three_per_node: 2,

@@ -230,8 +230,8 @@ mod tests {
     use ozone_model::Redundancy;
 
     use super::*;
-    use crate::ops::testing::{node_id, pipeline_id};
     use crate::pipeline::PipelineState;
+    use crate::testing::{node_id, pipeline_id};
 
     fn pipeline(id: u128, members: &[u128]) -> Pipeline {
         Pipeline {

@@ -165,7 +165,7 @@ pub(crate) fn decide(view: &PipelineView<'_>) -> Decision {
 mod tests {
     use super::MemberStatus::{Lost, Missing, Unreported};
     use super::*;
-    use crate::ops::testing::{node_id, pipeline_id};
+    use crate::testing::{node_id, pipeline_id};
 
     const LED: MemberStatus = MemberStatus::Serving { leader: true };
     const UNLED: MemberStatus = MemberStatus::Serving { leader: false };

@@ -3,41 +3,12 @@
 //! A rack should hold no more replicas or units of a container than the container can lose. If the racks do not allow
 //! that, they hold as few as possible. *Holders* are the datanodes of the replicas or units that stay.
 
-mod resolve;
-
 use std::collections::HashMap;
-use std::hash::{DefaultHasher, Hash, Hasher};
 
 use ozone_common::ids::DatanodeId;
 use ozone_model::Redundancy;
 
-use crate::node::NodeView;
-
-/// The rack of a datanode. Its counts spare each container a visit of all datanodes.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Rack {
-    /// A hash of the name.
-    id: u64,
-    /// Writable datanodes in this rack, and in all racks. Set by [`count_racks`].
-    writable: usize,
-    writable_anywhere: usize,
-}
-
-impl Rack {
-    /// Whether both are the same rack, whatever their counts.
-    pub(crate) fn is(self, other: Self) -> bool {
-        self.id == other.id
-    }
-
-    pub(crate) fn named(name: &str) -> Self {
-        let mut hasher = DefaultHasher::new();
-        name.hash(&mut hasher);
-        Self {
-            id: hasher.finish(),
-            ..Self::default()
-        }
-    }
-}
+use crate::node::{NodeView, Rack};
 
 /// Completes the racks in a list of all datanodes, as [`Placement::misplaced`] requires.
 pub(crate) fn count_racks(nodes: &mut [NodeView]) {

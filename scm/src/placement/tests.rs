@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::node::{Health, OperationalState};
-use crate::ops::testing::node_id;
+use crate::testing::node_id;
 
 /// Returns datanodes from 1 on, each in the rack of its letter.
 pub(crate) fn in_racks(letters: &str) -> Vec<NodeView> {

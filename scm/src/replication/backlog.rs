@@ -65,7 +65,7 @@ impl Backlog {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ops::testing::node_id;
+    use crate::testing::node_id;
 
     #[test]
     fn a_free_slot_goes_to_the_most_endangered_container_and_wakes_no_other() {

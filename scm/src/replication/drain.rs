@@ -6,18 +6,22 @@
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 
+use ozone_common::clock::Clock;
 use ozone_common::ids::{ContainerId, DatanodeId, PipelineId};
 use ozone_proto::scm::{ContainerSample, DrainProgress};
 
-use super::ReplicationView;
-use crate::container::replicas::Replica;
+use super::{ReplicationView, Triage};
+use crate::cluster::ClusterMap;
+use crate::container::replicas::{Replica, Replicas};
 use crate::container::{Container, LifeCycleState, id_to_wire};
 use crate::error::ScmError;
-use crate::node::{Absence, NodeView, is_maintenance};
-use crate::ops::{Command, SetOperationalState};
+use crate::log::Log;
+use crate::node::{Absence, NodeView, Nodes, is_maintenance};
 use crate::pipeline::Pipeline;
-use crate::rows::uuid_bytes;
-use crate::scm::Scm;
+use crate::state::machine::Store;
+use crate::state::ops::{Command, SetOperationalState};
+use crate::state::rows::uuid_bytes;
+use crate::work::WorkQueue;
 
 /// Number of ids in a [`ContainerSample`], as in Apache Ozone.
 pub(crate) const SAMPLE_SIZE: usize = 100;
@@ -100,7 +104,42 @@ fn is_drained(progress: &DrainProgress) -> bool {
     progress.pipelines == 0 && progress.unclosed.is_none() && progress.under_replicated.is_none()
 }
 
-impl Scm {
+/// Measures and ends the drains of datanodes.
+pub(crate) struct Drains {
+    clock: Arc<dyn Clock>,
+    store: Arc<Store>,
+    log: Arc<Log>,
+    nodes: Arc<Nodes>,
+    replicas: Arc<Replicas>,
+    work_queue: Arc<WorkQueue>,
+    cluster: Arc<ClusterMap>,
+    triage: Arc<Triage>,
+}
+
+impl Drains {
+    #[expect(clippy::too_many_arguments, reason = "names each dependency")]
+    pub(crate) fn new(
+        clock: &Arc<dyn Clock>,
+        store: &Arc<Store>,
+        log: &Arc<Log>,
+        nodes: &Arc<Nodes>,
+        replicas: &Arc<Replicas>,
+        work_queue: &Arc<WorkQueue>,
+        cluster: &Arc<ClusterMap>,
+        triage: &Arc<Triage>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            clock: clock.clone(),
+            store: store.clone(),
+            log: log.clone(),
+            nodes: nodes.clone(),
+            replicas: replicas.clone(),
+            work_queue: work_queue.clone(),
+            cluster: cluster.clone(),
+            triage: triage.clone(),
+        })
+    }
+
     /// Returns the progress of each datanode in `leaving`, if all datanodes had the states in `nodes`. The replicas of a
     /// container that `is_changing` are not relied on.
     pub(crate) async fn drain_progress(
@@ -114,21 +153,22 @@ impl Scm {
             .map(|id| self.begin_check(*id, nodes))
             .collect();
         if !drains.is_empty() {
-            self.for_each_notable(self.held_by(leaving), |container| {
-                for drain in drains
-                    .iter_mut()
-                    .filter(|drain| container.may_be_on(drain.node))
-                {
-                    let replicas = &self.replicas.of(container);
-                    let view = ReplicationView {
-                        container,
-                        replicas,
-                        nodes,
-                    };
-                    drain.check(&view, is_changing(container.id));
-                }
-            })
-            .await;
+            self.triage
+                .for_each_notable(self.replicas.held_by(leaving), |container| {
+                    for drain in drains
+                        .iter_mut()
+                        .filter(|drain| container.may_be_on(drain.node))
+                    {
+                        let replicas = &self.replicas.of(container);
+                        let view = ReplicationView {
+                            container,
+                            replicas,
+                            nodes,
+                        };
+                        drain.check(&view, is_changing(container.id));
+                    }
+                })
+                .await;
         }
         drains.into_iter().map(|drain| drain.progress).collect()
     }
@@ -153,8 +193,9 @@ impl Scm {
         let spared: HashSet<_> = spared.map(|pipeline| pipeline.id).collect();
         let progress = DrainProgress {
             datanode: self
+                .cluster
                 .details(node)
-                .map(|details| self.with_operational_state(node, details)),
+                .map(|details| self.cluster.with_operational_state(node, details)),
             since_ms: absence.map_or(0, |absence| absence.since_ms),
             pipelines: u32::try_from(alive.count() - spared.len()).unwrap_or(u32::MAX),
             ..DrainProgress::default()
@@ -195,7 +236,7 @@ impl Scm {
         draining.retain(|(_, absence)| absence.goal().is_some());
         let ids: Vec<_> = draining.iter().map(|(node, _)| *node).collect();
         let progress = self
-            .drain_progress(&ids, &self.node_views(), is_changing)
+            .drain_progress(&ids, &self.cluster.node_views(), is_changing)
             .await;
         for ((node, absence), progress) in draining.into_iter().zip(progress) {
             if let Some(goal) = absence.goal().filter(|_| is_drained(&progress)) {
@@ -222,8 +263,8 @@ impl Scm {
             Ok(_) => {
                 let state = to.unwrap_or_default().state().as_str_name();
                 tracing::info!(%node, state, "datanode changed its operational state");
-                self.request_pass();
-                self.request_replication_sweep();
+                self.work_queue.request_pass();
+                self.work_queue.request_replication_sweep();
                 Ok(())
             }
             // An administrator was faster.

@@ -15,10 +15,10 @@
 //! The replicas of a striped container are its units, which cannot stand in for one another ([`units`]).
 
 mod backlog;
+mod changes;
 pub(crate) mod drain;
 mod health;
 mod moves;
-mod queue;
 mod repair;
 mod settled;
 mod task;
@@ -38,12 +38,12 @@ use crate::container::replicas::{Replica, has_rows};
 use crate::node::{Health, NodeView, OperationalState, is_maintenance};
 use crate::placement::Placement;
 
+pub(crate) use changes::ReplicaChanges;
 pub(crate) use health::{detailed_health_of, health_of};
-pub(crate) use moves::{Move, is_movable};
-pub(crate) use queue::{CheckQueue, TaskEnd};
-pub(crate) use settled::SettledIndex;
+pub(crate) use moves::{Move, Moves, is_movable};
+pub(crate) use settled::Triage;
 pub(crate) use task::ReplicationTask;
-pub(crate) use worker::{NAME, Replicator};
+pub(crate) use worker::Replicator;
 
 /// Returns how many replicas or units stay in service during a maintenance: one to spare, as in Apache Ozone.
 pub(crate) fn min_in_service(redundancy: Redundancy) -> usize {

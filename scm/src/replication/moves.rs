@@ -1,10 +1,13 @@
 //! The two steps of a move that the balancer has planned: a copy, then the deletion of its source.
 
-use ozone_common::ids::DatanodeId;
+use std::collections::BTreeMap;
+
+use ozone_common::ids::{ContainerId, DatanodeId};
 
 use super::{ReplicationTask, ReplicationView};
 use crate::container::LifeCycleState;
 use crate::container::replicas::Replica;
+use crate::lock::Mutex;
 
 /// The move of one replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -29,6 +32,28 @@ impl Move {
             false => (surplus == 0 && view.writable(target))
                 .then_some(ReplicationTask::Copy { source, target }),
         }
+    }
+}
+
+/// The moves of the balancer's current iteration, which the replication worker executes.
+#[derive(Debug, Default)]
+pub(crate) struct Moves(Mutex<BTreeMap<ContainerId, Move>>);
+
+impl Moves {
+    pub(crate) fn get(&self, id: ContainerId) -> Option<Move> {
+        self.0.lock().get(&id).copied()
+    }
+
+    pub(crate) fn all(&self) -> BTreeMap<ContainerId, Move> {
+        self.0.lock().clone()
+    }
+
+    pub(crate) fn set(&self, moves: BTreeMap<ContainerId, Move>) {
+        *self.0.lock() = moves;
+    }
+
+    pub(crate) fn clear(&self) {
+        self.0.lock().clear();
     }
 }
 

@@ -1,16 +1,13 @@
-//! The steps of a repair, and the commands that carry them out.
+//! The steps of a repair.
 
 use std::time::Duration;
 
 use ozone_common::ids::{ContainerId, DatanodeId};
 use ozone_model::UnitIndex;
-use ozone_proto::scm::{self as wire, command::Body};
 
-use super::{has_rows, is_damaged};
+use super::is_damaged;
 use crate::container::replicas::Replica;
-use crate::container::{Container, id_to_wire};
-use crate::node::{CommandKey, Health};
-use crate::scm::Scm;
+use crate::node::CommandKey;
 
 /// Delay before a postponed task or a refused deletion is retried.
 pub(super) const RETRY_DELAY: Duration = Duration::from_secs(3);
@@ -91,57 +88,6 @@ impl ReplicationTask {
             Self::Delete { .. } => CommandKey::DeleteContainer(id),
         }
     }
-
-    pub(super) fn command(self, scm: &Scm, container: &Container) -> Body {
-        let container_id = id_to_wire(container.id);
-        match self {
-            Self::Copy { target, .. } => Body::ReplicateContainer(wire::ReplicateContainer {
-                container_id,
-                target: scm.details(target),
-            }),
-            Self::Reconcile { node } => {
-                let mut peers = scm.replicas.of(container);
-                peers.retain(|it| it.node != node && !scm.is_silent(it.node));
-                // A whole replica goes before a longer one, whose tail may have no data anywhere.
-                peers.sort_by_key(|it| {
-                    let is_final =
-                        has_rows(it) && !is_damaged(it) && it.sequence_id >= container.sequence_id;
-                    std::cmp::Reverse((is_final, has_rows(it), it.sequence_id))
-                });
-                let peers = peers.iter().filter_map(|it| scm.details(it.node)).collect();
-                Body::ReconcileContainer(wire::ReconcileContainer {
-                    container_id,
-                    peers,
-                })
-            }
-            Self::Reconstruct { target, unit } => {
-                // A unit that only seems stale still shows which stripes were never acknowledged.
-                let mut units = scm.replicas.reported(container.id);
-                units.retain(|it| it.belongs_to(container));
-                units
-                    .retain(|it| it.node != target && !it.is_unclosed() && !scm.is_silent(it.node));
-                units.sort_by_key(|it| (is_damaged(it), it.unit));
-                let source = |it: &Replica| {
-                    Some(wire::UnitSource {
-                        datanode: Some(scm.details(it.node)?),
-                        replica_index: it.unit?.get(),
-                        damaged: is_damaged(it),
-                    })
-                };
-                Body::ReconstructUnit(wire::ReconstructUnit {
-                    container_id,
-                    pipeline_id: container.pipeline.to_string(),
-                    replica_index: unit.get(),
-                    scheme: container.replication.ec_config(),
-                    sources: units.iter().filter_map(source).collect(),
-                })
-            }
-            Self::Delete { .. } => Body::DeleteContainer(wire::DeleteContainer {
-                container_id,
-                force: true,
-            }),
-        }
-    }
 }
 
 /// A dispatched task. Times are monotonic.
@@ -151,33 +97,4 @@ pub(super) struct InFlight {
     pub(super) started: Duration,
     /// When the task counts as lost unless reports show its effect.
     pub(super) deadline: Duration,
-}
-
-impl InFlight {
-    /// Whether a datanode of the task has fallen silent or restarted. A deletion may still take effect then, so it is
-    /// given up only if that cannot lose data.
-    pub(super) fn is_interrupted(&self, scm: &Scm, id: ContainerId, now: Duration) -> bool {
-        let age = now.saturating_sub(self.started);
-        let has_restarted = |node| {
-            scm.nodes
-                .age(node, now)
-                .is_none_or(|registered| registered < age)
-        };
-        let ReplicationTask::Delete { node } = self.task else {
-            return self
-                .task
-                .involved()
-                .any(|node| scm.is_silent(node) || has_restarted(node));
-        };
-        let model = scm.store.model();
-        let is_replicated = model
-            .container(id)
-            .is_some_and(|it| it.replication.nodes() > 1);
-        let is_absent = model.datanode(node).is_some_and(|it| it.absence.is_some());
-        let is_dead = scm
-            .nodes
-            .view(node)
-            .is_none_or(|it| it.health == Health::Dead);
-        is_replicated && (is_dead || has_restarted(node) || (is_absent && scm.is_silent(node)))
-    }
 }

@@ -4,9 +4,9 @@ use ozone_common::ids::ContainerId;
 use ozone_model::Redundancy;
 
 use super::*;
-use crate::ops::testing::{node_id, pipeline_id};
-use crate::placement::Rack;
+use crate::node::Rack;
 use crate::placement::tests::in_racks;
+use crate::testing::{node_id, pipeline_id};
 
 pub(super) fn closed() -> Container {
     Container {

@@ -4,353 +4,173 @@
 //! containers can be read, and the open pipelines (at least one) are reported. Every coordinator pass checks
 //! these rules, on followers too. After that only an administrator can put a running SCM into safe mode.
 
+mod startup;
 mod status;
 
-use std::fmt;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::Arc;
+use std::time::Duration;
 
 use ozone_common::ids::ContainerId;
+use ozone_proto::hdds::LifeCycleState;
 
+use self::startup::{ReportCounts, Startup};
+use crate::config::settings::Settings;
 use crate::container::id_map::IdSet;
-use crate::deleted_blocks;
-use crate::lock::Mutex;
-use crate::scm::Scm;
+use crate::container::replicas::Replicas;
+use crate::epoch::Epochs;
+use crate::error::ScmError;
+use crate::log::Log;
+use crate::node::Nodes;
+use crate::pipeline::reports::PipelineReports;
+use crate::state::machine::Store;
+use crate::state::ops::{Command, SetSafeMode};
+use crate::work::WorkQueue;
 
 /// The reason for a safe mode that no rule ends.
 const ENTERED: &str = "an administrator has entered it: run `ozone admin safemode exit`";
 
-/// The configured exit rules.
-#[derive(Debug, Clone, Copy, PartialEq)]
-pub(crate) struct Rules {
-    pub(crate) enabled: bool,
-    /// Minimum number of registered datanodes.
-    pub(crate) min_datanodes: usize,
-    /// Share of closed containers with data that must have a reported replica.
-    pub(crate) container_share: f64,
-}
-
-/// The counts that the exit rules are checked against.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct ReportCounts {
-    /// Registered datanodes.
-    pub(crate) datanodes: usize,
-    /// Closed replicated containers with data.
-    pub(crate) containers: usize,
-    /// Closed containers with data but no reported replica.
-    pub(crate) containers_unseen: usize,
-    /// Closed striped containers with data, and those with too few reported units for a read.
-    pub(crate) striped: usize,
-    pub(crate) striped_unseen: usize,
-    /// Open pipelines that a member reports.
-    pub(crate) pipelines_reported: usize,
-    /// Unreported open pipelines that are still within the grace period.
-    pub(crate) pipelines_awaited: usize,
-    /// The part of `pipelines_reported` with three members.
-    pub(crate) threes_reported: usize,
-    /// The part of `pipelines_awaited` with three members.
-    pub(crate) threes_awaited: usize,
-}
-
-/// An exit rule that is not met.
-#[derive(Debug, Clone, PartialEq)]
-pub(crate) enum UnmetRule {
-    /// Too few datanodes.
-    Datanodes { have: usize, need: usize },
-    /// Too many closed containers without a replica.
-    Containers {
-        /// Containers with a reported replica.
-        have: usize,
-        /// All closed containers with data.
-        of: usize,
-        /// Required fraction.
-        share: f64,
-    },
-    /// Too many striped containers that cannot be read.
-    Units { have: usize, of: usize },
-    /// Some open pipelines are not reported.
-    Pipelines { awaited: usize },
-    /// No open pipeline at all.
-    NoPipeline,
-}
-
-impl fmt::Display for UnmetRule {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Datanodes { have, need } => {
-                write!(f, "{have} of {need} datanodes have registered")
-            }
-            Self::Containers { have, of, share } => write!(
-                f,
-                "{have} of {of} closed containers have a reported replica, {:.1} % are needed",
-                share * 100.0
-            ),
-            Self::Units { have, of } => write!(
-                f,
-                "only {have} of {of} striped containers have enough reported units"
-            ),
-            Self::Pipelines { awaited } => {
-                write!(f, "{awaited} open pipelines are not reported by any member")
-            }
-            Self::NoPipeline => f.write_str("no pipeline is open"),
-        }
-    }
-}
-
-/// Returns the first exit rule that is not met.
-pub(crate) fn check_exit(rules: &Rules, counts: &ReportCounts) -> Option<UnmetRule> {
-    if counts.datanodes < rules.min_datanodes {
-        return Some(UnmetRule::Datanodes {
-            have: counts.datanodes,
-            need: rules.min_datanodes,
-        });
-    }
-    let have = counts.containers.saturating_sub(counts.containers_unseen);
-    if (have as f64) < rules.container_share * counts.containers as f64 {
-        let (of, share) = (counts.containers, rules.container_share);
-        return Some(UnmetRule::Containers { have, of, share });
-    }
-    let (have, of) = (
-        counts.striped.saturating_sub(counts.striped_unseen),
-        counts.striped,
-    );
-    if (have as f64) < rules.container_share * of as f64 {
-        return Some(UnmetRule::Units { have, of });
-    }
-    if counts.pipelines_awaited > 0 {
-        return Some(UnmetRule::Pipelines {
-            awaited: counts.pipelines_awaited,
-        });
-    }
-    (counts.pipelines_reported == 0).then_some(UnmetRule::NoPipeline)
-}
-
-/// Whether SCM is in safe mode, and why.
-#[derive(Debug)]
+/// Combines the three causes of safe mode: a start, an outdated state, and an administrator.
 pub(crate) struct SafeMode {
-    rules: Rules,
-    on: AtomicBool,
-    state: Mutex<State>,
-}
-
-#[derive(Debug)]
-struct State {
-    containers: usize,
-    unseen: IdSet,
-    striped: usize,
-    striped_unseen: IdSet,
-    reason: String,
-    /// The counts of the last check. `None` until this SCM has caught up with the log.
-    counts: Option<ReportCounts>,
+    settings: Arc<Settings>,
+    store: Arc<Store>,
+    log: Arc<Log>,
+    nodes: Arc<Nodes>,
+    replicas: Arc<Replicas>,
+    reports: Arc<PipelineReports>,
+    work_queue: Arc<WorkQueue>,
+    epochs: Arc<Epochs>,
+    startup: Startup,
 }
 
 impl SafeMode {
-    /// Starts in safe mode, if that is enabled.
-    pub(crate) fn new(rules: Rules) -> Self {
-        Self {
-            rules,
-            on: AtomicBool::new(rules.enabled),
-            state: Mutex::new(State {
-                containers: 0,
-                unseen: IdSet::default(),
-                striped: 0,
-                striped_unseen: IdSet::default(),
-                reason: "SCM has not caught up with its log yet".to_owned(),
-                counts: None,
-            }),
-        }
+    #[expect(clippy::too_many_arguments, reason = "names each dependency")]
+    pub(crate) fn new(
+        settings: &Arc<Settings>,
+        store: &Arc<Store>,
+        log: &Arc<Log>,
+        nodes: &Arc<Nodes>,
+        replicas: &Arc<Replicas>,
+        reports: &Arc<PipelineReports>,
+        work_queue: &Arc<WorkQueue>,
+        epochs: &Arc<Epochs>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            settings: settings.clone(),
+            store: store.clone(),
+            log: log.clone(),
+            nodes: nodes.clone(),
+            replicas: replicas.clone(),
+            reports: reports.clone(),
+            work_queue: work_queue.clone(),
+            epochs: epochs.clone(),
+            startup: Startup::new(settings.safemode),
+        })
     }
 
-    /// Sets the containers whose replicas must be reported.
-    pub(crate) fn track(&self, containers: IdSet, striped: IdSet) {
-        let mut state = self.state.lock();
-        state.containers = containers.len();
-        state.unseen = containers;
-        state.striped = striped.len();
-        state.striped_unseen = striped;
-    }
-
-    pub(crate) fn unseen_among(&self, containers: &[ContainerId]) -> Vec<ContainerId> {
-        let state = self.state.lock();
-        containers
-            .iter()
-            .copied()
-            .filter(|id| state.unseen.contains(*id) || state.striped_unseen.contains(*id))
-            .collect()
-    }
-
-    /// Records that these containers have a reported replica.
-    pub(crate) fn seen(&self, containers: &[ContainerId]) {
-        if self.is_on() {
-            let mut state = self.state.lock();
-            for id in containers {
-                state.unseen.remove(*id);
-                state.striped_unseen.remove(*id);
-            }
-        }
-    }
-
-    pub(crate) fn is_on(&self) -> bool {
-        self.on.load(Ordering::Acquire)
-    }
-
-    /// Describes the unmet rule. Empty after safe mode has ended.
-    pub(crate) fn reason(&self) -> String {
-        match self.is_on() {
-            true => self.state.lock().reason.clone(),
-            false => String::new(),
-        }
-    }
-
-    /// Checks the exit rules and returns true if this call ended safe mode. Fills in the container counts of `counts`
-    /// itself.
-    pub(crate) fn check_exit(&self, counts: ReportCounts) -> bool {
-        if !self.is_on() {
-            return false;
-        }
-        let mut state = self.state.lock();
-        let counts = ReportCounts {
-            containers: state.containers,
-            containers_unseen: state.unseen.len(),
-            striped: state.striped,
-            striped_unseen: state.striped_unseen.len(),
-            ..counts
-        };
-        state.counts = Some(counts);
-        match check_exit(&self.rules, &counts) {
-            Some(wait) => {
-                state.reason = wait.to_string();
-                false
-            }
-            None => {
-                self.on.store(false, Ordering::Release);
-                state.unseen = IdSet::default();
-                state.striped_unseen = IdSet::default();
-                true
-            }
-        }
-    }
-
-    /// Ends safe mode regardless of the rules.
-    pub(crate) fn force_exit(&self) {
-        self.on.store(false, Ordering::Release);
-        self.track(IdSet::default(), IdSet::default());
-    }
-}
-
-impl Scm {
     /// Returns why SCM is in safe mode, or `None` if it is not.
-    pub(crate) fn safe_mode_reason(&self) -> Option<String> {
-        if let Some(reason) = self.outdated_reason() {
+    pub(crate) fn reason(&self) -> Option<String> {
+        if let Some(reason) = self.epochs.outdated_reason() {
             return Some(reason);
         }
         if self.store.model().safe_mode().entered {
             return Some(ENTERED.to_owned());
         }
-        self.safemode.is_on().then(|| self.safemode.reason())
+        self.startup.is_on().then(|| self.startup.reason())
     }
 
-    pub(crate) fn in_safe_mode(&self) -> bool {
-        self.safemode.is_on() || self.is_outdated() || self.store.model().safe_mode().entered
+    pub(crate) fn is_on(&self) -> bool {
+        self.startup.is_on() || self.epochs.is_outdated() || self.store.model().safe_mode().entered
     }
 
-    /// Wakes the workers that rest during safe mode and on followers.
-    pub(crate) fn resume_workers(&self) {
-        self.workers.wake(deleted_blocks::NAME);
-        self.workers.wake(crate::balancer::NAME);
-        self.request_replication_sweep();
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    const RULES: Rules = Rules {
-        enabled: true,
-        min_datanodes: 2,
-        container_share: 0.99,
-    };
-    const ENOUGH: ReportCounts = ReportCounts {
-        datanodes: 2,
-        containers: 100,
-        containers_unseen: 1,
-        striped: 0,
-        striped_unseen: 0,
-        pipelines_reported: 1,
-        pipelines_awaited: 0,
-        threes_reported: 0,
-        threes_awaited: 0,
-    };
-
-    #[test]
-    fn each_unmet_rule_is_reported() {
-        assert_eq!(check_exit(&RULES, &ENOUGH), None);
-        let cases = [
-            (
-                ReportCounts {
-                    datanodes: 1,
-                    ..ENOUGH
-                },
-                "1 of 2 datanodes",
-            ),
-            (
-                ReportCounts {
-                    containers_unseen: 2,
-                    ..ENOUGH
-                },
-                "98 of 100 closed containers",
-            ),
-            (
-                ReportCounts {
-                    pipelines_awaited: 3,
-                    ..ENOUGH
-                },
-                "3 open pipelines",
-            ),
-            (
-                ReportCounts {
-                    pipelines_reported: 0,
-                    ..ENOUGH
-                },
-                "no pipeline",
-            ),
-        ];
-        for (counts, words) in cases {
-            let text = check_exit(&RULES, &counts).unwrap().to_string();
-            assert!(text.contains(words), "{text}");
+    /// Sets the containers that safe mode waits for.
+    pub(crate) fn track_containers(&self) {
+        if !self.startup.is_on() {
+            return;
+        }
+        let (mut replicated, mut striped) = (IdSet::default(), IdSet::default());
+        {
+            let model = self.store.model();
+            // After a loss of changes, a row may describe a container that was deleted long ago.
+            let is_unchecked = model.suspension().is_some_and(|it| it.new_epoch);
+            let with_data = model.containers_from(ContainerId(0)).filter(|container| {
+                let closed = container.state == LifeCycleState::Closed;
+                let may_be_gone = is_unchecked && model.predates_epoch(container.id);
+                closed && !may_be_gone && (container.blocks > 0 || container.used_bytes > 0)
+            });
+            for container in with_data {
+                let kind = if container.is_striped() {
+                    &mut striped
+                } else {
+                    &mut replicated
+                };
+                kind.insert(container.id, ());
+            }
+        }
+        self.startup.track(replicated, striped);
+        // Some reports may have arrived already.
+        for node in self.nodes.views() {
+            let held: Vec<_> = self.replicas.containers_of(node.id).into_iter().collect();
+            self.count_readable(&held);
         }
     }
 
-    #[test]
-    fn safe_mode_ends_permanently_when_the_last_container_is_reported() {
-        let mode = SafeMode::new(RULES);
-        mode.track(
-            IdSet::from_iter([ContainerId(1), ContainerId(2)]),
-            IdSet::default(),
-        );
-        let counts = ReportCounts {
-            containers: 0,
-            containers_unseen: 0,
-            ..ENOUGH
-        };
-        mode.seen(&[ContainerId(1), ContainerId(7)]);
-        assert!(!mode.check_exit(counts));
-        assert!(mode.reason().contains("1 of 2"), "{}", mode.reason());
-        mode.seen(&[ContainerId(2)]);
-        assert!(mode.check_exit(counts));
-        assert!(!mode.is_on());
-        assert!(!mode.check_exit(ReportCounts::default()));
-        assert!(!mode.is_on() && mode.reason().is_empty());
+    /// Records which of these containers can be read.
+    pub(crate) fn count_readable(&self, containers: &[ContainerId]) {
+        let mut awaited = self.startup.unseen_among(containers);
+        awaited.retain(|id| {
+            let found = self.store.model().container(*id);
+            found.is_none_or(|it| {
+                it.state != LifeCycleState::Closed
+                    || it.distinct(&self.replicas.of(&it)) >= it.replication.min_readable()
+            })
+        });
+        self.startup.seen(&awaited);
     }
 
-    #[test]
-    fn safe_mode_can_be_disabled() {
-        assert!(
-            !SafeMode::new(Rules {
-                enabled: false,
-                ..RULES
-            })
-            .is_on()
-        );
+    /// Ends the safe mode of the start if its rules are met, or the log has more than `forced_exits` forced exits.
+    pub(crate) fn check_exit(&self, forced_exits: u64, now: Duration) {
+        if !self.startup.is_on() {
+            return;
+        }
+        if self.store.model().safe_mode().exits > forced_exits {
+            tracing::warn!("left safe mode at an administrator's request");
+            self.startup.force_exit();
+            return self.work_queue.resume_workers();
+        }
+        // After the grace period, unreported pipelines no longer keep the whole cluster in safe mode.
+        let grace = (self.settings.heartbeat * 2).max(Duration::from_secs(10));
+        let waiting = self.nodes.uptime(now) < grace;
+        let mut counts = ReportCounts {
+            datanodes: self.nodes.registered(),
+            ..ReportCounts::default()
+        };
+        let pipelines: Vec<_> = self.store.model().raft_pipelines().cloned().collect();
+        for pipeline in pipelines.iter().filter(|p| p.is_open()) {
+            let three = usize::from(pipeline.replication.nodes() > 1);
+            if self.reports.is_reported(pipeline) {
+                counts.pipelines_reported += 1;
+                counts.threes_reported += three;
+            } else if waiting {
+                counts.pipelines_awaited += 1;
+                counts.threes_awaited += three;
+            }
+        }
+        if self.startup.check_exit(counts) {
+            tracing::info!(datanodes = counts.datanodes, "left safe mode");
+            self.work_queue.resume_workers();
+        }
+    }
+
+    /// Enters or leaves safe mode for an administrator.
+    pub(crate) async fn set(&self, on: bool) -> Result<(), ScmError> {
+        self.log
+            .propose(Command::SetSafeMode(SetSafeMode { on }))
+            .await?;
+        tracing::warn!(on, "an administrator has set safe mode");
+        if !on {
+            self.startup.force_exit();
+            self.work_queue.resume_workers();
+        }
+        Ok(())
     }
 }

@@ -2,8 +2,8 @@
 
 use ozone_proto::scm::SafeModeRule;
 
-use super::{ENTERED, ReportCounts, Rules};
-use crate::scm::Scm;
+use super::{ENTERED, ReportCounts, SafeMode};
+use crate::config::settings::Rules;
 
 fn rule(name: &str, validated: bool, text: String) -> SafeModeRule {
     SafeModeRule {
@@ -90,10 +90,9 @@ fn describe(rules: &Rules, checked: Option<ReportCounts>) -> Vec<SafeModeRule> {
     all
 }
 
-impl Scm {
-    pub(crate) fn safe_mode_rules(&self) -> Vec<SafeModeRule> {
-        let checked = self.safemode.state.lock().counts;
-        let mut rules = describe(&self.safemode.rules, checked);
+impl SafeMode {
+    pub(crate) fn rules(&self) -> Vec<SafeModeRule> {
+        let mut rules = describe(&self.settings.safemode, self.startup.counts());
         if self.store.model().safe_mode().entered {
             rules.push(rule("AdministratorSafeModeRule", false, ENTERED.to_owned()));
         }
@@ -104,7 +103,7 @@ impl Scm {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::safemode::check_exit;
+    use crate::safemode::startup::check_exit;
 
     #[test]
     fn all_rules_are_validated_exactly_if_safe_mode_ends() {

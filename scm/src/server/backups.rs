@@ -7,11 +7,11 @@ use ozone_common::config::Config;
 use ozone_common::worker::Workers;
 use ozone_raft::Group;
 
-use super::ScmOptions;
+use crate::config::members::Members;
+use crate::config::options::ScmOptions;
+use crate::config::storage_dirs::{Identity, Layout};
 use crate::error::StartError;
-use crate::members::Members;
-use crate::state_machine::Store;
-use crate::storage_dirs::{Identity, Layout};
+use crate::state::machine::Store;
 
 /// Returns the directories that a backup of this SCM holds. Blocking.
 pub fn backed_up_dirs(config: &Config) -> Result<ServerDirs, StartError> {

@@ -8,9 +8,10 @@ use ozone_raft::{
     ScrubConfig, ServiceConfig,
 };
 
-use super::{ScmOptions, StartupState, blocking};
+use super::StartupState;
+use crate::config::options::{ScmOptions, blocking};
 use crate::error::StartError;
-use crate::ops::{COMMAND_VERSION, FIRST_VERSION};
+use crate::state::ops::{COMMAND_VERSION, FIRST_VERSION};
 
 /// Opens the Raft group. The primary founds it alone, and any other SCM joins it. `ratis` is the bound Raft address.
 pub(super) async fn open(

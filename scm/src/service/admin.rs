@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use futures::TryFutureExt;
 use ozone_common::audit::{AuditLog, Event, Pending, shortened};
-use ozone_common::ids::ContainerId;
 use ozone_proto::backup::CreateRequest;
 use ozone_proto::fsck::{BlockPage, ContainerList, ListQueued};
 use ozone_proto::monitor::InspectRequest;
@@ -22,19 +21,38 @@ use ozone_rpc::server::PeerInfo;
 use ozone_security::identity::Role;
 use tonic::{Request, Response, Status};
 
-use super::status;
-use crate::container::Container;
+use super::{require, status};
+use crate::admin::{Catalog, ContainerAdmin, DatanodeAdmin, Membership, Reporter};
+use crate::authority::{CertificateRecords, Revocations, RootRotation};
+use crate::balancer::Balancer;
+use crate::config::settings::Settings;
+use crate::config::storage_dirs::Identity;
+use crate::deleted_blocks::Deletions;
 use crate::error::ScmError;
-use crate::ops::{Command, SetSafeMode};
+use crate::log::Log;
 use crate::replication::detailed_health_of;
-use crate::scm::Scm;
-use crate::transport::require;
+use crate::safemode::SafeMode;
+use crate::survey::Surveys;
 
-/// Maximum number of containers per response.
-const PAGE_SIZE: usize = 10_000;
-
-#[derive(Clone)]
-pub(crate) struct AdminService(pub(crate) Arc<Scm>, pub(crate) Option<AuditLog>);
+/// Authorizes and audits the calls of administrators.
+pub(crate) struct AdminService {
+    identity: Arc<Identity>,
+    settings: Arc<Settings>,
+    log: Arc<Log>,
+    records: Arc<CertificateRecords>,
+    revocations: Arc<Revocations>,
+    rotation: Arc<RootRotation>,
+    safemode: Arc<SafeMode>,
+    deletions: Arc<Deletions>,
+    surveys: Arc<Surveys>,
+    balancer: Arc<Balancer>,
+    catalog: Arc<Catalog>,
+    containers: Arc<ContainerAdmin>,
+    datanodes: Arc<DatanodeAdmin>,
+    membership: Arc<Membership>,
+    reporter: Arc<Reporter>,
+    audit: Option<AuditLog>,
+}
 
 #[tonic::async_trait]
 impl ScmAdminService for AdminService {
@@ -43,14 +61,14 @@ impl ScmAdminService for AdminService {
         request: Request<wire::ListCertificatesRequest>,
     ) -> Result<Response<wire::CertificateList>, Status> {
         self.admit_as_leader(&request)?;
-        self.reply(self.0.list_certificates(request.get_ref().all).await)
+        self.reply(self.records.list_certificates(request.get_ref().all).await)
     }
 
     async fn revoke_certificates(
         &self,
         request: Request<wire::RevokeCertificatesRequest>,
     ) -> Result<Response<wire::CertificateList>, Status> {
-        let work = self.0.revoke_certificates(request.get_ref());
+        let work = self.revocations.revoke_certificates(request.get_ref());
         self.change("REVOKE_CERTIFICATES", &request, work).await
     }
 
@@ -58,7 +76,7 @@ impl ScmAdminService for AdminService {
         &self,
         request: Request<wire::RotateRootRequest>,
     ) -> Result<Response<wire::CertificateList>, Status> {
-        let work = self.0.rotate_root(request.get_ref());
+        let work = self.rotation.rotate_root(request.get_ref());
         self.change("ROTATE_ROOT", &request, work).await
     }
 
@@ -67,7 +85,7 @@ impl ScmAdminService for AdminService {
         request: Request<InspectRequest>,
     ) -> Result<Response<wire::ScmReport>, Status> {
         self.admit_administrator(&request)?;
-        self.reply(Ok(self.0.report().await))
+        self.reply(Ok(self.reporter.report().await))
     }
 
     async fn run_survey(
@@ -75,7 +93,7 @@ impl ScmAdminService for AdminService {
         request: Request<wire::SurveyRequest>,
     ) -> Result<Response<wire::Survey>, Status> {
         self.admit_as_leader(&request)?;
-        self.reply(self.0.survey(request.get_ref()).await)
+        self.reply(self.surveys.survey(request.get_ref()).await)
     }
 
     async fn describe_containers(
@@ -83,7 +101,10 @@ impl ScmAdminService for AdminService {
         request: Request<wire::DescribeContainersRequest>,
     ) -> Result<Response<wire::DescribeContainersResponse>, Status> {
         self.admit_as_leader(&request)?;
-        self.reply(Ok(self.0.describe_containers(request.get_ref()).await))
+        self.reply(Ok(self
+            .catalog
+            .describe_containers(request.get_ref())
+            .await))
     }
 
     async fn status(
@@ -92,9 +113,9 @@ impl ScmAdminService for AdminService {
     ) -> Result<Response<StatusResponse>, Status> {
         self.admit(&request)?;
         if request.get_ref().leader_only {
-            self.reply(self.0.log.require_leader())?;
+            self.reply(self.log.require_leader())?;
         }
-        Ok(Response::new(self.0.status().await))
+        Ok(Response::new(self.reporter.status().await))
     }
 
     async fn list_containers(
@@ -102,21 +123,10 @@ impl ScmAdminService for AdminService {
         request: Request<ListContainersRequest>,
     ) -> Result<Response<ListContainersResponse>, Status> {
         self.admit(&request)?;
-        self.reply(self.0.log.require_leader())?;
-        let request = request.into_inner();
-        let start = ContainerId(u64::try_from(request.start).unwrap_or(0));
-        let count = usize::try_from(request.count).map_or(PAGE_SIZE, |count| count.min(PAGE_SIZE));
-        let containers: Vec<Arc<Container>> = {
-            let model = self.0.store.model();
-            model.containers_from(start).take(count).collect()
-        };
-        let nodes = self.0.node_views();
-        let containers = containers
-            .iter()
-            .map(|it| self.0.container_to_wire(it, &nodes));
-        Ok(Response::new(ListContainersResponse {
-            containers: containers.collect(),
-        }))
+        self.reply(self.log.require_leader())?;
+        Ok(Response::new(
+            self.catalog.list_containers(request.get_ref()),
+        ))
     }
 
     async fn get_containers(
@@ -124,7 +134,7 @@ impl ScmAdminService for AdminService {
         request: Request<ContainerList>,
     ) -> Result<Response<wire::DescribeContainersResponse>, Status> {
         self.admit_as_leader(&request)?;
-        self.reply(self.0.describe_known(&request.get_ref().containers))
+        self.reply(self.catalog.describe_known(&request.get_ref().containers))
     }
 
     async fn list_deleted_blocks(
@@ -132,7 +142,11 @@ impl ScmAdminService for AdminService {
         request: Request<ListQueued>,
     ) -> Result<Response<BlockPage>, Status> {
         self.admit_as_leader(&request)?;
-        self.reply(self.0.list_deleted_blocks(&request.get_ref().after).await)
+        self.reply(
+            self.catalog
+                .list_deleted_blocks(&request.get_ref().after)
+                .await,
+        )
     }
 
     async fn close_container(
@@ -142,7 +156,8 @@ impl ScmAdminService for AdminService {
         self.change(
             "CLOSE_CONTAINER",
             &request,
-            self.close(request.get_ref().container_id)
+            self.containers
+                .close_container(request.get_ref().container_id)
                 .map_ok(|()| CloseContainerResponse {}),
         )
         .await
@@ -163,7 +178,8 @@ impl ScmAdminService for AdminService {
         self.change(
             "SET_SAFE_MODE",
             &request,
-            self.change_safe_mode(request.get_ref().on)
+            self.safemode
+                .set(request.get_ref().on)
                 .map_ok(|()| SetSafeModeResponse {}),
         )
         .await
@@ -174,14 +190,21 @@ impl ScmAdminService for AdminService {
         request: Request<GetRolesRequest>,
     ) -> Result<Response<GetRolesResponse>, Status> {
         self.admit_administrator(&request)?;
-        self.reply(self.0.roles().map(|members| GetRolesResponse { members }))
+        self.reply(
+            self.membership
+                .roles()
+                .map(|members| GetRolesResponse { members }),
+        )
     }
 
     async fn finalize_layout(
         &self,
         request: Request<FinalizeLayoutRequest>,
     ) -> Result<Response<FinalizeLayoutResponse>, Status> {
-        let finalized = self.0.finalize().map_ok(|()| FinalizeLayoutResponse {});
+        let finalized = self
+            .membership
+            .finalize()
+            .map_ok(|()| FinalizeLayoutResponse {});
         self.change("FINALIZE_LAYOUT", &request, finalized).await
     }
 
@@ -192,7 +215,7 @@ impl ScmAdminService for AdminService {
         self.change(
             "TRANSFER_LEADERSHIP",
             &request,
-            self.0
+            self.membership
                 .transfer_leadership(&request.get_ref().scm)
                 .map_ok(|()| TransferLeadershipResponse {}),
         )
@@ -206,7 +229,7 @@ impl ScmAdminService for AdminService {
         self.change(
             "DECOMMISSION_SCM",
             &request,
-            self.0
+            self.membership
                 .decommission(&request.get_ref().scm)
                 .map_ok(|()| DecommissionScmResponse {}),
         )
@@ -218,7 +241,7 @@ impl ScmAdminService for AdminService {
         request: Request<CompareReplicasRequest>,
     ) -> Result<Response<CompareReplicasResponse>, Status> {
         self.admit_administrator(&request)?;
-        self.reply(self.0.compare_replicas().await)
+        self.reply(self.membership.compare_replicas().await)
     }
 
     async fn set_operational_state(
@@ -228,7 +251,7 @@ impl ScmAdminService for AdminService {
         self.change(
             "SET_OPERATIONAL_STATE",
             &request,
-            self.0.set_operational_state(request.get_ref()),
+            self.datanodes.set_operational_state(request.get_ref()),
         )
         .await
     }
@@ -237,7 +260,7 @@ impl ScmAdminService for AdminService {
         &self,
         request: Request<wire::DrainDiskRequest>,
     ) -> Result<Response<wire::StorageReport>, Status> {
-        let drain = async { self.0.drain_disk(request.get_ref()) };
+        let drain = async { self.datanodes.drain_disk(request.get_ref()) };
         if request.get_ref().dry_run {
             self.admit_as_leader(&request)?;
             return self.reply(drain.await);
@@ -250,7 +273,7 @@ impl ScmAdminService for AdminService {
         request: Request<wire::GetDrainProgressRequest>,
     ) -> Result<Response<wire::DrainProgressResponse>, Status> {
         self.admit_as_leader(&request)?;
-        self.reply(Ok(self.0.all_drain_progress().await))
+        self.reply(Ok(self.datanodes.all_drain_progress().await))
     }
 
     async fn get_container(
@@ -258,7 +281,10 @@ impl ScmAdminService for AdminService {
         request: Request<wire::GetContainerRequest>,
     ) -> Result<Response<wire::GetContainerResponse>, Status> {
         self.admit_as_leader(&request)?;
-        self.reply(self.0.describe_container(request.get_ref().container_id))
+        self.reply(
+            self.catalog
+                .describe_container(request.get_ref().container_id),
+        )
     }
 
     async fn get_container_report(
@@ -266,7 +292,7 @@ impl ScmAdminService for AdminService {
         request: Request<wire::GetContainerReportRequest>,
     ) -> Result<Response<wire::ContainerReport>, Status> {
         self.admit_as_leader(&request)?;
-        self.reply(Ok(self.0.container_report(detailed_health_of).await))
+        self.reply(Ok(self.catalog.container_report(detailed_health_of).await))
     }
 
     async fn create_container(
@@ -276,7 +302,8 @@ impl ScmAdminService for AdminService {
         self.change(
             "CREATE_CONTAINER",
             &request,
-            self.0.create_requested_container(request.get_ref()),
+            self.containers
+                .create_requested_container(request.get_ref()),
         )
         .await
     }
@@ -285,7 +312,9 @@ impl ScmAdminService for AdminService {
         &self,
         request: Request<wire::AbandonContainerRequest>,
     ) -> Result<Response<wire::AdminDone>, Status> {
-        let work = self.0.abandon_container(request.get_ref().container_id);
+        let work = self
+            .containers
+            .abandon_container(request.get_ref().container_id);
         self.change("ABANDON_CONTAINER", &request, work).await
     }
 
@@ -293,7 +322,7 @@ impl ScmAdminService for AdminService {
         &self,
         request: Request<wire::ResumeDeletionRequest>,
     ) -> Result<Response<wire::AdminDone>, Status> {
-        let work = self.0.resume_deletion(request.get_ref().id);
+        let work = self.deletions.resume_deletion(request.get_ref().id);
         self.change("RESUME_DELETION", &request, work).await
     }
 
@@ -304,7 +333,7 @@ impl ScmAdminService for AdminService {
         self.change(
             "CREATE_PIPELINE",
             &request,
-            self.0.create_pipeline(request.get_ref()),
+            self.containers.create_pipeline(request.get_ref()),
         )
         .await
     }
@@ -316,7 +345,7 @@ impl ScmAdminService for AdminService {
         self.change(
             "SET_PIPELINE_STATE",
             &request,
-            self.0.set_pipeline_state(request.get_ref()),
+            self.containers.set_pipeline_state(request.get_ref()),
         )
         .await
     }
@@ -328,7 +357,8 @@ impl ScmAdminService for AdminService {
         self.change(
             "SET_REPLICATION_MANAGER",
             &request,
-            self.0.set_replication_manager(request.get_ref().stopped),
+            self.containers
+                .set_replication_manager(request.get_ref().stopped),
         )
         .await
     }
@@ -340,7 +370,7 @@ impl ScmAdminService for AdminService {
         self.change(
             "START_BALANCER",
             &request,
-            self.0.start_balancer(request.get_ref().clone()),
+            self.balancer.start_balancer(request.get_ref().clone()),
         )
         .await
     }
@@ -349,7 +379,7 @@ impl ScmAdminService for AdminService {
         &self,
         request: Request<wire::StopBalancerRequest>,
     ) -> Result<Response<wire::AdminDone>, Status> {
-        self.change("STOP_BALANCER", &request, self.0.stop_balancer())
+        self.change("STOP_BALANCER", &request, self.balancer.stop_balancer())
             .await
     }
 
@@ -358,7 +388,7 @@ impl ScmAdminService for AdminService {
         request: Request<wire::GetBalancerRequest>,
     ) -> Result<Response<wire::BalancerStatus>, Status> {
         self.admit_as_leader(&request)?;
-        self.reply(Ok(self.0.balancer_status()))
+        self.reply(Ok(self.balancer.balancer_status()))
     }
 }
 
@@ -379,20 +409,59 @@ impl ozone_backup::Admission for AdminService {
     }
 
     async fn admit_to_backups(&self, request: &Request<()>) -> Result<(), Status> {
-        require(request, &self.0.identity, &[Role::Client])?;
+        require(request, &self.identity, &[Role::Client])?;
         self.admit_administrator(request)
     }
 }
 
 impl AdminService {
+    #[expect(clippy::too_many_arguments, reason = "names each dependency")]
+    pub(crate) fn new(
+        identity: &Arc<Identity>,
+        settings: &Arc<Settings>,
+        log: &Arc<Log>,
+        records: &Arc<CertificateRecords>,
+        revocations: &Arc<Revocations>,
+        rotation: &Arc<RootRotation>,
+        safemode: &Arc<SafeMode>,
+        deletions: &Arc<Deletions>,
+        surveys: &Arc<Surveys>,
+        balancer: &Arc<Balancer>,
+        catalog: &Arc<Catalog>,
+        containers: &Arc<ContainerAdmin>,
+        datanodes: &Arc<DatanodeAdmin>,
+        membership: &Arc<Membership>,
+        reporter: &Arc<Reporter>,
+        audit: Option<AuditLog>,
+    ) -> Self {
+        Self {
+            identity: identity.clone(),
+            settings: settings.clone(),
+            log: log.clone(),
+            records: records.clone(),
+            revocations: revocations.clone(),
+            rotation: rotation.clone(),
+            safemode: safemode.clone(),
+            deletions: deletions.clone(),
+            surveys: surveys.clone(),
+            balancer: balancer.clone(),
+            catalog: catalog.clone(),
+            containers: containers.clone(),
+            datanodes: datanodes.clone(),
+            membership: membership.clone(),
+            reporter: reporter.clone(),
+            audit,
+        }
+    }
+
     fn admit<T>(&self, request: &Request<T>) -> Result<(), Status> {
-        require(request, &self.0.identity, ROLES).map(|_| ())
+        require(request, &self.identity, ROLES).map(|_| ())
     }
 
     /// Authorizes a call for which clients must be administrators.
     fn admit_administrator<T>(&self, request: &Request<T>) -> Result<(), Status> {
-        let caller = require(request, &self.0.identity, ROLES)?;
-        let administrators = &self.0.settings.administrators;
+        let caller = require(request, &self.identity, ROLES)?;
+        let administrators = &self.settings.administrators;
         match caller {
             Some(caller) if caller.role == Role::Client && !administrators.contains(&caller.id) => {
                 Err(Status::permission_denied(format!(
@@ -406,12 +475,12 @@ impl AdminService {
     /// Authorizes an administrator's call that only the leader answers.
     fn admit_as_leader<T>(&self, request: &Request<T>) -> Result<(), Status> {
         self.admit_administrator(request)?;
-        self.reply(self.0.log.require_leader()).map(drop)
+        self.reply(self.log.require_leader()).map(drop)
     }
 
     fn audit<T: Debug>(&self, op: &str, request: &Request<T>) -> Option<Pending> {
-        self.1.as_ref().map(|log| {
-            let caller = require(request, &self.0.identity, ROLES).ok().flatten();
+        self.audit.as_ref().map(|log| {
+            let caller = require(request, &self.identity, ROLES).ok().flatten();
             log.begin(Event {
                 user: caller.map(|caller| if caller.role.is_service() { caller.common_name() } else { caller.id }).unwrap_or_default(),
                 ip: request.extensions().get::<PeerInfo>().map(|peer| peer.address.ip()),
@@ -434,7 +503,7 @@ impl AdminService {
             true => ROLES,
             false => &[Role::Client, Role::Om, Role::Scm],
         };
-        let admitted = require(request, &self.0.identity, roles);
+        let admitted = require(request, &self.identity, roles);
         let outcome = match admitted.and_then(|_| self.admit_as_leader(request)) {
             Ok(()) => self.reply(work.await),
             Err(refusal) => Err(refusal),
@@ -453,36 +522,16 @@ impl AdminService {
     fn reply<T>(&self, outcome: Result<T, ScmError>) -> Result<Response<T>, Status> {
         outcome
             .map(Response::new)
-            .map_err(|error| status(&self.0, &error))
+            .map_err(|error| status(&self.log, &error))
     }
 
     fn safe_mode(&self, local: bool) -> Result<GetSafeModeResponse, ScmError> {
         if !local {
-            self.0.log.require_leader()?;
+            self.log.require_leader()?;
         }
         Ok(GetSafeModeResponse {
-            on: self.0.in_safe_mode(),
-            rules: self.0.safe_mode_rules(),
+            on: self.safemode.is_on(),
+            rules: self.safemode.rules(),
         })
-    }
-
-    async fn change_safe_mode(&self, on: bool) -> Result<(), ScmError> {
-        self.0
-            .log
-            .propose(Command::SetSafeMode(SetSafeMode { on }))
-            .await?;
-        tracing::warn!(on, "an administrator has set safe mode");
-        if !on {
-            self.0.safemode.force_exit();
-            self.0.resume_workers();
-        }
-        Ok(())
-    }
-
-    async fn close(&self, id: i64) -> Result<(), ScmError> {
-        let id = self.0.known_container(id)?.id;
-        self.0.work_queue.request_close(id);
-        self.0.wait_for_pass().await;
-        Ok(())
     }
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use ozone_common::clock::Clock;
 use ozone_common::ids::ContainerId;
 use ozone_common::metric;
 use ozone_common::request::proceed;
@@ -22,21 +23,44 @@ use ozone_proto::scm::ReplicaState;
 use ozone_security::identity::Role;
 use tonic::{Request as GrpcRequest, Response as GrpcResponse};
 
+use super::require;
+use crate::block::Allocator;
 use crate::block::allocate::{AllocatedBlock, BlockRequest};
 use crate::block::choose::ExcludeList;
+use crate::cluster::ClusterMap;
+use crate::config::storage_dirs::Identity;
+use crate::container::replicas::Replicas;
 use crate::container::{Container, id_from_wire, id_to_wire};
+use crate::deleted_blocks::Deletions;
+use crate::epoch::Epochs;
 use crate::error::ScmError;
-use crate::node::is_decommission;
-use crate::ops::{Command, WitnessOm};
+use crate::log::Log;
+use crate::node::{Invitations, Nodes, is_decommission};
 use crate::pipeline::wire;
-use crate::scm::Scm;
-use crate::transport::require;
+use crate::safemode::SafeMode;
+use crate::state::machine::Store;
+use crate::state::ops::{Command, WitnessOm};
 
 /// Within this time after an SCM restart, or after the last wait for an invitation, all live datanodes have registered.
 const REREGISTRATION_PERIOD: Duration = Duration::from_secs(15);
 
-#[derive(Clone)]
-pub(crate) struct BlockService(pub(crate) Arc<Scm>);
+/// Serves the OMs.
+pub(crate) struct BlockService {
+    identity: Arc<Identity>,
+    clock: Arc<dyn Clock>,
+    store: Arc<Store>,
+    log: Arc<Log>,
+    nodes: Arc<Nodes>,
+    invitations: Arc<Invitations>,
+    replicas: Arc<Replicas>,
+    cluster: Arc<ClusterMap>,
+    epochs: Arc<Epochs>,
+    safemode: Arc<SafeMode>,
+    deletions: Arc<Deletions>,
+    allocator: Arc<Allocator>,
+    /// The wall time of the start, which identifies the process.
+    started_ns: u64,
+}
 
 #[tonic::async_trait]
 impl ScmBlockLocationProtocolService for BlockService {
@@ -49,7 +73,7 @@ impl ScmBlockLocationProtocolService for BlockService {
             Some(Request::GetScmInfoRequest(_)) => &[Role::Om, Role::Scm, Role::Join],
             _ => &[Role::Om, Role::Scm],
         };
-        require(&call, &self.0.identity, roles)?;
+        require(&call, &self.identity, roles)?;
         let start = Instant::now();
         let request = call.into_inner();
         let mut response = ScmBlockLocationResponse {
@@ -78,11 +102,11 @@ impl ScmBlockLocationProtocolService for BlockService {
                 response.status = error.status() as i32;
                 response.message = Some(error.to_string());
                 if matches!(error, ScmError::NotLeader) {
-                    response.leader_scm_node_id = self.0.leader_hint();
+                    response.leader_scm_node_id = self.log.leader_hint();
                 }
             }
         }
-        response.epoch_start_ms = Some(self.0.store.model().epoch().started_ms);
+        response.epoch_start_ms = Some(self.store.model().epoch().started_ms);
         let labels = [
             ("op", op),
             (
@@ -112,10 +136,42 @@ fn name(request: &ScmBlockLocationRequest) -> &'static str {
 }
 
 impl BlockService {
+    #[expect(clippy::too_many_arguments, reason = "names each dependency")]
+    pub(crate) fn new(
+        identity: &Arc<Identity>,
+        clock: &Arc<dyn Clock>,
+        store: &Arc<Store>,
+        log: &Arc<Log>,
+        nodes: &Arc<Nodes>,
+        invitations: &Arc<Invitations>,
+        replicas: &Arc<Replicas>,
+        cluster: &Arc<ClusterMap>,
+        epochs: &Arc<Epochs>,
+        safemode: &Arc<SafeMode>,
+        deletions: &Arc<Deletions>,
+        allocator: &Arc<Allocator>,
+    ) -> Self {
+        Self {
+            identity: identity.clone(),
+            clock: clock.clone(),
+            store: store.clone(),
+            log: log.clone(),
+            nodes: nodes.clone(),
+            invitations: invitations.clone(),
+            replicas: replicas.clone(),
+            cluster: cluster.clone(),
+            epochs: epochs.clone(),
+            safemode: safemode.clone(),
+            deletions: deletions.clone(),
+            allocator: allocator.clone(),
+            started_ns: clock.wall_ns(),
+        }
+    }
+
     async fn dispatch(&self, request: ScmBlockLocationRequest) -> Result<Response, ScmError> {
         self.check_cluster(&request)?;
         if !matches!(request.body, Some(Request::GetScmInfoRequest(_))) {
-            self.0.require_current()?;
+            self.epochs.require_current()?;
         }
         match request.body {
             Some(Request::AllocateScmBlockRequest(body)) => self
@@ -127,14 +183,14 @@ impl BlockService {
                 .await
                 .map(Response::DeleteScmKeyBlocksResponse),
             Some(Request::TrimBlocksRequest(body)) => {
-                self.0.trim_blocks(body.blocks).await?;
+                self.deletions.trim_blocks(body.blocks).await?;
                 Ok(Response::TrimBlocksResponse(TrimBlocksResponse {}))
             }
             Some(Request::GetScmInfoRequest(_)) => Ok(Response::GetScmInfoResponse(self.info())),
             Some(Request::GetContainerLocationsRequest(body)) => {
                 let mut found = self.locations(&body).await?;
                 if let Some(ip) = body.client_ip {
-                    found.client_rack = self.0.client_rack(ip).await;
+                    found.client_rack = self.cluster.client_rack(ip).await;
                 }
                 Ok(Response::GetContainerLocationsResponse(found))
             }
@@ -163,11 +219,11 @@ impl BlockService {
             size: body.size,
             is_staged: body.staged() && replication == Redundancy::THREE,
             count: u64::from(body.num_blocks),
-            replication: replication.max(self.0.min_replication()),
+            replication: replication.max(self.cluster.min_replication()),
             owner: body.owner,
             excluded: excluded.unwrap_or_default(),
         };
-        let blocks = self.0.allocate(&request).await?;
+        let blocks = self.allocator.allocate(&request).await?;
         let blocks = blocks.iter().map(|block| self.block_to_wire(block));
         Ok(AllocateScmBlockResponseProto {
             blocks: blocks.collect(),
@@ -180,7 +236,7 @@ impl BlockService {
                 container_id: id_to_wire(block.id.container),
                 local_id: block.id.local.get().cast_signed(),
             }),
-            pipeline: Some(self.0.pipeline_to_wire(&block.pipeline)),
+            pipeline: Some(self.cluster.pipeline_to_wire(&block.pipeline)),
         }
     }
 
@@ -189,7 +245,7 @@ impl BlockService {
         body: DeleteScmKeyBlocksRequestProto,
     ) -> Result<DeleteScmKeyBlocksResponseProto, ScmError> {
         let blocks = body.key_blocks.iter().flat_map(|key| &key.blocks);
-        self.0.delete_blocks(blocks).await?;
+        self.deletions.delete_blocks(blocks).await?;
         let success = delete_scm_block_result::Result::Success as i32;
         let results = body
             .key_blocks
@@ -211,23 +267,23 @@ impl BlockService {
     }
 
     async fn witness_om(&self, request: WitnessOmRequest) -> Result<WitnessOmResponse, ScmError> {
-        let scm = &self.0;
-        scm.log.require_leader()?;
+        self.log.require_leader()?;
         if let Some(record) = request.record {
             let command = Command::WitnessOm(WitnessOm {
                 record,
                 expected: request.expected,
-                at_ms: scm.clock.wall_ms(),
+                at_ms: self.clock.wall_ms(),
             });
             // The command clears `outdated`, which the OM must have seen first.
-            scm.propose_in_epoch(request.scm_epoch.unwrap_or_default(), command)
+            self.epochs
+                .propose_in_epoch(request.scm_epoch.unwrap_or_default(), command)
                 .await?;
         }
-        let model = scm.store.model();
+        let model = self.store.model();
         Ok(WitnessOmResponse {
             record: model.om_witness().record.clone(),
             outdated: model.om_witness().scm_epoch != model.epoch().number,
-            started_ns: scm.started_ns,
+            started_ns: self.started_ns,
             unsupported: false,
             scm_epoch: Some(model.epoch().number),
         })
@@ -236,7 +292,7 @@ impl BlockService {
     /// Refuses servers of another cluster. They may be misconfigured, or this SCM may have taken over their SCM's
     /// address.
     fn check_cluster(&self, request: &ScmBlockLocationRequest) -> Result<(), ScmError> {
-        let ours = &self.0.identity.cluster_id;
+        let ours = &self.identity.cluster_id;
         match &request.cluster_id {
             Some(theirs) if theirs != ours => Err(ScmError::OtherCluster {
                 theirs: theirs.clone(),
@@ -247,8 +303,7 @@ impl BlockService {
     }
 
     fn info(&self) -> GetScmInfoResponseProto {
-        let scm = &self.0;
-        let holds_data = Some(scm.store.model().holds_data());
+        let holds_data = Some(self.store.model().holds_data());
         let role = |member: ozone_raft::Member| {
             format!(
                 "{}:{}:{}",
@@ -259,34 +314,34 @@ impl BlockService {
         };
         GetScmInfoResponseProto {
             holds_data,
-            cluster_id: scm.identity.cluster_id.clone(),
-            scm_id: scm.identity.scm_id.to_string(),
-            recovered: Some(scm.epochs.was_recovered()),
-            peer_roles: scm.log.group().members().into_iter().map(role).collect(),
-            c_time: Some(scm.identity.c_time_wire()),
-            safe_mode: Some(scm.in_safe_mode()),
+            cluster_id: self.identity.cluster_id.clone(),
+            scm_id: self.identity.scm_id.to_string(),
+            recovered: Some(self.epochs.was_recovered()),
+            peer_roles: self.log.group().members().into_iter().map(role).collect(),
+            c_time: Some(self.identity.c_time_wire()),
+            safe_mode: Some(self.safemode.is_on()),
         }
     }
 
     fn awaits_reports(&self) -> bool {
-        let now = self.0.clock.monotonic();
-        self.0.nodes.uptime(now) < REREGISTRATION_PERIOD
-            || self.0.invitations.has_deferred(REREGISTRATION_PERIOD, now)
+        let now = self.clock.monotonic();
+        self.nodes.uptime(now) < REREGISTRATION_PERIOD
+            || self.invitations.has_deferred(REREGISTRATION_PERIOD, now)
     }
 
     async fn locations(
         &self,
         body: &GetContainerLocationsRequest,
     ) -> Result<GetContainerLocationsResponse, ScmError> {
-        self.0.log.require_leader()?;
+        self.log.require_leader()?;
         let space = {
-            let model = self.0.store.model();
+            let model = self.store.model();
             let is_leaving = |id| {
                 model
                     .datanode(id)
                     .is_some_and(|node| is_decommission(node.state()))
             };
-            self.0.nodes.space(|id| !is_leaving(id))
+            self.nodes.space(|id| !is_leaving(id))
         };
         let locations = body.container_i_ds.iter().map(|id| ContainerLocation {
             container_id: *id,
@@ -297,7 +352,7 @@ impl BlockService {
             locations: locations.collect(),
             client_rack: None,
             awaiting_reports,
-            datanodes: u32::try_from(self.0.staying_datanodes()).ok(),
+            datanodes: u32::try_from(self.cluster.staying_datanodes()).ok(),
             capacity: Some(space.capacity),
             used: Some(space.used),
             remaining: Some(space.remaining),
@@ -310,13 +365,12 @@ impl BlockService {
 
     fn any_datanodes(&self, count: u32) -> Vec<hdds::DatanodeDetailsProto> {
         let healthy = self
-            .0
             .nodes
             .views()
             .into_iter()
             .filter(|node| node.is_usable());
         healthy
-            .filter_map(|node| self.0.details(node.id))
+            .filter_map(|node| self.cluster.details(node.id))
             .take(count as usize)
             .collect()
     }
@@ -325,22 +379,22 @@ impl BlockService {
     /// container is unknown or has no reported replica.
     fn location(&self, id: ContainerId) -> Option<hdds::Pipeline> {
         let (container, pipeline) = {
-            let model = self.0.store.model();
+            let model = self.store.model();
             let container = model.container(id)?;
             let pipeline = model.pipeline(container.pipeline).cloned();
             (container, pipeline)
         };
         let writable = container.state == LifeCycleState::Open;
         if let Some(pipeline) = pipeline.filter(|pipeline| writable && pipeline.is_open()) {
-            return Some(self.0.pipeline_to_wire(&pipeline));
+            return Some(self.cluster.pipeline_to_wire(&pipeline));
         }
         self.replica_pipeline(&container)
     }
 
     /// Builds a read pipeline from a container's replicas, with healthy and up-to-date replicas first.
     fn replica_pipeline(&self, container: &Container) -> Option<hdds::Pipeline> {
-        let mut replicas = self.0.replicas.of(container);
-        let is_healthy = |id| self.0.nodes.view(id).is_some_and(|node| node.is_usable());
+        let mut replicas = self.replicas.of(container);
+        let is_healthy = |id| self.nodes.view(id).is_some_and(|node| node.is_usable());
         replicas.sort_by_key(|replica| {
             let behind = replica.sequence_id < container.sequence_id;
             let is_damaged_unit =
@@ -355,7 +409,7 @@ impl BlockService {
         replicas.retain(|it| it.unit.is_some() == container.is_striped());
         let (members, units): (Vec<_>, Vec<_>) = replicas
             .iter()
-            .filter_map(|r| Some((self.0.details(r.node)?, r.unit)))
+            .filter_map(|r| Some((self.cluster.details(r.node)?, r.unit)))
             .unzip();
         let awaits_units = container.distinct(&replicas) < container.replication.min_readable()
             && self.awaits_reports();

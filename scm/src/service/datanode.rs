@@ -8,12 +8,17 @@ use ozone_proto::scm::{HeartbeatRequest, HeartbeatResponse, RegisterRequest, Reg
 use ozone_security::identity::Role;
 use tonic::{Request, Response, Status};
 
-use super::status;
-use crate::scm::Scm;
-use crate::transport::require;
+use super::{require, status};
+use crate::config::storage_dirs::Identity;
+use crate::heartbeat::Heartbeats;
+use crate::log::Log;
 
-#[derive(Clone)]
-pub(crate) struct DatanodeService(pub(crate) Arc<Scm>);
+/// Serves the datanodes.
+pub(crate) struct DatanodeService {
+    identity: Arc<Identity>,
+    log: Arc<Log>,
+    heartbeats: Arc<Heartbeats>,
+}
 
 #[tonic::async_trait]
 impl ScmDatanodeService for DatanodeService {
@@ -27,10 +32,10 @@ impl ScmDatanodeService for DatanodeService {
             .as_ref()
             .and_then(|d| d.uuid.clone());
         self.admit(&request, claimed.unwrap_or_default())?;
-        let response = self.0.register(request.into_inner()).await;
+        let response = self.heartbeats.register(request.into_inner()).await;
         response
             .map(Response::new)
-            .map_err(|error| status(&self.0, &error))
+            .map_err(|error| status(&self.log, &error))
     }
 
     async fn heartbeat(
@@ -39,17 +44,29 @@ impl ScmDatanodeService for DatanodeService {
     ) -> Result<Response<HeartbeatResponse>, Status> {
         self.admit(&request, request.get_ref().datanode_uuid.clone())?;
         metrics::counter!(metric::SCM_HEARTBEATS).increment(1);
-        let response = self.0.heartbeat(request.into_inner()).await;
+        let response = self.heartbeats.heartbeat(request.into_inner()).await;
         response
             .map(Response::new)
-            .map_err(|error| status(&self.0, &error))
+            .map_err(|error| status(&self.log, &error))
     }
 }
 
 impl DatanodeService {
+    pub(crate) fn new(
+        identity: &Arc<Identity>,
+        log: &Arc<Log>,
+        heartbeats: &Arc<Heartbeats>,
+    ) -> Self {
+        Self {
+            identity: identity.clone(),
+            log: log.clone(),
+            heartbeats: heartbeats.clone(),
+        }
+    }
+
     /// Checks that the caller's certificate matches the datanode id in the request.
     fn admit<T>(&self, request: &Request<T>, claimed: String) -> Result<(), Status> {
-        match require(request, &self.0.identity, &[Role::Datanode])? {
+        match require(request, &self.identity, &[Role::Datanode])? {
             Some(caller) if caller.id != claimed => Err(Status::permission_denied(format!(
                 "{caller} may not report as datanode {claimed}"
             ))),

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use ozone_common::audit::{AuditLog, Event};
 use ozone_common::config::Config;
 use ozone_common::net::Net;
-
 use ozone_proto::scm::scm_login_service_server::{ScmLoginService, ScmLoginServiceServer};
 use ozone_proto::scm::{LoginRequest, LoginResponse};
 use ozone_rpc::server::{Listener, PeerInfo, ServerHandle};
@@ -17,18 +16,18 @@ use ozone_security::summary::Summary;
 use tonic::service::Routes;
 use tonic::{Request, Response, Status};
 
-use super::certificates::audit_params;
+use super::security::certificates::audit_params;
+use crate::authority::Issuer;
+use crate::config::members::Members;
+use crate::config::options::{blocking, resolve};
 use crate::error::StartError;
-use crate::members::Members;
-use crate::scm::Scm;
-use crate::server::{blocking, resolve};
 
 const KEYTAB: &str = "hdds.scm.kerberos.keytab.file";
 /// Maximum size of a request in bytes. Tickets of Active Directory reach 48 KB.
 const MAX_REQUEST: usize = 64 << 10;
 
 struct LoginService {
-    scm: Arc<Scm>,
+    issuer: Arc<Issuer>,
     audit: Option<AuditLog>,
     acceptor: Acceptor,
 }
@@ -59,11 +58,11 @@ pub(crate) async fn bind(
 
 pub(crate) fn serve(
     (listener, acceptor): (Listener, Acceptor),
-    scm: Arc<Scm>,
+    issuer: Arc<Issuer>,
     audit: Option<AuditLog>,
 ) -> ServerHandle {
     let service = ScmLoginServiceServer::new(LoginService {
-        scm,
+        issuer,
         audit,
         acceptor,
     });
@@ -71,8 +70,8 @@ pub(crate) fn serve(
 }
 
 /// Returns the certificate and the reply, or the reason for a refusal. Blocks.
-fn exchange(scm: &Scm, ticket: Accepted) -> anyhow::Result<(Summary, LoginResponse)> {
-    let issued = scm.login_credentials(&ticket.user, ticket.lifetime)?;
+fn exchange(issuer: &Issuer, ticket: Accepted) -> anyhow::Result<(Summary, LoginResponse)> {
+    let issued = issuer.login_credentials(&ticket.user, ticket.lifetime)?;
     Ok((issued.summary()?, ticket.reply(&issued.to_bundle())?))
 }
 
@@ -86,9 +85,9 @@ impl ScmLoginService for LoginService {
             .extensions()
             .get::<PeerInfo>()
             .map(|peer| peer.address.ip());
-        let (scm, token) = (self.scm.clone(), request.get_ref().token.to_vec());
+        let (issuer, token) = (self.issuer.clone(), request.get_ref().token.to_vec());
         let outcome = match self.acceptor.accept(token).await {
-            Ok(ticket) => ozone_kv::blocking(move || exchange(&scm, ticket))
+            Ok(ticket) => ozone_kv::blocking(move || exchange(&issuer, ticket))
                 .await
                 .map_err(|error| Status::unavailable(error.to_string()))?,
             Err(error) => Err(error.into()),

@@ -2,25 +2,34 @@
 
 pub(crate) mod admin;
 pub(crate) mod block;
-mod certificates;
-mod data_keys;
 pub(crate) mod datanode;
 pub(crate) mod discovery;
-mod join;
 pub(crate) mod login;
-mod members;
 pub(crate) mod security;
 
 use ozone_rpc::failover::not_leader;
-use tonic::Status;
+use ozone_security::guard::Guard;
+use ozone_security::identity::{Role, Subject};
+use tonic::{Request, Status};
 
+use crate::config::storage_dirs::Identity;
 use crate::error::ScmError;
-use crate::scm::Scm;
+use crate::log::Log;
 
 /// Converts an error to a gRPC status. A not-leader error includes the leader's address.
-fn status(scm: &Scm, error: &ScmError) -> Status {
+fn status(log: &Log, error: &ScmError) -> Status {
     match error {
-        ScmError::NotLeader => not_leader(scm.leader_hint().as_deref()),
+        ScmError::NotLeader => not_leader(log.leader_hint().as_deref()),
         other => other.grpc(),
     }
+}
+
+/// Authorizes a caller of this cluster with one of `roles`, and returns its subject. Returns `None` on a plaintext
+/// listener, which only local processes can reach.
+fn require<T>(
+    request: &Request<T>,
+    identity: &Identity,
+    roles: &'static [Role],
+) -> Result<Option<Subject>, Status> {
+    Guard::new(&identity.cluster_id, roles).admit(request)
 }

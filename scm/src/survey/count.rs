@@ -230,7 +230,7 @@ mod tests {
     use super::*;
     use crate::container::replicas::Replicas;
     use crate::container::{Container, LifeCycleState};
-    use crate::ops::testing::{node_id, pipeline_id};
+    use crate::testing::{node_id, pipeline_id};
 
     const WATERMARK: u64 = 7;
 

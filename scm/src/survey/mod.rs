@@ -13,19 +13,23 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ozone_common::backoff::Backoff;
+use ozone_common::clock::Clock;
 use ozone_common::ids::{ContainerId, DatanodeId};
-use ozone_common::net::Net;
 use ozone_proto::scm::{Survey, SurveyRequest};
 use tokio::time::{Instant, sleep};
 
 use self::count::{Count, Evidence};
+pub(crate) use self::probe::Prober;
+use crate::cluster::ClusterMap;
 use crate::container::Container;
+use crate::container::replicas::Replicas;
 use crate::error::ScmError;
 use crate::lock::RwLock;
+use crate::log::Log;
 use crate::node::{NodeView, OperationalState};
 use crate::pipeline::{Pipeline, PipelineState};
-use crate::replication::ReplicationView;
-use crate::scm::Scm;
+use crate::replication::{ReplicationView, Triage};
+use crate::state::machine::Store;
 
 /// How long replicas may take to reach their watermark.
 const CATCH_UP_TIME: Duration = Duration::from_secs(2);
@@ -48,7 +52,13 @@ struct Finished {
 
 /// Runs one survey at a time. Callers that arrive during one share the next.
 pub(crate) struct Surveys {
-    net: Arc<dyn Net>,
+    clock: Arc<dyn Clock>,
+    store: Arc<Store>,
+    log: Arc<Log>,
+    replicas: Arc<Replicas>,
+    cluster: Arc<ClusterMap>,
+    triage: Arc<Triage>,
+    prober: Arc<Prober>,
     /// Locked while a survey runs.
     last: Arc<tokio::sync::Mutex<Option<Finished>>>,
     /// From the last survey, for the containers that accepted commits then.
@@ -56,12 +66,26 @@ pub(crate) struct Surveys {
 }
 
 impl Surveys {
-    pub(crate) fn new(net: Arc<dyn Net>) -> Self {
-        Self {
-            net,
+    pub(crate) fn new(
+        clock: &Arc<dyn Clock>,
+        store: &Arc<Store>,
+        log: &Arc<Log>,
+        replicas: &Arc<Replicas>,
+        cluster: &Arc<ClusterMap>,
+        triage: &Arc<Triage>,
+        prober: &Arc<Prober>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            clock: clock.clone(),
+            store: store.clone(),
+            log: log.clone(),
+            replicas: replicas.clone(),
+            cluster: cluster.clone(),
+            triage: triage.clone(),
+            prober: prober.clone(),
             last: Arc::default(),
             watermarks: RwLock::default(),
-        }
+        })
     }
 
     /// Returns the newest commit that each replica should have reported by now. Heartbeats arrive at different times, so
@@ -73,17 +97,15 @@ impl Surveys {
         let surveyed = self.watermarks.read().get(&view.container.id).copied();
         surveyed.unwrap_or(0)
     }
-}
 
-impl Scm {
     /// Returns a survey that has begun after this call, unless the request allows a recent one.
     pub(crate) async fn survey(
         self: &Arc<Self>,
         request: &SurveyRequest,
     ) -> Result<Survey, ScmError> {
         let asked = Instant::now();
-        let stopping = self.resolve_datanodes(&request.stopping)?;
-        let mut last = self.surveys.last.clone().lock_owned().await;
+        let stopping = self.cluster.resolve_datanodes(&request.stopping)?;
+        let mut last = self.last.clone().lock_owned().await;
         let term = self.log.serving_term().ok_or(ScmError::NotLeader)?;
         let is_shared = stopping.is_empty();
         if let Some(last) = last.as_ref().filter(|last| is_shared && last.term == term)
@@ -91,11 +113,11 @@ impl Scm {
         {
             return Ok(last.survey.clone());
         }
-        let scm = self.clone();
+        let surveys = self.clone();
         // A task of its own, so that callers that give up early still get a result later.
         let running = tokio::spawn(async move {
             let began = Instant::now();
-            let (survey, reuse) = Run::new(&scm, stopping).finish().await;
+            let (survey, reuse) = Run::new(&surveys, stopping).finish().await;
             if is_shared {
                 let (survey, reuse_until) = (survey.clone(), Instant::now() + reuse);
                 *last = Some(Finished {
@@ -129,7 +151,7 @@ impl Scm {
 
 /// One survey in progress.
 struct Run<'a> {
-    scm: &'a Scm,
+    surveys: &'a Surveys,
     nodes: Vec<NodeView>,
     pipelines: Vec<Arc<Pipeline>>,
     evidence: Evidence,
@@ -141,13 +163,13 @@ struct Run<'a> {
 }
 
 impl<'a> Run<'a> {
-    fn new(scm: &'a Scm, stopping: Vec<DatanodeId>) -> Self {
-        let nodes = scm.node_views();
+    fn new(surveys: &'a Surveys, stopping: Vec<DatanodeId>) -> Self {
+        let nodes = surveys.cluster.node_views();
         Self {
-            scm,
-            count: Count::new(scm.clock.wall_ms(), stopping, &nodes),
+            surveys,
+            count: Count::new(surveys.clock.wall_ms(), stopping, &nodes),
             nodes,
-            pipelines: scm.running_pipelines(),
+            pipelines: surveys.running_pipelines(),
             evidence: Evidence::default(),
             waiting: Vec::new(),
             behind: BTreeSet::new(),
@@ -156,7 +178,7 @@ impl<'a> Run<'a> {
 
     /// Returns the survey, and how long it may be reused.
     async fn finish(mut self) -> (Survey, Duration) {
-        let scm = self.scm;
+        let surveys = self.surveys;
         let expected = self
             .nodes
             .iter()
@@ -166,22 +188,26 @@ impl<'a> Run<'a> {
         self.probe(expected).await;
         let mut watermarks = HashMap::new();
         // A settled container has all its copies, unless one of its datanodes is in doubt.
-        let mut doubtful = scm.held_by(&self.count.doubtful_nodes(&self.evidence));
+        let mut doubtful = surveys
+            .replicas
+            .held_by(&self.count.doubtful_nodes(&self.evidence));
         doubtful.extend(self.evidence.deleting());
-        scm.for_each_notable(doubtful, |container| {
-            let watermark = self.visit(container, u64::MAX, true);
-            watermarks.extend(
-                container
-                    .accepts_commits()
-                    .then_some((container.id, watermark)),
-            );
-            reuse += REUSE_PER_CONTAINER;
-        })
-        .await;
+        surveys
+            .triage
+            .for_each_notable(doubtful, |container| {
+                let watermark = self.visit(container, u64::MAX, true);
+                watermarks.extend(
+                    container
+                        .accepts_commits()
+                        .then_some((container.id, watermark)),
+                );
+                reuse += REUSE_PER_CONTAINER;
+            })
+            .await;
         self.await_watermarks().await;
-        *scm.surveys.watermarks.write() = watermarks;
+        *surveys.watermarks.write() = watermarks;
         self.count_unknown().await;
-        let running: HashSet<_> = scm.running_pipelines().iter().map(|it| it.id).collect();
+        let running: HashSet<_> = surveys.running_pipelines().iter().map(|it| it.id).collect();
         for pipeline in self.pipelines.iter().filter(|it| running.contains(&it.id)) {
             self.count.add_pipeline(pipeline, &self.evidence);
         }
@@ -190,12 +216,12 @@ impl<'a> Run<'a> {
 
     async fn probe(&mut self, nodes: BTreeSet<DatanodeId>) {
         self.evidence
-            .extend(self.scm.probe_all(nodes, &self.pipelines).await);
+            .extend(self.surveys.prober.probe_all(nodes, &self.pipelines).await);
     }
 
     /// Counts a container, or lets it wait. Returns its watermark, which is at most `limit`.
     fn visit(&mut self, container: &Container, limit: u64, may_wait: bool) -> u64 {
-        let replicas = &self.scm.replicas.of(container);
+        let replicas = &self.surveys.replicas.of(container);
         let view = ReplicationView {
             container,
             replicas,
@@ -206,7 +232,7 @@ impl<'a> Run<'a> {
             let behind = self.evidence.may_catch_up(&view, watermark);
             let is_recent = || {
                 container.accepts_commits()
-                    || self.scm.clock.wall_ms().abs_diff(container.changed_ms) < RECENT_CLOSE_MS
+                    || self.surveys.clock.wall_ms().abs_diff(container.changed_ms) < RECENT_CLOSE_MS
             };
             if may_wait && !behind.is_empty() && is_recent() && self.waiting.len() < MAX_WAITING {
                 self.waiting.push((container.id, watermark));
@@ -228,7 +254,7 @@ impl<'a> Run<'a> {
             self.probe(behind).await;
             let may_wait = Instant::now() + pause < deadline;
             for (id, watermark) in std::mem::take(&mut self.waiting) {
-                let found = self.scm.store.model().container(id);
+                let found = self.surveys.store.model().container(id);
                 if let Some(container) = found {
                     self.visit(&container, watermark, may_wait);
                 }
@@ -238,14 +264,14 @@ impl<'a> Run<'a> {
     }
 
     async fn count_unknown(&mut self) {
-        for id in self.scm.unsettled().ids() {
+        for id in self.surveys.triage.unsettled().ids() {
             let (row, is_unknown) = {
-                let model = self.scm.store.model();
+                let model = self.surveys.store.model();
                 let row = model.container(id);
                 let awaits_adoption = model.predates_epoch(id) && row.is_none();
                 (row, !model.has_issued(id) || awaits_adoption)
             };
-            for replica in self.scm.replicas.reported(id) {
+            for replica in self.surveys.replicas.reported(id) {
                 if is_unknown
                     || row
                         .as_ref()

@@ -5,18 +5,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{StreamExt, stream};
+use ozone_common::clock::Clock;
 use ozone_common::ids::{ContainerId, DatanodeId, PipelineId};
+use ozone_common::net::Net;
 use ozone_proto::address::CLIENT_PORT;
 use ozone_proto::monitor::datanode_monitor_service_client::DatanodeMonitorServiceClient;
 use ozone_proto::monitor::{ProbeRequest, ProbeResponse};
 use ozone_rpc::channel::Channels;
 use ozone_rpc::trust::describe;
 use ozone_security::identity::Role;
+use ozone_security::tls::Transport;
 use tokio::time::{sleep, timeout};
 
-use crate::node::{CommandKey, Health};
+use crate::node::{CommandKey, Health, Nodes};
 use crate::pipeline::Pipeline;
-use crate::scm::Scm;
 
 const CONCURRENT_PROBES: usize = 256;
 /// For the reply, and again for the heartbeat.
@@ -47,7 +49,29 @@ pub(super) struct Confirmation {
 
 pub(super) type Probed = Result<Confirmation, ProbeError>;
 
-impl Scm {
+/// Obtains current reports from datanodes.
+pub(crate) struct Prober {
+    clock: Arc<dyn Clock>,
+    net: Arc<dyn Net>,
+    transport: Transport,
+    nodes: Arc<Nodes>,
+}
+
+impl Prober {
+    pub(crate) fn new(
+        clock: &Arc<dyn Clock>,
+        net: &Arc<dyn Net>,
+        transport: &Transport,
+        nodes: &Arc<Nodes>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            clock: clock.clone(),
+            net: net.clone(),
+            transport: transport.clone(),
+            nodes: nodes.clone(),
+        })
+    }
+
     /// Probes `nodes`, each with those of the `pipelines` that it is a member of.
     pub(super) async fn probe_all(
         &self,
@@ -102,8 +126,8 @@ impl Scm {
             return Err(ProbeError::Silent);
         }
         // A new connection, because an open one hides a certificate that has expired since.
-        let channels = Channels::new(self.surveys.net.clone(), self.host.transport.client.clone())
-            .to(Role::Datanode);
+        let channels =
+            Channels::new(self.net.clone(), self.transport.client.clone()).to(Role::Datanode);
         let channel = channels
             .get(&address)
             .map_err(|error| ProbeError::Failed(error.to_string()))?;

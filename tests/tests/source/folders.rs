@@ -12,6 +12,7 @@ use crate::root;
 /// Each crate with its top modules, the highest first.
 const ORDERS: &[(&str, &[&str])] = &[
     ("om", OM),
+    ("scm", SCM),
     ("fs", FS),
     ("cli", CLI),
     ("s3", S3),
@@ -68,6 +69,36 @@ const HTTPFS: &[&str] = &["server", "ops", "call", "auth", "reply", "query", "er
 const OM: &[&str] = &[
     "server", "workers", "request", "ops", "leader", "replica", "access", "state", "store",
     "error", "tables",
+];
+
+const SCM: &[&str] = &[
+    "server",
+    "setup",
+    "client",
+    "service",
+    "admin",
+    "heartbeat",
+    "balancer",
+    "coordinator",
+    "block",
+    "survey",
+    "deleted_blocks",
+    "replication",
+    "safemode",
+    "epoch",
+    "authority",
+    "cluster",
+    "work",
+    "log",
+    "config",
+    "error",
+    "state",
+    "container",
+    "pipeline",
+    "placement",
+    "node",
+    "lock",
+    "testing",
 ];
 
 const FS: &[&str] = &[

@@ -9,7 +9,7 @@ use ozone_proto::scm::ReplicaState::{
 };
 
 use super::*;
-use crate::ops::testing::{node_id, pipeline_id};
+use crate::testing::{node_id, pipeline_id};
 
 const LIMIT: u64 = 1000;
 const OPEN: PipelineStatus = PipelineStatus::Open;

@@ -6,9 +6,9 @@ use ozone_proto::scm::ReplicaState;
 use super::*;
 use crate::container::Container;
 use crate::node::{Health, NodeView, OperationalState};
-use crate::ops::testing::node_id;
 use crate::replication::tests::{closed, node, replica};
 use crate::replication::{decide, health_of, is_movable};
+use crate::testing::node_id;
 
 /// An RS 3-2 container that datanodes 1 to 5 have written.
 struct Case {

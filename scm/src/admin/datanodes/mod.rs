@@ -1,0 +1,185 @@
+//! Decommission, maintenance and recommission.
+
+mod disks;
+
+use std::sync::Arc;
+
+use ozone_common::clock::Clock;
+use ozone_common::ids::DatanodeId;
+use ozone_proto::scm::{DrainProgressResponse, SetOperationalStateRequest};
+
+use crate::cluster::ClusterMap;
+use crate::container::LifeCycleState;
+use crate::container::replicas::Replicas;
+use crate::error::ScmError;
+use crate::log::Log;
+use crate::node::{Absence, NodeView, Nodes, OperationalState, is_maintenance};
+use crate::replication::drain::Drains;
+use crate::replication::{Triage, min_in_service};
+use crate::state::ops::{Command, SetOperationalState};
+use crate::state::rows::uuid_bytes;
+use crate::work::WorkQueue;
+
+/// Takes datanodes and disks out of service, and back.
+pub(crate) struct DatanodeAdmin {
+    clock: Arc<dyn Clock>,
+    log: Arc<Log>,
+    nodes: Arc<Nodes>,
+    replicas: Arc<Replicas>,
+    work_queue: Arc<WorkQueue>,
+    cluster: Arc<ClusterMap>,
+    triage: Arc<Triage>,
+    drains: Arc<Drains>,
+}
+
+impl DatanodeAdmin {
+    #[expect(clippy::too_many_arguments, reason = "names each dependency")]
+    pub(crate) fn new(
+        clock: &Arc<dyn Clock>,
+        log: &Arc<Log>,
+        nodes: &Arc<Nodes>,
+        replicas: &Arc<Replicas>,
+        work_queue: &Arc<WorkQueue>,
+        cluster: &Arc<ClusterMap>,
+        triage: &Arc<Triage>,
+        drains: &Arc<Drains>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            clock: clock.clone(),
+            log: log.clone(),
+            nodes: nodes.clone(),
+            replicas: replicas.clone(),
+            work_queue: work_queue.clone(),
+            cluster: cluster.clone(),
+            triage: triage.clone(),
+            drains: drains.clone(),
+        })
+    }
+
+    /// Returns the work that the change causes.
+    pub(crate) async fn set_operational_state(
+        &self,
+        request: &SetOperationalStateRequest,
+    ) -> Result<DrainProgressResponse, ScmError> {
+        let (ids, absence) = (
+            self.cluster.resolve_datanodes(&request.datanodes)?,
+            self.requested_absence(request)?,
+        );
+        let mut nodes = self.cluster.node_views();
+        for node in nodes.iter_mut().filter(|node| ids.contains(&node.id)) {
+            node.state = request.state();
+        }
+        let leaving = if absence.is_some() { &ids[..] } else { &[] };
+        if !request.force && !leaving.is_empty() {
+            self.check_enough_remain(leaving, &nodes, request.state())
+                .await?;
+        }
+        let datanodes = self.drains.drain_progress(leaving, &nodes, |_| false).await;
+        if !request.dry_run {
+            let set = SetOperationalState {
+                nodes: ids.iter().map(|id| uuid_bytes(*id)).collect(),
+                absence,
+                expected: None,
+            };
+            self.log.propose(Command::SetOperationalState(set)).await?;
+            tracing::warn!(
+                ?ids,
+                state = request.state().as_str_name(),
+                "an administrator has set the state of datanodes"
+            );
+            self.work_queue.request_replication_sweep();
+            self.work_queue.wait_for_pass().await;
+        }
+        Ok(DrainProgressResponse { datanodes })
+    }
+
+    fn requested_absence(
+        &self,
+        request: &SetOperationalStateRequest,
+    ) -> Result<Option<Absence>, ScmError> {
+        let since_ms = self.clock.wall_ms();
+        let until_ms = match OperationalState::try_from(request.state) {
+            Ok(OperationalState::InService) => return Ok(None),
+            Ok(OperationalState::Decommissioning) => None,
+            Ok(OperationalState::EnteringMaintenance) => {
+                (request.duration_ms > 0).then(|| since_ms.saturating_add(request.duration_ms))
+            }
+            _ => {
+                return Err(ScmError::BadRequest(format!(
+                    "operational state {}",
+                    request.state
+                )));
+            }
+        };
+        Ok(Some(Absence {
+            state: request.state,
+            since_ms,
+            until_ms,
+        }))
+    }
+
+    /// Fails if the drain could never end, because too few datanodes would stay for the replicas on `leaving`.
+    async fn check_enough_remain(
+        &self,
+        leaving: &[DatanodeId],
+        nodes: &[NodeView],
+        state: OperationalState,
+    ) -> Result<(), ScmError> {
+        let mut needed = 1;
+        self.triage
+            .for_each_notable(self.replicas.held_by(leaving), |container| {
+                let is_held = |id: &DatanodeId| {
+                    container.may_be_on(*id)
+                        && (container.state == LifeCycleState::Open
+                            || self.replicas.of(container).iter().any(|it| it.node == *id))
+                };
+                let wanted = if is_maintenance(state) {
+                    min_in_service(container.replication)
+                } else {
+                    container.replication.nodes()
+                };
+                if wanted > needed && leaving.iter().any(is_held) {
+                    needed = wanted;
+                }
+            })
+            .await;
+        match nodes.iter().filter(|node| node.is_writable()).count() {
+            remaining if remaining < needed => Err(ScmError::Refused(format!(
+                "Insufficient nodes: {remaining} healthy datanodes would stay in service, and {needed} are required. \
+                 Add datanodes, or use --force to start now and finish once they are there"
+            ))),
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns the datanodes whose drain cannot end until there are more datanodes.
+    pub(super) async fn blocked_drains(&self) -> Vec<DatanodeId> {
+        let (nodes, mut blocked) = (self.cluster.node_views(), Vec::new());
+        for (id, absence) in self.drains.pending_absences() {
+            if absence.goal().is_some()
+                && self
+                    .check_enough_remain(&[id], &nodes, absence.state())
+                    .await
+                    .is_err()
+            {
+                blocked.push(id);
+            }
+        }
+        blocked
+    }
+
+    /// Returns the progress of all datanodes that are being drained.
+    pub(crate) async fn all_drain_progress(&self) -> DrainProgressResponse {
+        let draining = self
+            .drains
+            .pending_absences()
+            .into_iter()
+            .filter(|(_, it)| it.goal().is_some());
+        let ids: Vec<_> = draining.map(|(id, _)| id).collect();
+        let datanodes = self
+            .drains
+            .drain_progress(&ids, &self.cluster.node_views(), |_| false)
+            .await;
+        DrainProgressResponse { datanodes }
+    }
+}

@@ -1,0 +1,196 @@
+//! The datanodes as decisions see them: their replicated rows together with their reports.
+
+mod planner;
+mod racks;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ozone_common::clock::Clock;
+use ozone_common::ids::DatanodeId;
+use ozone_model::Redundancy;
+use ozone_proto::hdds::{self, DatanodeDetailsProto};
+
+pub(crate) use self::planner::PipelinePlanner;
+use crate::config::settings::Settings;
+use crate::error::ScmError;
+use crate::node::identity::is_replaced;
+use crate::node::{Health, NodeView, Nodes, OperationalState};
+use crate::pipeline::reports::PipelineReports;
+use crate::pipeline::{Pipeline, wire as pipeline_wire};
+use crate::state::machine::Store;
+
+/// A round of a worker visits all datanodes or pipelines. Each hundred datanodes add this much time between rounds.
+const ROUND_SPACING: Duration = Duration::from_millis(20);
+
+/// Answers which datanodes exist, where they are, and whether they may get work.
+pub(crate) struct ClusterMap {
+    settings: Arc<Settings>,
+    clock: Arc<dyn Clock>,
+    store: Arc<Store>,
+    nodes: Arc<Nodes>,
+    reports: Arc<PipelineReports>,
+}
+
+impl ClusterMap {
+    pub(crate) fn new(
+        settings: &Arc<Settings>,
+        clock: &Arc<dyn Clock>,
+        store: &Arc<Store>,
+        nodes: &Arc<Nodes>,
+        reports: &Arc<PipelineReports>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            settings: settings.clone(),
+            clock: clock.clone(),
+            store: store.clone(),
+            nodes: nodes.clone(),
+            reports: reports.clone(),
+        })
+    }
+
+    /// Starts the heartbeat timeouts of the recorded datanodes at `now`.
+    pub(crate) fn track_recorded(&self, now: Duration) {
+        let datanodes: Vec<_> = self.store.model().datanodes().cloned().collect();
+        for datanode in datanodes {
+            self.nodes.track(datanode.id, &datanode.details, now);
+        }
+    }
+
+    /// Returns all datanodes in id order, with their operational states.
+    pub(crate) fn node_views(&self) -> Vec<NodeView> {
+        let mut views = self.nodes.views();
+        let model = self.store.model();
+        for view in views
+            .iter_mut()
+            .filter(|view| view.state == OperationalState::InService)
+        {
+            view.state = model
+                .datanode(view.id)
+                .map_or(view.state, |node| node.state());
+        }
+        crate::placement::count_racks(&mut views);
+        views
+    }
+
+    /// Returns the datanodes that may receive new data.
+    pub(crate) fn writable_nodes(&self) -> Vec<DatanodeId> {
+        let writable = self.node_views().into_iter().filter(NodeView::is_writable);
+        writable.map(|node| node.id).collect()
+    }
+
+    /// Returns the number of datanodes, running or not, that are not leaving the cluster.
+    pub(crate) fn staying_datanodes(&self) -> usize {
+        let nodes = self.node_views();
+        nodes
+            .iter()
+            .filter(|it| !crate::node::is_decommission(it.state))
+            .count()
+    }
+
+    pub(crate) fn silence_limit(&self) -> Duration {
+        self.settings.heartbeat * 3 + Duration::from_secs(3)
+    }
+
+    /// Whether a datanode has missed a few heartbeats. It gets no new work, long before it is stale.
+    pub(crate) fn is_silent(&self, id: DatanodeId) -> bool {
+        let limit = self.silence_limit();
+        self.nodes
+            .silence(id, self.clock.monotonic())
+            .is_none_or(|silence| silence > limit)
+    }
+
+    /// Returns the least time between two passes of the coordinator.
+    pub(crate) fn round_spacing(&self) -> Duration {
+        ROUND_SPACING * (self.store.model().datanodes().len() / 100) as u32
+    }
+
+    /// Returns the least redundancy of all data. The configured one holds once enough datanodes have registered.
+    pub(crate) fn min_replication(&self) -> Redundancy {
+        let min = self.settings.min_replication;
+        let has_datanodes = self
+            .store
+            .model()
+            .datanodes()
+            .nth(min.nodes() - 1)
+            .is_some();
+        if has_datanodes { min } else { Redundancy::ONE }
+    }
+
+    /// Returns a datanode's details from its last registration, or else from the replicated state.
+    pub(crate) fn details(&self, id: DatanodeId) -> Option<DatanodeDetailsProto> {
+        if let Some(details) = self.nodes.details(id) {
+            return Some(details.as_ref().clone());
+        }
+        let model = self.store.model();
+        model.datanode(id).map(|datanode| datanode.details.clone())
+    }
+
+    /// Encodes a pipeline with its members' details and current leader.
+    pub(crate) fn pipeline_to_wire(&self, pipeline: &Pipeline) -> hdds::Pipeline {
+        let leader = self.reports.leader(pipeline);
+        pipeline_wire::to_proto(pipeline, leader, |id| self.details(id))
+    }
+
+    /// Adds the operational state to a datanode's details.
+    pub(crate) fn with_operational_state(
+        &self,
+        id: DatanodeId,
+        mut details: DatanodeDetailsProto,
+    ) -> DatanodeDetailsProto {
+        if is_replaced(&details) {
+            return details;
+        }
+        let absence = self
+            .store
+            .model()
+            .datanode(id)
+            .and_then(|node| node.absence)
+            .unwrap_or_default();
+        details.set_persisted_op_state(absence.state());
+        details.persisted_op_state_expiry = absence.until_ms.map(|ms| (ms / 1000).cast_signed());
+        details
+    }
+
+    /// Finds the datanode of each name. An address that a dead datanode also had means the live one.
+    pub(crate) fn resolve_datanodes(&self, names: &[String]) -> Result<Vec<DatanodeId>, ScmError> {
+        let all = self.nodes.status();
+        let names: BTreeSet<_> = names.iter().collect();
+        let resolve = |name: &String| {
+            let mut found: Vec<_> = all
+                .iter()
+                .filter(|(_, node)| is_named(&node.details, name))
+                .collect();
+            if found.iter().any(|(_, node)| node.health != Health::Dead) {
+                found.retain(|(_, node)| node.health != Health::Dead);
+            }
+            match found[..] {
+                [(id, _)] => Ok(*id),
+                [] => Err(ScmError::NotFound(format!(
+                    "Host {name} is not running any datanodes registered with SCM: see `ozone admin datanode list`"
+                ))),
+                _ => Err(ScmError::Refused(format!(
+                    "Host {name} is running multiple datanodes registered with SCM: give the UUID, or add a port"
+                ))),
+            }
+        };
+        let ids: BTreeSet<_> = names.into_iter().map(resolve).collect::<Result<_, _>>()?;
+        Ok(ids.into_iter().collect())
+    }
+}
+
+/// Whether `name` is the datanode's UUID, or its host name or IP address with or without one of its ports.
+fn is_named(details: &DatanodeDetailsProto, name: &str) -> bool {
+    let is_host = |host: &str| {
+        [&details.host_name, &details.ip_address]
+            .iter()
+            .any(|it| *it == host)
+    };
+    let is_port = |port: &str| details.ports.iter().any(|it| port.parse() == Ok(it.value));
+    details.uuid() == name
+        || is_host(name)
+        || name
+            .rsplit_once(':')
+            .is_some_and(|(host, port)| is_host(host.trim_matches(['[', ']'])) && is_port(port))
+}

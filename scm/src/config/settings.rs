@@ -1,0 +1,135 @@
+//! SCM's configuration, parsed once at startup.
+
+use std::time::Duration;
+
+use ozone_common::config::{Config, ConfigError};
+use ozone_common::topology::RackMapping;
+use ozone_model::Redundancy;
+use ozone_security::secret_keys::RotationPolicy;
+
+use crate::node::health::HealthTimeouts;
+use crate::pipeline::create::Limits;
+
+/// The configured exit rules of safe mode.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(crate) struct Rules {
+    pub(crate) enabled: bool,
+    /// Minimum number of registered datanodes.
+    pub(crate) min_datanodes: usize,
+    /// Share of closed containers with data that must have a reported replica.
+    pub(crate) container_share: f64,
+}
+
+/// Settings of a running SCM.
+#[derive(Debug, Clone)]
+pub(crate) struct Settings {
+    /// Maximum container size in bytes.
+    pub(crate) container_size: u64,
+    /// Target number of open containers per data disk. The pipelines of a datanode share them.
+    pub(crate) containers_per_disk: usize,
+    pub(crate) pipelines: Limits,
+    /// New containers between two rotations of pipelines, or 0.
+    pub(crate) rotation_containers: u64,
+    pub(crate) rack_mapping: Option<RackMapping>,
+    /// Assumed for an adopted container if nothing shows its replication.
+    pub(crate) default_replication: Redundancy,
+    pub(crate) min_replication: Redundancy,
+    pub(crate) health_timeouts: HealthTimeouts,
+    /// Interval between checks for missed heartbeats.
+    pub(crate) health_interval: Duration,
+    /// Heartbeat interval of datanodes.
+    pub(crate) heartbeat: Duration,
+    pub(crate) safemode: Rules,
+    /// Interval between full sweeps of the deletion queue.
+    pub(crate) deletion_interval: Duration,
+    /// Interval between replication checks of the unsettled containers.
+    pub(crate) replication_interval: Duration,
+    /// After this time a replication task counts as lost.
+    pub(crate) replication_timeout: Duration,
+    /// Maximum number of concurrent replication tasks per datanode.
+    pub(crate) replication_limit: usize,
+    /// Rotation and expiry of signing keys.
+    pub(crate) keys: RotationPolicy,
+    /// Users that may run mutating admin commands.
+    pub(crate) administrators: Vec<String>,
+}
+
+impl Settings {
+    pub(crate) fn from_config(config: &Config) -> Result<Self, ConfigError> {
+        let count = |key| {
+            let number = config.get_int(key)?;
+            Ok::<_, ConfigError>(usize::try_from(number).unwrap_or(usize::MAX))
+        };
+        const MIN_REPLICATION: &str = "ozone.scm.min.replication";
+        let min = config.get_str(MIN_REPLICATION)?;
+        Ok(Self {
+            min_replication: min
+                .parse::<Redundancy>()
+                .ok()
+                .filter(|it| it.scheme().is_none())
+                .ok_or_else(|| config.bad(MIN_REPLICATION, min, "ONE or THREE"))?,
+            container_size: config.get_size("ozone.scm.container.size")?,
+            containers_per_disk: count("ozone.scm.pipeline.owner.container.count")?.max(1),
+            rack_mapping: RackMapping::from_config(config)?,
+            rotation_containers: count("ozone.scm.pipeline.rotation.containers")? as u64,
+            pipelines: Limits {
+                three_per_node: count("ozone.scm.datanode.pipeline.limit")?,
+                ones: config.get_bool("ozone.scm.pipeline.creation.auto.factor.one")?,
+            },
+            // The OM reports an invalid value.
+            default_replication: config
+                .get_str("ozone.server.default.replication")?
+                .parse()
+                .unwrap_or(Redundancy::THREE),
+            health_timeouts: HealthTimeouts {
+                stale: config.get_duration("ozone.scm.stale.node.interval")?,
+                dead: config.get_duration("ozone.scm.dead.node.interval")?,
+            },
+            health_interval: config.get_duration("ozone.scm.heartbeat.thread.interval")?,
+            heartbeat: config.get_duration("hdds.heartbeat.interval")?,
+            safemode: Rules {
+                enabled: config.get_bool("hdds.scm.safemode.enabled")?,
+                min_datanodes: count("hdds.scm.safemode.min.datanode")?,
+                container_share: config.get_fraction("hdds.scm.safemode.threshold.pct")?,
+            },
+            deletion_interval: config.get_duration("ozone.block.deleting.service.interval")?,
+            replication_interval: config.get_duration("hdds.scm.replication.thread.interval")?,
+            replication_timeout: config.get_duration("hdds.scm.replication.event.timeout")?,
+            replication_limit: count("hdds.scm.replication.datanode.replication.limit")?,
+            keys: RotationPolicy {
+                rotate_after: config.get_duration("hdds.secret.key.rotate.duration")?,
+                expire_after: config.get_duration("hdds.secret.key.expiry.duration")?,
+            },
+            administrators: administrators(config),
+        })
+    }
+}
+
+/// Returns `root` and the users in `ozone.administrators`.
+fn administrators(config: &Config) -> Vec<String> {
+    let listed = config.get("ozone.administrators").into_iter();
+    let names = listed.flat_map(|list| list.split(',')).map(str::trim);
+    let names = names.filter(|name| !name.is_empty());
+    std::iter::once("root")
+        .chain(names)
+        .map(str::to_owned)
+        .collect()
+}
+
+/// Converts a setting or an age to milliseconds.
+pub(crate) fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_scheme_is_refused_as_the_minimum_replication() {
+        for (min, is_valid) in [("THREE", true), ("rs-3-2-1024k", false)] {
+            let config = Config::from_pairs([("ozone.scm.min.replication", min)]).unwrap();
+            assert_eq!(Settings::from_config(&config).is_ok(), is_valid);
+        }
+    }
+}
