@@ -90,9 +90,10 @@ impl Coordinator {
         let pipeline = self.store.model().pipeline(container.pipeline).cloned();
         let leader = pipeline.as_ref().and_then(|it| self.reports.leader(it));
         let members = pipeline.map(|pipeline| pipeline.members.clone());
+        let replicas = self.replicas.of(&container);
         let actions = decide(&ContainerView {
             container: &container,
-            replicas: &self.replicas.of(&container),
+            replicas: &replicas,
             lost: &self.replicas.lost(&container),
             members: members.as_deref(),
             pipeline: self.pipeline_status(&container, now),
@@ -103,6 +104,7 @@ impl Coordinator {
         });
         let mut moved = None;
         for action in actions {
+            action.assert_keeps_data(&container, &replicas);
             match action {
                 Action::Move {
                     to,

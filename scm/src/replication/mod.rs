@@ -257,6 +257,22 @@ impl ReplicationView<'_> {
         closed.contains(&replica.state) && replica.sequence_id < self.highest_sequence_id()
     }
 
+    /// Panics if `task` deletes a replica without which no quorum of whole replicas, or of different units, remains.
+    /// Every rule checks that on this same view, so no report or race can cause the panic.
+    fn assert_keeps_data(&self, task: ReplicationTask) {
+        let ReplicationTask::Delete { node } = task else {
+            return;
+        };
+        let is_quasi_closed = self.container.state == LifeCycleState::QuasiClosed;
+        let others = self.replicas.iter().filter(|it| it.node != node);
+        let whole = others.filter(|it| self.is_good(it) || (is_quasi_closed && !is_damaged(it)));
+        assert!(
+            self.distinct(whole) >= self.container.replication.quorum(),
+            "deleting the replica of container {} on {node} must leave a quorum of good replicas",
+            self.container.id
+        );
+    }
+
     /// Picks a surplus replica, provided that `wanted` good replicas are on healthy datanodes. In order of preference:
     ///
     /// 1. A stale, damaged or condemned replica.
@@ -321,22 +337,7 @@ fn decide(
             .or_else(|| view.correct_placement(&busy)),
         _ => None,
     };
-    if let Some(ReplicationTask::Delete { node }) = task {
-        let is_whole = |it: &&Replica| {
-            view.is_good(it) || (container.state == LifeCycleState::QuasiClosed && !is_damaged(it))
-        };
-        debug_assert!(
-            replicas
-                .iter()
-                .filter(is_whole)
-                .filter(|it| it.node != node)
-                .count()
-                >= container.replication.quorum(),
-            "deleting a replica of container {} must leave a quorum of good replicas",
-            container.id
-        );
-    }
-    task
+    task.inspect(|task| view.assert_keeps_data(*task))
 }
 
 #[cfg(test)]

@@ -28,7 +28,8 @@ impl Move {
         let surplus = surplus(view).filter(|_| holds(view.replicas, source))?;
         match holds(view.replicas, target) {
             true => (surplus > 0 && view.unit_on(source) == view.unit_on(target))
-                .then_some(ReplicationTask::Delete { node: source }),
+                .then_some(ReplicationTask::Delete { node: source })
+                .inspect(|task| view.assert_keeps_data(*task)),
             false => (surplus == 0 && view.writable(target))
                 .then_some(ReplicationTask::Copy { source, target }),
         }

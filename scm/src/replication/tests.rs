@@ -527,3 +527,14 @@ fn an_unusable_replica_of_a_stuck_container_makes_room_unless_it_is_ahead() {
     replicas[2].sequence_id = 8;
     assert_eq!(decide(&container, &replicas, &nodes, |_| 0), None);
 }
+
+#[test]
+#[should_panic(expected = "must leave a quorum")]
+fn a_deletion_that_relies_on_a_stale_replica_panics() {
+    let view = ReplicationView {
+        container: &closed(),
+        replicas: &[replica(1, 7), replica(2, 7), replica(3, 6)],
+        nodes: &[],
+    };
+    view.assert_keeps_data(ReplicationTask::Delete { node: node_id(1) });
+}

@@ -15,6 +15,7 @@ use futures::future::BoxFuture;
 use ozone_backup::EpochRequest;
 use ozone_common::audit::AuditLog;
 use ozone_common::http::{Health, HttpServer, Monitoring, health_check};
+use ozone_common::supervisor;
 use ozone_raft::{ChannelConnect, Directories, HostConfig, MemberRole, RaftError, RaftHost};
 use ozone_rpc::server::ServerHandle;
 use ozone_security::guard::Guard;
@@ -193,7 +194,7 @@ impl ScmServer {
         let routes = routes::routes(&base, &ca, &storage, directories, audit.clone());
         let mut serving = listeners.serve(&routes);
         serving.extend(logins.map(|bound| login::serve(bound, ca.issuer.clone(), audit)));
-        let leadership = tokio::spawn(storage.leadership(&base).track());
+        let leadership = supervisor::spawn("scm-leadership", storage.leadership(&base).track());
         storage.start_workers(&base);
         if let Some((own, live)) = opened.own {
             ca.start_workers(&base, &options, own, live)?;

@@ -76,6 +76,22 @@ pub(crate) enum Action {
     },
 }
 
+impl Action {
+    /// Panics if the action could delete blocks that are in use. The arguments are those that [`decide`] has seen, so no
+    /// report or race can cause the panic.
+    pub(crate) fn assert_keeps_data(self, container: &Container, replicas: &[Replica]) {
+        use LifeCycleState::{Deleted, Deleting};
+        let is_safe = match self {
+            Self::Move { to: Deleting, .. } => replicas.iter().all(|it| it.empty),
+            Self::Delete { force, .. } => {
+                matches!(container.state, Deleting | Deleted) && (container.emptied || !force)
+            }
+            Self::Move { .. } | Self::Close { .. } => true,
+        };
+        assert!(is_safe, "{self:?} could delete blocks of {container:?}");
+    }
+}
+
 impl ContainerView<'_> {
     fn in_state(&self, state: ReplicaState) -> impl Iterator<Item = &Replica> {
         self.replicas

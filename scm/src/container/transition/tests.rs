@@ -433,3 +433,11 @@ fn a_single_replica_without_a_commit_closes_once_all_members_have_left() {
     assert_eq!(decide(0, LEFT), [close(1, true)]);
     assert_eq!((decide(0, LOST), decide(1, LEFT)), (vec![], vec![]));
 }
+
+#[test]
+#[should_panic(expected = "could delete blocks")]
+fn deleting_a_container_with_blocks_panics() {
+    let closed = container(LifeCycleState::Closed, Redundancy::ONE);
+    let action = ContainerView::to(LifeCycleState::Deleting, [].iter());
+    action.assert_keeps_data(&closed, &[replica(1, Closed, 3)]);
+}

@@ -17,7 +17,7 @@ use prost::Message;
 
 use crate::lock::{Mutex, MutexGuard, Rank, ReadGuard, RwLock};
 use crate::state::model::{Change, DeletedQueue, Model, QueueError, View};
-use crate::state::ops::{COMMAND_VERSION, Entry, Refusal, Reply};
+use crate::state::ops::{COMMAND_VERSION, Command, Entry, Refusal, Reply};
 use crate::state::rows::{CertificateRow, DeletedBlocksRow};
 use crate::state::settled::SettledIndex;
 use crate::state::tables::{self, TableError};
@@ -147,7 +147,13 @@ impl StateMachine for Store {
             let mut rows = Overlay::new(db);
             let mut replies = Vec::with_capacity(batch.commands.len());
             for command in batch.commands {
-                let reply = apply_one(&mut model, &self.settled, &mut rows, &command.data);
+                let reply = apply_one(
+                    &mut model,
+                    &self.settled,
+                    &self.alarm,
+                    &mut rows,
+                    &command.data,
+                );
                 match reply {
                     Ok(reply) => replies.push(Bytes::from(reply.encode_to_vec())),
                     Err(error) => return Ok(Err(error)),
@@ -219,9 +225,14 @@ impl<V: ReadView> DeletedQueue for Queue<'_, V> {
 
 /// Applies one entry. A malformed entry is refused and skipped, because an error would stop every replica after every
 /// restart. An entry with a newer version stops this replica, because skipping it would make the replicas diverge.
+///
+/// An illegal change raises `alarm`, so that this replica halts as for corruption and stores nothing of the batch. For
+/// example, if the counter of containers is too low, `AddContainer` would overwrite the row of a closed container. A
+/// panic would recur at every start, when the log is replayed.
 fn apply_one<V: ReadView>(
     model: &mut Model,
     settled: &Mutex<SettledIndex>,
+    alarm: &CorruptionAlarm,
     rows: &mut Overlay<V>,
     data: &[u8],
 ) -> Result<Reply, StateMachineError> {
@@ -258,11 +269,11 @@ fn apply_one<V: ReadView>(
         .apply(view, &mut changes)
         .map_err(StateMachineError::new)?;
     for change in &changes {
-        debug_assert!(
-            model.allows(change)
-                || matches!(command, crate::state::ops::Command::AbandonCommits(_)),
-            "illegal change: {change:?}"
-        );
+        if !model.allows(change) && !matches!(command, Command::AbandonCommits(_)) {
+            let cause = format!("{} would break an invariant of the stored state", op.name());
+            alarm.raise(cause.clone());
+            return Err(StateMachineError::new(cause));
+        }
         tables::write(rows, change);
         model.apply(change);
         match change {

@@ -12,6 +12,7 @@ use crate::state::ops::testing::{add_datanode, add_pipeline, node_id, pipeline_i
 use crate::state::ops::{
     AddContainer, AddDeletedBlocks, ClosePipeline, Command, ContainerBlocks, MoveContainer,
     OpenPipeline, RemoveDeletedBlocks, ReplyCode, RotateSecretKey, SequenceRange, StoreCertificate,
+    sequence,
 };
 use crate::state::rows::uuid_bytes;
 
@@ -295,4 +296,28 @@ fn deletion_queue_is_paged_in_order() {
     assert_eq!(ids(0, 1), [2]);
     assert_eq!(ids(2, 10), [3]);
     assert!(store.model().container(ContainerId(2)).is_some());
+}
+
+#[test]
+fn a_command_that_would_overwrite_a_container_halts_and_stores_nothing() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = Store::open(&dir.path().join("scm.db")).unwrap();
+    let log = log();
+    // These entries leave container 1 closing, and its pipeline open.
+    feed(&store, &log[..8], 0, 8);
+    let lost_counter = Change::Sequence(sequence::CONTAINER_ID.to_owned(), Default::default());
+    store.model.write().apply(&lost_counter);
+    let before = store.dump();
+    let add_container = LogEntry {
+        index: 8,
+        term: 1,
+        data: log[4].clone(),
+    };
+    let batch = ApplyBatch {
+        commands: &[add_container],
+        position: b"9",
+    };
+    store.apply(batch).unwrap_err();
+    assert!(store.corruption().unwrap().contains("AddContainer"));
+    assert_eq!(store.dump(), before);
 }
