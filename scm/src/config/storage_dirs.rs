@@ -294,7 +294,10 @@ pub(crate) fn format(
     cluster_id: Option<&str>,
     env: &Environment<'_>,
 ) -> Result<(Layout, Identity), StartError> {
-    let layout = prepare(config, &Members::find(config)?)?;
+    let members = Members::find(config)?;
+    // Data of an unsupported layout stays untouched.
+    Layout::new(config, &members)?.find_identity(env.disk)?;
+    let layout = prepare(config, &members)?;
     if let Some(file) = VersionFile::read(env.disk, &layout.version)? {
         let wanted = cluster_id.unwrap_or("");
         file.check(&layout.version, NodeType::Scm, wanted, LAYOUT_VERSION)?;
@@ -351,6 +354,23 @@ mod tests {
         assert!(base.join("data/snapshot").is_dir());
         assert_eq!(layout.ratis, base.join("scm-ha"));
         assert_eq!(layout.authority, base);
+    }
+
+    #[test]
+    fn formatting_leaves_data_of_an_unsupported_layout_untouched() {
+        let dir = tempfile::tempdir().unwrap();
+        let (layout, _) = run(dir.path(), None, 1).unwrap();
+        std::fs::remove_dir(&layout.ratis).unwrap();
+        let mut file = VersionFile::read(&RealDisk, &layout.version)
+            .unwrap()
+            .unwrap();
+        for unsupported in [7, LAYOUT_VERSION + 1] {
+            file.layout_version = unsupported;
+            file.write(&RealDisk, &layout.version).unwrap();
+            let text = run(dir.path(), None, 2).unwrap_err().to_string();
+            assert!(text.contains("layout"), "{text}");
+            assert!(!layout.ratis.exists());
+        }
     }
 
     #[test]

@@ -228,10 +228,12 @@ impl Local {
         let ScmOptions { config, disk, .. } = options.clone();
         blocking(move || {
             let members = Members::find(&config)?;
+            // Data of an unsupported layout stays untouched.
+            let identity = Layout::new(&config, &members)?.find_identity(disk.as_ref())?;
             let layout = prepare(&config, &members)?;
             let policy = CertificatePolicy::from_config(&config)?;
             Ok(Self {
-                identity: layout.find_identity(disk.as_ref())?,
+                identity,
                 has_authority: Authority::load(&layout.authority, policy)?.is_some(),
                 members,
                 layout,
