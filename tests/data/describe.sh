@@ -22,3 +22,11 @@ printf 'bucket info vol/%s\n' tree flat | "${ozone[@]}" sh --interactive | grep 
 others=(striped versioned encrypted clone-*)
 find "${others[@]}" ! -type d -printf '%p %M %U:%G %n %s %T@ [%l]\n' | sort
 find "${others[@]}" -type f | sort | xargs sha256sum
+"${ozone[@]}" sh key versions vol/versioned | grep -E '"(name|versionId|latest|deleteMarker|dataSize)"'
+for key in flushed logged; do
+  for id in $("${ozone[@]}" sh key versions "vol/versioned/$key" | grep '"versionId"' | cut -d'"' -f4); do
+    "${ozone[@]}" sh key cat --version-id "$id" "vol/versioned/$key" | sha256sum
+  done
+done
+printf 'key info vol/%s\n' striped/{flushed,logged} encrypted/{flushed,logged}-90 | "${ozone[@]}" sh --interactive |
+  grep -E '"(replicationType|codec|data|parity|keyName)"'
