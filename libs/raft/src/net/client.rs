@@ -209,6 +209,10 @@ impl PeerClient {
         let Some(first) = input.next().await else {
             return Ok(futures::stream::empty().boxed());
         };
+        // Only the stream of a heartbeat is known to end here. openraft counts a late reply as lost, but sends the next
+        // heartbeat only after the call has ended. One slow reply would thus let the member's election timer expire.
+        let is_heartbeat = first.entries.is_empty() && input.size_hint().1 == Some(0);
+        let reply_timeout = is_heartbeat.then(|| option.hard_ttl());
         // The transport may poll the requests after the call has failed, when their entries may have been purged.
         let (calling, call_ended) = tokio::sync::oneshot::channel::<()>();
         let input = futures::stream::iter([first])
@@ -233,15 +237,20 @@ impl PeerClient {
                 history.extend_agreement(target);
             }
         });
-        let reset = Box::pin(self.resets.clone().wait(self.target));
+        let lags = self.resets.clone().wait(self.target);
+        let reset = Box::pin(async move {
+            match tokio::time::timeout(reply_timeout.unwrap_or(Duration::MAX), lags).await {
+                Ok(()) => "the member lags by more than the log retains",
+                Err(_) => "the member has not answered a heartbeat in time",
+            }
+        });
         let open = (results, reset, calling);
         let until_reset = futures::stream::unfold(Some(open), |open| async move {
             let (mut results, mut reset, calling) = open?;
             let result = tokio::select! {
                 biased;
-                () = &mut reset => {
-                    let cause = std::io::Error::other("the member lags by more than the log retains");
-                    return Some((Err(unreachable(&cause)), None));
+                cause = &mut reset => {
+                    return Some((Err(unreachable(&std::io::Error::other(cause))), None));
                 }
                 result = results.next() => result?,
             };
