@@ -368,7 +368,7 @@ pub(crate) fn copy_query_headers(request: &mut Parts) -> S3Result<()> {
                 format!("{lower} is not a valid header"),
             )
         };
-        let value = HeaderValue::try_from(value).map_err(|_| invalid())?;
+        let value = HeaderValue::from_bytes(value.as_bytes()).map_err(|_| invalid())?;
         let header = HeaderName::try_from(&lower).map_err(|_| invalid())?;
         match version {
             Presigned::V4 => drop(request.headers.append(header, value)),

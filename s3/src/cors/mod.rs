@@ -79,7 +79,7 @@ impl CrossOrigin {
         ];
         let headers = headers.into_iter().filter(|(_, value)| !value.is_empty());
         headers
-            .map(|(name, value)| Some((name, HeaderValue::try_from(value).ok()?)))
+            .map(|(name, value)| Some((name, HeaderValue::from_bytes(value.as_bytes()).ok()?)))
             .collect()
     }
 }

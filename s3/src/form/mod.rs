@@ -168,9 +168,8 @@ fn redirect(url: &str, stored: &PostResponse<'_>) -> Option<HeaderValue> {
     let (url, fragment) = url.split_at(url.find('#').unwrap_or(url.len()));
     let joint = if url.contains('?') { '&' } else { '?' };
     let [bucket, key, etag] = [stored.bucket, stored.key, stored.etag].map(escape);
-    format!("{url}{joint}bucket={bucket}&key={key}&etag={etag}{fragment}")
-        .parse()
-        .ok()
+    let url = format!("{url}{joint}bucket={bucket}&key={key}&etag={etag}{fragment}");
+    HeaderValue::from_bytes(url.as_bytes()).ok()
 }
 
 /// Returns the headers of the PutObject. Only fields describe the object, because the policy does not cover `sent`.
@@ -205,7 +204,7 @@ fn headers(sent: &HeaderMap, fields: &Fields) -> S3Result<HeaderMap> {
         let header = HeaderName::try_from(header).map_err(|_| invalid_field(name))?;
         headers.append(
             header,
-            HeaderValue::try_from(value).map_err(|_| invalid_field(name))?,
+            HeaderValue::from_bytes(value.as_bytes()).map_err(|_| invalid_field(name))?,
         );
     }
     Ok(headers)

@@ -200,7 +200,7 @@ impl Sse {
             .filter_map(|(name, value)| {
                 Some((
                     HeaderName::from_static(name),
-                    HeaderValue::try_from(value).ok()?,
+                    HeaderValue::from_bytes(value.as_bytes()).ok()?,
                 ))
             })
             .collect()

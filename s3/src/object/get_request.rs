@@ -119,7 +119,7 @@ impl GetRequest {
         let Some((_, header)) = HEADER_OVERRIDES.iter().find(|(known, _)| *known == name) else {
             return Ok(());
         };
-        let value = HeaderValue::try_from(value).map_err(|_| {
+        let value = HeaderValue::from_bytes(value.as_bytes()).map_err(|_| {
             let message = format!("{name} is not a valid header value");
             error_with_message(S3ErrorCode::InvalidRequest, message)
         })?;

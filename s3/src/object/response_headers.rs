@@ -16,7 +16,8 @@ const MAX_WORD_BYTES: usize = 45;
 
 /// Sets a header. Fails with `InternalError` if the value is not valid in a header.
 pub(crate) fn add(headers: &mut HeaderMap, name: HeaderName, value: String) -> S3Result<()> {
-    let value = HeaderValue::try_from(value)
+    // The conversions from strings accept only ASCII, but Amazon returns a stored header as it was sent.
+    let value = HeaderValue::try_from(value.into_bytes())
         .map_err(|error| s3_error!(error, InternalError, "invalid value for header {name}"))?;
     headers.insert(name, value);
     Ok(())
