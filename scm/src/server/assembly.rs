@@ -228,6 +228,7 @@ pub(super) struct Storage {
 }
 
 impl Storage {
+    #[expect(clippy::too_many_lines, reason = "a list of constructors")]
     pub(super) fn new(base: &Base, request: EpochRequest) -> Self {
         let epochs = Epochs::new(
             &base.identity,
