@@ -59,6 +59,8 @@ impl Admin {
         while !admin.has_datanodes().await {
             sleep(POLL_INTERVAL).await;
         }
+        let created = admin.om.objects().create_volume(VOLUME, None).await;
+        created.expect("the volume is created");
         admin
     }
 
