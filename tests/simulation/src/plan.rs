@@ -32,6 +32,14 @@ pub(crate) const DISABLED: &[(Fault, &str)] = &[
         Fault::MountPartition,
         "the mount loses its locks and its buffered changes",
     ),
+    (
+        Fault::UnlinkDuringCreate,
+        "an unlink that was prepared before the create was applied frees the open file, and fsync gives ESTALE",
+    ),
+    (
+        Fault::LateUnmount,
+        "the OM keeps some replaced files until the session of a mount ends",
+    ),
 ];
 
 /// Defines an enum, and the percentage of the seeds that choose each variant.
@@ -98,6 +106,10 @@ choices!(Fault {
     LongMountPause: 25,
     /// A mount reaches no server for up to 20 s.
     MountPartition: 25,
+    /// A client removes a file while a mount still waits for the reply to its create.
+    UnlinkDuringCreate: 80,
+    /// In a run without outages, the mounts stay until the OM has freed all closed files that have no name.
+    LateUnmount: 100,
     /// All fsyncs take up to a second, until the end of the run.
     LastingSlowDisks: 10,
     /// A round trip takes 350 ms on average, until the end of the run.

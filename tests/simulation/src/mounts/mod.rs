@@ -39,8 +39,7 @@ pub(crate) struct Mounts {
     /// Uses the bucket without a mount.
     client: Client,
     faults: Vec<(Fault, u64)>,
-    /// Whether no fault of the run can end a lease or lose a buffer.
-    is_calm: bool,
+    plan: Plan,
     mounts: RefCell<Vec<Mount>>,
     rounds: RefCell<Vec<(Workload, Round)>>,
 }
@@ -58,7 +57,7 @@ impl Mounts {
                 .into_iter()
                 .filter(|(fault, _)| plan.injects(*fault))
                 .collect(),
-            is_calm: !plan.has_outages(),
+            plan: plan.clone(),
             mounts: mounts.into(),
             rounds: RefCell::default(),
         }
@@ -75,7 +74,7 @@ impl Mounts {
     }
 
     async fn run_round(&self, workload: Workload) {
-        let round = Round::new(self.rounds.borrow().len(), &self.client, self.is_calm);
+        let round = Round::new(self.rounds.borrow().len(), &self.client, &self.plan);
         trace::event("round", format_args!("{workload:?} in {}", round.dir()));
         // Races within one mount need more programs on it.
         let (first, used) = (below(3) as usize, pick(&[2, 3]));
@@ -126,9 +125,11 @@ impl Mounts {
     /// Unmounts, and checks each history together with the state that the cluster has stored.
     pub(crate) async fn verify(&self) {
         let rounds = self.rounds.take();
-        // The end of a session would hide a leak.
-        for (_, round) in &rounds {
-            round.assert_orphans_released().await;
+        // The end of a session would hide a leak. A killed mount may keep its files.
+        if self.plan.injects(Fault::LateUnmount) && !self.plan.has_outages() {
+            for (_, round) in &rounds {
+                round.assert_orphans_released().await;
+            }
         }
         join_all(self.mounts.take().into_iter().map(Mount::unmount)).await;
         for (workload, round) in rounds {

@@ -10,12 +10,14 @@ use ozone_client::namespace::location_of;
 use ozone_client::objects::KeyName;
 use ozone_client::proto::InodeRef;
 use ozone_client::{Client, Result};
+use tokio::sync::Mutex;
 use tokio::time::sleep;
 
 use super::{BUCKET, PROGRAMS};
 use crate::admin::VOLUME;
 use crate::check::model::{Op, Outcome, Value};
 use crate::check::{Event, History, Verdict, Via};
+use crate::plan::{Fault, Plan};
 use crate::{kernel, trace};
 
 /// A call that takes this long shows that a lease may have expired.
@@ -27,7 +29,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 pub(super) struct Round {
     dir: String,
     client: Client,
+    /// Whether no fault of the run excuses an error or an exception.
     is_calm: bool,
+    turns: Option<Mutex<()>>,
     events: RefCell<Vec<Event>>,
     last_value: Cell<Value>,
     /// The inode numbers of the files that programs have created.
@@ -43,12 +47,12 @@ fn key_name(key: &str) -> KeyName<'_> {
 }
 
 impl Round {
-    /// `is_calm` means that no fault excuses an error or an exception.
-    pub(super) fn new(number: usize, client: &Client, is_calm: bool) -> Self {
+    pub(super) fn new(number: usize, client: &Client, plan: &Plan) -> Self {
         Self {
             dir: format!("round{number}"),
             client: client.clone(),
-            is_calm,
+            is_calm: !plan.has_outages(),
+            turns: (!plan.injects(Fault::UnlinkDuringCreate)).then(Mutex::default),
             events: RefCell::default(),
             last_value: Cell::default(),
             files: RefCell::default(),
@@ -64,6 +68,15 @@ impl Round {
         self.last_value
             .update(|last| last.checked_add(1).expect("a round has few steps"));
         self.last_value.get()
+    }
+
+    /// Runs a create or a removal. These overlap only with [`Fault::UnlinkDuringCreate`].
+    pub(super) async fn in_turn<T>(&self, call: impl Future<Output = T>) -> T {
+        let _turn = match &self.turns {
+            Some(turns) => Some(turns.lock().await),
+            None => None,
+        };
+        call.await
     }
 
     pub(super) fn add_file(&self, ino: u64) {
@@ -157,11 +170,8 @@ impl Round {
         }
     }
 
-    /// All descriptors are closed, so the OM must free each file that has no name. A killed mount may keep its files.
+    /// All descriptors are closed, so the OM must free each file that has no name.
     pub(super) async fn assert_orphans_released(&self) {
-        if !self.is_calm {
-            return;
-        }
         let info = self
             .client
             .objects()

@@ -30,14 +30,13 @@ pub(super) async fn unlink(program: &Program<'_>) -> Option<()> {
             // Such a client needs no lookup, and so can follow a create most closely.
             2 => {
                 for _ in 0..4 {
-                    program.round.delete(PATH).await;
+                    program.round.in_turn(program.round.delete(PATH)).await;
                     sleep(up_to_ms(20)).await;
                 }
             }
             3 => {
-                _ = program
-                    .attempt("unlink", unless(Errno::ENOENT, thread.unlink(PATH)))
-                    .await
+                let unlink = program.attempt("unlink", unless(Errno::ENOENT, thread.unlink(PATH)));
+                program.round.in_turn(unlink).await;
             }
             _ => _ = visit(program).await,
         }
@@ -76,9 +75,8 @@ pub(super) async fn replace(program: &Program<'_>) -> Option<()> {
 }
 
 async fn create(program: &Program<'_>) -> Option<()> {
-    let file = program
-        .attempt("create", unless(Errno::EEXIST, program.create(PATH)))
-        .await??;
+    let create = program.attempt("create", unless(Errno::EEXIST, program.create(PATH)));
+    let file = program.round.in_turn(create).await??;
     linger().await;
     let value = program.round.new_value();
     program
