@@ -8,7 +8,7 @@ use tokio::time::{sleep, timeout};
 
 use super::{is_due_before, outage};
 use crate::hosts::SCMS;
-use crate::kernel::{below, one_in, pick};
+use crate::kernel::{self, below, one_in, pick, up_to_ms};
 use crate::plan::{Fault, Plan};
 use crate::server::Server;
 use crate::trace;
@@ -37,7 +37,8 @@ const HARMLESS: [Fault; 7] = {
 /// At most one of `losses` occurs, once. Two servers acknowledge a write, so a second loss could destroy it.
 pub(super) async fn disturb(plan: &Plan, group: &mut [Server], losses: &[Fault], end: Duration) {
     let mut loss = plan.pick_fault(losses);
-    let (size, mut is_first) = (group.len(), true);
+    // At first there is little to lose.
+    let (size, loss_time) = (group.len(), end - up_to_ms(6000));
     // A single server has no peer that hides its outage from the workload.
     let max_gap_ms = if size == 1 {
         10_000
@@ -46,9 +47,9 @@ pub(super) async fn disturb(plan: &Plan, group: &mut [Server], losses: &[Fault],
     };
     while size > 0 && is_due_before(max_gap_ms, end).await {
         group.rotate_left(below(size as u64) as usize);
-        // At first there is little to lose. SCM 1 has the only copy of the root key.
-        let may_lose = !std::mem::take(&mut is_first) && group[0].host != SCMS[0];
-        if let Some(loss) = loss.take_if(|_| may_lose && one_in(2)) {
+        // SCM 1 has the only copy of the root key.
+        let may_lose = kernel::now() >= loss_time && group[0].host != SCMS[0];
+        if let Some(loss) = loss.take_if(|_| may_lose) {
             inject(loss, &mut group[0]).await;
         } else if let Some(fault) = plan.pick_fault(&HARMLESS) {
             let victims = group.iter_mut().take(pick(&[1, 1, 1, 1, 2, size]));

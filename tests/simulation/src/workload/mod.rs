@@ -20,7 +20,7 @@ use self::objects::ObjectClient;
 use self::overwrites::Overwriter;
 use crate::admin::Admin;
 use crate::mounts::Mounts;
-use crate::plan::{Feature, Plan};
+use crate::plan::{Fault, Feature, Plan};
 use crate::{kernel, trace};
 
 #[derive(Default)]
@@ -36,7 +36,7 @@ impl<'a> Workloads<'a> {
     pub(crate) async fn start(plan: &'a Plan, site: &Config, admin: &Admin) -> Result<Self> {
         let mut all = Self::default();
         if plan.has(Feature::Keys) {
-            all.keys = Some(SharedKeys::start(site, admin).await?);
+            all.keys = Some(SharedKeys::start(plan, site, admin).await?);
         }
         if plan.has(Feature::Gateway) {
             all.objects = ObjectClient::start_all(plan, admin).await?;
@@ -78,8 +78,12 @@ async fn until_done(mut attempt: impl AsyncFnMut() -> Option<()>) {
 }
 
 /// Whether an outage can cause `error`.
-fn is_transient(error: &ClientError) -> bool {
+fn is_transient(plan: &Plan, error: &ClientError) -> bool {
     use ClientError::{NoOm, ReplicasLagging, SessionExpired, Timeout, Unavailable, Unknown};
+    if let ClientError::ChecksumMismatch { .. } = error {
+        // The damaged replica may be the only one that a client reaches.
+        return plan.injects(Fault::FlippedBit) && plan.has_outages();
+    }
     matches!(
         error,
         NoOm { .. }
@@ -94,7 +98,10 @@ fn is_transient(error: &ClientError) -> bool {
 /// Returns `None` for an error that an outage explains, and panics on any other.
 fn excuse<T>(plan: &Plan, result: Result<T>) -> Option<T> {
     if let Err(error) = &result {
-        assert!(is_transient(error), "a call has failed with {error:?}");
+        assert!(
+            is_transient(plan, error),
+            "a call has failed with {error:?}"
+        );
         record_failure(plan, error);
     }
     result.ok()
