@@ -16,60 +16,89 @@ const TAIL: usize = 40;
 /// No seed starts after this many have failed.
 const MAX_FAILURES: usize = 5;
 /// The default run has at least this many seeds.
-const DEFAULT_SEEDS: u64 = 25;
+const DEFAULT_SEEDS: u64 = 20;
 /// It goes on until each mark has occurred, but not beyond this many. Every change of the source deals new runs, so a fixed
 /// small number would lack a rare mark now and then.
-const COVERING_SEEDS: u64 = 200;
+const MAX_DEFAULT_SEEDS: u64 = 80;
+/// This many seeds reach each mark with the plans that they draw.
+const COVERING_SEEDS: u64 = 1000;
 /// Events of the simulation and counters of the product, which prove that the runs reach the code that they should test.
-const MARKS: &[&str] = &[
-    // Faults.
-    "delays",
-    "flipped bit",
-    "interrupted fsync",
-    "kill",
-    "lost disk",
-    "narrow links",
-    "one-way partition",
-    "partition",
-    "pause",
-    "power cut",
-    "reset",
-    "slow disk",
-    "stop",
-    "torn WAL",
-    "transfer",
-    // Workloads.
-    "block",
-    "exact usage",
-    "failed call",
-    "linearizable",
-    "no result",
-    "s3 copy",
-    "s3 multipart upload",
-    "verified file",
-    "verified object",
-    "verified snapshot",
-    "verified version",
-    // Mounts and preemption.
-    "deferred request",
-    "invalidated name",
-    "killed mount",
-    "linearizable round",
-    "overtaken attributes",
-    "paused mount",
-    "stale path",
-    "suspended thread",
-    // Recalls.
-    metric::OM_DIRECTORY_RECALLS,
-    // Background jobs.
-    metric::DATANODE_DELETED_BYTES,
-    metric::OM_COMPACTION_CONVERTED_BYTES,
-    metric::OM_COMPACTION_REWRITTEN_BYTES,
-    metric::OM_COMPACTION_TRIMMED_BYTES,
-    metric::OM_INLINE_PACKED_BYTES,
-    // Repairs.
-    metric::DATANODE_BLOCKS_REPAIRED,
-    metric::RAFT_CHECKPOINT_SENT_BYTES,
+/// Each group has a plan that reaches it often, which the further seeds of the default run follow.
+const MARKS: &[(&str, &[&str])] = &[
+    (
+        "Keys,Partition,Reset,Delay,NarrowLinks,Transfer,Pause",
+        &[
+            "block",
+            "delays",
+            "linearizable",
+            "narrow links",
+            "no result",
+            "one-way partition",
+            "partition",
+            "pause",
+            "reset",
+            "transfer",
+        ],
+    ),
+    (
+        "Gateway,Kill,PowerCut,Stop,SlowDisk,LostDisk,FlippedBit",
+        &[
+            "failed call",
+            "flipped bit",
+            "interrupted fsync",
+            "kill",
+            "lost disk",
+            "power cut",
+            "slow disk",
+            "stop",
+            "torn WAL",
+            metric::DATANODE_BLOCKS_REPAIRED,
+            metric::RAFT_CHECKPOINT_SENT_BYTES,
+        ],
+    ),
+    (
+        "Gateway,Snapshots,Versions,Quotas",
+        &[
+            "exact usage",
+            "s3 copy",
+            "s3 multipart upload",
+            "verified object",
+            "verified snapshot",
+            "verified version",
+        ],
+    ),
+    (
+        "Gateway,ErasureCoding,EagerJobs,LostDatanode",
+        &[
+            "container imported",
+            "unit reconstructed",
+            metric::OM_COMPACTION_CONVERTED_BYTES,
+        ],
+    ),
+    (
+        "Overwrites,EagerJobs",
+        &[
+            "verified file",
+            metric::DATANODE_DELETED_BYTES,
+            metric::OM_COMPACTION_REWRITTEN_BYTES,
+            metric::OM_COMPACTION_TRIMMED_BYTES,
+            metric::OM_INLINE_PACKED_BYTES,
+        ],
+    ),
+    (
+        "Mounts,Preemption,MountKill,ShortMountPause",
+        &[
+            "deferred request",
+            "invalidated name",
+            "killed mount",
+            "linearizable round",
+            "overtaken attributes",
+            "paused mount",
+            "stale path",
+            "suspended thread",
+            metric::OM_DIRECTORY_RECALLS,
+        ],
+    ),
 ];
 /// The marks that are messages in the logs of servers.
 const LOGGED_MARKS: &[&str] = &["container imported", "unit reconstructed"];
@@ -86,11 +115,16 @@ fn first_seed() -> u64 {
     variable("SEED").or(new).unwrap_or(1)
 }
 
-/// Returns the output of a run, or the report of its failure.
-fn run(seed: u64) -> Result<String, String> {
+/// Returns the output of a run, or the report of its failure. `plan` replaces the features and faults of the seed.
+fn run(seed: u64, plan: Option<&str>) -> Result<String, String> {
     let dir = tempfile::tempdir().unwrap();
     let mut command = Command::new(env!("CARGO_BIN_EXE_ozone-simulation"));
     command.env_remove("OZONE_LOGLEVEL");
+    let mut variables = format!("SEED={seed}");
+    if let Some(plan) = plan {
+        command.env("WITHOUT", "all").env("WITH", plan);
+        variables = format!("{variables} WITHOUT=all WITH={plan}");
+    }
     let output = command.arg(seed.to_string()).arg(dir.path()).output();
     let output = output.expect("the simulation starts");
     let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
@@ -101,7 +135,7 @@ fn run(seed: u64) -> Result<String, String> {
     let tail = lines[lines.len().saturating_sub(TAIL)..].join("\n");
     let status = output.status;
     Err(format!(
-        "{tail}\nseed {seed} has failed ({status}); `make simulate SEED={seed}` reproduces it\n"
+        "{tail}\nseed {seed} has failed ({status}); `make simulate {variables}` reproduces it\n"
     ))
 }
 
@@ -130,18 +164,19 @@ struct Totals {
 }
 
 impl Totals {
-    /// Returns the offset of the next seed to run.
-    fn next(&mut self, seeds: Option<u64>) -> Option<u64> {
-        let default = if self.missing_marks().is_empty() {
-            DEFAULT_SEEDS
-        } else {
-            COVERING_SEEDS
-        };
-        if self.started >= seeds.unwrap_or(default) || self.failures.len() >= MAX_FAILURES {
+    /// Returns the offset of the next seed to run, and its plan if it aims at a missing mark.
+    fn next(&mut self, seeds: Option<u64>) -> Option<(u64, Option<&'static str>)> {
+        if self.started >= seeds.unwrap_or(MAX_DEFAULT_SEEDS) || self.failures.len() >= MAX_FAILURES
+        {
             return None;
         }
+        let mut plan = None;
+        if seeds.is_none() && self.started >= DEFAULT_SEEDS {
+            let missing = *self.missing_marks().first()?;
+            plan = Some(MARKS.iter().find(|(_, marks)| marks.contains(&missing))?.0);
+        }
         self.started += 1;
-        Some(self.started - 1)
+        Some((self.started - 1, plan))
     }
 
     fn add(&mut self, outcome: Result<String, String>) {
@@ -159,7 +194,7 @@ impl Totals {
     }
 
     fn missing_marks(&self) -> Vec<&str> {
-        let marks = MARKS.iter().chain(LOGGED_MARKS).copied();
+        let marks = MARKS.iter().flat_map(|(_, marks)| *marks).copied();
         marks.filter(|mark| self.count(mark) == 0).collect()
     }
 
@@ -175,8 +210,8 @@ fn histories_are_linearizable_and_replicas_agree_under_every_seed() {
     let totals = Mutex::new(Totals::default());
     let next = || totals.lock().unwrap().next(wanted);
     on_each_cpu(|| {
-        while let Some(offset) = next() {
-            let outcome = run(first + offset);
+        while let Some((offset, plan)) = next() {
+            let outcome = run(first + offset, plan);
             totals.lock().unwrap().add(outcome);
         }
     });
@@ -201,7 +236,7 @@ fn histories_are_linearizable_and_replicas_agree_under_every_seed() {
 #[test]
 fn a_seed_repeats_its_run_exactly_and_another_seed_differs() {
     let digest = |seed| {
-        let output = run(seed).unwrap_or_else(|report| panic!("{report}"));
+        let output = run(seed, None).unwrap_or_else(|report| panic!("{report}"));
         let digest = output.lines().find_map(|line| line.strip_prefix("digest "));
         digest.expect("a digest").to_owned()
     };
