@@ -99,7 +99,7 @@ choices!(Fault {
     ClockSkew: 70,
     /// Threads and requests of servers and mounts stand still for up to 60 ms.
     Preemption: 70,
-    MountKill: 25,
+    MountKill: 40,
     /// A mount stops for less than its leases last.
     ShortMountPause: 50,
     /// A mount stops for up to 20 s.

@@ -92,7 +92,7 @@ impl Mounts {
             let victim = below(MOUNTS.len() as u64) as usize;
             self.mounts.borrow()[victim].driver.drop_caches();
             sleep(up_to_ms(1000)).await;
-            if !self.faults.is_empty() && one_in(5) {
+            if !self.faults.is_empty() && one_in(4) {
                 let (fault, limit_ms) = pick(&self.faults);
                 self.inject(fault, victim, up_to_ms(limit_ms)).await;
             }

@@ -151,13 +151,17 @@ impl Round {
         }
     }
 
+    /// Returns the start of the first call that an outage may have held up.
+    fn first_stall(&self) -> Option<Duration> {
+        let events = self.events.borrow();
+        let stalls = events.iter().filter(|it| it.end - it.start >= STALL);
+        stalls.map(|it| it.start).min().filter(|_| !self.is_calm)
+    }
+
     /// A call may fail if its mount was killed, or if a fault may have ended a lease before.
     pub(super) fn assert_failures_explained(&self) {
         let events = self.events.borrow();
-        let stalls = events
-            .iter()
-            .filter(|event| !self.is_calm && event.end - event.start >= STALL);
-        let trouble = stalls.map(|event| event.start).min();
+        let trouble = self.first_stall();
         for event in events.iter().filter(|event| event.failed()) {
             let is = |errno| event.outcome == failure(errno);
             let is_troubled = trouble.is_some_and(|since| since <= event.end);
@@ -201,11 +205,15 @@ impl Round {
 
     pub(super) fn assert_linearizable(self) {
         let mut history = History {
+            // An election stalls the calls.
+            new_term: self.first_stall(),
             events: self.events.take(),
             ..History::default()
         };
         history.events.sort_by_key(|event| event.start);
-        for event in history.events.iter_mut().filter(|_| self.is_calm) {
+        // Until an append is answered, other mounts can read it while its own mount does not.
+        let is_strict = |event: &&mut Event| self.is_calm && !matches!(event.op, Op::Read(_));
+        for event in history.events.iter_mut().filter(is_strict) {
             // The checker allows this interface no exception.
             event.via = Via::S3;
         }
