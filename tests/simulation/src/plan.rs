@@ -15,22 +15,25 @@ pub(crate) const DISABLED: &[(Fault, &str)] = &[
         Fault::LastingSlowDisks,
         "elections time out before a vote is fsynced",
     ),
-    (Fault::LastingDelays, "leaders are lost again and again"),
+    (
+        Fault::LastingDelays,
+        "leaders are lost again and again, although calls succeed in the end",
+    ),
     (
         Fault::LastingNarrowLinks,
         "timeouts count the time in queues, and retries fill the links",
     ),
     (
         Fault::ClockDaysAhead,
-        "deletion by age and tokens trust the wall clock",
+        "deletion by age trusts the wall clock; no workload checks the trash yet",
     ),
     (
         Fault::LongMountPause,
-        "other clients bypass the mount, and take names that it has claimed",
+        "other clients bypass the mount, which only the exceptions of the history checker excuse",
     ),
     (
         Fault::MountPartition,
-        "the mount loses its locks and its buffered changes",
+        "the mount loses locks and buffered changes, which only those exceptions excuse",
     ),
     (
         Fault::UnlinkDuringCreate,
@@ -128,7 +131,7 @@ const WORKLOADS: [Feature; 4] = [
 ];
 
 /// The faults that excuse a failed call.
-const OUTAGES: [Fault; 16] = {
+const OUTAGES: [Fault; 17] = {
     use Fault::*;
     [
         Kill,
@@ -143,6 +146,7 @@ const OUTAGES: [Fault; 16] = {
         Reset,
         Delay,
         NarrowLinks,
+        ClockDaysAhead,
         MountKill,
         ShortMountPause,
         LongMountPause,
