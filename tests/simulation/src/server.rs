@@ -11,7 +11,7 @@ use std::time::Duration;
 use ozone_client::Client;
 use ozone_common::clock::SystemClock;
 use ozone_common::config::Config;
-use ozone_common::disk::PowerCut;
+use ozone_common::disk::{Disk, PowerCut};
 use ozone_common::rng::OsRng;
 use ozone_datanode::{DatanodeOptions, DatanodeServer};
 use ozone_om::{OmOptions, OmServer};
@@ -168,6 +168,14 @@ impl Server {
         network::set_power(self.host, false);
         let running = self.running.take().expect("a running server");
         self.end(running.process);
+        // RocksDB has fsynced the directory of each database that it has opened, but not through `Disk`.
+        for lock in find(&self.dir, &|path| path.ends_with("LOCK")) {
+            let synced = self
+                .disk
+                .faulty
+                .sync_dir(lock.parent().expect("a directory"));
+            synced.expect("the disk is usable");
+        }
         let cut = PowerCut::Random(kernel::below(u64::MAX));
         self.disk.faulty.crash(cut).expect("the disk is usable");
         wal::cut_power(&self.dir);

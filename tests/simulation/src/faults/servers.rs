@@ -7,7 +7,7 @@ use futures::future::join_all;
 use tokio::time::{sleep, timeout};
 
 use super::{is_due_before, outage};
-use crate::hosts::SCMS;
+use crate::hosts::{GATEWAY, SCMS};
 use crate::kernel::{self, below, one_in, pick, up_to_ms};
 use crate::plan::{Fault, Plan};
 use crate::server::Server;
@@ -87,6 +87,8 @@ async fn inject(fault: Fault, server: &mut Server) {
             sleep(duration).await;
             return timing.max_sync_ms.store(usual, Ordering::Relaxed);
         }
+        // The gateway would be right to refuse all signatures.
+        Fault::ClockDaysAhead if server.host == GATEWAY => return,
         Fault::ClockDaysAhead => {
             server.kill();
             trace::event("wrong clock", server.host);
