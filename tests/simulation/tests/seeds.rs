@@ -26,7 +26,7 @@ const COVERING_SEEDS: u64 = 1000;
 /// Each group has a plan that reaches it often, which the further seeds of the default run follow.
 const MARKS: &[(&str, &[&str])] = &[
     (
-        "Keys,Partition,Reset,Delay,NarrowLinks,Transfer,Pause",
+        "Keys,Partition,Reset,Delay,NarrowLinks,Transfer,Pause,Kill,PowerCut",
         &[
             "block",
             "delays",
@@ -76,7 +76,7 @@ const MARKS: &[(&str, &[&str])] = &[
         ],
     ),
     (
-        "Overwrites,EagerJobs",
+        "Overwrites,Snapshots,EagerJobs",
         &[
             "verified file",
             metric::DATANODE_DELETED_BYTES,
