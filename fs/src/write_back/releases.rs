@@ -112,6 +112,7 @@ impl Releaser {
             } else {
                 session.track_close(inode.id);
                 self.delegations.revoke(inode);
+                inode.begin_release();
                 ids.push(inode.id);
                 locked.push((inode, opening));
             }

@@ -112,6 +112,8 @@ struct InodeState {
     closing: u32,
     /// Whether the OM counts the file as open by this mount.
     open_at_om: bool,
+    /// Whether the OM has kept the file anew since the last release began.
+    kept_again: bool,
     /// Whether the last name is gone.
     unlinked: bool,
     /// Epochs of this mount's last change of the location, and of the row.
@@ -178,6 +180,7 @@ impl Inode {
             shared: false,
             closing: 0,
             open_at_om: false,
+            kept_again: false,
             unlinked: false,
             moved: 0,
             changed: 0,

@@ -103,7 +103,8 @@ impl Inode {
 
     /// Records that the OM keeps the file for this mount, as if it were open.
     pub(crate) fn mark_open_at_om(&self) {
-        self.state.lock().open_at_om = true;
+        let mut state = self.state.lock();
+        (state.open_at_om, state.kept_again) = (true, true);
     }
 
     /// Like [`mark_open_at_om`](Self::mark_open_at_om), if the file is open. Returns whether it is.
@@ -138,9 +139,18 @@ impl Inode {
         state.open_at_om && state.handles == 0
     }
 
-    /// Records that the release was sent to the OM.
+    /// Records that a release is about to be sent.
+    pub(crate) fn begin_release(&self) {
+        self.state.lock().kept_again = false;
+    }
+
+    /// Records the reply to the release.
+    ///
+    /// Another client can unlink the file just after the OM has served the release, and that notice can overtake the
+    /// reply. The OM then keeps the orphan for this mount, so it needs a second release.
     pub(crate) fn released(&self) {
-        self.state.lock().open_at_om = false;
+        let mut state = self.state.lock();
+        state.open_at_om = state.kept_again;
     }
 
     /// Counts a handle on the first close of one of its descriptors.

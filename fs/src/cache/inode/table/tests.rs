@@ -104,6 +104,19 @@ fn an_inode_stays_cached_while_it_is_referenced() {
 }
 
 #[test]
+fn a_file_that_is_unlinked_during_its_release_needs_another() {
+    let table = table();
+    let cached = insert(&table, inode("a", 7, 1), table.request_epoch());
+    cached.begin_release();
+    table.mark_open_at_om(7);
+    cached.released();
+    assert!(cached.needs_release());
+    cached.begin_release();
+    cached.released();
+    assert!(!cached.needs_release());
+}
+
+#[test]
 fn a_retried_create_keeps_the_file_open() {
     let table = table();
     let cached = insert(&table, inode("a", 7, 1), table.request_epoch());
