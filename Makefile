@@ -15,7 +15,7 @@ TEST_CONFIG := $(if $(filter no,$(OPTIMIZE)),--config .cargo/unoptimized.toml --
 # Huge pages for rustc's allocator save a sixth of a rebuild. Not exported: the servers would read it too.
 BUILD := MALLOC_CONF=thp:always,metadata_thp:always,dirty_decay_ms:-1 cargo build
 
-.PHONY: help setup tools build test-binaries up demo dist check lint docs deny doctests root test long-test upgrade-test erasure-test conformance s3-clients one simulate soak bench bench-scm
+.PHONY: help setup tools long-tools build test-binaries up demo dist check lint docs deny advisories doctests root test long-test upgrade-test erasure-test conformance s3-clients one simulate soak bench bench-scm
 
 help:
 	@echo 'make up      set up, build, and run a mounted cluster   (DIR=$(DIR) MOUNT=$(MOUNT) ARGS="--datanodes 1")'
@@ -39,6 +39,7 @@ help:
 	@echo '             DISK_MIB=1024   size of the three disks in memory that SQLite and pgbench write 20 times'
 	@echo '             SEEDS=5000  runs of the simulation'
 	@echo '             SEED=       seed of a run to reproduce; by default, each test picks a new seed and prints it'
+	@echo 'make advisories   check the libraries against the RustSec database'
 	@echo 'make docs    regenerate docs/reference/metrics.md and recon/openapi.json'
 	@echo 'make dist    build a binary tarball and a Debian package in dist/out'
 	@echo 'make bench   benchmark the mount, Raft, snapshots and S3   (ARGS="--quick --minio FILE --older OZONE")'
@@ -52,6 +53,9 @@ setup:
 # Additional tools for lints and tests.
 tools: setup
 	@scripts/setup.sh test
+
+long-tools: setup
+	@scripts/setup.sh long-test
 
 build: setup
 	$(BUILD) --profile $(PROFILE) -p ozone
@@ -80,7 +84,13 @@ docs: setup
 	UPDATE_DOCS=1 cargo test -p ozone-recon --lib web::
 
 deny:
+	@scripts/setup.sh deny
 	cargo deny --all-features check bans licenses sources
+
+# Not part of the tests: it downloads RustSec's database, so its result changes without a commit.
+advisories:
+	@scripts/setup.sh deny
+	cargo deny --all-features check advisories
 
 # nextest does not run these.
 doctests: setup
@@ -110,14 +120,14 @@ simulate: setup
 test: tools test-binaries
 	@scripts/test.sh
 
-long-test: tools test-binaries
+long-test: long-tools deny test-binaries
 	@scripts/test.sh --long
 
 s3-clients: build
 	@scripts/setup.sh s3-clients
 	@scripts/s3-clients.sh "$(BIN)" $(CLIENTS)
 
-conformance: root tools build s3-clients
+conformance: root long-tools build s3-clients
 	@scripts/setup.sh conformance
 	@scripts/conformance.sh "$(BIN)"
 	cargo nextest run --cargo-profile $(PROFILE) -p ozone-tests --test hadoop --run-ignored all --test-threads 2

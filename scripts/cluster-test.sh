@@ -4,6 +4,7 @@
 # The test gets its own mount namespace, so that its mounts end with it and no other test holds a copy of them.
 # With `--in-memory` and enough memory, its temporary directory is a tmpfs. A kill leaves the same data there as on a disk,
 # and the tests of power cuts make their own ext4.
+# With `TEST_TIMES=FILE`, it appends the elapsed, user and system seconds of the test and its servers to that file.
 set -uo pipefail
 
 readonly MIN_AVAILABLE_KIB=$((8 << 20))
@@ -11,6 +12,7 @@ readonly MIN_AVAILABLE_KIB=$((8 << 20))
 namespaces=(--mount)
 ((EUID == 0)) || namespaces+=(--map-root-user)
 
+TIMEFORMAT="%1R %1U %1S ${NEXTEST_BINARY_ID:-} ${NEXTEST_TEST_NAME:-}"
 log=$(mktemp) || exit 1
 scratch=$(mktemp -d -t oz.XXXX) || exit 1
 trap 'cat "$log"; rm -fd "$log" "$scratch"' EXIT
@@ -24,7 +26,7 @@ if [[ $1 == --in-memory ]]; then
   fi
 fi
 
-unshare "${namespaces[@]}" "$@" >"$log" 2>&1
+{ time unshare "${namespaces[@]}" "$@" >"$log" 2>&1; } 2>>"${TEST_TIMES:-/dev/null}"
 status=$?
 # Additional mounts and gateways write to the test's output. Libraries have absolute paths.
 if grep -qaP ' panicked at (?!tests/)\w[\w/-]*/src/' "$log"; then

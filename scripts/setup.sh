@@ -1,8 +1,14 @@
 #!/usr/bin/env bash
-# Installs missing dependencies on Debian. `setup.sh` covers the build and `ozone up`, `setup.sh dist` adds packaging
-# tools, and `setup.sh test` also adds the tools for lints and tests. `setup.sh conformance` adds the outside suites,
-# `setup.sh s3-clients` the backup tools and other S3 clients, `setup.sh soak` PostgreSQL and systemd, `setup.sh bench` the
-# tools of the benchmarks, and `setup.sh peers` the systems that they compare with.
+# Installs missing dependencies on Debian. Without an argument, it covers the build and `ozone up`. An argument adds:
+#
+#   dist         packaging tools
+#   test         the tools of `make test`, from Debian, crates.io and Maven Central
+#   long-test    also a browser, Node.js, MinIO and backup programs
+#   deny         cargo-deny
+#   conformance  the outside suites
+#   s3-clients   backup tools and other S3 clients
+#   soak         PostgreSQL and systemd
+#   bench, peers the tools of the benchmarks, and the systems that they compare with
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -65,12 +71,22 @@ install_java() {
   done
 }
 
+# Playwright needs Node.js 20, and Debian 12 has 18. scripts/test.sh puts a copy from conda-forge first on its PATH.
+install_node() {
+  local prefix=${XDG_CACHE_HOME:-$HOME/.cache}/ozone-tools/node
+  [[ ! -x $prefix/bin/node ]] || return 0
+  command -v npm >/dev/null || install nodejs npm
+  (($(node -p 'parseInt(process.versions.node)') >= 20)) ||
+    micromamba create --quiet --yes --prefix "$prefix" -c conda-forge nodejs=22 ||
+    fail "the console's tests need Node.js 20 or later, not $(node -v): install micromamba, or a newer Node.js"
+}
+
 command -v cargo >/dev/null || fail "a Rust toolchain is needed: install rustup, then run this again"
 [[ -e /dev/fuse ]] ||
   echo "setup: mounts need /dev/fuse: load the module (modprobe fuse), or run the container with --device /dev/fuse" >&2
 [[ $(uname -m) != x86_64 ]] || grep -qw avx2 /proc/cpuinfo ||
   fail "this processor lacks AVX2: in a virtual machine, choose the CPU type 'host' or 'x86-64-v3'"
-install g++ libclang-dev libkrb5-dev pkgconf mold fuse3
+install ca-certificates g++ libclang-dev libkrb5-dev pkgconf mold fuse3
 [[ -n ${1:-} ]] || exit 0
 if [[ $1 == conformance ]]; then
   install_crates pjdfstest@0.2.2 fsx@0.3.2
@@ -99,26 +115,31 @@ if [[ $1 == peers ]]; then
   require_from_conda minio-server minio
   exit 0
 fi
+if [[ $1 == deny ]]; then
+  cargo deny --version >/dev/null 2>&1 || install_from_conda cargo-deny 0.19.0 || install_crates cargo-deny@0.19.0
+  exit 0
+fi
 install dpkg-dev
-[[ $1 == test ]] || exit 0
+[[ $1 == *test ]] || exit 0
 
-install acl attr curl e2fsprogs git iproute2 openssl procps protobuf-compiler sqlite3 xz-utils krb5-kdc krb5-admin-server krb5-user
+install acl attr curl e2fsprogs git iproute2 openssl procps protobuf-compiler python3 sqlite3 tzdata xz-utils \
+  krb5-kdc krb5-admin-server krb5-user
 install_java client
 # S3 clients: any installed version is sufficient.
 python3 -c 'import boto3' 2>/dev/null || install python3-boto3
 for client in aws:awscli s3cmd:s3cmd rclone:rclone; do
   command -v "${client%:*}" >/dev/null || install "${client#*:}"
 done
-# Backups of snapshots, and the store of mirrors.
-install restic rsync
-require_from_conda minio-server minio
-# The console's tests. Chromium draws no text without a font.
-install chromium fonts-dejavu-core
-command -v npm >/dev/null || install nodejs npm
-(($(node -p 'parseInt(process.versions.node)') >= 20)) || fail "the console's tests need Node.js 20 or later, not $(node -v): install a newer one, or run 'make check'"
-cargo deny --version >/dev/null 2>&1 || install_crates cargo-deny@0.20.2
 # This also fails if the installed version is older than the one in .config/nextest.toml.
 if ! cargo nextest show-config version >/dev/null 2>&1; then
   nextest=$(sed -n 's/^nextest-version = "\(.*\)"/\1/p' .config/nextest.toml)
   install_from_conda cargo-nextest "$nextest" || install_crates --force "cargo-nextest@$nextest"
 fi
+[[ $1 == long-test ]] || exit 0
+
+# Backups of snapshots, and the store of mirrors.
+install restic rsync
+require_from_conda minio-server minio
+# The console's tests. Chromium draws no text without a font.
+install chromium fonts-dejavu-core
+install_node

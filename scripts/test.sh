@@ -1,10 +1,14 @@
 #!/usr/bin/env bash
-# Runs every check and test for `make test`, and reports all failures at the end. With `--long`, it runs only the
-# tests that it otherwise leaves out.
+# Runs tests, and reports all failures at the end.
+#
+#   test.sh                         the lints, and all tests but those of .config/long-tests.txt
+#   test.sh --long                  the tests of that list
+#   test.sh --long SECONDS NUMBER   slices of them for about that time, beginning with the slice that NUMBER chooses
 set -uo pipefail
 cd "$(dirname "$0")/.." || exit 1
 
-readonly BUDGET_MINUTES=20
+readonly BUDGET_MINUTES=12 SLICES=12
+PATH=${XDG_CACHE_HOME:-$HOME/.cache}/ozone-tools/node/bin:$PATH
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 failed=()
@@ -21,15 +25,29 @@ fi
 cargo nextest list --workspace --list-type binaries-only --message-format json >"$work/binaries" || exit 1
 nextest() { cargo nextest "$@" --profile "$profile" --binaries-metadata "$work/binaries"; }
 
-long="test(/$(grep '^\w' .config/long-tests.txt | paste -sd '|')/)"
+# A line of the list is a test program and the beginning of a name.
+long=$(awk '/^[a-z]/ { printf "%s(binary(=%s) & test(/^%s/))", n++ ? " | " : "", $1, $2 }' .config/long-tests.txt)
+
+# Starts a further slice only if one of average length fits, so that no test is cut off.
+run_slices() {
+  local limit=$1 first=$2 ran=0 status=0
+  SECONDS=0
+  while ((ran < SLICES && SECONDS + (ran ? SECONDS / ran : 0) < limit)); do
+    nextest run --filterset "$long" --no-tests warn --partition "slice:$(((first + ran) % SLICES + 1))/$SLICES" || status=1
+    ran=$((ran + 1))
+  done
+  echo "long tests: ran $ran of $SLICES slices in $SECONDS s"
+  return $status
+}
+
 if [[ ${1:-} == --long ]]; then
-  nextest run --filterset "$long"
+  if (($# > 1)); then run_slices "$2" "${3:-0}"; else nextest run --filterset "$long"; fi
   exit
 fi
 
 start=$SECONDS
-nice -n 19 make --no-print-directory --keep-going lint deny doctests >"$work/lints" 2>&1 &
-nextest run --filterset "not $long" || failed+=("tests")
+nice -n 19 make --no-print-directory --keep-going lint doctests >"$work/lints" 2>&1 &
+nextest run --filterset "not ($long)" || failed+=("tests")
 if ! wait $!; then
   cat "$work/lints" >&2
   failed+=("lints or doctests")
