@@ -232,6 +232,12 @@ impl DataWriter {
 
     pub(crate) fn writable(&self, write: Write) -> Result<Arc<FileHandle>> {
         let file = self.handles.file(write.handle)?;
+        self.check_writable(&file, write)
+            .inspect_err(|_| file.inode.note_refused_write())?;
+        Ok(file)
+    }
+
+    fn check_writable(&self, file: &FileHandle, write: Write) -> Result<()> {
         if !file.writable {
             return Err(Errno::EBADF.into());
         }
@@ -242,8 +248,6 @@ impl DataWriter {
                 .is_some_and(|it| it.wall_ms > self.clock.wall_ms())
         {
             // The file was locked while it was open. The OM would refuse only the commit.
-            // A refused store through a mapping stays in its page, which the next open must drop.
-            file.inode.set_cached(None);
             return Err(Errno::EPERM.into());
         }
         self.locks.check(file.inode.id)?;
@@ -254,7 +258,7 @@ impl DataWriter {
         if end.is_none_or(|end| i64::try_from(end).is_err()) {
             return Err(Errno::EFBIG.into());
         }
-        Ok(file)
+        Ok(())
     }
 
     fn account_write(self: &Arc<Self>, inode: &Arc<Inode>, written: Written) {

@@ -27,6 +27,11 @@ impl Inode {
         before.is_some_and(|before| before.version == version)
     }
 
+    /// Makes the next open drop the cached pages. The kernel keeps a store through a mapping although its write has failed.
+    pub(crate) fn note_refused_write(&self) {
+        self.set_cached(None);
+    }
+
     /// Records a write to a file that other clients write as well.
     pub(crate) fn note_shared_write(&self) {
         let mut state = self.state.lock();

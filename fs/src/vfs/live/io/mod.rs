@@ -123,7 +123,8 @@ impl FileIo {
             self.attributes.kill_capabilities(caller, inode).await?;
         }
         self.quota_modes.learn(inode).await;
-        self.writer.write(caller, &file, write, &data).await?;
+        let written = self.writer.write(caller, &file, write, &data).await;
+        written.inspect_err(|_| inode.note_refused_write())?;
         if write.durable && file.direct {
             self.fsync(write.handle).await?;
         }
