@@ -165,7 +165,9 @@ async fn a_write_without_the_delegation_is_committed_before_it_returns() {
 async fn the_panic_of_a_task_fails_a_waiting_write_and_ends_only_its_own_session() {
     let (it, other) = (Fixture::new().await, Fixture::new().await);
     close_session_after_panic(&it.base);
-    let reply = OpenFile::new(&it).write(&[1; DIRTY_LIMIT + 1]);
+    let open = OpenFile::new(&it);
+    open.write(b"first");
+    let reply = open.write(&[1; DIRTY_LIMIT + 1]);
     it.base.tasks.spawn("faulty", async { panic!("a fault") });
     assert!(reply.await.is_err());
     until(|| it.base.sessions.current().check().is_err()).await;
