@@ -35,14 +35,6 @@ pub(crate) const DISABLED: &[(Fault, &str)] = &[
         Fault::MountPartition,
         "the mount loses locks and buffered changes, which only those exceptions excuse",
     ),
-    (
-        Fault::UnlinkDuringCreate,
-        "an unlink that was prepared before the create was applied frees the open file, and fsync gives ESTALE",
-    ),
-    (
-        Fault::LateUnmount,
-        "the OM keeps some replaced files until the session of a mount ends",
-    ),
 ];
 
 /// Defines an enum, and the percentage of the seeds that choose each variant.
