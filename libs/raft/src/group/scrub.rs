@@ -1,10 +1,11 @@
 //! Finds corruption that no request reads: each member verifies a checkpoint of its own state, at a limited rate.
 
 use std::io;
-use std::sync::mpsc::{RecvTimeoutError, channel};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::Duration;
 
-use tokio::time::{sleep, timeout};
+use ozone_common::rate::RateLimit;
+use tokio::time::{Instant, sleep, timeout};
 
 use super::Group;
 use crate::ScrubConfig;
@@ -67,10 +68,7 @@ impl Group {
         let (files, _) = self.adapter.checkpoint().await?;
         // Dropping this future drops the sender, which stops the reads.
         let (_running, stop) = channel::<()>();
-        let pace = move |bytes: u64| {
-            let pause = Duration::from_micros(bytes * 1_000_000 / bytes_per_second);
-            stop.recv_timeout(pause) == Err(RecvTimeoutError::Timeout)
-        };
+        let pace = pacer(RateLimit::new(bytes_per_second), stop);
         self.adapter.verify(files, pace).await
     }
 
@@ -87,5 +85,38 @@ impl Group {
             Ok(None) => self.adapter.discard_previous().await,
             Err(cause) => tracing::warn!(%cause, "cannot verify the database"),
         }
+    }
+}
+
+/// Returns a callback that blocks until the bytes read keep within `limit`. It returns false once `stop` has no sender.
+fn pacer(mut limit: RateLimit, stop: Receiver<()>) -> impl FnMut(u64) -> bool {
+    move |bytes| {
+        let now = Instant::now();
+        let pause = limit.record(bytes, now) - now;
+        stop.recv_timeout(pause) == Err(RecvTimeoutError::Timeout)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pass_keeps_within_its_rate() {
+        let (_running, stop) = channel();
+        let began = Instant::now();
+        let pace = pacer(RateLimit::new(1000), stop);
+        assert!([50, 50, 60].into_iter().all(pace));
+        // The first 100 bytes are the burst.
+        assert!(began.elapsed() >= Duration::from_millis(50));
+    }
+
+    #[test]
+    fn a_dropped_pass_stops_even_if_no_pause_is_due() {
+        let (running, stop) = channel();
+        let mut pace = pacer(RateLimit::new(u64::MAX), stop);
+        assert!(pace(1));
+        drop(running);
+        assert!(!pace(1));
     }
 }
