@@ -189,6 +189,9 @@ impl Ofs {
     }
 
     /// Renames a file or directory without replacing anything. If `to` is a directory, moves `from` into it.
+    ///
+    /// A rename of a file to itself fails with [`OfsError::Exists`], like `hadoop fs -mv`. Hadoop's `FileSystem.rename`
+    /// succeeds instead, so WebHDFS and the OM's Hadoop RPC handle that case themselves.
     pub async fn rename(&self, from: &OfsPath, to: &OfsPath) -> Result<()> {
         check_rename(from, &to.child(from.name()))?;
         let is_directory = match self.status(to).await {

@@ -23,6 +23,7 @@ pub(super) fn a_failed_rename_is_false_and_counted_or_an_exception(
         assert_eq!(web.ok(&rename(from, to))["boolean"], false, "{from} {to}");
         web.throws(&(rename(from, to) + "&renameoptions=NONE"), exception);
     }
+    assert_eq!(web.ok(&rename("b", "b"))["boolean"], true);
     assert_eq!(cluster.metric_sum("httpfs_false_renames_total"), 4);
     web.throws("DELETE /vol/move/dir?op=DELETE", "PathIsNotEmptyDirectory");
     web.throws("GET /vol/move/dir/a?op=DELETE", "IllegalArgument");

@@ -31,6 +31,7 @@ pub(super) async fn rename(
         found => found?,
     };
     let to_key_name = match target {
+        // `FileSystem.rename` of a file to itself succeeds, although Hadoop's shell refuses it.
         Some(found) if from == to && !found.is_directory() => return Ok(RenameKeyResponse {}),
         found => rename_target(from, to, found.is_some_and(|it| it.is_directory())),
     };
