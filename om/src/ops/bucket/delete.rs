@@ -1,7 +1,6 @@
 //! DeleteBucket. Deleting a link does not affect its source.
 
-use ozone_proto::ids::ObjectId;
-use ozone_proto::namespace::{BucketRow, DirRef};
+use ozone_proto::namespace::BucketRow;
 use ozone_proto::om::{DeleteBucketRequest, DeleteBucketResponse, Status};
 use ozone_tables::{BucketIdKey, BucketKey, RestoreKey, RulesKey};
 
@@ -12,7 +11,8 @@ use crate::ops::inode::unlink::detach_directory;
 use crate::ops::operation::{LeaseEffects, Operation, RowBound, Space, Visitor, WriteOperation};
 use crate::ops::snapshot::restore::clone;
 use crate::state::apply::Apply;
-use crate::state::namespace::{self, bucket_layout, implied};
+use crate::state::namespace::cursor::{Order, TreeCursor};
+use crate::state::namespace::{self, implied};
 use crate::state::snapshots;
 use crate::state::target::Target;
 use crate::state::{assignment, bucket_settings};
@@ -66,33 +66,25 @@ pub fn apply(request: &DeleteBucketRequest, apply: &mut Apply<'_>) -> Result<Del
 /// Removes the directories that have outlasted their keys only for their settings, if the bucket has nothing else.
 fn remove_emptied(apply: &mut Apply<'_>, bucket: &BucketRow) -> Result<()> {
     let root = namespace::bucket_root(bucket);
-    let (mut pending, mut emptied) = (vec![root], Vec::new());
-    while let Some(dir) = pending.pop() {
-        let children = bucket_layout::of(&dir).children(
-            &*apply,
-            &dir,
-            b"",
-            MAX_EMPTIED + 1 - emptied.len(),
-        )?;
-        if children.is_empty()
-            && dir != root
+    let mut cursor = TreeCursor::new(&*apply, root, Order::Name, b"", MAX_EMPTIED);
+    let mut emptied = Vec::new();
+    while let Some((name, row)) = cursor.next_in_tree()? {
+        if !implied::is_transient(&row) || emptied.len() == MAX_EMPTIED {
+            return Ok(());
+        }
+        emptied.push((cursor.dir(), name, row.id()));
+        cursor.descend(row.id(), b"");
+        let dir = cursor.dir();
+        if namespace::is_empty(apply, &dir)?
             && let Some(location) =
                 namespace::directory_location(apply, dir.volume(), dir.bucket(), dir.parent())?
             && !implied::has_settings(apply, &dir, &location)?
         {
             return Ok(());
         }
-        for (name, child) in children {
-            if !implied::is_transient(&child.row) || emptied.len() == MAX_EMPTIED {
-                return Ok(());
-            }
-            let parent_id = child.row.object_id;
-            pending.push(DirRef { parent_id, ..root });
-            emptied.push((dir, name, parent_id));
-        }
     }
     for (dir, name, id) in emptied.into_iter().rev() {
-        detach_directory(apply, &dir, &name, ObjectId(id))?;
+        detach_directory(apply, &dir, &name, id)?;
     }
     Ok(())
 }

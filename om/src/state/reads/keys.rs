@@ -192,27 +192,29 @@ impl PageBuilder<'_> {
         Ok(())
     }
 
-    /// Lists a filesystem bucket.
+    /// Lists a filesystem bucket. The keys with one prefix are adjacent in the walk, so it seeks to the first and ends
+    /// after the last. The cost of a page therefore does not depend on the size of the bucket.
     pub fn tree(&mut self, root: &DirRef) -> Result<()> {
-        // The walk may pass many entries outside the prefix, so a short page gets no shorter scans.
-        let mut cursor = TreeCursor::new(self.rows, *root, Order::Name, self.start, MAX_PAGE);
-        while !self.truncated {
-            let (name, row) = match cursor.next_entry()? {
-                Some(entry) => entry,
-                None if cursor.ascend() => continue,
-                None => break,
-            };
+        let from = match self.is_after_start(self.prefix) {
+            true => self.prefix,
+            false => self.start,
+        };
+        // One scan covers the start key, the page, and the key that proves its truncation.
+        let mut cursor = TreeCursor::new(self.rows, *root, Order::Name, from, self.limit + 2);
+        while !self.truncated
+            && let Some((name, row)) = cursor.next_in_tree()?
+        {
             let (path, id) = (cursor.key(), row.id());
-            let leads_to_prefix = self.prefix.starts_with(path);
             let inside = path.starts_with(self.prefix);
-            let ahead = self.is_after_start(path);
-            if inside && ahead {
+            if !inside && !self.prefix.starts_with(path) {
+                break;
+            }
+            if inside && self.is_after_start(path) {
                 let row = super::inode::without_map(row);
                 self.offer(path, namespace::inode(&cursor.dir(), &name, row));
             }
-            let wanted = (inside || leads_to_prefix) && (ahead || self.start.starts_with(path));
-            if wanted && path.ends_with(b"/") {
-                cursor.descend(id, self.start);
+            if path.ends_with(b"/") {
+                cursor.descend(id, from);
             }
         }
         Ok(())

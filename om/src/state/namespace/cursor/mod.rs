@@ -1,4 +1,5 @@
-//! Cursors over the tree of a filesystem-optimized bucket.
+//! Cursors over the tree of a filesystem-optimized bucket. `docs/adr/0063-tree-walks.md` names the walks that need
+//! another algorithm.
 
 mod directory;
 #[cfg(test)]
@@ -93,6 +94,16 @@ impl<'a> TreeCursor<'a> {
             self.key.extend(super::is_dir(&found.row).then_some(b'/'));
             (name, found.row)
         }))
+    }
+
+    /// Like [`Self::next_entry`], but ascends at the end of a directory. Returns `None` at the end of the root.
+    pub(crate) fn next_in_tree(&mut self) -> Result<Option<(Vec<u8>, InodeRow)>> {
+        loop {
+            let entry = self.next_entry()?;
+            if entry.is_some() || !self.ascend() {
+                return Ok(entry);
+            }
+        }
     }
 
     /// Enters the last entry, which is the directory `id`. Skips to the key `from` if that lies inside.

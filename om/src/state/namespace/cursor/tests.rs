@@ -46,17 +46,13 @@ fn tree(keys: &[&str]) -> MemoryRows {
 fn walk(rows: &MemoryRows, order: Order, from: &str, scan: usize) -> Vec<String> {
     let mut cursor = TreeCursor::new(rows, ROOT, order, from.as_bytes(), scan);
     let mut keys = Vec::new();
-    loop {
-        while let Some((_, row)) = cursor.next_entry().unwrap() {
-            keys.push(String::from_utf8(cursor.key().to_vec()).unwrap());
-            if row.kind() == InodeKind::Directory {
-                cursor.descend(row.id(), from.as_bytes());
-            }
-        }
-        if !cursor.ascend() {
-            return keys;
+    while let Some((_, row)) = cursor.next_in_tree().unwrap() {
+        keys.push(String::from_utf8(cursor.key().to_vec()).unwrap());
+        if row.kind() == InodeKind::Directory {
+            cursor.descend(row.id(), from.as_bytes());
         }
     }
+    keys
 }
 
 fn position(key: &str, order: Order) -> Vec<&str> {
