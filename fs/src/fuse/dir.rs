@@ -36,7 +36,7 @@ impl Fuse {
                 Err(error) => reply::refuse("readdir", reply, &error),
             }
         };
-        self.start(("readdir", ino.0), work);
+        self.start(req, ("readdir", ino.0), work);
     }
 
     pub(super) fn list_plus(
@@ -61,6 +61,6 @@ impl Fuse {
                 Err(error) => reply::refuse("readdirplus", reply, &error),
             }
         };
-        self.start(("readdirplus", ino.0), work);
+        self.start(req, ("readdirplus", ino.0), work);
     }
 }

@@ -1,5 +1,6 @@
 //! The FUSE adapter: decodes each kernel request, calls the `Vfs` and replies. It contains no filesystem logic.
 
+pub(crate) mod busy_poll;
 mod convert;
 mod dir;
 mod init;
@@ -27,6 +28,7 @@ use fuser::{
 };
 use tokio::runtime::Handle;
 
+use crate::fuse::busy_poll::BusyPoll;
 use crate::fuse::convert::{caller_of, node_of, owned, rename_target, time};
 use crate::fuse::narrow_positions::NarrowPositions;
 use crate::fuse::reply::{done, xattr};
@@ -41,13 +43,15 @@ pub(crate) struct Fuse {
     runtime: Handle,
     narrow: Arc<NarrowPositions>,
     interrupts: interrupts::Interrupts,
+    busy_poll: Arc<BusyPoll>,
 }
 
 impl Fuse {
     /// Must be called within the runtime that is to run the requests.
-    pub(crate) fn new(vfs: Arc<CurrentVfs>) -> Self {
+    pub(crate) fn new(vfs: Arc<CurrentVfs>, busy_poll: Arc<BusyPoll>) -> Self {
         Self {
             vfs,
+            busy_poll,
             runtime: Handle::current(),
             narrow: Arc::default(),
             interrupts: interrupts::Interrupts::default(),
@@ -271,7 +275,7 @@ impl Filesystem for Fuse {
                 }
             }
         };
-        self.start(("open", ino.0), work);
+        self.start(req, ("open", ino.0), work);
     }
 
     fn create(
@@ -328,6 +332,7 @@ impl Filesystem for Fuse {
         owner: Option<LockOwner>,
         reply: ReplyData,
     ) {
+        self.announce_transfer(size as usize);
         let vfs = self.vfs.get();
         let work = async move {
             // Only direct reads name a lock owner.

@@ -21,6 +21,9 @@ use crate::fuse::convert::caller_of;
 use crate::fuse::reply::{self, Refuse};
 use crate::profile::Profiler;
 
+/// Copying this much takes longer than waking another reader.
+const BULK_BYTES: usize = 128 << 10;
+
 impl Fuse {
     /// Runs `work`, the call `op` on the kernel's `node`, and replies with its result.
     pub(super) fn run<R, T, W>(
@@ -50,26 +53,37 @@ impl Fuse {
                 }
             }
         };
-        self.start((op, node), task);
+        self.start(req, (op, node), task);
     }
 
     pub(super) fn start(
         &self,
+        req: &Request,
         call: (&'static str, u64),
         work: impl Future<Output = ()> + Send + 'static,
     ) {
         let (started, profiler) = (Instant::now(), self.profiler());
         let vfs = self.vfs.get();
-        start(&self.runtime, vfs.supervisor(), call.0, async move {
+        let is_done = start(&self.runtime, vfs.supervisor(), call.0, async move {
             work.await;
             record_latency(call, started, profiler);
         });
+        if is_done {
+            self.busy_poll.after_reply(req.pid(), started);
+        }
     }
 
     /// Returns the profiler if it records.
     pub(super) fn profiler(&self) -> Option<Arc<Profiler>> {
         let vfs = self.vfs.get();
         vfs.profiler().is_on().then(|| vfs.profiler().clone())
+    }
+
+    /// Called before a read or write of `bytes`.
+    pub(super) fn announce_transfer(&self, bytes: usize) {
+        if bytes >= BULK_BYTES {
+            self.busy_poll.before_bulk_request();
+        }
     }
 }
 
@@ -93,24 +107,24 @@ pub(super) fn record_latency(
 }
 
 /// Polls `work` once on this thread, and spawns it if it has to wait. A panic fails only this request: its dropped
-/// reply sends EIO. A failure of `supervisor` drops every request.
+/// reply sends EIO. A failure of `supervisor` drops every request. Returns whether `work` has finished.
 fn start(
     runtime: &Handle,
     supervisor: &Supervisor,
     op: &'static str,
     work: impl Future<Output = ()> + Send + 'static,
-) {
+) -> bool {
     let mut work = Box::pin(request::begin_fast("mount", op, Box::pin(work)));
     let _runtime = runtime.enter();
     if supervisor.failure().is_some() {
         drop(work);
-        return;
+        return true;
     }
     let mut context = Context::from_waker(Waker::noop());
     // A future that has panicked is dropped and never polled again.
     let first = catch_unwind(AssertUnwindSafe(|| work.as_mut().poll(&mut context)));
     match first {
-        Ok(Poll::Ready(())) => {}
+        Ok(Poll::Ready(())) => return true,
         Ok(Poll::Pending) => {
             let supervisor = supervisor.clone();
             runtime.spawn(async move { drop(supervisor.unless_failed(work).await) });
@@ -120,6 +134,7 @@ fn start(
             tracing::error!(op, panic = message, "a request panicked and fails with EIO");
         }
     }
+    false
 }
 
 #[cfg(test)]

@@ -65,6 +65,7 @@ impl Fuse {
     ) {
         let size = u32::try_from(data.len()).unwrap_or(u32::MAX);
         let started = Instant::now();
+        self.announce_transfer(data.len());
         let vfs = self.vfs.get();
         if vfs.supervisor().failure().is_some() {
             return reply.error(fuser::Errno::EIO);
@@ -76,7 +77,7 @@ impl Fuse {
                     reply.written(size);
                     super::start::record_latency(("write", ino.0), started, profiler);
                 });
-                return;
+                return self.busy_poll.after_reply(req.pid(), started);
             }
             Ok(None) => {}
             Err(error) => return reply::refuse("write", reply, &error),

@@ -3,12 +3,14 @@
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use fuser::{Config, Session, SessionACL};
 use futures::future::BoxFuture;
 use ozone_client::Client;
 
 use crate::fuse::Fuse;
+use crate::fuse::busy_poll::BusyPoll;
 use crate::kernel::{KernelCache, NodeIds};
 use crate::mount::epochs::Epochs;
 use crate::mount::options::MountOptions;
@@ -17,7 +19,8 @@ use crate::settings::Settings;
 use crate::vfs::epoch::CurrentVfs;
 
 /// Answers the requests on `device` until its connection ends, and then commits all changes. `caches` returns the
-/// receiver of the notifications of one epoch. There is no disk cache, and `options.source` names the mount.
+/// receiver of the notifications of one epoch. There is no disk cache and no busy polling, and `options.source`
+/// names the mount.
 pub fn serve_device(
     client: Client,
     device: OwnedFd,
@@ -35,7 +38,9 @@ pub fn serve_device(
         vfs.get().set_kernel(caches(vfs.get().nodes()));
         let mut config = Config::default();
         config.n_threads = Some(options.threads);
-        let (fuse, path) = (Fuse::new(vfs.clone()), name.clone());
+        // Never enabled: simulated time does not pass while a thread polls.
+        let busy_poll = Arc::new(BusyPoll::new(options.threads, Duration::ZERO));
+        let (fuse, path) = (Fuse::new(vfs.clone(), busy_poll), name.clone());
         let serving = blocking(move || {
             Session::from_fd(fuse, device, SessionACL::All, config)
                 .and_then(Session::run)

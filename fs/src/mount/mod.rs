@@ -11,7 +11,7 @@ mod unmount;
 
 use std::fs::OpenOptions;
 use std::io;
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,6 +29,7 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::disk_cache::DiskCache;
 use crate::errno::FsError;
 use crate::fuse::Fuse;
+use crate::fuse::busy_poll::BusyPoll;
 use crate::fuse::kernel::Kernel;
 use crate::fuse::notify_threads::NotifyThreads;
 use crate::host::mount_table::mounted_at;
@@ -328,10 +329,14 @@ async fn start(
     options: MountOptions,
     vfs: Arc<CurrentVfs>,
 ) -> Result<(BackgroundSession, NotifyThreads), MountError> {
-    let fuse = Fuse::new(vfs);
+    let busy_poll = Arc::new(BusyPoll::new(options.threads, options.busy_poll));
+    let fuse = Fuse::new(vfs, busy_poll.clone());
     blocking(move || {
         let session = Session::new(fuse, &path, &config(&options)).and_then(|session| {
             let notify_threads = NotifyThreads::start(&session)?;
+            if !options.busy_poll.is_zero() {
+                busy_poll.enable(session.as_fd().try_clone_to_owned()?);
+            }
             Ok((session.spawn()?, notify_threads))
         });
         let session = session.map_err(|error| refused(&path, error))?;

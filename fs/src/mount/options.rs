@@ -42,6 +42,9 @@ pub struct MountOptions {
     pub soft: Option<Duration>,
     /// `threads=N`: number of threads that read requests from the kernel.
     pub threads: usize,
+    /// `busy_poll_us=N`: how long a thread polls for the next request while a program calls in a tight loop. With 0, it
+    /// always sleeps.
+    pub busy_poll: Duration,
     /// `dirty_mb=N`: limit of uncommitted data, here in bytes. Above it, writers wait.
     pub dirty_limit: usize,
     /// `cached_inodes=N`: number of cached inodes above which the mount evicts some. Each takes about 1.5 KiB.
@@ -84,6 +87,7 @@ impl Default for MountOptions {
             ttl: Duration::ZERO,
             soft: None,
             threads: 4,
+            busy_poll: Duration::from_micros(100),
             dirty_limit: 32 << 20,
             cached_inodes: 160_000,
             read_ahead: 4 << 20,
@@ -150,6 +154,7 @@ impl MountOptions {
                 self.soft = Some(Duration::from_secs(seconds as u64));
             }
             ("threads", Some(value)) => self.threads = at_least_one(option, value)?,
+            ("busy_poll_us", Some(value)) => self.busy_poll = poll_window(option, value)?,
             ("dirty_mb", Some(value)) => self.dirty_limit = mebibytes(option, value)?,
             ("cached_inodes", Some(value)) => self.cached_inodes = at_least_one(option, value)?,
             ("read_ahead_mb", Some(value)) => self.read_ahead = mebibytes(option, value)?,
@@ -189,7 +194,7 @@ const FOREVER: Duration = Duration::from_secs(100 * 365 * 86_400);
 
 /// The mount options, as listed in errors and help texts.
 pub const SUPPORTED_OPTIONS: &str = "subdir=PATH, ro, rw, sync, dirsync, async, relatime, noatime, exec, noexec, suid, nosuid, dev, nodev, allow_other, noallow_other, nonempty, \
-                     hard, soft=SECONDS, fsname=NAME, ttl_ms=N, threads=N, dirty_mb=N, read_ahead_mb=N, \
+                     hard, soft=SECONDS, fsname=NAME, ttl_ms=N, threads=N, busy_poll_us=N, dirty_mb=N, read_ahead_mb=N, \
                      cache_dir=DIR, cache_size=SIZE, cached_inodes=N, metrics=HOST:PORT, read=leader, read=follower, rights=kernel or rights=om";
 
 /// Whether the option is meant for another tool, or is always in effect.
@@ -270,6 +275,16 @@ fn cache_size(option: &str, value: &str) -> Result<u64, MountError> {
     })
 }
 
+fn poll_window(option: &str, value: &str) -> Result<Duration, MountError> {
+    match number(option, value)? {
+        micros @ 0..=1000 => Ok(Duration::from_micros(micros)),
+        _ => Err(MountError::Option {
+            option: option.to_owned(),
+            expected: "0 to 1000 microseconds after '='",
+        }),
+    }
+}
+
 fn mebibytes(option: &str, value: &str) -> Result<usize, MountError> {
     at_least_one(option, value)?
         .checked_mul(1 << 20)
@@ -345,6 +360,7 @@ mod tests {
             "ttl_ms",
             "ttl_ms=soon",
             "threads=0",
+            "busy_poll_us=1001",
             "dirty_mb=-1",
             "ro=1",
             "verify=never",
