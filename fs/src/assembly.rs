@@ -175,7 +175,13 @@ pub(crate) struct Metadata {
 
 impl Metadata {
     pub(crate) fn new(base: &Base) -> Self {
-        let invalidator = Invalidator::new(&base.leases, &base.inodes, &base.clock, &base.runtime);
+        let invalidator = Invalidator::new(
+            &base.leases,
+            &base.inodes,
+            &base.clock,
+            &base.runtime,
+            base.tasks.supervisor(),
+        );
         let overlays = Overlays::new(&base.inodes);
         let entries = Entries::new(
             &base.settings,

@@ -250,12 +250,19 @@ fn exit_now(code: ExitCode) -> ! {
     unsafe { nix::libc::_exit(status) }
 }
 
-/// Ends the process like a crash, so that its peers take over. An orderly shutdown could wait for the dead task.
-async fn exit_after_panic() {
-    let panic = Supervisor::of_process().failed().await;
-    // The error is the last line.
-    let _stderr = std::io::stderr().lock();
-    exit_now(fail(Error::new(panic)))
+/// Makes the panic of a lasting task end the process like a crash, so that its peers take over. An orderly shutdown could
+/// wait for the dead task.
+fn exit_after_panic(command: &Command) {
+    async fn watch() {
+        let panic = Supervisor::of_process().failed().await;
+        // The error is the last line.
+        let _stderr = std::io::stderr().lock();
+        exit_now(fail(Error::new(panic)))
+    }
+    // A mount stays, and fails its calls.
+    if !matches!(command, Command::Mount(_)) {
+        tokio::spawn(watch());
+    }
 }
 
 async fn run(mut args: Args) -> Result<ExitCode> {
@@ -314,10 +321,7 @@ async fn run(mut args: Args) -> Result<ExitCode> {
         LogFormat::Text
     };
     let config = adapt_to_host(&command, config)?;
-    // A mount stays, and fails its calls.
-    if !matches!(command, Command::Mount(_)) {
-        tokio::spawn(exit_after_panic());
-    }
+    exit_after_panic(&command);
     let outcome = dispatch(command, config, format).await;
     if let Some(exporter) = exporter {
         exporter.flush().await;
@@ -456,5 +460,29 @@ mod tests {
             let error_kind = Args::try_parse_from(words).err().map(|error| error.kind());
             assert_eq!(error_kind, Some(ErrorKind::DisplayVersion), "{line}");
         }
+    }
+
+    /// Runs itself again as the process that exits.
+    #[tokio::test]
+    async fn the_panic_of_a_lasting_task_ends_a_server() {
+        const NAME: &str = "tests::the_panic_of_a_lasting_task_ends_a_server";
+        const IS_CHILD: &str = "IS_PANICKING_CHILD";
+        if std::env::var_os(IS_CHILD).is_some() {
+            exit_after_panic(&Command::Datanode);
+            Supervisor::of_process().spawn::<()>("faulty", async { panic!("a fault") });
+            std::future::pending::<()>().await;
+        }
+        let mut child = tokio::process::Command::new(std::env::current_exe().unwrap());
+        child.args(["--exact", NAME, "--nocapture"]);
+        child.env(IS_CHILD, "1").kill_on_drop(true);
+        let ended = tokio::time::timeout(Duration::from_secs(60), child.output()).await;
+        let output = ended.expect("the process survives").unwrap();
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.code(), Some(i32::from(FAILED)), "{stderr}");
+        let error = "ozone: the task faulty has panicked (a fault)";
+        assert!(
+            stderr.lines().last().unwrap().starts_with(error),
+            "{stderr}"
+        );
     }
 }

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use ozone_client::{Client, ClientConfig, ClientError};
 use ozone_common::metric;
+use ozone_common::supervisor;
 use ozone_proto::monitor::{FollowRequest, FollowResponse};
 use parking_lot::Mutex;
 use tokio::sync::OnceCell;
@@ -190,7 +191,7 @@ impl Recon {
     pub(crate) async fn catch_up(self: &Arc<Self>) {
         loop {
             // A task of its own, so that a caller that gives up cannot separate the copy from its position.
-            let step = tokio::spawn(self.clone().follow())
+            let step = supervisor::spawn("recon-follower", self.clone().follow())
                 .await
                 .unwrap_or_else(|error| Err(error.to_string()));
             let before =

@@ -6,6 +6,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use ozone_common::disk::{RealDisk, replace_file};
+use ozone_common::supervisor;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -41,6 +42,6 @@ impl StateFile {
             DirBuilder::new().recursive(true).mode(0o700).create(&dir)?;
             replace_file(&RealDisk, &dir.join(name), &serde_json::to_vec(&value)?)
         };
-        tokio::task::spawn_blocking(write).await?
+        supervisor::spawn_blocking(write).await?
     }
 }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ozone_common::request::carry;
+use ozone_common::supervisor;
 use ozone_proto::namespace::{DirRef, DiskSpace};
 use ozone_proto::om::Status;
 use parking_lot::Mutex;
@@ -117,16 +118,19 @@ impl Throttle {
         };
         if is_query_due {
             let (this, namespace) = (self.clone(), namespace.clone());
-            tokio::spawn(carry(async move {
-                let space = namespace
-                    .stat_fs(bucket)
-                    .await
-                    .ok()
-                    .and_then(|stat| stat.disks);
-                let mut state = this.0.lock();
-                state.record(space.unwrap_or_default(), Instant::now());
-                state.is_querying = false;
-            }));
+            supervisor::spawn(
+                "space-query",
+                carry(async move {
+                    let space = namespace
+                        .stat_fs(bucket)
+                        .await
+                        .ok()
+                        .and_then(|stat| stat.disks);
+                    let mut state = this.0.lock();
+                    state.record(space.unwrap_or_default(), Instant::now());
+                    state.is_querying = false;
+                }),
+            );
         }
         if !delay.is_zero() {
             tokio::time::sleep(delay).await;

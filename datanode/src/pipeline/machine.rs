@@ -7,11 +7,13 @@
 //! Each flush has a sequence number, stored both in the volumes' databases and with the position. A database with a
 //! lower number has lost rows, and the whole log is replayed.
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
+use ozone_common::supervisor::panic_message;
 use ozone_proto::hdds::datanode::Result as Code;
 use ozone_proto::scm::pipeline_entry::Command as Entry;
 use ozone_proto::scm::{CommitBlock, CommitReply, PipelineEntry};
@@ -318,6 +320,19 @@ fn close_container(storage: &Storage, id: i64, state: State) -> OpResult<CommitR
     Ok(success(0, container.counters().bcsid))
 }
 
+/// Turns the panic of a command into an error, which stops only its pipeline. The panic would recur on every member and
+/// at every replay, so it would otherwise keep three datanodes and all their containers out of service.
+fn catch_panic<T>(
+    apply: impl FnOnce() -> Result<T, StateMachineError>,
+) -> Result<T, StateMachineError> {
+    catch_unwind(AssertUnwindSafe(apply)).unwrap_or_else(|panic| {
+        let message = panic_message(&*panic);
+        Err(StateMachineError::new(format!(
+            "a command has panicked ({message}): report this bug with the datanode's log"
+        )))
+    })
+}
+
 impl StateMachine for PipelineStateMachine {
     fn load(&self) -> Result<Option<Vec<u8>>, StateMachineError> {
         let position = self.read_position().map_err(StateMachineError::new)?;
@@ -336,7 +351,7 @@ impl StateMachine for PipelineStateMachine {
         );
         let mut replies = Vec::with_capacity(batch.commands.len());
         for command in batch.commands {
-            let reply = self.apply_one(&storage, command)?;
+            let reply = catch_panic(|| self.apply_one(&storage, command))?;
             replies.push(Bytes::from(reply.encode_to_vec()));
         }
         *self.position.lock() = Some(batch.position.to_vec());
@@ -373,5 +388,11 @@ mod tests {
         assert!(at(2, 102) > at(1, 105));
         assert!(at(1, 105) > at(1, 102));
         assert!(i64::try_from(at(1_000_000, 1_000_000_000_000)).is_ok());
+    }
+
+    #[test]
+    fn the_panic_of_a_command_is_an_error_with_its_message() {
+        let error = catch_panic::<()>(|| panic!("a fault")).unwrap_err();
+        assert!(error.to_string().contains("a fault"), "{error}");
     }
 }

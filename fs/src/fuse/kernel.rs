@@ -2,7 +2,7 @@
 
 use std::fs::File;
 use std::io::{self, IoSlice, Write};
-use std::sync::{Arc, mpsc};
+use std::sync::Arc;
 
 use fuser::{INodeNo, Notifier};
 
@@ -69,19 +69,17 @@ fn invalidates_negative_entries(release: &str) -> bool {
 
 impl KernelCache for Kernel {
     fn invalidate(&self, stale: Vec<Vec<Stale>>) {
-        let (sender, failures) = mpsc::channel();
-        for group in stale {
-            let (sender, nodes) = (sender.clone(), self.nodes);
-            self.notify_threads.run(move |device| {
-                // A failure does not stop the group. The receiver lives until the last sender is dropped.
-                let failed = group
+        let nodes = self.nodes;
+        let jobs = stale.into_iter().map(|group| {
+            move |device: &File| {
+                // A failure does not stop the group.
+                group
                     .iter()
-                    .filter_map(|stale| send_invalidation(device, nodes, stale).err());
-                failed.for_each(|error| drop(sender.send(error)));
-            });
-        }
-        drop(sender);
-        for error in failures {
+                    .filter_map(|stale| send_invalidation(device, nodes, stale).err())
+                    .collect::<Vec<_>>()
+            }
+        });
+        for error in self.notify_threads.run_all(jobs).into_iter().flatten() {
             tracing::debug!(%error, "cannot invalidate the kernel's cache");
         }
     }

@@ -71,7 +71,7 @@ impl Filesystem for Fuse {
     }
 
     fn forget(&self, _: &Request, ino: INodeNo, nlookup: u64) {
-        self.vfs.get().forget_node(ino.0, nlookup);
+        self.run_inline("forget", |vfs| vfs.forget_node(ino.0, nlookup));
     }
 
     fn getattr(&self, req: &Request, ino: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
@@ -359,7 +359,7 @@ impl Filesystem for Fuse {
         reply: ReplyWrite,
     ) {
         let write = write::decode(fh, offset, data, write_flags, flags, owner);
-        self.write_file(req, (ino, write), data, reply);
+        self.run_inline("write", |_| self.write_file(req, (ino, write), data, reply));
     }
 
     fn flush(
@@ -437,7 +437,7 @@ impl Filesystem for Fuse {
     }
 
     fn interrupt(&self, _: &Request, request: fuser::RequestId) -> Result<(), Errno> {
-        self.interrupts.interrupt(request);
+        self.run_inline("interrupt", |_| self.interrupts.interrupt(request));
         Ok(())
     }
 
@@ -498,7 +498,7 @@ impl Filesystem for Fuse {
         reply: ReplyEmpty,
     ) {
         self.narrow.close(fh.0);
-        self.vfs.get().release_dir(fh.0);
+        self.run_inline("releasedir", |vfs| vfs.release_dir(fh.0));
         self.run(
             req,
             ("releasedir", ino.0),

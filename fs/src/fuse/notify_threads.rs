@@ -9,6 +9,7 @@
 use std::collections::VecDeque;
 use std::fs::{File, OpenOptions};
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::{Arc, mpsc};
 use std::{io, thread};
 
@@ -84,8 +85,30 @@ impl NotifyThreads {
         &self.device
     }
 
+    /// Runs `jobs` concurrently, and waits for their results. The panic of a job continues in the caller, because a
+    /// notification thread can neither log it nor wake the supervisor.
+    pub(crate) fn run_all<T, J>(&self, jobs: impl IntoIterator<Item = J>) -> Vec<T>
+    where
+        T: Send + 'static,
+        J: FnOnce(&File) -> T + Send + 'static,
+    {
+        let (sender, outcomes) = mpsc::channel();
+        for job in jobs {
+            let sender = sender.clone();
+            self.run(move |device| {
+                // The receiver is gone only after the panic of another job.
+                let _ = sender.send(catch_unwind(AssertUnwindSafe(|| job(device))));
+            });
+        }
+        drop(sender);
+        outcomes
+            .into_iter()
+            .map(|outcome| outcome.unwrap_or_else(|panic| resume_unwind(panic)))
+            .collect()
+    }
+
     /// Runs `job` concurrently with all other jobs, on a new thread if none is idle.
-    pub(crate) fn run(&self, job: impl FnOnce(&File) + Send + 'static) {
+    fn run(&self, job: impl FnOnce(&File) + Send + 'static) {
         let mut state = self.shared.state.lock();
         state.jobs.push_back(Box::new(job));
         if state.idle >= state.jobs.len() || state.threads >= MAX_THREADS {
@@ -180,5 +203,24 @@ fn work(shared: &Shared, device: &File) {
             shared.due.wait(&mut state);
             state.idle -= 1;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ozone_common::supervisor::panic_message;
+
+    use super::*;
+
+    #[test]
+    fn the_panic_of_a_job_continues_in_its_caller() {
+        let threads = NotifyThreads {
+            shared: Arc::default(),
+            device: Arc::new(File::open("/dev/null").unwrap()),
+        };
+        let faulty = |_: &File| -> u8 { panic!("a fault") };
+        let panic = catch_unwind(AssertUnwindSafe(|| threads.run_all([faulty]))).unwrap_err();
+        assert_eq!(panic_message(&*panic), "a fault");
+        assert_eq!(threads.run_all([|_: &File| 7u8]), [7u8]);
     }
 }

@@ -20,6 +20,7 @@ use crate::fuse::Fuse;
 use crate::fuse::convert::caller_of;
 use crate::fuse::reply::{self, Refuse};
 use crate::profile::Profiler;
+use crate::vfs::Vfs;
 
 /// Copying this much takes longer than waking another reader.
 const BULK_BYTES: usize = 128 << 10;
@@ -71,6 +72,13 @@ impl Fuse {
         if is_done {
             self.busy_poll.after_reply(req.pid(), started);
         }
+    }
+
+    /// Runs a step that needs no task. Its panic fails the mount, and must not end this reader: the end of the session
+    /// would uncover the directory below the mount point.
+    pub(super) fn run_inline(&self, op: &str, work: impl FnOnce(&Arc<Vfs>)) {
+        let vfs = self.vfs.get();
+        vfs.supervisor().catch(op, || work(&vfs));
     }
 
     /// Returns the profiler if it records.

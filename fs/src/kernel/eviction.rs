@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use ozone_common::clock::Clock;
 use ozone_common::metric;
+use ozone_common::supervisor;
 use tokio::sync::watch;
 
 use crate::cache::inode::table::InodeTable;
@@ -54,8 +55,8 @@ impl Evictor {
             if is_full || (inserts > last_pass && self.snapshots.lacks_slots()) {
                 last_pass = inserts;
                 let this = self.clone();
-                // The task fails only by a panic, which is logged.
-                let _ = tokio::task::spawn_blocking(move || this.evict(limit / 4 * 3)).await;
+                // The task fails only by a panic, which fails the mount.
+                let _ = supervisor::spawn_blocking(move || this.evict(limit / 4 * 3)).await;
             }
         }
     }

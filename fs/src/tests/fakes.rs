@@ -1,6 +1,6 @@
 //! An OM and a kernel that record their calls.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use ozone_client::wire::om::om_request::Body as Request;
 use ozone_client::wire::om::om_response::Body as Response;
@@ -126,10 +126,13 @@ pub(super) struct FakeKernel {
     /// The inodes whose attributes alone were invalidated.
     pub(super) attributes: Mutex<Vec<u64>>,
     pub(super) epochs: AtomicU64,
+    /// Makes invalidations panic.
+    pub(super) is_faulty: AtomicBool,
 }
 
 impl KernelCache for FakeKernel {
     fn invalidate(&self, stale: Vec<Vec<Stale>>) {
+        assert!(!self.is_faulty.load(Ordering::Relaxed), "a fault");
         self.invalidated.lock().extend(stale.concat());
     }
 

@@ -1,5 +1,7 @@
 //! Buffered writes and their flushes. The data is small enough to be inline, so no datanode is needed.
 
+use std::sync::atomic::Ordering;
+
 use nix::libc;
 use ozone_client::wire::om::Status;
 use tokio::sync::oneshot;
@@ -172,4 +174,15 @@ async fn the_panic_of_a_task_fails_a_waiting_write_and_ends_only_its_own_session
     assert!(reply.await.is_err());
     until(|| it.base.sessions.current().check().is_err()).await;
     assert_eq!(other.base.tasks.supervisor().failure(), None);
+}
+
+#[tokio::test]
+async fn the_panic_of_an_invalidation_in_the_background_fails_the_mount() {
+    let it = Fixture::new().await;
+    it.kernel.is_faulty.store(true, Ordering::Relaxed);
+    let stale = vec![vec![Stale::Inode(FILE_ID)]];
+    drop(it.metadata.invalidator.spawn_invalidation(stale));
+    let supervisor = it.base.tasks.supervisor();
+    until(|| supervisor.failure().is_some()).await;
+    assert_eq!(supervisor.failure().unwrap().task, "invalidation");
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use ozone_common::disk::{Disk, create_dir_durably, replace_file};
+use ozone_common::supervisor;
 
 use crate::error::{Result, at};
 
@@ -63,7 +64,7 @@ impl EpochRequest {
             return;
         }
         let (disk, path) = (self.disk.clone(), self.path.clone());
-        let emptied = tokio::task::spawn_blocking(move || replace_file(&*disk, &path, b""));
+        let emptied = supervisor::spawn_blocking(move || replace_file(&*disk, &path, b""));
         if let Ok(Err(error)) = emptied.await {
             tracing::warn!(%error, file = %self.path.display(), "cannot empty the file: it will begin another epoch");
         }

@@ -7,6 +7,7 @@ use async_trait::async_trait;
 use jiff::Timestamp;
 use ozone_common::clock::Clock;
 use ozone_common::config::Config;
+use ozone_common::supervisor;
 use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_proto::backup::{BackupInfo, BackupReport, Reason};
 use ozone_raft::{Checkpoint, DISK_RESERVE, Group, RaftError};
@@ -185,7 +186,7 @@ impl Backups {
         read: impl FnOnce(&Member) -> T + Send + 'static,
     ) -> Result<T> {
         let this = self.clone();
-        let task = tokio::task::spawn_blocking(move || read(&this.member));
+        let task = supervisor::spawn_blocking(move || read(&this.member));
         task.await.map_err(|_| BackupError::Stopped)
     }
 
@@ -232,7 +233,7 @@ impl Backups {
         work: impl FnOnce(&Self) -> Result<T> + Send + 'static,
     ) -> Result<T> {
         let this = self.clone();
-        let task = tokio::task::spawn_blocking(move || {
+        let task = supervisor::spawn_blocking(move || {
             let outcome = work(&this);
             if let Err(error) = &outcome {
                 tracing::warn!(%error, "cannot write or read the backups");

@@ -38,6 +38,11 @@ struct State {
     failed: CancellationToken,
 }
 
+tokio::task_local! {
+    /// The supervisor and the name of the lasting task or thread that runs.
+    static LASTING: (Supervisor, Arc<str>);
+}
+
 /// Starts a lasting task under [`Supervisor::of_process`].
 pub fn spawn<T: Send + 'static>(
     name: &str,
@@ -51,10 +56,29 @@ pub fn spawn_thread(
     name: &str,
     work: impl FnOnce() + Send + 'static,
 ) -> io::Result<thread::JoinHandle<()>> {
-    let (builder, name) = (thread::Builder::new(), name.to_owned());
-    builder
-        .name(name.clone())
-        .spawn(move || Supervisor::of_process().watch(&name, work))
+    let builder = thread::Builder::new().name(name.to_owned());
+    let (supervisor, name) = (Supervisor::of_process(), Arc::<str>::from(name));
+    let lasting = (supervisor.clone(), name.clone());
+    builder.spawn(move || LASTING.sync_scope(lasting, || supervisor.watch(&name, work)))
+}
+
+/// Like [`tokio::task::spawn_blocking`]. If a lasting task calls this, a panic of `work` counts as the task's own.
+///
+/// A worker would otherwise take a broken invariant for a passing error and retry, or miss it after a timeout. Any
+/// other caller, such as a request, only gets the error of the handle.
+pub fn spawn_blocking<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> JoinHandle<T> {
+    spawn_blocking_boxed(Box::new(work))
+}
+
+/// Takes a trait object, so that the runtime's code is compiled once for each type of result.
+fn spawn_blocking_boxed<T: Send + 'static>(work: Box<dyn FnOnce() -> T + Send>) -> JoinHandle<T> {
+    let lasting = LASTING.try_with(|lasting| lasting.clone()).ok();
+    tokio::task::spawn_blocking(move || match lasting {
+        Some((supervisor, name)) => supervisor.watch(&name, work),
+        None => work(),
+    })
 }
 
 /// Returns the text of a caught panic.
@@ -86,19 +110,18 @@ impl Supervisor {
         name: &str,
         task: impl Future<Output = T> + Send + 'static,
     ) -> JoinHandle<T> {
-        self.spawn_boxed(name.to_owned(), Box::pin(task))
+        self.spawn_boxed(name.into(), Box::pin(task))
     }
 
     /// Takes a trait object, so that the runtime's code is compiled once for each type of result.
     fn spawn_boxed<T: Send + 'static>(
         &self,
-        name: String,
+        name: Arc<str>,
         mut task: Pin<Box<dyn Future<Output = T> + Send>>,
     ) -> JoinHandle<T> {
-        let this = self.clone();
-        tokio::spawn(poll_fn(move |context| {
-            this.watch(&name, || task.as_mut().poll(context))
-        }))
+        let (this, lasting) = (self.clone(), (self.clone(), name.clone()));
+        let watched = poll_fn(move |context| this.watch(&name, || task.as_mut().poll(context)));
+        tokio::spawn(LASTING.scope(lasting, watched))
     }
 
     /// Like [`watch`](Self::watch), for a future that runs in the caller's task.
@@ -112,6 +135,11 @@ impl Supervisor {
             self.record(name, panic_message(&*panic));
             resume_unwind(panic)
         })
+    }
+
+    /// Like [`watch`](Self::watch), on a thread that must survive the panic. Returns `None` after one.
+    pub fn catch<T>(&self, name: &str, work: impl FnOnce() -> T) -> Option<T> {
+        catch_unwind(AssertUnwindSafe(|| self.watch(name, work))).ok()
     }
 
     fn record(&self, task: &str, message: &str) {
@@ -201,5 +229,13 @@ mod tests {
         assert!(thread.join().is_err());
         let panic = Supervisor::of_process().failure().unwrap();
         assert_eq!(panic.message, "a fault");
+    }
+
+    #[test]
+    fn a_caught_panic_fails_the_supervisor_and_spares_the_thread() {
+        let supervisor = Supervisor::default();
+        assert_eq!(supervisor.catch("sound", || 7), Some(7));
+        assert_eq!(supervisor.catch::<()>("faulty", || panic!("a fault")), None);
+        assert_eq!(supervisor.failure().unwrap().task, "faulty");
     }
 }

@@ -25,6 +25,7 @@ mod host;
 mod log;
 mod machine;
 mod net;
+mod runtime;
 mod types;
 mod wire;
 

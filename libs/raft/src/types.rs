@@ -58,6 +58,7 @@ openraft::declare_raft_types!(
         NodeId = MemberId,
         Node = MemberInfo,
         LeaderId = leader_id_std::LeaderId<u64, MemberId>,
+        AsyncRuntime = crate::runtime::SupervisedRuntime,
 );
 
 pub(crate) type LogId = alias::LogIdOf<Types>;

@@ -21,6 +21,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use ozone_common::rng::{OsRng, Rng};
+use ozone_common::supervisor;
 use ozone_proto::monitor::CertificateReport;
 use rcgen::{KeyPair, PublicKeyData};
 use rustls::pki_types::pem::PemObject;
@@ -442,7 +443,7 @@ pub(crate) fn create_private_dir(dir: &Path) -> Result<(), CredentialError> {
 pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, CredentialError> + Send + 'static,
 ) -> Result<T, CredentialError> {
-    let done = tokio::task::spawn_blocking(work).await;
+    let done = supervisor::spawn_blocking(work).await;
     done.map_err(|error| CredentialError::crypto("access the credentials", error))?
 }
 

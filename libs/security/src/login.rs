@@ -192,7 +192,7 @@ fn refused(reason: String) -> StatusError {
 /// The library cannot be interrupted: after the deadline its thread runs on until the library's own timeouts.
 async fn ticket_for(principal: &str) -> Result<(Initiated, LoginRequest), StatusError> {
     let name = principal.to_owned();
-    let work = tokio::task::spawn_blocking(move || Initiated::new(&name));
+    let work = supervisor::spawn_blocking(move || Initiated::new(&name));
     let Ok(joined) = tokio::time::timeout(KDC_DEADLINE, work).await else {
         let message = format!(
             "no KDC has issued a ticket for {principal} within {KDC_DEADLINE:?}: check the KDCs in krb5.conf"

@@ -9,6 +9,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use ozone_common::clock::Clock;
+use ozone_common::supervisor::Supervisor;
 use tokio::runtime::Handle;
 
 use crate::cache::inode::Inode;
@@ -31,6 +32,7 @@ pub(crate) struct Invalidator {
     inodes: Arc<InodeTable>,
     clock: Arc<dyn Clock>,
     runtime: Handle,
+    supervisor: Supervisor,
 }
 
 impl Invalidator {
@@ -39,6 +41,7 @@ impl Invalidator {
         inodes: &Arc<InodeTable>,
         clock: &Arc<dyn Clock>,
         runtime: &Handle,
+        supervisor: &Supervisor,
     ) -> Arc<Self> {
         Arc::new(Self {
             kernel: OnceLock::default(),
@@ -46,6 +49,7 @@ impl Invalidator {
             inodes: inodes.clone(),
             clock: clock.clone(),
             runtime: runtime.clone(),
+            supervisor: supervisor.clone(),
         })
     }
 
@@ -54,15 +58,17 @@ impl Invalidator {
         let _ = self.kernel.set(kernel);
     }
 
-    /// Starts an invalidation, from any thread. The returned future waits for it and may be dropped.
+    /// Starts an invalidation, from any thread. The returned future waits for it and may be dropped. A panic fails the
+    /// mount, whose kernel would keep stale data.
     pub(crate) fn spawn_invalidation(
         &self,
         stale: Vec<Vec<Stale>>,
     ) -> impl Future<Output = bool> + use<> {
         let kernel = self.kernel().cloned();
         let invalidation = kernel.map(|kernel| {
-            self.runtime
-                .spawn_blocking(move || kernel.invalidate(stale))
+            let supervisor = self.supervisor.clone();
+            let invalidate = move || supervisor.watch("invalidation", || kernel.invalidate(stale));
+            self.runtime.spawn_blocking(invalidate)
         });
         async move {
             match invalidation {

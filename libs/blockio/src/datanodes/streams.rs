@@ -12,6 +12,7 @@ use bytes::Bytes;
 use dashmap::DashMap;
 use futures::future::join_all;
 use ozone_common::request::current_context;
+use ozone_common::supervisor;
 use ozone_proto::hdds::datanode::xceiver_client_protocol_service_client::XceiverClientProtocolServiceClient;
 use ozone_proto::hdds::datanode::{
     ContainerCommandRequestProto as Request, ContainerCommandResponseProto as Response,
@@ -206,12 +207,10 @@ impl Node {
         let (requests, queue) = unbounded_channel();
         let waiting = Arc::new(PendingCalls(Mutex::new(Some(HashMap::new()))));
         let progress = Arc::new(Progress::default());
-        tokio::spawn(run(
-            self.stub.clone(),
-            queue,
-            waiting.clone(),
-            progress.clone(),
-        ));
+        supervisor::spawn(
+            "datanode-stream",
+            run(self.stub.clone(), queue, waiting.clone(), progress.clone()),
+        );
         Stream {
             requests,
             waiting,

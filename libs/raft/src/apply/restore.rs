@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 
 use futures::TryStreamExt;
 use openraft::RaftLogReader;
+use ozone_common::supervisor;
 
 use super::{Adapter, Position};
 use crate::StateMachineError;
@@ -32,7 +33,7 @@ impl Adapter {
                     .complete_checkpoint(files.dir())
                     .map(|()| (files, position))
             };
-            tokio::task::spawn_blocking(complete)
+            supervisor::spawn_blocking(complete)
                 .await?
                 .map_err(io::Error::other)
         })
@@ -49,7 +50,7 @@ impl Adapter {
             self.0.machine.clone(),
             format!("{}/", files.dir().display()),
         );
-        let found = tokio::task::spawn_blocking(move || machine.verify(files.dir(), &mut pace));
+        let found = supervisor::spawn_blocking(move || machine.verify(files.dir(), &mut pace));
         let found = found.await?.map_err(io::Error::other)?;
         // The checkpoint's directory is temporary.
         Ok(found.map(|cause| cause.replace(&prefix, "")))

@@ -14,6 +14,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ozone_common::disk::{Disk, OpenMode, create_dir_durably};
+use ozone_common::supervisor;
 use sha2::{Digest, Sha256};
 use tonic::Status;
 use uuid::Uuid;
@@ -143,7 +144,7 @@ impl CheckpointDir {
 pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> Result<T, Status> {
-    let done = tokio::task::spawn_blocking(work).await;
+    let done = supervisor::spawn_blocking(work).await;
     let done = done.map_err(io::Error::other).flatten();
     done.map_err(|cause| Status::internal(format!("cannot access a checkpoint: {cause}")))
 }

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::future::join_all;
+use ozone_common::supervisor;
 use tokio::time::sleep;
 
 use super::{Group, MemberRole};
@@ -105,7 +106,7 @@ impl Group {
                     .filter_map(|dir| Some(disk.space(dir).ok()?.available))
                     .min()
             };
-            if let Ok(Some(available)) = tokio::task::spawn_blocking(least).await {
+            if let Ok(Some(available)) = supervisor::spawn_blocking(least).await {
                 self.space.record(available);
             }
             sleep(INTERVAL).await;

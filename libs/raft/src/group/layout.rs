@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures::future::{BoxFuture, join_all};
 use openraft::ChangeMembers;
 use openraft::async_runtime::WatchReceiver;
+use ozone_common::supervisor;
 use ozone_common::version_file::VersionFile;
 
 use super::Group;
@@ -96,7 +97,7 @@ impl Group {
         loop {
             let (disk, dir) = (self.options.disk.clone(), dir.to_owned());
             let raise = move || VersionFile::raise_layout(&*disk, &dir, layout);
-            let Ok(Err(cause)) = tokio::task::spawn_blocking(raise).await else {
+            let Ok(Err(cause)) = supervisor::spawn_blocking(raise).await else {
                 return;
             };
             tracing::warn!(%cause, "cannot record the finalized layout: retrying");

@@ -11,6 +11,7 @@ use openraft::entry::RaftPayload;
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::{OptionalSend, RaftLogReader};
 use ozone_common::disk::Disk;
+use ozone_common::supervisor;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
@@ -156,7 +157,7 @@ impl LogStore {
     pub(crate) async fn begin(&self) -> io::Result<()> {
         let log = self.0.clone();
         let begin = move || log.with_writer(|writer| writer.save_meta());
-        tokio::task::spawn_blocking(begin)
+        supervisor::spawn_blocking(begin)
             .await
             .map_err(io::Error::other)?
     }
@@ -263,7 +264,7 @@ impl LogStore {
             EntrySource::InFile(segment, range) => (segment, range),
         };
         let read = move || segment.read(range.start, range.end, limit as u64);
-        tokio::task::spawn_blocking(read)
+        supervisor::spawn_blocking(read)
             .await
             .map_err(io::Error::other)?
     }

@@ -53,7 +53,7 @@ impl Expiring {
             let left = overdue(&CertificateDer::from_pem_slice(&read(&file).ok()?).ok()?)?;
             Some(Self { file, left })
         };
-        tokio::task::spawn_blocking(check).await.ok()?
+        supervisor::spawn_blocking(check).await.ok()?
     }
 }
 
@@ -107,7 +107,7 @@ impl Files {
 
     async fn load(&self) -> Result<CertifiedKey, CredentialError> {
         let files = self.clone();
-        let loaded = tokio::task::spawn_blocking(move || files.load_blocking()).await;
+        let loaded = supervisor::spawn_blocking(move || files.load_blocking()).await;
         loaded.map_err(|error| CredentialError::crypto("load certificate", error))?
     }
 }
