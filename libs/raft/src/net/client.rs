@@ -114,7 +114,14 @@ impl RaftNetworkFactory<Types> for Network {
             resets: self.resets.clone(),
             commit_delay: self.commit_delay.clone(),
             history: self.history.clone(),
+            sends_heartbeats: false,
         }
+    }
+
+    async fn new_heartbeat_client(&mut self, target: MemberId, node: &MemberInfo) -> PeerClient {
+        let mut client = self.new_client(target, node).await;
+        client.sends_heartbeats = true;
+        client
     }
 }
 
@@ -129,6 +136,8 @@ pub(crate) struct PeerClient {
     resets: StreamResets,
     commit_delay: CommitDelay,
     history: Option<Arc<History>>,
+    /// Whether each append is a heartbeat, whose reply has a deadline.
+    sends_heartbeats: bool,
 }
 
 fn unreachable(cause: &(impl std::error::Error + 'static)) -> RpcError {
@@ -209,10 +218,6 @@ impl PeerClient {
         let Some(first) = input.next().await else {
             return Ok(futures::stream::empty().boxed());
         };
-        // Only the stream of a heartbeat is known to end here. openraft counts a late reply as lost, but sends the next
-        // heartbeat only after the call has ended. One slow reply would thus let the member's election timer expire.
-        let is_heartbeat = first.entries.is_empty() && input.size_hint().1 == Some(0);
-        let reply_timeout = is_heartbeat.then(|| option.hard_ttl());
         // The transport may poll the requests after the call has failed, when their entries may have been purged.
         let (calling, call_ended) = tokio::sync::oneshot::channel::<()>();
         let input = futures::stream::iter([first])
@@ -237,6 +242,13 @@ impl PeerClient {
                 history.extend_agreement(target);
             }
         });
+        // openraft sends the next heartbeat only after this call has ended, so one slow reply would let the member's
+        // election timer expire.
+        //
+        // The deadline starts after the response headers, which a running member sends at once. Suppose that it covered
+        // them. With a round trip above the interval, no heartbeat would succeed. A paused member would also find a reset
+        // stream for each interval, and at 20 of those its HTTP/2 server closes the connection that all groups share.
+        let reply_timeout = self.sends_heartbeats.then(|| option.hard_ttl());
         let lags = self.resets.clone().wait(self.target);
         let reset = Box::pin(async move {
             match tokio::time::timeout(reply_timeout.unwrap_or(Duration::MAX), lags).await {

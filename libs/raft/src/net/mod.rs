@@ -4,6 +4,8 @@ mod client;
 mod commit_delay;
 mod resets;
 mod server;
+#[cfg(test)]
+mod tests;
 
 pub(crate) use client::{Client, Connections, Network};
 pub(crate) use commit_delay::CommitDelay;

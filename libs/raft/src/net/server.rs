@@ -296,3 +296,32 @@ impl wire::raft_service_server::RaftService for RaftService {
         Ok(Response::new(wire::ReadIndexReply { read }))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::read_vote_request;
+    use crate::types::{MemberId, Vote};
+    use crate::wire;
+
+    #[test]
+    fn a_transfer_overrides_only_the_lease_of_the_leader_of_the_preceding_term() {
+        let [leader, candidate] = [1, 2].map(|n| MemberId(uuid::Uuid::from_u128(n)));
+        let overridden = |own: Vote, leadership_transfer: bool| {
+            let message = wire::VoteRequest {
+                vote: Some(wire::write_vote(&Vote::new(6, candidate))),
+                leadership_transfer,
+                ..wire::VoteRequest::default()
+            };
+            read_vote_request(&message, own)
+                .unwrap()
+                .leadership_transfer_from
+        };
+        let elected = |term: u64| Vote::new_committed(term, leader);
+        assert_eq!(overridden(elected(5), true), Some(elected(5)));
+        assert_eq!(overridden(elected(5), false), None);
+        assert_eq!(overridden(Vote::new(5, leader), true), None);
+        for term in [4, 6, 7, u64::MAX] {
+            assert_eq!(overridden(elected(term), true), None, "{term}");
+        }
+    }
+}
