@@ -21,7 +21,9 @@ use std::time::Duration;
 
 use ozone_kv::Keys;
 use ozone_proto::epoch::Position;
-use ozone_proto::namespace::{DirRef, InodeRef, Moment, OpenHolders, Replication, SessionRow};
+use ozone_proto::namespace::{
+    Change, DirRef, InodeRef, Moment, OpenHolders, Replication, SessionRow,
+};
 use ozone_proto::om::KeyArgs;
 use ozone_raft::Tenure;
 use ozone_tables::LastSnapshotKey;
@@ -193,9 +195,24 @@ impl Leader {
     /// Returns the object id in `found`, once the open of the inode's creator is registered.
     pub(crate) async fn await_create(&self, found: Option<InodeRef>) -> Option<u64> {
         let found = found?;
-        let entry = (found.dir?.parent_id, found.name.into());
+        let entry = (found.dir?.parent_id, found.name);
         self.pending_creates.wait_applied(&entry).await;
         Some(found.object_id)
+    }
+
+    /// Like [`Self::await_create`], after apply, for the orphans among the `changes` of a command.
+    ///
+    /// Suppose that an unlink is prepared before the create of its name is applied, and follows it in the log. It has found
+    /// no file to wait for, and keeps the new one for all sessions. If it finishes first, it must not release the file for
+    /// the creator. This wait cannot replace the earlier one: an unlink that finds the file keeps it only for known holders.
+    pub(crate) async fn await_creators(&self, changes: &[Change]) {
+        if !changes.iter().any(|change| change.unlinked) {
+            return;
+        }
+        for change in changes {
+            let entry = (change.object_id, change.name.clone());
+            self.pending_creates.wait_applied(&entry).await;
+        }
     }
 
     /// Like [`Self::child`], for a key.

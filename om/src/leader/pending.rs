@@ -11,11 +11,12 @@
 use std::collections::HashMap;
 use std::hash::Hash;
 
+use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 /// The id of a directory, and a name in it.
-pub type EntryName = (u64, Vec<u8>);
+pub type EntryName = (u64, Bytes);
 
 /// The pending commands of one kind, by their subject `K`.
 #[derive(Default)]

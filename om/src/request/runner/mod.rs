@@ -375,7 +375,7 @@ impl Runner {
                 .await?;
             // A batch names the files that it removes, and must wait for no other mount.
             if !body.lease_effects().queued {
-                self.await_creators(&response).await;
+                self.leader.await_creators(&response.invalidations).await;
             }
         }
         self.send_invalidations(&mut response, session, &revoked)
@@ -385,21 +385,6 @@ impl Runner {
                 .await;
         }
         Ok(Some(response))
-    }
-
-    /// Waits until the leader knows whether the creators of new orphans have them open.
-    ///
-    /// Suppose that an unlink is prepared before the create of its name is applied, and follows it in the log. It then keeps
-    /// the file for all sessions. If it finishes first, it must not release the file for the creator.
-    async fn await_creators(&self, response: &OmResponse) {
-        let changes = &response.invalidations;
-        if !changes.iter().any(|change| change.unlinked) {
-            return;
-        }
-        for change in changes {
-            let entry = (change.object_id, change.name.to_vec());
-            self.leader.pending_creates.wait_applied(&entry).await;
-        }
     }
 
     fn register_opens(&self, request: &OmRequest, response: &OmResponse) {
