@@ -11,7 +11,7 @@ use uuid::Uuid;
 
 use crate::cipher::Cipher;
 use crate::error::{BackupError, Result};
-use crate::series::Series;
+use crate::series::{Backup, Series};
 use crate::source::ServerDirs;
 use crate::store::{Directory, S3, Store};
 
@@ -73,6 +73,59 @@ impl Location {
             }
         };
         Ok(Self::new(place, config))
+    }
+
+    /// Returns the backup to restore: `id`, or the newest usable one of `service`. Refuses it if its layout is too old.
+    ///
+    /// `cluster` is that of the server, if it is formatted. `note` receives remarks for the operator. Blocks.
+    pub fn select(
+        &self,
+        service: &str,
+        id: Option<&str>,
+        cluster: Option<&str>,
+        note: &dyn Fn(String),
+    ) -> Result<(Series, Backup)> {
+        let mut found = Vec::new();
+        for series in self.open()?.all_series()? {
+            for backup in series.list()? {
+                let info = &backup.info;
+                if info.service != service || id.is_some_and(|id| id != info.id) {
+                    continue;
+                }
+                if !info.damage.is_empty() {
+                    note(format!("skipping {}: {}", info.id, info.damage));
+                } else if cluster.is_some_and(|own| own != info.cluster_id) {
+                    note(format!(
+                        "skipping {}: this server's VERSION file names another cluster",
+                        info.id
+                    ));
+                } else {
+                    found.push((series.clone(), backup));
+                }
+            }
+        }
+        found.sort_by_key(|(_, backup)| backup.recency());
+        let Some((series, newest)) = found.pop() else {
+            return Err(BackupError::Invalid(format!(
+                "{self} has no such backup that is usable: see `ozone admin backup list --from PLACE`"
+            )));
+        };
+        if found
+            .iter()
+            .any(|(_, other)| other.info.cluster_id != newest.info.cluster_id)
+        {
+            return Err(BackupError::Invalid(format!(
+                "{self} has backups of several clusters: name one by its id"
+            )));
+        }
+        if let Some(earlier) = newest.before_epoch(found.iter().map(|(_, backup)| backup)) {
+            note(format!(
+                "note: the newest backup follows a step back in time; to undo that step, restore {}",
+                earlier.info.id
+            ));
+        }
+        series.check_layout(&newest)?;
+        Ok((series, newest))
     }
 
     fn new(place: Place, config: &Config) -> Self {

@@ -3,9 +3,9 @@
 use std::path::{Path, PathBuf};
 
 use ozone_common::disk::{Disk, RealDisk, set_aside};
-use ozone_common::version_file::{FILE_NAME, VersionFile};
+use ozone_common::version_file::FILE_NAME;
 
-use crate::error::{BackupError, Result, at};
+use crate::error::{Result, at};
 use crate::series::{Backup, Series};
 use crate::source::{DB, KEYS, ServerDirs, VERSION};
 
@@ -44,22 +44,6 @@ impl Restore {
             log,
             folders,
         }
-    }
-
-    /// Refuses a backup of a layout that this release cannot open. Writes nothing.
-    pub fn check_layout(&self) -> Result<()> {
-        let Some(content) = self
-            .series
-            .read_file(&self.backup, &format!("{VERSION}/{FILE_NAME}"))?
-        else {
-            return Ok(());
-        };
-        let name = Path::new(&self.backup.info.id);
-        let checked = VersionFile::parse(&name.join(FILE_NAME), &content)
-            .and_then(|file| file.check_not_older(name));
-        checked.map_err(|error| {
-            BackupError::Invalid(format!("restore this backup with release 0.4.0: {error}"))
-        })
     }
 
     /// Returns the directories that it writes.

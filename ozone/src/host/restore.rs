@@ -22,7 +22,7 @@ pub(super) struct RestoreArgs {
     /// The backup of SCM or of the OM. Repeat it for both. Default: the newest.
     #[arg(long = "backup", value_name = "ID", requires = "place")]
     ids: Vec<String>,
-    /// Only checks that the backups exist, and prints the plan.
+    /// Only checks the backups, and prints the plan.
     #[arg(long, requires = "place")]
     pub(super) dry_run: bool,
 }
@@ -61,7 +61,7 @@ impl RestoreArgs {
         output::line("Would keep replaced directories, begin an epoch, and suspend deletion.")
     }
 
-    /// Checks that the backups exist, or that a new cluster would abandon no data. Changes nothing.
+    /// Checks that usable backups exist, or that a new cluster would abandon no data. Changes nothing.
     pub(super) fn check(&self, host: &Host) -> Result<()> {
         let Some(place) = &self.place else {
             return check_no_data(host);
@@ -73,8 +73,9 @@ impl RestoreArgs {
             );
             return Ok(());
         }
+        let location = Location::parse(place, &host.config)?;
         let mut found = Vec::new();
-        for series in Location::parse(place, &host.config)?.open()?.all_series()? {
+        for series in location.open()?.all_series()? {
             found.extend(series.list()?.into_iter().map(|backup| backup.info));
         }
         let remedy = format!("see `ozone admin backup list --from {place}`");
@@ -88,11 +89,15 @@ impl RestoreArgs {
             SERVICES.into_iter().filter_map(|it| self.id_of(it)).count() == self.ids.len(),
             "name at most one --backup of SCM and one of the OM"
         );
-        for service in SERVICES.map(|it| it.to_string()) {
+        let cluster = own_cluster(host)?;
+        for service in SERVICES {
+            let (id, service) = (self.id_of(service), service.to_string());
             ensure!(
                 found.iter().any(|it| it.service == service),
                 "there is no backup of an {service}: {remedy}"
             );
+            // The restore itself prints the remarks.
+            location.select(&service, id, cluster.as_deref(), &|_| ())?;
         }
         Ok(())
     }
@@ -132,11 +137,16 @@ impl RestoreArgs {
     }
 }
 
+/// Returns the cluster id of this host's SCM, if it is formatted.
+fn own_cluster(host: &Host) -> Result<Option<String>> {
+    let dir = ozone_scm::backed_up_dirs(&host.config)?.version;
+    Ok(VersionFile::read(&RealDisk, &dir)?.map(|it| it.cluster_id))
+}
+
 fn check_no_data(host: &Host) -> Result<()> {
     let disks = host.disks()?;
     if let Some(disk) = disks.iter().find(|it| it.join("hdds/VERSION").exists())
-        && VersionFile::read(&RealDisk, &ozone_scm::backed_up_dirs(&host.config)?.version)?
-            .is_none()
+        && own_cluster(host)?.is_none()
     {
         bail!(
             "{} holds the data of a cluster whose SCM is not on this host: use `ozone join`, or `ozone init --restore` \

@@ -39,14 +39,17 @@ pub struct Backup {
 impl Backup {
     /// Returns the intact backup with the most changes in the last epoch before its own. The step back in time has
     /// lost those changes, so no later backup replaces it.
-    pub fn before_epoch<'a>(&self, all: impl IntoIterator<Item = &'a Self>) -> Option<&'a Self> {
+    pub(crate) fn before_epoch<'a>(
+        &self,
+        all: impl IntoIterator<Item = &'a Self>,
+    ) -> Option<&'a Self> {
         all.into_iter()
             .filter(|it| it.info.damage.is_empty() && it.info.epoch < self.info.epoch)
             .max_by_key(|it| it.recency())
     }
 
     /// Orders the backups of a service. Time comes last: clocks differ, and an abandoned member may still take backups.
-    pub fn recency(&self) -> (u64, u64, u64) {
+    pub(crate) fn recency(&self) -> (u64, u64, u64) {
         (self.info.epoch, self.info.index, self.info.created_ms)
     }
 

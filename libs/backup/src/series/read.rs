@@ -7,10 +7,12 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Component, Path, PathBuf};
 
 use ozone_common::disk::{Disk, RealDisk};
+use ozone_common::version_file::{FILE_NAME, VersionFile};
 use ozone_proto::backup::BackupFile;
 
 use super::{Backup, CHUNKS, CORRUPT, MANIFESTS, Series};
-use crate::error::{Result, at};
+use crate::error::{BackupError, Result, at};
+use crate::source::VERSION;
 use crate::store::create_private_dir;
 
 impl Series {
@@ -49,8 +51,21 @@ impl Series {
         chunks.try_for_each(|chunk| self.put(CORRUPT, chunk, Vec::new()))
     }
 
+    /// Refuses a backup of a layout that this release cannot open. Writes nothing.
+    pub(crate) fn check_layout(&self, backup: &Backup) -> Result<()> {
+        let Some(content) = self.read_file(backup, &format!("{VERSION}/{FILE_NAME}"))? else {
+            return Ok(());
+        };
+        let name = Path::new(&backup.info.id);
+        let checked = VersionFile::parse(&name.join(FILE_NAME), &content)
+            .and_then(|file| file.check_not_older(name));
+        checked.map_err(|error| {
+            BackupError::Invalid(format!("restore this backup with release 0.4.0: {error}"))
+        })
+    }
+
     /// Returns the content of a small file, or `None` if it is missing or damaged.
-    pub(crate) fn read_file(&self, backup: &Backup, name: &str) -> Result<Option<Vec<u8>>> {
+    fn read_file(&self, backup: &Backup, name: &str) -> Result<Option<Vec<u8>>> {
         let Some(file) = backup.files.iter().find(|file| file.name == name) else {
             return Ok(None);
         };

@@ -2,9 +2,9 @@
 
 use std::path::PathBuf;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, bail};
 use clap::{Args, ValueEnum};
-use ozone_backup::{Backup, Location, Restore, Series};
+use ozone_backup::{Location, Restore};
 use ozone_common::clock::{Clock, SystemClock};
 use ozone_common::config::Config;
 use ozone_common::disk::{RealDisk, kept_path};
@@ -51,11 +51,11 @@ pub(super) fn run(args: &RestoreArgs, config: Config) -> Result<()> {
         None => Location::configured(config, &dirs)?,
     };
     let own_cluster = VersionFile::read(&RealDisk, &dirs.version)?.map(|it| it.cluster_id);
-    let (series, backup) = select(
-        &location,
+    let (series, backup) = location.select(
         service,
         args.id.as_deref(),
         own_cluster.as_deref(),
+        &|note| eprintln!("{note}"),
     )?;
     let (info, name) = (backup.info.clone(), service.to_uppercase());
     let stopped = || {
@@ -72,7 +72,6 @@ pub(super) fn run(args: &RestoreArgs, config: Config) -> Result<()> {
         anyhow::Ok(server)
     };
     let restore = Restore::plan(series, backup, &dirs, stopped()?.log_dir());
-    restore.check_layout()?;
     let now_ms = SystemClock::new().wall_ms();
     output::line(format_args!(
         "This {name} returns to backup {}, which is {} old. Later changes are lost.\n\
@@ -109,54 +108,4 @@ pub(super) fn run(args: &RestoreArgs, config: Config) -> Result<()> {
     }
     server.force(&RealDisk, now_ms)?;
     recover::print_next_steps(service)
-}
-
-/// Returns the backup `id`, or the newest usable one. `cluster` is that of this server, if it is formatted.
-fn select(
-    location: &Location,
-    service: &str,
-    id: Option<&str>,
-    cluster: Option<&str>,
-) -> Result<(Series, Backup)> {
-    let mut found = Vec::new();
-    for series in location.open()?.all_series()? {
-        for backup in series.list()? {
-            let info = &backup.info;
-            if info.service != service || id.is_some_and(|id| id != info.id) {
-                continue;
-            }
-            if !info.damage.is_empty() {
-                eprintln!("skipping {}: {}", info.id, info.damage);
-            } else if cluster.is_some_and(|own| own != info.cluster_id) {
-                eprintln!(
-                    "skipping {}: this server's VERSION file names another cluster",
-                    info.id
-                );
-            } else {
-                found.push((series.clone(), backup));
-            }
-        }
-    }
-    found.sort_by_key(|(_, backup)| backup.recency());
-    let Some(newest) = found.pop() else {
-        bail!(
-            "{location} has no such backup that is usable: see `ozone admin backup list --from PLACE`"
-        );
-    };
-    ensure!(
-        found
-            .iter()
-            .all(|(_, other)| other.info.cluster_id == newest.1.info.cluster_id),
-        "{location} has backups of several clusters: name one by its id"
-    );
-    if let Some(earlier) = newest
-        .1
-        .before_epoch(found.iter().map(|(_, backup)| backup))
-    {
-        eprintln!(
-            "note: the newest backup follows a step back in time; to undo that step, restore {}",
-            earlier.info.id
-        );
-    }
-    Ok(newest)
 }

@@ -4,8 +4,10 @@ mod disk;
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::process::Command;
 use std::time::Duration;
 
+use ozone_tests::cluster::binary;
 use ozone_tests::content::write_unsplit;
 use ozone_tests::corrupt::find;
 use ozone_tests::credentials::{assert_certified, own_certificates};
@@ -312,10 +314,22 @@ fn a_backup_of_an_older_layout_is_refused_and_replaces_nothing() {
     cluster.kill9(Daemon::Om);
     replace(&file, "layoutVersion", &own);
     let restore = cluster.ozone(&["admin", "backup", "restore", "om"]);
-    assert_refused(
-        &Refused::from(&restore),
-        &["layoutVersion is 13", "release 0.4.0"],
-    );
+    // No host has this address, so a setup that accepts the backup fails for that reason, and starts no servers.
+    let host = tempfile::tempdir().unwrap();
+    let init = Command::new(binary())
+        .args(["init", "--address=192.0.2.1", "--dir=state", "--restore"])
+        .arg(cluster.dir().join("backups"))
+        .env("OZONE_CONF_DIR", host.path())
+        .current_dir(&host)
+        .output()
+        .unwrap();
+    for output in [restore, init] {
+        assert_refused(
+            &Refused::from(&output),
+            &["layoutVersion is 13", "release 0.4.0"],
+        );
+    }
+    assert_eq!(fs::read_dir(&host).unwrap().count(), 0);
     cluster.start_one(Daemon::Om);
     cluster.succeed(&["sh", "volume", "info", "later"]);
     cluster.stop_all();
