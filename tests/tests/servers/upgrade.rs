@@ -11,7 +11,7 @@ use ozone_tests::content::{bytes, write_durably};
 use ozone_tests::refused::assert_refused;
 use ozone_tests::scms::{ALL, Scms, TIMEOUT};
 use ozone_tests::wait::wait_for;
-use ozone_tests::{Daemon, DaemonOptions, Daemons};
+use ozone_tests::{Daemon, DaemonOptions, Daemons, Refused};
 use serde_json::Value;
 
 const FINALIZE: [&str; 3] = ["admin", "upgrade", "finalize"];
@@ -22,6 +22,13 @@ fn wait_for_state(cluster: &Daemons, state: &str) -> Value {
         let status: Value = serde_json::from_str(&text).unwrap();
         (status["state"] == state).then_some(status).ok_or(text)
     })
+}
+
+/// Asserts that SCM and the OM still use the layouts of the previous release.
+fn assert_unfinalized(cluster: &Daemons) {
+    let status = wait_for_state(cluster, "FINALIZATION_REQUIRED");
+    assert_eq!(status["layouts"][0]["finalized"], 8, "{status}");
+    assert_eq!(status["layouts"][1]["finalized"], 16, "{status}");
 }
 
 pub(crate) fn finalize(cluster: &Daemons) {
@@ -69,7 +76,7 @@ fn the_layouts_wait_for_a_finalization_that_all_members_answer() {
         let is_printed = String::from_utf8_lossy(&plan.stdout).contains("the OM layout from 16 to");
         is_printed.then_some(()).ok_or_else(|| format!("{plan:?}"))
     });
-    wait_for_state(&cluster, "FINALIZATION_REQUIRED");
+    assert_unfinalized(&cluster);
 
     finalize(&cluster);
     cluster.kill9(Daemon::OmNode(cluster.om_leader()));
@@ -156,14 +163,6 @@ fn start_secure(binary: &Path) -> Scms {
     cluster
 }
 
-/// Until this build has a release number of its own, an older leader makes the cluster look finalized. The command then
-/// has nothing to do.
-fn assert_finalizes_nothing(cluster: &Daemons) {
-    let output = cluster.ozone(&FINALIZE);
-    let is_idle = String::from_utf8_lossy(&output.stdout).contains("already finalized");
-    assert!(is_idle || !output.status.success(), "{output:?}");
-}
-
 /// Kills and restarts the servers of one host.
 fn restart_host(cluster: &mut Scms, n: usize, load: &Load) {
     cluster.kill9(n);
@@ -190,7 +189,7 @@ fn a_cluster_under_load_returns_to_the_previous_release_until_it_is_finalized() 
         cluster.daemons.set_binary(binary.cloned());
         for n in ALL {
             if binary.is_none() {
-                assert_finalizes_nothing(&cluster.daemons);
+                assert_fails(&cluster.daemons, &FINALIZE, "restart it with");
             }
             restart_host(&mut cluster, n, &load);
         }
@@ -198,15 +197,24 @@ fn a_cluster_under_load_returns_to_the_previous_release_until_it_is_finalized() 
             .daemons
             .succeed(&["sh", "snapshot", "create", "vol/bucket", snapshot]);
     }
-    wait_for_state(&cluster.daemons, "FINALIZATION_REQUIRED");
+    assert_unfinalized(&cluster.daemons);
     finalize(&cluster.daemons);
     restart_host(&mut cluster, 1, &load);
+    wait_for_state(&cluster.daemons, "FINALIZED");
 
     let om = Daemon::OmNode(2);
     cluster.daemons.set_binary(Some(old));
     cluster.daemons.kill9(om);
     assert_refused(&cluster.daemons.refused(om), &["start a newer version"]);
+    wait_for(TIMEOUT, || {
+        let layout = cluster.version(2, "layoutVersion");
+        (layout != "8").then_some(()).ok_or(layout)
+    });
+    cluster.kill9(2);
+    let scm = Refused::from(&cluster.ozone(2, &["scm"]));
+    assert_refused(&scm, &["start a newer version"]);
     cluster.daemons.set_binary(None);
+    cluster.start(2);
     cluster.daemons.start_one(om);
 
     let count = load.finish();
