@@ -2,7 +2,7 @@
 # Installs missing dependencies on Debian. Without an argument, it covers the build and `ozone up`. An argument adds:
 #
 #   dist         packaging tools
-#   test         the tools of `make test`, from Debian, crates.io and Maven Central
+#   test         the tools of `make test`, from Debian, crates.io, PyPI and Maven Central
 #   long-test    also a browser, Node.js, MinIO and backup programs
 #   deny         cargo-deny
 #   conformance  the outside suites
@@ -71,6 +71,17 @@ install_java() {
   done
 }
 
+# Conditional writes and CRC64 need boto3 1.36, and Debian 12 has 1.26. tests/src/s3/tools.rs prefers this copy.
+install_boto3() {
+  local prefix=${XDG_CACHE_HOME:-$HOME/.cache}/ozone-tools/boto3
+  local check='import boto3; assert [int(n) for n in boto3.__version__.split(".")] >= [1, 36]'
+  if PYTHONPATH=$prefix python3 -c "$check" 2>/dev/null; then return 0; fi
+  python3 -m pip --version >/dev/null 2>&1 || install python3-pip
+  echo "installing: boto3 in $prefix"
+  python3 -m pip install --quiet --disable-pip-version-check --no-warn-conflicts --upgrade --target "$prefix" \
+    boto3==1.43.11 botocore==1.43.11
+}
+
 # Playwright needs Node.js 20, and Debian 12 has 18. scripts/test.sh puts a copy from conda-forge first on its PATH.
 install_node() {
   local prefix=${XDG_CACHE_HOME:-$HOME/.cache}/ozone-tools/node
@@ -125,8 +136,8 @@ install dpkg-dev
 install acl attr curl e2fsprogs git iproute2 openssl procps protobuf-compiler python3 sqlite3 tzdata xz-utils \
   krb5-kdc krb5-admin-server krb5-user
 install_java client
-# S3 clients: any installed version is sufficient.
-python3 -c 'import boto3' 2>/dev/null || install python3-boto3
+install_boto3
+# Any version of these is sufficient.
 for client in aws:awscli s3cmd:s3cmd rclone:rclone; do
   command -v "${client%:*}" >/dev/null || install "${client#*:}"
 done

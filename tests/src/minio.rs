@@ -99,7 +99,7 @@ impl Minio {
                 .stderr(log);
             minio
                 .servers
-                .push(command.spawn().expect("minio: run scripts/setup.sh test"));
+                .push(command.spawn().expect("minio: run make long-tools"));
         }
         for port in &ports {
             minio.await_success(&format!("{}/minio/health/cluster", address(port)), &[]);

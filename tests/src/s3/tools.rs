@@ -1,12 +1,12 @@
 //! Runs third-party S3 clients: boto3, the AWS CLI, s3cmd and rclone.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
 use super::{REGION, S3};
 
 const INSTALL_HINT: &str =
-    "the S3 tests need boto3, the AWS CLI, s3cmd and rclone: run scripts/setup.sh";
+    "the S3 tests need boto3, the AWS CLI, s3cmd and rclone: run scripts/setup.sh test";
 
 impl S3 {
     /// Runs a script in `tests/s3`. Panics with its output if it fails.
@@ -19,6 +19,7 @@ impl S3 {
         let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("s3");
         let mut command = Command::new("python3");
         command.arg("-B").arg(dir.join(name)).args(arguments);
+        command.envs(own_boto3().map(|path| ("PYTHONPATH", path)));
         self.run(&mut command);
     }
 
@@ -98,6 +99,14 @@ impl S3 {
         assert!(output.status.success(), "{command:?}: {printed}");
         String::from_utf8_lossy(&output.stdout).into_owned()
     }
+}
+
+/// Returns the copy of boto3 that `scripts/setup.sh` installs if the host has no recent one.
+fn own_boto3() -> Option<PathBuf> {
+    let cache = std::env::var_os("XDG_CACHE_HOME").map(PathBuf::from);
+    let cache = cache.or_else(|| Some(std::env::home_dir()?.join(".cache")))?;
+    let dir = cache.join("ozone-tools/boto3");
+    dir.exists().then_some(dir)
 }
 
 /// Concatenates stdout and stderr.

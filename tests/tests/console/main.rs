@@ -33,7 +33,7 @@ fn output(command: &mut Command) -> Vec<u8> {
     let program = command.get_program().display().to_string();
     let done = command
         .output()
-        .unwrap_or_else(|error| panic!("cannot run {program}: {error}: run scripts/setup.sh test"));
+        .unwrap_or_else(|error| panic!("cannot run {program}: {error}: run make long-tools"));
     let [printed, errors] = [&done.stdout, &done.stderr].map(|text| String::from_utf8_lossy(text));
     assert!(
         done.status.success(),
