@@ -71,11 +71,7 @@ pub(crate) fn run(dir: &Path, args: &RunArgs, sizes: &Sizes) -> Result<()> {
 
 impl Build<'_> {
     fn measure(&self) -> Result<Column> {
-        // An older build may not know the keys of compaction.
-        let is_known =
-            |(key, _): &(&str, &str)| self.older.is_none() || !key.contains("compaction");
-        let eager = EAGER.into_iter().filter(is_known).collect();
-        let mut column = self.on_cluster(eager, Self::reads)?;
+        let mut column = self.on_cluster(EAGER.to_vec(), Self::reads)?;
         column.extend(self.on_cluster(Vec::new(), Self::snapshot_walk)?);
         if self.older.is_none() {
             let on_request = vec![("ozone.om.compaction.enabled", "false")];

@@ -64,7 +64,7 @@ table! {
     DATANODE_READ_BYTES = Counter("datanode_read_bytes_total", "bytes", []):
         "Data read and sent over the network.";
     DATANODE_WRITE_BYTES = Counter("datanode_write_bytes_total", "bytes", []):
-        "Data written to block files, including short-circuit writes.";
+        "Data written to block files.";
     DATANODE_SHORT_CIRCUIT_READ_BYTES = Counter("datanode_short_circuit_read_bytes_total", "bytes", []):
         "Data that local clients read directly from block files.";
     DATANODE_SCANNER_BYTES = Counter("datanode_scanner_bytes_total", "bytes", []):

@@ -43,9 +43,8 @@ pub(crate) async fn check_old_client(body: &Body, leader: &Leader) -> Result<()>
     if body.is_heartbeat() || !buckets.into_iter().any(|id| BucketId(id).is_gdpr()) {
         return Ok(());
     }
-    let message = format!(
-        "a GDPR bucket needs a client with protocol {GDPR_CLIENT_VERSION}: upgrade the client"
-    );
+    let message =
+        "the Java client cannot decrypt a GDPR bucket: use a mount, S3 or `ozone fs`".to_owned();
     Err(OmError::refused(Status::NotSupportedOperation, message))
 }
 

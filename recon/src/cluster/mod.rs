@@ -333,11 +333,7 @@ impl Observation {
 
     /// The redundancy of files whose bucket sets none. `None` while no OM leads.
     pub fn default_redundancy(&self) -> Option<Redundancy> {
-        let om = self.om()?;
-        match om.default_redundancy {
-            Some(row) => row.try_into().ok(),
-            None => om.default_replication.to_string().parse().ok(),
-        }
+        self.om()?.default_redundancy?.try_into().ok()
     }
 
     /// The paths of the buckets with data that awaits conversion. The OM reports a limited number, the failing ones first.
