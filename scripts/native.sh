@@ -2,15 +2,22 @@
 # Compiles RocksDB and jemalloc once for all clones, profiles and target directories, and has cargo link them.
 #
 # The sources come from the crates librocksdb-sys and tikv-jemalloc-sys. RocksDB uses a unity build, because the crate's
-# own build spends two thirds of its time parsing headers for each of 343 files. The libraries are cached by version,
-# compiler and flags. `.cargo/native.toml`, which `.cargo/config.toml` includes, points to them. If this script cannot
-# build them, it removes that file, and cargo falls back to the crates' build scripts.
+# own build spends two thirds of its time parsing headers for each of 343 files. Clang needs a fifth less time than
+# GCC, and can keep instantiated templates in a precompiled header.
+#
+# The libraries are cached by version, compiler and flags. `.cargo/native.toml`, which `.cargo/config.toml` includes,
+# points to them. If this script cannot build them, it removes that file, and cargo falls back to the crates' own builds.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
 readonly LINK=.cargo/native.toml
 readonly CACHE=${OZONE_BUILD_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/ozone-build}
-readonly UNITS=26
+readonly UNITS=16
+# Features that only unused functions of the C interface refer to. The linker drops those functions. It reports an
+# undefined symbol if the project starts to call one.
+readonly UNUSED='^(tools/|table/adaptive/|utilities/(agg_merge|backup|blob_db|cache_dump|cassandra|debug|env_mirror|'\
+'fault_injection|leveldb_options|option_change|persistent_cache|secondary_index|simulator_cache|sorted_run|'\
+'transactions/(lock|optimistic|pessimistic|transaction|write)))'
 readonly MACHINE_FLAGS=(-O2 -march=x86-64-v3 -fPIC -w)
 
 # Prints a crate's source directory, from `cargo metadata`.
@@ -46,7 +53,7 @@ jemalloc_options() {
 # Writes translation units of similar size that include the source files in order. Files with the same name go into
 # different units, because their static symbols may clash.
 write_units() {
-  grep -v -e 'build_version.cc' -e '^ *$' "$rocksdb/rocksdb_lib_sources.txt" | while read -r file; do
+  grep -Ev -e 'build_version.cc' -e '^ *$' -e "$UNUSED" "$rocksdb/rocksdb_lib_sources.txt" | while read -r file; do
     printf '%s %s\n' "$(stat -c %s "$rocksdb/rocksdb/$file")" "$file"
   done | awk -v units="$UNITS" -v root="$rocksdb/rocksdb" -v out="$1" '
     { size[NR] = $1; path[NR] = $2; total += $1 }
@@ -65,7 +72,10 @@ write_units() {
 build_rocksdb() {
   write_units "$1"
   rocksdb_flags >"$1/flags"
-  (cd "$1" && printf '%s\n' ./*.cc | xargs -P "$(nproc)" -I{} "$cxx" @flags -c {} -o {}.o && ar crs librocksdb.a ./*.o)
+  echo '#include "db/db_impl/db_impl.h"' >"$1/common.hpp"
+  (cd "$1" && clang++ @flags -fpch-instantiate-templates common.hpp -o common.pch &&
+    printf '%s\n' ./*.cc | xargs -P "$(nproc)" -I{} clang++ @flags -include-pch common.pch -c {} -o {}.o &&
+    ar crs librocksdb.a ./*.o)
 }
 
 build_jemalloc() {
@@ -86,13 +96,14 @@ build() {
   mkdir "$work/done" && mv "$work"/lib*.a "$work/done" && mv -T "$work/done" "$libraries" && rm -rf "$work"
 }
 
-cxx=${CXX:-g++}
+# Huge pages for the compilers.
+export GLIBC_TUNABLES=glibc.malloc.hugetlb=1
 [[ $(uname -sm) == 'Linux x86_64' ]] || leave_to_cargo "no flags are known for $(uname -sm)"
-command -v "$cxx" >/dev/null || leave_to_cargo "$cxx is not installed"
+command -v clang++ >/dev/null || leave_to_cargo "clang++ is not installed"
 metadata=$(cargo metadata --format-version 1 --filter-platform x86_64-unknown-linux-gnu)
 rocksdb=$(source_of librocksdb-sys) && lz4=$(source_of lz4-sys) && zstd=$(source_of zstd-sys) &&
   jemalloc=$(source_of tikv-jemalloc-sys) || leave_to_cargo "their sources were not found"
-key=$({ "$cxx" --version; rocksdb_flags; jemalloc_options; } | sha256sum | cut -c1-16)
+key=$({ clang++ --version; echo "$UNUSED"; rocksdb_flags; jemalloc_options; } | sha256sum | cut -c1-16)
 libraries=$CACHE/$key
 
 mkdir -p "$CACHE" && touch "$CACHE/lock" || leave_to_cargo "$CACHE is not writable (set OZONE_BUILD_CACHE)"

@@ -97,7 +97,7 @@ command -v cargo >/dev/null || fail "a Rust toolchain is needed: install rustup,
   echo "setup: mounts need /dev/fuse: load the module (modprobe fuse), or run the container with --device /dev/fuse" >&2
 [[ $(uname -m) != x86_64 ]] || grep -qw avx2 /proc/cpuinfo ||
   fail "this processor lacks AVX2: in a virtual machine, choose the CPU type 'host' or 'x86-64-v3'"
-install ca-certificates g++ libclang-dev libkrb5-dev pkgconf mold fuse3
+install ca-certificates clang g++ libclang-dev libkrb5-dev pkgconf mold fuse3
 [[ -n ${1:-} ]] || exit 0
 if [[ $1 == conformance ]]; then
   install_crates pjdfstest@0.2.2 fsx@0.3.2
