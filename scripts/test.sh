@@ -25,8 +25,22 @@ fi
 cargo nextest list --workspace --list-type binaries-only --message-format json >"$work/binaries" || exit 1
 nextest() { cargo nextest "$@" --profile "$profile" --binaries-metadata "$work/binaries"; }
 
-# A line of the list is a test program and the beginning of a name.
-long=$(awk '/^[a-z]/ { printf "%s(binary(=%s) & test(/^%s/))", n++ ? " | " : "", $1, $2 }' .config/long-tests.txt)
+# Prints the filter for the lines of the list that start with the argument, followed by a test program.
+listed() {
+  sed -n "s/^$1\([a-z]\)/\1/p" .config/long-tests.txt |
+    awk '{ printf "%s(binary(=%s) & test(/^%s/))", n++ ? " | " : "", $1, $2 }'
+}
+long="($(listed '')) - ($(listed '!'))"
+
+# A long test that is renamed would otherwise move to `make test` unnoticed.
+check_list() {
+  local program name status=0
+  nextest list --ignore-default-filter --run-ignored all --message-format oneline >"$work/names" || return 1
+  while read -r program name; do
+    grep -q "::${program#!} $name" "$work/names" || { echo "no test matches: $program $name" >&2; status=1; }
+  done < <(grep '^[!a-z]' .config/long-tests.txt)
+  return $status
+}
 
 # Starts a further slice only if one of average length fits, so that no test is cut off.
 run_slices() {
@@ -47,8 +61,10 @@ fi
 
 start=$SECONDS
 nice -n 19 make --no-print-directory --keep-going lint doctests >"$work/lints" 2>&1 &
+lints=$!
 nextest run --filterset "not ($long)" || failed+=("tests")
-if ! wait $!; then
+check_list || failed+=(".config/long-tests.txt")
+if ! wait $lints; then
   cat "$work/lints" >&2
   failed+=("lints or doctests")
 fi
