@@ -100,6 +100,7 @@ impl Recalls {
             if number == 0 || !self.running.insert(number) {
                 continue;
             }
+            tracing::debug!(inode = object, "write delegation recalled");
             self.delegations.note_recall();
             let this = self.clone();
             self.tasks.spawn("file-recall", async move {

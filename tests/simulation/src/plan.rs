@@ -8,8 +8,8 @@ use std::fmt::Debug;
 
 use crate::kernel::{below, one_in, pick};
 
-/// The faults that the product does not survive yet, with the failure that each causes. No seed chooses them, but
-/// `WITH=NAME` does. A fix removes its line.
+/// The faults that the product does not survive yet, or whose outcome the checks cannot judge, each with its reason. No
+/// seed chooses them, but `WITH=NAME` does. A fix removes its line.
 pub(crate) const DISABLED: &[(Fault, &str)] = &[
     (
         Fault::LastingSlowDisks,
@@ -29,11 +29,11 @@ pub(crate) const DISABLED: &[(Fault, &str)] = &[
     ),
     (
         Fault::LongMountPause,
-        "other clients bypass the mount, which only the exceptions of the history checker excuse",
+        "a gap in the checks: others may bypass a silent mount, but the checker would excuse all mounts",
     ),
     (
         Fault::MountPartition,
-        "the mount loses locks and buffered changes, which only those exceptions excuse",
+        "the same gap: an isolated mount may lose its locks and buffered changes",
     ),
 ];
 
@@ -58,6 +58,10 @@ choices!(Feature {
     Overwrites: 40,
     /// The workload of programs on mounts.
     Mounts: 45,
+    /// Mounts run no workload but `Unlinks`, whose races need many attempts.
+    OnlyUnlinks: 10,
+    /// The same for `Replacements`, unless the plan has `OnlyUnlinks`.
+    OnlyReplacements: 10,
     Snapshots: 50,
     Versions: 50,
     Encryption: 35,

@@ -1,11 +1,13 @@
 //! Delays threads and requests at the [points](ozone_common::preemption) in servers and mounts.
 
+use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::OnceLock;
 use std::task::Waker;
 use std::time::Duration;
 
 use ozone_common::preemption::Preemptor;
+use parking_lot::Mutex;
 use tokio::runtime::{Builder, Handle, Runtime, RuntimeFlavor};
 
 use crate::kernel::{self, below, one_in, pick, up_to_ms};
@@ -20,6 +22,8 @@ struct Delays {
     /// Selects the slow operations.
     salt: u64,
     suspend_one_in: u64,
+    /// Until when all requests for an operation stand still, by process and operation.
+    stalls: Mutex<BTreeMap<(&'static str, &'static str), Duration>>,
 }
 
 /// Returns a runtime whose tasks go on while one of its threads is suspended.
@@ -38,6 +42,7 @@ pub(crate) fn enable(end: Duration) {
         end,
         salt: below(u64::MAX),
         suspend_one_in: pick(&[100, 500, 3000]),
+        stalls: Mutex::default(),
     }));
 }
 
@@ -47,6 +52,29 @@ impl Delays {
         let (mut hasher, period) = (DefaultHasher::new(), kernel::now().as_millis() / PERIOD_MS);
         (self.salt, period, kernel::process_name(), op).hash(&mut hasher);
         hasher.finish().is_multiple_of(5)
+    }
+
+    /// Returns how long a request for `op` stands still, if at all.
+    ///
+    /// Some delays also hold up the other requests for `op` in the process. For example, one invalidation then overtakes
+    /// the replies to two lookups, which independent delays seldom achieve.
+    fn draw_delay(&self, op: &'static str) -> Option<Duration> {
+        let (key, now) = ((kernel::process_name(), op), kernel::now());
+        if now >= self.end {
+            return None;
+        }
+        let stalled_until = self.stalls.lock().get(&key).copied().unwrap_or_default();
+        if now < stalled_until {
+            return Some(stalled_until - now);
+        }
+        if !one_in(if self.is_slow(op) { 4 } else { 200 }) {
+            return None;
+        }
+        let delay = up_to_ms(pick(&[5, 20, 60]));
+        if one_in(3) {
+            self.stalls.lock().insert(key, now + delay);
+        }
+        Some(delay)
     }
 }
 
@@ -67,10 +95,10 @@ impl Preemptor for Delays {
     }
 
     fn defers_request(&self, op: &'static str, waker: &Waker) -> bool {
-        if kernel::now() >= self.end || !one_in(if self.is_slow(op) { 4 } else { 200 }) {
+        let Some(delay) = self.draw_delay(op) else {
             return false;
-        }
-        let (delay, waker) = (up_to_ms(pick(&[5, 20, 60])), waker.clone());
+        };
+        let waker = waker.clone();
         trace::event(
             "deferred request",
             format_args!("{op} on {} for {delay:?}", kernel::process_name()),

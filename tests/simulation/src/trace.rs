@@ -10,7 +10,8 @@ use tracing_subscriber::prelude::*;
 
 use crate::kernel;
 
-const DEFAULT_LEVELS: &str = "info,openraft=off";
+/// Only a debug message marks the recall of a file.
+const DEFAULT_LEVELS: &str = "info,openraft=off,ozone_fs::coherence::recalls=debug";
 
 static COUNTS: Mutex<BTreeMap<&str, u64>> = Mutex::new(BTreeMap::new());
 

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use std::collections::BTreeMap;
+use std::io::Write;
 use std::process::Command;
 use std::sync::Mutex;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
@@ -15,6 +16,8 @@ use ozone_common::metric;
 const TAIL: usize = 40;
 /// No seed starts after this many have failed.
 const MAX_FAILURES: usize = 5;
+/// A line of progress follows each time this many seeds have finished.
+const PROGRESS_SEEDS: u64 = 50;
 /// The default run has at least this many seeds.
 const DEFAULT_SEEDS: u64 = 20;
 /// It goes on until each mark has occurred, but not beyond this many. Every change of the source deals new runs, so a fixed
@@ -96,12 +99,17 @@ const MARKS: &[(&str, &[&str])] = &[
             "paused mount",
             "stale path",
             "suspended thread",
+            "write delegation recalled",
             metric::OM_DIRECTORY_RECALLS,
         ],
     ),
 ];
-/// The marks that are messages in the logs of servers.
-const LOGGED_MARKS: &[&str] = &["container imported", "unit reconstructed"];
+/// The marks that are messages in the logs of servers and mounts.
+const LOGGED_MARKS: &[&str] = &[
+    "container imported",
+    "unit reconstructed",
+    "write delegation recalled",
+];
 
 fn variable(name: &str) -> Option<u64> {
     let value = std::env::var(name).ok().filter(|value| !value.is_empty())?;
@@ -139,7 +147,7 @@ fn run(seed: u64, plan: Option<&str>) -> Result<String, String> {
     ))
 }
 
-/// Runs `work` on each CPU. Its runs inherit that CPU, which makes their switches of threads cheaper.
+/// Runs `work` on each CPU. Its runs inherit that CPU, which makes their starts of threads cheaper.
 fn on_each_cpu(work: impl Fn() + Sync) {
     let this_thread = Pid::from_raw(0);
     let allowed = sched_getaffinity(this_thread).unwrap();
@@ -156,9 +164,16 @@ fn on_each_cpu(work: impl Fn() + Sync) {
     });
 }
 
+/// The test harness holds back the output of `eprintln!` until the test ends.
+fn print_now(text: &str) {
+    let mut stderr = std::io::stderr().lock();
+    writeln!(stderr, "{text}").unwrap();
+}
+
 #[derive(Default)]
 struct Totals {
     started: u64,
+    finished: u64,
     events: BTreeMap<String, u64>,
     failures: Vec<String>,
 }
@@ -180,6 +195,7 @@ impl Totals {
     }
 
     fn add(&mut self, outcome: Result<String, String>) {
+        self.finished += 1;
         let output = match outcome {
             Ok(output) => output,
             Err(report) => return self.failures.push(report),
@@ -212,7 +228,18 @@ fn histories_are_linearizable_and_replicas_agree_under_every_seed() {
     on_each_cpu(|| {
         while let Some((offset, plan)) = next() {
             let outcome = run(first + offset, plan);
-            totals.lock().unwrap().add(outcome);
+            if let Err(report) = &outcome {
+                print_now(report);
+            }
+            let mut totals = totals.lock().unwrap();
+            totals.add(outcome);
+            let (finished, failed) = (totals.finished, totals.failures.len());
+            if finished.is_multiple_of(PROGRESS_SEEDS) {
+                let elapsed = started.elapsed();
+                print_now(&format!(
+                    "{finished} seeds from {first} in {elapsed:.0?}, {failed} failed"
+                ));
+            }
         }
     });
     let totals = totals.into_inner().unwrap();

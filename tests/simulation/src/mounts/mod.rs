@@ -67,7 +67,7 @@ impl Mounts {
     pub(crate) async fn run(&self, end: Duration) {
         let rounds = async {
             while kernel::now() < end {
-                self.run_round(Workload::choose()).await;
+                self.run_round(Workload::choose(&self.plan)).await;
             }
         };
         tokio::join!(rounds, self.disturb(end));

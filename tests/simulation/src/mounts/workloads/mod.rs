@@ -14,6 +14,7 @@ use super::program::Program;
 use super::round::Round;
 use crate::fuse::Result;
 use crate::kernel::pick;
+use crate::plan::{Feature, Plan};
 
 /// The wait after a round that could not begin, because its first mount is dead.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
@@ -30,8 +31,14 @@ pub(super) enum Workload {
 }
 
 impl Workload {
-    pub(super) fn choose() -> Self {
+    pub(super) fn choose(plan: &Plan) -> Self {
         use Workload::*;
+        if plan.has(Feature::OnlyUnlinks) {
+            return Unlinks;
+        }
+        if plan.has(Feature::OnlyReplacements) {
+            return Replacements;
+        }
         pick(&[
             Names,
             Holders,

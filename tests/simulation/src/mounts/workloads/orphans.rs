@@ -1,6 +1,8 @@
 //! Files that lose their name while programs create, open and use them. No call on an open file may fail, and no call
 //! on a path may fail with `ESTALE`.
 
+use std::time::Duration;
+
 use libc::O_RDONLY;
 use nix::errno::Errno;
 use tokio::time::sleep;
@@ -12,6 +14,8 @@ use crate::kernel::{below, one_in, pick, up_to_ms};
 use crate::mounts::program::{Program, WHOLE_FILE};
 
 const PATH: &str = "p/a";
+/// Mounts report opens and closes within about this time.
+const REPORT_DELAY: Duration = Duration::from_millis(100);
 
 /// Turns the error of a lost race into `None`.
 async fn unless<T>(expected: Errno, call: impl Future<Output = Result<T>>) -> Result<Option<T>> {
@@ -98,7 +102,10 @@ async fn visit(program: &Program<'_>) -> Option<()> {
     inspect(program, file).await?;
     // Like a process between its lookup and its open. The file may be gone, but if it opens, it must stay.
     for _ in 0..below(3) {
-        linger().await;
+        match one_in(3) {
+            true => sleep(REPORT_DELAY + up_to_ms(100)).await,
+            false => linger().await,
+        }
         let reopened = unless(Errno::ESTALE, thread.reopen(inode.clone(), O_RDONLY));
         inspect(program, program.attempt("reopen", reopened).await??).await?;
     }
@@ -118,7 +125,7 @@ async fn inspect(program: &Program<'_>, file: File) -> Option<()> {
     program.attempt("close", file.close()).await
 }
 
-/// Mounts report opens and closes within about 100 ms.
+/// Waits for a time that is mostly shorter than [`REPORT_DELAY`].
 async fn linger() {
     sleep(up_to_ms(pick(&[1, 10, 40, 250]))).await;
 }
