@@ -162,6 +162,8 @@ impl DbOptions {
         options.set_atomic_flush(!self.wal);
         options.set_max_total_wal_size(MAX_WAL.min(4 * self.memtable_total as u64));
         options.set_max_open_files(self.max_open_files);
+        // With that limit, RocksDB opens only 16 files in advance. By default, it starts 15 threads for each table to do so.
+        options.set_max_file_opening_threads(1);
         options.set_max_background_jobs(self.background_jobs);
         options.set_bytes_per_sync(1 << 20);
         options.set_keep_log_file_num(2);
