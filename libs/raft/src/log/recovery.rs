@@ -279,6 +279,15 @@ fn open(
     Ok(Some((segment, last)))
 }
 
+/// Returns the length of `bytes` without its final zeros. These are most of a preallocated segment, so it compares pages.
+fn length_without_zeros(mut bytes: &[u8]) -> usize {
+    while let Some(rest) = bytes.strip_suffix(&[0u8; 4096]) {
+        bytes = rest;
+    }
+    let last = bytes.iter().rposition(|byte| *byte != 0);
+    last.map_or(0, |last| last + 1)
+}
+
 /// Zeroes the bytes after the last valid entry. Fails instead if a later frame proves that they had been fsynced.
 fn discard_torn_write(
     log_dir: &LogDir,
@@ -288,7 +297,11 @@ fn discard_torn_write(
 ) -> Result<(), RaftError> {
     let end = scan.end();
     let at = usize::try_from(end).unwrap_or(usize::MAX).min(buf.len());
-    for later in (at..buf.len()).step_by(ALIGN) {
+    let used = length_without_zeros(&buf[at..]);
+    if used == 0 {
+        return Ok(());
+    }
+    for later in (at..at + used).step_by(ALIGN) {
         let Some(frame) = frame::parse(buf, later, scan.salt, later as u64) else {
             continue;
         };
@@ -304,11 +317,7 @@ fn discard_torn_write(
             });
         }
     }
-    let tail = &buf[at..];
-    let Some(used) = tail.iter().rposition(|byte| *byte != 0) else {
-        return Ok(());
-    };
-    let bytes = used as u64 + 1;
+    let bytes = used as u64;
     tracing::warn!(
         file = %path.display(), offset = end, bytes,
         "discarding a torn write at the end of the Raft log; it was never acknowledged"
