@@ -21,6 +21,7 @@ mod mounts;
 mod network;
 mod plan;
 mod preemption;
+mod rocksdb;
 mod server;
 mod trace;
 mod wal;
@@ -40,8 +41,6 @@ use crate::workload::Workloads;
 const FAULT_TIME: Duration = Duration::from_secs(8);
 /// The simulated time after which a phase counts as stuck.
 const PHASE_LIMIT: Duration = Duration::from_secs(120);
-/// Ends a run in which a thread never waits, or waits outside the simulation.
-const REAL_SECONDS: u32 = 120;
 
 /// A runtime without I/O waits only for timers and wakes, which the kernel simulates.
 fn runtime() -> Runtime {
@@ -55,7 +54,6 @@ fn main() {
         eprintln!("usage: ozone-simulation SEED DIR");
         kernel::exit(2);
     };
-    kernel::limit_real_time(REAL_SECONDS);
     // The recorder of metrics calibrates its clock.
     kernel::boot(seed.parse().expect("the seed is a number"), || {
         ozone_common::telemetry::metrics_handle().expect("a recorder");

@@ -4,7 +4,7 @@
 //! The safety conditions of each function are those of its manual page.
 #![allow(unsafe_code)]
 
-use std::ffi::{CStr, c_int, c_long, c_uint, c_void};
+use std::ffi::{c_char, c_int, c_long, c_uint, c_void};
 use std::io::IoSlice;
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -12,8 +12,8 @@ use std::time::Duration;
 use libc::{clockid_t, pthread_cond_t, pthread_mutex_t, pthread_t, timespec};
 use parking_lot::Mutex;
 
-use super::baton::Baton;
-use super::{Priority, below, devices, now, scheduler, wait, wake};
+use super::context::Context;
+use super::{Priority, below, devices, now, real, scheduler, wait, wake};
 
 /// The wall time and the monotonic time at the start of a run.
 const WALL_ORIGIN: Duration = Duration::from_secs(1_800_000_000);
@@ -24,7 +24,6 @@ const DESTRUCTOR_ROUNDS: usize = 4;
 /// While this is set, it replaces all clocks, and each reading advances it.
 static TICKING: Mutex<Option<Duration>> = Mutex::new(None);
 
-type Syscall = unsafe extern "C" fn(c_long, ...) -> c_long;
 type Routine = unsafe extern "C" fn(*mut c_void) -> *mut c_void;
 
 /// Ends the process without destructors, which would wait for the threads of killed servers.
@@ -33,29 +32,11 @@ pub(crate) fn exit(code: c_int) -> ! {
     unsafe { libc::_exit(code) }
 }
 
-/// Ends the process with `SIGALRM` after `seconds` of real time.
-pub(crate) fn limit_real_time(seconds: c_uint) {
-    // SAFETY: no conditions.
-    unsafe { libc::alarm(seconds) };
-}
-
 /// Runs `work` with clocks that are far in the future, and that advance with each reading.
 pub(super) fn with_ticking_clock(work: impl FnOnce()) {
     *TICKING.lock() = Some(WALL_ORIGIN);
     work();
     *TICKING.lock() = None;
-}
-
-/// Returns the C library's definition of `name`, whose type must be `F`.
-unsafe fn original<F>(name: &CStr) -> F {
-    // SAFETY: the caller states the type.
-    unsafe { std::mem::transmute_copy(&libc::dlsym(libc::RTLD_NEXT, name.as_ptr())) }
-}
-
-fn real_syscall() -> Syscall {
-    static FOUND: OnceLock<Syscall> = OnceLock::new();
-    // SAFETY: that is the type of the function.
-    *FOUND.get_or_init(|| unsafe { original(c"syscall") })
 }
 
 fn origin(clock: clockid_t) -> Duration {
@@ -149,11 +130,27 @@ extern "C" fn fdatasync(file: c_int) -> c_int {
     0
 }
 
+/// Skips the preallocation of RocksDB, which would take hundreds of megabytes. It changes neither lengths nor contents.
+#[unsafe(no_mangle)]
+extern "C" fn fallocate(file: c_int, mode: c_int, offset: i64, length: i64) -> c_int {
+    if mode == libc::FALLOC_FL_KEEP_SIZE {
+        return 0;
+    }
+    // SAFETY: the call takes no addresses.
+    unsafe { real::syscall()(libc::SYS_fallocate, file, mode, offset, length) as c_int }
+}
+
+/// The original would rename the real main thread, and thus the process.
+#[unsafe(no_mangle)]
+extern "C" fn pthread_setname_np(_thread: pthread_t, _name: *const c_char) -> c_int {
+    0
+}
+
 #[unsafe(no_mangle)]
 unsafe extern "C" fn read(file: c_int, buffer: *mut c_void, length: usize) -> isize {
     let Some(device) = devices::find(file) else {
         // SAFETY: the arguments are the caller's.
-        return unsafe { real_syscall()(libc::SYS_read, file, buffer, length) as isize };
+        return unsafe { real::syscall()(libc::SYS_read, file, buffer, length) as isize };
     };
     let Some(message) = device.read() else {
         return fail(libc::ENODEV) as isize;
@@ -168,7 +165,7 @@ unsafe extern "C" fn read(file: c_int, buffer: *mut c_void, length: usize) -> is
 unsafe extern "C" fn writev(file: c_int, parts: *const libc::iovec, count: c_int) -> isize {
     let Some(device) = devices::find(file) else {
         // SAFETY: the arguments are the caller's.
-        return unsafe { real_syscall()(libc::SYS_writev, file, parts, count as usize) as isize };
+        return unsafe { real::syscall()(libc::SYS_writev, file, parts, count as usize) as isize };
     };
     // SAFETY: there are `count` parts, and `IoSlice` has the layout of `iovec`.
     let parts: &[IoSlice<'_>] = unsafe { std::slice::from_raw_parts(parts.cast(), count as usize) };
@@ -182,7 +179,7 @@ unsafe extern "C" fn writev(file: c_int, parts: *const libc::iovec, count: c_int
 unsafe extern "C" fn close(file: c_int) -> c_int {
     devices::remove(file);
     // SAFETY: the caller owns the descriptor.
-    unsafe { real_syscall()(libc::SYS_close, file) as c_int }
+    unsafe { real::syscall()(libc::SYS_close, file) as c_int }
 }
 
 #[unsafe(no_mangle)]
@@ -194,7 +191,7 @@ unsafe extern "C" fn getrandom(buffer: *mut c_void, length: usize, _flags: c_uin
     length as isize
 }
 
-/// The original is variadic. On x86-64 and AArch64 Linux, that does not change how integers are passed.
+/// The original is variadic. On x86-64 Linux, that does not change how integers are passed.
 #[unsafe(no_mangle)]
 unsafe extern "C" fn syscall(
     number: c_long,
@@ -210,7 +207,7 @@ unsafe extern "C" fn syscall(
         match number {
             libc::SYS_futex => futex(a as _, b as c_int, c as u32, d as _),
             libc::SYS_getrandom => getrandom(a as _, b, 0) as c_long,
-            _ => real_syscall()(number, a, b, c, d, e, f),
+            _ => real::syscall()(number, a, b, c, d, e, f),
         }
     }
 }
@@ -295,7 +292,7 @@ extern "C" fn pthread_cond_broadcast(condition: *mut pthread_cond_t) -> c_int {
 }
 
 struct Start {
-    baton: Baton,
+    context: &'static Context,
     routine: Routine,
     argument: *mut c_void,
 }
@@ -308,19 +305,21 @@ unsafe extern "C" fn pthread_create(
     argument: *mut c_void,
 ) -> c_int {
     type Create = unsafe extern "C" fn(*mut pthread_t, *const c_void, Routine, *mut Start) -> c_int;
-    let baton = Baton::new();
+    let context = Context::leak();
     let start = Box::into_raw(Box::new(Start {
-        baton,
+        context,
         routine,
         argument,
     }));
     // SAFETY: `run_thread` takes a `Start`, and the other arguments are the caller's.
     let handle = unsafe {
-        let errno = original::<Create>(c"pthread_create")(handle, attributes, run_thread, start);
+        let errno =
+            real::function::<Create>(c"pthread_create")(handle, attributes, run_thread, start);
         assert_eq!(errno, 0, "cannot start a thread");
         *handle
     };
-    scheduler().add_thread(baton, handle as usize);
+    context.wait_until_parked();
+    scheduler().add_thread(context, handle as usize);
     0
 }
 
@@ -328,7 +327,7 @@ unsafe extern "C" fn run_thread(start: *mut c_void) -> *mut c_void {
     // SAFETY: `pthread_create` has passed its box, with a routine and its argument.
     unsafe {
         let start = Box::from_raw(start.cast::<Start>());
-        start.baton.take();
+        start.context.park();
         end_thread(std::ptr::null_mut());
         (start.routine)(start.argument)
     }
@@ -339,10 +338,11 @@ extern "C" fn end_thread(round: *mut c_void) {
     static KEY: OnceLock<libc::pthread_key_t> = OnceLock::new();
     if round as usize == DESTRUCTOR_ROUNDS {
         let mut scheduler = scheduler();
-        scheduler.end_thread();
+        let own = scheduler.end_thread();
         let next = scheduler.select_next();
         drop(scheduler);
-        return next.give();
+        // SAFETY: this is the last destructor of a thread that `run_thread` has parked.
+        return unsafe { own.end(next) };
     }
     let key = KEY.get_or_init(|| {
         let mut key = 0;
@@ -361,5 +361,5 @@ unsafe extern "C" fn pthread_join(handle: pthread_t, result: *mut *mut c_void) -
         wait(Some(handle as usize), None);
     }
     // SAFETY: the arguments are the caller's.
-    unsafe { original::<Join>(c"pthread_join")(handle, result) }
+    unsafe { real::function::<Join>(c"pthread_join")(handle, result) }
 }

@@ -1,18 +1,21 @@
 //! The simulated operating system: a scheduler, clocks and randomness that depend only on the seed.
 //!
-//! Threads are real, but only one runs at a time, until it waits. Running takes no simulated time. When no thread is
+//! Only one thread runs at a time, until it waits. Running takes no simulated time. When no thread is
 //! runnable, the clock jumps to the next timeout. [`interpose`] routes all waits of the process here.
 
-mod baton;
+mod context;
 mod devices;
+mod heap;
 mod interpose;
+mod real;
 mod scheduler;
+mod watchdog;
 
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 pub(crate) use self::devices::{Device, open_device};
-pub(crate) use self::interpose::{exit, limit_real_time};
+pub(crate) use self::interpose::exit;
 use self::scheduler::{Priority, Scheduler};
 
 /// The threads of one run of a server. A new thread belongs to the process of its parent.
@@ -34,13 +37,14 @@ fn scheduler() -> MutexGuard<'static, Scheduler> {
 }
 
 /// Suspends this thread until a wake on `address`, or until the time `until`. Returns whether it was woken.
+#[allow(unsafe_code)]
 fn wait(address: Option<usize>, until: Option<Duration>) -> bool {
     let (own, next) = {
         let mut scheduler = scheduler();
         (scheduler.suspend(address, until), scheduler.select_next())
     };
-    next.give();
-    own.take();
+    // SAFETY: the scheduler has returned the contexts of this thread and of one that waits.
+    unsafe { own.switch_to(next) };
     scheduler().was_woken()
 }
 
@@ -51,6 +55,9 @@ fn wake(address: usize, count: usize, priority: Priority) -> usize {
 
 /// Runs `calibrate`, which may spin until the clock advances, and then starts the run.
 pub(crate) fn boot(seed: u64, calibrate: impl FnOnce()) {
+    context::assert_supported();
+    heap::install();
+    watchdog::start();
     // parking_lot hands a lock to its waiter once a timer expires, and the lock's address selects the timer. These timers
     // start when its table grows. A table that has reached its full size in the far future makes addresses irrelevant.
     static GATE: parking_lot::Mutex<()> = parking_lot::Mutex::new(());

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use super::baton::Baton;
+use super::context::Context;
 
 /// A woken thread usually runs within this many microseconds.
 const LATENCY_US: u64 = 100;
@@ -24,7 +24,7 @@ pub(super) enum Priority {
 type Turn = (Duration, u64);
 
 struct Thread {
-    baton: Baton,
+    context: &'static Context,
     process: usize,
     /// Its `pthread_t`; 0 for the main thread and for one that has ended.
     handle: usize,
@@ -80,7 +80,7 @@ impl Scheduler {
     pub(super) fn adopt_main_thread(&mut self) {
         if self.threads.is_empty() {
             let process = self.add_process("main", Duration::ZERO);
-            self.push_thread(Baton::new(), process, 0);
+            self.push_thread(Context::leak(), process, 0);
         }
     }
 
@@ -116,9 +116,9 @@ impl Scheduler {
         *frozen_until = until.max(*frozen_until);
     }
 
-    fn push_thread(&mut self, baton: Baton, process: usize, handle: usize) {
+    fn push_thread(&mut self, context: &'static Context, process: usize, handle: usize) {
         self.threads.push(Thread {
-            baton,
+            context,
             process,
             handle,
             waits_on: None,
@@ -128,9 +128,9 @@ impl Scheduler {
     }
 
     /// Adds a child of the running thread.
-    pub(super) fn add_thread(&mut self, baton: Baton, handle: usize) {
+    pub(super) fn add_thread(&mut self, context: &'static Context, handle: usize) {
         self.immediate.push(self.threads.len());
-        self.push_thread(baton, self.threads[self.current].process, handle);
+        self.push_thread(context, self.threads[self.current].process, handle);
     }
 
     pub(super) fn threads_alive(&self) -> usize {
@@ -141,14 +141,19 @@ impl Scheduler {
         self.threads.iter().rev().any(|t| t.handle == handle)
     }
 
-    /// Ends the running thread, and wakes the thread that joins it.
-    pub(super) fn end_thread(&mut self) {
+    /// Ends the running thread, and wakes the thread that joins it. Returns the context of the former.
+    pub(super) fn end_thread(&mut self) -> &'static Context {
         let handle = std::mem::take(&mut self.threads[self.current].handle);
         self.wake(handle, 1, Priority::Immediate);
+        self.threads[self.current].context
     }
 
-    /// Records the wait of the running thread, and returns its baton.
-    pub(super) fn suspend(&mut self, address: Option<usize>, until: Option<Duration>) -> Baton {
+    /// Records the wait of the running thread, and returns its context.
+    pub(super) fn suspend(
+        &mut self,
+        address: Option<usize>,
+        until: Option<Duration>,
+    ) -> &'static Context {
         let id = self.current;
         if let Some(address) = address {
             self.waiters.entry(address).or_default().push_back(id);
@@ -159,7 +164,7 @@ impl Scheduler {
         }
         let thread = &mut self.threads[id];
         (thread.waits_on, thread.woken) = (address, false);
-        thread.baton
+        thread.context
     }
 
     pub(super) fn was_woken(&self) -> bool {
@@ -214,10 +219,10 @@ impl Scheduler {
         }
     }
 
-    /// Makes another thread the running one, and returns its baton.
-    pub(super) fn select_next(&mut self) -> Baton {
+    /// Makes another thread the running one, and returns its context.
+    pub(super) fn select_next(&mut self) -> &'static Context {
         self.current = self.immediate.pop().unwrap_or_else(|| self.next_turn());
-        self.threads[self.current].baton
+        self.threads[self.current].context
     }
 
     fn next_turn(&mut self) -> usize {
