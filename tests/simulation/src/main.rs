@@ -60,7 +60,9 @@ fn main() {
     });
     trace::install();
     ozone_scm::enforce_lock_order();
-    runtime().block_on(simulate(Path::new(dir)));
+    // Messages contain paths, so the length of `dir` would change the run.
+    std::env::set_current_dir(dir).expect("DIR is a directory");
+    runtime().block_on(simulate(Path::new("/proc/self/cwd")));
 }
 
 async fn phase<T>(name: &str, work: impl Future<Output = T>) -> T {

@@ -1,9 +1,13 @@
-//! Replaces two functions that take most of the time of opening a small database, and that no option of RocksDB disables.
+//! Replaces functions with which RocksDB only describes itself. They take most of the time of opening a small database.
 //!
 //! The linker takes the first definition of a symbol (see `build.rs`). If RocksDB renames one, runs only become slower.
 #![allow(unsafe_code)]
 
-/// Would print the options of each table to the file `LOG`.
+/// Would write a line to the file `LOG`.
+#[unsafe(export_name = "_ZN7rocksdb9EnvLogger4LogvEPKcP13__va_list_tag")]
+extern "C" fn log() {}
+
+/// Would format the options of a table for that file.
 #[unsafe(export_name = "_ZNK7rocksdb19ColumnFamilyOptions4DumpEPNS_6LoggerE")]
 extern "C" fn dump_table_options() {}
 

@@ -6,12 +6,18 @@ use std::collections::BTreeMap;
 use std::io::Write;
 use std::process::Command;
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
+use nix::sys::statvfs::statvfs;
 use nix::unistd::Pid;
 use ozone_common::metric;
+use tempfile::TempDir;
 
+/// Files cost less CPU time here. In a container, it is often too small.
+const MEMORY_DIR: &str = "/dev/shm";
+const MIN_FREE_BYTES: u64 = 2 << 30;
 /// Lines at the end of its output that the report of a failed seed shows.
 const TAIL: usize = 40;
 /// No seed starts after this many have failed.
@@ -123,9 +129,21 @@ fn first_seed() -> u64 {
     variable("SEED").or(new).unwrap_or(1)
 }
 
+/// The names differ in length, so a repeated seed also shows that a run does not depend on its directory.
+fn empty_dir() -> TempDir {
+    static RUNS: AtomicUsize = AtomicUsize::new(0);
+    let padding = "-".repeat(RUNS.fetch_add(1, Ordering::Relaxed) % 32);
+    let free = statvfs(MEMORY_DIR).map_or(0, |it| it.blocks_available() * it.fragment_size());
+    let parent = match free >= MIN_FREE_BYTES {
+        true => MEMORY_DIR.into(),
+        false => std::env::temp_dir(),
+    };
+    TempDir::with_prefix_in(format!("simulation{padding}"), parent).unwrap()
+}
+
 /// Returns the output of a run, or the report of its failure. `plan` replaces the features and faults of the seed.
 fn run(seed: u64, plan: Option<&str>) -> Result<String, String> {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = empty_dir();
     let mut command = Command::new(env!("CARGO_BIN_EXE_ozone-simulation"));
     command.env_remove("OZONE_LOGLEVEL");
     let mut variables = format!("SEED={seed}");
