@@ -9,9 +9,9 @@ set -euo pipefail
 dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT
 cd "$dir"
-apt-get download -qq 'mold=1.10.1+dfsg-1' libmimalloc2.0 2>/dev/null
-for package in ./*.deb; do dpkg-deb --extract "$package" root; done
-export PATH=$dir/root/usr/bin:$PATH LD_LIBRARY_PATH=$dir/root/usr/lib/$(gcc -dumpmachine)
+apt-get download -qq 'mold=1.10.1+dfsg-1' 2>/dev/null
+dpkg-deb --extract ./*.deb root
+export PATH=$dir/root/usr/bin:$PATH
 echo 'int answer(void) { return 0; } int main(void) { return answer(); }' >probe.c
 
 # Prints whether a program that is linked with these options names its function.
