@@ -98,6 +98,9 @@ command -v cargo >/dev/null || fail "a Rust toolchain is needed: install rustup,
 [[ $(uname -m) != x86_64 ]] || grep -qw avx2 /proc/cpuinfo ||
   fail "this processor lacks AVX2: in a virtual machine, choose the CPU type 'host' or 'x86-64-v3'"
 install ca-certificates clang g++ libclang-dev libkrb5-dev pkgconf mold fuse3
+# fusermount3 cannot unmount without this link, which a system that has never booted lacks.
+[[ -e /etc/mtab ]] || ln -s ../proc/self/mounts /etc/mtab ||
+  echo "setup: only root can unmount without /etc/mtab: run 'ln -s ../proc/self/mounts /etc/mtab' as root" >&2
 [[ -n ${1:-} ]] || exit 0
 if [[ $1 == conformance ]]; then
   install_crates pjdfstest@0.2.2 fsx@0.3.2
