@@ -113,6 +113,14 @@ pub enum MountError {
         /// The system's error.
         error: io::Error,
     },
+    /// The kernel or `fusermount3` refused to unmount.
+    #[error("cannot unmount {0}: {reason}: run 'umount {0}' as root", path.display())]
+    Unmount {
+        /// The mount point.
+        path: PathBuf,
+        /// The message of the refusal.
+        reason: String,
+    },
     /// An option of `-o` that does not exist or has a bad value.
     #[error("mount option {option:?} is not understood: expected {expected}")]
     Option {

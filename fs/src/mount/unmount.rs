@@ -25,10 +25,7 @@ pub(super) fn unmount(path: &Path, device: &str, flags: MntFlags) -> Result<(), 
         Ok(()) | Err(Errno::EINVAL | Errno::ENOENT) => Ok(()),
         Err(Errno::EBUSY) => Err(MountError::InUse(path.to_owned())),
         Err(Errno::EPERM) => umount_as_user(path, device, flags),
-        Err(errno) => Err(MountError::Kernel {
-            path: path.to_owned(),
-            error: errno.into(),
-        }),
+        Err(errno) => Err(refused(path, errno.desc())),
     }
 }
 
@@ -40,10 +37,7 @@ fn umount_as_user(path: &Path, device: &str, flags: MntFlags) -> Result<(), Moun
         command.arg("-z");
     }
     let output = command.arg("--").arg(path).output();
-    let output = output.map_err(|error| MountError::Kernel {
-        path: path.to_owned(),
-        error,
-    })?;
+    let output = output.map_err(|error| refused(path, &format!("fusermount3: {error}")))?;
     let text = String::from_utf8_lossy(&output.stderr);
     let gone = || mounted_at(path).is_ok_and(|top| top.is_none_or(|top| top.device != device));
     match output.status.success() {
@@ -51,9 +45,13 @@ fn umount_as_user(path: &Path, device: &str, flags: MntFlags) -> Result<(), Moun
         // Already unmounted.
         false if gone() => Ok(()),
         false if text.contains("busy") => Err(MountError::InUse(path.to_owned())),
-        false => Err(MountError::Permission {
-            path: path.to_owned(),
-            reason: text.trim().to_owned(),
-        }),
+        false => Err(refused(path, text.trim())),
+    }
+}
+
+fn refused(path: &Path, reason: &str) -> MountError {
+    MountError::Unmount {
+        path: path.to_owned(),
+        reason: reason.to_owned(),
     }
 }

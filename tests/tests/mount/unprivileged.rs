@@ -53,7 +53,9 @@ fn an_unprivileged_user_can_start_and_use_a_cluster() {
         cat summary; sed -n '/^Try:/,/^Ctrl-C/{{s/^Try://;/^Ctrl-C/d;p}}' summary > lines
         set -e; bash -e lines; stat -c 'root of %U' mnt; stat -c 'file of %U' mnt/vol/bucket/file
         {0} sh --set ozone.om.address=$(sed -n 's/^ *OM *\\([^ ]*\\).*/\\1/p' summary) volume info vol
-        kill -INT $up; wait $up",
+        kill -INT $up
+        while kill -0 $up 2>/dev/null; do if grep 'cannot unmount' summary; then exit 1; fi; sleep 0.1; done
+        wait $up",
         ozone.display()
     );
     let output = as_user(&home, &script);
