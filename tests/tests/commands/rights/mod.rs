@@ -22,7 +22,6 @@ use std::time::Duration;
 use nix::unistd::User;
 use ozone_tests::cluster::{SecondMount, binary};
 use ozone_tests::kdc::Kdc;
-use ozone_tests::refused::{Refused, assert_refused};
 use ozone_tests::s3::{Request, Response, S3, endpoint};
 use ozone_tests::wait::wait_for;
 use ozone_tests::{Cluster, ClusterOptions};
@@ -341,5 +340,8 @@ fn the_aws_cli_assumes_a_role_whose_policy_narrows_its_rights() {
     };
     let (inside, outside) = (get("in"), get("secret"));
     assert!(inside.status.success(), "{inside:?}");
-    assert_refused(&Refused::from(&outside), &["AccessDenied"]);
+    // The exit code differs between versions 1 and 2 of `aws`.
+    let error = String::from_utf8_lossy(&outside.stderr);
+    assert!(!outside.status.success(), "{outside:?}");
+    assert!(error.contains("AccessDenied"), "{error}");
 }
