@@ -342,6 +342,6 @@ fn the_aws_cli_assumes_a_role_whose_policy_narrows_its_rights() {
     assert!(inside.status.success(), "{inside:?}");
     // The exit code differs between versions 1 and 2 of `aws`.
     let error = String::from_utf8_lossy(&outside.stderr);
-    assert!(!outside.status.success(), "{outside:?}");
+    assert!(matches!(outside.status.code(), Some(254 | 255)), "{error}");
     assert!(error.contains("AccessDenied"), "{error}");
 }
