@@ -22,7 +22,7 @@ mod revocation;
 mod row_delegation;
 mod stripes;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -345,14 +345,17 @@ impl Leases {
     }
 
     /// Notifies the holders other than `by` of changes that were applied. `notice` decides for each holder and change.
+    ///
+    /// Returns the session and the object id of each notice of an unlink.
     pub async fn announce(
         &self,
         changes: Vec<Change>,
         by: u64,
         notice: impl Fn(u64, &Change) -> Option<Notice>,
-    ) {
+    ) -> BTreeSet<(u64, u64)> {
+        let mut unlinks = BTreeSet::new();
         if changes.is_empty() {
-            return;
+            return unlinks;
         }
         self.count(changes.iter().map(|change| change.object_id), by);
         let mut concerned: BTreeMap<u64, (Vec<Change>, bool)> = BTreeMap::new();
@@ -361,6 +364,7 @@ impl Leases {
                 if let Some(notice) = notice(session, &change) {
                     let (changes, awaited) = concerned.entry(session).or_default();
                     changes.push(change.clone());
+                    unlinks.extend(change.unlinked.then_some((session, change.object_id)));
                     *awaited |= notice == Notice::Awaited;
                 }
             }
@@ -374,6 +378,7 @@ impl Leases {
             });
         join_all(waits).await;
         self.wait_grace_period(by).await;
+        unlinks
     }
 
     /// Whether no session other than `session` can have a lease or a buffered change from an earlier leader.

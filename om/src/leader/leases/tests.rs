@@ -67,6 +67,23 @@ async fn a_change_waits_until_every_holder_acknowledges() {
 }
 
 #[tokio::test]
+async fn a_session_that_becomes_a_holder_during_an_announcement_does_not_count_as_notified() {
+    let (clock, leases) = leases();
+    attach(&leases, &clock, 7).await;
+    attach(&leases, &clock, 9).await;
+    let read_stamp = leases.read_stamp();
+    assert!(leases.grant(7, read_stamp, &[FILE]));
+    let mut unlink = change();
+    unlink[0].unlinked = true;
+    let mut notified = Box::pin(leases.announce(unlink, 8, |_, _| Some(Notice::Awaited)));
+    assert!(poll!(&mut notified).is_pending());
+    leases.grant(9, read_stamp, &[FILE]);
+    assert!(leases.holders(FILE).eq([7, 9]));
+    clock.advance(LEASE_DURATION);
+    assert_eq!(notified.await, BTreeSet::from([(7, FILE)]));
+}
+
+#[tokio::test]
 async fn a_change_does_not_wait_for_its_author() {
     let (clock, leases) = leases();
     attach(&leases, &clock, 7).await;

@@ -6,6 +6,8 @@
 //! Two kinds of sessions never release an orphan themselves: those whose cache was reset before the invalidation
 //! arrived, and those recorded only as a precaution. The leader releases it for them.
 
+use std::collections::BTreeSet;
+
 use ozone_common::ids::SessionId;
 use ozone_proto::ids::ObjectId;
 use ozone_proto::namespace::DropOrphansRequest;
@@ -66,19 +68,22 @@ impl<'a> Orphans<'a> {
         self.drop_orphans(session, orphans).await
     }
 
-    /// Releases new orphans for the sessions that have neither a lease on them nor an open handle. The leaseholders
-    /// must already have been notified. The lease of `author` does not count, because it gets no notice.
-    pub(crate) async fn release_unneeded(&self, gone: &[u64], author: u64) -> Result<()> {
+    /// Releases new orphans for the sessions that have neither an open handle nor a notice. `notified` has the session and
+    /// the object id of each notice.
+    ///
+    /// A lease does not prove a notice. Suppose that mount A's lookup reads a file just before B replaces it. If A becomes
+    /// a leaseholder only after the notices have left, it never learns of the orphan.
+    pub(crate) async fn release_unneeded(
+        &self,
+        gone: &[u64],
+        notified: &BTreeSet<(u64, u64)>,
+    ) -> Result<()> {
         let mut pairs = Vec::new();
         for id in gone {
-            let holders: Vec<u64> = self.leader.leases.holders(*id).collect();
             let sessions_without = self.leader.open_files.sessions_without(*id).into_iter();
-            pairs.extend(
-                sessions_without
-                    .filter(|session| *session == author || !holders.contains(session))
-                    .map(|session| (session, *id)),
-            );
+            pairs.extend(sessions_without.map(|session| (session, *id)));
         }
+        pairs.retain(|pair| !notified.contains(pair));
         self.release_unopened(pairs).await
     }
 

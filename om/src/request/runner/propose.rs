@@ -124,9 +124,9 @@ impl Runner {
             }
             Some(_) => change.unlinked.then_some(Notice::Sent),
         };
-        self.leader.leases.announce(changes, session, notice).await;
+        let notified = self.leader.leases.announce(changes, session, notice).await;
         if let Err(error) = Orphans::new(&self.leader, self)
-            .release_unneeded(&gone, session)
+            .release_unneeded(&gone, &notified)
             .await
         {
             tracing::warn!(%error, "cannot release unlinked files: they keep their space until their sessions end");
