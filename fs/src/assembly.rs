@@ -33,6 +33,7 @@ use crate::kernel::entries::Entries;
 use crate::kernel::eviction::Evictor;
 use crate::kernel::invalidator::Invalidator;
 use crate::kernel::overlay::Overlays;
+use crate::kernel::pending_replies::PendingReplies;
 use crate::locks::LockManager;
 use crate::objects::Objects;
 use crate::objects::quota::UploadQuotas;
@@ -162,6 +163,7 @@ pub(crate) struct Metadata {
     pub(crate) invalidator: Arc<Invalidator>,
     pub(crate) overlays: Arc<Overlays>,
     pub(crate) entries: Arc<Entries>,
+    pub(crate) replies: Arc<PendingReplies>,
     pub(crate) requests: Arc<Requests>,
     pub(crate) own_changes: Arc<OwnChanges>,
     pub(crate) quota_modes: Arc<QuotaModes>,
@@ -192,6 +194,7 @@ impl Metadata {
             &base.clock,
             &base.runtime,
         );
+        let replies = PendingReplies::new(&base.inodes, &invalidator, &entries, &base.clock);
         let requests = Requests::new(&base.leases, &base.queue, &base.sessions, &base.callers);
         let own_changes = OwnChanges::new(
             &base.leases,
@@ -242,6 +245,7 @@ impl Metadata {
             &base.queue,
             &base.quotas,
             &entries,
+            &replies,
             &content,
             &base.clock,
         );
@@ -263,6 +267,7 @@ impl Metadata {
             invalidator,
             overlays,
             entries,
+            replies,
             requests,
             own_changes,
             quota_modes,
@@ -410,6 +415,7 @@ pub(crate) fn spawn_tasks(
     let recalls = Recalls::new(
         &base.leases,
         &metadata.entries,
+        &metadata.replies,
         &base.inodes,
         &base.dirty,
         &base.queue,

@@ -18,6 +18,7 @@ use crate::cache::write_buffer::Commit;
 use crate::data::flush::{FLUSH_CONCURRENCY, Flusher};
 use crate::data::reservations::Reservations;
 use crate::kernel::entries::Entries;
+use crate::kernel::pending_replies::PendingReplies;
 use crate::objects::quota::UploadQuotas;
 use crate::session::sessions::Sessions;
 use crate::session::tasks::Tasks;
@@ -40,6 +41,7 @@ pub(crate) struct Recalls {
     returning: Mutex<Option<JoinHandle<()>>>,
     leases: Arc<Leases>,
     entries: Arc<Entries>,
+    replies: Arc<PendingReplies>,
     inodes: Arc<InodeTable>,
     dirty: Arc<DirtyFiles>,
     queue: Arc<WriteBackQueue>,
@@ -59,6 +61,7 @@ impl Recalls {
     pub(crate) fn new(
         leases: &Arc<Leases>,
         entries: &Arc<Entries>,
+        replies: &Arc<PendingReplies>,
         inodes: &Arc<InodeTable>,
         dirty: &Arc<DirtyFiles>,
         queue: &Arc<WriteBackQueue>,
@@ -77,6 +80,7 @@ impl Recalls {
             returning: Mutex::default(),
             leases: leases.clone(),
             entries: entries.clone(),
+            replies: replies.clone(),
             inodes: inodes.clone(),
             dirty: dirty.clone(),
             queue: queue.clone(),
@@ -179,6 +183,7 @@ impl Recalls {
             }
             if let Some(held) = held {
                 this.flush_directories(&held).await;
+                this.replies.settle(&held).await;
             }
             this.entries.expire_names(expiry.unwrap_or_default()).await;
             returner.set_returned(last);

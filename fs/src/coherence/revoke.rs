@@ -16,9 +16,9 @@ use ozone_common::clock::Clock;
 use crate::cache::inode::Inode;
 use crate::cache::inode::table::InodeTable;
 use crate::cache::leases::Leases;
-use crate::kernel::Stale;
 use crate::kernel::entries::Entries;
 use crate::kernel::invalidator::Invalidator;
+use crate::kernel::{BARRIER, KERNEL_LOCK_TIMEOUT, Stale};
 use crate::objects::Objects;
 use crate::session::own_changes::OwnChanges;
 use crate::settings::Settings;
@@ -27,13 +27,9 @@ use crate::write_back::local_opens::LocalOpens;
 
 /// How long a directory or bucket stays contended after a change.
 const CONTENTION_PERIOD: Duration = Duration::from_secs(3);
-/// Longest wait for a kernel lock that no change by this mount holds. Generous, because a new epoch is expensive.
-const KERNEL_LOCK_TIMEOUT: Duration = Duration::from_millis(100);
 /// Longest wait for a reply in flight to reach the kernel, and the polling interval.
 const IN_FLIGHT_TIMEOUT: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
-/// Invalidating any name waits for the directory's lock, and so for the end of a change in progress.
-const BARRIER: &[u8] = b".ozone-barrier";
 
 /// The work in the kernel for one list of notices.
 #[derive(Default)]

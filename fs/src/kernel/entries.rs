@@ -254,6 +254,11 @@ impl Entries {
         (given >= *self.epoch.lock() && self.clock.monotonic() < until).then_some(until)
     }
 
+    /// When everything that the kernel has received under the leases so far expires.
+    pub(crate) fn latest_expiry(&self) -> Duration {
+        self.leases.remaining() + self.clock.monotonic() + SLACK
+    }
+
     /// Invalidates all names in the kernel. False if that is unsupported or unsafe.
     pub(crate) async fn begin_epoch(&self) -> bool {
         if self.overlays.is_overlaid() {

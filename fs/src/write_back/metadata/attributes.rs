@@ -49,6 +49,9 @@ impl MetadataWriteBack {
             {
                 return None;
             }
+            if !request.accessed {
+                self.replies.add_attributes(inode.id, caller.pid);
+            }
             let time_ns = self.clock.wall_ns();
             let request = with_times(request, inode, time_ns);
             let mtime_ns = request.mtime_ns.or(request.size.map(|_| time_ns));

@@ -22,6 +22,7 @@ use crate::cache::names::CachedName;
 use crate::errno::Result;
 use crate::host::caller::Caller;
 use crate::kernel::entries::Entries;
+use crate::kernel::pending_replies::PendingReplies;
 use crate::session::callers::Callers;
 use crate::settings::Settings;
 use crate::wire::batch_part::Change;
@@ -52,6 +53,7 @@ pub(crate) struct MetadataWriteBack {
     queue: Arc<WriteBackQueue>,
     quotas: Arc<Quotas>,
     entries: Arc<Entries>,
+    replies: Arc<PendingReplies>,
     content: Arc<ContentWriteBack>,
     clock: Arc<dyn Clock>,
 }
@@ -69,6 +71,7 @@ impl MetadataWriteBack {
         queue: &Arc<WriteBackQueue>,
         quotas: &Arc<Quotas>,
         entries: &Arc<Entries>,
+        replies: &Arc<PendingReplies>,
         content: &Arc<ContentWriteBack>,
         clock: &Arc<dyn Clock>,
     ) -> Arc<Self> {
@@ -83,6 +86,7 @@ impl MetadataWriteBack {
             queue: queue.clone(),
             quotas: quotas.clone(),
             entries: entries.clone(),
+            replies: replies.clone(),
             content: content.clone(),
             clock: clock.clone(),
         })
@@ -125,8 +129,9 @@ impl MetadataWriteBack {
     }
 
     /// Asks for the delegations that a change of `name` needs: that of `dir`, and that of a directory with this name.
-    /// Returns whether the mount has them.
+    /// Returns whether the mount has them. The kernel has locked `dir` for this call.
     pub(crate) async fn acquire_entry(&self, dir: &Inode, name: &[u8]) -> bool {
+        self.replies.locked_again(dir.id);
         if self.sync || !self.directories.acquire(dir).await {
             return false;
         }
@@ -136,6 +141,18 @@ impl MetadataWriteBack {
         match self.inodes.peek(child).filter(|child| child.is_directory()) {
             Some(child) => self.directories.acquire(&child).await,
             None => true,
+        }
+    }
+
+    /// Like [`Self::acquire_entry`], for both names of a rename.
+    pub(crate) async fn acquire_entries(
+        &self,
+        (source, from): (&Inode, &[u8]),
+        (destination, to): (&Inode, &[u8]),
+    ) {
+        self.replies.locked_again(destination.id);
+        if self.acquire_entry(source, from).await {
+            self.acquire_entry(destination, to).await;
         }
     }
 
@@ -158,6 +175,16 @@ impl MetadataWriteBack {
         {
             self.directories.acquire(&dir).await;
         }
+    }
+
+    /// Queues a change of names.
+    fn push_names(&self, queue: &mut QueueGuard<'_>, part: Part) {
+        for entry in &part.entries {
+            let files = part.replaced.iter().chain([&part.inode]);
+            self.replies
+                .add_names(entry.dir.id, files.map(|file| file.id));
+        }
+        queue.push(part);
     }
 
     fn create_in_memory(
@@ -201,10 +228,13 @@ impl MetadataWriteBack {
             name: request.name.clone(),
         };
         let change = Change::Create(request);
-        queue.push(Part {
-            entries: vec![entry],
-            ..Part::new(Some(*caller), inode, change, time_ns, &self.leases)
-        });
+        self.push_names(
+            queue,
+            Part {
+                entries: vec![entry],
+                ..Part::new(Some(*caller), inode, change, time_ns, &self.leases)
+            },
+        );
         Ok((attrs, opened))
     }
 }

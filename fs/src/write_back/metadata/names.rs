@@ -55,7 +55,7 @@ impl MetadataWriteBack {
             part.entries = vec![self.set_entry(parent, &request.name, 0, subdirectories, time_ns)];
             part.change.precondition = Some(precondition(0, Some(&inode)));
             inode.apply_queued_unlink(time_ns);
-            push_promptly(queue, part);
+            self.push_promptly(queue, part);
             Some(())
         });
         queued.is_some()
@@ -127,7 +127,7 @@ impl MetadataWriteBack {
                 replaced.apply_queued_unlink(time_ns);
             }
             part.replaced = replaced;
-            push_promptly(queue, part);
+            self.push_promptly(queue, part);
             Some(inode)
         })
     }
@@ -171,7 +171,7 @@ impl MetadataWriteBack {
             // The link must not publish a file whose commit was refused.
             part.change.precondition = Some(Precondition::default());
             inode.apply_queued_change(|row| (row.nlink, row.ctime_ns) = (row.nlink + 1, time_ns));
-            queue.push(part);
+            self.push_names(queue, part);
             Some(())
         })?;
         let attrs = AttrReply {
@@ -243,16 +243,16 @@ impl MetadataWriteBack {
             name: name.clone(),
         }
     }
-}
 
-/// Queues an unlink or a rename, and sends it soon if the file was fsynced. Its program then cares about durability,
-/// but may omit the fsync of the directory, as SQLite does for its journal by default.
-fn push_promptly(queue: &mut QueueGuard<'_>, part: Part) {
-    let data = part.inode.data_if_any();
-    let urgent = data.is_some_and(|data| data.was_synced.load(Ordering::Relaxed));
-    queue.push(part);
-    if urgent {
-        queue.send_soon();
+    /// Queues an unlink or a rename, and sends it soon if the file was fsynced. Its program then cares about durability,
+    /// but may omit the fsync of the directory, as SQLite does for its journal by default.
+    fn push_promptly(&self, queue: &mut QueueGuard<'_>, part: Part) {
+        let data = part.inode.data_if_any();
+        let urgent = data.is_some_and(|data| data.was_synced.load(Ordering::Relaxed));
+        self.push_names(queue, part);
+        if urgent {
+            queue.send_soon();
+        }
     }
 }
 

@@ -48,9 +48,9 @@ impl Remover {
             self.quota_modes.learn(&source).await;
             self.quota_modes.learn(&destination).await;
         }
-        if self.write_back.acquire_entry(&source, from.name).await {
-            self.write_back.acquire_entry(&destination, to.name).await;
-        }
+        self.write_back
+            .acquire_entries((&source, from.name), (&destination, to.name))
+            .await;
         self.queue.wait_for_room().await;
         // The new name must show the old or the new content.
         let replaces = destination.names().lock().find(to.name, &self.leases) != CachedName::Absent;
