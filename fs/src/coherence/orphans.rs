@@ -102,7 +102,7 @@ impl OrphanReleaser {
         let mut unknown = Vec::new();
         for id in orphans {
             match self.inodes.mark_open_at_om(id) {
-                Some(inode) => self.releases.push(inode),
+                Some(inode) => self.releases.push(inode.id),
                 // Released when it is closed.
                 None if self.objects.is_open(id) => {}
                 None => unknown.push(id),

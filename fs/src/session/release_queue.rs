@@ -1,15 +1,15 @@
 //! The files whose close, or local open, the OM has yet to learn.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use tokio::sync::{Mutex, MutexGuard, mpsc, watch};
 
-use crate::cache::inode::Inode;
-
 /// The input of the task that releases files.
+///
+/// It holds ids, because an inode can be evicted and looked up again meanwhile. The evicted copy would show a file as
+/// closed that is open again.
 pub(crate) struct ReleaseQueue {
-    sender: mpsc::UnboundedSender<Arc<Inode>>,
+    sender: mpsc::UnboundedSender<u64>,
     /// The files of the last direct release, which bypasses the queue.
     direct_ids: parking_lot::Mutex<Vec<u64>>,
     /// Held during a direct release.
@@ -50,9 +50,9 @@ impl ReleaseQueue {
         (queue, due)
     }
 
-    pub(crate) fn push(&self, inode: Arc<Inode>) {
+    pub(crate) fn push(&self, id: u64) {
         // The send fails only at shutdown, when closing the session releases everything.
-        let _ = self.sender.send(inode);
+        let _ = self.sender.send(id);
     }
 
     /// Begins a create that opens its file at the OM. The mount learns the id only from the reply.
@@ -91,7 +91,7 @@ impl ReleaseQueue {
 }
 
 /// The receiving end of a [`ReleaseQueue`].
-pub(crate) type DueReleases = mpsc::UnboundedReceiver<Arc<Inode>>;
+pub(crate) type DueReleases = mpsc::UnboundedReceiver<u64>;
 
 #[cfg(test)]
 mod tests {

@@ -126,6 +126,8 @@ pub(super) struct FakeKernel {
     /// The inodes whose attributes alone were invalidated.
     pub(super) attributes: Mutex<Vec<u64>>,
     pub(super) epochs: AtomicU64,
+    /// The lock of all directories, for which invalidations wait.
+    pub(super) lock: tokio::sync::Mutex<()>,
     /// Makes invalidations panic.
     pub(super) is_faulty: AtomicBool,
 }
@@ -133,6 +135,7 @@ pub(super) struct FakeKernel {
 impl KernelCache for FakeKernel {
     fn invalidate(&self, stale: Vec<Vec<Stale>>) {
         assert!(!self.is_faulty.load(Ordering::Relaxed), "a fault");
+        let _locked = self.lock.blocking_lock();
         self.invalidated.lock().extend(stale.concat());
     }
 

@@ -4,6 +4,8 @@ mod caches;
 mod fakes;
 mod flush;
 mod orphans;
+mod pending_replies;
+mod releases;
 mod write_back;
 
 use std::sync::Arc;
@@ -17,6 +19,7 @@ use self::fakes::{FakeKernel, FakeOm};
 use crate::assembly::{Base, Metadata};
 use crate::cache::inode::Inode;
 use crate::host::caller::Caller;
+use crate::session::release_queue::DueReleases;
 use crate::settings::Settings;
 use crate::wire::{self, DirRef, InodeKind, InodeRef, InodeRow, QuotaMode};
 
@@ -41,6 +44,7 @@ struct Fixture {
     kernel: Arc<FakeKernel>,
     clock: Arc<ManualClock>,
     base: Base,
+    due_releases: Option<DueReleases>,
     metadata: Metadata,
     dir: Arc<Inode>,
     file: Arc<Inode>,
@@ -63,7 +67,7 @@ impl Fixture {
             relatime: false,
         };
         let clock = Arc::new(ManualClock::new(1));
-        let (base, _) = Base::connect(client, settings, clock.clone(), clock.clone())
+        let (base, due_releases) = Base::connect(client, settings, clock.clone(), clock.clone())
             .await
             .unwrap();
         let metadata = Metadata::new(&base);
@@ -90,6 +94,7 @@ impl Fixture {
             kernel,
             clock,
             base,
+            due_releases: Some(due_releases),
             metadata,
             dir,
             file,

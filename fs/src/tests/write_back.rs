@@ -1,17 +1,13 @@
 //! Queued changes of names and attributes, and their batches.
 
-use std::time::Duration;
-
 use nix::errno::Errno;
 use ozone_client::wire::om::Status;
 
 use super::{BUCKET, CALLER, Fixture, until};
 use crate::cache::names::CachedName;
 use crate::kernel::Stale;
-use crate::session::release_queue::ReleaseQueue;
 use crate::wire::batch_part::Change;
 use crate::wire::{CreateRequest, InodeKind, LinkRequest, SetAttrRequest, UnlinkRequest};
-use crate::write_back::releases::Releaser;
 
 /// Queues the create of `new`, and returns its inode number.
 async fn create(it: &Fixture) -> Option<u64> {
@@ -29,7 +25,7 @@ async fn create(it: &Fixture) -> Option<u64> {
     Some(created.unwrap().0.attr.ino)
 }
 
-async fn unlink_file(it: &Fixture) -> bool {
+pub(super) async fn unlink_file(it: &Fixture) -> bool {
     let request = UnlinkRequest {
         dir: Some(BUCKET),
         name: "file".into(),
@@ -159,35 +155,4 @@ async fn a_new_session_has_neither_the_leases_nor_the_delegation() {
     old.close().await;
     assert_ne!(it.base.sessions.ensure_open().await.unwrap().id(), old.id());
     assert!(!it.file.is_leased() && !it.base.queue.is_delegated(BUCKET.bucket_id));
-}
-
-#[tokio::test]
-async fn a_local_open_is_reported_within_a_tenth_of_a_second() {
-    let it = Fixture::new().await;
-    let (base, opens) = (&it.base, &it.metadata.local_opens);
-    let mut found = super::leased(BUCKET, "cached", 5, InodeKind::File);
-    found.read_delegated = true;
-    let file = base
-        .inodes
-        .insert(found, base.leases.request_epoch())
-        .unwrap();
-    assert!(opens.begin(&file, false));
-    file.add_handle(false);
-    let (releases, due) = ReleaseQueue::new();
-    releases.push(file.clone());
-    let releaser = Releaser::new(
-        &base.inodes,
-        &base.queue,
-        &base.sessions,
-        &base.releases,
-        &it.metadata.delegations,
-        opens,
-        &base.clock,
-    );
-    let mut running = Box::pin(releaser.run(due, base.stop.subscribe()));
-    for _ in 0..=10 {
-        assert!(futures::poll!(&mut running).is_pending());
-        it.clock.advance(Duration::from_millis(10));
-    }
-    assert!(file.is_open_at_om());
 }

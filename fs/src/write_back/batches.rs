@@ -259,7 +259,7 @@ impl BatchSender {
             self.content.release_queued_buffer(&part);
         }
         if let Some(kept) = part.removed().filter(|removed| removed.needs_release()) {
-            self.releases.push(kept.clone());
+            self.releases.push(kept.id);
         }
         for EntryName { dir, name } in &part.entries {
             dir.names().lock().complete_queued(name);

@@ -58,7 +58,7 @@ impl LocalOpens {
             is_recent: !inode.is_open(),
         };
         if unreported.insert(inode.id, open).is_none() {
-            self.releases.push(inode.clone());
+            self.releases.push(inode.id);
         }
         true
     }
@@ -84,7 +84,7 @@ impl LocalOpens {
         self.report_if(|open| {
             let waits = std::mem::take(&mut open.is_recent);
             if waits {
-                self.releases.push(open.inode.clone());
+                self.releases.push(open.inode.id);
             }
             !waits
         })

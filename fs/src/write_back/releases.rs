@@ -79,9 +79,10 @@ impl Releaser {
         }
     }
 
-    async fn release_all(&self, mut batch: Vec<Arc<Inode>>) {
-        batch.sort_by_key(|inode| inode.id);
-        batch.dedup_by_key(|inode| inode.id);
+    async fn release_all(&self, mut batch: Vec<u64>) {
+        batch.sort_unstable();
+        batch.dedup();
+        let batch = Vec::from_iter(batch.into_iter().filter_map(|id| self.inodes.peek(id)));
         let session = self.sessions.current();
         let is_due = |inode: &Inode| inode.needs_release() && !inode.is_create_unsent();
         // In a shared directory, the next create is likely to send the queue.
@@ -95,9 +96,13 @@ impl Releaser {
         let (mut ids, mut locked) = (Vec::new(), Vec::new());
         for inode in &batch {
             let opening = inode.opening.lock().await;
-            if !inode.is_open() && !inode.is_open_at_om() && session.track_close(inode.id) {
-                // An announcement has listed the local open.
-                inode.mark_open_at_om();
+            if inode.is_closed_locally() {
+                if session.track_close(inode.id) {
+                    // An announcement has listed the local open.
+                    inode.mark_open_at_om();
+                }
+                inode.untrack();
+                self.inodes.drop_unused(inode.id);
             }
             let is_due = is_due(inode);
             if is_due {
@@ -108,7 +113,7 @@ impl Releaser {
                     free_reader(inode);
                 }
             } else if inode.has_queued_changes() || inode.may_still_be_opened() {
-                self.releases.push(inode.clone());
+                self.releases.push(inode.id);
             } else {
                 session.track_close(inode.id);
                 self.delegations.revoke(inode);

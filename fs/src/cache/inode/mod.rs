@@ -114,6 +114,8 @@ struct InodeState {
     open_at_om: bool,
     /// Whether the OM has kept the file anew since the last release began.
     kept_again: bool,
+    /// Whether the session may list the file as open. The inode stays cached until that ends.
+    tracked: bool,
     /// Whether the last name is gone.
     unlinked: bool,
     /// Epochs of this mount's last change of the location, and of the row.
@@ -181,6 +183,7 @@ impl Inode {
             closing: 0,
             open_at_om: false,
             kept_again: false,
+            tracked: false,
             unlinked: false,
             moved: 0,
             changed: 0,
@@ -401,8 +404,11 @@ impl Inode {
             return false;
         }
         let state = self.state.lock();
-        let referenced =
-            state.lookups > 0 || state.handles > 0 || state.open_at_om || state.queued_changes > 0;
+        let referenced = state.lookups > 0
+            || state.handles > 0
+            || state.open_at_om
+            || state.tracked
+            || state.queued_changes > 0;
         !referenced && self.id != ROOT
     }
 }

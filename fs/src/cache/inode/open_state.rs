@@ -22,6 +22,7 @@ impl Inode {
         let mut state = self.state.lock();
         if std::mem::take(&mut state.create_unsent) {
             state.open_at_om = state.handles > 0 || state.opening_locally;
+            state.tracked = state.open_at_om;
         }
         state.open_at_om
     }
@@ -55,6 +56,7 @@ impl Inode {
     pub(crate) fn add_handle(&self, direct: bool) {
         let mut state = self.state.lock();
         state.handles += 1;
+        state.tracked = true;
         state.uses_page_cache |= !direct;
         state.shared |= state.handles > 1;
         state.open_at_om |= !std::mem::take(&mut state.opening_locally);
@@ -139,6 +141,17 @@ impl Inode {
         state.open_at_om && state.handles == 0
     }
 
+    /// Whether the file was closed before the OM learned of its open, unless by an announcement.
+    pub(crate) fn is_closed_locally(&self) -> bool {
+        let state = self.state.lock();
+        state.tracked && state.handles == 0 && !state.open_at_om
+    }
+
+    /// Records that the session no longer lists the file as open.
+    pub(crate) fn untrack(&self) {
+        self.state.lock().tracked = false;
+    }
+
     /// Records that a release is about to be sent.
     pub(crate) fn begin_release(&self) {
         self.state.lock().kept_again = false;
@@ -150,7 +163,7 @@ impl Inode {
     /// reply. The OM then keeps the orphan for this mount, so it needs a second release.
     pub(crate) fn released(&self) {
         let mut state = self.state.lock();
-        state.open_at_om = state.kept_again;
+        (state.open_at_om, state.tracked) = (state.kept_again, false);
     }
 
     /// Counts a handle on the first close of one of its descriptors.

@@ -151,6 +151,6 @@ impl Opener {
         if let Some(error) = failures_seen.and_then(|seen| inode.unreported_failure(seen)) {
             tracing::warn!(inode = inode.id, %error, "a file was closed after a loss of written data");
         }
-        self.releases.push(inode.clone());
+        self.releases.push(inode.id);
     }
 }
