@@ -389,6 +389,7 @@ pub(crate) fn spawn_tasks(
         &base.releases,
         &metadata.delegations,
         &metadata.local_opens,
+        &metadata.replies,
         &base.clock,
     );
     let reservations = Reservations::new(

@@ -41,6 +41,8 @@ pub(crate) struct PendingReplies {
     /// By directory. The kernel locks it until it has applied the reply.
     names: Mutex<HashMap<u64, Reply>>,
     attributes: Mutex<HashMap<Sequence, Reply>>,
+    /// Held while replies have left `attributes`, and their inodes are not invalidated yet.
+    settling: tokio::sync::Mutex<()>,
     inodes: Arc<InodeTable>,
     invalidator: Arc<Invalidator>,
     entries: Arc<Entries>,
@@ -57,6 +59,7 @@ impl PendingReplies {
         Arc::new(Self {
             names: Mutex::default(),
             attributes: Mutex::default(),
+            settling: tokio::sync::Mutex::default(),
             inodes: inodes.clone(),
             invalidator: invalidator.clone(),
             entries: entries.clone(),
@@ -93,11 +96,28 @@ impl PendingReplies {
 
     /// Returns when the kernel shows the queued changes of all attributes, and those of the names in `directories`.
     pub(crate) async fn settle(&self, directories: &[u64]) {
-        let mut stale = self.pass_locks(directories).await;
+        let stale = self.pass_locks(directories).await;
         if let Some(expiry) = stale.iter().map(|reply| reply.expiry).max() {
             self.entries.expire_names(expiry).await;
         }
-        stale.extend(std::mem::take(&mut *self.attributes.lock()).into_values());
+        self.invalidate(stale).await;
+        self.settle_attributes(|_| true).await;
+    }
+
+    /// Returns when the kernel shows the queued changes of the attributes of the selected inodes.
+    pub(crate) async fn settle_attributes(&self, is_selected: impl Fn(&u64) -> bool) {
+        let _turn = self.settling.lock().await;
+        let is_due = |_: &Sequence, reply: &mut Reply| reply.inodes.iter().any(&is_selected);
+        let stale = self
+            .attributes
+            .lock()
+            .extract_if(is_due)
+            .map(|(_, reply)| reply)
+            .collect();
+        self.invalidate(stale).await;
+    }
+
+    async fn invalidate(&self, mut stale: Vec<Reply>) {
         let now = self.clock.monotonic();
         stale.retain(|reply| now < reply.expiry);
         for reply in stale {

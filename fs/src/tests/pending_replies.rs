@@ -34,13 +34,19 @@ async fn a_return_waits_for_the_call_that_has_changed_a_name() {
 
 #[tokio::test]
 async fn a_return_does_not_wait_for_the_next_call() {
-    let it = after_queued_unlink().await;
-    let _call = it.kernel.lock.lock().await;
-    let mut settled = pin!(settle(&it));
-    assert!(poll!(&mut settled).is_pending());
-    it.metadata.write_back.acquire_entry(&it.dir, b"next").await;
-    it.clock.advance(KERNEL_LOCK_TIMEOUT / 2);
-    assert!(poll!(&mut settled).is_ready());
+    for changes_name in [true, false] {
+        let it = after_queued_unlink().await;
+        let _call = it.kernel.lock.lock().await;
+        let mut settled = pin!(settle(&it));
+        assert!(poll!(&mut settled).is_pending());
+        let write_back = &it.metadata.write_back;
+        match changes_name {
+            true => _ = write_back.acquire_entry(&it.dir, b"next").await,
+            false => write_back.acquire_inode(&it.dir).await,
+        }
+        it.clock.advance(KERNEL_LOCK_TIMEOUT / 2);
+        assert!(poll!(&mut settled).is_ready());
+    }
 }
 
 #[tokio::test]

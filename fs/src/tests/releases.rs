@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use futures::poll;
 
-use super::{BUCKET, Fixture, leased, until};
+use super::write_back::create;
+use super::{BUCKET, CALLER, Fixture, leased, until};
 use crate::cache::inode::Inode;
-use crate::wire::InodeKind;
+use crate::wire::{InodeKind, SetAttrRequest};
 use crate::write_back::releases::Releaser;
 
 const ID: u64 = 5;
@@ -40,6 +41,7 @@ async fn start_releaser(it: &mut Fixture) {
         &base.releases,
         &it.metadata.delegations,
         &it.metadata.local_opens,
+        &it.metadata.replies,
         &base.clock,
     );
     let due = it.due_releases.take().unwrap();
@@ -86,4 +88,37 @@ async fn a_forgotten_file_that_is_open_again_is_announced_to_a_new_leader() {
     let session = it.base.sessions.current();
     session.announce_open_files().await.unwrap();
     assert!(session.track_close(ID), "the announcement lacks the file");
+}
+
+#[tokio::test]
+async fn a_file_that_is_announced_and_closed_before_its_create_is_sent_is_released() {
+    let mut it = Fixture::new().await;
+    it.delegate_bucket();
+    let file = it.base.inodes.get(create(&it).await.unwrap()).unwrap();
+    let session = it.base.sessions.current();
+    it.base.handles.opened_new(&session, &file, 0);
+    session.announce_open_files().await.unwrap();
+    assert!(file.is_create_unsent());
+    file.drop_handle();
+    it.base.releases.push(file.id);
+    it.base.queue.drain().await.unwrap();
+    start_releaser(&mut it).await;
+    until(|| *it.om.released.lock() == [file.id]).await;
+}
+
+#[tokio::test]
+async fn the_kernel_drops_changed_attributes_before_their_file_is_released() {
+    let mut it = Fixture::new().await;
+    it.delegate_bucket();
+    let chmod = SetAttrRequest {
+        mode: Some(0o600),
+        ..Default::default()
+    };
+    let write_back = &it.metadata.write_back;
+    assert!(write_back.queue_set_attr(&CALLER, &it.file, &chmod).await);
+    it.file.mark_open_at_om();
+    it.base.releases.push(it.file.id);
+    start_releaser(&mut it).await;
+    until(|| *it.om.released.lock() == [it.file.id]).await;
+    assert_eq!(*it.kernel.attributes.lock(), [it.file.id]);
 }

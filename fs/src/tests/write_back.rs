@@ -10,7 +10,7 @@ use crate::wire::batch_part::Change;
 use crate::wire::{CreateRequest, InodeKind, LinkRequest, SetAttrRequest, UnlinkRequest};
 
 /// Queues the create of `new`, and returns its inode number.
-async fn create(it: &Fixture) -> Option<u64> {
+pub(super) async fn create(it: &Fixture) -> Option<u64> {
     let request = CreateRequest {
         dir: Some(BUCKET),
         name: "new".into(),

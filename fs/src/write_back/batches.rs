@@ -252,6 +252,10 @@ impl BatchSender {
         if found.is_some_and(|found| found.delegated) {
             self.delegations.accept(inode, issued);
         }
+        if inode.is_create_unanswered() && (inode.is_closed_locally() || inode.needs_release()) {
+            // Its release has had to wait for the create.
+            self.releases.push(inode.id);
+        }
         inode.mark_create_answered();
         if part.is_truncation() || (part.is_commit() && reply.is_none()) {
             let version = found.and_then(|found| Some(found.row.as_ref()?.data_version));
@@ -376,11 +380,7 @@ fn declare_open(part: &mut Part, session: &Session) {
     };
     let open = part.inode.mark_create_sent();
     create.session = if open { session.id() } else { 0 };
-    // An open in progress is tracked already, and waits for this batch.
-    let open_guard = part.inode.opening.try_lock();
     if open {
         session.track_open(part.inode.id);
-    } else if open_guard.is_ok() {
-        session.track_close(part.inode.id);
     }
 }

@@ -9,6 +9,7 @@ use tokio::sync::watch;
 
 use crate::cache::inode::Inode;
 use crate::cache::inode::table::InodeTable;
+use crate::kernel::pending_replies::PendingReplies;
 use crate::session::release_queue::{DueReleases, ReleaseQueue};
 use crate::session::sessions::Sessions;
 use crate::write_back::local_opens::LocalOpens;
@@ -28,10 +29,12 @@ pub(crate) struct Releaser {
     releases: Arc<ReleaseQueue>,
     delegations: Arc<WriteDelegations>,
     local_opens: Arc<LocalOpens>,
+    replies: Arc<PendingReplies>,
     clock: Arc<dyn Clock>,
 }
 
 impl Releaser {
+    #[expect(clippy::too_many_arguments, reason = "names each dependency")]
     pub(crate) fn new(
         inodes: &Arc<InodeTable>,
         queue: &Arc<WriteBackQueue>,
@@ -39,6 +42,7 @@ impl Releaser {
         releases: &Arc<ReleaseQueue>,
         delegations: &Arc<WriteDelegations>,
         local_opens: &Arc<LocalOpens>,
+        replies: &Arc<PendingReplies>,
         clock: &Arc<dyn Clock>,
     ) -> Arc<Self> {
         Arc::new(Self {
@@ -48,6 +52,7 @@ impl Releaser {
             releases: releases.clone(),
             delegations: delegations.clone(),
             local_opens: local_opens.clone(),
+            replies: replies.clone(),
             clock: clock.clone(),
         })
     }
@@ -126,6 +131,10 @@ impl Releaser {
             .for_each_concurrent(CLOSE_CONCURRENCY, |(inode, _)| close_data(inode))
             .await;
         if !ids.is_empty() {
+            // The release ends the row delegations.
+            self.replies
+                .settle_attributes(|id| ids.binary_search(id).is_ok())
+                .await;
             let _ordered = self.local_opens.order_release().await;
             // If this fails, the next announcement of open files corrects the OM.
             if let Err(error) = self.sessions.namespace().release(session.id(), ids).await {

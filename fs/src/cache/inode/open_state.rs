@@ -21,8 +21,7 @@ impl Inode {
     pub(crate) fn mark_create_sent(&self) -> bool {
         let mut state = self.state.lock();
         if std::mem::take(&mut state.create_unsent) {
-            state.open_at_om = state.handles > 0 || state.opening_locally;
-            state.tracked = state.open_at_om;
+            state.open_at_om = state.handles > 0 || state.opening_locally || state.kept_again;
         }
         state.open_at_om
     }

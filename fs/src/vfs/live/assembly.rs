@@ -55,6 +55,7 @@ pub(crate) fn live_tree(
         &base.queue,
         &base.callers,
         &metadata.entries,
+        &metadata.replies,
         &attributes,
         &base.runtime,
     );

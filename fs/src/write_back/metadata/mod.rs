@@ -156,6 +156,15 @@ impl MetadataWriteBack {
         }
     }
 
+    /// Like [`Self::acquire_entry`], for a name that is removed. The kernel has locked its inode too.
+    pub(crate) async fn acquire_removed_entry(&self, dir: &Inode, name: &[u8]) {
+        let cached = dir.names().lock().find(name, &self.leases);
+        if let CachedName::Inode(child) = cached {
+            self.replies.locked_again(child);
+        }
+        self.acquire_entry(dir, name).await;
+    }
+
     /// Accepts the row delegation of a new file, unless an invalidation has overtaken it.
     pub(crate) fn accept_row(&self, inode: &Inode, issued: RequestEpoch) {
         if !self.sync && inode.is_leased() {
@@ -163,12 +172,13 @@ impl MetadataWriteBack {
         }
     }
 
-    /// Asks for the delegation that a change of the inode's row needs.
+    /// Asks for the delegation that a change of the inode's row needs. The kernel has locked a directory for this call.
     pub(crate) async fn acquire_inode(&self, inode: &Inode) {
         if self.sync || inode.is_unlinked() {
             return;
         }
         if inode.is_directory() {
+            self.replies.locked_again(inode.id);
             self.directories.acquire(inode).await;
         } else if inode.with_row(|row| row.nlink == 1)
             && let Some(dir) = self.inodes.peek(inode.parent().parent_id)
@@ -179,10 +189,11 @@ impl MetadataWriteBack {
 
     /// Queues a change of names.
     fn push_names(&self, queue: &mut QueueGuard<'_>, part: Part) {
-        for entry in &part.entries {
+        // Another client can recall a removed directory without its parent.
+        let removed = part.removed().filter(|inode| inode.is_directory());
+        for dir in part.entries.iter().map(|entry| &entry.dir).chain(removed) {
             let files = part.replaced.iter().chain([&part.inode]);
-            self.replies
-                .add_names(entry.dir.id, files.map(|file| file.id));
+            self.replies.add_names(dir.id, files.map(|file| file.id));
         }
         queue.push(part);
     }

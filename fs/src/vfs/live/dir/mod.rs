@@ -23,6 +23,7 @@ use crate::cache::listing::positions::Positions;
 use crate::errno::{FsError, Result};
 use crate::host::caller::Caller;
 use crate::kernel::entries::{Entries, LookupReply};
+use crate::kernel::pending_replies::PendingReplies;
 use crate::session::callers::Callers;
 use crate::settings::Settings;
 use crate::vfs::listing::{DirEntry, Sink, emit_dots};
@@ -40,6 +41,7 @@ pub(crate) struct Directories {
     queue: Arc<WriteBackQueue>,
     callers: Arc<Callers>,
     entries: Arc<Entries>,
+    replies: Arc<PendingReplies>,
     attributes: Arc<Attributes>,
     runtime: Handle,
 }
@@ -55,6 +57,7 @@ impl Directories {
         queue: &Arc<WriteBackQueue>,
         callers: &Arc<Callers>,
         entries: &Arc<Entries>,
+        replies: &Arc<PendingReplies>,
         attributes: &Arc<Attributes>,
         runtime: &Handle,
     ) -> Arc<Self> {
@@ -67,6 +70,7 @@ impl Directories {
             queue: queue.clone(),
             callers: callers.clone(),
             entries: entries.clone(),
+            replies: replies.clone(),
             attributes: attributes.clone(),
             runtime: runtime.clone(),
         })
@@ -102,6 +106,7 @@ impl Directories {
         sink: &mut Sink<'_>,
     ) -> Result<()> {
         let handle = self.handles.dir(handle)?;
+        self.replies.locked_again(handle.inode.id);
         let mut cursor = handle.cursor.lock().await;
         if position == 0 {
             *cursor = Cursor::default();

@@ -29,7 +29,7 @@ impl Remover {
             directory,
             holders: None,
         };
-        self.write_back.acquire_entry(&parent, name).await;
+        self.write_back.acquire_removed_entry(&parent, name).await;
         self.queue.wait_for_room().await;
         if self
             .write_back
