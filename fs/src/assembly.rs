@@ -213,7 +213,6 @@ impl Metadata {
         let upload_quotas = UploadQuotas::new(&base.quotas, &base.objects, &quota_modes);
         let delegations =
             WriteDelegations::new(&base.leases, &base.queue, &base.quotas, &base.clock);
-        let local_opens = LocalOpens::new(&base.sessions, &base.releases);
         let content = ContentWriteBack::new(
             &base.settings,
             &base.leases,
@@ -273,7 +272,7 @@ impl Metadata {
             quota_modes,
             upload_quotas,
             delegations,
-            local_opens,
+            local_opens: LocalOpens::new(&base.sessions, &base.releases),
             content,
             write_back,
             batches,
