@@ -13,6 +13,7 @@ use super::choose::{self, ExcludeList};
 use super::local_ids::reserve_from;
 use crate::container::{Container, LifeCycleState};
 use crate::error::ScmError;
+use crate::node::{Health, OperationalState, REREGISTRATION_PERIOD};
 use crate::pipeline::Pipeline;
 use crate::state::ops::{AddContainer, Command, SequenceRange, sequence};
 use crate::state::rows::uuid_bytes;
@@ -168,6 +169,14 @@ impl Allocator {
 
     /// Explains why `usable` datanodes give no pipeline.
     pub(super) fn shortage(&self, replication: Redundancy, usable: usize) -> ScmError {
+        // A writer of stripes need not wait: it stages its data.
+        if replication.scheme().is_none()
+            && usable < replication.nodes()
+            && usable + self.expected_nodes() >= replication.nodes()
+        {
+            let reason = "datanodes are still registering after its start".to_owned();
+            return ScmError::SafeMode { reason };
+        }
         let (needed, replication) = (replication.nodes(), replication.to_string());
         let known = self.store.model().datanodes().take(needed).count();
         if known.max(usable) < needed && self.nodes.uptime(self.clock.monotonic()) >= JOIN_PERIOD {
@@ -182,6 +191,19 @@ impl Allocator {
             replication,
             reason,
         }
+    }
+
+    /// Returns the number of datanodes that this SCM has not heard from only because it has just started. Safe mode can end
+    /// without them, and clients repeat only the requests that it refuses.
+    fn expected_nodes(&self) -> usize {
+        if self.nodes.uptime(self.clock.monotonic()) >= REREGISTRATION_PERIOD {
+            return 0;
+        }
+        let nodes = self.cluster.node_views();
+        let unregistered = nodes.iter().filter(|it| !it.registered);
+        unregistered
+            .filter(|it| it.health == Health::Healthy && it.state == OperationalState::InService)
+            .count()
     }
 
     /// Returns the free bytes of the fullest member, or 0 if a member is full or silent.

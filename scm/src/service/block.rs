@@ -1,7 +1,7 @@
 //! `ScmBlockLocationProtocolService`: block allocation, deletion and lookup for OMs, with Apache Ozone's messages.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use ozone_common::clock::Clock;
 use ozone_common::ids::ContainerId;
@@ -35,14 +35,11 @@ use crate::deleted_blocks::Deletions;
 use crate::epoch::Epochs;
 use crate::error::ScmError;
 use crate::log::Log;
-use crate::node::{Invitations, Nodes, is_decommission};
+use crate::node::{Invitations, Nodes, REREGISTRATION_PERIOD, is_decommission};
 use crate::pipeline::wire;
 use crate::safemode::SafeMode;
 use crate::state::machine::Store;
 use crate::state::ops::{Command, WitnessOm};
-
-/// Within this time after an SCM restart, or after the last wait for an invitation, all live datanodes have registered.
-const REREGISTRATION_PERIOD: Duration = Duration::from_secs(15);
 
 /// Serves the OMs.
 pub(crate) struct BlockService {

@@ -3,6 +3,7 @@
 use ozone_proto::hdds::LifeCycleState;
 use ozone_proto::hdds::ReplicationFactor::{One, Three};
 use ozone_proto::hdds::block::Status;
+use ozone_proto::scm::SetSafeModeRequest;
 use ozone_proto::scm::command::Body;
 
 use crate::support::datanode::{FakeDatanode, heartbeat_until};
@@ -94,5 +95,30 @@ async fn three_datanodes_serve_three_replicas_and_a_broken_pipeline_is_replaced(
     });
     assert_eq!(forced.collect::<Vec<_>>(), [0, 0, 1]);
     assert!(!datanodes.iter().any(|d| d.pipelines.contains_key(&broken)));
+    server.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restarted_scm_defers_writers_until_its_known_datanodes_have_registered() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = start(&config(dir.path())).await;
+    let om = FakeOm::connect(&server).await;
+    for n in 1..=3 {
+        FakeDatanode::new(&server, n).await.register().await;
+    }
+    let planned = || async {
+        let pipelines = om.status().await.pipelines;
+        pipelines.into_iter().find(|it| it.members.len() == 3)
+    };
+    heartbeat_until("a pipeline that is not open", &mut [], planned).await;
+    server.shutdown().await;
+
+    let server = start(&config(dir.path())).await;
+    let om = FakeOm::connect(&server).await;
+    let exit = SetSafeModeRequest { on: false };
+    om.admin().set_safe_mode(exit).await.unwrap();
+    let (status, message) = om.allocate(Three, 1, None).await.unwrap_err();
+    assert_eq!(status, Status::SafeModeException, "{message}");
+    assert!(message.contains("still registering"), "{message}");
     server.shutdown().await;
 }
