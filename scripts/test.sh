@@ -47,9 +47,12 @@ run_slices() {
   local limit=$1 first=$2 ran=0 status=0
   SECONDS=0
   while ((ran < SLICES && SECONDS + (ran ? SECONDS / ran : 0) < limit)); do
-    nextest run --filterset "$long" --no-tests warn --partition "slice:$(((first + ran) % SLICES + 1))/$SLICES" || status=1
+    nextest run --filterset "$long" --no-tests warn --partition "slice:$(((first + ran) % SLICES + 1))/$SLICES" 2>&1 |
+      tee -a "$work/slices" || status=1
     ran=$((ran + 1))
   done
+  # Later slices push a failure far from the end of the output.
+  ((status == 0)) || grep -a -A 2 ' panicked at ' "$work/slices" | cut -c1-500 | awk '!seen[$0]++'
   echo "long tests: ran $ran of $SLICES slices in $SECONDS s"
   return $status
 }
