@@ -13,7 +13,7 @@ use super::choose::{self, ExcludeList};
 use super::local_ids::reserve_from;
 use crate::container::{Container, LifeCycleState};
 use crate::error::ScmError;
-use crate::node::{Health, OperationalState, REREGISTRATION_PERIOD};
+use crate::node::{Health, OperationalState};
 use crate::pipeline::Pipeline;
 use crate::state::ops::{AddContainer, Command, SequenceRange, sequence};
 use crate::state::rows::uuid_bytes;
@@ -196,7 +196,8 @@ impl Allocator {
     /// Returns the number of datanodes that this SCM has not heard from only because it has just started. Safe mode can end
     /// without them, and clients repeat only the requests that it refuses.
     fn expected_nodes(&self) -> usize {
-        if self.nodes.uptime(self.clock.monotonic()) >= REREGISTRATION_PERIOD {
+        let now = self.clock.monotonic();
+        if !self.invitations.expects_more(self.nodes.uptime(now), now) {
             return 0;
         }
         let nodes = self.cluster.node_views();

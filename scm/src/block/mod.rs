@@ -21,7 +21,7 @@ use crate::container::replicas::Replicas;
 use crate::epoch::Epochs;
 use crate::lock::Mutex;
 use crate::log::Log;
-use crate::node::Nodes;
+use crate::node::{Invitations, Nodes};
 use crate::safemode::SafeMode;
 use crate::state::machine::Store;
 use crate::survey::Prober;
@@ -35,6 +35,7 @@ pub(crate) struct Allocator {
     store: Arc<Store>,
     log: Arc<Log>,
     nodes: Arc<Nodes>,
+    invitations: Arc<Invitations>,
     replicas: Arc<Replicas>,
     work_queue: Arc<WorkQueue>,
     cluster: Arc<ClusterMap>,
@@ -64,6 +65,7 @@ impl Allocator {
         store: &Arc<Store>,
         log: &Arc<Log>,
         nodes: &Arc<Nodes>,
+        invitations: &Arc<Invitations>,
         replicas: &Arc<Replicas>,
         work_queue: &Arc<WorkQueue>,
         cluster: &Arc<ClusterMap>,
@@ -78,6 +80,7 @@ impl Allocator {
             store: store.clone(),
             log: log.clone(),
             nodes: nodes.clone(),
+            invitations: invitations.clone(),
             replicas: replicas.clone(),
             work_queue: work_queue.clone(),
             cluster: cluster.clone(),

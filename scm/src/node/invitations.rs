@@ -12,6 +12,8 @@ const CONCURRENT: usize = 8;
 /// After this time, a datanode that has not registered gives way to another. It exceeds the timeout of a
 /// registration, or a busy SCM would invite ever more.
 const VALIDITY: Duration = Duration::from_secs(30);
+/// Deadline: for this long after its start, or after the last wait for an invitation, SCM expects further datanodes.
+const REREGISTRATION_PERIOD: Duration = Duration::from_secs(15);
 
 #[derive(Debug, Default)]
 pub(crate) struct Invitations {
@@ -36,11 +38,11 @@ impl Invitations {
         is_invited
     }
 
-    /// Whether a datanode has had to wait within the `period` before `now`.
-    pub(crate) fn has_deferred(&self, period: Duration, now: Duration) -> bool {
-        self.last_deferral
-            .lock()
-            .is_some_and(|at| now < at + period)
+    /// Whether live datanodes may not have registered yet with an SCM that has run for `uptime`.
+    pub(crate) fn expects_more(&self, uptime: Duration, now: Duration) -> bool {
+        let deferred = *self.last_deferral.lock();
+        uptime < REREGISTRATION_PERIOD
+            || deferred.is_some_and(|at| now < at + REREGISTRATION_PERIOD)
     }
 
     pub(crate) fn end(&self, node: DatanodeId) {
@@ -57,11 +59,12 @@ mod tests {
     fn a_datanode_that_had_to_wait_is_expected_for_a_while() {
         let (invitations, now) = (Invitations::default(), Duration::from_secs(60));
         assert!((1..=CONCURRENT as u128).all(|n| invitations.invite(node_id(n), now)));
-        assert!(!invitations.has_deferred(VALIDITY, now));
+        assert!(invitations.expects_more(Duration::ZERO, now));
+        assert!(!invitations.expects_more(now, now));
         assert!(!invitations.invite(node_id(99), now));
         invitations.end(node_id(1));
         assert!(invitations.invite(node_id(99), now));
-        assert!(invitations.has_deferred(VALIDITY, now));
-        assert!(!invitations.has_deferred(VALIDITY, now + VALIDITY));
+        assert!(invitations.expects_more(now, now));
+        assert!(!invitations.expects_more(now, now + REREGISTRATION_PERIOD));
     }
 }

@@ -11,14 +11,9 @@ pub(crate) mod registry;
 pub(crate) mod report_order;
 pub(crate) mod uptime;
 
-use std::time::Duration;
-
 pub(crate) use absence::{Absence, OperationalState, is_decommission, is_maintenance};
 pub(crate) use commands::{CommandKey, NodeCommand};
 pub(crate) use health::Health;
 pub(crate) use invitations::Invitations;
 pub(crate) use rack::Rack;
 pub(crate) use registry::{NodeView, Nodes, Registration};
-
-/// Within this time after an SCM restart, or after the last wait for an invitation, all live datanodes have registered.
-pub(crate) const REREGISTRATION_PERIOD: Duration = Duration::from_secs(15);

@@ -305,6 +305,7 @@ impl Storage {
             &base.store,
             &base.log,
             &base.nodes,
+            &base.invitations,
             &base.replicas,
             &base.work_queue,
             &base.cluster,

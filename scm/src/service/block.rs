@@ -35,7 +35,7 @@ use crate::deleted_blocks::Deletions;
 use crate::epoch::Epochs;
 use crate::error::ScmError;
 use crate::log::Log;
-use crate::node::{Invitations, Nodes, REREGISTRATION_PERIOD, is_decommission};
+use crate::node::{Invitations, Nodes, is_decommission};
 use crate::pipeline::wire;
 use crate::safemode::SafeMode;
 use crate::state::machine::Store;
@@ -322,8 +322,7 @@ impl BlockService {
 
     fn awaits_reports(&self) -> bool {
         let now = self.clock.monotonic();
-        self.nodes.uptime(now) < REREGISTRATION_PERIOD
-            || self.invitations.has_deferred(REREGISTRATION_PERIOD, now)
+        self.invitations.expects_more(self.nodes.uptime(now), now)
     }
 
     async fn locations(

@@ -1,5 +1,8 @@
 //! Pipeline creation and replacement, and leaving safe mode.
 
+use std::sync::Arc;
+
+use ozone_common::clock::{Clock, ManualClock, SystemClock};
 use ozone_proto::hdds::LifeCycleState;
 use ozone_proto::hdds::ReplicationFactor::{One, Three};
 use ozone_proto::hdds::block::Status;
@@ -8,7 +11,7 @@ use ozone_proto::scm::command::Body;
 
 use crate::support::datanode::{FakeDatanode, heartbeat_until};
 use crate::support::om::{FakeOm, id, state_of};
-use crate::support::server::{TIMEOUT, config, start};
+use crate::support::server::{TIMEOUT, config, start, start_with};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_first_registration_opens_a_pipeline_and_ends_safe_mode() {
@@ -113,7 +116,8 @@ async fn a_restarted_scm_defers_writers_until_its_known_datanodes_have_registere
     heartbeat_until("a pipeline that is not open", &mut [], planned).await;
     server.shutdown().await;
 
-    let server = start(&config(dir.path())).await;
+    let clock = Arc::new(ManualClock::new(SystemClock::new().wall_ms()));
+    let server = start_with(&config(dir.path()), clock).await;
     let om = FakeOm::connect(&server).await;
     let exit = SetSafeModeRequest { on: false };
     om.admin().set_safe_mode(exit).await.unwrap();
