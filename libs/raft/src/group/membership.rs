@@ -83,11 +83,20 @@ impl Group {
     }
 
     /// Returns the voters and learners, sorted by name.
+    ///
+    /// A server describes itself as it is configured. It serves before the log records that: an OM that has moved from
+    /// loopback to a public address would otherwise send a joining host to 127.0.0.1.
     pub fn members(&self) -> Vec<Member> {
         let (stored, leader) = (self.membership(), self.leader().map(|peer| peer.id));
         let member = |(id, info): (&MemberId, &MemberInfo)| Member {
             id: id.0,
-            info: info.clone(),
+            info: match self.service.config().filter(|_| *id == self.me) {
+                Some(config) => MemberInfo {
+                    layout_version: info.layout_version,
+                    ..config.own.clone()
+                },
+                None => info.clone(),
+            },
             role: if leader == Some(id.0) {
                 MemberRole::Leader
             } else if has_joined(stored.membership().get_joint_config(), *id) {

@@ -14,6 +14,10 @@ pub(crate) fn id() -> Uuid {
 
 /// Starts member `at` of a service whose configuration lists the first `size` members.
 pub(crate) async fn serve(cluster: &mut Cluster, at: usize, size: usize) {
+    serve_clients_at(cluster, at, size, "").await;
+}
+
+async fn serve_clients_at(cluster: &mut Cluster, at: usize, size: usize, address: &str) {
     let mut others: Vec<_> = cluster
         .peers()
         .into_iter()
@@ -23,6 +27,7 @@ pub(crate) async fn serve(cluster: &mut Cluster, at: usize, size: usize) {
     let own = MemberInfo {
         name: format!("n{at}"),
         address: others.remove(at),
+        client_address: address.to_owned(),
         ..MemberInfo::default()
     };
     let config = ServiceConfig {
@@ -75,6 +80,19 @@ pub(crate) async fn wait_for_voters(cluster: &Cluster, voters: &[usize]) {
         .then_some(())
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_moved_member_names_its_new_address_before_the_log_does() {
+    let mut cluster = three().await;
+    cluster.wait_for(0, id(), "k59", "1").await;
+    for at in 0..3 {
+        cluster.members[at].stop().await;
+    }
+    serve_clients_at(&mut cluster, 0, 3, "moved:9862").await;
+    let first = async || cluster.members[0].group(id()).members().first().cloned();
+    let own = eventually("the members", first).await;
+    assert_eq!(own.info.client_address, "moved:9862");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -16,10 +16,8 @@ use crate::error::{OmError, Result, refuse};
 use crate::ops::operation::{LeaderOperation, Operation, RowBound, Serve, Visitor};
 use crate::replica::Replica;
 
-const RECORD_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Within this time, a running OM hears of its removal and exits. It needs its certificate for that.
 const REMOVAL_NOTICE: Duration = Duration::from_secs(3);
-const RECORD_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Operation for ServiceListRequest {
     type Reply = ServiceListResponse;
@@ -37,22 +35,9 @@ impl Operation for ServiceListRequest {
 
 impl LeaderOperation for ServiceListRequest {
     async fn serve(&self, ctx: &Serve<'_>) -> Result<Self::Reply> {
-        let list = || {
-            ctx.leader
-                .group
-                .members()
-                .into_iter()
-                .filter_map(service_info)
-        };
-        // The founder of a group serves just before it has recorded its own address.
-        let recorded = async {
-            while list().next().is_none() {
-                ctx.leader.clock.sleep(RECORD_POLL_INTERVAL).await;
-            }
-        };
-        let _ = Box::pin(tokio::time::timeout(RECORD_TIMEOUT, recorded)).await;
+        let members = ctx.leader.group.members().into_iter();
         Ok(ServiceListResponse {
-            service_info: list().collect(),
+            service_info: members.filter_map(service_info).collect(),
             encrypts: Some(true),
             ..Default::default()
         })
