@@ -161,12 +161,12 @@ async fn dispatch<E: From<MirrorError>>(
                 Meter::new(ends.bandwidth),
             );
             let round = if matches!(command, MirrorCommand::Import(_)) {
-                Box::pin(store::import(&ends.from, &to, &meter)).await?
+                take_over(|| store::import(&ends.from, &to, &meter)).await?
             } else if is_store(&ends.from) {
-                Box::pin(store::restore(&ends.from, earlier_round, &to, &meter)).await?
+                take_over(|| store::restore(&ends.from, earlier_round, &to, &meter)).await?
             } else {
                 let target = open(&ends.from, ends.from_conf.as_deref()).await?;
-                Box::pin(recovery::restore(&target, &to, &meter)).await?
+                take_over(|| recovery::restore(&target, &to, &meter)).await?
             };
             meter.report(&round)?;
             round.omitted
@@ -177,13 +177,8 @@ async fn dispatch<E: From<MirrorError>>(
         } => {
             let target = open(&ends.from, ends.from_conf.as_deref()).await?;
             let source = open(&ends.to, ends.to_conf.as_deref()).await?;
-            Box::pin(recovery::fail_back(
-                &target,
-                &source,
-                *discard_changes,
-                ends.bandwidth,
-            ))
-            .await?
+            take_over(|| recovery::fail_back(&target, &source, *discard_changes, ends.bandwidth))
+                .await?
         }
         MirrorCommand::Failover { target, force } => {
             let target = open(target, None).await?;
@@ -203,6 +198,20 @@ async fn dispatch<E: From<MirrorError>>(
     })
 }
 
+/// Repeats `attempt` until it has claimed its target, or fails for another reason.
+///
+/// A server completes the last request of a killed command, and may do so after the next command has inspected the target.
+/// The first update of the next command then fails, and it inspects again, as if it had started later. Once an update has
+/// succeeded, all older requests are void: a conflict then means a live rival, and ends the command.
+async fn take_over<T, F: Future<Output = Result<T>>>(attempt: impl Fn() -> F) -> Result<T> {
+    loop {
+        match Box::pin(attempt()).await {
+            Err(MirrorError::StaleClaim(_)) => {}
+            outcome => return outcome,
+        }
+    }
+}
+
 /// Without `target`, the rounds go to a store.
 async fn mirror(
     source: &Bucket,
@@ -212,8 +221,9 @@ async fn mirror(
     options: StoreOptions,
 ) -> Result<u64> {
     warn_of_settings(source).await?;
+    let mut follows_success = false;
     loop {
-        let round = async {
+        let round = || async {
             match target {
                 Some(target) => {
                     let mut receiver = Receiver::inspect(target, Origin::of(source).await?).await?;
@@ -229,7 +239,13 @@ async fn mirror(
                 }
             }
         };
-        let pause = match (round.await, every) {
+        let outcome = match follows_success {
+            // No older request can be valid, so the mirror yields to the failover or the rival that it meets.
+            true => round().await,
+            false => take_over(round).await,
+        };
+        follows_success = outcome.is_ok();
+        let pause = match (outcome, every) {
             (Ok(_), Some(pause)) => pause,
             (Err(error), Some(pause)) if !error.is_final() => {
                 eprintln!("ozone: the round has failed, and will be resumed: {error}");

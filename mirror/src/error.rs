@@ -17,6 +17,9 @@ pub enum MirrorError {
         "the snapshot {0} of this round is gone, probably because another `ozone mirror` has taken over: see `ozone mirror status`"
     )]
     Overtaken(String),
+    /// The target has changed between its inspection and the first update, which would have fenced other processes off.
+    #[error(transparent)]
+    StaleClaim(Box<Self>),
     /// The restore of the last complete round has not succeeded.
     #[error("cannot roll {bucket} back: {reason}")]
     Rollback {
@@ -66,16 +69,19 @@ impl MirrorError {
     pub(crate) fn om_status(&self) -> Option<Status> {
         match self {
             Self::Client(error) => error.om_status(),
+            Self::StaleClaim(error) => error.om_status(),
             _ => None,
         }
     }
 
     /// Whether a continuous mirror gives up.
     pub(crate) fn is_final(&self) -> bool {
-        matches!(self, Self::Refused(_) | Self::Output(_))
-            || matches!(
-                self.om_status(),
-                Some(Status::Fenced | Status::PermissionDenied | Status::InvalidBucketState)
-            )
+        matches!(
+            self,
+            Self::Refused(_) | Self::StaleClaim(_) | Self::Output(_)
+        ) || matches!(
+            self.om_status(),
+            Some(Status::Fenced | Status::PermissionDenied | Status::InvalidBucketState)
+        )
     }
 }

@@ -118,10 +118,18 @@ pub(crate) async fn fail_back(
         rewind(&mut primary, &origin, common, discards_changes).await?;
     }
     let mut receiver = Receiver::inspect(source, origin).await?;
+    if primary.is_claimed() {
+        // A failover since the rewind must end this command, not restart it.
+        receiver.fence = primary;
+    }
     eprintln!(
         "ozone: {source} is read-only until the failback ends; `ozone mirror failover` on it gives up"
     );
-    catch_up(target, &mut receiver, bandwidth).await?;
+    // A killed attempt that has frozen the target may still record its last round there. This attempt must void that request
+    // before a further round deletes the snapshots of that one.
+    if before.phase() != MirrorPhase::Frozen {
+        catch_up(target, &mut receiver, bandwidth).await?;
+    }
     standby.enter(MirrorPhase::Frozen).await?;
     let sent = catch_up(target, &mut receiver, bandwidth).await?;
 

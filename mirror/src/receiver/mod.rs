@@ -112,10 +112,7 @@ impl<'a> Receiver<'a> {
             id: id_of([&identity, &origin.identity]),
             root: objects.bucket_dir(&bucket.volume, &bucket.name).await?,
             keeps_versions: Versioning::find(&info.settings).is_some(),
-            fence: Fence {
-                bucket,
-                state: info.mirror.map(|it| *it),
-            },
+            fence: Fence::new(bucket, info.mirror),
             origin,
         })
     }
@@ -255,6 +252,13 @@ async fn create(bucket: &Bucket, template: &BucketInfo) -> Result<BucketInfo> {
         settings,
         ..Default::default()
     };
-    objects.create_bucket_with(info).await?;
-    bucket.info().await
+    match objects.create_bucket_with(info).await {
+        Ok(()) => bucket.info().await,
+        // The request of a killed command may have been faster. An unfinished clone has the name too, but stays hidden.
+        Err(error) if error.om_status() == Some(Status::BucketAlreadyExists) => {
+            let found = if_found(objects.info_bucket(&bucket.volume, &bucket.name).await)?;
+            Ok(found.ok_or(error)?)
+        }
+        Err(error) => Err(error.into()),
+    }
 }

@@ -1,7 +1,7 @@
 //! The state of a target in its OM. Each update fails if another process has made one since this one has read it.
 
 use ozone_client::proto::{MirrorPhase, MirrorRound, MirrorState};
-use ozone_client::wire::om::{CreateSnapshotRequest, UpdateMirrorRequest};
+use ozone_client::wire::om::{CreateSnapshotRequest, Status, UpdateMirrorRequest};
 use ozone_client::wire::restore::{RestoreSnapshotRequest, RestoreState};
 
 use crate::bucket::{Bucket, if_found};
@@ -12,9 +12,23 @@ pub(crate) struct Fence<'a> {
     pub(crate) bucket: &'a Bucket,
     /// `None` for an ordinary or missing bucket.
     pub(crate) state: Option<MirrorState>,
+    /// Whether an update has succeeded.
+    is_claimed: bool,
 }
 
 impl<'a> Fence<'a> {
+    pub(super) fn new(bucket: &'a Bucket, state: Option<Box<MirrorState>>) -> Self {
+        Self {
+            bucket,
+            state: state.map(|it| *it),
+            is_claimed: false,
+        }
+    }
+
+    pub(crate) fn is_claimed(&self) -> bool {
+        self.is_claimed
+    }
+
     pub(crate) async fn read(bucket: &'a Bucket) -> Result<Self> {
         let info = if_found(
             bucket
@@ -23,19 +37,12 @@ impl<'a> Fence<'a> {
                 .bucket_properties(&bucket.volume, &bucket.name)
                 .await,
         )?;
-        Ok(Self {
-            bucket,
-            state: info.and_then(|it| it.mirror).map(|it| *it),
-        })
+        Ok(Self::new(bucket, info.and_then(|it| it.mirror)))
     }
 
     /// Fails if the cluster of a missing bucket would refuse the mirror because of its user.
     pub(super) async fn probe(bucket: &'a Bucket) -> Result<()> {
-        let mut fence = Self {
-            bucket,
-            state: None,
-        };
-        match fence.set(None).await {
+        match Self::new(bucket, None).set(None).await {
             Err(MirrorError::Client(error)) if error.is_not_found() => Ok(()),
             outcome => outcome,
         }
@@ -124,7 +131,13 @@ impl<'a> Fence<'a> {
             state,
             snapshot,
         };
-        self.state = self.bucket.client.objects().update_mirror(request).await?;
+        self.state = match self.bucket.client.objects().update_mirror(request).await {
+            Err(error) if !self.is_claimed && error.om_status() == Some(Status::Fenced) => {
+                return Err(MirrorError::StaleClaim(Box::new(error.into())));
+            }
+            updated => updated?,
+        };
+        self.is_claimed = true;
         Ok(())
     }
 

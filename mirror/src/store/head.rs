@@ -11,7 +11,7 @@ use uuid::Uuid;
 use super::connection::Store;
 use super::format::Manifest;
 use super::packs::{self, Packer};
-use crate::error::Result;
+use crate::error::{MirrorError, Result};
 
 const NAME: &str = "ozone-mirror";
 /// The SHA-256 of the manifest follows, and then the manifest.
@@ -70,7 +70,9 @@ impl Head {
         self.manifest.writer = Uuid::new_v4().to_string();
         let first = self.manifest.epoch << 32;
         let unrecorded = *self.manifest.unrecorded_from.get_or_insert(first)..first;
-        self.write().await?;
+        if !self.try_write().await? {
+            return Err(MirrorError::StaleClaim(Box::new(self.taken_over())));
+        }
         if self.manifest.complete.is_none()
             && self
                 .put(if_match(Some(format!("\"{:032}\"", 0))))
@@ -96,19 +98,30 @@ impl Head {
     }
 
     pub(super) async fn write(&mut self) -> Result<()> {
+        match self.try_write().await? {
+            true => Ok(()),
+            false => Err(self.taken_over()),
+        }
+    }
+
+    fn taken_over(&self) -> MirrorError {
+        self.store
+            .refusal("has been taken over by another mirror: run only one at a time")
+    }
+
+    /// Returns false if another process has made an update.
+    async fn try_write(&mut self) -> Result<bool> {
         if let Some(next) = self.put(self.condition.clone()).await? {
             self.condition = next;
-            return Ok(());
+            return Ok(true);
         }
         // A request that is repeated after a lost reply conflicts with itself.
         let current = Self::read(self.store.clone()).await?;
         if current.encode() != self.encode() {
-            return Err(self
-                .store
-                .refusal("has been taken over by another mirror: run only one at a time"));
+            return Ok(false);
         }
         self.condition = current.condition;
-        Ok(())
+        Ok(true)
     }
 
     /// Returns the condition for the next update, or `None` if this one does not hold.

@@ -1,5 +1,6 @@
 //! `ozone mirror` between buckets, and with S3 stores.
 
+mod late_requests;
 mod objects;
 mod recovery;
 mod rounds;
