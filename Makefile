@@ -147,9 +147,11 @@ soak: root tools test-binaries long-test upgrade-test erasure-test
 	ROUNDS=$${ROUNDS:-50} cargo test -p ozone-tests --test servers --test mount -- \
 	  durability:: write_back:: inline_packing:: --test-threads=1 --nocapture
 	cargo test -p ozone-tests --test servers -- admin::stripes:: --ignored
+	MINUTES=5 cargo test -p ozone-tests --test servers -- slow_quorums:: --include-ignored --test-threads=1 --nocapture
 	LOST_HOSTS=4 cargo test -p ozone-tests --test servers -- installation:: --include-ignored --test-threads=1
 	FILES=$${FILES:-100000} cargo test -p ozone-tests --test mount -- many_files:: --test-threads=1 --nocapture
 	TREE_FILES=$${TREE_FILES:-1000000} cargo test -p ozone-tests --test mount -- cached_trees:: --test-threads=1 --nocapture
+	OUTAGE=$${OUTAGE:-120} cargo test -p ozone-tests --test mount -- waiting::programs --test-threads=1
 	LOCK_ROUNDS=$${LOCK_ROUNDS:-500} cargo test -p ozone-tests --test mount -- locks:: --test-threads=1 --nocapture
 	RECORDS=$${RECORDS:-3000} cargo test -p ozone-tests --test mount -- shared_content:: --test-threads=1
 	JOBS=$${JOBS:-10000} cargo test -p ozone-tests --test mount -- shared_names:: --test-threads=1 --nocapture

@@ -56,6 +56,8 @@ pub struct ClientConfig {
     pub om_deadline: Duration,
     /// Total time for a call as long as no OM has ever replied. Interactive commands set a shorter one than a mount.
     pub first_deadline: Duration,
+    /// How long reads and drafts wait for unreachable datanodes. An attempt that has begun is not cut short.
+    pub data_deadline: Duration,
     /// Timeout for establishing a connection.
     pub connect_timeout: Duration,
     /// Opens connections to servers.
@@ -83,6 +85,8 @@ impl ClientConfig {
             read_ahead: 16 << 20,
             om_deadline: Duration::from_secs(60),
             first_deadline: Duration::from_secs(60),
+            // A gateway must answer before its clients give up, which AWS SDKs do after 60 s.
+            data_deadline: Duration::from_secs(30),
             connect_timeout: Duration::from_secs(5),
             net: TcpNet::shared(),
             identity: ClientIdentity::Plaintext,

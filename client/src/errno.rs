@@ -17,8 +17,7 @@ impl ClientError {
             Self::Names(error) => of_name(error),
             Self::Config(_) => libc::EINVAL,
             Self::Unavailable { .. }
-            | Self::ChecksumMismatch { .. }
-            | Self::ReplicasLagging { .. }
+            | Self::Lost { .. }
             | Self::SessionExpired
             | Self::Unknown { .. }
             | Self::Protocol { .. }

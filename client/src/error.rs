@@ -56,23 +56,15 @@ pub enum ClientError {
         /// The last failure seen while waiting.
         reason: String,
     },
-    /// All replicas failed, at least one with corrupt data.
-    #[error("block {block}: no replica passed checksum verification ({})", replicas.join(", "))]
-    ChecksumMismatch {
+    /// Too few copies are intact, even with those that are unreachable.
+    #[error(
+        "block {block} is lost ({reason}): `ozone admin fsck --deep` lists the files to restore"
+    )]
+    Lost {
         /// `container:local`.
         block: String,
-        /// The error of each replica.
-        replicas: Vec<String>,
-    },
-    /// No replica can serve the committed data yet, but at least one may catch up.
-    #[error("block {block}: no replica has the committed data yet ({})", replicas.join(", "))]
-    ReplicasLagging {
-        /// `container:local`.
-        block: String,
-        /// The error of each replica.
-        replicas: Vec<String>,
-        /// Whether a replica is replaying its Raft log.
-        replaying: bool,
+        /// The error of each copy.
+        reason: String,
     },
     /// The OM may have received a change, and did not reply.
     #[error("the outcome of the change is unknown: {reason}")]
@@ -129,6 +121,30 @@ impl ClientError {
     /// Whether an ACL or a policy has refused the request, rather than a rule for owners or administrators.
     pub fn is_missing_right(&self) -> bool {
         matches!(self, Self::Om { status: Status::PermissionDenied, message } if message.contains(MISSING_RIGHT))
+    }
+
+    /// Whether a retry may succeed once servers or the network recover.
+    pub fn is_transient(&self) -> bool {
+        match self {
+            Self::Unavailable { .. }
+            | Self::NoOm { .. }
+            | Self::Timeout { .. }
+            | Self::SessionExpired => true,
+            Self::Datanode { result, .. } => {
+                *result != datanode::Result::RangeTrimmed && self.errno() == libc::EIO
+            }
+            Self::Om { status, .. } => matches!(
+                status,
+                Status::NotLeader
+                    | Status::OmNotInitialized
+                    | Status::RatisError
+                    | Status::ScmInSafeMode
+                    | Status::KeyAllocationError
+                    | Status::SessionExpired
+                    | Status::Timeout
+            ),
+            _ => false,
+        }
     }
 
     /// Whether the error maps to `ENOSPC`.
@@ -190,18 +206,7 @@ impl From<BlockError> for ClientError {
                 after_ms,
                 reason,
             },
-            BlockError::ChecksumMismatch { block, replicas } => {
-                Self::ChecksumMismatch { block, replicas }
-            }
-            BlockError::ReplicasLagging {
-                block,
-                replicas,
-                replaying,
-            } => Self::ReplicasLagging {
-                block,
-                replicas,
-                replaying,
-            },
+            BlockError::Lost { block, reason } => Self::Lost { block, reason },
             BlockError::Protocol { from, what } => Self::Protocol { from, what },
         }
     }

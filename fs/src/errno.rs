@@ -36,28 +36,7 @@ impl FsError {
 
     /// Whether a retry may succeed once servers or the network recover.
     pub(crate) fn is_transient(&self) -> bool {
-        let Self::Client(error) = self else {
-            return false;
-        };
-        match error {
-            ClientError::Unavailable { .. }
-            | ClientError::NoOm { .. }
-            | ClientError::Timeout { .. }
-            | ClientError::ReplicasLagging { .. }
-            | ClientError::SessionExpired => true,
-            ClientError::Datanode { .. } => self.is(Errno::EIO),
-            ClientError::Om { status, .. } => matches!(
-                status,
-                Status::NotLeader
-                    | Status::OmNotInitialized
-                    | Status::RatisError
-                    | Status::ScmInSafeMode
-                    | Status::KeyAllocationError
-                    | Status::SessionExpired
-                    | Status::Timeout
-            ),
-            _ => false,
-        }
+        matches!(self, Self::Client(error) if error.is_transient())
     }
 
     /// Whether the OM refused a buffered change because another client came first.

@@ -121,6 +121,7 @@ impl From<OfsError> for RemoteError {
 
 fn exception_of(error: &ClientError) -> Exception {
     match error {
+        _ if error.is_transient() => Exception::Unavailable,
         ClientError::Om { status, .. } => match status {
             Status::PermissionDenied | Status::AccessDenied => Exception::AccessControl,
             Status::Stale => Exception::FileNotFound,
@@ -129,22 +130,11 @@ fn exception_of(error: &ClientError) -> Exception {
             | Status::InvalidKeyName
             | Status::InvalidBucketName
             | Status::InvalidVolumeName => Exception::IllegalArgument,
-            Status::NotLeader
-            | Status::ScmInSafeMode
-            | Status::OmNotInitialized
-            | Status::Timeout => Exception::Unavailable,
-            Status::InternalError | Status::MetadataError | Status::RatisError => {
-                Exception::Internal
-            }
+            Status::InternalError | Status::MetadataError => Exception::Internal,
             _ => Exception::Io,
         },
         ClientError::Names(_) => Exception::IllegalArgument,
         ClientError::Unknown { .. } => Exception::UnknownOutcome,
-        ClientError::Unavailable { .. }
-        | ClientError::NoOm { .. }
-        | ClientError::Timeout { .. }
-        | ClientError::ReplicasLagging { .. }
-        | ClientError::SessionExpired => Exception::Unavailable,
         _ => Exception::Internal,
     }
 }

@@ -10,13 +10,16 @@ use clap::Args;
 use ozone_client::{Client, ClientConfig};
 use ozone_common::config::{Config, HostPort, om_nodes};
 use ozone_fs::MountOptions;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
-use crate::daemon::with_wait_notice;
+use crate::notices::Notices;
 use crate::{monitoring, mount_helper, signals};
 
 /// How long a mount in progress gets to complete after a stop signal.
 const MOUNT_GRACE: Duration = Duration::from_secs(2);
+
+/// Pacing: how long mount(8) waits for an OM with `bg`.
+const FOREGROUND_TIME: Duration = Duration::from_secs(5);
 
 /// Default port of the OM.
 const OM_PORT: u16 = 9862;
@@ -56,9 +59,11 @@ pub(crate) async fn run(args: MountArgs, config: Config) -> Result<()> {
     if !path.is_empty() {
         options.subdir = format!("{path}/{}", options.subdir);
     }
-    client.om_deadline = options.om_deadline();
-    client.follower_reads = options.follower_reads.unwrap_or(client.follower_reads);
-    let client = connect(client).await?;
+    if options.background {
+        // Later, no terminal shows the error.
+        ozone_fs::check(&args.mountpoint, &options).await?;
+    }
+    let client = connect(options.client_config(client), &options).await?;
     let monitored = Arc::new(OnceLock::new());
     let _monitoring = match options.metrics.clone() {
         Some(address) => {
@@ -78,18 +83,16 @@ pub(crate) async fn run(args: MountArgs, config: Config) -> Result<()> {
     };
     let mounted = mounted?;
     let mounted = monitored.get_or_init(|| mounted);
-    let stop_requested = stop_requested || !mount_helper::report_mounted();
+    let stop_requested = stop_requested || !mount_helper::release();
     let stop = async {
         if !stop_requested {
             signals.recv().await;
         }
     };
-    let ended = tokio::select! {
+    tokio::select! {
         ended = mounted.wait() => ended.map_err(Error::from),
         () = stop => signals::unmount(mounted, &mut signals).await,
-    };
-    client.close().await;
-    ended
+    }
 }
 
 /// Splits `OM:/PATH`, `OM/PATH` or `ofs://OM/PATH`. The path may be missing.
@@ -112,17 +115,31 @@ fn om_addresses(list: &str, config: &Config) -> Result<Vec<String>> {
 }
 
 /// Connects, and prints a notice while the OM is unreachable. An OM may start later than its mounts.
-async fn connect(config: ClientConfig) -> Result<Client> {
-    let (servers, limit) = (
-        config.om.join(", "),
-        config.om_deadline.min(config.first_deadline),
+async fn connect(config: ClientConfig, options: &MountOptions) -> Result<Client> {
+    let _notices = Notices::start();
+    let unlimited = options.background.then_some(Duration::MAX);
+    let (began, limit) = (
+        Instant::now(),
+        options.retry.or(unlimited).unwrap_or_default(),
     );
-    let announce = || {
-        eprintln!(
-            "ozone: waiting for an OM at {servers}, for {} s at most: is it running there?",
-            limit.as_secs()
-        );
-    };
-    let connected = with_wait_notice(Client::connect(config), announce).await;
-    Ok(connected?)
+    let mut connecting = pin!(async {
+        loop {
+            match Client::connect(config.clone()).await {
+                Err(error) if error.is_transient() && began.elapsed() < limit => {
+                    tracing::warn!(%error, "not mounted yet: retrying");
+                }
+                connected => return connected,
+            }
+        }
+    });
+    if options.background {
+        if let Ok(connected) = timeout(FOREGROUND_TIME, &mut connecting).await {
+            return Ok(connected?);
+        }
+        eprintln!("ozone: the filesystem will be mounted when an OM answers");
+        if !mount_helper::release() {
+            bail!("interrupted before the mount completed");
+        }
+    }
+    Ok(connecting.await?)
 }

@@ -3,6 +3,7 @@
 //! The helper starts `ozone mount` and returns once the filesystem is mounted. Until then both belong to the same
 //! terminal: errors of `ozone mount` appear there, and Ctrl-C ends both. `ozone mount` then moves to a session of its
 //! own, logs to its standard output, and writes one byte to its standard input, a pipe that the helper reads.
+//! With `bg` it does so early, if no OM answers.
 
 use std::ffi::{OsStr, OsString};
 use std::fmt::Display;
@@ -13,6 +14,7 @@ use std::os::unix::fs::MetadataExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, ExitStatus, Stdio};
+use std::sync::LazyLock;
 
 use clap::Parser;
 use nix::sched::{CloneFlags, setns, unshare};
@@ -271,17 +273,16 @@ fn stderr_is_journal() -> bool {
         .is_ok_and(|stderr| journal == format!("{}:{}", stderr.dev(), stderr.ino()))
 }
 
-/// Reports a successful mount to the helper that started this process, if any, and detaches from it. Returns false if
-/// the helper has exited, in which case the caller must unmount.
-pub(crate) fn report_mounted() -> bool {
-    if std::env::var_os(HELPER_ENV).is_none() {
-        return true;
-    }
-    let detached = detach();
-    if let Err(error) = &detached {
-        tracing::warn!(%error, "cannot report the mount to mount.ozone: unmounting");
-    }
-    detached.is_ok()
+/// Lets the helper that started this process, if any, exit with success, and detaches from it. Returns false if the
+/// helper has exited before, in which case the caller must not stay mounted. Idempotent.
+pub(crate) fn release() -> bool {
+    static IS_RELEASED: LazyLock<bool> = LazyLock::new(|| {
+        let warn = |error: &io::Error| {
+            tracing::warn!(%error, "cannot report the mount to mount.ozone: unmounting");
+        };
+        std::env::var_os(HELPER_ENV).is_none() || detach().inspect_err(warn).is_ok()
+    });
+    *IS_RELEASED
 }
 
 fn detach() -> io::Result<()> {

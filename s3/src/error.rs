@@ -181,11 +181,7 @@ pub(crate) fn to_s3_error(error: ClientError) -> S3Error {
     let ClientError::Om { status, .. } = &error else {
         tracing::warn!(%error, "request to the cluster failed");
         return match error {
-            ClientError::Unavailable { .. }
-            | ClientError::ReplicasLagging { .. }
-            | ClientError::NoOm { .. }
-            | ClientError::Timeout { .. }
-            | ClientError::SessionExpired => error_with_message(C::ServiceUnavailable, message),
+            _ if error.is_transient() => error_with_message(C::ServiceUnavailable, message),
             ClientError::Input { .. } => error_with_message(C::IncompleteBody, message),
             ClientError::Unknown { .. } => {
                 let mut error = error_with_message(C::InternalError, message);
@@ -251,9 +247,7 @@ pub(crate) fn to_s3_error(error: ClientError) -> S3Error {
         S::InvalidPart => C::InvalidPart,
         S::InvalidPartOrder => C::InvalidPartOrder,
         S::NotSupportedOperation => C::NotImplemented,
-        S::ScmInSafeMode | S::Timeout | S::RatisError | S::KeyAllocationError => {
-            C::ServiceUnavailable
-        }
+        _ if error.is_transient() => C::ServiceUnavailable,
         _ => C::InternalError,
     };
     error_with_message(code, message)

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ozone_blockio::extents::{end_of, part};
-use ozone_blockio::{BlockRange, LocatedBlock};
+use ozone_blockio::{BlockError, BlockRange, LocatedBlock};
 use ozone_common::checksum::crc32c;
 use ozone_proto::namespace::{Extent, GetExtentsResponse, extent::Source};
 
@@ -41,7 +41,7 @@ pub(super) struct ExtentMap {
     cached: Range<u64>,
     extents: Vec<Extent>,
     /// By block, and by the file offset at which a page starts: a token may cover only the extents of its page.
-    locations: BTreeMap<(u64, u64, u64), Option<Arc<LocatedBlock>>>,
+    locations: BTreeMap<(u64, u64, u64), Result<Arc<LocatedBlock>, BlockError>>,
 }
 
 impl Default for ExtentMap {
@@ -113,11 +113,9 @@ impl ExtentMap {
         self.cached.end = end;
         for location in &response.locations {
             // Only reads of this block fail. The rest of the file stays readable.
-            let located = LocatedBlock::new(location)
-                .inspect_err(|error| tracing::warn!(%error, "block has no usable location: reads of it will fail"));
             self.locations.insert(
                 (location.container, location.local, border),
-                located.ok().map(Arc::new),
+                LocatedBlock::new(location).map(Arc::new),
             );
         }
         Ok(())
@@ -162,12 +160,10 @@ impl ExtentMap {
                     (block.container, block.local, 0)
                         ..=(block.container, block.local, extent.file_offset),
                 );
-                let location = pages
-                    .next_back()
-                    .and_then(|(_, location)| location.as_ref());
+                let location = pages.next_back().map(|(_, location)| location);
                 let missing = || ClientError::unavailable(name(), "no replica is known");
                 Ok(Piece::Block(BlockRange {
-                    location: location.ok_or_else(missing)?.clone(),
+                    location: location.ok_or_else(missing)?.clone()?,
                     offset: block.offset,
                     length,
                     bcsid: block.bcsid,

@@ -7,6 +7,7 @@ mod key_pin;
 mod pool;
 mod read_ahead;
 mod reader;
+mod retries;
 mod space;
 mod writer;
 
@@ -34,6 +35,7 @@ pub use reader::FileReader;
 pub use writer::{FileWriter, SessionAllocator};
 
 pub(crate) use pool::{BlockPool, PoolKey};
+pub(crate) use retries::Retries;
 
 /// Prefetch budget of all readers of a client, in KiB.
 const READ_AHEAD_KIB: usize = 256 << 10;
@@ -85,6 +87,11 @@ impl Data {
             namespace: self.namespace.clone(),
             env,
         }
+    }
+
+    /// Begins the attempts at one read or write.
+    pub(crate) fn retries(&self) -> Retries {
+        Retries::new(self.env.config.data_deadline)
     }
 
     /// Returns the client's time in milliseconds since the epoch.

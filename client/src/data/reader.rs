@@ -1,6 +1,6 @@
 //! Reads a file: the extent map from the OM, the data from the datanodes.
 //!
-//! Only holes read as zeros. Unavailable data is an error, and a read is short only at the end of the file.
+//! Only holes read as zeros. A read waits for unreachable data, and is short only at the end of the file.
 //!
 //! Compaction moves data without a new data version and without an invalidation. The bytes at an address never change, so
 //! a stale map gives the right data or an error. After an error, the reader fetches the map again.
@@ -16,13 +16,12 @@ use ozone_blockio::{BlockReader, join};
 use ozone_proto::namespace::{GetExtentsRequest, GetExtentsResponse, Inode, InodeRef};
 use ozone_proto::om::Status;
 use parking_lot::Mutex;
-use tokio::time::Instant;
 
-use super::DataEnv;
 use super::cache::{self, PageStore, Pages};
 use super::extent_map::{ExtentMap, Piece};
 use super::key_pin::KeyPin;
 use super::read_ahead::{self, Delay, Part, ReadAhead};
+use super::{DataEnv, Retries};
 use crate::namespace::{Namespace, location_of};
 use crate::{ClientError, Result};
 
@@ -37,10 +36,6 @@ const MAX_CONCURRENT_FETCHES: usize = 16;
 const MAX_CHANGES: u32 = 10;
 /// Maximum attempts to read a range whose data keeps moving.
 const MAX_MOVES: u32 = 32;
-/// How long a read waits for lagging replicas, and for replicas that report a log replay; and its retry interval.
-const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
-const REPLAY_TIMEOUT: Duration = Duration::from_secs(60);
-const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 static ZEROS: [u8; 64 << 10] = [0; 64 << 10];
 
@@ -65,6 +60,7 @@ struct Shared {
     pages: Option<Arc<dyn PageStore>>,
     namespace: Namespace,
     purpose: Purpose,
+    deadline: Duration,
     state: Mutex<State>,
     read_ahead: Mutex<ReadAhead>,
     /// Prevents concurrent reads from fetching the same part of the map.
@@ -152,6 +148,7 @@ impl FileReader {
             pages: env.pages.clone(),
             namespace,
             purpose,
+            deadline: env.config.data_deadline,
             state: Mutex::new(state),
             read_ahead: Mutex::new(read_ahead),
             fetch_lock: tokio::sync::Mutex::default(),
@@ -240,15 +237,22 @@ impl FileReader {
     }
 
     async fn part(&self, part: Part) -> Result<Vec<Bytes>> {
-        match part {
-            Part::Direct(range) => self.shared.clone().read_range(range).await,
+        let mut retries = Retries::new(self.shared.deadline);
+        let range = match part {
+            Part::Direct(range) => range,
             Part::Prefetched { fetch, start, want } => {
                 let data = fetch.await.ok();
                 match data.and_then(|data| read_ahead::slice(&data, start, &want)) {
-                    Some(pieces) => Ok(pieces),
-                    // A failed prefetch is retried by the read that needs the data.
-                    None => self.shared.clone().read_range(want).await,
+                    Some(pieces) => return Ok(pieces),
+                    // Only the read that needs the data waits for it.
+                    None => want,
                 }
+            }
+        };
+        loop {
+            match self.shared.clone().read_range(range.clone()).await {
+                Ok(data) => return Ok(data),
+                Err(error) => retries.pause(error).await?,
             }
         }
     }
@@ -257,7 +261,6 @@ impl FileReader {
 impl Shared {
     /// Reads a range. The result is shorter only if the file was truncated.
     async fn read_range(self: Arc<Self>, range: Range<u64>) -> Result<Vec<Bytes>> {
-        let began = Instant::now();
         // The sources that have failed, and the newest generation at that time.
         let mut failed: Option<(Vec<[u64; 3]>, u64)> = None;
         let mut moves = 0;
@@ -274,10 +277,7 @@ impl Shared {
                 Some((same, newest)) if *same == sources || moves >= MAX_MOVES => {
                     // Only a map that was fetched after the failure proves that the data has not moved.
                     if generation > *newest {
-                        if began.elapsed() >= retry_timeout(&error) {
-                            return Err(self.state.lock().refresh_error.clone().unwrap_or(error));
-                        }
-                        tokio::time::sleep(RETRY_INTERVAL).await;
+                        return Err(self.state.lock().refresh_error.clone().unwrap_or(error));
                     }
                 }
                 // The OM has failed, after retries of its own.
@@ -498,15 +498,6 @@ impl Shared {
         state.generation += 1;
         self.read_ahead.lock().clear();
         self.blocks.close_files();
-    }
-}
-
-/// Returns how long to retry a read after this error.
-fn retry_timeout(error: &ClientError) -> Duration {
-    match error {
-        ClientError::ReplicasLagging { replaying, .. } if *replaying => REPLAY_TIMEOUT,
-        ClientError::ReplicasLagging { .. } => CATCH_UP_TIMEOUT,
-        _ => Duration::ZERO,
     }
 }
 

@@ -14,7 +14,7 @@ use ozone_proto::om::om_response::Body as Response;
 use ozone_proto::om::{PatchKeyRequest, PutKeyRequest, PutKeyResponse, Status};
 
 use super::{S3Key, Upload, call_until_resolved};
-use crate::data::inline_extents;
+use crate::data::{Retries, inline_extents};
 use crate::{ClientError, FileReader, Result};
 
 /// Bytes of memory at which the writes go to blocks, and the size of a read when the draft is copied.
@@ -145,11 +145,25 @@ impl Draft {
         for extent in written {
             let data = match &extent.source {
                 Some(Source::Inline(inline)) => inline.data.clone(),
-                _ => self.upload.block_writer().await?.read_back(&extent).await?,
+                _ => self.read_back(&extent).await?,
             };
             content[(extent.file_offset - offset) as usize..][..data.len()].copy_from_slice(&data);
         }
         Ok(content.into())
+    }
+
+    async fn read_back(&mut self, extent: &Extent) -> Result<Bytes> {
+        let mut retries = self.retries();
+        loop {
+            match self.upload.block_writer().await?.read_back(extent).await {
+                Ok(data) => return Ok(data),
+                Err(error) => retries.pause(error.into()).await?,
+            }
+        }
+    }
+
+    fn retries(&self) -> Retries {
+        self.upload.objects().data.retries()
     }
 
     /// Publishes the draft, with its MD5 as the ETag if that is known. Returns the object id, unless the OM is too old.
@@ -227,16 +241,23 @@ impl Draft {
         let parts = self.buffered_parts();
         (self.buffered, self.buffered_bytes) = (Overlay::default(), 0);
         for (offset, data) in parts {
+            let mut retries = self.retries();
+            while let Err(error) = self
+                .upload
+                .block_writer()
+                .await?
+                .write(offset, data.clone())
+                .await
+            {
+                retries.pause(error).await?;
+                // The writer may have kept a part of `data`. Without a flush, each attempt would add another copy.
+                Box::pin(self.flush()).await?;
+            }
             let end = offset + data.len() as u64;
             match self.unflushed.last_mut() {
                 Some(last) if last.end == offset => last.end = end,
                 _ => self.unflushed.push(offset..end),
             }
-            self.upload
-                .block_writer()
-                .await?
-                .write(offset, data)
-                .await?;
         }
         Ok(())
     }
@@ -253,9 +274,16 @@ impl Draft {
     }
 
     async fn flush(&mut self) -> Result<()> {
+        let mut retries = self.retries();
         let writer = self.upload.block_writer().await?;
         writer.avoid_inline();
-        for extent in writer.flush().await? {
+        let extents = loop {
+            match writer.flush().await {
+                Ok(extents) => break extents,
+                Err(error) => retries.pause(error).await?,
+            }
+        };
+        for extent in extents {
             self.stored.put(extent);
         }
         self.unflushed.clear();

@@ -31,16 +31,16 @@ async fn when_every_replica_is_corrupt_the_read_fails() {
         node.corrupt.store(true, SeqCst);
     }
     let error = cluster.reader().read(0, 4096).await.unwrap_err();
-    let ClientError::ChecksumMismatch { replicas, .. } = &error else {
+    let ClientError::Lost { reason, .. } = &error else {
         panic!("{error}")
     };
-    assert_eq!(replicas.len(), 3);
+    assert_eq!(reason.split("; ").count(), 3, "{reason}");
     assert_eq!(error.errno(), libc::EIO);
 }
 
 #[tokio::test]
 async fn reads_succeed_until_all_replicas_are_dead() {
-    let cluster = Cluster::start(&[3]).await;
+    let cluster = Cluster::with(&[3], short_deadline).await;
     let content = data(2 * MIB);
     cluster.store(&content).await;
     cluster.nodes[0].die();
@@ -79,6 +79,21 @@ async fn a_block_that_every_replica_has_lost_is_an_error_at_once() {
     }
     let reading = tokio::time::timeout(Duration::from_secs(5), reader.read(0, 4096));
     let error = reading.await.unwrap().unwrap_err();
+    assert!(matches!(error, ClientError::Lost { .. }), "{error}");
+}
+
+fn short_deadline(config: &mut ozone_client::ClientConfig) {
+    config.data_deadline = Duration::from_millis(200);
+}
+
+#[tokio::test]
+async fn a_block_is_not_lost_while_one_replica_is_unreachable() {
+    let cluster = Cluster::with(&[3], short_deadline).await;
+    cluster.store(&data(MIB)).await;
+    cluster.nodes[0].corrupt.store(true, SeqCst);
+    cluster.nodes[1].delete_blocks();
+    cluster.nodes[2].die();
+    let error = cluster.reader().read(0, 4096).await.unwrap_err();
     assert!(matches!(error, ClientError::Unavailable { .. }), "{error}");
 }
 
@@ -230,7 +245,11 @@ async fn concurrent_reads_return_their_own_ranges() {
 
 #[tokio::test]
 async fn a_missing_block_fails_only_reads_of_its_range() {
-    let cluster = Cluster::with(&[1], |config| config.blocks.max_block_size = MIB).await;
+    let cluster = Cluster::with(&[1], |config| {
+        short_deadline(config);
+        config.blocks.max_block_size = MIB;
+    })
+    .await;
     let content = data(3 * MIB);
     cluster.store(&content).await;
     let lost = match &cluster.om.file.lock().extents[1].source {

@@ -4,12 +4,13 @@
 use std::ops::Range;
 
 use bytes::Bytes;
+use ozone_blockio::BlockError;
 use ozone_common::checksum::crc32c;
 use ozone_common::metric;
 use ozone_proto::hdds::Pipeline;
 use ozone_proto::hdds::datanode::container_command_response_proto::Body as Response;
 use ozone_proto::hdds::datanode::{
-    CopySource, DatanodeBlockId, ReadRangesRequest, ReadRangesResponse,
+    CopySource, DatanodeBlockId, ReadRangesRequest, ReadRangesResponse, Result as Code,
 };
 use ozone_proto::ranges::from_bounds;
 
@@ -74,5 +75,8 @@ async fn decode(
         token,
     })?;
     let read = ozone_blockio::read_ranges(dispatcher.gatherer.datanodes(), &block, 0, ranges);
-    read.await.map_err(failed)
+    read.await.map_err(|error| match error {
+        BlockError::Lost { reason, .. } => OpError::new(Code::ChecksumMismatch, reason),
+        error => failed(error),
+    })
 }

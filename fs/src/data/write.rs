@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use nix::errno::Errno;
 use ozone_common::clock::Clock;
 use ozone_common::request::carry;
@@ -102,13 +103,13 @@ impl DataWriter {
     }
 
     /// Buffers an admitted write and calls `acknowledge` to acknowledge it. That may precede the copy: later reads
-    /// still see the data, because they wait for the buffer's lock.
+    /// still see the data, because they wait for the buffer's lock. If the reply must wait, returns that wait instead.
     pub(crate) fn buffer_write(
         self: &Arc<Self>,
         to: AdmittedWrite<'_>,
         data: &[u8],
-        acknowledge: impl FnOnce() + Send + 'static,
-    ) {
+        acknowledge: impl FnOnce(),
+    ) -> Option<BoxFuture<'static, ()>> {
         let AdmittedWrite {
             file,
             write,
@@ -134,20 +135,16 @@ impl DataWriter {
         self.account_write(&file.inode, written);
         drop(admission);
         self.correct_offset(&file, write, offset);
-        match acknowledge {
-            None => {}
-            Some(acknowledge) if !delay.any() => acknowledge(),
-            Some(acknowledge) => {
-                let (this, length) = (self.clone(), data.len() as u64);
-                self.tasks.spawn(
-                    "write-reply",
-                    carry(async move {
-                        this.before_reply(&file, offset, length, delay).await;
-                        acknowledge();
-                    }),
-                );
-            }
+        if delay.any() {
+            let (this, length) = (self.clone(), data.len() as u64);
+            return Some(Box::pin(async move {
+                this.before_reply(&file, offset, length, delay).await
+            }));
         }
+        if let Some(acknowledge) = acknowledge {
+            acknowledge();
+        }
+        None
     }
 
     /// Buffers a write or writes it through. Waits while the dirty budget is exceeded.

@@ -10,7 +10,9 @@ use crate::vfs::Vfs;
 /// Maximum size of a write request, in bytes.
 const MAX_WRITE: u32 = 1 << 20;
 /// Maximum number of outstanding background requests (read-ahead, releases).
-const MAX_BACKGROUND: u16 = 64;
+pub(super) const MAX_BACKGROUND: u16 = 1024;
+/// With this many, the kernel reads ahead only where a thread waits.
+const CONGESTION_THRESHOLD: u16 = 48;
 
 /// Fails if the kernel lacks file locks or rejects a limit. All other capabilities are optional.
 pub(super) fn negotiate(vfs: &Vfs, config: &mut KernelConfig) -> io::Result<()> {
@@ -44,6 +46,9 @@ pub(super) fn negotiate(vfs: &Vfs, config: &mut KernelConfig) -> io::Result<()> 
     let sizes = [
         config.set_max_write(MAX_WRITE).is_ok(),
         config.set_max_background(MAX_BACKGROUND).is_ok(),
+        config
+            .set_congestion_threshold(CONGESTION_THRESHOLD)
+            .is_ok(),
     ];
     if sizes.contains(&false) {
         return Err(io::Error::from_raw_os_error(nix::libc::EINVAL));

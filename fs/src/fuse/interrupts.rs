@@ -1,4 +1,5 @@
-//! Delivers FUSE_INTERRUPT to the requests that may wait for another process. All other requests run to completion.
+//! Delivers FUSE_INTERRUPT to the requests that may wait for another process. Only a
+//! [fatal signal](super::abandoned) ends the wait of any other.
 
 use std::sync::Arc;
 

@@ -80,7 +80,7 @@ impl Fuse {
 
     /// Completes when a signal should end the request's wait.
     fn interrupted(&self, request: &Request, blocking: bool) -> impl Future<Output = ()> + use<> {
-        let request = self.interrupts.register(request.request_id());
+        let request = self.waits.interrupts.register(request.request_id());
         async move {
             request.interrupted().await;
             if !blocking {

@@ -1,6 +1,8 @@
 //! The FUSE adapter: decodes each kernel request, calls the `Vfs` and replies. It contains no filesystem logic.
 
+mod abandoned;
 pub(crate) mod busy_poll;
+mod call;
 mod convert;
 mod dir;
 mod init;
@@ -9,6 +11,7 @@ pub(crate) mod kernel;
 mod locks;
 mod narrow_positions;
 pub(crate) mod notify_threads;
+mod page_reads;
 mod reply;
 mod start;
 mod write;
@@ -29,6 +32,7 @@ use fuser::{
 use tokio::runtime::Handle;
 
 use crate::fuse::busy_poll::BusyPoll;
+use crate::fuse::call::{Call, Kind};
 use crate::fuse::convert::{caller_of, node_of, owned, rename_target, time};
 use crate::fuse::narrow_positions::NarrowPositions;
 use crate::fuse::reply::{done, xattr};
@@ -42,7 +46,7 @@ pub(crate) struct Fuse {
     vfs: Arc<CurrentVfs>,
     runtime: Handle,
     narrow: Arc<NarrowPositions>,
-    interrupts: interrupts::Interrupts,
+    waits: Arc<start::Waits>,
     busy_poll: Arc<BusyPoll>,
 }
 
@@ -54,7 +58,7 @@ impl Fuse {
             busy_poll,
             runtime: Handle::current(),
             narrow: Arc::default(),
-            interrupts: interrupts::Interrupts::default(),
+            waits: Arc::default(),
         }
     }
 }
@@ -242,7 +246,8 @@ impl Filesystem for Fuse {
             };
             vfs.rename(&caller, from, to, target, whiteout).await
         };
-        self.run(req, ("rename", parent.0), reply, work, done);
+        let call = Call::from(("rename", parent.0)).and_node(newparent.0);
+        self.run(req, call, reply, work, done);
     }
 
     fn link(
@@ -259,23 +264,14 @@ impl Filesystem for Fuse {
                 .await
                 .map(|attrs| vfs.masked(attrs))
         };
-        self.run(req, ("link", ino.0), reply, work, reply::entry);
+        let call = Call::from(("link", ino.0)).and_node(newparent.0);
+        self.run(req, call, reply, work, reply::entry);
     }
 
     fn open(&self, req: &Request, ino: INodeNo, flags: OpenFlags, _: bool, reply: ReplyOpen) {
         let (vfs, caller) = (self.vfs.get(), caller_of(req));
-        let current = self.vfs.clone();
-        let work = async move {
-            let opened = vfs.open_node(&caller, ino.0, flags.0).await;
-            match opened {
-                Ok(opened) => reply::opened(reply, &opened),
-                Err(error) => {
-                    Box::pin(current.settled()).await;
-                    reply::refuse("open", reply, &error);
-                }
-            }
-        };
-        self.start(req, ("open", ino.0), work);
+        let work = async move { vfs.open_node(&caller, ino.0, flags.0).await };
+        self.run(req, ("open", ino.0), reply, work, reply::opened);
     }
 
     fn create(
@@ -341,9 +337,9 @@ impl Filesystem for Fuse {
                 None => vfs.read_pages(fh.0, offset, size as usize).await,
             }
         };
-        self.run(req, ("read", ino.0), reply, work, |reply, data| {
-            reply.data(&data)
-        });
+        let mut call = Call::from(("read", ino.0));
+        call.kind = owner.map_or(Kind::PageRead, |_| Kind::Read);
+        self.run(req, call, reply, work, |reply, data| reply.data(&data));
     }
 
     fn write(
@@ -359,7 +355,11 @@ impl Filesystem for Fuse {
         reply: ReplyWrite,
     ) {
         let write = write::decode(fh, offset, data, write_flags, flags, owner);
-        self.run_inline("write", |_| self.write_file(req, (ino, write), data, reply));
+        let mut call = Call::from(("write", ino.0));
+        if write_flags.contains(WriteFlags::FUSE_WRITE_CACHE) {
+            call.kind = Kind::WriteBack;
+        }
+        self.run_inline("write", |_| self.write_file(req, call, write, data, reply));
     }
 
     fn flush(
@@ -437,7 +437,7 @@ impl Filesystem for Fuse {
     }
 
     fn interrupt(&self, _: &Request, request: fuser::RequestId) -> Result<(), Errno> {
-        self.run_inline("interrupt", |_| self.interrupts.interrupt(request));
+        self.run_inline("interrupt", |_| self.waits.interrupts.interrupt(request));
         Ok(())
     }
 
@@ -455,14 +455,11 @@ impl Filesystem for Fuse {
     fn opendir(&self, req: &Request, ino: INodeNo, _: OpenFlags, reply: ReplyOpen) {
         let (vfs, caller) = (self.vfs.get(), caller_of(req));
         let narrow = is_32_bit(caller.pid).then(|| self.narrow.clone());
-        let opened = async move {
-            let opened = vfs.open_dir_for(&caller, vfs.ino(ino.0)).await;
-            if let (Ok(handle), Some(narrow)) = (&opened, narrow) {
-                narrow.open(*handle);
+        let work = async move { vfs.open_dir_for(&caller, vfs.ino(ino.0)).await };
+        self.run(req, ("opendir", ino.0), reply, work, |reply, handle| {
+            if let Some(narrow) = narrow {
+                narrow.open(handle);
             }
-            opened
-        };
-        self.run(req, ("opendir", ino.0), reply, opened, |reply, handle| {
             reply.opened(FileHandle(handle), FopenFlags::empty())
         });
     }
@@ -486,7 +483,7 @@ impl Filesystem for Fuse {
         offset: u64,
         reply: ReplyDirectoryPlus,
     ) {
-        self.list_plus(req, (ino, fh), offset, reply);
+        self.list(req, (ino, fh), offset, reply);
     }
 
     fn releasedir(

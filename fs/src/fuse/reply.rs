@@ -69,6 +69,85 @@ refuse!(
     ReplyXattr,
 );
 
+/// The references that a reply passes to the kernel, which later returns them.
+#[derive(Default)]
+pub(super) struct Grant {
+    /// Nodes, each with one lookup.
+    pub(super) lookups: Vec<u64>,
+    /// The handle of a file.
+    pub(super) file: Option<u64>,
+    /// The handle of a directory.
+    pub(super) dir: Option<u64>,
+}
+
+impl Grant {
+    pub(super) fn lookups(lookups: Vec<u64>) -> Self {
+        Self {
+            lookups,
+            ..Self::default()
+        }
+    }
+}
+
+/// A reply with the result `T`.
+pub(super) trait Grants<T> {
+    fn grant(_: T) -> Grant {
+        Grant::default()
+    }
+}
+
+impl<T> Grants<T> for ReplyAttr {}
+impl<T> Grants<T> for ReplyData {}
+impl<T> Grants<T> for ReplyEmpty {}
+impl<T> Grants<T> for ReplyLock {}
+impl<T> Grants<T> for ReplyLseek {}
+impl<T> Grants<T> for ReplyStatfs {}
+impl<T> Grants<T> for ReplyStatx {}
+impl<T> Grants<T> for ReplyWrite {}
+impl<T> Grants<T> for ReplyXattr {}
+
+impl Grants<AttrReply> for ReplyEntry {
+    fn grant(attrs: AttrReply) -> Grant {
+        Grant::lookups(vec![attrs.attr.ino])
+    }
+}
+
+impl Grants<LookupReply> for ReplyEntry {
+    fn grant(found: LookupReply) -> Grant {
+        match found {
+            LookupReply::Inode(attrs) => Grant::lookups(vec![attrs.attr.ino]),
+            LookupReply::Absent(_) => Grant::default(),
+        }
+    }
+}
+
+impl Grants<(AttrReply, Opened)> for ReplyCreate {
+    fn grant((attrs, opened): (AttrReply, Opened)) -> Grant {
+        Grant {
+            file: Some(opened.handle),
+            ..Grant::lookups(vec![attrs.attr.ino])
+        }
+    }
+}
+
+impl Grants<Opened> for ReplyOpen {
+    fn grant(opened: Opened) -> Grant {
+        Grant {
+            file: Some(opened.handle),
+            ..Grant::default()
+        }
+    }
+}
+
+impl Grants<u64> for ReplyOpen {
+    fn grant(handle: u64) -> Grant {
+        Grant {
+            dir: Some(handle),
+            ..Grant::default()
+        }
+    }
+}
+
 /// Replies with the errno of `error`. Logs errors that the application cannot have caused.
 pub(super) fn refuse<R: Refuse>(op: &'static str, reply: R, error: &FsError) {
     let is_for_owners = matches!(op, "setattr" | "setxattr" | "removexattr");
@@ -121,8 +200,8 @@ pub(super) fn statx(reply: ReplyStatx, attrs: AttrReply) {
     );
 }
 
-pub(super) fn opened(reply: ReplyOpen, opened: &Opened) {
-    reply.opened(FileHandle(opened.handle), fopen(opened));
+pub(super) fn opened(reply: ReplyOpen, opened: Opened) {
+    reply.opened(FileHandle(opened.handle), fopen(&opened));
 }
 
 pub(super) fn created(reply: ReplyCreate, (attrs, opened): (AttrReply, Opened)) {

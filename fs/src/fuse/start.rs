@@ -4,7 +4,9 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::future::Future;
+use std::num::NonZeroU32;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Instant;
@@ -17,47 +19,95 @@ use tokio::runtime::Handle;
 
 use crate::errno::Result;
 use crate::fuse::Fuse;
+use crate::fuse::abandoned::{Abandoned, Listing};
+use crate::fuse::call::{Call, Kind};
 use crate::fuse::convert::caller_of;
-use crate::fuse::reply::{self, Refuse};
+use crate::fuse::interrupts::Interrupts;
+use crate::fuse::page_reads::PageReads;
+use crate::fuse::reply::{self, Grant, Grants, Refuse};
+use crate::kernel::invalidator::Invalidator;
 use crate::profile::Profiler;
 use crate::vfs::Vfs;
 
 /// Copying this much takes longer than waking another reader.
 const BULK_BYTES: usize = 128 << 10;
 
+/// The state that waiting requests share.
+#[derive(Default)]
+pub(super) struct Waits {
+    pub(super) interrupts: Interrupts,
+    pub(super) abandoned: Abandoned,
+    page_reads: PageReads,
+}
+
+impl Waits {
+    /// Completes when no program needs the reply any longer. Returns a listing if the work must continue.
+    async fn unwanted(&self, thread: Option<NonZeroU32>, call: Call) -> Option<Listing<'_>> {
+        match (thread, call.kind) {
+            (None, _) | (_, Kind::WriteBack) => std::future::pending().await,
+            (Some(thread), Kind::PageRead) => Box::pin(self.page_reads.dispensable(thread)).await,
+            (Some(thread), Kind::Read) => drop(Box::pin(self.abandoned.killed(thread, call)).await),
+            (Some(thread), _) => return Some(Box::pin(self.abandoned.killed(thread, call)).await),
+        }
+        None
+    }
+}
+
 impl Fuse {
-    /// Runs `work`, the call `op` on the kernel's `node`, and replies with its result.
+    /// Runs `work` and replies with its result, or with EINTR once the caller is killed.
     pub(super) fn run<R, T, W>(
         &self,
         req: &Request,
-        (op, node): (&'static str, u64),
+        call: impl Into<Call>,
         reply: R,
         work: W,
         respond: impl FnOnce(R, T) + Send + 'static,
     ) where
-        R: Refuse + Send + 'static,
+        R: Refuse + Grants<T> + Send + 'static,
         T: Send + 'static,
         W: Future<Output = Result<T>> + Send + 'static,
     {
         // The future takes kilobytes. Boxing avoids copying it on each move.
-        let work = Box::pin(work);
-        let (current, thread) = (self.vfs.clone(), caller_of(req).pid);
+        let (call, work): (Call, _) = (call.into(), Box::pin(work));
+        let (current, waits) = (self.vfs.clone(), self.waits.clone());
+        let (vfs, thread, id) = (current.get(), caller_of(req).pid, req.request_id());
         let task = async move {
-            match work.await {
+            let mut work = pin!(async {
+                for change in waits.abandoned.changes_before(&call) {
+                    change.cancelled().await;
+                }
+                work.await
+            });
+            let outcome = tokio::select! {
+                biased;
+                outcome = &mut work => outcome,
+                listing = waits.unwanted(thread, call) => {
+                    // After the reply, no interrupt would end a wait for a lock.
+                    waits.interrupts.interrupt(id);
+                    reply.refuse(fuser::Errno::EINTR);
+                    if listing.is_some() {
+                        let outcome = Invalidator::without_caller(work).await;
+                        let grant = outcome.map(R::grant).unwrap_or_default();
+                        Box::pin(discard(&vfs, call, grant)).await;
+                    }
+                    return;
+                }
+            };
+            match outcome {
                 Ok(done) => respond(reply, done),
                 Err(error) => {
                     if error.is(nix::errno::Errno::ESTALE) {
                         Box::pin(current.settled()).await;
                         current.get().stale_retries().expect(thread);
                     }
-                    reply::refuse(op, reply, &error);
+                    reply::refuse(call.op, reply, &error);
                 }
             }
         };
-        self.start(req, (op, node), task);
+        self.start(req, (call.op, call.node), task);
     }
 
-    pub(super) fn start(
+    fn start(
         &self,
         req: &Request,
         call: (&'static str, u64),
@@ -92,6 +142,27 @@ impl Fuse {
         if bytes >= BULK_BYTES {
             self.busy_poll.before_bulk_request();
         }
+    }
+}
+
+/// Cleans up after a request whose result the kernel has not received.
+async fn discard(vfs: &Vfs, call: Call, grant: Grant) {
+    if call.kind == Kind::Change {
+        vfs.invalidate_node(call.node).await;
+        if call.other != call.node {
+            vfs.invalidate_node(call.other).await;
+        }
+    }
+    if let Some(handle) = grant.file
+        && let Err(error) = vfs.release(handle).await
+    {
+        tracing::debug!(%error, "cannot close the file of a killed process");
+    }
+    if let Some(handle) = grant.dir {
+        vfs.release_dir(handle);
+    }
+    for node in grant.lookups {
+        vfs.forget_node(node, 1);
     }
 }
 

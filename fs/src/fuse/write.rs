@@ -4,8 +4,10 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use fuser::{FileHandle, LockOwner, OpenFlags, ReplyWrite, Request, WriteFlags};
+use futures::FutureExt;
 
 use crate::cache::write_buffer::request::Write;
+use crate::fuse::call::Call;
 use crate::fuse::convert::caller_of;
 use crate::fuse::{Fuse, reply};
 use crate::vfs::arguments::FileRange;
@@ -59,7 +61,8 @@ impl Fuse {
     pub(super) fn write_file(
         &self,
         req: &Request,
-        (ino, write): (fuser::INodeNo, Write),
+        call: Call,
+        write: Write,
         data: &[u8],
         reply: ReplyWrite,
     ) {
@@ -70,22 +73,30 @@ impl Fuse {
         if vfs.supervisor().failure().is_some() {
             return reply.error(fuser::Errno::EIO);
         }
-        match vfs.admit_write(write) {
+        let respond = move |reply: ReplyWrite, ()| reply.written(size);
+        let admitted = match self.waits.abandoned.changes_before(&call).is_empty() {
+            true => vfs.admit_write(write),
+            false => Ok(None),
+        };
+        match admitted {
             Ok(Some(file)) => {
-                let profiler = self.profiler();
-                vfs.buffer_write(file, data, move || {
-                    reply.written(size);
-                    super::start::record_latency(("write", ino.0), started, profiler);
+                let mut reply = Some(reply);
+                let delay = vfs.buffer_write(file, data, || {
+                    if let Some(reply) = reply.take() {
+                        reply.written(size);
+                    }
+                    super::start::record_latency((call.op, call.node), started, self.profiler());
                 });
-                return self.busy_poll.after_reply(req.pid(), started);
+                return match delay.zip(reply) {
+                    Some((delay, reply)) => self.run(req, call, reply, delay.map(Ok), respond),
+                    None => self.busy_poll.after_reply(req.pid(), started),
+                };
             }
             Ok(None) => {}
             Err(error) => return reply::refuse("write", reply, &error),
         }
-        let (caller, data) = (caller_of(req), Bytes::copy_from_slice(data));
+        let (vfs, caller, data) = (vfs.clone(), caller_of(req), Bytes::copy_from_slice(data));
         let work = async move { vfs.write(&caller, write, data).await };
-        self.run(req, ("write", ino.0), reply, work, move |reply, ()| {
-            reply.written(size)
-        });
+        self.run(req, call, reply, work, respond);
     }
 }

@@ -11,14 +11,20 @@ use std::sync::LazyLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use rustix::process::{Pid, PidfdFlags, pidfd_open};
+use nix::libc;
+use rustix::process::{Pid, PidfdFlags, pidfd_open, test_kill_process};
 
 /// `PIDFD_THREAD`, since Linux 6.9. Without it, only the first thread of a process has a pidfd.
-const ANY_THREAD: PidfdFlags = PidfdFlags::from_bits_retain(nix::libc::O_EXCL.cast_unsigned());
+const ANY_THREAD: PidfdFlags = PidfdFlags::from_bits_retain(libc::O_EXCL.cast_unsigned());
+
+/// Linux numbers its threads below this. Those of the simulation are above.
+const PID_MAX_LIMIT: u32 = 1 << 22;
+/// The index of `exit_code` in `stat`, among the fields after the name.
+const EXIT_CODE_FIELD: usize = 49;
 
 /// Shells redirect to low descriptors.
 const SEARCHED_DESCRIPTORS: usize = 32;
-/// Ends a wait for a lock that the caller itself may hold, during exec.
+/// Deadline: ends a wait for a lock that the caller itself may hold, during exec.
 const PROC_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// `NSpid` has one number for each namespace from that of `/proc` down to that of the process.
@@ -52,7 +58,8 @@ impl Process {
     }
 }
 
-/// Whether one of the thread's first descriptors is known to be open for writing the inode `ino`.
+/// Whether one of the thread's first descriptors is open for writing the inode `ino`. True after a timeout, so that the
+/// caller publishes no unfinished object.
 pub(crate) async fn can_write(thread: Option<NonZeroU32>, ino: u64) -> bool {
     let find = move || {
         let dir = fs::read_dir(format!("/proc/{}/fdinfo", number_in_proc(thread?)?)).ok()?;
@@ -64,7 +71,7 @@ pub(crate) async fn can_write(thread: Option<NonZeroU32>, ino: u64) -> bool {
             .find(|info| info.contains(&wanted) && info.lines().any(is_writable))
     };
     let found = tokio::time::timeout(PROC_TIMEOUT, tokio::task::spawn_blocking(find)).await;
-    matches!(found, Ok(Ok(Some(_))))
+    matches!(found, Ok(Ok(Some(_))) | Err(_))
 }
 
 /// Returns the CPU time of a thread. The kernel takes no lock for this, so the call does not block.
@@ -85,6 +92,79 @@ pub(crate) fn is_32_bit(thread: Option<NonZeroU32>) -> bool {
     };
     // The vector begins with a small type number. With words of 32 bits, these bytes also hold its value.
     first_word().is_some_and(|word| word > u64::from(u32::MAX))
+}
+
+/// Whether a signal is ending the thread's process. Takes no lock that a caller of the mount can hold.
+pub(crate) fn is_killed(thread: NonZeroU32) -> bool {
+    let find = || {
+        let number = number_in_proc(thread)?;
+        let status = read(&format!("/proc/{number}/status"))?;
+        if status.contains("\nVmSize:") {
+            return Some(has_fatal_signal(&status));
+        }
+        // The thread has taken its signal, has freed its memory, and closes its files.
+        let stat = read(&format!("/proc/{number}/task/{number}/stat"))?;
+        let code = stat
+            .rsplit(')')
+            .next()?
+            .split_whitespace()
+            .nth(EXIT_CODE_FIELD)?
+            .parse()
+            .ok()?;
+        Some(libc::WIFSIGNALED(code) || has_fatal_signal(&status))
+    };
+    find() == Some(true)
+}
+
+fn has_fatal_signal(status: &str) -> bool {
+    use libc::{SIGCHLD, SIGCONT, SIGKILL, SIGSTOP, SIGTSTP, SIGTTIN, SIGTTOU, SIGURG, SIGWINCH};
+    let set = |label| {
+        let digits = status.lines().find_map(|line| line.strip_prefix(label));
+        digits
+            .and_then(|it| u64::from_str_radix(it.trim(), 16).ok())
+            .unwrap_or(0)
+    };
+    let bit = |signal: i32| 1_u64 << (signal - 1);
+    let harmless = [
+        SIGCHLD, SIGCONT, SIGSTOP, SIGTSTP, SIGTTIN, SIGTTOU, SIGURG, SIGWINCH,
+    ];
+    let fatal = match numbers(status, "TracerPid:").any(|tracer| tracer != 0) {
+        // A debugger can discard any other.
+        true => bit(SIGKILL),
+        false => {
+            !(harmless.into_iter().map(bit).sum::<u64>()
+                | set("SigBlk:")
+                | set("SigIgn:")
+                | set("SigCgt:"))
+        }
+    };
+    (set("SigPnd:") | set("ShdPnd:")) & fatal != 0
+}
+
+/// Whether a thread that has sent a request no longer exists.
+pub(crate) fn has_exited(thread: NonZeroU32) -> bool {
+    thread.get() < PID_MAX_LIMIT
+        && Pid::from_raw(thread.get().cast_signed())
+            .is_some_and(|pid| test_kill_process(pid) == Err(rustix::io::Errno::SRCH))
+}
+
+/// Whether the thread is known to sleep for something other than the reply to a request of its own.
+pub(crate) fn awaits_no_reply(thread: NonZeroU32) -> bool {
+    /// Parts of the names of kernel functions. An unknown name proves nothing.
+    const OTHER_WAITS: [&str; 10] = [
+        "folio_wait",
+        "folio_lock",
+        "wait_on_page",
+        "lock_page",
+        "fuse_get_req",
+        "futex",
+        "nanosleep",
+        "poll",
+        "pipe_",
+        "do_wait",
+    ];
+    let function = number_in_proc(thread).and_then(|it| read(&format!("/proc/{it}/wchan")));
+    function.is_some_and(|function| OTHER_WAITS.iter().any(|it| function.contains(it)))
 }
 
 /// Records a call from outside of the mount's PID namespace.
@@ -126,6 +206,18 @@ fn numbers<'t>(text: &'t str, label: &str) -> impl Iterator<Item = u32> + use<'t
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_signal_that_will_end_the_process_is_fatal() {
+        let pending = |signal: i32, rest| {
+            has_fatal_signal(&format!("ShdPnd:\t{:016x}\n{rest}", 1 << (signal - 1)))
+        };
+        assert!(pending(libc::SIGQUIT, "TracerPid:\t0") && pending(libc::SIGKILL, "TracerPid:\t7"));
+        for rest in ["SigCgt:\t04", "SigBlk:\t04", "SigIgn:\t04", "TracerPid:\t7"] {
+            assert!(!pending(libc::SIGQUIT, rest), "{rest}");
+        }
+        assert!(!pending(libc::SIGTSTP, ""));
+    }
 
     #[test]
     fn a_line_of_the_status_has_any_count_of_numbers() {

@@ -23,6 +23,7 @@ use crate::session::lock_table::{LockedFile, Locks, Table, ranges};
 use crate::session::requests::Requests;
 use crate::session::sessions::Sessions;
 use crate::session::tasks::Tasks;
+use crate::session::timeouts::Timeouts;
 use crate::wire::{FileLock, LockOutcome, SetLocksRequest};
 
 /// The open file that a lock request came through.
@@ -43,6 +44,7 @@ pub(crate) struct LockManager {
     invalidator: Arc<Invalidator>,
     requests: Arc<Requests>,
     flusher: Arc<Flusher>,
+    timeouts: Arc<Timeouts>,
     clock: Arc<dyn Clock>,
     tasks: Tasks,
     stop: watch::Receiver<bool>,
@@ -58,6 +60,7 @@ impl LockManager {
         invalidator: &Arc<Invalidator>,
         requests: &Arc<Requests>,
         flusher: &Arc<Flusher>,
+        timeouts: &Arc<Timeouts>,
         clock: &Arc<dyn Clock>,
         tasks: &Tasks,
         stop: &watch::Sender<bool>,
@@ -70,6 +73,7 @@ impl LockManager {
             invalidator: invalidator.clone(),
             requests: requests.clone(),
             flusher: flusher.clone(),
+            timeouts: timeouts.clone(),
             clock: clock.clone(),
             tasks: tasks.clone(),
             stop: stop.subscribe(),
@@ -90,6 +94,14 @@ impl LockManager {
     ) -> Result<()> {
         let file = self.locks.file(open.ino, bucket);
         let mut interrupted = pin!(interrupted);
+        if let Some(inode) = self.inodes.peek(open.ino) {
+            // A lock that is granted in memory revalidates nothing.
+            tokio::select! {
+                biased;
+                () = self.invalidator.await_unfinished(&inode) => {}
+                () = &mut interrupted => return Err(Errno::EINTR.into()),
+            }
+        }
         while !self.try_lock(&file, open.handle, lock).await? {
             let converts = lock.flock && file.with(|state| state.handles.contains_key(&lock.owner));
             if !blocking || converts {
@@ -178,6 +190,9 @@ impl LockManager {
         if !stored.inspect_err(|_| self.sync_locks_later(file))? {
             return Ok(false);
         }
+        // After a failure the OM has a lock that no process holds.
+        let revalidated = self.revalidate_locked_data(file).await;
+        revalidated.inspect_err(|_| self.sync_locks_later(file))?;
         {
             let mut table = self.locks.table.lock();
             if session.check().is_err() {
@@ -186,7 +201,6 @@ impl LockManager {
             grant(&mut table, locks);
         }
         self.request_delegation(file);
-        self.revalidate_locked_data(file).await;
         Ok(true)
     }
 
@@ -242,9 +256,10 @@ impl LockManager {
     }
 
     /// Drops cached pages that may predate the last holder's writes: a mount whose lease lapsed misses invalidations.
-    async fn revalidate_locked_data(&self, file: &LockedFile<'_>) {
+    /// Fails with ETIMEDOUT on a soft mount, or during the shutdown.
+    async fn revalidate_locked_data(&self, file: &LockedFile<'_>) -> Result<()> {
         let Some(inode) = self.inodes.peek(file.id) else {
-            return;
+            return Ok(());
         };
         let refreshed = self.requests.revalidate(&inode).await.is_ok();
         let version = inode.with_row(|row| row.data_version);
@@ -255,12 +270,16 @@ impl LockManager {
             self.invalidate_locked_data(file).await;
             inode.data().end.lock().pages_dropped(began);
         }
-        self.invalidator.await_invalidations(&inode).await;
+        let settled = async {
+            self.invalidator.await_invalidations(&inode).await;
+            Ok(())
+        };
+        self.timeouts.run_bounded(settled).await
     }
 
     async fn invalidate_locked_data(&self, file: &LockedFile<'_>) {
         self.invalidator
-            .spawn_invalidation(vec![vec![Stale::Inode(file.id)]])
+            .invalidate_before_reply(vec![vec![Stale::Inode(file.id)]])
             .await;
     }
 }

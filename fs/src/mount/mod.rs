@@ -187,7 +187,7 @@ pub fn check<'a>(
     })
 }
 
-/// Mounts the namespace that `client` reaches at `mountpoint`.
+/// Mounts the namespace that `client` reaches at `mountpoint`, and closes the client after the unmount.
 pub fn mount(
     client: Client,
     mountpoint: &Path,
@@ -197,7 +197,7 @@ pub fn mount(
         let path = check(mountpoint, &options).await?;
         let disk_cache = open_disk_cache(&client, &path, &options).await?;
         let mut epochs = Epochs::new(
-            client,
+            client.clone(),
             settings(&path, &options),
             disk_cache,
             options.subdir.clone(),
@@ -239,6 +239,7 @@ pub fn mount(
             finish_session(
                 (session, guard),
                 (vfs.clone(), path.clone()),
+                client,
                 following,
                 sender,
             ),
@@ -406,6 +407,7 @@ fn refused(path: &Path, error: io::Error) -> MountError {
 async fn finish_session(
     (session, guard): (BackgroundSession, Option<Guard>),
     (vfs, path): (Arc<CurrentVfs>, PathBuf),
+    client: Client,
     following: AbortOnDropHandle<()>,
     ended: watch::Sender<Option<bool>>,
 ) {
@@ -437,6 +439,7 @@ async fn finish_session(
         Err(error) => tracing::error!(%error, "the FUSE session thread panicked"),
     }
     let committed = vfs.get().shutdown().await;
+    client.close().await;
     ended.send_replace(Some(committed));
 }
 

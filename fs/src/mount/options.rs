@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use nix::unistd::Uid;
+use ozone_client::ClientConfig;
 use ozone_common::config::HostPort;
 use ozone_common::units::parse_size;
 
@@ -40,6 +41,10 @@ pub struct MountOptions {
     /// `soft=SECONDS`: after the cluster has been unavailable for this long, calls fail and buffered data is lost. By
     /// default (`hard`) they wait indefinitely, as on NFS.
     pub soft: Option<Duration>,
+    /// `bg`: if no OM answers, mount(8) returns, and the filesystem is mounted when one does. Default: `fg`.
+    pub background: bool,
+    /// `retry=MINUTES`: how long to wait for the first answer of an OM. Default: one minute, and no limit with `bg`.
+    pub retry: Option<Duration>,
     /// `threads=N`: number of threads that read requests from the kernel.
     pub threads: usize,
     /// `busy_poll_us=N`: how long a thread polls for the next request while a program calls in a tight loop. With 0, it
@@ -86,6 +91,8 @@ impl Default for MountOptions {
             nonempty: false,
             ttl: Duration::ZERO,
             soft: None,
+            background: false,
+            retry: None,
             threads: 4,
             busy_poll: Duration::from_micros(100),
             dirty_limit: 32 << 20,
@@ -103,9 +110,13 @@ impl Default for MountOptions {
 }
 
 impl MountOptions {
-    /// Returns how long a call to the OM is retried.
-    pub fn om_deadline(&self) -> Duration {
-        self.soft.unwrap_or(FOREVER)
+    /// Returns `config` with the deadlines and the choice of OMs of this mount.
+    pub fn client_config(&self, mut config: ClientConfig) -> ClientConfig {
+        let deadline = self.soft.unwrap_or(FOREVER);
+        (config.om_deadline, config.data_deadline) = (deadline, deadline);
+        config.blocks.read_timeout = config.blocks.read_timeout.min(deadline);
+        config.follower_reads = self.follower_reads.unwrap_or(config.follower_reads);
+        config
     }
 
     /// Applies a comma-separated list of options. Ignores those meant for mount(8), fstab(5) or systemd.
@@ -153,6 +164,12 @@ impl MountOptions {
                 let seconds = at_least_one(option, value)?;
                 self.soft = Some(Duration::from_secs(seconds as u64));
             }
+            ("bg", None) => self.background = true,
+            ("fg", None) => self.background = false,
+            ("retry", Some(value)) => {
+                let minutes = at_least_one(option, value)? as u64;
+                self.retry = Some(Duration::from_secs(minutes.saturating_mul(60)));
+            }
             ("threads", Some(value)) => self.threads = at_least_one(option, value)?,
             ("busy_poll_us", Some(value)) => self.busy_poll = poll_window(option, value)?,
             ("dirty_mb", Some(value)) => self.dirty_limit = mebibytes(option, value)?,
@@ -194,7 +211,7 @@ const FOREVER: Duration = Duration::from_secs(100 * 365 * 86_400);
 
 /// The mount options, as listed in errors and help texts.
 pub const SUPPORTED_OPTIONS: &str = "subdir=PATH, ro, rw, sync, dirsync, async, relatime, noatime, exec, noexec, suid, nosuid, dev, nodev, allow_other, noallow_other, nonempty, \
-                     hard, soft=SECONDS, fsname=NAME, ttl_ms=N, threads=N, busy_poll_us=N, dirty_mb=N, read_ahead_mb=N, \
+                     hard, soft=SECONDS, fg, bg, retry=MINUTES, fsname=NAME, ttl_ms=N, threads=N, busy_poll_us=N, dirty_mb=N, read_ahead_mb=N, \
                      cache_dir=DIR, cache_size=SIZE, cached_inodes=N, metrics=HOST:PORT, read=leader, read=follower, rights=kernel or rights=om";
 
 /// Whether the option is meant for another tool, or is always in effect.
@@ -318,7 +335,13 @@ mod tests {
         assert!(!options.read_only);
         assert!(parsed("sync").sync && !parsed("sync,async").sync);
         assert_eq!(parsed("fsname=om1:9862").source, "om1:9862");
-        assert_eq!(parsed("soft=90").om_deadline(), Duration::from_secs(90));
+        let soft = parsed("soft=90").client_config(ClientConfig::new(Vec::new()));
+        assert_eq!(
+            [soft.om_deadline, soft.data_deadline],
+            [Duration::from_secs(90); 2]
+        );
+        assert!(parsed("bg").background && !parsed("bg,fg").background);
+        assert_eq!(parsed("retry=2").retry, Some(Duration::from_secs(120)));
         assert_eq!(parsed("soft=90,hard"), MountOptions::default());
         assert_eq!(parsed("verify=always,verify=once"), MountOptions::default());
     }

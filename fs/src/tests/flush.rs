@@ -14,6 +14,7 @@ use crate::write_back_queue::WRITE_BACK_AGE;
 
 /// The file, open for writing under its write delegation.
 struct OpenFile {
+    tasks: crate::session::tasks::Tasks,
     data: DataPath,
     handle: u64,
 }
@@ -28,6 +29,7 @@ impl OpenFile {
                 .handles
                 .opened_new(&it.base.sessions.current(), &it.file, libc::O_WRONLY);
         Self {
+            tasks: it.base.tasks.clone(),
             data: DataPath::new(&it.base, &it.metadata),
             handle: opened.handle,
         }
@@ -53,7 +55,15 @@ impl OpenFile {
             .admit_write(self.request(bytes.len()))
             .unwrap()
             .unwrap();
-        writer.buffer_write(admitted, bytes, move || reply.send(()).unwrap());
+        let mut reply = Some(reply);
+        let mut acknowledge = move || reply.take().unwrap().send(()).unwrap();
+        if let Some(delay) = writer.buffer_write(admitted, bytes, &mut acknowledge) {
+            // Like a request, the task ends when the mount fails.
+            self.tasks.spawn("request", async move {
+                delay.await;
+                acknowledge();
+            });
+        }
         replied
     }
 

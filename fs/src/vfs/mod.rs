@@ -35,6 +35,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use ozone_client::Client;
 use ozone_common::clock::SystemClock;
 use ozone_common::supervisor::Supervisor;
@@ -206,11 +207,11 @@ impl Vfs {
         &self,
         to: AdmittedWrite<'_>,
         data: &[u8],
-        acknowledge: impl FnOnce() + Send + 'static,
-    ) {
+        acknowledge: impl FnOnce(),
+    ) -> Option<BoxFuture<'static, ()>> {
         // The write may be acknowledged before a panic.
         let write = || self.writer.buffer_write(to, data, acknowledge);
-        self.supervisor.watch("write", write);
+        self.supervisor.watch("write", write)
     }
 
     /// See [`Syncer::sync_before_unmount`].

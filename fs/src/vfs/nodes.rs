@@ -11,6 +11,7 @@ use crate::cache::handles::open::Opened;
 use crate::cache::inode::ROOT;
 use crate::errno::Result;
 use crate::host::caller::Caller;
+use crate::kernel::Stale;
 use crate::kernel::entries::LookupReply;
 use crate::vfs::Vfs;
 use crate::wire::InodeKind;
@@ -34,6 +35,22 @@ impl Vfs {
     /// [`Vfs::forget`] for the kernel. Retires no alias.
     pub(crate) fn forget_node(&self, node: u64, lookups: u64) {
         self.forget(self.nodes().ino(alias::inode_of(node)), lookups);
+    }
+
+    /// Invalidates the kernel's attributes and pages of `node`.
+    pub(crate) async fn invalidate_node(&self, node: u64) {
+        let ino = self.nodes().ino(alias::inode_of(node));
+        if let Some(kernel) = self.invalidator.kernel() {
+            kernel.invalidate_attributes(ino);
+        }
+        match self.inodes.peek(ino) {
+            Some(inode) if inode.is_directory() => {}
+            Some(inode) => self.invalidator.invalidate_file(inode).await,
+            None => drop(
+                self.invalidator
+                    .spawn_invalidation(vec![vec![Stale::Inode(ino)]]),
+            ),
+        }
     }
 
     /// [`Vfs::lookup`] for the kernel: the inode number in the result is the node id. Applications never see an alias

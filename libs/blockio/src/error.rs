@@ -35,23 +35,15 @@ pub enum BlockError {
         /// The last failure seen while waiting.
         reason: String,
     },
-    /// All replicas failed, at least one with corrupt data.
-    #[error("block {block}: no replica passed checksum verification ({})", replicas.join(", "))]
-    ChecksumMismatch {
+    /// Too few copies are intact, even with those that are unreachable.
+    #[error(
+        "block {block} is lost ({reason}): `ozone admin fsck --deep` lists the files to restore"
+    )]
+    Lost {
         /// `container:local`.
         block: String,
-        /// The error of each replica.
-        replicas: Vec<String>,
-    },
-    /// No replica can serve the committed data yet, but at least one may catch up.
-    #[error("block {block}: no replica has the committed data yet ({})", replicas.join(", "))]
-    ReplicasLagging {
-        /// `container:local`.
-        block: String,
-        /// The error of each replica.
-        replicas: Vec<String>,
-        /// Whether a replica is replaying its Raft log.
-        replaying: bool,
+        /// The error of each copy.
+        reason: String,
     },
     /// A response violates the protocol.
     #[error("invalid response from {from}: {what}")]
@@ -74,6 +66,18 @@ impl BlockError {
                 ..
             }
         )
+    }
+
+    /// Turns the refusal of a writer's token into an outage. The OM has issued the token, so the datanode lacks the key,
+    /// or a clock is wrong.
+    pub(crate) fn of_write(self) -> Self {
+        match &self {
+            Self::Datanode {
+                result: datanode::Result::BlockTokenVerificationFailed,
+                ..
+            } => Self::unavailable("a new block", self.to_string()),
+            _ => self,
+        }
     }
 
     pub(crate) fn no_response(address: &str, timeout: Duration) -> Self {

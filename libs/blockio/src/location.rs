@@ -35,6 +35,8 @@ pub struct LocatedBlock {
     /// Set if the block is striped. Each member then has a unit.
     pub(crate) scheme: Option<Scheme>,
     pub(crate) staged_for: Option<Scheme>,
+    /// Whether a datanode or a disk that is away may return with a further copy.
+    pub(crate) has_absent_holders: bool,
 }
 
 impl LocatedBlock {
@@ -42,9 +44,9 @@ impl LocatedBlock {
     pub fn new(location: &BlockLocation) -> Result<Self> {
         let block = format!("{}:{}", location.container, location.local);
         let Some(pipeline) = &location.pipeline else {
-            return Err(BlockError::protocol(
-                "OM",
-                format!("block {block} has no pipeline"),
+            return Err(BlockError::unavailable(
+                format!("block {block}"),
+                "no replica is known",
             ));
         };
         let mut members = pipeline
@@ -53,10 +55,8 @@ impl LocatedBlock {
             .map(Member::new)
             .collect::<Result<Vec<_>>>()?;
         if members.is_empty() {
-            return Err(BlockError::unavailable(
-                format!("block {block}"),
-                "no replica is known",
-            ));
+            let reason = "no datanode has a replica".to_owned();
+            return Err(BlockError::Lost { block, reason });
         }
         let scheme = Redundancy::of_pipeline(pipeline).scheme();
         if scheme.is_some() || pipeline.r#type() == ReplicationType::Ec {
@@ -80,6 +80,7 @@ impl LocatedBlock {
             token: location.token.clone(),
             members,
             scheme,
+            has_absent_holders: pipeline.absent_holders(),
             staged_for: pipeline.staged_for.as_ref().and_then(Scheme::from_config),
         })
     }

@@ -420,7 +420,7 @@ impl Blocks {
     }
 
     /// Returns the pipelines of the containers. With `fresh`, the call fails if SCM is unreachable. The cached
-    /// locations then remain available to other callers.
+    /// locations then remain available to other callers. Only with `fresh`, a lost container has a pipeline without members.
     async fn pipelines(
         &self,
         containers: BTreeSet<u64>,
@@ -459,11 +459,18 @@ impl Blocks {
         };
         // A restarted SCM knows no replicas yet: keep the cached locations in that case.
         for location in found {
+            let (container, is_lost) = (location.container_id as u64, location.lost());
             let Some(pipeline) = location.pipeline else {
+                if fresh && is_lost {
+                    known.insert(container, Pipeline::default());
+                } else if let Some(cached) = known.get_mut(&container) {
+                    // The replicas may have moved to any datanode that is away.
+                    cached.absent_holders = Some(true);
+                }
                 continue;
             };
-            self.cache_location(location.container_id as u64, pipeline.clone());
-            known.insert(location.container_id as u64, pipeline);
+            self.cache_location(container, pipeline.clone());
+            known.insert(container, pipeline);
         }
         Ok(known)
     }
@@ -475,10 +482,11 @@ impl Blocks {
         fresh: bool,
     ) -> Result<HashMap<u64, Pipeline>> {
         if fresh
-            && let Ok(Ok(found)) =
+            && let Ok(Ok(mut found)) =
                 tokio::time::timeout(REFRESH_TIMEOUT, self.pipelines(containers.clone(), true))
                     .await
         {
+            found.retain(|_, pipeline| !pipeline.members.is_empty());
             return Ok(found);
         }
         self.pipelines(containers, false).await

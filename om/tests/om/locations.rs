@@ -50,6 +50,7 @@ impl ScmBlockLocationProtocolService for Scm {
             return Err(Status::unimplemented("unexpected request"));
         };
         let location = |container_id| ContainerLocation {
+            lost: None,
             container_id,
             pipeline: Some(Pipeline::default()),
         };

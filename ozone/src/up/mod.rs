@@ -276,7 +276,9 @@ async fn bring_up(
     let signals = signals::StopSignals::watch()?;
     let mounted = match mount_target {
         Some((path, options)) => {
-            let mounted = ozone_fs::mount(cluster.client.clone(), &path, options).await;
+            // The gateways have deadlines, and a mount has none.
+            let config = options.client_config(cluster.client.config().clone());
+            let mounted = ozone_fs::mount(Client::connect(config).await?, &path, options).await;
             Some(mounted?)
         }
         None => None,

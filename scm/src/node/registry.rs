@@ -43,6 +43,11 @@ impl NodeView {
         self.registered && self.health == Health::Healthy
     }
 
+    /// Whether the datanode is away, and no administrator has given it up.
+    pub(crate) fn may_return(&self) -> bool {
+        !self.is_usable() && !super::absence::is_decommission(self.state)
+    }
+
     /// Whether the datanode may receive new data.
     pub(crate) fn is_writable(&self) -> bool {
         self.is_usable() && self.state == OperationalState::InService

@@ -42,6 +42,7 @@ pub(crate) fn to_proto(
         members,
         healthy: None,
         staged_for: None,
+        absent_holders: None,
         state: Some(pipeline.state as i32),
         r#type: Some(pipeline.replication.kind() as i32),
         factor: Some(pipeline.replication.factor() as i32),

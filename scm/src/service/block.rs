@@ -29,13 +29,13 @@ use crate::block::allocate::{AllocatedBlock, BlockRequest};
 use crate::block::choose::ExcludeList;
 use crate::cluster::ClusterMap;
 use crate::config::storage_dirs::Identity;
-use crate::container::replicas::Replicas;
+use crate::container::replicas::{Replica, Replicas};
 use crate::container::{Container, id_from_wire, id_to_wire};
 use crate::deleted_blocks::Deletions;
 use crate::epoch::Epochs;
 use crate::error::ScmError;
 use crate::log::Log;
-use crate::node::{Invitations, Nodes, is_decommission};
+use crate::node::{Invitations, NodeView, Nodes, is_decommission};
 use crate::pipeline::wire;
 use crate::safemode::SafeMode;
 use crate::state::machine::Store;
@@ -339,9 +339,20 @@ impl BlockService {
             };
             self.nodes.space(|id| !is_leaving(id))
         };
-        let locations = body.container_i_ds.iter().map(|id| ContainerLocation {
-            container_id: *id,
-            pipeline: id_from_wire(*id).and_then(|id| self.location(id)),
+        // Before the replicas: a datanode that returns in between must be among the absent or among the holders.
+        let mut absent = self.cluster.node_views();
+        // A disk that is out of service may only be unmounted.
+        let lacks_disk = |node: &NodeView| node.is_usable() && !self.nodes.has_all_disks(node.id);
+        absent.retain(|node| node.may_return() || lacks_disk(node));
+        let locations = body.container_i_ds.iter().map(|wire_id| {
+            let id = id_from_wire(*wire_id);
+            let pipeline = id.and_then(|id| self.location(id, &absent));
+            let is_lost = pipeline.is_none() && id.is_none_or(|id| self.is_lost(id, &absent));
+            ContainerLocation {
+                container_id: *wire_id,
+                pipeline,
+                lost: Some(is_lost),
+            }
         });
         let awaiting_reports = Some(self.awaits_reports());
         Ok(GetContainerLocationsResponse {
@@ -373,7 +384,7 @@ impl BlockService {
 
     /// Returns the pipeline of an open container, or else the datanodes that report a replica. Returns `None` if the
     /// container is unknown or has no reported replica.
-    fn location(&self, id: ContainerId) -> Option<hdds::Pipeline> {
+    fn location(&self, id: ContainerId, absent: &[NodeView]) -> Option<hdds::Pipeline> {
         let (container, pipeline) = {
             let model = self.store.model();
             let container = model.container(id)?;
@@ -382,13 +393,32 @@ impl BlockService {
         };
         let writable = container.state == LifeCycleState::Open;
         if let Some(pipeline) = pipeline.filter(|pipeline| writable && pipeline.is_open()) {
-            return Some(self.cluster.pipeline_to_wire(&pipeline));
+            let reported = self.replicas.of(&container);
+            return Some(hdds::Pipeline {
+                absent_holders: has_absent_holders(&container, &reported, absent).then_some(true),
+                ..self.cluster.pipeline_to_wire(&pipeline)
+            });
         }
-        self.replica_pipeline(&container)
+        self.replica_pipeline(&container, absent)
+    }
+
+    /// Whether a container without a location will never have one.
+    fn is_lost(&self, id: ContainerId, absent: &[NodeView]) -> bool {
+        let container = self.store.model().container(id);
+        !self.awaits_reports()
+            && match container {
+                Some(it) => !it.awaits_first_commit() && !has_absent_holders(&it, &[], absent),
+                // A restored SCM adopts the containers that datanodes report.
+                None => absent.is_empty() && self.replicas.reported(id).is_empty(),
+            }
     }
 
     /// Builds a read pipeline from a container's replicas, with healthy and up-to-date replicas first.
-    fn replica_pipeline(&self, container: &Container) -> Option<hdds::Pipeline> {
+    fn replica_pipeline(
+        &self,
+        container: &Container,
+        absent: &[NodeView],
+    ) -> Option<hdds::Pipeline> {
         let mut replicas = self.replicas.of(container);
         let is_healthy = |id| self.nodes.view(id).is_some_and(|node| node.is_usable());
         replicas.sort_by_key(|replica| {
@@ -427,7 +457,17 @@ impl BlockService {
             member_replica_indexes: units.into_iter().flatten().map(UnitIndex::get).collect(),
             factor: Some(container.replication.factor() as i32),
             id: wire::pipeline_id(container.pipeline),
+            absent_holders: has_absent_holders(container, &replicas, absent).then_some(true),
             ..hdds::Pipeline::default()
         })
     }
+}
+
+/// Whether an `absent` datanode may have a replica beside the `listed` ones. That of an abandoned container is void.
+fn has_absent_holders(container: &Container, listed: &[Replica], absent: &[NodeView]) -> bool {
+    let may_hold = |id| container.may_be_on(id) && listed.iter().all(|it| it.node != id);
+    !matches!(
+        container.state,
+        LifeCycleState::Deleting | LifeCycleState::Deleted
+    ) && absent.iter().any(|node| may_hold(node.id))
 }

@@ -34,4 +34,5 @@ mod short_circuit;
 mod source_trees;
 mod tree_model;
 mod unprivileged;
+mod waiting;
 mod write_back;

@@ -8,7 +8,9 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use ozone_common::clock::Clock;
+use ozone_common::metric;
 use ozone_common::supervisor::Supervisor;
 use tokio::runtime::Handle;
 
@@ -18,11 +20,19 @@ use crate::cache::leases::Leases;
 use crate::kernel::{KernelCache, Stale};
 use crate::wire::Change;
 
-/// How often a blocked invalidation checks whether the kernel is waiting for this mount.
+/// Pacing: how often a blocked invalidation checks whether the kernel is waiting for this mount.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
-/// Timeout of a page invalidation. It waits for reads in progress, which may hang on an unresponsive datanode. After
-/// the timeout, only that file can show stale data.
+/// Deadline of a page invalidation. It waits for reads in progress, which may hang on an unresponsive datanode, and must
+/// not hold up other files. See [`Invalidator::distrust_pages`].
 const INVALIDATION_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The outcome of a bounded wait for the kernel.
+#[must_use]
+pub(crate) enum Invalidation {
+    Done,
+    /// The kernel may have stale data until this completes.
+    Running(BoxFuture<'static, bool>),
+}
 
 /// Invalidates and fills the kernel's caches.
 pub(crate) struct Invalidator {
@@ -79,7 +89,7 @@ impl Invalidator {
     }
 
     /// Drops the kernel's pages of the files that applied changes affect.
-    pub(crate) async fn invalidate_changed_pages(&self, changes: &[Change]) {
+    pub(crate) async fn invalidate_changed_pages(self: &Arc<Self>, changes: &[Change]) {
         let applied = changes
             .iter()
             .filter(|c| !c.recall && !c.revoke && !c.unlinked && c.name.is_empty());
@@ -89,25 +99,65 @@ impl Invalidator {
     }
 
     /// Invalidates the pages of all open files. Other files are revalidated when they are opened.
-    pub(crate) async fn invalidate_open_files(&self) {
+    pub(crate) async fn invalidate_open_files(self: &Arc<Self>) {
         self.invalidate_files(self.inodes.open().into_iter()).await;
     }
 
-    async fn invalidate_files(&self, files: impl Iterator<Item = Arc<Inode>>) {
-        let each = files.map(|file| async move {
-            let stale = vec![vec![Stale::Inode(file.id)]];
-            self.before_invalidation(&file).await;
-            let began = self.clock.monotonic();
-            self.invalidate_within(stale, std::slice::from_ref(&file), INVALIDATION_TIMEOUT)
-                .await;
-            if let Some(data) = file.data_if_any() {
-                data.end.lock().pages_dropped(began);
-            }
-        });
-        futures::future::join_all(each).await;
+    async fn invalidate_files(self: &Arc<Self>, files: impl Iterator<Item = Arc<Inode>>) {
+        futures::future::join_all(files.map(|file| self.invalidate_file(file))).await;
     }
 
-    /// Invalidates `stale` in the kernel and returns whether that has finished. Stops waiting after `limit`, or when
+    /// Invalidates the attributes and pages of a file, or fences them after a deadline.
+    pub(crate) async fn invalidate_file(self: &Arc<Self>, file: Arc<Inode>) {
+        self.before_invalidation(&file).await;
+        if file.defer_invalidation() {
+            return self.invalidate_attributes(&file);
+        }
+        let (stale, began) = (vec![vec![Stale::Inode(file.id)]], self.clock.monotonic());
+        let files = std::slice::from_ref(&file);
+        let outcome = self.invalidate_within(stale.clone(), files, INVALIDATION_TIMEOUT);
+        let Invalidation::Running(rest) = outcome.await else {
+            return pages_dropped(&file, began);
+        };
+        let is_late = self.clock.monotonic() > began + INVALIDATION_TIMEOUT;
+        let is_stuck = is_late && file.data().end.lock().mark_stuck();
+        if is_stuck {
+            metrics::counter!(metric::TIME_ASSUMPTION_BREACHES, "assumption" => "page_invalidation").increment(1);
+        }
+        let this = self.clone();
+        self.distrust_pages(&file.clone(), async move {
+            rest.await;
+            pages_dropped(&file, began);
+            while is_stuck && file.data().end.lock().take_deferred() {
+                this.before_invalidation(&file).await;
+                this.spawn_invalidation(stale.clone()).await;
+            }
+        });
+    }
+
+    /// Fences the pages of a file until their invalidation has ended.
+    ///
+    /// Suppose that a read on mount A has locked page 1 and waits for a datanode, while mount B overwrites page 2. A's
+    /// invalidation stops at page 1, so the old page 2 stays. Until it ends, each open on A makes the kernel drop the
+    /// pages itself, and a lock waits.
+    fn distrust_pages(&self, inode: &Inode, rest: impl Future + Send + 'static) {
+        let running = inode.data().end.lock().distrust_pages();
+        self.runtime.spawn(async move {
+            rest.await;
+            drop(running);
+        });
+    }
+
+    /// Waits for the invalidations of the file's pages that are in the background now.
+    pub(crate) async fn await_unfinished(&self, inode: &Inode) {
+        for running in inode.unfinished_invalidations() {
+            while running.strong_count() > 0 {
+                self.clock.sleep(POLL_INTERVAL).await;
+            }
+        }
+    }
+
+    /// Invalidates `stale` in the kernel. Stops waiting after `limit`, or when
     /// this mount changes one of `inodes`: that system call holds a lock, and may wait for a mount that waits for this
     /// one. The kernel then finishes when the lock is free.
     pub(crate) async fn invalidate_within(
@@ -115,23 +165,26 @@ impl Invalidator {
         stale: Vec<Vec<Stale>>,
         inodes: &[Arc<Inode>],
         limit: Duration,
-    ) -> bool {
+    ) -> Invalidation {
         if stale.is_empty() {
-            return true;
+            return Invalidation::Done;
         }
         let locked = || {
             inodes
                 .iter()
                 .any(|inode| inode.changing.load(Ordering::Acquire) > 0)
         };
-        let invalidation = self.spawn_invalidation(stale);
-        tokio::pin!(invalidation);
+        let mut invalidation = Box::pin(self.spawn_invalidation(stale));
         let until = self.clock.monotonic() + limit;
         loop {
             tokio::select! {
                 biased;
-                done = &mut invalidation => return done,
-                () = self.clock.sleep(POLL_INTERVAL) => if locked() || self.clock.monotonic() > until { return false },
+                // After a panic the mount has failed, and serves nothing more.
+                _ = &mut invalidation => return Invalidation::Done,
+                () = self.clock.sleep(POLL_INTERVAL) => {}
+            }
+            if locked() || self.clock.monotonic() > until {
+                return Invalidation::Running(invalidation);
             }
         }
     }
@@ -146,5 +199,11 @@ impl Invalidator {
         if let Some(kernel) = self.kernel() {
             kernel.invalidate_attributes(inode.id);
         }
+    }
+}
+
+fn pages_dropped(file: &Inode, began: Duration) {
+    if let Some(data) = file.data_if_any() {
+        data.end.lock().pages_dropped(began);
     }
 }

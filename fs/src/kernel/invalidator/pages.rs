@@ -4,8 +4,11 @@
 //! write, but a concurrent reader can cache the old data again. The mount therefore invalidates the range once more
 //! before it replies. Small files are likely to be read soon, so the mount stores them in the page cache on close.
 
+use std::future::poll_fn;
 use std::ops::Range;
+use std::pin::pin;
 use std::sync::atomic::Ordering;
+use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,15 +16,36 @@ use bytes::Bytes;
 use crate::cache::handles::FileHandle;
 use crate::cache::inode::Inode;
 use crate::kernel::Stale;
-use crate::kernel::invalidator::Invalidator;
+use crate::kernel::invalidator::{Invalidation, Invalidator};
 
 /// Largest file that is stored in the page cache on close, in bytes.
 const MAX_POPULATE_SIZE: u64 = 1 << 20;
 
-/// Longest wait for the invalidation of a page that the waiting write itself may have locked.
+/// Deadline of the invalidation of a page that the waiting write itself may have locked.
 const LOCKED_PAGE_TIMEOUT: Duration = Duration::from_millis(50);
 
+tokio::task_local! {
+    /// Set in a request whose killed caller has its reply.
+    static IS_ABANDONED: ();
+}
+
 impl Invalidator {
+    /// Runs the rest of a request whose killed caller has its reply.
+    pub(crate) async fn without_caller<T>(request: impl Future<Output = T>) -> T {
+        IS_ABANDONED.scope((), request).await
+    }
+
+    /// Invalidates pages, and waits for that while the request has a caller. Once that is killed, another process can
+    /// lock one of the pages for a write that waits for this request. Returns false after a panic.
+    pub(crate) async fn invalidate_before_reply(&self, stale: Vec<Vec<Stale>>) -> bool {
+        let mut done = pin!(self.spawn_invalidation(stale));
+        poll_fn(|context| match IS_ABANDONED.try_with(|()| ()) {
+            Ok(()) => Poll::Ready(true),
+            Err(_) => done.as_mut().poll(context),
+        })
+        .await
+    }
+
     /// Drops the pages of a committed write that came through the page cache. The kernel unlocks a valid page before it
     /// sends the write, so an invalidation and a read may have replaced it with the old data. The write began at
     /// `arrived`, with the count `page_reads`.
@@ -31,7 +55,7 @@ impl Invalidator {
         bytes: Range<u64>,
         (arrived, page_reads): (Duration, u64),
     ) {
-        if !inode.data().end.lock().was_read_around(arrived) {
+        if !inode.data().end.lock().was_read_around(arrived) || inode.defer_invalidation() {
             return;
         }
         self.before_invalidation(inode).await;
@@ -40,15 +64,12 @@ impl Invalidator {
         if !inode.recently_resized()
             && inode.data().page_reads.load(Ordering::Relaxed) == page_reads
         {
-            let running = inode.data().end.lock().background.clone();
-            let done = self.spawn_invalidation(stale);
-            self.runtime.spawn(async move {
-                done.await;
-                drop(running);
-            });
-        } else {
-            self.invalidate_within(stale, &[], LOCKED_PAGE_TIMEOUT)
-                .await;
+            self.distrust_pages(inode, self.spawn_invalidation(stale));
+        } else if let Invalidation::Running(rest) = self
+            .invalidate_within(stale, &[], LOCKED_PAGE_TIMEOUT)
+            .await
+        {
+            self.distrust_pages(inode, rest);
         }
     }
 
@@ -56,7 +77,7 @@ impl Invalidator {
     pub(crate) async fn drop_pages(&self, inode: &Inode, bytes: Range<u64>) {
         inode.await_pages().await;
         let stale = vec![vec![Stale::Bytes(inode.id, bytes)]];
-        if !self.spawn_invalidation(stale).await {
+        if !self.invalidate_before_reply(stale).await {
             tracing::warn!(
                 inode = inode.id,
                 "cannot invalidate pages after a write: reads may return stale data"

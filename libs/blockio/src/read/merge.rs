@@ -47,6 +47,7 @@ mod tests {
             location: Arc::new(LocatedBlock {
                 scheme: None,
                 staged_for: None,
+                has_absent_holders: false,
                 container: 1,
                 local,
                 pipeline: String::new(),

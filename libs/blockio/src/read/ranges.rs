@@ -8,7 +8,7 @@ use ozone_common::checksum::crc32c;
 use ozone_proto::hdds::datanode::container_command_request_proto::Body;
 use ozone_proto::hdds::datanode::container_command_response_proto::Body as Reply;
 use ozone_proto::hdds::datanode::{
-    ChunkInfo, DatanodeBlockId, GetBlockRequestProto, ReadRangesRequest, Type,
+    ChunkInfo, DatanodeBlockId, GetBlockRequestProto, ReadRangesRequest, Result as Code, Type,
 };
 use ozone_proto::ranges::to_bounds;
 
@@ -71,6 +71,17 @@ async fn call_any<T>(
         match reply.map(&accept) {
             Ok(Some(found)) => return Ok(found),
             Ok(None) => failures.push(format!("{}: the response is damaged", member.address)),
+            // A datanode that decodes has asked all units.
+            Err(BlockError::Datanode {
+                result: Code::ChecksumMismatch,
+                message: reason,
+                ..
+            }) if block.scheme.is_some() => {
+                return Err(BlockError::Lost {
+                    block: block.name(),
+                    reason,
+                });
+            }
             Err(error) => failures.push(error.to_string()),
         }
     }

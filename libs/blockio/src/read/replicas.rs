@@ -4,12 +4,15 @@
 //! does not match the writer's checksums counts as failed. A replica on this host is read from its block file, with
 //! checksums from its datanode.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::StreamExt;
+use futures::future::try_join_all;
 use futures::stream::FuturesUnordered;
 use ozone_common::checksum::Checksums;
+use ozone_model::UnitIndex;
 use ozone_proto::hdds::datanode::container_command_request_proto::Body;
 use ozone_proto::hdds::datanode::container_command_response_proto::Body as ResponseBody;
 use ozone_proto::hdds::datanode::{
@@ -18,11 +21,11 @@ use ozone_proto::hdds::datanode::{
 };
 
 use crate::datanodes::Datanodes;
-use crate::datanodes::streams::{Lane, PendingCall};
 use crate::error::{BlockError, Result};
 use crate::location::BlockRange;
-use crate::location::Member;
+use crate::location::{LocatedBlock, Member};
 use crate::read::short_circuit::{LocalFileCache, ReplicaFile};
+use crate::streams::PendingCall;
 
 /// Data bytes per response message.
 const MESSAGE_BYTES: u32 = 1 << 20;
@@ -44,15 +47,35 @@ pub(super) enum Failure {
     Error(BlockError),
 }
 
-/// Reads all of `range`.
+/// Reads all of `range`, in parts of one message. A hedge or a retry then repeats only a part.
 pub(super) async fn fetch(
     datanodes: &Arc<Datanodes>,
     local_files: &LocalFileCache,
     range: &BlockRange,
 ) -> Result<Vec<Bytes>> {
     let file = local_files.file(datanodes, range, None).await;
+    let file = file.as_ref();
+    let (end, mut reads) = (range.offset + range.length, Vec::new());
+    for offset in (range.offset..end).step_by(MESSAGE_BYTES as usize) {
+        let length = (end - offset).min(MESSAGE_BYTES.into());
+        let part = BlockRange {
+            offset,
+            length,
+            ..range.clone()
+        };
+        reads.push(async move { fetch_part(datanodes, local_files, &part, file).await });
+    }
+    Ok(try_join_all(reads).await?.concat())
+}
+
+async fn fetch_part(
+    datanodes: &Arc<Datanodes>,
+    local_files: &LocalFileCache,
+    range: &BlockRange,
+    file: Option<&Arc<ReplicaFile>>,
+) -> Result<Vec<Bytes>> {
     let mut order = datanodes.by_preference(&range.location);
-    if let Some(file) = &file {
+    if let Some(file) = file {
         // Prefer the local replica, unless it failed recently.
         order.sort_by_key(|member| {
             (
@@ -65,7 +88,6 @@ pub(super) async fn fetch(
         order.rotate_left(turn as usize);
         order.sort_by_key(|member| datanodes.read_cost(member));
     }
-    let file = file.as_ref();
     let read_replica = |member| async move {
         let file = file.filter(|file| file.belongs_to(member));
         let response = read_replica(
@@ -81,13 +103,17 @@ pub(super) async fn fetch(
     let mut running = FuturesUnordered::new();
     running.extend(waiting.next().map(&read_replica));
     let mut failures = Vec::new();
+    // Declared after the reads, and so dropped before them.
+    let mut hedges = Vec::new();
     loop {
         let more = waiting.len() > 0;
         let newest = order[order.len() - waiting.len() - 1];
         tokio::select! {
+            biased;
             Some((member, response)) = running.next() => match response {
                 Ok(data) => {
                     datanodes.exclude_list.remove_datanode(&member.uuid);
+                    datanodes.hedge_budget.earn(range.length);
                     return Ok(data);
                 }
                 Err(failure) => {
@@ -95,11 +121,8 @@ pub(super) async fn fetch(
                     failures.push((member, failure));
                 }
             },
-            // On a slow link, hedging the reads that only wait for their turn would multiply the traffic.
-            () = datanodes.streams.reads_stall(newest, datanodes.config.hedge_after), if more => {
-                order[..order.len() - waiting.len()].iter().for_each(|late| datanodes.suspect_datanode(late));
-            }
-            else => return Err(all_failed(range, failures)),
+            hedge = datanodes.hedge(newest, range, range.length, !hedges.is_empty()), if more => hedges.push(hedge),
+            else => return Err(all_failed(&range.location, None, &failures)),
         }
         running.extend(waiting.next().map(&read_replica));
     }
@@ -167,7 +190,7 @@ fn start(
     };
     datanodes
         .streams
-        .start(member, Lane::Read, request, datanodes.config.read_timeout)
+        .start(member, request, datanodes.config.read_timeout)
 }
 
 /// Receives messages until they cover the range. For a message without data, reads the data from `file`.
@@ -318,37 +341,36 @@ pub(super) fn record_failure(
     }
 }
 
-pub(super) fn all_failed(range: &BlockRange, failures: Vec<(&Member, Failure)>) -> BlockError {
-    let is_trimmed =
-        |(_, failure): &&(&Member, Failure)| refusal(failure) == Some(Code::RangeTrimmed);
-    if let Some((_, Failure::Error(error))) = failures.iter().find(is_trimmed) {
-        return error.clone();
+/// Returns the error of a read that no member has served. `unit` is the wanted one of a striped block.
+pub(super) fn all_failed(
+    block: &LocatedBlock,
+    unit: Option<UnitIndex>,
+    failures: &[(&Member, Failure)],
+) -> BlockError {
+    for (_, failure) in failures {
+        if let Failure::Error(error) = failure
+            && (refusal(failure) == Some(Code::RangeTrimmed)
+                || matches!(error, BlockError::Lost { .. }))
+        {
+            return error.clone();
+        }
     }
-    let corrupt = failures
-        .iter()
-        .any(|(_, failure)| matches!(failure, Failure::Corrupt(_)));
-    let is_silent = |failure: &Failure| match failure {
-        Failure::Error(_) => refusal(failure).is_none(),
-        Failure::Corrupt(_) => false,
+    let may_be_intact = |member: &&Member| {
+        !failures
+            .iter()
+            .any(|(it, failure)| it.uuid == member.uuid && proves_damage(failure))
     };
-    let silent = failures.iter().any(|(_, failure)| is_silent(failure));
-    let refusals: Vec<Code> = failures.iter().filter_map(|(_, f)| refusal(f)).collect();
-    let behind = refusals.iter().any(|code| is_behind(*code, silent));
-    let replaying = refusals.contains(&Code::LogNotReplayed);
-    let describe = |(member, failure): &(&Member, Failure)| match failure {
-        Failure::Corrupt(reason) => format!("{}: {reason}", member.address),
-        Failure::Error(error) => format!("{}: {error}", member.address),
-    };
-    let replicas: Vec<String> = failures.iter().map(describe).collect();
-    let block = range.location.name();
-    match (behind, corrupt) {
-        (true, _) => BlockError::ReplicasLagging {
-            block,
-            replicas,
-            replaying,
+    let left = BTreeSet::from_iter(block.members.iter().filter(may_be_intact).map(|it| it.unit));
+    let may_decode = block.scheme.is_some_and(|it| left.len() >= it.data());
+    let describe =
+        |(member, failure): &(&Member, Failure)| format!("{}: {failure}", member.address);
+    let reason = Vec::from_iter(failures.iter().map(describe)).join("; ");
+    match block.has_absent_holders || left.contains(&unit) || may_decode {
+        true => BlockError::unavailable(format!("block {}", block.name()), reason),
+        false => BlockError::Lost {
+            block: block.name(),
+            reason,
         },
-        (false, true) => BlockError::ChecksumMismatch { block, replicas },
-        (false, false) => BlockError::unavailable(format!("block {block}"), replicas.join("; ")),
     }
 }
 
@@ -359,14 +381,19 @@ pub(super) fn refusal(failure: &Failure) -> Option<Code> {
     }
 }
 
-/// Whether the replica may serve the read after catching up. A restarted datanode reports its log replay, or has no
-/// keys for block tokens yet. If the leader may just have died, followers get the last commits from its successor.
-fn is_behind(result: Code, no_leader: bool) -> bool {
-    match result {
-        Code::LogNotReplayed | Code::BlockTokenVerificationFailed => true,
-        Code::ContainerNotFound | Code::NoSuchBlock | Code::UnknownBcsid | Code::BcsidMismatch => {
-            no_leader
-        }
-        _ => false,
+/// Whether the datanode has shown that it has no intact copy. One that starts or stops cannot tell: it replays its log,
+/// has no keys for block tokens yet, or has closed its disks.
+fn proves_damage(failure: &Failure) -> bool {
+    match failure {
+        Failure::Error(BlockError::Unavailable { .. } | BlockError::Timeout { .. }) => false,
+        _ => !matches!(
+            refusal(failure),
+            Some(
+                Code::LogNotReplayed
+                    | Code::BlockTokenVerificationFailed
+                    | Code::ContainerInternalError
+                    | Code::CellNotGranted
+            )
+        ),
     }
 }

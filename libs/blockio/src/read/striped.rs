@@ -20,6 +20,7 @@ use super::replicas::{Failure, all_failed, read_replica, record_failure, refusal
 use super::short_circuit::LocalFileCache;
 use crate::buffers::join;
 use crate::datanodes::Datanodes;
+use crate::datanodes::hedge::Hedge;
 use crate::erasure::Codec;
 use crate::error::{BlockError, Result};
 use crate::location::{BlockRange, LocatedBlock, Member};
@@ -146,12 +147,13 @@ impl<'a> StripedBlock<'a> {
             self.read_unit(member, cell),
             self.datanodes.config.read_timeout,
         );
-        match tokio::time::timeout(limit, slot.get_or_try_init(|| read)).await {
-            Ok(data) => data.cloned(),
-            Err(_) => Err(Failure::Error(BlockError::no_response(
-                &member.address,
-                limit,
-            ))),
+        let range = self.unit_range(cell);
+        tokio::select! {
+            biased;
+            data = slot.get_or_try_init(|| read) => data.cloned(),
+            () = self.datanodes.streams.read_stalls(member, &range, limit) => {
+                Err(Failure::Error(BlockError::no_response(&member.address, limit)))
+            }
         }
     }
 
@@ -188,7 +190,7 @@ type Holder<'a> = (UnitIndex, &'a Member);
 enum Event<'a> {
     Read(Holder<'a>, Result<Bytes, Failure>),
     /// The datanode makes no progress. Its read continues.
-    Late(Holder<'a>, BoxFuture<'a, Result<Bytes, Failure>>),
+    Late(Holder<'a>, Hedge<'a>, BoxFuture<'a, Result<Bytes, Failure>>),
     DecodedRemotely(&'a Member, Result<Bytes>),
 }
 
@@ -198,6 +200,8 @@ struct CellRead<'a> {
     cell: CellRange,
     /// The datanodes that have not been asked, best first.
     waiting: Vec<Holder<'a>>,
+    /// Declared before the reads, and so dropped before them.
+    hedges: Vec<Hedge<'a>>,
     running: FuturesUnordered<BoxFuture<'a, Event<'a>>>,
     /// The units whose reads are running and not late.
     expected: BTreeSet<UnitIndex>,
@@ -215,6 +219,7 @@ impl<'a> CellRead<'a> {
             block,
             cell,
             waiting,
+            hedges: Vec::new(),
             running: FuturesUnordered::new(),
             expected: BTreeSet::new(),
             known: BTreeMap::new(),
@@ -242,9 +247,9 @@ impl<'a> CellRead<'a> {
                         return Err(self.into_error());
                     }
                 }
-                Some(Event::Late(holder, read)) => {
+                Some(Event::Late(holder, hedge, read)) => {
                     self.expected.remove(&holder.0);
-                    self.block.datanodes.suspect_datanode(holder.1);
+                    self.hedges.push(hedge);
                     self.running
                         .push(Box::pin(async move { Event::Read(holder, read.await) }));
                 }
@@ -262,6 +267,7 @@ impl<'a> CellRead<'a> {
             );
             return Err(BlockError::protocol("datanode", what));
         }
+        self.block.datanodes.hedge_budget.earn(self.cell.length);
         Ok(data)
     }
 
@@ -294,15 +300,15 @@ impl<'a> CellRead<'a> {
             false => block.read_unit(member, cell).boxed(),
         };
         self.expected.insert(unit);
+        // A hedge reads at most the sources of one decoding.
+        let cost = cell.length * block.scheme.data() as u64;
+        let is_hedged = !self.hedges.is_empty();
         self.running.push(Box::pin(async move {
-            let stall = block
-                .datanodes
-                .streams
-                .reads_stall(member, block.datanodes.config.hedge_after);
+            let range = block.unit_range(cell);
             tokio::select! {
                 biased;
                 data = &mut read => Event::Read(holder, data),
-                () = stall => Event::Late(holder, read),
+                hedge = block.datanodes.hedge(member, &range, cost, is_hedged) => Event::Late(holder, hedge, read),
             }
         }));
     }
@@ -338,8 +344,8 @@ impl<'a> CellRead<'a> {
 
     fn into_error(self) -> BlockError {
         let (found, needed) = (self.units_left().len(), self.block.scheme.data());
-        let mut error = all_failed(&self.block.unit_range(self.cell), self.failures);
-        if let BlockError::Unavailable { reason, .. } = &mut error
+        let mut error = all_failed(self.block.location, Some(self.cell.unit), &self.failures);
+        if let BlockError::Unavailable { reason, .. } | BlockError::Lost { reason, .. } = &mut error
             && found < needed
         {
             let separator = if reason.is_empty() { "" } else { ": " };

@@ -5,7 +5,7 @@ use ozone_proto::scm::AdminDone;
 use crate::admin::ContainerAdmin;
 use crate::container::LifeCycleState::{Closed, Closing, Deleted, Deleting, Open, QuasiClosed};
 use crate::error::ScmError;
-use crate::node::{NodeView, is_decommission};
+use crate::node::NodeView;
 use crate::state::ops::{AbandonCommits, Command, MoveContainer};
 
 impl ContainerAdmin {
@@ -25,9 +25,7 @@ impl ContainerAdmin {
         };
         // A new leader knows all datanodes only after its first pass.
         self.work_queue.wait_for_pass().await;
-        let may_return = |node: &NodeView| {
-            container.may_be_on(node.id) && !node.is_usable() && !is_decommission(node.state)
-        };
+        let may_return = |node: &NodeView| container.may_be_on(node.id) && node.may_return();
         if let Some(node) = self.cluster.node_views().into_iter().find(may_return) {
             return refusal(format!(
                 "datanode {} may have a replica. Start it, or decommission it",

@@ -39,9 +39,8 @@ impl Mount {
             ..MountOptions::default()
         };
         let config = ClientConfig {
-            om_deadline: options.om_deadline(),
             follower_reads: one_in(4),
-            ..network::client_config(host, site)
+            ..options.client_config(network::client_config(host, site))
         };
         trace::event("mount", format_args!("{via:?} on {host}"));
         let (driver, (exited, mut ended)) = (Driver::new(), oneshot::channel());

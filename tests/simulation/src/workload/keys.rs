@@ -22,7 +22,6 @@ use crate::check::model::{Descriptor, Key, Op, Outcome, Run, Value};
 use crate::check::{Event, History, Verdict, Via};
 use crate::hosts::CLIENTS;
 use crate::kernel::{self, below, one_in, pick, up_to_ms};
-use crate::plan::Plan;
 use crate::{network, trace};
 
 /// The file to which all clients append.
@@ -42,7 +41,7 @@ pub(super) struct SharedKeys {
 }
 
 impl SharedKeys {
-    pub(super) async fn start(plan: &Plan, site: &Config, admin: &Admin) -> Result<Self> {
+    pub(super) async fn start(site: &Config, admin: &Admin) -> Result<Self> {
         admin.create_bucket(FILE.bucket, FileSystemOptimized).await;
         admin
             .create_bucket(KEY_BUCKET, pick(&[FileSystemOptimized, ObjectStore]))
@@ -51,7 +50,7 @@ impl SharedKeys {
         objects.put_key(FILE, &[][..], NewKey::default()).await?;
         let record = Rc::<Record>::default();
         let workers =
-            (0..CLIENTS.len()).map(|number| Worker::connect(number, plan, site, record.clone()));
+            (0..CLIENTS.len()).map(|number| Worker::connect(number, site, record.clone()));
         let workers = try_join_all(workers).await?;
         Ok(Self { record, workers })
     }
@@ -115,7 +114,6 @@ impl Record {
 
 struct Worker {
     number: usize,
-    plan: Plan,
     client: Client,
     file: InodeRef,
     record: Rc<Record>,
@@ -123,12 +121,7 @@ struct Worker {
 
 impl Worker {
     /// Clients 0 and 1 read from followers. Client 2 abandons slow calls. Client 3 stores its keys in blocks.
-    async fn connect(
-        number: usize,
-        plan: &Plan,
-        site: &Config,
-        record: Rc<Record>,
-    ) -> Result<Self> {
+    async fn connect(number: usize, site: &Config, record: Rc<Record>) -> Result<Self> {
         let mut config = network::client_config(CLIENTS[number], site);
         match number {
             0 | 1 => config.follower_reads = true,
@@ -140,7 +133,6 @@ impl Worker {
         let file = location_of(&file.expect("an inode"))?.clone();
         Ok(Self {
             number,
-            plan: plan.clone(),
             client,
             file,
             record,
@@ -199,10 +191,7 @@ impl Worker {
     /// Returns whether the outcome is known.
     async fn perform(&self, op: Op) -> bool {
         let start = kernel::now();
-        let outcome = self
-            .call(op)
-            .await
-            .unwrap_or_else(|e| outcome_of(&self.plan, op, &e));
+        let outcome = self.call(op).await.unwrap_or_else(|e| outcome_of(op, &e));
         let event = Event {
             client: self.number,
             // The checker allows this interface no exception.
@@ -299,14 +288,14 @@ fn name(key: Key) -> KeyName<'static> {
 }
 
 /// Panics on an error that no fault explains.
-fn outcome_of(plan: &Plan, op: Op, error: &ClientError) -> Outcome {
+fn outcome_of(op: Op, error: &ClientError) -> Outcome {
     match error.om_status() {
         Some(Status::KeyNotFound) => Outcome::Missing,
         Some(Status::KeyAlreadyExists) => Outcome::Exists,
         Some(Status::EtagMismatch) => Outcome::Refused,
         // Every attempt to read the blocks has failed, and the key was replaced meanwhile.
         Some(Status::Stale) if matches!(op, Op::Get(_)) => Outcome::Failed(error.to_string()),
-        _ if is_transient(plan, error) => Outcome::Failed(error.to_string()),
+        _ if is_transient(error) => Outcome::Failed(error.to_string()),
         _ => panic!("{op:?} has failed with {error:?}"),
     }
 }

@@ -4,6 +4,7 @@ mod keys;
 mod objects;
 mod overwrites;
 mod register;
+mod retention;
 mod s3;
 mod snapshots;
 
@@ -18,6 +19,7 @@ use tokio::time::sleep;
 use self::keys::SharedKeys;
 use self::objects::ObjectClient;
 use self::overwrites::Overwriter;
+use self::retention::Retained;
 use crate::admin::Admin;
 use crate::mounts::Mounts;
 use crate::plan::{Fault, Feature, Plan};
@@ -29,14 +31,18 @@ pub(crate) struct Workloads<'a> {
     objects: Vec<ObjectClient<'a>>,
     overwriter: Option<Overwriter<'a>>,
     mounts: Option<Mounts>,
+    retained: Option<Retained<'a>>,
 }
 
 impl<'a> Workloads<'a> {
     /// Creates the buckets and the clients of the workloads in `plan`.
     pub(crate) async fn start(plan: &'a Plan, site: &Config, admin: &Admin) -> Result<Self> {
         let mut all = Self::default();
+        if plan.injects(Fault::ClockDaysAhead) {
+            all.retained = Some(Retained::start(plan, admin).await?);
+        }
         if plan.has(Feature::Keys) {
-            all.keys = Some(SharedKeys::start(plan, site, admin).await?);
+            all.keys = Some(SharedKeys::start(site, admin).await?);
         }
         if plan.has(Feature::Gateway) {
             all.objects = ObjectClient::start_all(plan, admin).await?;
@@ -67,6 +73,7 @@ impl<'a> Workloads<'a> {
             join_all(self.objects.iter_mut().map(ObjectClient::verify)),
             join_all(self.overwriter.iter_mut().map(Overwriter::verify)),
             join_all(self.mounts.iter().map(Mounts::verify)),
+            join_all(self.retained.iter().map(Retained::verify)),
         );
     }
 }
@@ -78,30 +85,18 @@ async fn until_done(mut attempt: impl AsyncFnMut() -> Option<()>) {
 }
 
 /// Whether an outage can cause `error`.
-fn is_transient(plan: &Plan, error: &ClientError) -> bool {
-    use ClientError::{NoOm, ReplicasLagging, SessionExpired, Timeout, Unavailable, Unknown};
-    if let ClientError::ChecksumMismatch { .. } = error {
-        // The damaged replica may be the only one that a client reaches.
-        return plan.injects(Fault::FlippedBit) && plan.has_outages();
-    }
+fn is_transient(error: &ClientError) -> bool {
+    use ClientError::{NoOm, SessionExpired, Timeout, Unavailable, Unknown};
     matches!(
         error,
-        NoOm { .. }
-            | Timeout { .. }
-            | Unavailable { .. }
-            | Unknown { .. }
-            | ReplicasLagging { .. }
-            | SessionExpired
+        NoOm { .. } | Timeout { .. } | Unavailable { .. } | Unknown { .. } | SessionExpired
     )
 }
 
 /// Returns `None` for an error that an outage explains, and panics on any other.
 fn excuse<T>(plan: &Plan, result: Result<T>) -> Option<T> {
     if let Err(error) = &result {
-        assert!(
-            is_transient(plan, error),
-            "a call has failed with {error:?}"
-        );
+        assert!(is_transient(error), "a call has failed with {error:?}");
         record_failure(plan, error);
     }
     result.ok()

@@ -4,7 +4,6 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use nix::errno::Errno;
 use nix::sys::signal::Signal;
 use ozone_tests::blocks::BlockLocation;
 use ozone_tests::cluster::SecondMount;
@@ -12,7 +11,6 @@ use ozone_tests::content::bytes;
 use ozone_tests::corrupt::flip;
 use ozone_tests::erasure::SCHEME;
 use ozone_tests::s3::Gateway;
-use ozone_tests::shell::errno;
 use ozone_tests::wait::wait_for;
 use ozone_tests::{Daemon, DaemonOptions, Daemons};
 use serde_json::{Value, json};
@@ -160,10 +158,9 @@ fn reads_survive_two_bad_units_in_each_stripe_and_fail_with_three() {
     }
 
     cluster.kill9(lost[2]);
-    assert_eq!(
-        errno(fs::read(mount.path().join(damaged.0)).map(drop)),
-        Errno::EIO
-    );
+    let mut cat = std::process::Command::new("cat");
+    cat.arg(mount.path().join(damaged.0));
+    let waiting = std::thread::spawn(move || cat.output().unwrap());
     let refused = cluster.ozone(&["sh", "key", "cat", damaged.0]);
     let error = String::from_utf8_lossy(&refused.stderr);
     assert!(
@@ -175,6 +172,7 @@ fn reads_survive_two_bad_units_in_each_stripe_and_fail_with_three() {
     for datanode in &lost[..3] {
         cluster.start_one(*datanode);
     }
+    assert!(waiting.join().unwrap().stdout == damaged.1);
     let units = data_units(&cluster, &damaged);
     let intact = units.each_ref().map(|(_, file)| fs::read(file).unwrap());
     for ((_, file), offset) in units.iter().zip([5, 5, MIB + 5]) {

@@ -1,0 +1,91 @@
+//! A fatal signal ends a program that waits.
+
+use std::os::unix::process::ExitStatusExt;
+
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use ozone_tests::{Daemon, DaemonOptions};
+
+use super::{Program, keep_waiting, start};
+
+fn send(program: &Program, signal: Signal) {
+    kill(Pid::from_raw(program.0.id().cast_signed()), signal).unwrap();
+}
+
+fn end_all(programs: &mut [Program], signal: Signal) {
+    programs.iter().for_each(|program| send(program, signal));
+    for program in programs {
+        assert_eq!(
+            program.status().signal(),
+            Some(signal as i32),
+            "{}",
+            program.1
+        );
+    }
+}
+
+#[test]
+fn programs_that_wait_for_the_om_can_be_killed_and_leave_nothing_behind() {
+    let mut cluster = start(DaemonOptions::single_replica());
+    Program::start(&cluster, "mkdir fso/{a,b}; cp data fso/cut; sync mnt").succeeds();
+    let mut calls = [
+        "fso/locked 'fcntl.lockf(file, fcntl.LOCK_EX)'",
+        "fso/cut 'os.ftruncate(file, 1)'",
+    ]
+    .map(|it| Program::paused(&cluster, &format!("exec $PY calls {it}")));
+    let mut commands = [
+        "df mnt",
+        "ls -l fso/a",
+        "touch fso/b/new",
+        "ls obs/",
+        "cat obs/data",
+    ]
+    .map(|it| Program::paused(&cluster, &format!("echo; cat; exec {it}")));
+    let mut later = Program::paused(&cluster, "exec $PY calls fso/cut 'os.write(file, DATA)'");
+    cluster.kill9(Daemon::Om);
+    // The leases end.
+    keep_waiting(&mut calls, 2);
+    calls
+        .iter_mut()
+        .chain(&mut commands)
+        .for_each(Program::resume);
+    keep_waiting(&mut commands, 2);
+    end_all(&mut commands, Signal::SIGTERM);
+    // The kernel reports only the first signal.
+    send(&calls[1], Signal::SIGUSR1);
+    keep_waiting(&mut calls, 2);
+    end_all(&mut calls, Signal::SIGKILL);
+    later.resume();
+    cluster.start_one(Daemon::Om);
+    later.succeeds();
+    let check = "cmp data fso/cut; ls fso/a; $PY calls fso/locked 'fcntl.lockf(file, fcntl.LOCK_EX)' </dev/null";
+    Program::start(&cluster, check).succeeds();
+    cluster.stop(Daemon::Mount);
+}
+
+#[test]
+fn programs_that_wait_for_datanodes_can_be_killed_and_keep_their_writes() {
+    let mut cluster = start(DaemonOptions::single_replica());
+    super::remount(&mut cluster, "dirty_mb=4");
+    cluster.kill9(Daemon::Datanode(1));
+    let synced = "exec $PY calls fso/synced '[os.write(file, DATA), print(flush=True), os.fsync(file)]' </dev/null";
+    let mut programs = vec![Program::paused(&cluster, synced)];
+    programs[0].await_line();
+    programs.extend(
+        [
+            "exec cat fso/data",
+            "exec dd if=obs/data of=/dev/null bs=1M iflag=direct",
+            "exec dd if=/dev/zero of=fso/endless bs=1M",
+            "exec dd if=data of=obs/new bs=1M",
+        ]
+        .map(|it| Program::start(&cluster, it)),
+    );
+    keep_waiting(&mut programs, 3);
+    end_all(&mut programs, Signal::SIGKILL);
+    cluster.start_one(Daemon::Datanode(1));
+    Program::start(
+        &cluster,
+        "sync fso/synced; for f in fso/synced {fso,obs}/data; do cmp data $f; done",
+    )
+    .succeeds();
+}
