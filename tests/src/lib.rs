@@ -39,6 +39,7 @@ pub mod shared;
 pub mod shell;
 pub mod signal;
 pub mod site;
+pub mod slow;
 pub mod sources;
 pub mod tree;
 pub mod wait;

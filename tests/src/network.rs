@@ -40,7 +40,7 @@ fn hardware_address(host: usize) -> String {
     format!("02:00:00:00:00:{host:02x}")
 }
 
-fn current_namespace() -> File {
+pub(crate) fn current_namespace() -> File {
     File::open("/proc/thread-self/ns/net").unwrap()
 }
 
@@ -53,7 +53,7 @@ fn enter_new_namespace() -> File {
 }
 
 /// Runs one `ip` command for each line.
-fn ip(commands: &str) {
+pub(crate) fn ip(commands: &str) {
     let mut ip = Command::new("ip");
     ip.args(["-batch", "-"]).stdin(Stdio::piped());
     let mut ip = ip.spawn().expect("ip: run scripts/setup.sh test");
@@ -84,6 +84,7 @@ fn bring_up(subnet: Subnet, host: usize, hosts: usize) {
 pub struct Network {
     _outside: Return,
     subnet: Subnet,
+    hub: File,
     hosts: Vec<File>,
 }
 
@@ -112,6 +113,7 @@ impl Network {
             _outside: outside,
             subnet,
             hosts: (1..=hosts).map(add).collect(),
+            hub,
         }
     }
 
@@ -127,6 +129,38 @@ impl Network {
         assert!(host <= self.hosts.len());
         let master = if plugged { "master eth0" } else { "nomaster" };
         ip(&format!("link set port{host} {master}\n"));
+    }
+
+    /// Limits the link of a host to `mbit` Mbit/s in each direction, or removes its limit.
+    pub fn set_rate(&self, host: usize, mbit: Option<u32>) {
+        let _back = Return(current_namespace());
+        let port = format!("port{host}");
+        for (namespace, device) in [(&self.hosts[host - 1], "eth0"), (&self.hub, &port)] {
+            setns(namespace, CloneFlags::CLONE_NEWNET).unwrap();
+            let line = match mbit {
+                Some(mbit) => format!(
+                    "qdisc replace dev {device} root tbf rate {mbit}mbit burst 1m latency 50ms"
+                ),
+                None => format!("qdisc del dev {device} root"),
+            };
+            let status = Command::new("tc").args(line.split(' ')).status();
+            assert!(
+                status.expect("tc: run scripts/setup.sh test").success(),
+                "tc {line}"
+            );
+        }
+    }
+
+    /// Returns the bytes that a host has received and sent, with headers and retransmissions.
+    pub fn traffic(&self, host: usize) -> u64 {
+        let table = self.on(host, || {
+            fs::read_to_string("/proc/thread-self/net/dev").unwrap()
+        });
+        let row = table.split_once("eth0:").unwrap().1.split_whitespace();
+        row.step_by(8)
+            .take(2)
+            .map(|it| it.parse::<u64>().unwrap())
+            .sum()
     }
 
     /// Routes the link of a host through two devices of the bridge's namespace. The caller forwards between them.
@@ -153,7 +187,7 @@ impl Network {
 }
 
 /// Moves its thread back to a namespace when it is dropped.
-struct Return(File);
+pub(crate) struct Return(pub(crate) File);
 
 impl Drop for Return {
     fn drop(&mut self) {

@@ -97,6 +97,8 @@ pub(crate) struct Settings {
     pub(crate) max_log_lag: u64,
     /// Size of a log at which its pipeline is renewed.
     pub(crate) max_log_bytes: u64,
+    /// Shortest silence after which a pipeline replaces its leader.
+    pub(crate) election_timeout: Duration,
     pub(crate) heartbeat: Duration,
     pub(crate) fill_rate_window: Duration,
     pub(crate) full_report: Duration,
@@ -134,8 +136,10 @@ impl Settings {
             interval: config.get_duration("hdds.container.scrub.data.scan.interval")?,
             rate: rate.map(|_| size(rate_key)).transpose()?,
         };
+        let data_dirs = config.get_dirs("hdds.datanode.dir")?;
+        let all_but_one = data_dirs.len().saturating_sub(1) as u64;
         let settings = Self {
-            data_dirs: config.get_dirs("hdds.datanode.dir")?,
+            data_dirs,
             id_dir,
             log_dir,
             security,
@@ -152,10 +156,14 @@ impl Settings {
                 false => options.scm.clone(),
             },
             reserve: Reserve::from_config(config)?,
-            tolerated: config.get_int("hdds.datanode.failed.data.volumes.tolerated")?,
+            tolerated: config
+                .get_limit("hdds.datanode.failed.data.volumes.tolerated")?
+                .min(all_but_one),
             cache_bytes: usize::try_from(cache).unwrap_or(64 << 20),
             container_size: size("ozone.scm.container.size")?,
             max_log_lag: config.get_int("hdds.container.ratis.log.purge.gap")?,
+            election_timeout: config
+                .get_duration("hdds.ratis.leader.election.minimum.timeout.duration")?,
             max_log_bytes: size("hdds.container.ratis.log.max.size")?,
             heartbeat: config.get_duration("hdds.heartbeat.interval")?,
             fill_rate_window: config.get_duration("hdds.datanode.fill.rate.window")?,

@@ -3,15 +3,17 @@
 //! A quorum can commit without the leader's disk, but the leader responds only after it has applied the commit. Its
 //! Raft heartbeats need no disk, so the followers would never start an election.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use ozone_raft::Peer;
+use ozone_raft::{Peer, RaftError};
 
 use super::Pipeline;
 use super::commit::{Committer, not_leader};
 use crate::error::{OpError, OpResult};
 
-/// How long a commit waits for the disks of the leader.
+/// Deadline: how long a commit waits for the disks of the leader, on fast hardware.
 const SLOW_COMMIT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Minimum time between transfers after slow commits. Prevents leadership from circulating when all members are slow.
 const TRANSFER_COOLDOWN: Duration = Duration::from_secs(30);
@@ -28,6 +30,8 @@ pub(super) struct LeaderTransfer {
     /// The term in which this member led.
     term: u64,
     to: Peer,
+    /// Set if the transfer has not begun, because `to` was slow to answer.
+    refused: Arc<AtomicBool>,
 }
 
 impl Committer {
@@ -61,7 +65,9 @@ impl Committer {
         work: impl Future<Output = OpResult<T>>,
     ) -> OpResult<T> {
         let replaced = async {
-            self.clock.sleep(SLOW_COMMIT_TIMEOUT).await;
+            self.clock
+                .sleep(pipeline.group.stretch(SLOW_COMMIT_TIMEOUT))
+                .await;
             self.transfer_leadership(pipeline, TRANSFER_COOLDOWN).await
         };
         tokio::select! {
@@ -110,7 +116,9 @@ impl Committer {
         else {
             return;
         };
+        let refused = Arc::new(AtomicBool::new(false));
         *last = Some(LeaderTransfer {
+            refused: refused.clone(),
             at,
             term: now.term,
             to: member.peer(),
@@ -119,6 +127,7 @@ impl Committer {
         tracing::warn!(%pipeline, %to, "a disk is stalled or unusable, transferring leadership");
         tokio::spawn(async move {
             if let Err(error) = group.transfer_leadership(to).await {
+                refused.store(matches!(error, RaftError::Members(_)), Ordering::Release);
                 tracing::debug!(%pipeline, %error, "leadership transfer was not confirmed");
             }
         });
@@ -134,7 +143,8 @@ impl Pipeline {
             return now.leader;
         }
         let last = self.last_transfer.lock();
-        let current = last.as_ref().filter(|last| last.term == now.term);
-        current.map(|last| last.to.clone())
+        let current = last.as_ref().filter(|last| last.term == now.term)?;
+        let stays = current.refused.load(Ordering::Acquire) && self.group.has_quorum();
+        (!stays).then(|| current.to.clone())
     }
 }

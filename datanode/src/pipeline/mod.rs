@@ -14,6 +14,7 @@ mod measure;
 mod open;
 mod recovery;
 mod replay;
+mod saved_commits;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -24,6 +25,7 @@ use ozone_common::clock::Clock;
 use ozone_common::disk::Disk;
 use ozone_proto::hdds;
 use ozone_proto::hdds::datanode::Result as Code;
+use ozone_proto::monitor::Timing;
 use ozone_proto::scm::{PipelineAction, PipelineReport};
 use ozone_raft::{Group, Peer, RaftHost};
 use parking_lot::Mutex;
@@ -106,6 +108,7 @@ pub(crate) struct Pipelines {
     /// Number of entries by which a member may lag before the pipeline should be replaced.
     max_log_lag: u64,
     max_log_bytes: u64,
+    election_timeout: Duration,
     open: DashMap<Uuid, Arc<Pipeline>>,
     /// Pipelines that could not be reopened, until SCM closes them.
     failed: DashMap<Uuid, FailedPipeline>,
@@ -141,6 +144,7 @@ impl Pipelines {
             disk: options.disk.clone(),
             max_log_lag: settings.max_log_lag,
             max_log_bytes: settings.max_log_bytes,
+            election_timeout: settings.election_timeout,
             open: DashMap::new(),
             failed: DashMap::new(),
             lifecycle_lock: tokio::sync::Mutex::default(),
@@ -207,6 +211,24 @@ impl Pipelines {
         });
         let open = self.open.iter().map(|entry| report(entry.value()));
         open.chain(failed).collect()
+    }
+
+    /// Returns the typical time of an fsync of the logs, which share a disk.
+    pub(crate) fn fsync_time(&self) -> Option<Timing> {
+        let times = self.open.iter().filter_map(|it| it.group.sustained_fsync());
+        Some(Timing::new(self.logs.display(), times.max()?))
+    }
+
+    /// Returns the typical round trips to the members of the pipelines that this datanode leads.
+    pub(crate) fn round_trips(&self) -> Vec<Timing> {
+        let led = self.open.iter().filter(|it| it.group.is_leader());
+        let mut times: Vec<_> = led.flat_map(|it| it.group.timings().round_trips).collect();
+        times.sort_unstable();
+        times.dedup_by_key(|(peer, _)| *peer);
+        times
+            .into_iter()
+            .map(|(peer, time)| Timing::new(peer, time))
+            .collect()
     }
 
     /// Returns the other members of each open pipeline.

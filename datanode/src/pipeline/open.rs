@@ -21,11 +21,10 @@ const FLUSH_AFTER_ENTRIES: u64 = 5_000;
 const DISK_SHARE: u64 = 128;
 /// Log segments are preallocated and entries are small, so segments are small too.
 const SEGMENT_BYTES: u64 = 4 << 20;
-/// Short, because writers wait while a pipeline has no leader. An election follows 1.1 to 1.4 s after the leader fails,
-/// including its lease.
+/// Pacing. Short, because writers wait while a pipeline has no leader.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(150);
-const ELECTION_TIMEOUT: (Duration, Duration) =
-    (Duration::from_millis(400), Duration::from_millis(700));
+/// Assumption: see [`RaftOptions::lease`].
+const LEASE: Duration = Duration::from_millis(700);
 
 impl Pipelines {
     /// Persists and opens a pipeline. If it is already open, updates the member addresses.
@@ -149,8 +148,8 @@ impl Pipelines {
                 max_log_bytes: None,
                 segment_bytes: SEGMENT_BYTES,
                 heartbeat: HEARTBEAT_INTERVAL,
-                election_min: ELECTION_TIMEOUT.0,
-                election_max: ELECTION_TIMEOUT.1,
+                lease: LEASE,
+                election_timeout: self.election_timeout,
                 propose_timeout: Duration::from_secs(20),
                 disk: self.disk.clone(),
                 ..RaftOptions::default()

@@ -7,6 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use ozone_common::disk::{DirEntry, Disk, DiskFile, DiskSpace, FileInfo, OpenMode};
 
+use super::stall::Watchdog;
+
 pub(super) const DISPLACED: &str = "the disk was unmounted, emptied or exchanged";
 
 /// A disk that fails all calls once the volume has been found absent.
@@ -19,16 +21,24 @@ pub(super) struct FencedDisk {
     marker: PathBuf,
     device: u64,
     displaced: AtomicBool,
+    /// The creation of a container syncs several directories. Each counts as progress.
+    creations: Arc<Watchdog>,
 }
 
 impl FencedDisk {
     /// Blocking.
-    pub(super) fn new(below: Arc<dyn Disk>, root: PathBuf, marker: PathBuf) -> io::Result<Self> {
+    pub(super) fn new(
+        below: Arc<dyn Disk>,
+        root: PathBuf,
+        marker: PathBuf,
+        creations: Arc<Watchdog>,
+    ) -> io::Result<Self> {
         Ok(Self {
             device: below.metadata(&marker)?.device,
             below,
             root,
             marker,
+            creations,
             displaced: AtomicBool::new(false),
         })
     }
@@ -103,6 +113,7 @@ impl Disk for FencedDisk {
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
         self.fenced(|disk| disk.sync_dir(dir))
+            .inspect(|()| self.creations.note_progress())
     }
 
     /// Not fenced: it runs for every chunk, and changes nothing.

@@ -8,6 +8,7 @@ mod opener;
 mod records;
 mod set;
 mod stall;
+mod sync_times;
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -31,6 +32,7 @@ use self::records::Adoption;
 pub(crate) use self::set::{Slot, VolumeSet};
 pub(crate) use self::stall::until_stalled;
 use self::stall::{StallLimit, Watchdog};
+use self::sync_times::SyncTimes;
 use crate::error::{OpError, OpResult, StartError};
 use crate::options::Reserve;
 use crate::rows::BlockDb;
@@ -71,7 +73,8 @@ pub struct Volume {
     fence: Arc<FencedDisk>,
     db: BlockDb,
     io: IoLanes,
-    creations: Watchdog,
+    creations: Arc<Watchdog>,
+    sync_times: SyncTimes,
     reserve: Reserve,
     /// Identifies the underlying filesystem across all hosts.
     filesystem: String,
@@ -204,7 +207,8 @@ impl Volume {
         })?;
         let mark = dir.join(HDDS).join(drain::DRAIN_FILE);
         let is_draining = disk.exists(&mark).map_err(StartError::io("stat", &mark))?;
-        let fence = FencedDisk::new(disk.clone(), dir.join(HDDS), layout.db());
+        let creations = Arc::new(Watchdog::new(&settings.stall));
+        let fence = FencedDisk::new(disk.clone(), dir.join(HDDS), layout.db(), creations.clone());
         let fence = Arc::new(fence.map_err(StartError::io("stat", &layout.db()))?);
         Ok(Self {
             adoption,
@@ -215,7 +219,8 @@ impl Volume {
             fence,
             db,
             io: IoLanes::new(&settings.stall),
-            creations: Watchdog::new(&settings.stall),
+            creations,
+            sync_times: SyncTimes::new(settings.stall.clock.clone()),
             reserve: settings.reserve,
             filesystem: filesystem_of(&**disk, &dir),
             failure: Mutex::new(None),
@@ -250,6 +255,10 @@ impl Volume {
 
     pub fn io(&self) -> &IoLanes {
         &self.io
+    }
+
+    pub(crate) fn sync_times(&self) -> &SyncTimes {
+        &self.sync_times
     }
 
     /// Watches the creation of containers, which runs in no lane.

@@ -5,15 +5,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ozone_common::clock::Clock;
+use ozone_common::latency::Latency;
 use parking_lot::Mutex;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+const MAX_STRETCH: u32 = 8;
 
 /// The threshold at which a disk counts as stalled.
 #[derive(Debug, Clone)]
 pub(crate) struct StallLimit {
     pub clock: Arc<dyn Clock>,
-    /// Time without progress.
+    /// Time without progress. A disk that is slow again and again gets up to [`MAX_STRETCH`] times as much.
     pub after: Duration,
 }
 
@@ -29,6 +32,8 @@ struct State {
     running: usize,
     /// Monotonic time of the last success, or of the end of the last idle period.
     progress: Duration,
+    /// The times from `progress` to the next success.
+    steps: Latency,
 }
 
 /// Counts as a running operation until dropped, including by a panic.
@@ -54,7 +59,16 @@ impl Watchdog {
     /// the disk.
     pub(crate) fn watch<T, E>(&self, work: impl FnOnce() -> Result<T, E>) -> Result<T, E> {
         let _running = self.begin();
-        work().inspect(|_| self.state.lock().progress = self.limit.clock.monotonic())
+        work().inspect(|_| self.note_progress())
+    }
+
+    /// Records that a running operation has completed a step.
+    pub(super) fn note_progress(&self) {
+        let (mut state, now) = (self.state.lock(), self.limit.clock.monotonic());
+        if state.running > 0 {
+            let before = std::mem::replace(&mut state.progress, now);
+            state.steps.record(now, now.saturating_sub(before));
+        }
     }
 
     fn begin(&self) -> Running<'_> {
@@ -68,7 +82,11 @@ impl Watchdog {
 
     pub(crate) fn is_stalled(&self) -> bool {
         let state = self.state.lock();
-        state.running > 0 && self.limit.clock.monotonic() >= state.progress + self.limit.after
+        let (now, least) = (self.limit.clock.monotonic(), self.limit.after);
+        let waited = now.saturating_sub(state.progress);
+        // The median outlasts the pauses between rare operations.
+        let usual = || state.steps.recurring(now).max(state.steps.typical());
+        state.running > 0 && waited >= least && waited >= (usual() * 4).min(least * MAX_STRETCH)
     }
 }
 
@@ -76,5 +94,32 @@ impl Watchdog {
 pub(crate) async fn until_stalled(clock: &dyn Clock, is_stalled: impl Fn() -> bool) {
     while !is_stalled() {
         clock.sleep(POLL_INTERVAL).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ozone_common::clock::ManualClock;
+
+    use super::*;
+
+    #[test]
+    fn a_disk_with_slow_steps_stalls_later_than_a_fast_one() {
+        for (step_ms, limit_ms) in [(1, 1000), (900, 3600), (60_000, 8000)] {
+            let (clock, ms) = (Arc::new(ManualClock::new(0)), Duration::from_millis);
+            let watchdog = Watchdog::new(&StallLimit {
+                clock: clock.clone(),
+                after: ms(1000),
+            });
+            let _running = watchdog.begin();
+            for _ in 0..3 {
+                clock.advance(ms(step_ms));
+                watchdog.note_progress();
+            }
+            clock.advance(ms(limit_ms - 1));
+            assert!(!watchdog.is_stalled());
+            clock.advance(ms(1));
+            assert!(watchdog.is_stalled());
+        }
     }
 }

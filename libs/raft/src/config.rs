@@ -156,10 +156,11 @@ impl GroupConfig {
 pub struct RaftOptions {
     /// Heartbeat interval of an idle leader.
     pub heartbeat: Duration,
-    /// Minimum election timeout.
-    pub election_min: Duration,
-    /// Maximum election timeout, and the length of the leader's read lease.
-    pub election_max: Duration,
+    /// Assumption: every voter refuses other candidates for at least this long after a request of its leader. Must be
+    /// equal on all members, of every release, so neither a key nor a measurement changes it.
+    pub lease: Duration,
+    /// Shortest silence of a leader before an election. A value below `lease` counts as `lease`.
+    pub election_timeout: Duration,
     /// How long a proposal waits for its reply.
     pub propose_timeout: Duration,
     /// How long the leader waits for a further entry that tells the followers of a commit.
@@ -185,15 +186,15 @@ pub struct RaftOptions {
 
 impl RaftOptions {
     /// Returns the options of a service. All clients wait for its leader, so followers replace a silent one after 0.9
-    /// to 1.2 s: the read lease plus an election timeout. The log is purged every `purge_gap` entries.
+    /// to 1.2 s on fast hardware. The log is purged every `purge_gap` entries.
     pub fn service(purge_gap: u64) -> Self {
         let defaults = Self::default();
         Self {
             flush_after_entries: Some(purge_gap),
             retain_entries: purge_gap.min(defaults.retain_entries),
             heartbeat: Duration::from_millis(100),
-            election_min: Duration::from_millis(300),
-            election_max: Duration::from_millis(600),
+            lease: Duration::from_millis(600),
+            election_timeout: Duration::from_millis(900),
             commit_delay: Duration::from_millis(10),
             tolerate_old_copies: true,
             ..defaults
@@ -202,7 +203,17 @@ impl RaftOptions {
 
     /// How long a leader reads without asking its followers. Allows for 10% clock drift between members.
     pub(crate) fn read_lease(&self) -> Duration {
-        self.election_max * 9 / 10
+        self.lease * 9 / 10
+    }
+
+    /// How long this member refuses other candidates after a request of its leader, and after a restart.
+    pub(crate) fn min_election_timeout(&self) -> Duration {
+        self.election_timeout.max(self.lease)
+    }
+
+    /// The election timeout on fast hardware, for which the fixed deadlines are chosen.
+    pub(crate) fn nominal_election_timeout(&self) -> Duration {
+        self.lease * 3 / 2
     }
 }
 
@@ -210,8 +221,8 @@ impl Default for RaftOptions {
     fn default() -> Self {
         Self {
             heartbeat: Duration::from_millis(150),
-            election_min: Duration::from_millis(400),
-            election_max: Duration::from_millis(800),
+            lease: Duration::from_millis(800),
+            election_timeout: Duration::from_millis(1200),
             propose_timeout: Duration::from_secs(30),
             commit_delay: Duration::ZERO,
             segment_bytes: 8 << 20,

@@ -26,6 +26,7 @@ mod log;
 mod machine;
 mod net;
 mod runtime;
+mod timing;
 mod types;
 mod wire;
 
@@ -42,7 +43,8 @@ pub use group::{
 };
 pub use history::{Survivor, force_sole_member, incarnation, replaced_copies};
 pub use host::{CloseMode, RaftHost};
-pub use log::{check_log_format, find_in_log};
+pub use log::{check_log_format, commands_in_log, find_in_log};
 pub use machine::{ApplyBatch, Command, StateMachine, StateMachineError, TableChecksum};
 pub use net::{RaftService, RaftServiceServer};
+pub use timing::Timings;
 pub use wire::CheckpointFile;

@@ -1,6 +1,8 @@
 //! The leader's soft state: leases, delegations, lock waits and open files.
 
 pub(crate) mod comparisons;
+mod expiry;
+mod lease_clock;
 pub mod leases;
 mod lifecycle_status;
 pub(crate) mod locks;
@@ -31,6 +33,7 @@ use tokio::sync::Notify;
 
 use crate::error::Result;
 use crate::leader::comparisons::Comparisons;
+use crate::leader::expiry::ExpiryClock;
 use crate::leader::leases::Leases;
 use crate::leader::lifecycle_status::LifecycleStatus;
 use crate::leader::locks::Locks;
@@ -56,8 +59,7 @@ pub struct Leader {
     pub(crate) tenure_id: u64,
     /// The index of the last snapshot that an earlier leader has created, or 0.
     pub(crate) inherited_snapshot: u64,
-    /// The stored uptime in ms at the start of the tenure, and the monotonic time of that start.
-    uptime_base: (u64, Duration),
+    pub(crate) expiry: Arc<ExpiryClock>,
     /// Locked during an exchange with SCM.
     pub(crate) witnessed: tokio::sync::Mutex<Witnessed>,
     /// Files whose writes a mount may buffer.
@@ -70,6 +72,7 @@ pub struct Leader {
     pub pending_creates: Pending<EntryName>,
     /// Read leases and directory delegations.
     pub leases: Leases,
+    lease_clock: Arc<lease_clock::LeaseClock>,
     /// Requests that wait for file locks.
     pub locks: Locks,
     pub(crate) write_lease_buckets: WriteLeaseBuckets,
@@ -113,18 +116,20 @@ impl Leader {
         let last_tick = replica.read(clock::last_tick).await?;
         let last_snapshot = replica.read(|rows| tables::LAST_SNAPSHOT.get(rows, &LastSnapshotKey));
         let inherited_snapshot = last_snapshot.await?.map_or(0, |row| row.index);
+        let lease_clock = Arc::new(lease_clock::LeaseClock::new(replica.clock.clone()));
         let leader = Self {
             tenure,
             tenure_id: replica.clock.wall_ns(),
             inherited_snapshot,
             purge_due: AtomicBool::new(false),
-            uptime_base: (last_tick.uptime_ms, replica.now()),
+            expiry: Arc::new(ExpiryClock::new(replica.clock.clone(), last_tick)),
             witnessed: tokio::sync::Mutex::default(),
             delegations: Delegations::default(),
             open_files: OpenFiles::default(),
             pending_unlinks: Pending::default(),
             pending_creates: Pending::default(),
-            leases: Leases::new(replica.clock.clone()),
+            leases: Leases::new(lease_clock.clone()),
+            lease_clock,
             locks: Locks::default(),
             write_lease_buckets,
             silent_tails: SilentTails::default(),
@@ -151,18 +156,15 @@ impl Leader {
         Ok(leader)
     }
 
-    /// Returns the time of the replicated [`clock`].
-    pub(crate) fn uptime_ms(&self) -> u64 {
-        let (stored_ms, since) = self.uptime_base;
-        stored_ms + self.now().saturating_sub(since).as_millis() as u64
-    }
-
     /// Returns the time that a command would get now.
     pub(crate) fn moment(&self) -> Moment {
-        Moment {
-            wall_ms: self.clock.wall_ms(),
-            uptime_ms: self.uptime_ms(),
-        }
+        self.expiry.now()
+    }
+
+    /// See [`ExpiryClock::cutoff`].
+    pub(crate) async fn cutoff(&self, age: Duration) -> Result<Option<i64>> {
+        let expiry = self.expiry.clone();
+        self.read_cached(move |rows| expiry.cutoff(rows, age)).await
     }
 
     /// Like [`Replica::has_passed`], but `false` is final. Fails if this OM no longer leads.

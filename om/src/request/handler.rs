@@ -136,12 +136,7 @@ impl Handler {
                 Err(error) => return Ok(entry.finish(build_response(&request, Err(error)))),
             }
         }
-        let response = if request.body.as_ref().is_some_and(Body::is_cancellable) {
-            entry.finish(Box::pin(runner.run(request)).await)
-        } else {
-            // Use a separate task, so that a disconnecting client cannot cancel a write halfway.
-            spawn_run(runner, request, entry).await?
-        };
+        let response = run_until_interrupted(&runner, request, entry).await?;
         Ok(self.with_position(response, seen))
     }
 
@@ -150,6 +145,35 @@ impl Handler {
         response.position = seen.map(|_| self.replica.state.position());
         response
     }
+}
+
+/// Sends the client to another OM when the tenure is suspended. A write goes on, as after a disconnect: if the quorum
+/// returns, it may commit, and must then update the leader's state.
+async fn run_until_interrupted(
+    runner: &Arc<Runner>,
+    request: Box<OmRequest>,
+    entry: Entry,
+) -> Result<OmResponse, JoinError> {
+    let (cmd_type, trace_id) = (request.cmd_type, request.trace_id.clone());
+    let run = async {
+        if request.body.as_ref().is_some_and(Body::is_cancellable) {
+            return Ok(entry.finish(Box::pin(runner.run(request)).await));
+        }
+        // Use a separate task, so that a disconnecting client cannot cancel a write halfway.
+        spawn_run(runner.clone(), request, entry).await
+    };
+    tokio::select! {
+        biased;
+        response = run => return response,
+        () = runner.leader.tenure.interrupted() => {}
+    }
+    let header = OmRequest {
+        cmd_type,
+        trace_id,
+        ..OmRequest::default()
+    };
+    let unknown = ozone_raft::RaftError::LeaderChanged { leader: None };
+    Ok(build_response(&header, Err(unknown.into())))
 }
 
 /// A function of its own, so that the large future is no part of its caller's state.

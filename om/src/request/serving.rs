@@ -16,8 +16,10 @@ const TAKE_OVER_WAIT: Duration = Duration::from_millis(500);
 pub(crate) struct Serving(watch::Sender<Option<Arc<Runner>>>);
 
 impl Serving {
+    /// Returns `None` also while the tenure is suspended.
     pub(crate) fn runner(&self) -> Option<Arc<Runner>> {
-        self.0.borrow().clone()
+        let runner = self.0.borrow().clone();
+        runner.filter(|runner| !runner.leader.tenure.is_interrupted())
     }
 
     /// Like [`runner`](Self::runner), but waits briefly if a tenure is about to begin.

@@ -6,6 +6,7 @@ use std::time::Duration;
 use ozone_backup::Backups;
 use ozone_common::config::Config;
 use ozone_common::disk::Disk;
+use ozone_common::supervisor;
 use ozone_common::worker::Workers;
 use ozone_raft::Tenure;
 use ozone_rpc::channel::Channels;
@@ -33,7 +34,7 @@ use crate::workers::schedules::Scheduler;
 use crate::workers::write_leases::WriteLeaseWatch;
 use crate::workers::{
     EmptyTrash, MovedBlocks, OpenKeyCleanup, Reclaim, ReclaimSnapshots, RetainedSessions,
-    SessionWatch, SteadyClock, UploadCleanup, bootstrap,
+    SessionWatch, UploadCleanup, bootstrap,
 };
 
 /// Pause between the attempts of a corrupt OM to begin a tenure.
@@ -81,6 +82,8 @@ impl Tenures {
             .filter(|_| self.replica.group.members().len() == 1);
         let since = alone_since.unwrap_or_else(|| self.replica.now());
         let leader = Arc::new(Leader::take_over(self.replica.clone(), tenure, since).await?);
+        let tracking = Leader::track_quorum(Arc::downgrade(&leader), self.stop.clone());
+        supervisor::spawn("quorum-tracker", tracking);
         let runner = Arc::new(Runner::new(leader.clone(), self.activity.clone()));
         let storage = (self.disk.clone(), StorageDirs::from_config(&self.config)?);
         let mut epoch =
@@ -154,7 +157,6 @@ impl Tenures {
             runner: runner.clone(),
             interval: duration("ozone.block.deleting.service.interval")?,
             grace: duration("ozone.om.freed.block.grace")?,
-            steady_clock: SteadyClock::new(&*self.replica.clock),
             due: Duration::ZERO,
         });
         workers.spawn(ReclaimSnapshots {
@@ -180,7 +182,7 @@ impl Tenures {
         workers.spawn(Restorer(runner.clone()));
         workers.spawn(Assigner(runner.clone()));
         workers.spawn(Scheduler::new(runner.clone()));
-        workers.spawn(ClockTicker(runner.clone()));
+        workers.spawn(ClockTicker::new(runner.clone()));
         workers.spawn(LifecycleWorker {
             runner: runner.clone(),
             is_enabled: self

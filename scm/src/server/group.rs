@@ -39,6 +39,9 @@ pub(super) async fn open(
         storage_dir: layout.ratis.clone(),
         members: founder.into_iter().collect(),
         options: RaftOptions {
+            election_timeout: options
+                .config
+                .get_duration("ozone.scm.ha.ratis.leader.election.timeout")?,
             disk: options.disk.clone(),
             segment_bytes: options.config.get_size("ozone.scm.ha.ratis.segment.size")?,
             max_log_bytes: Some(options.config.get_size("ozone.scm.ha.ratis.log.max.size")?),

@@ -74,7 +74,9 @@ impl Leadership {
             self.allocator.prefetch_ids();
             self.work_queue.request_pass();
             self.work_queue.resume_workers();
-            tenure.ended().await;
+            // SCM holds no state for clients, so a suspended tenure has nothing to keep.
+            tenure.interrupted().await;
+            tenure.end();
             tracing::info!("lost leadership");
             self.log.set_tenure(None);
             self.work_queue.request_pass();

@@ -12,22 +12,6 @@ use crate::kernel::{below, one_in, pick};
 /// seed chooses them, but `WITH=NAME` does. A fix removes its line.
 pub(crate) const DISABLED: &[(Fault, &str)] = &[
     (
-        Fault::LastingSlowDisks,
-        "elections time out before a vote is fsynced",
-    ),
-    (
-        Fault::LastingDelays,
-        "leaders are lost again and again, although calls succeed in the end",
-    ),
-    (
-        Fault::LastingNarrowLinks,
-        "timeouts count the time in queues, and retries fill the links",
-    ),
-    (
-        Fault::ClockDaysAhead,
-        "deletion by age trusts the wall clock; no workload checks the trash yet",
-    ),
-    (
         Fault::LongMountPause,
         "a gap in the checks: others may bypass a silent mount, but the checker would excuse all mounts",
     ),

@@ -15,6 +15,8 @@ pub enum Kind {
     Duration,
     /// A non-negative integer.
     Int,
+    /// A non-negative integer, or -1 for no limit.
+    Limit,
     /// A number between 0 and 1.
     Fraction,
     /// `true` or `false`.
@@ -150,6 +152,7 @@ pub const KEYS: &[KeySpec] = &[
     KeySpec::new("ozone.metadata.scrub.interval", "24h", Kind::Duration, "Pause between two verifications of the database files of an OM or SCM. The first begins at most 10 minutes after the start.").above_zero(),
     KeySpec::new("ozone.metadata.scrub.bytes.per.second", "16MB", Kind::Size, "Read rate limit for the verification of the database of an OM or SCM.").above_zero(),
     KeySpec::new("ozone.om.checksum.interval", "24h", Kind::Duration, "How often the leader compares the checksums of all OMs. Each OM reads its whole database.").above_zero(),
+    KeySpec::new("ozone.om.ratis.minimum.timeout", "900ms", Kind::Duration, "Shortest silence after which the OMs replace their leader. Slow disks and links lengthen it. Must exceed the round trip; less than 600ms counts as 600ms.").above_zero(),
     KeySpec::new("ozone.om.ratis.port", "9872", Kind::Int, "Port on which OMs replicate to one another.").per_node(),
     KeySpec::new("ozone.om.lease.soft.limit", "60s", Kind::Duration, "For this long after the first hsync in a block, only a forced lease recovery may close the file."),
     KeySpec::new("ozone.om.lease.hard.limit", "7d", Kind::Duration, "The OM closes a file under hsync that has not grown for this long, with all its content.").above_zero(),
@@ -209,6 +212,7 @@ pub const KEYS: &[KeySpec] = &[
     KeySpec::address("ozone.scm.security.service.address", "127.0.0.1:9961", 9961, "The SCM's address for secret keys and certificates."),
     KeySpec::address("ozone.scm.kerberos.address", "127.0.0.1:9962", 9962, "The SCM's address for Kerberos logins."),
     KeySpec::address("ozone.scm.http-address", "127.0.0.1:9876", 9876, "Metrics and health of the SCM."),
+    KeySpec::new("ozone.scm.ha.ratis.leader.election.timeout", "900ms", Kind::Duration, "Shortest silence after which the SCMs replace their leader. Slow disks and links lengthen it. Must exceed the round trip; less than 600ms counts as 600ms.").above_zero(),
     KeySpec::new("ozone.scm.ratis.port", "9894", Kind::Int, "Port on which SCMs replicate to one another.").per_node(),
     KeySpec::new("ozone.scm.container.size", "5GB", Kind::Size, "Size at which a container is closed.").above_zero(),
     KeySpec::new("ozone.scm.block.size", "256MB", Kind::Size, "Largest block.").above_zero(),
@@ -231,6 +235,7 @@ pub const KEYS: &[KeySpec] = &[
     // Datanodes.
     KeySpec::new("hdds.datanode.hostname", "", Kind::Text, "The name under which a datanode is reached; its address when not set."),
     KeySpec::new("hdds.container.ipc.port", "9859", Kind::Int, "Port on which a datanode serves blocks."),
+    KeySpec::new("hdds.ratis.leader.election.minimum.timeout.duration", "1050ms", Kind::Duration, "Shortest silence after which the members of a pipeline replace their leader. Slow disks and links lengthen it. Must exceed the round trip; less than 700ms counts as 700ms.").above_zero(),
     KeySpec::new("hdds.container.ratis.server.port", "9856", Kind::Int, "Port on which the datanodes of a pipeline talk to one another."),
     KeySpec::new("hdds.container.ratis.log.max.size", "32MB", Kind::Size, "Size of a pipeline's Raft log at which a new pipeline takes over. The limit is lower on a small disk.").above_zero(),
     KeySpec::new("hdds.container.ratis.log.purge.gap", "1000000", Kind::Int, "Lag of a pipeline member, in log entries, above which the pipeline is replaced and its containers are re-replicated."),
@@ -240,7 +245,7 @@ pub const KEYS: &[KeySpec] = &[
     KeySpec::new("hdds.container.report.interval", "60m", Kind::Duration, "How often a datanode reports all its containers.").above_zero(),
     KeySpec::new("hdds.datanode.volume.min.free.space", "1GB", Kind::Size, "Space on each data disk that clients cannot use. Compaction may borrow half of it. Unless set, at most an eighth of the disk."),
     KeySpec::new("hdds.datanode.fill.rate.window", "6h", Kind::Duration, "Time over which a datanode measures how fast its disks fill.").above_zero(),
-    KeySpec::new("hdds.datanode.failed.data.volumes.tolerated", "0", Kind::Int, "Number of failed or unmounted disks with which a datanode still starts, and passes its health check."),
+    KeySpec::new("hdds.datanode.failed.data.volumes.tolerated", "-1", Kind::Limit, "Number of failed or unmounted disks with which a datanode still starts, and passes its health check; -1 for all but one."),
     KeySpec::new("hdds.datanode.metadata.rocksdb.cache.size", "64MB", Kind::Size, "Block cache shared by the databases of a datanode."),
     KeySpec::new("hdds.datanode.replication.streams.limit", "10", Kind::Int, "Maximum number of concurrent container transfers.").above_zero(),
     KeySpec::new("hdds.datanode.replication.bytes.per.second", "256MB", Kind::Size, "Data that a datanode sends and receives each second for repairs and moves.").above_zero(),
@@ -255,8 +260,8 @@ pub const KEYS: &[KeySpec] = &[
     KeySpec::new("ozone.client.bytes.per.checksum", "16KB", Kind::Size, "Bytes that one checksum covers.").above_zero(),
     KeySpec::new("ozone.client.connection.timeout", "5000ms", Kind::Duration, "How long a client waits for a connection.").above_zero(),
     KeySpec::new("ozone.client.follower.read.enabled", "false", Kind::Bool, "Whether lookups and listings go to all OMs in turn. They stay linearizable."),
-    KeySpec::new("ozone.client.read.timeout", "30s", Kind::Duration, "How long a client waits for data.").above_zero(),
-    KeySpec::new("ozone.client.write.timeout", "30s", Kind::Duration, "How long a client waits for written data to be acknowledged.").above_zero(),
+    KeySpec::new("ozone.client.read.timeout", "30s", Kind::Duration, "How long a read from a datanode may make no progress.").above_zero(),
+    KeySpec::new("ozone.client.write.timeout", "30s", Kind::Duration, "How long a write to a datanode may make no progress.").above_zero(),
     KeySpec::new("ozone.fs.trash.interval", "0", Kind::Int, "Minutes that deleted files stay in the trash; 0 deletes them at once."),
     KeySpec::new("fs.trash.interval", "0", Kind::Int, "Same as ozone.fs.trash.interval, which takes precedence."),
     KeySpec::new("ozone.fs.trash.checkpoint.interval", "0", Kind::Int, "Minutes between trash checkpoints; 0 or a value above the trash interval selects the trash interval."),

@@ -109,7 +109,7 @@ impl Group {
     pub async fn all_peers_have_left(&self) -> bool {
         let mut others = self.status().members;
         others.retain(|peer| peer.id != self.me.0);
-        let limit = self.options.election_max;
+        let limit = self.timing.election_timeout();
         let left = async |peer: &Peer| {
             let reply = tokio::time::timeout(limit, self.request_read_index(peer)).await;
             matches!(reply, Ok(Err(status)) if status.code() == Code::NotFound)

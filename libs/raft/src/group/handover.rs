@@ -7,15 +7,17 @@ use std::time::{Duration, Instant};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use openraft::async_runtime::WatchReceiver;
+use openraft::errors::Fatal;
+use openraft::raft::{TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse};
 use tokio::time::{sleep, timeout};
 use uuid::Uuid;
 
 use super::{Group, MemberRole};
-use crate::types::MemberId;
+use crate::types::{MemberId, Types};
 use crate::wire::{Condition, ConditionReply};
 use crate::{Peer, RaftError, Result};
 
-/// How long a leader may apply nothing, although a follower has newer entries, before it steps down.
+/// Deadline on fast hardware: a leader that applies nothing for so long, although a follower has newer entries, steps down.
 const STALL_LIMIT: Duration = Duration::from_secs(2);
 /// Number of checks within that time. Counting them ignores pauses of the whole process.
 const STALL_CHECKS: u32 = 4;
@@ -47,7 +49,7 @@ impl Group {
     /// Answers `GetCondition`.
     pub(crate) fn condition(&self) -> Condition {
         let since = *self.service.stalled_since.lock();
-        self.condition_with(since.is_some_and(|since| since.elapsed() >= STALL_LIMIT))
+        self.condition_with(since.is_some_and(|since| since.elapsed() >= self.stretch(STALL_LIMIT)))
     }
 
     fn condition_with(&self, is_stalled: bool) -> Condition {
@@ -67,7 +69,9 @@ impl Group {
     pub(super) async fn ask_condition(&self, member: &Peer) -> Option<ConditionReply> {
         let mut client = self.connections.client(member).ok()?;
         let call = client.get_condition(self.request_to(member.id));
-        let reply = timeout(self.options.election_max * 2, call).await.ok()?;
+        let reply = timeout(self.stretch(self.options.lease * 2), call)
+            .await
+            .ok()?;
         Some(reply.ok()?.into_inner())
     }
 
@@ -127,7 +131,8 @@ impl Group {
 
     async fn hand_over(&self, successor: Uuid) {
         // The successor may be stopping too.
-        let transfer = timeout(self.options.election_max, self.transfer_to(successor));
+        let limit = self.options.lease + self.timing.election_time();
+        let transfer = timeout(limit, self.transfer_to(successor));
         if !matches!(transfer.await, Ok(Ok(()))) {
             tracing::info!("no member has taken over the leadership");
         }
@@ -137,8 +142,7 @@ impl Group {
     pub(super) async fn step_down_when_impaired(&self) {
         let (mut stuck_at, mut checks) = (None, 0);
         loop {
-            sleep(STALL_LIMIT / STALL_CHECKS).await;
-            self.limit_candidacy();
+            sleep(self.stretch(STALL_LIMIT) / STALL_CHECKS).await;
             let now = self.first_unapplied_on_followers();
             checks = if now.is_some() && now == stuck_at {
                 checks + 1
@@ -169,14 +173,21 @@ impl Group {
 
     /// An impaired member stands for election only after the others have had their chance. It must stand eventually,
     /// because it may have the only complete log.
-    fn limit_candidacy(&self) {
-        if self
-            .vote_holdoff
-            .is_none_or(|holdoff| Instant::now() >= holdoff.until)
-        {
-            let waits =
-                self.storage_condition() != Condition::Healthy && self.service.has_recent_contact();
-            self.raft.runtime_config().elect(!waits);
+    pub(super) fn defers_candidacy(&self) -> bool {
+        self.storage_condition() != Condition::Healthy && self.has_recent_contact()
+    }
+
+    /// Answers `TransferLeader`. openraft waits only briefly for the successor to store the log of the leader.
+    pub(crate) async fn on_transfer(
+        &self,
+        request: TransferLeaderRequest<Types>,
+    ) -> Result<TransferLeaderResponse<Types>, Fatal<Types>> {
+        let deadline = Instant::now() + self.timing.election_timeout();
+        loop {
+            match self.raft.handle_transfer_leader(request.clone()).await? {
+                Err(TransferLeaderError::LogNotFlushed { .. }) if Instant::now() < deadline => {}
+                reply => return Ok(reply),
+            }
         }
     }
 

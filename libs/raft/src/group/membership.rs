@@ -122,7 +122,7 @@ impl Group {
         id == self.me
             || self
                 .last_answer(id)
-                .is_some_and(|at| at.elapsed() < self.options.election_max * 2)
+                .is_some_and(|at| at.elapsed() < self.stretch(self.options.lease * 2))
     }
 
     /// Returns whether a member has recently answered this leader, and has nearly the whole log.
@@ -222,7 +222,7 @@ impl Group {
         // A member may have died just now, so only answers to later heartbeats count.
         let (began, deadline) = (
             RaftInstant::now(),
-            tokio::time::Instant::now() + self.options.election_max * 2,
+            tokio::time::Instant::now() + self.stretch(self.options.lease * 2),
         );
         let is_ready = |id: &&MemberId| {
             self.is_available(id.0) && (**id == self.me || self.last_answer(**id) > Some(began))

@@ -6,8 +6,10 @@ mod comparison;
 mod consistency;
 mod damage;
 mod disk_space;
+mod election;
 mod handover;
 mod layout;
+mod leader_changes;
 mod membership;
 mod open;
 mod report;
@@ -48,6 +50,7 @@ use crate::apply::Adapter;
 use crate::history::History;
 use crate::log::LogStore;
 use crate::net::{CommitDelay, Connections};
+use crate::timing::{Timing, Timings};
 use crate::types::{MemberId, Proposal, Types, Vote};
 use crate::{Peer, RaftError, RaftOptions, Result, wire};
 
@@ -56,7 +59,7 @@ pub(crate) type Raft = openraft::Raft<Types, Adapter>;
 /// Maximum size of a command.
 pub const MAX_COMMAND_BYTES: usize = 16 << 20;
 
-/// How long barriers and leadership transfers wait. Long enough for an election.
+/// Deadline of barriers and leadership transfers on fast hardware. Long enough for an election.
 const WAIT_LIMIT: Duration = Duration::from_millis(2400);
 
 /// This member's replica of a Raft group.
@@ -69,7 +72,7 @@ pub struct Group {
     connections: Arc<Connections>,
     options: RaftOptions,
     leadership: watch::Receiver<Leadership>,
-    vote_holdoff: Option<VoteHoldoff>,
+    timing: Arc<Timing>,
     barriers: Barriers,
     commit_delay: CommitDelay,
     service: service::ServiceState,
@@ -78,14 +81,6 @@ pub struct Group {
     history: Option<Arc<History>>,
     space: disk_space::DiskSpace,
     tasks: Mutex<Vec<AbortHandle>>,
-}
-
-/// A period after a restart in which this member votes only for its previous leader. That leader may still hold a read
-/// lease, and the restart has lost the lease's start time.
-#[derive(Debug, Clone, Copy)]
-struct VoteHoldoff {
-    until: Instant,
-    leader: MemberId,
 }
 
 impl Drop for Group {
@@ -97,6 +92,17 @@ impl Drop for Group {
 impl Group {
     pub fn id(&self) -> Uuid {
         self.id
+    }
+
+    /// Returns the delays that this member has measured.
+    pub fn timings(&self) -> Timings {
+        self.timing.timings()
+    }
+
+    /// Lengthens a deadline that suits fast hardware, as far as slow disks, slow links or the configuration have
+    /// lengthened the election timeout.
+    pub fn stretch(&self, deadline: Duration) -> Duration {
+        self.timing.stretch(deadline)
     }
 
     /// Replicates a command and returns the state machine's reply.
@@ -140,20 +146,20 @@ impl Group {
     }
 
     async fn propose_when_leading(&self, proposal: Proposal) -> Result<ClientWriteResponse<Types>> {
-        let deadline = Instant::now() + self.options.election_max;
+        let began = Instant::now();
         let mut backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(20));
         loop {
             let refusal = match self.raft.client_write(proposal.clone()).await {
                 Ok(response) => return Ok(response),
                 Err(refusal) => refusal,
             };
-            // A newly elected leader rejects writes until a quorum has acknowledged it.
+            // A leader rejects writes until a quorum has acknowledged a recent request.
             let fresh = matches!(
                 &refusal,
                 CoreError::APIError(ClientWriteError::ForwardToLeader(f))
                     if f.reason == ForwardReason::LeaseExpired
             );
-            if !fresh || Instant::now() > deadline {
+            if !fresh || began.elapsed() > self.timing.election_timeout() {
                 return Err(self.write_error(refusal));
             }
             tokio::time::sleep(backoff.next_delay()).await;
@@ -167,7 +173,7 @@ impl Group {
     /// calls share one barrier.
     pub fn read_barrier(&self) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move {
-            let limit = WAIT_LIMIT;
+            let limit = self.stretch(WAIT_LIMIT);
             tokio::time::timeout(limit, self.barriers.pass(|| self.barrier()))
                 .await
                 .unwrap_or(Err(RaftError::Timeout(limit)))
@@ -205,12 +211,14 @@ impl Group {
     }
 
     async fn transfer_to(&self, to: Uuid) -> Result<()> {
+        let term = self.term();
+        self.service.leader_changes.lock().record_transfer(term);
         self.raft
             .trigger()
             .transfer_leader(MemberId(to))
             .await
             .map_err(fatal)?;
-        let limit = WAIT_LIMIT;
+        let limit = self.stretch(WAIT_LIMIT) + self.timing.election_time();
         let mut watch = self.leadership.clone();
         let done = watch.wait_for(|seen| seen.leader.as_ref().is_some_and(|peer| peer.id == to));
         match tokio::time::timeout(limit, done).await {
@@ -260,8 +268,7 @@ impl Group {
         self.raft.server_metrics().borrow_watched().vote
     }
 
-    /// Rejects a vote request while the leader from before the restart may hold a read lease, unless that leader is the
-    /// candidate or has transferred leadership. Also rejects a candidate that would begin a second history.
+    /// Rejects a candidate that would begin a second history.
     pub(crate) fn check_may_vote(&self, request: &VoteRequest<Types>) -> Result<(), Status> {
         self.check_sender(&request.vote)?;
         if let Some(history) = self
@@ -272,19 +279,7 @@ impl Group {
             let stored = self.membership();
             history.check_candidate(request.last_log_id, |id| stored.get_node(id).is_some())?;
         }
-        let Some(vote_holdoff) = &self.vote_holdoff else {
-            return Ok(());
-        };
-        let candidate = request.vote.leader_id.voted_for;
-        if request.leadership_transfer_from.is_some()
-            || candidate == vote_holdoff.leader
-            || Instant::now() >= vote_holdoff.until
-        {
-            return Ok(());
-        }
-        Err(Status::unavailable(
-            "not voting right after a restart: the previous leader's lease may still be valid",
-        ))
+        Ok(())
     }
 
     /// Stops the group and flushes the state machine, so that the next start replays nothing. If the flush fails, the

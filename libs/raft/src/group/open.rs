@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::RaftError as CoreError;
@@ -15,20 +15,19 @@ use tokio::sync::watch;
 use super::consistency::LogAndState;
 use super::damage::Damage;
 use super::disk_space::DiskSpace;
-use super::{Barriers, Group, Leadership, Raft, VoteHoldoff, fatal, retention, status};
+use super::{Barriers, Group, Leadership, Raft, election, fatal, retention, status};
 use crate::apply::{Adapter, PositionFiles};
 use crate::checkpoint::CheckpointDir;
 use crate::error::io_error;
 use crate::history::{History, Recovery};
 use crate::log::{Flushers, LogOptions, LogStore};
 use crate::net::{CommitDelay, Connections, Network, StreamResets};
+use crate::timing::Timing;
 use crate::types::{MemberId, Membership, Types};
 use crate::{
     GroupConfig, MemberInfo, RaftError, RaftOptions, Result, StateMachine, StateMachineError,
 };
 
-/// Interval between election attempts of the preferred leader.
-const CAMPAIGN_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a single-member group may take to persist its vote. Generous, because the disk may be busy and no other
 /// member can take over.
 const SINGLE_MEMBER_ELECTION_TIMEOUT: Duration = Duration::from_secs(30);
@@ -42,18 +41,15 @@ pub(crate) struct Shared {
 
 fn core_config(group: &GroupConfig) -> Result<Config> {
     let millis = |d: Duration| u64::try_from(d.as_millis()).unwrap_or(u64::MAX);
-    let RaftOptions {
-        heartbeat,
-        election_min,
-        election_max,
-        ..
-    } = group.options;
     let snapshots = group.options.flush_after_entries;
     let config = Config {
         cluster_name: group.group_id.to_string(),
-        heartbeat_interval: millis(heartbeat),
-        election_timeout_min: millis(election_min),
-        election_timeout_max: millis(election_max),
+        heartbeat_interval: millis(group.options.heartbeat),
+        election_timeout_min: millis(group.options.lease / 2),
+        // openraft's lease: a voter refuses other candidates for so long after a request of its leader, or a restart.
+        election_timeout_max: millis(group.options.min_election_timeout()),
+        // `election` has the timer.
+        enable_elect: false,
         enable_pre_vote: Some(true),
         allow_log_reversion: Some(group.options.tolerate_old_copies),
         // The commit index is not persisted, so a restarted leader must win a new election.
@@ -151,8 +147,9 @@ impl Group {
             damage,
         } = open_storage(&config, flushers, machine).await?;
         let sole_voter = prepare(&config, me, (&log, &adapter), &damage).await?;
+        let timing = Arc::new(Timing::new(&config.options, log.fsync_meter()));
         let history = match config.options.tolerate_old_copies {
-            true => Some(History::open(&config, me, log.clone(), adapter.clone()).await?),
+            true => Some(History::open(&config, me, log.clone(), adapter.clone(), &timing).await?),
             false => None,
         };
         let dir = config.dir();
@@ -163,6 +160,7 @@ impl Group {
         let resets = StreamResets::default();
         let commit_delay = CommitDelay::new(config.options.commit_delay);
         let network = Network {
+            timing: timing.clone(),
             history: history.clone(),
             commit_delay: commit_delay.clone(),
             resets: resets.clone(),
@@ -176,12 +174,6 @@ impl Group {
                 CoreError::Fatal(cause) => fatal(cause),
                 CoreError::APIError(cause) => RaftError::Options(cause.to_string()),
             })?;
-        let vote_holdoff = led_by
-            .filter(|leader| *leader != me && !sole_voter)
-            .map(|leader| VoteHoldoff {
-                until: Instant::now() + config.options.election_max,
-                leader,
-            });
         let (sender, leadership) = watch::channel(Leadership::default());
         let mut tasks = vec![
             supervisor::spawn(
@@ -190,29 +182,19 @@ impl Group {
             )
             .abort_handle(),
         ];
-        if let Some(vote_holdoff) = vote_holdoff {
-            raft.runtime_config().elect(false);
-            tasks.push(
-                supervisor::spawn(
-                    "raft-elections",
-                    enable_elections_at(raft.clone(), vote_holdoff.until),
-                )
-                .abort_handle(),
-            );
-        }
         raft.run();
         let start = Bootstrap {
             raft: raft.clone(),
             me,
-            options: config.options.clone(),
+            head_start: config.options.lease + timing.election_time() * 2,
         };
         if pristine {
             tasks.extend(start.initialize_new_group(&config).await?);
         } else if sole_voter {
             raft.trigger().elect(false).await.map_err(fatal)?;
-        } else if led_by == Some(me) {
-            tasks.push(supervisor::spawn("raft-campaign", start.campaign()).abort_handle());
         }
+        let founder = config.members.iter().map(|peer| peer.id).min();
+        let preferred = led_by == Some(me) || (pristine && founder == Some(me.0));
         let group = Arc::new(Self {
             id: config.group_id,
             me,
@@ -222,7 +204,7 @@ impl Group {
             connections,
             options: config.options,
             leadership,
-            vote_holdoff,
+            timing,
             commit_delay,
             barriers: Barriers::default(),
             history,
@@ -232,6 +214,7 @@ impl Group {
             tasks: tasks.into(),
         });
         retention::start(&group, resets);
+        election::start(&group, preferred && !sole_voter);
         if sole_voter {
             group.wait_until_leading().await?;
         }
@@ -334,16 +317,12 @@ fn check_member(config: &GroupConfig, me: MemberId, voters: &[MemberId]) -> Resu
     })
 }
 
-async fn enable_elections_at(raft: Raft, until: Instant) {
-    tokio::time::sleep_until(until.into()).await;
-    raft.runtime_config().elect(true);
-}
-
-/// Bootstraps a group and drives its first election.
+/// Writes the first entry of a group.
 struct Bootstrap {
     raft: Raft,
     me: MemberId,
-    options: RaftOptions,
+    /// How long the other members leave the first election to the one with the lowest id.
+    head_start: Duration,
 }
 
 impl Bootstrap {
@@ -369,13 +348,10 @@ impl Bootstrap {
         }
         if members.keys().next() == Some(&self.me) {
             self.initialize(members).await;
-            return Ok(Some(
-                supervisor::spawn("raft-campaign", self.campaign()).abort_handle(),
-            ));
+            return Ok(None);
         }
-        let wait = self.options.election_max;
         let later = async move {
-            tokio::time::sleep(wait).await;
+            tokio::time::sleep(self.head_start).await;
             if !self.raft.is_initialized().await.unwrap_or(true) {
                 self.initialize(members).await;
             }
@@ -389,30 +365,6 @@ impl Bootstrap {
         // Fails harmlessly if another member initialized the group first.
         if let Err(cause) = self.raft.initialize(members).await {
             tracing::debug!(member = %self.me, %cause, "Raft group is already initialized");
-        }
-    }
-
-    /// Retries the election until there is a leader, because the other members may still be starting.
-    async fn campaign(self) {
-        let end = Instant::now() + self.options.election_max * 2;
-        let mut metrics = self.raft.server_metrics();
-        while Instant::now() < end {
-            let elected = async {
-                while metrics.borrow_watched().current_leader.is_none() {
-                    if metrics.changed().await.is_err() {
-                        return;
-                    }
-                }
-            };
-            if tokio::time::timeout(CAMPAIGN_INTERVAL, elected)
-                .await
-                .is_ok()
-            {
-                return;
-            }
-            if self.raft.trigger().elect(true).await.is_err() {
-                return;
-            }
         }
     }
 }

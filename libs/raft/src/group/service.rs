@@ -16,12 +16,14 @@ use tonic::Status;
 use uuid::Uuid;
 
 use super::Group;
-use crate::types::MemberId;
+use super::leader_changes::LeaderChanges;
+use crate::types::{MemberId, Vote};
 use crate::wire::{self, AnnounceReply, AnnounceRequest};
-use crate::{MemberInfo, Peer, ServiceConfig};
+use crate::{MemberInfo, Peer, ServiceConfig, Timings};
 
 /// Interval between the announcements of a member that is not yet a voter, and of one that is.
 const INTERVALS: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
+/// Deadline of an announcement on fast hardware.
 const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a follower counts a silent leader as present. Longer than an election takes.
 const CONTACT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -35,10 +37,9 @@ pub(super) struct ServiceState {
     /// Whether the leader has reported that this server is no longer a member.
     pub(super) removed: watch::Sender<bool>,
     pub(super) scrub_due: Notify,
-    /// When this member last had a request from a leader.
-    last_contact: parking_lot::Mutex<Option<Instant>>,
     /// Since when this member has entries to apply, and applies none.
     pub(super) stalled_since: parking_lot::Mutex<Option<Instant>>,
+    pub(super) leader_changes: parking_lot::Mutex<LeaderChanges>,
     pub(super) changing_members: Mutex<()>,
     /// Shared by the proposals of a tenure.
     pub(super) proposing: RwLock<()>,
@@ -53,13 +54,6 @@ impl ServiceState {
 
     pub(super) fn config(&self) -> Option<&ServiceConfig> {
         self.config.get()
-    }
-
-    /// Returns whether this member has recently had a request from a leader.
-    pub(super) fn has_recent_contact(&self) -> bool {
-        self.last_contact
-            .lock()
-            .is_some_and(|at| at.elapsed() < CONTACT_TIMEOUT)
     }
 }
 
@@ -84,6 +78,7 @@ impl Group {
                 group.watch_disk_space(),
                 group.watch_space_of_followers(),
                 group.watch_progress(),
+                group.watch_leader_changes(),
                 group.announce_periodically(&config),
                 comparing,
                 group.restore_when_damaged(),
@@ -99,11 +94,18 @@ impl Group {
         if self.is_leader() {
             return self.has_quorum();
         }
-        self.leader().is_some() && self.service.has_recent_contact()
+        self.leader().is_some() && self.has_recent_contact()
     }
 
-    pub(crate) fn record_contact(&self) {
-        *self.service.last_contact.lock() = Some(Instant::now());
+    /// Returns whether this member has recently had a request from a leader.
+    pub(super) fn has_recent_contact(&self) -> bool {
+        self.timing
+            .silence()
+            .is_some_and(|silence| silence < self.stretch(CONTACT_TIMEOUT))
+    }
+
+    pub(crate) fn record_contact(&self, leader: &Vote) {
+        self.timing.record_contact(leader.leader_id.term);
     }
 
     async fn compare_periodically(&self, interval: Duration) {
@@ -159,7 +161,7 @@ impl Group {
                 next_notice = Instant::now() + NOTICE_INTERVAL;
             } else if Instant::now() >= next_notice {
                 next_notice = Instant::now() + NOTICE_INTERVAL;
-                explain_wait(is_empty, addresses.iter().zip(&replies));
+                explain_wait(is_empty, &self.timings(), addresses.iter().zip(&replies));
             }
             let is_settled =
                 is_voter && stored.get_node(&self.me) == Some(&self.at_common_layout(&config.own));
@@ -184,12 +186,14 @@ impl Group {
             address: address.to_owned(),
         };
         let mut client = self.connections.client_at(peer).ok()?;
-        let reply = timeout(ANNOUNCE_TIMEOUT, client.announce(request))
+        let sent = Instant::now();
+        let reply = timeout(self.stretch(ANNOUNCE_TIMEOUT), client.announce(request))
             .await
             .ok()?
             .ok()?
             .into_inner();
         let (id, info) = wire::read_node(reply.receiver.clone()).ok()?;
+        self.timing.record_round_trip(id.0, sent.elapsed());
         self.connections.relocate(Peer {
             id: id.0,
             address: info.address,
@@ -229,7 +233,7 @@ impl Group {
             && self.is_sole_voter()
             && request.is_sole_voter
             && self.me < sender;
-        let prevails = self.has_quorum() && (is_member || wins_tie);
+        let prevails = self.has_fresh_quorum() && (is_member || wins_tie);
         Ok(history.answer(summary, prevails).await?)
     }
 
@@ -313,7 +317,7 @@ impl Group {
             receiver: Some(wire::write_node(self.me, &self.at_common_layout(own))),
             software_layout: own.layout_version,
             initialized: stored.log_id().is_some(),
-            removed: !joining && known.is_none() && self.has_quorum(),
+            removed: !joining && known.is_none() && self.has_fresh_quorum(),
         })
     }
 }
@@ -321,18 +325,21 @@ impl Group {
 /// Logs why this member has no leader.
 fn explain_wait<'a>(
     is_empty: bool,
+    timings: &Timings,
     replies: impl Iterator<Item = (&'a String, &'a Option<AnnounceReply>)>,
 ) {
     let (silent, running): (Vec<_>, Vec<_>) = replies.partition(|(_, reply)| reply.is_none());
     let silent: Vec<_> = silent.into_iter().map(|(address, _)| address).collect();
-    let has_state = running
-        .iter()
-        .flat_map(|(_, reply)| *reply)
-        .any(|reply| reply.initialized);
-    let reason = match (is_empty, has_state) {
-        (false, _) if silent.is_empty() => "no leader yet, although all members answer",
+    let answers = running.iter().flat_map(|(_, reply)| *reply);
+    let with_state = answers.filter(|reply| reply.initialized).count();
+    let has_majority = 2 * (1 + with_state) > 1 + running.len() + silent.len();
+    let reason = match (is_empty, with_state > 0) {
+        (false, _) if has_majority => {
+            "no leader yet, although a majority answers: check the disks and links, and that the configured election timeout exceeds the round trip"
+        }
+        // Silence does not tell a slow member from a lost one.
         (false, _) => {
-            "no leader: start a majority of the members; if their data is lost, stop this one and run it with --recover"
+            "no leader: start a majority of the members, or check the links to them. Only if their data is lost, see docs/operations/disaster-recovery.md"
         }
         (true, true) => {
             "cannot join yet: a majority of the existing members must run, and none with this node id"
@@ -341,5 +348,5 @@ fn explain_wait<'a>(
             "cannot join yet: no running member has a state. A new service starts when all of its members run without --bootstrap"
         }
     };
-    tracing::warn!(?silent, "{reason}");
+    tracing::warn!(?silent, ?timings, "{reason}");
 }

@@ -1,7 +1,10 @@
-//! A leader's uninterrupted time in office, to which its soft state belongs.
+//! A leader's time in office, to which its soft state belongs.
 //!
-//! Raft lets a leader that is cut off keep its title, and lets a former leader read as a follower. Neither may use
-//! leases, locks or caches from before. A tenure ends in both cases, and also when the replica becomes unusable.
+//! Raft lets a former leader read as a follower, but it must not use leases, locks or caches from before. A tenure
+//! therefore ends with the term, and also when the replica becomes unusable.
+//!
+//! A leader without a quorum is only *suspended*. Suppose that A leads term 5 and is cut off. If B wins term 6, a
+//! majority rejects term 5 for good. So if a quorum answers A again, no other member has led, and A's state is current.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,21 +20,46 @@ use tokio::time::{sleep, timeout};
 use super::{Barriers, Group, WAIT_LIMIT, fatal};
 use crate::{RaftError, Result};
 
-/// One uninterrupted period in which this member leads with a quorum. A term may have several.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    Serving,
+    Suspended,
+    Ended,
+}
+
+/// Enters `next`, unless the tenure has ended.
+fn advance(phase: &watch::Sender<Phase>, next: Phase) {
+    phase.send_if_modified(|now| *now != Phase::Ended && std::mem::replace(now, next) != next);
+}
+
+/// One period in which this member leads. A term may have several.
 pub struct Tenure {
     group: Arc<Group>,
     term: u64,
     inherited: u64,
-    ended: watch::Receiver<bool>,
+    phase: watch::Sender<Phase>,
     barriers: Barriers,
 }
 
 impl Group {
-    /// Returns whether this member leads, and a quorum has answered it so recently that no other can be elected yet.
+    /// Returns whether this member leads, and a quorum has answered it within the election timeout.
     pub fn has_quorum(&self) -> bool {
+        self.has_quorum_within(self.timing.election_timeout())
+    }
+
+    /// Like [`has_quorum`](Self::has_quorum), for verdicts on other members, which slowness must not make likelier.
+    pub(super) fn has_fresh_quorum(&self) -> bool {
+        let options = &self.options;
+        self.has_quorum_within(
+            options
+                .min_election_timeout()
+                .min(options.nominal_election_timeout()),
+        )
+    }
+
+    fn has_quorum_within(&self, limit: Duration) -> bool {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
-        let limit = self.options.election_max + self.options.election_min;
         metrics.state.is_leader()
             && (metrics
                 .membership_config
@@ -42,9 +70,15 @@ impl Group {
                     .is_some_and(|at| at.elapsed() < limit))
     }
 
-    fn can_serve(&self, term: u64) -> bool {
+    fn phase_in(&self, term: u64) -> Phase {
         let seen = self.leadership.borrow().clone();
-        seen.is_leader && seen.term == term && self.has_quorum() && !self.is_unusable()
+        if !seen.is_leader || seen.term != term || self.is_unusable() {
+            Phase::Ended
+        } else if self.has_quorum() {
+            Phase::Serving
+        } else {
+            Phase::Suspended
+        }
     }
 
     /// Waits for the next change of leadership, or for a heartbeat interval while this member is the leader.
@@ -68,10 +102,10 @@ impl Group {
             loop {
                 let term = seen.borrow_and_update().term;
                 // The first acknowledgements of a term arrive after its start, so ask for them.
-                let confirmed = timeout(WAIT_LIMIT, self.read_log_id())
+                let confirmed = timeout(self.stretch(WAIT_LIMIT), self.read_log_id())
                     .await
                     .unwrap_or(Ok(None))?;
-                if confirmed.is_none() || !self.can_serve(term) {
+                if confirmed.is_none() || self.phase_in(term) != Phase::Serving {
                     self.wait_for_change(&mut seen).await?;
                     continue;
                 }
@@ -94,23 +128,32 @@ impl Group {
     }
 
     fn begin_tenure(self: &Arc<Self>, term: u64) -> Tenure {
-        let (end, ended) = watch::channel(false);
-        let group = self.clone();
+        let phase = watch::Sender::new(Phase::Serving);
+        let (group, published) = (self.clone(), phase.clone());
         supervisor::spawn("raft-tenure", async move {
             let mut seen = group.watch_leadership();
-            while !end.is_closed()
-                && group.can_serve(term)
-                && group.wait_for_change(&mut seen).await.is_ok()
-            {}
-            end.send_replace(true);
+            advance(&published, group.phase_in(term));
+            while *published.borrow() != Phase::Ended {
+                let changed = group.wait_for_change(&mut seen).await;
+                advance(
+                    &published,
+                    changed.map_or(Phase::Ended, |()| group.phase_in(term)),
+                );
+            }
         });
         Tenure {
             group: self.clone(),
             term,
             inherited: 0,
-            ended,
+            phase,
             barriers: Barriers::default(),
         }
+    }
+}
+
+impl Drop for Tenure {
+    fn drop(&mut self) {
+        self.end();
     }
 }
 
@@ -126,12 +169,35 @@ impl Tenure {
 
     /// Completes when the tenure has ended.
     pub async fn ended(&self) {
-        // A dropped sender means the end too.
-        let _ = self.ended.clone().wait_for(|ended| *ended).await;
+        // `self` holds the sender.
+        let _ = self
+            .phase
+            .subscribe()
+            .wait_for(|now| *now == Phase::Ended)
+            .await;
+    }
+
+    /// Returns whether the tenure is suspended or has ended. Clients should then look for another leader.
+    pub fn is_interrupted(&self) -> bool {
+        *self.phase.borrow() != Phase::Serving
+    }
+
+    /// Completes when [`is_interrupted`](Self::is_interrupted) holds.
+    pub async fn interrupted(&self) {
+        let _ = self
+            .phase
+            .subscribe()
+            .wait_for(|now| *now != Phase::Serving)
+            .await;
+    }
+
+    /// Ends the tenure, which fails its waiting proposals and reads.
+    pub fn end(&self) {
+        advance(&self.phase, Phase::Ended);
     }
 
     /// Like [`Group::propose`], but waits for as long as the tenure lasts. The command is applied before this member's
-    /// next tenure begins, or never.
+    /// next tenure begins, or never. A suspended tenure can refuse it with [`RaftError::NotLeader`], and resume later.
     pub fn propose(&self, data: Bytes) -> BoxFuture<'_, Result<Bytes>> {
         Box::pin(async move {
             let _proposing = self.group.service.proposing.read().await;
@@ -151,9 +217,10 @@ impl Tenure {
             Ok(())
         };
         Box::pin(async move {
-            timeout(WAIT_LIMIT, self.barriers.pass(barrier))
+            let limit = self.group.stretch(WAIT_LIMIT);
+            timeout(limit, self.barriers.pass(barrier))
                 .await
-                .unwrap_or(Err(RaftError::Timeout(WAIT_LIMIT)))
+                .unwrap_or(Err(RaftError::Timeout(limit)))
         })
     }
 
@@ -161,7 +228,7 @@ impl Tenure {
     /// not wait for entries to be applied.
     pub fn read_index(&self) -> BoxFuture<'_, Result<u64>> {
         Box::pin(async move {
-            while !*self.ended.borrow() {
+            while *self.phase.borrow() != Phase::Ended {
                 match self.group.read_log_id().await? {
                     Some(read) if read.committed_leader_id().term == self.term => {
                         return Ok(read.index());

@@ -35,6 +35,7 @@ use crate::apply::{Adapter, Position};
 use crate::checkpoint::Checkpoint;
 use crate::error::io_error;
 use crate::log::LogStore;
+use crate::timing::Timing;
 use crate::types::{LogId, MemberId, Vote, log_id};
 use crate::wire::raft_service_client::RaftServiceClient;
 use crate::wire::{self, CompareReply, CompareRequest, LogSummary};
@@ -46,13 +47,17 @@ type Client = RaftServiceClient<tonic::transport::Channel>;
 const FENCED: &str = "fenced";
 /// The file with a recently committed entry. After a crash, the state knows only of those up to its last flush.
 const COMMITTED: &str = "committed";
+/// Pacing.
 const RECORD_INTERVAL: Duration = Duration::from_millis(500);
-/// How long a comparison holds without traffic. Too short to replace the directories of a majority and elect a leader.
+/// How long a comparison holds without traffic. Assumption: too short to replace the directories of a majority and elect
+/// a leader. Slowness only causes further comparisons.
 const AGREEMENT: Duration = Duration::from_secs(1);
-/// How long a silent member's commits restrict votes. Longer than the interval of announcements.
+/// How long a silent member's commits restrict votes, on fast hardware. Assumption: a running member answers an
+/// announcement within it.
 const MEMORY: Duration = Duration::from_secs(5);
+/// Deadline of a comparison on fast hardware. Its expiry counts as no agreement.
 const COMPARE_TIMEOUT: Duration = Duration::from_secs(1);
-/// A log that is being replaced by a checkpoint can seem to conflict, so only a second finding fences.
+/// Pacing between the finding of a conflict and its confirmation.
 const CONFIRM_AFTER: Duration = Duration::from_millis(200);
 
 fn read_text(disk: &dyn Disk, path: &Path) -> Result<Option<String>> {
@@ -88,6 +93,7 @@ pub(crate) struct History {
     dir: PathBuf,
     log: LogStore,
     adapter: Adapter,
+    timing: Arc<Timing>,
     /// The content of [`COMMITTED`] at the start.
     recorded: Option<LogId>,
     agreements: Mutex<BTreeMap<MemberId, Agreement>>,
@@ -102,6 +108,7 @@ impl History {
         me: MemberId,
         log: LogStore,
         adapter: Adapter,
+        timing: &Arc<Timing>,
     ) -> Result<Arc<Self>> {
         let (disk, dir) = (config.options.disk.clone(), config.dir());
         let (reading, paths) = (disk.clone(), [FENCED, COMMITTED].map(|name| dir.join(name)));
@@ -118,6 +125,7 @@ impl History {
             has_asked_all: AtomicBool::new(log.last().is_none()),
             log,
             adapter,
+            timing: timing.clone(),
             recorded: None,
             agreements: Mutex::default(),
             fence: watch::Sender::new(None),
@@ -225,7 +233,12 @@ impl History {
             is_sole_voter,
             summary: Some(self.own().summary().await?),
         };
-        let mut reply = match timeout(COMPARE_TIMEOUT, client.compare(request)).await {
+        let mut reply = match timeout(
+            self.timing.stretch(COMPARE_TIMEOUT),
+            client.compare(request),
+        )
+        .await
+        {
             Err(_) => return Err(Status::deadline_exceeded("no reply to a comparison")),
             Ok(reply) => reply?.into_inner(),
         };
@@ -251,10 +264,14 @@ impl History {
         let mut reply = self.ask(peer, client).await?;
         if reply.difference.is_some() && reply.prevails {
             sleep(CONFIRM_AFTER).await;
+            let before = self.settled_bounds().await?;
             reply = self.ask(peer, client).await?;
+            // A log that is being replaced by a checkpoint can seem to conflict, for as long as its disk takes.
+            reply.prevails &= before.is_some() && before == self.settled_bounds().await?;
         }
         let mut agreements = self.agreements.lock();
-        agreements.retain(|id, known| *id != peer && known.at.elapsed() < MEMORY);
+        agreements
+            .retain(|id, known| *id != peer && known.at.elapsed() < self.timing.stretch(MEMORY));
         if let Some(difference) = reply.difference {
             if reply.prevails {
                 self.fence(format!(
@@ -270,6 +287,16 @@ impl History {
         };
         agreements.insert(peer, agreement);
         Ok(())
+    }
+
+    /// Returns the last purged and the last applied entry, or `None` while the log has yet to be purged for a checkpoint.
+    async fn settled_bounds(&self) -> io::Result<Option<[Option<LogId>; 2]>> {
+        let (own, purged) = (self.own(), self.log.purged());
+        let fits = match own.state.applied {
+            Some(applied) if Some(applied) > purged => own.entry(applied).await?.is_some(),
+            _ => true,
+        };
+        Ok(fits.then_some([purged, own.state.applied]))
     }
 
     /// Extends the agreement with a member that follows this leader without interruption.
@@ -307,7 +334,9 @@ impl History {
             ));
         }
         let is_ahead = |(id, known): (&MemberId, &Agreement)| {
-            is_member(id) && known.at.elapsed() < MEMORY && known.committed > last
+            is_member(id)
+                && known.at.elapsed() < self.timing.stretch(MEMORY)
+                && known.committed > last
         };
         // Raft itself refuses a candidate that is behind this member.
         if last >= self.log.last() && self.agreements.lock().iter().any(is_ahead) {

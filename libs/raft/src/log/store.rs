@@ -23,6 +23,7 @@ use super::state::State;
 use super::writer::{LogDir, Segments, Writer};
 use crate::RaftError;
 use crate::error::io_error;
+use crate::timing::Meter;
 use crate::types::{Entry, LogId, Types, Vote};
 
 /// Size of one read for replication or apply.
@@ -43,6 +44,7 @@ pub(super) struct Log {
     existed: bool,
     state: Mutex<State>,
     segments: Segments,
+    fsync: Arc<Meter>,
     writer: Mutex<Writer>,
     pub(super) pending: Mutex<Pending>,
     flusher: Arc<Flusher>,
@@ -136,11 +138,16 @@ impl LogStore {
             existed,
             state: Mutex::new(state),
             segments,
+            fsync: writer.fsync_meter(),
             writer: Mutex::new(writer),
             pending: Mutex::default(),
             flusher,
             barrier: tokio::sync::Mutex::default(),
         })))
+    }
+
+    pub(crate) fn fsync_meter(&self) -> Arc<Meter> {
+        self.0.fsync.clone()
     }
 
     /// Returns the last persisted vote.

@@ -6,6 +6,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Instant;
 
 use ozone_common::disk::{Disk, DiskFile, OpenMode, TMP_SUFFIX};
 use ozone_common::metric;
@@ -15,6 +16,7 @@ use super::frame::{self, Salt};
 use super::housekeeper::Housekeeper;
 use super::meta::Meta;
 use super::segment::{FILE_HEADER, NEXT_NAME, Segment, SegmentName, file_header};
+use crate::timing::Meter;
 use crate::types::{Entry, LogId, Vote};
 
 /// Segments in order, shared with readers.
@@ -72,6 +74,7 @@ struct ActiveSegment {
 
 #[derive(Debug)]
 pub(super) struct Writer {
+    fsync: Arc<Meter>,
     log_dir: LogDir,
     segments: Segments,
     housekeeper: Arc<Housekeeper>,
@@ -102,6 +105,7 @@ impl Writer {
                 }
             });
         let writer = Self {
+            fsync: Arc::default(),
             log_dir,
             segments,
             housekeeper,
@@ -115,6 +119,10 @@ impl Writer {
             writer.prepare_next();
         }
         writer
+    }
+
+    pub(super) fn fsync_meter(&self) -> Arc<Meter> {
+        self.fsync.clone()
     }
 
     /// Writes entries. They are durable after the next [`sync`](Self::sync).
@@ -177,7 +185,9 @@ impl Writer {
         debug_assert!(active.synced <= active.end, "synced beyond the written end");
         debug_assert!(self.buf.is_empty(), "fsync would miss buffered entries");
         if active.synced < active.end {
+            let began = Instant::now();
             active.segment.file.sync_data()?;
+            self.fsync.record(began.elapsed());
             active.synced = active.end;
             metrics::counter!(metric::RAFT_LOG_FSYNCS).increment(1);
         }
@@ -260,7 +270,11 @@ impl Writer {
     }
 
     pub(super) fn save_meta(&self) -> io::Result<()> {
-        self.meta.save(&*self.log_dir.disk, &self.log_dir.dir)
+        let began = Instant::now();
+        self.meta.save(&*self.log_dir.disk, &self.log_dir.dir)?;
+        // One fsync for the file, and one for its directory.
+        self.fsync.record(began.elapsed() / 2);
+        Ok(())
     }
 
     /// Durably removes the entries from `next` on. Works backwards, so that a crash can leave a longer log but never a

@@ -17,6 +17,7 @@ use openraft::raft::{
 };
 use openraft::{OptionalSend, RPCTypes, RaftNetworkFactory, RaftNetworkV2};
 use parking_lot::Mutex;
+use tokio::time::Instant;
 use tonic::transport::Channel;
 use uuid::Uuid;
 
@@ -25,6 +26,7 @@ use crate::apply::Snapshot;
 use crate::config::{MemberInfo, Peer};
 use crate::connect::Connect;
 use crate::history::History;
+use crate::timing::Timing;
 use crate::types::{LogId, MemberId, Types, Vote};
 use crate::wire::{self, WireError, append_reply::Outcome, raft_service_client::RaftServiceClient};
 
@@ -33,8 +35,9 @@ type RpcError = RPCError<Types>;
 
 /// Maximum message size in bytes; well above the largest entry.
 pub(super) const MAX_MESSAGE: usize = 64 << 20;
-/// Lower bound for RPC timeouts. For some calls openraft allows only one heartbeat interval.
-const MIN_RPC_TIMEOUT: Duration = Duration::from_secs(1);
+/// Deadline of a vote, a transfer, and the headers of an append. A late reply is still useful, and elections have their
+/// own timer, so it only frees the call.
+const RPC_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Channels by address.
 pub(crate) struct Connections {
@@ -95,6 +98,7 @@ pub(crate) struct Network {
     pub(crate) resets: StreamResets,
     pub(crate) commit_delay: CommitDelay,
     pub(crate) history: Option<Arc<History>>,
+    pub(crate) timing: Arc<Timing>,
 }
 
 impl RaftNetworkFactory<Types> for Network {
@@ -114,6 +118,7 @@ impl RaftNetworkFactory<Types> for Network {
             resets: self.resets.clone(),
             commit_delay: self.commit_delay.clone(),
             history: self.history.clone(),
+            timing: self.timing.clone(),
             sends_heartbeats: false,
         }
     }
@@ -136,6 +141,7 @@ pub(crate) struct PeerClient {
     resets: StreamResets,
     commit_delay: CommitDelay,
     history: Option<Arc<History>>,
+    timing: Arc<Timing>,
     /// Whether each append is a heartbeat, whose reply has a deadline.
     sends_heartbeats: bool,
 }
@@ -174,10 +180,9 @@ impl PeerClient {
     async fn call<T>(
         &self,
         action: RPCTypes,
-        option: &RPCOption,
         call: impl Future<Output = Result<tonic::Response<T>, tonic::Status>>,
     ) -> Result<T, RpcError> {
-        let limit = option.hard_ttl().max(MIN_RPC_TIMEOUT);
+        let limit = self.timing.stretch(RPC_TIMEOUT);
         match tokio::time::timeout(limit, call).await {
             Ok(Ok(reply)) => Ok(reply.into_inner()),
             Ok(Err(status)) => Err(unreachable(&status)),
@@ -226,9 +231,14 @@ impl PeerClient {
         let (group, to) = (self.group.clone(), self.to.clone());
         let requests = input.map(move |rpc| append_request(group.clone(), to.clone(), &rpc));
         let mut client = self.client().await?;
+        let sent = Instant::now();
         let replies = self
-            .call(RPCTypes::AppendEntries, &option, client.append(requests))
+            .call(RPCTypes::AppendEntries, client.append(requests))
             .await?;
+        let round_trip = sent.elapsed();
+        if self.sends_heartbeats {
+            self.timing.record_round_trip(self.target.0, round_trip);
+        }
         let results = replies.map(|reply| {
             reply
                 .map_err(|e| unreachable(&e))
@@ -248,7 +258,9 @@ impl PeerClient {
         // The deadline starts after the response headers, which a running member sends at once. Suppose that it covered
         // them. With a round trip above the interval, no heartbeat would succeed. A paused member would also find a reset
         // stream for each interval, and at 20 of those its HTTP/2 server closes the connection that all groups share.
-        let reply_timeout = self.sends_heartbeats.then(|| option.hard_ttl());
+        let reply_timeout = self
+            .sends_heartbeats
+            .then(|| (option.hard_ttl() + round_trip.max(self.timing.network_delay())) * 2);
         let lags = self.resets.clone().wait(self.target);
         let reset = Box::pin(async move {
             match tokio::time::timeout(reply_timeout.unwrap_or(Duration::MAX), lags).await {
@@ -341,22 +353,22 @@ impl RaftNetworkV2<Types> for PeerClient {
     async fn vote(
         &mut self,
         rpc: VoteRequest<Types>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<VoteResponse<Types>, RpcError> {
         let mut client = self.client().await?;
         let call = client.vote(self.vote_request(&rpc));
-        let reply = self.call(RPCTypes::Vote, &option, call).await?;
+        let reply = self.call(RPCTypes::Vote, call).await?;
         read_vote_reply(reply).map_err(|e| unreachable(&e))
     }
 
     async fn pre_vote(
         &mut self,
         rpc: VoteRequest<Types>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<VoteResponse<Types>, RpcError> {
         let mut client = self.client().await?;
         let call = client.pre_vote(self.vote_request(&rpc));
-        let reply = self.call(RPCTypes::Vote, &option, call).await?;
+        let reply = self.call(RPCTypes::Vote, call).await?;
         read_vote_reply(reply).map_err(|e| unreachable(&e))
     }
 
@@ -389,7 +401,7 @@ impl RaftNetworkV2<Types> for PeerClient {
     async fn transfer_leader(
         &mut self,
         req: TransferLeaderRequest<Types>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<TransferLeaderResponse<Types>, RpcError> {
         let message = wire::TransferRequest {
             group: self.group.clone(),
@@ -400,7 +412,7 @@ impl RaftNetworkV2<Types> for PeerClient {
         };
         let mut client = self.client().await?;
         let call = client.transfer_leader(message);
-        let reply = self.call(RPCTypes::TransferLeader, &option, call).await?;
+        let reply = self.call(RPCTypes::TransferLeader, call).await?;
         read_transfer_reply(&req, reply).map_err(|e| unreachable(&e))
     }
 }

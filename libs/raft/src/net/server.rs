@@ -117,7 +117,7 @@ async fn append_stream(
     let contacted = group.clone();
     let requests = first
         .chain(rest)
-        .inspect(move |_| contacted.record_contact());
+        .inspect(move |request| contacted.record_contact(&request.vote));
     let results = group.raft().stream_append(requests);
     Ok(results
         .map(|result| result.map(write_result).map_err(stopped))
@@ -152,6 +152,7 @@ impl wire::raft_service_server::RaftService for RaftService {
         request: Request<wire::VoteRequest>,
     ) -> Result<Response<wire::VoteReply>, Status> {
         let (group, rpc) = self.voter(&request.into_inner())?;
+        group.check_may_be_replaced()?;
         let reply = group.raft().pre_vote(rpc).await.map_err(stopped)?;
         Ok(write_vote_reply(&reply))
     }
@@ -264,12 +265,7 @@ impl wire::raft_service_server::RaftService for RaftService {
             return Err(stopped("this replica takes a new copy, and cannot lead"));
         }
         let rpc = TransferLeaderRequest::new(from, to, message.last.map(wire::read_log_id));
-        let (refusal, vote, last) = match group
-            .raft()
-            .handle_transfer_leader(rpc)
-            .await
-            .map_err(stopped)?
-        {
+        let (refusal, vote, last) = match group.on_transfer(rpc).await.map_err(stopped)? {
             Ok(()) => (Refusal::None, None, None),
             Err(TransferLeaderError::VoteChanged { actual, .. }) => {
                 (Refusal::VoteChanged, Some(actual), None)

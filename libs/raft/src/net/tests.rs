@@ -22,8 +22,9 @@ use uuid::Uuid;
 
 use super::client::PeerClient;
 use super::{CommitDelay, Connections, Network, StreamResets};
-use crate::config::MemberInfo;
+use crate::config::{MemberInfo, RaftOptions};
 use crate::connect::PlainConnect;
+use crate::timing::Timing;
 use crate::types::{MemberId, Types, Vote};
 use crate::wire::{self, AppendReply, AppendRequest, append_reply::Outcome};
 
@@ -99,6 +100,7 @@ fn start(headers: Duration, reply: Duration) -> (Network, MemberInfo) {
         resets: StreamResets::default(),
         commit_delay: CommitDelay::new(Duration::ZERO),
         history: None,
+        timing: Arc::new(Timing::new(&RaftOptions::default(), Arc::default())),
     };
     (network, member)
 }

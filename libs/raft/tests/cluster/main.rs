@@ -339,8 +339,8 @@ async fn a_single_member_leads_without_an_election_timeout() {
     let mut single = Single::new();
     // Far longer than even a slow disk needs.
     let election = Duration::from_secs(60);
-    single.config.options.election_min = election;
-    single.config.options.election_max = election * 2;
+    single.config.options.lease = election * 2;
+    single.config.options.election_timeout = election * 3;
     for reopened in [false, true] {
         let start = Instant::now();
         let group = single.open().await;

@@ -163,16 +163,30 @@ async fn a_removal_that_would_lose_the_quorum_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_tenure_ends_with_the_quorum() {
+async fn a_tenure_is_suspended_without_a_quorum_and_ends_with_its_term() {
     let mut cluster = three().await;
     let at = cluster.leader(id()).await;
     let tenure = cluster.members[at].group(id()).next_tenure().await.unwrap();
     for other in (0..3).filter(|other| *other != at) {
         cluster.members[other].kill().await;
     }
+    tenure.interrupted().await;
+    assert!(tenure.read_barrier().await.is_err());
+    let other = (at + 1) % 3;
+    serve(&mut cluster, other, 3).await;
+    eventually("the same tenure", async || {
+        tenure.propose("k=2".into()).await.ok()
+    })
+    .await;
+    let group = cluster.members[at].group(id());
+    eventually("another term", async || {
+        let _ = group
+            .transfer_leadership(cluster.members[other].peer.id)
+            .await;
+        (group.term() > tenure.term()).then_some(())
+    })
+    .await;
     tenure.ended().await;
-    serve(&mut cluster, (at + 1) % 3, 3).await;
-    cluster.put(id(), "k", "2").await;
     let refusal = tenure.read_barrier().await;
     assert!(
         matches!(refusal, Err(RaftError::NotLeader { .. })),

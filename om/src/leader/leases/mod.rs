@@ -75,8 +75,8 @@ pub enum Notice {
 
 /// The leases of one session.
 pub(crate) struct Held {
-    /// Monotonic time at which they were last extended.
-    pub(crate) renewed: Duration,
+    /// Time since they were last extended.
+    pub(crate) age: Duration,
     pub(crate) inodes: usize,
     /// The buckets in which it has directory delegations.
     pub(crate) buckets: Vec<u64>,
@@ -224,7 +224,7 @@ impl Leases {
     pub(crate) fn held_by(&self, session: u64) -> Option<Held> {
         let holder = self.holder(session)?;
         Some(Held {
-            renewed: holder.renewed(),
+            age: self.clock.monotonic().saturating_sub(holder.renewed()),
             inodes: holder.count(0),
             buckets: self.delegations.lock().buckets_of(session),
         })

@@ -24,9 +24,7 @@ pub(super) fn report(leader: &Leader, rows: &impl Rows) -> Result<Vec<MountRepor
             continue;
         };
         let held = leader.leases.held_by(session.id);
-        let renewed = held
-            .as_ref()
-            .map_or(silence, |held| now.saturating_sub(held.renewed));
+        let renewed = held.as_ref().map_or(silence, |held| held.age);
         let buckets = held.iter().flat_map(|held| &held.buckets).take(MAX_BUCKETS);
         mounts.push(MountReport {
             session: session.id,

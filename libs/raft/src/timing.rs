@@ -1,0 +1,205 @@
+//! The timeouts of one group, which follow its measured delays (docs/adr/0064).
+//!
+//! They decide only when a member gives up waiting. No read relies on them: the lease is a constant.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ozone_common::latency::Latency;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+use uuid::Uuid;
+
+use crate::RaftOptions;
+
+/// Pacing. Measurements and failed elections raise no timeout above this.
+const MAX_TIMEOUT: Duration = Duration::from_secs(10);
+/// Pacing. The round trip to a member that was silent for so long is forgotten.
+const PEER_MEMORY: Duration = Duration::from_secs(60);
+
+/// The typical delays that one member has measured.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Timings {
+    /// One fsync of the log. Zero before the first.
+    pub fsync: Duration,
+    /// By member, without its disk. In a pipeline, only the leader measures them.
+    pub round_trips: Vec<(Uuid, Duration)>,
+}
+
+/// A [`Latency`] that threads share.
+#[derive(Debug)]
+pub(crate) struct Meter {
+    start: std::time::Instant,
+    latency: Mutex<Latency>,
+}
+
+impl Default for Meter {
+    fn default() -> Self {
+        Self {
+            start: std::time::Instant::now(),
+            latency: Mutex::default(),
+        }
+    }
+}
+
+impl Meter {
+    pub(crate) fn record(&self, took: Duration) {
+        self.latency.lock().record(self.start.elapsed(), took);
+    }
+
+    fn recurring(&self) -> Duration {
+        self.latency.lock().recurring(self.start.elapsed())
+    }
+
+    fn typical(&self) -> Duration {
+        self.latency.lock().typical()
+    }
+}
+
+/// Turns the delays of one member into its timeouts.
+#[derive(Debug)]
+pub(crate) struct Timing {
+    options: RaftOptions,
+    fsync: Arc<Meter>,
+    /// With the time of the last sample.
+    round_trips: Mutex<BTreeMap<Uuid, (Instant, Meter)>>,
+    /// The gaps between the requests of one leader. It sends a heartbeat only after the reply to the last, so they show
+    /// the round trip, and a lack of CPU on either side.
+    gaps: Meter,
+    /// The time and the term of the last request of a leader.
+    contact: Mutex<Option<(Instant, u64)>>,
+}
+
+impl Timing {
+    pub(crate) fn new(options: &RaftOptions, fsync: Arc<Meter>) -> Self {
+        Self {
+            options: options.clone(),
+            fsync,
+            round_trips: Mutex::default(),
+            gaps: Meter::default(),
+            contact: Mutex::default(),
+        }
+    }
+
+    pub(crate) fn record_round_trip(&self, peer: Uuid, took: Duration) {
+        let (mut peers, now) = (self.round_trips.lock(), Instant::now());
+        peers.retain(|_, (at, _)| now - *at < PEER_MEMORY);
+        let (at, meter) = peers.entry(peer).or_insert_with(|| (now, Meter::default()));
+        *at = now;
+        meter.record(took);
+    }
+
+    /// Records a request of the leader of `term`.
+    pub(crate) fn record_contact(&self, term: u64) {
+        let now = Instant::now();
+        let before = self.contact.lock().replace((now, term));
+        let gap = before
+            .filter(|(_, known)| *known == term)
+            .map(|(at, _)| now - at);
+        // A far longer gap was an outage, which says nothing about the speed of a running leader.
+        if let Some(gap) =
+            gap.filter(|gap| *gap > self.options.heartbeat && *gap < self.election_timeout() * 2)
+        {
+            self.gaps.record(gap);
+        }
+    }
+
+    /// Returns the time since the last request of a leader.
+    pub(crate) fn silence(&self) -> Option<Duration> {
+        self.contact.lock().map(|(at, _)| at.elapsed())
+    }
+
+    /// Returns how long an exchange with a quorum may take, without disks. A slow minority does not count.
+    pub(crate) fn network_delay(&self) -> Duration {
+        let peers = self.round_trips.lock();
+        let mut times: Vec<_> = peers.values().map(|(_, meter)| meter.recurring()).collect();
+        times.retain(|time| !time.is_zero());
+        times.sort_unstable();
+        let quorum = times.get(times.len().saturating_sub(1) / 2).copied();
+        quorum.unwrap_or_default().max(self.gaps.recurring())
+    }
+
+    /// Returns how long a leader may be silent, and how long a leader waits for its quorum.
+    pub(crate) fn election_timeout(&self) -> Duration {
+        let measured = (self.fsync.recurring() + self.network_delay()) * 3;
+        measured
+            .min(MAX_TIMEOUT)
+            .max(self.options.min_election_timeout())
+    }
+
+    /// Returns how long an election needs from a vote to the first request of the winner.
+    ///
+    /// The candidate, the voter and again the winner each store a vote, with two fsyncs. The last fsync counts too,
+    /// because an idle member may have no other sample.
+    pub(crate) fn election_time(&self) -> Duration {
+        let latest = self.fsync.latency.lock().latest();
+        (latest.max(self.fsync.recurring()) * 6 + self.network_delay() * 3).min(MAX_TIMEOUT)
+    }
+
+    /// Returns how long an election may take after `failed` others. The growth covers the disks of the other members,
+    /// which this one cannot measure.
+    pub(crate) fn vote_timeout(&self, failed: u32) -> Duration {
+        let grown = (self.options.lease / 2).saturating_mul(2_u32.saturating_pow(failed));
+        (grown + self.election_time()).min(MAX_TIMEOUT)
+    }
+
+    /// Lengthens a deadline that suits fast hardware by the same factor as the election timeout.
+    pub(crate) fn stretch(&self, deadline: Duration) -> Duration {
+        let nominal = self.options.nominal_election_timeout();
+        deadline.mul_f64(self.election_timeout().div_duration_f64(nominal).max(1.0))
+    }
+
+    pub(crate) fn sustained_fsync(&self) -> Option<Duration> {
+        self.fsync
+            .latency
+            .lock()
+            .sustained(self.fsync.start.elapsed())
+    }
+
+    pub(crate) fn timings(&self) -> Timings {
+        let peers = self.round_trips.lock();
+        let recent = peers
+            .iter()
+            .filter(|(_, (at, _))| at.elapsed() < PEER_MEMORY);
+        Timings {
+            fsync: self.fsync.typical(),
+            round_trips: recent
+                .map(|(id, (_, meter))| (*id, meter.typical()))
+                .collect(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MS: Duration = Duration::from_millis(1);
+
+    fn measured(fsync_ms: u32, round_trips_ms: [u32; 2]) -> Timing {
+        let timing = Timing::new(&RaftOptions::service(1), Default::default());
+        for _ in 0..2 {
+            timing.fsync.record(MS * fsync_ms);
+            for (ms, peer) in round_trips_ms.into_iter().zip(0..) {
+                timing.record_round_trip(Uuid::from_u128(peer), MS * ms);
+            }
+        }
+        timing
+    }
+
+    #[test]
+    fn timeouts_follow_the_disk_and_the_nearest_quorum_within_bounds() {
+        assert_eq!(measured(10, [1, 1]).election_timeout(), MS * 900);
+        assert_eq!(measured(10, [1, 700]).election_timeout(), MS * 900);
+        assert_eq!(measured(0, [400, 700]).election_timeout(), MS * 1200);
+        assert_eq!(measured(599, [1, 1]).stretch(MS * 2000), MS * 4000);
+        assert_eq!(measured(60_000, [1, 1]).election_timeout(), MAX_TIMEOUT);
+    }
+
+    #[test]
+    fn each_failed_election_gives_the_next_more_time() {
+        let timeouts = [0, 1, 2, 99].map(|failed| measured(0, [0, 0]).vote_timeout(failed));
+        assert_eq!(timeouts, [MS * 300, MS * 600, MS * 1200, MAX_TIMEOUT]);
+    }
+}

@@ -1,0 +1,204 @@
+//! Three OMs, three SCMs and three datanodes on slow disks, on slow links, or short of CPU.
+//!
+//! With `MINUTES`, the writers run for so long, and a failover has a time limit. Such a run needs an idle machine.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+use std::{fs, thread};
+
+use nix::sys::signal::Signal;
+use ozone_tests::scms::{ALL, Scms, TIMEOUT};
+use ozone_tests::slow::{SlowDisks, SlowLinks};
+use ozone_tests::wait::{SetOnDrop, wait_for};
+use ozone_tests::{Daemon, DaemonOptions, Daemons, content};
+
+const OM_TENURE: &str = "this OM is the leader";
+
+fn start(scms: &mut Scms) {
+    scms.start_primary();
+    (2..=3).for_each(|n| scms.join(n));
+    let cluster = &mut scms.daemons;
+    cluster.configure_oms(1..=3);
+    cluster.start_datanodes_and_oms(3);
+    cluster.start_one(Daemon::Mount);
+    cluster.bucket("vol", "bucket");
+}
+
+fn om_logs(cluster: &Daemons) -> String {
+    ALL.map(|n| cluster.log(Daemon::OmNode(n))).concat()
+}
+
+/// Counts the tenures of the OMs and of the SCMs.
+fn tenures(scms: &Scms) -> [usize; 2] {
+    let scm_logs = ALL.map(|n| scms.log(n)).concat();
+    [
+        om_logs(&scms.daemons).matches(OM_TENURE).count(),
+        scm_logs.matches("became the leader").count(),
+    ]
+}
+
+/// Writes an inline file and a block through the mount, and a block through the shell. The other client verifies each.
+fn write_and_verify(cluster: &Daemons, round: &str) {
+    let write = |size: usize, by_mount: bool| {
+        let key = format!("vol/bucket/{round}-{size}");
+        let (path, data) = (
+            cluster.mountpoint().join(&key),
+            content::bytes(rand::random(), size),
+        );
+        let local = cluster.dir().join(format!("{round}-{size}"));
+        let (from, verb, to) = match by_mount {
+            true => (&path, "get", &local),
+            false => (&local, "put", &path),
+        };
+        content::write_durably(from, &data).unwrap();
+        cluster.succeed(&["sh", "key", verb, &key, local.to_str().unwrap()]);
+        assert!(fs::read(to).unwrap() == data, "{key} differs");
+        fs::remove_file(local).unwrap();
+    };
+    let began = Instant::now();
+    thread::scope(|scope| {
+        for (size, by_mount) in [(1000, true), (200_000, true), (300_000, false)] {
+            scope.spawn(move || write(size, by_mount));
+        }
+    });
+    println!("round {round}: {:.1?}", began.elapsed());
+}
+
+fn keeps_and_replaces_leaders(scms: &mut Scms) {
+    let before = tenures(scms);
+    content::rounds(2).for_each(|round| write_and_verify(&scms.daemons, &round.to_string()));
+    assert_eq!(tenures(scms), before, "a leader has not stayed");
+
+    let (om, scm) = (Daemon::OmNode(scms.daemons.om_leader()), scms.leader());
+    let killed = Instant::now();
+    scms.daemons.kill9(om);
+    scms.kill9(scm);
+    wait_for(TIMEOUT, || {
+        let now = tenures(scms);
+        (now[0] > before[0] && now[1] > before[1])
+            .then_some(())
+            .ok_or(format!("tenures: {now:?}"))
+    });
+    let took = killed.elapsed();
+    println!("new leaders after {took:.1?}");
+    assert!(content::number("MINUTES", 0) == 0 || took < Duration::from_secs(30));
+    write_and_verify(&scms.daemons, "failover");
+
+    // A long run kills each datanode, and so the leader of each pipeline.
+    for datanode in ALL.map(Daemon::Datanode) {
+        scms.daemons.kill9(datanode);
+        write_and_verify(&scms.daemons, &format!("without-{datanode}"));
+        if content::number("MINUTES", 0) == 0 {
+            break;
+        }
+        scms.daemons.start_one(datanode);
+    }
+    assert!(!om_logs(&scms.daemons).contains("--recover"));
+}
+
+#[test]
+fn with_fsyncs_of_500_ms_leaders_stay_and_dead_ones_are_replaced() {
+    let mut scms = Scms::three(DaemonOptions::default());
+    let disks = SlowDisks::new(scms.daemons.dir(), "slow");
+    scms.daemons.environment.extend(disks.environment());
+    start(&mut scms);
+    disks.set_fsync(Duration::from_millis(500));
+    keeps_and_replaces_leaders(&mut scms);
+    disks.set_fsync(Duration::ZERO);
+}
+
+#[test]
+fn with_round_trips_of_350_ms_leaders_stay_and_dead_ones_are_replaced() {
+    let links = SlowLinks::new();
+    links.delay_all();
+    let mut scms = Scms::three(DaemonOptions::default());
+    start(&mut scms);
+    links.set_round_trip(Duration::from_millis(350));
+    keeps_and_replaces_leaders(&mut scms);
+    links.set_round_trip(Duration::ZERO);
+}
+
+#[test]
+fn a_pipeline_is_created_on_slow_disks() {
+    let mut cluster = Daemons::new(DaemonOptions::default());
+    let disks = SlowDisks::new(cluster.dir(), "slow");
+    cluster.environment.extend(disks.environment());
+    cluster.start_servers();
+    cluster.start_one(Daemon::Mount);
+    cluster.bucket("vol", "bucket");
+    cluster.succeed(&["admin", "safemode", "wait"]);
+    disks.set_fsync(Duration::from_millis(500));
+    cluster.succeed(&["admin", "pipeline", "close", "--all"]);
+    write_and_verify(&cluster, "new");
+    disks.set_fsync(Duration::ZERO);
+}
+
+#[test]
+#[ignore = "takes all cores; `make soak` runs it"]
+fn writers_see_no_error_beside_fifty_busy_threads() {
+    let mut scms = Scms::three(DaemonOptions::default());
+    start(&mut scms);
+    let done = AtomicBool::new(false);
+    thread::scope(|scope| {
+        let _stop = SetOnDrop(&done);
+        for _ in 0..50 {
+            scope.spawn(|| {
+                while !done.load(Ordering::Relaxed) {
+                    std::hint::spin_loop();
+                }
+            });
+        }
+        content::rounds(2).for_each(|round| write_and_verify(&scms.daemons, &round.to_string()));
+    });
+    println!("tenures of OMs and SCMs: {:?}", tenures(&scms));
+}
+
+#[test]
+fn a_leader_that_regains_its_quorum_keeps_its_tenure_and_its_sessions() {
+    let mut cluster = Daemons::with_oms(DaemonOptions::single_replica(), 2);
+    cluster.start_one(Daemon::Mount);
+    let path = cluster.bucket("vol", "bucket").join("file");
+    let mut file = fs::File::create(path).unwrap();
+    file.lock().unwrap();
+    let leader = cluster.om_leader();
+    let follower = Daemon::OmNode(3 - leader);
+    let count = |words| cluster.log(Daemon::OmNode(leader)).matches(words).count();
+    let (tenures, notices) = (count(OM_TENURE), count("no leader"));
+
+    cluster.signal(follower, Signal::SIGSTOP);
+    // Three notices take longer than the timeout of a session.
+    wait_for(TIMEOUT, || {
+        (count("no leader") >= notices + 3)
+            .then_some(())
+            .ok_or("too few notices".to_owned())
+    });
+    cluster.signal(follower, Signal::SIGCONT);
+
+    std::io::Write::write_all(&mut file, b"under the lock").unwrap();
+    file.sync_all().unwrap();
+    assert_eq!(
+        cluster.succeed(&["sh", "key", "cat", "vol/bucket/file"]),
+        "under the lock"
+    );
+    assert_eq!((cluster.om_leader(), count(OM_TENURE)), (leader, tenures));
+    assert_eq!(count("--recover"), 0);
+}
+
+#[test]
+fn the_configured_timeouts_delay_elections() {
+    let mut scms = Scms::three(DaemonOptions::single_replica());
+    scms.daemons.set("ozone.om.ratis.minimum.timeout", "6s");
+    scms.daemons
+        .set("ozone.scm.ha.ratis.leader.election.timeout", "6s");
+    start(&mut scms);
+    let (om, scm, before) = (scms.daemons.om_leader(), scms.leader(), tenures(&scms));
+    let killed = Instant::now();
+    scms.daemons.kill9(Daemon::OmNode(om));
+    scms.kill9(scm);
+    wait_for(TIMEOUT, || {
+        (tenures(&scms) != before)
+            .then_some(())
+            .ok_or("no new leader".to_owned())
+    });
+    assert!(killed.elapsed() > Duration::from_secs(4));
+}
