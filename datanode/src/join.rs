@@ -23,7 +23,7 @@ pub(crate) type JoinCallback = Box<dyn Fn(&Owner) + Send + Sync>;
 pub(crate) struct DataDirs {
     opener: Arc<VolumeOpener>,
     dirs: Vec<PathBuf>,
-    /// How many of them may fail.
+    /// How many of them may fail; fewer than all.
     tolerated: u64,
 }
 
@@ -37,7 +37,7 @@ impl DataDirs {
     }
 
     /// Probes the data directories and returns their owner, or `None` if none is formatted. Waits while too many disks
-    /// are not mounted: after a power cut, the pipelines' logs hold commits that must be replayed into them.
+    /// are not mounted.
     pub(crate) async fn await_dirs(
         self: &Arc<Self>,
         datanode: uuid::Uuid,
@@ -90,7 +90,7 @@ impl DataDirs {
         let Some(first) = broken.first().cloned() else {
             return Ok(());
         };
-        if failed as u64 <= self.tolerated && failed < all {
+        if failed as u64 <= self.tolerated {
             return Ok(());
         }
         Err(StartError::Volumes {
@@ -199,6 +199,9 @@ impl Join {
             .collect();
         self.data.check_tolerated(&broken)?;
         self.storage.set_volumes(volumes);
+        let pipelines = self.pipelines.clone();
+        let saved = run_blocking(move || pipelines.save_commits()).await;
+        saved.map_err(|error| database(&error))?;
         *self.cluster.lock() = Some(owner.clone());
         self.pipelines
             .reopen_all()

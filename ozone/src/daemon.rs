@@ -9,14 +9,15 @@ use ozone_common::disk::RealDisk;
 use ozone_common::gateway::Server;
 use ozone_common::net::TcpNet;
 use ozone_common::rng::OsRng;
+use ozone_common::waiting::Wait;
 use ozone_datanode::{DatanodeOptions, DatanodeServer};
 use ozone_om::{OmError, OmOptions, OmServer};
 use ozone_scm::{ScmOptions, ScmServer};
 use ozone_security::https::web_net;
 use std::sync::Arc;
-use std::time::Duration;
 
 use crate::host::discovery::{self, Process};
+use crate::notices::Notices;
 use crate::{monitoring, output, recover, signals};
 
 /// Arguments of `ozone scm`.
@@ -85,21 +86,6 @@ const FORCED_INIT_PLAN: &str = "Would format an empty namespace, unless this OM 
     an epoch: clients lose their open files, and all blocks stay until `ozone admin fsck --accept-losses`.";
 /// The configuration key with the SCM address that the OM uses.
 const SCM_KEY: &str = "ozone.scm.block.client.address";
-/// How long a command waits for a server before it prints a notice.
-const NOTICE_DELAY: Duration = Duration::from_secs(2);
-
-/// Awaits `work`, and calls `announce` once if it takes longer than [`NOTICE_DELAY`].
-pub(crate) async fn with_wait_notice<T>(
-    work: impl Future<Output = T>,
-    announce: impl FnOnce(),
-) -> T {
-    tokio::pin!(work);
-    tokio::select! {
-        done = &mut work => return done,
-        () = tokio::time::sleep(NOTICE_DELAY) => announce(),
-    }
-    work.await
-}
 
 /// Runs `work` on the blocking thread pool.
 pub(crate) async fn blocking<T: Send + 'static>(
@@ -127,10 +113,10 @@ pub(crate) async fn scm(args: ScmArgs, config: Config) -> Result<()> {
         return report_format("initialization", initialized?);
     }
     if args.bootstrap {
-        let announce =
-            || eprintln!("ozone: waiting for the other SCMs ({SCM_KEY}): is the primary running?");
-        let bootstrapped =
-            with_wait_notice(ozone_scm::bootstrap_unless_primary(&options), announce).await;
+        let _notices = Notices::start();
+        let wait = Wait::begin(|| format!("the other SCMs ({SCM_KEY})"));
+        wait.because("is the primary running?");
+        let bootstrapped = ozone_scm::bootstrap_unless_primary(&options).await;
         return report_format("bootstrap", bootstrapped?);
     }
     // The start reports any fault of the directories.
@@ -198,16 +184,14 @@ pub(crate) async fn om(args: OmArgs, config: Config) -> Result<()> {
 /// Initializes the OM's storage and returns the cluster id. Prints a notice while SCM is unreachable.
 async fn init_om(options: &OmOptions, is_forced: bool) -> Result<String> {
     let scm = scm_addresses(&options.config, SCM_KEY)?;
-    let announce = || {
-        let scm = scm.join(", ");
-        eprintln!("ozone: waiting for SCM at {scm} ({SCM_KEY}): is it running there?");
-    };
+    let _notices = Notices::start();
+    let wait = Wait::begin(|| format!("SCM at {} ({SCM_KEY})", scm.join(", ")));
+    wait.because("is it running there?");
     let init = match is_forced {
         true => ozone_om::server::force_init(options),
         false => ozone_om::server::init(options),
     };
-    let cluster = with_wait_notice(init, announce).await;
-    cluster.map_err(|error| match error {
+    init.await.map_err(|error| match error {
         OmError::Scm(_) => anyhow!(
             "{error}: SCM must be running to initialize an OM: start `ozone scm`, or correct {SCM_KEY}"
         ),

@@ -11,6 +11,7 @@ mod mirror;
 mod monitoring;
 mod mount;
 mod mount_helper;
+mod notices;
 mod otlp;
 mod output;
 mod profile;
@@ -39,6 +40,7 @@ use ozone_common::telemetry::{LogFormat, LogOptions, init_logging};
 use crate::error::{FAILED, fail};
 use crate::host::credentials::Holder;
 use crate::host::discovery::Process;
+use crate::notices::Notices;
 
 /// Large copies allocate and free many MiB-sized buffers, which glibc's allocator does not return to the system.
 #[global_allocator]
@@ -155,6 +157,25 @@ enum Command {
     Tenant(TenantArgs),
     /// Prints the version.
     Version,
+}
+
+impl Command {
+    /// Whether the command reports its waits throughout. Servers and mounts log instead, and `top` owns the screen.
+    fn has_notices(&self) -> bool {
+        !matches!(
+            self,
+            Self::Up(_)
+                | Self::Scm(_)
+                | Self::Om(_)
+                | Self::Datanode
+                | Self::S3g
+                | Self::Httpfs
+                | Self::Recon
+                | Self::Mount(_)
+                | Self::Top(_)
+                | Self::Host(host::HostCommand::Drain)
+        )
+    }
 }
 
 /// How long background tasks get to finish at exit.
@@ -322,7 +343,9 @@ async fn run(mut args: Args) -> Result<ExitCode> {
     };
     let config = adapt_to_host(&command, config)?;
     exit_after_panic(&command);
+    let notices = command.has_notices().then(Notices::start);
     let outcome = dispatch(command, config, format).await;
+    drop(notices);
     if let Some(exporter) = exporter {
         exporter.flush().await;
     }

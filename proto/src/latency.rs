@@ -22,6 +22,15 @@ pub fn percentile_ms(counts: &[f64; BUCKETS], share: f64) -> Option<f64> {
     Some((bucket as f64 / BUCKETS_PER_DOUBLING).exp2() / 1000.0)
 }
 
+impl crate::monitor::Timing {
+    pub fn new(name: impl std::fmt::Display, time: std::time::Duration) -> Self {
+        Self {
+            name: name.to_string(),
+            micros: u64::try_from(time.as_micros()).unwrap_or(u64::MAX),
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

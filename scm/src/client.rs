@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ozone_common::config::scm_addresses;
+use ozone_common::waiting::Wait;
 use ozone_proto::scm::discovery_service_client::DiscoveryServiceClient;
 use ozone_proto::scm::scm_admin_service_client::ScmAdminServiceClient;
 use ozone_proto::scm::{
@@ -54,12 +55,15 @@ impl Caller {
     where
         R: Future<Output = Result<T, Status>>,
     {
+        let wait = &Wait::begin(|| format!("SCM at {}", self.failover.servers().join(", ")));
         let attempt = |server: String| {
             let sent = self.channels.get(&server).map(&send);
             async move {
                 let sent =
                     sent.map_err(|error| StatusError(Status::invalid_argument(error.to_string())))?;
-                sent.await.map_err(StatusError)
+                sent.await
+                    .map_err(StatusError)
+                    .inspect_err(|error| wait.because(error))
             }
         };
         self.failover.call(attempt).await

@@ -18,6 +18,7 @@ use crate::fsck::{FsckOutcome, responds};
 use crate::metrics;
 use crate::panics::assert_no_panic;
 use crate::refused::Refused;
+use crate::refused::without_notices;
 use crate::signal::kill;
 use crate::wait::wait_for;
 
@@ -358,6 +359,7 @@ impl Cluster {
             .arg(format!("ozone.om.address={om}"))
             .args(args)
             .output()
+            .map(without_notices)
             .expect("the binary starts")
     }
 

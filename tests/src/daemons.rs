@@ -20,6 +20,7 @@ use crate::http;
 use crate::panics::assert_no_panic_in;
 use crate::ports::free_ports;
 use crate::refused::Refused;
+use crate::refused::without_notices;
 use crate::site::{self, DATANODE_PORTS, SITE_PORTS, datanode_properties, site_properties};
 use crate::wait::wait_for;
 
@@ -338,7 +339,10 @@ impl Daemons {
 
     /// Runs `ozone` to completion.
     pub fn ozone(&self, args: &[&str]) -> Output {
-        self.command(args).output().expect("the binary starts")
+        self.command(args)
+            .output()
+            .map(without_notices)
+            .expect("the binary starts")
     }
 
     /// Runs `ozone`, asserts success, and returns its stdout.

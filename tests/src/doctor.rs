@@ -26,6 +26,11 @@ pub struct Finding {
 }
 
 impl Finding {
+    /// Whether it is a notice of slowness, which is true for as long as the machine of the test is starved.
+    pub fn is_slowness_notice(&self) -> bool {
+        self.severity == "notice" && ["disk_slow", "link_slow"].contains(&&*self.rule)
+    }
+
     fn parse(finding: &Value) -> Self {
         let field = |name: &str| match finding[name].as_str() {
             Some(text) if !text.is_empty() => text.to_owned(),

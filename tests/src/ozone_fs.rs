@@ -5,6 +5,7 @@ use std::process::{Command, Output, Stdio};
 
 use crate::Cluster;
 use crate::cluster::binary;
+use crate::refused::without_notices;
 
 /// Builds an `ozone fs` command for the cluster.
 pub fn command(cluster: &Cluster) -> Command {
@@ -28,7 +29,10 @@ pub fn fs_with(cluster: &Cluster, words: &[&str], input: &[u8]) -> Output {
         .expect("the binary starts");
     // A command that does not read its input closes it.
     let _ = child.stdin.take().unwrap().write_all(input);
-    child.wait_with_output().expect("wait for the process")
+    child
+        .wait_with_output()
+        .map(without_notices)
+        .expect("wait for the process")
 }
 
 /// Runs a command, asserts success, and returns its stdout.

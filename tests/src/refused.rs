@@ -23,6 +23,14 @@ impl From<&Output> for Refused {
     }
 }
 
+/// Removes the notices of waits from stderr. On a starved machine, any command may print one.
+pub fn without_notices(mut output: Output) -> Output {
+    let lines = output.stderr.split_inclusive(|byte| *byte == b'\n');
+    let others = lines.filter(|line| !line.starts_with(b"ozone: waiting for "));
+    output.stderr = others.flatten().copied().collect();
+    output
+}
+
 /// Asserts that a single log line contains all `words`.
 #[track_caller]
 pub fn assert_logged(log: &str, words: &[&str]) {

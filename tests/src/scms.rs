@@ -10,6 +10,7 @@ use nix::sys::signal::Signal;
 use serde_json::Value;
 
 use crate::ports::free_ports;
+use crate::refused::without_notices;
 use crate::wait::wait_for;
 use crate::{DaemonOptions, Daemons, http};
 
@@ -110,7 +111,10 @@ impl Scms {
 
     /// Runs `ozone` on the host of an SCM.
     pub fn ozone(&self, n: usize, args: &[&str]) -> Output {
-        self.command(n, args).output().expect("the binary starts")
+        self.command(n, args)
+            .output()
+            .map(without_notices)
+            .expect("the binary starts")
     }
 
     /// Runs `ozone` on the host of an SCM, asserts success, and returns its stdout.

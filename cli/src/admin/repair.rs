@@ -9,6 +9,7 @@ use ozone_client::Objects;
 use ozone_client::objects::{KeyName, Page};
 use ozone_common::config::Config;
 use ozone_common::request;
+use ozone_common::waiting::Wait;
 
 use crate::args::address::Address;
 use crate::error::Result;
@@ -76,6 +77,7 @@ async fn repair_quota(step: Option<Step>, mut paths: Vec<String>, config: &Confi
         return print_line("Quota repair is started: see `ozone repair om quota status`.").await;
     }
     for (volume, bucket) in buckets {
+        let _wait = Wait::begin(|| format!("the recount of /{volume}/{bucket}"));
         let state = loop {
             let found = objects
                 .usage(KeyName {

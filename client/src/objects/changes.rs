@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
+use ozone_common::waiting::Wait;
 use ozone_proto::namespace::extent::Source;
 use ozone_proto::namespace::{
     BlockSource, Extent, FreedSpace, InodeRef, ListChangesRequest, ListChangesResponse,
@@ -89,6 +90,7 @@ impl Objects {
             name: name.to_owned(),
             cursor: Bytes::new(),
         };
+        let wait = Wait::begin(|| "the OM to measure the snapshot");
         let (mut sum, mut polls) = (FreedSpace::default(), 0);
         loop {
             let page = call!(self, MeasureSnapshot, MeasureSnapshot, request.clone())?;
@@ -108,6 +110,7 @@ impl Objects {
                         reason: "try again later, or run `ozone doctor`".to_owned(),
                     });
                 }
+                wait.because("it purges the deleted files of the bucket first");
                 polls += 1;
                 tokio::time::sleep(PURGE_POLL).await;
             }

@@ -14,6 +14,7 @@ use futures::future::BoxFuture;
 use ozone_common::caller::Caller;
 use ozone_common::clock::Clock;
 use ozone_common::request::{current_context, current_service};
+use ozone_common::waiting::Wait;
 use ozone_proto::encryption::CallerKeys;
 use ozone_proto::om::om_request::Body as Request;
 use ozone_proto::om::om_response::Body as Response;
@@ -271,6 +272,8 @@ impl OmClient {
         request: &OmRequest,
         received: &AtomicU32,
     ) -> Result<Option<Response>> {
+        let wait =
+            &Wait::begin(|| format!("an OM at {}", self.shared.failover.servers().join(", ")));
         let response = self.shared.failover.call(|server| {
             let mut request = request.clone();
             if let Some(context) = &mut request.context {
@@ -283,7 +286,7 @@ impl OmClient {
                 if response.as_ref().is_err_and(AttemptError::had_no_effect) {
                     received.fetch_sub(1, Ordering::Relaxed);
                 }
-                response
+                response.inspect_err(|error| wait.because(error))
             }
         });
         let response = tokio::select! {

@@ -223,7 +223,10 @@ impl Container {
         }
         if sync {
             let done = match &open {
-                Some(open) => open.sync(&*self.layout),
+                Some(open) => self
+                    .volume
+                    .sync_times()
+                    .measure(open.unsynced_bytes(), || open.sync(&*self.layout)),
                 None => file.sync_data().and_then(|()| self.layout.sync_dir()),
             };
             done.map_err(|error| self.sync_failed(&error))?;

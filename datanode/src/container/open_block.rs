@@ -194,6 +194,11 @@ impl OpenBlock {
         self.tail.lock().staged.get(&chunk.offset) == Some(chunk)
     }
 
+    pub(super) fn unsynced_bytes(&self) -> u64 {
+        let tail = self.tail.lock();
+        tail.end.saturating_sub(tail.synced)
+    }
+
     /// Makes all earlier writes durable.
     pub(super) fn sync(&self, layout: &dyn ContainerLayout) -> io::Result<()> {
         let (end, synced, dir_synced) = {

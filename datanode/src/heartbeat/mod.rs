@@ -13,10 +13,12 @@ use std::time::Duration;
 
 use ozone_common::backoff::Backoff;
 use ozone_common::clock::Clock;
+use ozone_common::latency::Latency;
 use ozone_common::metric;
 use ozone_common::rng::Rng;
 use ozone_common::supervisor;
 use ozone_proto::hdds::DatanodeDetailsProto;
+use ozone_proto::monitor::Timing;
 use ozone_proto::scm::scm_datanode_service_client::ScmDatanodeServiceClient;
 use ozone_proto::scm::{HeartbeatRequest, HeartbeatResponse, RegisterRequest};
 use ozone_rpc::channel::Channels;
@@ -156,6 +158,7 @@ impl Heartbeats {
             warned_at: None,
             incarnation: self.parts.rng.u64() | 1,
             sent: 0,
+            round_trip: Latency::default(),
         };
         let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
         let mut heartbeat_trigger = self.parts.trigger.subscribe();
@@ -229,6 +232,7 @@ struct Endpoint {
     incarnation: u64,
     /// Number of registrations and heartbeats sent.
     sent: u64,
+    round_trip: Latency,
 }
 
 impl Endpoint {
@@ -316,6 +320,13 @@ impl Endpoint {
         let cluster = parts.join.cluster();
         let storage = self.disks.report(&parts.storage, &*parts.clock).await;
         let close_containers = report::full_containers(&parts.storage, &storage);
+        let mut report = parts.reporter.report(ticket, self.commands.repairing());
+        report.fsyncs.extend(parts.pipelines.fsync_time());
+        report.round_trips = parts.pipelines.round_trips();
+        let to_scm = self.round_trip.sustained(now);
+        report
+            .round_trips
+            .extend(to_scm.map(|time| Timing::new("", time)));
         let request = HeartbeatRequest {
             witnessed: Some(parts.witness.newest()),
             datanode_uuid: parts.storage.datanode().to_string(),
@@ -328,11 +339,12 @@ impl Endpoint {
             pipeline_actions: parts.pipelines.actions(),
             close_containers,
             known_secret_keys_version: self.keys_version,
-            report: Some(parts.reporter.report(ticket, self.commands.repairing())),
+            report: Some(report),
             incarnation: self.incarnation,
             sequence: self.next_number(),
         };
         let mut client = self.client()?;
+        let sent_at = parts.clock.monotonic();
         let response = match with_timeout(client.heartbeat(request)).await {
             Ok(response) => response,
             Err(status) => {
@@ -340,6 +352,8 @@ impl Endpoint {
                 return Err(status.into());
             }
         };
+        let took = parts.clock.monotonic().saturating_sub(sent_at);
+        self.round_trip.record(sent_at, took);
         metrics::counter!(metric::DATANODE_HEARTBEATS).increment(1);
         if parts
             .storage

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use ozone_common::clock::Clock;
-use ozone_proto::monitor::DatanodeReport;
+use ozone_proto::monitor::{DatanodeReport, Timing};
 use ozone_proto::scm::{ContainerReplica, StorageReport};
 use ozone_proto::space::Room;
 use ozone_security::tls::Transport;
@@ -68,7 +68,14 @@ impl Reporter {
     /// Describes the datanode from memory.
     pub(super) fn report(&self, heartbeat_ticket: u64, repairing: Vec<i64>) -> DatanodeReport {
         let stalled = self.storage.open_volumes().filter(|it| it.is_stalled());
+        let fsyncs = self.storage.open_volumes().filter_map(|it| {
+            Some(Timing::new(
+                it.dir().display(),
+                it.sync_times().sustained()?,
+            ))
+        });
         DatanodeReport {
+            fsyncs: fsyncs.collect(),
             server: Some(self.transport.report(self.clock.wall_ms())),
             heartbeat_interval_ms: u64::try_from(self.interval.as_millis()).unwrap_or(u64::MAX),
             started_ms: self.started_ms,

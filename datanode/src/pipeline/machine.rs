@@ -223,21 +223,10 @@ impl PipelineStateMachine {
         commit: CommitBlock,
     ) -> OpResult<CommitReply> {
         let container = storage.container_for_commit(commit.container_id, &self.id.to_string())?;
-        let chunks = commit
-            .chunks
-            .iter()
-            .map(Chunk::from_stored)
-            .collect::<OpResult<_>>()?;
         let local = commit.local_id;
         let was_full = container.is_full();
         let is_first = container.counters().bcsid == 0;
-        let done = container.commit(&Commit {
-            local,
-            size: commit.size,
-            flags: commit.flags,
-            chunks,
-            bcsid,
-        })?;
+        let done = container.commit(&commit_of(&commit, bcsid)?)?;
         if commit.eof {
             container.finish_block(local);
         }
@@ -258,12 +247,31 @@ impl PipelineStateMachine {
 /// Returns the commit sequence id of a command. In any quorum, the replica with the highest id has all acknowledged
 /// commits. As in Raft, the term ranks before the index, because a partitioned leader may have a longer log than the
 /// quorum that replaced it.
-fn commit_sequence_id(command: &Command) -> u64 {
+pub(super) fn commit_sequence_id(command: &Command) -> u64 {
     assert!(
         command.index < 1 << INDEX_BITS,
         "the log index overflows into the term"
     );
     (command.term << INDEX_BITS) + command.index
+}
+
+pub(super) fn commit_of(entry: &CommitBlock, bcsid: u64) -> OpResult<Commit> {
+    let chunks = entry.chunks.iter().map(Chunk::from_stored);
+    Ok(Commit {
+        local: entry.local_id,
+        size: entry.size,
+        flags: entry.flags,
+        chunks: chunks.collect::<OpResult<_>>()?,
+        bcsid,
+    })
+}
+
+/// Whether `error` has a cause on this datanode. All members reject an entry alike with any other error.
+pub(super) fn is_local(error: &OpError) -> bool {
+    matches!(
+        error.code,
+        Code::IoException | Code::DiskOutOfSpace | Code::ContainerInternalError
+    )
 }
 
 /// Returns the id of the container that an entry changes.
@@ -279,12 +287,6 @@ fn container_of(entry: &PipelineEntry) -> i64 {
 /// which later entries would hide by raising its sequence id. Only a container on a failed volume may miss entries: no
 /// later entry is applied to it, SCM sees it as unhealthy, and the pipeline continues for other containers.
 fn is_fault(storage: &Storage, pipeline: Uuid, container: i64, error: &OpError) -> bool {
-    let faulty = [
-        Code::IoException,
-        Code::DiskOutOfSpace,
-        Code::ContainerInternalError,
-    ]
-    .contains(&error.code);
     let has_failed = match storage.containers().find(container) {
         Some(container) => container.volume().failure().is_some(),
         // It has left with its volume since the error, and is never created again.
@@ -293,7 +295,7 @@ fn is_fault(storage: &Storage, pipeline: Uuid, container: i64, error: &OpError) 
             .has_created(&pipeline.to_string(), container)
             .unwrap_or(false),
     };
-    faulty && !has_failed
+    is_local(error) && !has_failed
 }
 
 fn success(length: u64, bcsid: u64) -> CommitReply {

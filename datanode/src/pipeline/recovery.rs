@@ -11,23 +11,28 @@ use crate::container::{Loaded, State};
 use crate::error::{OpError, OpResult};
 use crate::volume::{Slot, Volume, run_blocking};
 
-/// Quasi-closes the open containers of all pipelines but the `replaying` ones. They may have missed commits, which a
-/// later commit would hide. Blocking.
-fn close_stale(loaded: &Loaded, replaying: &[ozone_proto::hdds::Pipeline]) -> OpResult<()> {
-    let replaying: BTreeSet<_> = replaying.iter().map(|info| info.id.text()).collect();
-    for container in &loaded.containers {
-        // No commit is acknowledged without every unit.
-        if container.unit().is_none()
-            && container.state() < State::QuasiClosed
-            && !replaying.contains(&container.pipeline_id())
-        {
-            container.close(State::QuasiClosed)?;
-        }
-    }
-    Ok(())
-}
-
 impl Pipelines {
+    /// Quasi-closes the open containers of all pipelines but the `replaying` ones. They may have missed commits, which a
+    /// later commit would hide. Blocking.
+    fn close_stale(
+        &self,
+        loaded: &Loaded,
+        replaying: &[ozone_proto::hdds::Pipeline],
+    ) -> OpResult<()> {
+        let replaying: BTreeSet<_> = replaying.iter().map(|info| info.id.text()).collect();
+        for container in &loaded.containers {
+            // No commit is acknowledged without every unit.
+            if container.unit().is_none()
+                && container.state() < State::QuasiClosed
+                && !replaying.contains(&container.pipeline_id())
+            {
+                self.apply_saved_commits(container)?;
+                container.close(State::QuasiClosed)?;
+            }
+        }
+        Ok(())
+    }
+
     /// Leaves the pipelines that a volume knows and the metadata directory does not, and has SCM close them. A member
     /// that rejoined without its log and its vote could elect a leader that lacks commits. Blocking.
     fn leave_forgotten(&self, volume: &Volume) -> OpResult<()> {
@@ -54,7 +59,7 @@ impl Pipelines {
     /// Takes a volume into service before the pipelines open and replay their logs. Blocking.
     pub(crate) fn attach_volume_at_start(&self, slot: &Slot, loaded: Loaded) -> OpResult<()> {
         self.leave_forgotten(&loaded.volume)?;
-        close_stale(&loaded, &self.store.open_pipelines()?)?;
+        self.close_stale(&loaded, &self.store.open_pipelines()?)?;
         self.publish(slot, loaded);
         Ok(())
     }
@@ -80,7 +85,7 @@ impl Pipelines {
                 loaded.volume.db().record_pipeline(id_of(info)?)?;
             }
             replaying.retain(|info| info.members.len() == 1 && affected.contains(&info.id.text()));
-            close_stale(&loaded, &replaying)?;
+            shared.close_stale(&loaded, &replaying)?;
             Ok((loaded, replaying))
         })
         .await?;
@@ -95,6 +100,11 @@ impl Pipelines {
         let (shared, slot) = (self.clone(), slot.clone());
         run_blocking(move || {
             shared.publish(&slot, loaded);
+            if shared.storage.volume_failures().is_empty()
+                && let Err(error) = shared.store.forget_saved_commits()
+            {
+                tracing::warn!(%error, "the saved commits stay until the next start");
+            }
             Ok(())
         })
         .await?;

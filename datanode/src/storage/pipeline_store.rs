@@ -1,9 +1,11 @@
 //! Persistent pipeline metadata: the members and the durable applied position.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use ozone_kv::{Batch, BlockCache, Db, DbOptions, Keys, KvError, Raw, Table};
 use ozone_proto::hdds::{Pipeline, PipelineState};
+use ozone_proto::scm::SavedCommits;
 use uuid::Uuid;
 
 use crate::error::{OpError, OpResult, StartError};
@@ -15,6 +17,9 @@ const POSITIONS: Table<String, Raw> = Table::new("positions");
 const FLUSHES: Table<String, u64> = Table::new("flushes");
 /// `<pipeline>/<container>`: the containers created on this datanode.
 const CONTAINERS: Table<String, Raw> = Table::new("containers");
+/// `saved/<container>`. Shares a column family, so that release 0.4.0 can still open the database.
+const SAVED: Table<String, SavedCommits> = Table::new("containers");
+const SAVED_PREFIX: &str = "saved/";
 
 fn first(id: &str) -> String {
     format!("{id}/first")
@@ -115,6 +120,41 @@ impl PipelineStore {
         let mut batch = Batch::new();
         let key = format!("{id}/{container}");
         CONTAINERS.put(&mut batch, &key, &Raw(Vec::new()));
+        self.write(&batch)
+    }
+
+    /// Replaces the saved commits of these containers. Blocking.
+    pub(crate) fn save_commits(&self, containers: &BTreeMap<i64, SavedCommits>) -> OpResult<()> {
+        let mut batch = Batch::new();
+        for (id, commits) in containers {
+            SAVED.put(&mut batch, &format!("{SAVED_PREFIX}{id}"), commits);
+        }
+        self.write(&batch)
+    }
+
+    /// Blocking.
+    pub(crate) fn saved_commits(&self, container: i64) -> OpResult<SavedCommits> {
+        let found = SAVED.get(&self.db, &format!("{SAVED_PREFIX}{container}"));
+        Ok(found
+            .map_err(|error| self.failed(&error))?
+            .unwrap_or_default())
+    }
+
+    /// Blocking.
+    pub(crate) fn forget_saved_commits(&self) -> OpResult<()> {
+        let rows = SAVED.scan(
+            &self.db,
+            &Keys::with_prefix(SAVED_PREFIX.to_owned()),
+            usize::MAX,
+        );
+        let rows = rows.map_err(|error| self.failed(&error))?;
+        if rows.is_empty() {
+            return Ok(());
+        }
+        let mut batch = Batch::new();
+        for (key, _) in rows {
+            SAVED.delete(&mut batch, &key);
+        }
         self.write(&batch)
     }
 

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use ozone_common::disk::{Disk, FaultyDisk, RealDisk};
 use ozone_datanode::{DatanodeOptions, DatanodeServer};
 use ozone_proto::hdds::datanode::Result as Code;
-use ozone_proto::scm::ReplicaState;
+use ozone_proto::scm::command::Body;
+use ozone_proto::scm::{ClosePipeline, ReplicaState};
 use uuid::Uuid;
 
 use crate::common::client::BlockWriter;
@@ -16,10 +17,7 @@ use crate::fixture::Fixture;
 /// Starts a datanode with two data directories, of which one may fail.
 async fn start_with_two(scm: &FakeScm, dir: &Path, disk: Arc<dyn Disk>) -> DatanodeServer {
     let dirs = format!("{0}/data-1,{0}/data-2", dir.display());
-    let settings = [
-        ("hdds.datanode.dir", dirs.as_str()),
-        ("hdds.datanode.failed.data.volumes.tolerated", "1"),
-    ];
+    let settings = [("hdds.datanode.dir", dirs.as_str())];
     let mut options = DatanodeOptions::new(config(dir, &settings));
     options.scm = vec![scm.address()];
     options.disk = disk;
@@ -182,6 +180,58 @@ async fn a_disk_that_returns_to_a_running_datanode_hides_no_missed_commit() {
         (report.state(), report.bcsid),
         (ReplicaState::ReplicaQuasiClosed, bcsid)
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_disk_that_is_mounted_late_gets_the_commits_that_only_the_log_had() {
+    let (mut fixture, follower) = with_follower(Arc::new(RealDisk)).await;
+    let first = store(&fixture, &fixture.members, (1, 1)).await;
+    fixture.read(follower, first.block).await;
+    let container = fixture.datanodes[&follower].containers().find(1).unwrap();
+    let (away, db) = (
+        container.volume().dir().to_owned(),
+        container.volume().layout().db(),
+    );
+    drop(container);
+    let [aside, target, old_db] = ["aside", "target", "db"].map(|it| away.with_extension(it));
+    restart(&mut fixture, follower, || {
+        let mut copy = std::process::Command::new("cp");
+        assert!(
+            copy.arg("-a")
+                .args([&db, &old_db])
+                .status()
+                .unwrap()
+                .success()
+        );
+    })
+    .await;
+    let second = store(&fixture, &fixture.others(follower), (1, 2)).await;
+    fixture.read(follower, second.block).await;
+
+    // As after a power cut, the database lacks the last commit.
+    restart(&mut fixture, follower, || {
+        std::fs::remove_dir_all(&db).unwrap();
+        std::fs::rename(&old_db, &db).unwrap();
+        std::fs::rename(&away, &aside).unwrap();
+        std::os::unix::fs::symlink(&target, &away).unwrap();
+    })
+    .await;
+    until("the removal of the log", async || {
+        let pipeline_id = fixture.pipeline.clone();
+        let close = Body::ClosePipeline(ClosePipeline { pipeline_id });
+        fixture
+            .scm
+            .execute(follower, close)
+            .await
+            .success
+            .then_some(())
+    })
+    .await;
+    for other in fixture.others(follower) {
+        fixture.datanodes.remove(&other).unwrap().shutdown().await;
+    }
+    std::fs::rename(&aside, &target).unwrap();
+    assert!(fixture.read(follower, second.block).await == second.written);
 }
 
 #[tokio::test(flavor = "multi_thread")]

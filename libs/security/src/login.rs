@@ -8,6 +8,7 @@ use ozone_common::config::{Config, ConfigError, HostPort, scm_addresses};
 use ozone_common::net::TcpNet;
 use ozone_common::rng::OsRng;
 use ozone_common::supervisor;
+use ozone_common::waiting::Wait;
 use ozone_proto::scm::LoginRequest;
 use ozone_proto::scm::scm_login_service_client::ScmLoginServiceClient;
 use ozone_rpc::channel::{Channels, ClientIdentity};
@@ -152,6 +153,7 @@ impl Login {
     async fn at_any(&self, scms: Vec<String>) -> Result<Credentials, LoginError> {
         let channels = Arc::new(Channels::new(TcpNet::shared(), ClientIdentity::Plaintext));
         let (clock, rng) = (Arc::new(SystemClock::new()), Arc::new(OsRng));
+        let _wait = Wait::begin(|| format!("SCM at {}", scms.join(", ")));
         let failover =
             Failover::new(scms, clock, rng, scm_policy(DEADLINE)).with_liveness(channels.clone());
         match failover

@@ -6,6 +6,7 @@ use std::time::Duration;
 use ozone_common::clock::{Clock, SystemClock};
 use ozone_common::net::{Net, TcpNet};
 use ozone_common::rng::{OsRng, Rng};
+use ozone_common::waiting::Wait;
 use ozone_proto::scm::scm_security_service_client::ScmSecurityServiceClient;
 use ozone_proto::scm::{RenewCertificateRequest, SignCertificateRequest, SignCertificateResponse};
 use ozone_rpc::channel::{ChannelError, Channels, ClientIdentity};
@@ -207,11 +208,13 @@ impl Connection {
         F: Future<Output = Result<Response<T>, Status>>,
     {
         let Self { channels, failover } = self;
+        let wait = &Wait::begin(|| format!("SCM at {}", failover.servers().join(", ")));
         let attempt = |server: String| {
             let sent = channels.get(&server).map(SecurityClient::new).map(&send);
             async move {
                 let bad = |e: ChannelError| StatusError(Status::invalid_argument(e.to_string()));
-                sent.map_err(bad)?.await.map_err(StatusError)
+                let reply = sent.map_err(bad)?.await.map_err(StatusError);
+                reply.inspect_err(|error| wait.because(error))
             }
         };
         match failover.call(attempt).await {

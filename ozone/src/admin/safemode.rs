@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 use clap::{Args, Subcommand};
 use ozone_common::config::{Config, scm_addresses, scm_nodes};
+use ozone_common::waiting::Wait;
 use ozone_proto::scm::GetSafeModeResponse;
 use ozone_scm::AdminError;
 use serde_json::{Value, json};
@@ -147,6 +148,8 @@ async fn wait(
         timeout.clamp(RETRY_INTERVAL, SHORT_DEADLINE),
     )
     .await?;
+    // The text form prints its own progress.
+    let _wait = as_json.then(|| Wait::begin(|| "the end of safe mode"));
     loop {
         let state = match client.safe_mode(address.is_some()).await {
             Ok(status) if status.on => IN.to_owned(),

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 use ozone_common::config::HostPort;
 use ozone_common::http::fetch;
+use ozone_common::waiting::Wait;
 
 use super::service::Service;
 use super::site::Host;
@@ -14,7 +15,6 @@ use crate::error::describe;
 use crate::output;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-const NOTICE_INTERVAL: Duration = Duration::from_secs(10);
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(5);
 const WAIT_LIMIT: Duration = Duration::from_secs(600);
 
@@ -103,7 +103,7 @@ fn wait_for(
 
 /// Repeats `attempt` until it returns a value, and shows that it waits for `subject`.
 pub(super) fn poll<T>(subject: &str, mut attempt: impl FnMut() -> Result<Option<T>>) -> Result<T> {
-    let (began, mut notice) = (Instant::now(), NOTICE_INTERVAL);
+    let (began, _wait) = (Instant::now(), Wait::begin(|| subject));
     loop {
         if let Some(found) = attempt()? {
             return Ok(found);
@@ -113,10 +113,6 @@ pub(super) fn poll<T>(subject: &str, mut attempt: impl FnMut() -> Result<Option<
             waited < WAIT_LIMIT,
             "gave up waiting for {subject}: check this host's firewall, run `ozone doctor` on a manager, and repeat this command"
         );
-        if waited >= notice {
-            eprintln!("ozone: waiting for {subject} ({} s)", waited.as_secs());
-            notice = waited + NOTICE_INTERVAL;
-        }
         std::thread::sleep(POLL_INTERVAL);
     }
 }

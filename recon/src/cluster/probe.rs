@@ -9,6 +9,7 @@ use futures::future::{join, join_all};
 use ozone_client::ClientConfig;
 use ozone_common::clock::Clock;
 use ozone_common::config::{Config, ServiceNode, om_nodes, scm_nodes};
+use ozone_common::waiting::Wait;
 use ozone_proto::monitor::om_monitor_service_client::OmMonitorServiceClient;
 use ozone_proto::monitor::{InspectRequest, MemberReport, OmReport, ReplicaReport};
 use ozone_proto::scm::scm_admin_service_client::ScmAdminServiceClient;
@@ -175,6 +176,7 @@ impl Probe {
             allow_recent: freshness == Freshness::Recent,
             stopping: Vec::new(),
         };
+        let _wait = Wait::begin(|| "SCM's survey of the datanodes");
         match timeout(SURVEY_TIMEOUT, scm.run_survey(request)).await {
             Ok(Ok(response)) => Ok(Arc::new(response.into_inner())),
             Ok(Err(status)) => Err(describe(&status)),
@@ -249,6 +251,7 @@ impl Probe {
         (name, address): &Node,
         has_leader: &CancellationToken,
     ) -> Answer<R> {
+        let _wait = Wait::begin(|| format!("the {} at {address}", R::SERVICE));
         let was_silent = self.silent.lock().contains(address);
         let given_up = async {
             has_leader.cancelled().await;

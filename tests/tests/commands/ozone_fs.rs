@@ -7,6 +7,7 @@ use std::time::{Duration, SystemTime};
 
 use ozone_tests::content::bytes;
 use ozone_tests::ozone_fs::{code, fs_with, ok, refused};
+use ozone_tests::refused::without_notices;
 use ozone_tests::{Cluster, ClusterOptions};
 
 fn set_time(path: &Path, seconds: u64) {
@@ -436,7 +437,7 @@ fn a_closed_stdout_gives_a_single_error_line() {
         .spawn()
         .unwrap();
     drop(child.stdout.take());
-    let output = child.wait_with_output().unwrap();
+    let output = without_notices(child.wait_with_output().unwrap());
     let stderr = String::from_utf8(output.stderr).unwrap();
     assert_eq!(output.status.code(), Some(1), "{stderr}");
     assert!(

@@ -15,7 +15,9 @@ use ozone_tests::wait::{SetOnDrop, wait_for};
 use crate::fixture::{TIMEOUT, up_on};
 
 /// The rules that report a delay, which a starved machine does have.
-const DELAYS: [&str; 10] = [
+const DELAYS: [&str; 12] = [
+    "disk_slow",
+    "link_slow",
     "no_leader",
     "log_stalled",
     "datanode_silent",
@@ -102,7 +104,8 @@ fn a_healthy_cluster_under_load_has_no_finding() {
         while clean < measured.max(20) || rounds.load(Ordering::Relaxed) < 40 {
             assert!(!workers.iter().any(|worker| worker.is_finished()));
             wait_for(TIMEOUT, || {
-                let findings = doctor.findings();
+                let mut findings = doctor.findings();
+                findings.retain(|it| measured > 0 || !it.is_slowness_notice());
                 // A datanode that is delayed lacks the newest commits.
                 let is_delayed = findings.iter().any(|it| DELAYS.contains(&&*it.rule));
                 let is_excused = |rule: &str| {

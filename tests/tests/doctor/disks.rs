@@ -121,3 +121,34 @@ fn a_disk_that_loses_space_steadily_will_be_full_soon() {
         .finds_during("disk_filling", &[&name, "will be full in", "a day"], grow);
     cluster.doctor().clears("disk_filling");
 }
+
+#[test]
+fn a_datanode_whose_copies_would_not_fit_on_the_others_is_named() {
+    let disks = [(); 4].map(|()| PowerDisk::sized(128 * MIB));
+    let mut cluster = Daemons::new(options(4));
+    cluster.set("ozone.scm.container.size", "16MB");
+    cluster.set("ozone.scm.block.size", "4MB");
+    cluster.set(
+        "hdds.datanode.volume.min.free.space",
+        &format!("{RESERVE}B"),
+    );
+    for (disk, n) in disks.iter().zip(1..) {
+        let dir = disk.path().join("data");
+        cluster.set_datanode_property(n, "hdds.datanode.dir", dir.to_str().unwrap());
+    }
+    cluster.start_servers();
+    create_bucket(&cluster);
+    let (doctor, local) = (cluster.doctor(), cluster.dir().join("local"));
+    std::fs::write(&local, vec![7; 48 << 20]).unwrap();
+    cluster.succeed(&["sh", "key", "put", KEY, local.to_str().unwrap()]);
+    doctor.clears("under_replicated");
+    doctor.clears("repair_space");
+    // No disk is nearly full, but one stores at least 36 MiB, and the others have 30 MiB.
+    for disk in &disks {
+        disk.fill_until_free(RESERVE + 10 * MIB);
+    }
+    let found = doctor.finds("repair_space", &["the loss of datanode 127.0.0.1:"]);
+    assert_eq!(found.severity, "warning");
+    disks.iter().for_each(PowerDisk::free);
+    doctor.clears("repair_space");
+}

@@ -14,6 +14,7 @@ mod fixture;
 mod mirrors;
 mod racks;
 mod services;
+mod slowness;
 mod space;
 mod stripes;
 mod times;

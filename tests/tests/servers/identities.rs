@@ -8,6 +8,7 @@ use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use ozone_tests::blocks::BlockLocation;
 use ozone_tests::content::bytes;
 use ozone_tests::ports::free_ports;
+use ozone_tests::power::PowerDisk;
 use ozone_tests::refused::assert_refused;
 use ozone_tests::shell::run;
 use ozone_tests::wait::wait_for;
@@ -170,8 +171,74 @@ fn a_bare_mount_point_is_not_used_until_a_disk_is_there_or_the_operator_accepts_
 }
 
 #[test]
+fn a_datanode_that_starts_with_a_dead_disk_serves_the_other_and_reports_the_dead_one() {
+    let mut cluster = Daemons::new(DaemonOptions::single_replica());
+    let dirs = ["one", "two"].map(|name| cluster.dir().join(name));
+    let mut disks = vec![
+        Mounted::new(&cluster, "a", &dirs[0]),
+        Mounted::new(&cluster, "b", &dirs[1]),
+    ];
+    cluster.set_datanode_property(
+        1,
+        DIRS,
+        &format!("{},{}", dirs[0].display(), dirs[1].display()),
+    );
+    cluster.start_servers();
+    create_old_key(&cluster);
+    let info = cluster.succeed(&["sh", "key", "info", "vol/bucket/old"]);
+    let block = &BlockLocation::parse_all(&info)[0];
+    let dead = dirs.iter().find(|dir| block.read(dir).is_none()).unwrap();
+    cluster.kill9(FIRST);
+    disks.retain(|disk| disk.0 != *dead);
+    for reason in ["not mounted", "VERSION"] {
+        cluster.start_one(FIRST);
+        let read = cluster.ozone(&["sh", "key", "cat", "vol/bucket/old"]);
+        assert!(read.stdout == bytes(1, KEY_BYTES), "{:?}", read.status);
+        put(&cluster, reason);
+        cluster
+            .doctor()
+            .finds("disk_failed", &[dead.to_str().unwrap(), reason]);
+        cluster.kill9(FIRST);
+        // From now on the directory is unreadable.
+        fs::write(dead.join("hdds"), "").unwrap();
+    }
+}
+
+#[test]
+fn disks_that_are_all_mounted_late_after_a_power_cut_lose_no_key() {
+    let power = PowerDisk::new();
+    let mut cluster = patient_cluster();
+    let dirs = [1, 2, 3].map(|n| (n, cluster.data_dir(n)));
+    let mount_all = |cluster: &Daemons| {
+        let source = |n| format!("{}/{n}", power.path().display());
+        dirs.each_ref()
+            .map(|(n, dir)| Mounted::new(cluster, &source(n), dir))
+    };
+    let disks = mount_all(&cluster);
+    cluster.start_servers();
+    create_old_key(&cluster);
+    (1..=3).for_each(|n| cluster.kill9(Daemon::Datanode(n)));
+    power.fail();
+    drop(disks);
+    power.recover();
+
+    for (n, dir) in &dirs {
+        cluster.set_datanode_property(*n, DIRS, &format!("{0},{0}-good", dir.display()));
+        cluster.start_one(Daemon::Datanode(*n));
+    }
+    put(&cluster, "meanwhile");
+    let _disks = mount_all(&cluster);
+    cluster.doctor().clears("disk_failed");
+    let read = cluster.ozone(&["sh", "key", "cat", "vol/bucket/old"]);
+    let error = String::from_utf8_lossy(&read.stderr);
+    assert!(read.stdout == bytes(1, KEY_BYTES), "{error}");
+    (1..=3).for_each(|n| cluster.kill9(Daemon::Datanode(n)));
+}
+
+#[test]
 fn disks_are_known_by_their_content_and_not_by_their_place() {
     let mut cluster = patient_cluster();
+    cluster.set("hdds.datanode.failed.data.volumes.tolerated", "0");
     let [one, two, copy] = ["one", "two", "copy"].map(|name| cluster.dir().join(name));
     let list = |a: &Path, b: &Path| format!("{},{}", a.display(), b.display());
     let disks = [("a", &one), ("b", &two)].map(|(disk, at)| Mounted::new(&cluster, disk, at));

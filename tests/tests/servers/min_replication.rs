@@ -10,7 +10,8 @@ use ozone_tests::{Daemon, DaemonOptions, Daemons};
 
 fn wait_for_three_copies(cluster: &Daemons) {
     wait_for(TIMEOUT, || {
-        let findings = cluster.doctor().findings();
+        let mut findings = cluster.doctor().findings();
+        findings.retain(|it| !it.is_slowness_notice());
         findings
             .is_empty()
             .then_some(())

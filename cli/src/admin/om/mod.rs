@@ -77,7 +77,7 @@ pub enum AdminOmCommand {
         #[command(flatten)]
         service: OmService,
     },
-    /// Declares the leader's clock right, so that lifecycle rules resume after a long downtime (administrators only)
+    /// Declares the leader's clock right, so that deletion by age resumes after a long downtime (administrators only)
     ConfirmClock {
         #[command(flatten)]
         service: OmService,
@@ -174,7 +174,9 @@ async fn confirm_clock(service: &OmService, config: &Config) -> Result<()> {
 async fn run(command: AdminOmCommand, config: &Config) -> Result<()> {
     match command {
         AdminOmCommand::Roles { service, table } => {
-            print_roles(&service.connect(config).await?, service.json, table).await
+            // The connection needs a leader too.
+            let listed = async { roles(&service.connect(config).await?).await };
+            print_roles(&unless_leaderless(listed).await?, service.json, table).await
         }
         AdminOmCommand::Transfer {
             service, node_id, ..
@@ -243,6 +245,18 @@ struct Role {
     host: String,
 }
 
+/// Fails if `call` takes longer than [`ROLES_TIMEOUT`].
+async fn unless_leaderless<T>(call: impl Future<Output = Result<T>>) -> Result<T> {
+    let no_leader = |_| {
+        CliError::Argument(
+            "No OM leads: start a majority of the OMs. Their logs name the silent ones.".to_owned(),
+        )
+    };
+    tokio::time::timeout(ROLES_TIMEOUT, call)
+        .await
+        .map_err(no_leader)?
+}
+
 async fn roles(client: &Client) -> Result<Vec<Role>> {
     let list = client.call_om(
         Request::ServiceListRequest(ServiceListRequest {}),
@@ -251,14 +265,7 @@ async fn roles(client: &Client) -> Result<Vec<Role>> {
             _ => None,
         },
     );
-    let no_leader = |_| {
-        CliError::Argument(
-            "No OM leads: start a majority of the OMs. Their logs name the silent ones.".to_owned(),
-        )
-    };
-    let list = tokio::time::timeout(ROLES_TIMEOUT, list)
-        .await
-        .map_err(no_leader)?;
+    let list = unless_leaderless(async { Ok(list.await?) }).await;
     let roles = list?.into_iter().filter_map(|info| {
         let role = info.om_role?;
         Some(Role {
@@ -270,12 +277,11 @@ async fn roles(client: &Client) -> Result<Vec<Role>> {
     Ok(roles.collect())
 }
 
-async fn print_roles(client: &Client, as_json: bool, as_table: bool) -> Result<()> {
-    let roles = roles(client).await?;
+async fn print_roles(roles: &[Role], as_json: bool, as_table: bool) -> Result<()> {
     if as_table {
         let rows: Vec<_> = roles
-            .into_iter()
-            .map(|om| [om.host, om.node, om.role])
+            .iter()
+            .map(|om| [&om.host, &om.node, &om.role].map(String::clone))
             .collect();
         let header = ["Host Name", "Node ID", "Role"];
         return print_line(&format_table("Ozone Manager Roles", header, &rows)).await;

@@ -7,6 +7,7 @@ use ozone_client::Objects;
 use ozone_client::objects::{DiffPage, SnapshotPair};
 use ozone_client::wire::om::snapshot_diff_response::JobStatusProto;
 use ozone_client::wire::om::{SnapshotDiffJobProto, SnapshotDiffResponse};
+use ozone_common::waiting::Wait;
 
 use super::view::{DiffView, JobView, line};
 use super::{Target, bucket_of};
@@ -126,6 +127,7 @@ async fn wait_for_job(
     pair: SnapshotPair<'_>,
     page: &DiffPage,
 ) -> Result<SnapshotDiffResponse> {
+    let _wait = Wait::begin(|| "the OM to compare the snapshots");
     let mut polls = 1;
     loop {
         let response = objects.snapshot_diff(pair, page).await?;

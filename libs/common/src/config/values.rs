@@ -33,6 +33,9 @@ pub(super) fn check(
             Ok(_) => Ok(()),
             Err(_) => bad("a whole number, 0 or more"),
         },
+        Kind::Limit if !matches!(value.trim().parse::<i64>(), Ok(-1..)) => {
+            bad("a whole number, or -1 for no limit")
+        }
         Kind::Fraction if parse_fraction(value).is_none() => bad("a number between 0 and 1"),
         Kind::Bool if value.trim().parse::<bool>().is_err() => bad("true or false"),
         Kind::Address(port) if HostPort::parse_with(value, port).is_err() => {
@@ -85,6 +88,14 @@ impl Config {
         let value = self.get_str(key)?;
         let parsed = value.trim().parse();
         parsed.map_err(|_| self.bad(key, value, "a whole number, 0 or more"))
+    }
+
+    /// Returns `u64::MAX` for -1.
+    pub fn get_limit(&self, key: &str) -> Result<u64, ConfigError> {
+        match self.get_str(key)?.trim() {
+            "-1" => Ok(u64::MAX),
+            _ => self.get_int(key),
+        }
     }
 
     pub fn get_port(&self, key: &str) -> Result<u16, ConfigError> {

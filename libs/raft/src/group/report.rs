@@ -7,7 +7,7 @@ use std::time::Duration;
 use openraft::async_runtime::WatchReceiver;
 use ozone_common::disk::Disk;
 use ozone_common::sampler::Sampler;
-use ozone_proto::monitor::{DirectoryReport, MemberReport, ReplacedCopy, ReplicaReport};
+use ozone_proto::monitor::{DirectoryReport, MemberReport, ReplacedCopy, ReplicaReport, Timing};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Group;
@@ -28,6 +28,7 @@ pub struct Directories {
 }
 
 impl Directories {
+    /// The last of `paths` holds the log.
     pub fn new(disk: Arc<dyn Disk>, paths: Vec<PathBuf>, parents: Vec<PathBuf>) -> Self {
         Self {
             disk,
@@ -91,6 +92,24 @@ impl Group {
         }
     }
 
+    pub(super) async fn watch_leader_changes(&self) {
+        let mut leadership = self.watch_leadership();
+        // A restarted member first shows the leader that it has stored. It has seen no change yet.
+        while !self.is_in_quorum() {
+            sleep(CHECK_INTERVAL).await;
+        }
+        leadership.mark_changed();
+        while leadership.changed().await.is_ok() {
+            let now = leadership.borrow_and_update().clone();
+            self.service.leader_changes.lock().observe(&now);
+        }
+    }
+
+    /// Returns the typical time of an fsync of the log, unless it has too few recent ones.
+    pub fn sustained_fsync(&self) -> Option<Duration> {
+        self.timing.sustained_fsync()
+    }
+
     /// Returns whether this member soon applies and stores all entries that were committed before the call.
     pub async fn catches_up(&self) -> bool {
         // A follower applies committed entries from memory, even while the disk of its log hangs.
@@ -101,6 +120,7 @@ impl Group {
 
     /// Describes this member and its filesystems. The caller adds the other fields.
     pub async fn report(&self, directories: &Directories) -> ReplicaReport {
+        let fsync = directories.paths.last().zip(self.sustained_fsync());
         let follows =
             async { self.is_leader() || (self.is_in_quorum() && self.catches_up().await) };
         let (directories, replaced, follows) =
@@ -113,7 +133,19 @@ impl Group {
             .lock()
             .map(|since| since.elapsed())
             .unwrap_or_default();
+        let round_trips = self
+            .timings()
+            .round_trips
+            .into_iter()
+            .filter_map(|(id, time)| {
+                let peer = members.iter().find(|member| member.id == id)?;
+                Some(Timing::new(&peer.info.name, time))
+            });
+        let leader_changes = self.service.leader_changes.lock().report();
         ReplicaReport {
+            fsyncs: Vec::from_iter(fsync.map(|(dir, time)| Timing::new(dir.display(), time))),
+            round_trips: round_trips.collect(),
+            leader_changes,
             name: own.map(|own| own.info.name.clone()).unwrap_or_default(),
             lagging: !follows,
             finalized_layout: self.common_layout(),

@@ -20,8 +20,8 @@ mod tests;
 
 pub(crate) use flusher::Flushers;
 pub use meta::check_log_format;
-pub use recovery::find_in_log;
 pub(crate) use recovery::peek_last;
+pub use recovery::{commands_in_log, find_in_log};
 pub(crate) use store::{LogOptions, LogStore};
 
 /// Name of the log's directory within the directory of its group.

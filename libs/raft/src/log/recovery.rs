@@ -17,6 +17,7 @@ use super::frame::{self, ALIGN, Salt};
 use super::meta::Meta;
 use super::segment::{FILE_HEADER, NEXT_NAME, Segment, SegmentName, read_salt};
 use super::writer::LogDir;
+use crate::Command;
 use crate::RaftError;
 use crate::error::io_error;
 use crate::types::{LogId, log_id};
@@ -88,11 +89,21 @@ pub fn find_in_log<T>(
     group_dir: &Path,
     find: impl Fn(Bytes) -> Option<T>,
 ) -> Result<Option<T>, RaftError> {
+    scan_commands(disk, group_dir, |command, _| find(command.data))
+}
+
+/// Like [`find_in_log`]. `find` also learns whether an earlier entry is missing.
+fn scan_commands<T>(
+    disk: &dyn Disk,
+    group_dir: &Path,
+    mut find: impl FnMut(Command, bool) -> Option<T>,
+) -> Result<Option<T>, RaftError> {
     let dir = &group_dir.join(super::DIR_NAME);
     let Some(meta) = Meta::load(disk, dir)? else {
         return Ok(None);
     };
     let purged = meta.purged.map(|id| id.index());
+    let mut first_missing = purged.map_or(0, |index| index + 1);
     for name in peek_names(disk, dir)? {
         let path = name.path(dir);
         let buf = Bytes::from(disk.read(&path).map_err(io_error("read", &path))?);
@@ -104,13 +115,28 @@ pub fn find_in_log<T>(
             let command = frame
                 .command(&buf, at)
                 .filter(|_| Some(frame.index) > purged);
-            if let Some(found) = command.and_then(&find) {
+            let (index, term) = (frame.index, frame.term);
+            first_missing += u64::from(index == first_missing);
+            if let Some(data) = command
+                && let Some(found) = find(Command { index, term, data }, index > first_missing)
+            {
                 return Ok(Some(found));
             }
             at += frame.size();
         }
     }
     Ok(None)
+}
+
+/// Returns the unpurged commands of the stopped group in `group_dir`, up to the first damaged entry. The last ones may
+/// be uncommitted. Repairs nothing. Blocks.
+pub fn commands_in_log(disk: &dyn Disk, group_dir: &Path) -> Result<Vec<Command>, RaftError> {
+    let mut commands = Vec::new();
+    scan_commands(disk, group_dir, |command, follows_gap| {
+        commands.extend((!follows_gap).then_some(command));
+        follows_gap.then_some(())
+    })?;
+    Ok(commands)
 }
 
 /// Returns all segments in `dir`, in order.

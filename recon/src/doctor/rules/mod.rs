@@ -3,6 +3,7 @@
 mod backup_incomplete;
 mod backup_missing;
 mod certificate_expiry;
+mod clock_in_doubt;
 mod clock_skew;
 mod containers_damaged;
 mod containers_missing;
@@ -19,12 +20,15 @@ mod disk_filling;
 mod disk_full;
 mod disk_nearly_full;
 mod disk_replaced;
+mod disk_slow;
 mod disk_stalled;
 mod drain_blocked;
 mod few_members;
 mod garbage;
+mod leader_changes;
 mod lease_wait;
 mod lifecycle_stalled;
+mod link_slow;
 mod lock_wait;
 mod log_stalled;
 mod master_key;
@@ -42,6 +46,7 @@ mod old_server;
 mod pipeline_lagging;
 mod quota;
 mod rack_unknown;
+mod repair_space;
 mod replaced_copies;
 mod replica_diverged;
 mod replication_stopped;
@@ -62,10 +67,10 @@ use std::time::Duration;
 
 use ozone_common::units::{rounded_duration, rounded_size as size};
 use ozone_proto::monitor::ReplicaReport;
-use ozone_proto::monitor::ServerReport;
+use ozone_proto::monitor::{DatanodeReport, ServerReport};
 use ozone_proto::scm::{ContainerSample, StorageReport};
 
-use super::Finding;
+use super::{Finding, Severity};
 use crate::cluster::{Datanode, Failure, Member, Observation};
 
 pub(super) type Rule = (&'static str, fn(&Observation) -> Vec<Finding>);
@@ -78,12 +83,16 @@ macro_rules! rules {
 pub(super) const ALL: &[Rule] = rules![
     no_leader,
     member_down,
+    disk_slow,
+    link_slow,
+    leader_changes,
     member_lagging,
     log_stalled,
     replica_diverged,
     database_corrupt,
     metadata_disk_full,
     clock_skew,
+    clock_in_doubt,
     certificate_expiry,
     revocation_missed,
     root_rotation,
@@ -99,6 +108,7 @@ pub(super) const ALL: &[Rule] = rules![
     disk_full,
     disk_nearly_full,
     disk_filling,
+    repair_space,
     deletion_suspended,
     safe_mode,
     no_pipeline,
@@ -138,6 +148,27 @@ pub(super) const ALL: &[Rule] = rules![
 /// With less than this left, a disk takes no chunk.
 const FULL_BYTES: u64 = 4 << 20;
 const LISTED_IDS: usize = 5;
+/// Pacing. A disk or a link with this delay is named. An idle hard disk needs a tenth of it.
+const SLOW_MS: u64 = 100;
+/// Pacing. The delays that are a warning. Bulk transfers keep the disks and links of datanodes busy by intent.
+const MEMBER_WARNING_MS: u64 = 300;
+const DATANODE_WARNING_MS: u64 = 1000;
+
+/// Returns `None` for a delay that is not worth a finding.
+fn slowness(ms: u64, warning_ms: u64) -> Option<Severity> {
+    let severity = if ms < warning_ms {
+        Severity::Notice
+    } else {
+        Severity::Warning
+    };
+    (ms >= SLOW_MS).then_some(severity)
+}
+
+/// Returns the reports of the datanodes that send heartbeats.
+fn datanode_reports(seen: &Observation) -> impl Iterator<Item = (Datanode<'_>, &DatanodeReport)> {
+    let heard = seen.datanodes().filter(|node| !node.is_silent());
+    heard.filter_map(|node| Some((node, node.0.report.as_ref()?)))
+}
 
 fn time(ms: u64) -> String {
     rounded_duration(Duration::from_millis(ms))
@@ -244,8 +275,7 @@ fn servers(seen: &Observation) -> Vec<(String, &ServerReport)> {
     let members = seen
         .replicas()
         .filter_map(|(member, report)| Some((member.to_string(), report.server.as_ref()?)));
-    let datanodes = seen.datanodes().filter(|node| !node.is_silent());
-    let datanodes = datanodes
-        .filter_map(|node| Some((node.to_string(), node.0.report.as_ref()?.server.as_ref()?)));
+    let datanodes = datanode_reports(seen)
+        .filter_map(|(node, report)| Some((node.to_string(), report.server.as_ref()?)));
     members.chain(datanodes).collect()
 }

@@ -19,10 +19,8 @@ pub(super) fn datanodes() -> usize {
     }
 }
 
-const PROPERTIES: [(&str, &str); 11] = [
+const PROPERTIES: [(&str, &str); 10] = [
     ("ozone.backup.dir", "{dir}/backups"),
-    // Otherwise a datanode that starts without a disk waits for it, and SCM copies nothing until it is dead.
-    ("hdds.datanode.failed.data.volumes.tolerated", "1"),
     ("ozone.security.enabled", "true"),
     ("hdds.scm.safemode.min.datanode", "3"),
     ("hdds.datanode.volume.min.free.space", "8MB"),

@@ -17,6 +17,7 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
 use ozone_common::backoff::Backoff;
 use ozone_common::disk::UNCACHED_WRITE_OFFSET;
+use ozone_common::waiting::Wait;
 use ozone_model::Scheme;
 use ozone_proto::namespace::{BlockSource, Extent, Secret, extent::Source};
 use ozone_rpc::liveness::Liveness;
@@ -75,6 +76,8 @@ pub struct BlockWriter<A: BlockAllocator> {
     /// Failures since the last successful `PutBlock`, and the time of the first.
     failures: u32,
     failing_since: Option<Instant>,
+    /// Lasts as long as the failures.
+    wait: Option<Wait>,
     /// Whether full disks caused the latest failure.
     is_out_of_space: bool,
     /// The members of the latest failed block.
@@ -116,6 +119,7 @@ impl<A: BlockAllocator> BlockWriter<A> {
             last_seq: 0,
             failures: 0,
             failing_since: None,
+            wait: None,
             failed_pipeline: Vec::new(),
             needs_all_members: false,
             backoff: Backoff::new(BACKOFF.0, BACKOFF.1),
@@ -498,7 +502,7 @@ impl<A: BlockAllocator> BlockWriter<A> {
                     *seq = last.seq.max(*seq);
                 }
                 self.durable.extend(durable);
-                (self.failures, self.failing_since) = (0, None);
+                (self.failures, self.failing_since, self.wait) = (0, None, None);
                 Ok(())
             }
             Progress::Failed(error) => self.abandon_block(index, error),
@@ -540,7 +544,7 @@ impl<A: BlockAllocator> BlockWriter<A> {
         if !self.is_out_of_space && (may_have_moved || (self.failures > 0 && may_be_closed)) {
             self.allocator.discard();
         }
-        self.record_failure(error.into(), stalled)
+        self.record_failure(error.of_write().into(), stalled)
     }
 
     /// Counts a failure, and returns `error` once the retries are exhausted. If the datanodes are `stalled`, retries
@@ -549,12 +553,14 @@ impl<A: BlockAllocator> BlockWriter<A> {
         if self.failures == 0 {
             self.backoff.reset();
         }
+        let wait = self.wait.get_or_insert_with(|| Wait::begin(|| "datanodes"));
+        wait.because(&error);
         self.failures += 1;
         self.retry_delay = self.backoff.next_delay();
         let since = *self.failing_since.get_or_insert_with(Instant::now);
         let waits = stalled && since.elapsed() < self.datanodes.config.write_timeout * STALL_LIMIT;
         if self.failures > self.datanodes.config.write_attempts && !waits {
-            (self.failures, self.failing_since) = (0, None);
+            (self.failures, self.failing_since, self.wait) = (0, None, None);
             return Err(error);
         }
         Ok(())
