@@ -33,6 +33,7 @@ use crate::kernel::entries::Entries;
 use crate::kernel::eviction::Evictor;
 use crate::kernel::invalidator::Invalidator;
 use crate::kernel::overlay::Overlays;
+use crate::kernel::own_changes::OwnChanges;
 use crate::kernel::pending_replies::PendingReplies;
 use crate::locks::LockManager;
 use crate::objects::Objects;
@@ -40,7 +41,6 @@ use crate::objects::quota::UploadQuotas;
 use crate::session::callers::Callers;
 use crate::session::lock_table::Locks;
 use crate::session::losses::Losses;
-use crate::session::own_changes::OwnChanges;
 use crate::session::release_queue::{DueReleases, ReleaseQueue};
 use crate::session::requests::Requests;
 use crate::session::sessions::Sessions;
@@ -177,80 +177,70 @@ pub(crate) struct Metadata {
 
 impl Metadata {
     pub(crate) fn new(base: &Base) -> Self {
+        let (leases, inodes, clock) = (&base.leases, &base.inodes, &base.clock);
         let invalidator = Invalidator::new(
-            &base.leases,
-            &base.inodes,
-            &base.clock,
+            leases,
+            inodes,
+            clock,
             &base.runtime,
             base.tasks.supervisor(),
         );
-        let overlays = Overlays::new(&base.inodes);
+        let overlays = Overlays::new(inodes);
         let entries = Entries::new(
             &base.settings,
-            &base.leases,
-            &base.inodes,
+            leases,
+            inodes,
             &invalidator,
             &overlays,
-            &base.clock,
+            clock,
             &base.runtime,
         );
-        let replies = PendingReplies::new(&base.inodes, &invalidator, &entries, &base.clock);
-        let requests = Requests::new(&base.leases, &base.queue, &base.sessions, &base.callers);
+        let replies = PendingReplies::new(inodes, &invalidator, &entries, clock);
+        let requests = Requests::new(leases, &base.queue, &base.sessions, &base.callers);
         let own_changes = OwnChanges::new(
-            &base.leases,
+            leases,
             &base.sessions,
-            &base.clock,
+            &replies,
+            clock,
             &base.tasks,
             &base.stop,
         );
-        let quota_modes = QuotaModes::new(
-            &base.leases,
-            &base.inodes,
-            &base.queue,
-            &base.sessions,
-            &base.quotas,
-        );
+        let quota_modes =
+            QuotaModes::new(leases, inodes, &base.queue, &base.sessions, &base.quotas);
         let upload_quotas = UploadQuotas::new(&base.quotas, &base.objects, &quota_modes);
-        let delegations =
-            WriteDelegations::new(&base.leases, &base.queue, &base.quotas, &base.clock);
+        let delegations = WriteDelegations::new(leases, &base.queue, &base.quotas, clock);
         let content = ContentWriteBack::new(
             &base.settings,
-            &base.leases,
-            &base.inodes,
+            leases,
+            inodes,
             &base.dirty,
             &base.queue,
             &base.locks,
             &base.sessions,
             &delegations,
-            &base.clock,
+            clock,
             &base.runtime,
         );
-        let directories = DirectoryDelegations::new(
-            &base.leases,
-            &base.inodes,
-            &base.queue,
-            &base.sessions,
-            &entries,
-            &base.clock,
-        );
+        let directories =
+            DirectoryDelegations::new(leases, inodes, &base.queue, &base.sessions, &entries, clock);
         let write_back = MetadataWriteBack::new(
             &base.settings,
             base.approvals.as_ref(),
             &base.callers,
             &directories,
-            &base.leases,
-            &base.inodes,
+            leases,
+            inodes,
             &base.handles,
             &base.queue,
             &base.quotas,
             &entries,
             &replies,
             &content,
-            &base.clock,
+            clock,
         );
         let batches = BatchSender::new(
-            &base.leases,
-            &base.inodes,
+            leases,
+            inodes,
             &base.queue,
             &base.sessions,
             &base.checked_callers,
@@ -260,7 +250,7 @@ impl Metadata {
             &invalidator,
             &delegations,
             &content,
-            &base.clock,
+            clock,
         );
         Self {
             invalidator,
@@ -359,6 +349,7 @@ pub(crate) fn lock_manager(base: &Base, metadata: &Metadata, data: &DataPath) ->
         &metadata.invalidator,
         &metadata.requests,
         &data.flusher,
+        &base.timeouts,
         &base.clock,
         &base.tasks,
         &base.stop,

@@ -3,6 +3,9 @@
 //! Each module imports only from those after it: [`server`], [`workers`], [`request`], [`ops`], [`leader`],
 //! [`replica`], [`access`], [`state`], [`store`]. [`tables`] describes the stored data.
 
+// The futures of requests are deeply nested, and the compiler recurses to prove them `Send`.
+#![recursion_limit = "256"]
+
 pub mod access;
 pub mod error;
 pub mod leader;

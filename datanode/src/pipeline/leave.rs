@@ -16,7 +16,8 @@ use super::{Pipeline, Pipelines, bad_id};
 use crate::error::{OpError, OpResult};
 use crate::volume::run_blocking;
 
-/// How long after opening a closing pipeline may still wait for a leader.
+/// Deadline: how long after opening a closing pipeline may still wait for a leader. Entries that are applied without one
+/// can only quasi-close a container, so SCM compares the replicas before it trusts this one.
 const LEADER_WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl Pipelines {

@@ -31,6 +31,7 @@ use crate::write_back_queue::WriteBackQueue;
 /// Pause between checks for the end of a split append.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// How long a new quota waits for an upload that is busy with a datanode.
+/// This is a deadline: the OM checks an upload without a reservation against the quota when it is published.
 const UPLOAD_WAIT: Duration = Duration::from_secs(3);
 
 /// Carries out recalls.

@@ -12,22 +12,23 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ozone_common::clock::Clock;
+use ozone_common::metric;
 
 use crate::cache::inode::Inode;
 use crate::cache::inode::table::InodeTable;
 use crate::cache::leases::Leases;
 use crate::kernel::entries::Entries;
-use crate::kernel::invalidator::Invalidator;
+use crate::kernel::invalidator::{Invalidation, Invalidator};
+use crate::kernel::own_changes::OwnChanges;
 use crate::kernel::{BARRIER, KERNEL_LOCK_TIMEOUT, Stale};
 use crate::objects::Objects;
-use crate::session::own_changes::OwnChanges;
 use crate::settings::Settings;
 use crate::wire::Change;
 use crate::write_back::local_opens::LocalOpens;
 
 /// How long a directory or bucket stays contended after a change.
 const CONTENTION_PERIOD: Duration = Duration::from_secs(3);
-/// Longest wait for a reply in flight to reach the kernel, and the polling interval.
+/// Assumption: a reply that has not created its inode in the kernel after this time never will.
 const IN_FLIGHT_TIMEOUT: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
@@ -110,7 +111,8 @@ impl Revoker {
         }
         // Best effort: the kernel can read them again before the change is applied. Another notice follows then.
         let pages = plan.pages.iter().map(|file| vec![Stale::Inode(file.id)]);
-        self.invalidator
+        let _ = self
+            .invalidator
             .invalidate_within(pages.collect(), &plan.pages, KERNEL_LOCK_TIMEOUT)
             .await;
         let files: Vec<u64> = changes
@@ -138,7 +140,7 @@ impl Revoker {
         };
         if !change.own {
             inode.kernel_view.lock().revoke(self.leases.next_epoch());
-            if change.content && inode.uses_page_cache() {
+            if change.content && inode.uses_page_cache() && !inode.defer_invalidation() {
                 plan.pages.push(inode.clone());
             }
         }
@@ -176,11 +178,10 @@ impl Revoker {
         }
     }
 
-    /// Plans the invalidations for another client entering `bucket`; see [`crate::session::own_changes`].
+    /// Plans the invalidations for another client entering `bucket`; see [`crate::kernel::own_changes`].
     fn plan_own_changes(&self, bucket: u64, plan: &mut Plan) {
         let changes = self.own_changes.changed_inodes();
-        let ids = changes.in_flight.iter().chain(&changes.recent);
-        let inodes = ids.filter_map(|id| self.inodes.peek(*id));
+        let inodes = changes.all.iter().filter_map(|id| self.inodes.peek(*id));
         for inode in inodes.filter(|inode| inode.children().bucket_id == bucket) {
             let in_flight = changes.in_flight.contains(&inode.id);
             if in_flight {
@@ -209,12 +210,19 @@ impl Revoker {
         loop {
             inodes.retain(|inode| {
                 let found = kernel.invalidate_attributes(inode.id);
-                let awaited = !found && inode.is_in_kernel() && self.clock.monotonic() < deadline;
+                let awaited = !found && inode.is_in_kernel();
                 let mut kernel_view = inode.kernel_view.lock();
                 kernel_view.offered &= awaited;
                 kernel_view.offered
             });
             if inodes.is_empty() {
+                return;
+            }
+            if self.clock.monotonic() >= deadline {
+                metrics::counter!(metric::TIME_ASSUMPTION_BREACHES, "assumption" => "reply_in_flight").increment(1);
+                for inode in inodes {
+                    inode.kernel_view.lock().offered = false;
+                }
                 return;
             }
             self.clock.sleep(POLL_INTERVAL).await;
@@ -227,12 +235,14 @@ impl Revoker {
         let locked = dirs
             .iter()
             .any(|dir| dir.changing.load(Ordering::Acquire) > 0);
-        if dirs.is_empty()
-            || (!locked
-                && self
-                    .invalidator
-                    .invalidate_within(vec![stale], &dirs, KERNEL_LOCK_TIMEOUT)
-                    .await)
+        if dirs.is_empty() {
+            return;
+        }
+        if !locked
+            && let Invalidation::Done = self
+                .invalidator
+                .invalidate_within(vec![stale], &dirs, KERNEL_LOCK_TIMEOUT)
+                .await
         {
             return;
         }

@@ -4,6 +4,7 @@ pub(crate) mod entries;
 pub(crate) mod eviction;
 pub(crate) mod invalidator;
 pub(crate) mod overlay;
+pub(crate) mod own_changes;
 pub(crate) mod pending_replies;
 
 use std::ops::Range;
@@ -13,7 +14,7 @@ use bytes::Bytes;
 
 use crate::cache::inode::ROOT;
 
-/// Longest wait for a kernel lock that no change by this mount holds. Generous, because a new epoch is expensive.
+/// Deadline for a kernel lock that no change by this mount holds. Generous, because a new epoch is expensive.
 pub(crate) const KERNEL_LOCK_TIMEOUT: Duration = Duration::from_millis(100);
 /// Invalidating any name waits for the directory's lock, and so for the end of a change in progress.
 pub(crate) const BARRIER: &[u8] = b".ozone-barrier";

@@ -1,8 +1,9 @@
-//! Replies to queued changes that the kernel may not have applied to its caches yet.
+//! Replies to this mount's changes that the kernel may not have applied to its caches yet.
 //!
 //! The kernel applies a reply only when the calling thread runs again. Suppose that mount A answers a rename from memory,
 //! and that thread then waits for a CPU. Mount B recalls the directory and sees the new file, while other processes of A
 //! still get the old one from their kernel. A therefore returns a delegation only after [`PendingReplies::settle`].
+//! For the same reason, A invalidates [`PendingReplies::inodes`] before B may enter a bucket that A has had to itself.
 
 use std::collections::HashMap;
 use std::hash::Hash;
@@ -18,7 +19,7 @@ use crate::kernel::entries::Entries;
 use crate::kernel::invalidator::Invalidator;
 use crate::kernel::{BARRIER, KERNEL_LOCK_TIMEOUT, Stale};
 
-/// How often a blocked barrier checks whether a later change holds the lock.
+/// Pacing: how often a blocked barrier checks whether a later change holds the lock.
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 #[derive(Clone)]
@@ -67,12 +68,20 @@ impl PendingReplies {
         })
     }
 
-    /// Records a queued change of the names that `files` have in `dir`.
+    /// Records a change of the names that `files` have in `dir`. It adds to the reply of the same call, such as the
+    /// other name of a rename: the next call begins with [`Self::locked_again`].
     pub(crate) fn add_names(&self, dir: u64, files: impl Iterator<Item = u64>) {
-        self.add(&self.names, dir, files.chain([dir]).collect());
+        let earlier = self.names.lock().get(&dir).map(|it| it.inodes.clone());
+        let mut inodes = earlier.unwrap_or_default();
+        for id in files.chain([dir]) {
+            if !inodes.contains(&id) {
+                inodes.push(id);
+            }
+        }
+        self.add(&self.names, dir, inodes);
     }
 
-    /// Records a queued change of attributes. `thread` is the caller, if known.
+    /// Records a change of attributes. `thread` is the caller, if known.
     pub(crate) fn add_attributes(&self, inode: u64, thread: Option<NonZeroU32>) {
         let sequence = thread.map_or(Sequence::Inode(inode), Sequence::Thread);
         self.add(&self.attributes, sequence, vec![inode]);
@@ -89,12 +98,21 @@ impl PendingReplies {
         replies.insert(key, Reply { inodes, expiry });
     }
 
+    /// Returns the inodes that the pending replies change, possibly more than once.
+    pub(crate) fn inodes(&self) -> Vec<u64> {
+        let now = self.clock.monotonic();
+        let (names, attributes) = (self.names.lock(), self.attributes.lock());
+        let replies = names.values().chain(attributes.values());
+        let pending = replies.filter(|reply| now < reply.expiry);
+        pending.flat_map(|reply| &reply.inodes).copied().collect()
+    }
+
     /// Records that a new call holds the kernel's lock of `dir`. That call may wait for the return of `dir`.
     pub(crate) fn locked_again(&self, dir: u64) {
         self.names.lock().remove(&dir);
     }
 
-    /// Returns when the kernel shows the queued changes of all attributes, and those of the names in `directories`.
+    /// Returns when the kernel shows the changes of all attributes, and those of the names in `directories`.
     pub(crate) async fn settle(&self, directories: &[u64]) {
         let stale = self.pass_locks(directories).await;
         if let Some(expiry) = stale.iter().map(|reply| reply.expiry).max() {
@@ -104,7 +122,7 @@ impl PendingReplies {
         self.settle_attributes(|_| true).await;
     }
 
-    /// Returns when the kernel shows the queued changes of the attributes of the selected inodes.
+    /// Returns when the kernel shows the changes of the attributes of the selected inodes.
     pub(crate) async fn settle_attributes(&self, is_selected: impl Fn(&u64) -> bool) {
         let _turn = self.settling.lock().await;
         let is_due = |_: &Sequence, reply: &mut Reply| reply.inodes.iter().any(&is_selected);

@@ -3,7 +3,6 @@
 pub(crate) mod callers;
 pub(crate) mod lock_table;
 pub(crate) mod losses;
-pub(crate) mod own_changes;
 pub(crate) mod release_queue;
 pub(crate) mod requests;
 pub(crate) mod sessions;

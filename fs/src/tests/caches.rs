@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::poll;
 
-use super::{FILE_ID, Fixture, LEASE, file};
+use super::{FILE_ID, Fixture, LEASE, file, until};
 use crate::cache::inode::change_guard::ChangeGuard;
 use crate::coherence::revoke::Revoker;
 use crate::kernel::Stale;
@@ -104,4 +104,48 @@ async fn under_an_overlay_a_name_in_a_locked_directory_has_to_expire() {
     it.clock.advance(2 * LEASE);
     revoked.await;
     assert_eq!(it.kernel.epochs.load(Ordering::Relaxed), 0);
+}
+
+#[tokio::test]
+async fn opens_and_locks_distrust_the_pages_until_a_slow_invalidation_has_ended() {
+    let it = Fixture::new().await;
+    let invalidator = &it.metadata.invalidator;
+    let keeps_pages = || it.base.handles.open(&it.file, 0).keep_cache;
+    assert_eq!([keeps_pages(), keeps_pages()], [false, true]);
+    let end = &it.file.data().end;
+    end.lock().padding = Some((1, Duration::ZERO));
+
+    let slow_read = it.kernel.lock.lock().await;
+    let mut invalidated = pin!(invalidator.invalidate_open_files());
+    assert!(poll!(&mut invalidated).is_pending());
+    it.clock.advance(LEASE / 4);
+    invalidated.await;
+    let mut locked = pin!(invalidator.await_invalidations(&it.file));
+    for _ in 0..2 {
+        assert!(poll!(&mut locked).is_pending());
+        // Further changes wait for nothing, and share one invalidation.
+        assert!(poll!(pin!(invalidator.invalidate_open_files())).is_ready());
+        assert!(!keeps_pages() && end.lock().padding.is_some());
+        it.clock.advance(LEASE / 4);
+    }
+
+    drop(slow_read);
+    until(keeps_pages).await;
+    assert_eq!(it.kernel.invalidated.lock().len(), 2);
+    assert!(end.lock().padding.is_none());
+    locked.await;
+}
+
+#[tokio::test]
+async fn a_lock_on_a_resized_file_waits_for_the_whole_cache_reset() {
+    let it = Fixture::new().await;
+    it.file.note_resized(0);
+    it.base.leases.set_resetting(true);
+    let mut locked = pin!(it.metadata.invalidator.await_invalidations(&it.file));
+    for _ in 0..2 {
+        assert!(poll!(&mut locked).is_pending());
+        it.clock.advance(LEASE / 4);
+    }
+    it.base.leases.set_resetting(false);
+    locked.await;
 }

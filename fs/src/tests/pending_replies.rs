@@ -17,6 +17,18 @@ async fn after_queued_unlink() -> Fixture {
     it
 }
 
+pub(super) async fn after_queued_chmod() -> Fixture {
+    let it = Fixture::new().await;
+    it.delegate_bucket();
+    let chmod = SetAttrRequest {
+        mode: Some(0o600),
+        ..Default::default()
+    };
+    let write_back = &it.metadata.write_back;
+    assert!(write_back.queue_set_attr(&CALLER, &it.file, &chmod).await);
+    it
+}
+
 async fn settle(it: &Fixture) {
     it.metadata.replies.settle(&[BUCKET.parent_id]).await;
 }
@@ -71,15 +83,24 @@ async fn a_return_needs_no_lock_once_the_old_state_has_expired() {
 
 #[tokio::test]
 async fn a_return_invalidates_changed_attributes_once() {
-    let it = Fixture::new().await;
-    it.delegate_bucket();
-    let chmod = SetAttrRequest {
-        mode: Some(0o600),
-        ..Default::default()
-    };
-    let write_back = &it.metadata.write_back;
-    assert!(write_back.queue_set_attr(&CALLER, &it.file, &chmod).await);
+    let it = after_queued_chmod().await;
     settle(&it).await;
     settle(&it).await;
     assert_eq!(*it.kernel.attributes.lock(), [FILE_ID]);
+}
+
+#[tokio::test]
+async fn an_answered_change_stays_listed_until_its_reply_is_applied_however_many_follow() {
+    let it = Fixture::new().await;
+    let own = &it.metadata.own_changes;
+    // The two names of a rename.
+    drop([&b"file"[..], b"new"].map(|name| own.changing_name(&it.dir, name)));
+    for _ in 0..100 {
+        drop(own.changing_inode(&it.dir, None));
+    }
+    assert_eq!(own.changed_inodes().all, [it.dir.id, FILE_ID]);
+    drop(own.changing_name(&it.dir, b"next"));
+    assert_eq!(own.changed_inodes().all, [it.dir.id]);
+    it.clock.advance(2 * LEASE);
+    assert!(own.changed_inodes().all.is_empty());
 }

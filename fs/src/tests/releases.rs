@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use futures::poll;
 
+use super::pending_replies::after_queued_chmod;
 use super::write_back::create;
-use super::{BUCKET, CALLER, Fixture, leased, until};
+use super::{BUCKET, Fixture, leased, until};
 use crate::cache::inode::Inode;
-use crate::wire::{InodeKind, SetAttrRequest};
+use crate::wire::InodeKind;
 use crate::write_back::releases::Releaser;
 
 const ID: u64 = 5;
@@ -108,14 +109,7 @@ async fn a_file_that_is_announced_and_closed_before_its_create_is_sent_is_releas
 
 #[tokio::test]
 async fn the_kernel_drops_changed_attributes_before_their_file_is_released() {
-    let mut it = Fixture::new().await;
-    it.delegate_bucket();
-    let chmod = SetAttrRequest {
-        mode: Some(0o600),
-        ..Default::default()
-    };
-    let write_back = &it.metadata.write_back;
-    assert!(write_back.queue_set_attr(&CALLER, &it.file, &chmod).await);
+    let mut it = after_queued_chmod().await;
     it.file.mark_open_at_om();
     it.base.releases.push(it.file.id);
     start_releaser(&mut it).await;

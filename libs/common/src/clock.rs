@@ -7,9 +7,16 @@ use std::future::Future;
 use std::pin::Pin;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::preemption;
+
+/// Assumption: a wall time that has advanced by at most this much between two records of it is right. A downtime of a
+/// night thus raises no doubt.
+pub const PLAUSIBLE_GAP: Duration = Duration::from_hours(24);
+/// Assumption: a smaller step of the wall clock, in ms, matters to no age.
+const MIN_JUMP_MS: u128 = 1000;
 
 /// The future returned by [`Clock::sleep`].
 pub type Sleep = Pin<Box<dyn Future<Output = ()> + Send>>;
@@ -137,9 +144,78 @@ impl Clock for ManualClock {
     }
 }
 
+/// Detects jumps of the wall clock, across which a difference of wall times is no duration. Its creation counts as a jump,
+/// because earlier timestamps may come from another clock.
+#[derive(Debug)]
+pub struct JumpDetector(Mutex<Reading>);
+
+/// One comparison of the wall clock with the monotonic clock.
+#[derive(Debug, Clone, Copy)]
+pub struct Reading {
+    /// Milliseconds since 1970.
+    pub wall_ms: u64,
+    pub monotonic: Duration,
+    /// The monotonic time at which the last jump was noticed.
+    steady_since: Duration,
+}
+
+impl Reading {
+    fn of(clock: &dyn Clock) -> Self {
+        let (wall_ms, monotonic) = (clock.wall_ms(), clock.monotonic());
+        Self {
+            wall_ms,
+            monotonic,
+            steady_since: monotonic,
+        }
+    }
+
+    fn offset_ms(self) -> i128 {
+        i128::from(self.wall_ms) - self.monotonic.as_millis() as i128
+    }
+
+    /// Returns the timestamp up to which all are at least `age` old, in ms, or `None` if the clock has jumped within `age`.
+    ///
+    /// The result holds for a wrong clock too: a timestamp from before the jump is that old whatever its value, and a later
+    /// one has the same error as this reading.
+    pub fn cutoff_ms(self, age: Duration) -> Option<u64> {
+        let is_steady = self.monotonic.saturating_sub(self.steady_since) >= age;
+        is_steady.then(|| self.wall_ms.saturating_sub(age.as_millis() as u64))
+    }
+}
+
+impl JumpDetector {
+    pub fn new(clock: &dyn Clock) -> Self {
+        Self(Mutex::new(Reading::of(clock)))
+    }
+
+    /// Reads `clock`. A jump that is undone before the next reading goes unnoticed.
+    pub fn read(&self, clock: &dyn Clock) -> Reading {
+        let mut now = Reading::of(clock);
+        let mut last = self.0.lock();
+        now.steady_since = match now.offset_ms().abs_diff(last.offset_ms()) < MIN_JUMP_MS {
+            true => last.steady_since,
+            false => last.steady_since.max(now.monotonic),
+        };
+        *last = now;
+        now
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn no_age_spans_a_start_or_a_jump() {
+        let (clock, age) = (ManualClock::new(70_000), Duration::from_secs(5));
+        let jumps = JumpDetector::new(&clock);
+        for wall_ms in [70_000, 3_600_000, 10_000] {
+            clock.set_wall_ms(wall_ms);
+            assert_eq!(jumps.read(&clock).cutoff_ms(age), None);
+            clock.advance(age);
+            assert_eq!(jumps.read(&clock).cutoff_ms(age), Some(wall_ms));
+        }
+    }
 
     #[test]
     fn system_time_is_sane() {

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hmac::{Hmac, KeyInit, Mac};
+use ozone_common::clock::PLAUSIBLE_GAP;
 use ozone_common::rng::Rng;
 use parking_lot::RwLock;
 use sha2::Sha256;
@@ -141,10 +142,25 @@ impl SecretKeys {
         keys
     }
 
-    /// Whether a new key is needed at `now_ms`.
+    /// Whether a new key is needed at `now_ms`. A key from a clock that was far ahead is replaced too.
     pub fn is_rotation_due(&self, now_ms: u64, policy: &RotationPolicy) -> bool {
-        self.current(now_ms)
-            .is_none_or(|key| now_ms >= key.created_ms.saturating_add(millis(policy.rotate_after)))
+        self.current(now_ms).is_none_or(|key| {
+            now_ms.abs_diff(issued_ms(key, policy)) >= millis(policy.rotate_after)
+        })
+    }
+
+    /// Returns the creation time of a key that is issued at `now_ms`. SCM deletes the keys that have expired by that time.
+    ///
+    /// Suppose that SCM starts with a clock that is 40 days ahead. By `now_ms` it would delete the key with which the OMs
+    /// still sign, and datanodes would refuse all tokens. The result therefore follows a jump only at the next rotation.
+    pub fn next_created_ms(&self, now_ms: u64, policy: &RotationPolicy) -> u64 {
+        let max_gap_ms = millis(policy.rotate_after.saturating_add(PLAUSIBLE_GAP));
+        self.list().first().map_or(now_ms, |newest| {
+            let plausible_ms = issued_ms(newest, policy).saturating_add(max_gap_ms);
+            now_ms
+                .min(plausible_ms)
+                .min(newest.expires_ms.saturating_sub(1))
+        })
     }
 
     /// Returns the set with `fresh` added and expired keys removed.
@@ -181,6 +197,11 @@ impl KeyStore {
             *current = Arc::new(keys);
         }
     }
+}
+
+/// Returns the wall time at which `key` was issued. Its creation time can be earlier or later.
+fn issued_ms(key: &SecretKey, policy: &RotationPolicy) -> u64 {
+    key.expires_ms.saturating_sub(millis(policy.expire_after))
 }
 
 fn millis(duration: Duration) -> u64 {
@@ -257,5 +278,21 @@ mod tests {
             text.contains("SecretKey") && !text.contains("bytes"),
             "{text}"
         );
+    }
+
+    #[test]
+    fn a_clock_that_is_ahead_neither_deletes_the_key_in_use_nor_stops_the_rotation() {
+        let rng = SeededRng::new(1);
+        let (policy, used) = (RotationPolicy::default(), key_created_at(0, &rng));
+        let keys = SecretKeys::new([used.clone()]);
+        let created_ms = keys.next_created_ms(40 * DAY, &policy);
+        let fresh = SecretKey {
+            created_ms,
+            ..key_created_at(40 * DAY, &rng)
+        };
+        let keys = keys.rotated(fresh, created_ms);
+        assert!(keys.get(used.id).is_some());
+        assert!(!keys.is_rotation_due(40 * DAY, &policy) && keys.is_rotation_due(1, &policy));
+        assert_eq!(keys.next_created_ms(41 * DAY, &policy), 41 * DAY);
     }
 }

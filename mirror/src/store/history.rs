@@ -1,5 +1,7 @@
 //! Decides which earlier rounds stay restorable, and when the garbage of a collection can be deleted.
 
+use ozone_common::clock::PLAUSIBLE_GAP;
+
 use super::format::{Collection, Manifest, Tree};
 use crate::bucket::number_of;
 
@@ -7,15 +9,24 @@ const MAX_EARLIER_ROUNDS: usize = 100;
 
 impl Manifest {
     /// Makes `tree` the last complete round. An earlier one ages from the time of its successor, so that the first round
-    /// after a long pause does not end it.
+    /// after a long pause does not end it. A jump of the clock looks like such a pause, so the longest implausible gap
+    /// counts towards no age.
     pub(super) fn advance(&mut self, tree: Tree) {
         let time = |it: &Tree| it.stored_ms.unwrap_or(it.round.created_ms);
         let now_ms = time(&tree);
         let rounds = &mut self.earlier;
         rounds.extend(self.complete.take());
         rounds.push(tree);
-        let is_old = |it: &&Tree| now_ms.saturating_sub(time(it)) >= self.keep_ms;
-        let expired = rounds[1..].iter().take_while(is_old).count();
+        let is_old = |at: &usize| {
+            let gaps = rounds[*at..]
+                .windows(2)
+                .map(|it| time(&it[1]).saturating_sub(time(&it[0])));
+            let jump_ms = gaps
+                .filter(|gap| u128::from(*gap) > PLAUSIBLE_GAP.as_millis())
+                .max();
+            now_ms.saturating_sub(time(&rounds[*at]) + jump_ms.unwrap_or(0)) >= self.keep_ms
+        };
+        let expired = (1..rounds.len()).take_while(is_old).count();
         rounds.drain(..expired);
         let gap_without = |at: &usize| time(&rounds[at + 1]).abs_diff(time(&rounds[at - 1]));
         if rounds.len() > MAX_EARLIER_ROUNDS + 1
@@ -63,6 +74,23 @@ mod tests {
         assert!(times[0] <= 2000 && times[1] > 2000, "{times:?}");
         assert!(times.windows(2).all(|it| it[1] - it[0] <= 25), "{times:?}");
         assert_eq!(advance(9000), [3000]);
+    }
+
+    #[test]
+    fn a_jump_of_the_clock_expires_no_round() {
+        const DAY_MS: u64 = 86_400_000;
+        let mut manifest = Manifest {
+            keep_ms: 4 * DAY_MS,
+            ..Default::default()
+        };
+        let kept = [1, 2, 3, 43, 44, 45, 46, 47].map(|day| {
+            manifest.advance(Tree {
+                stored_ms: Some(day * DAY_MS),
+                ..Default::default()
+            });
+            manifest.earlier.len()
+        });
+        assert_eq!(kept, [0, 1, 2, 3, 4, 5, 5, 4]);
     }
 
     #[test]

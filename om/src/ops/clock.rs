@@ -31,10 +31,7 @@ impl WriteOperation for AdvanceClockRequest {
     }
 
     fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
-        match self.confirms {
-            true => clock::confirm(apply)?,
-            false => clock::advance(apply, None)?,
-        }
+        clock::tick(apply, self.confirms)?;
         Ok(AdvanceClockResponse {
             wall_ms: apply.command.now().wall_ms,
         })

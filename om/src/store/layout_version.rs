@@ -38,13 +38,15 @@ pub enum Feature {
     /// Apply halts at a command that releases more of a block than its file has counted. Release 0.4.0 applies and
     /// acknowledges such a command, so its logs must replay without the check.
     ReferenceChecks,
+    /// The replicated clock ticks in every cluster, so each of its gaps is a downtime or a jump.
+    GuardedClock,
 }
 
 impl Feature {
     /// Returns the first layout with this feature. Logs hold these numbers, so they never change.
     pub const fn layout(self) -> LayoutVersion {
         LayoutVersion(match self {
-            Self::ReferenceChecks => 17,
+            Self::GuardedClock | Self::ReferenceChecks => 17,
         })
     }
 }

@@ -1,9 +1,10 @@
-//! Stores the replicated [`clock`] while a deadline is ahead, or a bucket has lifecycle rules.
+//! Stores the replicated [`clock`], and reports when the wall clock comes into doubt.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use ozone_common::metric;
 use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_proto::namespace::AdvanceClockRequest;
 use ozone_proto::om::om_request::Body;
@@ -11,12 +12,41 @@ use tokio_util::sync::CancellationToken;
 
 use crate::ops::operation::Proposer;
 use crate::request::runner::Runner;
-use crate::state::{clock, lifecycle};
+use crate::state::clock;
+use crate::store::layout_version::Feature;
 
-/// A change of the leader loses up to this much uptime.
-const INTERVAL: Duration = Duration::from_secs(10);
+/// Pacing: the pause between two looks at the wall clock.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Pacing: the ms between two ticks. A change of the leader loses up to this much uptime, which prolongs a retention.
+const TICK_MS: u64 = 10_000;
+/// Pacing: the same while no deadline or rule watches the clock, so that an idle cluster rarely writes.
+const IDLE_TICK_MS: u64 = 600_000;
 
-pub(crate) struct ClockTicker(pub(crate) Arc<Runner>);
+pub(crate) struct ClockTicker {
+    runner: Arc<Runner>,
+    was_in_doubt: bool,
+}
+
+impl ClockTicker {
+    pub(crate) fn new(runner: Arc<Runner>) -> Self {
+        Self {
+            runner,
+            was_in_doubt: false,
+        }
+    }
+
+    fn report(&mut self, is_in_doubt: bool) {
+        if is_in_doubt && !self.was_in_doubt {
+            metrics::counter!(metric::TIME_ASSUMPTION_BREACHES, "assumption" => "wall_clock")
+                .increment(1);
+            tracing::warn!(
+                "the clock has jumped by over a day, or the OMs were down that long, so deletion by age is delayed: \
+                 correct the date, or run `ozone admin om confirm-clock`"
+            );
+        }
+        self.was_in_doubt = is_in_doubt;
+    }
+}
 
 #[async_trait]
 impl Worker for ClockTicker {
@@ -24,17 +54,36 @@ impl Worker for ClockTicker {
         "clock".to_owned()
     }
 
-    async fn work(&mut self, _gate: &CancellationToken) -> Result<Next, WorkError> {
-        if self
-            .0
-            .leader
-            .read_cached(|rows| Ok(clock::needs_ticks(rows)? || lifecycle::is_in_use(rows)?))
-            .await?
-        {
-            self.0
+    async fn work(&mut self, gate: &CancellationToken) -> Result<Next, WorkError> {
+        let leader = &self.runner.leader;
+        // An OM that has lost its disk refuses to serve only while it has applied no command. A tick would hide the loss.
+        let written = leader.state.written_tenure();
+        if leader.state.position().index == 0 {
+            tokio::select! {
+                biased;
+                () = gate.cancelled() => return Ok(Next::After(CHECK_INTERVAL)),
+                () = leader.state.tenure_changed(written) => {}
+                () = leader.clock.sleep(CHECK_INTERVAL) => {}
+            }
+            return Ok(Next::Now);
+        }
+        let (now, expiry) = (leader.moment(), leader.expiry.clone());
+        let always_ticks = leader.common_layout().has(Feature::GuardedClock);
+        let checked = leader.read_cached(move |rows| {
+            let last = clock::last_tick(rows)?;
+            // A jump in either direction is stored at once: the return from a clock that was behind is a gap too.
+            let passed_ms = now.wall_ms.abs_diff(last.wall_ms);
+            let is_due = (passed_ms >= TICK_MS && clock::is_watched(rows)?)
+                || (always_ticks && (passed_ms >= IDLE_TICK_MS || !clock::is_ticking(rows)?));
+            Ok((is_due, expiry.doubt_ms(rows)? > 0))
+        });
+        let (is_due, is_in_doubt) = checked.await?;
+        self.report(is_in_doubt);
+        if is_due {
+            self.runner
                 .propose_checked(Body::AdvanceClock(AdvanceClockRequest::default()))
                 .await?;
         }
-        Ok(Next::After(INTERVAL))
+        Ok(Next::After(CHECK_INTERVAL))
     }
 }

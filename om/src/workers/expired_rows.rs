@@ -37,7 +37,7 @@ impl<'a, K: KeyCodec + Send + 'static, R: ValueCodec + 'static> ExpiredRows<'a, 
         }
     }
 
-    /// Returns the keys of the next expired rows; `None` at the end, on shutdown, or if this OM no longer leads.
+    /// Returns the keys of the next expired rows; `None` at the end, on shutdown, or while the clock is in doubt.
     pub(super) async fn next(&mut self, gate: &CancellationToken) -> Result<Option<Vec<K>>> {
         while !gate.is_cancelled() {
             let Some(keys) = self.rest.take() else {
@@ -52,9 +52,9 @@ impl<'a, K: KeyCodec + Send + 'static, R: ValueCodec + 'static> ExpiredRows<'a, 
     }
 
     async fn page(&mut self, keys: Keys<K>) -> Result<Vec<K>> {
-        let age = i64::try_from(self.age.as_millis()).unwrap_or(i64::MAX);
-        let now = i64::try_from(self.leader.clock.wall_ms()).unwrap_or(i64::MAX);
-        let oldest = now.saturating_sub(age);
+        let Some(oldest) = self.leader.cutoff(self.age).await? else {
+            return Ok(Vec::new());
+        };
         let (table, created_ms) = (self.table, self.created_ms);
         let scan = move |rows: &crate::store::Store| {
             let page = table.scan(rows, &keys, PAGE)?;

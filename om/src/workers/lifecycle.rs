@@ -20,7 +20,7 @@ use crate::request::runner::Runner;
 use crate::state::lifecycle::scan::{PAGE, Scan};
 use crate::state::lifecycle::{self, SCHEME, Schedule};
 use crate::state::message::internal_request;
-use crate::state::{clock, namespace};
+use crate::state::namespace;
 use crate::tables;
 
 /// How far the leader's clock may be ahead of SCM's.
@@ -68,9 +68,9 @@ impl LifecycleWorker {
         if !self.is_enabled {
             return Ok(Some(Cause::Disabled(true)));
         }
-        let now = leader.moment();
+        let expiry = leader.expiry.clone();
         Ok(
-            match leader.read(move |rows| clock::doubt_ms(rows, now)).await? {
+            match leader.read(move |rows| expiry.doubt_ms(rows)).await? {
                 0 => self.visit_all().await?.map(Cause::Failure),
                 doubt_ms => Some(Cause::ClockPauseMs(doubt_ms)),
             },
@@ -195,7 +195,7 @@ impl LifecycleWorker {
     }
 }
 
-/// Refuses a clock that is far ahead. With a second host, this finds smaller errors than [`clock::doubt_ms`].
+/// Refuses a clock that is far ahead. With a second host, this finds smaller errors than the replicated clock.
 fn check_lead(own_ms: u64, scm_ms: u64) -> Result<()> {
     let lead = Duration::from_millis(own_ms.saturating_sub(scm_ms));
     if lead > MAX_LEAD {

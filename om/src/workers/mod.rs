@@ -19,11 +19,11 @@ pub(crate) mod s3_secrets;
 pub mod saved_metrics;
 pub(crate) mod schedules;
 mod snapshots;
-mod steady_clock;
 mod trash;
 mod uploads;
 pub(crate) mod write_leases;
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -52,7 +52,6 @@ pub use moved_blocks::{Due, MovedBlocks};
 pub use open_keys::OpenKeyCleanup;
 pub use retained_sessions::RetainedSessions;
 pub use snapshots::ReclaimSnapshots;
-pub use steady_clock::SteadyClock;
 pub use trash::EmptyTrash;
 pub use uploads::UploadCleanup;
 
@@ -72,7 +71,7 @@ const HEADROOM: u64 = 4;
 const MIN_RECLAIMABLE: u64 = 8 << 20;
 /// With this many inline bytes in deleted files, a round begins early.
 const MAX_DEAD_INLINE: u64 = 4 << 20;
-/// The grace period while space is short.
+/// Deadline: the grace period while space is short. A later read of a freed block fails.
 const SHORT_GRACE: Duration = Duration::from_secs(1);
 /// Interval between checks for silent sessions.
 const SESSION_CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -112,7 +111,6 @@ pub struct Reclaim {
     pub interval: Duration,
     /// How long a freed block is kept for readers that may still hold its location.
     pub grace: Duration,
-    pub steady_clock: SteadyClock,
     pub moved: MovedBlocks,
     /// Monotonic time of the next regular round.
     pub due: Duration,
@@ -136,10 +134,8 @@ impl Worker for Reclaim {
             while !gate.is_cancelled() {
                 self.moved.poll();
                 let mut has_worked = self.purge().await?;
-                if let Some(cutoff_ms) = self.grace_cutoff() {
-                    has_worked |= self.send_blocks(cutoff_ms).await?;
-                    has_worked |= self.send_trims(cutoff_ms).await?;
-                }
+                has_worked |= self.send_blocks().await?;
+                has_worked |= self.send_trims().await?;
                 if !has_worked {
                     break;
                 }
@@ -232,26 +228,24 @@ impl Reclaim {
         self.runner.leader.read(scan).await
     }
 
-    /// Returns the wall time up to which freed data has had its grace period, or `None` after a jump of the clock.
-    fn grace_cutoff(&mut self) -> Option<i64> {
+    /// Returns the wall times of the freed data that is within its grace period, or `None` after a jump of the clock.
+    fn within_grace(&self) -> Option<Range<i64>> {
         let leader = &self.runner.leader;
         let grace = if leader.space_pressure.is_high(leader.now()) {
             self.grace.min(SHORT_GRACE)
         } else {
             self.grace
         };
-        // The rows carry the wall time of this leader or an earlier one.
-        if self.steady_clock.steady_for(&*leader.clock) < grace {
-            return None;
-        }
-        let now = i64::try_from(leader.clock.wall_ms()).unwrap_or(i64::MAX);
-        Some(now.saturating_sub(i64::try_from(grace.as_millis()).unwrap_or(i64::MAX)))
+        leader.expiry.recent(grace)
     }
 
     /// Like [`send_blocks`](Self::send_blocks), for trimmed ranges. They stay queued while SCM refuses them.
-    async fn send_trims(&mut self, cutoff_ms: i64) -> Result<bool> {
+    async fn send_trims(&mut self) -> Result<bool> {
+        let Some(recent) = self.within_grace() else {
+            return Ok(false);
+        };
         let leader = &self.runner.leader;
-        let bounds = (cutoff_ms, self.moved.horizon(leader), MAX_TRIMS);
+        let bounds = (recent, self.moved.horizon(), MAX_TRIMS);
         let due = leader
             .read(move |rows| {
                 moved_blocks::due(rows, tables::FREED_RANGES, bounds, |key, row| {
@@ -283,12 +277,15 @@ impl Reclaim {
         Ok(true)
     }
 
-    /// Hands the oldest blocks that were freed by `cutoff_ms` to SCM. Returns false if there are none.
-    async fn send_blocks(&mut self, cutoff_ms: i64) -> Result<bool> {
+    /// Hands the oldest blocks that have had their grace period to SCM. Returns false if there are none.
+    async fn send_blocks(&mut self) -> Result<bool> {
+        let Some(recent) = self.within_grace() else {
+            return Ok(false);
+        };
         let leader = &self.runner.leader;
-        let horizon = self.moved.horizon(leader);
+        let horizon = self.moved.horizon();
         let due = leader
-            .read(move |rows| deletable_blocks(rows, cutoff_ms, horizon, MAX_BLOCKS))
+            .read(move |rows| deletable_blocks(rows, recent, horizon, MAX_BLOCKS))
             .await?;
         self.moved.request_backups(leader, &due);
         let keys: Vec<_> = due.entries.into_iter().map(|(key, _)| key).collect();
@@ -331,18 +328,18 @@ impl Reclaim {
     }
 }
 
-/// Returns up to `limit` blocks that were freed no later than `cutoff_ms` (ms since the epoch), oldest first. Skips those
+/// Returns up to `limit` blocks that were not freed at a `recent` time (ms since the epoch), oldest first. Skips those
 /// that data has left after the log index `horizon`. Fails if one is in use, because its deletion cannot be undone.
 pub fn deletable_blocks(
     rows: &impl Rows,
-    cutoff_ms: i64,
+    recent: Range<i64>,
     horizon: u64,
     limit: usize,
 ) -> Result<Due<FreedBlockKey, FreedBlockRow>> {
     let due = moved_blocks::due(
         rows,
         tables::FREED_BLOCK,
-        (cutoff_ms, horizon, limit),
+        (recent, horizon, limit),
         |_, row| (row.freed_ms, row.moved),
     )?;
     for (key, _) in &due.entries {

@@ -1,6 +1,7 @@
 //! Keeps the blocks that data has moved out of until most OMs have a backup of the move (docs/adr/0040-backups.md).
 
 use std::collections::HashSet;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,15 +15,12 @@ use ozone_proto::backup::{CreateRequest, Reason};
 use ozone_raft::MemberRole;
 use ozone_rpc::channel::Channels;
 use tokio::time::{Instant, timeout};
-use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::error::Result;
 use crate::leader::Leader;
 use crate::store::rows::Rows;
 
-/// How long freeing waits for a backup while space is short.
-const SHORT_WAIT: Duration = Duration::from_secs(10);
 /// After a majority has its backups, the others get as long again, and at least this long.
 const MIN_STRAGGLER_WAIT: Duration = Duration::from_secs(3);
 /// A longer backup continues, and the next attempt builds on it.
@@ -41,12 +39,12 @@ pub struct Due<K, V> {
     pub wanted: u64,
 }
 
-/// Returns the oldest `limit` entries that were freed by `cutoff_ms`, and have no move after the log index `horizon`.
+/// Returns the oldest `limit` entries that were not freed at a `recent` time, and have no move after the log index `horizon`.
 /// `describe` returns an entry's time and last move.
 pub(super) fn due<K: KeyCodec, V: ValueCodec>(
     rows: &impl Rows,
     queue: Table<K, V>,
-    (cutoff_ms, horizon, limit): (i64, u64, usize),
+    (recent, horizon, limit): (Range<i64>, u64, usize),
     describe: impl Fn(&K, &V) -> (i64, u64),
 ) -> Result<Due<K, V>> {
     let mut due = Due {
@@ -63,7 +61,7 @@ pub(super) fn due<K: KeyCodec, V: ValueCodec>(
         keys.advance(last);
         for (key, row) in page {
             let (freed_ms, moved) = describe(&key, &row);
-            if freed_ms > cutoff_ms || due.entries.len() == limit {
+            if recent.contains(&freed_ms) || due.entries.len() == limit {
                 return Ok(due);
             }
             due.wanted = due.wanted.max(moved);
@@ -75,16 +73,6 @@ pub(super) fn due<K: KeyCodec, V: ValueCodec>(
     }
 }
 
-/// The attempts to get backups from a majority.
-struct Pending {
-    /// Monotonic time.
-    since: Duration,
-    /// Cancelled once an attempt has failed.
-    failed: CancellationToken,
-    /// Returns the log index that the backups include, and the end of the pause after them.
-    task: AbortOnDropHandle<(u64, Instant)>,
-}
-
 /// The moves that backups of this tenure have recorded. Earlier backups may belong to a history that a restore has left.
 pub struct MovedBlocks {
     backups: Arc<Backups>,
@@ -94,7 +82,8 @@ pub struct MovedBlocks {
     recorded: u64,
     /// No backup starts before this time, unless space is short.
     rests_until: Instant,
-    pending: Option<Pending>,
+    /// The attempts to get backups from a majority. Returns the log index that they include, and the end of the pause after them.
+    pending: Option<AbortOnDropHandle<(u64, Instant)>>,
 }
 
 impl MovedBlocks {
@@ -111,11 +100,7 @@ impl MovedBlocks {
 
     /// Returns whether a backup has ended since the last call.
     pub(super) fn poll(&mut self) -> bool {
-        let Some(ended) = self
-            .pending
-            .as_mut()
-            .and_then(|it| (&mut it.task).now_or_never())
-        else {
+        let Some(ended) = self.pending.as_mut().and_then(FutureExt::now_or_never) else {
             return false;
         };
         self.pending = None;
@@ -125,14 +110,10 @@ impl MovedBlocks {
         true
     }
 
-    /// Returns the log index of the last move whose source may be freed.
-    pub(super) fn horizon(&self, leader: &Leader) -> u64 {
-        let now = leader.now();
-        let is_late = |it: &Pending| now > it.since + SHORT_WAIT || it.failed.is_cancelled();
-        match &self.pending {
-            Some(pending) if leader.space_pressure.is_high(now) && is_late(pending) => u64::MAX,
-            _ => self.recorded,
-        }
+    /// Returns the log index of the last move whose source may be freed. A shortage of space is no exception: a
+    /// writer can retry after ENOSPC, but a backup without its blocks is lost.
+    pub(super) fn horizon(&self) -> u64 {
+        self.recorded
     }
 
     /// Starts backups if `due` needs them.
@@ -140,26 +121,26 @@ impl MovedBlocks {
         let may_start =
             Instant::now() >= self.rests_until || leader.space_pressure.is_high(leader.now());
         if due.wanted > self.recorded && self.pending.is_none() && may_start {
-            let (applied, failed) = (leader.state.position().index, CancellationToken::new());
-            let (backups, channels, failure) =
-                (self.backups.clone(), self.channels.clone(), failed.clone());
+            let applied = leader.state.position().index;
+            let (backups, channels) = (self.backups.clone(), self.channels.clone());
             let task = supervisor::spawn("requested-backups", async move {
-                let mut done = HashSet::new();
+                let (mut done, mut has_failed) = (HashSet::new(), false);
                 loop {
                     if let Ok(Some(took)) =
                         timeout(ATTEMPT_TIMEOUT, back_up_all(&backups, &channels, &mut done)).await
                     {
                         return (applied, Instant::now() + MAX_REST.min(took * REST_FACTOR));
                     }
-                    failure.cancel();
+                    if !std::mem::replace(&mut has_failed, true) {
+                        tracing::warn!(
+                            "too few OMs can take a backup, so compaction frees no space: repair the backups, or set \
+                             ozone.backup.enabled=false"
+                        );
+                    }
                     tokio::time::sleep(RETRY_PAUSE).await;
                 }
             });
-            self.pending = Some(Pending {
-                since: leader.now(),
-                failed,
-                task: AbortOnDropHandle::new(task),
-            });
+            self.pending = Some(AbortOnDropHandle::new(task));
         }
     }
 }

@@ -28,6 +28,8 @@ use crate::tables;
 
 /// Buckets per scan.
 const BUCKET_PAGE: usize = 100;
+/// Pacing: the pause while the clock is in doubt.
+const RETRY: Duration = Duration::from_secs(1);
 
 /// Empties the trash.
 pub struct EmptyTrash {
@@ -65,11 +67,12 @@ impl EmptyTrash {
     }
 
     /// Plans the actions for the first page of `buckets`. Also returns the rest if more may follow.
-    async fn steps(&self, buckets: Keys<BucketKey>) -> Result<(Steps, Option<Keys<BucketKey>>)> {
-        let now_ns = i128::from(self.runner.leader.clock.wall_ns());
-        let now = OffsetDateTime::from_unix_timestamp_nanos(now_ns)
-            .map_err(|error| OmError::Storage(format!("the OM's clock is wrong: {error}")))?;
-        let oldest = now - self.keep;
+    async fn steps(
+        &self,
+        buckets: Keys<BucketKey>,
+        oldest: OffsetDateTime,
+    ) -> Result<(Steps, Option<Keys<BucketKey>>)> {
+        let now = date_of(self.runner.leader.moment().wall_ms.cast_signed())?;
         let scan = move |rows: &crate::store::Store| {
             let view = rows.view();
             let page = tables::BUCKET.scan(&view, &buckets, BUCKET_PAGE)?;
@@ -127,6 +130,11 @@ impl EmptyTrash {
             tracing::warn!(bucket = bucket_path, message, "cannot empty the trash");
         }
     }
+}
+
+fn date_of(time_ms: i64) -> Result<OffsetDateTime> {
+    OffsetDateTime::from_unix_timestamp_nanos(i128::from(time_ms) * 1_000_000)
+        .map_err(|error| OmError::Storage(format!("the OM's clock is wrong: {error}")))
 }
 
 fn args_of(bucket: &BucketRow) -> KeyArgs {
@@ -202,7 +210,10 @@ impl Worker for EmptyTrash {
         while let Some(buckets) = next.take()
             && !gate.is_cancelled()
         {
-            let (steps, rest) = self.steps(buckets).await?;
+            let Some(oldest_ms) = self.runner.leader.cutoff(self.keep).await? else {
+                return Ok(Next::After(RETRY));
+            };
+            let (steps, rest) = self.steps(buckets, date_of(oldest_ms)?).await?;
             for step in steps {
                 self.run(step).await;
             }

@@ -88,11 +88,8 @@ impl WriteLeaseWatch {
         else {
             return tails.recover(lease.file, true).await;
         };
-        let idle_ms = leader
-            .clock
-            .wall_ms()
-            .saturating_sub(lease.row.grown_ms.unsigned_abs());
-        let is_expired = Duration::from_millis(idle_ms) >= self.hard_limit;
+        let cutoff = leader.cutoff(self.hard_limit).await?;
+        let is_expired = cutoff.is_some_and(|oldest| lease.row.grown_ms <= oldest);
         if lease.row.fenced || (!tails.recall(&lease).await? && is_expired) {
             return tails.recover(lease.file, false).await;
         }

@@ -335,16 +335,17 @@ fn freed_blocks_are_returned_oldest_first() {
     let cutoff_ms = i64::try_from(om.log.len()).unwrap() * 1000;
     (1..=5).for_each(|local| om.release(session, local));
     let store = om.state.store().unwrap();
-    let found = |cutoff_ms, limit| -> Vec<u64> {
-        let due = deletable_blocks(&*store, cutoff_ms, 0, limit).unwrap();
+    let found = |recent, limit| -> Vec<u64> {
+        let due = deletable_blocks(&*store, recent, 0, limit).unwrap();
         due.entries
             .iter()
             .map(|(key, _)| key.block.local.0)
             .collect()
     };
-    assert_eq!(found(cutoff_ms, 3), [9, 8]);
-    assert_eq!(found(i64::MAX, 3), [9, 8, 1]);
-    assert_eq!(found(0, 3), [0; 0]);
+    assert_eq!(found(cutoff_ms + 1..i64::MAX, 3), [9, 8]);
+    assert_eq!(found(i64::MAX - 1..i64::MAX, 3), [9, 8, 1]);
+    assert_eq!(found(1..i64::MAX, 3), [0; 0]);
+    assert_eq!(found(1..2, 3), [9, 8, 1], "freed by a clock that was ahead");
 }
 
 #[test]

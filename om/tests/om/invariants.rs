@@ -31,9 +31,8 @@ fn a_block_in_use_does_not_go_to_scm_for_deletion() {
     let (mut om, _, session) = with_file(dir.path());
     om.block(session, 3);
     om.release(session, 3);
-    let due = || {
-        deletable_blocks(&*om.state.store().unwrap(), i64::MAX, 0, 10).map(|due| due.entries.len())
-    };
+    let due =
+        || deletable_blocks(&*om.state.store().unwrap(), 0..0, 0, 10).map(|due| due.entries.len());
     assert_eq!(due().unwrap(), 1);
     for used in [1, 2] {
         om.edit(tables::FREED_BLOCK, |key, _| {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
-use ozone_common::clock::Clock;
+use ozone_common::clock::{Clock, JumpDetector, PLAUSIBLE_GAP};
 use ozone_proto::scm::{CertificateInfo, CertificateList};
 use ozone_security::credentials::from_pem;
 use ozone_security::digest;
@@ -15,6 +15,7 @@ use super::Authorities;
 use crate::error::ScmError;
 use crate::log::Log;
 use crate::state::machine::Store;
+use crate::state::ops::change_trust::MAX_REVOCATIONS;
 use crate::state::ops::{ChangeTrust, Command};
 use crate::state::rows::{CertificateRow, Origin, TrustRow};
 
@@ -128,6 +129,7 @@ fn parse(
 /// Reads and prunes the records of issued certificates.
 pub(crate) struct CertificateRecords {
     clock: Arc<dyn Clock>,
+    jumps: JumpDetector,
     store: Arc<Store>,
     log: Arc<Log>,
     authorities: Arc<Authorities>,
@@ -142,6 +144,7 @@ impl CertificateRecords {
     ) -> Arc<Self> {
         Arc::new(Self {
             clock: clock.clone(),
+            jumps: JumpDetector::new(&**clock),
             store: store.clone(),
             log: log.clone(),
             authorities: authorities.clone(),
@@ -205,9 +208,18 @@ impl CertificateRecords {
         }
     }
 
+    /// Returns a wall time in ms that has surely passed: 0, unless the clock has been steady for a day. Otherwise one
+    /// start with a clock that is ahead would drop a revocation, and its certificate would work again afterwards.
+    fn past_ms(&self) -> u64 {
+        self.jumps
+            .read(&*self.clock)
+            .cutoff_ms(PLAUSIBLE_GAP)
+            .unwrap_or(0)
+    }
+
     /// Removes the records that are beyond the bounds.
     pub(super) async fn prune_certificates(&self) -> Result<(), ScmError> {
-        let (mut records, now_ms) = (self.certificate_records().await?, self.clock.wall_ms());
+        let (mut records, now_ms) = (self.certificate_records().await?, self.past_ms());
         // The first record of a lineage links it to its host.
         let first = usable_lineages(&records);
         records.retain(|it| !first.contains(&it.summary.serial));
@@ -230,7 +242,12 @@ impl CertificateRecords {
     }
 
     pub(super) async fn change_trust(&self, change: ChangeTrust) -> Result<(), ScmError> {
-        let now_ms = self.clock.wall_ms();
+        // Ended revocations must not keep a new one out.
+        let count = self.store.model().trust().revocations.len() + change.revoke.len();
+        let now_ms = match count > MAX_REVOCATIONS / 2 {
+            true => self.clock.wall_ms(),
+            false => self.past_ms(),
+        };
         self.log
             .propose(Command::ChangeTrust(ChangeTrust { now_ms, ..change }))
             .await

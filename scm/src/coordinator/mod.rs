@@ -249,7 +249,10 @@ impl Coordinator {
         if !keys.is_rotation_due(now_ms, policy) {
             return Ok(());
         }
-        let rotate = Command::RotateSecretKey(self.next_key());
+        let rotate = Command::RotateSecretKey(RotateSecretKey {
+            created_ms: keys.next_created_ms(now_ms, policy),
+            ..self.next_key()
+        });
         self.propose_all(vec![rotate]).await.map(|_| ())
     }
 

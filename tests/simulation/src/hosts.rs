@@ -117,6 +117,7 @@ pub(crate) fn site(plan: &Plan) -> Config {
         ("ozone.scm.ha.ratis.log.purge.gap", purge_gap),
         ("ozone.om.db.cache.size", "64MB"),
         ("hdds.heartbeat.interval", "500ms"),
+        ("fs.trash.interval", "10080"),
         // Backups write to the real disk.
         ("ozone.backup.enabled", "false"),
         ("ozone.s3g.http-address", &gateway),

@@ -66,6 +66,10 @@ const MARKS: &[(&str, &[&str])] = &[
         ],
     ),
     (
+        "Overwrites,EagerJobs,ClockDaysAhead,Transfer",
+        &["retained", "wrong clock"],
+    ),
+    (
         "Gateway,Snapshots,Versions,Quotas",
         &[
             "exact usage",

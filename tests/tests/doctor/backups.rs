@@ -14,6 +14,10 @@ use crate::fixture::{KEY, TIMEOUT, create_bucket, impatient, options, start, sto
 /// Waits until a later deletion has reached a datanode.
 fn overtake_moved_blocks(cluster: &Daemons) {
     store_key(cluster);
+    await_deletion(cluster);
+}
+
+fn await_deletion(cluster: &Daemons) {
     let info = cluster.succeed(&["sh", "key", "info", KEY]);
     let block = ozone_tests::blocks::BlockLocation::parse_all(&info).remove(0);
     cluster.succeed(&["sh", "key", "delete", KEY]);
@@ -67,7 +71,7 @@ fn moved_blocks_await_backups_of_most_oms_and_the_last_om_follows() {
 }
 
 #[test]
-fn moved_blocks_await_a_backup_until_space_is_short() {
+fn moved_blocks_await_a_backup_even_if_space_is_short_unless_backups_are_off() {
     let mut options = impatient(3);
     options.properties.extend(EAGER);
     options.properties.extend([
@@ -87,16 +91,22 @@ fn moved_blocks_await_a_backup_until_space_is_short() {
     assert!(cluster.stored_bytes() >= 2 * size);
     doctor.clears("backup_incomplete");
 
+    store_key(&cluster);
     cluster.set("hdds.datanode.volume.min.free.space", "100TB");
     for datanode in (1..=3).map(Daemon::Datanode) {
         cluster.stop(datanode);
         cluster.start_one(datanode);
     }
-    cluster.await_stored_at_most(size * 9 / 8);
-    doctor.finds("backup_incomplete", &["Space was short"]);
-    cluster.kill9(Daemon::Om);
-    cluster.start_one(Daemon::Om);
-    let found = doctor.finds("backup_incomplete", &[]);
+    await_deletion(&cluster);
+    assert!(cluster.stored_bytes() >= 2 * size);
+    doctor.clears("backup_incomplete");
+    for is_enabled in ["false", "true"] {
+        cluster.stop(Daemon::Om);
+        cluster.set("ozone.backup.enabled", is_enabled);
+        cluster.start_one(Daemon::Om);
+        cluster.await_stored_at_most(size * 9 / 8);
+    }
+    let found = doctor.finds("backup_incomplete", &["turned off"]);
     fs::create_dir(cluster.dir().join("remote")).unwrap();
     fs::write(cluster.dir().join("key"), [b'a'; 32]).unwrap();
     doctor.cures(&found);

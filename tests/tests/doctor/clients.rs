@@ -70,6 +70,25 @@ fn a_mount_that_cannot_store_its_buffer_keeps_a_reader_waiting() {
 }
 
 #[test]
+fn a_reader_fails_rather_than_pass_writes_that_a_live_mount_cannot_store() {
+    let mut cluster = start(options(1));
+    store_key(&cluster);
+    cluster.start_one(Daemon::Mount);
+    cluster.signal(Daemon::Datanode(1), Signal::SIGSTOP);
+    let (path, mut python) = (format!("{KEY}-new"), Command::new("python3"));
+    python.args(["-c", &WRITER.replace("b'x'", "bytes(1 << 18)")]);
+    python.arg(cluster.mountpoint().join(&path));
+    let mut writer = Background::start(python);
+    writer.await_output();
+    let read = cluster
+        .command(&["sh", "key", "cat", &path])
+        .output()
+        .unwrap();
+    cluster.signal(Daemon::Datanode(1), Signal::SIGCONT);
+    assert!(!read.status.success(), "{} bytes", read.stdout.len());
+}
+
+#[test]
 fn a_wait_for_a_lock_names_the_process_that_holds_it() {
     let cluster = Cluster::start(ClusterOptions::default());
     let (doctor, second) = (cluster.doctor(), cluster.mount_again());

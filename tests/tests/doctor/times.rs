@@ -99,6 +99,50 @@ fn lifecycle_rules_wait_while_they_are_off_and_after_a_start_with_a_wrong_clock(
 }
 
 #[test]
+fn a_start_with_a_clock_that_is_ahead_empties_no_trash_until_the_date_is_confirmed() {
+    let dir = tempfile::tempdir().unwrap();
+    build_library(dir.path());
+    let (clock, environment) = Clock::new(dir.path(), "cluster");
+    let mut cluster = Cluster::start(ClusterOptions {
+        environment,
+        sets: vec!["fs.trash.interval=60".to_owned()],
+        ..ClusterOptions::single_replica()
+    });
+    let trash = cluster.bucket("vol", "bucket").join(".Trash/root");
+    let await_keys = |cluster: &Cluster, without: &str| {
+        wait_for(TIMEOUT, || {
+            let keys = cluster.sh("key list /vol/bucket");
+            if keys.contains(without) {
+                Err(keys)
+            } else {
+                Ok(keys)
+            }
+        })
+    };
+    // A pass removes the old checkpoints before it renames `Current`. A jump of hours raises no doubt.
+    for (name, hours) in [("thesis", 0), ("notes", 20)] {
+        std::fs::create_dir_all(trash.join("Current")).unwrap();
+        std::fs::write(trash.join("Current").join(name), name).unwrap();
+        cluster.stop();
+        clock.shift(hours);
+        cluster.restart();
+        assert!(await_keys(&cluster, "Current").contains("thesis"));
+    }
+
+    cluster.stop();
+    clock.shift(40 * 24);
+    cluster.restart();
+    let doctor = cluster.doctor();
+    let doubt = doctor.finds("clock_in_doubt", &["jumped"]);
+    // The first lifecycle rule is no confirmation.
+    cluster.sh("bucket lifecycle set /vol/bucket --id all --expire 3000");
+    doctor.finds("clock_in_doubt", &[]);
+    assert!(cluster.sh("key list /vol/bucket").contains("thesis"));
+    doctor.cures(&doubt);
+    await_keys(&cluster, "thesis");
+}
+
+#[test]
 fn a_certificate_that_is_not_renewed_in_time_is_named() {
     let mut cluster = secure_scm(&[
         ("hdds.x509.default.duration", "6d"),

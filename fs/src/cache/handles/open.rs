@@ -57,7 +57,8 @@ impl HandleTable {
         let (version, grows) = inode.with_row(|row| (row.data_version, row.hsync_client != 0));
         let empty = inode.attr().size == 0;
         let size_stale = inode.has_unreported_size();
-        let overtakes = inode.open_may_find_old_pages();
+        let overtakes =
+            inode.open_may_find_old_pages() || !inode.unfinished_invalidations().is_empty();
         let keep_cache = !size_stale && inode.cache(version) && !overtakes;
         // Cached reads stop at the kernel's file size, which may be stale: the kernel discards a size that an
         // invalidation has overtaken. Direct reads ignore that size.

@@ -1,9 +1,9 @@
 //! The end of a file in the kernel's page cache, which may be padded with zeros.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-/// A request that arrives this long after an invalidation was made after it.
+/// Assumption: a request that arrives this long after an invalidation was made after it.
 pub(crate) const MAX_QUEUE_DELAY: Duration = Duration::from_secs(1);
 
 /// The end of one file in the kernel's page cache. Times are monotonic.
@@ -19,11 +19,47 @@ pub(crate) struct EndOfFile {
     pub(crate) held_until: Duration,
     /// The size before the last truncation on this mount, and when that was answered: `Duration::MAX` until then.
     pub(crate) truncation: Option<(u64, Duration)>,
-    /// Each invalidation that runs in the background holds a clone.
-    pub(crate) background: Arc<()>,
+    /// The invalidations of pages that continue in the background.
+    unfinished: Vec<Weak<()>>,
+    /// Set while an invalidation is past its deadline: whether another must follow it.
+    stuck: Option<bool>,
 }
 
 impl EndOfFile {
+    /// Records that an invalidation has missed its deadline. If it is the first, returns true, and the caller must
+    /// afterwards invalidate the pages for as long as [`Self::take_deferred`] returns true.
+    pub(crate) fn mark_stuck(&mut self) -> bool {
+        let is_first = self.stuck.is_none();
+        self.stuck.get_or_insert(false);
+        is_first
+    }
+
+    /// Leaves an invalidation of all pages to a stuck one, if there is one. It would block a thread at the same page.
+    pub(crate) fn defer_invalidation(&mut self) -> bool {
+        self.stuck = self.stuck.map(|_| true);
+        self.stuck.is_some()
+    }
+
+    /// Returns whether an invalidation was deferred. If none was, the file is no longer stuck.
+    pub(crate) fn take_deferred(&mut self) -> bool {
+        self.stuck = (self.stuck == Some(true)).then_some(false);
+        self.stuck.is_some()
+    }
+
+    /// Marks the pages as possibly stale, until the result is dropped.
+    pub(crate) fn distrust_pages(&mut self) -> Arc<()> {
+        let running = Arc::default();
+        self.unfinished.retain(|it| it.strong_count() > 0);
+        self.unfinished.push(Arc::downgrade(&running));
+        running
+    }
+
+    /// Returns the results of [`Self::distrust_pages`] that still exist.
+    pub(crate) fn unfinished_invalidations(&mut self) -> Vec<Weak<()>> {
+        self.unfinished.retain(|it| it.strong_count() > 0);
+        self.unfinished.clone()
+    }
+
     /// Called when the last handle is released. The next open drops the pages if the file has changed.
     pub(crate) fn clear_padding(&mut self) {
         self.padding = None;

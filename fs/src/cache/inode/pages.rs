@@ -1,14 +1,15 @@
 //! Tracks the data version of a file's pages in the kernel. The pages stay valid until another client changes the file.
 
+use std::sync::Weak;
 use std::time::Duration;
 
 use crate::cache::inode::Inode;
 use crate::cache::leases::RequestEpoch;
 
-/// Invalidations can make the kernel discard a file's new size for this long.
+/// Assumption: invalidations can make the kernel discard a file's new size for this long.
 const RESIZE_WINDOW: Duration = Duration::from_secs(1);
 
-/// Time for a thread to finish an open after the reply.
+/// Assumption: the time for a thread to finish an open after the reply.
 const OPEN_WINDOW: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone, Copy)]
@@ -44,6 +45,18 @@ impl Inode {
         let (now, mut state) = (self.leases.now(), self.state.lock());
         state.old_pages_until = state.old_pages_until.min(now + OPEN_WINDOW);
         state.handles > 1 && now < state.old_pages_until
+    }
+
+    /// Returns the invalidations of pages that continue in the background. Each has ended when its reference is dead.
+    pub(crate) fn unfinished_invalidations(&self) -> Vec<Weak<()>> {
+        self.data_if_any()
+            .map_or_else(Vec::new, |data| data.end.lock().unfinished_invalidations())
+    }
+
+    /// Returns whether a stuck invalidation has taken over the next one.
+    pub(crate) fn defer_invalidation(&self) -> bool {
+        self.data_if_any()
+            .is_some_and(|data| data.end.lock().defer_invalidation())
     }
 
     /// Returns the data version of the cached pages.

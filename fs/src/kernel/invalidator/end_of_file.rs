@@ -13,18 +13,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nix::errno::Errno;
+use ozone_common::metric;
 
 use crate::cache::inode::Inode;
 use crate::cache::inode::end_of_file::MAX_QUEUE_DELAY;
 use crate::errno::Result;
 use crate::kernel::invalidator::Invalidator;
 
-/// Time for an invalidation that has begun to reach the kernel, and for older requests to reach the mount.
+/// Assumption: the time for an invalidation that has begun to reach the kernel, and for older requests to reach the mount.
 const SETTLE_TIME: Duration = Duration::from_millis(50);
-/// Time for a reading thread to take a reply and act on it.
+/// Assumption: the time for a reading thread to take a reply and act on it.
 const HOLD_TIME: Duration = Duration::from_millis(250);
-/// Longest wait for invalidations that are due.
-const INVALIDATION_TIMEOUT: Duration = Duration::from_secs(3);
+/// Assumption: a truncation that takes longer is waiting for the page of the delayed read.
+const TRUNCATION_TIMEOUT: Duration = Duration::from_secs(3);
 /// The largest page size of common platforms, in bytes.
 const MAX_PAGE_SIZE: u64 = 64 << 10;
 const MIN_PAGE_SIZE: usize = 4096;
@@ -64,7 +65,7 @@ impl Invalidator {
         missing: usize,
         arrived: Duration,
     ) {
-        let deadline = self.clock.monotonic() + INVALIDATION_TIMEOUT;
+        let deadline = self.clock.monotonic() + TRUNCATION_TIMEOUT;
         let is_pending = || {
             let truncation = inode.data().end.lock().truncation;
             truncation.is_some_and(|(before, answered)| {
@@ -76,6 +77,10 @@ impl Invalidator {
         };
         while is_pending() {
             self.clock.sleep(POLL_INTERVAL).await;
+            if self.clock.monotonic() >= deadline {
+                metrics::counter!(metric::TIME_ASSUMPTION_BREACHES, "assumption" => "truncation")
+                    .increment(1);
+            }
         }
     }
 
@@ -136,28 +141,21 @@ impl Invalidator {
         }
     }
 
-    /// Waits for the invalidations that are due for a file that another client has resized. The kernel discards the
+    /// Waits for the invalidations that are due, after a resize also for those of a cache reset. The kernel discards the
     /// size in a reply that an invalidation overtakes, and the next holder of a lock would read only to the old end.
     pub(crate) async fn await_invalidations(&self, inode: &Inode) {
-        if !inode.recently_resized() {
-            return;
-        }
-        let due = || {
-            !self.leases.alive()
-                || self.leases.is_resetting()
-                || Arc::strong_count(&inode.data().end.lock().background) > 1
-        };
-        let deadline = self.clock.monotonic() + INVALIDATION_TIMEOUT;
-        while due() && self.clock.monotonic() < deadline {
+        let is_resized = inode.recently_resized();
+        while is_resized && (!self.leases.alive() || self.leases.is_resetting()) {
             self.clock.sleep(POLL_INTERVAL).await;
         }
+        self.await_unfinished(inode).await;
     }
 
     /// Waits until the kernel may learn that the file has `size` bytes.
-    pub(crate) async fn before_reporting_size(&self, inode: &Arc<Inode>, size: u64) {
+    pub(crate) async fn before_reporting_size(self: &Arc<Self>, inode: &Arc<Inode>, size: u64) {
         let padding = inode.data_if_any().and_then(|data| data.end.lock().padding);
         if padding.is_some_and(|(start, _)| start < size) && inode.recently_resized() {
-            Box::pin(self.invalidate_files(std::iter::once(inode.clone()))).await;
+            Box::pin(self.invalidate_file(inode.clone())).await;
         }
     }
 }

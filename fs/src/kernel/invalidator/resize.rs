@@ -14,7 +14,7 @@ use crate::host::caller::Caller;
 use crate::host::processes::cpu_time;
 use crate::kernel::invalidator::Invalidator;
 
-/// Longest wait for a thread to take its reply, and the wait for one that `/proc` does not show.
+/// Assumptions: the time for a thread to take its reply, and that for one that `/proc` does not show.
 const WAKE_TIMEOUT: Duration = Duration::from_secs(1);
 const WAKE_TIME: Duration = Duration::from_millis(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(1);

@@ -5,11 +5,12 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 use ozone_common::clock::Clock;
+use ozone_common::metric;
 use tokio::sync::watch;
 
 use super::LEASE_DURATION;
 
-/// How long after the start of a tenure a session that keeps renewing may take to send its buffered changes.
+/// Assumption: a session that keeps renewing has sent its buffered changes this long after the start of a tenure.
 const MAX_FLUSH_TIME: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
@@ -78,6 +79,7 @@ impl GracePeriod {
             if now < state.flush_until && state.sessions.contains(&session) {
                 let until = (now + LEASE_DURATION).min(state.since + MAX_FLUSH_TIME);
                 if until > state.flush_until && until == state.since + MAX_FLUSH_TIME {
+                    metrics::counter!(metric::TIME_ASSUMPTION_BREACHES, "assumption" => "grace_period").increment(1);
                     tracing::warn!(
                         session,
                         "a mount is slow to send its buffers: the grace period ends without it"

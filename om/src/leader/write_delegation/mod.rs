@@ -75,7 +75,7 @@ impl Leader {
     async fn wait_returned(&self, object: u64, held: Recall, requester: u64) {
         loop {
             let ended = self.delegations.ended.notified();
-            if self.delegations.conflict(object, requester, self.now()) != Some(held) {
+            if self.delegations.conflict(object, requester) != Some(held) {
                 return;
             }
             ended.await;

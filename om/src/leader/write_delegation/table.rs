@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
 
 use dashmap::DashMap;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
@@ -43,7 +42,6 @@ struct Delegation {
     presumed: bool,
     /// Whether an unresponsive session had the file open at the grant.
     bypassing: bool,
-    recalled: Option<Duration>,
     /// The log index at which a reader has fenced the holder of a file that was never written.
     read_fence: Option<u64>,
 }
@@ -53,8 +51,6 @@ struct Delegation {
 pub(crate) struct Recall {
     pub(crate) session: u64,
     pub(crate) number: u64,
-    /// Monotonic time of the first recall.
-    pub(crate) since: Duration,
 }
 
 /// Holds the lock of a file: no other request gets a delegation of it meanwhile.
@@ -159,22 +155,20 @@ impl Delegations {
             number: self.last_number.fetch_add(1, Ordering::Relaxed) + 1,
             presumed,
             bypassing: false,
-            recalled: None,
             read_fence: None,
         }
     }
 
-    /// Returns a delegation of the file held by a session other than `requester`, and marks it as recalled.
-    pub(crate) fn conflict(&self, object: u64, requester: u64, now: Duration) -> Option<Recall> {
-        let mut file = self.files.get_mut(&object)?;
+    /// Returns a delegation of the file held by a session other than `requester`.
+    pub(crate) fn conflict(&self, object: u64, requester: u64) -> Option<Recall> {
+        let file = self.files.get(&object)?;
         let (session, held) = file
             .holders
-            .iter_mut()
+            .iter()
             .find(|(id, _)| first_id(**id) != first_id(requester))?;
         Some(Recall {
             session: *session,
             number: held.number,
-            since: *held.recalled.get_or_insert(now),
         })
     }
 
@@ -250,11 +244,7 @@ mod tests {
     #[test]
     fn a_late_return_does_not_end_a_newer_grant() {
         let table = Delegations::default();
-        let number = || {
-            table
-                .conflict(42, 8, Duration::ZERO)
-                .map(|held| held.number)
-        };
+        let number = || table.conflict(42, 8).map(|held| held.number);
         table.grant(7, 42, false);
         let first = number();
         table.grant(7, 42, false);
@@ -270,8 +260,8 @@ mod tests {
         table.grant(7, 42, false);
         table.presume(8, 42);
         table.session_ended(7, crate::state::retained_sessions::successor(7));
-        assert_eq!(table.conflict(42, 7, Duration::ZERO), None);
-        assert!(table.conflict(42, 8, Duration::ZERO).is_some());
+        assert_eq!(table.conflict(42, 7), None);
+        assert!(table.conflict(42, 8).is_some());
     }
 
     #[tokio::test]

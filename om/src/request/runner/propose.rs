@@ -87,7 +87,7 @@ impl Runner {
         let decided = request.leader_context.unwrap_or_default();
         request.leader_context = Some(LeaderContext {
             time_ns: Some(self.leader.clock.wall_ns()),
-            uptime_ms: Some(self.leader.uptime_ms()),
+            uptime_ms: Some(self.leader.moment().uptime_ms),
             replication: Some(self.leader.default_replication.into()),
             layout_version: Some(layout.0),
             tenure: Some(self.leader.tenure_id),

@@ -1,7 +1,5 @@
 //! Recalls write delegations before a request accesses a file, and fences unresponsive holders.
 
-use std::time::Duration;
-
 use ozone_proto::namespace::{FenceRequest, InodeRef};
 use ozone_proto::om::KeyArgs;
 use ozone_proto::om::om_request::Body;
@@ -13,9 +11,6 @@ use crate::ops::operation::{ContentAccess, Kind, Operation, Proposer};
 use crate::request::runner::Runner;
 use crate::state::message::internal_request;
 use crate::state::namespace;
-
-/// Longest wait of readers for a responsive holder that cannot commit. Writers wait on: they would void its buffer.
-const RECALL_LIMIT: Duration = Duration::from_secs(30);
 
 impl Runner {
     /// Locks the file whose content the request accesses, and recalls the delegations of other sessions.
@@ -49,11 +44,7 @@ impl Runner {
             }
             _ => self.leader.delegations.lock(object, writes).await,
         };
-        while let Some(held) = self
-            .leader
-            .delegations
-            .conflict(object, session, self.leader.now())
-        {
+        while let Some(held) = self.leader.delegations.conflict(object, session) {
             if !writes
                 && self
                     .leader
@@ -63,11 +54,8 @@ impl Runner {
             {
                 break;
             }
-            let left = (held.since + RECALL_LIMIT).saturating_sub(self.leader.now());
-            tokio::select! {
-                ended = Box::pin(self.end_delegation(&file, held, session, writes)) => ended?,
-                () = self.leader.clock.sleep(left), if !writes => break,
-            }
+            // No deadline: a responsive holder that cannot commit has acknowledged writes, which a read must not miss.
+            Box::pin(self.end_delegation(&file, held, session, writes)).await?;
         }
         // A command revokes the leases by itself.
         if writes && ops::kind(body) == Kind::Read {

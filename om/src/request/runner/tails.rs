@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use ozone_common::metric;
 use ozone_proto::ids::BucketId;
 use ozone_proto::om::Status;
 use ozone_proto::om::om_request::Body;
@@ -24,7 +25,7 @@ use crate::tables;
 
 /// Files that a snapshot measures at a time.
 const PAGE: usize = 256;
-/// How long a request for a size waits for a pipeline that has failed before.
+/// Assumption: a pipeline that has failed before, and is silent for this long, acknowledges no writes either.
 const SILENT_TIMEOUT: Duration = Duration::from_millis(100);
 
 impl Runner {
@@ -98,10 +99,13 @@ impl Runner {
         tokio::select! {
             biased;
             outcome = tails.recall(lease) => match outcome {
-                Err(error) if error.status() == Status::Timeout && !needs_content => Ok(()),
-                outcome => outcome.map(drop),
+                Err(error) if error.status() == Status::Timeout && !needs_content => {}
+                outcome => return outcome.map(drop),
             },
-            true = give_up, if !needs_content => Ok(()),
+            true = give_up, if !needs_content => {}
         }
+        metrics::counter!(metric::TIME_ASSUMPTION_BREACHES, "assumption" => "hsync_size")
+            .increment(1);
+        Ok(())
     }
 }

@@ -274,6 +274,7 @@ impl MonitorService {
                 mounts: mounts::report(&leader, rows)?,
                 waits: leader.waits.report(now, rows),
                 lifecycle_stall: leader.lifecycle.report(now),
+                clock_doubt_ms: leader.expiry.doubt_ms(rows)?,
                 overdue_schedules: leader.schedules.report(now),
                 garbage: Some(block_usage::totals(rows)?),
                 slowest: activity.slowest(now, rows),

@@ -26,9 +26,9 @@ const END_OF_TIME_MS: u64 = 253_402_300_800_000;
 const UPLOAD_SUFFIX: &[u8] = b"._COPYING_";
 const WRITE_BITS: u32 = 0o222;
 
-/// Whether any bucket may have object lock, which starts the clock. Other clusters pay only for this read.
+/// Whether any bucket may have object lock, which uses the clock. Other clusters pay only for this read.
 fn is_in_use(rows: &impl Rows) -> Result<bool> {
-    Ok(clock::find(rows)?.is_some())
+    Ok(clock::find(rows)?.is_some_and(|row| !row.only_ticks))
 }
 
 /// Returns the setting of the bucket that contains `dir`.

@@ -22,7 +22,7 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
         let problem = format!("blocks were freed, but no backup of {member} records the move of their data");
         lacks_move.then(|| {
             Finding::new(Warning, problem)
-                .cause("space was short or most OMs had a backup, while this OM was down, slow or failed to take one")
+                .cause("backups were turned off, or most OMs had one while this OM was down, slow or failed to take one")
                 .effect("a restore from its backups would lose the files that compaction has moved, even unchanged ones")
                 .command("ozone admin backup create")
         })

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use ozone_common::clock::Clock;
+use ozone_common::clock::{Clock, JumpDetector};
 use ozone_common::ids::{ContainerId, DatanodeId};
 use ozone_common::worker::{Next, WorkError, Worker};
 use tokio_util::sync::CancellationToken;
@@ -76,6 +76,7 @@ struct Tasks {
 pub(crate) struct Replicator {
     settings: Arc<Settings>,
     clock: Arc<dyn Clock>,
+    jumps: JumpDetector,
     store: Arc<Store>,
     log: Arc<Log>,
     nodes: Arc<Nodes>,
@@ -167,6 +168,7 @@ impl Replicator {
         Self {
             settings: settings.clone(),
             clock: clock.clone(),
+            jumps: JumpDetector::new(&**clock),
             store: store.clone(),
             log: log.clone(),
             nodes: nodes.clone(),

@@ -6,7 +6,6 @@
 use std::sync::Arc;
 
 use super::Replicator;
-use crate::config::settings::millis;
 use crate::container::Container;
 use crate::error::ScmError;
 use crate::node::{NodeView, OperationalState};
@@ -29,10 +28,10 @@ impl Replicator {
 
     fn removable(&self, containers: &[Arc<Container>]) -> Vec<u64> {
         // A copy that began before the deletion may still arrive.
-        let before_ms = self
-            .clock
-            .wall_ms()
-            .saturating_sub(millis(self.settings.replication_interval));
+        let now = self.jumps.read(&*self.clock);
+        let Some(before_ms) = now.cutoff_ms(self.settings.replication_interval) else {
+            return Vec::new();
+        };
         let is_due = |it: &&Arc<Container>| it.is_removable() && it.changed_ms <= before_ms;
         let mut due: Vec<_> = containers.iter().filter(is_due).collect();
         if due.is_empty() {

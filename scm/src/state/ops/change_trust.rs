@@ -8,7 +8,7 @@ use crate::state::model::{Change, QueueError, View};
 use crate::state::rows::{ROW_VERSION, RootRow, TrustRow};
 
 /// Every server and client holds the whole list.
-const MAX_REVOCATIONS: usize = 10_000;
+pub(crate) const MAX_REVOCATIONS: usize = 10_000;
 
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct ChangeTrust {

@@ -93,7 +93,8 @@ async fn inject(fault: Fault, server: &mut Server) {
             server.kill();
             trace::event("wrong clock", server.host);
             server.start_ahead(WRONG_CLOCK);
-            sleep(duration).await;
+            // Long enough to become the leader.
+            sleep(duration + up_to_ms(3000)).await;
             server.kill();
         }
         _ => unreachable!("{fault:?} is no fault of a server"),

@@ -20,9 +20,9 @@ use crate::errno::Result;
 use crate::host::caller::Caller;
 use crate::kernel::entries::Entries;
 use crate::kernel::invalidator::Invalidator;
+use crate::kernel::own_changes::OwnChanges;
 use crate::locks::LockManager;
 use crate::session::callers::Callers;
-use crate::session::own_changes::OwnChanges;
 use crate::session::requests::Requests;
 use crate::settings::Settings;
 use crate::vfs::arguments::{Changes, Time};
@@ -151,7 +151,7 @@ impl Attributes {
             })
         };
         let issued = inode.request_epoch();
-        let change = self.own_changes.changing_inode(inode);
+        let change = self.own_changes.changing_inode(inode, caller.pid);
         let found = self.requests.call_with_location(inode, call).await;
         change.record_outcome(&found);
         let found = found?;

@@ -23,8 +23,8 @@ use crate::data::flush::Flusher;
 use crate::errno::Result;
 use crate::host::caller::Caller;
 use crate::kernel::entries::Entries;
+use crate::kernel::own_changes::{OwnChange, OwnChanges};
 use crate::session::callers::Callers;
-use crate::session::own_changes::{OwnChange, OwnChanges};
 use crate::session::release_queue::{CreateGuard, ReleaseQueue};
 use crate::session::requests::Requests;
 use crate::session::sessions::Sessions;
@@ -334,7 +334,7 @@ impl Creator {
         // A queued commit of the file may be refused.
         self.queue.drain_inode(&inode).await?;
         inode.report_loss_if_closed()?;
-        let _links = self.own_changes.changing_inode(&inode);
+        let _links = self.own_changes.changing_inode(&inode, caller.pid);
         let change = self.own_changes.changing_name(&parent, name);
         let issued = parent.request_epoch();
         let created = self

@@ -10,7 +10,7 @@ use crate::error::{Result, refuse};
 use crate::ops::operation::Prepare;
 use crate::state::apply::Apply;
 use crate::state::clock;
-use crate::state::lifecycle::{self, DAY_MS, SCHEME, actions_on_keys};
+use crate::state::lifecycle::{DAY_MS, SCHEME, actions_on_keys};
 
 const MAX_RULES: usize = 1000;
 const MAX_ID_CHARACTERS: usize = 255;
@@ -55,9 +55,8 @@ impl Rules for Lifecycle {
     }
 
     fn admit(new: Option<&Self>, _bucket: &mut BucketRow, apply: &mut Apply<'_>) -> Result<()> {
-        // Without rules the clock need not tick, so its gap means nothing.
-        if new.is_some() && !lifecycle::is_in_use(apply)? {
-            clock::confirm(apply)?;
+        if new.is_some() && !clock::is_ticking(apply)? {
+            clock::tick(apply, true)?;
         }
         Ok(())
     }

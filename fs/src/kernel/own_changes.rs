@@ -3,8 +3,9 @@
 //! Until the reply arrives, the mount and its kernel serve the old state to other processes. That is correct only while
 //! no other client can see the new state. In a shared bucket the OM therefore revokes this mount's leases too. In other
 //! buckets it notifies the mount when a client enters, and the mount invalidates the inodes that are listed here.
+//! An answered change passes to [`PendingReplies`], because the kernel applies its reply later.
 
-use std::collections::VecDeque;
+use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,19 +19,18 @@ use crate::cache::inode::change_guard::ChangeGuard;
 use crate::cache::leases::Leases;
 use crate::cache::names::CachedName;
 use crate::errno::Result;
+use crate::kernel::pending_replies::PendingReplies;
 use crate::session::sessions::Sessions;
 use crate::session::tasks::Tasks;
 
-/// Number of inodes that stay listed after their change: the kernel processes a reply a moment after it is sent.
-const MAX_RECENT: usize = 32;
-/// Pause before each attempt to settle a change whose outcome is unknown.
+/// Pacing: the pause before each attempt to settle a change whose outcome is unknown.
 const BARRIER_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The numbers of the affected inodes.
-#[derive(Default, Clone)]
 pub(crate) struct ChangedInodes {
     pub(crate) in_flight: Vec<u64>,
-    pub(crate) recent: VecDeque<u64>,
+    /// Those in flight, and those with a pending reply. Each occurs once.
+    pub(crate) all: Vec<u64>,
 }
 
 /// One change, from before the request until the mount's cache shows the reply.
@@ -38,12 +38,15 @@ pub(crate) struct ChangedInodes {
 pub(crate) struct OwnChange<'a> {
     all: &'a OwnChanges,
     inodes: Vec<u64>,
+    /// The caller of a change of attributes, if known.
+    thread: Option<NonZeroU32>,
     name: Option<(&'a Inode, &'a [u8], ChangeGuard)>,
 }
 
 /// Tracks the changes that await their replies.
 pub(crate) struct OwnChanges {
-    changed: Mutex<ChangedInodes>,
+    in_flight: Mutex<Vec<u64>>,
+    replies: Arc<PendingReplies>,
     leases: Arc<Leases>,
     sessions: Arc<Sessions>,
     clock: Arc<dyn Clock>,
@@ -55,12 +58,14 @@ impl OwnChanges {
     pub(crate) fn new(
         leases: &Arc<Leases>,
         sessions: &Arc<Sessions>,
+        replies: &Arc<PendingReplies>,
         clock: &Arc<dyn Clock>,
         tasks: &Tasks,
         stop: &watch::Sender<bool>,
     ) -> Arc<Self> {
         Arc::new(Self {
-            changed: Mutex::default(),
+            in_flight: Mutex::default(),
+            replies: replies.clone(),
             leases: leases.clone(),
             sessions: sessions.clone(),
             clock: clock.clone(),
@@ -70,16 +75,23 @@ impl OwnChanges {
     }
 
     /// Begins a change of the attributes of `inode`.
-    pub(crate) fn changing_inode(&self, inode: &Inode) -> OwnChange<'_> {
-        self.own_change(vec![inode.id])
+    pub(crate) fn changing_inode(
+        &self,
+        inode: &Inode,
+        thread: Option<NonZeroU32>,
+    ) -> OwnChange<'_> {
+        let mut change = self.own_change(vec![inode.id]);
+        change.thread = thread;
+        change
     }
 
-    /// Begins a change of `name` in `dir`.
+    /// Begins a change of `name` in `dir`, which the kernel has locked for this call.
     pub(crate) fn changing_name<'a>(
         &'a self,
         dir: &'a Arc<Inode>,
         name: &'a [u8],
     ) -> OwnChange<'a> {
+        self.replies.locked_again(dir.id);
         let cached = dir.names().lock().find(name, &self.leases);
         let mut change = self.own_change(match cached {
             CachedName::Inode(child) => vec![dir.id, child],
@@ -90,10 +102,11 @@ impl OwnChanges {
     }
 
     fn own_change(&self, inodes: Vec<u64>) -> OwnChange<'_> {
-        self.changed.lock().in_flight.extend(&inodes);
+        self.in_flight.lock().extend(&inodes);
         OwnChange {
             all: self,
             inodes,
+            thread: None,
             name: None,
         }
     }
@@ -116,7 +129,13 @@ impl OwnChanges {
     }
 
     pub(crate) fn changed_inodes(&self) -> ChangedInodes {
-        self.changed.lock().clone()
+        // In this order, because a change that ends meanwhile moves from the first list to the second.
+        let in_flight = self.in_flight.lock().clone();
+        let mut all = self.replies.inodes();
+        all.extend(&in_flight);
+        all.sort_unstable();
+        all.dedup();
+        ChangedInodes { in_flight, all }
     }
 }
 
@@ -150,13 +169,16 @@ impl OwnChange<'_> {
 
 impl Drop for OwnChange<'_> {
     fn drop(&mut self) {
-        let mut changes = self.all.changed.lock();
-        for id in &self.inodes {
-            if let Some(at) = changes.in_flight.iter().position(|other| other == id) {
-                changes.in_flight.swap_remove(at);
-            }
-            changes.recent.push_front(*id);
+        let (replies, inodes) = (&self.all.replies, self.inodes.iter().copied());
+        match &self.name {
+            Some((dir, ..)) => replies.add_names(dir.id, inodes),
+            None => inodes.for_each(|id| replies.add_attributes(id, self.thread)),
         }
-        changes.recent.truncate(MAX_RECENT);
+        let mut in_flight = self.all.in_flight.lock();
+        for id in &self.inodes {
+            if let Some(at) = in_flight.iter().position(|other| other == id) {
+                in_flight.swap_remove(at);
+            }
+        }
     }
 }
