@@ -34,6 +34,8 @@ pub(super) enum Group {
     Database,
     /// A large object through S3.
     Multipart,
+    /// More and more clients put and get separate keys over limited links.
+    FullLinks,
 }
 
 impl fmt::Display for Group {
@@ -86,6 +88,12 @@ pub(crate) struct DeployedArgs {
     /// Minimum age of a data set when it is read, for background work such as inline packing
     #[arg(long, default_value_t = 25)]
     pub(super) settle_seconds: u64,
+    /// Rate of each storage host's link in full-links, in Mbit/s
+    #[arg(long, default_value_t = 200, value_parser = value_parser!(u32).range(1..))]
+    pub(super) link_mbit: u32,
+    /// Most clients in full-links; each transfers a sixteenth of --stream-mib
+    #[arg(long, default_value_t = 64, default_value_if("quick", "true", "16"), value_parser = value_parser!(u32).range(1..=64))]
+    pub(super) link_clients: u32,
     /// Delay of the clients' link in each direction, in microseconds
     #[arg(long, default_value_t = 200)]
     pub(super) delay_us: u64,

@@ -17,6 +17,10 @@ pub(super) enum Goal {
     /// Fewer OM calls for each file.
     OmCalls(f64),
     NoDatanodeReads,
+    /// At least this multiple of the best of these steps, which are in the same group.
+    Peak(f64, &'static [&'static str]),
+    /// At most so many bytes on the clients' link for each useful one. The amount of the row is in MiB.
+    LinkBytes(f64),
 }
 
 /// One measurement.
@@ -208,6 +212,16 @@ impl Report {
                     row.ratios(&alone.rates(Kind::Ozone)),
                 )
             }
+            Goal::Peak(times, steps) => {
+                let rows = steps.iter().filter_map(|it| self.position(row.group, it));
+                let rates = rows.map(|at| self.rows[at].rates(Kind::Ozone));
+                let peak = rates.max_by(|a, b| median(a).total_cmp(&median(b)))?;
+                (format!("{times} of the peak"), row.ratios(&peak))
+            }
+            Goal::LinkBytes(limit) => (
+                format!("{limit} bytes for each byte"),
+                row.costs(Kind::Ozone, |it| it.client_link_bytes / f64::from(1 << 20)),
+            ),
             Goal::OmCalls(limit) => (
                 format!("under {limit} OM calls"),
                 row.costs(Kind::Ozone, |it| it.om_calls),
@@ -222,7 +236,10 @@ impl Report {
         let least = values.iter().copied().reduce(f64::min)?;
         let most = values.iter().copied().reduce(f64::max)?;
         let met = match goal {
-            Goal::Peer(times) | Goal::Older(times) | Goal::Alone(times) => median(&values) >= times,
+            Goal::Peer(times) | Goal::Older(times) | Goal::Alone(times) | Goal::Peak(times, _) => {
+                median(&values) >= times
+            }
+            Goal::LinkBytes(limit) => median(&values) <= limit,
             Goal::OmCalls(limit) => median(&values) < limit,
             Goal::NoDatanodeReads => most == 0.0,
         };

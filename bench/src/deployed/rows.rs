@@ -25,6 +25,20 @@ const NEIGHBOUR_INTERVAL: Duration = Duration::from_millis(500);
 const VISIBILITY_TIMEOUT: Duration = Duration::from_secs(60);
 const MIN_CACHE_MIB: usize = 64;
 const FEW_OM_CALLS: Goal = Goal::OmCalls(0.1);
+/// The curve of `full-links`.
+const CLIENTS: [usize; 4] = [1, 4, 16, 64];
+const WRITERS: &[&str] = &[
+    "1 writer, MiB",
+    "4 writers, MiB",
+    "16 writers, MiB",
+    "64 writers, MiB",
+];
+const READERS: &[&str] = &[
+    "1 reader, MiB",
+    "4 readers, MiB",
+    "16 readers, MiB",
+    "64 readers, MiB",
+];
 
 fn path_in(mount: &Mount, name: &str) -> PathBuf {
     mount.path().join(WORK).join(name)
@@ -123,6 +137,7 @@ impl Turn<'_, '_> {
             Group::Stream => self.stream(),
             Group::Database => self.database(),
             Group::Multipart => self.multipart(),
+            Group::FullLinks => self.full_links(),
         };
         self.subject.last_used = Instant::now();
         outcome
@@ -339,6 +354,51 @@ impl Turn<'_, '_> {
             files::read_random_pages(&there, mib)
         })?;
         fs::remove_file(&here).map_err(io_error("remove", &here))
+    }
+
+    fn full_links(&mut self) -> Result<()> {
+        self.subject
+            .system
+            .ozone()?
+            .set_link_rate(Some(self.args.link_mbit));
+        let points = CLIENTS.partition_point(|it| *it <= self.args.link_clients as usize);
+        let outcome = (0..points).try_for_each(|point| self.put_and_get(point));
+        self.subject.system.ozone()?.set_link_rate(None);
+        outcome
+    }
+
+    /// Measures one point of the curve. Each client is a process.
+    fn put_and_get(&mut self, point: usize) -> Result<()> {
+        let (clients, mib) = (CLIENTS[point], self.args.stream_mib.div_ceil(16) as usize);
+        let (name, local) = (self.name(), self.disk.join(self.name()));
+        let (source, data) = (local.join("source"), content::bytes(3, mib << 20));
+        let copy = |client: usize| local.join(client.to_string());
+        create_dir(&local)?;
+        fs::write(&source, &data).map_err(io_error("write", &source))?;
+        for (verb, steps) in [("put", WRITERS), ("get", READERS)] {
+            let ozone = self.subject.system.ozone()?;
+            let commands = Vec::from_iter((0..clients).map(|n| {
+                let mut command = ozone.client(&format!("sh key {verb} {WORK}/{name}/{n}"));
+                command.arg(if verb == "put" {
+                    source.clone()
+                } else {
+                    copy(n)
+                });
+                command
+            }));
+            let goals = [Goal::Peak(0.8, &steps[..point]), Goal::LinkBytes(1.2)];
+            self.measure(steps[point], &goals, || {
+                in_parallel(commands, |mut it| output(&mut it)).map(|_| clients * mib)
+            })?;
+        }
+        for path in (0..clients).map(copy) {
+            if fs::read(&path).map_err(io_error("read", &path))? != data {
+                return Err(BenchError::DataMismatch { path, block: 0 });
+            }
+        }
+        [local, self.path(0)]
+            .iter()
+            .try_for_each(|dir| fs::remove_dir_all(dir).map_err(io_error("remove", dir)))
     }
 
     fn database(&mut self) -> Result<()> {

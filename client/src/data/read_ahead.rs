@@ -15,6 +15,7 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::Result;
 
@@ -51,6 +52,7 @@ pub(super) struct ReadAhead {
     budget: Arc<Semaphore>,
     /// The end of the furthest sequential read.
     next: Option<u64>,
+    has_read_start: bool,
     window: u64,
     segments: BTreeMap<u64, Segment>,
 }
@@ -86,6 +88,7 @@ impl ReadAhead {
             mark: (Instant::now(), 0),
             budget,
             next: None,
+            has_read_start: false,
             window: 0,
             segments: BTreeMap::new(),
         }
@@ -110,7 +113,12 @@ impl ReadAhead {
     }
 
     fn record_read(&mut self, read: &Range<u64>) {
-        if read.start == 0 && self.next.is_some_and(|next| next > SEQUENTIAL_DISTANCE) {
+        let start_distance = match self.has_read_start {
+            true => SEQUENTIAL_DISTANCE,
+            false => REORDER_DISTANCE,
+        };
+        self.has_read_start |= read.start == 0;
+        if read.start == 0 && self.next.is_some_and(|next| next > start_distance) {
             // A new pass over a short file would otherwise look like reordered reads.
             self.segments.clear();
             (self.next, self.window, self.mark) = (None, 0, (Instant::now(), 0));
@@ -123,7 +131,14 @@ impl ReadAhead {
             Some(next) if self.window == 0 => (next..=next + length).contains(&read.start),
             Some(next) => read.start.abs_diff(next) <= distance,
         };
-        if !sequential {
+        // The kernel's first reads arrive in any order too. Taking one for a seek would fetch the others again.
+        let is_near = |next| read.start.abs_diff(next) <= REORDER_DISTANCE;
+        let may_be_reordered = length >= MIN_FIRST_READ && self.next.is_some_and(is_near);
+        if !sequential && may_be_reordered && self.window == 0 {
+            self.next = self.next.max(Some(read.end));
+            return;
+        }
+        if !sequential && !may_be_reordered {
             self.segments.clear();
             self.window = 0;
             self.mark = (Instant::now(), read.end);
@@ -136,7 +151,7 @@ impl ReadAhead {
         self.window = (self.window * 2).max(length * 2).min(self.limit);
         self.segments.retain(|start, segment| {
             let kept = if segment.unread > 0 {
-                distance.max(length)
+                REORDER_DISTANCE.max(length)
             } else {
                 SEQUENTIAL_DISTANCE
             };
@@ -231,7 +246,7 @@ impl ReadAhead {
     }
 }
 
-/// Runs a fetch in the background. Several reads can await the result.
+/// Runs a fetch in the background. Several reads can await the result. Dropping the last handle cancels it.
 pub(super) fn spawn(
     fetch: impl Future<Output = Result<Vec<Bytes>>> + Send + 'static,
     delay: Arc<Delay>,
@@ -246,7 +261,7 @@ pub(super) fn spawn(
         }
         data
     });
-    let task = tokio::spawn(ozone_common::request::carry(timed));
+    let task = AbortOnDropHandle::new(tokio::spawn(ozone_common::request::carry(timed)));
     let wait = async move {
         match task.await {
             Ok(data) => data.map(Arc::new),
@@ -293,6 +308,14 @@ mod tests {
         started.into_inner()
     }
 
+    #[tokio::test]
+    async fn a_dropped_prefetch_is_cancelled() {
+        let (mut datanode, reply) = tokio::sync::oneshot::channel();
+        let delay = Arc::new(Delay(AtomicU64::new(0)));
+        drop(spawn(async { reply.await.unwrap() }, delay));
+        datanode.closed().await;
+    }
+
     #[test]
     fn sequential_reads_trigger_prefetching() {
         let mut read_ahead = read_ahead();
@@ -308,7 +331,16 @@ mod tests {
     fn reordered_and_long_reads_fetch_each_byte_once() {
         let reordered = (0..64).map(|n: u64| if n < 4 { n..n + 1 } else { n ^ 3..(n ^ 3) + 1 });
         let long = (0..16).map(|n| 4 * n..4 * n + 4);
-        for reads in [reordered.collect::<Vec<_>>(), long.collect()] {
+        let starts = [
+            [3, 0, 1, 2, 4, 5, 6, 7],
+            [7, 1, 2, 3, 0, 4, 5, 6],
+            [1, 2, 3, 4, 5, 6, 7, 0],
+        ];
+        let starts = starts.map(|it| it.into_iter().chain(8..64).map(|n| n..n + 1).collect());
+        for reads in [reordered.collect::<Vec<_>>(), long.collect()]
+            .into_iter()
+            .chain(starts)
+        {
             let (mut read_ahead, fetched) = (read_ahead(), Mutex::new(0_u64));
             let count = |range: Range<u64>| *fetched.lock() += range.end - range.start;
             for mib in reads {

@@ -15,6 +15,7 @@ mod hadoop;
 mod list_block;
 mod list_stored;
 mod measure_block;
+mod progress;
 mod put_block;
 mod read_block;
 mod read_chunk;
@@ -232,11 +233,18 @@ async fn execute(
         responses,
     };
     let outcome = match request.body {
-        Some(body) if is_read(&body) => {
-            let read = run(&call, body, turn).await;
-            read.map_err(|error| check_pending_replay(&call, error))
+        Some(body) => {
+            let is_read = is_read(&body);
+            let outcome = tokio::select! {
+                biased;
+                outcome = run(&call, body, turn) => outcome,
+                abandoned = progress::report(&call), if request.report_progress == Some(true) => Err(abandoned),
+            };
+            match outcome {
+                Err(error) if is_read => Err(check_pending_replay(&call, error)),
+                outcome => outcome,
+            }
         }
-        Some(body) => run(&call, body, turn).await,
         None => Err(OpError::new(
             Code::UnsupportedRequest,
             format!("command {name} is not supported, or has no body"),

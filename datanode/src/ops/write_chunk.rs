@@ -64,7 +64,7 @@ pub(super) async fn run(
         uncached: request.uncached,
         upstream: upstream.saturating_add(1),
     };
-    let downstream = forward.start(next).await;
+    let downstream = forward.start(next);
     let quorum = pipeline.map_or(usize::MAX, |pipeline| pipeline.quorum());
     let needed = quorum.saturating_sub(upstream as usize);
     let local_write = write(

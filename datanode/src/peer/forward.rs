@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ozone_common::request::current_context;
+use ozone_blockio::PendingCall;
 use ozone_proto::hdds::DatanodeDetailsProto;
 use ozone_proto::hdds::datanode::container_command_request_proto::Body as Request;
 use ozone_proto::hdds::datanode::container_command_response_proto::Body as Response;
@@ -15,9 +15,8 @@ use ozone_proto::hdds::datanode::{
     ChunkInfo, ContainerCommandRequestProto, ContainerCommandResponseProto, DatanodeBlockId,
     Result as Code, Type, WriteChunkRequestProto,
 };
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::Instant;
 
-use super::link::Reply;
 use super::{CLIENT_PORT, RPC_TIMEOUT, address};
 use crate::peer::Peers;
 
@@ -41,7 +40,7 @@ pub(crate) struct Forward {
 /// A forwarded chunk that awaits its response. `to` is `None` if no member was reachable.
 pub(crate) struct PendingForward {
     forward: Forward,
-    to: Option<(String, Reply)>,
+    to: Option<(String, PendingCall)>,
     rest: Vec<DatanodeDetailsProto>,
 }
 
@@ -55,8 +54,8 @@ pub(crate) struct Forwarded {
 }
 
 impl Forward {
-    /// Sends the chunk to the first reachable member. Chunks arrive in call order.
-    pub(crate) async fn start(self, members: Vec<DatanodeDetailsProto>) -> PendingForward {
+    /// Queues the chunk for the first reachable member. Chunks arrive in call order.
+    pub(crate) fn start(self, members: Vec<DatanodeDetailsProto>) -> PendingForward {
         let mut rest = members;
         while !rest.is_empty() {
             let member = rest.remove(0);
@@ -67,22 +66,12 @@ impl Forward {
                 continue;
             }
             let request = self.request(&member, rest.clone());
-            let sent_at = Instant::now();
-            let queued = tokio::select! {
-                biased;
-                queued = timeout(RPC_TIMEOUT, self.peers.send(&address, request)) => queued,
-                () = self.peers.wait_unresponsive(&address, sent_at) => Ok(None),
+            let call = self.peers.send(&address, request);
+            return PendingForward {
+                forward: self,
+                to: Some((address, call)),
+                rest,
             };
-            match queued {
-                Ok(Some(reply)) => {
-                    return PendingForward {
-                        forward: self,
-                        to: Some((address, reply)),
-                        rest,
-                    };
-                }
-                _ => self.peers.exclude(&address, "cannot send the chunk"),
-            }
         }
         PendingForward {
             forward: self,
@@ -95,17 +84,13 @@ impl Forward {
     async fn response(
         &self,
         address: &str,
-        reply: Reply,
+        mut call: PendingCall,
         sent_at: Instant,
-    ) -> Result<ContainerCommandResponseProto, &'static str> {
+    ) -> Result<ContainerCommandResponseProto, String> {
         tokio::select! {
             biased;
-            response = timeout_at(sent_at + RPC_TIMEOUT, reply) => match response {
-                Ok(Ok(response)) => Ok(response),
-                Ok(Err(_)) => Err("stream broke"),
-                Err(_) => Err("timed out"),
-            },
-            () = self.peers.wait_unresponsive(address, sent_at) => Err("liveness probe failed"),
+            response = call.response() => response.map_err(|error| error.to_string()),
+            () = self.peers.wait_unresponsive(address, sent_at) => Err("liveness probe failed".to_owned()),
         }
     }
 
@@ -134,7 +119,6 @@ impl Forward {
             container_id: self.container,
             datanode_uuid: member.uuid().to_owned(),
             pipeline_id: Some(self.pipeline.clone()),
-            trace_id: current_context(),
             encoded_token: self.token.clone(),
             body: Some(Request::WriteChunk(WriteChunkRequestProto {
                 block_id: self.block,
@@ -174,8 +158,8 @@ impl PendingForward {
                     outcome.full += u32::from(response.result() == Code::DiskOutOfSpace);
                     if is_out_of_order(&forward, &response, sent_at) {
                         tokio::time::sleep(RESEND_DELAY).await;
-                        let again = resend(&forward, &address, &rest).await;
-                        let to = again.map(|reply| (address, reply));
+                        let again = resend(&forward, &address, &rest);
+                        let to = Some((address, again));
                         sent = PendingForward { forward, to, rest };
                         continue;
                     }
@@ -186,10 +170,10 @@ impl PendingForward {
                         "a pipeline member rejected a forwarded chunk"
                     );
                 }
-                Err(reason) => forward.peers.exclude(&address, reason),
+                Err(reason) => forward.peers.exclude(&address, &reason),
             }
             // The members after the failed member may not have the chunk, so send it to them directly.
-            sent = forward.start(rest).await;
+            sent = forward.start(rest);
             sent_at = Instant::now();
         }
         outcome
@@ -208,8 +192,8 @@ fn is_out_of_order(
         && sent_at.elapsed() + RESEND_DELAY < RPC_TIMEOUT
 }
 
-async fn resend(forward: &Forward, address: &str, rest: &[DatanodeDetailsProto]) -> Option<Reply> {
+fn resend(forward: &Forward, address: &str, rest: &[DatanodeDetailsProto]) -> PendingCall {
     // The receiver ignores the UUID; the address identifies it.
     let request = forward.request(&DatanodeDetailsProto::default(), rest.to_vec());
-    forward.peers.send(address, request).await
+    forward.peers.send(address, request)
 }

@@ -1,13 +1,12 @@
 //! Calls to other datanodes: chunk forwarding, data checks before a commit, repair and container replication.
 
 mod forward;
-mod link;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use dashmap::DashMap;
-use ozone_blockio::fetch_from_peer;
+use ozone_blockio::{PendingCall, Streams, fetch_from_peer};
 use ozone_common::clock::Clock;
 use ozone_common::metric;
 use ozone_model::UnitIndex;
@@ -16,7 +15,7 @@ use ozone_proto::hdds::datanode::{ContainerCommandRequestProto, ContainerCommand
 use ozone_proto::scm::SyncBlockRequest;
 use ozone_proto::scm::datanode_peer_service_client::DatanodePeerServiceClient;
 use ozone_proto::scm::{FetchBlockResponse, ListCommitsRequest, ListCommitsResponse};
-use ozone_rpc::channel::Channels;
+use ozone_rpc::channel::{Channels, DataConnection};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use tonic::Request;
@@ -26,13 +25,15 @@ pub(crate) use forward::{Forward, Forwarded};
 
 pub(crate) use ozone_proto::address::{CLIENT_PORT, PEER_PORT};
 
-use self::link::{Link, Reply};
 use crate::chunk::Chunk;
 use crate::container::{DataStatus, ExpectedData};
 use crate::error::{OpError, OpResult};
 use crate::tokens::{Tokens, block_of};
 
+/// Deadline: the time without progress after which a call between datanodes fails.
 pub(crate) const RPC_TIMEOUT: Duration = Duration::from_secs(10);
+/// Deadline: the longest wait at a datanode whose links and disks work. It ends a hang that no watchdog notices.
+pub(crate) const MAX_QUEUE_TIME: Duration = Duration::from_secs(600);
 /// How long an unresponsive datanode is excluded from forwarding.
 const EXCLUDE_DURATION: Duration = Duration::from_secs(5);
 
@@ -49,12 +50,19 @@ pub(crate) fn address(member: &DatanodeDetailsProto, port: &str) -> OpResult<Str
     })
 }
 
+/// Returns a client of the peer service behind `channel`.
+pub(crate) fn client_on(channel: Channel) -> DatanodePeerServiceClient<Channel> {
+    DatanodePeerServiceClient::new(channel)
+        .max_decoding_message_size(ozone_rpc::MAX_MESSAGE)
+        .max_encoding_message_size(ozone_rpc::MAX_MESSAGE)
+}
+
 /// Connections to other datanodes.
 pub(crate) struct Peers {
-    channels: Channels,
-    /// For container copies. Throttled ones fill the window of their connection, and must not hold up writes.
-    bulk_channels: Channels,
-    links: DashMap<String, Arc<Link>>,
+    channels: Arc<Channels>,
+    streams: Streams,
+    /// The connections on which repairs fetch chunks, by address.
+    repairs: DashMap<String, Arc<DataConnection>>,
     /// The exclude list: address → expiry in monotonic time.
     excluded: DashMap<String, Duration>,
     /// Until this monotonic time, chunks may take different routes and arrive out of order.
@@ -67,7 +75,7 @@ pub(crate) struct Peers {
 
 impl Peers {
     pub(crate) fn new(
-        connect: impl Fn() -> Channels,
+        channels: Arc<Channels>,
         clock: Arc<dyn Clock>,
         tokens: Arc<Tokens>,
         own_id: String,
@@ -75,9 +83,9 @@ impl Peers {
         Self {
             tokens,
             own_id,
-            channels: connect(),
-            bulk_channels: connect(),
-            links: DashMap::new(),
+            streams: Streams::new(channels.clone()),
+            channels,
+            repairs: DashMap::new(),
             excluded: DashMap::new(),
             rerouted_until: Mutex::default(),
             clock,
@@ -86,27 +94,40 @@ impl Peers {
 
     /// Returns a client of the peer service at `address`.
     pub(crate) fn client(&self, address: &str) -> OpResult<DatanodePeerServiceClient<Channel>> {
-        Self::client_on(&self.channels, address)
+        let channel = self.channels.get(address);
+        channel
+            .map(client_on)
+            .map_err(|e| OpError::malformed(e.to_string()))
     }
 
-    /// Like [`Self::client`], for a container copy.
-    pub(crate) fn bulk_client(
+    /// Returns a new connection to `address`, so that its data delays no probe and no commit.
+    pub(crate) fn data_connection(&self, address: &str) -> OpResult<DataConnection> {
+        let connection = self.channels.data_connection(address);
+        connection.map_err(|e| OpError::malformed(e.to_string()))
+    }
+
+    /// Waits for a call of the peer service, which fails it if its disk stalls. Gives up on a datanode that is
+    /// unresponsive after `grace`.
+    async fn await_peer<T, E: std::fmt::Display>(
         &self,
         address: &str,
-    ) -> OpResult<DatanodePeerServiceClient<Channel>> {
-        Self::client_on(&self.bulk_channels, address)
-    }
-
-    fn client_on(
-        channels: &Channels,
-        address: &str,
-    ) -> OpResult<DatanodePeerServiceClient<Channel>> {
-        let channel = channels
-            .get(address)
-            .map_err(|e| OpError::malformed(e.to_string()))?;
-        Ok(DatanodePeerServiceClient::new(channel)
-            .max_decoding_message_size(ozone_rpc::MAX_MESSAGE)
-            .max_encoding_message_size(ozone_rpc::MAX_MESSAGE))
+        grace: Duration,
+        call: impl Future<Output = Result<T, E>>,
+    ) -> OpResult<T> {
+        let sent_at = Instant::now();
+        let silent = async {
+            if !grace.is_zero() {
+                tokio::time::sleep(grace).await;
+            }
+            self.wait_unresponsive(address, sent_at).await;
+        };
+        let outcome = tokio::select! {
+            biased;
+            outcome = call => outcome.map_err(|error| error.to_string()),
+            () = silent => Err("liveness probe failed".to_owned()),
+            () = tokio::time::sleep(MAX_QUEUE_TIME) => Err(format!("no response within {MAX_QUEUE_TIME:?}")),
+        };
+        outcome.map_err(|reason| OpError::internal(format!("{address}: {reason}")))
     }
 
     /// Builds a request with a peer token for `block`. Local id 0 stands for the whole container.
@@ -161,27 +182,19 @@ impl Peers {
         let block = (request.container_id, request.local_id);
         let mut client = self.client(address)?;
         let pending = client.sync_block(self.request(block, request));
-        let response = tokio::select! {
-            biased;
-            response = tokio::time::timeout(RPC_TIMEOUT, pending) => response,
-            () = self.wait_unresponsive(address, Instant::now()) => {
-                return Ok(DataStatus::Missing("liveness probe failed".to_owned()));
-            }
-        };
-        match response {
-            Ok(Ok(response)) => {
-                let response = response.into_inner();
-                Ok(if response.has_data {
-                    DataStatus::Present
-                } else {
-                    DataStatus::Missing(response.reason)
-                })
-            }
-            Ok(Err(status)) => Ok(DataStatus::Missing(status.to_string())),
-            Err(_) => Ok(DataStatus::Missing(format!(
-                "no response within {RPC_TIMEOUT:?}"
-            ))),
-        }
+        let response = self.await_peer(address, Duration::ZERO, pending).await;
+        Ok(match response.map(tonic::Response::into_inner) {
+            Ok(response) if response.has_data => DataStatus::Present,
+            Ok(response) => DataStatus::Missing(response.reason),
+            Err(error) => DataStatus::Missing(error.message),
+        })
+    }
+
+    fn repair_connection(&self, address: &str) -> OpResult<Arc<DataConnection>> {
+        let entry = self.repairs.entry(address.to_owned());
+        let connection =
+            entry.or_try_insert_with(|| self.data_connection(address).map(Arc::new))?;
+        Ok(connection.clone())
     }
 
     /// Fetches the data of a chunk from the datanode at `address`, without verifying it.
@@ -200,9 +213,9 @@ impl Peers {
             unit: unit.map_or(0, |it| it.get().cast_signed()),
         };
         let request = self.request(block, request);
-        fetch_from_peer(&self.channels, address, request, RPC_TIMEOUT)
-            .await
-            .map_err(|error| OpError::internal(error.to_string()))
+        let connection = self.repair_connection(address)?;
+        let pending = fetch_from_peer(&connection, address, request);
+        self.await_peer(address, RPC_TIMEOUT, pending).await
     }
 
     /// Fetches a page of the commits of a closed replica from the datanode at `address`.
@@ -211,25 +224,19 @@ impl Peers {
         address: &str,
         request: ListCommitsRequest,
     ) -> OpResult<ListCommitsResponse> {
-        let mut client = self.client(address)?;
+        let connection = self.repair_connection(address)?;
+        let mut client = client_on(connection.channel());
         let pending = client.list_commits(self.request((request.container_id, 0), request));
-        match tokio::time::timeout(RPC_TIMEOUT, pending).await {
-            Ok(Ok(page))
-                if page
-                    .get_ref()
-                    .next
-                    .is_some_and(|next| next <= request.start) =>
-            {
-                Err(OpError::malformed(format!(
-                    "{address} repeats a page of commits"
-                )))
-            }
-            Ok(Ok(page)) => Ok(page.into_inner()),
-            Ok(Err(status)) => Err(OpError::internal(format!("{address}: {status}"))),
-            Err(_) => Err(OpError::internal(format!(
-                "{address}: no response within {RPC_TIMEOUT:?}"
-            ))),
+        let page = self
+            .await_peer(address, RPC_TIMEOUT, pending)
+            .await?
+            .into_inner();
+        if page.next.is_some_and(|next| next <= request.start) {
+            return Err(OpError::malformed(format!(
+                "{address} repeats a page of commits"
+            )));
         }
+        Ok(page)
     }
 
     /// Runs a client command on `member`. Returns `None` if the member is unreachable or fails its liveness probe.
@@ -242,25 +249,12 @@ impl Peers {
         tokio::select! {
             biased;
             () = self.wait_unresponsive(&address, Instant::now()) => None,
-            response = async { self.send(&address, request).await?.await.ok() } => response,
+            response = async { self.send(&address, request).response().await.ok() } => response,
         }
     }
 
-    async fn send(&self, address: &str, request: ContainerCommandRequestProto) -> Option<Reply> {
-        let alive = self
-            .links
-            .get(address)
-            .map(|link| link.clone())
-            .filter(|link| link.is_alive());
-        let link = match alive {
-            Some(link) => link,
-            None => {
-                let link = Link::open(self.channels.get(address).ok()?);
-                self.links.insert(address.to_owned(), link.clone());
-                link
-            }
-        };
-        link.send(request).await
+    fn send(&self, address: &str, request: ContainerCommandRequestProto) -> PendingCall {
+        self.streams.send(address.into(), request, RPC_TIMEOUT)
     }
 
     /// Starts the liveness probes of `member` that are due.
@@ -269,6 +263,7 @@ impl Peers {
             if let Some(address) = member.address(port)
                 && let Ok(liveness) = self.channels.liveness(&address)
             {
+                liveness.expect_full_links();
                 liveness.check();
             }
         }
@@ -300,7 +295,6 @@ impl Peers {
         if !self.is_unresponsive(address) {
             self.excluded.insert(address.to_owned(), until);
         }
-        self.links.remove(address);
     }
 
     fn is_excluded(&self, address: &str) -> bool {

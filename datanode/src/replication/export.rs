@@ -14,7 +14,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use super::Replicator;
 use crate::container::{Container, State, on_container};
 use crate::error::{OpError, OpResult};
-use crate::peer::RPC_TIMEOUT;
+use crate::peer::{RPC_TIMEOUT, client_on};
 use crate::rows::BlockRow;
 use crate::volume::{Lane, run_blocking};
 
@@ -55,7 +55,8 @@ impl Replicator {
             tracing::info!(container = id, "resuming an interrupted copy");
         }
         let sending = self.send(&container, parts, &kept);
-        let mut client = self.peers.bulk_client(address)?;
+        let connection = self.peers.data_connection(address)?;
+        let mut client = client_on(connection.channel());
         let importing =
             client.import_container(self.peers.request((id, 0), ReceiverStream::new(outgoing)));
         let (sent, imported) = tokio::join!(sending, importing);

@@ -96,7 +96,7 @@ impl<'a> Assembly<'a> {
         ));
         let tokens = Arc::new(Tokens::new(clock.clone()));
         let peers = Arc::new(Peers::new(
-            || channels(options, transport, Role::Datanode),
+            Arc::new(channels(options, transport, Role::Datanode)),
             clock.clone(),
             tokens.clone(),
             uuid.to_string(),

@@ -20,7 +20,7 @@ use tonic::{Request, Response, Status, Streaming};
 use crate::chunk::{Chunk, MAX_CHUNK};
 use crate::container::{Container, DataStatus, ExpectedData, on_container};
 use crate::error::{OpError, OpResult};
-use crate::peer::TOKEN_METADATA_KEY;
+use crate::peer::{RPC_TIMEOUT, TOKEN_METADATA_KEY};
 use crate::replication::{RepairBandwidth, Replicator};
 use crate::storage::Storage;
 use crate::tokens::{Access, Tokens};
@@ -31,6 +31,8 @@ const PART_BYTES: u64 = 1 << 20;
 /// How long a leader's question waits for a commit to be applied here, and the shortest pause between checks.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(10);
 const APPLY_POLL: Duration = Duration::from_micros(200);
+/// Pacing of the checks for a stalled disk.
+const STALL_POLL: Duration = Duration::from_millis(500);
 
 #[derive(Clone)]
 pub(crate) struct PeerService {
@@ -71,8 +73,8 @@ impl PeerService {
     /// Reports damage in a cell that a reconstruction asks for, so that SCM no longer counts on this unit.
     async fn scan_cell(&self, container: &Arc<Container>, local: i64, offset: u64) -> OpResult<()> {
         let find = move |c: &Container| c.present_chunks(local, offset, offset.saturating_add(1));
-        for cell in on_container(container, Lane::Read, find).await? {
-            self.storage.verify_chunk(container, local, cell).await?;
+        for cell in on_working_disk(container, Lane::Read, find).await? {
+            unless_stalled(container, self.storage.verify_chunk(container, local, cell)).await?;
         }
         Ok(())
     }
@@ -97,11 +99,36 @@ impl PeerService {
         };
         let (local, sync) = (request.local_id, request.sync);
         let lane = if sync { Lane::Sync } else { Lane::Read };
-        on_container(&container, lane, move |c| {
+        on_working_disk(&container, lane, move |c| {
             c.check_data(local, &expected, sync)
         })
         .await
     }
+}
+
+/// Fails `work` once the container's disk has been stalled for [`RPC_TIMEOUT`]. The calling datanode relies on this,
+/// because it cannot tell a long queue from a stall.
+async fn unless_stalled<T>(
+    container: &Container,
+    work: impl Future<Output = OpResult<T>>,
+) -> OpResult<T> {
+    let (mut work, mut stalled) = (std::pin::pin!(work), Duration::ZERO);
+    while stalled < RPC_TIMEOUT {
+        match tokio::time::timeout(STALL_POLL, &mut work).await {
+            Ok(done) => return done,
+            Err(_) if container.volume().is_stalled() => stalled += STALL_POLL,
+            Err(_) => stalled = Duration::ZERO,
+        }
+    }
+    Err(OpError::new(Code::IoException, "the disk is stalled"))
+}
+
+async fn on_working_disk<T: Send + 'static>(
+    container: &Arc<Container>,
+    lane: Lane,
+    work: impl FnOnce(&Container) -> OpResult<T> + Send + 'static,
+) -> OpResult<T> {
+    unless_stalled(container, on_container(container, lane, work)).await
 }
 
 fn token_of<T>(request: &Request<T>) -> Option<&str> {
@@ -166,7 +193,7 @@ impl DatanodePeerService for PeerService {
             let end = request.offset.saturating_add(request.length);
             while offset < end {
                 let len = PART_BYTES.min(end - offset);
-                let read = on_container(&container, Lane::Read, move |c| {
+                let read = on_working_disk(&container, Lane::Read, move |c| {
                     let data = Bytes::from(c.raw_bytes(request.local_id, offset, len)?);
                     // Read last, so that they cover every hole in the data.
                     let dead = if offset + len == end {
@@ -204,7 +231,7 @@ impl DatanodePeerService for PeerService {
             self.tokens
                 .check_container(token_of(&request), container_id, Access::Copy)?;
             let container = self.storage.containers().get_part(container_id, unit)?;
-            on_container(&container, Lane::Read, move |c| {
+            on_working_disk(&container, Lane::Read, move |c| {
                 c.commits_after(after_bcsid, start)
             })
             .await

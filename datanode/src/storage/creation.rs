@@ -1,6 +1,7 @@
 //! Creates the containers of pipelines, each at most once on this datanode.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use ozone_proto::hdds::datanode::Result as Code;
 
@@ -38,8 +39,9 @@ impl Storage {
                 {
                     return Err(error);
                 }
-                self.containers
-                    .decide_creation(id, || self.pipeline_store.record_created(pipeline, id))?;
+                self.containers.decide_creation(id, || {
+                    self.await_store(|| self.pipeline_store.record_created(pipeline, id))
+                })?;
                 // A concurrent write may have created it after all, and must not miss this commit.
                 self.containers
                     .find(id)
@@ -54,9 +56,18 @@ impl Storage {
             .decide_creation(new.id, || self.create_once(new))
     }
 
+    fn await_store<T>(&self, access: impl FnOnce() -> T) -> T {
+        self.store_waits.fetch_add(1, Ordering::Relaxed);
+        let result = access();
+        self.store_waits.fetch_sub(1, Ordering::Relaxed);
+        result
+    }
+
     fn create_once(&self, new: &NewContainer) -> OpResult<Arc<Container>> {
         let store = &self.pipeline_store;
-        if store.has_created(&new.pipeline_id, new.id)? && self.containers.find(new.id).is_none() {
+        if self.await_store(|| store.has_created(&new.pipeline_id, new.id))?
+            && self.containers.find(new.id).is_none()
+        {
             let text = format!(
                 "container {} was created on this datanode but is missing: check its data volumes",
                 new.id
@@ -64,7 +75,7 @@ impl Storage {
             return Err(OpError::new(Code::ContainerMissing, text));
         }
         let container = self.containers.create(self.volumes()?, new)?;
-        store.record_created(&new.pipeline_id, new.id)?;
+        self.await_store(|| store.record_created(&new.pipeline_id, new.id))?;
         Ok(container)
     }
 

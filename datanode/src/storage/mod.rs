@@ -8,6 +8,7 @@ mod pipeline_store;
 mod traffic;
 
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use ozone_common::clock::Clock;
@@ -32,6 +33,8 @@ pub(crate) struct Storage {
     volumes: OnceLock<VolumeSet>,
     /// Dropped after `volumes`. Its lock stops a successor in this process, which would take a locked volume for failed.
     pipeline_store: Arc<PipelineStore>,
+    /// The creations of containers that wait for `pipeline_store`, whose disk has no watchdog.
+    store_waits: AtomicUsize,
     traffic: Traffic,
     repair: Trigger,
     clock: Arc<dyn Clock>,
@@ -50,6 +53,7 @@ impl Storage {
             containers: Arc::default(),
             volumes: OnceLock::new(),
             pipeline_store: Arc::new(pipeline_store),
+            store_waits: AtomicUsize::new(0),
             traffic: Traffic::default(),
             repair: Trigger::default(),
             clock,
@@ -101,6 +105,15 @@ impl Storage {
         self.volumes
             .get()
             .map_or_else(Vec::new, VolumeSet::failures)
+    }
+
+    /// Whether the disk of `container` is known to make progress. Without that container, all disks must.
+    pub(crate) fn makes_progress(&self, container: Option<i64>) -> bool {
+        let is_stalled = match container.and_then(|id| self.containers.find(id)) {
+            Some(container) => container.volume().is_stalled(),
+            None => self.open_volumes().any(|it| it.is_stalled()),
+        };
+        !is_stalled && self.store_waits.load(Ordering::Relaxed) == 0
     }
 
     /// Resolves when writes to the container `id` stall or, if it does not exist yet, when container creation stalls.

@@ -2,11 +2,16 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
+use ozone_blockio::{BlockError, Streams};
 use ozone_common::disk::{FaultyDisk, PowerCut, RealDisk};
+use ozone_common::net::TcpNet;
+use ozone_datanode::{DatanodeOptions, DatanodeServer};
 use ozone_proto::hdds::datanode::Result as Code;
 use ozone_proto::scm::command::Body;
 use ozone_proto::scm::{CloseContainer, ClosePipeline, ReplicaState};
+use ozone_rpc::channel::{Channels, ClientIdentity};
 
 use crate::common;
 use crate::common::client::chunk_info;
@@ -212,6 +217,41 @@ async fn heartbeats_continue_while_a_disk_is_stalled() {
     drop(stalled);
     let closed = fixture.scm.status(closing).await;
     assert!(closed.success, "{}", closed.message);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stalled_disk_reports_no_progress_and_the_next_call_gets_a_new_stream() {
+    let faulty = FaultyDisk::new(Arc::new(RealDisk));
+    let (dir, scm) = (tempfile::tempdir().unwrap(), common::FakeScm::start().await);
+    // The fixture would switch the detection of stalls off.
+    let mut options = DatanodeOptions::new(common::config(dir.path(), &[]));
+    options.scm = vec![scm.address()];
+    options.disk = faulty.clone();
+    let datanode = DatanodeServer::start(options).await.unwrap();
+    let _ = datanode.wait_registered().await;
+    let (pipeline, _) = scm.pipeline(&[datanode.uuid()]).await;
+    let client = Client::connect(datanode.addresses().client, scm.key(), &pipeline).await;
+    let request = client.write_request(BLOCK, 0, &data(1_000, 1), &[]);
+    let streams = Streams::new(Arc::new(Channels::new(
+        TcpNet::shared(),
+        ClientIdentity::Plaintext,
+    )));
+    let address = datanode.addresses().client.to_string();
+    let write = async |limit| {
+        let mut call = streams.send(address.as_str().into(), request.clone(), limit);
+        tokio::time::timeout(common::TIMEOUT, call.response())
+            .await
+            .unwrap()
+    };
+    // The creation of the container blocks in fsync.
+    let stalled = StalledDisk::new(&faulty);
+    let error = write(Duration::from_secs(2)).await.unwrap_err();
+    assert!(matches!(error, BlockError::Timeout { .. }), "{error}");
+    drop(stalled);
+    assert_eq!(
+        write(common::TIMEOUT).await.unwrap().result(),
+        Code::Success
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -17,11 +17,11 @@ pub struct BlockConfig {
     pub bytes_per_checksum: u32,
     /// Maximum bytes per writer that are not durable yet. Above this limit, writes wait (backpressure).
     pub write_window: usize,
-    /// Timeout for a read from one replica.
+    /// Time without progress after which a read from one replica fails.
     pub read_timeout: Duration,
-    /// Time without a response to a read, or to earlier ones, after which it is also sent to the next replica.
+    /// Time without progress after which a read also goes to the next replica, if the budget allows.
     pub hedge_after: Duration,
-    /// Timeout for a datanode to acknowledge a write.
+    /// Time without progress after which a chunk or a commit fails.
     pub write_timeout: Duration,
     /// Maximum consecutive retries without progress before a flush fails.
     pub write_attempts: u32,

@@ -15,6 +15,7 @@ mod inspect;
 mod location;
 mod measure;
 mod read;
+mod streams;
 mod write;
 
 pub use buffers::{apply_secret, join};
@@ -26,6 +27,7 @@ pub use inspect::{BlockReplica, ContainerReplica, block_replicas};
 pub use location::{BlockRange, LocatedBlock};
 pub use measure::measure_block;
 pub use read::{BlockReader, fetch_from_peer, read_chunks, read_ranges};
+pub use streams::{PendingCall, Streams};
 pub use write::{
     BlockAllocator, BlockWriter, inline_extents, write_block, write_block_with_window,
 };

@@ -6,11 +6,15 @@
 use std::fmt;
 use std::io;
 use std::net::SocketAddr;
+use std::os::fd::AsRawFd;
 use std::sync::Arc;
 
 use async_trait::async_trait;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
+
+/// Unsent bytes at which a socket accepts no more. Data in a socket can be neither cancelled nor overtaken.
+const UNSENT_BYTES: libc::c_int = 128 << 10;
 
 /// A bidirectional connection.
 pub trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
@@ -39,7 +43,7 @@ pub trait NetListener: Send + Sync {
     fn local_addr(&self) -> io::Result<SocketAddr>;
 }
 
-/// TCP with Nagle's algorithm disabled.
+/// TCP with Nagle's algorithm disabled, and short send queues.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct TcpNet;
 
@@ -50,11 +54,28 @@ impl TcpNet {
     }
 }
 
+fn configure(stream: &TcpStream) -> io::Result<()> {
+    let limit = UNSENT_BYTES;
+    // A kernel without this option only queues more, so the result is ignored.
+    // SAFETY: the descriptor is open, and the pointer and the length describe `limit`, which outlives the call.
+    #[allow(unsafe_code)]
+    unsafe {
+        libc::setsockopt(
+            stream.as_raw_fd(),
+            libc::IPPROTO_TCP,
+            libc::TCP_NOTSENT_LOWAT,
+            (&raw const limit).cast(),
+            size_of_val(&limit) as libc::socklen_t,
+        );
+    }
+    stream.set_nodelay(true)
+}
+
 #[async_trait]
 impl Net for TcpNet {
     async fn connect(&self, address: &str) -> io::Result<BoxStream> {
         let stream = TcpStream::connect(address).await?;
-        stream.set_nodelay(true)?;
+        configure(&stream)?;
         Ok(Box::new(stream))
     }
 
@@ -67,7 +88,7 @@ impl Net for TcpNet {
 impl NetListener for TcpListener {
     async fn accept(&self) -> io::Result<(BoxStream, SocketAddr)> {
         let (stream, peer) = TcpListener::accept(self).await?;
-        stream.set_nodelay(true)?;
+        configure(&stream)?;
         // Otherwise the idle connection of a host that has vanished keeps its descriptor forever.
         rustix::net::sockopt::set_socket_keepalive(&stream, true)?;
         Ok((Box::new(stream), peer))

@@ -1,4 +1,6 @@
 //! A channel pool with one connection per address. Channels connect lazily and reconnect automatically.
+//!
+//! Liveness probes use the pooled connection, so file data belongs on a [`DataConnection`].
 
 use std::collections::HashMap;
 use std::fmt;
@@ -13,11 +15,14 @@ use ozone_common::net::{BoxStream, Net};
 use parking_lot::Mutex;
 use rustls::pki_types::{CertificateDer, ServerName};
 use tokio::io::AsyncReadExt;
+use tokio::time::Instant;
 use tokio_rustls::TlsConnector;
+use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::transport::{Channel, Endpoint};
 
+use crate::activity::{Activity, Observed};
 use crate::liveness::Liveness;
-use crate::stream::{PEEK_BYTES, Prefixed, TLS_SEND_BUFFER, buffered};
+use crate::stream::{Abortable, PEEK_BYTES, Prefixed, TLS_SEND_BUFFER, buffered};
 use crate::tls::Tls;
 use crate::trust::TrustError;
 use crate::{CONNECTION_WINDOW, MAX_FRAME, STREAM_WINDOW};
@@ -26,6 +31,8 @@ use crate::{CONNECTION_WINDOW, MAX_FRAME, STREAM_WINDOW};
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Interval and timeout of HTTP/2 keepalive pings.
 const KEEPALIVE: Duration = Duration::from_secs(10);
+/// Assumption: a data connection sends its buffers, about 640 KiB, within this time. A ping waits behind them.
+const DATA_PING_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// How a client authenticates itself and the server.
 #[derive(Clone)]
@@ -73,6 +80,26 @@ impl ServerRole {
                 "its certificate has the role {found}, not {expected}: check the address"
             ),
         }))
+    }
+}
+
+/// A connection outside the pool. Dropping it closes it, and discards the data that has not reached its socket.
+#[derive(Debug)]
+pub struct DataConnection {
+    channel: Channel,
+    transfer: Activity,
+    _close: DropGuard,
+}
+
+impl DataConnection {
+    /// Returns the channel, which works only while this connection exists.
+    pub fn channel(&self) -> Channel {
+        self.channel.clone()
+    }
+
+    /// Returns when the server last sent or took data, even a part of a message.
+    pub fn last_transfer(&self) -> Option<Instant> {
+        self.transfer.latest()
     }
 }
 
@@ -127,6 +154,21 @@ impl Channels {
         self.entry(address, |(_, liveness)| liveness.clone())
     }
 
+    /// Returns a new connection to `host:port`, which connects on first use. Its traffic counts for the server's liveness.
+    pub fn data_connection(&self, address: &str) -> Result<DataConnection, ChannelError> {
+        let close = CancellationToken::new();
+        let liveness = self.liveness(address)?;
+        liveness.expect_full_links();
+        let mut connector = self.connector(liveness.activity(), Some(close.clone()));
+        // A handshake on a full link loses packets. Probes find a dead server earlier.
+        connector.limit *= 3;
+        Ok(DataConnection {
+            transfer: connector.transfer.clone(),
+            channel: Self::create(address, connector, DATA_PING_TIMEOUT)?,
+            _close: close.drop_guard(),
+        })
+    }
+
     /// Probes all servers. They often fail together, with a host or a rack, and a caller should not wait for each in turn.
     pub(crate) fn check_all(&self) {
         let open = self.open.lock();
@@ -149,8 +191,9 @@ impl Channels {
         {
             return Ok(pick(entry));
         }
-        let channel = self.create(address)?;
-        let created = (channel.clone(), Liveness::new(channel));
+        let activity = Activity::default();
+        let channel = Self::create(address, self.connector(activity.clone(), None), KEEPALIVE)?;
+        let created = (channel.clone(), Liveness::new(channel, activity));
         Ok(pick(
             self.open
                 .lock()
@@ -161,7 +204,23 @@ impl Channels {
         ))
     }
 
-    fn create(&self, address: &str) -> Result<Channel, ChannelError> {
+    fn connector(&self, server: Activity, close: Option<CancellationToken>) -> Connector {
+        Connector {
+            net: self.net.clone(),
+            identity: self.identity.clone(),
+            limit: self.connect_timeout,
+            role: self.role,
+            server,
+            transfer: Activity::default(),
+            close,
+        }
+    }
+
+    fn create(
+        address: &str,
+        connector: Connector,
+        ping_timeout: Duration,
+    ) -> Result<Channel, ChannelError> {
         let bad = || ChannelError {
             address: address.to_owned(),
         };
@@ -174,14 +233,8 @@ impl Channels {
             .initial_connection_window_size(CONNECTION_WINDOW)
             .max_frame_size(MAX_FRAME)
             .http2_keep_alive_interval(KEEPALIVE)
-            .keep_alive_timeout(KEEPALIVE)
+            .keep_alive_timeout(ping_timeout)
             .keep_alive_while_idle(true);
-        let connector = Connector {
-            net: self.net.clone(),
-            identity: self.identity.clone(),
-            limit: self.connect_timeout,
-            role: self.role,
-        };
         let connect = tower::service_fn(move |uri: Uri| {
             let connector = connector.clone();
             async move { connector.connect(&uri).await.map(TokioIo::new) }
@@ -196,6 +249,9 @@ struct Connector {
     identity: ClientIdentity,
     limit: Duration,
     role: Option<ServerRole>,
+    server: Activity,
+    transfer: Activity,
+    close: Option<CancellationToken>,
 }
 
 impl Connector {
@@ -209,6 +265,14 @@ impl Connector {
         };
         let address = format!("{host}:{port}");
         let stream = self.net.connect(&address).await?;
+        let mut stream: BoxStream = Box::new(Observed::new(
+            stream,
+            self.server.clone(),
+            self.transfer.clone(),
+        ));
+        if let Some(close) = self.close.clone() {
+            stream = Box::new(Abortable::new(stream, Box::pin(close.cancelled_owned())));
+        }
         let ClientIdentity::Tls(tls) = &self.identity else {
             return Ok(stream);
         };

@@ -1,7 +1,7 @@
 //! RPC between processes: gRPC listeners and channels with matching settings, peer authentication, and retries.
 //!
 //! - [`server`] serves tonic services (plaintext on loopback, or TLS) with graceful shutdown.
-//! - [`channel`] keeps one channel per address.
+//! - [`channel`] keeps one channel per address, and opens separate connections for data.
 //! - [`failover`] finds the leader among several servers and retries within a deadline.
 //! - [`discovery`] lists the SCMs that have joined since the start of the process.
 //! - [`liveness`] distinguishes an unresponsive server from a slow one.
@@ -10,6 +10,7 @@
 //! - [`local`] passes file descriptors to clients on the same host.
 //! - [`call`] assigns call ids, which distinguish a retry from a new call.
 
+mod activity;
 pub mod call;
 pub mod channel;
 pub mod discovery;

@@ -111,6 +111,18 @@ impl Hosts<'_> {
         (self.ip(host), port).into()
     }
 
+    /// Limits the links of the storage hosts to `mbit` Mbit/s, or removes their limits.
+    pub(super) fn set_rate(&self, mbit: Option<u32>) {
+        for host in STORAGE {
+            self.network.set_rate(self.offset + host, mbit);
+        }
+    }
+
+    /// Returns the bytes that have crossed the clients' link.
+    pub(super) fn client_traffic(&self) -> u64 {
+        self.network.traffic(CLIENT)
+    }
+
     /// Runs a command on a host, to its end.
     pub(super) fn run(&self, host: usize, command: &mut Command) -> Result<String> {
         self.network.on(self.offset + host, || output(command))

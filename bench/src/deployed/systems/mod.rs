@@ -57,7 +57,7 @@ impl Kind {
     /// Returns whether the system takes part in a group of rows.
     pub(super) fn runs(self, group: Group) -> bool {
         match group {
-            Group::DiskCache => self == Self::Ozone,
+            Group::DiskCache | Group::FullLinks => self == Self::Ozone,
             Group::S3Neighbour
             | Group::Quota
             | Group::Existing

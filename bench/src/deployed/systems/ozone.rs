@@ -25,6 +25,7 @@ pub(crate) struct Counters {
     pub(crate) datanode_calls: f64,
     pub(crate) datanode_fsyncs: f64,
     pub(crate) datanode_read_bytes: f64,
+    pub(crate) client_link_bytes: f64,
 }
 
 pub(crate) struct Ozone<'a> {
@@ -167,6 +168,16 @@ impl<'a> Ozone<'a> {
         self.hosts.start(host, role, &self.command(host, role))
     }
 
+    /// Returns a command of a client.
+    pub(crate) fn client(&self, line: &str) -> Command {
+        self.command(GATEWAY, line)
+    }
+
+    /// Limits the links of the servers to `mbit` Mbit/s, or removes their limits.
+    pub(crate) fn set_link_rate(&self, mbit: Option<u32>) {
+        self.hosts.set_rate(mbit);
+    }
+
     /// Starts a mount with additional options.
     pub(crate) fn mount_with(&self, options: Option<&str>) -> Result<Mount> {
         let options: Vec<_> = self.mount_options.into_iter().chain(options).collect();
@@ -200,6 +211,7 @@ impl<'a> Ozone<'a> {
             all.datanode_fsyncs += sum(&datanode, "raft_log_fsyncs_total");
             all.datanode_read_bytes += sum(&datanode, "datanode_read_bytes_total");
         }
+        all.client_link_bytes = self.hosts.client_traffic() as f64;
         Ok(all)
     }
 

@@ -9,7 +9,6 @@ use ozone_proto::hdds::datanode::container_command_response_proto::Body as Reply
 use ozone_proto::hdds::datanode::{ContainerCommandRequestProto as Request, Type};
 
 use super::Datanodes;
-use super::streams::Lane;
 use crate::error::{BlockError, Result};
 use crate::location::{LocatedBlock, Member};
 
@@ -52,7 +51,7 @@ impl Datanodes {
             .iter()
             .filter_map(|it| self.streams.liveness(it))
             .collect();
-        let mut pending = self.streams.start(member, Lane::Read, request, timeout);
+        let mut pending = self.streams.start(member, request, timeout);
         let response = pending.next_unless_stalled(&liveness).await;
         let response = response.inspect_err(|_| self.exclude_datanode(member))?;
         let body = pending.check_result(response)?.body;

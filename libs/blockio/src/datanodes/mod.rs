@@ -3,10 +3,9 @@
 mod call;
 mod down;
 mod exclude_list;
+pub(crate) mod hedge;
 pub(crate) mod local;
-mod progress;
 mod recent_cells;
-pub(crate) mod streams;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -17,9 +16,10 @@ use tokio::sync::Semaphore;
 
 use crate::config::BlockConfig;
 use crate::location::Member;
+use crate::streams::Streams;
+use hedge::HedgeBudget;
 use local::LocalDatanodes;
 use recent_cells::RecentCells;
-use streams::Streams;
 
 pub use exclude_list::ExcludeList;
 
@@ -31,6 +31,7 @@ const OPEN_FILES: usize = 128;
 pub struct Datanodes {
     pub(crate) config: BlockConfig,
     pub(crate) streams: Streams,
+    pub(crate) hedge_budget: HedgeBudget,
     pub(crate) local: LocalDatanodes,
     pub(crate) recent_cells: RecentCells,
     pub(crate) exclude_list: ExcludeList,
@@ -45,6 +46,7 @@ impl Datanodes {
     pub fn new(config: BlockConfig, channels: Arc<Channels>) -> Arc<Self> {
         Arc::new(Self {
             streams: Streams::new(channels),
+            hedge_budget: HedgeBudget::new(),
             local: LocalDatanodes::default(),
             recent_cells: RecentCells::default(),
             exclude_list: ExcludeList::new(config.exclude_ttl),

@@ -10,7 +10,6 @@ use ozone_proto::hdds::datanode::{
 use ozone_proto::namespace::BlockLocation;
 
 use crate::datanodes::Datanodes;
-use crate::datanodes::streams::Lane;
 use crate::error::{BlockError, Result};
 use crate::location::{LocatedBlock, Member};
 
@@ -52,9 +51,7 @@ async fn get_block(
         ..Default::default()
     };
     let timeout = datanodes.config.read_timeout;
-    let mut call = datanodes
-        .streams
-        .start(member, Lane::Read, request, timeout);
+    let mut call = datanodes.streams.start(member, request, timeout);
     match call.next_ok().await?.body {
         Some(Reply::GetBlock(reply)) => Ok(reply),
         _ => Err(BlockError::protocol(

@@ -12,7 +12,6 @@ use ozone_proto::hdds::datanode::{ContainerCommandRequestProto as Request, Type}
 use tokio::time::Instant;
 
 use crate::datanodes::Datanodes;
-use crate::datanodes::streams::Lane;
 use crate::error::{BlockError, Result};
 use crate::location::Member;
 
@@ -92,12 +91,7 @@ impl ContainerReplica {
         };
         let timeout = self.datanodes.config.read_timeout;
         // Lazy, so that no requests pile up for a stalled datanode.
-        let send = async {
-            nodes
-                .start(member, Lane::Read, request, timeout)
-                .next_ok()
-                .await
-        };
+        let send = async { nodes.start(member, request, timeout).next_ok().await };
         tokio::select! {
             biased;
             () = liveness.wait_unresponsive(Instant::now()) => Err(unavailable("stalled (no response to liveness probes)")),

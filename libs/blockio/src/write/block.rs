@@ -13,9 +13,9 @@ use tokio::time::Instant;
 
 use crate::config::BlockConfig;
 use crate::datanodes::Datanodes;
-use crate::datanodes::streams::{Lane, PendingCall};
 use crate::error::BlockError;
 use crate::location::{LocatedBlock, Member};
+use crate::streams::PendingCall;
 use crate::write::chunk_builder::Chunk;
 
 /// A sequential block is sealed at this multiple of the seal age: a slow stream then needs fewer blocks and extents.
@@ -118,9 +118,9 @@ pub(super) fn start(
     member: &Member,
     body: Body,
 ) -> PendingCall {
-    let (lane, command) = match body {
-        Body::WriteChunk(_) => (Lane::Write, Type::WriteChunk),
-        _ => (Lane::Commit, Type::PutBlock),
+    let command = match body {
+        Body::WriteChunk(_) => Type::WriteChunk,
+        _ => Type::PutBlock,
     };
     let request = Request {
         cmd_type: command.into(),
@@ -131,7 +131,7 @@ pub(super) fn start(
         ..Default::default()
     };
     let timeout = datanodes.config.write_timeout;
-    datanodes.streams.start(member, lane, request, timeout)
+    datanodes.streams.start(member, request, timeout)
 }
 
 pub(super) fn chunk_info(

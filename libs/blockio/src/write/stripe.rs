@@ -19,10 +19,10 @@ use ozone_proto::hdds::datanode::{
 use tokio::time::Instant;
 
 use crate::datanodes::Datanodes;
-use crate::datanodes::streams::PendingCall;
 use crate::erasure::Codec;
 use crate::error::{BlockError, Result};
 use crate::location::{LocatedBlock, Member};
+use crate::streams::PendingCall;
 use crate::write::block::{self, Abandoned, OpenBlock, Progress};
 use crate::write::chunk_builder::{Chunk, checksum_data};
 

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use ozone_common::request::current_context;
 use ozone_proto::hdds::datanode::container_command_request_proto::Body as Request;
 use ozone_proto::hdds::datanode::container_command_response_proto::Body as Response;
 use ozone_proto::hdds::datanode::{
@@ -69,7 +68,6 @@ async fn remote(
         cmd_type: Type::PutBlock.into(),
         container_id: call.container,
         datanode_uuid: id.to_string(),
-        trace_id: current_context(),
         encoded_token: token.map(str::to_owned),
         body: Some(Request::PutBlock(put)),
         ..Default::default()

@@ -18,9 +18,9 @@ use ozone_rpc::liveness::Liveness;
 use tokio::time::Instant;
 
 use crate::datanodes::Datanodes;
-use crate::datanodes::streams::PendingCall;
 use crate::error::{BlockError, Result};
 use crate::location::{LocatedBlock, Member};
+use crate::streams::PendingCall;
 use crate::write::block::{Abandoned, OpenBlock, Progress, is_seal_due};
 use crate::write::chunk_builder::Chunk;
 use put::{Put, PutState};

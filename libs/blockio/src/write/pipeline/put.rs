@@ -6,13 +6,14 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::{ChunkState, PipelineWriter};
-use crate::datanodes::streams::PendingCall;
 use crate::error::BlockError;
+use crate::streams::PendingCall;
 use crate::write::block::{Progress, extents, put_threshold};
 
 /// Retry delay while the pipeline's leader is unknown.
 const ELECTION_RETRY_DELAY: Duration = Duration::from_millis(100);
-/// Followers replace a dead leader within this time. One that they still name afterwards has another address.
+/// Pacing: a dead leader that its followers still name after this time may have another address, which only a new block
+/// reveals. During a slower election, the writer thus repeats one chunk at this interval.
 const ELECTION_TIME: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]

@@ -6,15 +6,15 @@ use ozone_proto::hdds::datanode::{
 };
 
 use super::PipelineWriter;
-use crate::datanodes::streams::PendingCall;
+use crate::streams::PendingCall;
 use crate::write::block;
 use crate::write::chunk_builder::Chunk;
 
 impl PipelineWriter {
     /// Sends a `WriteChunk`, to be forwarded to all other live members.
     pub(super) fn start_chunk(&self, chunk: &Chunk, offset: u64) -> PendingCall {
-        let live =
-            |index: &usize| *index != self.writer && !self.dead[*index] && !self.is_silent(*index);
+        // The receiver skips silent members by its own probes, which take the path of the chunk.
+        let live = |index: &usize| *index != self.writer && !self.dead[*index];
         let forward = (0..self.location.members.len()).filter(live);
         let body = WriteChunkRequestProto {
             block_id: self.location.id(0),

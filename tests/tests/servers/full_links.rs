@@ -1,0 +1,117 @@
+//! A full link only makes clients wait: each byte crosses it once, and no datanode counts as failed.
+
+use std::fs;
+use std::thread;
+
+use ozone_tests::content::{bytes, write_durably};
+use ozone_tests::network::{HUB, Network, Subnet};
+use ozone_tests::{Daemon, DaemonOptions, Daemons};
+
+const SUBNET: Subnet = Subnet::Loopback;
+/// The host of all clients. Each datanode has the host of its number.
+const CLIENT: usize = 4;
+const MIB: usize = 1 << 20;
+
+struct Site {
+    cluster: Daemons,
+    network: Network,
+}
+
+impl Site {
+    fn start() -> Self {
+        let network = Network::new(SUBNET, CLIENT);
+        let mut cluster = Daemons::new(DaemonOptions {
+            properties: vec![
+                ("ozone.scm.stale.node.interval", "5m"),
+                ("ozone.scm.dead.node.interval", "10m"),
+            ],
+            ..DaemonOptions::default()
+        });
+        for (key, value) in cluster.properties().clone() {
+            if key.ends_with(".address") {
+                cluster.set(
+                    &key,
+                    &value.replace("127.0.0.1", &SUBNET.address(HUB).to_string()),
+                );
+            }
+        }
+        cluster.succeed(&["scm", "--init"]);
+        cluster.start_one(Daemon::Scm);
+        for n in 1..=3 {
+            for key in ["hdds.datanode.client.address", "hdds.datanode.hostname"] {
+                cluster.set_datanode_property(n, key, &SUBNET.address(n).to_string());
+            }
+            network.on(n, || cluster.start_one(Daemon::Datanode(n)));
+        }
+        cluster.succeed(&["om", "--init"]);
+        cluster.start_one(Daemon::Om);
+        network.on(CLIENT, || cluster.start_one(Daemon::Mount));
+        write_durably(
+            &cluster.bucket("vol", "bucket").join("first"),
+            &bytes(0, MIB),
+        )
+        .unwrap();
+        Self { cluster, network }
+    }
+
+    /// Runs `work` on the clients' host, and asserts that at most 1.2 times the `useful` bytes cross its link.
+    fn assert_crosses_once(&self, useful: usize, work: impl FnOnce()) {
+        let before = self.network.traffic(CLIENT);
+        self.network.on(CLIENT, work);
+        let ratio = (self.network.traffic(CLIENT) - before) as f64 / useful as f64;
+        println!("{ratio:.3} bytes for each byte");
+        assert!((1.0..=1.2).contains(&ratio), "{ratio} bytes for each byte");
+    }
+
+    fn assert_no_datanode_failed(mut self) {
+        for daemon in (1..=3).map(Daemon::Datanode).chain([Daemon::Mount]) {
+            let log = self.cluster.log(daemon);
+            for symptom in ["datanode failed", "cannot forward", "block write failed"] {
+                assert!(!log.contains(symptom), "{daemon:?}: {log}");
+            }
+        }
+        self.cluster.assert_fsck_passes("/vol/bucket");
+        self.cluster.stop_all();
+    }
+}
+
+#[test]
+fn a_mount_behind_a_narrow_link_transfers_each_byte_once() {
+    let mut site = Site::start();
+    site.network.set_rate(CLIENT, Some(12));
+    let (path, content) = (
+        site.cluster.bucket("vol", "bucket").join("file"),
+        bytes(1, 12 * MIB),
+    );
+    site.assert_crosses_once(content.len(), || write_durably(&path, &content).unwrap());
+    site.cluster.stop(Daemon::Mount);
+    site.network
+        .on(CLIENT, || site.cluster.start_one(Daemon::Mount));
+    site.assert_crosses_once(content.len(), || {
+        assert!(fs::read(&path).unwrap() == content)
+    });
+    site.assert_no_datanode_failed();
+}
+
+#[test]
+fn many_writers_wait_in_the_queues_of_datanodes_for_longer_than_their_timeout() {
+    const WRITERS: usize = 20;
+    let mut site = Site::start();
+    // The retransmissions of TCP count too, and must not depend on the machine's choice of an algorithm.
+    let choose = || fs::write("/proc/sys/net/ipv4/tcp_congestion_control", "reno").unwrap();
+    site.network.on(CLIENT, choose);
+    // The links need 17 s.
+    site.cluster.set("ozone.client.write.timeout", "8s");
+    (1..=3).for_each(|host| site.network.set_rate(host, Some(80)));
+    let (cluster, source) = (&site.cluster, site.cluster.dir().join("source"));
+    fs::write(&source, bytes(1, 8 * MIB)).unwrap();
+    let source = source.to_str().unwrap();
+    site.assert_crosses_once(WRITERS * 8 * MIB, || {
+        thread::scope(|scope| {
+            for key in (0..WRITERS).map(|n| format!("vol/bucket/{n}")) {
+                scope.spawn(move || cluster.succeed(&["sh", "key", "put", &key, source]));
+            }
+        });
+    });
+    site.assert_no_datanode_failed();
+}
