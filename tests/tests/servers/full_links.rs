@@ -1,6 +1,7 @@
 //! A full link only makes clients wait: each byte crosses it once, and no datanode counts as failed.
 
 use std::fs;
+use std::process::Command;
 use std::thread;
 
 use ozone_tests::content::{bytes, write_durably};
@@ -88,7 +89,10 @@ fn a_mount_behind_a_narrow_link_transfers_each_byte_once() {
     site.network
         .on(CLIENT, || site.cluster.start_one(Daemon::Mount));
     site.assert_crosses_once(content.len(), || {
-        assert!(fs::read(&path).unwrap() == content)
+        // The queue of this link can outlast a lease. The mount then drops its pages, and the kernel reads them again.
+        let mut dd = Command::new("dd");
+        dd.args(["iflag=direct", "bs=1M", &format!("if={}", path.display())]);
+        assert!(dd.output().unwrap().stdout == content);
     });
     site.assert_no_datanode_failed();
 }
